@@ -108,12 +108,16 @@ fn segments_that_are_one_packet_are_counted_measured_and_marked_as_one() {
             assert!(longer.packets > 0, "none was merged: {all:?}");
             assert_eq!([limit, mark], [all; 2], "each takes one packet from a rate");
             assert!(segments.packets > BURST && segments.packets > all.packets, "{segments:?}");
-            // What comes in, tc measures from the IP header on; of what goes out it knows each segment's headers.
+            // What comes in, tc measures from the IP header on: Linux 6.18 with the headers of each packet, 7.3 with those of
+            // each segment, as both do for what goes out.
+            let of_segments = all.bytes + (segments.packets - all.packets) * HEADERS;
             let measured = match hook {
-                Hook::TcIngress => all.bytes - all.packets * ETHERNET,
-                _ => all.bytes + (segments.packets - all.packets) * HEADERS,
+                Hook::TcIngress => {
+                    vec![all.bytes - all.packets * ETHERNET, of_segments - segments.packets * ETHERNET]
+                }
+                _ => vec![of_segments],
             };
-            assert_eq!(segments.bytes, measured);
+            assert!(measured.contains(&segments.bytes), "{segments:?}: {measured:?}");
         });
     }
 }
