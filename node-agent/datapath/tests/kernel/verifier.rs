@@ -1,7 +1,7 @@
 //! The verifier takes the program whatever the plan's constants are, and does not take long.
 
-use std::time::{Duration, Instant};
-
+use nix::sys::resource::{UsageWho, getrusage};
+use nix::sys::time::TimeValLike;
 use sluice_abi::{
     Bit, DecapPeer, EntryAction, MAX_BITS, MAX_PATTERNS, MAX_STRAIGHT, Node, PATTERN_BYTES, Pattern,
     Straight, TREES, WORDS, dimension::*, family, features, kind, leaf, tests,
@@ -155,17 +155,18 @@ fn plans_with_every_tree_are_verified() {
     }
 }
 
+/// Without the verifier's part, which is each kernel's own, and bounded above by what it has to walk.
 #[test]
-fn a_load_is_a_matter_of_milliseconds() {
+fn our_part_of_a_load_is_a_matter_of_milliseconds() {
+    const LOADS: i64 = 10;
     let plan = plan(200, true, 100, |_| true);
-    let spec = LoadSpec::everything(&plan);
-    let time = |_| {
-        let start = Instant::now();
-        let loaded = load(&plan, &spec).unwrap_or_else(|error| panic!("{error}"));
-        (start.elapsed(), loaded).0
-    };
-    let fastest = (0..10).map(time).min().expect("ten loads");
-    println!("{fastest:?} for the fastest load");
-    // Far above what it takes, so that a busy machine does not fail it: reading the kernel's BTF again would.
-    assert!(fastest < Duration::from_millis(250), "{fastest:?}");
+    let used = || getrusage(UsageWho::RUSAGE_THREAD).expect("this thread").user_time().num_milliseconds();
+    // The first one parses the object.
+    verified(&plan);
+    let before = used();
+    (0..LOADS).for_each(|_| _ = verified(&plan));
+    let each = (used() - before) / LOADS;
+    println!("{each} ms in user space for a load");
+    // Far above what it takes, so that a slow machine does not fail it: reading the kernel's BTF again would.
+    assert!(each < 150, "{each} ms");
 }
