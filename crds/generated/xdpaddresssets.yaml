@@ -237,6 +237,8 @@ spec:
                 x-kubernetes-list-type: set
             type: object
           status:
+            default:
+              observedGeneration: -1
             description: What the operator knows of the set.
             nullable: true
             properties:
@@ -415,7 +417,9 @@ spec:
                 - unreachable
                 type: object
               observedGeneration:
-                description: The metadata.generation that this status speaks of.
+                description: >-
+                  The metadata.generation that this status speaks of; -1 until an operator has
+                  seen the object.
                 format: int64
                 nullable: true
                 type: integer

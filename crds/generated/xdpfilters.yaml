@@ -968,6 +968,8 @@ spec:
             - interfaces
             type: object
           status:
+            default:
+              observedGeneration: -1
             description: What the operator knows of the filter.
             nullable: true
             properties:
@@ -1137,7 +1139,9 @@ spec:
                 - unreachable
                 type: object
               observedGeneration:
-                description: The metadata.generation that this status speaks of.
+                description: >-
+                  The metadata.generation that this status speaks of; -1 until an operator has
+                  seen the object.
                 format: int64
                 nullable: true
                 type: integer

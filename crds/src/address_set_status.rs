@@ -8,7 +8,7 @@ use crate::{Condition, MAX_SET_FEEDS, NodeSummary};
 #[derive(KubeSchema, Serialize, Deserialize, Clone, Debug, Default, PartialEq)]
 #[serde(rename_all = "camelCase")]
 pub struct XdpAddressSetStatus {
-    /// The metadata.generation that this status speaks of.
+    /// The metadata.generation that this status speaks of; -1 until an operator has seen the object.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub observed_generation: Option<i64>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]

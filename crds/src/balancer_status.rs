@@ -9,7 +9,7 @@ use crate::{Condition, InterfaceSummary, MAX_BACKENDS, MAX_PORTS, NodeSummary};
 #[derive(KubeSchema, Serialize, Deserialize, Clone, Debug, Default, PartialEq)]
 #[serde(rename_all = "camelCase")]
 pub struct XdpLoadBalancerStatus {
-    /// The metadata.generation that this status speaks of.
+    /// The metadata.generation that this status speaks of; -1 until an operator has seen the object.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub observed_generation: Option<i64>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition;
 use kube::CustomResourceExt;
-use serde_json::{Map, Value};
+use serde_json::{Map, Value, json};
 
 use crate::{Kind, XdpAddressSet, XdpFilter, XdpLoadBalancer, XdpNode};
 
@@ -18,6 +18,9 @@ pub fn definition(kind: Kind) -> Value {
     };
     let mut value = serde_json::to_value(crd).expect("a definition is plain JSON");
     tidy(&mut value);
+    unobserved_by_default(
+        &mut value["spec"]["versions"][0]["schema"]["openAPIV3Schema"]["properties"]["status"],
+    );
     sort_keys(value)
 }
 
@@ -36,6 +39,13 @@ pub fn generated_files() -> Vec<(PathBuf, String)> {
         .into_iter()
         .flat_map(|folder| Kind::ALL.map(|kind| file(folder, kind)))
         .collect()
+}
+
+/// kstatus takes an object without a status for a healthy one: GitOps would go on before any operator has seen it.
+fn unobserved_by_default(status: &mut Value) {
+    if status.pointer("/properties/observedGeneration").is_some() {
+        status["default"] = json!({"observedGeneration": -1});
+    }
 }
 
 /// Removes what schemars says and an API server complains about or shows badly: the unsigned formats, which

@@ -7,7 +7,7 @@
 set -euo pipefail
 . "$(dirname "$(readlink -f "$0")")/lib.sh"
 k=k8s.io/kubernetes/cmd c=github.com/containerd/containerd/v2/cmd
-api=(go.etcd.io/etcd/server/v3 $k/kube-apiserver $k/kubectl)
+api=(go.etcd.io/etcd/server/v3 $k/kube-apiserver $k/kubectl ./kstatus)
 nodes=($k/kubelet $k/kube-proxy $k/kube-controller-manager $k/kube-scheduler
   $c/containerd $c/containerd-shim-runc-v2 $c/ctr helm.sh/helm/v3/cmd/helm ./dns)
 
@@ -47,13 +47,14 @@ build() {
   ! there "$@" || return 0
   echo "    $what"
   rm -rf "$BIN/.new" && mkdir "$BIN/.new"
-  go build -trimpath -tags no_btrfs,no_devmapper,no_zfs -ldflags "$stamp" -o "$BIN/.new/" "$@"
+  # What the linker leaves out (-w) need not be made.
+  go build -trimpath -gcflags=all=-dwarf=false -tags no_btrfs,no_devmapper,no_zfs -ldflags "$stamp" -o "$BIN/.new/" "$@"
   [ ! -e "$BIN/.new/server" ] || mv "$BIN/.new/server" "$BIN/.new/etcd"
   mv "$BIN"/.new/* "$BIN/"   # never half a binary under its name
   echo "    $what: $((SECONDS - from)) s"
 }
 
-build "the API server, etcd and kubectl" "${api[@]}"
+build "the API server, etcd, kubectl and kstatus" "${api[@]}"
 build "the nodes' programs, DNS and Helm" "${nodes[@]}"
 
 # Every pod needs a process that holds its namespaces.

@@ -113,6 +113,12 @@ impl Cluster {
         Ok(serde_json::from_str(&self.kubectl(&["get", kind, name, "-o", "json"])?)?)
     }
 
+    /// What kstatus says of `KIND/NAME`.
+    pub fn health(&self, object: &str) -> anyhow::Result<String> {
+        let mut command = Command::new(self.scripts.join("health"));
+        Ok(output(self.meant_by(command.arg(object)))?.trim().to_owned())
+    }
+
     /// Creates or changes what a text of YAML describes.
     pub fn apply(&self, yaml: &str) -> anyhow::Result<String> {
         let file = tempfile::Builder::new().suffix(".yaml").tempfile()?;

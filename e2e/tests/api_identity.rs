@@ -47,6 +47,7 @@ const PATIENCE: Duration = Duration::from_secs(20);
 #[test]
 fn the_operator_and_its_agents_are_who_the_api_server_says() {
     let server = Server::start("slid");
+    declared::what_no_operator_has_seen_is_not_healthy(&server);
     let operator = server.start_operator();
     the_operator_reads_and_writes_with_its_own_rights(&server);
     its_account_may_do_nothing_else(&server);

@@ -4,13 +4,23 @@ use std::path::{Path, PathBuf};
 
 use serde_json::Value;
 
-use crate::PATIENCE;
 use crate::server::Server;
+use crate::{BALANCER, FILTER, PATIENCE, SET};
 
 const KINDS: &str = "xdpfilters,xdploadbalancers,xdpaddresssets";
 
 fn repository() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
+}
+
+/// kstatus takes an object without a status for one that needs none.
+pub fn what_no_operator_has_seen_is_not_healthy(server: &Server) {
+    for yaml in [FILTER, BALANCER, SET] {
+        let said = server.cluster.apply(yaml).unwrap();
+        let object = said.trim().strip_suffix(" created").unwrap();
+        assert_eq!(server.cluster.health(object).unwrap(), "InProgress", "{object}");
+        server.kubectl(&["delete", object]);
+    }
 }
 
 /// The examples, of all kinds that people write: by both ways of applying, after their status was written.

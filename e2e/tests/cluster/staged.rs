@@ -32,11 +32,14 @@ pub fn by_command(cluster: &Cluster, terminal: &Terminal<'_>) {
     cluster.apply(&staged(former)).unwrap();
     until(terminal, "Holding");
     assert_eq!(open_on(cluster, former).len(), 2, "it came to one node");
+    until_health(cluster, "InProgress");
     order("promote");
     terminal.run("kubectl sluice rollout status staged --wait 20s").unwrap();
     assert_eq!(open_on(cluster, former), [""; 0]);
+    until_health(cluster, "Current");
 
     cluster.apply(&staged(newest)).unwrap();
+    assert_eq!(cluster.health("xdpfilter/staged").unwrap(), "InProgress", "from the edit on");
     until(terminal, "Holding");
     order("pause");
     until(terminal, "Paused");
@@ -46,6 +49,7 @@ pub fn by_command(cluster: &Cluster, terminal: &Terminal<'_>) {
     assert_eq!((open_on(cluster, former).len(), open_on(cluster, newest).len()), (1, 2));
     order("undo");
     until(terminal, "RolledBack");
+    until_health(cluster, "Failed");
     terminal.run("kubectl sluice rollout status staged --wait 1s").expect_err("it is not through");
     let back = || Ok((open_on(cluster, newest) == NODES).then_some(()));
     eventually(PATIENCE, back).unwrap_or_else(|_| panic!("{}", cluster.last_words()));
@@ -61,6 +65,12 @@ pub fn by_command(cluster: &Cluster, terminal: &Terminal<'_>) {
     cluster.kubectl(&["delete", "xdpfilter/staged"]).unwrap();
     let gone = || Ok((open_on(cluster, newest) == NODES).then_some(()));
     eventually(PATIENCE, gone).unwrap_or_else(|_| panic!("{}", cluster.last_words()));
+}
+
+/// As GitOps sees it.
+fn until_health(cluster: &Cluster, wanted: &str) {
+    let found = eventually(PATIENCE, || Ok((cluster.health("xdpfilter/staged")? == wanted).then_some(())));
+    found.unwrap_or_else(|error| panic!("{wanted}: {error:#}: {:?}", cluster.object("xdpfilter", "staged")));
 }
 
 fn until(terminal: &Terminal<'_>, phase: &str) -> Value {

@@ -331,6 +331,8 @@ spec:
             - message: "a virtual address is its own backend: write the server's own address"
               rule: "!has(self.backends.static) || !self.backends.static.exists(b, b.address in self.addresses)"
           status:
+            default:
+              observedGeneration: -1
             description: What the operator knows of the balancer.
             nullable: true
             properties:
@@ -510,7 +512,9 @@ spec:
                 - unreachable
                 type: object
               observedGeneration:
-                description: The metadata.generation that this status speaks of.
+                description: >-
+                  The metadata.generation that this status speaks of; -1 until an operator has
+                  seen the object.
                 format: int64
                 nullable: true
                 type: integer
