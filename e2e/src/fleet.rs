@@ -6,6 +6,7 @@ mod admin;
 mod router;
 
 use std::ffi::OsStr;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
@@ -46,6 +47,8 @@ pub struct Fleet {
     pub operator_arguments: Vec<String>,
     /// Where the programs of another version are, for what starts from now on; otherwise it is those of this workspace.
     pub programs: Option<PathBuf>,
+    /// The operator that [`Fleet::ask`] calls, as the hub reaches it.
+    pub asked: SocketAddr,
     kept: bool,
 }
 
@@ -84,6 +87,7 @@ impl Fleet {
             operator: None,
             operator_arguments: Vec::new(),
             programs: None,
+            asked: (Ipv4Addr::LOCALHOST, OPERATOR_PORT).into(),
             kept: false,
         })
     }
@@ -100,11 +104,7 @@ impl Fleet {
     }
 
     pub fn start_operator(&mut self) -> anyhow::Result<()> {
-        let mut command = self.hub.command(self.program("sluice-operator")?);
-        command.args(["--source", &format!("dir:{}", self.policies().display())]);
-        command.arg("--data").arg(self.data());
-        command.args(["--listen", &format!("0.0.0.0:{OPERATOR_PORT}"), "--metrics", "127.0.0.1:9090"]);
-        command.args(&self.operator_arguments);
+        let command = self.operator_command(&self.hub, &self.data())?;
         let mut operator = Process::start("operator", &self.options.directory, command)?;
         let ca = self.data().join("pki/ca.crt");
         let mut last = None;
@@ -121,6 +121,16 @@ impl Fleet {
         up.with_context(|| format!("the operator does not answer: {last:?}\n{}", tail(&operator.log(), 20)))?;
         self.operator = Some(operator);
         Ok(())
+    }
+
+    /// What starts an operator for the policies of this fleet.
+    pub fn operator_command(&self, host: &Netns, data: &Path) -> anyhow::Result<Command> {
+        let mut command = host.command(self.program("sluice-operator")?);
+        command.args(["--source", &format!("dir:{}", self.policies().display())]);
+        command.arg("--data").arg(data);
+        command.args(["--listen", &format!("0.0.0.0:{OPERATOR_PORT}"), "--metrics", "127.0.0.1:9090"]);
+        command.args(&self.operator_arguments);
+        Ok(command)
     }
 
     /// Joins with a token of its own.
@@ -195,7 +205,7 @@ impl Fleet {
         T: Send + 'static,
         F: Future<Output = anyhow::Result<T>>,
     {
-        admin::ask(self.hub.name().to_owned(), self.data(), OPERATOR_PORT, call)
+        admin::ask(self.hub.name().to_owned(), self.data(), self.asked, call)
     }
 
     pub fn statuses(&self) -> anyhow::Result<Vec<PolicyStatus>> {

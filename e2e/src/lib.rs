@@ -4,6 +4,7 @@ pub mod bench;
 pub mod capture;
 pub mod clients;
 pub mod cluster;
+pub mod disk;
 pub mod fleet;
 pub mod frames;
 pub mod http;

@@ -1,5 +1,6 @@
 //! The operator's administration over mutual TLS.
 
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -14,7 +15,7 @@ use crate::netns::join;
 pub fn ask<T, F>(
     hub: String,
     data: PathBuf,
-    port: u16,
+    operator: SocketAddr,
     call: impl FnOnce(AdminClient<Channel>) -> F + Send + 'static,
 ) -> anyhow::Result<T>
 where
@@ -24,18 +25,18 @@ where
     let work = move || {
         join(&hub)?;
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        runtime.block_on(async { call(AdminClient::new(channel(&data, port).await?)).await })
+        runtime.block_on(async { call(AdminClient::new(channel(&data, operator).await?)).await })
     };
     std::thread::spawn(work).join().map_err(|_| anyhow::anyhow!("the call panicked"))?
 }
 
-async fn channel(data: &Path, port: u16) -> anyhow::Result<Channel> {
+async fn channel(data: &Path, operator: SocketAddr) -> anyhow::Result<Channel> {
     let read =
         |name: &str| std::fs::read_to_string(data.join("pki").join(name)).with_context(|| name.to_owned());
     let tls = ClientTlsConfig::new()
         .ca_certificate(Certificate::from_pem(read("ca.crt")?))
         .identity(Identity::from_pem(read("admin.crt")?, read("admin.key")?))
         .domain_name(OPERATOR_NAME);
-    let endpoint = Endpoint::from_shared(format!("https://127.0.0.1:{port}"))?.tls_config(tls)?;
+    let endpoint = Endpoint::from_shared(format!("https://{operator}"))?.tls_config(tls)?;
     Ok(endpoint.timeout(Duration::from_secs(5)).connect().await?)
 }

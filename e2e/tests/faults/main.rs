@@ -4,9 +4,11 @@
 mod bpffs;
 mod certificate;
 mod crash_points;
+mod hosts;
 mod network;
 mod probes;
 mod process;
+mod replicas;
 mod storms;
 mod versions;
 mod wire;

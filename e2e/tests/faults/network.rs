@@ -48,7 +48,7 @@ fn edits_reach_nodes_behind_a_silent_and_a_lossy_network() {
     }
 }
 
-fn cable(fleet: &Fleet, edge: usize) -> Cable<'_> {
+fn cable(fleet: &Fleet, edge: usize) -> Cable {
     let hub = (&fleet.hub, format!("to-edge-{}", edge + 1));
     Cable::new([hub, (&fleet.edges[edge].netns, "eth0".to_owned())])
 }

@@ -88,17 +88,25 @@ pub const THREE_OF_TEN: u32 = u32::MAX / 10 * 3;
 pub const ALL: u32 = u32::MAX;
 
 /// Two interfaces that can lose packets of TCP on their way out.
-pub struct Cable<'a>([(&'a Netns, String); 2]);
+pub struct Cable([(Netns, String); 2]);
 
-impl<'a> Cable<'a> {
+impl Cable {
     /// Before any traffic: with its hook at tc an interface throws away what it has queued.
-    pub fn new(ends: [(&'a Netns, String); 2]) -> Cable<'a> {
+    pub fn new(ends: [(&Netns, String); 2]) -> Cable {
         for (netns, interface) in &ends {
             tc(netns, &["qdisc", "add", "dev", interface, "clsact"]);
         }
-        let cable = Cable(ends);
+        let cable = Cable(ends.map(|(netns, interface)| (Netns::existing(netns.name()), interface)));
         cable.loses(NONE);
         cable
+    }
+
+    /// No more than this in each direction, in the words of tc.
+    pub fn carries(&self, rate: &str) {
+        for (netns, interface) in &self.0 {
+            let bucket = ["tbf", "rate", rate, "burst", "8k", "latency", "50ms"];
+            tc(netns, &[&["qdisc", "add", "dev", interface, "root"], &bucket[..]].concat());
+        }
     }
 
     pub fn loses(&self, share: u32) {

@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::FutureExt;
 use openraft::error::{
     Fatal, InstallSnapshotError, RPCError, RaftError, ReplicationClosed, StreamingError, Unreachable,
 };
@@ -15,11 +16,11 @@ use openraft::raft::{
     SnapshotResponse, VoteRequest, VoteResponse,
 };
 use openraft::{BasicNode, OptionalSend, RaftNetwork, RaftNetworkFactory, Snapshot};
-use tokio::task::JoinHandle;
 
 use crate::Identity;
+use crate::append::{Answer, Appends, Request};
 use crate::call::{Call, Reply};
-use crate::config::{LogId, TypeConfig, Vote};
+use crate::config::{TypeConfig, Vote};
 use crate::peers::Peers;
 
 /// Makes a client for each member.
@@ -35,39 +36,29 @@ pub struct Network {
 pub struct Silent(Arc<Mutex<BTreeSet<u64>>>);
 
 pub struct Client {
-    to: Identity,
-    address: String,
-    peers: Option<Peers>,
-    sending: Option<Sending>,
+    member: Member,
+    appends: Appends,
     silent: Silent,
 }
 
-/// Entries on their way. openraft gives an answer as long as a heartbeat takes and then sends the same again; a large
-/// command on a slow link would never arrive, so what was begun goes on.
-struct Sending {
-    entries: Entries,
-    answer: JoinHandle<Result<Reply, String>>,
+/// Who is called, and by what.
+struct Member {
+    to: Identity,
+    address: String,
+    peers: Option<Peers>,
 }
-
-/// Leader, the position before the entries, and the last of them.
-type Entries = (Vote, Option<LogId>, Option<LogId>);
 
 impl RaftNetworkFactory<TypeConfig> for Network {
     type Network = Client;
 
     async fn new_client(&mut self, target: u64, node: &BasicNode) -> Client {
         let to = Identity { cluster_id: self.cluster_id.clone(), node_id: target };
-        Client {
-            to,
-            address: node.addr.clone(),
-            peers: self.peers.clone(),
-            sending: None,
-            silent: self.silent.clone(),
-        }
+        let member = Member { to, address: node.addr.clone(), peers: self.peers.clone() };
+        Client { member, appends: Appends::default(), silent: self.silent.clone() }
     }
 }
 
-impl Client {
+impl Member {
     fn call(&self, call: Call, within: Duration) -> impl Future<Output = Result<Reply, String>> + use<> {
         let (peers, address, to) = (self.peers.clone(), self.address.clone(), self.to.clone());
         async move {
@@ -82,28 +73,25 @@ impl Client {
         }
     }
 
-    async fn append(&mut self, rpc: AppendEntriesRequest<TypeConfig>) -> Result<Reply, String> {
-        let entries = (rpc.vote, rpc.prev_log_id, rpc.entries.last().map(|entry| entry.log_id));
-        let sending = match self.sending.take().filter(|sending| sending.entries == entries) {
-            Some(sending) => sending,
-            None => Sending { entries, answer: tokio::spawn(self.call(Call::Append(rpc), LONGEST)) },
-        };
-        let answer = &mut self.sending.insert(sending).answer;
-        let answer = answer.await.map_err(|error| error.to_string())?;
-        self.sending = None;
-        self.tell(answer.as_ref().err());
-        answer
+    fn append(&self, request: Request) -> impl Future<Output = Answer> + use<> {
+        self.call(Call::Append(request), LONGEST).map(|answer| match answer {
+            Ok(Reply::Append(response)) => Ok(response),
+            other => Err(reason(other)),
+        })
     }
+}
 
+impl Client {
     /// Once for each change: openraft itself says it five times a second.
     fn tell(&self, failed: Option<&String>) {
-        let changed = self.silent.set(self.to.node_id, failed.is_some());
+        let Member { to, address, .. } = &self.member;
+        let changed = self.silent.set(to.node_id, failed.is_some());
         match failed {
             Some(reason) if changed => {
-                tracing::warn!(replica = %self.to, address = self.address, reason, "a replica is not reached");
+                tracing::warn!(replica = %to, address, reason, "a replica is not reached");
             }
             None if changed => {
-                tracing::info!(replica = %self.to, address = self.address, "a replica is reached again");
+                tracing::info!(replica = %to, address, "a replica is reached again");
             }
             _ => {}
         }
@@ -127,12 +115,6 @@ impl Silent {
     }
 }
 
-impl Drop for Sending {
-    fn drop(&mut self) {
-        self.answer.abort();
-    }
-}
-
 type RpcResult<T, E = openraft::error::Infallible> = Result<T, RPCError<u64, BasicNode, RaftError<u64, E>>>;
 
 impl RaftNetwork<TypeConfig> for Client {
@@ -141,10 +123,9 @@ impl RaftNetwork<TypeConfig> for Client {
         rpc: AppendEntriesRequest<TypeConfig>,
         _option: RPCOption,
     ) -> RpcResult<AppendEntriesResponse<u64>> {
-        match self.append(rpc).await {
-            Ok(Reply::Append(response)) => Ok(response),
-            other => Err(RPCError::Unreachable(unreachable(other))),
-        }
+        let answer = self.appends.append(rpc, |request| self.member.append(request)).await;
+        self.tell(answer.as_ref().err());
+        answer.map_err(|reason| RPCError::Unreachable(unreachable(Err(reason))))
     }
 
     async fn install_snapshot(
@@ -157,7 +138,7 @@ impl RaftNetwork<TypeConfig> for Client {
     }
 
     async fn vote(&mut self, rpc: VoteRequest<u64>, option: RPCOption) -> RpcResult<VoteResponse<u64>> {
-        match self.call(Call::Vote(rpc), option.hard_ttl()).await {
+        match self.member.call(Call::Vote(rpc), option.hard_ttl()).await {
             Ok(Reply::Vote(response)) => Ok(response),
             other => Err(RPCError::Unreachable(unreachable(other))),
         }
@@ -175,7 +156,7 @@ impl RaftNetwork<TypeConfig> for Client {
         tokio::select! {
             biased;
             closed = cancel => Err(StreamingError::Closed(closed)),
-            answer = self.call(Call::Snapshot { vote, meta, state }, option.hard_ttl()) => match answer {
+            answer = self.member.call(Call::Snapshot { vote, meta, state }, option.hard_ttl()) => match answer {
                 Ok(Reply::Snapshot(response)) => Ok(response),
                 other => Err(StreamingError::Unreachable(unreachable(other))),
             },
@@ -188,8 +169,11 @@ impl RaftNetwork<TypeConfig> for Client {
 }
 
 fn unreachable(answer: Result<Reply, String>) -> Unreachable {
-    let reason = answer.map_or_else(|reason| reason, |reply| format!("{reply:?} is no answer to this"));
-    Unreachable::new(&io::Error::other(reason))
+    Unreachable::new(&io::Error::other(reason(answer)))
+}
+
+fn reason(answer: Result<Reply, String>) -> String {
+    answer.map_or_else(|reason| reason, |reply| format!("{reply:?} is no answer to this"))
 }
 
 /// Of one call, however slow the link is.

@@ -1,4 +1,4 @@
-//! Connections to other replicas, one for each address.
+//! Connections to other replicas, one for each address and lane.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -15,7 +15,14 @@ use crate::Addresses;
 pub struct Channels {
     own: Arc<Credentials>,
     addresses: Addresses,
-    open: Arc<Mutex<HashMap<String, Open>>>,
+    open: Arc<Mutex<HashMap<(String, Lane), Open>>>,
+}
+
+/// Heartbeats must not wait behind megabytes in one connection.
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+pub(crate) enum Lane {
+    Quick,
+    Bulk,
 }
 
 struct Open {
@@ -35,10 +42,14 @@ impl Channels {
     /// # Errors
     /// That is no address.
     pub fn to(&self, address: &str) -> Result<Channel, tonic::transport::Error> {
-        let own = self.own.pair();
+        self.on(Lane::Quick, address)
+    }
+
+    pub(crate) fn on(&self, lane: Lane, address: &str) -> Result<Channel, tonic::transport::Error> {
+        let (own, key) = (self.own.pair(), (address.to_owned(), lane));
         // No code that can panic runs under the lock.
         let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(found) = open.get(address).filter(|open| Arc::ptr_eq(&open.shows, &own)) {
+        if let Some(found) = open.get(&key).filter(|open| Arc::ptr_eq(&open.shows, &own)) {
             return Ok(found.channel.clone());
         }
         let tls = ClientTlsConfig::new()
@@ -49,10 +60,10 @@ impl Channels {
             .tls_config(tls)?
             .connect_timeout(CONNECT)
             .http2_keep_alive_interval(SILENCE)
-            .keep_alive_timeout(SILENCE)
+            .keep_alive_timeout(if lane == Lane::Bulk { BEHIND_BULK } else { SILENCE })
             .keep_alive_while_idle(true)
             .connect_with_connector_lazy(self.addresses.clone());
-        open.insert(address.to_owned(), Open { shows: own, channel: channel.clone() });
+        open.insert(key, Open { shows: own, channel: channel.clone() });
         Ok(channel)
     }
 }
@@ -61,3 +72,5 @@ impl Channels {
 const CONNECT: Duration = Duration::from_secs(5);
 /// A replica that lost its power is noticed after twice this.
 const SILENCE: Duration = Duration::from_secs(1);
+/// For a ping that waits its turn behind what is sent.
+const BEHIND_BULK: Duration = Duration::from_secs(8);

@@ -6,11 +6,15 @@ use sluice_raft::{Transport, Unreached};
 use tonic::Status;
 
 use crate::Channels;
+use crate::channels::Lane;
 use crate::wire::{parts, whole};
+
+/// Bytes of a request: 50 ms of 10 Mbit/s.
+const BULK: usize = 64 << 10;
 
 impl Transport for Channels {
     fn call(&self, address: &str, request: Bytes) -> BoxFuture<'static, Result<Bytes, Unreached>> {
-        let channel = self.to(address);
+        let channel = self.on(if request.len() > BULK { Lane::Bulk } else { Lane::Quick }, address);
         async move {
             let mut client = ReplicationClient::new(channel.map_err(|error| Unreached(error.to_string()))?);
             let answer = async { whole(client.call(parts(request)).await?.into_inner()).await };

@@ -26,6 +26,8 @@ pub const STREAM: &[u8] = b"stream ";
 /// Both ends send an empty frame as often, and hang up after as long a silence: what keepalives do otherwise.
 const PING: Duration = Duration::from_secs(1);
 const SILENCE: Duration = Duration::from_millis(2500);
+/// A call that was lost on the way ends after this, as its connection would at the latest.
+const UNANSWERED: Duration = Duration::from_secs(9);
 
 pub fn frames(stream: TcpStream) -> Wire {
     let codec = LengthDelimitedCodec::builder().max_frame_length(64 << 20).new_codec();
@@ -48,7 +50,9 @@ impl Transport for Wires {
         let call = async move {
             let mut wire = dial(&address, CALL).await?;
             wire.send(request).await?;
-            wire.next().await.unwrap_or_else(|| Err(io::ErrorKind::UnexpectedEof.into()))
+            timeout(UNANSWERED, wire.next())
+                .await?
+                .unwrap_or_else(|| Err(io::ErrorKind::UnexpectedEof.into()))
         };
         call.map(|answer| answer.map(|answer| answer.freeze()).map_err(|error| Unreached(error.to_string())))
             .boxed()

@@ -9,12 +9,15 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 use openraft::storage::{LogFlushed, RaftLogStorage};
-use openraft::{LogState, OptionalSend, RaftLogReader, StorageIOError};
+use openraft::{EntryPayload, LogState, OptionalSend, RaftLogReader, StorageIOError};
 
 use super::machine::StoredSnapshot;
 use super::tables::encode;
 use super::writer::{Done, Op, Writer};
 use crate::config::{Entry, LogId, SnapshotMeta, StorageError, TypeConfig, Vote};
+
+/// Bytes.
+const BATCH: usize = 4 << 20;
 
 #[derive(Default)]
 pub struct Log {
@@ -67,6 +70,18 @@ impl RaftLogReader<TypeConfig> for LogStore {
             return Ok(Vec::new());
         }
         Ok(self.lock().entries.range(bounds).map(|(_, entry)| entry.clone()).collect())
+    }
+
+    /// What goes to a follower in one call, which has only so long: the first entry, and as many more as [`BATCH`] allows.
+    async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Result<Vec<Entry>, StorageError> {
+        let (log, mut bytes) = (self.lock(), 0);
+        let fitting = log.entries.range(start..end).take_while(|(index, entry)| {
+            if let EntryPayload::Normal(command) = &entry.payload {
+                bytes += command.size();
+            }
+            **index == start || bytes <= BATCH
+        });
+        Ok(fitting.map(|(_, entry)| entry.clone()).collect())
     }
 }
 

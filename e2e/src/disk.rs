@@ -1,0 +1,43 @@
+//! Disks that run full, small ones of their own.
+
+use std::fs;
+use std::io::{self, ErrorKind};
+use std::path::PathBuf;
+
+use anyhow::Context;
+use nix::mount::{MntFlags, MsFlags, mount, umount2};
+
+/// A file system of 8 MiB at a directory, until this value goes.
+pub struct Disk(PathBuf);
+
+impl Disk {
+    pub fn at(path: PathBuf) -> anyhow::Result<Disk> {
+        fs::create_dir_all(&path)?;
+        mount(Some("tmpfs"), &path, Some("tmpfs"), MsFlags::empty(), Some("size=8m"))
+            .context("needs root")?;
+        Ok(Disk(path))
+    }
+
+    pub fn fill(&self) -> io::Result<()> {
+        match io::copy(&mut io::repeat(0), &mut fs::File::create(self.ballast())?) {
+            Err(error) if error.kind() != ErrorKind::StorageFull => Err(error),
+            _ => Ok(()),
+        }
+    }
+
+    pub fn make_room(&self) -> io::Result<()> {
+        fs::remove_file(self.ballast())
+    }
+
+    fn ballast(&self) -> PathBuf {
+        self.0.join("ballast")
+    }
+}
+
+impl Drop for Disk {
+    fn drop(&mut self) {
+        if let Err(error) = umount2(&self.0, MntFlags::MNT_DETACH) {
+            eprintln!("{} stays mounted: {error}", self.0.display());
+        }
+    }
+}

@@ -1,0 +1,73 @@
+//! What befalls the hosts of three replicas: no power, a full disk, a thin cable.
+
+use std::net::Ipv4Addr;
+use std::time::Instant;
+
+use sluice_e2e::disk::Disk;
+use sluice_e2e::fleet::Fleet;
+use sluice_e2e::process::tail;
+use sluice_e2e::traffic::Traffic;
+
+use crate::hosts::Hosts;
+use crate::probes::{self, Probes};
+use crate::{PATIENCE, finish, flow};
+
+#[test]
+fn the_edit_that_finds_the_disk_of_the_leader_full_is_decided_by_the_others() {
+    let (mut fleet, _directory) = crate::fleet("slfd", 1);
+    let mut hosts = Hosts::build(&mut fleet);
+    let disks = hosts.0.each_ref().map(|host| Disk::at(host.data.clone()).unwrap());
+    let (first, probes, traffic) = start(&mut fleet, &mut hosts);
+    let (full, _) = hosts.agree(&fleet);
+    let other = (full + 1) % 3;
+
+    disks[full].fill().unwrap();
+    fleet.asked = hosts.0[other].address;
+    let second = edit(&fleet, &first, 1, 30_000);
+    probes.assert_newest(1);
+    let replica = hosts.0[full].replica.as_mut().unwrap();
+    let (status, said) = (replica.wait(PATIENCE).unwrap(), tail(&replica.log(), 1));
+    assert!(!status.success() && said.contains("No space left on device"), "{status}: {said}");
+
+    // Its store is whole: the next edit needs its vote.
+    disks[full].make_room().unwrap();
+    hosts.start(&fleet, full);
+    hosts.agree(&fleet);
+    (hosts.0[other].replica, fleet.asked) = (None, hosts.0[full].address);
+    edit(&fleet, &second, 2, 0);
+    probes.assert_newest(2);
+    flow(&traffic);
+    finish(traffic);
+}
+
+/// A megabyte for each of two others at 4 Mbit/s, as 25 MB are at 100 Mbit/s: twice as long as they wait for a silent leader.
+#[test]
+fn what_takes_seconds_to_reach_the_others_is_agreed_on_under_one_leader() {
+    let (mut fleet, _directory) = crate::fleet("slft", 1);
+    let mut hosts = Hosts::build(&mut fleet);
+    hosts.0.iter().for_each(|host| host.cable(&fleet).carries("4mbit"));
+    let (first, probes, traffic) = start(&mut fleet, &mut hosts);
+    let (before, begun) = (hosts.agree(&fleet), Instant::now());
+    edit(&fleet, &first, 1, 200_000);
+    println!("Ready after {:?}", begun.elapsed());
+    probes.assert_newest(1);
+    assert_eq!(hosts.agree(&fleet), before, "who decides, and in which term");
+    flow(&traffic);
+    finish(traffic);
+}
+
+/// As [`crate::watch`], of the set.
+fn start(fleet: &mut Fleet, hosts: &mut Hosts) -> (String, Probes, Traffic) {
+    probes::write_objects(fleet);
+    (0..3).for_each(|host| hosts.start(fleet, host));
+    hosts.agree(fleet);
+    fleet.start_agent(0).unwrap();
+    crate::watch(fleet, "newest")
+}
+
+/// A version of the set with so many more addresses; its hash once it is Ready.
+fn edit(fleet: &Fleet, before: &str, version: u8, ballast: u32) -> String {
+    let ballast = (0..ballast).map(|number| format!("{}\n", Ipv4Addr::from(0x6440_0000 + 5 * number)));
+    fleet.write_policy("newest.txt", &(probes::list(version) + &ballast.collect::<String>())).unwrap();
+    fleet.wait_ready("newest", 1, before, 2 * PATIENCE).unwrap().hash
+}

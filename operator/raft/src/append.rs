@@ -1,0 +1,154 @@
+//! Entries on their way to one follower, however long that takes.
+//!
+//! openraft gives a call as long as a heartbeat takes and then makes it again, and while entries are due it sends no heartbeat.
+//! A large command on a slow link would never arrive, and the follower would take the leader for dead. So what was begun goes on
+//! over such calls, and heartbeats go beside it, each answered as "nothing more has arrived yet".
+
+use std::time::Duration;
+
+use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
+use tokio::time::{Instant, sleep_until};
+use tokio_util::task::AbortOnDropHandle;
+
+use crate::config::{LogId, TypeConfig, Vote};
+
+pub type Request = AppendEntriesRequest<TypeConfig>;
+/// Or why there is none.
+pub type Answer = Result<AppendEntriesResponse<u64>, String>;
+
+/// Between heartbeats beside entries. With a round trip it is within what openraft gives a call.
+const BEAT: Duration = Duration::from_millis(100);
+
+#[derive(Default)]
+pub struct Appends {
+    entries: Option<Sending>,
+    heartbeat: Option<Sending>,
+}
+
+struct Sending {
+    /// The leader, and the position before the entries.
+    from: (Vote, Option<LogId>),
+    last: Option<LogId>,
+    beat_at: Instant,
+    answer: AbortOnDropHandle<Answer>,
+}
+
+impl Appends {
+    /// May be dropped at any time: the next call goes on with what `send` has begun.
+    pub async fn append<F>(&mut self, request: Request, send: impl Fn(Request) -> F) -> Answer
+    where
+        F: Future<Output = Answer> + Send + 'static,
+    {
+        if request.entries.is_empty() {
+            return beat(&mut self.heartbeat, request, &send).await;
+        }
+        let (before, heartbeat) = (request.prev_log_id, Request { entries: Vec::new(), ..request });
+        let Sending { answer, last, beat_at, .. } = Sending::resume(&mut self.entries, request, &send);
+        let beside = async {
+            sleep_until(*beat_at).await;
+            *beat_at = Instant::now() + BEAT;
+            beat(&mut self.heartbeat, heartbeat, &send).await
+        };
+        tokio::select! {
+            biased;
+            answer = answer => {
+                let last = *last;
+                *self = Appends::default();
+                up_to(last, answer.map_err(|error| error.to_string())?)
+            }
+            // openraft knows no success up to nothing, and who has nothing has no vote.
+            answer = beside, if before.is_some() => up_to(before, answer),
+        }
+    }
+}
+
+impl Sending {
+    /// What is on its way if the request begins with that, or else the request.
+    fn resume<F>(slot: &mut Option<Sending>, request: Request, send: impl Fn(Request) -> F) -> &mut Sending
+    where
+        F: Future<Output = Answer> + Send + 'static,
+    {
+        let (from, last) =
+            ((request.vote, request.prev_log_id), request.entries.last().map(|last| last.log_id));
+        slot.take_if(|begun| begun.from != from || begun.last > last);
+        slot.get_or_insert_with(|| {
+            let answer = AbortOnDropHandle::new(tokio::spawn(send(request)));
+            Sending { from, last, beat_at: Instant::now() + BEAT, answer }
+        })
+    }
+}
+
+async fn beat<F>(slot: &mut Option<Sending>, request: Request, send: impl Fn(Request) -> F) -> Answer
+where
+    F: Future<Output = Answer> + Send + 'static,
+{
+    let answer = (&mut Sending::resume(slot, request, send).answer).await;
+    *slot = None;
+    answer.map_err(|error| error.to_string())?
+}
+
+/// A success is one of what was sent, which may be less than openraft asks about.
+fn up_to(sent: Option<LogId>, answer: Answer) -> Answer {
+    match answer {
+        Ok(AppendEntriesResponse::Success) => Ok(AppendEntriesResponse::PartialSuccess(sent)),
+        other => other,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use AppendEntriesResponse::{PartialSuccess, Success};
+    use openraft::{CommittedLeaderId, EntryPayload};
+    use tokio::time::sleep;
+
+    use super::*;
+    use crate::config::Entry;
+
+    const TRANSFER: Duration = Duration::from_millis(4_950);
+
+    fn at(index: u64) -> LogId {
+        LogId::new(CommittedLeaderId::new(1, 1), index)
+    }
+
+    fn request(before: u64, last: u64) -> Request {
+        let entry = |index| Entry { log_id: at(index), payload: EntryPayload::Blank };
+        let entries = (before + 1..=last).map(entry).collect();
+        Request {
+            vote: Vote::new_committed(1, 1),
+            prev_log_id: Some(at(before)),
+            entries,
+            leader_commit: None,
+        }
+    }
+
+    async fn slowly(request: Request) -> Answer {
+        if !request.entries.is_empty() {
+            sleep(TRANSFER).await;
+        }
+        Ok(Success)
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_transfer_goes_on_while_the_log_grows_and_counts_for_what_it_carried() {
+        let (mut appends, begun) = (Appends::default(), Instant::now());
+        for last in 5..54 {
+            assert_eq!(appends.append(request(4, last), slowly).await, Ok(PartialSuccess(Some(at(4)))));
+            assert_eq!(appends.append(request(4, 4), slowly).await, Ok(Success));
+        }
+        assert_eq!(appends.append(request(4, 54), slowly).await, Ok(PartialSuccess(Some(at(5)))));
+        assert_eq!(begun.elapsed(), TRANSFER);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_answer_to_other_entries_does_not_count() {
+        for (before, last) in [(3, 6), (4, 5)] {
+            let mut appends = Appends::default();
+            appends.append(request(4, 6), slowly).await.unwrap();
+            sleep(TRANSFER).await;
+            assert_eq!(
+                appends.append(request(before, last), slowly).await,
+                Ok(PartialSuccess(Some(at(before))))
+            );
+        }
+    }
+}
