@@ -54,6 +54,12 @@ impl Hosts {
         agreed.unwrap()
     }
 
+    /// The host that the first agent of the fleet has a connection to, as its kernel says.
+    pub fn dialled(&self, fleet: &Fleet) -> Option<usize> {
+        let sockets = fleet.edges[0].netns.command("ss").args(["-Htn", "state", "established"]).output();
+        self.named_in(&String::from_utf8(sockets.unwrap().stdout).unwrap())
+    }
+
     fn named_in(&self, text: &str) -> Option<usize> {
         self.0.iter().position(|host| text.contains(&host.address.to_string()))
     }

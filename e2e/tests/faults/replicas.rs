@@ -1,16 +1,51 @@
 //! What befalls the hosts of three replicas: no power, a full disk, a thin cable.
 
 use std::net::Ipv4Addr;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use sluice_e2e::disk::Disk;
 use sluice_e2e::fleet::Fleet;
-use sluice_e2e::process::tail;
+use sluice_e2e::process::{eventually, tail};
 use sluice_e2e::traffic::Traffic;
 
 use crate::hosts::Hosts;
 use crate::probes::{self, Probes};
+use crate::wire::{ALL, NONE};
 use crate::{PATIENCE, finish, flow};
+
+/// Nobody closes a connection: it has to be noticed.
+#[test]
+fn an_agent_whose_replica_loses_its_power_is_on_another_within_three_seconds() {
+    let (mut fleet, _directory) = crate::fleet("slfh", 1);
+    let mut hosts = Hosts::build(&mut fleet);
+    let cables = hosts.0.each_ref().map(|host| host.cable(&fleet));
+    let (mut hash, probes, traffic) = start(&mut fleet, &mut hosts);
+    let mut times = Vec::new();
+    for version in 1..=3 {
+        let lost = eventually(PATIENCE, || Ok(hosts.dialled(&fleet))).unwrap();
+        cables[lost].loses(ALL);
+        let begun = Instant::now();
+        hosts.0[lost].replica = None;
+        let next = eventually(PATIENCE, || Ok(hosts.dialled(&fleet).filter(|host| *host != lost))).unwrap();
+        times.push(begun.elapsed());
+
+        fleet.asked = hosts.0[next].address;
+        hash = edit(&fleet, &hash, version, 0);
+        probes.assert_newest(version);
+        cables[lost].loses(NONE);
+        hosts.start(&fleet, lost);
+        hosts.agree(&fleet);
+        // One that lost a stream so young suspects its network, and has more patience with the next.
+        fleet.edges[0].agent = None;
+        fleet.start_agent(0).unwrap();
+        hash = edit(&fleet, &hash, 10 + version, 0);
+    }
+    times.sort();
+    println!("on another replica after {times:?}");
+    assert!(times[1] < Duration::from_secs(3), "the median of {times:?}");
+    flow(&traffic);
+    finish(traffic);
+}
 
 #[test]
 fn the_edit_that_finds_the_disk_of_the_leader_full_is_decided_by_the_others() {

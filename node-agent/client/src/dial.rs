@@ -1,14 +1,19 @@
 //! From the operator's name to a channel.
 
 use std::net::SocketAddr;
+use std::sync::mpsc;
 use std::time::Duration;
 
 use hyper_util::client::legacy::connect::HttpConnector;
+use hyper_util::rt::TokioIo;
 use sluice_proto::OPERATOR_NAME;
 use sluice_seal::Trust;
+use socket2::SockRef;
+use tokio::net::TcpStream;
 use tonic::transport::{Certificate, Channel, ClientTlsConfig, Endpoint};
+use tower::ServiceExt;
 
-use crate::{ClientError, Config, Identity};
+use crate::{ClientError, Config, Identity, Pace};
 
 /// A process that does not answer any more counts as gone after both. It is heard more often than that, so that nothing is
 /// asked of one that is well.
@@ -48,14 +53,13 @@ pub(crate) async fn connect(
             tls.identity(tonic::transport::Identity::from_pem(&identity.certificate, &identity.private_key));
     }
     let failed = |source| ClientError::Connect { endpoint: endpoint.to_string(), source };
-    let mut tcp = HttpConnector::new();
-    tcp.enforce_http(false);
-    tcp.set_nodelay(true);
-    tcp.set_connect_timeout(Some(config.pace.connect));
-    tcp.set_keepalive(Some(PROBE));
-    tcp.set_keepalive_interval(Some(PROBE));
-    tcp.set_tcp_user_timeout(Some(config.pace.unheard));
-    Endpoint::from_shared(format!("https://{endpoint}"))
+    let (opened, socket) = mpsc::channel();
+    let tcp = connector(&config.pace).map_response(move |stream: TokioIo<TcpStream>| {
+        // Nobody waits for one that the channel opens later, by itself.
+        _ = opened.send(SockRef::from(stream.inner()).try_clone());
+        stream
+    });
+    let channel = Endpoint::from_shared(format!("https://{endpoint}"))
         .and_then(|endpoint| endpoint.tls_config(tls))
         .map_err(failed)?
         .connect_timeout(config.pace.connect + config.pace.handshake)
@@ -64,7 +68,25 @@ pub(crate) async fn connect(
         .keep_alive_while_idle(true)
         .connect_with_connector(tcp)
         .await
-        .map_err(failed)
+        .map_err(failed)?;
+    // The kernel counts from the first thing that is not acknowledged, and on a stream that is sent up to a probe's time after
+    // the host fell silent.
+    let left = config.pace.unheard.saturating_sub(PROBE).max(PROBE);
+    if let Err(error) = socket.try_iter().try_for_each(|socket| socket?.set_tcp_user_timeout(Some(left))) {
+        tracing::debug!(%error, "the loss of this operator's host will be noticed a second later");
+    }
+    Ok(channel)
+}
+
+fn connector(pace: &Pace) -> HttpConnector {
+    let mut tcp = HttpConnector::new();
+    tcp.enforce_http(false);
+    tcp.set_nodelay(true);
+    tcp.set_connect_timeout(Some(pace.connect));
+    tcp.set_keepalive(Some(PROBE));
+    tcp.set_keepalive_interval(Some(PROBE));
+    tcp.set_tcp_user_timeout(Some(pace.unheard));
+    tcp
 }
 
 /// Whose signature on plans counts: the same authority's.

@@ -53,7 +53,10 @@ pub async fn run(config: Config, vault: Arc<dyn Vault>, ports: Ports) -> Result<
             Ok(Ending::GoAway(go_away)) => sleep(client.told_to_go(go_away)).await,
             Err(ClientError::Ended) => return Err(ClientError::Ended),
             Err(error) => {
-                let pause = client.failed(&error, backoff.next(&mut rand::rng()));
+                // Agents notice a lost host each at a moment of its own, and have waited long enough by then.
+                let is_lost = heard && error.is_timeout();
+                let pause = if is_lost { Duration::ZERO } else { backoff.next(&mut rand::rng()) };
+                client.failed(&error, pause);
                 if wait(&client.ports.network, pause, pace.backoff.0).await {
                     backoff.reset();
                 }
@@ -143,14 +146,13 @@ impl Client {
         least + rand::rng().random_range(Duration::ZERO..=self.config.pace.backoff.0)
     }
 
-    fn failed(&mut self, error: &ClientError, pause: Duration) -> Duration {
+    fn failed(&mut self, error: &ClientError, pause: Duration) {
         tracing::warn!(%error, retry_ms = pause.as_millis() as u64, "no connection to the operator");
         self.ports.link.send_replace(LinkState::Waiting(error.to_string()));
         // A token that is refused says nothing of the certificate.
         if matches!(error, ClientError::Stream(_)) && error.is_unauthenticated() {
             self.papers.refuse();
         }
-        pause
     }
 }
 
