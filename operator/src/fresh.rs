@@ -39,14 +39,14 @@ impl Fresh {
         let mut patience = pin!(sleep(PATIENCE));
         let mut is_patient = true;
         loop {
-            if !self.hand_on() && !is_patient {
-                let known = self.source.borrow().without_objects();
-                self.sender.send_replace(Arc::new(known));
-            }
             tokio::select! {
                 Ok(()) = self.source.changed() => {}
                 () = &mut patience, if is_patient => is_patient = false,
                 else => std::future::pending().await,
+            }
+            if !self.hand_on() && !is_patient {
+                let known = self.source.borrow().without_objects();
+                self.sender.send_replace(Arc::new(known));
             }
         }
     }
