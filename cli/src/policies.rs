@@ -44,7 +44,7 @@ pub fn read(args: &PolicyFiles) -> anyhow::Result<Policies> {
                     first.display()
                 ));
             }
-            let held = Held::admit(None, &key, &object);
+            let held = Held::admit(None, 0, &key, &object);
             problems.extend(held.refusals.iter().map(|refusal| format!("{}: {refusal}", file.display())));
             match held.good {
                 Some(Policy::Filter(filter)) => policies.filters.push(filter),

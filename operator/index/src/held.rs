@@ -72,10 +72,11 @@ pub(crate) enum Planned {
 }
 
 impl Held {
-    /// Looks at a new version of an object. A refused one leaves the last good version in force.
-    pub fn admit(previous: Option<Held>, key: &ObjectKey, object: &Object) -> Held {
+    /// Looks at a new version of an object. A refused one leaves the last good version in force. `deleted` is the last
+    /// generation of an object that had its name and its uid, or 0.
+    pub fn admit(previous: Option<Held>, deleted: i64, key: &ObjectKey, object: &Object) -> Held {
         let spec = Hash::of(&spec_bytes(object));
-        let (uid, generation) = identity(previous.as_ref(), key, object, spec);
+        let (uid, generation) = identity(previous.as_ref(), deleted, key, object, spec);
         let replaced = previous.as_ref().filter(|held| held.uid != uid).and_then(Held::settled);
         let replaced = replaced.and_then(|former| Rolling::in_place_of(former, &uid));
         // An object that was deleted and made anew under the same name has nothing else to fall back on.
@@ -180,18 +181,27 @@ fn admitted(object: &Object, uid: &str, generation: i64) -> Result<Policy, Vec<S
 
 /// An API server numbers its objects; a directory does not, so the uid follows from the name and the generation is
 /// counted whenever the spec changes.
-fn identity(previous: Option<&Held>, key: &ObjectKey, object: &Object, spec: Hash) -> (String, i64) {
+fn identity(
+    previous: Option<&Held>,
+    deleted: i64,
+    key: &ObjectKey,
+    object: &Object,
+    spec: Hash,
+) -> (String, i64) {
     let ObjectMeta { uid, generation, .. } = metadata(object);
     if let (Some(uid), Some(generation)) = (uid, *generation) {
         return (uid.clone(), generation);
     }
-    let uid = Hash::of(key.to_string().as_bytes()).to_hex()[..32].to_owned();
     let generation = match previous {
         Some(held) if held.spec == spec => held.generation,
         Some(held) => held.generation + 1,
-        None => 1,
+        None => deleted + 1,
     };
-    (uid, generation)
+    (uid_by_name(key), generation)
+}
+
+pub(crate) fn uid_by_name(key: &ObjectKey) -> String {
+    Hash::of(key.to_string().as_bytes()).to_hex()[..32].to_owned()
 }
 
 fn metadata(object: &Object) -> &ObjectMeta {

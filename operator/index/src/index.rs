@@ -90,7 +90,8 @@ impl Index {
             let seen =
                 self.desired.objects.get(key).is_some_and(|old| Arc::ptr_eq(old, object) || old == object);
             if !seen {
-                let held = Held::admit(self.state.held.remove(key), key, object).came_with(this);
+                let (previous, deleted) = (self.state.held.remove(key), self.state.take_deleted(key));
+                let held = Held::admit(previous, deleted, key, object).came_with(this);
                 self.state.held.insert(key.clone(), held);
             }
         }
@@ -135,7 +136,7 @@ impl Index {
             self.let_go(&self.desired.clone());
         }
         let before = self.state.held.len();
-        self.state.held.retain(|_, held| !held.gone || !held.leaves_in_waves());
+        self.state.retain(|_, held| !held.gone || !held.leaves_in_waves());
         confirmed || self.state.held.len() < before
     }
 
@@ -229,7 +230,7 @@ impl Index {
         }
         let used = sets::in_use(&self.state.held);
         let set = Kind::XdpAddressSet.name();
-        self.state.held.retain(|key, held| !held.gone || key.kind != set || used.contains(&key.name));
+        self.state.retain(|key, held| !held.gone || key.kind != set || used.contains(&key.name));
         self.resolve();
     }
 
@@ -305,9 +306,9 @@ impl Index {
     /// waves outlives it until the last.
     fn let_go(&mut self, desired: &Desired) {
         let set = Kind::XdpAddressSet.name();
-        self.state.held.retain(|key, held| desired.names(key) || key.kind == set || held.leaves_in_waves());
+        self.state.retain(|key, held| desired.names(key) || key.kind == set || held.leaves_in_waves());
         let used = sets::in_use(&self.state.held);
-        self.state.held.retain(|key, held| {
+        self.state.retain(|key, held| {
             held.gone = !desired.names(key);
             !held.gone || key.kind != set || used.contains(&key.name)
         });

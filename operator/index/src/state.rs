@@ -7,8 +7,11 @@ use serde::{Deserialize, Serialize};
 use sluice_plan::Fleet;
 
 use crate::desired::ObjectKey;
-use crate::held::Held;
+use crate::held::{Held, uid_by_name};
 use crate::node::Node;
+
+/// Deleted objects that are remembered.
+const DELETED: usize = 1_000;
 
 /// What a restarted operator needs to serve the last good version before its source has spoken.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -25,6 +28,26 @@ pub struct IndexState {
     pub pods: BTreeMap<IpAddr, String>,
     /// A source that lost more than half of its objects at once; they stay in force until it is confirmed.
     pub mass_deletion: Option<usize>,
+    /// The last generations of objects that left a directory, the oldest first. One that is written again has the same uid, and
+    /// counts on from there: a node that still enforces the old one must not pass for one that has the new.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    deleted: Vec<(ObjectKey, i64)>,
+}
+
+impl IndexState {
+    /// Lets go of all other objects.
+    pub(crate) fn retain(&mut self, mut stays: impl FnMut(&ObjectKey, &mut Held) -> bool) {
+        let gone = self.held.extract_if(.., |key, held| !stays(key, held));
+        let counted = gone.filter(|(key, held)| held.uid == uid_by_name(key));
+        self.deleted.extend(counted.map(|(key, held)| (key, held.generation)));
+        self.deleted.drain(..self.deleted.len().saturating_sub(DELETED));
+    }
+
+    /// The generation that an object had when it was deleted, or 0.
+    pub(crate) fn take_deleted(&mut self, key: &ObjectKey) -> i64 {
+        let found = self.deleted.iter().position(|(deleted, _)| deleted == key);
+        found.map_or(0, |at| self.deleted.remove(at).1)
+    }
 }
 
 /// JSON has no keys but strings, so the map of objects is stored as a list.

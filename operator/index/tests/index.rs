@@ -42,6 +42,19 @@ fn a_generation_counts_changes_of_the_spec_only_and_survives_a_restart() {
 }
 
 #[test]
+fn a_file_that_is_written_again_has_no_generation_that_a_node_may_still_enforce() {
+    let mut index = Index::default();
+    for (generation, cidr) in (1..).zip(["192.0.2.0/24", "198.51.100.0/24", "203.0.113.0/24"]) {
+        index.update(desired([filter("edge", cidr)]));
+        assert_eq!(held(&index, "edge").generation, generation);
+        index.update(desired([]));
+        assert!(index.state().held.is_empty());
+        let stored = serde_json::to_value(index.state()).expect("plain data");
+        index = Index::restore(serde_json::from_value(stored).expect("as it was stored"));
+    }
+}
+
+#[test]
 fn a_policy_that_was_stored_before_a_field_was_known_is_still_known() {
     let mut index = Index::default();
     index.update(desired([filter("edge", "192.0.2.0/24")]));

@@ -30,7 +30,7 @@ impl Index {
             held.rolling = rolling;
         }
         let set = Kind::XdpAddressSet.name();
-        self.state.held.retain(|key, held| key.kind == set || !held.has_left());
+        self.state.retain(|key, held| key.kind == set || !held.has_left());
     }
 
     /// Nodes have had filters from a store that was lost: one of which this store knows no version before counts as being on
