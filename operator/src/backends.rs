@@ -43,7 +43,8 @@ pub fn recall(book: &mut Book, agreed: &State) {
 
 /// Once a node has a plan without a check it has ended that: what it found is no word on one that begins later.
 pub fn forget_ended(book: &mut Book, planned: &Planned, name: &str) {
-    let confirmed = book.nodes().get(name).and_then(|node| node.plan).map(|(hash, _)| hash);
+    let Some(node) = book.nodes().get(name).filter(|node| !node.backends.is_empty()) else { return };
+    let confirmed = node.plan.map(|(hash, _)| hash);
     let balances = planned.shortfalls.get(name).is_none_or(|shortfall| shortfall.balances);
     if confirmed.is_none() || confirmed != planned.hash_of(name) || !balances {
         return;

@@ -37,7 +37,12 @@ impl Meant {
 fn policies(planned: &Planned) -> BTreeMap<String, Arc<[Expected]>> {
     let mut policies: BTreeMap<&str, Vec<Expected>> = BTreeMap::new();
     for class in planned.snapshot.classes.values() {
-        let names: Vec<Arc<str>> = class.nodes.iter().map(|node| node.as_str().into()).collect();
+        let member = |node: &String| {
+            // A node without any plan yet has nothing that it could confirm.
+            let plan = planned.hash_of(node).unwrap_or_default();
+            (Arc::<str>::from(node.as_str()), plan, planned.shortfalls.get(node))
+        };
+        let members: Vec<_> = class.nodes.iter().map(member).collect();
         let filters = class.filters.iter().map(|filter| (&filter.object, false));
         let balancers = class.balancers.iter().filter(|chosen| chosen.balances);
         let balancers = balancers.map(|chosen| (&chosen.balancer.object, true));
@@ -45,12 +50,11 @@ fn policies(planned: &Planned) -> BTreeMap<String, Arc<[Expected]>> {
             let withheld = |lacks: &Shortfall| {
                 if is_balancer { lacks.of_balancer(&object.uid) } else { lacks.of(&object.uid) }
             };
-            let nodes = class.nodes.iter().zip(&names).map(|(node, name)| Expected {
-                node: name.clone(),
-                // A node without any plan yet has nothing that it could confirm.
-                plan: planned.hash_of(node).unwrap_or_default(),
+            let nodes = members.iter().map(|(node, plan, lacks)| Expected {
+                node: node.clone(),
+                plan: *plan,
                 generation: Some(object.generation),
-                withheld: planned.shortfalls.get(node).and_then(withheld).map(Box::new),
+                withheld: lacks.and_then(withheld).map(Box::new),
             });
             policies.entry(&object.uid).or_default().extend(nodes);
         }

@@ -181,7 +181,9 @@ async fn follow(
     let (node, mut joining) = (holder.node.as_str(), Some(joining));
     let mut state = shared.state.clone();
     let age = sleep_until(Instant::now() + shared.limits.jittered_age());
-    tokio::pin!(age);
+    // Once: to begin and to end waiting takes a lock that all streams share.
+    let drain = shared.drain.cancelled();
+    tokio::pin!(age, drain);
     let mut answer_due = Instant::now();
     let mut asking = shared.drops.asking(node);
     let mut again = shared.again.clone();
@@ -201,7 +203,7 @@ async fn follow(
         }
         tokio::select! {
             biased;
-            () = shared.drain.cancelled() => return Err(End::Away("the operator restarts")),
+            () = &mut drain => return Err(End::Away("the operator restarts")),
             () = session.superseded.cancelled() => return Err(End::Away(NEWER)),
             said = incoming.try_next() => {
                 // What it takes to hear is not kept while nothing is said.

@@ -150,7 +150,7 @@ fn select(
     let (mut class, mut text) = (Class::default(), String::new());
     for (filter, is_former) in filters.iter().filter_map(|versions| versions.on(known, now)) {
         let version = if is_former { " former" } else { "" };
-        text.push_str(&format!("filter {}{version}\n", filter.object.uid));
+        text.extend(["filter ", &filter.object.uid, version, "\n"]);
         class.filters.push(filter.clone());
     }
     for balancer in balancers {
