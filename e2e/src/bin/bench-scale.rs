@@ -6,6 +6,7 @@ use std::time::Duration;
 use clap::Parser;
 use sluice_e2e::scale::{Options, measure};
 use tikv_jemallocator::Jemalloc;
+use tokio::runtime::Builder;
 
 /// Where each agent has a machine of its own, nobody waits for the memory of thousands of others.
 #[global_allocator]
@@ -41,13 +42,14 @@ struct Arguments {
     write: Option<PathBuf>,
 }
 
-#[tokio::main]
-async fn main() -> anyhow::Result<()> {
+fn main() -> anyhow::Result<()> {
     let Arguments { agents, classes, policies, set_prefixes, edits, steady, replicated, json, write } =
         Arguments::parse();
     let steady = Duration::from_secs(steady);
     let options = Options { agents, classes, policies, set_prefixes, edits, steady, replicated };
-    let report = measure(&options).await?;
+    // No simulated agent waits for a disk: a thread for each that reads a file would only take the cores from the operator.
+    let runtime = Builder::new_multi_thread().enable_all().max_blocking_threads(2).build()?;
+    let report = runtime.block_on(measure(&options))?;
     if let Some(documentation) = &write {
         report.write(documentation)?;
     }

@@ -80,6 +80,9 @@ impl Scene {
     async fn stage(&mut self, options: &Options) -> anyhow::Result<Stage> {
         let (join, join_cpu) = self.programmed_from_nothing().await?;
         eprintln!("  joined after {:.2} s", join.last());
+        // To close thousands of connections is no part of a start.
+        self.fleet.stop();
+        sleep(AFTERMATH).await;
         let (cold, cold_cpu) = self.programmed_from_nothing().await?;
         eprintln!("  started anew after {:.2} s", cold.last());
         let restart = self.restart().await?;
