@@ -149,6 +149,10 @@ pub fn api_server_killed(cluster: &Cluster, floods: &Floods) {
     cluster.script("control-plane.sh", &["start", "kube-apiserver"]).unwrap();
     // It answers before it knows its custom resources again.
     let before = cluster.wait_for("xdpfilter", "edge", PATIENCE, |_| true).unwrap();
+    // Their watches come back one by one, after up to a minute: what follows would wait for them, not for Sluice.
+    for order in ["stop", "start"] {
+        cluster.script("control-plane.sh", &[order, "kube-controller-manager", "kube-scheduler"]).unwrap();
+    }
     let patch = r#"[{"op":"replace","path":"/spec/rules/4/match/destinationPorts","value":["1-21"]}]"#;
     cluster.kubectl(&["patch", "xdpfilter", "edge", "--type=json", "-p", patch]).unwrap();
     let changed = |object: &Value| {

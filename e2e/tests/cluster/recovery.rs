@@ -52,7 +52,9 @@ fn all_are_there(cluster: &Cluster, terminal: &Terminal<'_>) -> String {
         Ok(((states("decides"), states("follows")) == (1, 2)).then_some(()))
     };
     let found = eventually(JOINED, complete);
-    found.unwrap_or_else(|_| panic!("{last}\n{}", cluster.last_words()));
+    // Why a pod has no node, its log cannot say.
+    let placing = || cluster.kubectl(&["get", "pv,pvc,events", "-n", NAMESPACE]).unwrap_or_default();
+    found.unwrap_or_else(|_| panic!("{last}\n{}\n{}", placing(), cluster.last_words()));
     last
 }
 
