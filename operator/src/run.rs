@@ -275,7 +275,8 @@ async fn directory_ports(path: &Path, args: &RunArgs) -> anyhow::Result<Ports> {
 }
 
 async fn cluster_ports(args: &RunArgs) -> anyhow::Result<Ports> {
-    let client = Client::try_default().await.context("no cluster: run in a pod, or set KUBECONFIG")?;
+    let config = kube::Config::infer().await.context("no cluster: run in a pod, or set KUBECONFIG")?;
+    let (client, watching) = (Client::try_from(config.clone())?, kubernetes::watching_client(config)?);
     let authority = match &args.ca_dir {
         Some(directory) => {
             let read = |name: &str| {
@@ -289,13 +290,13 @@ async fn cluster_ports(args: &RunArgs) -> anyhow::Result<Ports> {
     let (given, ask) =
         (Given { fleet: fleet(args)?, agents_on: args.agents_on.clone() }, watch::Sender::default());
     Ok(Ports {
-        desired: kubernetes::watch_cluster(client.clone(), given, &ask.subscribe()),
+        desired: kubernetes::watch_cluster(watching.clone(), given, &ask.subscribe()),
         ask,
         authority: Arc::new(authority),
         joining: Joining::Reviewed(ReviewedTokens::new(client.clone(), &args.namespace)),
         gate: Gate::AccessReview(client.clone()),
-        writer: Writer::Kubernetes(Box::new(KubernetesWriter::new(client.clone()))),
-        tainted: args.readiness_taint.then_some(client),
+        writer: Writer::Kubernetes(Box::new(KubernetesWriter::new(client))),
+        tainted: args.readiness_taint.then_some(watching),
     })
 }
 

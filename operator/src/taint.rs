@@ -19,7 +19,7 @@ use kube::{Client, ResourceExt};
 use serde_json::json;
 use sluice_plan::Hash;
 use sluice_proto::v1::VerdictStage;
-use sluice_source::kubernetes::{events, never};
+use sluice_source::kubernetes::{events, never, short_watches};
 use sluice_status::NodeState;
 use tokio::sync::watch;
 use tokio::time::{MissedTickBehavior, interval, timeout};
@@ -57,7 +57,7 @@ pub async fn keep(client: Client, view: watch::Receiver<Arc<View>>) -> Infallibl
     let api: Api<Node> = Api::all(client);
     let (store, writer) = reflector::store();
     let nodes = api.clone();
-    let watched = events(move || watcher(nodes.clone(), watcher::Config::default()), never());
+    let watched = events(move || watcher(nodes.clone(), short_watches()), never());
     let mut watched = pin!(watched.modify(slim).reflect(writer));
     let mut rounds = interval(ROUND);
     rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);

@@ -31,6 +31,8 @@ const AFTER: u64 = 2_000;
 const PORT: u16 = 20_000;
 const VERSIONS: u16 = 10;
 const UNANSWERED: Duration = Duration::from_millis(200);
+/// How long a watch may be dead before the operator knows, as docs/operate.md says.
+const UNNOTICED: Duration = Duration::from_secs(35);
 
 #[test]
 fn whatever_befalls_the_api_server_no_packet_and_no_edit_is_lost() {
@@ -40,6 +42,7 @@ fn whatever_befalls_the_api_server_no_packet_and_no_edit_is_lost() {
     let mut site = it_is_away(site);
     it_comes_back_older(&mut site);
     its_store_is_slow(&site);
+    its_host_is_lost(&site);
     site.finish();
 }
 
@@ -53,7 +56,7 @@ fn watches_are_cut_off(site: &Site) {
 /// While the operator does not see the server an object changes and one goes; what it would ask for later is forgotten.
 fn what_it_knew_has_expired(site: &Site) {
     site.server.cluster.apply(&filter("passing", 9)).unwrap();
-    site.wait_for_ports(&[1, 9]);
+    site.wait_for_ports(&[1, 9], PATIENCE);
     let list = site.server.kubectl(&["get", "--raw", FILTERS]);
     let known = serde_json::from_str::<Value>(&list).unwrap()["metadata"]["resourceVersion"].clone();
     site.wire.close();
@@ -120,6 +123,16 @@ fn its_store_is_slow(site: &Site) {
     slow.join().unwrap();
 }
 
+/// No connection ends, and another host answers the next ones.
+fn its_host_is_lost(site: &Site) {
+    site.wire.silence();
+    site.edit(9);
+    let begun = Instant::now();
+    site.wait_for_ports(&[9], UNNOTICED + PATIENCE);
+    println!("the API server's host lost → an edit is enforced: {:.1?}", begun.elapsed());
+    site.wait_for(9);
+}
+
 struct Site {
     server: Server,
     fleet: Fleet,
@@ -167,13 +180,13 @@ impl Site {
 
     /// Until this version is what the kernel enforces, its status says so of this generation, and traffic went on.
     fn wait_for(&self, version: u16) {
-        self.wait_for_ports(&[version]);
+        self.wait_for_ports(&[version], PATIENCE);
         wait_until_ready(&self.server, &self.fleet);
         self.flow();
     }
 
-    fn wait_for_ports(&self, versions: &[u16]) {
-        let waited = eventually(PATIENCE, || Ok((self.dropped() == ports(versions)).then_some(())));
+    fn wait_for_ports(&self, versions: &[u16], patience: Duration) {
+        let waited = eventually(patience, || Ok((self.dropped() == ports(versions)).then_some(())));
         waited.unwrap_or_else(|error| {
             panic!("{versions:?}: {error:#}: {:?}\n{}", self.dropped(), self.operator.log())
         });

@@ -1,6 +1,6 @@
-//! The operator's way to the API server: it can be cut, closed and opened.
+//! The operator's way to the API server: it can be cut, silenced, closed and opened.
 
-use std::io::{Read, Write, copy};
+use std::io::{Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
 use std::os::unix::net::UnixStream;
 use std::path::PathBuf;
@@ -14,7 +14,12 @@ use sluice_e2e::netns::Netns;
 #[derive(Clone, Default)]
 pub struct Wire {
     is_closed: Arc<AtomicBool>,
-    connections: Arc<Mutex<Vec<TcpStream>>>,
+    connections: Arc<Mutex<Vec<Connection>>>,
+}
+
+struct Connection {
+    operator: TcpStream,
+    is_silent: Arc<AtomicBool>,
 }
 
 impl Wire {
@@ -36,7 +41,14 @@ impl Wire {
     /// Ends the connections of this moment.
     pub fn cut(&self) {
         for connection in self.connections.lock().unwrap().drain(..) {
-            _ = connection.shutdown(Shutdown::Both);
+            _ = connection.operator.shutdown(Shutdown::Both);
+        }
+    }
+
+    /// The connections of this moment carry nothing any more, and neither end is told.
+    pub fn silence(&self) {
+        for connection in self.connections.lock().unwrap().iter() {
+            connection.is_silent.store(true, Ordering::SeqCst);
         }
     }
 
@@ -54,16 +66,35 @@ impl Wire {
             return;
         }
         let Ok(server) = UnixStream::connect(socket) else { return };
-        self.connections.lock().unwrap().push(operator.try_clone().unwrap());
+        let is_silent = Arc::new(AtomicBool::new(false));
+        let (up, down) = (is_silent.clone(), is_silent.clone());
+        self.connections
+            .lock()
+            .unwrap()
+            .push(Connection { operator: operator.try_clone().unwrap(), is_silent });
         let (from, to) = (operator.try_clone().unwrap(), server.try_clone().unwrap());
         let (ends, closes) = (server.try_clone().unwrap(), operator.try_clone().unwrap());
-        thread::spawn(move || one_way(from, to, || ends.shutdown(Shutdown::Both)));
-        thread::spawn(move || one_way(server, operator, || closes.shutdown(Shutdown::Both)));
+        thread::spawn(move || one_way(from, to, &up, || ends.shutdown(Shutdown::Both)));
+        thread::spawn(move || one_way(server, operator, &down, || closes.shutdown(Shutdown::Both)));
     }
 }
 
 /// Until one end goes, which the other is told.
-fn one_way(mut from: impl Read, mut to: impl Write, end: impl FnOnce() -> std::io::Result<()>) {
-    _ = copy(&mut from, &mut to);
+fn one_way(
+    mut from: impl Read,
+    mut to: impl Write,
+    is_silent: &AtomicBool,
+    end: impl FnOnce() -> std::io::Result<()>,
+) {
+    let mut buffer = [0; 8192];
+    loop {
+        let length = from.read(&mut buffer).unwrap_or(0);
+        if is_silent.load(Ordering::SeqCst) {
+            return;
+        }
+        if length == 0 || to.write_all(&buffer[..length]).is_err() {
+            break;
+        }
+    }
     _ = end();
 }

@@ -11,7 +11,6 @@ use k8s_openapi::api::discovery::v1::EndpointSlice;
 use kube::api::{Api, PartialObjectMeta};
 use kube::core::DeserializeGuard;
 use kube::runtime::reflector::Store;
-use kube::runtime::watcher;
 use kube::{Client, Resource, ResourceExt};
 use sluice_crds::{ConfigMapList, Kind, XdpAddressSet, XdpFilter, XdpLoadBalancer};
 use sluice_index::{Desired, NodeObject, Object, ObjectKey, Problem};
@@ -21,11 +20,13 @@ use sluice_sets::ListState;
 use tokio::sync::{mpsc, watch};
 use tokio::time::timeout;
 
+pub use self::client::{short_watches, watching_client};
 use self::config_maps::ConfigMaps;
 pub use self::follow::{events, never};
 use self::follow::{reflect, reflect_anew};
 use crate::gather::gather;
 
+mod client;
 mod config_maps;
 mod follow;
 mod pods;
@@ -60,15 +61,15 @@ pub struct Given {
     pub agents_on: Option<BTreeMap<String, String>>,
 }
 
-/// Follows the API until the receiver is gone. What is published is `synced` once each kind was listed. Each number that is `asked`
-/// with has the policies listed anew.
+/// Follows the API, with a [`watching_client`], until the receiver is gone. What is published is `synced` once each kind was listed.
+/// Each number that is `asked` with has the policies listed anew.
 pub fn watch_cluster(
     client: Client,
     given: Given,
     asked: &watch::Receiver<u64>,
 ) -> watch::Receiver<Arc<Desired>> {
     let (changed, changes) = mpsc::channel(1);
-    let all = watcher::Config::default;
+    let all = short_watches;
     let (filters, filters_listed) =
         reflect_anew(Api::all(client.clone()), all(), changed.clone(), asked.clone());
     let (balancers, balancers_listed) =

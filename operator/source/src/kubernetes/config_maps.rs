@@ -17,6 +17,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 
 use super::follow::events;
+use super::short_watches;
 
 /// Namespace and name.
 type Name = (String, String);
@@ -140,7 +141,7 @@ fn follow(
     // One that is followed from now on takes nothing back of what the others were read for.
     let listed = Arc::new(AtomicU64::new(*asked.borrow()));
     let (note, request) = (listed.clone(), asked.clone());
-    let config = watcher::Config::default().fields(&format!("metadata.name={name}"));
+    let config = short_watches().fields(&format!("metadata.name={name}"));
     let api: Api<ConfigMap> = Api::namespaced(client, namespace);
     let mut stream = Box::pin(events(move || watch_objects(api.clone(), config.clone()), asked));
     let task = tokio::spawn(async move {

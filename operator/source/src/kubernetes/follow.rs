@@ -16,11 +16,13 @@ use serde::de::DeserializeOwned;
 use tokio::sync::{mpsc, watch};
 use tokio::time::sleep;
 
+use super::short_watches;
+
 /// An API server that restarts is back in seconds, and one operator is no herd: after an error it is asked again this soon,
 /// and while it does not answer at most this much later.
 const SOON: Duration = Duration::from_millis(200);
 const LATER: Duration = Duration::from_secs(3);
-/// For a page of a list. The client has no limit of its own, and may have asked a server that is gone.
+/// For a page of a list. The client's limit ends with the head of an answer, and the server may be gone after that.
 const PAGE: Duration = Duration::from_secs(30);
 
 /// What can be followed.
@@ -71,7 +73,7 @@ pub fn observe<K: Followed + 'static>(
     take: impl FnMut(Event<K>) -> bool + Send + 'static,
     changed: mpsc::Sender<()>,
 ) {
-    let stream = events(move || watcher(api.clone(), watcher::Config::default()), never());
+    let stream = events(move || watcher(api.clone(), short_watches()), never());
     tokio::spawn(drive(stream, take, changed));
 }
 

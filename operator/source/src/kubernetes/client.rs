@@ -1,0 +1,71 @@
+//! The way to the API server for watches. Nobody waits for what a watch says, so one that is dead looks like a quiet cluster:
+//! each step of it has a limit.
+
+use std::time::Duration;
+
+use http::header::{CONNECTION, HeaderValue};
+use kube::client::ClientBuilder;
+use kube::runtime::watcher;
+use kube::{Client, Config};
+use tower::timeout::TimeoutLayer;
+
+/// For the head of an answer, with the client's own retries. A busy API server keeps a request in its queue for half of this.
+const ANSWER: Duration = Duration::from_secs(30);
+/// After so many seconds the server ends a watch, and the next goes on from there; five later the watcher gives up on it.
+const WATCH_SECONDS: u32 = 30;
+
+/// A client with a new connection for each request. Watches begin anew at the moment when connections end: one that was kept is
+/// likely dead then, and a request that is handed to it while it closes may get neither answer nor error.
+///
+/// # Errors
+/// Certificates or credentials of the configuration cannot be used.
+pub fn watching_client(mut config: Config) -> Result<Client, kube::Error> {
+    config.headers.push((CONNECTION, HeaderValue::from_static("close")));
+    Ok(ClientBuilder::try_from(config)?.with_layer(&TimeoutLayer::new(ANSWER)).build())
+}
+
+/// Of all objects, in watches so short that a server whose host is lost is soon left.
+pub fn short_watches() -> watcher::Config {
+    watcher::Config::default().timeout(WATCH_SECONDS)
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
+    use tokio::net::TcpListener;
+    use tokio::time::timeout;
+
+    use super::*;
+
+    async fn server() -> (TcpListener, Client) {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let url = format!("http://{}", listener.local_addr().unwrap());
+        (listener, watching_client(Config::new(url.parse().unwrap())).unwrap())
+    }
+
+    async fn ask(client: Client) -> Result<String, kube::Error> {
+        client.request_text(http::Request::get("/").body(Vec::new()).unwrap()).await
+    }
+
+    #[tokio::test]
+    async fn a_request_that_nobody_answers_fails() {
+        let (listener, client) = server().await;
+        let asked = tokio::spawn(ask(client));
+        let (connection, _) = listener.accept().await.unwrap();
+        connection.readable().await.unwrap();
+        tokio::time::pause();
+        timeout(2 * ANSWER, asked).await.expect("it ends").unwrap().unwrap_err();
+    }
+
+    #[tokio::test]
+    async fn no_connection_is_used_twice() {
+        let (listener, client) = server().await;
+        let asked = tokio::spawn(ask(client.clone()));
+        let mut lines = BufReader::new(listener.accept().await.unwrap().0).lines();
+        while !lines.next_line().await.unwrap().unwrap().is_empty() {}
+        lines.get_mut().write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n").await.unwrap();
+        asked.await.unwrap().unwrap();
+        tokio::spawn(ask(client));
+        assert_eq!(lines.next_line().await.unwrap(), None);
+    }
+}
