@@ -43,7 +43,7 @@ fn each_is_missed_at_work(roles: &mut Roles<'_>, lines: &[Line], server: &Server
     node.unwrap_or_else(|error| panic!("{error:#}\n{}", operator.log()));
 }
 
-/// A watch that is open goes on without the right to it, and what is listed is listed once.
+/// A watch that is open goes on to its end without the right to it, and what is listed is listed once.
 fn is_read_at_the_start(line: &Line) -> bool {
     ["list", "watch"].contains(&line.verb.as_str()) && line.resource != "configmaps"
 }

@@ -11,8 +11,11 @@ use tower::timeout::TimeoutLayer;
 
 /// For the head of an answer, with the client's own retries. A busy API server keeps a request in its queue for half of this.
 const ANSWER: Duration = Duration::from_secs(30);
-/// After so many seconds the server ends a watch, and the next goes on from there; five later the watcher gives up on it.
+/// After so many seconds the server ends a watch, and the next goes on from there.
 const WATCH_SECONDS: u32 = 30;
+/// One that it does not end is an error after this, so that all is listed anew: the next server may have an older store. Two seconds
+/// later the watcher would go on from the version that it knew, and not say so.
+const SILENCE: Duration = Duration::from_secs(WATCH_SECONDS as u64 + 3);
 
 /// A client with a new connection for each request. Watches begin anew at the moment when connections end: one that was kept is
 /// likely dead then, and a request that is handed to it while it closes may get neither answer nor error.
@@ -21,6 +24,7 @@ const WATCH_SECONDS: u32 = 30;
 /// Certificates or credentials of the configuration cannot be used.
 pub fn watching_client(mut config: Config) -> Result<Client, kube::Error> {
     config.headers.push((CONNECTION, HeaderValue::from_static("close")));
+    config.read_timeout = Some(SILENCE);
     Ok(ClientBuilder::try_from(config)?.with_layer(&TimeoutLayer::new(ANSWER)).build())
 }
 
@@ -31,8 +35,11 @@ pub fn short_watches() -> watcher::Config {
 
 #[cfg(test)]
 mod tests {
-    use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
-    use tokio::net::TcpListener;
+    use futures::StreamExt;
+    use k8s_openapi::api::core::v1::Node;
+    use kube::Api;
+    use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, Lines};
+    use tokio::net::{TcpListener, TcpStream};
     use tokio::time::timeout;
 
     use super::*;
@@ -45,6 +52,32 @@ mod tests {
 
     async fn ask(client: Client) -> Result<String, kube::Error> {
         client.request_text(http::Request::get("/").body(Vec::new()).unwrap()).await
+    }
+
+    /// The next request, with a body of this length that begins so.
+    async fn answer(listener: &TcpListener, length: usize, body: &str) -> Lines<BufReader<TcpStream>> {
+        let mut lines = BufReader::new(listener.accept().await.unwrap().0).lines();
+        while !lines.next_line().await.unwrap().unwrap().is_empty() {}
+        let answer = format!("HTTP/1.1 200 OK\r\ncontent-length: {length}\r\n\r\n{body}");
+        lines.get_mut().write_all(answer.as_bytes()).await.unwrap();
+        lines
+    }
+
+    #[tokio::test]
+    async fn a_watch_that_falls_silent_fails() {
+        let (listener, client) = server().await;
+        let list = r#"{"metadata": {"resourceVersion": "1"}, "items": []}"#;
+        let added = r#"{"type": "ADDED", "object": {"metadata": {"resourceVersion": "2"}}}"#;
+        let served = async {
+            _ = answer(&listener, list.len(), list).await;
+            answer(&listener, 1000, &format!("{added}\n")).await
+        };
+        let mut events = watcher(Api::<Node>::all(client), short_watches()).skip(2).boxed();
+        let (first, _open) = tokio::join!(events.next(), served);
+        assert!(matches!(first, Some(Ok(watcher::Event::Apply(_)))), "{first:?}");
+        tokio::time::pause();
+        let next = events.next().await;
+        assert!(matches!(next, Some(Err(watcher::Error::WatchFailed(_)))), "{next:?}");
     }
 
     #[tokio::test]
@@ -61,9 +94,7 @@ mod tests {
     async fn no_connection_is_used_twice() {
         let (listener, client) = server().await;
         let asked = tokio::spawn(ask(client.clone()));
-        let mut lines = BufReader::new(listener.accept().await.unwrap().0).lines();
-        while !lines.next_line().await.unwrap().unwrap().is_empty() {}
-        lines.get_mut().write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n").await.unwrap();
+        let mut lines = answer(&listener, 0, "").await;
         asked.await.unwrap().unwrap();
         tokio::spawn(ask(client));
         assert_eq!(lines.next_line().await.unwrap(), None);
