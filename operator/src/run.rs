@@ -44,6 +44,8 @@ use crate::view::View;
 const EVENTS: usize = 1024;
 
 const LAST_WORDS: Duration = Duration::from_secs(1);
+/// Age and grace of a connection to a replica without a store. It serves once all of these have ended, which no client may hold up.
+const FOUNDING: Duration = Duration::from_secs(4);
 
 /// The parts that differ between a cluster and a directory.
 struct Ports {
@@ -158,7 +160,9 @@ async fn found(dir: &Path, standing: &Standing) -> anyhow::Result<()> {
     let (_intake, closed) = watch::channel(None);
     let replication = ReplicationServer::new(ReplicationService::new(Answers::WithoutStore, closed));
     let is_founded = CancellationToken::new();
-    let served = tonic::transport::Server::builder().add_service(replication).serve_with_incoming_shutdown(
+    let mut server =
+        tonic::transport::Server::builder().max_connection_age(FOUNDING).max_connection_age_grace(FOUNDING);
+    let served = server.add_service(replication).serve_with_incoming_shutdown(
         accept(listener, standing.tls.clone()),
         is_founded.clone().cancelled_owned(),
     );

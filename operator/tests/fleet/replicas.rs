@@ -4,7 +4,9 @@
 use std::time::Duration;
 
 use sluice_client::LinkState;
-use sluice_proto::v1::Capabilities;
+use sluice_proto::v1::admin_client::AdminClient;
+use sluice_proto::v1::{Capabilities, ListRequest};
+use tokio::runtime::{Builder, Runtime};
 use tokio::time::{Instant, timeout};
 use tonic::Code;
 
@@ -43,6 +45,17 @@ async fn nobody_but_a_replica_is_taken_for_one() {
         }
     }
     trio.end().await;
+}
+
+#[test]
+fn a_client_that_froze_keeps_no_replica_from_starting() {
+    let trio = Trio::first();
+    // Its connection stays, and is looked after only within `block_on`.
+    let frozen = Builder::new_current_thread().enable_all().build().expect("a runtime");
+    let mut client = AdminClient::new(frozen.block_on(trio.port(0).channel(None)));
+    let answer = frozen.block_on(client.list_policies(ListRequest::default()));
+    assert_eq!(answer.expect_err("there is no store yet").code(), Code::Unimplemented);
+    Runtime::new().expect("a runtime").block_on(async { trio.and_the_others().await.end().await });
 }
 
 #[tokio::test(flavor = "multi_thread")]

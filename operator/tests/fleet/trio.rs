@@ -34,6 +34,11 @@ fn free() -> SocketAddr {
 impl Trio {
     /// Returns once each has a vote.
     pub async fn start() -> Trio {
+        Trio::first().and_the_others().await
+    }
+
+    /// One that waits for the others.
+    pub fn first() -> Trio {
         let place = tempfile::tempdir().expect("a directory");
         std::fs::create_dir(place.path().join("policies")).expect("made");
         let three = || (0..3).map(|_| free()).collect();
@@ -42,11 +47,16 @@ impl Trio {
         // Whoever comes first makes the authority.
         std::fs::create_dir(trio.data(0)).expect("made");
         sluice_operator::token("first", &trio.data(0)).expect("a token");
-        trio.running = (0..3).map(|index| Some(trio.run(index))).collect();
-        for index in 0..3 {
-            trio.is_ready(index).await;
-        }
+        trio.running.push(Some(trio.run(0)));
         trio
+    }
+
+    pub async fn and_the_others(mut self) -> Trio {
+        self.running.extend([1, 2].map(|index| Some(self.run(index))));
+        for index in 0..3 {
+            self.is_ready(index).await;
+        }
+        self
     }
 
     fn run(&self, index: usize) -> Runtime {
