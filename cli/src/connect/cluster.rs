@@ -7,10 +7,12 @@ use std::time::Duration;
 use anyhow::{Context, anyhow, bail};
 use k8s_openapi::api::core::v1::{ConfigMap, Pod};
 use kube::api::{Api, ListParams};
+use kube::client::ClientBuilder;
 use kube::config::{KubeConfigOptions, Kubeconfig, KubeconfigError};
 use kube::{Client, Config, ResourceExt};
 use tonic::transport::{ClientTlsConfig, Endpoint};
 use tower::service_fn;
+use tower::timeout::TimeoutLayer;
 
 use super::{Bearer, Operator, admin, bearer, keep_alive, tls};
 use crate::args::Connection;
@@ -21,6 +23,8 @@ const PORT: u16 = 9443;
 const CA_CONFIG_MAP: &str = "sluice-ca";
 /// A pod whose node is lost does not answer.
 const CONNECT: Duration = Duration::from_secs(5);
+/// Neither does an API server whose host is, and the client by itself would wait for ever.
+const ANSWER: Duration = Duration::from_secs(30);
 
 /// The cluster of the kubeconfig or, in a pod without one, the pod's own.
 pub async fn client(connection: &Connection) -> anyhow::Result<Client> {
@@ -29,7 +33,11 @@ pub async fn client(connection: &Connection) -> anyhow::Result<Client> {
         Err(error) if connection.kubeconfig.is_some() => return Err(error.into()),
         Err(_) => Config::incluster().context("neither a kubeconfig nor a pod's service account")?,
     };
-    Ok(Client::try_from(config)?)
+    with_deadline(config)
+}
+
+fn with_deadline(config: Config) -> anyhow::Result<Client> {
+    Ok(ClientBuilder::try_from(config)?.with_layer(&TimeoutLayer::new(ANSWER)).build())
 }
 
 /// Any replica knows the way to the one that decides.
@@ -83,7 +91,7 @@ async fn way(connection: &Connection) -> anyhow::Result<(Way, Vec<String>)> {
     })?;
     let token = user_token(&kubeconfig, connection)?;
     let config = Config::from_custom_kubeconfig(kubeconfig, &options(connection)).await?;
-    let client = Client::try_from(config)?;
+    let client = with_deadline(config)?;
     let namespace = &connection.namespace;
     let maps: Api<ConfigMap> = Api::namespaced(client.clone(), namespace);
     let map = maps.get(CA_CONFIG_MAP).await;
@@ -167,6 +175,18 @@ mod tests {
         let status = serde_json::json!({"phase": phase, "conditions": [{"type": "Ready", "status": ready}]});
         serde_json::from_value(serde_json::json!({"metadata": {"name": name}, "status": status}))
             .expect("a pod")
+    }
+
+    #[tokio::test]
+    async fn an_api_server_that_does_not_answer_is_given_up() {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let url = format!("http://{}", listener.local_addr().unwrap());
+        let client = with_deadline(Config::new(url.parse().unwrap())).unwrap();
+        let asked = tokio::spawn(async move { client.apiserver_version().await });
+        let (connection, _) = listener.accept().await.unwrap();
+        connection.readable().await.unwrap();
+        tokio::time::pause();
+        tokio::time::timeout(2 * ANSWER, asked).await.expect("it ends").unwrap().unwrap_err();
     }
 
     #[test]
