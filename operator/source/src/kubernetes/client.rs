@@ -4,10 +4,13 @@
 use std::time::Duration;
 
 use http::header::{CONNECTION, HeaderValue};
+use http_body_util::BodyExt;
 use kube::client::ClientBuilder;
 use kube::runtime::watcher;
 use kube::{Client, Config};
+use tower::BoxError;
 use tower::timeout::TimeoutLayer;
+use tower_http::map_response_body::MapResponseBodyLayer;
 
 /// For the head of an answer, with the client's own retries. A busy API server keeps a request in its queue for half of this.
 const ANSWER: Duration = Duration::from_secs(30);
@@ -25,7 +28,13 @@ const SILENCE: Duration = Duration::from_secs(WATCH_SECONDS as u64 + 3);
 pub fn watching_client(mut config: Config) -> Result<Client, kube::Error> {
     config.headers.push((CONNECTION, HeaderValue::from_static("close")));
     config.read_timeout = Some(SILENCE);
-    Ok(ClientBuilder::try_from(config)?.with_layer(&TimeoutLayer::new(ANSWER)).build())
+    let cuts = MapResponseBodyLayer::new(|body| BodyExt::map_err(body, broke_off));
+    Ok(ClientBuilder::try_from(config)?.with_layer(&TimeoutLayer::new(ANSWER)).with_layer(&cuts).build())
+}
+
+/// Without its cause: where that is a connection that closed, the watcher would go on from the version that it knew, too.
+fn broke_off(error: BoxError) -> BoxError {
+    format!("the answer broke off: {error}").into()
 }
 
 /// Of all objects, in watches so short that a server whose host is lost is soon left.
@@ -36,6 +45,7 @@ pub fn short_watches() -> watcher::Config {
 #[cfg(test)]
 mod tests {
     use futures::StreamExt;
+    use futures::stream::BoxStream;
     use k8s_openapi::api::core::v1::Node;
     use kube::Api;
     use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, Lines};
@@ -63,8 +73,10 @@ mod tests {
         lines
     }
 
-    #[tokio::test]
-    async fn a_watch_that_falls_silent_fails() {
+    type Events = BoxStream<'static, watcher::Result<watcher::Event<Node>>>;
+
+    /// A watch that has told of one object, and the server's end of it.
+    async fn begun_watch() -> (Events, Lines<BufReader<TcpStream>>) {
         let (listener, client) = server().await;
         let list = r#"{"metadata": {"resourceVersion": "1"}, "items": []}"#;
         let added = r#"{"type": "ADDED", "object": {"metadata": {"resourceVersion": "2"}}}"#;
@@ -73,8 +85,31 @@ mod tests {
             answer(&listener, 1000, &format!("{added}\n")).await
         };
         let mut events = watcher(Api::<Node>::all(client), short_watches()).skip(2).boxed();
-        let (first, _open) = tokio::join!(events.next(), served);
+        let (first, open) = tokio::join!(events.next(), served);
         assert!(matches!(first, Some(Ok(watcher::Event::Apply(_)))), "{first:?}");
+        (events, open)
+    }
+
+    #[tokio::test]
+    async fn a_watch_that_is_cut_fails() {
+        let (mut events, open) = begun_watch().await;
+        drop(open);
+        let next = events.next().await;
+        assert!(matches!(next, Some(Err(watcher::Error::WatchFailed(_)))), "{next:?}");
+    }
+
+    #[tokio::test]
+    async fn a_list_that_stalls_fails() {
+        let (listener, client) = server().await;
+        let request = http::Request::get("/").body(kube::client::Body::empty()).unwrap();
+        let (head, _open) = tokio::join!(client.send(request), answer(&listener, 1000, "{"));
+        tokio::time::pause();
+        timeout(2 * SILENCE, head.unwrap().collect()).await.expect("it ends").unwrap_err();
+    }
+
+    #[tokio::test]
+    async fn a_watch_that_falls_silent_fails() {
+        let (mut events, _open) = begun_watch().await;
         tokio::time::pause();
         let next = events.next().await;
         assert!(matches!(next, Some(Err(watcher::Error::WatchFailed(_)))), "{next:?}");

@@ -22,8 +22,6 @@ use super::short_watches;
 /// and while it does not answer at most this much later.
 const SOON: Duration = Duration::from_millis(200);
 const LATER: Duration = Duration::from_secs(3);
-/// For a page of a list. The client's limit ends with the head of an answer, and the server may be gone after that.
-const PAGE: Duration = Duration::from_secs(30);
 
 /// What can be followed.
 pub trait Followed: Resource<DynamicType = ()> + Clone + Debug + Send + Sync + DeserializeOwned {}
@@ -113,14 +111,14 @@ where
     S: Stream<Item = Result<Event<K>, watcher::Error>> + Send,
 {
     stream::unfold(
-        (None, Duration::ZERO, false, watch, asked),
-        |(mut stream, mut wait, mut lists, watch, mut asked)| async move {
+        (None, Duration::ZERO, watch, asked),
+        |(mut stream, mut wait, watch, mut asked)| async move {
             let (event, stream) = loop {
                 let mut going: Pin<Box<S>> = match stream.take() {
                     Some(going) => going,
                     None => {
                         sleep(wait).await;
-                        (wait, lists) = ((wait * 2).clamp(SOON, LATER), false);
+                        wait = (wait * 2).clamp(SOON, LATER);
                         Box::pin(watch())
                     }
                 };
@@ -128,16 +126,14 @@ where
                     biased;
                     Ok(()) = asked.changed() => wait = Duration::ZERO,
                     event = going.next() => break (event?, going),
-                    () = sleep(PAGE), if lists => {}
                 }
             };
             // A list that was begun is no answer yet.
             if event.as_ref().is_ok_and(|event| !matches!(event, Event::Init)) {
                 wait = SOON;
             }
-            let lists = matches!(event, Ok(Event::Init | Event::InitApply(_)));
             let stream = event.is_ok().then_some(stream);
-            Some((event, (stream, wait, lists, watch, asked)))
+            Some((event, (stream, wait, watch, asked)))
         },
     )
 }
@@ -195,17 +191,6 @@ mod tests {
             ask.send_replace(request);
         }
         assert_eq!(begun.elapsed(), Duration::ZERO);
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn a_list_that_does_not_come_is_asked_for_again() {
-        let watch = || stream::iter([Ok(Event::<u8>::Init)]).chain(stream::pending());
-        let mut events = Box::pin(events(watch, never()));
-        let begun = Instant::now();
-        for _ in 0..2 {
-            assert!(matches!(events.next().await, Some(Ok(Event::Init))));
-        }
-        assert_eq!(begun.elapsed(), PAGE + SOON);
     }
 
     #[tokio::test(start_paused = true)]
