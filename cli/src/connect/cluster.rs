@@ -13,6 +13,7 @@ use kube::{Client, Config, ResourceExt};
 use tonic::transport::{ClientTlsConfig, Endpoint};
 use tower::service_fn;
 use tower::timeout::TimeoutLayer;
+use tower_http::timeout::ResponseBodyTimeoutLayer;
 
 use super::{Bearer, Operator, admin, bearer, keep_alive, tls};
 use crate::args::Connection;
@@ -37,7 +38,8 @@ pub async fn client(connection: &Connection) -> anyhow::Result<Client> {
 }
 
 fn with_deadline(config: Config) -> anyhow::Result<Client> {
-    Ok(ClientBuilder::try_from(config)?.with_layer(&TimeoutLayer::new(ANSWER)).build())
+    let (head, body) = (TimeoutLayer::new(ANSWER), ResponseBodyTimeoutLayer::new(ANSWER));
+    Ok(ClientBuilder::try_from(config)?.with_layer(&head).with_layer(&body).build())
 }
 
 /// Any replica knows the way to the one that decides.
@@ -177,11 +179,32 @@ mod tests {
             .expect("a pod")
     }
 
-    #[tokio::test]
-    async fn an_api_server_that_does_not_answer_is_given_up() {
+    async fn server() -> (tokio::net::TcpListener, Client) {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("http://{}", listener.local_addr().unwrap());
-        let client = with_deadline(Config::new(url.parse().unwrap())).unwrap();
+        (listener, with_deadline(Config::new(url.parse().unwrap())).unwrap())
+    }
+
+    #[tokio::test]
+    async fn an_answer_that_stalls_is_given_up() {
+        use tokio::io::{AsyncReadExt, AsyncWriteExt};
+        let (listener, client) = server().await;
+        let begun = async {
+            let (mut connection, _) = listener.accept().await.unwrap();
+            connection.read_u8().await.unwrap();
+            connection.write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 9\r\n\r\n{").await.unwrap();
+            connection
+        };
+        let request = tonic::codegen::http::Request::new(kube::client::Body::empty());
+        let (head, _open) = tokio::join!(client.send(request), begun);
+        tokio::time::pause();
+        let body = head.unwrap().into_body().collect_bytes();
+        tokio::time::timeout(2 * ANSWER, body).await.expect("it ends").unwrap_err();
+    }
+
+    #[tokio::test]
+    async fn an_api_server_that_does_not_answer_is_given_up() {
+        let (listener, client) = server().await;
         let asked = tokio::spawn(async move { client.apiserver_version().await });
         let (connection, _) = listener.accept().await.unwrap();
         connection.readable().await.unwrap();
