@@ -5,7 +5,6 @@ use std::convert::Infallible;
 use std::pin::pin;
 use std::sync::Arc;
 
-use kube::Client;
 use sluice_distribute::Drops;
 use sluice_index::Desired;
 use sluice_pki::Authority;
@@ -45,7 +44,7 @@ pub struct Duty {
     pub view: watch::Sender<Arc<View>>,
     pub writer: Arc<Writer>,
     /// Where nodes wait for their agents by a taint, the API that has them.
-    pub tainted: Option<Client>,
+    pub tainted: Option<taint::Clients>,
     /// Certifies the key that plans are signed with.
     pub authority: Arc<Authority>,
 }
@@ -132,7 +131,7 @@ impl Duty {
         };
         let tainting = async {
             match self.tainted.clone() {
-                Some(client) => taint::keep(client, self.view.subscribe()).await,
+                Some(clients) => taint::keep(clients, self.view.subscribe()).await,
                 None => std::future::pending().await,
             }
         };

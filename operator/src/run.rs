@@ -37,6 +37,7 @@ use crate::gate::Gate;
 use crate::http::{self, Readiness};
 use crate::join::Joining;
 use crate::publish::Writer;
+use crate::taint::Clients;
 use crate::tokens::ReviewedTokens;
 use crate::view::View;
 
@@ -55,7 +56,7 @@ struct Ports {
     joining: Joining,
     gate: Gate,
     writer: Writer,
-    tainted: Option<Client>,
+    tainted: Option<Clients>,
 }
 
 /// Who this replica is to agents, to the CLI and to the others.
@@ -299,8 +300,8 @@ async fn cluster_ports(args: &RunArgs) -> anyhow::Result<Ports> {
         authority: Arc::new(authority),
         joining: Joining::Reviewed(ReviewedTokens::new(client.clone(), &args.namespace)),
         gate: Gate::AccessReview(client.clone()),
-        writer: Writer::Kubernetes(Box::new(KubernetesWriter::new(client))),
-        tainted: args.readiness_taint.then_some(watching),
+        writer: Writer::Kubernetes(Box::new(KubernetesWriter::new(client.clone()))),
+        tainted: args.readiness_taint.then_some(Clients { watching, writing: client }),
     })
 }
 

@@ -52,11 +52,19 @@ fn taints(node: &Node) -> &[Taint] {
     node.spec.as_ref().and_then(|spec| spec.taints.as_deref()).unwrap_or_default()
 }
 
+/// The ways to the API server.
+#[derive(Clone)]
+pub struct Clients {
+    pub watching: Client,
+    /// Keeps its connections: thousands of nodes may come at once.
+    pub writing: Client,
+}
+
 /// Keeps the taint of every node that has an agent, as long as it is polled.
-pub async fn keep(client: Client, view: watch::Receiver<Arc<View>>) -> Infallible {
-    let api: Api<Node> = Api::all(client);
+pub async fn keep(clients: Clients, view: watch::Receiver<Arc<View>>) -> Infallible {
+    let api: Api<Node> = Api::all(clients.writing);
     let (store, writer) = reflector::store();
-    let nodes = api.clone();
+    let nodes: Api<Node> = Api::all(clients.watching);
     let watched = events(move || watcher(nodes.clone(), short_watches()), never());
     let mut watched = pin!(watched.modify(slim).reflect(writer));
     let mut rounds = interval(ROUND);
