@@ -47,7 +47,7 @@ pub type Result<T, E = Error> = std::result::Result<T, E>;
 pub enum Error {
     #[error(
         "{} is not on a bpf file system: run `mount -t bpf bpf /sys/fs/bpf`; in a pod, add a hostPath volume of \
-         /sys/fs/bpf with mountPropagation HostToContainer", path.display()
+         /sys/fs/bpf, and start it anew once that is mounted", path.display()
     )]
     BpffsMissing { path: PathBuf },
     #[error("Linux {found} is too old: Sluice needs 6.1 or later")]
