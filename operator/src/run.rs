@@ -8,7 +8,7 @@ use std::time::{Duration, SystemTime};
 use anyhow::Context;
 use kube::Client;
 use rustls::ServerConfig;
-use sluice_distribute::{Distributor, Drops};
+use sluice_distribute::{Distributor, Drops, LARGEST_REQUEST};
 use sluice_index::Desired;
 use sluice_pki::{Authority, Credentials, Directory, NodeName, Tokens, accept, listen, server_tls};
 use sluice_plan::Fleet;
@@ -224,7 +224,8 @@ async fn serve(
         clock: SystemTime::now,
     };
     let replication = ReplicationService::new(Answers::Replica(raft.clone()), intake);
-    let routes = Routes::new(AdminServer::new(admin)).add_service(ReplicationServer::new(replication));
+    let admin = AdminServer::new(admin).max_decoding_message_size(LARGEST_REQUEST);
+    let routes = Routes::new(admin).add_service(ReplicationServer::new(replication));
     let duty = Duty {
         raft: raft.clone(),
         lines: Arc::new(channels),

@@ -10,9 +10,11 @@ pub struct Limits {
     pub joining: usize,
     /// Enrollments at once; each may cost a call to the API server.
     pub enrolling: usize,
+    /// Connections without a certificate, and calls on all of them together.
+    pub strangers: usize,
     /// So long agents wait for their turn at either before they are sent away: another handshake costs more than a wait.
     pub turn: Duration,
-    /// A stream's first message must come within this.
+    /// A stream's first message must come within this, and so must a request without a certificate.
     pub hello: Duration,
     /// An agent that enforces a later epoch than this replica's waits this long for it to catch up.
     pub catch_up: Duration,
@@ -33,6 +35,7 @@ impl Default for Limits {
         Limits {
             joining: 256,
             enrolling: 32,
+            strangers: 4096,
             turn: Duration::from_secs(10),
             hello: Duration::from_secs(10),
             catch_up: Duration::from_secs(2),

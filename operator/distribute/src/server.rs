@@ -19,6 +19,7 @@ use crate::enroll::Enroller;
 use crate::service::{Shared, Streams};
 use crate::sessions::Sessions;
 use crate::signers::Signers;
+use crate::strangers::{LARGEST_REQUEST, few_calls, few_connections};
 use crate::{AgentEvent, Drops, Limits, Replica, ServeError, TokenCheck, frames};
 
 /// Everything that serving agents takes.
@@ -52,13 +53,13 @@ impl Distributor {
         others: Routes,
         drain: CancellationToken,
     ) -> Result<(), ServeError> {
-        let patience = self.limits.drain;
+        let Limits { drain: patience, strangers, .. } = self.limits;
         let routes = self.routes(others, &drain);
         let mut server = Server::builder()
             .http2_keepalive_interval(Some(KEEPALIVE.0))
             .http2_keepalive_timeout(Some(KEEPALIVE.1))
             .max_concurrent_streams(64);
-        let incoming = accept(listener, tls);
+        let incoming = few_connections(accept(listener, tls), strangers);
         let served =
             server.add_routes(routes).serve_with_incoming_shutdown(incoming, drain.clone().cancelled_owned());
         tokio::select! {
@@ -73,9 +74,10 @@ impl Distributor {
         let (turn, valid) = (self.limits.turn, self.limits.certificate);
         let enroller =
             Enroller { authority, tokens, state: self.state.clone(), clock, admission, turn, valid };
-        let streams = self.streams(drain);
-        let others = others.add_service(EnrollmentServer::new(enroller)).into_axum_router();
-        others.merge(frames::routes(streams)).into()
+        let enrollment = EnrollmentServer::new(enroller).max_decoding_message_size(LARGEST_REQUEST);
+        let others = others.add_service(enrollment).into_axum_router();
+        let others = few_calls(others, self.limits.strangers, self.limits.hello);
+        others.merge(frames::routes(self.streams(drain))).into()
     }
 
     /// For who brings connections of its own.

@@ -9,6 +9,8 @@ mod operator;
 mod replicas;
 #[path = "streams/sets.rs"]
 mod sets;
+#[path = "streams/strangers.rs"]
+mod strangers;
 
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};

@@ -54,6 +54,13 @@ pub fn certificate(response: &EnrollResponse, key: &KeyPair) -> KeyAndCertificat
 }
 
 pub async fn channel(operator: &Operator, identity: Option<&KeyAndCertificate>) -> Channel {
+    try_channel(operator, identity).await.unwrap()
+}
+
+pub async fn try_channel(
+    operator: &Operator,
+    identity: Option<&KeyAndCertificate>,
+) -> Result<Channel, tonic::transport::Error> {
     let mut tls = ClientTlsConfig::new()
         .ca_certificate(Certificate::from_pem(operator.authority.pem()))
         .domain_name("localhost");
@@ -61,7 +68,7 @@ pub async fn channel(operator: &Operator, identity: Option<&KeyAndCertificate>) 
         tls = tls.identity(Identity::from_pem(&pair.certificate, &pair.key));
     }
     let endpoint = Endpoint::from_shared(format!("https://{}", operator.address)).unwrap();
-    endpoint.tls_config(tls).unwrap().connect().await.unwrap()
+    endpoint.tls_config(tls).unwrap().connect().await
 }
 
 impl Stream {
