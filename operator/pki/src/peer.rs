@@ -2,7 +2,7 @@
 
 use tonic::Request;
 use x509_parser::certificate::X509Certificate;
-use x509_parser::prelude::FromDer;
+use x509_parser::prelude::{ASN1Time, FromDer};
 
 use crate::PkiError;
 
@@ -31,16 +31,22 @@ impl Peer {
     pub(crate) const ADMIN: &str = "sluice:admin";
     pub(crate) const OPERATOR: &str = "sluice:operator";
 
-    /// None for a caller without a certificate.
+    /// None for a caller without a certificate. One that has ended since the handshake is an error: a connection may stand for
+    /// ever, and a revocation is forgotten when what it revoked has ended.
     pub fn of<T>(request: &Request<T>) -> Result<Option<Peer>, PkiError> {
-        let Some(chain) = request.peer_certs() else { return Ok(None) };
-        chain.first().map(|leaf| Peer::from_der(leaf)).transpose()
+        let chain = request.peer_certs().unwrap_or_default();
+        let Some(leaf) = chain.first().map(|leaf| parse(leaf)).transpose()? else { return Ok(None) };
+        if leaf.validity().not_after.timestamp() < ASN1Time::now().timestamp() {
+            return Err(unreadable("it has ended"));
+        }
+        Peer::named_by(&leaf).map(Some)
     }
 
     pub fn from_der(certificate: &[u8]) -> Result<Peer, PkiError> {
-        let unreadable = |reason: &str| PkiError::Peer(reason.to_owned());
-        let (_, leaf) =
-            X509Certificate::from_der(certificate).map_err(|error| unreadable(&error.to_string()))?;
+        Peer::named_by(&parse(certificate)?)
+    }
+
+    fn named_by(leaf: &X509Certificate) -> Result<Peer, PkiError> {
         let subject = leaf.subject();
         let one =
             |mut values: Box<dyn Iterator<Item = &x509_parser::x509::AttributeTypeAndValue<'_>> + '_>| {
@@ -63,4 +69,13 @@ impl Peer {
             other => Err(unreadable(&format!("organization {other:?} is no role"))),
         }
     }
+}
+
+fn parse(certificate: &[u8]) -> Result<X509Certificate<'_>, PkiError> {
+    let parsed = X509Certificate::from_der(certificate);
+    parsed.map(|(_, leaf)| leaf).map_err(|error| unreadable(&error.to_string()))
+}
+
+fn unreadable(reason: &str) -> PkiError {
+    PkiError::Peer(reason.to_owned())
 }

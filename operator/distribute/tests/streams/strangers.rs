@@ -12,7 +12,7 @@ use rcgen::{CertificateParams, KeyPair};
 use sluice_distribute::Limits;
 use sluice_proto::v1::EnrollRequest;
 use sluice_proto::v1::enrollment_client::EnrollmentClient;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 use tonic::client::GrpcService;
 use tonic::transport::Channel;
 use tonic::{Code, Status};
@@ -76,4 +76,16 @@ async fn strangers_have_few_connections_and_nodes_are_served_beside_them() {
     let _first = timeout(PATIENCE, first).await.expect("a place is free again");
     assert!(answered().await.is_none());
     Stream::open(&operator, Some(&identity), hello("edge-1")).await.unwrap().update().await;
+}
+
+/// Its revocation is forgotten once it has ended.
+#[tokio::test]
+async fn a_certificate_ends_on_a_connection_that_stands() {
+    let certificate = Duration::from_secs(4);
+    let (_push, operator) = start(state(1, "one"), Limits { certificate, ..Limits::default() }).await;
+    let standing = channel(&operator, Some(&join(&operator, "edge-1").await)).await;
+    assert_eq!(renewal(standing.clone()).await, Code::Ok);
+    // Its last second counts whole.
+    sleep(certificate + Duration::from_secs(1)).await;
+    assert_eq!(renewal(standing).await, Code::Unauthenticated);
 }
