@@ -34,6 +34,22 @@ enum End {
     Refused(Status),
 }
 
+/// Short words that go before updates and shards, as soon as there is room.
+#[derive(Default)]
+struct Owed {
+    say_again: bool,
+    heartbeat: bool,
+}
+
+impl Owed {
+    fn next(&mut self, clock: fn() -> SystemTime) -> Option<Kind> {
+        if std::mem::take(&mut self.say_again) {
+            return Some(Kind::SayAgain(SayAgain {}));
+        }
+        std::mem::take(&mut self.heartbeat).then(|| Kind::Heartbeat(Heartbeat { at: unix_millis(clock) }))
+    }
+}
+
 /// What an agent says, or why that is no message.
 pub trait Said: Stream<Item = Result<AgentMessage, Status>> + Send + Unpin + 'static {}
 
@@ -188,7 +204,7 @@ async fn follow(
     let mut asking = shared.drops.asking(node);
     let mut again = shared.again.clone();
     again.mark_unchanged();
-    let mut says_again = false;
+    let mut owed = Owed::default();
     // Of the update in flight.
     let mut sending = Span::none();
     loop {
@@ -207,16 +223,16 @@ async fn follow(
             () = session.superseded.cancelled() => return Err(End::Away(NEWER)),
             said = incoming.try_next() => {
                 // What it takes to hear is not kept while nothing is said.
-                Box::pin(hear(shared, node, session, offer, said, outgoing)).await?;
+                Box::pin(hear(shared, node, session, offer, said, &mut owed)).await?;
                 if !offer.waits_for_answer() {
                     drop(std::mem::replace(&mut sending, Span::none()));
                 }
             }
-            Ok(()) = again.changed() => says_again = true,
-            room = outgoing.reserve(), if due || says_again || offer.owes_shards() => {
+            Ok(()) = again.changed() => owed.say_again = true,
+            room = outgoing.reserve(), if due || owed.say_again || owed.heartbeat || offer.owes_shards() => {
                 let room = room.map_err(|_| End::Gone)?;
-                if std::mem::take(&mut says_again) {
-                    room.send(message(Kind::SayAgain(SayAgain {})));
+                if let Some(word) = owed.next(shared.clock) {
+                    room.send(message(word));
                     continue;
                 }
                 let next = match (offer.shards(), &signer) {
@@ -271,7 +287,7 @@ async fn hear(
     session: &Session,
     offer: &mut Offer,
     said: Result<Option<Box<AgentMessage>>, Status>,
-    outgoing: &Outgoing,
+    owed: &mut Owed,
 ) -> Result<(), End> {
     let Some(said) = said.map_err(End::Refused)? else { return Err(End::Gone) };
     match said.kind {
@@ -296,12 +312,7 @@ async fn hear(
         }
         Some(Word::Hello(_)) => Err(End::Refused(Status::invalid_argument("a stream has one Hello"))),
         Some(Word::Heartbeat(_)) => {
-            // An agent that is busy with an update needs no sign of life besides.
-            if shared.replica.is_led()
-                && let Ok(room) = outgoing.try_reserve()
-            {
-                room.send(message(Kind::Heartbeat(Heartbeat { at: unix_millis(shared.clock) })));
-            }
+            owed.heartbeat = shared.replica.is_led();
             Ok(())
         }
         // A kind of message that is newer than we are is no reason to hang up.

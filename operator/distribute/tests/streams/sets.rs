@@ -11,7 +11,9 @@ use sluice_plan::Hash;
 use sluice_proto::spliced;
 use sluice_proto::v1::agent_message::Kind as Said;
 use sluice_proto::v1::server_message::Kind;
-use sluice_proto::v1::{AgentMessage, Hello, ResourceVerdict, Update, VerdictStage, Verdicts, Want};
+use sluice_proto::v1::{
+    AgentMessage, Heartbeat, Hello, ResourceVerdict, Update, VerdictStage, Verdicts, Want,
+};
 use sluice_raft::{Bytes, Plan, SetManifest, State, shard_key};
 
 use super::agent::{Stream, hello, join};
@@ -57,6 +59,28 @@ async fn a_set_that_changed_while_its_shards_were_on_their_way_is_sent_as_it_was
     assert_eq!(agent.complete(update).await.0, sets[0]);
     assert_eq!(agent.follow().await.0, sets[1]);
     operator.stop().await;
+}
+
+/// A plan on trial goes back without that answer.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_heartbeat_is_answered_between_shards() {
+    let set: AddressSet = (0..2_000_000).map(net).collect();
+    let (_push, states) = tokio::sync::watch::channel(with_set(1, &set));
+    let mut operator = Operator::start(states, Limits::default()).await;
+    let mut agent = Agent::of(Stream::fresh(&operator, "edge-1").await);
+    let update = agent.stream.update().await;
+    let hashes =
+        Manifest::decode(&update.set[1].bytes).unwrap().shards.iter().map(|hash| hash.0.to_vec()).collect();
+    agent.say(Said::Want(Want { nonce: update.nonce, hashes })).await;
+    // Nothing is read meanwhile, so the way to the agent fills up.
+    for _ in 0..100 {
+        agent.say(Said::Verdicts(Verdicts::default())).await;
+        operator.event().await;
+    }
+    agent.say(Said::Heartbeat(Heartbeat::default())).await;
+    agent.say(Said::Report(Default::default())).await;
+    while !matches!(operator.event().await.kind, sluice_distribute::AgentEventKind::Report(_)) {}
+    while !matches!(agent.stream.next().await, Kind::Heartbeat(_)) {}
 }
 
 /// Does with sets what the real one does.
