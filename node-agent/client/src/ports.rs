@@ -33,7 +33,7 @@ pub struct Ports {
     pub network: Arc<Notify>,
     /// What the operator asked for last, from its arrival on.
     pub sampling: watch::Sender<v1::SampleRequest>,
-    /// When an operator said something last, whatever it was.
+    /// When the last heartbeat came: all else is sent by a replica that is cut off from the others, too.
     pub heard: watch::Sender<Instant>,
     /// For the operator that asked; those of another are not sent.
     pub samples: mpsc::Receiver<v1::SampleBatch>,

@@ -114,7 +114,6 @@ impl<'a> Session<'a> {
                 message = incoming.message() => {
                     let message = message.map_err(ClientError::Stream)?.ok_or(ClientError::Closed)?;
                     *self.heard = true;
-                    self.ports.heard.send_replace(Instant::now());
                     self.ports.received.fetch_add(message.encoded_len() as u64, Ordering::Relaxed);
                     match message.kind {
                         Some(In::Update(update)) => {
@@ -130,7 +129,8 @@ impl<'a> Session<'a> {
                         Some(In::Shards(shards)) => self.shards(shards).await?,
                         Some(In::SayAgain(_)) => self.say_again(),
                         Some(In::GoAway(go_away)) => return Ok(Ending::GoAway(go_away)),
-                        Some(In::Heartbeat(_)) | None => {}
+                        Some(In::Heartbeat(_)) => _ = self.ports.heard.send_replace(Instant::now()),
+                        None => {}
                     }
                 }
                 changed = self.ports.verdicts.changed() => {

@@ -14,8 +14,9 @@ use super::standing::Refused;
 use crate::confirmation::{Confirmation, Whole, keep, not_confirmed, policies_of};
 use crate::succession::{Named, Succession, now};
 
-/// What was on its way when a plan came into force proves nothing of it.
-pub(super) const SETTLE: Duration = Duration::from_secs(1);
+/// What was on its way when a plan came into force proves nothing of it. Neither does the word of a replica that the plan has
+/// cut off together with this node, until it has missed its leader.
+pub(super) const SETTLE: Duration = Duration::from_secs(3);
 
 /// Within this an agent that has started reaches an operator that is there, in milliseconds.
 const DIALLED: i64 = 10_000;
@@ -58,7 +59,7 @@ impl Engine {
         Some(Confirmation::Awaited { until: now() + i64::from(plan.confirm_ms), former })
     }
 
-    /// Whether the plan was taken back and is not to be tried again. Who offers it is heard of.
+    /// Whether the plan was taken back and is not to be tried again.
     ///
     /// Neither is another that brings the same policies. The operator makes one by itself, when a backend falls ill because
     /// the plan that was taken back kept everybody from it: the node would be cut off over and over.
@@ -91,7 +92,7 @@ impl Engine {
         })
     }
 
-    /// The operator said something at this moment.
+    /// A heartbeat of the operator came at this moment.
     pub(super) async fn heard(&mut self, at: Instant) -> anyhow::Result<()> {
         if at < self.settled {
             return Ok(());

@@ -106,15 +106,31 @@ fn a_plan_after_which_the_operator_is_heard_of_stays() {
         let _agent = node.start();
         operator.plan(1, &drops_ping(1, "nothere0"));
         assert_eq!(operator.verdict(1).await.stage(), VerdictStage::Programmed);
-        operator.plan(2, &on_trial(4_000));
+        operator.plan(2, &on_trial(7_000));
         assert_eq!(operator.verdict(2).await.stage(), VerdictStage::Programmed);
-        // What is said at once may have been on its way before.
-        sleep(Duration::from_millis(1_500)).await;
-        operator.plan(3, &on_trial(4_000));
-        assert_eq!(operator.verdict(3).await.stage(), VerdictStage::Programmed);
+        // What is said in the first seconds proves nothing.
+        sleep(Duration::from_secs(6)).await;
         operator.stop().await;
-        sleep(Duration::from_secs(4)).await;
+        sleep(Duration::from_secs(3)).await;
         assert!(!network.answers(WAN));
+    });
+}
+
+/// As a replica on the node itself answers, until it knows that the plan has cut it off from the others.
+#[test]
+fn a_plan_after_which_the_operator_is_heard_of_for_a_moment_is_undone() {
+    let Some(network) = Network::new("moment") else { return };
+    let node = Node::new(&network);
+    network.in_hub(async {
+        let mut operator = Operator::start(node.dir.path()).await;
+        let _agent = node.start();
+        operator.plan(1, &drops_ping(1, "nothere0"));
+        assert_eq!(operator.verdict(1).await.stage(), VerdictStage::Programmed);
+        operator.plan(2, &on_trial(7_000));
+        assert_eq!(operator.verdict(2).await.stage(), VerdictStage::Programmed);
+        sleep(Duration::from_millis(2_100)).await;
+        operator.stop().await;
+        wait_answers(&network, true);
     });
 }
 
@@ -126,9 +142,9 @@ fn a_plan_stays_whose_address_set_changes_all_the_time() {
         let mut operator = Operator::start(node.dir.path()).await;
         let _agent = node.start();
         operator.hears(hello).await;
-        let plan = NodePlan { confirm_ms: 4_000, ..drops_set("wan", SET) };
+        let plan = NodePlan { confirm_ms: 7_000, ..drops_set("wan", SET) };
         let begun = Instant::now();
-        for index in (1..).take_while(|_| begun.elapsed() < Duration::from_secs(6)) {
+        for index in (1..).take_while(|_| begun.elapsed() < Duration::from_secs(9)) {
             let address = format!("192.0.2.{}/32", index % 256);
             operator.plan_with_set(index, &plan, SET, &contents(&[address.as_str()]));
             assert_eq!(operator.verdict(index).await.stage(), VerdictStage::Programmed);

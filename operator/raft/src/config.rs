@@ -38,6 +38,7 @@ const SNAPSHOT_MS: u64 = 60_000;
 
 /// openraft's own defaults suit one room; these tolerate a busy disk and a slow link. A follower waits the longest
 /// election time and then its own before it stands: a leader that died is followed by another after 2 to 2.5 seconds.
+/// Agents with a plan on trial count on less than 3.
 pub fn config(cluster_id: &str) -> Result<Config, OpenError> {
     Config {
         cluster_name: cluster_id.to_owned(),

@@ -23,6 +23,7 @@ pub struct Agent {
     pub telemetry: watch::Sender<Telemetry>,
     pub updates: mpsc::Receiver<Update>,
     pub link: watch::Receiver<LinkState>,
+    pub heard: watch::Receiver<tokio::time::Instant>,
     pub sampling: watch::Receiver<v1::SampleRequest>,
     pub samples: mpsc::Sender<v1::SampleBatch>,
     pub vault: Arc<Memory>,
@@ -110,6 +111,7 @@ impl Agent {
         let (sampling_port, sampling) = watch::channel(v1::SampleRequest::default());
         let (samples, samples_port) = mpsc::channel(1);
         let (link_port, link) = watch::channel(LinkState::default());
+        let (heard_port, heard) = watch::channel(tokio::time::Instant::now());
         let ports = Ports {
             held: held_port,
             verdicts: verdicts_port,
@@ -122,7 +124,7 @@ impl Agent {
             sent: Arc::default(),
             network: Arc::default(),
             sampling: sampling_port,
-            heard: watch::channel(tokio::time::Instant::now()).0,
+            heard: heard_port,
             samples: samples_port,
         };
         let allowed = Arc::<Mutex<Vec<Dialled>>>::default();
@@ -135,6 +137,7 @@ impl Agent {
             telemetry,
             updates,
             link,
+            heard,
             sampling,
             samples,
             vault,

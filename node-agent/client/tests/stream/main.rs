@@ -343,6 +343,20 @@ fn counted(packets: u64) -> Telemetry {
     Telemetry { counters: vec![sample], ..Telemetry::default() }
 }
 
+/// A replica that is cut off from the others sends updates, too.
+#[tokio::test]
+async fn the_operator_is_heard_of_by_its_heartbeats_alone() {
+    let dir = TempDir::new().expect("a directory");
+    let mut operator = Operator::start(dir.path()).await;
+    let mut agent = Agent::start(dir.path(), &operator, Held::default(), Arc::default());
+    let conversation = operator.conversation().await;
+    conversation.update(update(epoch(1), 1)).await;
+    agent.update().await;
+    assert!(!agent.heard.has_changed().expect("the client runs"));
+    conversation.send(Server::Heartbeat(v1::Heartbeat::default())).await;
+    timeout(WITHIN, agent.heard.changed()).await.expect("in time").expect("the client runs");
+}
+
 fn epoch(index: u64) -> Epoch {
     Epoch { incarnation: 0, term: 1, index }
 }
