@@ -89,7 +89,7 @@ impl Going<'_> {
         let fell = |node: &&&Seen| matches!(node.word, Word::Silent(Some(last)) if last >= progress.since);
         let silent: Vec<String> = reached.iter().filter(fell).map(|node| node.name.to_owned()).collect();
         let count = silent.len();
-        (count > self.rollout.max_unreachable.at_most(all)).then(|| {
+        (count > self.may_be_silent(reached.len(), all)).then(|| {
             format!(
                 "{count} of {} nodes fell silent after they were sent it: {}",
                 reached.len(),

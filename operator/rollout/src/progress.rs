@@ -235,6 +235,12 @@ impl Going<'_> {
             |is: fn(&Word) -> bool| self.reached(progress, nodes).filter(|node| is(&node.word)).count();
         let silent = count(|word| matches!(word, Word::Silent(_)));
         count(|word| *word == Word::Pending) == 0
-            && silent <= self.rollout.max_unreachable.at_most(nodes.len())
+            && silent <= self.may_be_silent(count(|_| true), nodes.len())
+    }
+
+    /// Of those that it has `reached`: before it goes to others, at least one has to answer with it.
+    pub(crate) fn may_be_silent(&self, reached: usize, all: usize) -> usize {
+        let allowed = self.rollout.max_unreachable.at_most(all);
+        if reached < all { allowed.min(reached.saturating_sub(1)) } else { allowed }
     }
 }

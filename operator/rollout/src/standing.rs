@@ -91,7 +91,7 @@ impl Going<'_> {
             .filter(|node| matches!(node.word, Word::Silent(_)))
             .map(|node| node.name.to_owned())
             .collect();
-        (silent.len() > self.rollout.max_unreachable.at_most(all))
+        (silent.len() > self.may_be_silent(reached.len(), all))
             .then(|| format!("waits for silent nodes: {}", named(&silent)))
     }
 }

@@ -196,6 +196,19 @@ fn a_node_that_falls_silent_after_the_change_takes_it_back_and_one_before_stops_
 }
 
 #[test]
+fn a_wave_of_which_no_node_answers_vouches_for_nothing() {
+    for (last, phase) in [(Some(500), "RolledBack"), (None, "Advancing")] {
+        let mut fleet = Fleet::new(500, rollout(&[("3", 0)]));
+        fleet.all_have_it();
+        fleet.reached().iter().for_each(|node| fleet.says(node, Word::Silent(last)));
+        fleet.step(6_000);
+        assert!(fleet.updated() <= 3, "although five of all may be silent");
+        assert!(format!("{:?}", fleet.phase()).starts_with(phase), "{last:?}: {:?}", fleet.phase());
+        assert!(fleet.standing().words.contains("silent"), "{}", fleet.standing().words);
+    }
+}
+
+#[test]
 fn where_there_are_no_nodes_it_is_over_before_it_begins() {
     let fleet = Fleet::new(0, rollout(&[("20%", 30)]));
     assert_eq!(fleet.phase(), Phase::Done);
