@@ -77,8 +77,8 @@ impl Held {
     pub fn admit(previous: Option<Held>, deleted: i64, key: &ObjectKey, object: &Object) -> Held {
         let spec = Hash::of(&spec_bytes(object));
         let (uid, generation) = identity(previous.as_ref(), deleted, key, object, spec);
-        let replaced = previous.as_ref().filter(|held| held.uid != uid).and_then(Held::settled);
-        let replaced = replaced.and_then(|former| Rolling::in_place_of(former, &uid));
+        let replaced = previous.as_ref().filter(|held| held.uid != uid);
+        let replaced = replaced.and_then(|other| Rolling::in_place_of(other, &uid));
         // An object that was deleted and made anew under the same name has nothing else to fall back on.
         let previous = previous.filter(|held| held.uid == uid);
         let since = previous.as_ref().map_or(0, |held| held.since);

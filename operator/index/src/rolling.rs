@@ -25,7 +25,8 @@ pub struct Rolling {
 impl Rolling {
     /// Of an object that takes the place of another of its name: until its own version reaches a node, that keeps the
     /// other's.
-    pub(crate) fn in_place_of(former: &Filter, uid: &str) -> Option<Rolling> {
+    pub(crate) fn in_place_of(other: &Held, uid: &str) -> Option<Rolling> {
+        let former = other.settled()?;
         // Its generation says nothing here: the new object counts its own.
         let object = ObjectRef { uid: uid.to_owned(), generation: NO_GENERATION, ..former.object.clone() };
         Some(Rolling {
@@ -35,7 +36,7 @@ impl Rolling {
                 reach: Reach::default(),
                 ..Progress::done()
             },
-            rollout: former.rollout.clone()?,
+            rollout: former.rollout.as_ref().or(other.leaves_by())?.clone(),
             former: Some(Box::new(Filter { object, ..former.clone() })),
         })
     }
@@ -78,7 +79,13 @@ impl Held {
 
     /// Whether it stays in force without its object, until waves have taken it off all nodes.
     pub(crate) fn leaves_in_waves(&self) -> bool {
-        self.filter_in_force().is_some_and(|filter| filter.rollout.is_some())
+        self.leaves_by().is_some()
+    }
+
+    /// The version that nodes go back to may have had no rollout: then it is that of the last one that went out.
+    fn leaves_by(&self) -> Option<&Rollout> {
+        let last = self.rolling.as_ref().map(|rolling| &rolling.rollout);
+        self.filter_in_force()?.rollout.as_ref().or(last)
     }
 
     /// The newest version is not to be tried again.
@@ -110,7 +117,7 @@ impl Held {
     ) -> Option<Rolling> {
         let to = newest.map(|filter| filter.object.generation);
         let planned = self.filter_in_force();
-        let rollout = newest.or(planned)?.rollout.clone()?;
+        let rollout = newest.map_or(self.leaves_by(), |newest| newest.rollout.as_ref())?.clone();
         // Without the object there is nobody to promote what was taken back.
         let rollout = Rollout { auto_rollback: rollout.auto_rollback && to.is_some(), ..rollout };
         match &self.rolling {

@@ -218,6 +218,25 @@ fn a_deletion_keeps_the_last_version_where_it_has_not_come_to() {
 }
 
 #[test]
+fn a_deletion_goes_in_waves_although_the_version_before_had_none() {
+    for order in ["pause@2", "abort@2"] {
+        let mut world = World::new();
+        let (mut plain, mut next, mut anew) = (filter(1, 1), filter(2, 2), filter(3, 1));
+        plain["spec"]["rollout"] = Value::Null;
+        next["metadata"]["annotations"] = json!({sluice_rollout::ANNOTATION: order});
+        anew["metadata"]["uid"] = json!("another-uid");
+        world.save([plain]);
+        world.save([next]);
+        world.all_have_it();
+        assert_eq!(world.counts()[&1], if order == "abort@2" { 7 } else { 4 });
+        world.save([]);
+        assert_eq!(world.counts(), [(1, 4)].into(), "{order}");
+        world.save([anew]);
+        assert_eq!(world.counts(), [(1, 3), (0, 4)].into(), "{order}");
+    }
+}
+
+#[test]
 fn a_deletion_that_a_person_confirms_does_not_wait() {
     let mut world = World::new();
     world.save([filter(1, 1)]);
