@@ -126,6 +126,7 @@ fn verdicts() -> Verdicts {
         selected_interfaces: 0,
     };
     let verdict = |(key, hash): (&str, Vec<u8>)| ResourceVerdict {
+        lost: false,
         key: key.to_owned(),
         hash,
         stage: VerdictStage::Programmed.into(),

@@ -151,6 +151,9 @@ impl Standing {
     /// With the successors that are kept.
     pub fn verdicts(&self) -> v1::Verdicts {
         let mut verdicts = self.of_plan();
+        for plan in verdicts.resources.iter_mut().filter(|resource| resource.key == PLAN) {
+            plan.lost = matches!(self.outcome, Some(Err(_)));
+        }
         if !verdicts.resources.is_empty() {
             verdicts.resources.extend(self.succession.successors().map(verdicts::kept));
         }
@@ -312,6 +315,11 @@ mod tests {
         assert_eq!(stage(&standing), (VerdictStage::Rejected, vec![5; 32], Some(epoch(5))));
         assert!(standing.held().resources.is_empty());
         assert_eq!(standing.held().epoch, Some(epoch(5)), "and yet nothing older is taken");
+        assert!(standing.verdicts().resources[0].lost);
+        standing.refuse(Refused { epoch: epoch(6), hash: Hash([6; 32]), sets: vec![], problem: problem() });
+        assert!(standing.verdicts().resources[0].lost, "also beside the refusal of another");
+        standing.look(Ok(applied()));
+        assert!(standing.verdicts().resources.iter().all(|resource| !resource.lost));
     }
 
     #[test]

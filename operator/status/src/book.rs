@@ -271,6 +271,11 @@ impl Book {
                 }
                 VerdictStage::Rejected | VerdictStage::RolledBack => {
                     node.refused = Some((hash, resource.reason.clone(), resource.detail.clone()));
+                    if resource.lost {
+                        // It had a plan, so it is no newcomer that Ready goes on without.
+                        (node.plan, node.joined) = (None, node.joined.min(now - JOINING_MS));
+                        node.policies = node.policies.lost(resource, now);
+                    }
                 }
                 VerdictStage::Accepted | VerdictStage::Unspecified => {}
             }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 
 use sluice_plan::Hash;
-use sluice_proto::v1::PolicyVerdict;
+use sluice_proto::v1::{PolicyVerdict, ResourceVerdict, VerdictStage};
 
 #[derive(Clone, Debug, Default)]
 pub struct Policies {
@@ -26,6 +26,18 @@ impl Policies {
 
     fn at(&self, uid: &str) -> Option<usize> {
         self.verdicts.binary_search_by(|verdict| verdict.uid.as_str().cmp(uid)).ok()
+    }
+
+    /// None of them is known to be in force any more, for this reason.
+    pub(crate) fn lost(&self, why: &ResourceVerdict, now: i64) -> Policies {
+        let lost = |verdict: &PolicyVerdict| PolicyVerdict {
+            stage: VerdictStage::Rejected.into(),
+            reason: why.reason.clone(),
+            detail: why.detail.clone(),
+            interfaces: Vec::new(),
+            ..verdict.clone()
+        };
+        self.next(self.verdicts.iter().map(lost).collect(), now)
     }
 
     /// The same node's next word.
@@ -62,8 +74,6 @@ impl Sayings {
 
 #[cfg(test)]
 mod tests {
-    use sluice_proto::v1::VerdictStage;
-
     use super::*;
 
     fn said(generations: &[(&str, i64)]) -> Vec<PolicyVerdict> {

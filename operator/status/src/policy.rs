@@ -194,9 +194,8 @@ impl PolicyState {
     }
 
     fn count_outlasting(&mut self, uid: &str, book: &Book, now: i64) {
-        let enforces = |node: &&NodeState| {
-            node.policies.get(uid).is_some_and(|verdict| verdict.stage() == VerdictStage::Programmed)
-        };
+        // What is refused on one interface may be in force on another.
+        let enforces = |node: &&NodeState| node.policies.get(uid).is_some();
         for node in book.nodes().values().map(AsRef::as_ref).filter(enforces) {
             let count = if node.is_silent(now) { &mut self.outlasting_silent } else { &mut self.outlasting };
             *count += 1;

@@ -193,6 +193,28 @@ fn a_refused_plan_and_a_refused_policy_name_the_node() {
 }
 
 #[test]
+fn a_plan_that_a_node_lost_is_not_programmed_and_one_that_it_keeps_is() {
+    for (lost, counts) in [(false, (2, 2, 0)), (true, (2, 1, 1))] {
+        let mut book = book(&["a", "b"]);
+        let counted = |book: &Book| {
+            let state = policy_state(&placed(&["a", "b"]), book, 0);
+            (state.desired, state.programmed, state.rejected)
+        };
+        for node in ["a", "b"] {
+            say(&mut book, node, VerdictStage::Programmed, 2, VerdictStage::Programmed);
+        }
+        let (stage, policies) = (VerdictStage::Rejected.into(), Vec::new());
+        let refused = ResourceVerdict { stage, policies, lost, ..in_force(PolicyVerdict::default()) };
+        book.verdicts("a", &Verdicts { resources: vec![refused], ..Default::default() }, 0);
+        assert_eq!(counted(&book), counts);
+        let ended = Placed { ended: Some(0), ..placed(&[]) };
+        assert_eq!(policy_state(&ended, &book, 0).outlasting, 2, "some interfaces may run it still");
+        say(&mut book, "a", VerdictStage::Programmed, 2, VerdictStage::Programmed);
+        assert_eq!(counted(&book), (2, 2, 0));
+    }
+}
+
+#[test]
 fn what_a_node_notes_is_told_until_it_notes_it_no_more() {
     let mut book = book(&["a", "b"]);
     let note = |book: &mut Book, node: &str, interfaces: &[&str]| {
