@@ -4,7 +4,7 @@
 //! plan, and puts it on again when the cluster has lost the node or it has booted since its agent last spoke. An agent that is
 //! away while its node lives is no reason: what it attached stays in force.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::pin::pin;
 use std::sync::Arc;
@@ -46,6 +46,11 @@ fn is_wanted(node: &Node, agent: &NodeState, meant: Option<Hash>) -> Option<bool
         true => programmed.then_some(false),
         false => (booted || lost).then_some(true),
     }
+}
+
+/// Whether one of these filters is in the node's plan and not on every interface that it selects.
+fn is_open(agent: &NodeState, filters: &BTreeSet<&str>) -> bool {
+    agent.policies.refused().any(|uid| filters.contains(uid))
 }
 
 fn taints(node: &Node) -> &[Taint] {
@@ -98,12 +103,16 @@ pub async fn keep(clients: Clients, view: watch::Receiver<Arc<View>>) -> Infalli
 }
 
 fn due(nodes: &[Arc<Node>], view: &View, written: &BTreeMap<String, String>) -> Vec<(Arc<Node>, bool)> {
+    // Balancers are their namespaces', who must not keep everybody's pods from a node.
+    let enforcing = view.objects.values().filter(|(placed, _)| placed.mode == "Enforce");
+    let filters: BTreeSet<&str> = enforcing.map(|(placed, _)| placed.uid.as_str()).collect();
     let due = nodes.iter().filter_map(|node| {
         let name = node.name_any();
-        let wanted = is_wanted(node, view.nodes.get(&name)?, view.planned(&name))?;
+        let agent = view.nodes.get(&name)?;
+        let wanted = is_wanted(node, agent, view.planned(&name))?;
         let is = taints(node).iter().any(|taint| taint.key == KEY);
         let told = written.get(&name) != node.resource_version().as_ref();
-        (is != wanted && told).then(|| (node.clone(), wanted))
+        (is != wanted && told && (wanted || !is_open(agent, &filters))).then(|| (node.clone(), wanted))
     });
     due.take(BUDGET).collect()
 }
@@ -138,6 +147,10 @@ fn slim(node: &mut Node) {
 #[cfg(test)]
 mod tests {
     use k8s_openapi::api::core::v1::{NodeSpec, NodeSystemInfo};
+    use sluice_crds::Kind;
+    use sluice_index::ObjectKey;
+    use sluice_proto::v1::{Hello, PolicyVerdict, ResourceVerdict, Verdicts};
+    use sluice_status::{Book, Placed, PolicyState};
 
     use super::*;
 
@@ -168,6 +181,40 @@ mod tests {
         let accepted = NodeState { plan: Some((PLAN, VerdictStage::Accepted)), ..agent(true, None) };
         assert_eq!(is_wanted(&new, &accepted, Some(PLAN)), None);
         assert_eq!(is_wanted(&new, &agent(false, Some(PLAN)), Some(PLAN)), None, "nobody says so now");
+    }
+
+    #[test]
+    fn it_stays_while_something_is_in_the_way_of_a_filter() {
+        use VerdictStage::{Programmed, Rejected};
+        for (kind, mode, stage, goes) in [
+            (Kind::XdpFilter, "Enforce", Programmed, true),
+            (Kind::XdpFilter, "Enforce", Rejected, false),
+            (Kind::XdpFilter, "Audit", Rejected, true),
+            (Kind::XdpLoadBalancer, "", Rejected, true),
+        ] {
+            let plan = ResourceVerdict {
+                key: sluice_proto::PLAN.into(),
+                hash: PLAN.0.into(),
+                stage: Programmed.into(),
+                policies: vec![PolicyVerdict { uid: "u".into(), stage: stage.into(), ..Default::default() }],
+                ..Default::default()
+            };
+            let (mut book, mut new) = (Book::default(), node(KEY, ""));
+            (new.metadata.name, new.metadata.resource_version) = (Some("a".into()), Some("1".into()));
+            book.connected("a", &Hello::default(), 0);
+            book.verdicts("a", &Verdicts { resources: vec![plan], ..Default::default() }, 0);
+            let placed = Placed { uid: "u".into(), mode: mode.into(), ..Placed::default() };
+            let mut view = View::default();
+            view.objects.insert(ObjectKey::new(kind, "", "edge"), (placed, PolicyState::default()));
+            view.nodes = book.nodes().clone();
+            view.node_class.insert("a".into(), "class".into());
+            view.class_plans.insert("class".into(), PLAN);
+            assert_eq!(
+                due(&[Arc::new(new)], &view, &BTreeMap::new()).len(),
+                usize::from(goes),
+                "{mode} {stage:?}"
+            );
+        }
     }
 
     #[test]

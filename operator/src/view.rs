@@ -48,7 +48,7 @@ pub struct View {
     pub without_agent: BTreeSet<String>,
     pub node_class: BTreeMap<String, String>,
     /// By class, the plan that each of its nodes is to hold.
-    class_plans: BTreeMap<String, Hash>,
+    pub(crate) class_plans: BTreeMap<String, Hash>,
     pub problems: Vec<Problem>,
     /// Nodes that enforce what this store never agreed on, with their epochs.
     pub ahead: BTreeMap<String, Epoch>,

@@ -20,6 +20,12 @@ impl Policies {
         self.at(uid).map(|index| &self.verdicts[index])
     }
 
+    /// Uids of those that something is in the way of.
+    pub fn refused(&self) -> impl Iterator<Item = &str> {
+        let refused = self.verdicts.iter().filter(|verdict| verdict.stage() == VerdictStage::Rejected);
+        refused.map(|verdict| verdict.uid.as_str())
+    }
+
     pub fn since(&self, uid: &str) -> Option<i64> {
         self.at(uid).map(|index| self.since[index])
     }
