@@ -48,6 +48,7 @@ const PATIENCE: Duration = Duration::from_secs(20);
 fn the_operator_and_its_agents_are_who_the_api_server_says() {
     let server = Server::start("slid");
     declared::what_no_operator_has_seen_is_not_healthy(&server);
+    declared::what_is_made_anew_gets_no_status_of_the_former(&server);
     let operator = server.start_operator();
     the_operator_reads_and_writes_with_its_own_rights(&server);
     its_account_may_do_nothing_else(&server);

@@ -157,7 +157,7 @@ impl Publisher {
             None if is_node => self.writer.create_node(&said.key.name).await?,
             known => known.unwrap_or_default(),
         };
-        let is_there = self.writer.write(&said.key, &said.status).await?;
+        let is_there = self.writer.write(&said.key, &said.uid, &said.status).await?;
         let uid = if said.uid.is_empty() { made } else { said.uid.clone() };
         Ok((is_there || !is_node).then_some(uid))
     }

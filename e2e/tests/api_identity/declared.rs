@@ -2,7 +2,11 @@
 
 use std::path::{Path, PathBuf};
 
-use serde_json::Value;
+use kube::config::{Config, KubeConfigOptions, Kubeconfig};
+use serde_json::{Value, json};
+use sluice_crds::Kind;
+use sluice_index::ObjectKey;
+use sluice_status::writer::kubernetes::KubernetesWriter;
 
 use crate::server::Server;
 use crate::{BALANCER, FILTER, PATIENCE, SET};
@@ -21,6 +25,30 @@ pub fn what_no_operator_has_seen_is_not_healthy(server: &Server) {
         assert_eq!(server.cluster.health(object).unwrap(), "InProgress", "{object}");
         server.kubectl(&["delete", object]);
     }
+}
+
+/// Both are generation 1, and the operator may not have heard of the second yet.
+pub fn what_is_made_anew_gets_no_status_of_the_former(server: &Server) {
+    let object = || server.cluster.object("xdpfilter", "nowhere").unwrap();
+    server.cluster.apply(FILTER).unwrap();
+    let former = object();
+    server.kubectl(&["delete", "xdpfilter", "nowhere"]);
+    server.cluster.apply(FILTER).unwrap();
+    tokio::runtime::Runtime::new().unwrap().block_on(async {
+        let kubeconfig = Kubeconfig::read_from(&server.cluster.kubeconfig).unwrap();
+        let config = Config::from_custom_kubeconfig(kubeconfig, &KubeConfigOptions::default()).await.unwrap();
+        let writer = KubernetesWriter::new(config.try_into().unwrap());
+        let (key, status) =
+            (ObjectKey::new(Kind::XdpFilter, "", "nowhere"), json!({"observedGeneration": 1}));
+        for (meant, is_written) in [(former, false), (object(), true)] {
+            assert_eq!(
+                writer.write(&key, &text(&meant["metadata"]["uid"]), &status).await.unwrap(),
+                is_written
+            );
+            assert_eq!(object()["status"]["observedGeneration"] == 1, is_written);
+        }
+    });
+    server.kubectl(&["delete", "xdpfilter", "nowhere"]);
 }
 
 /// The examples, of all kinds that people write: by both ways of applying, after their status was written.

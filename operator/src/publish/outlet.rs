@@ -29,10 +29,10 @@ impl Writer {
     }
 
     /// False if the object is gone.
-    pub async fn write(&self, key: &ObjectKey, status: &Value) -> anyhow::Result<bool> {
+    pub async fn write(&self, key: &ObjectKey, uid: &str, status: &Value) -> anyhow::Result<bool> {
         match self {
             Writer::Directory(writer) => writer.write(key, status)?,
-            Writer::Kubernetes(writer) => return Ok(writer.write(key, status).await?),
+            Writer::Kubernetes(writer) => return Ok(writer.write(key, uid, status).await?),
             #[cfg(test)]
             Writer::Nowhere => {}
         }

@@ -93,11 +93,17 @@ impl KubernetesWriter {
     }
 
     /// False if the object is gone, which is no error. What definitions of an earlier version do not know is left out: they may
-    /// be upgraded later than the operator, and the rest of the status is true without it.
-    pub async fn write(&self, key: &ObjectKey, status: &Value) -> Result<bool, WriteError> {
+    /// be upgraded later than the operator, and the rest of the status is true without it. An empty `uid` is whichever object has
+    /// the name.
+    pub async fn write(&self, key: &ObjectKey, uid: &str, status: &Value) -> Result<bool, WriteError> {
+        let mut metadata = json!({"name": key.name});
+        if !uid.is_empty() {
+            let Some(version) = self.version_of(key, uid).await? else { return Ok(false) };
+            metadata["resourceVersion"] = version.into();
+        }
         let mut status = status.clone();
         loop {
-            let applied = self.apply(key, &status).await;
+            let applied = self.apply(key, &metadata, &status).await;
             let Err(WriteError::Api(kube::Error::Api(refused))) = &applied else { return applied };
             let Some(unknown) = undeclared(&refused.message) else { return applied };
             let (parent, field) = unknown.rsplit_once('/').unwrap_or(("", unknown.as_str()));
@@ -109,11 +115,21 @@ impl KubernetesWriter {
         }
     }
 
-    async fn apply(&self, key: &ObjectKey, status: &Value) -> Result<bool, WriteError> {
+    /// What is said of an object must not come to one that was made anew under its name. The API server pays no heed to a uid in
+    /// a status of a custom resource, but it does to a version.
+    async fn version_of(&self, key: &ObjectKey, uid: &str) -> Result<Option<String>, WriteError> {
+        // A list takes no right that the watch has not.
+        let named = ListParams::default().fields(&format!("metadata.name={}", key.name));
+        let found = timeout(CALL, self.api(key).list_metadata(&named)).await??;
+        let same = found.into_iter().find(|object| object.metadata.uid.as_deref() == Some(uid));
+        Ok(same.and_then(|object| object.metadata.resource_version))
+    }
+
+    async fn apply(&self, key: &ObjectKey, metadata: &Value, status: &Value) -> Result<bool, WriteError> {
         let body = json!({
             "apiVersion": API_VERSION,
             "kind": key.kind,
-            "metadata": {"name": key.name},
+            "metadata": metadata,
             "status": status,
         });
         let parameters = PatchParams::apply(FIELD_MANAGER).force();
