@@ -33,8 +33,8 @@ pub struct Publisher {
     desired: watch::Receiver<Arc<Desired>>,
     /// Takes the names of the nodes that have a status already.
     former: mpsc::Sender<BTreeSet<String>>,
-    /// The statuses of whoever decided before are known.
-    has_found: bool,
+    /// After how many outages of the source the statuses that are there were read, if they were.
+    found_after: Option<u64>,
     /// By whoever decided before, until this replica has others.
     statuses: Statuses,
     pace: Pace,
@@ -60,7 +60,7 @@ impl Publisher {
             view,
             desired,
             former,
-            has_found: false,
+            found_after: None,
             statuses: Statuses::default(),
             pace: Pace::new(PER_SECOND),
             news: News::default(),
@@ -73,13 +73,15 @@ impl Publisher {
 
     /// Runs until the view ends. It can be dropped at any time and run again.
     pub async fn run(&mut self) {
-        if !self.has_found {
-            self.find_written().await;
-        }
         // All of it is written.
         let mut done: Option<Arc<View>> = None;
         let mut pause = ROUND;
         loop {
+            let outages = self.desired.borrow().outages;
+            if self.found_after != Some(outages) {
+                self.find_written().await;
+                (self.found_after, done) = (Some(outages), None);
+            }
             sleep(pause).await;
             if self.view.has_changed().is_err() {
                 return;
@@ -103,7 +105,7 @@ impl Publisher {
         }
     }
 
-    /// Another replica may have written: what it said and is true needs no word.
+    /// Another replica may have written, or a store was put back: what is there and is true needs no word.
     async fn find_written(&mut self) {
         let found = loop {
             match self.writer.found().await {
@@ -113,10 +115,12 @@ impl Publisher {
             sleep(Duration::from_secs(1)).await;
         };
         self.statuses = Statuses::of(found);
-        let nodes = self.statuses.keys().filter(|key| key.kind == Kind::XdpNode.name());
-        // Nobody waits for it where this replica decides no more.
-        _ = self.former.send(nodes.map(|key| key.name.clone()).collect()).await;
-        self.has_found = true;
+        self.settled.clear();
+        if self.found_after.is_none() {
+            let nodes = self.statuses.keys().filter(|key| key.kind == Kind::XdpNode.name());
+            // Nobody waits for it where this replica decides no more.
+            _ = self.former.send(nodes.map(|key| key.name.clone()).collect()).await;
+        }
     }
 
     async fn write_due(&mut self, unwritten: impl Iterator<Item = Said>, view: &View) {

@@ -41,6 +41,7 @@ fn whatever_befalls_the_api_server_no_packet_and_no_edit_is_lost() {
     what_it_knew_has_expired(&site);
     let mut site = it_is_away(site);
     it_comes_back_older(&mut site);
+    it_comes_back_with_former_statuses(&mut site);
     its_store_is_slow(&site);
     its_host_is_lost(&site);
     site.finish();
@@ -101,6 +102,26 @@ fn it_comes_back_older(site: &mut Site) {
     site.control_plane("start", &["etcd", "kube-apiserver"]);
     site.wait_for(2);
     site.edit(5);
+    site.wait_for(5);
+}
+
+/// The same objects, with statuses that are not true any more.
+fn it_comes_back_with_former_statuses(site: &mut Site) {
+    let wait_until_lost = |site: &Site| {
+        for (kind, name) in [("xdpfilter", "edge"), ("xdpnode", NODE)] {
+            site.server.cluster.wait_for(kind, name, PATIENCE, |one| ready(one)["status"] != "True").unwrap();
+        }
+    };
+    site.control_plane("stop", &["kube-apiserver", "etcd"]);
+    site.keep_store();
+    site.fleet.edges[0].agent.as_mut().unwrap().kill().unwrap();
+    site.control_plane("start", &["etcd", "kube-apiserver"]);
+    wait_until_lost(site);
+    site.control_plane("stop", &["kube-apiserver", "etcd"]);
+    site.put_store_back();
+    site.control_plane("start", &["etcd", "kube-apiserver"]);
+    wait_until_lost(site);
+    site.fleet.start_agent(0).unwrap();
     site.wait_for(5);
 }
 
@@ -225,7 +246,7 @@ impl Site {
     fn put_store_back(&self) {
         let store = self.server.cluster.state().join("etcd");
         std::fs::remove_dir_all(&store).unwrap();
-        copy(&self.kept, &store);
+        std::fs::rename(&self.kept, &store).unwrap();
     }
 
     fn etcd(&self) -> i32 {

@@ -37,6 +37,8 @@ pub struct Desired {
     pub nodes: Option<BTreeMap<String, NodeObject>>,
     /// The last request to list the objects anew that this follows; the highest number of a source that needs none.
     pub listed: u64,
+    /// Grows whenever the source is back from an outage: its store may be an older one then, statuses and all.
+    pub outages: u64,
 }
 
 impl Desired {

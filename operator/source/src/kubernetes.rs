@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures::FutureExt;
@@ -22,8 +22,8 @@ use tokio::time::timeout;
 
 pub use self::client::{short_watches, watching_client};
 use self::config_maps::ConfigMaps;
+use self::follow::{Listed, reflect, reflect_anew};
 pub use self::follow::{events, never};
-use self::follow::{reflect, reflect_anew};
 use crate::gather::gather;
 
 mod client;
@@ -49,8 +49,8 @@ struct Stores {
     endpoints: Store<EndpointSlice>,
     services: Store<Service>,
     pods: watch::Receiver<pods::Owners>,
-    /// The last request that each kind of policy was listed for, and the nodes, by whose labels policies go.
-    listed: [Arc<AtomicU64>; 4],
+    /// Of each kind of policy, and of the nodes, by whose labels policies go.
+    listed: [Arc<Listed>; 4],
 }
 
 /// What the API server does not say.
@@ -176,9 +176,11 @@ impl Stores {
 
     fn desired(&self, given: &Given, seen: &mut Seen) -> Desired {
         // Before the objects are looked at: what is said to be listed anew must be.
-        let listed = self.listed.iter().map(|kind| kind.load(Ordering::Acquire)).min().unwrap_or_default();
+        let listed =
+            self.listed.iter().map(|kind| kind.asked.load(Ordering::Acquire)).min().unwrap_or_default();
+        let outages = self.listed.iter().map(|kind| kind.errors.load(Ordering::Acquire)).sum();
         let fleet = Some(self.reachable(&given.fleet));
-        let mut desired = Desired { synced: true, fleet, listed, ..Desired::default() };
+        let mut desired = Desired { synced: true, fleet, listed, outages, ..Desired::default() };
         let mut next = Seen::default();
         for stored in self.filters.state() {
             convert(Kind::XdpFilter, &stored, Object::Filter, seen, &mut next, &mut desired);

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use futures::{Stream, StreamExt, stream};
+use futures::{Stream, StreamExt, TryStreamExt, stream};
 use kube::api::Api;
 use kube::runtime::reflector::Store;
 use kube::runtime::watcher::Event;
@@ -37,25 +37,40 @@ pub fn reflect<K: Followed + 'static>(
     reflect_anew(api, config, changed, never()).0
 }
 
-/// The same, listed anew whenever that is `asked` for, with the last request that it follows.
+/// What came before the last whole list.
+#[derive(Default)]
+pub struct Listed {
+    /// The last request for one.
+    pub asked: AtomicU64,
+    /// How many lists and watches had failed.
+    pub errors: AtomicU64,
+}
+
+/// The same as [`reflect`], listed anew whenever that is `asked` for.
 pub fn reflect_anew<K: Followed + 'static>(
     api: Api<K>,
     config: watcher::Config,
     changed: mpsc::Sender<()>,
     asked: watch::Receiver<u64>,
-) -> (Store<K>, Arc<AtomicU64>) {
+) -> (Store<K>, Arc<Listed>) {
     let (store, writer) = reflector::store();
-    let (listed, mut begun) = (Arc::new(AtomicU64::new(0)), 0);
+    let (listed, mut begun) = (Arc::<Listed>::default(), 0);
     let (note, request) = (listed.clone(), asked.clone());
+    let errors = Arc::new(AtomicU64::new(0));
+    let counted = errors.clone();
     let take = move |event: Event<K>| {
         match event {
             Event::Init => begun = *request.borrow(),
-            Event::InitDone => note.store(begun, Ordering::Release),
+            Event::InitDone => {
+                note.asked.store(begun, Ordering::Release);
+                note.errors.store(counted.load(Ordering::Relaxed), Ordering::Release);
+            }
             Event::InitApply(_) | Event::Apply(_) | Event::Delete(_) => {}
         }
         true
     };
     let stream = events(move || watcher(api.clone(), config.clone()), asked);
+    let stream = stream.inspect_err(move |_| _ = errors.fetch_add(1, Ordering::Relaxed));
     tokio::spawn(drive(stream.reflect(writer), take, changed));
     (store, listed)
 }
