@@ -227,11 +227,11 @@ impl Admin for AdminService {
             return Ok(Response::new(RecoverResponse::default()));
         }
         let seen = match request.get_ref().seen_incarnation {
-            0 => self.view.borrow().ahead.values().map(|epoch| epoch.incarnation).max(),
+            0 => self.view.borrow().lost_incarnation(),
             given => Some(given),
         };
         let seen = seen.ok_or_else(|| {
-            Status::failed_precondition("no node enforces an epoch that this operator does not know")
+            Status::failed_precondition("no node enforces an epoch that this operator does not know, or none that a store can have had")
         })?;
         let applied = self.raft.raise(seen).await.map_err(|error| Status::unavailable(error.to_string()))?;
         tracing::warn!(epoch = %applied.epoch, "recovered: epochs are above those of the lost store");

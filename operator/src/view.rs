@@ -68,6 +68,12 @@ impl View {
         }
     }
 
+    /// The highest of the nodes that are ahead. It counts disasters: one that says billions lies, and would leave no number for the
+    /// next.
+    pub fn lost_incarnation(&self) -> Option<u64> {
+        self.ahead.values().map(|epoch| epoch.incarnation).filter(|number| *number < 1 << 32).max()
+    }
+
     /// Under what the object counts, in its own order.
     pub fn entries(&self, key: &ObjectKey) -> &[Entry] {
         self.entries.get(key).map_or(&[], Vec::as_slice)
@@ -312,5 +318,12 @@ mod tests {
         let text = metrics::text(Arc::new(view), None);
         assert!(begun.elapsed() < Duration::from_secs(1), "took {:?}", begun.elapsed());
         assert!(text.contains(r#"rule="rule-999",verdict="drop"} 3"#), "{text}");
+    }
+
+    #[test]
+    fn no_node_has_a_recovery_use_up_all_incarnations() {
+        let node = |incarnation: u64| (incarnation.to_string(), Epoch { incarnation, ..Epoch::default() });
+        let view = View { ahead: [2, 3, u64::MAX - 1].map(node).into(), ..View::default() };
+        assert_eq!(view.lost_incarnation(), Some(3));
     }
 }

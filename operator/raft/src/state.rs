@@ -151,7 +151,7 @@ impl State {
             Command::PutBlobs { blobs } => self.put(blobs, touched),
             Command::Decided { .. } | Command::Whole { .. } => unreachable!("what was agreed on is none"),
             Command::Recover { seen_incarnation } => {
-                let incarnation = self.epoch.incarnation.max(seen_incarnation) + 1;
+                let incarnation = self.epoch.incarnation.max(seen_incarnation).saturating_add(1);
                 self.epoch = Epoch { incarnation, term, index };
                 true
             }
