@@ -5,7 +5,7 @@ use std::cmp::Ordering;
 use ipnet::IpNet;
 
 use crate::net::Net;
-use crate::shards::{is_one, place, read, read_next, split};
+use crate::shards::{count, is_one, place, read, read_next, split};
 use crate::{AddressSet, Manifest, SHARD_PREFIXES, Shard};
 
 /// A shard of the set before.
@@ -44,10 +44,8 @@ impl AddressSet {
 impl Old<'_> {
     /// `None` for one without prefixes, whose place nothing tells.
     fn new(shard: &Shard) -> Option<Old<'_>> {
-        let mut rest = &shard.bytes[..];
-        let first = read_next(&mut rest)?;
-        let others = std::iter::from_fn(|| read_next(&mut rest)).count();
-        Some(Old { shard, place: place(first), prefixes: 1 + others })
+        let first = read_next(&mut &shard.bytes[..])?;
+        Some(Old { shard, place: place(first), prefixes: count(&shard.bytes) })
     }
 }
 

@@ -161,6 +161,16 @@ pub fn read(mut bytes: &[u8], nets: &mut Vec<IpNet>) -> Option<()> {
     Some(())
 }
 
+/// Of the prefixes in a sound shard, by their lengths alone.
+pub fn count(bytes: &[u8]) -> usize {
+    let (mut at, mut prefixes) = (0, 0);
+    while let Some(&length) = bytes.get(at) {
+        at += 1 + usize::from(length.checked_sub(V6).unwrap_or(length).div_ceil(8));
+        prefixes += 1;
+    }
+    prefixes
+}
+
 pub fn read_next(bytes: &mut &[u8]) -> Option<IpNet> {
     let (&length, rest) = bytes.split_first()?;
     let length_v6 = length.checked_sub(V6);
