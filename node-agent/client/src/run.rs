@@ -41,6 +41,9 @@ pub async fn run(config: Config, vault: Arc<dyn Vault>, ports: Ports) -> Result<
     let mut client = Client { config, ports, papers, known, in_vain: false, others, last, names: false };
     loop {
         client.config.pace = patience.of(&pace);
+        if client.is_on_trial() {
+            client.config.pace.connect = pace.connect;
+        }
         let (mut heard, begun) = (false, Instant::now());
         let ended = client.attempt(&mut heard).await;
         patience.learn(ended.as_ref().err(), heard, begun.elapsed());
@@ -56,6 +59,7 @@ pub async fn run(config: Config, vault: Arc<dyn Vault>, ports: Ports) -> Result<
                 // Agents notice a lost host each at a moment of its own, and have waited long enough by then.
                 let is_lost = heard && error.is_timeout();
                 let pause = if is_lost { Duration::ZERO } else { backoff.next(&mut rand::rng()) };
+                let pause = if client.is_on_trial() { pause.min(pace.waiting) } else { pause };
                 client.failed(&error, pause);
                 if wait(&client.ports.network, pause, pace.backoff.0).await {
                     backoff.reset();
@@ -82,6 +86,11 @@ struct Client {
 }
 
 impl Client {
+    /// Then no wait grows: a plan that was taken back comes again, for good, unless the operator is reached soon without it.
+    fn is_on_trial(&self) -> bool {
+        self.ports.held.borrow().on_trial
+    }
+
     async fn attempt(&mut self, heard: &mut bool) -> Result<Ending, ClientError> {
         self.ports.link.send_replace(LinkState::Connecting);
         let endpoints = self.endpoints().await?;

@@ -75,16 +75,25 @@ impl Shelf for Boards {
     }
 }
 
+fn quick() -> Pace {
+    Pace {
+        report: Duration::from_millis(20),
+        heartbeat: Duration::from_millis(50),
+        backoff: (Duration::from_millis(10), Duration::from_millis(100)),
+        ..Pace::default()
+    }
+}
+
 impl Agent {
     pub fn start(dir: &Path, operator: &Operator, held: Held, vault: Arc<Memory>) -> Agent {
-        Agent::launch(dir, operator, held, vault, Duration::from_millis(20))
+        Agent::launch(dir, operator, held, vault, quick())
     }
 
     pub fn with_reports_every(report: Duration, dir: &Path, operator: &Operator) -> Agent {
-        Agent::launch(dir, operator, Held::default(), Arc::default(), report)
+        Agent::launch(dir, operator, Held::default(), Arc::default(), Pace { report, ..quick() })
     }
 
-    fn launch(dir: &Path, operator: &Operator, held: Held, vault: Arc<Memory>, report: Duration) -> Agent {
+    pub fn launch(dir: &Path, operator: &Operator, held: Held, vault: Arc<Memory>, pace: Pace) -> Agent {
         let shelf = Arc::<Boards>::default();
         let config = Config {
             node: "edge-1".into(),
@@ -96,12 +105,7 @@ impl Agent {
             version: "0.1.0".into(),
             boot_id: "boot".into(),
             capabilities: v1::Capabilities { kernel: "6.18".into(), ..Default::default() },
-            pace: Pace {
-                report,
-                heartbeat: Duration::from_millis(50),
-                backoff: (Duration::from_millis(10), Duration::from_millis(100)),
-                ..Pace::default()
-            },
+            pace,
         };
         let (held, held_port) = watch::channel(held);
         let (verdicts, verdicts_port) = watch::channel(v1::Verdicts::default());

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use agent::{Agent, Memory};
 use bytes::Bytes;
 use operator::{Operator, WITHIN};
-use sluice_client::{Held, LinkState, Telemetry};
+use sluice_client::{Held, LinkState, Pace, Telemetry};
 use sluice_plan::{Epoch, Hash, Schema, fleet_hash};
 use sluice_proto::v1::agent_message::Kind;
 use sluice_proto::v1::server_message::Kind as Server;
@@ -355,6 +355,18 @@ async fn the_operator_is_heard_of_by_its_heartbeats_alone() {
     assert!(!agent.heard.has_changed().expect("the client runs"));
     conversation.send(Server::Heartbeat(v1::Heartbeat::default())).await;
     timeout(WITHIN, agent.heard.changed()).await.expect("in time").expect("the client runs");
+}
+
+/// Or it would sleep through the time in which the plan before has to show that it is better.
+#[tokio::test]
+async fn with_a_plan_on_trial_it_does_not_back_off() {
+    let dir = TempDir::new().expect("a directory");
+    let mut operator = Operator::start(dir.path()).await;
+    let pace = Pace { backoff: (1_000 * WITHIN, 1_000 * WITHIN), ..Pace::default() };
+    let on_trial = Held { on_trial: true, ..held(epoch(1)) };
+    let _agent = Agent::launch(dir.path(), &operator, on_trial, Arc::default(), pace);
+    operator.conversation().await.fail(Status::unavailable("not now")).await;
+    operator.conversation().await;
 }
 
 fn epoch(index: u64) -> Epoch {
