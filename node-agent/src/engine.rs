@@ -232,7 +232,10 @@ impl Engine {
     fn publish(&self) {
         let on_trial = self.confirmation.as_ref().is_some_and(|trial| trial.until().is_some());
         self.outlets.held.send_replace(Held { on_trial, ..self.standing.held() });
-        let now = self.standing.verdicts();
+        let mut now = self.standing.verdicts();
+        if let Some(plan) = now.resources.first_mut() {
+            plan.on_trial = matches!(self.confirmation, Some(Confirmation::Awaited { .. }));
+        }
         self.outlets.verdicts.send_if_modified(|verdicts| {
             let changed = *verdicts != now;
             *verdicts = now;

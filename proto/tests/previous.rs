@@ -127,6 +127,7 @@ fn verdicts() -> Verdicts {
     };
     let verdict = |(key, hash): (&str, Vec<u8>)| ResourceVerdict {
         lost: false,
+        on_trial: false,
         key: key.to_owned(),
         hash,
         stage: VerdictStage::Programmed.into(),

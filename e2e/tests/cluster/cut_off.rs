@@ -24,8 +24,12 @@ pub fn comes_back_by_itself(cluster: &Cluster, node: &str) {
     tunnels(cluster, node, "add");
     ready_everywhere(cluster);
     cluster.apply(&CUT.replace("NODE", node)).unwrap();
-    // The agent's own word, which it can say only once the plan before is in force again.
-    let told = |object: &Value| !is_ready(object) && object["status"].to_string().contains("NotConfirmed");
+    // For the node's refusal or for its silence, whichever is first. That it is back only the node can bring about.
+    let told = |object: &Value| {
+        let rollout = &object["status"]["rollout"];
+        let is_back = !rollout["message"].to_string().contains("nodes have the version before again");
+        !is_ready(object) && rollout["phase"] == "RolledBack" && is_back
+    };
     cluster.wait_for("xdpfilter", "cut", PATIENCE, told).unwrap();
     // The backend on this node fell ill meanwhile, which changes its plan: that must not bring the filter back.
     let pod = format!("--field-selector=spec.nodeName={node}");

@@ -107,11 +107,11 @@ fn a_plan_after_which_the_operator_is_heard_of_stays() {
         operator.plan(1, &drops_ping(1, "nothere0"));
         assert_eq!(operator.verdict(1).await.stage(), VerdictStage::Programmed);
         operator.plan(2, &on_trial(7_000));
-        assert_eq!(operator.verdict(2).await.stage(), VerdictStage::Programmed);
-        // What is said in the first seconds proves nothing.
-        sleep(Duration::from_secs(6)).await;
+        assert!(operator.verdict(2).await.on_trial);
+        let over = sleep(Duration::from_secs(9));
+        while operator.verdict(2).await.on_trial {}
         operator.stop().await;
-        sleep(Duration::from_secs(3)).await;
+        over.await;
         assert!(!network.answers(WAN));
     });
 }

@@ -59,6 +59,8 @@ pub struct NodeState {
     pub epoch: Option<Epoch>,
     /// Hash of the plan that the kernel holds, and how far it came.
     pub plan: Option<(Hash, VerdictStage)>,
+    /// The node may yet take it back by itself.
+    pub on_trial: bool,
     /// What the largest of its programs takes.
     pub program: Option<v1::ProgramSize>,
     /// Of the newest plan that was refused.
@@ -267,6 +269,7 @@ impl Book {
                         node.epoch = epoch;
                     }
                     node.program = resource.program;
+                    node.on_trial = resource.on_trial;
                     node.policies = node.policies.next(self.sayings.share(hash, &resource.policies), now);
                 }
                 VerdictStage::Rejected | VerdictStage::RolledBack => {

@@ -111,6 +111,8 @@ fn word(uid: &str, expected: &Expected, node: &NodeState, now: i64) -> Word {
     // What was withheld from the node is not in the plan.
     let refused = refused.filter(|_| expected.withheld.is_none());
     own_word(uid, expected, node)
+        // Its word gets out where nothing comes in any more.
+        .map(|word| if word == Word::Has && node.on_trial { Word::Pending } else { word })
         .or_else(|| refused.map(|(_, reason, detail)| Word::Refuses(format!("{reason}: {detail}"))))
         .unwrap_or_else(|| without_verdict(expected, node))
 }

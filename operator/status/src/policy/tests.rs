@@ -215,6 +215,22 @@ fn a_plan_that_a_node_lost_is_not_programmed_and_one_that_it_keeps_is() {
 }
 
 #[test]
+fn a_rollout_waits_for_a_node_whose_plan_is_on_trial() {
+    use sluice_rollout::Word;
+    let (mut book, placed) = (book(&["a"]), placed(&["a"]));
+    for (on_trial, word) in [(true, Word::Pending), (false, Word::Has)] {
+        let stage = VerdictStage::Programmed.into();
+        let plan = in_force(PolicyVerdict { uid: "u".into(), generation: 2, stage, ..Default::default() });
+        let resources = vec![ResourceVerdict { on_trial, ..plan }];
+        book.verdicts("a", &Verdicts { resources, ..Default::default() }, 0);
+        assert_eq!(
+            crate::heard("u", &placed.nodes[0], &Default::default(), &book.nodes()["a"], 0).word,
+            word
+        );
+    }
+}
+
+#[test]
 fn what_a_node_notes_is_told_until_it_notes_it_no_more() {
     let mut book = book(&["a", "b"]);
     let note = |book: &mut Book, node: &str, interfaces: &[&str]| {
