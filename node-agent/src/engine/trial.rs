@@ -54,7 +54,8 @@ impl Engine {
         let former = match &self.confirmation {
             // The plan in force may be the one that must go.
             Some(Confirmation::Awaited { former, .. }) => former.clone(),
-            _ => self.whole(),
+            // Nobody signed what is left when a first plan is taken back, so a restart would not believe it.
+            _ => self.whole().filter(|whole| whole.succession != Succession::default()),
         };
         Some(Confirmation::Awaited { until: now() + i64::from(plan.confirm_ms), former })
     }

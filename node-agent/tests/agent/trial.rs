@@ -152,3 +152,25 @@ fn a_plan_stays_whose_address_set_changes_all_the_time() {
         operator.stop().await;
     });
 }
+
+#[test]
+fn a_trial_outlives_the_agent_of_a_node_whose_first_plan_was_undone() {
+    let Some(network) = Network::new("first") else { return };
+    let node = Node::new(&network);
+    network.in_hub(async {
+        let mut operator = Operator::start(node.dir.path()).await;
+        let agent = node.start();
+        let first = operator.plan(1, &on_trial(8_000));
+        assert_eq!(operator.verdict(1).await.stage(), VerdictStage::Programmed);
+        network.unplug("eth0");
+        wait_answers(&network, true);
+        network.plug("eth0", CONTROL);
+        hears_of_taken_back(&mut operator, NodePlan::default().hash(), first).await;
+        operator.plan(2, &NodePlan { confirm_ms: 5_000, ..drops_ping(2, "wan") });
+        assert_eq!(operator.verdict(2).await.stage(), VerdictStage::Programmed);
+        assert!(agent.signal(Signal::SIGKILL).code().is_none());
+        operator.stop().await;
+    });
+    let _agent = node.start();
+    wait_answers(&network, true);
+}
