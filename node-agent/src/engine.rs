@@ -64,6 +64,8 @@ pub struct Engine {
     next_turn: Instant,
     /// What is heard before that says nothing of the plan in force.
     settled: Instant,
+    /// The disk still has a plan that was taken back, and its trial, which must not go without it.
+    disk_is_behind: bool,
     operators: Vec<SocketAddr>,
     /// As the data plane was told last.
     addresses: BTreeSet<IpAddr>,
@@ -105,6 +107,7 @@ impl Engine {
             silence: trial::Silence::default(),
             next_turn: Instant::now(),
             settled: Instant::now(),
+            disk_is_behind: false,
             operators,
             addresses,
             default_routes,

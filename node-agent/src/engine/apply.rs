@@ -98,7 +98,7 @@ impl Engine {
     async fn want(&mut self, origin: Origin, wanted: Wanted, is_offered: bool) -> anyhow::Result<()> {
         let differs = self.standing.hash().is_some_and(|hash| hash != wanted.hash());
         let moves = self.standing.hash().is_some() && wanted.manifests != self.standing.manifests;
-        if is_offered || differs || moves {
+        if is_offered || differs || moves || self.disk_is_behind {
             return self.offered(origin, wanted).await;
         }
         self.standing.forget_refusal();
@@ -141,7 +141,8 @@ impl Engine {
         self.find_drift().await?;
         let edit = self.edit.clone();
         match self.kernel.call(move |datapath| edit.in_scope(|| order.run(datapath))).await? {
-            Ok(applied) => {
+            Ok((applied, is_kept)) => {
+                self.disk_is_behind = !is_kept;
                 let (took_ms, loaded) = (applied.took.as_millis() as u64, applied.loaded);
                 tracing::info!(%epoch, %hash, took_ms, loaded, "plan in force");
                 // With other address sets alone the plan has been in force before.
@@ -227,15 +228,21 @@ struct Order {
 }
 
 impl Order {
-    /// In force and on disk, or neither: a plan that would be forgotten by a restart is not confirmed.
-    fn run(&self, datapath: &mut Datapath) -> Result<Applied, Problem> {
+    /// In force and on disk, or neither: a plan that would be forgotten by a restart is not confirmed. Only a way back needs no room;
+    /// false if it found none.
+    fn run(&self, datapath: &mut Datapath) -> Result<(Applied, bool), Problem> {
         let plan = &self.succession.now().plan;
         sets::check_room(plan, &self.manifests, self.set_prefixes)?;
         let sets_before = datapath.sets().clone();
         sets::offer(datapath, &self.store, plan, &self.manifests, &self.former_manifests)?;
         let applied = datapath.apply(plan, &self.interfaces).map_err(|error| Problem::from(&error))?;
         let kept = tracing::info_span!("persist").in_scope(|| self.keep(datapath));
-        let Err(error) = kept else { return Ok(applied) };
+        let Err(error) = kept else { return Ok((applied, true)) };
+        if matches!(self.trial, Some(Confirmation::Undone { .. })) {
+            // The disk has the trial, which takes the plan back once more after a restart.
+            tracing::warn!(%error, "that the plan was taken back could not be kept");
+            return Ok((applied, false));
+        }
         // With no plan to go back to, this one stays in force: an empty one would open what an earlier agent left filtered.
         if let Some(former) = &self.former {
             datapath.offer_sets(sets_before);

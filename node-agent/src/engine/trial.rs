@@ -191,7 +191,9 @@ impl Engine {
     }
 
     fn set_trial(&mut self, trial: Option<Confirmation>) {
-        if let Err(error) = self.store.update(|update| keep(trial.as_ref(), update)) {
+        if !self.disk_is_behind
+            && let Err(error) = self.store.update(|update| keep(trial.as_ref(), update))
+        {
             tracing::warn!(%error, "whether the plan is confirmed could not be kept");
         }
         self.confirmation = trial;

@@ -6,11 +6,13 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
 
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
+use nix::sys::signal::Signal;
 use sluice_proto::v1::VerdictStage;
 
-use crate::network::Network;
+use crate::network::{CONTROL, Network, WAN, eventually};
 use crate::operator::Operator;
 use crate::plans::drops_ping;
+use crate::trial::{hears_of_taken_back, on_trial, wait_answers};
 use crate::{Node, enforce_and_end, hello, programmed_everywhere};
 
 /// A file system of 8 MiB at a directory.
@@ -66,4 +68,41 @@ fn a_node_that_lost_its_state_stays_filtered_while_there_is_no_room_for_another(
         assert_eq!(operator.hears(programmed_everywhere).await, large.hash());
         operator.stop().await;
     });
+}
+
+#[test]
+fn a_plan_on_trial_is_undone_without_room() {
+    let Some(network) = Network::new("noroom") else { return };
+    let node = Node::new(&network);
+    let state = node.dir.path().join("state");
+    std::fs::create_dir_all(&state).expect("a directory");
+    let disk = Disk::at(state);
+    network.in_hub(async {
+        let mut operator = Operator::start(node.dir.path()).await;
+        let agent = node.start();
+        let before = operator.plan(1, &drops_ping(1, "nothere0"));
+        assert_eq!(operator.verdict(1).await.stage(), VerdictStage::Programmed);
+        let mut large = on_trial(10_000);
+        large.balancers.balancer_nodes =
+            (0..100_000).map(|node| IpAddr::V4(Ipv4Addr::from_bits(node))).collect();
+        let newest = operator.plan(2, &large);
+        assert_eq!(operator.verdict(2).await.stage(), VerdictStage::Programmed);
+        network.unplug("eth0");
+        disk.fill();
+        wait_answers(&network, true);
+        network.plug("eth0", CONTROL);
+        hears_of_taken_back(&mut operator, before, newest).await;
+        assert!(network.answers(WAN));
+
+        // Nothing tells when a heartbeat has ended the trial.
+        disk.make_room();
+        tokio::time::sleep(std::time::Duration::from_secs(3)).await;
+        assert!(agent.signal(Signal::SIGKILL).code().is_none());
+        operator.stop().await;
+    });
+    let _agent = node.start();
+    eventually("the plan on disk taken back, too", || {
+        node.log().matches("the one before is put back").count() == 2
+    });
+    wait_answers(&network, true);
 }

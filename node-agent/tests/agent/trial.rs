@@ -15,16 +15,16 @@ use crate::sets::{SET, contents};
 use crate::{Node, hello};
 
 /// Drops pings on the other interface than the operator's.
-fn on_trial(confirm_ms: u32) -> NodePlan {
+pub fn on_trial(confirm_ms: u32) -> NodePlan {
     NodePlan { confirm_ms, ..drops_ping(1, "wan") }
 }
 
-fn wait_answers(network: &Network, wanted: bool) {
+pub fn wait_answers(network: &Network, wanted: bool) {
     eventually(if wanted { "an answer" } else { "no answer" }, || network.answers(WAN) == wanted);
 }
 
 /// Waits to hear that the plan before is in force and proven, and that the newest was taken back.
-async fn hears_of_taken_back(operator: &mut Operator, before: Hash, newest: Hash) {
+pub async fn hears_of_taken_back(operator: &mut Operator, before: Hash, newest: Hash) {
     let said = operator.hears(|kind| match kind {
         AgentEventKind::Verdicts(verdicts) => match &verdicts.resources[..] {
             // What was said of the plan before may be said twice.
