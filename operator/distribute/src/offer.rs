@@ -8,7 +8,7 @@ use sluice_proto::v1::server_message::Kind;
 use sluice_proto::v1::{
     AskHave, Have, Hello, Resource, ResourceVerdict, Shards, Update, VerdictStage, Verdicts, Want,
 };
-use sluice_proto::{PLAN, moment_of, set_key, successor_key};
+use sluice_proto::{PLAN, SET, moment_of, set_key, successor_key};
 use sluice_raft::{Bytes, Plan, SetManifest, State, Step};
 use sluice_seal::{Signer, Statement};
 
@@ -39,6 +39,8 @@ pub struct Offer {
     in_flight: Option<InFlight>,
     /// What was sent last, or that it is to stay as it is.
     refused: bool,
+    /// The last epoch that did not add up for the node, and was sent once more as a whole.
+    repeated: Option<Epoch>,
     /// Counts from the moment of the dial, in nanoseconds of the node's boot: no two streams of an agent have one in common, so
     /// what it says late of an update of the last stream is no answer on this one.
     nonce: u64,
@@ -84,6 +86,7 @@ impl Offer {
             told: None,
             in_flight: None,
             refused: false,
+            repeated: None,
             nonce: hello.dialled,
         }
     }
@@ -253,17 +256,11 @@ impl Offer {
     /// Final verdicts on all of the update in flight make room for the next. What was rejected leaves the node on what
     /// it had, so the next epoch offers it whole again.
     pub fn hear(&mut self, verdicts: &Verdicts) {
+        if verdicts.resources.iter().any(|resource| resource.lost) {
+            self.unnamed = Some(Hash::default());
+        }
         let Some(current) = self.in_flight.as_mut().filter(|current| current.nonce == verdicts.nonce) else {
-            let is_plan = |one: &&ResourceVerdict| one.key == PLAN && one.stage() == VerdictStage::Programmed;
-            let plan = verdicts.resources.iter().find(is_plan);
-            let Some(plan) = plan.and_then(|plan| Hash::from_slice(&plan.hash)) else { return };
-            // It may have turned to a successor by itself,
-            turn(&mut self.held, plan);
-            // or have found room for what it had refused: it is asked what it has before it is sent anything else.
-            if self.refused && self.held.get(PLAN) != Some(&plan) {
-                self.unnamed = Some(Hash::default());
-            }
-            return;
+            return self.hear_news(verdicts);
         };
         for resource in verdicts.resources.iter().filter(|resource| is_final(resource)) {
             current.open.remove(&resource.key);
@@ -274,9 +271,16 @@ impl Offer {
                 // It could not make sense of the whole, so nothing is known of its parts.
                 _ if resource.reason == "HashMismatch" => {
                     self.held.insert(resource.key.clone(), Hash::default());
+                    if let Some(told) = self.told.take_if(|told| self.repeated != Some(told.epoch)) {
+                        self.repeated = Some(told.epoch);
+                    }
                 }
                 _ => {}
             }
+        }
+        // Its sets may be fewer than those that were sent.
+        if has_turned(verdicts) {
+            current.open.retain(|key| !key.starts_with(SET));
         }
         // A node that refuses the plan need not say more of the sets that came for it.
         let refused = |resource: &ResourceVerdict| {
@@ -287,6 +291,17 @@ impl Offer {
             (self.in_flight, self.refused) = (None, refused);
             let named = |key: &String| verdicts.resources.iter().any(|resource| resource.key == *key);
             self.held.retain(|key, _| named(key));
+        }
+    }
+
+    /// What is no answer to an update.
+    fn hear_news(&mut self, verdicts: &Verdicts) {
+        let Some((_, plan)) = programmed(verdicts).find(|(key, _)| *key == PLAN) else { return };
+        // It may have turned to a successor by itself,
+        turn(&mut self.held, plan);
+        // or have found room for what it had refused: it is asked what it has before it is sent anything else.
+        if self.refused && programmed(verdicts).any(|(key, hash)| self.held.get(key) != Some(&hash)) {
+            self.unnamed = Some(Hash::default());
         }
     }
 }
@@ -301,6 +316,17 @@ fn turn(held: &mut BTreeMap<String, Hash>, plan: Hash) {
     let Some(moment) = moments.min().filter(|_| held.get(PLAN) != Some(&plan)) else { return };
     held.retain(|key, _| moment_of(key).is_none_or(|at| at > moment));
     held.insert(PLAN.to_owned(), plan);
+}
+
+fn programmed(verdicts: &Verdicts) -> impl Iterator<Item = (&str, Hash)> {
+    let programmed = verdicts.resources.iter().filter(|one| one.stage() == VerdictStage::Programmed);
+    programmed.filter_map(|one| Some((one.key.as_str(), Hash::from_slice(&one.hash)?)))
+}
+
+/// Whether the plan in force is a successor.
+fn has_turned(verdicts: &Verdicts) -> bool {
+    let mut successors = verdicts.resources.iter().filter(|one| moment_of(&one.key).is_some());
+    successors.any(|next| programmed(verdicts).any(|(key, hash)| key == PLAN && next.hash == hash.0))
 }
 
 fn is_final(verdict: &ResourceVerdict) -> bool {

@@ -231,9 +231,36 @@ fn an_update_that_does_not_add_up_is_followed_by_the_whole() {
         resource.reason = "HashMismatch".into();
     }
     offer.hear(&verdicts);
+    let state = |index| with_sets(index, "p", &[("a", "a1")], &[]);
+    assert_eq!(all(offer.next(&state(1), signer())), "1 plan=p set/a=a1 -set/old");
+    offer.hear(&Verdicts { nonce: 2, ..verdicts });
+    assert_eq!(offer.next(&state(1), signer()), None, "once");
+    assert_eq!(all(offer.next(&state(2), signer())), "2 plan=p set/a=a1 -set/old");
+}
+
+#[test]
+fn a_node_that_lost_its_plan_is_asked_what_it_has() {
+    let mut offer = have(&[("plan", "p"), ("set/a", "a1")]);
+    let mut lost = verdict(0, VerdictStage::Rejected, "p");
+    lost.resources[0].lost = true;
+    offer.hear(&lost);
     assert_eq!(
-        all(offer.next(&with_sets(2, "p", &[("a", "a1")], &[]), signer())),
-        "2 plan=p set/a=a1 -set/old"
+        offer.next(&with_sets(2, "q", &[("a", "a1")], &[]), signer()),
+        Some(Kind::AskHave(AskHave {}))
+    );
+}
+
+#[test]
+fn a_node_that_found_room_for_a_set_is_asked_what_it_has() {
+    let mut offer = have(&[("plan", "p"), ("set/a", "a1")]);
+    offer.next(&with_sets(2, "p", &[("a", "a2")], &[]), signer());
+    let mut refusal = holds(1, &[("plan", "p"), ("set/a", "a1")]);
+    refusal.resources.extend(verdict(1, VerdictStage::Rejected, "p").resources);
+    offer.hear(&refusal);
+    offer.hear(&holds(1, &[("plan", "p"), ("set/a", "a2")]));
+    assert_eq!(
+        offer.next(&with_sets(3, "p", &[("a", "a1")], &[]), signer()),
+        Some(Kind::AskHave(AskHave {}))
     );
 }
 

@@ -84,3 +84,15 @@ fn a_node_whose_clock_is_ahead_is_sent_what_it_turned_from_once() {
     offer.hear(&says(1, "one", &NEXT));
     assert!(!offer.waits_for_answer(), "it has taken all of it, and some is over");
 }
+
+#[test]
+fn no_word_is_awaited_on_a_set_of_what_is_over() {
+    let (mut state, using) =
+        (State::clone(&coming_to(1, "both", &NEXT)), with_sets(1, "both", &[("a", "a1")], &[]));
+    Arc::make_mut(&mut state.classes).extend((*using.classes).clone());
+    state.sets = using.sets.clone();
+    let mut offer = keeps(4, &[]);
+    assert!(all(offer.next(&Arc::new(state), signer())).ends_with("set/a=a1"));
+    offer.hear(&says(1, "one", &NEXT));
+    assert!(!offer.waits_for_answer());
+}
