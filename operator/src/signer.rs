@@ -84,8 +84,10 @@ mod tests {
 
         let raft = open(dir.path()).await;
         assert_eq!(kept(&raft, &old).await.id(), first, "after a restart");
-        // Nodes that are given another authority believe nothing that the old key signs.
-        assert_ne!(kept(&raft, &authority()).await.id(), first);
+        // While nodes believe both: once they do not, nothing that the old key signed is loaded from their disks.
+        let (_, new) = Authority::generate(SystemTime::now()).unwrap();
+        let both = Authority::from_pem(&(new.certificate + old.pem()), &new.key).unwrap();
+        assert_ne!(kept(&raft, &Arc::new(both)).await.id(), first);
         raft.shutdown().await;
     }
 }

@@ -115,9 +115,10 @@ impl Authority {
         signer.ok_or_else(|| PkiError::Request("the new key does not fit its certificate".into()))
     }
 
-    /// What nodes have that are given [`Authority::pem`].
+    /// Believes what this authority certifies, and none of the others that `ca.crt` may name behind it.
     pub fn trust(&self) -> Result<Trust, PkiError> {
-        Trust::from_pem(&self.pem)
+        let own = self.pem.split_inclusive("-----END CERTIFICATE-----").next().unwrap_or_default();
+        Trust::from_pem(own)
             .map_err(|error| PkiError::Authority { part: "certificate", reason: error.to_string() })
     }
 
