@@ -8,6 +8,7 @@ use sluice_pki::{NodeName, PkiError, Ticket, Tokens};
 use sluice_plan::Hash;
 use sluice_proto::v1::{JoinRequest, JoinResponse};
 use sluice_raft::{Command, Raft};
+use tokio::time::timeout;
 use tonic::Status;
 
 use crate::tokens::ReviewedTokens;
@@ -35,6 +36,8 @@ impl Joining {
 
 /// Where no API server vouches for a node again, one that was away for longer has to be given a new token.
 const CERTIFICATE: Duration = Duration::from_secs(30 * 24 * 60 * 60);
+/// Longer than an election takes.
+const CATCH_UP: Duration = Duration::from_secs(5);
 /// However long somebody wants one to be good.
 const LONGEST: Duration = Duration::from_secs(24 * 60 * 60);
 
@@ -67,17 +70,23 @@ impl TokenCheck for OnceTokens {
         let now = SystemTime::now();
         let denied = |error: PkiError| TokenRefused::Denied(error.to_string());
         let Ticket { node, number, until } = self.tokens.check(token, now).map_err(denied)?;
-        let command =
-            Command::TakeToken { number, by: Hash::of(request), until: unix(until), now: unix(now) };
+        // A certificate of a series that was revoked meanwhile, elsewhere, would be refused, and the token be gone.
+        let caught_up = timeout(CATCH_UP, self.raft.caught_up()).await;
+        caught_up.map_err(|_| TokenRefused::Unavailable("no replica decides now".to_owned()))?;
+        let series = || self.raft.state().borrow().series(node.as_str());
+        // After a revocation the same request is another: its key is what was revoked.
+        let before = series();
+        let by = match before {
+            // As replicas of the version before have it.
+            0 => Hash::of(request),
+            series => Hash::of(&[request, &series.to_be_bytes()].concat()),
+        };
+        let command = Command::TakeToken { number, by, until: unix(until), now: unix(now) };
         match self.raft.propose(command).await {
-            Ok(applied) if applied.void => Err(TokenRefused::Denied(format!(
+            Ok(applied) if applied.void || series() != before => Err(TokenRefused::Denied(format!(
                 "the join token of {node} was used before: print a new one with `kubectl sluice join {node}`"
             ))),
-            Ok(_) => {
-                // A certificate of a series that was revoked meanwhile, elsewhere, would be refused, and the token be gone.
-                self.raft.caught_up().await;
-                Ok(node)
-            }
+            Ok(_) => Ok(node),
             Err(error) => Err(TokenRefused::Unavailable(error.to_string())),
         }
     }

@@ -26,7 +26,7 @@ async fn a_token_lets_its_node_in_once_also_over_a_restart() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_answer_that_was_lost_can_be_asked_for_again() {
+async fn an_answer_that_was_lost_can_be_asked_for_again_until_the_node_is_revoked() {
     let operator = Operator::start();
     let token = join(&operator, "edge-1", 0).await.expect("a token");
     let (_, request) = request();
@@ -34,6 +34,11 @@ async fn an_answer_that_was_lost_can_be_asked_for_again() {
         let answer = operator.port().enroll(&token, request.clone()).await;
         assert_eq!(answer.expect("let in").node, "edge-1");
     }
+    let identity = operator.port().identity(&operator.token("edge-1")).await;
+    let _known = operator.port().sync(&identity, "edge-1").await.expect("admitted");
+    operator.port().revoke("edge-1").await.expect("agreed on");
+    let refused = operator.port().enroll(&token, request).await.map(drop).expect_err("its key is revoked");
+    assert!(refused.message().contains("was used before"), "{refused}");
     operator.end().await;
 }
 
