@@ -255,10 +255,15 @@ pub struct Join {
 }
 
 #[derive(Clone, Debug, Args)]
-#[command(after_help = "Example:\n  kubectl sluice revoke edge-1")]
+#[command(
+    after_help = "Examples:\n  kubectl sluice revoke edge-1\n  kubectl sluice revoke deleted-7 --force"
+)]
 pub struct Revoke {
     /// The node's name, as `kubectl sluice nodes` has it
     pub node: String,
+    /// Also if the operator knows no such node, as one that was deleted
+    #[arg(long)]
+    pub force: bool,
 }
 
 const STANDALONE_HELP: &str = "Examples:

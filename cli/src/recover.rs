@@ -21,7 +21,10 @@ pub async fn run(connection: &Connection, args: &Recover) -> anyhow::Result<Exit
         tell_who_is_left(connection, &request).await?
     };
     match recovered.epoch {
-        Some(epoch) => print_line(format_args!("recovered: epochs go on from {}", Epoch::from(epoch)))?,
+        Some(epoch) => print_line(format_args!(
+            "recovered: epochs go on from {}; what was revoked in the lost store has to be revoked again",
+            Epoch::from(epoch)
+        ))?,
         None => print_line(format_args!(
             "the replica starts anew and goes on alone; start {} with empty data directories to join it",
             args.lost.join(" and ")

@@ -10,7 +10,9 @@ use crate::output::print_line;
 
 pub async fn run(connection: &Connection, args: &Revoke) -> anyhow::Result<ExitCode> {
     let node = &args.node;
-    let revoked = answer(connect(connection).await?.revoke(RevokeRequest { node: node.clone() }).await)?;
+    let revoked = answer(
+        connect(connection).await?.revoke(RevokeRequest { node: node.clone(), force: args.force }).await,
+    )?;
     print_line(format_args!(
         "{node}: every certificate that it has is refused from now on; what it enforces stays in force"
     ))?;

@@ -9,7 +9,7 @@ use std::time::{Duration, SystemTime};
 use sluice_crds::Kind;
 use sluice_distribute::Drops;
 use sluice_index::ObjectKey;
-use sluice_pki::{Peer, Tokens};
+use sluice_pki::{NodeName, Peer, Tokens};
 use sluice_proto::v1::admin_server::Admin;
 use sluice_proto::v1::{
     self, JoinRequest, JoinResponse, ListCountersResponse, ListNodesResponse, ListPoliciesResponse,
@@ -51,8 +51,6 @@ pub struct AdminService {
     pub drops: Drops,
     /// Makes join tokens; a cluster's agents have the API server's.
     pub join: Option<Tokens>,
-    /// Life of a node's certificate.
-    pub certificate: Duration,
     /// None while this replica does not decide.
     pub intake: watch::Receiver<Option<Intake>>,
 }
@@ -248,13 +246,15 @@ impl Admin for AdminService {
 
     async fn revoke(&self, request: Request<RevokeRequest>) -> Result<Response<RevokeResponse>, Status> {
         self.admit_to_decide(&request).await?;
-        let node = &request.get_ref().node;
+        let RevokeRequest { node, force } = request.get_ref();
+        NodeName::parse(node).map_err(|error| Status::invalid_argument(error.to_string()))?;
         let is_known = self.view.borrow().nodes.contains_key(node)
             || self.raft.state().borrow().node_class.contains_key(node);
-        if !is_known {
-            return Err(answers::no_node(node));
+        if !is_known && !force {
+            let none = answers::no_node(node);
+            return Err(Status::not_found(format!("{}; if it was deleted, add --force", none.message())));
         }
-        let revoked = revoke::revoke(&self.raft, node, self.certificate, SystemTime::now()).await;
+        let revoked = revoke::revoke(&self.raft, node, SystemTime::now()).await;
         revoked.map_err(|error| Status::unavailable(error.to_string()))?;
         let joins_by_token = self.join.is_some();
         let intake = self.intake.borrow().clone();

@@ -17,7 +17,6 @@ use crate::edits::Edits;
 use crate::fresh::Fresh;
 use crate::publish::{Publisher, Writer};
 use crate::reconcile::{Inputs, Reconciler};
-use crate::revoke;
 use crate::signer;
 use crate::taint;
 use crate::view::View;
@@ -140,7 +139,6 @@ impl Duty {
             reconciled = reconciler.run(inputs) => match reconciled? {},
             never = fresh.follow() => match never {},
             kept = signer::keep(lead, &self.authority) => match kept? {},
-            forgotten = revoke::forget(lead) => match forgotten? {},
             never = own => never,
             never = tainting => match never {},
         }

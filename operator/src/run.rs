@@ -207,7 +207,6 @@ async fn serve(
         alone: Alone { dir: dir.to_owned(), restart: restart.clone() },
         drops: drops.clone(),
         join,
-        certificate: limits.certificate,
         intake: intake.clone(),
     };
     let admin = AdminDoor { here: admin, channels: channels.clone() };

@@ -32,7 +32,7 @@ impl Peer {
     pub(crate) const OPERATOR: &str = "sluice:operator";
 
     /// None for a caller without a certificate. One that has ended since the handshake is an error: a connection may stand for
-    /// ever, and a revocation is forgotten when what it revoked has ended.
+    /// ever.
     pub fn of<T>(request: &Request<T>) -> Result<Option<Peer>, PkiError> {
         let chain = request.peer_certs().unwrap_or_default();
         let Some(leaf) = chain.first().map(|leaf| parse(leaf)).transpose()? else { return Ok(None) };

@@ -11,7 +11,7 @@ use crate::{Command, State};
 pub struct Revocation {
     /// Above all that the node's certificates were of.
     pub series: u64,
-    /// Unix seconds. The last of those certificates has ended by then.
+    /// Unix seconds. Replicas of the version before forget it then.
     pub until: u64,
 }
 
@@ -19,11 +19,6 @@ impl Revocation {
     /// Has it agreed on. The one before it, of the same node, is contained in it.
     pub fn command(self, node: &str) -> Command {
         Command::PutBlob { key: key(node), bytes: encode(&self).into() }
-    }
-
-    /// Has it forgotten.
-    pub fn removal(node: &str) -> Command {
-        Command::RemoveBlob { key: key(node) }
     }
 
     fn decode(bytes: &Bytes) -> Revocation {
@@ -56,7 +51,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_revocation_is_of_one_node_until_it_is_forgotten() {
+    fn a_revocation_is_of_one_node() {
         let revoked = |series| Revocation { series, until: series + 10 };
         let mut state = State::default();
         let commands = [
@@ -72,7 +67,6 @@ mod tests {
         assert_eq!((state.series("edge-1"), state.series("edge-10"), state.series("edge")), (7, 6, 0));
         let all: Vec<_> = state.revocations().collect();
         assert_eq!(all, [("edge-1", revoked(7)), ("edge-10", revoked(6))]);
-        assert_eq!(state.after(Revocation::removal("edge-1"), 1, 9).series("edge-1"), 0);
     }
 
     #[test]

@@ -64,7 +64,8 @@ impl Port<'_> {
     }
 
     pub async fn revoke(&self, node: &str) -> Result<bool, Status> {
-        let revoked = self.admin().await.revoke(RevokeRequest { node: node.to_owned() }).await?;
+        let revoked =
+            self.admin().await.revoke(RevokeRequest { node: node.to_owned(), force: false }).await?;
         Ok(revoked.into_inner().joins_by_token)
     }
 

@@ -1,6 +1,7 @@
 //! Certificates that are worth nothing before they end.
 
 use sluice_client::LinkState;
+use sluice_proto::v1::RevokeRequest;
 use tokio::time::{Instant, timeout};
 use tonic::{Code, Status};
 
@@ -32,6 +33,16 @@ async fn a_revoked_node_keeps_what_it_has_and_joins_again_by_a_new_token() {
     has(&mut one, &[("edge", 1)]).await;
     operator.new_token("edge-1");
     has(&mut one, &[("edge", 2)]).await;
+    operator.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_that_nobody_knows_is_revoked_by_force() {
+    let operator = Operator::start();
+    let stolen = operator.port().identity(&operator.token("edge-1")).await;
+    let force = RevokeRequest { node: "edge-1".into(), force: true };
+    operator.port().admin().await.revoke(force).await.expect("agreed on");
+    is_revoked(&operator.port().renew(&stolen).await.expect_err("refused"));
     operator.end().await;
 }
 

@@ -78,7 +78,6 @@ async fn strangers_have_few_connections_and_nodes_are_served_beside_them() {
     Stream::open(&operator, Some(&identity), hello("edge-1")).await.unwrap().update().await;
 }
 
-/// Its revocation is forgotten once it has ended.
 #[tokio::test]
 async fn a_certificate_ends_on_a_connection_that_stands() {
     let certificate = Duration::from_secs(4);
