@@ -16,7 +16,7 @@ use super::Engine;
 use super::sets::{self, Manifests};
 use super::standing::{Origin, Refused};
 use super::trial::SETTLE;
-use crate::confirmation::{self, Confirmation};
+use crate::confirmation::{self, Confirmation, policies_of};
 use crate::local;
 use crate::records::{CLUSTER, DATAPATH, OFFERED};
 use crate::succession::{Named, Succession, now};
@@ -145,8 +145,9 @@ impl Engine {
                 self.disk_is_behind = !is_kept;
                 let (took_ms, loaded) = (applied.took.as_millis() as u64, applied.loaded);
                 tracing::info!(%epoch, %hash, took_ms, loaded, "plan in force");
-                // With other address sets alone the plan has been in force before.
-                if self.standing.hash() != Some(hash) {
+                // Other address sets and backends may come all the time, and a trial has to end.
+                let is_tried = matches!(trial, Some(Confirmation::Awaited { .. }));
+                if is_tried && policies_of(&self.standing.plan) != policies_of(&plan) {
                     self.settled = Instant::now() + SETTLE;
                 }
                 self.edit.clone().in_scope(|| {

@@ -126,9 +126,10 @@ fn a_plan_after_which_the_operator_is_heard_of_for_a_moment_is_undone() {
         let _agent = node.start();
         operator.plan(1, &drops_ping(1, "nothere0"));
         assert_eq!(operator.verdict(1).await.stage(), VerdictStage::Programmed);
+        let moment = sleep(Duration::from_millis(2_200));
         operator.plan(2, &on_trial(7_000));
         assert_eq!(operator.verdict(2).await.stage(), VerdictStage::Programmed);
-        sleep(Duration::from_millis(2_100)).await;
+        moment.await;
         operator.stop().await;
         wait_answers(&network, true);
     });
@@ -173,4 +174,24 @@ fn a_trial_outlives_the_agent_of_a_node_whose_first_plan_was_undone() {
     });
     let _agent = node.start();
     wait_answers(&network, true);
+}
+
+#[test]
+fn a_trial_ends_although_what_the_operator_finds_out_changes_all_the_time() {
+    let Some(network) = Network::new("churn") else { return };
+    let node = Node::new(&network);
+    network.in_hub(async {
+        let mut operator = Operator::start(node.dir.path()).await;
+        let _agent = node.start();
+        for index in 1..=20 {
+            let mut plan = on_trial(10_000);
+            plan.balancers.balancer_nodes.push([192, 0, 2, index].into());
+            operator.plan(index.into(), &plan);
+            let ended = async { while operator.verdict(index.into()).await.on_trial {} };
+            if tokio::time::timeout(Duration::from_secs(2), ended).await.is_ok() {
+                return drop(operator.stop().await);
+            }
+        }
+        panic!("it is on trial still");
+    });
 }

@@ -59,8 +59,8 @@ pub struct NodeState {
     pub epoch: Option<Epoch>,
     /// Hash of the plan that the kernel holds, and how far it came.
     pub plan: Option<(Hash, VerdictStage)>,
-    /// The node may yet take it back by itself.
-    pub on_trial: bool,
+    /// What came into force since then the node may yet take back by itself. Unix milliseconds.
+    pub on_trial_since: Option<i64>,
     /// What the largest of its programs takes.
     pub program: Option<v1::ProgramSize>,
     /// Of the newest plan that was refused.
@@ -269,7 +269,7 @@ impl Book {
                         node.epoch = epoch;
                     }
                     node.program = resource.program;
-                    node.on_trial = resource.on_trial;
+                    node.on_trial_since = resource.on_trial.then(|| node.on_trial_since.unwrap_or(now));
                     node.policies = node.policies.next(self.sayings.share(hash, &resource.policies), now);
                 }
                 VerdictStage::Rejected | VerdictStage::RolledBack => {

@@ -99,7 +99,12 @@ pub fn had_since(uid: &str, expected: &Expected, node: &NodeState) -> Option<i64
     let verdict = node.policies.get(uid)?;
     let has_it =
         Some(verdict.generation) == expected.generation && verdict.stage() == VerdictStage::Programmed;
-    node.policies.since(uid).filter(|_| has_it)
+    node.policies.since(uid).filter(|_| has_it && !is_on_trial(uid, node))
+}
+
+/// A version that has stood its trial is not tried again with what comes after it.
+fn is_on_trial(uid: &str, node: &NodeState) -> bool {
+    node.on_trial_since.is_some_and(|trial| node.policies.since(uid).is_none_or(|since| since >= trial))
 }
 
 fn word(uid: &str, expected: &Expected, node: &NodeState, now: i64) -> Word {
@@ -112,7 +117,7 @@ fn word(uid: &str, expected: &Expected, node: &NodeState, now: i64) -> Word {
     let refused = refused.filter(|_| expected.withheld.is_none());
     own_word(uid, expected, node)
         // Its word gets out where nothing comes in any more.
-        .map(|word| if word == Word::Has && node.on_trial { Word::Pending } else { word })
+        .map(|word| if word == Word::Has && is_on_trial(uid, node) { Word::Pending } else { word })
         .or_else(|| refused.map(|(_, reason, detail)| Word::Refuses(format!("{reason}: {detail}"))))
         .unwrap_or_else(|| without_verdict(expected, node))
 }

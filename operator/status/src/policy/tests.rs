@@ -218,11 +218,15 @@ fn a_plan_that_a_node_lost_is_not_programmed_and_one_that_it_keeps_is() {
 fn a_rollout_waits_for_a_node_whose_plan_is_on_trial() {
     use sluice_rollout::Word;
     let (mut book, placed) = (book(&["a"]), placed(&["a"]));
-    for (on_trial, word) in [(true, Word::Pending), (false, Word::Has)] {
+    // The last is of something else.
+    for (now, on_trial, word) in
+        [(1, true, Word::Pending), (2, true, Word::Pending), (3, false, Word::Has), (4, true, Word::Has)]
+    {
         let stage = VerdictStage::Programmed.into();
         let plan = in_force(PolicyVerdict { uid: "u".into(), generation: 2, stage, ..Default::default() });
         let resources = vec![ResourceVerdict { on_trial, ..plan }];
-        book.verdicts("a", &Verdicts { resources, ..Default::default() }, 0);
+        book.verdicts("a", &Verdicts { resources, ..Default::default() }, now);
+        assert_eq!(crate::had_since("u", &placed.nodes[0], &book.nodes()["a"]).is_some(), word == Word::Has);
         assert_eq!(
             crate::heard("u", &placed.nodes[0], &Default::default(), &book.nodes()["a"], 0).word,
             word
