@@ -1,9 +1,11 @@
 //! What queues say that they dropped: such packets met no verdict.
 
+use std::time::Duration;
+
 use anyhow::Context;
 
 use crate::netns::ip;
-use crate::process::run;
+use crate::process::{eventually, run};
 
 /// Longer than what a sender's socket lets out.
 const QUEUE: &str = "10000";
@@ -26,13 +28,19 @@ pub fn interface_drops(netns: &str, interface: &str) -> anyhow::Result<u64> {
 
 /// Of this namespace's UDP socket at the port.
 pub fn socket_drops(port: u16) -> anyhow::Result<u64> {
+    // The table is read in pieces, and a row is skipped where a socket before it closes meanwhile, as the other receiver's does.
+    eventually(Duration::from_secs(1), || listed_drops(port))
+        .with_context(|| format!("no socket at port {port}"))
+}
+
+fn listed_drops(port: u16) -> anyhow::Result<Option<u64>> {
     let table = std::fs::read_to_string("/proc/thread-self/net/udp")?;
     let local = format!(":{port:04X}");
     let row = table.lines().map(str::split_whitespace).find_map(|mut fields| {
         let mine = fields.nth(1).is_some_and(|address| address.ends_with(&local));
         mine.then(|| fields.next_back()).flatten()
     });
-    row.with_context(|| format!("no socket at port {port}"))?.parse().context("drops of a socket")
+    row.map(str::parse).transpose().context("drops of a socket")
 }
 
 fn json(text: &str) -> anyhow::Result<serde_json::Value> {
