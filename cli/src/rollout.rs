@@ -60,6 +60,12 @@ fn is_refused(filter: &PolicyStatus) -> bool {
         || filter.rollout.as_ref().is_some_and(is_older)
 }
 
+/// That no wave is left does not say that nodes have it.
+fn is_through(filter: &PolicyStatus) -> bool {
+    let is_done = filter.rollout.as_ref().is_some_and(|rollout| rollout.phase == "Done");
+    is_done && !is_refused(filter) && (filter.ready == "True" || filter.programmed == filter.desired)
+}
+
 /// Of the version that the rollout is about. An operator of the version before does not say it.
 fn generation(filter: &PolicyStatus, rollout: &RolloutStatus) -> i64 {
     if rollout.generation == 0 { filter.generation } else { rollout.generation }
@@ -83,9 +89,7 @@ async fn status(connection: &Connection, args: &Args) -> anyhow::Result<ExitCode
         }
         Output::Table | Output::Wide => print(&filters)?,
     }
-    let is_through =
-        |(filter, rollout): &(PolicyStatus, RolloutStatus)| rollout.phase == "Done" && !is_refused(filter);
-    let through = args.wait.is_none() || filters.iter().all(is_through);
+    let through = args.wait.is_none() || filters.iter().all(|(filter, _)| is_through(filter));
     Ok(if through { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 

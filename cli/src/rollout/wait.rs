@@ -8,7 +8,7 @@ use sluice_crds::XdpFilter;
 use sluice_proto::v1::{PolicyStatus, RolloutStatus};
 use tokio::time::{Instant, sleep};
 
-use super::{filter_in, is_refused, with_rollout};
+use super::{filter_in, is_refused, is_through, with_rollout};
 use crate::args::Connection;
 use crate::connect::{Outage, cluster_client, connect, is_cluster, policies};
 
@@ -81,6 +81,8 @@ fn course(saved: Option<&Saved>, filter: Option<&PolicyStatus>) -> Course {
         _ if filter.is_some_and(is_refused) => Course::Stands,
         Some("Advancing" | "Holding") => Course::Goes,
         Some("Paused" | "Halted" | "RolledBack") => Course::Stands,
+        Some("Done") if filter.is_some_and(|filter| filter.rejected > 0) => Course::Stands,
+        Some("Done") if !filter.is_some_and(is_through) => Course::Goes,
         _ => Course::Ended,
     }
 }
@@ -133,7 +135,19 @@ mod tests {
 
     #[test]
     fn only_what_is_on_its_way_is_waited_for() {
+        let lacking = |rejected, ready: &str| PolicyStatus {
+            desired: 3,
+            programmed: 2,
+            rejected,
+            ready: ready.to_owned(),
+            ..filter(4, "Done", "")
+        };
         let cases = [
+            // No wave is left, as after an edit that was reverted or an order to promote.
+            (lacking(0, "False"), Course::Goes),
+            (lacking(1, "False"), Course::Stands),
+            // One may be unreachable.
+            (lacking(0, "True"), Course::Ended),
             (filter(4, "Holding", "RollingOut"), Course::Goes),
             (filter(4, "Done", "Programmed"), Course::Ended),
             (filter(4, "RolledBack", "RolledBack"), Course::Stands),
