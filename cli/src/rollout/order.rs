@@ -9,13 +9,14 @@ use serde_json::json;
 use sluice_crds::XdpFilter;
 use sluice_rollout::{ANNOTATION, Order, OrderedFor};
 
-use super::{generation, rollout_of};
+use super::generation;
+use super::wait::until_read;
 use crate::args::Connection;
-use crate::connect::{cluster_client, connect, is_cluster};
+use crate::connect::{cluster_client, is_cluster};
 use crate::output::print_line;
 
 pub async fn give(connection: &Connection, name: &str, order: Order) -> anyhow::Result<ExitCode> {
-    let (filter, rollout) = rollout_of(&mut connect(connection).await?, name).await?;
+    let (filter, rollout) = until_read(connection, name).await?;
     // The newest may be refused: an order about that does nothing now, and would hit it once it goes out.
     let order = OrderedFor { order, generation: generation(&filter, &rollout) };
     if !is_cluster(connection) {

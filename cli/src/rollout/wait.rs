@@ -59,6 +59,25 @@ pub async fn until_through(
     }
 }
 
+/// The filter, once the operator has read its newest version.
+pub async fn until_read(
+    connection: &Connection,
+    name: &str,
+) -> anyhow::Result<(PolicyStatus, RolloutStatus)> {
+    let mut operator = Some(connect(connection).await?);
+    let (saved, until) = (saved(connection, name).await?, Instant::now() + MENDING);
+    loop {
+        let filter = filter_in(policies(connection, &mut operator, name).await?);
+        match course(saved.as_ref(), filter.as_ref()) {
+            Course::Unread if Instant::now() < until => sleep(POLL).await,
+            Course::Unread => {
+                bail!("the operator has not read the newest version of XdpFilter {name} yet: try again")
+            }
+            _ => return with_rollout(name, filter),
+        }
+    }
+}
+
 /// Where the newest version is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Course {
