@@ -244,6 +244,9 @@ impl Reconciler {
         self.index.begin_rollouts(steady());
         if self.follows_lost_store(&agreed) {
             self.index.take_as_spread();
+            if !self.former.is_stored() {
+                self.index.take_as_former();
+            }
         }
         let snapshot = self.index.snapshot();
         let compiling = self.edits.step("compile");

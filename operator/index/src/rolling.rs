@@ -158,6 +158,16 @@ impl Held {
         }
     }
 
+    /// What was before it is not known, so it is what an abort goes back to.
+    pub(crate) fn take_as_former(&mut self) {
+        let to =
+            self.rolling.as_ref().filter(|rolling| rolling.former.is_none()).and_then(|rolling| rolling.to);
+        let version = self.filters().find(|filter| Some(filter.object.generation) == to).cloned();
+        if let Some((rolling, version)) = self.rolling.as_mut().zip(version) {
+            rolling.former = Some(Box::new(version));
+        }
+    }
+
     /// When it last came to more nodes, or was taken off them, in Unix milliseconds.
     pub(crate) fn moved_at(&self) -> Option<i64> {
         self.rolling.as_ref().map(|rolling| rolling.progress.since)

@@ -46,8 +46,13 @@ async fn decides(raft: &Raft) -> Reconciler {
 }
 
 fn read_source(operator: &mut Reconciler) {
+    read(operator, desired());
+}
+
+/// True if the plans have to follow.
+fn read(operator: &mut Reconciler, desired: Arc<Desired>) -> bool {
     let fed = operator.feeds.open(&operator.lead.raft().state().borrow());
-    operator.take_desired(&mut watch::channel(desired()).1, &fed);
+    operator.take_desired(&mut watch::channel(desired).1, &fed)
 }
 
 fn progress(operator: &Reconciler) -> Progress {
@@ -109,6 +114,25 @@ async fn waves_take_no_filter_off_nodes_that_have_it_from_a_lost_store() {
         operator.plan().await.unwrap();
         assert_eq!(progress(&operator).phase, phase, "{node}");
     }
+    raft.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn nor_does_an_order_to_go_back_to_what_was_lost_with_it() {
+    let dir = tempfile::tempdir().unwrap();
+    let raft = open(&dir).await;
+    let mut operator = decides(&raft).await;
+    let mut aborted = Desired::clone(&desired());
+    for object in aborted.objects.values_mut() {
+        let Object::Filter(filter) = Arc::make_mut(object) else { unreachable!() };
+        filter.metadata.annotations = Some([(sluice_rollout::ANNOTATION.into(), "abort@1".into())].into());
+    }
+    read(&mut operator, Arc::new(aborted));
+    while operator.plan().await.unwrap() {}
+    NODES.iter().for_each(|node| _ = hear(&mut operator, node, ahead()));
+    while operator.plan().await.unwrap() {}
+    let filtered = operator.planned.snapshot.classes.values().filter(|class| !class.filters.is_empty());
+    assert_eq!(filtered.flat_map(|class| &class.nodes).count(), NODES.len());
     raft.shutdown().await;
 }
 

@@ -39,6 +39,11 @@ impl Index {
         self.state.held.values_mut().for_each(Held::take_as_spread);
     }
 
+    /// This store knows nothing of what the lost one had: an abort that still stands in an object would take its filter off all nodes.
+    pub fn take_as_former(&mut self) {
+        self.state.held.values_mut().for_each(Held::take_as_former);
+    }
+
     /// Takes rollouts on, or back, by what nodes say of each filter (by uid). True if the plans have to follow.
     pub fn observe_rollouts(&mut self, seen: &BTreeMap<String, Vec<Seen>>, now: i64) -> bool {
         let (mut others_turn, mut moved) = (self.others_turn(seen, now), false);
