@@ -216,7 +216,7 @@ impl Reconciler {
     ) -> bool {
         let desired = desired.borrow_and_update().clone();
         // Half a list of objects is no list: what was agreed before stays.
-        if !desired.synced {
+        if !desired.synced || self.index.doubts(&desired) {
             return false;
         }
         let is_first = !std::mem::replace(&mut self.synced, true);

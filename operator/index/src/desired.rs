@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use sluice_crds::{Kind, XdpAddressSet, XdpFilter, XdpLoadBalancer};
-use sluice_plan::Fleet;
+use sluice_plan::{Fleet, Hash, encode};
 use sluice_policy::ListRef;
 use sluice_sets::ListState;
 
@@ -47,21 +47,17 @@ impl Desired {
         self.partial || self.objects.contains_key(key) || self.unread.contains(key)
     }
 
-    /// All but the objects, of which those stay that are held.
+    /// Of a source that may be behind: all but the objects and their addresses, of which those stay that are held.
     #[must_use]
     pub fn without_objects(&self) -> Desired {
-        let Desired { synced, fleet, endpoints_unread, services, pods, nodes, listed, .. } = self.clone();
-        Desired {
-            synced,
-            fleet,
-            endpoints_unread,
-            services,
-            pods,
-            nodes,
-            listed,
-            partial: true,
-            ..Desired::default()
-        }
+        let Desired { synced, fleet, nodes, listed, .. } = self.clone();
+        Desired { synced, fleet, nodes, listed, partial: true, endpoints_unread: true, ..Desired::default() }
+    }
+
+    /// Over the cluster's nodes and their labels.
+    pub(crate) fn labels(&self) -> Option<Hash> {
+        let labels: Vec<_> = self.nodes.as_ref()?.iter().map(|(name, node)| (name, &node.labels)).collect();
+        Some(Hash::of(&encode(&labels)))
     }
 }
 

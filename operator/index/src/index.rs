@@ -82,6 +82,12 @@ impl Index {
         &self.desired.problems
     }
 
+    /// Whether a source that was not read anew has other nodes or labels than were agreed on: they may be older, and plans by them
+    /// would take filters off nodes.
+    pub fn doubts(&self, desired: &Desired) -> bool {
+        desired.partial && self.state.labels.zip(desired.labels()).is_some_and(|(agreed, own)| agreed != own)
+    }
+
     /// Takes over the newest desired state; false if nothing of it changes what is in force or what is said of it.
     pub fn update(&mut self, desired: Arc<Desired>) -> bool {
         let before = self.state.clone();
@@ -119,9 +125,13 @@ impl Index {
         if let Some(pods) = &desired.pods {
             self.state.pods.clone_from(pods);
         }
+        let nodes_changed = self.desired.nodes != desired.nodes;
+        if nodes_changed {
+            self.state.labels = desired.labels();
+        }
         let changed = sets_changed
             || before != self.state
-            || self.desired.nodes != desired.nodes
+            || nodes_changed
             || self.desired.problems != desired.problems;
         self.desired = desired;
         changed

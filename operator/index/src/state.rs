@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
-use sluice_plan::Fleet;
+use sluice_plan::{Fleet, Hash};
 
 use crate::desired::ObjectKey;
 use crate::held::{Held, uid_by_name};
@@ -19,6 +19,9 @@ pub struct IndexState {
     #[serde(with = "listed")]
     pub held: BTreeMap<ObjectKey, Held>,
     pub nodes: BTreeMap<String, Node>,
+    /// Over the cluster's nodes and their labels.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) labels: Option<Hash>,
     pub fleet: Fleet,
     /// Addresses of Services, as far as an address pool has them.
     #[serde(default)]

@@ -163,3 +163,17 @@ async fn nor_does_the_first_plan_of_a_store_that_is_numbered_above_a_lost_one() 
     assert_eq!(progress(&operator).phase, Phase::Done);
     raft.shutdown().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn without_its_source_it_plans_by_no_other_labels_than_were_agreed_on() {
+    let dir = tempfile::tempdir().unwrap();
+    let raft = open(&dir).await;
+    begin(&raft).await;
+    let mut operator = decides(&raft).await;
+    let mut other = Desired::clone(&desired());
+    other.nodes.as_mut().unwrap().get_mut("a").unwrap().labels.clear();
+    assert!(!read(&mut operator, Arc::new(other.without_objects())) && !operator.synced);
+    assert!(read(&mut operator, Arc::new(desired().without_objects())));
+    assert!(read(&mut operator, Arc::new(other)), "listed anew");
+    raft.shutdown().await;
+}
