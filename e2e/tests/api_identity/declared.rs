@@ -65,7 +65,11 @@ pub fn status_is_no_difference(server: &Server) {
             };
             server.cluster.wait_for(&kind, &name, PATIENCE, said).unwrap();
         }
-        server.kubectl(&[&["diff", "-f", &examples], way].concat());
+        // It reads each object twice, and a status may be written in between. What differs in a spec stays.
+        let diff = [&["diff", "-f", &examples], way].concat();
+        if (0..3).all(|_| server.cluster.kubectl(&diff).is_err()) {
+            server.kubectl(&diff);
+        }
     }
     let objects = objects(server);
     let kinds: std::collections::BTreeSet<String> =
