@@ -1,11 +1,12 @@
 #!/usr/bin/env bash
 # Everything that building and testing Sluice needs on a Debian 12 machine with rustup.
 #
-#   ./setup.sh [build|test|verify|bench|fuzz]…      default: the first three
+#   ./setup.sh [build|test|verify|kernels|bench|fuzz]…      default: the first three
 #
 #     build    Rust for the kernel side (a compiler with the sources of core, LLVM, bpf-linker), network tools
-#     test     build, and a real Kubernetes: its binaries from Go modules, runc, CNI plugins; Wireshark's command line
-#     verify   cargo-deny
+#     test     build, cargo-nextest, tshark, and a real Kubernetes with runc and CNI plugins
+#     verify   cargo-deny, shellcheck, ruff, mypy
+#     kernels  build, cargo-nextest, and qemu for Debian's kernels
 #     bench    build, and what Sluice is measured beside: xdp-filter, nft, iptables
 #     fuzz     build, and a C++ compiler, for libFuzzer
 #
@@ -14,13 +15,15 @@
 set -euo pipefail
 ROOT=$(dirname "$(readlink -f "$0")")
 CACHE=${SLUICE_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/sluice}
-RUST_MIN=1.95 GO_MIN=1.26.6 BPF_LINKER=0.13.0 CARGO_DENY=0.20.2
+RUST_MIN=1.95 GO_MIN=1.26.6 BPF_LINKER=0.13.0 CARGO_DENY=0.19.0 NEXTEST=0.9.132
+PYTHON_LINTERS=(ruff==0.16.9 mypy==2.3.0)
 LLVM=(llvm-22-dev libpolly-22-dev libzstd-dev zlib1g-dev)
 # Debian's second Rust brings the sources of core, which rustup's stable cannot be relied on to have.
 KERNEL_RUST=(rustc-web cargo-web rust-web-src "${LLVM[@]}")
 BUILD_PACKAGES=(gcc libc6-dev iproute2 bpftool ethtool tcpdump procps)
 TEST_PACKAGES=(runc containernetworking-plugins socat openssl python3 iptables nftables iputils-ping xdp-tools
   tshark)
+KERNELS_PACKAGES=(qemu-system-x86 busybox-static kmod)
 BENCH_PACKAGES=(ethtool iptables nftables xdp-tools)
 FUZZ_PACKAGES=(g++)
 
@@ -48,7 +51,8 @@ Install by hand:
            cargo install bpf-linker@$BPF_LINKER (its LLVM must not be older than that of rustc),
            ip, bpftool, ethtool, tcpdump
   test     Go >= $GO_MIN, runc, the CNI plugins in /usr/lib/cni, socat, openssl, python3, iptables, nft, xdp-loader, tshark
-  verify   cargo install --locked cargo-deny@$CARGO_DENY
+  verify   shellcheck, python3 with venv
+  kernels  Debian 12 only: it boots Debian's kernel packages
 TEXT
   exit 1
 }
@@ -127,8 +131,26 @@ go_toolchain() {
   export PATH=$CACHE/go/go/bin:$PATH
 }
 
+# cargo_tool NAME VERSION: installs `cargo NAME`, at least that version. conda-forge's build takes seconds, a local one minutes.
+cargo_tool() {
+  local name=cargo-$1 found
+  found=$(cargo "$1" --version 2>/dev/null | awk 'NR == 1 {print $2}') || true
+  if [ -n "$found" ] && at_least "$found" "$2"; then return; fi
+  step "$name $2"
+  if command -v micromamba >/dev/null; then
+    rm -rf "$CACHE/tools/$name"
+    quietly micromamba create --yes --prefix "$CACHE/tools/$name" --channel conda-forge "$name=$2"
+    mkdir -p "${CARGO_HOME:-$HOME/.cargo}/bin"
+    ln -sf "$CACHE/tools/$name/bin/$name" "${CARGO_HOME:-$HOME/.cargo}/bin/"
+  else
+    # Unoptimised: these tools do little work, and an optimised build takes several times as long.
+    CARGO_PROFILE_DEV_DEBUG=false quietly cargo install -q --locked --debug --force "$name@$2"
+  fi
+}
+
 setup_test() {
   setup_build
+  cargo_tool nextest $NEXTEST
   if on_debian; then
     packages "a real Kubernetes" "${TEST_PACKAGES[@]}"
   else
@@ -136,17 +158,32 @@ setup_test() {
   fi
   go_toolchain
   "$ROOT/e2e/cluster/binaries.sh" --there || {
-    step "Kubernetes, etcd, containerd and Helm from Go modules (about 7 minutes, once)"
+    step "Kubernetes, etcd, containerd and Helm (several minutes, once)"
     "$ROOT/e2e/cluster/binaries.sh"
   }
 }
 
+python_linters() {
+  local venv=$CACHE/tools/python
+  [ "$(cat "$venv/versions" 2>/dev/null)" != "${PYTHON_LINTERS[*]}" ] || return 0
+  step "${PYTHON_LINTERS[*]}"
+  quietly python3 -m venv --clear "$venv"
+  quietly "$venv/bin/pip" install "${PYTHON_LINTERS[@]}"
+  echo "${PYTHON_LINTERS[*]}" >"$venv/versions"
+}
+
 setup_verify() {
   rust
-  cargo deny --version 2>/dev/null | grep -q "^cargo-deny ${CARGO_DENY%.*}\." && return
-  step "cargo-deny $CARGO_DENY"
-  # Unoptimised: it runs for a second, and an optimised build takes minutes.
-  CARGO_PROFILE_DEV_DEBUG=false quietly cargo install -q --locked --debug cargo-deny@$CARGO_DENY
+  cargo_tool deny $CARGO_DENY
+  if on_debian; then packages "checking scripts" shellcheck python3-venv; else commands shellcheck python3; fi
+  python_linters
+}
+
+setup_kernels() {
+  on_debian || by_hand "this is not Debian 12"
+  setup_build
+  cargo_tool nextest $NEXTEST
+  packages "virtual machines" "${KERNELS_PACKAGES[@]}"
 }
 
 # Elsewhere the bench does without, and says so.
@@ -165,8 +202,8 @@ main() {
   [ $# -gt 0 ] || parts=(test verify)
   for part in "${parts[@]}"; do
     case $part in
-      build | test | verify | bench | fuzz) ;;
-      *) sed -n '2,13s/^# \{0,1\}//p' "$0" >&2; exit 2 ;;
+      build | test | verify | kernels | bench | fuzz) ;;
+      *) sed -n '2,14s/^# \{0,1\}//p' "$0" >&2; exit 2 ;;
     esac
   done
   mkdir -p "$CACHE"

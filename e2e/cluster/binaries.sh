@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# The binaries of a small real cluster, built from Go modules: some eight minutes on two cores with an
-# empty build cache, nothing when they are there.
+# Installs the binaries of a small real cluster. Kubernetes and Helm come from conda-forge (conda.txt) or from Go modules
+# (go.mod), as SLUICE_KUBERNETES selects. etcd, containerd, DNS and kstatus are always built from Go modules.
 #
 #   binaries.sh                    build what is missing
 #   binaries.sh --there [api]      say by the exit code whether all are there, or those an API server needs
@@ -27,6 +27,15 @@ mkdir -p "$BIN" "$IMAGES"
 exec 9>"$BIN/.lock" && flock 9   # two set-ups at once would do the same work twice
 cd "$SRC"
 
+packaged=(kube-apiserver kubectl kubelet kube-proxy kube-controller-manager kube-scheduler helm)
+if [ "$KUBERNETES" = conda ] && ! there "${packaged[@]}"; then
+  echo "    Kubernetes and Helm from conda-forge"
+  rm -rf "$BIN/.conda"
+  micromamba create --quiet --yes --prefix "$BIN/.conda" --channel conda-forge --file conda.txt >/dev/null
+  for name in "${packaged[@]}"; do mv "$BIN/.conda/bin/$name" "$BIN/"; done
+  rm -rf "$BIN/.conda"
+fi
+
 # Without these kubectl and Helm cannot parse the server's version.
 version=$(go list -m -f '{{.Version}}' k8s.io/kubernetes)
 minor=${version#v1.}; minor=${minor%%.*}
@@ -41,21 +50,22 @@ export CGO_ENABLED=0
 # The compiler's garbage is collected only where memory runs short, which saves a fifth of the time.
 export GOGC=off GOMEMLIMIT=2GiB
 
-# build WHAT PACKAGE…
+# build WHAT PACKAGE…: builds the packages whose binaries are missing.
 build() {
-  local what=$1 from=$SECONDS package; shift
-  ! there "$@" || return 0
-  echo "    $what"
+  local what=$1 from=$SECONDS package missing=(); shift
+  for package in "$@"; do there "$package" || missing+=("$package"); done
+  [ ${#missing[@]} -gt 0 ] || return 0
+  echo "    $what: ${missing[*]##*/}"
   rm -rf "$BIN/.new" && mkdir "$BIN/.new"
   # What the linker leaves out (-w) need not be made.
-  go build -trimpath -gcflags=all=-dwarf=false -tags no_btrfs,no_devmapper,no_zfs -ldflags "$stamp" -o "$BIN/.new/" "$@"
+  go build -trimpath -gcflags=all=-dwarf=false -tags no_btrfs,no_devmapper,no_zfs -ldflags "$stamp" -o "$BIN/.new/" "${missing[@]}"
   [ ! -e "$BIN/.new/server" ] || mv "$BIN/.new/server" "$BIN/.new/etcd"
   mv "$BIN"/.new/* "$BIN/"   # never half a binary under its name
   echo "    $what: $((SECONDS - from)) s"
 }
 
-build "the API server, etcd, kubectl and kstatus" "${api[@]}"
-build "the nodes' programs, DNS and Helm" "${nodes[@]}"
+build "control plane" "${api[@]}"
+build "nodes" "${nodes[@]}"
 
 # Every pod needs a process that holds its namespaces.
 if [ ! -f "$IMAGES/pause.tar" ]; then

@@ -3,24 +3,27 @@
 #
 #   CLUSTER        name of the cluster: its namespaces and cgroups are called CLUSTER.NODE (default "sluice")
 #   SLUICE_CACHE   what is expensive to make and worth keeping (default ~/.cache/sluice)
+#   SLUICE_KUBERNETES   source of Kubernetes and Helm: "conda" (the default where micromamba is installed) or "go"
 #
 # SRC is this folder, BIN the binaries, IMAGES the image archives that every node imports, STATE what belongs
 # to this cluster alone and goes with it: certificates, logs, etcd's data, the nodes' disks.
 SRC=$(dirname "$(readlink -f "${BASH_SOURCE[0]}")")
 CLUSTER=${CLUSTER:-sluice}
 CACHE=${SLUICE_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/sluice}/cluster
-# Keyed by the checksums of every module: a changed version is a new folder, never a stale binary.
-BIN=$CACHE/bin-$(sha256sum <"$SRC/go.sum" | cut -c1-12)
+KUBERNETES=${SLUICE_KUBERNETES:-$(command -v micromamba >/dev/null && echo conda || echo go)}
+# Keyed by the versions of every module and package: a changed version is a new folder, never a stale binary.
+BIN=$CACHE/bin-$KUBERNETES-$(cat "$SRC/go.sum" "$SRC/conda.txt" | sha256sum | cut -c1-12)
 IMAGES=$BIN/images
 STATE=$CACHE/state/$CLUSTER
 CONTROL_PLANE=$CLUSTER.cp CONTROL_PLANE_IP=172.30.0.10 DNS_IP=10.96.0.10
-export CLUSTER
+export CLUSTER SLUICE_KUBERNETES=$KUBERNETES
 
 say() { echo "$*" >&2; }
 die() { say "e2e/cluster: $*"; exit 1; }
 
 # The dot keeps `sluice` and `sluice-api` apart when a cluster's namespaces are looked up by prefix.
 case $CLUSTER in *[!a-z0-9-]* | "") die "CLUSTER=$CLUSTER: use only a-z, 0-9 and '-'" ;; esac
+case $KUBERNETES in conda | go) ;; *) die "SLUICE_KUBERNETES=$KUBERNETES: use conda or go" ;; esac
 
 # Not `ip netns exec`: it mounts another /sys and so hides cgroups and bpffs.
 in_netns() { local ns=$1; shift; nsenter --net="/run/netns/$ns" "$@"; }
