@@ -20,6 +20,8 @@ mod page;
 mod recovery;
 #[path = "cluster/restore.rs"]
 mod restore;
+#[path = "cluster/smoke.rs"]
+mod smoke;
 #[path = "cluster/staged.rs"]
 mod staged;
 #[path = "cluster/upgrades.rs"]

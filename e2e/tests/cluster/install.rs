@@ -32,7 +32,7 @@ spec:
     )
 }
 
-const POOLS: &str =
+pub const POOLS: &str =
     r#"fleet.addressPools=[{"name":"public","prefixes":["203.0.113.0/24"],"namespaces":["default","shop"]}]"#;
 
 /// Seconds that a node may take to detach.
@@ -54,13 +54,18 @@ pub fn values() -> Vec<&'static str> {
     [values.as_flattened(), &["--namespace", NAMESPACE, "--wait", "--timeout", PATIENT_HELM]].concat()
 }
 
-/// The previous chart, with an authority that is there already.
-pub fn install(cluster: &Cluster, directory: &Path) {
+/// Gives every node a volume for an operator replica, and the label that the examples select.
+pub fn prepare_nodes(cluster: &Cluster) {
     for node in NODES {
         cluster.on_node(node, &["/usr/bin/mkdir", "-p", "/var/lib/sluice-operator"]).unwrap();
         cluster.apply(&volume(node)).unwrap();
         cluster.kubectl(&["label", "node", node, "role=edge"]).unwrap();
     }
+}
+
+/// Installs the previous chart with an existing CA.
+pub fn install(cluster: &Cluster, directory: &Path) {
+    prepare_nodes(cluster);
     let (chart, values) = (previous_chart(), values());
     let install = [&["install", "sluice", &chart][..], &values].concat();
     cluster.kubectl(&["create", "namespace", NAMESPACE]).unwrap();

@@ -1,0 +1,34 @@
+//! One Helm install of the current chart with traffic: the cluster test that `make test` runs.
+
+use sluice_e2e::cluster::{Cluster, Release};
+
+use crate::users::User;
+use crate::{NAMESPACE, NODES, checks, install};
+
+/// Installs one operator replica with a CA that the chart generates. The long test covers three replicas and an existing CA.
+fn install_with_defaults(cluster: &Cluster) {
+    install::prepare_nodes(cluster);
+    let chart = install::chart();
+    let command = ["install", "sluice", &chart, "--namespace", NAMESPACE, "--create-namespace"];
+    let wait = ["--wait", "--timeout", install::PATIENT_HELM];
+    let values = [
+        ["--set", "image.pullPolicy=Never"],
+        ["--set", "operator.persistence.storageClass=-"],
+        ["--set-json", install::POOLS],
+    ];
+    cluster.helm(&[&command[..], &wait, values.as_flattened()].concat()).unwrap();
+}
+
+#[test]
+fn helm_install_enforces_the_examples_on_real_frames() {
+    let directory = tempfile::tempdir().unwrap();
+    let cluster = Cluster::with_nodes("sls", &NODES, &[Release::this().unwrap()]).unwrap();
+    install_with_defaults(&cluster);
+    install::agents_run_unprivileged(&cluster);
+    let _backends = install::serve_backends(&cluster);
+    checks::apply_examples(&cluster);
+    let [viewer, ..] = User::create(&cluster, directory.path());
+    checks::frames_meet_the_policy(&cluster, &viewer);
+    checks::nobody_is_locked_out(&cluster);
+    checks::deleted_policies_are_detached(&cluster);
+}
