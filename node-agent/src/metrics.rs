@@ -18,9 +18,10 @@ use sluice_proto::v1::CounterSample;
 const RULE_SERIES: usize = 200;
 
 /// What may be found otherwise than it was left; from 0 on, so that the first time is an increase.
-const DRIFT: [&str; 9] = [
+const DRIFT: [&str; 10] = [
     "program_detached",
     "program_replaced",
+    "program_displaced",
     "pin_removed",
     "marks_detached",
     "set_replaced",

@@ -79,7 +79,8 @@ pub fn check_bpffs(bpffs: &Path) -> Result<()> {
 /// Whether programs can be linked at tcx, which the hooks behind XDP and marks need: Linux has it from 6.6 on, if it was
 /// built with it. A kernel that knows the place asks next for the interface, and there is none with index 0.
 pub fn tcx() -> bool {
-    bpf::query(0, bpf::ATTACH_TCX_INGRESS).is_err_and(|error| error.raw_os_error() == Some(libc::ENODEV))
+    bpf::tcx_programs(0, bpf::ATTACH_TCX_INGRESS)
+        .is_err_and(|error| error.raw_os_error() == Some(libc::ENODEV))
 }
 
 #[cfg(test)]

@@ -7,7 +7,8 @@ use std::path::{Path, PathBuf};
 
 use sluice_plan::{AttachMode, Hook};
 
-use crate::bpf::{self, Kind, LinkMode, TcxOrder};
+use crate::bpf::{self, Kind, LinkMode};
+use crate::chain;
 use crate::error::{Context, Error, Result};
 use crate::pin;
 use crate::query::{self, Place as XdpPlace};
@@ -25,7 +26,8 @@ pub struct Link {
 }
 
 impl Link {
-    /// Attaches where nothing is attached yet, and pins. Another's program gives [`Error::ForeignProgram`].
+    /// Attaches the program and pins the link. At a tc hook it goes to the front of the chain, or directly after `mark_link`.
+    /// At XDP, an interface that already has a program gives [`Error::ForeignProgram`].
     pub fn attach(
         dir: &Path,
         program: BorrowedFd<'_>,
@@ -33,11 +35,12 @@ impl Link {
         ifindex: u32,
         hook: Hook,
         mode: AttachMode,
+        mark_link: Option<BorrowedFd<'_>>,
     ) -> Result<Link> {
         let (fd, mode, fallback) = match hook {
             Hook::Xdp => create(program, interface, ifindex, mode)?,
-            Hook::TcIngress => create_tcx(program, interface, ifindex, LinkMode::TcIngress)?,
-            Hook::TcEgress => create_tcx(program, interface, ifindex, LinkMode::TcEgress)?,
+            Hook::TcIngress => create_tcx(program, interface, ifindex, LinkMode::TcIngress, mark_link)?,
+            Hook::TcEgress => create_tcx(program, interface, ifindex, LinkMode::TcEgress, mark_link)?,
         };
         let pin = dir.join(pin_name_at(interface, ifindex, hook));
         // A pin of this name can only be left from an interface that is gone: a living link would have been adopted.
@@ -47,6 +50,7 @@ impl Link {
 
     /// Every link pinned in `dir`; those whose interface is gone are unpinned.
     pub fn adopt_all(dir: &Path) -> Result<Vec<Link>> {
+        pin::remove_staged(dir)?;
         let mut links = Vec::new();
         for entry in fs::read_dir(dir).context(|| format!("listing {}", dir.display()))? {
             let pin = entry.context(|| format!("listing {}", dir.display()))?.path();
@@ -111,6 +115,26 @@ impl Link {
         bpf::link_info(self.fd.as_fd()).map_or(true, |info| info.ifindex == 0)
     }
 
+    /// Returns whether a program other than that of `mark_link` runs before this one at its tc hook.
+    pub fn is_displaced(&self, mark_link: Option<BorrowedFd<'_>>) -> bool {
+        chain::is_displaced(self.fd.as_fd(), mark_link)
+    }
+
+    /// Replaces this tcx link with one that runs `program` at the front of the chain, or directly after `mark_link`.
+    ///
+    /// The kernel cannot move a link. The new link is attached before the old one is detached, so no packet goes unfiltered.
+    /// `program` must differ from the running one, because a chain holds each program only once.
+    pub fn move_to_front(
+        &mut self,
+        program: BorrowedFd<'_>,
+        interface: &str,
+        mark_link: Option<BorrowedFd<'_>>,
+    ) -> Result<()> {
+        let (fd, ..) = create_tcx(program, interface, self.ifindex, self.mode, mark_link)?;
+        pin::replace(&self.pin, fd.as_fd(), Kind::Link)?;
+        detach(std::mem::replace(&mut self.fd, fd).as_fd(), &self.pin)
+    }
+
     pub fn is_pinned(&self) -> bool {
         pin::is_of(&self.pin, self.fd.as_fd(), Kind::Link)
     }
@@ -141,12 +165,17 @@ impl Link {
 
     pub fn detach(self) -> Result<()> {
         pin::remove(&self.pin)?;
-        match bpf::link_detach(self.fd.as_fd()) {
-            Err(error) if !matches!(error.raw_os_error(), Some(libc::ENODEV | libc::ENOLINK)) => {
-                Err(error).context(|| format!("detaching {}", self.pin.display()))
-            }
-            _ => Ok(()),
+        detach(self.fd.as_fd(), &self.pin)
+    }
+}
+
+/// Detaches a link, unless it is already detached. `pin` names it in the error.
+pub(crate) fn detach(link: BorrowedFd<'_>, pin: &Path) -> Result<()> {
+    match bpf::link_detach(link) {
+        Err(error) if !matches!(error.raw_os_error(), Some(libc::ENODEV | libc::ENOLINK)) => {
+            Err(error).context(|| format!("detaching {}", pin.display()))
         }
+        _ => Ok(()),
     }
 }
 
@@ -155,10 +184,11 @@ fn create_tcx(
     interface: &str,
     ifindex: u32,
     mode: LinkMode,
+    after: Option<BorrowedFd<'_>>,
 ) -> Result<(OwnedFd, LinkMode, Option<String>)> {
     let egress = mode == LinkMode::TcEgress;
     let attach_type = if egress { bpf::ATTACH_TCX_EGRESS } else { bpf::ATTACH_TCX_INGRESS };
-    match bpf::tcx_link_create(program, ifindex, attach_type, TcxOrder::Last) {
+    match bpf::tcx_link_create(program, ifindex, attach_type, after) {
         Ok(fd) => Ok((fd, mode, None)),
         Err(source) => match source.raw_os_error() {
             Some(libc::ENODEV) => Err(Error::InterfaceMissing { interface: interface.to_owned() }),

@@ -9,12 +9,13 @@ use std::path::PathBuf;
 use sluice_abi::{Entry, EntryAction};
 use sluice_plan::{FilterPart, Hook, NodePlan};
 
-use crate::bpf::{self, Kind, TcxOrder};
+use crate::bpf::{self, Kind};
+use crate::chain;
 use crate::error::{Context, Error, Result};
-use crate::link::pin_name;
+use crate::link::{self, pin_name};
 use crate::load::load_mark_program;
 use crate::pin;
-use crate::select::Selection;
+use crate::select::{Place, Selection};
 use crate::tables;
 
 #[derive(Debug)]
@@ -58,6 +59,7 @@ impl Marks {
     /// With the links that are pinned there; those whose interface is gone are unpinned.
     pub fn open(dir: PathBuf) -> Result<Marks> {
         fs::create_dir_all(&dir).context(|| format!("making {}", dir.display()))?;
+        pin::remove_staged(&dir)?;
         let mut links = BTreeMap::new();
         for entry in fs::read_dir(&dir).context(|| format!("listing {}", dir.display()))? {
             let pin = entry.context(|| format!("listing {}", dir.display()))?.path();
@@ -70,22 +72,33 @@ impl Marks {
         Ok(Marks { dir, links, program: None })
     }
 
-    /// Attaches where nothing of ours is yet.
+    /// Makes the mark program the first program at the interface's tcx ingress.
     pub fn ensure(&mut self, interface: &str, ifindex: u32) -> Result<()> {
-        let program = program(&mut self.program)?;
         if let Some(link) = self.links.get_mut(&ifindex)
             && interface_of(link.fd.as_fd()).is_some()
         {
-            return link.renew(program);
+            if link.is_displaced() {
+                return link.move_to_front(interface, ifindex);
+            }
+            return link.renew(program(&mut self.program)?);
         }
-        // Before whoever asks for the mark there, or makes one of its own of it.
-        let fd = bpf::tcx_link_create(program, ifindex, bpf::ATTACH_TCX_INGRESS, TcxOrder::First)
-            .map_err(|source| Error::MarksRefused { interface: interface.to_owned(), source })?;
+        let fd = attach(program(&mut self.program)?, interface, ifindex)?;
         let pin = self.dir.join(pin_name(interface, ifindex));
         // One of an interface that is gone may be there.
         pin::ensure(&pin, fd.as_fd(), Kind::Link)?;
         self.links.insert(ifindex, MarkLink { fd, pin, current: true });
         Ok(())
+    }
+
+    /// Returns the link of the mark program that the filter program at this hook must follow, if there is one.
+    pub fn link_before(&self, (ifindex, hook): Place) -> Option<BorrowedFd<'_>> {
+        let link = self.links.get(&ifindex).filter(|_| hook == Hook::TcIngress)?;
+        (interface_of(link.fd.as_fd()).is_some() && !link.is_displaced()).then(|| link.fd.as_fd())
+    }
+
+    /// Returns the interfaces on which another program runs before the mark program.
+    pub fn displaced(&self) -> impl Iterator<Item = u32> {
+        self.links.iter().filter(|(_, link)| link.is_displaced()).map(|(ifindex, _)| *ifindex)
     }
 
     /// Detaches from all other interfaces.
@@ -105,6 +118,18 @@ impl Marks {
 }
 
 impl MarkLink {
+    fn is_displaced(&self) -> bool {
+        chain::is_displaced(self.fd.as_fd(), None)
+    }
+
+    /// Attaches a second copy of the program at the front before detaching this one, so no packet loses its mark.
+    fn move_to_front(&mut self, interface: &str, ifindex: u32) -> Result<()> {
+        let fd = attach(load_mark_program()?.as_fd(), interface, ifindex)?;
+        pin::replace(&self.pin, fd.as_fd(), Kind::Link)?;
+        self.current = true;
+        link::detach(std::mem::replace(&mut self.fd, fd).as_fd(), &self.pin)
+    }
+
     /// The program may be another build's, and somebody may have removed the pin.
     fn renew(&mut self, program: BorrowedFd<'_>) -> Result<()> {
         if !self.current {
@@ -114,6 +139,11 @@ impl MarkLink {
         }
         pin::ensure(&self.pin, self.fd.as_fd(), Kind::Link)
     }
+}
+
+fn attach(program: BorrowedFd<'_>, interface: &str, ifindex: u32) -> Result<OwnedFd> {
+    bpf::tcx_link_create(program, ifindex, bpf::ATTACH_TCX_INGRESS, None)
+        .map_err(|source| Error::MarksRefused { interface: interface.to_owned(), source })
 }
 
 /// Loaded when it is needed first.
@@ -131,10 +161,5 @@ fn interface_of(link: BorrowedFd<'_>) -> Option<u32> {
 
 fn detach(link: MarkLink) -> Result<()> {
     pin::remove(&link.pin)?;
-    match bpf::link_detach(link.fd.as_fd()) {
-        Err(error) if !matches!(error.raw_os_error(), Some(libc::ENODEV | libc::ENOLINK)) => {
-            Err(error).context(|| format!("detaching {}", link.pin.display()))
-        }
-        _ => Ok(()),
-    }
+    link::detach(link.fd.as_fd(), &link.pin)
 }

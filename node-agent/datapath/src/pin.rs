@@ -9,6 +9,9 @@ use std::path::Path;
 use crate::bpf::{self, Kind};
 use crate::error::{Context, Result};
 
+/// Temporary name of a pin that is about to replace another. Pins of links have an interface index in their name.
+const STAGING: &str = "staging";
+
 /// Whether this object is pinned there, and no other.
 pub fn is_of(path: &Path, object: BorrowedFd<'_>, kind: Kind) -> bool {
     let there = || {
@@ -27,6 +30,19 @@ pub fn ensure(path: &Path, object: BorrowedFd<'_>, kind: Kind) -> Result<()> {
     let dir = path.parent().unwrap_or(path);
     let pinned = fs::create_dir_all(dir).and_then(|()| bpf::pin(object, path));
     pinned.context(|| format!("pinning at {}", path.display()))
+}
+
+/// Replaces the pin at `path` atomically, so that one of the two objects survives a crash at any point.
+pub fn replace(path: &Path, object: BorrowedFd<'_>, kind: Kind) -> Result<()> {
+    let staging = path.with_file_name(STAGING);
+    ensure(&staging, object, kind)?;
+    let renamed = fs::rename(&staging, path).context(|| format!("replacing the pin {}", path.display()));
+    renamed.or_else(|error| remove(&staging).and(Err(error)))
+}
+
+/// Removes the pin that an interrupted [`replace`] left in `dir`.
+pub fn remove_staged(dir: &Path) -> Result<()> {
+    remove(&dir.join(STAGING))
 }
 
 /// It may be gone already.

@@ -160,6 +160,9 @@ fn words(what: &str, drift: &DriftOnNode, times: u64) -> String {
     let deed = match what {
         "program_detached" => format!("somebody took Sluice's program off interface {place}"),
         "program_replaced" => format!("somebody put another program into Sluice's link on interface {place}"),
+        "program_displaced" => {
+            format!("another program ran before Sluice's at a tc hook of interface {place}")
+        }
         "pin_removed" if place.is_empty() => "somebody removed a pin of Sluice's".to_owned(),
         "pin_removed" => format!("somebody removed the pin of Sluice's link on interface {place}"),
         "marks_detached" => format!("somebody took the program that hands on marks off interface {place}"),

@@ -7,19 +7,15 @@ use std::os::fd::{AsRawFd, BorrowedFd, OwnedFd};
 
 use super::{call, call_for_fd};
 
-const PROG_QUERY: libc::c_int = 16;
 const RAW_TRACEPOINT_OPEN: libc::c_int = 17;
-const LINK_CREATE: libc::c_int = 28;
+pub(super) const LINK_CREATE: libc::c_int = 28;
 const LINK_UPDATE: libc::c_int = 29;
 const LINK_DETACH: libc::c_int = 34;
 const ATTACH_XDP: u32 = 37;
 /// `XDP_FLAGS_HW_MODE`.
 const HARDWARE: u32 = 8;
-pub const ATTACH_TCX_INGRESS: u32 = 46;
-pub const ATTACH_TCX_EGRESS: u32 = 47;
 /// The update fails with `EPERM` unless the link runs the named old program.
 const REPLACE: u32 = 4;
-const BEFORE: u32 = 8;
 
 /// Where an XDP program runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -88,53 +84,6 @@ fn xdp_link_create(program: BorrowedFd<'_>, ifindex: u32, flags: u32) -> io::Res
     }
     let mut attr = Create { program: program.as_raw_fd() as u32, ifindex, attach_type: ATTACH_XDP, flags };
     call_for_fd(LINK_CREATE, &mut attr)
-}
-
-/// Among the programs that are there now.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum TcxOrder {
-    First,
-    Last,
-}
-
-/// `EINVAL` before Linux 6.6, which has no tcx.
-pub fn tcx_link_create(
-    program: BorrowedFd<'_>,
-    ifindex: u32,
-    attach_type: u32,
-    order: TcxOrder,
-) -> io::Result<OwnedFd> {
-    #[repr(C)]
-    struct Create {
-        program: u32,
-        ifindex: u32,
-        attach_type: u32,
-        flags: u32,
-        relative: u32,
-        padding: u32,
-        revision: u64,
-    }
-    let mut attr = Create {
-        program: program.as_raw_fd() as u32,
-        ifindex,
-        attach_type,
-        flags: if order == TcxOrder::First { BEFORE } else { 0 },
-        relative: 0,
-        padding: 0,
-        revision: 0,
-    };
-    call_for_fd(LINK_CREATE, &mut attr)
-}
-
-/// Asks for the programs at a place; whether the kernel has such a place is all that is of interest here.
-pub fn query(ifindex: u32, attach_type: u32) -> io::Result<()> {
-    #[repr(C)]
-    struct Query {
-        ifindex: u32,
-        attach_type: u32,
-        flags: u32,
-    }
-    call(PROG_QUERY, &mut Query { ifindex, attach_type, flags: 0 }).map(drop)
 }
 
 /// Swaps the program in one step, without a packet in between; refused with `EPERM` if the link runs another than

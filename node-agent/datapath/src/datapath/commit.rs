@@ -129,14 +129,16 @@ impl Datapath {
         Ok(())
     }
 
-    /// Programs of the plan in force, and former ones that an interface still runs because it refused the new. The first wait
-    /// where their last interface went: one that is made anew must not be open for as long as loading takes.
+    /// Keeps the programs of the active plan, and older ones that still run on an interface that rejected the new one.
+    /// A program of the active plan is kept even without an interface, so that a recreated interface is filtered at once.
     fn keep_running(&mut self, current: Vec<Arc<Member>>) -> Result<()> {
         let (running, hash) = (self.running()?, self.plan_hash());
         let mut kept = current;
         for member in self.members.drain(..) {
             let known = kept.iter().any(|other| other.program.id() == member.program.id());
-            let waits = member.plan_hash() == hash;
+            // A copy that was loaded to move a tc link supersedes the original.
+            let superseded = kept.iter().any(|other| other.terms == member.terms);
+            let waits = member.plan_hash() == hash && !superseded;
             if (running.contains(&member.program.id()) || waits) && !known {
                 kept.push(member);
             }

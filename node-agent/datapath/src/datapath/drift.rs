@@ -1,5 +1,7 @@
 //! Noticing what somebody else did to interfaces, links, pins and sets.
 
+use std::collections::BTreeSet;
+
 use super::Datapath;
 use crate::link::Link;
 use crate::query;
@@ -24,6 +26,10 @@ pub enum Drift {
     OtherProgram {
         interface: String,
         program_id: u32,
+    },
+    /// Another program runs before Sluice's at a tc hook, and can keep packets from it.
+    Displaced {
+        interface: String,
     },
     /// Without its pin the link ends with this process.
     LinkUnpinned {
@@ -59,6 +65,7 @@ impl Drift {
             Drift::InterfaceRenamed { .. } => "interface_renamed",
             Drift::LinkGone { .. } => "program_detached",
             Drift::OtherProgram { .. } => "program_replaced",
+            Drift::Displaced { .. } => "program_displaced",
             Drift::LinkUnpinned { .. } | Drift::ProgramUnpinned { .. } | Drift::SharedUnpinned => {
                 "pin_removed"
             }
@@ -76,6 +83,7 @@ impl Drift {
             | Drift::InterfaceRenamed { interface, .. }
             | Drift::LinkGone { interface }
             | Drift::OtherProgram { interface, .. }
+            | Drift::Displaced { interface }
             | Drift::LinkUnpinned { interface }
             | Drift::MarksGone { interface } => interface,
             Drift::OtherSet { set } | Drift::AlteredSet { set } => set,
@@ -91,6 +99,9 @@ impl Datapath {
             self.links.values().filter_map(|link| self.drift_of(link, interfaces)).collect();
         let without_marks = self.marks.lost().filter(|ifindex| is_there(*ifindex));
         found.extend(without_marks.map(|ifindex| Drift::MarksGone { interface: self.name_of(ifindex) }));
+        let filters = self.links.values().filter(|link| self.is_displaced(link)).map(|link| link.place().0);
+        let displaced: BTreeSet<u32> = filters.chain(self.marks.displaced()).collect();
+        found.extend(displaced.iter().map(|ifindex| Drift::Displaced { interface: self.name_of(*ifindex) }));
         let unpinned = self.members.iter().filter(|member| !member.program.is_pinned());
         found.extend(unpinned.map(|member| Drift::ProgramUnpinned { program_id: member.program.id() }));
         if !self.shared.is_pinned() {
@@ -107,6 +118,11 @@ impl Datapath {
             found.push(Drift::OtherInterfaces);
         }
         found
+    }
+
+    /// Returns whether a program other than the mark program runs before this link at its tc hook.
+    pub(super) fn is_displaced(&self, link: &Link) -> bool {
+        link.is_displaced(self.marks.link_before(link.place()))
     }
 
     fn drift_of(&self, link: &Link, interfaces: &[LocalInterface]) -> Option<Drift> {

@@ -13,6 +13,7 @@ use super::member::{Member, Terms};
 use crate::counters;
 use crate::error::{Error, Result};
 use crate::limits;
+use crate::link::Link;
 use crate::load::LoadSpec;
 use crate::names::Names;
 use crate::program::{NEXT_HOPS, Program};
@@ -132,11 +133,19 @@ impl Datapath {
         let Staged { slots, regions, set_places, .. } = &*staged;
         let allotted = Allotted { slots, regions, set_places };
         let spec = self.spec(&staged.plan, names, &allotted, &selection.variant);
-        if let Some(member) = self.members.iter().find(|member| member.serves(staged.hash, &spec)) {
+        // A displaced link is moved to the front by attaching a second copy of its program.
+        let usable =
+            |member: &&Arc<Member>| member.serves(staged.hash, &spec) && !self.runs_displaced(member);
+        if let Some(member) = self.members.iter().find(usable) {
             return Ok(member.clone());
         }
         staged.loaded += 1;
         self.load(staged, spec, &selection.interface.name).map(Arc::new)
+    }
+
+    fn runs_displaced(&self, member: &Member) -> bool {
+        let runs = |link: &&Link| link.program_id().is_ok_and(|id| id == member.program.id());
+        self.links.values().filter(runs).any(|link| self.is_displaced(link))
     }
 
     fn load(&mut self, staged: &Staged, spec: LoadSpec, interface: &str) -> Result<Member> {

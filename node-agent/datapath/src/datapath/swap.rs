@@ -92,10 +92,11 @@ impl Datapath {
             return self.change_mode(plan, selection, member, undo);
         }
         self.refused_modes.remove(&selection.place());
+        let not_moved = self.move_to_front(selection, member, undo).err();
         let problem = match self.links.get(&selection.place()) {
             Some(link) => {
                 self.swap_link(&interface.name, link, member, undo)?;
-                None
+                not_moved
             }
             None => {
                 let attached = self.attach(selection, member);
@@ -104,6 +105,32 @@ impl Datapath {
             }
         };
         Ok(self.outcome(selection, problem.as_ref().map(Problem::from)))
+    }
+
+    /// Moves a displaced tc link to the front of its chain, where it then runs `member`.
+    fn move_to_front(
+        &mut self,
+        selection: &Selection,
+        member: &Arc<Member>,
+        undo: &mut Vec<Undo>,
+    ) -> Result<()> {
+        let place = selection.place();
+        let Some(link) = self.links.get(&place).filter(|link| self.is_displaced(link)) else { return Ok(()) };
+        let running = link.program_id()?;
+        // The link was displaced after staging, so no second copy is loaded. The next drift check repairs it.
+        if running == member.program.id() {
+            return Ok(());
+        }
+        let old = self.member_by_id(running);
+        if let Some(link) = self.links.get_mut(&place) {
+            link.move_to_front(
+                member.program.fd(),
+                &selection.interface.name,
+                self.marks.link_before(place),
+            )?;
+            undo.push(Undo::Swap(place, member.clone(), old));
+        }
+        Ok(())
     }
 
     fn swap_link(
@@ -130,9 +157,9 @@ impl Datapath {
     fn attach(&mut self, selection: &Selection, member: &Member) -> Result<()> {
         let (name, ifindex) = (&selection.interface.name, selection.interface.ifindex);
         let dir = self.root.join("links");
-        let link =
-            Link::attach(&dir, member.program.fd(), name, ifindex, selection.variant.hook, selection.attach)
-                .map_err(|error| owner::name(error, &self.root, ifindex))?;
+        let (hook, mark_link) = (selection.variant.hook, self.marks.link_before(selection.place()));
+        let link = Link::attach(&dir, member.program.fd(), name, ifindex, hook, selection.attach, mark_link)
+            .map_err(|error| owner::name(error, &self.root, ifindex))?;
         self.links.insert(selection.place(), link);
         Ok(())
     }

@@ -6,6 +6,7 @@ mod adopt;
 mod attach;
 mod balancer;
 mod bounds;
+mod chain;
 mod counters;
 mod drops;
 mod established;

@@ -11,11 +11,11 @@ use crate::plans::{compile, drop_port, filter, rule};
 use crate::traffic::{Wire, udp_from};
 use crate::world::{self, World, eventually, ip};
 
-const HERE: [u8; 4] = [198, 51, 100, 1];
-const THERE: [u8; 4] = [192, 0, 2, 1];
+pub const HERE: [u8; 4] = [198, 51, 100, 1];
+pub const THERE: [u8; 4] = [192, 0, 2, 1];
 
 /// An interface with an address, and its peer's known to it.
-fn host(world: &World) -> [LocalInterface; 1] {
+pub fn host(world: &World) -> [LocalInterface; 1] {
     let eth = world.veth("eth0");
     ip(&["link", "set", "eth0", "address", "02:00:00:00:00:01"]);
     ip(&["addr", "add", "198.51.100.1/24", "dev", "eth0"]);
@@ -24,17 +24,17 @@ fn host(world: &World) -> [LocalInterface; 1] {
     [eth]
 }
 
-fn plan(hook: Hook, rules: Vec<sluice_policy::Rule>) -> NodePlan {
+pub fn plan(hook: Hook, rules: Vec<sluice_policy::Rule>) -> NodePlan {
     compile(&[Filter { hook, ..filter("edge", &["eth0"], rules) }])
 }
 
-fn counted(datapath: &Datapath, name: &str) -> u64 {
+pub fn counted(datapath: &Datapath, name: &str) -> u64 {
     let counters = datapath.counters().unwrap();
     counters.iter().filter(|(key, _)| key.name == name).map(|(_, counts)| counts.drop.packets).sum()
 }
 
 /// Whether a frame sent into the other end reaches a socket; one behind it shows that it was not just slow.
-fn is_received(port: u16) -> bool {
+pub fn is_received(port: u16) -> bool {
     let (wanted, marker) = (socket(port), socket(65_000));
     let sender = Wire::on("xeth0");
     sender.send(&udp_from(THERE, HERE, port, b"wanted"));
@@ -48,7 +48,7 @@ fn is_received(port: u16) -> bool {
 }
 
 /// A child that another test starts holds the former socket of the port, too, until it runs a program of its own.
-fn socket(port: u16) -> UdpSocket {
+pub fn socket(port: u16) -> UdpSocket {
     let mut bound = None;
     eventually("the port is free", || match UdpSocket::bind(("0.0.0.0", port)) {
         Err(error) if error.kind() == ErrorKind::AddrInUse => false,
@@ -63,7 +63,7 @@ fn socket(port: u16) -> UdpSocket {
 }
 
 /// Whether what a socket sends comes out of the other end.
-fn is_sent(port: u16) -> bool {
+pub fn is_sent(port: u16) -> bool {
     let (socket, receiver) = (socket(0), Wire::on("xeth0"));
     // A drop on the way out is an error of the socket's to some senders.
     let _ = socket.send_to(b"wanted", ("192.0.2.1", port));
