@@ -1,6 +1,8 @@
 //! What the chart renders, without a cluster.
 #![allow(clippy::unwrap_used, reason = "a panic is how a test fails")]
 
+#[path = "chart/apparmor.rs"]
+mod apparmor;
 #[path = "chart/monitoring.rs"]
 mod monitoring;
 #[path = "chart/rights.rs"]

@@ -50,7 +50,7 @@ spec:
         - --ca=/etc/sluice/ca/ca.crt
         - --token-file=/var/run/secrets/sluice/token
         - --state=/var/lib/sluice-agent
-        - --bpffs=/sys/fs/bpf/sluice
+        - --bpffs=/host/bpffs/sluice
         - "--metrics={{ .Values.listenAddress }}:{{ .Values.agent.metricsPort }}"
         env:
         - name: SLUICE_NODE
@@ -80,7 +80,8 @@ spec:
         resources: {{- toYaml .Values.agent.resources | nindent 10 }}
         volumeMounts:
         - {name: state, mountPath: /var/lib/sluice-agent}
-        - {name: bpffs, mountPath: /sys/fs/bpf}
+        # Not at /sys/fs/bpf, where the default AppArmor profile of container runtimes denies writes.
+        - {name: bpffs, mountPath: /host/bpffs}
         - {name: ca, mountPath: /etc/sluice/ca, readOnly: true}
         - {name: token, mountPath: /var/run/secrets/sluice, readOnly: true}
       volumes:
