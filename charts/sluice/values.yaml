@@ -64,7 +64,7 @@ operator:
     # Without a volume the agreed state is lost with the pod, and agents refuse the new one until it is recovered.
     enabled: true
     size: 1Gi
-    # Empty: the cluster's default. "-": none, for a volume that was made by hand.
+    # Empty: the cluster's default class; the install fails at once if there is none. "-": no class, for a volume created by hand.
     storageClass: ""
   resources:
     requests: {cpu: 100m, memory: 128Mi}

@@ -17,6 +17,8 @@ mod rights;
 mod roles;
 #[path = "api_identity/server.rs"]
 mod server;
+#[path = "api_identity/storage.rs"]
+mod storage;
 #[path = "api_identity/taint.rs"]
 mod taint;
 #[path = "api_identity/truth.rs"]

@@ -1,3 +1,4 @@
+{{- include "sluice.checkStorage" . }}
 {{- /* Headless: agents need the operator's own address, because that is what their failsafe lets answers in from. */}}
 apiVersion: v1
 kind: Service

@@ -1,0 +1,35 @@
+{{- /* Fails an install whose volume claims could never be bound, which would otherwise end in a bare time-out.
+       Without a cluster (helm template, Argo CD) `lookup` returns an empty map, and nothing is checked. */}}
+{{- define "sluice.checkStorage" -}}
+{{- $persistence := .Values.operator.persistence }}
+{{- if and .Release.IsInstall $persistence.enabled (not $persistence.storageClass) }}
+{{- $classes := lookup "storage.k8s.io/v1" "StorageClass" "" "" }}
+{{- $names := list }}
+{{- $hasDefault := false }}
+{{- range $classes.items }}
+{{- $names = append $names .metadata.name }}
+{{- $annotations := .metadata.annotations | default dict }}
+{{- range list "storageclass.kubernetes.io/is-default-class" "storageclass.beta.kubernetes.io/is-default-class" }}
+{{- $hasDefault = or $hasDefault (eq (get $annotations .) "true") }}
+{{- end }}
+{{- end }}
+{{- if and $classes (not $hasDefault) }}
+{{- /* Claims of an earlier release, and free volumes without a class, need no default class. */}}
+{{- $missing := int .Values.operator.replicas }}
+{{- range $number := until $missing }}
+{{- $claim := lookup "v1" "PersistentVolumeClaim" $.Release.Namespace (printf "data-sluice-operator-%d" $number) }}
+{{- if or (dig "spec" "volumeName" "" $claim) (dig "spec" "storageClassName" "" $claim) }}
+{{- $missing = sub $missing 1 }}
+{{- end }}
+{{- end }}
+{{- range (lookup "v1" "PersistentVolume" "" "").items }}
+{{- if and (not .spec.storageClassName) (has (dig "status" "phase" "Pending" .) (list "Pending" "Available")) }}
+{{- $missing = sub $missing 1 }}
+{{- end }}
+{{- end }}
+{{- if gt (int $missing) 0 }}
+{{- fail (printf "the cluster has no default StorageClass, so the operator would never get its volume. Add --set operator.persistence.storageClass=NAME (classes in this cluster: %s), or --set operator.persistence.storageClass=- if you create the volume by hand, or --set operator.persistence.enabled=false to try Sluice without a volume" (join ", " $names | default "none")) }}
+{{- end }}
+{{- end }}
+{{- end }}
+{{- end }}
