@@ -89,6 +89,8 @@ fn operator_args(args: &Standalone, policies: &Path, data: &Path) -> RunArgs {
         names: Vec::new(),
         replicas: Vec::new(),
         replica: None,
+        operator_addresses: None,
+        pod_ip: None,
         fleet: None,
         readiness_taint: false,
         agents_on: None,
@@ -101,6 +103,7 @@ fn agent_config(args: &Standalone, node: String, data: &Path, token: PathBuf) ->
     sluice_agent::Config {
         node,
         operator: args.listen.to_string(),
+        operator_addresses: None,
         ca: data.join("pki/ca.crt"),
         token,
         state: args.state.join("agent"),

@@ -58,6 +58,9 @@ pub struct RunArgs {
     /// HOST:PORT of the operator; of several replicas all with commas between, or a name with all their addresses
     #[arg(long, env = "SLUICE_OPERATOR", default_value = "")]
     pub operator: String,
+    /// Directory with a file per operator replica, each holding IP:PORT; used while DNS does not resolve --operator
+    #[arg(long, env = "SLUICE_OPERATOR_ADDRESSES", value_name = "DIR")]
+    pub operator_addresses: Option<PathBuf>,
     /// PEM certificates of the operator's authority
     #[arg(long, env = "SLUICE_CA", default_value = "/etc/sluice/ca.crt")]
     pub ca: PathBuf,
@@ -115,6 +118,7 @@ impl TryFrom<RunArgs> for Config {
         Ok(Config {
             node: args.node,
             operator: args.operator,
+            operator_addresses: args.operator_addresses,
             ca: args.ca,
             token: args.token_file,
             state,

@@ -9,6 +9,8 @@ pub struct Config {
     pub node: String,
     /// `HOST:PORT`.
     pub operator: String,
+    /// Directory with the operator's addresses, used while its name cannot be resolved.
+    pub operator_addresses: Option<PathBuf>,
     /// PEM certificates of the operator's authority.
     pub ca: PathBuf,
     /// File with the join token.

@@ -167,6 +167,7 @@ fn client_config(config: &Config, booted: &Booted, set_prefixes: u64) -> sluice_
         node: config.node.clone(),
         operator: config.operator.clone(),
         known: booted.operators.clone(),
+        published: config.operator_addresses.clone(),
         ca: config.ca.clone(),
         token: config.token.clone(),
         labels: config.labels.clone(),

@@ -1,7 +1,7 @@
 //! The command line.
 
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::str::FromStr;
 
@@ -97,6 +97,12 @@ pub struct RunArgs {
     /// Which of --replicas this one is
     #[arg(long, env = "SLUICE_REPLICA", requires = "replicas")]
     pub replica: Option<String>,
+    /// Directory with a file per replica, named after its host and holding IP:PORT; used while DNS does not resolve a replica
+    #[arg(long, env = "SLUICE_OPERATOR_ADDRESSES", value_name = "DIR")]
+    pub operator_addresses: Option<PathBuf>,
+    /// This replica's address, to publish in the ConfigMap that is mounted at --operator-addresses (source kubernetes)
+    #[arg(long, env = "SLUICE_POD_IP")]
+    pub pod_ip: Option<IpAddr>,
     /// Fleet configuration when the source is kubernetes (a directory source has fleet.yaml)
     #[arg(long, env = "SLUICE_FLEET")]
     pub fleet: Option<PathBuf>,

@@ -36,6 +36,7 @@ use crate::duty::Duty;
 use crate::gate::Gate;
 use crate::http::{self, Readiness};
 use crate::join::Joining;
+use crate::own_address::OwnAddress;
 use crate::publish::Writer;
 use crate::taint::Clients;
 use crate::tokens::ReviewedTokens;
@@ -57,6 +58,7 @@ struct Ports {
     gate: Gate,
     writer: Writer,
     tainted: Option<Clients>,
+    own_address: Option<OwnAddress>,
 }
 
 /// Who this replica is to agents, to the CLI and to the others.
@@ -80,11 +82,14 @@ struct Deciding {
 /// # Errors
 /// Something that it needs is not there; nothing was served then. After that only a failed store ends it.
 pub async fn run(args: RunArgs, stop: CancellationToken) -> anyhow::Result<()> {
-    let ports = match &args.source {
+    let mut ports = match &args.source {
         Source::Directory(path) => directory_ports(path, &args).await?,
         Source::Kubernetes => cluster_ports(&args).await?,
     };
     let standing = stand(&args, &ports).await?;
+    // Started before the store is opened, because new replicas must find each other to create it. Ends with this function.
+    let _publishing: JoinSet<()> =
+        ports.own_address.take().map(OwnAddress::keep_published).into_iter().collect();
     let http_listener = bind(args.metrics, "--metrics")?;
     let (view_sender, view) = watch::channel(Arc::new(View::default()));
     let pulse = Pulse::default();
@@ -136,7 +141,8 @@ async fn stand(args: &RunArgs, ports: &Ports) -> anyhow::Result<Standing> {
     let names = [args.names.as_slice(), &[OPERATOR_NAME.to_owned()]].concat();
     let authority = ports.authority.clone();
     let credentials = Credentials::new(authority, &names, Credentials::VALIDITY, SystemTime::now)?;
-    let addresses = Addresses::open(args.data.join("replicas"));
+    let addresses =
+        Addresses::open(args.data.join("replicas")).with_published(args.operator_addresses.clone());
     let (tls, channels) = (server_tls(credentials.clone())?, Channels::new(credentials, addresses));
     let peers = peers(args, &channels)?;
     Ok(Standing { listener, tls, channels, peers })
@@ -276,6 +282,7 @@ async fn directory_ports(path: &Path, args: &RunArgs) -> anyhow::Result<Ports> {
         gate: Gate::Certificate,
         writer: Writer::Directory(writer),
         tainted: None,
+        own_address: None,
     })
 }
 
@@ -301,6 +308,7 @@ async fn cluster_ports(args: &RunArgs) -> anyhow::Result<Ports> {
         joining: Joining::Reviewed(ReviewedTokens::new(client.clone(), &args.namespace)),
         gate: Gate::AccessReview(client.clone()),
         writer: Writer::Kubernetes(Box::new(KubernetesWriter::new(client.clone()))),
+        own_address: OwnAddress::new(client.clone(), args),
         tainted: args.readiness_taint.then_some(Clients { watching, writing: client }),
     })
 }

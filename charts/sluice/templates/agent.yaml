@@ -55,6 +55,7 @@ spec:
         env:
         - name: SLUICE_NODE
           valueFrom: {fieldRef: {fieldPath: spec.nodeName}}
+        - {name: SLUICE_OPERATOR_ADDRESSES, value: /etc/sluice/addresses}
         - {name: RUST_LOG, value: {{ .Values.agent.logLevel | quote }}}
         {{- if .Values.tracing.endpoint }}
         - {name: SLUICE_OTLP_ENDPOINT, value: {{ .Values.tracing.endpoint | quote }}}
@@ -83,6 +84,7 @@ spec:
         # Not at /sys/fs/bpf, where the default AppArmor profile of container runtimes denies writes.
         - {name: bpffs, mountPath: /host/bpffs}
         - {name: ca, mountPath: /etc/sluice/ca, readOnly: true}
+        - {name: addresses, mountPath: /etc/sluice/addresses, readOnly: true}
         - {name: token, mountPath: /var/run/secrets/sluice, readOnly: true}
       volumes:
       - name: state
@@ -91,6 +93,8 @@ spec:
         hostPath: {path: {{ .Values.agent.bpffsPath }}, type: Directory}
       - name: ca
         configMap: {name: sluice-ca}
+      - name: addresses
+        configMap: {name: sluice-operator-addresses, optional: true}
       - name: token
         projected:
           sources:

@@ -101,6 +101,9 @@ spec:
         {{- end }}
         - name: SLUICE_POD
           valueFrom: {fieldRef: {fieldPath: metadata.name}}
+        - name: SLUICE_POD_IP
+          valueFrom: {fieldRef: {fieldPath: status.podIP}}
+        - {name: SLUICE_OPERATOR_ADDRESSES, value: /etc/sluice/addresses}
         - {name: RUST_LOG, value: {{ .Values.operator.logLevel | quote }}}
         {{- if .Values.tracing.endpoint }}
         - {name: SLUICE_OTLP_ENDPOINT, value: {{ .Values.tracing.endpoint | quote }}}
@@ -125,11 +128,14 @@ spec:
         - {name: data, mountPath: /data}
         - {name: ca, mountPath: /etc/sluice/ca, readOnly: true}
         - {name: fleet, mountPath: /etc/sluice/fleet, readOnly: true}
+        - {name: addresses, mountPath: /etc/sluice/addresses, readOnly: true}
       volumes:
       - name: ca
         secret: {secretName: {{ include "sluice.caSecret" . }}}
       - name: fleet
         configMap: {name: sluice-fleet}
+      - name: addresses
+        configMap: {name: sluice-operator-addresses, optional: true}
       {{- if not .Values.operator.persistence.enabled }}
       - name: data
         emptyDir: {}

@@ -183,6 +183,7 @@ fn config(node: Node) -> Config {
         node: node.name,
         operator: node.operator,
         known: Vec::new(),
+        published: None,
         ca: node.ca,
         token: node.token,
         labels: [("role".to_owned(), node.role.to_string())].into(),

@@ -13,6 +13,8 @@ pub struct Config {
     pub operator: String,
     /// Where the operator was before, for when its name cannot be resolved.
     pub known: Vec<SocketAddr>,
+    /// Directory in which the operator's replicas publish their addresses; used while the name cannot be resolved.
+    pub published: Option<PathBuf>,
     /// PEM certificates of the operator's CA; read anew for each connection.
     pub ca: PathBuf,
     /// Shown once for a certificate; read anew each time, since bound tokens rotate.

@@ -1,6 +1,7 @@
 //! From the operator's name to a channel.
 
 use std::net::SocketAddr;
+use std::path::Path;
 use std::sync::mpsc;
 use std::time::Duration;
 
@@ -38,6 +39,19 @@ pub(crate) async fn resolve(operators: &str) -> Result<Vec<SocketAddr>, ClientEr
         Some(error) if found.is_empty() => Err(error),
         _ => Ok(found),
     }
+}
+
+/// Returns the addresses in the files of `directory`, one `IP:PORT` each. Other entries are ignored, such as the subdirectories
+/// that a kubelet keeps in a mounted ConfigMap.
+pub(crate) async fn published(directory: Option<&Path>) -> Vec<SocketAddr> {
+    let mut found = Vec::new();
+    let Some(directory) = directory else { return found };
+    let Ok(mut entries) = tokio::fs::read_dir(directory).await else { return found };
+    while let Ok(Some(entry)) = entries.next_entry().await {
+        let text = tokio::fs::read_to_string(entry.path()).await.unwrap_or_default();
+        found.extend(text.trim().parse::<SocketAddr>().ok());
+    }
+    found
 }
 
 /// Over TLS against the operator's own CA; with the identity if there is one.
@@ -95,7 +109,7 @@ pub(crate) async fn trust(config: &Config) -> Result<Trust, ClientError> {
     trust.map_err(|source| ClientError::Authority { path: config.ca.clone(), source })
 }
 
-pub(crate) async fn read(path: &std::path::Path) -> Result<String, ClientError> {
+pub(crate) async fn read(path: &Path) -> Result<String, ClientError> {
     let read = tokio::fs::read_to_string(path).await;
     read.map_err(|source| ClientError::File { path: path.to_owned(), source })
 }

@@ -28,6 +28,8 @@ const ALLOW: Duration = Duration::from_secs(2);
 const RESOLVE: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(5));
 /// An operator that has not answered within this is not the only one that is tried.
 const SLOW: Duration = Duration::from_millis(300);
+/// Number of previously known addresses that are dialled beside the published ones: one for each replica.
+const MAX_UNPUBLISHED: usize = 3;
 
 /// Keeps the agent connected for as long as the rest of it lives.
 ///
@@ -108,12 +110,14 @@ impl Client {
         }
     }
 
-    /// In random order: those that a departing operator named first, the one that was lost last.
+    /// Returns the addresses to dial: first those that a departing operator named, then the others in random order, and last the
+    /// one that was just lost.
     async fn endpoints(&mut self) -> Result<Vec<SocketAddr>, ClientError> {
         let others = std::mem::take(&mut self.others);
         let others = timeout(RESOLVE.0, join_all(others.iter().map(|other| dial::resolve(other)))).await;
         let mut endpoints: Vec<SocketAddr> = others.into_iter().flatten().flatten().flatten().collect();
-        let patience = match (self.known.is_empty(), self.in_vain) {
+        let mut published = dial::published(self.config.published.as_deref()).await;
+        let patience = match (self.known.is_empty() && published.is_empty(), self.in_vain) {
             (true, _) => Duration::MAX,
             (false, false) => RESOLVE.0,
             (false, true) => RESOLVE.1,
@@ -126,6 +130,14 @@ impl Client {
             Ok(mut found) => {
                 found.shuffle(&mut rand::rng());
                 self.known.clone_from(&found);
+            }
+            Err(error) if !published.is_empty() => {
+                tracing::warn!(%error, "using the addresses that the operator published");
+                published.shuffle(&mut rand::rng());
+                // The published addresses may lag behind, so the newest of those that were known stay candidates.
+                let previous = self.known.iter().filter(|known| !published.contains(known));
+                let previous: Vec<SocketAddr> = previous.take(MAX_UNPUBLISHED).copied().collect();
+                self.known = [published, previous].concat();
             }
             Err(error) if self.known.is_empty() && endpoints.is_empty() => return Err(error),
             Err(error) => tracing::warn!(%error, "going on with the addresses known from before"),

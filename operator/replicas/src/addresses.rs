@@ -1,5 +1,5 @@
-//! Where replicas are, also while no name server answers. A filter may drop what it says, and to take that filter back replicas
-//! must find each other.
+//! Resolves replicas' addresses, also while DNS is down. A filter may drop DNS replies, and removing that filter needs a quorum.
+//! In a new cluster, the DNS pods may be waiting for the operator to remove the readiness taint.
 
 use std::collections::BTreeMap;
 use std::fs::{read_to_string, rename, write};
@@ -26,6 +26,7 @@ const RESOLVE: Duration = Duration::from_millis(200);
 #[derive(Clone)]
 pub struct Addresses {
     file: Arc<PathBuf>,
+    published: Option<PathBuf>,
     last: Arc<Mutex<BTreeMap<String, SocketAddr>>>,
 }
 
@@ -38,21 +39,38 @@ impl Addresses {
             Some((name.to_owned(), address.parse().ok()?))
         };
         let last = text.lines().filter_map(line).collect();
-        Addresses { file: file.into(), last: Arc::new(Mutex::new(last)) }
+        Addresses { file: file.into(), published: None, last: Arc::new(Mutex::new(last)) }
+    }
+
+    /// Adds a directory in which replicas publish their addresses: one file per host name, holding `IP:PORT`.
+    #[must_use]
+    pub fn with_published(self, published: Option<PathBuf>) -> Addresses {
+        Addresses { published, ..self }
+    }
+
+    /// Returns the addresses to try without DNS: the published one, then the one that was used last.
+    fn fallbacks(&self, name: &str) -> Vec<SocketAddr> {
+        let published =
+            self.published.as_ref().zip(name.rsplit_once(':')).and_then(|(directory, (host, _))| {
+                read_to_string(directory.join(host)).ok()?.trim().parse().ok()
+            });
+        // No code that can panic runs under the lock.
+        let last = self.last.lock().unwrap_or_else(PoisonError::into_inner).get(name).copied();
+        published.into_iter().chain(last.filter(|last| Some(*last) != published)).collect()
     }
 
     async fn connect(self, name: String) -> io::Result<TcpStream> {
-        // No code that can panic runs under the lock.
-        let last = self.last.lock().unwrap_or_else(PoisonError::into_inner).get(&name).copied();
+        let fallbacks = self.fallbacks(&name);
         let asking = tokio::spawn(self.clone().ask(name.clone()));
-        let found = match last {
-            None => asking.await??,
-            Some(last) => match timeout(RESOLVE, asking).await {
+        let found = if fallbacks.is_empty() {
+            asking.await??
+        } else {
+            match timeout(RESOLVE, asking).await {
                 Ok(Ok(Ok(found))) => found,
-                _ => vec![last],
-            },
+                _ => fallbacks,
+            }
         };
-        let stream = timeout(CONNECT, TcpStream::connect(&found[..])).await??;
+        let stream = connect_to_any(&found).await?;
         stream.set_nodelay(true)?;
         self.keep(name, stream.peer_addr()?);
         Ok(stream)
@@ -82,6 +100,19 @@ impl Addresses {
             tracing::warn!(file = %self.file.display(), %error, "where replicas are could not be kept");
         }
     }
+}
+
+/// Tries the addresses in order, each with its own time-out.
+async fn connect_to_any(addresses: &[SocketAddr]) -> io::Result<TcpStream> {
+    let mut failure = io::ErrorKind::AddrNotAvailable.into();
+    for address in addresses {
+        match timeout(CONNECT, TcpStream::connect(address)).await {
+            Ok(Ok(stream)) => return Ok(stream),
+            Ok(Err(error)) => failure = error,
+            Err(elapsed) => failure = elapsed.into(),
+        }
+    }
+    Err(failure)
 }
 
 impl Service<Uri> for Addresses {
@@ -122,6 +153,24 @@ mod tests {
         write(&file, format!("{kept}a line of another time\n{nowhere} {address}\n"))?;
         let found = Addresses::open(file).connect(nowhere).await?;
         assert_eq!(found.peer_addr()?, address);
+        Ok(())
+    }
+
+    #[tokio::test]
+    async fn published_address_is_used_when_the_name_does_not_resolve() -> io::Result<()> {
+        let directory = tempfile::tempdir()?;
+        let addresses = Addresses::open(directory.path().join("replicas"))
+            .with_published(Some(directory.path().to_owned()));
+        // An empty label is invalid, so the resolver fails without sending a query.
+        let (host, name) = ("operator..invalid", "operator..invalid:9443");
+        assert!(addresses.clone().connect(name.to_owned()).await.is_err());
+        let listeners = [TcpListener::bind("127.0.0.1:0").await?, TcpListener::bind("127.0.0.1:0").await?];
+        // The replica moves, and its old address still accepts connections.
+        for listener in &listeners {
+            write(directory.path().join(host), listener.local_addr()?.to_string())?;
+            let stream = addresses.clone().connect(name.to_owned()).await?;
+            assert_eq!(stream.peer_addr()?, listener.local_addr()?);
+        }
         Ok(())
     }
 }

@@ -66,6 +66,7 @@ impl Agent {
             node: node.to_owned(),
             operator,
             known: Vec::new(),
+            published: None,
             ca: data.join("pki/ca.crt"),
             token,
             labels: BTreeMap::new(),

@@ -50,6 +50,8 @@ impl Operator {
             names: Vec::new(),
             replicas: Vec::new(),
             replica: None,
+            operator_addresses: None,
+            pod_ip: None,
             fleet: None,
             readiness_taint: false,
             agents_on: None,

@@ -70,6 +70,8 @@ impl Trio {
             names: Vec::new(),
             replica: Some(addresses[index].clone()),
             replicas: addresses,
+            operator_addresses: None,
+            pod_ip: None,
             fleet: None,
             readiness_taint: false,
             agents_on: None,

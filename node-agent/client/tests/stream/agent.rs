@@ -94,11 +94,21 @@ impl Agent {
     }
 
     pub fn launch(dir: &Path, operator: &Operator, held: Held, vault: Arc<Memory>, pace: Pace) -> Agent {
+        Agent::dialling(operator.address.to_string(), dir, held, vault, pace)
+    }
+
+    /// Starts an agent whose operator name does not resolve. An empty label is invalid, so no DNS query is sent.
+    pub fn without_dns(dir: &Path) -> Agent {
+        Agent::dialling("operator..invalid:9443".into(), dir, Held::default(), Arc::default(), quick())
+    }
+
+    fn dialling(operator: String, dir: &Path, held: Held, vault: Arc<Memory>, pace: Pace) -> Agent {
         let shelf = Arc::<Boards>::default();
         let config = Config {
             node: "edge-1".into(),
-            operator: operator.address.to_string(),
+            operator,
             known: Vec::new(),
+            published: Some(dir.join("addresses")),
             ca: dir.join("ca.crt"),
             token: dir.join("token"),
             labels: [("role".to_string(), "edge".to_string())].into(),

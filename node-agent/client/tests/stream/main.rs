@@ -50,6 +50,22 @@ async fn a_token_becomes_a_certificate_and_hello_tells_who_is_there() {
         .expect("runs");
 }
 
+#[tokio::test]
+async fn new_agent_finds_the_operator_without_dns_once_its_address_is_published() {
+    let dir = TempDir::new().expect("a directory");
+    let mut operator = Operator::start(dir.path()).await;
+    let agent = Agent::without_dns(dir.path());
+    let waiting = |link: &LinkState| matches!(link, LinkState::Waiting(_));
+    timeout(WITHIN, agent.link.clone().wait_for(waiting)).await.expect("in time").expect("the client runs");
+
+    let addresses = dir.path().join("addresses");
+    std::fs::create_dir_all(addresses.join("..data")).expect("a directory");
+    std::fs::write(addresses.join("damaged"), "no address").expect("a file");
+    std::fs::write(addresses.join("operator-0"), operator.address.to_string()).expect("a file");
+    assert_eq!(operator.conversation().await.node, "edge-1");
+    assert_eq!(*agent.allowed.lock().expect("no panic"), [vec![operator.address]], "the failsafe admits it");
+}
+
 /// Its file was copied to the wrong node.
 #[tokio::test]
 async fn a_token_of_another_node_stays_good_for_that_one() {
