@@ -223,6 +223,9 @@ pub struct Detach {
     /// Exit code 0 although a node was not reached
     #[arg(long)]
     pub ignore_unreached: bool,
+    /// Then delete the operator's StatefulSet and record the result in every object's status, as `helm uninstall` does
+    #[arg(long, env = "SLUICE_UNINSTALL")]
+    pub uninstall: bool,
 }
 
 const RECOVER_HELP: &str = "Examples:

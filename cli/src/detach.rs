@@ -1,6 +1,7 @@
 //! Has every node of a cluster detach: the agents make way for pods that take Sluice off their nodes.
 
 mod nodes;
+mod uninstall;
 
 use std::collections::BTreeMap;
 use std::process::ExitCode;
@@ -53,8 +54,14 @@ pub async fn run(connection: &Connection, args: &Detach) -> anyhow::Result<ExitC
     }
     // After an error the next try goes on from there.
     let wanted = wait(&sets, &pods, args.timeout, &mut nodes).await?;
+    if args.uninstall {
+        // The DaemonSet is removed afterwards, so that a second attempt can still tell which nodes are detached.
+        uninstall::finish(&client, namespace, &nodes).await?;
+    }
     remove(&sets, DETACH).await?;
-    wait_for_status(&client).await?;
+    if !args.uninstall {
+        wait_for_status(&client).await?;
+    }
     let Some(unreached) = nodes.unreached(wanted) else {
         print_line("every node has detached")?;
         return Ok(ExitCode::SUCCESS);
@@ -180,7 +187,7 @@ async fn pods_of(pods: &Api<Pod>, component: &str) -> anyhow::Result<Vec<Pod>> {
     Ok(pods.list(&chosen).await.context("reading pods")?.items)
 }
 
-/// The operator may go after this, and what it said last stays: it must not be that a policy is in force.
+/// Waits until the operator, which keeps running, no longer reports any policy as Ready.
 async fn wait_for_status(client: &Client) -> anyhow::Result<()> {
     let (filters, balancers) =
         (Api::<XdpFilter>::all(client.clone()), Api::<XdpLoadBalancer>::all(client.clone()));

@@ -1,4 +1,4 @@
-{{- /* Before the release goes: every node detaches, and those that could not be reached are named. */}}
+{{- /* Before the release is deleted: detaches every node, stops the operator and records the result in the statuses. */}}
 {{- define "sluice.uninstallHook" -}}
 helm.sh/hook: pre-delete
 helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
@@ -32,6 +32,11 @@ rules:
 - apiGroups: [""]
   resources: [pods]
   verbs: [list]
+# The operator is stopped first, so that it cannot overwrite the final statuses.
+- apiGroups: [apps]
+  resources: [statefulsets]
+  resourceNames: [sluice-operator]
+  verbs: [delete]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
@@ -55,10 +60,13 @@ metadata:
     {{- include "sluice.uninstallHook" . | nindent 4 }}
     helm.sh/hook-weight: "-1"
 rules:
-# Whether the status of every policy says that it is no longer in force: its writer goes next.
+# The final statuses, which say which nodes were detached.
 - apiGroups: [sluice.dev]
-  resources: [xdpfilters, xdploadbalancers]
+  resources: [xdpfilters, xdploadbalancers, xdpaddresssets, xdpnodes]
   verbs: [list]
+- apiGroups: [sluice.dev]
+  resources: [xdpfilters/status, xdploadbalancers/status, xdpaddresssets/status, xdpnodes/status]
+  verbs: [patch]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding
@@ -110,6 +118,8 @@ spec:
         image: {{ include "sluice.image" (dict "root" . "program" "kubectl-sluice") }}
         imagePullPolicy: {{ .Values.image.pullPolicy }}
         args: [detach, --all, --ignore-unreached, --sluice-namespace={{ .Release.Namespace }}, --timeout={{ .Values.uninstall.timeoutSeconds }}s]
+        # A variable rather than a flag, which the image of an older release would reject.
+        env: [{name: SLUICE_UNINSTALL, value: "true"}]
         securityContext:
           allowPrivilegeEscalation: false
           readOnlyRootFilesystem: true

@@ -32,6 +32,11 @@ impl Nodes {
         self.0.is_empty()
     }
 
+    /// Returns, for each node, whether it is detached.
+    pub fn detached(&self) -> BTreeMap<String, bool> {
+        self.0.iter().map(|(node, stage)| (node.clone(), *stage == Stage::Clean)).collect()
+    }
+
     /// `wanted`: how many there are, also of those that nothing was heard of yet.
     pub fn are_clean(&self, wanted: usize) -> bool {
         self.unreached(wanted).is_none()

@@ -177,6 +177,7 @@ pub fn uninstall_with_a_node_lost(cluster: &Cluster) {
         assert!(is_clean(cluster, node), "{node}");
     }
     assert!(is_attached(cluster, LOST), "it enforces on");
+    statuses_name_the_lost_node(cluster);
     switch.ip(&["link", "set", LOST_PORT, "up"]).unwrap();
     let ended =
         || Ok(cluster.on_node(LOST, &["/usr/bin/pgrep", "-x", "sluice-agent"]).is_err().then_some(()));
@@ -185,6 +186,24 @@ pub fn uninstall_with_a_node_lost(cluster: &Cluster) {
     cluster.on_node(LOST, &["/usr/bin/rm", "-r", "/sys/fs/bpf/sluice", "/var/lib/sluice-agent"]).unwrap();
     eventually(PATIENCE, || Ok(is_clean(cluster, LOST).then_some(()))).unwrap();
     nothing_else_is_left(cluster);
+}
+
+fn statuses_name_the_lost_node(cluster: &Cluster) {
+    let ready = |object: &str| {
+        let format =
+            r#"jsonpath={range .status.conditions[?(@.type=="Ready")]}{.status} {.reason}: {.message}{end}"#;
+        cluster.kubectl(&["get", object, "-o", format]).unwrap()
+    };
+    let filter = ready("xdpfilter/left");
+    assert!(
+        filter.starts_with("False Detached") && filter.ends_with(&format!("this object: {LOST}")),
+        "{filter}"
+    );
+    for node in NODES {
+        let expected = if node == LOST { "Unknown Unreachable" } else { "False Detached" };
+        let found = ready(&format!("xdpnode/{node}"));
+        assert!(found.starts_with(expected), "{node}: {found}");
+    }
 }
 
 fn is_attached(cluster: &Cluster, node: &str) -> bool {
@@ -197,9 +216,6 @@ fn is_clean(cluster: &Cluster, node: &str) -> bool {
 }
 
 fn nothing_else_is_left(cluster: &Cluster) {
-    let ready = r#"jsonpath={.status.conditions[?(@.type=="Ready")].status}"#;
-    let ready = cluster.kubectl(&["get", "xdpfilter/left", "-o", ready]).unwrap();
-    assert_eq!(ready, "False", "policies stay, and none says that it is in force");
     let crds = cluster.kubectl(&["get", "crd", "-o", "name"]).unwrap();
     let ours = ["xdpaddresssets", "xdpfilters", "xdploadbalancers", "xdpnodes"];
     let kept = crds.lines().filter_map(|name| name.rsplit('/').next()?.strip_suffix(".sluice.dev"));

@@ -20,7 +20,8 @@ pub fn node_status(
     match (&node.ahead, &node.refused) {
         (Some(why), _) => conditions.set(condition_type::READY, false, reason::EPOCH_AHEAD, why.clone()),
         _ if node.is_silent(steady) => {
-            let message = "its agent does not answer; what it enforced last stays in force";
+            let message =
+                "its agent does not answer; the node keeps enforcing its last plan unless it was detached";
             conditions.set_unknown(condition_type::READY, reason::UNREACHABLE, message.to_owned());
         }
         (_, Some((_, reason, detail))) => {

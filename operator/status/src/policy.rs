@@ -254,7 +254,9 @@ fn unreachable(node: &NodeState, now: i64) -> Option<OnNode> {
         return Some(OnNode::Rejected(reason::EPOCH_AHEAD.to_owned(), why.clone()));
     }
     // Since when is said by its XdpNode: words that count on would be written again and again.
-    let words = || "its agent does not answer; its last plan stays in force".to_owned();
+    let words = || {
+        "its agent does not answer; the node keeps enforcing its last plan unless it was detached".to_owned()
+    };
     node.is_silent(now).then(|| OnNode::Unreachable(words()))
 }
 

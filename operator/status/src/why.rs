@@ -114,7 +114,9 @@ fn no_agent() -> Found {
 fn silent(node: &NodeState, now: i64) -> Option<Found> {
     let message = || {
         let silent = (now - node.last_seen) / 1000;
-        format!("no word from its agent for {silent} s; its last plan stays in force")
+        format!(
+            "no word from its agent for {silent} s; the node keeps enforcing its last plan unless it was detached"
+        )
     };
     node.is_silent(now).then(|| not(By::Operator, reason::UNREACHABLE, message()))
 }

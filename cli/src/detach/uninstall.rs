@@ -1,0 +1,61 @@
+//! The last step of an uninstall: stops the operator and writes the final statuses.
+//!
+//! The operator cannot tell a detached node from an unreachable one, and it would overwrite these statuses while it runs.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use anyhow::Context;
+use futures::{TryStreamExt, stream};
+use k8s_openapi::api::apps::v1::StatefulSet;
+use k8s_openapi::api::core::v1::Pod;
+use kube::Client;
+use kube::api::{Api, DeleteParams};
+use sluice_status::uninstalled;
+use sluice_status::writer::kubernetes::KubernetesWriter;
+use tokio::time::{Instant, sleep};
+
+use super::nodes::Nodes;
+use super::{POLL, node_of, pods_of};
+
+const OPERATOR: &str = "sluice-operator";
+/// Longest wait for the operator's pods to exit: their grace period of 30 s, and a margin.
+const STOP_TIMEOUT: Duration = Duration::from_secs(35);
+/// Number of statuses that are written concurrently.
+const CONCURRENT_WRITES: usize = 16;
+
+pub async fn finish(client: &Client, namespace: &str, nodes: &Nodes) -> anyhow::Result<()> {
+    let detached = nodes.detached();
+    stop_operator(client, namespace, &detached).await?;
+    let writer = &KubernetesWriter::new(client.clone());
+    let found = writer.found().await.context("reading the statuses")?;
+    let statuses = uninstalled(found, &detached, jiff::Timestamp::now());
+    stream::iter(statuses.into_iter().map(Ok))
+        .try_for_each_concurrent(CONCURRENT_WRITES, |(key, found)| async move {
+            // No uid is given: the status is also true of an object that was recreated meanwhile.
+            let written = writer.write(&key, "", &found.status).await;
+            written.map(drop).with_context(|| format!("writing the status of {key}"))
+        })
+        .await
+}
+
+/// Deletes the StatefulSet and waits for its pods, except for those on unreachable nodes, which stay Terminating.
+async fn stop_operator(
+    client: &Client,
+    namespace: &str,
+    detached: &BTreeMap<String, bool>,
+) -> anyhow::Result<()> {
+    let sets: Api<StatefulSet> = Api::namespaced(client.clone(), namespace);
+    match sets.delete(OPERATOR, &DeleteParams::background()).await {
+        Ok(_) => {}
+        Err(kube::Error::Api(status)) if status.code == 404 => {}
+        Err(error) => return Err(error).with_context(|| format!("deleting StatefulSet {OPERATOR}")),
+    }
+    let pods: Api<Pod> = Api::namespaced(client.clone(), namespace);
+    let is_unreachable = |pod: &Pod| node_of(pod).is_some_and(|node| detached.get(&node) == Some(&false));
+    let deadline = Instant::now() + STOP_TIMEOUT;
+    while !pods_of(&pods, "operator").await?.iter().all(is_unreachable) && Instant::now() < deadline {
+        sleep(POLL).await;
+    }
+    Ok(())
+}
