@@ -1,4 +1,5 @@
-# Fields of Ethernet and of the IP header, and bytes at fixed places.
+# Shows how to match Ethernet fields, IP header fields and payload bytes.
+# Rules in Audit mode only count: enforced, they would cut traffic that many networks need, such as jumbo frames, BGP or VLANs.
 apiVersion: sluice.dev/v1alpha1
 kind: XdpFilter
 metadata:
@@ -6,7 +7,7 @@ metadata:
 spec:
   interfaces:
     defaultRoute: true
-  # From then on it is in force nowhere.
+  # The filter expires at this time.
   expiresAt: "2099-01-31T00:00:00Z"
   rules:
   - name: source-routes
@@ -17,20 +18,25 @@ spec:
     match: {extensionHeaders: [Routing]}
   - name: fragments-of-udp
     action: Drop
+    mode: Audit
     match: {protocols: [UDP], fragments: [Any]}
   - name: expiring
     action: Drop
+    mode: Audit
     match: {ttl: ["0-1"], protocols: [TCP, UDP]}
   - name: too-long
     action: Drop
+    mode: Audit
     match: {length: ["1501-"]}
   - name: marked-by-strangers
     action: Drop
+    mode: Audit
     match:
       dscp: [EF, CS6, CS7]
       sources: {except: [192.0.2.0/24, "2001:db8::/32"]}
   - name: guests
     action: Drop
+    mode: Audit
     match:
       vlans: {outer: ["100-199"], inner: [none]}
       destinationMacs: ["02:00:5e:00:00:00/ff:ff:ff:00:00:00"]
@@ -44,4 +50,5 @@ spec:
       - {from: Payload, offset: 3, value: "0x2a"}
   - name: tunnels-of-layer-2
     action: Drop
+    mode: Audit
     match: {etherTypes: [PPPoESession, MPLS, "0x88e5"]}

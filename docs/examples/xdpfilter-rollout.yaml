@@ -1,4 +1,4 @@
-# Wave by wave, and back by itself: see docs/rollouts.md.
+# Rolls a filter out in waves, and rolls it back if a gate fails: see docs/rollouts.md.
 apiVersion: sluice.dev/v1alpha1
 kind: XdpFilter
 metadata:
@@ -7,9 +7,14 @@ spec:
   interfaces:
     defaultRoute: true
   rules:
+  # NTP replies in mode 7, which amplification attacks use. Time replies are in mode 4 and pass.
   - name: monlist
     action: Drop
-    match: {protocols: [UDP], sourcePorts: ["123"]}
+    match:
+      protocols: [UDP]
+      sourcePorts: ["123"]
+      payload:
+      - {from: Payload, offset: 0, value: "0x07", mask: "0x07"}
   rollout:
     canary:
       matchLabels: {sluice.dev/canary: "true"}

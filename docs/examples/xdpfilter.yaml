@@ -1,4 +1,5 @@
-# Drops what no web server wants, in the driver of every node's eth0.
+# Drops common floods in the driver of eth0, on nodes labelled role=edge that serve HTTP and HTTPS.
+# Before you apply it, check that the nodes run no other service on the ports of udp-flood and syn-elsewhere.
 apiVersion: sluice.dev/v1alpha1
 kind: XdpFilter
 metadata:
@@ -14,12 +15,13 @@ spec:
     action: Drop
     match:
       sources: {cidrs: [198.51.100.0/24, "2001:db8:bad::/48"]}
-  # Fragments of UDP datagrams: amplified answers are large, ours are not.
+  # Fragments of UDP datagrams from the internet, where amplified replies come from. Private networks are exempt.
   - name: udp-fragments
     action: Drop
     match:
       protocols: [UDP]
       fragments: [First, Later]
+      sources: {except: [10.0.0.0/8, 100.64.0.0/10, 172.16.0.0/12, 192.168.0.0/16, "fc00::/7"]}
   # Answers of reflectors whose service no node here uses: QOTD, chargen, CLDAP, SSDP and memcached. DNS and NTP are left
   # out, because a filter without connection tracking would drop the answers to the node's own questions as well.
   - name: amplification
@@ -27,16 +29,17 @@ spec:
     match:
       protocols: [UDP]
       sourcePorts: ["17", "19", "389", "1900", "11211"]
-  # No service of ours listens there.
+  # Ports without a service. Replies from DNS, NTP and other well-known ports pass, because NAT may pick any port for a pod's query.
   - name: udp-flood
     action: Drop
     match:
       protocols: [UDP]
+      sourcePorts: ["1024-65535"]
       destinationPorts: ["9", "5000-5999"]
-  # New connections to ports without a service.
+  # New connections to well-known ports other than SSH, DNS, HTTP, BGP and HTTPS.
   - name: syn-elsewhere
     action: Drop
     match:
       protocols: [TCP]
-      destinationPorts: ["1-21", "23-79", "81-1023"]
+      destinationPorts: ["1-21", "23-52", "54-79", "81-178", "180-442", "444-1023"]
       tcpFlags: {set: [SYN], unset: [ACK]}

@@ -3,6 +3,7 @@
 
 mod captures;
 mod drops;
+mod examples;
 mod expected;
 mod explain;
 mod fleet;
