@@ -1,7 +1,8 @@
-//! Reaching the operator: by its admin certificate where there is no cluster, by port-forward and the user's token in
-//! one.
+//! Connects to the operator: with its admin certificate in directory mode, and by port-forward with the user's Kubernetes
+//! credentials in a cluster.
 
 mod cluster;
+mod credentials;
 mod directory;
 mod outage;
 
@@ -12,31 +13,17 @@ use anyhow::{anyhow, bail};
 use sluice_proto::v1::admin_client::AdminClient;
 use sluice_proto::{MAX_ANSWER_BYTES, OPERATOR_NAME};
 use tonic::codegen::InterceptedService;
-use tonic::metadata::{Ascii, MetadataValue};
-use tonic::service::Interceptor;
 use tonic::transport::{Certificate, Channel, ClientTlsConfig, Endpoint};
-use tonic::{Code, Request, Response, Status};
+use tonic::{Code, Response, Status};
 
 use crate::args::Connection;
+use credentials::Credentials;
 
 pub use cluster::client as cluster_client;
 pub use directory::ADDRESS_FILE;
 pub use outage::{Outage, policies};
 
-pub type Operator = AdminClient<InterceptedService<Channel, Bearer>>;
-
-/// Adds the user's token where there is one.
-#[derive(Clone, Debug, Default)]
-pub struct Bearer(Option<MetadataValue<Ascii>>);
-
-impl Interceptor for Bearer {
-    fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
-        if let Some(token) = &self.0 {
-            request.metadata_mut().insert("authorization", token.clone());
-        }
-        Ok(request)
-    }
-}
+pub type Operator = AdminClient<InterceptedService<Channel, Credentials>>;
 
 /// Where `standalone` and an operator without a cluster keep their data unless told otherwise.
 const USUAL_DATA: [&str; 2] = ["/var/lib/sluice/operator", "/var/lib/sluice-operator"];
@@ -153,15 +140,8 @@ fn keep_alive(endpoint: Endpoint) -> Endpoint {
     endpoint.http2_keep_alive_interval(interval).keep_alive_timeout(timeout).keep_alive_while_idle(true)
 }
 
-fn admin(channel: Channel, token: Bearer) -> Operator {
-    AdminClient::with_interceptor(channel, token).max_decoding_message_size(MAX_ANSWER_BYTES)
-}
-
-fn bearer(token: &str) -> anyhow::Result<Bearer> {
-    match format!("Bearer {}", token.trim()).parse() {
-        Ok(token) => Ok(Bearer(Some(token))),
-        Err(_) => bail!("the user's token has characters that no header may have"),
-    }
+fn admin(channel: Channel, credentials: Credentials) -> Operator {
+    AdminClient::with_interceptor(channel, credentials).max_decoding_message_size(MAX_ANSWER_BYTES)
 }
 
 #[cfg(test)]

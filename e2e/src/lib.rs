@@ -2,6 +2,7 @@
 
 pub mod bench;
 pub mod capture;
+pub mod client_certificate;
 pub mod clients;
 pub mod cluster;
 pub mod disk;

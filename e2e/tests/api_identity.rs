@@ -5,6 +5,8 @@
 
 #[path = "api_identity/agent.rs"]
 mod agent;
+#[path = "api_identity/certificates.rs"]
+mod certificates;
 #[path = "api_identity/declared.rs"]
 mod declared;
 #[path = "api_identity/lines.rs"]
@@ -66,6 +68,7 @@ fn the_operator_and_its_agents_are_who_the_api_server_says() {
     server.wait_for_condition("xdpnode/node-a", "Connected");
     operator.counts("sluice_nodes_without_agent 2");
     drops_are_shown_to_who_may_list_their_policies(&server, &operator, &agent, &mut stream);
+    certificates::certificate_users_have_exactly_their_own_permissions(&server, &operator);
     // The account's rights reach to the end of a node's life.
     server.kubectl(&["delete", "node", "node-a"]);
     drop(stream);

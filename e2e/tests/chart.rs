@@ -109,8 +109,13 @@ fn the_operator_may_do_what_it_does_and_no_more() {
         "services: list watch",
         "tokenreviews: create",
         "subjectaccessreviews: create",
+        "configmaps: get",
     ];
     assert_eq!(operator_rules(&[]), expected);
+    let role = find(&render(&[]).unwrap(), "ClusterRole", "sluice-operator").clone();
+    let config_maps =
+        role["rules"].as_array().unwrap().iter().find(|rule| rule["resources"][0] == "configmaps");
+    assert_eq!(config_maps.unwrap()["resourceNames"], json!(["extension-apiserver-authentication"]));
     // Where there are addresses to claim.
     expected.insert(11, "pods: list watch");
     let pool = r#"fleet.addressPools=[{"name": "public", "prefixes": ["203.0.113.0/24"]}]"#;

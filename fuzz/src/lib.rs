@@ -121,6 +121,10 @@ pub fn certificate_request(bytes: &[u8]) -> bool {
     AUTHORITY.sign_node(bytes, &NODE, 0, *NOW, DAY).is_ok()
 }
 
+pub fn user_proof(bytes: &[u8]) -> bool {
+    sluice_pki::user_proof::verify(bytes, AUTHORITY.pem(), AUTHORITY.pem(), *NOW).is_ok()
+}
+
 /// A signature, 64 bytes, and its signer's certificate.
 pub fn seal(bytes: &[u8]) -> bool {
     let (signature, certificate) = bytes.split_at(bytes.len().min(64));

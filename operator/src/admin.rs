@@ -83,9 +83,7 @@ impl AdminService {
             Ok(Some(Peer::Operator(_))) => request.metadata().contains_key(door::FOR_ADMINISTRATOR),
             _ => false,
         };
-        let token = request.metadata().get("authorization").and_then(|value| value.to_str().ok());
-        let token = token.and_then(|value| value.strip_prefix("Bearer ")).map(str::to_owned);
-        Caller { admin_certificate, token }
+        Caller::new(admin_certificate, request.metadata())
     }
 }
 

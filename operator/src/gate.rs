@@ -1,6 +1,10 @@
-//! Who may use the CLI's side of the operator.
+//! Authenticates and authorizes callers of the admin API.
+
+mod certificate;
+mod impersonation;
 
 use std::fmt;
+use std::sync::Arc;
 use std::time::Duration;
 
 use k8s_openapi::api::authentication::v1::{TokenReview, TokenReviewSpec, UserInfo};
@@ -8,24 +12,47 @@ use k8s_openapi::api::authorization::v1::{ResourceAttributes, SubjectAccessRevie
 use kube::Client;
 use kube::api::{Api, PostParams};
 use sluice_crds::{GROUP, Kind};
+use sluice_pki::{Authority, user_proof};
 use tokio::time::timeout;
 use tonic::Status;
+use tonic::metadata::MetadataMap;
 
+/// The gRPC metadata key that names a user to impersonate, as a Kubernetes `UserInfo` in JSON.
+pub const IMPERSONATE_HEADER: &str = "sluice-impersonate-bin";
+/// The group that the API server adds to every authenticated user.
+const AUTHENTICATED: &str = "system:authenticated";
+/// The fix for credentials that only a proxy in front of the API server can verify.
+const BEHIND_PROXY: &str =
+    "behind an authenticating proxy, set SLUICE_TOKEN to a token of the cluster itself";
 const CALL: Duration = Duration::from_secs(5);
 
-/// What is known of a caller: an administrator's certificate, or a bearer token.
+/// The credentials that a caller presents.
 #[derive(Clone, Debug)]
 pub struct Caller {
-    pub admin_certificate: bool,
-    pub token: Option<String>,
+    admin_certificate: bool,
+    token: Option<String>,
+    certificate_proof: Option<Vec<u8>>,
+    impersonate: Option<Vec<u8>>,
+}
+
+impl Caller {
+    pub fn new(admin_certificate: bool, metadata: &MetadataMap) -> Caller {
+        let token = metadata.get("authorization").and_then(|value| value.to_str().ok());
+        let token = token.and_then(|value| value.strip_prefix("Bearer ")).map(str::to_owned);
+        // A value that cannot be decoded becomes empty, so that it is rejected rather than ignored.
+        let binary =
+            |key: &str| metadata.get_bin(key).map(|value| value.to_bytes().unwrap_or_default().to_vec());
+        let (certificate_proof, impersonate) = (binary(user_proof::HEADER), binary(IMPERSONATE_HEADER));
+        Caller { admin_certificate, token, certificate_proof, impersonate }
+    }
 }
 
 #[derive(Clone)]
 pub enum Gate {
     /// Directory mode: the certificate that the operator made for its administrator.
     Certificate,
-    /// A cluster: what the API server lets the token's user do with the kind.
-    AccessReview(Client),
+    /// In a cluster: the caller's Kubernetes identity and RBAC permissions. Certificate proofs must be made for `authority`.
+    AccessReview { client: Client, authority: Arc<Authority> },
 }
 
 /// A caller that was recognised.
@@ -35,36 +62,59 @@ pub enum Reader {
 }
 
 impl Gate {
-    /// Recognises the caller.
+    /// Authenticates the caller.
     ///
     /// # Errors
-    /// It shows nothing that this operator knows, or the API server cannot be asked.
+    /// The caller has no valid credentials or may not impersonate the user it names, or the API server is unavailable.
     pub async fn recognise(&self, caller: &Caller) -> Result<Reader, Status> {
         if caller.admin_certificate {
             return Ok(Reader::Administrator);
         }
-        match (self, &caller.token) {
-            (Gate::Certificate, _) => {
-                Err(Status::unauthenticated("give the administrator's certificate (DATA/pki/admin.crt)"))
-            }
-            (Gate::AccessReview(_), None) => Err(Status::unauthenticated("give a bearer token")),
-            (Gate::AccessReview(client), Some(token)) => {
-                let user = Box::new(review_token(client, token).await?);
-                Ok(Reader::User { client: client.clone(), user })
-            }
+        let Gate::AccessReview { client, authority } = self else {
+            return Err(Status::unauthenticated("give the administrator's certificate (DATA/pki/admin.crt)"));
+        };
+        let mut user = authenticate(client, authority, caller).await?;
+        if let Some(target) = &caller.impersonate {
+            user = impersonation::impersonate(client, &user, target).await?;
         }
+        Ok(Reader::User { client: client.clone(), user: Box::new(user) })
+    }
+}
+
+/// Tries the client certificate first and the token second, as the API server does.
+async fn authenticate(client: &Client, authority: &Authority, caller: &Caller) -> Result<UserInfo, Status> {
+    let by_certificate = match &caller.certificate_proof {
+        Some(proof) => certificate::authenticate(client, authority, proof).await,
+        None => Err(Status::unauthenticated(format!(
+            "the kubeconfig has neither a token nor a client certificate; {BEHIND_PROXY}"
+        ))),
+    };
+    match (by_certificate, &caller.token) {
+        (Err(status), Some(token)) if status.code() == tonic::Code::Unauthenticated => {
+            review_token(client, token).await
+        }
+        (result, _) => result,
     }
 }
 
 impl Reader {
-    /// Whether the API server would let it do so itself; no namespace means all of them.
+    /// Returns whether the API server would allow the caller this request. No namespace means all namespaces.
     ///
     /// # Errors
     /// The API server cannot be asked.
     pub async fn may(&self, verb: &str, kind: Kind, namespace: Option<&str>) -> Result<bool, Status> {
         match self {
             Reader::Administrator => Ok(true),
-            Reader::User { client, user } => review_access(client, user, verb, kind, namespace).await,
+            Reader::User { client, user } => {
+                let attributes = ResourceAttributes {
+                    group: Some(GROUP.to_owned()),
+                    resource: Some(kind.plural().to_owned()),
+                    verb: Some(verb.to_owned()),
+                    namespace: namespace.map(str::to_owned),
+                    ..ResourceAttributes::default()
+                };
+                review_access(client, user, attributes).await
+            }
         }
     }
 
@@ -94,24 +144,15 @@ async fn review_token(client: &Client, token: &str) -> Result<UserInfo, Status> 
     let status = answer.status.unwrap_or_default();
     match (status.authenticated, status.user) {
         (Some(true), Some(user)) => Ok(user),
-        _ => Err(Status::unauthenticated("the API server does not know this token")),
+        _ => Err(Status::unauthenticated(format!("the API server does not know this token; {BEHIND_PROXY}"))),
     }
 }
 
 async fn review_access(
     client: &Client,
     user: &UserInfo,
-    verb: &str,
-    kind: Kind,
-    namespace: Option<&str>,
+    attributes: ResourceAttributes,
 ) -> Result<bool, Status> {
-    let attributes = ResourceAttributes {
-        group: Some(GROUP.to_owned()),
-        resource: Some(kind.plural().to_owned()),
-        verb: Some(verb.to_owned()),
-        namespace: namespace.map(str::to_owned),
-        ..ResourceAttributes::default()
-    };
     let user = user.clone();
     let spec = SubjectAccessReviewSpec {
         user: user.username,

@@ -299,14 +299,15 @@ async fn cluster_ports(args: &RunArgs) -> anyhow::Result<Ports> {
         }
         None => Directory::open(&args.data, SystemTime::now())?.authority,
     };
+    let authority = Arc::new(authority);
     let (given, ask) =
         (Given { fleet: fleet(args)?, agents_on: args.agents_on.clone() }, watch::Sender::default());
     Ok(Ports {
         desired: kubernetes::watch_cluster(watching.clone(), given, &ask.subscribe()),
         ask,
-        authority: Arc::new(authority),
+        authority: authority.clone(),
         joining: Joining::Reviewed(ReviewedTokens::new(client.clone(), &args.namespace)),
-        gate: Gate::AccessReview(client.clone()),
+        gate: Gate::AccessReview { client: client.clone(), authority },
         writer: Writer::Kubernetes(Box::new(KubernetesWriter::new(client.clone()))),
         own_address: OwnAddress::new(client.clone(), args),
         tainted: args.readiness_taint.then_some(Clients { watching, writing: client }),

@@ -1,22 +1,22 @@
 //! The operator of the kubeconfig's cluster, through the API server's port-forward.
 
-mod token;
+mod api_server;
+mod proxy;
+mod tls_config;
 
 use std::time::Duration;
 
 use anyhow::{Context, anyhow, bail};
 use k8s_openapi::api::core::v1::{ConfigMap, Pod};
 use kube::api::{Api, ListParams};
-use kube::client::ClientBuilder;
-use kube::config::{KubeConfigOptions, Kubeconfig, KubeconfigError};
+use kube::config::{KubeConfigOptions, Kubeconfig};
 use kube::{Client, Config, ResourceExt};
 use tonic::transport::{ClientTlsConfig, Endpoint};
 use tower::service_fn;
-use tower::timeout::TimeoutLayer;
-use tower_http::timeout::ResponseBodyTimeoutLayer;
 
-use super::{Bearer, Operator, admin, bearer, keep_alive, tls};
+use super::{Credentials, Operator, admin, keep_alive, tls};
 use crate::args::Connection;
+use api_server::ApiServer;
 
 /// Port of the operator for agents and the CLI.
 const PORT: u16 = 9443;
@@ -24,22 +24,32 @@ const PORT: u16 = 9443;
 const CA_CONFIG_MAP: &str = "sluice-ca";
 /// A pod whose node is lost does not answer.
 const CONNECT: Duration = Duration::from_secs(5);
-/// Neither does an API server whose host is, and the client by itself would wait for ever.
-const ANSWER: Duration = Duration::from_secs(30);
 
-/// The cluster of the kubeconfig or, in a pod without one, the pod's own.
+/// Returns a client for the kubeconfig's cluster or, in a pod without a kubeconfig, for the pod's own.
 pub async fn client(connection: &Connection) -> anyhow::Result<Client> {
-    let config = match kubeconfig(connection) {
-        Ok(kubeconfig) => Config::from_custom_kubeconfig(kubeconfig, &options(connection)).await?,
-        Err(error) if connection.kubeconfig.is_some() => return Err(error.into()),
-        Err(_) => Config::incluster().context("neither a kubeconfig nor a pod's service account")?,
-    };
-    with_deadline(config)
+    Ok(api_server(connection).await?.client)
 }
 
-fn with_deadline(config: Config) -> anyhow::Result<Client> {
-    let (head, body) = (TimeoutLayer::new(ANSWER), ResponseBodyTimeoutLayer::new(ANSWER));
-    Ok(ClientBuilder::try_from(config)?.with_layer(&head).with_layer(&body).build())
+async fn api_server(connection: &Connection) -> anyhow::Result<ApiServer> {
+    let kubeconfig = match &connection.kubeconfig {
+        Some(file) => Kubeconfig::read_from(file),
+        None => Kubeconfig::read(),
+    };
+    let missing = |error| {
+        anyhow!(
+            "no cluster, and no operator on this machine: give --kubeconfig, or --data or --pki of an operator without \
+             a cluster ({error})"
+        )
+    };
+    match kubeconfig {
+        Ok(kubeconfig) => {
+            let options =
+                KubeConfigOptions { context: connection.context.clone(), ..KubeConfigOptions::default() };
+            ApiServer::of_kubeconfig(kubeconfig, &options, |name| std::env::var(name).ok()).await
+        }
+        Err(error) if connection.kubeconfig.is_some() => Err(missing(error)),
+        Err(error) => ApiServer::new(Config::incluster().map_err(|_| missing(error))?, None),
+    }
 }
 
 /// Any replica knows the way to the one that decides.
@@ -80,20 +90,13 @@ async fn connect_to(
 struct Way {
     pods: Api<Pod>,
     tls: ClientTlsConfig,
-    token: Bearer,
+    credentials: Credentials,
 }
 
-/// With the names of the pods that run, at least one.
+/// Also returns the names of the running operator pods, of which there is at least one.
 async fn way(connection: &Connection) -> anyhow::Result<(Way, Vec<String>)> {
-    let kubeconfig = kubeconfig(connection).map_err(|error| {
-        anyhow!(
-            "no cluster, and no operator on this machine: give --kubeconfig, or --data or --pki of an operator without \
-             a cluster ({error})"
-        )
-    })?;
-    let token = user_token(&kubeconfig, connection)?;
-    let config = Config::from_custom_kubeconfig(kubeconfig, &options(connection)).await?;
-    let client = with_deadline(config)?;
+    let server = api_server(connection).await?;
+    let client = server.client.clone();
     let namespace = &connection.namespace;
     let maps: Api<ConfigMap> = Api::namespaced(client.clone(), namespace);
     let map = maps.get(CA_CONFIG_MAP).await;
@@ -104,7 +107,11 @@ async fn way(connection: &Connection) -> anyhow::Result<(Way, Vec<String>)> {
         ca.with_context(|| format!("ConfigMap {CA_CONFIG_MAP} has no ca.crt: install the chart again"))?;
     let pods: Api<Pod> = Api::namespaced(client, namespace);
     let names = operator_pods(&pods, namespace).await?;
-    Ok((Way { pods, tls: tls(&ca), token: bearer(&token)? }, names))
+    let credentials = match std::env::var("SLUICE_TOKEN").ok().filter(|token| !token.is_empty()) {
+        Some(token) => Credentials::default().with_token(&token)?,
+        None => server.credentials(&ca).await?,
+    };
+    Ok((Way { pods, tls: tls(&ca), credentials }, names))
 }
 
 impl Way {
@@ -124,20 +131,8 @@ impl Way {
         let endpoint = keep_alive(endpoint.connect_timeout(CONNECT));
         let channel = endpoint.connect_with_connector(connector).await;
         let channel = channel.with_context(|| format!("port-forward to the operator ({pod})"))?;
-        Ok(admin(channel, self.token.clone()))
+        Ok(admin(channel, self.credentials.clone()))
     }
-}
-
-/// The named file, or what KUBECONFIG or ~/.kube/config say.
-fn kubeconfig(connection: &Connection) -> Result<Kubeconfig, KubeconfigError> {
-    match &connection.kubeconfig {
-        Some(file) => Kubeconfig::read_from(file),
-        None => Kubeconfig::read(),
-    }
-}
-
-fn options(connection: &Connection) -> KubeConfigOptions {
-    KubeConfigOptions { context: connection.context.clone(), ..KubeConfigOptions::default() }
 }
 
 async fn operator_pods(pods: &Api<Pod>, namespace: &str) -> anyhow::Result<Vec<String>> {
@@ -161,14 +156,6 @@ fn running(mut pods: Vec<Pod>) -> Vec<String> {
     pods.iter().map(ResourceExt::name_any).collect()
 }
 
-/// SLUICE_TOKEN goes before what the kubeconfig has.
-fn user_token(kubeconfig: &Kubeconfig, connection: &Connection) -> anyhow::Result<String> {
-    match std::env::var("SLUICE_TOKEN").ok().filter(|token| !token.is_empty()) {
-        Some(token) => Ok(token),
-        None => token::of_user(kubeconfig, connection.context.as_deref()),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -177,39 +164,6 @@ mod tests {
         let status = serde_json::json!({"phase": phase, "conditions": [{"type": "Ready", "status": ready}]});
         serde_json::from_value(serde_json::json!({"metadata": {"name": name}, "status": status}))
             .expect("a pod")
-    }
-
-    async fn server() -> (tokio::net::TcpListener, Client) {
-        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let url = format!("http://{}", listener.local_addr().unwrap());
-        (listener, with_deadline(Config::new(url.parse().unwrap())).unwrap())
-    }
-
-    #[tokio::test]
-    async fn an_answer_that_stalls_is_given_up() {
-        use tokio::io::{AsyncReadExt, AsyncWriteExt};
-        let (listener, client) = server().await;
-        let begun = async {
-            let (mut connection, _) = listener.accept().await.unwrap();
-            connection.read_u8().await.unwrap();
-            connection.write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 9\r\n\r\n{").await.unwrap();
-            connection
-        };
-        let request = tonic::codegen::http::Request::new(kube::client::Body::empty());
-        let (head, _open) = tokio::join!(client.send(request), begun);
-        tokio::time::pause();
-        let body = head.unwrap().into_body().collect_bytes();
-        tokio::time::timeout(2 * ANSWER, body).await.expect("it ends").unwrap_err();
-    }
-
-    #[tokio::test]
-    async fn an_api_server_that_does_not_answer_is_given_up() {
-        let (listener, client) = server().await;
-        let asked = tokio::spawn(async move { client.apiserver_version().await });
-        let (connection, _) = listener.accept().await.unwrap();
-        connection.readable().await.unwrap();
-        tokio::time::pause();
-        tokio::time::timeout(2 * ANSWER, asked).await.expect("it ends").unwrap().unwrap_err();
     }
 
     #[test]

@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::{Context, anyhow};
 use tonic::transport::{Endpoint, Error, Identity};
 
-use super::{Bearer, Operator, admin, keep_alive, tls};
+use super::{Credentials, Operator, admin, keep_alive, tls};
 
 /// Beside the operator's `pki`: where it listens, if that is not the usual address.
 pub const ADDRESS_FILE: &str = "address";
@@ -28,7 +28,7 @@ pub async fn connect(address: Option<&str>, pki: &Path, data: Option<&Path>) -> 
             format!("{}: admin.crt and admin.key: copy both from the operator", pki.display())
         })?;
     let channel = keep_alive(endpoint).connect().await.map_err(|error| no_answer(&error, address, pki))?;
-    Ok(admin(channel, Bearer::default()))
+    Ok(admin(channel, Credentials::default()))
 }
 
 /// Says apart who answers nothing and who answers wrongly.

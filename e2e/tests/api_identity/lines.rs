@@ -1,10 +1,12 @@
 //! Each line of the operator's roles is taken away in turn: the API server refuses what it was for, and the operator says so.
 
 use serde_json::{Value, json};
+use sluice_e2e::client_certificate::ClientCertificate;
 use sluice_e2e::process::eventually;
 use sluice_proto::v1::{Drift, Report};
 
 use crate::agent::{Agent, Stream};
+use crate::certificates::list_nodes;
 use crate::rights::{WITH_APPLY, refused};
 use crate::roles::{Line, Roles};
 use crate::server::{NAMESPACE, Operator, Server};
@@ -15,7 +17,7 @@ use crate::{AUDIENCE, PATIENCE, taint};
 pub fn each_line_is_missed(server: &Server, operator: Operator) {
     let mut roles = Roles::read(server);
     let (read, done): (Vec<Line>, Vec<Line>) = roles.lines().into_iter().partition(is_read_at_the_start);
-    assert!(read.len() == 15 && done.len() == 14, "a line that is new: have what it is for be done here");
+    assert!(read.len() == 15 && done.len() == 15, "a line that is new: have what it is for be done here");
     each_is_missed_at_work(&mut roles, &done, server, &operator);
     drop(operator);
     for line in read {
@@ -115,6 +117,12 @@ impl World<'_> {
                 let said = Watcher::with_token(self.operator, &server.token("ann", &[])).map(drop);
                 let said = said.expect_err("a user of whom nobody knows what she may see");
                 return wait_until_said(line, || said.message().to_owned());
+            }
+            "get /configmaps" => {
+                let user = ClientCertificate::of_administrator(&server.cluster);
+                let error =
+                    || list_nodes(self.operator, &user, None).err().map(|status| status.message().to_owned());
+                return wait_until_said(line, || error().unwrap_or_default());
             }
             "list /configmaps" | "watch /configmaps" => return self.read_list(&line.verb),
             other => panic!("nothing is done that asks for {other}"),

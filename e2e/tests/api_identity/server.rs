@@ -26,7 +26,7 @@ pub struct Server {
 pub struct Operator {
     address: String,
     metrics: String,
-    ca: String,
+    pub ca: String,
     process: Process,
 }
 

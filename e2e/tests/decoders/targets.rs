@@ -11,6 +11,10 @@ use prost::Message;
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 use rcgen::{CertificateParams, KeyPair};
+use rustls::crypto::ring::default_provider;
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::sign::CertifiedKey;
 use sluice_address_set::AddressSet;
 use sluice_e2e::oracle::random_node;
 use sluice_plan::{Hash, Schema};
@@ -151,7 +155,16 @@ fn messages() -> [Target; 6] {
     ]
 }
 
-fn identities() -> [Target; 4] {
+/// Signed with a client certificate of the operator's own CA, which stands in for the cluster's.
+fn user_proof() -> Vec<u8> {
+    let user = AUTHORITY.issue_admin("ann", *NOW).unwrap();
+    let chain = CertificateDer::pem_slice_iter(user.certificate.as_bytes()).map(Result::unwrap).collect();
+    let key = PrivateKeyDer::from_pem_slice(user.key.as_bytes()).unwrap();
+    let identity = CertifiedKey::from_der(chain, key, &default_provider()).unwrap();
+    sluice_pki::user_proof::sign(&identity, AUTHORITY.pem(), *NOW).unwrap()
+}
+
+fn identities() -> [Target; 5] {
     let key = KeyPair::generate().unwrap();
     let request = CertificateParams::new(["edge-1".into()]).unwrap().serialize_request(&key).unwrap();
     let request = request.der().to_vec();
@@ -165,5 +178,6 @@ fn identities() -> [Target; 4] {
         target("certificate_request", [request], readers::certificate_request),
         target("seal", [seal], readers::seal),
         target("join_token", [token], readers::join_token),
+        target("user_proof", [user_proof()], readers::user_proof),
     ]
 }
