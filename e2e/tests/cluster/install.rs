@@ -188,12 +188,36 @@ pub fn uninstall_with_a_node_lost(cluster: &Cluster) {
     nothing_else_is_left(cluster);
 }
 
+/// Returns an object's Ready condition as `STATUS REASON: MESSAGE`.
+fn ready_condition(cluster: &Cluster, object: &str) -> String {
+    let format =
+        r#"jsonpath={range .status.conditions[?(@.type=="Ready")]}{.status} {.reason}: {.message}{end}"#;
+    cluster.kubectl(&["get", object, "-o", format]).unwrap()
+}
+
+pub fn uninstall_reports_every_node_as_detached(cluster: &Cluster) {
+    cluster.apply(LEFT).unwrap();
+    cluster.kubectl(&["wait", "--for=condition=Ready", "--timeout=20s", "xdpfilter/left"]).unwrap();
+    cluster.helm(&["uninstall", "sluice", "--namespace", NAMESPACE]).unwrap();
+    let filter = ready_condition(cluster, "xdpfilter/left");
+    assert!(
+        filter.starts_with("False Detached") && filter.ends_with("no node enforces this object"),
+        "{filter}"
+    );
+    let statuses =
+        cluster.kubectl(&["get", "xdpfilters,xdpnodes", "-o", "jsonpath={.items[*].status}"]).unwrap();
+    assert!(!statuses.contains("last plan") && !statuses.contains("xdpMode"), "{statuses}");
+    for node in NODES {
+        assert!(is_clean(cluster, node), "{node}");
+        assert!(
+            ready_condition(cluster, &format!("xdpnode/{node}")).starts_with("False Detached"),
+            "{statuses}"
+        );
+    }
+}
+
 fn statuses_name_the_lost_node(cluster: &Cluster) {
-    let ready = |object: &str| {
-        let format =
-            r#"jsonpath={range .status.conditions[?(@.type=="Ready")]}{.status} {.reason}: {.message}{end}"#;
-        cluster.kubectl(&["get", object, "-o", format]).unwrap()
-    };
+    let ready = |object: &str| ready_condition(cluster, object);
     let filter = ready("xdpfilter/left");
     assert!(
         filter.starts_with("False Detached") && filter.ends_with(&format!("this object: {LOST}")),

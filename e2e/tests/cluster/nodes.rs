@@ -3,14 +3,14 @@
 use std::time::Instant;
 
 use serde_json::Value;
-use sluice_e2e::cluster::Cluster;
+use sluice_e2e::cluster::{Cluster, Release};
 use sluice_e2e::process::eventually;
 
 use crate::disruptions::{Floods, TOLD, condition, ready_everywhere};
 use crate::recovery::node_of;
 use crate::upgrades::is_ready;
 use crate::users::User;
-use crate::{NAMESPACE, PATIENCE};
+use crate::{NAMESPACE, NODES, PATIENCE, install, users};
 
 /// Its agent stays, and its replica has nowhere else to go.
 pub fn drained(cluster: &Cluster, node: &str, floods: &Floods, meanwhile: impl FnOnce()) {
@@ -106,4 +106,22 @@ pub fn lost_and_replaced(cluster: &Cluster, node: &str, floods: &mut Floods) {
     assert_eq!(floods.leaked(node), before, "frames that must not pass met a pod");
     assert!(!tainted(cluster, node));
     cluster.kubectl(&["delete", "pod", "guest", "--timeout=20s"]).unwrap();
+}
+
+/// In a new cluster whose nodes all carry the readiness taint, the DNS pods cannot start until Sluice has removed it.
+#[test]
+fn tainted_cluster_without_dns_is_installed_used_and_uninstalled() {
+    let directory = tempfile::tempdir().unwrap();
+    let cluster = Cluster::with_nodes("sld", &NODES, &[Release::this().unwrap()]).unwrap();
+    cluster.script("control-plane.sh", &["stop", "dns"]).unwrap();
+    cluster.kubectl(&["taint", "nodes", "--all", "sluice.dev/agent-not-ready=:NoSchedule"]).unwrap();
+    install::prepare_nodes(&cluster);
+    let chart = install::chart();
+    let command = ["install", "sluice", &chart, "--create-namespace"];
+    let values = ["--set=agent.readinessTaint=true", "--set=ca.existingSecret="];
+    cluster.helm(&[&command[..], &install::values(), &values].concat()).unwrap();
+    eventually(PATIENCE, || Ok(NODES.iter().all(|node| !tainted(&cluster, node)).then_some(())))
+        .unwrap_or_else(|_| panic!("nodes stay tainted\n{}", cluster.last_words()));
+    users::certificate_kubeconfigs_work(&cluster, directory.path());
+    install::uninstall_reports_every_node_as_detached(&cluster);
 }

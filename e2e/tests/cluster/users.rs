@@ -1,13 +1,18 @@
 //! Users of the CLI who are no administrators.
 
+use std::io::{BufRead, BufReader, Write, copy};
+use std::net::{Shutdown, TcpListener, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::sync::mpsc::{Receiver, channel};
+use std::thread;
 
-use serde_json::Value;
+use serde_json::{Value, json};
+use sluice_e2e::client_certificate::ClientCertificate;
 use sluice_e2e::cluster::{Cluster, output};
 use sluice_e2e::process::{eventually, program};
 
-use crate::PATIENCE;
+use crate::{NAMESPACE, PATIENCE};
 
 /// `viewer` and `stranger` reach the operator by the chart's role for that; `viewer` may list filters and nodes, `stranger`
 /// nothing. `debugger` may run commands in the pods.
@@ -136,4 +141,63 @@ impl User {
         let words = "system:serviceaccount:default:stranger may list neither xdpfilters.sluice.dev nor";
         assert!(refused.contains(words), "{refused}");
     }
+}
+
+/// The CLI works with a client certificate and through a proxy, and grants no more than the user's own permissions.
+pub fn certificate_kubeconfigs_work(cluster: &Cluster, directory: &Path) {
+    let mut command = Command::new(program("kubectl-sluice").unwrap());
+    command
+        .env("KUBECONFIG", &cluster.kubeconfig)
+        .env("HTTPS_PROXY", "http://127.0.0.1:1")
+        .env("NO_PROXY", "a.test,");
+    let replicas =
+        output(command.arg("replicas")).expect("a server on loopback is reached without the proxy");
+    assert!(replicas.contains("sluice-operator-0"), "{replicas}");
+
+    cluster
+        .kubectl(&["create", "clusterrolebinding", "ann", "--clusterrole=sluice-view", "--user=ann"])
+        .unwrap();
+    cluster
+        .kubectl(&["create", "rolebinding", "ann", "--role=sluice-cli", "--user=ann", "-n", NAMESPACE])
+        .unwrap();
+    let ann = ClientCertificate::issue(cluster, "ca", "ann", "guests", directory).unwrap();
+    let mut config: Value =
+        serde_saphyr::from_str(&std::fs::read_to_string(&cluster.kubeconfig).unwrap()).unwrap();
+    let mut impersonating = config["users"][0]["user"].clone();
+    impersonating["as"] = "ann".into();
+    let (proxy, tunnels) = start_proxy();
+    config["clusters"][0]["cluster"]["proxy-url"] = proxy.into();
+    for credentials in [json!({"client-certificate": ann.certificate, "client-key": ann.key}), impersonating]
+    {
+        config["users"][0]["user"] = credentials;
+        let user = User { kubeconfig: directory.join("ann.kubeconfig") };
+        std::fs::write(&user.kubeconfig, config.to_string()).unwrap();
+        assert!(user.sluice(&["nodes"]).unwrap().contains("node-c"));
+        let rejected = user.sluice(&["confirm-deletion"]).unwrap_err().to_string();
+        assert!(rejected.contains("ann may not delete"), "{rejected}");
+        assert!(tunnels.try_iter().count() > 0, "the proxy was not used");
+    }
+}
+
+/// Starts an HTTP CONNECT proxy for loopback addresses. Returns its URL, and a channel that gets one message per tunnel.
+fn start_proxy() -> (String, Receiver<()>) {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let (url, (opened, tunnels)) = (format!("http://{}", listener.local_addr().unwrap()), channel());
+    thread::spawn(move || {
+        for mut client in listener.incoming().flatten() {
+            let lines = BufReader::new(&client).lines().map_while(Result::ok);
+            let head: Vec<String> = lines.take_while(|line| !line.is_empty()).collect();
+            let target = head[0].split(' ').nth(1).unwrap();
+            assert!(target.starts_with("127.0.0.1:"), "{head:?}");
+            let server = TcpStream::connect(target).unwrap();
+            _ = opened.send(());
+            client.write_all(b"HTTP/1.1 200 OK\r\n\r\n").unwrap();
+            for (mut from, mut to) in
+                [(client.try_clone().unwrap(), server.try_clone().unwrap()), (server, client)]
+            {
+                thread::spawn(move || copy(&mut from, &mut to).and_then(|_| to.shutdown(Shutdown::Write)));
+            }
+        }
+    });
+    (url, tunnels)
 }
