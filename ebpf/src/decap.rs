@@ -1,5 +1,9 @@
 //! The backend's end of the tunnel: opened only for a balancer of the plan, to this node, for a VIP that it serves.
 
+mod shift;
+
+use core::mem::offset_of;
+
 use aya_ebpf::bindings::xdp_md;
 use aya_ebpf::helpers::bpf_xdp_adjust_head;
 use sluice_abi::{Address, DecapPeer, Stat, features, kind};
@@ -7,7 +11,7 @@ use sluice_abi::{Address, DecapPeer, Stat, features, kind};
 use crate::classify::opaque;
 use crate::constants::enabled;
 use crate::count::count_stat;
-use crate::frame::{Frame, OFFSET_MASK};
+use crate::frame::{Access, Frame, OFFSET_MASK};
 use crate::maps::DECAP;
 use crate::packet::{Packet, address, mapped, protocol};
 use crate::parse::{Ipv4, Ipv6};
@@ -69,58 +73,52 @@ fn is_peer(balancer: Address, backend: Address, vip: Address) -> bool {
 
 #[inline(always)]
 fn destination_v4(frame: Frame, inner: usize) -> Option<Address> {
-    let header = frame.header::<Ipv4>(inner)?;
-    // SAFETY: the header lies within the frame.
-    let (version, destination) = unsafe { ((*header).version_length >> 4, (*header).destination) };
-    (version == 4).then(|| address(mapped(u32::from_be(destination))))
+    let header = frame.read::<Ipv4>(inner)?;
+    (header.version_length >> 4 == 4).then(|| address(mapped(u32::from_be(header.destination))))
 }
 
 #[inline(always)]
 fn destination_v6(frame: Frame, inner: usize) -> Option<Address> {
-    let header = frame.header::<Ipv6>(inner)?;
-    // SAFETY: the header lies within the frame.
-    let (word, [high, low]) = unsafe { ((*header).version_class_flow, (*header).destination) };
-    (u32::from_be(word) >> 28 == 6).then(|| address([u64::from_be(high), u64::from_be(low)]))
+    let Ipv6 { version_class_flow, destination: [high, low], .. } = frame.read(inner)?;
+    (u32::from_be(version_class_flow) >> 28 == 6).then(|| address([u64::from_be(high), u64::from_be(low)]))
 }
 
 /// Congestion that the tunnel met is passed on to a sender that understands it (RFC 6040). Where it does not, the
 /// packet should be dropped; a balancer's outer header is a copy of the inner one, so that does not come from us.
 #[inline(always)]
 fn mark_v4(frame: Frame, network: usize, inner: usize) -> Option<()> {
-    let outer = frame.header::<Ipv4>(network)?;
-    // SAFETY: the header lies within the frame; so does the inner one.
-    let experienced = unsafe { (*outer).traffic_class } & ECN == ECN;
-    let header = frame.header::<Ipv4>(inner)?;
-    unsafe {
-        let old = (*header).traffic_class;
-        if experienced && old & ECN != 0 {
-            (*header).traffic_class = old | ECN;
-            // RFC 1624: what is added to a word is taken from the checksum.
-            let sum = u16::from_be((*header).checksum) as u32 + 0xffff - ((old | ECN) - old) as u32;
-            (*header).checksum = (((sum & 0xffff) + (sum >> 16)) as u16).to_be();
-        }
+    let [_, outer_class] = frame.read::<[u8; 2]>(network)?;
+    if outer_class & ECN != ECN {
+        return Some(());
     }
-    Some(())
+    let header = frame.read::<Ipv4>(inner)?;
+    let old = header.traffic_class;
+    if old & ECN == 0 {
+        return Some(());
+    }
+    frame.write(inner, [header.version_length, old | ECN])?;
+    // RFC 1624: what is added to a word is taken from the checksum.
+    let sum = u16::from_be(header.checksum) as u32 + 0xffff - ((old | ECN) - old) as u32;
+    frame.write(inner + offset_of!(Ipv4, checksum), (((sum & 0xffff) + (sum >> 16)) as u16).to_be())
 }
 
 #[inline(always)]
 fn mark_v6(frame: Frame, network: usize, inner: usize) -> Option<()> {
-    let outer = frame.header::<Ipv6>(network)?;
-    // SAFETY: the header lies within the frame; so does the inner one.
-    let experienced = u32::from_be(unsafe { (*outer).version_class_flow }) & ECN_V6 == ECN_V6;
-    let header = frame.header::<Ipv6>(inner)?;
-    unsafe {
-        let old = u32::from_be((*header).version_class_flow);
-        if experienced && old & ECN_V6 != 0 {
-            (*header).version_class_flow = (old | ECN_V6).to_be();
-        }
+    if u32::from_be(frame.read(network)?) & ECN_V6 != ECN_V6 {
+        return Some(());
     }
-    Some(())
+    let old = u32::from_be(frame.read(inner)?);
+    if old & ECN_V6 == 0 { Some(()) } else { frame.write(inner, (old | ECN_V6).to_be()) }
 }
 
-/// Moves the Ethernet header and its tags in front of the inner packet, which has the outer one's family.
+/// Removes the `outer` bytes of the outer IP header. The inner packet has the same family, so the EtherType stays.
 #[inline(always)]
 fn strip(context: *mut xdp_md, frame: Frame, network: usize, outer: u32) -> Option<()> {
+    // The kernel can only move the frame's start within the first buffer.
+    if frame.first_length() < network as u32 + outer {
+        return (shift::remove_bytes(context, network as u32, outer) != 0).then_some(());
+    }
+    let frame = frame.by(Access::FirstBuffer);
     let ethernet = frame.read::<[u8; 14]>(0)?;
     let second = if network > 14 { frame.read::<u32>(14)? } else { 0 };
     let third = if network > 18 { frame.read::<u32>(18)? } else { 0 };
@@ -128,20 +126,12 @@ fn strip(context: *mut xdp_md, frame: Frame, network: usize, outer: u32) -> Opti
     if unsafe { bpf_xdp_adjust_head(context, outer as i32) } != 0 {
         return None;
     }
-    write(frame, 0, ethernet)?;
+    frame.write(0, ethernet)?;
     if network > 14 {
-        write(frame, 14, second)?;
+        frame.write(14, second)?;
     }
     if network > 18 {
-        write(frame, 18, third)?;
+        frame.write(18, third)?;
     }
-    Some(())
-}
-
-#[inline(always)]
-fn write<T>(frame: Frame, offset: usize, value: T) -> Option<()> {
-    let place = frame.header::<T>(offset)?;
-    // SAFETY: the place lies within the frame.
-    unsafe { place.write_unaligned(value) };
     Some(())
 }

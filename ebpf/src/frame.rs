@@ -1,4 +1,4 @@
-//! The frame's bytes. Every access is checked against the end right before it, as the verifier asks for.
+//! Bounds-checked access to the frame's bytes, in whichever buffer the driver put them.
 
 #[cfg(feature = "tc")]
 #[path = "frame/tc.rs"]
@@ -7,6 +7,7 @@ mod hook;
 #[path = "frame/xdp.rs"]
 mod hook;
 
+use core::mem::MaybeUninit;
 use core::ptr::read_volatile;
 
 #[cfg(feature = "tc")]
@@ -16,15 +17,36 @@ pub use hook::{Context, interface};
 /// Offsets of headers stay below it: 22 bytes of Ethernet and tags, an IP header and eight extension headers.
 pub const OFFSET_MASK: usize = 0x7fff;
 
+/// The verifier rejects misaligned stack accesses, and packed headers have no alignment of their own.
+#[repr(C, align(8))]
+struct Aligned<T>(T);
+
 #[derive(Clone, Copy)]
 pub struct Frame {
     context: *mut Context,
+    access: Access,
+}
+
+/// How [`Frame::read`] and `Frame::write` reach the bytes. Always a constant, so only one way is compiled in.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Access {
+    /// Directly if possible, else by a helper call. The verifier walks both ways of every access, which can multiply.
+    Either,
+    /// Directly, for a caller that has checked the length of the first buffer.
+    FirstBuffer,
+    /// By a helper call, which works for any buffer.
+    Helper,
 }
 
 impl Frame {
     #[inline(always)]
     pub fn new(context: *mut Context) -> Frame {
-        Frame { context }
+        Frame { context, access: Access::Either }
+    }
+
+    #[inline(always)]
+    pub fn by(self, access: Access) -> Frame {
+        Frame { access, ..self }
     }
 
     #[inline(always)]
@@ -60,7 +82,8 @@ impl Frame {
         hook::is_merged(self.context)
     }
 
-    /// A header, if it lies wholly in the first buffer. `T` is packed, or a number read unaligned.
+    /// Returns a pointer to a header that lies wholly in the first buffer. `T` is packed, or a number read unaligned.
+    /// `None` does not mean that the frame is too short, so only a fast path with a fallback may use this.
     #[inline(always)]
     pub fn header<T>(self, offset: usize) -> Option<*mut T> {
         // SAFETY: the context is the one that the kernel gave. Volatile, so that each check is of pointers that the
@@ -75,10 +98,48 @@ impl Frame {
         if header + size_of::<T>() > end { None } else { Some(header as *mut T) }
     }
 
+    /// Reads a header from any buffer. Returns `None` if the frame ends before the header does.
     #[inline(always)]
     pub fn read<T: Copy>(self, offset: usize) -> Option<T> {
-        // SAFETY: the header lies within the frame.
-        self.header::<T>(offset).map(|header| unsafe { header.read_unaligned() })
+        if let Some(header) = self.direct::<T>(offset) {
+            // SAFETY: the header lies within the first buffer.
+            return Some(unsafe { header.read_unaligned() });
+        }
+        if self.access == Access::FirstBuffer {
+            return None;
+        }
+        let mut value = MaybeUninit::<Aligned<T>>::uninit();
+        let is_loaded = self.load(offset as u32, value.as_mut_ptr().cast(), size_of::<T>() as u32);
+        // SAFETY: the helper filled every byte of `T`, which is plain data.
+        is_loaded.then(|| unsafe { value.assume_init_ref().0 })
+    }
+
+    #[inline(always)]
+    fn direct<T>(self, offset: usize) -> Option<*mut T> {
+        if self.access == Access::Helper { None } else { self.header(offset) }
+    }
+
+    /// Writes a header to any buffer. Returns `None` if the frame ends before the header does.
+    #[cfg(not(feature = "tc"))]
+    #[inline(always)]
+    pub fn write<T: Copy>(self, offset: usize, value: T) -> Option<()> {
+        if let Some(place) = self.direct::<T>(offset) {
+            // SAFETY: the place lies within the first buffer.
+            unsafe { place.write_unaligned(value) };
+            return Some(());
+        }
+        if self.access == Access::FirstBuffer {
+            return None;
+        }
+        let value = Aligned(value);
+        self.store(offset as u32, (&raw const value).cast(), size_of::<T>() as u32).then_some(())
+    }
+
+    /// Copies bytes into any buffer of the frame. Returns false if the frame is too short.
+    #[cfg(not(feature = "tc"))]
+    #[inline(always)]
+    pub fn store(self, offset: u32, bytes: *const u8, length: u32) -> bool {
+        hook::store(self.context, offset, bytes, length)
     }
 
     /// Copies bytes from wherever in the frame they lie, behind the first buffer too; false where it ends before.

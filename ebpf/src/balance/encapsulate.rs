@@ -1,11 +1,13 @@
 //! IP in IP: IPv4 in IPv4 (RFC 2003), IPv6 in IPv6 (RFC 2473).
 
+use core::mem::offset_of;
+
 use aya_ebpf::bindings::xdp_action::XDP_TX;
 use aya_ebpf::bindings::xdp_md;
 use aya_ebpf::helpers::{bpf_redirect, bpf_xdp_adjust_head};
 use sluice_abi::{Address, NextHop, kind};
 
-use crate::frame::Frame;
+use crate::frame::{Access, Frame};
 use crate::maps::TARGETS;
 use crate::packet::{Packet, protocol};
 use crate::parse::{Ipv4, Ipv6};
@@ -33,11 +35,21 @@ pub fn into_tunnel(
     hop: &NextHop,
     hash: u64,
 ) -> Option<u32> {
+    // Decided once: the verifier would otherwise walk every combination of direct and copied accesses.
+    let frame = Frame::new(context);
+    if frame.first_length() >= packet.network + overhead(packet.family) {
+        encapsulate(frame.by(Access::FirstBuffer), packet, target, hop, hash)
+    } else {
+        encapsulate(frame.by(Access::Helper), packet, target, hop, hash)
+    }
+}
+
+#[inline(always)]
+fn encapsulate(frame: Frame, packet: &Packet, target: u32, hop: &NextHop, hash: u64) -> Option<u32> {
     let backend = &TARGETS.get(target)?.address;
     // A test run has no neighbours to speak of.
     let here = packet.staged != 0 || hop.ifindex == packet.ingress;
     let network = packet.network as usize & 0x1f;
-    let frame = Frame::new(context);
     let class =
         if packet.family == kind::FAMILY_V6 { enter_v6(frame, network)? } else { enter_v4(frame, network)? };
     // Tags that the packet came with are those of the way from its client.
@@ -45,15 +57,15 @@ pub fn into_tunnel(
     let outer = if tag == 0 { ETHERNET } else { ETHERNET + TAG };
     let room = outer as i32 + overhead(packet.family) as i32 - network as i32;
     // SAFETY: the context is the one that the kernel gave.
-    if unsafe { bpf_xdp_adjust_head(context, -room) } != 0 {
+    if unsafe { bpf_xdp_adjust_head(frame.context(), -room) } != 0 {
         return None;
     }
     let size = packet.end - packet.network;
     write_macs(frame, hop)?;
     if tag != 0 {
-        write(frame, MACS, tag.to_be())?;
+        frame.write(MACS, tag.to_be())?;
     }
-    write(frame, outer - size_of::<u16>(), (packet.ether_type as u16).to_be())?;
+    frame.write(outer - size_of::<u16>(), (packet.ether_type as u16).to_be())?;
     if packet.family == kind::FAMILY_V6 {
         write_v6(frame, outer, class, size, hash, &hop.source, backend)?;
     } else {
@@ -75,41 +87,30 @@ fn write_macs(frame: Frame, hop: &NextHop) -> Option<()> {
         let macs = (&raw const hop.destination_mac).cast::<u8>();
         (macs.cast::<u64>().read_unaligned(), macs.add(8).cast::<u32>().read_unaligned())
     };
-    write(frame, 0, first)?;
-    write(frame, 8, second)
-}
-
-#[inline(always)]
-fn write<T>(frame: Frame, offset: usize, value: T) -> Option<()> {
-    let place = frame.header::<T>(offset)?;
-    // SAFETY: the place lies within the frame.
-    unsafe { place.write_unaligned(value) };
-    Some(())
+    frame.write(0, first)?;
+    frame.write(8, second)
 }
 
 /// Forwards the inner packet by one hop and returns its traffic class: DSCP is copied to the outer header, and so is
 /// ECN, congestion marks included (RFC 6040, normal mode).
 #[inline(always)]
 fn enter_v4(frame: Frame, network: usize) -> Option<u8> {
-    let inner = frame.header::<Ipv4>(network)?;
-    // SAFETY: the header lies within the frame.
-    unsafe {
-        (*inner).time_to_live = (*inner).time_to_live.wrapping_sub(1);
-        // RFC 1624: one less in the high byte of a word is one more there in the checksum, carry around.
-        let sum = u16::from_be((*inner).checksum) as u32 + 0x0100;
-        (*inner).checksum = ((sum + (sum >= 0xffff) as u32) as u16).to_be();
-        Some((*inner).traffic_class)
-    }
+    let inner = frame.read::<Ipv4>(network)?;
+    // RFC 1624: one less in the high byte of a word is one more there in the checksum, carry around.
+    let sum = u16::from_be(inner.checksum) as u32 + 0x0100;
+    let checksum = (sum + (sum >= 0xffff) as u32) as u16;
+    let word =
+        (inner.time_to_live.wrapping_sub(1) as u32) << 24 | (inner.protocol as u32) << 16 | checksum as u32;
+    frame.write(network + offset_of!(Ipv4, time_to_live), word.to_be())?;
+    Some(inner.traffic_class)
 }
 
 #[inline(always)]
 fn enter_v6(frame: Frame, network: usize) -> Option<u8> {
-    let inner = frame.header::<Ipv6>(network)?;
-    // SAFETY: the header lies within the frame.
-    unsafe {
-        (*inner).hop_limit = (*inner).hop_limit.wrapping_sub(1);
-        Some((u32::from_be((*inner).version_class_flow) >> 20) as u8)
-    }
+    // The header's first eight bytes, of which the hop limit is the last.
+    let start = u64::from_be(frame.read(network)?);
+    frame.write(network, (start & !0xff | start.wrapping_sub(1) & 0xff).to_be())?;
+    Some((start >> 52) as u8)
 }
 
 #[inline(always)]
@@ -135,7 +136,7 @@ fn write_v4(
         destination: mapped_bytes(backend),
     };
     header.checksum = checksum(&header);
-    write(frame, at, header)
+    frame.write(at, header)
 }
 
 #[inline(always)]
@@ -158,7 +159,7 @@ fn write_v6(
         source: halves(source),
         destination: halves(backend),
     };
-    write(frame, at, header)
+    frame.write(at, header)
 }
 
 /// The last four bytes of an IPv4-mapped address, in network order.

@@ -155,8 +155,7 @@ fn dccp(words: u32) -> u32 {
     if words < 3 { UNSOUND } else { words * 4 }
 }
 
-/// Zero where the frame's first buffer ends before; the header that it is of is then not whole. With the byte behind, for
-/// the verifier takes no check for a single one.
+/// Returns 0 beyond the frame's end. Reads two bytes, because the verifier does not accept a bounds check for one.
 #[inline(always)]
 fn byte(frame: Frame, at: u32) -> u32 {
     frame.read::<[u8; 2]>(at as usize & OFFSET_MASK).map_or(0, |[byte, _]| byte as u32)

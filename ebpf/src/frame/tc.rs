@@ -8,7 +8,7 @@ use aya_ebpf::helpers::generated::{bpf_skb_load_bytes, bpf_skb_pull_data};
 /// What the kernel hands the program.
 pub type Context = __sk_buff;
 
-/// Bytes that headers are looked for in: they must lie in the first buffer.
+/// Bytes to pull into the first buffer, where headers are read fastest.
 const HEADERS: u32 = 512;
 
 /// Without a tag that lies beside it.
@@ -48,8 +48,7 @@ pub fn is_merged(context: *mut Context) -> bool {
     unsafe { read_volatile(&raw const (*context).gso_size) != 0 }
 }
 
-/// Puts the headers of a packet in several buffers into the first. Where there is no memory for that, they count as cut
-/// off.
+/// Pulls the headers into the first buffer. If that fails, they are read from the other buffers.
 #[inline(always)]
 pub fn pull(context: *mut Context) {
     let length = length(context);

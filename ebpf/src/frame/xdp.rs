@@ -1,7 +1,8 @@
 //! In front of the network stack, in the driver.
 
 use aya_ebpf::bindings::xdp_md;
-use aya_ebpf::helpers::{bpf_xdp_get_buff_len, generated::bpf_xdp_load_bytes};
+use aya_ebpf::helpers::bpf_xdp_get_buff_len;
+use aya_ebpf::helpers::generated::{bpf_xdp_load_bytes, bpf_xdp_store_bytes};
 
 /// What the kernel hands the program.
 pub type Context = xdp_md;
@@ -17,6 +18,12 @@ pub fn length(context: *mut Context) -> u32 {
 pub fn load(context: *mut Context, offset: u32, bytes: *mut u8, length: u32) -> bool {
     // SAFETY: the context is the one that the kernel gave, and the caller's bytes are as many.
     unsafe { bpf_xdp_load_bytes(context, offset, bytes.cast(), length) == 0 }
+}
+
+#[inline(always)]
+pub fn store(context: *mut Context, offset: u32, bytes: *const u8, length: u32) -> bool {
+    // SAFETY: the context is the one that the kernel gave, and the helper only reads the caller's `length` bytes.
+    unsafe { bpf_xdp_store_bytes(context, offset, bytes.cast_mut().cast(), length) == 0 }
 }
 
 /// The interface that the frame came in by.

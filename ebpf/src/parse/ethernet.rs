@@ -4,16 +4,12 @@ use super::Broken;
 use crate::frame::Frame;
 use crate::packet::{EVASIVE, Packet};
 
+/// Offset of the first EtherType, behind the two MAC addresses.
+const TYPE: usize = 12;
 const MOST_TAGS: usize = 2;
 const VLAN_ID: u16 = 0x0fff;
 
-#[repr(C, packed)]
-struct Ethernet {
-    destination: [u8; 6],
-    source: [u8; 6],
-    ether_type: u16,
-}
-
+#[derive(Clone, Copy)]
 #[repr(C, packed)]
 struct Tag {
     control: u16,
@@ -22,10 +18,8 @@ struct Tag {
 
 #[inline(always)]
 pub fn read(frame: Frame, packet: &mut Packet) -> Result<(), Broken> {
-    let header = frame.header::<Ethernet>(0).ok_or(Broken)?;
-    // SAFETY: the header lies within the frame; so does the tag below.
-    let mut ether_type = u16::from_be(unsafe { (*header).ether_type });
-    let mut offset = size_of::<Ethernet>();
+    let mut ether_type = u16::from_be(frame.read(TYPE).ok_or(Broken)?);
+    let mut offset = TYPE + size_of::<u16>();
     // One beside the frame is one of them.
     let beside = frame.outer_tag();
     let most = if beside.is_some() { MOST_TAGS - 1 } else { MOST_TAGS };
@@ -35,8 +29,7 @@ pub fn read(frame: Frame, packet: &mut Packet) -> Result<(), Broken> {
         if number == most || !is_tag(ether_type) {
             break;
         }
-        let tag = frame.header::<Tag>(offset).ok_or(Broken)?;
-        let (control, inner) = unsafe { ((*tag).control, (*tag).ether_type) };
+        let Tag { control, ether_type: inner } = frame.read(offset).ok_or(Broken)?;
         ids *= id(u16::from_be(control));
         ether_type = u16::from_be(inner);
         offset += size_of::<Tag>();

@@ -3,9 +3,9 @@
 
 use sluice_abi::{dimension, extension_headers, features, kind};
 
+use crate::classify::opaque;
 use crate::constants::enabled;
-
-use crate::frame::{Context, Frame, OFFSET_MASK};
+use crate::frame::{Access, Context, Frame, OFFSET_MASK};
 use crate::packet::UNKNOWN_PROTOCOL;
 
 const MOST: usize = 8;
@@ -22,36 +22,33 @@ pub fn is_extension(number: u32) -> bool {
     matches!(number, 0 | 43 | 44 | 51 | 60 | 135 | 139 | 140)
 }
 
+/// The first four bytes of any extension header.
 #[derive(Clone, Copy)]
 #[repr(C, packed)]
 struct Extension {
     next: u8,
     length: u8,
-}
-
-#[derive(Clone, Copy)]
-#[repr(C, packed)]
-struct Fragment {
-    next: u8,
-    reserved: u8,
+    /// Only in a fragment header: the offset and the more-fragments flag.
     offset_more: u16,
-    identification: u32,
 }
 
 /// Walks the chain that begins with header `number` at `offset`; the packet ends at `end`.
 #[unsafe(no_mangle)]
 #[inline(never)]
 pub extern "C" fn walk(context: *mut Context, offset: u32, end: u32, number: u32) -> u64 {
-    let frame = Frame::new(context);
+    let frame = Frame::new(context).by(Access::Helper);
     let mut offset = offset & 0x7f;
     let mut number = number;
     let mut fragment = kind::WHOLE;
-    let mut headers = 0;
+    // The verifier must not know any bit of the accumulator, or it walks the loop once for each combination of headers. That
+    // exceeds the instruction limit of Linux 6.1.
+    let zero = (opaque(end as u64) as u32) ^ end;
+    let mut headers = zero;
     for _ in 0..MOST {
         if !is_extension(number) {
             return packed(number, offset, fragment) | noted(headers);
         }
-        let Some(next) = frame.read::<Extension>(offset as usize & OFFSET_MASK) else {
+        let Some(next) = frame.read::<Extension>(offset as usize) else {
             return broken(fragment) | noted(headers);
         };
         let length = match number {
@@ -63,13 +60,10 @@ pub extern "C" fn walk(context: *mut Context, offset: u32, end: u32, number: u32
             return broken(fragment) | noted(headers);
         }
         if enabled(features::dimension(dimension::EXTENSION_HEADERS)) {
-            headers |= bit(number);
+            headers |= bit(number) ^ zero;
         }
         if number == FRAGMENT {
-            let Some(header) = frame.read::<Fragment>(offset as usize & OFFSET_MASK) else {
-                return broken(fragment) | noted(headers);
-            };
-            let field = u16::from_be(header.offset_more);
+            let field = u16::from_be(next.offset_more);
             match (field >> 3, field & 1) {
                 // Atomic (RFC 6946): a packet of its own.
                 (0, 0) => {}

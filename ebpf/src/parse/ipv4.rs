@@ -9,6 +9,7 @@ use crate::packet::{Packet, mapped};
 const MORE_FRAGMENTS: u16 = 0x2000;
 const OFFSET: u16 = 0x1fff;
 
+#[derive(Clone, Copy)]
 #[repr(C, packed)]
 pub struct Ipv4 {
     pub version_length: u8,
@@ -26,9 +27,7 @@ pub struct Ipv4 {
 #[inline(always)]
 pub fn read(frame: Frame, packet: &mut Packet) -> Result<(), Broken> {
     let offset = forget(&packet.network) & 0x1f;
-    let header = frame.header::<Ipv4>(offset as usize).ok_or(Broken)?;
-    // SAFETY: the header lies within the frame.
-    let header = unsafe { header.read_unaligned() };
+    let header = frame.read::<Ipv4>(offset as usize).ok_or(Broken)?;
     let length = (header.version_length as u32 & 0x0f) * 4;
     let present = packet.length - offset;
     if header.version_length >> 4 != 4 || length < 20 || length > present {

@@ -10,6 +10,7 @@ use crate::packet::{EVASIVE, Packet, UNKNOWN_PROTOCOL};
 const HEADER: u32 = size_of::<Ipv6>() as u32;
 const HOP_BY_HOP: u8 = 0;
 
+#[derive(Clone, Copy)]
 #[repr(C, packed)]
 pub struct Ipv6 {
     /// Version, traffic class, flow label.
@@ -24,9 +25,7 @@ pub struct Ipv6 {
 #[inline(always)]
 pub fn read(frame: Frame, packet: &mut Packet) -> Result<(), Broken> {
     let offset = forget(&packet.network) & 0x1f;
-    let header = frame.header::<Ipv6>(offset as usize).ok_or(Broken)?;
-    // SAFETY: the header lies within the frame.
-    let header = unsafe { header.read_unaligned() };
+    let header = frame.read::<Ipv6>(offset as usize).ok_or(Broken)?;
     if u32::from_be(header.version_class_flow) >> 28 != 6 {
         return Err(Broken);
     }

@@ -19,6 +19,7 @@ pub(super) struct Ports {
     pub destination: u16,
 }
 
+#[derive(Clone, Copy)]
 #[repr(C, packed)]
 pub(super) struct Tcp {
     pub ports: Ports,
@@ -31,6 +32,7 @@ pub(super) struct Tcp {
     urgent: u16,
 }
 
+#[derive(Clone, Copy)]
 #[repr(C, packed)]
 pub(super) struct Udp {
     pub ports: Ports,
@@ -74,9 +76,7 @@ fn fields(frame: Frame, packet: &mut Packet, offset: usize, available: u32) -> R
 
 #[inline(always)]
 fn tcp(frame: Frame, packet: &mut Packet, offset: usize, available: u32) -> Result<(), CutOff> {
-    let header = frame.header::<Tcp>(offset).ok_or(CutOff)?;
-    // SAFETY: the header lies within the frame.
-    let header = unsafe { header.read_unaligned() };
+    let header = frame.read::<Tcp>(offset).ok_or(CutOff)?;
     let length = (header.data_offset as u32 >> 4) * 4;
     if length < 20 || length > available {
         return Err(CutOff);
@@ -88,12 +88,10 @@ fn tcp(frame: Frame, packet: &mut Packet, offset: usize, available: u32) -> Resu
 
 #[inline(always)]
 fn udp(frame: Frame, packet: &mut Packet, offset: usize, available: u32) -> Result<(), CutOff> {
-    let header = frame.header::<Udp>(offset).ok_or(CutOff)?;
+    let header = frame.read::<Udp>(offset).ok_or(CutOff)?;
     if available < UDP_HEADER {
         return Err(CutOff);
     }
-    // SAFETY: the header lies within the frame.
-    let header = unsafe { header.read_unaligned() };
     set_ports(packet, &header.ports);
     let length = u16::from_be(header.length) as u32;
     if packet.fragment == kind::WHOLE && (length < UDP_HEADER || length > available) {
@@ -110,12 +108,10 @@ fn ports<const LENGTH: usize>(
     offset: usize,
     available: u32,
 ) -> Result<(), CutOff> {
-    let header = frame.header::<[u8; LENGTH]>(offset).ok_or(CutOff)?;
     if available < LENGTH as u32 {
         return Err(CutOff);
     }
-    // SAFETY: the ports are in front of the header, which lies within the frame.
-    let ports = unsafe { header.cast::<Ports>().read_unaligned() };
+    let ports = frame.read::<Ports>(offset).ok_or(CutOff)?;
     set_ports(packet, &ports);
     Ok(())
 }
