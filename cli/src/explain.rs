@@ -44,7 +44,7 @@ pub fn run(args: &Explain) -> anyhow::Result<()> {
 }
 
 fn explain(interpreter: &Interpreter, output: LineOutput, number: u64, frame: &Frame) -> anyhow::Result<()> {
-    let packet = Packet::parse(&frame.bytes);
+    let packet = interpreter.parse(&frame.bytes);
     let mut explanation = interpreter.explain(&frame.bytes);
     explanation.decision =
         Decision { guess: frame.is_cut(interpreter.reads_to(&packet)), ..explanation.decision };

@@ -2,13 +2,13 @@
 
 mod printer;
 
+use std::cell::Cell;
 use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
-use sluice_interpret::packet::Packet;
 
 use crate::args::Simulate;
 use crate::capture::{self, Frame, Frames, Writer};
@@ -32,6 +32,7 @@ pub fn run(args: &Simulate) -> anyhow::Result<()> {
     let outcome = run_packets(&mut frames, &judge, &mut printer, writer.as_mut());
     // Also after an error: what was judged so far holds.
     printer.finish()?;
+    judge.report_rejected_frames();
     writer.map(Writer::finish).transpose()?;
     outcome.with_context(|| args.pcap.display().to_string())
 }
@@ -81,6 +82,8 @@ struct Judge {
     interpreter: Interpreter,
     /// None: only the interpreter.
     kernel: Option<Kernel>,
+    /// Frames with a whole Ethernet header that the kernel could not run.
+    rejected: Cell<u64>,
 }
 
 impl Judge {
@@ -90,19 +93,32 @@ impl Judge {
             true => None,
             false => Some(Kernel::load(policies, place)?),
         };
-        Ok(Judge { interpreter: Interpreter::new(policies, place), kernel })
+        Ok(Judge { interpreter: Interpreter::new(policies, place), kernel, rejected: Cell::new(0) })
     }
 
     fn decide(&self, frame: &Frame, time: Duration) -> anyhow::Result<Decision> {
-        let bytes = &frame.bytes;
-        let decision = match &self.kernel {
-            // The kernel takes no test frame without a whole Ethernet header.
-            Some(kernel) if bytes.len() >= sluice_datapath::test_run::MIN_FRAME => {
-                kernel.decide_at(bytes, time)?
+        let packet = self.interpreter.parse(&frame.bytes);
+        let by_kernel = match &self.kernel {
+            // No kernel takes a test frame without a whole Ethernet header.
+            Some(kernel) if frame.bytes.len() >= sluice_datapath::test_run::MIN_FRAME => {
+                let decision = kernel.decide_at(&packet, time)?;
+                self.rejected.set(self.rejected.get() + u64::from(decision.is_none()));
+                decision
             }
-            _ => self.interpreter.decide_at(bytes, time),
+            _ => None,
         };
-        Ok(Decision { guess: frame.is_cut(self.interpreter.reads_to(&Packet::parse(bytes))), ..decision })
+        let decision = by_kernel.unwrap_or_else(|| self.interpreter.decide_at(&frame.bytes, time));
+        Ok(Decision { guess: frame.is_cut(self.interpreter.reads_to(&packet)), ..decision })
+    }
+
+    fn report_rejected_frames(&self) {
+        let count = self.rejected.get();
+        if count > 0 {
+            eprintln!(
+                "note: the interpreter decided {count} frames that this kernel cannot run as test frames, such as jumbo \
+                 frames at a tc hook; they had rate limits of their own, so use --interpret for exact rates"
+            );
+        }
     }
 }
 

@@ -17,7 +17,7 @@ mod shrink;
 
 pub use generate::random_node;
 pub use in_force::InForce;
-pub use judge::{Tally, compare, compare_patched};
+pub use judge::{Tally, compare, compare_patched, compare_split};
 pub use kernel::Kernel;
 pub use mismatch::Mismatch;
 pub use node::Node;

@@ -4,7 +4,7 @@
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 use sluice_e2e::oracle::{
-    InForce, Mismatch, Tally, compare, fuzz, hand_made, hand_made_among_many, random_node,
+    InForce, Mismatch, Tally, compare, compare_split, fuzz, hand_made, hand_made_among_many, random_node,
 };
 use sluice_e2e::packets::corpus;
 
@@ -29,6 +29,27 @@ fn hand_made_packets_meet_hand_made_policies() {
     println!("{} packets: {tally:?}", packets.len());
     assert!(packets.len() >= 200, "{} packets", packets.len());
     reaches_everything(&tally);
+}
+
+/// Some drivers put few or none of the headers in the first buffer, as mlx5 does at a jumbo MTU.
+#[test]
+fn verdicts_do_not_depend_on_how_a_frame_is_split() {
+    if skipped() {
+        return;
+    }
+    let packets = corpus();
+    let nodes = hand_made().expect("the policies compile");
+    // Within the Ethernet tags, the IP header, and the transport header of IPv4.
+    for first_buffer in [14, 17, 30, 41] {
+        let mut tally = Tally::default();
+        for (name, node) in nodes.iter().filter(|(_, node)| node.world.hook == sluice_policy::Hook::Xdp) {
+            match compare_split(node, first_buffer, &packets) {
+                Ok(agreed) => tally.add(&agreed),
+                Err(error) => panic!("policies {name:?}, first buffer of {first_buffer} bytes: {error:#}"),
+            }
+        }
+        reaches_everything(&tally);
+    }
 }
 
 #[test]

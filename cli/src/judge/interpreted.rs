@@ -64,6 +64,11 @@ impl Interpreter {
         Interpreter { world, limits, rings: compile::rings(policies).into_iter().flatten().collect() }
     }
 
+    /// Parses a frame as the simulated hook sees it.
+    pub fn parse<'f>(&self, frame: &'f [u8]) -> Packet<'f> {
+        Packet::parse_at(self.world.hook, frame)
+    }
+
     /// Within every rate.
     pub fn decide(&self, frame: &[u8]) -> Decision {
         self.decision(evaluate(&self.world, INTERFACE, frame), frame)

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use anyhow::{Context, anyhow};
 use sluice_abi::{DEFAULT_ENTRY, ESTABLISHED_ENTRY, Entry, MALFORMED_ENTRY, NO_TARGET, Stage};
-use sluice_datapath::load::{LoadError, LoadSpec, Loaded, load};
-use sluice_datapath::test_run::XdpAction;
+use sluice_datapath::load::{Layout, LoadError, LoadSpec, Loaded, load};
+use sluice_datapath::test_run::{Outcome, XdpAction};
 use sluice_interpret::packet::Packet;
 use sluice_interpret::{Connection, DEFAULT_NAME, ESTABLISHED_NAME, MALFORMED_NAME};
 use sluice_plan::{NodePlan, VipRef};
@@ -37,8 +37,17 @@ impl Kernel {
         Ok(Kernel { plan, loaded })
     }
 
-    pub fn decide_at(&self, frame: &[u8], time: Duration) -> anyhow::Result<Decision> {
-        let outcome = self.loaded.run_at(frame, time)?;
+    /// Returns `None` for a frame that this kernel cannot run as a test frame.
+    pub fn decide_at(&self, packet: &Packet<'_>, time: Duration) -> anyhow::Result<Option<Decision>> {
+        let layout = if packet.merged { Layout::Merged } else { Layout::Plain };
+        match self.loaded.run_at(packet.frame, time, layout) {
+            Ok(outcome) => Ok(Some(self.decision(&outcome, packet.frame))),
+            Err(error) if error.is_frame_rejected() => Ok(None),
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    fn decision(&self, outcome: &Outcome, frame: &[u8]) -> Decision {
         let verdict = match outcome.verdict {
             XdpAction::Aborted => "Aborted",
             XdpAction::Drop => "Drop",
@@ -47,13 +56,13 @@ impl Kernel {
         };
         let trace = outcome.trace;
         if trace.stage == Stage::Failsafe as u8 {
-            return Ok(Decision { verdict, stage: "Failsafe", ..Decision::default() });
+            return Decision { verdict, stage: "Failsafe", ..Decision::default() };
         }
         if trace.stage == Stage::Balancer as u8 {
-            return Ok(self.balanced(verdict, trace.target, frame));
+            return self.balanced(verdict, trace.target, frame);
         }
         let decided = (trace.stage == Stage::Filter as u8).then(|| self.entry(trace.entry)).flatten();
-        Ok(Decision::of_filters(verdict, decided, self.entry(trace.audited), trace.malformed != 0))
+        Decision::of_filters(verdict, decided, self.entry(trace.audited), trace.malformed != 0)
     }
 
     fn entry(&self, index: u16) -> Option<Decider> {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use sluice_datapath::load::Patch;
+use sluice_datapath::load::{Layout, Patch};
 use sluice_datapath::test_run::{MIN_FRAME, XdpAction};
 use sluice_interpret::packet::{Packet, protocol};
 use sluice_interpret::{Connection, Counted, Limits, Outcome, Stage, Verdict, evaluate, evaluate_at};
@@ -52,10 +52,25 @@ pub fn compare_patched(
     patches: &[Patch],
     packets: &[Named],
 ) -> anyhow::Result<Tally> {
+    compare_as(Layout::Plain, node, plan, patches, packets)
+}
+
+/// [`compare`] with only `first_buffer` bytes of each frame in its first buffer. Needs Linux 6.18.
+pub fn compare_split(node: &Node, first_buffer: u32, packets: &[Named]) -> anyhow::Result<Tally> {
+    compare_as(Layout::Split(first_buffer), node, &node.plan, &[], packets)
+}
+
+fn compare_as(
+    layout: Layout,
+    node: &Node,
+    plan: &NodePlan,
+    patches: &[Patch],
+    packets: &[Named],
+) -> anyhow::Result<Tally> {
     let judge = || {
         let kernel = Kernel::load(node, plan, patches)?;
         let (counts, limits) = (Counts::default(), Limits::default());
-        anyhow::Ok(Judge { kernel, live: 0, node, counts, limits, time: Duration::ZERO })
+        anyhow::Ok(Judge { kernel, layout, live: 0, node, counts, limits, time: Duration::ZERO })
     };
     judge_all(judge, packets)
 }
@@ -85,6 +100,8 @@ fn judge_all<'n>(start: impl Fn() -> anyhow::Result<Judge<'n>>, packets: &[Named
 
 struct Judge<'n> {
     kernel: Kernel,
+    /// Layout of every frame that is not a merged packet.
+    layout: Layout,
     /// Packets run without a trace.
     live: u64,
     node: &'n Node,
@@ -106,7 +123,9 @@ impl<'n> Judge<'n> {
         let outcome = evaluate_at(&self.node.world, HERE, &packet.frame, time, &mut self.limits);
         self.counts.add(&outcome, &packet.frame);
         let interpreter = Seen::by_interpreter(&outcome);
-        let Sight { seen, target, live } = self.kernel.see(&packet.frame, time)?;
+        let is_merged = Packet::parse_at(self.node.world.hook, &packet.frame).merged;
+        let layout = if is_merged { Layout::Merged } else { self.layout };
+        let Sight { seen, target, live } = self.kernel.see(&packet.frame, time, layout)?;
         let chosen = target.as_ref().map(|target| target.backend);
         let difference = if seen != interpreter {
             Difference::Outcome { kernel: seen, interpreter }

@@ -8,7 +8,7 @@ use anyhow::{Context, ensure};
 use sluice_abi::{
     Counted as AbiCounted, Counter, NO_TARGET, Stage as AbiStage, Stat, Trace, dimension, features,
 };
-use sluice_datapath::load::{LoadError, LoadSpec, Loaded, Patch, load_patched};
+use sluice_datapath::load::{Layout, LoadError, LoadSpec, Loaded, Patch, load_patched};
 use sluice_datapath::test_run::XdpAction;
 use sluice_datapath::{Names, SlotKey, mask};
 use sluice_interpret::{Counted, DEFAULT_NAME, ESTABLISHED_NAME, MALFORMED_NAME, Stage};
@@ -64,8 +64,8 @@ impl Kernel {
         Ok(Kernel { loaded, names: Names::of(plan)?, backends, live: live.transpose()? })
     }
 
-    pub fn see(&mut self, frame: &[u8], time: Duration) -> anyhow::Result<Sight> {
-        let outcome = self.loaded.run_at(frame, time)?;
+    pub fn see(&mut self, frame: &[u8], time: Duration, layout: Layout) -> anyhow::Result<Sight> {
+        let outcome = self.loaded.run_at(frame, time, layout)?;
         let trace = outcome.trace;
         let decider = self.entry(trace.entry)?.filter(|_| trace.stage == AbiStage::Filter as u8);
         let target = self.target(&trace, outcome.verdict)?;

@@ -48,7 +48,8 @@ pub(crate) use prepared::btf as prepared_btf;
 pub(crate) use prepared::{TracePrograms, load_mark_program, load_one, load_trace_programs};
 pub use raw::ProgramFacts;
 pub(crate) use raw::{ProgramKind, ProgramRequest, load as load_program, load_btf, program_facts};
-pub(crate) use run::{TestRun, live_run, test_run, test_run_behind_metadata};
+pub use run::Layout;
+pub(crate) use run::{live_run, test_run, test_run_as, test_run_behind_metadata};
 pub(crate) use tables::{entries_with_slots, with_slots};
 
 /// What the plan leaves to the node.

@@ -10,7 +10,7 @@ use sluice_abi::{NO_TARGET, Trace};
 use sluice_plan::{Hook, NodePlan};
 
 use crate::bpf;
-use crate::load::{LoadError, Loaded, TestRun, test_run, test_run_behind_metadata};
+use crate::load::{Layout, LoadError, Loaded, test_run_as, test_run_behind_metadata};
 use crate::local::{Local, Peers};
 
 /// The kernel runs nothing shorter than an Ethernet header (`ETH_HLEN`).
@@ -66,23 +66,42 @@ pub enum RunError {
     Trace(#[source] io::Error),
 }
 
+impl RunError {
+    /// Whether the kernel cannot run this one frame, although the program works. Limits differ by kernel and hook: older
+    /// kernels run at most a page at the tc hooks, and newer ones reject a truncated IP header there.
+    pub fn is_frame_rejected(&self) -> bool {
+        match self {
+            RunError::TooShort(_) => true,
+            RunError::Run(error) => {
+                matches!(error.raw_os_error(), Some(libc::EINVAL | libc::ENOMEM | libc::E2BIG))
+            }
+            RunError::Action(_) | RunError::Load(_) | RunError::Trace(_) => false,
+        }
+    }
+}
+
 impl Loaded {
     /// Runs one frame, staged, within every rate.
     pub fn run(&self, frame: &[u8]) -> Result<Outcome, RunError> {
-        self.run_timed(frame, 0)
+        self.run_timed(frame, 0, Layout::Plain)
     }
 
     /// Runs one frame, staged, as if it came at this time, and takes what it costs from the buckets of rate limits. Only
     /// for private maps.
-    pub fn run_at(&self, frame: &[u8], time: Duration) -> Result<Outcome, RunError> {
+    pub fn run_at(&self, frame: &[u8], time: Duration, layout: Layout) -> Result<Outcome, RunError> {
         // Not 0, which is no time.
-        self.run_timed(frame, time.as_nanos() as u64 + EPOCH)
+        self.run_timed(frame, time.as_nanos() as u64 + EPOCH, layout)
     }
 
-    fn run_timed(&self, frame: &[u8], now: u64) -> Result<Outcome, RunError> {
+    fn run_timed(&self, frame: &[u8], now: u64, layout: Layout) -> Result<Outcome, RunError> {
+        if frame.len() < MIN_FRAME {
+            return Err(RunError::TooShort(frame.len()));
+        }
         self.prepare_trace(now)?;
         let mut frame_out = vec![0; frame.len() + HEADROOM];
-        let result = self.test_run(frame, &mut frame_out, 1, STAGED)?;
+        let ingress = (self.hook() == Hook::Xdp).then_some(STAGED);
+        let result = test_run_as(layout, self.program_fd(), frame, &mut frame_out, 1, ingress);
+        let result = result.map_err(RunError::Run)?;
         frame_out.truncate(result.size);
         let verdict = match (self.hook(), result.action) {
             (Hook::Xdp, action) => XdpAction::try_from(action)?,
@@ -112,20 +131,6 @@ impl Loaded {
         local.write_addresses(fd("NODE_ADDRS"))?;
         let peers = Peers { set: fd("PEERS"), ports: fd("PEER_PORTS") };
         local.write_peers(&peers, &plan.failsafe.control_endpoints)
-    }
-
-    fn test_run(
-        &self,
-        frame: &[u8],
-        frame_out: &mut [u8],
-        repeat: u32,
-        ingress: u32,
-    ) -> Result<TestRun, RunError> {
-        if frame.len() < MIN_FRAME {
-            return Err(RunError::TooShort(frame.len()));
-        }
-        let ingress = (self.hook() == Hook::Xdp).then_some(ingress);
-        test_run(self.program_fd(), frame, frame_out, repeat, ingress).map_err(RunError::Run)
     }
 
     fn prepare_trace(&self, now: u64) -> Result<(), RunError> {

@@ -43,7 +43,7 @@ fn watched<'w>(
     mut arrival: Arrival<'_>,
     watch: &mut Watch<'w>,
 ) -> Outcome<'w> {
-    let packet = Packet::parse(frame);
+    let packet = Packet::parse_at(world.hook, frame);
     let mut outcome = Outcome::passed_by_nothing(packet.malformed);
     if packet.evasive {
         outcome.verdict = Verdict::Drop;

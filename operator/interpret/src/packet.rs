@@ -10,6 +10,7 @@ pub(crate) mod transport;
 
 use std::net::IpAddr;
 
+use sluice_policy::Hook;
 #[cfg(doc)]
 use sluice_policy::NO_VLAN;
 
@@ -52,6 +53,9 @@ pub struct Packet<'f> {
     pub malformed: bool,
     /// No rule is asked about it.
     pub evasive: bool,
+    /// Several TCP segments with one header, whose IP length field is 0. The packet ends where the frame ends.
+    pub merged: bool,
+    hook: Hook,
     /// Bytes from the frame's start on that were read, or would have been if the frame had them. What is behind has no
     /// say.
     pub headers: usize,
@@ -140,7 +144,13 @@ pub struct Ports {
 }
 
 impl<'f> Packet<'f> {
+    /// Parses a frame as XDP sees it: one packet, never merged.
     pub fn parse(frame: &'f [u8]) -> Packet<'f> {
+        Packet::parse_at(Hook::Xdp, frame)
+    }
+
+    /// Parses a frame as this hook sees it. At the tc hooks, TCP with an IP length of 0 is a merged packet (TSO, BIG TCP).
+    pub fn parse_at(hook: Hook, frame: &'f [u8]) -> Packet<'f> {
         let mut packet = Packet {
             frame,
             layers: Layers::default(),
@@ -157,9 +167,16 @@ impl<'f> Packet<'f> {
             malformed: false,
             evasive: false,
             headers: 0,
+            hook,
+            merged: false,
         };
         ethernet::read(frame, &mut packet);
         packet
+    }
+
+    /// Sets [`Packet::merged`] from the IP header's length field and protocol.
+    fn detect_merged(&mut self, length_field: u16, upper: u8) {
+        self.merged = self.hook != Hook::Xdp && length_field == 0 && upper == protocol::TCP;
     }
 
     fn evade(&mut self) {

@@ -30,6 +30,28 @@ struct Context {
     egress: u32,
 }
 
+/// How a test frame reaches the program.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Layout {
+    /// One packet, with as many bytes in the first buffer as fit there.
+    #[default]
+    Plain,
+    /// XDP only: the first buffer holds this many bytes, at least 14. Needs Linux 6.18.
+    Split(u32),
+    /// tc only: several segments with one header (GSO, GRO).
+    Merged,
+}
+
+/// `struct __sk_buff` up to `gso_size`. The kernel reads the fields behind it as zero.
+#[repr(C)]
+struct SkBuff {
+    unused: [u32; 44],
+    gso_size: u32,
+}
+
+/// The program only tests `gso_size` for zero.
+const MERGED: SkBuff = SkBuff { unused: [0; 44], gso_size: 1448 };
+
 #[repr(C)]
 #[derive(Default)]
 struct Attr {
@@ -60,8 +82,26 @@ pub fn test_run(
     repeat: u32,
     ingress: Option<u32>,
 ) -> io::Result<TestRun> {
-    let context = ingress.map(|ingress| context(frame, ingress));
-    run(program, context.as_ref(), frame, frame_out, repeat)
+    test_run_as(Layout::Plain, program, frame, frame_out, repeat, ingress)
+}
+
+/// Like [`test_run`], with a chosen layout. A layout that does not apply to the program's hook is ignored.
+pub fn test_run_as(
+    layout: Layout,
+    program: BorrowedFd<'_>,
+    frame: &[u8],
+    frame_out: &mut [u8],
+    repeat: u32,
+    ingress: Option<u32>,
+) -> io::Result<TestRun> {
+    let Some(ingress) = ingress else {
+        return run(program, (layout == Layout::Merged).then_some(&MERGED), frame, frame_out, repeat);
+    };
+    let mut context = context(frame, ingress);
+    if let Layout::Split(first_buffer) = layout {
+        context.data_end = context.data_end.min(first_buffer);
+    }
+    run(program, Some(&context), frame, frame_out, repeat)
 }
 
 /// As [`test_run`], once, with a frame that begins with so many bytes of metadata, a multiple of four.
@@ -75,9 +115,9 @@ pub fn test_run_behind_metadata(
     run(program, Some(&context), frame, &mut [], 1)
 }
 
-fn run(
+fn run<C>(
     program: BorrowedFd<'_>,
-    context: Option<&Context>,
+    context: Option<&C>,
     frame: &[u8],
     frame_out: &mut [u8],
     repeat: u32,
@@ -89,7 +129,7 @@ fn run(
         data_in: frame.as_ptr() as u64,
         data_out: if frame_out.is_empty() { 0 } else { frame_out.as_mut_ptr() as u64 },
         repeat,
-        context_size_in: context.map_or(0, |_| size_of::<Context>() as u32),
+        context_size_in: context.map_or(0, |_| size_of::<C>() as u32),
         context_in: context.map_or(0, |context| std::ptr::from_ref(context) as u64),
         ..Attr::default()
     };

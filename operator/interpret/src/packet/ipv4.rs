@@ -20,13 +20,15 @@ pub(super) fn read(bytes: &[u8], packet: &mut Packet) {
         return;
     };
     packet.headers += header_length - SHORTEST;
-    let total_length = u16::from_be_bytes([header[2], header[3]]);
+    let length_field = u16::from_be_bytes([header[2], header[3]]);
+    packet.detect_merged(length_field, header[9]);
+    let total_length = if packet.merged { bytes.len() } else { usize::from(length_field) };
     packet.ip = Some(Ip {
         source: Ipv4Addr::from(<[u8; 4]>::try_from(&header[12..16]).expect("four bytes")).into(),
         destination: Ipv4Addr::from(<[u8; 4]>::try_from(&header[16..20]).expect("four bytes")).into(),
         hop_limit: header[8],
         traffic_class: header[1],
-        length: total_length,
+        length: u16::try_from(total_length).unwrap_or(u16::MAX),
     });
     let options = &bytes[SHORTEST..header_length];
     packet.options = Some(Options { present: !options.is_empty(), kinds: option_kinds(options) });
@@ -34,7 +36,6 @@ pub(super) fn read(bytes: &[u8], packet: &mut Packet) {
     packet.protocol = Some(protocol);
     packet.fragment = fragment(u16::from_be_bytes([header[6], header[7]]));
 
-    let total_length = usize::from(total_length);
     if total_length < header_length || total_length > bytes.len() {
         packet.malformed = true;
     }

@@ -17,8 +17,10 @@ pub(super) fn read(bytes: &[u8], packet: &mut Packet) {
         return;
     };
     let next_header = header[6];
-    let payload_length = usize::from(u16::from_be_bytes([header[4], header[5]]));
+    let length_field = u16::from_be_bytes([header[4], header[5]]);
     let behind = &bytes[HEADER..];
+    packet.detect_merged(length_field, next_header);
+    let payload_length = if packet.merged { behind.len() } else { usize::from(length_field) };
     if payload_length > behind.len() {
         packet.malformed = true;
     }
