@@ -75,7 +75,7 @@ fn an_agent_goes_on_from_what_a_later_version_left() {
     store.put(Key::new("of a later version"), &1u8).unwrap();
     drop(store);
     // Counters in another shape, and a program with pins of other names.
-    let counters = fleet.bpffs(0).join("counters");
+    let counters = fleet.bpffs(0).join("counters_256");
     fs::remove_file(&counters).unwrap();
     let counters = counters.display().to_string();
     let map = ["map", "create", &counters, "type", "percpu_array", "key", "4", "value", "64", "entries", "8"];

@@ -147,7 +147,7 @@ pub struct Config {
     pub limit_seed: u64,
     /// Words of a row in use, 1..=WORDS.
     pub words: u32,
-    /// Slots of the counters: `MAX_SLOTS`, or less where they belong to one test.
+    /// Capacity of the counter array in slots, at most `MAX_SLOTS`.
     pub slots: u32,
     pub dimensions: [Dimension; crate::dimension::COUNT],
     /// Entries that apply on this interface: the agent sets the bits of the filters that select it.

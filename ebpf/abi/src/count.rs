@@ -1,8 +1,8 @@
-//! Counters: a per-CPU array of [`Counter`], pinned for the node's life and shared by every program.
+//! Counters: per-CPU arrays of [`Counter`], pinned for the node's life and shared by programs.
 
-/// Slots for rules, defaults and balancer targets on one node. The agent keeps which (policy uid, name) owns which. As
-/// many as two plans of [`MAX_ENTRIES`](crate::MAX_ENTRIES) need, because while one replaces the other both count; 96
-/// bytes each on every CPU, which is 2.3 MiB, 144 MiB on 64 CPUs.
+/// Most slots for rules, defaults and balancer targets on one node. The agent records which (policy uid, name) owns each.
+/// Two plans of [`MAX_ENTRIES`](crate::MAX_ENTRIES) fit, because both count while one replaces the other. A slot takes 96
+/// bytes on every possible CPU, so the loader sizes the array by the slots in use.
 pub const MAX_SLOTS: u32 = 24_576;
 /// Counters of one slot, one per [`Counted`].
 pub const VERDICTS: u32 = 6;

@@ -2,12 +2,14 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::os::fd::BorrowedFd;
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::path::{Path, PathBuf};
 
-use sluice_abi::{Counted, Counter, MAX_SLOTS, STATS, Stat, VERDICTS};
+use sluice_abi::{Counted, Counter, STATS, Stat, VERDICTS};
 
-use crate::bpf;
+use crate::bpf::{self, Kind};
 use crate::error::{Context, Result};
+use crate::load::{COUNTER_CAPACITIES, counters_pin};
 use crate::slots::{SlotKey, SlotTable};
 
 /// What happened to the packets of one rule, default, VIP or backend since its slot was given out.
@@ -34,30 +36,82 @@ impl Stats {
     }
 }
 
-/// One batched read for each verdict, up to the highest slot in use.
-pub fn read_counters(map: BorrowedFd<'_>, slots: &SlotTable) -> Result<BTreeMap<SlotKey, Counts>> {
-    let (end, cpus) = (slots.iter().map(|(_, slot)| slot + 1).max().unwrap_or(0), cpus()?);
-    let read = |counted: u32| bpf::per_cpu_elements(map, counted * MAX_SLOTS, end, cpus);
-    let elements: Vec<Vec<Vec<u8>>> =
-        (0..VERDICTS).map(read).collect::<io::Result<_>>().context(|| "reading the counters".into())?;
-    let sum = |slot: u32, counted: Counted| {
-        let cpus = elements[counted as usize].get(slot as usize).map_or(&[][..], Vec::as_slice);
-        cpus.chunks_exact(size_of::<Counter>())
-            .map(bytemuck::pod_read_unaligned)
-            .fold(Counter::default(), add)
-    };
-    let counts = slots.iter().map(|(key, slot)| {
-        let counts = Counts {
-            pass: sum(slot, Counted::Pass),
-            drop: sum(slot, Counted::Drop),
-            next: sum(slot, Counted::Next),
-            audited: sum(slot, Counted::Audited),
-            oversize: sum(slot, Counted::Oversize),
-            continued: sum(slot, Counted::Continue),
-        };
-        (key.clone(), counts)
-    });
-    Ok(counts.collect())
+/// The node's counter arrays, one for each capacity that a program has needed since boot.
+///
+/// A slot's count is its sum over the arrays. A plan can therefore outgrow an array without a copy, and without losing a packet
+/// that the previous program counts during the swap.
+pub struct CounterArrays {
+    root: PathBuf,
+    by_capacity: BTreeMap<u32, OwnedFd>,
+}
+
+impl CounterArrays {
+    pub fn open(root: &Path) -> Result<CounterArrays> {
+        let mut arrays = CounterArrays { root: root.to_owned(), by_capacity: BTreeMap::new() };
+        arrays.open_new()?;
+        Ok(arrays)
+    }
+
+    /// Opens the arrays that the loader has pinned since the last call.
+    pub fn open_new(&mut self) -> Result<()> {
+        for capacity in COUNTER_CAPACITIES {
+            let path = self.root.join(counters_pin(capacity));
+            if !self.by_capacity.contains_key(&capacity) && path.exists() {
+                let map =
+                    bpf::get(&path, Kind::Map).context(|| format!("opening the pin {}", path.display()))?;
+                self.by_capacity.insert(capacity, map);
+            }
+        }
+        Ok(())
+    }
+
+    pub fn pins(&self) -> impl Iterator<Item = (PathBuf, BorrowedFd<'_>)> {
+        self.by_capacity.iter().map(|(capacity, map)| (self.root.join(counters_pin(*capacity)), map.as_fd()))
+    }
+
+    pub fn read(&self, slots: &SlotTable) -> Result<BTreeMap<SlotKey, Counts>> {
+        let end = slots.taken().max().map_or(0, |last| last + 1);
+        let sums: Vec<Vec<Counter>> =
+            (0..VERDICTS).map(|verdict| self.sums(verdict, end)).collect::<Result<_>>()?;
+        let sum = |slot: u32, counted: Counted| sums[counted as usize][slot as usize];
+        let counts = slots.iter().map(|(key, slot)| {
+            let counts = Counts {
+                pass: sum(slot, Counted::Pass),
+                drop: sum(slot, Counted::Drop),
+                next: sum(slot, Counted::Next),
+                audited: sum(slot, Counted::Audited),
+                oversize: sum(slot, Counted::Oversize),
+                continued: sum(slot, Counted::Continue),
+            };
+            (key.clone(), counts)
+        });
+        Ok(counts.collect())
+    }
+
+    /// Sums one verdict of the slots below `end` over all arrays and CPUs, with one batched read per array.
+    fn sums(&self, verdict: u32, end: u32) -> Result<Vec<Counter>> {
+        let mut sums = vec![Counter::default(); end as usize];
+        for (&capacity, map) in &self.by_capacity {
+            let elements = bpf::per_cpu_elements(map.as_fd(), verdict * capacity, end.min(capacity), cpus()?);
+            for (sum, cpus) in sums.iter_mut().zip(elements.context(|| "reading the counters".into())?) {
+                *sum =
+                    cpus.chunks_exact(size_of::<Counter>()).map(bytemuck::pod_read_unaligned).fold(*sum, add);
+            }
+        }
+        Ok(sums)
+    }
+
+    /// Resets these slots in every array, for their next owners.
+    pub fn zero(&self, slots: &[u32]) -> Result<()> {
+        for (&capacity, map) in &self.by_capacity {
+            let held = slots.iter().filter(|slot| **slot < capacity);
+            let elements: Vec<u32> =
+                held.flat_map(|slot| (0..VERDICTS).map(move |verdict| verdict * capacity + slot)).collect();
+            bpf::zero_per_cpu(map.as_fd(), &elements, cpus()?)
+                .context(|| format!("clearing {} counter slots", slots.len()))?;
+        }
+        Ok(())
+    }
 }
 
 pub fn read_stats(map: BorrowedFd<'_>) -> Result<Stats> {
@@ -75,13 +129,6 @@ pub fn read_stat(map: BorrowedFd<'_>, stat: Stat) -> Result<Vec<u64>> {
     let element = bpf::per_cpu_elements(map, stat as u32, 1, cpus()?);
     let element = element.context(|| "reading a statistic".into())?;
     Ok(element.concat().chunks_exact(8).map(bytemuck::pod_read_unaligned).collect())
-}
-
-/// Sets the slots' counters to zero for their next owners.
-pub fn zero(map: BorrowedFd<'_>, slots: &[u32]) -> Result<()> {
-    let of_verdict = |counted: u32| slots.iter().map(move |slot| counted * MAX_SLOTS + slot);
-    let elements: Vec<u32> = (0..VERDICTS).flat_map(of_verdict).collect();
-    bpf::zero_per_cpu(map, &elements, cpus()?).context(|| format!("clearing {} counter slots", slots.len()))
 }
 
 /// Possible CPUs, as the kernel sizes per-CPU values.

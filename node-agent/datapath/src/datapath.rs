@@ -29,7 +29,6 @@ use crate::error::{Context, Result};
 use crate::exceptions::Exceptions;
 use crate::host;
 use crate::link::Link;
-use crate::load::SHARED;
 use crate::local::Local;
 use crate::marks::Marks;
 use crate::outcome::Applied;
@@ -205,7 +204,7 @@ impl Datapath {
     }
 
     pub fn counters(&self) -> Result<BTreeMap<SlotKey, Counts>> {
-        counters::read_counters(self.shared.counters.as_fd(), &self.state.slots)
+        self.shared.counters.read(&self.state.slots)
     }
 
     pub fn stats(&self) -> Result<Stats> {
@@ -251,8 +250,8 @@ impl Datapath {
         for dir in ["links", "programs", "marks"] {
             program::remove_dir(&self.root.join(dir))?;
         }
-        for (_, pin) in SHARED {
-            pin::remove(&self.root.join(pin))?;
+        for (path, _) in self.shared.pins() {
+            pin::remove(&path)?;
         }
         match fs::remove_dir(&self.root) {
             // It is a mount point, or holds what is not ours.

@@ -5,7 +5,7 @@
 //! maps are read back and frozen, and its program is attached by a link.
 //!
 //! # Guarantees
-//! The table maps belong to this one load. The maps of [`SHARED`] are those pinned in [`LoadSpec::pins`], so counters
+//! The table maps belong to this one load. The counters and the maps of [`SHARED`] are pinned in [`LoadSpec::pins`], so they
 //! outlive the program; without a pin directory they are private to this load.
 
 mod addressed;
@@ -43,7 +43,7 @@ pub(crate) use constants::{NODE_FEATURES, OPTIONAL_FEATURES, config_of};
 pub(crate) use maps::{array as new_array, new as new_map, program_array as new_program_array};
 pub use patch::Patch;
 pub use pins::SHARED;
-pub(crate) use pins::pin_of;
+pub(crate) use pins::{COUNTER_CAPACITIES, counters_pin, pin_of};
 pub(crate) use prepared::btf as prepared_btf;
 pub(crate) use prepared::{TracePrograms, load_mark_program, load_one, load_trace_programs};
 pub use raw::ProgramFacts;
@@ -226,7 +226,7 @@ impl Loaded {
     }
 
     fn counter(&self, index: u32) -> Result<Counter, LoadError> {
-        let per_cpu: Vec<Counter> = self.per_cpu("COUNTERS", index)?;
+        let per_cpu: Vec<Counter> = self.per_cpu(pins::COUNTERS, index)?;
         Ok(per_cpu.iter().fold(Counter::default(), |sum, one| Counter {
             packets: sum.packets + one.packets,
             bytes: sum.bytes + one.bytes,

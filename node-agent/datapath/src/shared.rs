@@ -7,40 +7,45 @@ use std::path::{Path, PathBuf};
 use sluice_plan::NodePlan;
 
 use crate::bpf::{self, Kind};
+use crate::counters::CounterArrays;
 use crate::drops::Drops;
 use crate::error::{Context, Error, Result};
-use crate::load::{LoadError, LoadSpec, Loaded, SHARED, load, pin_of};
+use crate::load::{COUNTER_CAPACITIES, LoadError, LoadSpec, Loaded, SHARED, load, pin_of};
 use crate::local::Peers;
 use crate::pin;
 use crate::sets::Places;
 
 pub struct Shared {
-    pub counters: OwnedFd,
+    pub counters: CounterArrays,
     pub stats: OwnedFd,
     pub node_addresses: OwnedFd,
     pub peers: Peers,
     pub tokens: OwnedFd,
     pub drops: Drops,
     sets: OwnedFd,
-    /// All of them, by their pins.
+    /// Every map but the counters, by its pin.
     pins: Vec<(PathBuf, OwnedFd)>,
-    root: PathBuf,
 }
 
 impl Shared {
-    /// Of the maps as they are pinned now.
+    /// Returns the ids of the maps as they are pinned now.
     pub fn ids(&self) -> Result<BTreeSet<u32>> {
-        SHARED.iter().map(|(name, _)| map_id(open(&self.root, name)?.as_fd(), name)).collect()
+        let id = |path: &Path| map_id(open_pin(path)?.as_fd(), &path.display().to_string());
+        self.pins().map(|(path, _)| id(&path)).collect()
     }
 
-    /// Programs of the next process are to count on where those of this one do.
+    /// Whether every map is still pinned, so that the next process continues with the same counters and rates.
     pub fn is_pinned(&self) -> bool {
-        self.pins.iter().all(|(path, map)| pin::is_of(path, map.as_fd(), Kind::Map))
+        self.pins().all(|(path, map)| pin::is_of(&path, map, Kind::Map))
     }
 
-    /// Pins again what somebody removed.
+    /// Restores the pins that were removed or replaced.
     pub fn ensure_pinned(&self) -> Result<()> {
-        self.pins.iter().try_for_each(|(path, map)| pin::ensure(path, map.as_fd(), Kind::Map))
+        self.pins().try_for_each(|(path, map)| pin::ensure(&path, map, Kind::Map))
+    }
+
+    pub fn pins(&self) -> impl Iterator<Item = (PathBuf, BorrowedFd<'_>)> {
+        self.pins.iter().map(|(path, map)| (path.clone(), map.as_fd())).chain(self.counters.pins())
     }
 
     pub fn set_places(&self) -> Places<'_> {
@@ -55,7 +60,7 @@ impl Shared {
         let open = |map| open(root, map);
         let pinned = |(map, pin): (&str, &str)| Ok((root.join(pin), self::open(root, map)?));
         Ok(Shared {
-            counters: open("COUNTERS")?,
+            counters: CounterArrays::open(root)?,
             stats: open("STATS")?,
             node_addresses: open("NODE_ADDRS")?,
             peers: Peers { set: open("PEERS")?, ports: open("PEER_PORTS")? },
@@ -63,14 +68,16 @@ impl Shared {
             drops: Drops::open(root)?,
             sets: open("SETS")?,
             pins: SHARED.into_iter().map(pinned).collect::<Result<_>>()?,
-            root: root.to_owned(),
         })
     }
 }
 
 fn open(root: &Path, map: &str) -> Result<OwnedFd> {
-    let path = root.join(pin_of(map));
-    bpf::get(&path, Kind::Map).context(|| format!("opening the pin {}", path.display()))
+    open_pin(&root.join(pin_of(map)))
+}
+
+fn open_pin(path: &Path) -> Result<OwnedFd> {
+    bpf::get(path, Kind::Map).context(|| format!("opening the pin {}", path.display()))
 }
 
 pub fn map_id(map: BorrowedFd<'_>, name: &str) -> Result<u32> {
@@ -80,7 +87,7 @@ pub fn map_id(map: BorrowedFd<'_>, name: &str) -> Result<u32> {
 
 /// Loads a program; a shared map of another shape, which only another version can have made, is made anew.
 pub fn load_replacing_pins(plan: &NodePlan, spec: &LoadSpec) -> Result<Loaded> {
-    for _ in SHARED {
+    for _ in 0..SHARED.len() + COUNTER_CAPACITIES.len() {
         match load(plan, spec) {
             Err(LoadError::Pin { path, field, found, expected }) => {
                 tracing::warn!(pin = %path.display(), field, found, expected, "making a shared map of another version anew");

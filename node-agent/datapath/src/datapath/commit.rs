@@ -11,7 +11,6 @@ use sluice_plan::Hook;
 
 use super::member::{Member, Terms};
 use super::{Current, Datapath, Staged, running_xdp};
-use crate::counters;
 use crate::error::{Context, Error, Result};
 use crate::link::Link;
 use crate::marks::{filter_marks, marks};
@@ -168,7 +167,7 @@ impl Datapath {
         }
 
         self.shared.drops.gather(&self.state.slots)?;
-        counters::zero(self.shared.counters.as_fd(), &self.state.slots.retain(owners, &slots))?;
+        self.shared.counters.zero(&self.state.slots.retain(owners, &slots))?;
         self.state.regions.retain(limiting, &regions);
         let sets = self.sets.keys().map(|name| sets::key(name)).collect();
         self.state.set_places.retain(&sets, &places);

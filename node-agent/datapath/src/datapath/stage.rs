@@ -10,7 +10,6 @@ use sluice_plan::{ControlEndpoint, Hash, NodePlan};
 
 use super::Datapath;
 use super::member::{Member, Terms};
-use crate::counters;
 use crate::error::{Error, Result};
 use crate::limits;
 use crate::link::Link;
@@ -75,7 +74,7 @@ impl Datapath {
         let mut slots = self.state.slots.clone();
         let given = slots.allocate(&owners, MAX_SLOTS);
         let given = given.map_err(|wanted| Error::CounterSlotsExhausted { wanted })?;
-        counters::zero(self.shared.counters.as_fd(), &given)?;
+        self.shared.counters.zero(&given)?;
         let limiting = names.limiting();
         let mut regions = self.state.regions.clone();
         let given = regions.allocate(&limiting, LIMIT_REGIONS);
@@ -151,7 +150,10 @@ impl Datapath {
     fn load(&mut self, staged: &Staged, spec: LoadSpec, interface: &str) -> Result<Member> {
         let Staged { plan, hash, sets, .. } = staged;
         let loading = tracing::info_span!("load", interface).entered();
-        let loaded = load_replacing_pins(plan, &spec)?;
+        let loaded = load_replacing_pins(plan, &spec);
+        // The loader may have pinned a larger counter array, even if the kernel then rejected the program.
+        self.shared.counters.open_new()?;
+        let loaded = loaded?;
         self.program_bounds.check(&loaded.facts()?, interface)?;
         let dir = self.root.join("programs").join(self.next_dir.to_string());
         self.next_dir += 1;

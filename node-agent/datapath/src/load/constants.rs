@@ -10,7 +10,7 @@ use sluice_plan::{FilterTables, Hook, NodePlan};
 use super::addressed::{Addressed, addressed};
 use super::failsafe;
 use super::tables::{ENTRY, LIMITS, SETS, TARGETS, array};
-use super::{LoadError, LoadSpec};
+use super::{COUNTER_CAPACITIES, LoadError, LoadSpec};
 
 /// Features that this node adds to the plan's.
 pub const NODE_FEATURES: u64 = features::FAILSAFE | features::BALANCER | features::DECAP | features::EGRESS;
@@ -149,11 +149,12 @@ fn element<T: Pod>(bytes: &[u8], index: usize) -> Option<T> {
     bytes.chunks_exact(size_of::<T>()).nth(index).map(bytemuck::pod_read_unaligned)
 }
 
-/// Private counters are only as many as there are slots in use.
+/// Capacity of the program's counter array: exact for a private array, else the smallest shared size that fits.
 fn slots(spec: &LoadSpec) -> u32 {
     let slots = [&spec.entry_slots, &spec.vip_slots, &spec.target_slots];
     let used = slots.into_iter().flatten().max().map_or(1, |last| last + 1);
-    if spec.pins.is_some() { MAX_SLOTS } else { used.min(MAX_SLOTS) }
+    let shared = COUNTER_CAPACITIES.into_iter().find(|capacity| *capacity >= used);
+    if spec.pins.is_some() { shared.unwrap_or(MAX_SLOTS) } else { used.min(MAX_SLOTS) }
 }
 
 fn words(plan: &NodePlan, count: &Counts) -> Result<u32, LoadError> {

@@ -9,8 +9,9 @@ use aya::maps::{MapData, MapError};
 use aya_obj::{EbpfSectionKind, Object};
 use sluice_abi::{Config, LIMIT_BUCKETS, VERDICTS};
 
+use super::pins::COUNTERS;
 use super::tables::{SETS, Table};
-use super::{LoadError, SHARED, pin_of};
+use super::{LoadError, SHARED, counters_pin, pin_of};
 use crate::{bpf, sets};
 
 /// A page: tests take no samples.
@@ -33,15 +34,18 @@ pub fn create(
                 definition.set_value_size(size);
             }
         }
-        let is_shared = SHARED.iter().any(|(shared, _)| shared == name);
-        let pin = pins.filter(|_| is_shared).map(|pins| pins.join(pin_of(name)));
+        let pin = if name == COUNTERS {
+            // A private array has a second half, in which test runs count.
+            let halves = if pins.is_some() { 1 } else { 2 };
+            definition.set_max_entries(halves * config.slots * VERDICTS);
+            pins.map(|pins| pins.join(counters_pin(config.slots)))
+        } else {
+            let is_shared = SHARED.iter().any(|(shared, _)| shared == name);
+            pins.filter(|_| is_shared).map(|pins| pins.join(pin_of(name)))
+        };
         let map = match pin {
             Some(pin) => open_or_pin(name, definition, &pin, btf)?,
             None => {
-                if name == "COUNTERS" {
-                    // A test needs few of the node's slots, and each costs an allocation on every CPU.
-                    definition.set_max_entries(2 * config.slots * VERDICTS);
-                }
                 if name == "SAMPLE_TOKENS" {
                     definition.set_max_entries(config.slots);
                 }

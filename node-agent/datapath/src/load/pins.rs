@@ -5,15 +5,24 @@ use std::path::Path;
 use aya::maps::{MapInfo, MapType};
 use sluice_abi::{
     Bucket, ControlPeer, Counter, FAILSAFE_BUCKETS, FullAt, LIMIT_BUCKETS, LIMIT_REGIONS, MAX_NODE_SET,
-    MAX_SLOTS, NodeAddress, SAMPLE_RING, STAGED_OFFSET, STATS, Sampling,
+    MAX_SLOTS, NodeAddress, SAMPLE_RING, STATS, Sampling, VERDICTS,
 };
 
 use super::LoadError;
 use crate::sets::ELEMENTS;
 
-/// Maps that outlive a program, and the names of their pins.
-pub const SHARED: [(&str, &str); 11] = [
-    ("COUNTERS", "counters"),
+pub const COUNTERS: &str = "COUNTERS";
+
+/// Sizes of the node's counter arrays, in slots. A program counts in the smallest that holds its slots.
+pub const COUNTER_CAPACITIES: [u32; 4] = [256, 1024, 4096, MAX_SLOTS];
+
+/// Name of the pin of a counter array. The largest has the name of the only array of release 0.2.0, whose layout it shares.
+pub fn counters_pin(capacity: u32) -> String {
+    if capacity == MAX_SLOTS { "counters".into() } else { format!("counters_{capacity}") }
+}
+
+/// The other maps that outlive a program, and the names of their pins.
+pub const SHARED: [(&str, &str); 10] = [
     ("STATS", "stats"),
     ("NODE_ADDRS", "node_addrs"),
     ("PEERS", "peers"),
@@ -41,12 +50,14 @@ struct Shape {
     flags: u32,
 }
 
+fn array(kind: MapType, value: usize, entries: u32) -> Shape {
+    Shape { kind, key: 4, value, entries, flags: 0 }
+}
+
 fn shape(name: &str) -> Shape {
     use MapType::{Array, Hash, PerCpuArray, RingBuf};
-    let array = |kind, value, entries| Shape { kind, key: 4, value, entries, flags: 0 };
     let set = |key| Shape { kind: Hash, key, value: 1, entries: MAX_NODE_SET, flags: BPF_F_NO_PREALLOC };
     match name {
-        "COUNTERS" => array(PerCpuArray, size_of::<Counter>(), STAGED_OFFSET),
         "STATS" => array(PerCpuArray, size_of::<u64>(), 2 * STATS),
         "PEER_PORTS" => array(Array, size_of::<u64>(), 1),
         "BUCKETS" => array(Array, size_of::<Bucket>(), 2 * FAILSAFE_BUCKETS),
@@ -61,13 +72,13 @@ fn shape(name: &str) -> Shape {
 }
 
 pub fn check(directory: &Path) -> Result<(), LoadError> {
-    for (name, pin) in SHARED {
-        let path = directory.join(pin);
-        if path.exists() {
-            check_one(&path, &shape(name))?;
-        }
-    }
-    Ok(())
+    let shared = SHARED.map(|(name, pin)| (directory.join(pin), shape(name)));
+    let counters = COUNTER_CAPACITIES.map(|capacity| {
+        let shape = array(MapType::PerCpuArray, size_of::<Counter>(), capacity * VERDICTS);
+        (directory.join(counters_pin(capacity)), shape)
+    });
+    let mut pinned = shared.into_iter().chain(counters).filter(|(path, _)| path.exists());
+    pinned.try_for_each(|(path, shape)| check_one(&path, &shape))
 }
 
 fn check_one(path: &Path, want: &Shape) -> Result<(), LoadError> {

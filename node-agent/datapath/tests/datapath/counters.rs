@@ -1,6 +1,7 @@
 //! Who owns a counter, and for how long.
 
-use sluice_abi::Stat;
+use aya::maps::{MapInfo, MapType};
+use sluice_abi::{MAX_SLOTS, Stat, VERDICTS};
 use sluice_datapath::{Counts, Datapath, SlotKey};
 
 use crate::plans::{compile, drop_port, drop_ports, filter};
@@ -45,5 +46,71 @@ fn self_tests_touch_no_live_counter() {
         assert_eq!(datapath.stats().unwrap().get(Stat::Packets), 0);
         assert!(passes("eth0", &udp(1, b"x")));
         assert_eq!(datapath.stats().unwrap().get(Stat::Packets), 2, "the packet and the marker");
+    });
+}
+
+/// Sums the values of the pinned per-CPU arrays: the kernel allocates this much on every possible CPU.
+fn bytes_per_cpu(world: &world::World) -> u64 {
+    let pins = std::fs::read_dir(world.root()).unwrap().map(|entry| entry.unwrap().path());
+    let maps = pins.filter(|pin| pin.is_file()).map(|pin| MapInfo::from_pin(pin).unwrap());
+    let per_cpu = maps.filter(|map| map.map_type().unwrap() == MapType::PerCpuArray);
+    per_cpu.map(|map| u64::from(map.max_entries()) * u64::from(map.value_size())).sum()
+}
+
+#[test]
+fn counters_start_small_and_grow_without_losing_counts() {
+    world::run(|world| {
+        let eth = [world.veth("eth0")];
+        let mut datapath = world.open();
+        assert!(bytes_per_cpu(world) < 32 << 10, "{} bytes per CPU with no policy", bytes_per_cpu(world));
+        for (dropped, rules) in (1..).zip([1, 300, 1500, 5000, 1]) {
+            let ports: Vec<u16> = (7..).take(rules).collect();
+            datapath.apply(&drop_ports(&["eth0"], &ports), &eth).unwrap();
+            assert!(!passes("eth0", &udp(7, b"x")));
+            assert_eq!(counts(&datapath, "edge", "port-7").unwrap().drop.packets, dropped, "{rules} rules");
+        }
+        let state = datapath.state().clone();
+        drop(datapath);
+        let mut datapath = world.open_with(state);
+        datapath.adopt(&drop_ports(&["eth0"], &[7]), &eth).unwrap();
+        assert_eq!(counts(&datapath, "edge", "port-7").unwrap().drop.packets, 5, "after a restart");
+
+        datapath.apply(&drop_ports(&["eth0"], &[]), &eth).unwrap();
+        datapath.apply(&drop_ports(&["eth0"], &[9]), &eth).unwrap();
+        assert_eq!(
+            counts(&datapath, "edge", "port-9"),
+            Some(Counts::default()),
+            "the slot is reset in every array"
+        );
+        datapath.detach_all().unwrap();
+        assert!(!world.root().exists());
+    });
+}
+
+/// Release 0.2.0 pins one array of `MAX_SLOTS` slots as `counters`.
+#[test]
+fn counts_pinned_by_release_0_2_0_are_kept() {
+    world::run(|world| {
+        let eth = [world.veth("eth0")];
+        let mut datapath = world.open();
+        datapath.apply(&drop_ports(&["eth0"], &[7]), &eth).unwrap();
+        let state = datapath.state().clone();
+        drop(datapath);
+        let slot = state.slots.get(&SlotKey { policy: "uid-of-edge".into(), name: "port-7".into() }).unwrap();
+        let pin = world.root().join("counters").display().to_string();
+        let bpftool = |line: String| world::command("bpftool", &line.split(' ').collect::<Vec<_>>());
+        let entries = MAX_SLOTS * VERDICTS;
+        bpftool(format!("map create {pin} type percpu_array key 4 value 16 entries {entries} name COUNTERS"));
+        let [low, high, ..] = (MAX_SLOTS + slot).to_le_bytes();
+        // One dropped packet of 60 bytes on each CPU.
+        bpftool(format!(
+            "map update pinned {pin} key {low} {high} 0 0 value 1 0 0 0 0 0 0 0 60 0 0 0 0 0 0 0"
+        ));
+
+        let mut datapath = world.open_with(state);
+        datapath.adopt(&drop_ports(&["eth0"], &[7]), &eth).unwrap();
+        assert!(!passes("eth0", &udp(7, b"x")));
+        let cpus = aya::util::nr_cpus().unwrap() as u64;
+        assert_eq!(counts(&datapath, "edge", "port-7").unwrap().drop.packets, cpus + 1);
     });
 }
