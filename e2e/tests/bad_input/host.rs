@@ -17,7 +17,6 @@ fn an_agent_names_what_its_machine_lacks() {
             &["setpriv", "--bounding-set=-all", "--inh-caps=-all"][..],
             "the process lacks CAP_BPF, CAP_NET_ADMIN, CAP_PERFMON: ",
         ),
-        (&["setarch", "--uname-2.6"], "is too old: Sluice needs 6.1 or later"),
         (
             &["unshare", "--mount", "sh", "-c", no_bpffs, "sh"],
             "run `mount -t bpf bpf /sys/fs/bpf`; in a pod, ",
@@ -27,6 +26,20 @@ fn an_agent_names_what_its_machine_lacks() {
         assert!(said.contains(wanted), "{wanted:?} is not in: {said}");
         assert_documented(&said);
     }
+}
+
+/// RHEL 9 reports Linux 5.14 and has every feature that the agent needs.
+#[test]
+fn an_old_version_number_does_not_stop_an_agent() {
+    let (mut fleet, directory) = fleet("slbu", 1);
+    fleet.start_operator().unwrap();
+    let filter = "{apiVersion: sluice.dev/v1alpha1, kind: XdpFilter, metadata: {name: edge}, \
+                  spec: {interfaces: {names: [eth0]}, rules: [{name: ping, action: Drop, match: {icmp: [{type: 8}]}}]}}";
+    fleet.write_policy("edge.yaml", filter).unwrap();
+    let command = fleet.agent_command(0, &["setarch", "--uname-2.6"]).unwrap();
+    fleet.edges[0].agent =
+        Some(sluice_e2e::process::Process::start("edge-1", directory.path(), command).unwrap());
+    fleet.wait_ready("edge", 1, "", PATIENCE).unwrap();
 }
 
 #[test]

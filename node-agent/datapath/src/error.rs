@@ -50,8 +50,11 @@ pub enum Error {
          /sys/fs/bpf, and start it anew once that is mounted", path.display()
     )]
     BpffsMissing { path: PathBuf },
-    #[error("Linux {found} is too old: Sluice needs 6.1 or later")]
-    KernelTooOld { found: String },
+    #[error(
+        "Linux {found} is too old: Sluice needs 6.1 or later, or a kernel with the BPF features backported; this one lacks {}",
+        missing.join(", ")
+    )]
+    KernelTooOld { found: String, missing: Vec<&'static str> },
     #[error(
         "the process lacks {}: run it as root, or give it CAP_BPF, CAP_NET_ADMIN and CAP_PERFMON \
          (securityContext.capabilities.add: [BPF, NET_ADMIN, PERFMON])", missing.join(", ")

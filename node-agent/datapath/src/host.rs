@@ -3,40 +3,46 @@
 use std::fs;
 use std::path::Path;
 
+use aya::programs::ProgramType;
+use aya::sys::{BpfHelper, is_helper_supported};
 use nix::sys::statfs::{BPF_FS_MAGIC, statfs};
 use nix::sys::utsname::uname;
 
 use crate::bpf;
 use crate::error::{Context, Error, Result};
 
-/// First release whose XDP links, helpers and batched maps Sluice relies on.
-const MINIMUM_KERNEL: (u32, u32) = (6, 1);
+/// The newest helpers that the XDP program calls. Linux gained them together with multi-buffer XDP, after the links, batched map
+/// operations and atomic instructions that Sluice also needs.
+const REQUIRED_HELPERS: [(BpfHelper, &str); 4] = [
+    (BpfHelper::BPF_FUNC_loop, "bpf_loop"),
+    (BpfHelper::BPF_FUNC_xdp_get_buff_len, "bpf_xdp_get_buff_len"),
+    (BpfHelper::BPF_FUNC_xdp_load_bytes, "bpf_xdp_load_bytes"),
+    (BpfHelper::BPF_FUNC_xdp_store_bytes, "bpf_xdp_store_bytes"),
+];
 
 const CAP_NET_ADMIN: u32 = 12;
 const CAP_SYS_ADMIN: u32 = 21;
 const CAP_PERFMON: u32 = 38;
 const CAP_BPF: u32 = 39;
 
-/// The first of the three that does not hold, as an error that says how to mend it.
+/// Checks capabilities, kernel features and the bpf file system. The error for the first failure says how to fix it.
 pub fn check(bpffs: &Path) -> Result<()> {
-    check_kernel()?;
+    // Probing the kernel needs the capabilities.
     check_privileges()?;
+    // A probe that fails proves nothing. Loading the program then reports the cause.
+    check_kernel(|helper| is_helper_supported(ProgramType::Xdp, helper).unwrap_or(true))?;
     check_bpffs(bpffs)
 }
 
-fn check_kernel() -> Result<()> {
-    let names = uname().map_err(std::io::Error::from).context(|| "uname".into())?;
-    let release = names.release().to_string_lossy();
-    if kernel_version(&release).is_some_and(|version| version < MINIMUM_KERNEL) {
-        return Err(Error::KernelTooOld { found: release.into_owned() });
+/// Ignores the version number: distributions such as RHEL 9 backport BPF features to an old one.
+fn check_kernel(has_helper: impl Fn(BpfHelper) -> bool) -> Result<()> {
+    let missing = REQUIRED_HELPERS.into_iter().filter(|(helper, _)| !has_helper(*helper));
+    let missing: Vec<_> = missing.map(|(_, name)| name).collect();
+    if missing.is_empty() {
+        return Ok(());
     }
-    Ok(())
-}
-
-/// `None` for a release that is no `major.minor…`: such a kernel is tried.
-fn kernel_version(release: &str) -> Option<(u32, u32)> {
-    let mut parts = release.split(|c: char| !c.is_ascii_digit());
-    Some((parts.next()?.parse().ok()?, parts.next()?.parse().ok()?))
+    let names = uname().map_err(std::io::Error::from).context(|| "uname".into())?;
+    Err(Error::KernelTooOld { found: names.release().to_string_lossy().into_owned(), missing })
 }
 
 fn check_privileges() -> Result<()> {
@@ -88,11 +94,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn versions_are_compared_as_numbers() {
-        assert_eq!(kernel_version("6.18.44-fc"), Some((6, 18)));
-        assert!(kernel_version("6.18.44-fc").expect("a version") > MINIMUM_KERNEL);
-        assert!(kernel_version("5.15.0-101-generic").expect("a version") < MINIMUM_KERNEL);
-        assert_eq!(kernel_version("next"), None);
+    fn a_kernel_is_rejected_for_the_helpers_that_it_lacks() {
+        check_kernel(|_| true).expect("every helper is there");
+        let error = check_kernel(|helper| helper == BpfHelper::BPF_FUNC_loop).expect_err("Linux 5.17");
+        assert_eq!(error.reason(), "KernelTooOld");
+        let text = error.to_string();
+        assert!(text.contains("is too old: Sluice needs 6.1 or later"), "{text}");
+        assert!(text.contains("bpf_xdp_load_bytes") && !text.contains("bpf_loop"), "{text}");
     }
 
     #[test]
