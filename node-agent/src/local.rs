@@ -4,15 +4,15 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use sluice_abi::MAX_NODE_SET;
-use sluice_datapath::{LocalInterface, PolicyOutcome, Refusal, selects};
-use sluice_netdev::{Facts, Needs, Nic, NodeAddr, check};
-use sluice_plan::{AttachMode, NodePlan};
+use sluice_datapath::{LocalInterface, PolicyOutcome, Refusal, reason, selects};
+use sluice_netdev::{Facts, Nic, NodeAddr, vlan_stripping_fix};
+use sluice_plan::NodePlan;
 
 use crate::facts::of_services;
 
 /// Every interface, with the reason why nothing may be attached where the card would hide packets from this plan.
 pub fn interfaces(facts: &Facts, plan: &NodePlan) -> Vec<LocalInterface> {
-    facts.nics.iter().map(|nic| interface(nic, plan)).collect()
+    facts.nics.iter().map(|nic| interface(nic, &facts.nics, plan)).collect()
 }
 
 /// The node's own addresses, as many as there is room for. A VIP on the loopback of a backend is none: failsafe must not open it.
@@ -59,7 +59,7 @@ fn vips(plan: &NodePlan) -> impl Iterator<Item = IpAddr> {
     plan.balancers.parts.iter().flat_map(|part| &part.vips).map(|vip| vip.address)
 }
 
-fn interface(nic: &Nic, plan: &NodePlan) -> LocalInterface {
+fn interface(nic: &Nic, all: &[Nic], plan: &NodePlan) -> LocalInterface {
     let balances = plan.balancers.parts.iter().any(|part| part.balances);
     let interface = LocalInterface {
         name: nic.name.clone(),
@@ -69,31 +69,22 @@ fn interface(nic: &Nic, plan: &NodePlan) -> LocalInterface {
         mtu: nic.mtu,
         // Changes with each program that comes or goes, which is of interest to nobody else.
         forwards: nic.forwards().filter(|_| balances),
+        vlan_stripping_fix: vlan_stripping_fix(nic, all),
         refusal: None,
     };
-    let refusal = refusal(nic, needs(nic, &interface, plan));
-    LocalInterface { refusal, ..interface }
+    LocalInterface { refusal: balancer_refusal(nic, &interface, plan), ..interface }
 }
 
-/// Of the policies that select the interface.
-fn needs(nic: &Nic, interface: &LocalInterface, plan: &NodePlan) -> Needs {
+/// Rejects a balancer on a trunk whose NIC strips VLAN tags: the frames that it sends back out would lose their tag.
+fn balancer_refusal(nic: &Nic, interface: &LocalInterface, plan: &NodePlan) -> Option<Refusal> {
     let balances =
         plan.balancers.parts.iter().any(|part| part.balances && selects(&part.interfaces, interface));
-    let generic = plan
-        .filters
-        .parts
-        .iter()
-        .any(|part| part.attach == AttachMode::Generic && selects(&part.interfaces, interface));
-    // A tag that the card took off is put back in front of what a program behind the driver sends out.
-    Needs { vlan_tags: balances && nic.vlan_devices, transmit: balances, multi_buffer: true, generic }
-}
-
-fn refusal(nic: &Nic, needs: Needs) -> Option<Refusal> {
-    let findings = check(nic, needs);
-    let detail = |finding: &sluice_netdev::Finding| format!("{}: run `{}`", finding.detail, finding.command);
-    findings.first().map(|first| Refusal {
-        reason: first.reason.into(),
-        detail: findings.iter().map(detail).collect::<Vec<_>>().join("; "),
+    let fix = interface.vlan_stripping_fix.as_ref()?;
+    (balances && nic.vlan_devices && nic.vlan_stripping == Some(true)).then(|| Refusal {
+        reason: reason::VLAN_TAGS_STRIPPED.into(),
+        detail: format!(
+            "VLAN tags are removed before XDP sees the frame, and a load balancer needs them: {fix}"
+        ),
     })
 }
 

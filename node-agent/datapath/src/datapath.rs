@@ -3,6 +3,7 @@
 mod adopt;
 mod commit;
 mod drift;
+mod exclusion;
 mod member;
 mod recheck;
 mod stage;
@@ -27,6 +28,7 @@ use crate::counters::{self, Counts, Stats};
 use crate::drops::Dropped;
 use crate::error::{Context, Result};
 use crate::exceptions::Exceptions;
+use crate::excluded::ExcludedFilters;
 use crate::host;
 use crate::link::Link;
 use crate::local::Local;
@@ -41,6 +43,7 @@ use crate::shared::Shared;
 use crate::slots::SlotKey;
 use crate::state::State;
 use crate::unmarked::{Running, Unmarked};
+use exclusion::RejectedFilters;
 use member::Member;
 use recheck::Turns;
 use swap::RefusedMode;
@@ -52,8 +55,9 @@ use swap::RefusedMode;
 /// [`Datapath::apply`] for each new plan; address sets that are new to it go before, by [`Datapath::offer_sets`]. After each, the caller persists [`Datapath::state`].
 ///
 /// # Guarantees
-/// An error leaves the former plan in force on every interface. A plan is in force on an interface as a whole or not
-/// at all; no packet meets a gap when it is replaced. Another's XDP program is never displaced.
+/// An error leaves the previous plan active on every interface. One link update replaces an interface's program, so no packet
+/// goes unfiltered. A new filter that cannot run on an interface is left out there, and its outcome says why. Another tool's XDP
+/// program is never displaced.
 ///
 /// # Assumptions
 /// Called from a thread in the network namespace of the interfaces. One process per bpffs directory.
@@ -66,6 +70,7 @@ pub struct Datapath {
     shared: Shared,
     links: BTreeMap<Place, Link>,
     refused_modes: BTreeMap<Place, RefusedMode>,
+    excluded: ExcludedFilters,
     marks: Marks,
     unmarked: Unmarked,
     /// Address sets of the plan in force.
@@ -94,6 +99,7 @@ pub struct Datapath {
 struct Current {
     plan: NodePlan,
     hash: Hash,
+    rejected: RejectedFilters,
 }
 
 impl Datapath {
@@ -117,6 +123,7 @@ impl Datapath {
             )
             .ok();
         Ok(Datapath {
+            excluded: ExcludedFilters::open(root.join("excluded")),
             root,
             found: state.clone(),
             state,
@@ -247,7 +254,7 @@ impl Datapath {
             link.detach()?;
         }
         self.marks.retain(&BTreeSet::new())?;
-        for dir in ["links", "programs", "marks"] {
+        for dir in ["links", "programs", "marks", "excluded"] {
             program::remove_dir(&self.root.join(dir))?;
         }
         for (path, _) in self.shared.pins() {

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use sluice_plan::Hook;
 
 use crate::bpf::LinkMode;
+use crate::driver_error::{Cause, DriverError};
 use crate::load::LoadError;
 use crate::query::Attached;
 
@@ -16,6 +17,10 @@ pub mod reason {
     pub const NO_ETHERNET: &str = "NoEthernet";
     pub const FOREIGN_PROGRAM: &str = "ForeignProgram";
     pub const ATTACH_REFUSED: &str = "AttachRefused";
+    pub const MTU_TOO_LARGE: &str = "MtuTooLarge";
+    pub const LRO_ON: &str = "LroOn";
+    pub const NO_TX_QUEUES: &str = "NoTxQueues";
+    pub const VLAN_TAGS_STRIPPED: &str = "VlanTagsStripped";
     pub const ATTACH_MODE_CONFLICT: &str = "AttachModeConflict";
     pub const VERIFIER_REFUSED: &str = "VerifierRefused";
     pub const PROGRAM_TOO_LARGE: &str = "ProgramTooLarge";
@@ -88,8 +93,8 @@ pub enum Error {
          its agent if it still runs, then {}", unpin(pins.as_deref())
     )]
     OtherSluice { interface: String, found: Attached, pins: Option<PathBuf> },
-    #[error("interface {interface} takes no XDP program in mode {mode:?}: {source}{}", hint(source))]
-    AttachRefused { interface: String, mode: LinkMode, source: io::Error },
+    #[error("interface {interface} takes no XDP program in mode {mode:?}: {}", driver.describe(interface))]
+    AttachRefused { interface: String, mode: LinkMode, driver: DriverError },
     #[error(
         "interface {interface} takes no XDP program while an interface above it (a VLAN device, a bridge, a bond) runs one: \
          take the policies off that one until this one has its program, or select one of the two"
@@ -104,9 +109,12 @@ pub enum Error {
     VerifierRefused { detail: String },
     #[error(
         "the program for interface {interface} takes {found} {what}, and an agent takes {limit}: select the interface with \
-         fewer filters, or use fewer kinds of fields in their rules; the former plan stays in force"
+         fewer filters, or use fewer kinds of fields in their rules"
     )]
     ProgramTooLarge { interface: String, what: &'static str, found: u32, limit: u32 },
+    /// A new version of a filter that is active on the node cannot be loaded.
+    #[error("{}; the node keeps its previous plan", problem.detail)]
+    FilterRejected { problem: Problem },
     #[error("self-test on interface {interface}: {detail}; the former plan stays in force")]
     SelfTestFailed { interface: String, detail: String },
     #[error("the kernel does not hold the plan on {interface}: {}", mismatch.to_string())]
@@ -164,10 +172,17 @@ impl Error {
             Error::ForeignProgram { .. } | Error::Dispatcher { .. } | Error::OtherSluice { .. } => {
                 reason::FOREIGN_PROGRAM
             }
-            Error::AttachRefused { .. } | Error::BelowProgram { .. } => reason::ATTACH_REFUSED,
+            Error::AttachRefused { driver, .. } => match driver.cause() {
+                Cause::Mtu => reason::MTU_TOO_LARGE,
+                Cause::Lro => reason::LRO_ON,
+                Cause::Queues => reason::NO_TX_QUEUES,
+                Cause::NoNativeXdp | Cause::Other => reason::ATTACH_REFUSED,
+            },
+            Error::BelowProgram { .. } => reason::ATTACH_REFUSED,
             Error::AttachModeConflict { .. } => reason::ATTACH_MODE_CONFLICT,
             Error::VerifierRefused { .. } => reason::VERIFIER_REFUSED,
             Error::ProgramTooLarge { .. } => reason::PROGRAM_TOO_LARGE,
+            Error::FilterRejected { problem } => &problem.reason,
             Error::SelfTestFailed { .. } => reason::SELF_TEST_FAILED,
             Error::ReadBackMismatch { .. } => reason::READ_BACK_MISMATCH,
             Error::EgressClosed { .. } => reason::EGRESS_CLOSED,
@@ -180,6 +195,19 @@ impl Error {
             Error::InvalidPlan { .. } => reason::INVALID_PLAN,
             Error::Kernel { .. } => reason::KERNEL_ERROR,
         }
+    }
+}
+
+/// A condition's reason and its message.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Problem {
+    pub reason: String,
+    pub detail: String,
+}
+
+impl From<&Error> for Problem {
+    fn from(error: &Error) -> Problem {
+        Problem { reason: error.reason().to_owned(), detail: error.to_string() }
     }
 }
 
@@ -225,18 +253,6 @@ fn unpin(pins: Option<&Path>) -> String {
     }
 }
 
-/// bpf(2) gives a number without words; these are what drivers mean by them.
-fn hint(error: &io::Error) -> &'static str {
-    match error.raw_os_error() {
-        Some(libc::EOPNOTSUPP) => " (the driver has no native XDP; use attach.mode Auto or Generic)",
-        Some(libc::ERANGE) => " (the MTU is too large for XDP on this driver; lower it)",
-        Some(libc::EINVAL) => {
-            " (the driver refuses it in its present set-up: look at MTU, LRO and queue count)"
-        }
-        _ => "",
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::reason;
@@ -249,6 +265,10 @@ mod tests {
             reason::NO_ETHERNET,
             reason::FOREIGN_PROGRAM,
             reason::ATTACH_REFUSED,
+            reason::MTU_TOO_LARGE,
+            reason::LRO_ON,
+            reason::NO_TX_QUEUES,
+            reason::VLAN_TAGS_STRIPPED,
             reason::ATTACH_MODE_CONFLICT,
             reason::PROGRAM_TOO_LARGE,
             reason::BPFFS_MISSING,

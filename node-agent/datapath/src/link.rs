@@ -9,6 +9,7 @@ use sluice_plan::{AttachMode, Hook};
 
 use crate::bpf::{self, Kind, LinkMode};
 use crate::chain;
+use crate::driver_error::DriverError;
 use crate::error::{Context, Error, Result};
 use crate::pin;
 use crate::query::{self, Place as XdpPlace};
@@ -207,18 +208,24 @@ fn create(
     let first = if mode == AttachMode::Generic { LinkMode::Generic } else { LinkMode::Native };
     let refused = match bpf::link_create(program, ifindex, first) {
         Ok(fd) => return Ok((fd, first, None)),
-        Err(error) => explain(error, interface, ifindex, first),
+        Err(error) => explain(error, program, interface, ifindex, first),
     };
     if mode != AttachMode::Auto || !matches!(refused, Error::AttachRefused { .. }) {
         return Err(refused);
     }
     match bpf::link_create(program, ifindex, LinkMode::Generic) {
         Ok(fd) => Ok((fd, LinkMode::Generic, Some(refused.to_string()))),
-        Err(error) => Err(explain(error, interface, ifindex, LinkMode::Generic)),
+        Err(error) => Err(explain(error, program, interface, ifindex, LinkMode::Generic)),
     }
 }
 
-fn explain(error: io::Error, interface: &str, ifindex: u32, mode: LinkMode) -> Error {
+fn explain(
+    error: io::Error,
+    program: BorrowedFd<'_>,
+    interface: &str,
+    ifindex: u32,
+    mode: LinkMode,
+) -> Error {
     let interface = interface.to_owned();
     match error.raw_os_error() {
         Some(libc::ENODEV) => Error::InterfaceMissing { interface },
@@ -226,7 +233,11 @@ fn explain(error: io::Error, interface: &str, ifindex: u32, mode: LinkMode) -> E
         _ => match query::attached(ifindex) {
             Ok(Some(found)) => Error::ForeignProgram { interface, found },
             _ if error.raw_os_error() == Some(libc::EEXIST) => Error::BelowProgram { interface },
-            _ => Error::AttachRefused { interface, mode, source: error },
+            _ => Error::AttachRefused {
+                interface,
+                mode,
+                driver: DriverError::ask(error, program, ifindex, mode),
+            },
         },
     }
 }

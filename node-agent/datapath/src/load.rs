@@ -39,7 +39,7 @@ use crate::slots::SlotTable;
 use crate::{bpf, sets};
 
 pub(crate) use addressed::{Addressed, addressed, element_size as addressed_element};
-pub(crate) use constants::{NODE_FEATURES, OPTIONAL_FEATURES, config_of};
+pub(crate) use constants::{NODE_FEATURES, OPTIONAL_FEATURES, config_of, matches_on_field};
 pub(crate) use maps::{array as new_array, new as new_map, program_array as new_program_array};
 pub use patch::Patch;
 pub use pins::SHARED;

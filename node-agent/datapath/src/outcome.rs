@@ -6,22 +6,9 @@ use std::time::Duration;
 use sluice_plan::{Hash, PolicyRef};
 
 use crate::bpf::LinkMode;
-use crate::error::{Error, reason};
+use crate::error::{Error, Problem, reason};
 use crate::load::ProgramFacts;
 use crate::readback::ReadBack;
-
-/// A condition's reason and its message.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Problem {
-    pub reason: String,
-    pub detail: String,
-}
-
-impl From<&Error> for Problem {
-    fn from(error: &Error) -> Problem {
-        Problem { reason: error.reason().to_owned(), detail: error.to_string() }
-    }
-}
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Applied {
@@ -112,6 +99,18 @@ impl PolicyOutcome {
     /// Beside what is wrong with the interfaces that it selects.
     pub(crate) fn with_problems(mut self, found: &[Error]) -> PolicyOutcome {
         self.problems.extend(found.iter().map(Problem::from));
+        self
+    }
+
+    /// Adds one problem for each interface that selects the filter and runs without it.
+    pub(crate) fn with_exclusions<'a>(
+        mut self,
+        problems: impl Iterator<Item = &'a Problem>,
+    ) -> PolicyOutcome {
+        for problem in problems {
+            self.selected += 1;
+            self.problems.push(problem.clone());
+        }
         self
     }
 

@@ -4,12 +4,11 @@ use std::fmt;
 use std::io;
 use std::os::fd::AsFd;
 
-use netlink_packet_core::{NLM_F_REQUEST, NetlinkMessage, NetlinkPayload};
 use netlink_packet_route::RouteNetlinkMessage;
 use netlink_packet_route::link::{LinkAttribute, LinkMessage, LinkXdp, XdpAttached};
-use netlink_sys::{Socket, SocketAddr, protocols::NETLINK_ROUTE};
 
 use crate::bpf;
+use crate::rtnetlink::{self, Reply};
 
 /// An XDP program on an interface.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -77,21 +76,9 @@ fn parse(nested: &[LinkXdp]) -> Option<(Place, u32)> {
 fn get_link(ifindex: u32) -> io::Result<LinkMessage> {
     let mut request = LinkMessage::default();
     request.header.index = ifindex;
-    let mut message = NetlinkMessage::from(RouteNetlinkMessage::GetLink(request));
-    message.header.flags = NLM_F_REQUEST;
-    message.finalize();
-    let mut bytes = vec![0; message.buffer_len()];
-    message.serialize(&mut bytes);
-
-    let mut socket = Socket::new(NETLINK_ROUTE)?;
-    socket.bind_auto()?;
-    socket.connect(&SocketAddr::new(0, 0))?;
-    socket.send(&bytes, 0)?;
-    let (reply, _) = socket.recv_from_full()?;
-    let reply = NetlinkMessage::<RouteNetlinkMessage>::deserialize(&reply).map_err(io::Error::other)?;
-    match reply.payload {
-        NetlinkPayload::InnerMessage(RouteNetlinkMessage::NewLink(link)) => Ok(link),
-        NetlinkPayload::Error(error) => Err(error.to_io()),
-        other => Err(io::Error::other(format!("unexpected answer to RTM_GETLINK: {other:?}"))),
+    match rtnetlink::request(RouteNetlinkMessage::GetLink(request))? {
+        Reply::Message(RouteNetlinkMessage::NewLink(link)) => Ok(link),
+        Reply::Error { source, .. } => Err(source),
+        Reply::Message(_) | Reply::Ack => Err(io::Error::other("unexpected reply to RTM_GETLINK")),
     }
 }

@@ -5,7 +5,7 @@ use std::ffi::CString;
 use sluice_abi::{BALANCER_WORDS, WORDS};
 use sluice_plan::{AttachMode, BalancerPart, Hook, Interfaces, NodePlan};
 
-use crate::error::Error;
+use crate::error::{Error, Problem};
 use crate::tables::{mask, set_bit};
 
 /// An interface of this node, as the agent knows it from netlink.
@@ -21,6 +21,8 @@ pub struct LocalInterface {
     pub mtu: u32,
     /// Takes frames that programs of other interfaces send out by it; `None` where nobody knows.
     pub forwards: Option<bool>,
+    /// Set if VLAN tags are removed before XDP sees a frame: how to stop that.
+    pub vlan_stripping_fix: Option<String>,
     /// Why nothing may be attached to it: what the card does to packets.
     pub refusal: Option<Refusal>,
 }
@@ -42,6 +44,16 @@ pub struct Selection {
     /// Positions of the filters and of the balancers in the plan.
     pub filters: Vec<usize>,
     pub balancers: Vec<usize>,
+    /// Filters that select the interface and cannot run on it. They are in neither `filters` nor `variant`.
+    pub excluded: Vec<Exclusion>,
+}
+
+/// A filter that is left out of an interface's program.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Exclusion {
+    /// Position of the filter in the plan.
+    pub filter: usize,
+    pub problem: Problem,
 }
 
 /// What tells one program of a generation from another.
@@ -67,6 +79,19 @@ impl Selection {
     /// Of the one link that it needs.
     pub fn place(&self) -> Place {
         (self.interface.ifindex, self.variant.hook)
+    }
+
+    pub fn exclude(&mut self, plan: &NodePlan, exclusion: Exclusion) {
+        self.filters.retain(|filter| *filter != exclusion.filter);
+        self.variant = self.variant.with_filters(plan, &self.filters);
+        self.excluded.push(exclusion);
+    }
+}
+
+impl Variant {
+    /// Returns the variant that runs exactly the filters at these positions of the plan.
+    pub fn with_filters(self, plan: &NodePlan, filters: &[usize]) -> Variant {
+        Variant { entries: mask(plan, |position| filters.contains(&position)), ..self }
     }
 }
 
@@ -151,7 +176,7 @@ fn selection(
 ) -> std::result::Result<Selection, Box<Conflict>> {
     let mut variant =
         Variant { hook, decap: balancers.iter().any(|position| decaps[*position]), ..Variant::default() };
-    variant.entries = mask(plan, |position| filters.contains(&position));
+    variant = variant.with_filters(plan, &filters);
     for position in balancers.iter().filter(|position| plan.balancers.parts[**position].balances) {
         set_bit(&mut variant.balancers, *position);
     }
@@ -167,7 +192,7 @@ fn selection(
         (None, Some(_)) => AttachMode::Generic,
         (None, None) => AttachMode::Auto,
     };
-    Ok(Selection { interface: interface.clone(), variant, attach, filters, balancers })
+    Ok(Selection { interface: interface.clone(), variant, attach, filters, balancers, excluded: Vec::new() })
 }
 
 fn positions(selected: impl Iterator<Item = bool>) -> Vec<usize> {

@@ -64,9 +64,6 @@ fn apply(nic: &mut Nic, attribute: &EthtoolAttr) {
         ) => {
             nic.channels = Some(nic.channels.unwrap_or(0) + count);
         }
-        EthtoolAttr::Channel(EthtoolChannelAttr::CombinedMax(max) | EthtoolChannelAttr::RxMax(max)) => {
-            nic.channels_max = Some(nic.channels_max.unwrap_or(0) + max);
-        }
         // All ones: the driver does not know.
         EthtoolAttr::LinkMode(EthtoolLinkModeAttr::Speed(speed)) if *speed != u32::MAX => {
             nic.speed_mbps = Some(*speed);

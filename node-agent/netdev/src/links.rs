@@ -38,6 +38,7 @@ fn nic(message: LinkMessage) -> Nic {
             LinkAttribute::IfName(name) => nic.name = name,
             LinkAttribute::Address(bytes) => nic.mac = bytes.try_into().ok(),
             LinkAttribute::Mtu(mtu) => nic.mtu = mtu,
+            LinkAttribute::Controller(index) => nic.controller = Some(index),
             LinkAttribute::NumRxQueues(queues) => nic.rx_queues = queues,
             LinkAttribute::NumTxQueues(queues) => nic.tx_queues = queues,
             LinkAttribute::CarrierChanges(changes) => nic.link_flaps = changes.into(),

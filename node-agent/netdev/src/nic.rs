@@ -16,9 +16,10 @@ pub struct Nic {
     pub mtu: u32,
     pub rx_queues: u32,
     pub tx_queues: u32,
-    /// Channels in use, and the most that the card has.
+    /// Channels in use.
     pub channels: Option<u32>,
-    pub channels_max: Option<u32>,
+    /// Index of the bond or bridge that the interface belongs to.
+    pub controller: Option<u32>,
     pub up: bool,
     pub loopback: bool,
     /// What it carries begins with another header than Ethernet's, or with that of IP: WireGuard, PPP, tun, tunnels of IP.

@@ -32,7 +32,7 @@ pub enum LinkMode {
 
 impl LinkMode {
     /// `XDP_FLAGS_DRV_MODE`, `XDP_FLAGS_SKB_MODE`.
-    fn flags(self) -> u32 {
+    pub(crate) fn flags(self) -> u32 {
         match self {
             LinkMode::Native => 4,
             LinkMode::Generic => 2,

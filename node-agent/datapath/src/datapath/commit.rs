@@ -11,10 +11,10 @@ use sluice_plan::Hook;
 
 use super::member::{Member, Terms};
 use super::{Current, Datapath, Staged, running_xdp};
-use crate::error::{Context, Error, Result};
+use crate::error::{Context, Error, Problem, Result};
 use crate::link::Link;
 use crate::marks::{filter_marks, marks};
-use crate::outcome::{Applied, InterfaceOutcome, PolicyOutcome, Problem};
+use crate::outcome::{Applied, InterfaceOutcome, PolicyOutcome};
 use crate::readback::{Mismatch, ReadBack};
 use crate::select::{Conflict, Place, Selection, missing};
 use crate::slots::SlotKey;
@@ -96,7 +96,8 @@ impl Datapath {
         let ns_per_packet = members.iter().filter_map(|member| member.ns_per_packet()).max();
         let keep = staged.keep();
         let marking = staged.marking(&outcomes)?;
-        self.current = Some(Current { plan: staged.plan, hash: staged.hash });
+        self.excluded.replace(&staged.plan, staged.selections.iter().map(|(selection, _)| selection))?;
+        self.current = Some(Current { plan: staged.plan, hash: staged.hash, rejected: staged.rejected });
         self.interfaces = staged.interfaces;
         self.egress = self.local.next_hops.values().map(|hop| hop.ifindex).collect();
         let terms = members.iter().filter_map(|member: &Arc<Member>| member.terms.as_ref());
@@ -247,6 +248,9 @@ fn policies(
     let filters = plan.filters.parts.iter().enumerate().map(|(position, part)| {
         let met = met(&|selection| selection.filters.contains(&position), part.hook, &part.interfaces);
         let outcome = PolicyOutcome::new(&part.policy, &missing(&part.interfaces, interfaces), &met);
+        let excluded = selections.iter().flat_map(|(selection, _)| &selection.excluded);
+        let own = excluded.filter(|exclusion| exclusion.filter == position);
+        let outcome = outcome.with_exclusions(own.map(|exclusion| &exclusion.problem));
         let without = met.iter().filter(|outcome| unmarked.is_at(outcome.ifindex));
         Ok(if filter_marks(plan, part)? { outcome.without_marks(without.copied()) } else { outcome })
     });

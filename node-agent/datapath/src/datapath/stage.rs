@@ -9,11 +9,12 @@ use sluice_abi::{LIMIT_REGIONS, MAX_SLOTS, SET_PLACES};
 use sluice_plan::{ControlEndpoint, Hash, NodePlan};
 
 use super::Datapath;
+use super::exclusion::RejectedFilters;
 use super::member::{Member, Terms};
 use crate::error::{Error, Result};
 use crate::limits;
 use crate::link::Link;
-use crate::load::LoadSpec;
+use crate::load::{LoadSpec, Loaded};
 use crate::names::Names;
 use crate::program::{NEXT_HOPS, Program};
 use crate::select::{Conflict, LocalInterface, Selection, Variant, select};
@@ -31,6 +32,7 @@ pub struct Staged {
     /// With the program that each interface gets.
     pub(super) selections: Vec<(Selection, Arc<Member>)>,
     pub(super) conflicts: Vec<Conflict>,
+    pub(super) rejected: RejectedFilters,
     pub(super) slots: SlotTable,
     /// Owners of slots under this plan.
     pub(super) owners: BTreeSet<SlotKey>,
@@ -51,6 +53,10 @@ pub(super) struct Allotted<'a> {
 }
 
 impl Staged {
+    pub(super) fn allotted(&self) -> Allotted<'_> {
+        Allotted { slots: &self.slots, regions: &self.regions, set_places: &self.set_places }
+    }
+
     /// Directories with the pins of the programs that the plan gets, tables included.
     pub fn pins(&self) -> Vec<&std::path::Path> {
         self.selections.iter().map(|(_, member)| member.program.dir()).collect()
@@ -84,12 +90,14 @@ impl Datapath {
         let (sets, set_places) = self.place_sets(plan, &names)?;
         self.widen_peers(plan)?;
 
+        let same_filters = self.current.as_ref().filter(|current| current.plan.filters == plan.filters);
         let mut staged = Staged {
             plan: plan.clone(),
             hash,
             interfaces: interfaces.to_vec(),
             selections: Vec::new(),
             conflicts: Vec::new(),
+            rejected: same_filters.map(|current| current.rejected.clone()).unwrap_or_default(),
             slots,
             owners,
             regions,
@@ -101,8 +109,9 @@ impl Datapath {
         };
         for selected in select(plan, interfaces, &self.local.decaps(plan)) {
             match selected {
-                Ok(selection) => {
-                    let member = self.member(&mut staged, &names, &selection)?;
+                Ok(mut selection) => {
+                    self.exclude_vlan_filters(plan, &mut selection);
+                    let member = self.accepted_member(&mut staged, &names, &mut selection)?;
                     staged.selections.push((selection, member));
                 }
                 Err(conflict) => staged.conflicts.push(*conflict),
@@ -123,23 +132,42 @@ impl Datapath {
         Ok((sets, places))
     }
 
-    fn member(&mut self, staged: &mut Staged, names: &Names, selection: &Selection) -> Result<Arc<Member>> {
+    pub(super) fn member(
+        &mut self,
+        staged: &mut Staged,
+        names: &Names,
+        selection: &Selection,
+    ) -> Result<Arc<Member>> {
         // A node may have hundreds of interfaces, and most of them share a program.
         let alike = staged.selections.iter().find(|(other, _)| other.variant == selection.variant);
         if let Some((_, member)) = alike {
             return Ok(member.clone());
         }
-        let Staged { slots, regions, set_places, .. } = &*staged;
-        let allotted = Allotted { slots, regions, set_places };
-        let spec = self.spec(&staged.plan, names, &allotted, &selection.variant);
+        let spec = self.spec(&staged.plan, names, &staged.allotted(), &selection.variant);
         // A displaced link is moved to the front by attaching a second copy of its program.
         let usable =
             |member: &&Arc<Member>| member.serves(staged.hash, &spec) && !self.runs_displaced(member);
         if let Some(member) = self.members.iter().find(usable) {
             return Ok(member.clone());
         }
+        let member = self.load(staged, spec, &selection.interface.name)?;
         staged.loaded += 1;
-        self.load(staged, spec, &selection.interface.name).map(Arc::new)
+        Ok(Arc::new(member))
+    }
+
+    /// Loads a program without pinning it, and checks its size.
+    pub(super) fn load_within_bounds(
+        &mut self,
+        plan: &NodePlan,
+        spec: &LoadSpec,
+        interface: &str,
+    ) -> Result<Loaded> {
+        let loaded = load_replacing_pins(plan, spec);
+        // The loader may have pinned a larger counter array, even if the kernel then rejected the program.
+        self.shared.counters.open_new()?;
+        let loaded = loaded?;
+        self.program_bounds.check(&loaded.facts()?, interface)?;
+        Ok(loaded)
     }
 
     fn runs_displaced(&self, member: &Member) -> bool {
@@ -150,11 +178,7 @@ impl Datapath {
     fn load(&mut self, staged: &Staged, spec: LoadSpec, interface: &str) -> Result<Member> {
         let Staged { plan, hash, sets, .. } = staged;
         let loading = tracing::info_span!("load", interface).entered();
-        let loaded = load_replacing_pins(plan, &spec);
-        // The loader may have pinned a larger counter array, even if the kernel then rejected the program.
-        self.shared.counters.open_new()?;
-        let loaded = loaded?;
-        self.program_bounds.check(&loaded.facts()?, interface)?;
+        let loaded = self.load_within_bounds(plan, &spec, interface)?;
         let dir = self.root.join("programs").join(self.next_dir.to_string());
         self.next_dir += 1;
         let program = Program::pin(&loaded, &dir)?;

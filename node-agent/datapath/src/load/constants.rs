@@ -15,8 +15,8 @@ use super::{COUNTER_CAPACITIES, LoadError, LoadSpec};
 /// Features that this node adds to the plan's.
 pub const NODE_FEATURES: u64 = features::FAILSAFE | features::BALANCER | features::DECAP | features::EGRESS;
 
-/// Look-ups that cost more than others: a program goes without where no entry of its interface asks for them.
-pub const OPTIONAL_FEATURES: u64 = features::SETS | features::dimension(dimension::ESTABLISHED);
+/// Look-ups that a program omits if no entry of its interface needs them.
+pub const OPTIONAL_FEATURES: u64 = features::DETAILS & !features::PAYLOADS;
 
 /// How many elements the plan's tables have.
 pub struct Counts {
@@ -113,7 +113,16 @@ fn features_of(plan: &NodePlan, spec: &LoadSpec, bits: usize, straight: &[Straig
     found
 }
 
-/// Of [`OPTIONAL_FEATURES`] those that no entry of this interface asks for.
+/// Whether an entry of `mask` matches on this header field, a dimension from `FIRST_DETAIL` up to `PAYLOADS`.
+pub fn matches_on_field(tables: &FilterTables, mask: &[u64; WORDS], field: usize) -> bool {
+    // The row for packets without the field holds exactly the entries that ignore the field.
+    let absent = element::<Dimension>(&tables.dimensions, field).unwrap_or_default().special;
+    let ignoring: Row = element(&tables.rows, absent as usize).unwrap_or([0; WORDS]);
+    let is_used = tables.features & features::dimension(field) != 0;
+    is_used && ignoring.iter().zip(mask).any(|(ignoring, mask)| mask & !ignoring != 0)
+}
+
+/// Returns the [`OPTIONAL_FEATURES`] that no entry of this interface needs.
 fn unasked(tables: &FilterTables, mask: &[u64; WORDS], straight: &[Straight]) -> u64 {
     let is_here = |row: &Row| row.iter().zip(mask).any(|(row, mask)| row & mask != 0);
     let row = |place: u32| -> Row {
@@ -142,7 +151,9 @@ fn unasked(tables: &FilterTables, mask: &[u64; WORDS], straight: &[Straight]) ->
     ];
     let by_constants = |test: u16| straight.iter().any(|entry| entry.tests & test != 0);
     let unasked = by_rows.into_iter().filter(|(_, test, asked)| !asked && !by_constants(*test));
-    unasked.map(|(index, ..)| features::dimension(index)).sum()
+    let fields = (dimension::FIRST_DETAIL..dimension::PAYLOADS)
+        .filter(|field| !matches_on_field(tables, mask, *field));
+    unasked.map(|(index, ..)| index).chain(fields).map(features::dimension).sum()
 }
 
 fn element<T: Pod>(bytes: &[u8], index: usize) -> Option<T> {

@@ -83,6 +83,35 @@ fn auto_falls_back_to_generic_and_says_why_and_native_refuses() {
     });
 }
 
+/// A veth rejects XDP when its peer has more transmit queues than it has receive queues.
+#[test]
+fn a_rejected_attach_reports_the_drivers_own_reason() {
+    world::run(|world| {
+        ip(&[
+            "link",
+            "add",
+            "eth0",
+            "numrxqueues",
+            "1",
+            "type",
+            "veth",
+            "peer",
+            "name",
+            "xeth0",
+            "numtxqueues",
+            "4",
+        ]);
+        world::command("ethtool", &["-L", "xeth0", "tx", "4"]);
+        let eth = [world.interface("eth0")];
+        let plan = with_attach(drop_ports(&["eth0"], &[7]), AttachMode::Native);
+        let applied = world.open().apply(&plan, &eth).unwrap();
+        let problem = &applied.policies[0].problems[0];
+        assert_eq!(problem.reason, "NoTxQueues");
+        assert!(problem.detail.contains("rx queues not less than peer tx queues"), "{}", problem.detail);
+        assert_eq!(attached(eth[0].ifindex).unwrap(), None);
+    });
+}
+
 /// To ask a bridge for native XDP takes the program off for a moment. Its link would be another then, with another pin.
 #[test]
 fn a_mode_that_was_refused_is_not_asked_for_again_and_again() {

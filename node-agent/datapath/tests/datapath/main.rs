@@ -10,6 +10,7 @@ mod chain;
 mod counters;
 mod drops;
 mod established;
+mod exclusion;
 mod foreign;
 mod gso;
 mod jumbo;

@@ -1,0 +1,145 @@
+//! The driver's own reason for rejecting an XDP program.
+
+use std::io;
+use std::os::fd::{AsRawFd, BorrowedFd};
+
+use netlink_packet_route::RouteNetlinkMessage;
+use netlink_packet_route::link::{LinkAttribute, LinkMessage, LinkXdp};
+
+use crate::bpf::LinkMode;
+use crate::rtnetlink::{self, Reply};
+
+/// `XDP_FLAGS_UPDATE_IF_NOEXIST`: the request cannot displace another program.
+const IF_NONE_ATTACHED: u32 = 1;
+/// `XDP_FLAGS_REPLACE`: the request applies only to the expected program.
+const IF_EXPECTED: u32 = 16;
+
+/// An attach that failed.
+#[derive(Debug)]
+pub struct DriverError {
+    source: io::Error,
+    /// The netlink extended ack, if the driver sets one.
+    text: Option<String>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Cause {
+    NoNativeXdp,
+    Mtu,
+    Lro,
+    Queues,
+    Other,
+}
+
+impl DriverError {
+    /// Adds the driver's text to the error of a failed `BPF_LINK_CREATE`. bpf(2) returns only a number, so this repeats the
+    /// attach over netlink.
+    pub(crate) fn ask(
+        source: io::Error,
+        program: BorrowedFd<'_>,
+        ifindex: u32,
+        mode: LinkMode,
+    ) -> DriverError {
+        let (fd, flags) = (program.as_raw_fd(), mode.flags());
+        let text = match set_xdp(ifindex, vec![LinkXdp::Fd(fd), LinkXdp::Flags(flags | IF_NONE_ATTACHED)]) {
+            Ok(Reply::Error { text, .. }) => text,
+            Ok(Reply::Ack) => {
+                // The driver accepted the second attempt. Only a link may hold the program, so detach it for the next retry.
+                let expected = LinkXdp::ExpectedFd(fd.cast_unsigned());
+                let detached =
+                    set_xdp(ifindex, vec![LinkXdp::Fd(-1), expected, LinkXdp::Flags(flags | IF_EXPECTED)]);
+                if !matches!(detached, Ok(Reply::Ack)) {
+                    tracing::error!(ifindex, "an XDP program attached over netlink could not be detached");
+                }
+                None
+            }
+            Ok(Reply::Message(_)) | Err(_) => None,
+        };
+        DriverError { source, text }
+    }
+
+    pub fn cause(&self) -> Cause {
+        let Some(text) = self.text.as_deref().map(str::to_lowercase) else {
+            return if self.source.raw_os_error() == Some(libc::ERANGE) { Cause::Mtu } else { Cause::Other };
+        };
+        let has =
+            |word: &str| text.split(|letter: char| !letter.is_alphanumeric()).any(|found| found == word);
+        if text.contains("does not support xdp") {
+            Cause::NoNativeXdp
+        } else if has("mtu") {
+            Cause::Mtu
+        } else if has("lro") {
+            Cause::Lro
+        } else if ["queue", "queues", "channel", "channels", "rings"].into_iter().any(has) {
+            Cause::Queues
+        } else {
+            Cause::Other
+        }
+    }
+
+    /// States the problem in the driver's words, then the fix.
+    pub fn describe(&self, interface: &str) -> String {
+        let problem = match &self.text {
+            Some(text) => format!("the kernel reports \"{text}\""),
+            None => {
+                format!("{}; the driver gave no reason, but the kernel log (dmesg) may have one", self.source)
+            }
+        };
+        match self.cause() {
+            Cause::NoNativeXdp => {
+                format!("{problem}; the driver has no native XDP, so use attach.mode Auto or Generic")
+            }
+            Cause::Mtu => format!("{problem}; lower the MTU with `ip link set dev {interface} mtu BYTES`"),
+            Cause::Lro => format!("{problem}; run `ethtool -K {interface} lro off`"),
+            Cause::Queues => {
+                format!(
+                    "{problem}; change the number of channels with `ethtool -L {interface} combined COUNT`"
+                )
+            }
+            Cause::Other => problem,
+        }
+    }
+}
+
+fn set_xdp(ifindex: u32, attributes: Vec<LinkXdp>) -> io::Result<Reply> {
+    let mut link = LinkMessage::default();
+    link.header.index = ifindex;
+    link.attributes.push(LinkAttribute::Xdp(attributes));
+    rtnetlink::request(RouteNetlinkMessage::SetLink(link))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn error(code: i32, text: Option<&str>) -> DriverError {
+        DriverError { source: io::Error::from_raw_os_error(code), text: text.map(str::to_owned) }
+    }
+
+    #[test]
+    fn the_cause_follows_the_drivers_text_and_not_its_error_number() {
+        for (code, text, expected) in [
+            (libc::EOPNOTSUPP, "Underlying driver does not support XDP in native mode", Cause::NoNativeXdp),
+            (libc::EINVAL, "virtio_net: MTU too large to enable XDP", Cause::Mtu),
+            (libc::EOPNOTSUPP, "XDP does not support LRO", Cause::Lro),
+            (libc::EINVAL, "ena: there is no enough space for allocating XDP queues", Cause::Queues),
+            (
+                libc::EOPNOTSUPP,
+                "virtio_net: Can't set XDP while host is implementing GRO_HW/CSUM",
+                Cause::Other,
+            ),
+        ] {
+            let error = error(code, Some(text));
+            assert_eq!(error.cause(), expected, "{text}");
+            assert!(error.describe("eth0").contains(text));
+        }
+    }
+
+    #[test]
+    fn a_silent_driver_is_not_answered_with_a_guess() {
+        let silent = error(libc::EINVAL, None);
+        assert_eq!(silent.cause(), Cause::Other);
+        assert!(silent.describe("eth0").ends_with("the kernel log (dmesg) may have one"));
+        assert_eq!(error(libc::ERANGE, None).cause(), Cause::Mtu);
+    }
+}

@@ -1,0 +1,130 @@
+//! A filter that cannot run on an interface does not block the other policies.
+
+use sluice_datapath::{Applied, Datapath, LocalInterface, Problem, ProgramBounds, reason};
+use sluice_plan::NodePlan;
+use sluice_policy::{Action, ExtensionHeader, Filter, Hook, Match};
+
+use crate::plans::{compile, drop_port, filter, rule};
+use crate::traffic::{passes, udp};
+use crate::world;
+
+fn dropping(name: &str, port: u16) -> Filter {
+    filter(name, &["eth0"], vec![drop_port(port)])
+}
+
+/// Like [`dropping`], with a second rule that has this match.
+fn dropping_also(name: &str, port: u16, matches: Match) -> Filter {
+    filter(name, &["eth0"], vec![drop_port(port), rule("also", Action::Drop, matches)])
+}
+
+fn guests() -> Match {
+    Match { outer_vlan: vec![100..=100], ..Match::default() }
+}
+
+fn routing_header() -> Match {
+    Match { extension_headers: vec![ExtensionHeader::Routing], ..Match::default() }
+}
+
+fn problems<'a>(applied: &'a Applied, name: &str) -> &'a [Problem] {
+    &applied.policies.iter().find(|outcome| outcome.policy.name == name).expect("an outcome").problems
+}
+
+fn dropped_ports() -> Vec<u16> {
+    (7..=9).filter(|port| !passes("eth0", &udp(*port, b"x"))).collect()
+}
+
+fn stripping(interface: &LocalInterface) -> [LocalInterface; 1] {
+    [LocalInterface { vlan_stripping_fix: Some("run the fix".into()), ..interface.clone() }]
+}
+
+#[test]
+fn a_new_vlan_filter_is_rejected_alone_on_a_nic_that_strips_tags() {
+    world::run(|world| {
+        let eth0 = world.veth("eth0");
+        let plan = |port| compile(&[dropping("plain", port), dropping_also("tags", 8, guests())]);
+        let mut datapath = world.open();
+        let applied = datapath.apply(&plan(7), &stripping(&eth0)).unwrap();
+        let [problem] = problems(&applied, "tags") else { panic!("{applied:?}") };
+        assert_eq!(problem.reason, reason::VLAN_TAGS_STRIPPED);
+        assert!(problem.detail.contains("XdpFilter/tags matches on them: run the fix"), "{problem:?}");
+        assert_eq!((problems(&applied, "plain"), dropped_ports()), (&[][..], vec![7]));
+
+        let state = datapath.state().clone();
+        drop(datapath);
+        let mut datapath = world.open_with(state);
+        let applied = datapath.adopt(&plan(9), &stripping(&eth0)).unwrap();
+        assert_eq!(
+            (problems(&applied, "plain"), dropped_ports()),
+            (&[][..], vec![9]),
+            "an edit after a restart"
+        );
+
+        let fixed = datapath.interfaces_changed(&[eth0]).unwrap().expect("a plan");
+        assert_eq!((problems(&fixed, "tags"), dropped_ports()), (&[][..], vec![8, 9]));
+        datapath.detach_all().unwrap();
+        assert!(!world.root().exists());
+    });
+}
+
+#[test]
+fn an_active_filter_stays_enforced_when_it_gains_a_vlan_rule() {
+    world::run(|world| {
+        let eth = stripping(&world.veth("eth0"));
+        let mut datapath = world.open();
+        datapath.apply(&compile(&[dropping("tags", 7)]), &eth).unwrap();
+        let applied = datapath.apply(&compile(&[dropping_also("tags", 8, guests())]), &eth).unwrap();
+        assert_eq!(problems(&applied, "tags")[0].reason, reason::VLAN_TAGS_STRIPPED);
+        assert_eq!(dropped_ports(), [7]);
+    });
+}
+
+#[test]
+fn a_vlan_filter_at_a_tc_hook_is_not_affected_by_stripping() {
+    world::run(|world| {
+        let plan = compile(&[Filter { hook: Hook::TcIngress, ..dropping_also("tags", 8, guests()) }]);
+        let applied = world.open().apply(&plan, &stripping(&world.veth("eth0"))).unwrap();
+        assert_eq!(problems(&applied, "tags"), []);
+    });
+}
+
+/// Returns a data plane whose size limit is just below the program of this plan.
+fn too_small_for(plan: &NodePlan, world: &world::World, eth: &[LocalInterface]) -> Datapath {
+    let mut datapath = world.open();
+    let size = datapath.apply(plan, eth).unwrap().program.expect("a program").jited_size;
+    datapath.detach_all().unwrap();
+    world.open().with_program_bounds(ProgramBounds { jited_bytes: size - 1, ..ProgramBounds::default() })
+}
+
+#[test]
+fn a_new_filter_that_cannot_be_loaded_is_named_and_left_out() {
+    world::run(|world| {
+        let eth = [world.veth("eth0")];
+        let plan = compile(&[dropping("a", 7), dropping_also("b", 8, routing_header()), dropping("c", 9)]);
+        let mut datapath = too_small_for(&plan, world, &eth);
+        let applied = datapath.apply(&plan, &eth).unwrap();
+        let [problem] = problems(&applied, "b") else { panic!("{applied:?}") };
+        assert_eq!(problem.reason, reason::PROGRAM_TOO_LARGE);
+        assert!(problem.detail.starts_with("XdpFilter/b: "), "{problem:?}");
+        assert!(problems(&applied, "a").is_empty() && problems(&applied, "c").is_empty(), "{applied:?}");
+        assert_eq!(dropped_ports(), [7, 9]);
+
+        let again = datapath.interfaces_changed(&eth).unwrap().expect("a plan");
+        assert_eq!((again.loaded, again.policies), (0, applied.policies));
+    });
+}
+
+#[test]
+fn an_edit_that_cannot_be_loaded_is_named_and_its_previous_version_stays() {
+    world::run(|world| {
+        let eth = [world.veth("eth0")];
+        let edited = compile(&[dropping("a", 7), dropping_also("b", 9, routing_header())]);
+        let mut datapath = too_small_for(&edited, world, &eth);
+        let expiring = Match { hop_limit: vec![0..=1], ..Match::default() };
+        let first =
+            datapath.apply(&compile(&[dropping("a", 7), dropping_also("b", 8, expiring)]), &eth).unwrap();
+        assert_eq!(problems(&first, "b"), []);
+        let error = datapath.apply(&edited, &eth).expect_err("an active filter is never left out");
+        assert!(error.to_string().starts_with("XdpFilter/b: "), "{error}");
+        assert_eq!(dropped_ports(), [7, 8]);
+    });
+}
