@@ -6,7 +6,7 @@
 #     build    Rust for the kernel side (a compiler with the sources of core, LLVM, bpf-linker), network tools
 #     test     build, cargo-nextest, tshark, and a real Kubernetes with runc and CNI plugins
 #     verify   cargo-deny, shellcheck, ruff, mypy
-#     kernels  build, cargo-nextest, and qemu for Debian's kernels
+#     kernels  build, and qemu and AppArmor's tools for guests with Debian's kernels
 #     bench    build, and what Sluice is measured beside: xdp-filter, nft, iptables
 #     fuzz     build, and a C++ compiler, for libFuzzer
 #
@@ -23,7 +23,7 @@ KERNEL_RUST=(rustc-web cargo-web rust-web-src "${LLVM[@]}")
 BUILD_PACKAGES=(gcc libc6-dev iproute2 bpftool ethtool tcpdump procps)
 TEST_PACKAGES=(runc containernetworking-plugins socat openssl python3 iptables nftables iputils-ping xdp-tools
   tshark)
-KERNELS_PACKAGES=(qemu-system-x86 busybox-static kmod)
+KERNELS_PACKAGES=(qemu-system-x86 busybox-static kmod apparmor)
 BENCH_PACKAGES=(ethtool iptables nftables xdp-tools)
 FUZZ_PACKAGES=(g++)
 
@@ -182,8 +182,8 @@ setup_verify() {
 setup_kernels() {
   on_debian || by_hand "this is not Debian 12"
   setup_build
-  cargo_tool nextest $NEXTEST
   packages "virtual machines" "${KERNELS_PACKAGES[@]}"
+  go_toolchain
 }
 
 # Elsewhere the bench does without, and says so.

@@ -20,6 +20,8 @@ use crate::netns::{End, Netns, connect};
 use crate::process::{Process, eventually, program, run, tail};
 
 const OPERATOR_PORT: u16 = 9443;
+/// Long enough for a debug build in an emulated guest.
+const START_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// What a fleet is made of.
 #[derive(Clone, Debug)]
@@ -49,6 +51,8 @@ pub struct Fleet {
     pub programs: Option<PathBuf>,
     /// The operator that [`Fleet::ask`] calls, as the hub reaches it.
     pub asked: SocketAddr,
+    /// Mount point of the bpf file system, as agents see it.
+    pub bpffs_mount: PathBuf,
     kept: bool,
 }
 
@@ -88,6 +92,7 @@ impl Fleet {
             operator_arguments: Vec::new(),
             programs: None,
             asked: (Ipv4Addr::LOCALHOST, OPERATOR_PORT).into(),
+            bpffs_mount: "/sys/fs/bpf".into(),
             kept: false,
         })
     }
@@ -108,7 +113,7 @@ impl Fleet {
         let mut operator = Process::start("operator", &self.options.directory, command)?;
         let ca = self.data().join("pki/ca.crt");
         let mut last = None;
-        let up = eventually(Duration::from_secs(20), || {
+        let up = eventually(START_TIMEOUT, || {
             if !operator.is_running() {
                 bail!("the operator ended:\n{}", tail(&operator.log(), 20));
             }
@@ -188,7 +193,7 @@ impl Fleet {
 
     /// Pins of one edge.
     pub fn bpffs(&self, edge: usize) -> PathBuf {
-        Path::new("/sys/fs/bpf").join(format!("{}-{}", self.options.prefix, self.edges[edge].name))
+        self.bpffs_mount.join(format!("{}-{}", self.options.prefix, self.edges[edge].name))
     }
 
     /// Pins of the hub's own ends.

@@ -13,7 +13,7 @@ mod network;
 mod random;
 mod services;
 
-pub use build::{Ipv4, Ipv6, ethernet, icmp, tcp, udp};
+pub use build::{Extension, Ipv4, Ipv6, ethernet, icmp, tcp, udp};
 pub use corpus::{Named, corpus};
 pub use random::{Generator, MACS, VLANS, addresses, ports};
 

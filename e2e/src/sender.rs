@@ -10,6 +10,9 @@ use pnet_datalink::{Channel, Config, DataLinkSender};
 
 use crate::netns::Netns;
 
+/// Room for a jumbo frame.
+const MAX_FRAME: usize = 9216;
+
 /// A flood in progress; ends with this value at the latest.
 pub struct Sender {
     stop: Arc<AtomicBool>,
@@ -87,7 +90,7 @@ fn pace(
     counted: &AtomicU64,
     mut frame: impl FnMut(u64, &mut [u8]) -> usize,
 ) -> anyhow::Result<()> {
-    let mut buffer = vec![0; 2048];
+    let mut buffer = vec![0; MAX_FRAME];
     let (start, mut sent) = (Instant::now(), 0);
     while sent < at_most && !stop.load(Ordering::Relaxed) {
         let due = (start.elapsed().as_micros() as u64 * per_second / 1_000_000).min(at_most);

@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 use sluice_e2e::packets::place::{CLIENT4, NODE4, VIP4};
-use sluice_e2e::packets::{Generator, Ipv4, corpus, ethernet, tcp, udp};
+use sluice_e2e::packets::{Generator, Ipv4, Ipv6, corpus, ethernet, tcp, udp};
 use sluice_e2e::process::program;
 
 use crate::captures::{Format, LINUX_COOKED};
@@ -323,4 +323,27 @@ fn policies_are_chosen_by_interface_and_checked_before_anything_runs() {
 
     std::fs::write(bench.policies(), POLICIES.replace("198.51.100.0/24", "198.51.100.7/24")).unwrap();
     bench.simulate(&capture, &["--interpret"]).fails(1, &["spec.rules", "198.51.100.0/24"]);
+}
+
+/// tcpdump records TSO and BIG TCP packets with an IP length of 0, and they may be longer than any test frame of the kernel.
+#[test]
+fn merged_packets_with_ip_length_zero_meet_port_rules_at_tc_hooks() {
+    let bench = Bench::new();
+    let filter = "{apiVersion: sluice.dev/v1alpha1, kind: XdpFilter, metadata: {name: mail}, spec: {interfaces: {names: [eth0]}, \
+                  attach: {hook: TcEgress}, rules: [{name: smtp, action: Drop, match: {protocols: [TCP], destinationPorts: ['25']}}]}}";
+    std::fs::write(bench.policies(), filter).unwrap();
+    let frames = [3000, 150_000].map(|length| {
+        let segment = [tcp(4000, 25, 0x10), vec![0; length]].concat();
+        let v4 = Ipv4 { total_length: Some(0), ..Ipv4::default() }.frame(6, &segment);
+        [v4, Ipv6 { payload_length: Some(0), ..Ipv6::default() }.frame(6, &segment)]
+    });
+    let capture = bench.capture(&Format::default().pcapng(frames.as_flattened()));
+    for judge in [&[][..], &["--interpret"]] {
+        let said = bench.simulate(&capture, &[&["--hook=tc-egress", "-o=json"], judge].concat()).well();
+        assert_eq!(
+            said.matches(r#""verdict":"Drop","policy":"mail","rule":"smtp""#).count(),
+            4,
+            "{judge:?}: {said}"
+        );
+    }
 }

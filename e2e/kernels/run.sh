@@ -1,0 +1,26 @@
+#!/usr/bin/env bash
+# Runs the `kernels` test binary in a guest of each Debian kernel. Usage: run.sh [TEST-FILTER]
+#
+#   KERNELS   versions to boot (default "6.1 6.12")
+set -euo pipefail
+here=$(dirname "$(readlink -f "$0")")
+cd "$here/../.."
+
+binary=$(cargo build --workspace --bins --test kernels --message-format json-render-diagnostics |
+  sed -n 's|.*"executable":"\([^"]*/deps/kernels-[^"]*\)".*|\1|p')
+binary=$(realpath "$binary")
+profile=$(dirname "$binary")/containerd.apparmor
+(cd e2e/cluster && CGO_ENABLED=0 go run -trimpath -gcflags=all=-dwarf=false ./apparmor containerd-default) >"$profile"
+
+# In the order of the constants in e2e/tests/kernels/guest.rs.
+export NICS="virtio virtio virtio virtio virtio e1000 virtio,ctrl_guest_offloads=off virtio virtio"
+# Hot-pluggable CPUs count as possible CPUs, as on many hypervisors.
+export CPUS=2,maxcpus=240 TIMEOUT=1500
+
+failed=0
+for version in ${KERNELS:-6.1 6.12}; do
+  echo "==> Linux $version"
+  "$here/boot.sh" "$version" env SLUICE_APPARMOR_PROFILE="$profile" \
+    "$binary" --ignored --test-threads=1 --nocapture "$@" || failed=1
+done
+exit "$failed"

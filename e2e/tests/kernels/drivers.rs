@@ -1,0 +1,118 @@
+//! Real frames through virtio, e1000, a bond and a VLAN device.
+
+use sluice_e2e::cluster::output;
+use sluice_e2e::fleet::Fleet;
+use sluice_e2e::frames;
+use sluice_e2e::netns::mac;
+use sluice_e2e::packets::{Ipv4, udp};
+use sluice_e2e::process::run;
+
+use crate::guest::{self, CLIENT_MAC, FRAMES, configure, received, send, wait_for_drops, wait_for_status};
+
+const BLOCKED: u16 = 9;
+const OPEN: u16 = 10;
+const GUEST_VLAN: u16 = 100;
+
+/// The filtered interfaces. The one at position N has the address 10.N.0.1.
+const INTERFACES: [&str; 6] = ["plain", "bond0", "jumbo", "e1000", "fixed", "trunk.100"];
+
+const PORTS: &str = "
+apiVersion: sluice.dev/v1alpha1
+kind: XdpFilter
+metadata: {name: ports}
+spec:
+  interfaces: {names: [plain, bond0, jumbo, e1000, fixed, trunk.100]}
+  rules: [{name: discard, action: Drop, match: {protocols: [UDP], destinationPorts: ['9']}}]
+";
+
+const TAGS: &str = "
+apiVersion: sluice.dev/v1alpha1
+kind: XdpFilter
+metadata: {name: tags}
+spec:
+  interfaces: {names: [e1000]}
+  rules: [{name: guests, action: Drop, match: {vlans: {outer: ['100']}}}]
+";
+
+fn add_interfaces(fleet: &Fleet) {
+    run("modprobe", &["-a", "bonding", "8021q"]).unwrap();
+    let node = &fleet.edges[0].netns;
+    for (nic, name) in [
+        (guest::PLAIN, "plain"),
+        (guest::BOND_MEMBER, "member"),
+        (guest::JUMBO, "jumbo"),
+        (guest::E1000, "e1000"),
+        (guest::FIXED_OFFLOADS, "fixed"),
+        (guest::TRUNK, "trunk"),
+    ] {
+        guest::move_nic(nic, node, name);
+    }
+    configure(
+        node,
+        "link add bond0 type bond mode active-backup; link set member master bond0; link set jumbo mtu 9000; \
+         link set trunk up; link add link trunk name trunk.100 type vlan id 100; \
+         link add link e1000 name e1000.100 type vlan id 100",
+    );
+    for (net, name) in INTERFACES.into_iter().chain(["e1000.100"]).enumerate() {
+        configure(node, &format!("addr add 10.{net}.0.1/24 dev {name}; link set {name} up"));
+    }
+}
+
+/// Builds a datagram for the interface in network 10.`net`. It is tagged for a VLAN device, and 8 KB long for `jumbo`.
+fn datagram(fleet: &Fleet, interface: &str, net: u8, port: u16) -> Vec<u8> {
+    let to = mac(&fleet.edges[0].netns, interface).unwrap();
+    let (source, destination) = ([10, net, 0, 2], [10, net, 0, 1]);
+    if interface.ends_with(".100") {
+        return frames::tagged_udp(CLIENT_MAC, to, GUEST_VLAN, source, destination, port);
+    }
+    let mut datagram = udp(4000, port);
+    datagram.resize(if interface == "jumbo" { 8000 } else { 26 }, 0);
+    let length = datagram.len() as u16;
+    datagram[4..8].copy_from_slice(&[length.to_be_bytes(), [0, 0]].concat());
+    let header = Ipv4 { source: source.into(), destination: destination.into(), ..Ipv4::default() };
+    [&to[..], &CLIENT_MAC, &[0x08, 0x00], &header.packet(17, &datagram)].concat()
+}
+
+#[test]
+#[ignore = "runs in a guest: make test-kernels"]
+fn every_driver_filters_real_frames_or_reports_why_not() {
+    let (mut fleet, _directory) = guest::fleet("drv", guest::DRIVERS_CLIENT);
+    add_interfaces(&fleet);
+    fleet.write_policy("ports.yaml", PORTS).unwrap();
+    fleet.write_policy("tags.yaml", TAGS).unwrap();
+    fleet.start().unwrap();
+
+    let ports = wait_for_status(&fleet, "ports", |status| status.ready == "True");
+    println!("{:#?}", ports.warnings);
+    let modes = fleet.edges[0].netns.ip(&["-o", "link"]).unwrap();
+    for line in modes.lines().filter(|line| line.contains("xdp")) {
+        println!(
+            "{}: {}",
+            line.split(':').nth(1).unwrap(),
+            if line.contains("xdpgeneric") { "generic" } else { "native" }
+        );
+    }
+    let (blocked, open) = (guest::listen(&fleet, BLOCKED), guest::listen(&fleet, OPEN));
+    for (net, interface) in (0..).zip(INTERFACES) {
+        send(&fleet, datagram(&fleet, interface, net, BLOCKED));
+        send(&fleet, datagram(&fleet, interface, net, OPEN));
+        assert_eq!((received(&open, FRAMES), received(&blocked, 0)), (FRAMES, 0), "{interface}");
+    }
+    wait_for_drops(&fleet, "discard", FRAMES * INTERFACES.len() as u64);
+    let warnings = ports.warnings.join("\n");
+    assert!(warnings.contains("GRO_HW"), "virtio's own reason for generic mode is missing: {warnings}");
+
+    vlan_rules_wait_for_the_offload_to_be_turned_off(&fleet);
+}
+
+fn vlan_rules_wait_for_the_offload_to_be_turned_off(fleet: &Fleet) {
+    let tags = wait_for_status(fleet, "tags", |status| status.rejected == 1);
+    let failing = &tags.failing[0];
+    assert_eq!(failing.reason, "VlanTagsStripped");
+    assert!(failing.message.contains("`ethtool -K e1000 rxvlan off`"), "{}", failing.message);
+
+    output(fleet.edges[0].netns.command("ethtool").args(["-K", "e1000", "rxvlan", "off"])).unwrap();
+    wait_for_status(fleet, "tags", |status| status.ready == "True");
+    send(fleet, datagram(fleet, "e1000.100", INTERFACES.len() as u8, OPEN));
+    wait_for_drops(fleet, "guests", FRAMES);
+}

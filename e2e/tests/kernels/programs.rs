@@ -1,0 +1,79 @@
+//! The guest's verifier accepts the programs, and they decide as the interpreter does.
+
+use std::process::Command;
+
+use sluice_abi::{dimension, features};
+use sluice_e2e::cluster::output;
+use sluice_e2e::oracle::{Node, compare, hand_made, hand_made_among_many, one_of_each};
+use sluice_e2e::packets::{Ipv4, corpus, tcp};
+use sluice_e2e::process::program;
+use sluice_policy::{Filter, Hook};
+
+/// Bits for the parts of a program that `features` does not name.
+const TC: u64 = 1 << 62;
+const BALANCES: u64 = 1 << 63;
+
+fn parts(node: &Node) -> u64 {
+    let tc = if node.world.hook == Hook::Xdp { 0 } else { TC };
+    let balances = if node.plan.balancers.parts.is_empty() { 0 } else { BALANCES };
+    node.plan.filters.tables.features | tc | balances
+}
+
+/// The hand-made policies use neither a tc hook nor `allowEstablished`.
+fn variations() -> [(&'static str, Node); 2] {
+    let changed = |change: fn(Filter) -> Filter| {
+        Node::new(one_of_each().unwrap().world.filters.into_iter().map(change).collect(), Vec::new()).unwrap()
+    };
+    [
+        ("tc ingress", changed(|filter| Filter { hook: Hook::TcIngress, ..filter })),
+        ("established", changed(|filter| Filter { allow_established: true, ..filter })),
+    ]
+}
+
+/// An emulated load takes seconds, so this picks a few nodes that together use every part that any of them uses.
+fn covering(mut nodes: Vec<(&'static str, Node)>) -> Vec<(&'static str, Node)> {
+    let (mut covered, mut chosen) = (0, Vec::new());
+    loop {
+        nodes.sort_by_key(|(_, node)| (parts(node) & !covered).count_ones());
+        let Some(next) = nodes.pop().filter(|(_, node)| parts(node) & !covered != 0) else { return chosen };
+        covered |= parts(&next.1);
+        chosen.push(next);
+    }
+}
+
+#[test]
+#[ignore = "runs in a guest: make test-kernels"]
+fn kernel_and_interpreter_agree_on_every_field() {
+    let all = hand_made().unwrap().into_iter().chain(hand_made_among_many().unwrap());
+    let nodes = covering(all.chain(variations()).collect());
+    let covered = nodes.iter().fold(0, |covered, (_, node)| covered | parts(node));
+    let stages = features::STRAIGHT | features::LARGE | features::LIMITS | features::MARKS | TC | BALANCES;
+    let missing = ((features::dimension(dimension::COUNT) - 1) | stages) & !covered;
+    assert_eq!(missing, 0, "no policy uses these features: {missing:#x}");
+    let packets = corpus();
+    for (name, node) in nodes {
+        let tally = compare(&node, &node.plan, &packets).unwrap_or_else(|error| panic!("{name}: {error:#}"));
+        println!("{name}: {} verdicts agree", tally.verdicts);
+    }
+}
+
+/// Before Linux 6.18, a test run at a tc hook takes at most one page.
+#[test]
+#[ignore = "runs in a guest: make test-kernels"]
+fn simulate_decides_a_jumbo_frame_at_a_tc_hook() {
+    let directory = tempfile::tempdir().unwrap();
+    let (filter, capture) = (directory.path().join("filter.yaml"), directory.path().join("jumbo.pcap"));
+    let yaml = "{apiVersion: sluice.dev/v1alpha1, kind: XdpFilter, metadata: {name: mail}, spec: {interfaces: {names: [eth0]}, \
+                attach: {hook: TcEgress}, rules: [{name: smtp, action: Drop, match: {protocols: [TCP], destinationPorts: ['25']}}]}}";
+    std::fs::write(&filter, yaml).unwrap();
+    let frame = Ipv4::default().frame(6, &[tcp(4000, 25, 0x10), vec![0; 8900]].concat());
+    let mut writer = pcap_file::pcap::PcapWriter::new(std::fs::File::create(&capture).unwrap()).unwrap();
+    writer
+        .write_packet(&pcap_file::pcap::PcapPacket::new(Default::default(), frame.len() as u32, &frame))
+        .unwrap();
+
+    let mut simulate = Command::new(program("kubectl-sluice").unwrap());
+    simulate.args(["simulate", "--hook=tc-egress", "-o=json", "-f"]).arg(filter).arg("--pcap").arg(capture);
+    let decision = output(&mut simulate).unwrap();
+    assert!(decision.contains(r#""verdict":"Drop""#), "{decision}");
+}
