@@ -90,7 +90,9 @@ fn bad_objects_are_refused_with_the_expected_words() {
         let file = format!("/{name}.yaml");
         let refusal =
             refusals.iter().find(|refusal| refusal.contains(&file)).map_or("nothing", String::as_str);
-        if !refusal.contains(expected) {
+        // For a CEL rule on an object, Kubernetes 1.34 prints the type where 1.37 prints no value.
+        let without_type = refusal.replace("Invalid value: \"object\": ", "Invalid value: ");
+        if !refusal.contains(expected) && !without_type.contains(expected) {
             wrong.push(format!("{name}\n  expected: {expected}\n  said: {refusal}"));
         }
     }

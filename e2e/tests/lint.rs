@@ -1,8 +1,9 @@
 //! What lint says never matches never does: random filters, held against random packets by the interpreter.
 
 use std::collections::BTreeSet;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
+use nix::time::ClockId;
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 use sluice_e2e::oracle::random_node;
@@ -175,8 +176,11 @@ fn the_largest_filter_takes_no_time() {
         ..template.clone()
     });
     let filter = Filter { rules: rules.collect(), ..filter };
-    let begun = Instant::now();
+    // CPU time, because other tests share the cores.
+    let cpu_time = || Duration::from(ClockId::CLOCK_THREAD_CPUTIME_ID.now().expect("the thread's clock"));
+    let begun = cpu_time();
     let warnings = warnings(&filter);
-    println!("{} warnings in {:?}", warnings.len(), begun.elapsed());
-    assert!(begun.elapsed() < Duration::from_secs(2));
+    let took = cpu_time() - begun;
+    println!("{} warnings in {took:?}", warnings.len());
+    assert!(took < Duration::from_secs(2));
 }

@@ -1,5 +1,6 @@
 //! The log level of running processes, and what a line of the log has.
 
+use std::os::fd::AsRawFd;
 use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::Command;
@@ -10,9 +11,12 @@ use sluice_e2e::process::{eventually, program};
 
 use crate::{PATIENCE, filter, fleet};
 
-/// Exit code and what was said.
+/// Runs `log-level` as this user. Returns the exit code and the output.
 fn level(program_name: &str, flag: &str, directory: &Path, line: &str, uid: u32) -> (i32, String) {
-    let mut command = Command::new(program(program_name).unwrap());
+    // Run by descriptor: another user may not be able to enter the build directory.
+    let executable = std::fs::File::open(program(program_name).unwrap()).unwrap();
+    let mut command = Command::new(format!("/proc/self/fd/{}", executable.as_raw_fd()));
+    command.arg0(program_name);
     command.arg("log-level").args(line.split_whitespace()).arg(flag).arg(directory).uid(uid);
     let output = command.output().unwrap();
     let said = [output.stdout, output.stderr].concat();
