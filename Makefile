@@ -1,12 +1,12 @@
 # Thin names for commands that can be run by hand just as well.
 # CARGO_TARGET_DIR, SLUICE_CACHE (see setup.sh) and the usual cargo variables are respected.
 .DEFAULT_GOAL := help
-.PHONY: help setup build demo demo-up demo-down test verify fix generate fuzz fuzz-decoders soak bench bench-scale image clean
+.PHONY: help setup build demo demo-up demo-down build-tests test test-full test-kernels verify fix generate fuzz fuzz-decoders soak bench bench-scale image clean
 
 TARGET_DIR := $(or $(CARGO_TARGET_DIR),target)
 ARCH := $(shell uname -m)-unknown-linux-gnu
-# A runner of our own for test binaries: see the script.
-RUNNER := CARGO_TARGET_$(shell echo $(ARCH) | tr a-z- A-Z_)_RUNNER=$(CURDIR)/e2e/scripts/test-runner.sh
+# For suites whose tests own the machine in turn.
+ALONE := --test-threads=1 --nocapture
 # The last commit with another encoding of plans; its chart is the archive in e2e/fixtures.
 FORMER ?= ff7b6a0
 WITH_FORMER := SLUICE_FORMER=$(abspath $(TARGET_DIR)/former/debug)
@@ -30,18 +30,28 @@ demo-up: build ## the same nodes, left running to play with
 demo-down: build ## take them away
 	cargo run -q --bin demo -- down
 
-test: ## every test, the real kernel and a real Kubernetes included
+build-tests: ## build every program and test
 	./setup.sh test
-	# Tests start the programs, which testing a workspace alone does not build. Both in one go, or libraries whose features the
-	# tests add to are compiled twice.
+	@# In one command, or libraries whose features the tests add to are compiled twice.
 	cargo build --workspace --bins --tests
-	# What that left to be written would hold up every store that waits for the disk.
+	@# Pending writes of the build would delay every store that syncs to disk.
 	sync
-	$(RUNNER) cargo test --workspace --no-fail-fast
+
+test: build-tests ## unit, property and differential tests, the real kernel, an API server, one Helm install (TESTS=filter)
+	cargo nextest run --workspace $(TESTS)
+
+test-full: build-tests ## also the long fault, upgrade and simulation suites
+	cargo nextest run --workspace --profile full $(TESTS)
+	cargo test --workspace --doc
+
+test-kernels: ## programs, NIC drivers and examples under Debian's 6.1 and 6.12 in qemu (KERNELS=6.1, TESTS=filter)
+	./setup.sh kernels
+	e2e/kernels/run.sh $(TESTS)
 
 verify: ## format, lints, licences and advisories, generated files current, docs build
 	./setup.sh build verify
 	cargo fmt --all --check
+	e2e/scripts/lint-scripts.sh
 	cargo clippy --workspace --all-targets -- -D warnings
 	cargo deny --log-level error check licenses bans sources
 	e2e/scripts/advisories.sh
@@ -63,13 +73,13 @@ fuzz-decoders: ## every decoder of what comes from the network, by coverage, fro
 	fuzz/run.sh $(or $(SECONDS),60)
 
 soak: build ## what takes too long for every test: 200 replacements of 10,000 rules, 1,000,000 random verdicts, 100,000 damaged messages for each decoder, 1,000 seeds of failing operators, 10 minutes of steady state, an upgrade from a former version and back, another authority for a cluster
-	SLUICE_REPLACEMENTS=200 $(RUNNER) cargo test --workspace --test datapath -- replace:: --nocapture
-	SLUICE_SEEDS=$(or $(SEEDS),1000) $(RUNNER) cargo test --workspace --lib simulation:: -- --nocapture
-	SLUICE_MUTATIONS=$(or $(MUTATIONS),100000) $(RUNNER) cargo test --workspace --test decoders -- --nocapture
-	SLUICE_STEADY=600 SLUICE_API_AWAY=300 $(RUNNER) cargo test --workspace --test api_identity
+	SLUICE_REPLACEMENTS=200 cargo test --workspace --test datapath -- replace:: --nocapture
+	SLUICE_SEEDS=$(or $(SEEDS),1000) cargo test --workspace --lib simulation:: -- --nocapture
+	SLUICE_MUTATIONS=$(or $(MUTATIONS),100000) cargo test --workspace --test decoders -- $(ALONE)
+	SLUICE_STEADY=600 SLUICE_API_AWAY=300 cargo test --workspace --test api_identity -- $(ALONE)
 	e2e/scripts/former.sh $(FORMER) $(TARGET_DIR)/former
-	$(WITH_FORMER) SLUICE_AUTHORITY=1 $(RUNNER) cargo test --workspace --test cluster -- --nocapture
-	$(WITH_FORMER) $(RUNNER) cargo test --workspace --test faults -- versions:: --nocapture
+	$(WITH_FORMER) SLUICE_AUTHORITY=1 cargo test --workspace --test cluster -- $(ALONE)
+	$(WITH_FORMER) cargo test --workspace --test faults -- versions:: $(ALONE)
 	$(MAKE) fuzz PACKETS=1000000
 
 bench: ## what a packet costs in empty programs, and an edit in milliseconds, for docs/ (BENCH='-o json' for a machine)

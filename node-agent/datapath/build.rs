@@ -22,12 +22,14 @@ fn main() {
     for path in ["src", "abi/src", "Cargo.toml", "abi/Cargo.toml", "../Cargo.lock"] {
         println!("cargo::rerun-if-changed={}", ebpf.join(path).display());
     }
-    for name in ["BPF_CARGO", "BPF_RUSTC", "PATH"] {
+    for name in ["BPF_CARGO", "BPF_RUSTC"] {
         println!("cargo::rerun-if-env-changed={name}");
     }
     let toolchain = Toolchain::find().unwrap_or_else(|reason| fail(&reason));
+    // OUT_DIR is PROFILE/build/PACKAGE-HASH/out, and differs between build, clippy and doc. They share one inner build.
+    let shared = out.ancestors().nth(3).unwrap_or(&out).join("bpf");
     for (features, name) in [("", "sluice.o"), ("tc", "sluice_tc.o")] {
-        let object = build(&toolchain, &ebpf, &out.join("bpf"), features);
+        let object = build(&toolchain, &ebpf, &shared, features);
         if let Err(error) = std::fs::copy(&object, out.join(name)) {
             fail(&format!("{}: {error}", object.display()));
         }
