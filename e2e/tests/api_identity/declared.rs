@@ -1,5 +1,7 @@
 //! What keeps objects as they are declared elsewhere – GitOps – must find no difference, whatever the operator writes.
 
+use std::fs::{read_dir, read_to_string, write};
+use std::net::{SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
 
 use kube::config::{Config, KubeConfigOptions, Kubeconfig};
@@ -7,6 +9,7 @@ use serde_json::{Value, json};
 use sluice_crds::Kind;
 use sluice_index::ObjectKey;
 use sluice_status::writer::kubernetes::KubernetesWriter;
+use tempfile::TempDir;
 
 use crate::server::Server;
 use crate::{BALANCER, FILTER, PATIENCE, SET};
@@ -53,7 +56,9 @@ pub fn what_is_made_anew_gets_no_status_of_the_former(server: &Server) {
 
 /// The examples, of all kinds that people write: by both ways of applying, after their status was written.
 pub fn status_is_no_difference(server: &Server) {
-    let examples = repository().join("docs/examples").display().to_string();
+    let feed_server = TcpListener::bind("127.0.0.1:0").unwrap();
+    let copies = examples_with_feeds_at(feed_server.local_addr().unwrap());
+    let examples = copies.path().display().to_string();
     for way in [&["--server-side", "--field-manager=gitops"][..], &[]] {
         server.kubectl(&[&["apply", "-f", &examples], way].concat());
         for object in objects(server) {
@@ -76,6 +81,21 @@ pub fn status_is_no_difference(server: &Server) {
         objects.iter().map(|object| text(&object["kind"])).collect();
     assert_eq!(kinds.len(), 3, "{kinds:?}");
     objects.iter().for_each(only_status_is_the_operators);
+}
+
+/// Copies the examples with every feed URL pointing at `address`. A real operator runs here and would fetch the originals.
+fn examples_with_feeds_at(address: SocketAddr) -> TempDir {
+    let copies = TempDir::new().unwrap();
+    for entry in read_dir(repository().join("docs/examples")).unwrap() {
+        let entry = entry.unwrap();
+        let redirect = |(number, line): (usize, &str)| match line.split_once("url: ") {
+            Some((before, _)) => format!("{before}url: http://{address}/{number}\n"),
+            None => format!("{line}\n"),
+        };
+        let text: String = read_to_string(entry.path()).unwrap().lines().enumerate().map(redirect).collect();
+        write(copies.path().join(entry.file_name()), text).unwrap();
+    }
+    copies
 }
 
 fn objects(server: &Server) -> Vec<Value> {

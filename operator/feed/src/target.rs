@@ -102,8 +102,9 @@ mod tests {
         targets.check(SocketAddr::new(address.parse().expect("an address"), 443))
     }
 
+    /// Only classifies addresses: nothing here opens a socket.
     #[test]
-    fn what_is_inside_is_refused_however_it_is_written() {
+    fn internal_addresses_are_rejected_in_every_notation() {
         let none = Targets::default();
         for (address, kind) in [
             ("127.0.0.1", "loopback"),
@@ -123,6 +124,8 @@ mod tests {
             ("fd00:ec2::254", "private"),
             ("fec0::1", "private"),
             ("169.254.169.254", "link-local"),
+            ("::ffff:169.254.0.1", "link-local"),
+            ("64:ff9b::a9fe:1", "link-local"),
             ("fe80::1", "link-local"),
             ("168.63.129.16", "metadata"),
             ("0.0.0.0", "no address"),

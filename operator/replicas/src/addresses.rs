@@ -143,7 +143,8 @@ mod tests {
         let file = place.path().join("replicas");
         let listener = TcpListener::bind("127.0.0.1:0").await?;
         let address = listener.local_addr()?;
-        let nowhere = "operator-1.invalid:9443".to_owned();
+        // Without a port the lookup fails before any DNS server is asked.
+        let nowhere = "operator-1.invalid".to_owned();
         assert!(Addresses::open(file.clone()).connect(nowhere.clone()).await.is_err());
 
         let named = format!("localhost:{}", address.port());

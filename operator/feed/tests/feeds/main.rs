@@ -98,7 +98,7 @@ async fn what_is_inside_is_not_asked_unless_the_fleet_names_it() {
 }
 
 #[tokio::test]
-async fn each_redirect_is_held_against_what_is_allowed() {
+async fn every_redirect_target_is_checked() {
     let inside = Server::http(|_| ok(LIST, &[])).await;
     let port = inside.address.port();
     let server = Server::http(move |head| {
@@ -106,10 +106,11 @@ async fn each_redirect_is_held_against_what_is_allowed() {
         match head.split(' ').nth(1).expect("a path") {
             "/relative" => to("list.txt"),
             "/list.txt" => ok(LIST, &[]),
-            "/metadata" => to("http://169.254.169.254/latest/meta-data/"),
+            "/by-name" => to(&format!("http://localhost:{port}/")),
+            "/mapped" => to(&format!("http://[::ffff:127.0.0.1]:{port}/")),
             "/inside" => to(&format!("http://127.0.0.1:{port}/")),
             "/round" => to("/round"),
-            "/file" => to("file:///etc/passwd"),
+            "/ftp" => to(&format!("ftp://127.0.0.1:{port}/list.txt")),
             "/nowhere" => status("302 Found", &[]),
             other => panic!("{other}"),
         }
@@ -117,10 +118,11 @@ async fn each_redirect_is_held_against_what_is_allowed() {
     .await;
     for (path, says) in [
         ("/relative", "none"),
-        ("/metadata", "169.254.169.254:80, a link-local address"),
+        ("/by-name", "a loopback address"),
+        ("/mapped", "a loopback address"),
         ("/inside", "a loopback address"),
         ("/round", "more than 5 redirects"),
-        ("/file", "\"file:///etc/passwd\" is not where a feed can be"),
+        ("/ftp", "/list.txt\" is not where a feed can be"),
         ("/nowhere", "redirects to nowhere"),
     ] {
         let known = fetched(&server, &feed(&server, path), &Known::default()).await;
@@ -204,9 +206,12 @@ async fn a_reading_that_is_broken_leaves_the_last_good_one() {
 
 #[tokio::test]
 async fn a_server_is_who_its_certificate_says_and_never_leads_to_plain_http() {
-    let server = Server::https(|head| match head.split(' ').nth(1).expect("a path") {
+    let plain = Server::http(|_| ok(LIST, &[])).await;
+    let downgraded = format!("http://{}/list", plain.address);
+    let location = format!("location: {downgraded}");
+    let server = Server::https(move |head| match head.split(' ').nth(1).expect("a path") {
         "/list" => ok(LIST, &[]),
-        _ => status("301 Moved", &["location: http://localhost/list"]),
+        _ => status("301 Moved", &[&location]),
     })
     .await;
     let at = |path: &str| Feed {
@@ -218,7 +223,8 @@ async fn a_server_is_who_its_certificate_says_and_never_leads_to_plain_http() {
     let known = fetch_once(&trusting, &at("/list"), &none, &targets, 0).await;
     assert_eq!((entries(&known), fault(&known)), (Some(4), "none"));
     let known = fetch_once(&trusting, &at("/down"), &none, &targets, 0).await;
-    assert!(fault(&known).contains("redirects from https to http://localhost/list"), "{}", fault(&known));
+    assert!(fault(&known).contains(&format!("redirects from https to {downgraded}")), "{}", fault(&known));
+    assert_eq!(plain.requests(), 0);
     let known = fetch_once(&Fetcher::default(), &at("/list"), &none, &targets, 0).await;
     assert!(fault(&known).contains("localhost: no connection"), "{}", fault(&known));
     let by_address = Feed { url: at("/list").url.replace("localhost", "127.0.0.1"), ..at("/list") };
