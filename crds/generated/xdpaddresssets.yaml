@@ -165,6 +165,14 @@ spec:
                       minimum: 1.0
                       nullable: true
                       type: integer
+                    maxGrowth:
+                      description: "Holds back a download that covers this many percent more addresses than the last good one, in either address family. A smaller list counts as one IPv4 /16 and one IPv6 /24. Unlimited turns the guard off. Default: 400%."
+                      maxLength: 9
+                      nullable: true
+                      type: string
+                      x-kubernetes-validations:
+                      - messageExpression: "'\"' + self + '\" is not a growth limit: write 0% to 999999%, or Unlimited'"
+                        rule: self.matches('^((0|[1-9][0-9]{0,5})%|Unlimited)$')
                     maxShrink:
                       description: "With so many entries less than the last good reading, in percent of that, a reading is taken for broken. Default: 50%."
                       maxLength: 4

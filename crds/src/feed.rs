@@ -38,6 +38,10 @@ pub struct Feed {
     /// Default: 50%.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max_shrink: Option<Percent>,
+    /// Holds back a download that covers this many percent more addresses than the last good one, in either address
+    /// family. A smaller list counts as one IPv4 /16 and one IPv6 /24. Unlimited turns the guard off. Default: 400%.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub max_growth: Option<Growth>,
 }
 
 /// How a feed is written.
@@ -99,6 +103,18 @@ text_type! {
         "x-kubernetes-validations": [{
             "rule": "self.matches('^(100|[1-9]?[0-9])%$')",
             "messageExpression": "'\"' + self + '\" is not a share: write 0% to 100%'"
+        }]
+    }
+}
+
+text_type! {
+    /// An increase in percent, `400%`, or `Unlimited`.
+    Growth, {
+        "type": "string",
+        "maxLength": 9,
+        "x-kubernetes-validations": [{
+            "rule": "self.matches('^((0|[1-9][0-9]{0,5})%|Unlimited)$')",
+            "messageExpression": "'\"' + self + '\" is not a growth limit: write 0% to 999999%, or Unlimited'"
         }]
     }
 }

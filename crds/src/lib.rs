@@ -55,7 +55,7 @@ pub use balancer_status::{BackendHealth, BackendStatus, PortStatus, XdpLoadBalan
 pub use cidr::{Cidr, IpAddress};
 pub use condition::{Condition, MAX_CONDITIONS, condition_type, reason};
 pub use duration::Duration;
-pub use feed::{Feed, FeedFormat, FeedInterval, FeedUrl, MAX_FEED_BYTES, Percent};
+pub use feed::{Feed, FeedFormat, FeedInterval, FeedUrl, Growth, MAX_FEED_BYTES, Percent};
 pub use filter::{
     Attach, AttachMode, DefaultAction, DroppedSummary, FilterWarning, Hook, MAX_RULES, MAX_WARNINGS,
     MalformedAction, Mode, XdpFilter, XdpFilterSpec, XdpFilterStatus,

@@ -94,14 +94,12 @@ impl FeedDesk {
     }
 }
 
-/// By the keys of their feeds. Of several that differ in their guards alone it is the longest, which the strictest held on to.
+/// Returns the reading to store for each list. Feeds that differ only in their guards share one.
 fn readings(feeds: &KnownFeeds) -> BTreeMap<String, &Known> {
     let mut readings = BTreeMap::new();
     for (feed, known) in feeds {
-        let longest = readings.entry(KeptFeed::key(feed)).or_insert(known);
-        if known.entries() > longest.entries() {
-            *longest = known;
-        }
+        let chosen = readings.entry(KeptFeed::key(feed)).or_insert(known);
+        *chosen = Known::more_cautious(chosen, known);
     }
     readings
 }
@@ -166,7 +164,7 @@ fn addresses(agreed: &State, manifest: &[u8]) -> Option<AddressSet> {
 mod tests {
     use std::time::Duration;
 
-    use sluice_policy::ListFormat;
+    use sluice_policy::{ListFormat, MaxGrowth};
     use sluice_sets::ListState;
 
     use super::*;
@@ -178,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn of_two_readings_of_one_list_the_longer_is_kept() {
+    fn the_reading_of_the_stricter_guard_is_stored() {
         let feed = |min_entries| Feed {
             url: "https://feeds.example/drop.txt".to_owned(),
             format: ListFormat::Plain,
@@ -187,12 +185,19 @@ mod tests {
             max_bytes: 1,
             min_entries,
             max_shrink: 50,
+            max_growth: MaxGrowth::default(),
         };
         for (lax, strict) in [(1, 1000), (1000, 1)] {
             let feeds =
                 [(feed(0), read(lax, 0)), (feed(2), read(strict, 0)), (feed(3), Known::default())].into();
             let kept: Vec<_> = readings(&feeds).into_values().map(Known::entries).collect();
             assert_eq!(kept, [Some(1000)]);
+        }
+        // One guard accepted a list that grew; the other still holds the earlier, shorter one.
+        for (first, second) in [(read(101, 9), read(100, 5)), (read(100, 5), read(101, 9))] {
+            let feeds = [(feed(0), first), (feed(2), second)].into();
+            let kept: Vec<_> = readings(&feeds).into_values().map(Known::entries).collect();
+            assert_eq!(kept, [Some(100)]);
         }
     }
 

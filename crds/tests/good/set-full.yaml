@@ -21,6 +21,8 @@ spec:
     maxBytes: 4194304
     minEntries: 500
     maxShrink: 30%
+    maxGrowth: 1000%
   - url: "http://feeds.example:8080/plain.txt?all=1"
+    maxGrowth: Unlimited
   sets: [minimal, spamhaus.drop]
   except: [192.0.2.7/32, "2001:db8:1::/48"]

@@ -1,14 +1,15 @@
 //! XdpAddressSet.
 
 use std::collections::BTreeSet;
+use std::str::FromStr;
 use std::time::Duration;
 
 use sluice_crds::{
-    ConfigMapList, Feed as ApiFeed, FeedFormat, FeedInterval, FeedUrl, Kind, ListFile, MAX_FEED_BYTES,
-    MAX_SET_CONFIG_MAPS, MAX_SET_ENTRIES, MAX_SET_EXCEPT, MAX_SET_FEEDS, MAX_SET_FILES, MAX_SET_NAMES,
-    Percent, SetEntry as ApiEntry, SetName, XdpAddressSet, XdpAddressSetSpec,
+    ConfigMapList, Feed as ApiFeed, FeedFormat, FeedInterval, FeedUrl, Growth, Kind, ListFile,
+    MAX_FEED_BYTES, MAX_SET_CONFIG_MAPS, MAX_SET_ENTRIES, MAX_SET_EXCEPT, MAX_SET_FEEDS, MAX_SET_FILES,
+    MAX_SET_NAMES, Percent, SetEntry as ApiEntry, SetName, XdpAddressSet, XdpAddressSetSpec,
 };
-use sluice_policy::{Feed, ListFormat, ListRef, ObjectRef, SetDefinition, SetEntry};
+use sluice_policy::{Feed, ListFormat, ListRef, MaxGrowth, ObjectRef, SetDefinition, SetEntry};
 
 use crate::addresses::prefix;
 use crate::balancer::duration;
@@ -139,7 +140,7 @@ fn file(found: &ListFile, path: &str, checks: &mut Checks) -> Option<ListRef> {
 }
 
 fn feed(found: &ApiFeed, path: &str, checks: &mut Checks) -> Feed {
-    let ApiFeed { url, format, interval, timeout, max_bytes, min_entries, max_shrink } = found;
+    let ApiFeed { url, format, interval, timeout, max_bytes, min_entries, max_shrink, max_growth } = found;
     check_url(url, &format!("{path}.url"), checks);
     let bytes = max_bytes.unwrap_or(ApiFeed::DEFAULT_MAX_BYTES);
     if bytes == 0 || bytes > MAX_FEED_BYTES {
@@ -160,6 +161,10 @@ fn feed(found: &ApiFeed, path: &str, checks: &mut Checks) -> Feed {
         max_bytes: bytes,
         min_entries: u64::from(min_entries.unwrap_or(ApiFeed::DEFAULT_MIN_ENTRIES)),
         max_shrink: percent(&max_shrink, &format!("{path}.maxShrink"), checks),
+        max_growth: max_growth
+            .as_ref()
+            .and_then(|found| growth(found, &format!("{path}.maxGrowth"), checks))
+            .unwrap_or_default(),
     }
 }
 
@@ -190,11 +195,26 @@ fn feed_interval(found: &FeedInterval, path: &str, checks: &mut Checks) -> Durat
 }
 
 fn percent(found: &Percent, path: &str, checks: &mut Checks) -> u8 {
-    let number =
-        found.as_str().strip_suffix('%').filter(|text| *text == "0" || !text.starts_with(['0', '+']));
-    let parsed = number.and_then(|text| text.parse().ok()).filter(|number| *number <= 100);
+    let parsed = parse_percent(found.as_str()).filter(|number| *number <= 100);
     if parsed.is_none() {
         checks.refuse(path, format!("\"{found}\" is not a share: write 0% to 100%"));
     }
     parsed.unwrap_or_default()
+}
+
+fn growth(found: &Growth, path: &str, checks: &mut Checks) -> Option<MaxGrowth> {
+    if found.as_str() == "Unlimited" {
+        return Some(MaxGrowth::Unlimited);
+    }
+    let most = MaxGrowth::MAX_PERCENT;
+    let parsed = parse_percent(found.as_str()).filter(|number| *number <= most);
+    if parsed.is_none() {
+        checks.refuse(path, format!("\"{found}\" is not a growth limit: write 0% to {most}%, or Unlimited"));
+    }
+    parsed.map(MaxGrowth::Percent)
+}
+
+/// Parses `50%`. Like the CRD, it rejects a sign and leading zeros.
+fn parse_percent<T: FromStr>(text: &str) -> Option<T> {
+    text.strip_suffix('%').filter(|digits| *digits == "0" || !digits.starts_with(['0', '+']))?.parse().ok()
 }

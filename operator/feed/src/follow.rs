@@ -1,5 +1,6 @@
 //! Feeds fetched again and again.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,6 +27,15 @@ impl Known {
     /// Of the last good reading.
     pub fn entries(&self) -> Option<u64> {
         self.state.good.as_ref().map(|good| good.entries)
+    }
+
+    /// Chooses between the readings of two feeds that share a URL but not their guards. The stricter guard stops
+    /// accepting downloads first, so the older reading wins. Of two equally old readings, the longer one wins.
+    pub fn more_cautious<'a>(&'a self, other: &'a Known) -> &'a Known {
+        let rank =
+            |known: &Known| (known.state.good.is_some(), Reverse(known.state.fetched), known.entries());
+        // Equal lists keep the first, or the stored reading would be rewritten after every download.
+        if rank(other) > rank(self) && other.state.good != self.state.good { other } else { self }
     }
 }
 
@@ -137,10 +147,10 @@ impl Follower {
         });
         let mut all = KnownFeeds::new();
         for feed in wanted {
-            // Other guards or another interval make it no other list. The strictest have held on to the longest reading.
+            // A feed whose guards or interval changed continues from the readings of the same list.
             let of_list = before.iter().filter(|(old, _)| same_list(old, &feed));
-            let of_list = of_list.max_by_key(|(_, known)| known.entries());
-            let known = match before.get(&feed).or(of_list.map(|(_, known)| known)) {
+            let of_list = of_list.map(|(_, known)| known).reduce(Known::more_cautious);
+            let known = match before.get(&feed).or(of_list) {
                 Some(known) => known.clone(),
                 None => self.kept.get(&feed).cloned().unwrap_or_default(),
             };

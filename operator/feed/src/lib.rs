@@ -2,8 +2,8 @@
 //!
 //! # Guarantees
 //! No connection is made to a [`forbidden`](Targets) address, whatever a name resolves to and wherever a redirect leads:
-//! what was checked is what is connected to. A reading that is too large, cut short, too slow, unreadable or suspiciously
-//! small leaves the last good one as it is.
+//! what was checked is what is connected to. A reading that is too large, cut short, too slow, unreadable or held back by
+//! a guard leaves the last good one as it is.
 
 mod body;
 mod connect;

@@ -55,6 +55,27 @@ pub struct Feed {
     pub min_entries: u64,
     /// A reading that lost more than so many percent of the last good one's entries is broken.
     pub max_shrink: u8,
+    /// Absent from indexes that release 0.2.0 stored.
+    #[serde(default)]
+    pub max_growth: MaxGrowth,
+}
+
+/// Limits the increase in covered addresses from one download of a feed to the next.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub enum MaxGrowth {
+    Percent(u32),
+    Unlimited,
+}
+
+impl MaxGrowth {
+    /// The largest percentage that the API accepts.
+    pub const MAX_PERCENT: u32 = 999_999;
+}
+
+impl Default for MaxGrowth {
+    fn default() -> MaxGrowth {
+        MaxGrowth::Percent(400)
+    }
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]

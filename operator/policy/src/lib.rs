@@ -11,7 +11,7 @@ pub mod payload;
 pub mod rollout;
 pub mod selection;
 
-pub use address_set::{Feed, ListFormat, ListRef, SetDefinition, SetEntry};
+pub use address_set::{Feed, ListFormat, ListRef, MaxGrowth, SetDefinition, SetEntry};
 pub use balancer::{Backend, Balancer, HealthCheck, VipPort};
 pub use filter::{
     Action, ExtensionHeader, Filter, FragmentKind, IcmpFamily, IcmpMatch, IpOption, LaterFragments, LimitKey,

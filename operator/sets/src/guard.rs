@@ -1,11 +1,19 @@
-//! Readings that are too small to be meant.
+//! Guards that hold back a feed download which is probably broken: too short, or covering far too many addresses.
 
-use sluice_policy::Feed;
+use sluice_address_set::AddressSet;
+use sluice_policy::{Feed, MaxGrowth};
 
 use crate::AddressList;
 
+/// Growth is measured from at least one IPv4 /16. Otherwise a short list of hosts could never gain a network.
+const IPV4_BASELINE: f64 = (1u32 << 16) as f64;
+/// The same for IPv6, in /64 networks: one /24, since a single provider's allocation is a /32 to a /29.
+const IPV6_BASELINE: f64 = (1u64 << 40) as f64;
+
+/// Checks a download against the feed's guards and the last good download.
+///
 /// # Errors
-/// Why the reading is taken for broken, and what to write if it is not.
+/// The guard that holds it back, and the setting that would accept it.
 pub fn check_reading(new: &AddressList, last: Option<&AddressList>, feed: &Feed) -> Result<(), String> {
     if new.entries < feed.min_entries {
         return Err(format!(
@@ -13,17 +21,68 @@ pub fn check_reading(new: &AddressList, last: Option<&AddressList>, feed: &Feed)
             new.entries, feed.min_entries
         ));
     }
-    let Some(last) = last.map(|last| last.entries).filter(|last| *last > new.entries) else { return Ok(()) };
+    let Some(last) = last else { return Ok(()) };
+    check_shrinkage(new.entries, last.entries, feed.max_shrink)?;
+    check_growth(&new.addresses, &last.addresses, feed.max_growth)
+}
+
+fn check_shrinkage(new: u64, last: u64, max_shrink: u8) -> Result<(), String> {
+    if new >= last {
+        return Ok(());
+    }
     // Rounded up, so that exactly maxShrink is allowed and no more.
-    let shrunk = ((last - new.entries) * 100).div_ceil(last);
-    if shrunk > u64::from(feed.max_shrink) {
+    let shrunk = ((last - new) * 100).div_ceil(last);
+    if shrunk > u64::from(max_shrink) {
         return Err(format!(
-            "has {} entries where the last good reading has {last}, {shrunk}% less and more than maxShrink {}%: if \
-             that is right, write a larger maxShrink",
-            new.entries, feed.max_shrink
+            "has {new} entries where the last good reading has {last}, {shrunk}% less and more than maxShrink \
+             {max_shrink}%: if that is right, write a larger maxShrink"
         ));
     }
     Ok(())
+}
+
+/// Reports the family that grew most, so that the suggested limit accepts both.
+fn check_growth(new: &AddressSet, last: &AddressSet, limit: MaxGrowth) -> Result<(), String> {
+    let MaxGrowth::Percent(limit) = limit else { return Ok(()) };
+    let v4 = Growth::new("IPv4 addresses", ipv4_addresses(new), ipv4_addresses(last), IPV4_BASELINE);
+    let v6 = Growth::new("IPv6 /64 networks", ipv6_networks(new), ipv6_networks(last), IPV6_BASELINE);
+    let Growth { unit, new, last, percent } = if v4.percent >= v6.percent { v4 } else { v6 };
+    if percent <= f64::from(limit) {
+        return Ok(());
+    }
+    let needed = match percent <= f64::from(MaxGrowth::MAX_PERCENT) {
+        true => format!("{percent:.0}%"),
+        false => "Unlimited".to_owned(),
+    };
+    Err(format!(
+        "covers {new:.0} {unit} where the last good reading covers {last:.0}, which exceeds maxGrowth {limit}%: if that \
+         is right, set maxGrowth to {needed} until the list is accepted"
+    ))
+}
+
+/// The change in the coverage of one address family.
+struct Growth {
+    unit: &'static str,
+    new: f64,
+    last: f64,
+    /// Rounded up; negative if the coverage shrank.
+    percent: f64,
+}
+
+impl Growth {
+    fn new(unit: &'static str, new: f64, last: f64, baseline: f64) -> Growth {
+        let base = last.max(baseline);
+        Growth { unit, new, last, percent: ((new - base) * 100.0 / base).ceil() }
+    }
+}
+
+fn ipv4_addresses(set: &AddressSet) -> f64 {
+    set.v4().iter().map(|net| 1u64 << (32 - net.prefix_len())).sum::<u64>() as f64
+}
+
+/// A prefix longer than /64 counts as one network.
+fn ipv6_networks(set: &AddressSet) -> f64 {
+    set.v6().iter().map(|net| 1u128 << 64u8.saturating_sub(net.prefix_len())).sum::<u128>() as f64
 }
 
 #[cfg(test)]
@@ -34,9 +93,8 @@ mod tests {
 
     use super::*;
 
-    #[test]
-    fn a_reading_may_shrink_as_much_as_is_allowed_and_no_more() {
-        let feed = Feed {
+    fn feed() -> Feed {
+        Feed {
             url: String::new(),
             format: ListFormat::Plain,
             interval: Duration::from_secs(60),
@@ -44,7 +102,64 @@ mod tests {
             max_bytes: 1,
             min_entries: 10,
             max_shrink: 50,
+            max_growth: MaxGrowth::default(),
+        }
+    }
+
+    fn grown(last: &str, new: &str, max_growth: MaxGrowth) -> Result<(), String> {
+        let list = |prefixes: &str| AddressList {
+            addresses: prefixes.split(' ').map(|text| text.parse().expect("a prefix")).collect(),
+            entries: 100,
+            normalised: 0,
         };
+        check_reading(&list(new), Some(&list(last)), &Feed { max_growth, ..feed() })
+    }
+
+    #[test]
+    fn ordinary_growth_is_accepted() {
+        for (last, new) in [
+            ("192.0.2.1/32", "192.0.2.1/32 10.1.0.0/16"),
+            ("192.0.2.1/32", "192.0.2.1/32 2001:db8::/29"),
+            ("10.0.0.0/8", "10.0.0.0/8 12.0.0.0/6"),
+            ("0.0.0.0/0 ::/0", "0.0.0.0/0 ::/0"),
+            ("0.0.0.0/0", "192.0.2.1/32"),
+        ] {
+            assert_eq!(grown(last, new, MaxGrowth::default()), Ok(()), "{last} to {new}");
+        }
+    }
+
+    #[test]
+    fn sudden_growth_is_held_back_and_the_suggested_limit_accepts_it() {
+        for (last, new, needed) in [
+            ("192.0.2.1/32", "0.0.0.0/0", MaxGrowth::Unlimited),
+            ("192.0.2.1/32", "0.0.0.0/1 128.0.0.0/1", MaxGrowth::Unlimited),
+            ("192.0.2.1/32", "10.0.0.0/8", MaxGrowth::Percent(25_500)),
+            ("10.0.0.0/8", "10.0.0.0/8 12.0.0.0/6 192.0.2.1/32", MaxGrowth::Percent(401)),
+            ("192.0.2.1/32", "192.0.2.1/32 ::/0", MaxGrowth::Unlimited),
+            ("2001:db8::/32", "2000::/3", MaxGrowth::Unlimited),
+            ("::/0 192.0.2.1/32", "::/0 0.0.0.0/0", MaxGrowth::Unlimited),
+            ("192.0.2.1/32", "10.0.0.0/12 2000::/16", MaxGrowth::Percent(25_500)),
+        ] {
+            let message = grown(last, new, MaxGrowth::default()).expect_err(new);
+            let suggestion = match needed {
+                MaxGrowth::Percent(percent) => format!("set maxGrowth to {percent}% "),
+                MaxGrowth::Unlimited => "set maxGrowth to Unlimited ".to_owned(),
+            };
+            assert!(message.contains("exceeds maxGrowth 400%") && message.contains(&suggestion), "{message}");
+            assert_eq!(grown(last, new, needed), Ok(()), "{last} to {new}");
+        }
+    }
+
+    #[test]
+    fn a_feed_stored_without_max_growth_gets_the_default() {
+        let mut stored = serde_json::to_value(feed()).expect("JSON");
+        stored.as_object_mut().expect("an object").remove("max_growth").expect("the field");
+        assert_eq!(serde_json::from_value::<Feed>(stored).expect("a feed"), feed());
+    }
+
+    #[test]
+    fn a_reading_may_shrink_as_much_as_is_allowed_and_no_more() {
+        let feed = feed();
         let list = |entries| AddressList { entries, ..AddressList::default() };
         let checked = |new, last: Option<u64>| check_reading(&list(new), last.map(list).as_ref(), &feed);
         assert!(checked(9, None).expect_err("few").contains("fewer than minEntries 10"));

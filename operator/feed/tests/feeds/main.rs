@@ -12,7 +12,7 @@ use flate2::Compression;
 use flate2::write::GzEncoder;
 use sluice_feed::{Fetcher, Kept, Known, KnownFeeds, Targets, fetch_once, follow};
 use sluice_plan::FeedTarget;
-use sluice_policy::{Feed, ListFormat};
+use sluice_policy::{Feed, ListFormat, MaxGrowth};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
@@ -29,6 +29,7 @@ fn feed(server: &Server, path: &str) -> Feed {
         max_bytes: 10_000,
         min_entries: 2,
         max_shrink: 50,
+        max_growth: MaxGrowth::default(),
     }
 }
 
@@ -308,4 +309,37 @@ async fn new_guards_begin_with_the_longest_reading() {
     wanted.send_replace([strict, lax, new.clone()].into());
     let all = once(&mut feeds, |all| all.contains_key(&new)).await;
     assert_eq!(entries(&all[&new]), Some(4));
+}
+
+#[tokio::test]
+async fn a_feed_that_suddenly_covers_everything_is_held_back_until_max_growth_allows_it() {
+    let is_wide = Arc::new(AtomicBool::new(false));
+    let wide = is_wide.clone();
+    let server = Server::http(move |_| match wide.load(Ordering::SeqCst) {
+        true => ok(format!("{LIST}0.0.0.0/0\n"), &[]),
+        false => ok(LIST, &[]),
+    })
+    .await;
+    let guarded = feed(&server, "/");
+    let wanted = watch::Sender::new([guarded.clone()].into());
+    let targets = watch::Sender::new(only(server.address));
+    let mut feeds = follow(wanted.subscribe(), targets.subscribe(), Kept::default());
+    state(&mut feeds, |known| entries(known) == Some(4)).await;
+
+    is_wide.store(true, Ordering::SeqCst);
+    let held = state(&mut feeds, |known| known.state.fault.is_some()).await;
+    assert_eq!(entries(&held), Some(4));
+    assert_eq!(
+        fault(&held),
+        "covers 4294967296 IPv4 addresses where the last good reading covers 513, which exceeds maxGrowth 400%: if that \
+         is right, set maxGrowth to Unlimited until the list is accepted"
+    );
+
+    wanted.send_replace([Feed { max_growth: MaxGrowth::Unlimited, ..guarded.clone() }].into());
+    state(&mut feeds, |known| entries(known) == Some(5)).await;
+    // With the guard restored, the accepted list is the new baseline.
+    wanted.send_replace([guarded.clone()].into());
+    let restored = once(&mut feeds, |all| all.contains_key(&guarded)).await;
+    let again = fetched(&server, &guarded, &restored[&guarded]).await;
+    assert_eq!((entries(&again), fault(&again)), (Some(5), "none"));
 }
