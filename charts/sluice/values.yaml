@@ -60,6 +60,8 @@ operator:
   # In the node's network the failsafe protects it as it does the node; ports 9443 and metricsPort are then the node's.
   hostNetwork: true
   metricsPort: 9465
+  # Additional environment variables, such as a proxy for feeds: [{name: HTTPS_PROXY, value: "http://proxy.example:3128"}]
+  extraEnv: []
   persistence:
     # Without a volume the agreed state is lost with the pod, and agents refuse the new one until it is recovered.
     enabled: true

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use sluice_address_set::{AddressSet, Manifest};
-use sluice_feed::{Kept, KeptFeed, Known, KnownFeeds, Targets, follow, read_kept};
+use sluice_feed::{Fetcher, Kept, KeptFeed, Known, KnownFeeds, Targets, follow, read_kept};
 use sluice_index::{Feeds, Index};
 use sluice_plan::Hash;
 use sluice_policy::Feed;
@@ -34,7 +34,7 @@ impl FeedDesk {
     pub fn open(&mut self, agreed: &State) -> watch::Receiver<Arc<KnownFeeds>> {
         self.kept = kept(agreed);
         let kept: Kept = self.kept.clone().into_iter().collect();
-        follow(self.wanted.subscribe(), self.targets.subscribe(), kept)
+        follow(Fetcher::default(), self.wanted.subscribe(), self.targets.subscribe(), kept)
     }
 
     /// Follows what the sets draw from now.

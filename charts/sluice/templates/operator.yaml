@@ -109,6 +109,9 @@ spec:
         - {name: SLUICE_OTLP_ENDPOINT, value: {{ .Values.tracing.endpoint | quote }}}
         - {name: SLUICE_TRACED_NODES, value: {{ .Values.tracing.nodes | quote }}}
         {{- end }}
+        {{- with .Values.operator.extraEnv }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
         ports:
         - {name: agents, containerPort: 9443}
         - {name: metrics, containerPort: {{ .Values.operator.metricsPort }}}

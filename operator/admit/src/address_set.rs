@@ -79,7 +79,7 @@ pub(crate) fn set_names(found: &[SetName], path: &str, checks: &mut Checks) -> V
     found.iter().map(|name| name.as_str().to_owned()).collect()
 }
 
-fn is_name(name: &str, longest: usize) -> bool {
+pub(crate) fn is_name(name: &str, longest: usize) -> bool {
     let outer = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit();
     let bytes = name.as_bytes();
     !name.is_empty()

@@ -3,6 +3,7 @@
 use sluice_plan::{AddressPool, Failsafe, FeedTarget, Fleet};
 use sluice_policy::ObjectRef;
 
+use crate::address_set::is_name;
 use crate::addresses::prefix;
 use crate::refusal::{Checks, Refusal};
 
@@ -20,14 +21,23 @@ pub fn admit_fleet(found: Fleet) -> Result<Fleet, Vec<Refusal>> {
     for (index, pool) in found.address_pools.iter().enumerate() {
         check_pool(pool, &format!("addressPools[{index}]"), &mut checks);
     }
-    for (index, FeedTarget { prefix: text, ports }) in found.feed_targets.iter().enumerate() {
-        let path = format!("feedTargets[{index}]");
-        if let Err(message) = prefix(text) {
-            checks.refuse(format!("{path}.prefix"), message);
-        }
-        checks.require(!ports.contains(&0), &format!("{path}.ports"), "0 is no port: write 1 to 65535");
+    for (index, target) in found.feed_targets.iter().enumerate() {
+        check_feed_target(target, &format!("feedTargets[{index}]"), &mut checks);
     }
     checks.finish(found)
+}
+
+fn check_feed_target(found: &FeedTarget, path: &str, checks: &mut Checks) {
+    let FeedTarget { prefix: text, ports, host } = found;
+    if let Some(host) = host {
+        checks.require(text.is_empty(), path, "has both prefix and host: write one entry for each");
+        let message = format!("\"{host}\" is not a host name: write a name as feeds.example, or use prefix");
+        let is_name = is_name(host, 253) && matches!(url::Host::parse(host), Ok(url::Host::Domain(_)));
+        checks.require(is_name, &format!("{path}.host"), &message);
+    } else if let Err(message) = prefix(text) {
+        checks.refuse(format!("{path}.prefix"), message);
+    }
+    checks.require(!ports.contains(&0), &format!("{path}.ports"), "0 is no port: write 1 to 65535");
 }
 
 fn check_failsafe(found: &Failsafe, checks: &mut Checks) {

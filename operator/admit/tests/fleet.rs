@@ -73,3 +73,16 @@ fn sources_of_a_failsafe_port_are_prefixes_and_not_too_many() {
         serde_saphyr::from_str(&port("10.0.0.0/8, \"2001:db8::/32\"")).expect("YAML of the right form");
     assert_eq!(admit_fleet(good.clone()), Ok(good));
 }
+
+#[test]
+fn a_feed_target_is_a_prefix_or_a_host_name() {
+    let yaml = "feedTargets: [{host: feeds.example, ports: [443]}, {prefix: 10.1.0.0/16}]";
+    let good: Fleet = serde_saphyr::from_str(yaml).expect("YAML of the right form");
+    assert_eq!(admit_fleet(good.clone()), Ok(good));
+    let both = refused("feedTargets: [{host: feeds.example, prefix: 10.1.0.0/16}]");
+    assert_eq!(both, ["feedTargets[0]: has both prefix and host: write one entry for each"]);
+    for host in ["", "*.example", "10.1.2.3", "feeds.example:443", "https://feeds.example"] {
+        let messages = refused(&format!("feedTargets: [{{host: \"{host}\"}}]"));
+        assert!(messages[0].contains("is not a host name"), "{messages:?}");
+    }
+}

@@ -2,16 +2,17 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use http_body_util::Empty;
 use hyper::body::Incoming;
 use hyper::header::{
     ACCEPT_ENCODING, CONNECTION, CONTENT_LENGTH, ETAG, HOST, HeaderMap, HeaderName, IF_MODIFIED_SINCE,
-    IF_NONE_MATCH, LAST_MODIFIED, LOCATION, TRANSFER_ENCODING, USER_AGENT,
+    IF_NONE_MATCH, LAST_MODIFIED, LOCATION, PROXY_AUTHORIZATION, TRANSFER_ENCODING, USER_AGENT,
 };
 use hyper::{Request, Response, StatusCode};
+use hyper_util::rt::TokioIo;
 use rustls::ClientConfig;
 use rustls::pki_types::CertificateDer;
 use serde::{Deserialize, Serialize};
@@ -20,7 +21,9 @@ use tokio::time::timeout;
 use url::{Position, Url};
 
 use crate::body;
-use crate::connect::{connect, tls};
+use crate::connect::{Connection, connect, tls};
+use crate::proxy::{Proxies, Proxy};
+use crate::retry::retry_after;
 use crate::target::Targets;
 
 const MAX_REDIRECTS: usize = 5;
@@ -42,6 +45,19 @@ pub enum FetchError {
     Http(#[from] hyper::Error),
     #[error("the server answers {0}")]
     Status(StatusCode),
+    #[error("the server answers {status} with Retry-After: the next attempt waits at least {} s", .delay.as_secs())]
+    RetryAfter { status: StatusCode, delay: Duration },
+    #[error("{0} names no HTTP or HTTPS proxy: write it as http://proxy.example:3128")]
+    ProxyVariable(&'static str),
+    #[error("the proxy cannot be reached: {0}")]
+    Proxy(Box<FetchError>),
+    #[error("the proxy {proxy} answers {status} to CONNECT {destination}: {fix}")]
+    Tunnel { proxy: String, destination: String, status: StatusCode, fix: String },
+    #[error(
+        "{host} cannot be resolved, so its address cannot be checked ({source}): to let the proxy resolve it, add \
+         {{host: {host}}} to feedTargets of the fleet configuration"
+    )]
+    ResolveForProxy { host: String, source: std::io::Error },
     #[error("the server leads on and on: more than {MAX_REDIRECTS} redirects")]
     Redirects,
     #[error("the server redirects to nowhere: Location is missing or no address")]
@@ -72,18 +88,20 @@ pub enum Fetched {
 #[derive(Clone)]
 pub struct Fetcher {
     tls: Arc<ClientConfig>,
+    proxies: Proxies,
 }
 
 impl Default for Fetcher {
+    /// Trusts the usual certificate authorities and uses the proxy variables of this process.
     fn default() -> Fetcher {
-        Fetcher::trusting([])
+        Fetcher::new([], Proxies::from_env())
     }
 }
 
 impl Fetcher {
-    /// Also servers that these authorities vouch for.
-    pub fn trusting(authorities: impl IntoIterator<Item = CertificateDer<'static>>) -> Fetcher {
-        Fetcher { tls: tls(authorities) }
+    /// Trusts `authorities` in addition to the usual ones.
+    pub fn new(authorities: impl IntoIterator<Item = CertificateDer<'static>>, proxies: Proxies) -> Fetcher {
+        Fetcher { tls: tls(authorities), proxies }
     }
 
     /// # Errors
@@ -98,7 +116,7 @@ impl Fetcher {
         whole.unwrap_or(Err(FetchError::Timeout(feed.timeout)))
     }
 
-    /// Redirects by hand: each of them may lead inside.
+    /// Follows redirects itself, so that the target of each one is checked.
     async fn follow(
         &self,
         feed: &Feed,
@@ -126,7 +144,12 @@ impl Fetcher {
                 status if status.is_redirection() && status != StatusCode::NOT_MODIFIED => {
                     url = next(&url, &response)?
                 }
-                status => return Err(FetchError::Status(status)),
+                status => {
+                    return Err(match retry_after(response.headers(), SystemTime::now()) {
+                        Some(delay) => FetchError::RetryAfter { status, delay },
+                        None => FetchError::Status(status),
+                    });
+                }
             }
         }
         Err(FetchError::Redirects)
@@ -138,16 +161,21 @@ impl Fetcher {
         known: &Validators,
         targets: &Targets,
     ) -> Result<Response<Incoming>, FetchError> {
-        let stream = connect(url, targets, &self.tls).await?;
-        let (mut sender, connection) = hyper::client::conn::http1::handshake(stream).await?;
-        // Ends with the answer, or when nobody waits for it any more.
+        let proxy = self.proxies.select(url)?;
+        let Connection { stream, forwarded_by } = connect(url, proxy, targets, &self.tls).await?;
+        let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
+        // The task ends with the response, or when the request is dropped.
         tokio::spawn(connection);
-        Ok(sender.send_request(request(url, known)?).await?)
+        Ok(sender.send_request(request(url, known, forwarded_by)?).await?)
     }
 }
 
-fn request(url: &Url, known: &Validators) -> Result<Request<Empty<Bytes>>, FetchError> {
-    let mut request = Request::get(&url[Position::BeforePath..Position::AfterQuery])
+fn request(url: &Url, known: &Validators, proxy: Option<Proxy>) -> Result<Request<Empty<Bytes>>, FetchError> {
+    let target = match proxy {
+        Some(_) => format!("http://{}", &url[Position::BeforeHost..Position::AfterQuery]),
+        None => url[Position::BeforePath..Position::AfterQuery].to_owned(),
+    };
+    let mut request = Request::get(target)
         .header(HOST, &url[Position::BeforeHost..Position::AfterPort])
         .header(USER_AGENT, concat!("sluice/", env!("CARGO_PKG_VERSION")))
         .header(ACCEPT_ENCODING, "gzip")
@@ -156,6 +184,9 @@ fn request(url: &Url, known: &Validators) -> Result<Request<Empty<Bytes>>, Fetch
         if let Some(value) = value {
             request = request.header(name, value);
         }
+    }
+    if let Some(authorization) = proxy.and_then(|proxy| proxy.authorization) {
+        request = request.header(PROXY_AUTHORIZATION, authorization);
     }
     request.body(Empty::new()).map_err(|_| FetchError::Url(url.to_string()))
 }

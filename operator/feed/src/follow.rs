@@ -11,8 +11,9 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
-use crate::fetch::{Fetched, Fetcher, Validators};
+use crate::fetch::{FetchError, Fetched, Fetcher, Validators};
 use crate::keep::Kept;
+use crate::retry::pause;
 use crate::target::Targets;
 
 /// What is known of a feed.
@@ -21,6 +22,8 @@ pub struct Known {
     pub state: ListState,
     /// Of the last good reading.
     pub validators: Validators,
+    /// The delay that the server asked for in its last response.
+    pub retry_after: Option<Duration>,
 }
 
 impl Known {
@@ -41,27 +44,29 @@ impl Known {
 
 pub type KnownFeeds = BTreeMap<Feed, Known>;
 
-/// After a failure the next try comes sooner than after a success, and later each time.
-const FIRST_RETRY: Duration = Duration::from_secs(5);
-
-/// Follows what is wanted until nobody listens. `kept` are readings from before a restart.
+/// Fetches the `wanted` feeds repeatedly until the returned receiver is dropped. `kept` holds readings from before a restart.
 pub fn follow(
+    fetcher: Fetcher,
     wanted: watch::Receiver<BTreeSet<Feed>>,
     targets: watch::Receiver<Targets>,
     kept: Kept,
 ) -> watch::Receiver<Arc<KnownFeeds>> {
     let (sender, receiver) = watch::channel(Arc::default());
     let (news, heard) = mpsc::channel(16);
-    let follower = Follower { fetcher: Fetcher::default(), targets, kept, news, tasks: BTreeMap::new() };
+    let follower = Follower { fetcher, targets, kept, news, tasks: BTreeMap::new() };
     tokio::spawn(follower.run(wanted, heard, sender));
     receiver
 }
 
-/// One fetch, read and held against the guards; what is known afterwards. `now` is in Unix milliseconds.
+/// Fetches a feed once, checks it against its guards and returns its new state. `now` is in Unix milliseconds.
 pub async fn fetch_once(fetcher: &Fetcher, feed: &Feed, known: &Known, targets: &Targets, now: i64) -> Known {
     let last = known.state.good.as_ref();
-    let fetched = fetcher.fetch(feed, &known.validators, targets).await.map_err(|error| error.to_string());
-    let reading = fetched.and_then(|fetched| match fetched {
+    let fetched = fetcher.fetch(feed, &known.validators, targets).await;
+    let retry_after = match fetched {
+        Err(FetchError::RetryAfter { delay, .. }) => Some(delay),
+        _ => None,
+    };
+    let reading = fetched.map_err(|error| error.to_string()).and_then(|fetched| match fetched {
         Fetched::Unchanged => Ok(None),
         Fetched::New { bytes, validators } => {
             let list = read_list(&bytes, feed.format).map_err(|fault| fault.to_string())?;
@@ -69,7 +74,7 @@ pub async fn fetch_once(fetcher: &Fetcher, feed: &Feed, known: &Known, targets: 
             Ok(Some((list, validators)))
         }
     });
-    let mut after = known.clone();
+    let mut after = Known { retry_after, ..known.clone() };
     match reading {
         Ok(new) => {
             after.state.fault = None;
@@ -194,9 +199,11 @@ impl Each {
             if self.news.send((feed.clone(), known.clone())).await.is_err() {
                 return;
             }
+            let requested = known.retry_after.unwrap_or_default();
+            sleep(requested).await;
             tokio::select! {
-                () = sleep(pause(feed.interval, failures)) => {}
-                // What was forbidden may be allowed now.
+                () = sleep(pause(feed.interval, failures).saturating_sub(requested)) => {}
+                // A target that was forbidden may be allowed now.
                 true = allows_other(&mut self.targets, &targets), if failures > 0 => {}
             }
         }
@@ -207,15 +214,6 @@ impl Each {
 /// go all the time, and are hardly ever why a feed cannot be had.
 async fn allows_other(targets: &mut watch::Receiver<Targets>, before: &Targets) -> bool {
     targets.wait_for(|now| now.allowed != before.allowed).await.is_ok()
-}
-
-/// With up to a tenth more or less, so that a fleet's operators do not ask all at once.
-fn pause(interval: Duration, failures: u32) -> Duration {
-    let base = match failures {
-        0 => interval,
-        _ => interval.min(FIRST_RETRY * 2u32.saturating_pow((failures - 1).min(16))),
-    };
-    base.mul_f64(rand::random_range(0.9..1.1))
 }
 
 #[cfg(test)]
@@ -234,7 +232,7 @@ mod tests {
         sender.send_modify(|now| now.own.extend([IpAddr::from([1, 1, 1, 1])]));
         let tries = timeout(Duration::ZERO, allows_other(&mut targets, &before)).await;
         assert!(tries.is_err(), "it waits on");
-        let target = FeedTarget { prefix: "127.0.0.1/32".to_owned(), ports: Vec::new() };
+        let target = FeedTarget { prefix: "127.0.0.1/32".to_owned(), ..FeedTarget::default() };
         sender.send_modify(|now| now.allowed.push(target));
         assert!(allows_other(&mut targets, &before).await);
     }

@@ -65,5 +65,9 @@ impl FromIterator<(String, Known)> for Kept {
 pub fn read_kept(kept: KeptFeed, addresses: AddressSet) -> Known {
     let KeptFeed { entries, normalised, fetched, validators, set: _ } = kept;
     let list = AddressList { addresses, entries, normalised };
-    Known { state: ListState { good: Some(Arc::new(list)), fault: None, fetched }, validators }
+    Known {
+        state: ListState { good: Some(Arc::new(list)), fault: None, fetched },
+        validators,
+        retry_after: None,
+    }
 }

@@ -16,12 +16,19 @@ pub struct Targets {
 }
 
 impl Targets {
+    /// Whether the fleet configuration allows this host name, whatever it resolves to.
+    pub fn trusts(&self, name: &str, port: u16) -> bool {
+        let is_named =
+            |target: &FeedTarget| target.host.as_ref().is_some_and(|host| host.eq_ignore_ascii_case(name));
+        self.allowed.iter().any(|target| is_named(target) && target.allows_port(port))
+    }
+
     /// # Errors
     /// What the address is that may not be connected to.
     pub fn check(&self, to: SocketAddr) -> Result<(), &'static str> {
         let named = |target: &FeedTarget| {
             let inside = target.prefix.parse::<IpNet>().is_ok_and(|prefix| prefix.contains(&to.ip()));
-            inside && (target.ports.is_empty() || target.ports.contains(&to.port()))
+            inside && target.allows_port(to.port())
         };
         if self.allowed.iter().any(named) {
             return Ok(());
@@ -158,8 +165,11 @@ mod tests {
     #[test]
     fn the_fleets_own_addresses_are_refused_and_what_is_named_is_not() {
         let own = [IpAddr::from([1, 1, 1, 1])].into();
-        let target =
-            |prefix: &str, ports: &[u16]| FeedTarget { prefix: prefix.to_owned(), ports: ports.to_vec() };
+        let target = |prefix: &str, ports: &[u16]| FeedTarget {
+            prefix: prefix.to_owned(),
+            ports: ports.to_vec(),
+            host: None,
+        };
         let mut targets = Targets { allowed: vec![target("10.1.0.0/16", &[443])], own };
         assert_eq!(check(&targets, "1.1.1.1"), Err("an address of the fleet itself"));
         assert_eq!(check(&targets, "10.1.2.3"), Ok(()));

@@ -15,14 +15,24 @@ pub struct Fleet {
     pub feed_targets: Vec<FeedTarget>,
 }
 
-/// Addresses that the operator may fetch feeds from.
+/// A prefix or a host name that the operator may fetch feeds from.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct FeedTarget {
-    /// As `10.1.0.0/16`.
+    /// As `10.1.0.0/16`; empty if `host` is set.
     pub prefix: String,
     /// Empty = every port.
     pub ports: Vec<u16>,
+    /// A name that is allowed whatever it resolves to, and that a proxy may resolve itself. It is not stored if unset,
+    /// because release 0.2.0 rejects unknown fields.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub host: Option<String>,
+}
+
+impl FeedTarget {
+    pub fn allows_port(&self, port: u16) -> bool {
+        self.ports.is_empty() || self.ports.contains(&port)
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

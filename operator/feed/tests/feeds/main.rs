@@ -1,16 +1,17 @@
 //! Feeds from a real server on loopback: what is taken, and what leaves the last good reading as it is.
 
+mod proxy;
 mod server;
 
 use std::io::Write;
 use std::net::SocketAddr;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use flate2::Compression;
 use flate2::write::GzEncoder;
-use sluice_feed::{Fetcher, Kept, Known, KnownFeeds, Targets, fetch_once, follow};
+use sluice_feed::{Fetcher, Kept, Known, KnownFeeds, Proxies, Targets, fetch_once, follow};
 use sluice_plan::FeedTarget;
 use sluice_policy::{Feed, ListFormat, MaxGrowth};
 use tokio::sync::watch;
@@ -35,12 +36,17 @@ fn feed(server: &Server, path: &str) -> Feed {
 
 /// As a fleet configuration that names the server, and nothing else that is inside.
 fn only(address: SocketAddr) -> Targets {
-    let target = FeedTarget { prefix: "127.0.0.1/32".to_owned(), ports: vec![address.port()] };
+    let target = FeedTarget { prefix: "127.0.0.1/32".to_owned(), ports: vec![address.port()], host: None };
     Targets { allowed: vec![target], ..Targets::default() }
 }
 
+/// Ignores the proxy variables of the machine that runs the tests.
+fn direct() -> Fetcher {
+    Fetcher::new([], Proxies::default())
+}
+
 async fn fetched(server: &Server, feed: &Feed, known: &Known) -> Known {
-    fetch_once(&Fetcher::default(), feed, known, &only(server.address), 1_000).await
+    fetch_once(&direct(), feed, known, &only(server.address), 1_000).await
 }
 
 fn entries(known: &Known) -> Option<u64> {
@@ -83,7 +89,7 @@ async fn what_is_inside_is_not_asked_unless_the_fleet_names_it() {
     for host in ["127.0.0.1", "localhost", "[::ffff:127.0.0.1]", "2130706433", "0x7f.1"] {
         let url = format!("http://{host}:{port}/");
         let feed = Feed { url, ..feed(&server, "/") };
-        let known = fetch_once(&Fetcher::default(), &feed, &Known::default(), &Targets::default(), 0).await;
+        let known = fetch_once(&direct(), &feed, &Known::default(), &Targets::default(), 0).await;
         assert!(
             fault(&known).contains("a loopback address, which no feed is fetched from"),
             "{}",
@@ -220,13 +226,13 @@ async fn a_server_is_who_its_certificate_says_and_never_leads_to_plain_http() {
         ..feed(&server, "/")
     };
     let (targets, none) = (only(server.address), Known::default());
-    let trusting = Fetcher::trusting(server.authority.clone());
+    let trusting = Fetcher::new(server.authority.clone(), Proxies::default());
     let known = fetch_once(&trusting, &at("/list"), &none, &targets, 0).await;
     assert_eq!((entries(&known), fault(&known)), (Some(4), "none"));
     let known = fetch_once(&trusting, &at("/down"), &none, &targets, 0).await;
     assert!(fault(&known).contains(&format!("redirects from https to {downgraded}")), "{}", fault(&known));
     assert_eq!(plain.requests(), 0);
-    let known = fetch_once(&Fetcher::default(), &at("/list"), &none, &targets, 0).await;
+    let known = fetch_once(&direct(), &at("/list"), &none, &targets, 0).await;
     assert!(fault(&known).contains("localhost: no connection"), "{}", fault(&known));
     let by_address = Feed { url: at("/list").url.replace("localhost", "127.0.0.1"), ..at("/list") };
     let known = fetch_once(&trusting, &by_address, &none, &targets, 0).await;
@@ -261,7 +267,7 @@ async fn a_feed_is_followed_through_faults_new_guards_and_restarts() {
     let first = feed(&server, "/");
     let wanted = watch::Sender::new([first.clone()].into());
     let targets = watch::Sender::new(Targets::default());
-    let mut feeds = follow(wanted.subscribe(), targets.subscribe(), Kept::default());
+    let mut feeds = follow(direct(), wanted.subscribe(), targets.subscribe(), Kept::default());
     state(&mut feeds, |known| fault(known).contains("loopback")).await;
     targets.send_replace(only(server.address));
     let good = state(&mut feeds, |known| entries(known) == Some(4)).await;
@@ -278,7 +284,7 @@ async fn a_feed_is_followed_through_faults_new_guards_and_restarts() {
     turn.store(2, Ordering::SeqCst);
     let kept: Kept = [(sluice_feed::KeptFeed::key(&first), good)].into_iter().collect();
     let wanted = watch::Sender::new([first.clone()].into());
-    let mut feeds = follow(wanted.subscribe(), targets.subscribe(), kept);
+    let mut feeds = follow(direct(), wanted.subscribe(), targets.subscribe(), kept);
     let known = state(&mut feeds, |_| true).await;
     assert_eq!((entries(&known), fault(&known)), (Some(4), "none"));
     wanted.send_replace(Default::default());
@@ -301,7 +307,7 @@ async fn new_guards_begin_with_the_longest_reading() {
     let lax = Feed { min_entries: 0, max_shrink: 100, ..strict.clone() };
     let wanted = watch::Sender::new([strict.clone(), lax.clone()].into());
     let targets = watch::Sender::new(only(server.address));
-    let mut feeds = follow(wanted.subscribe(), targets.subscribe(), Kept::default());
+    let mut feeds = follow(direct(), wanted.subscribe(), targets.subscribe(), Kept::default());
     once(&mut feeds, |all| all.len() == 2 && all.values().all(|known| entries(known) == Some(4))).await;
     is_short.store(true, Ordering::SeqCst);
     once(&mut feeds, |all| entries(&all[&lax]) == Some(1)).await;
@@ -323,7 +329,7 @@ async fn a_feed_that_suddenly_covers_everything_is_held_back_until_max_growth_al
     let guarded = feed(&server, "/");
     let wanted = watch::Sender::new([guarded.clone()].into());
     let targets = watch::Sender::new(only(server.address));
-    let mut feeds = follow(wanted.subscribe(), targets.subscribe(), Kept::default());
+    let mut feeds = follow(direct(), wanted.subscribe(), targets.subscribe(), Kept::default());
     state(&mut feeds, |known| entries(known) == Some(4)).await;
 
     is_wide.store(true, Ordering::SeqCst);
@@ -342,4 +348,27 @@ async fn a_feed_that_suddenly_covers_everything_is_held_back_until_max_growth_al
     let restored = once(&mut feeds, |all| all.contains_key(&guarded)).await;
     let again = fetched(&server, &guarded, &restored[&guarded]).await;
     assert_eq!((entries(&again), fault(&again)), (Some(5), "none"));
+}
+
+#[tokio::test]
+async fn the_next_attempt_waits_for_retry_after() {
+    let times = Arc::new(Mutex::new(Vec::new()));
+    let seen = times.clone();
+    let server = Server::http(move |_| {
+        let mut seen = seen.lock().expect("not poisoned");
+        seen.push(Instant::now());
+        if seen.len() == 1 { status("429 Too Many Requests", &["retry-after: 1"]) } else { ok(LIST, &[]) }
+    })
+    .await;
+    let wanted = watch::Sender::new([feed(&server, "/")].into());
+    let targets = watch::Sender::new(only(server.address));
+    let mut feeds = follow(direct(), wanted.subscribe(), targets.subscribe(), Kept::default());
+    let refused = state(&mut feeds, |known| known.state.fault.is_some()).await;
+    assert!(fault(&refused).ends_with("the next attempt waits at least 1 s"), "{}", fault(&refused));
+    // A change of feedTargets normally triggers a retry at once.
+    targets.send_modify(|targets| targets.allowed.push(targets.allowed[0].clone()));
+    let accepted = state(&mut feeds, |known| entries(known) == Some(4)).await;
+    assert_eq!(accepted.retry_after, None);
+    let times = times.lock().expect("not poisoned");
+    assert!(times[1] - times[0] >= Duration::from_secs(1), "{times:?}");
 }

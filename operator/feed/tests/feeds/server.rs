@@ -66,14 +66,7 @@ async fn serve(
     answer: &Arc<Answer>,
     heads: &Mutex<Vec<String>>,
 ) {
-    let mut head = Vec::new();
-    while !head.ends_with(b"\r\n\r\n") {
-        match stream.read_u8().await {
-            Ok(byte) => head.push(byte),
-            Err(_) => return,
-        }
-    }
-    let head = String::from_utf8(head).expect("a head is text");
+    let Some(head) = read_head(&mut stream).await else { return };
     heads.lock().expect("no test panics with it").push(head.clone());
     match answer(&head) {
         Some(bytes) => {
@@ -82,6 +75,15 @@ async fn serve(
         }
         None => std::future::pending().await,
     }
+}
+
+/// Reads a request up to its empty line; `None` if the client closes the connection first.
+pub async fn read_head(stream: &mut (impl AsyncRead + Unpin)) -> Option<String> {
+    let mut head = Vec::new();
+    while !head.ends_with(b"\r\n\r\n") {
+        head.push(stream.read_u8().await.ok()?);
+    }
+    Some(String::from_utf8(head).expect("a head is text"))
 }
 
 fn tls() -> (ServerConfig, CertificateDer<'static>) {
