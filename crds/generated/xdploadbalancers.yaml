@@ -198,14 +198,14 @@ spec:
                 properties:
                   defaultRoute:
                     default: false
-                    description: "The interfaces that carry a node's default routes, IPv4 and IPv6. Default: false."
+                    description: "Every interface that carries an IPv4 or IPv6 default route, in any routing table. Pieces of a default route, such as 0.0.0.0/1 or 2000::/3, count too. Default: false."
                     type: boolean
                   names:
                     description: >-
-                      Interfaces by name, `eth0`. One that a node does not have is awaited there and
-                      shown in status.
+                      Interfaces by name or alternative name (altname), `eth0`. The status lists
+                      names that a node lacks; they are selected once they appear.
                     items:
-                      maxLength: 15
+                      maxLength: 127
                       minLength: 1
                       type: string
                       x-kubernetes-validations:
@@ -215,7 +215,7 @@ spec:
                     type: array
                     x-kubernetes-list-type: atomic
                   patterns:
-                    description: "Interfaces by shell pattern (fnmatch: `*`, `?`, `[a-z]`, `[!a-z]`), `ens*`. Interfaces that come later count too."
+                    description: "Interfaces by shell pattern (fnmatch: `*`, `?`, `[a-z]`, `[!a-z]`), `ens*`, including those that appear later. Patterns do not match alternative names."
                     items:
                       maxLength: 63
                       minLength: 1

@@ -4,11 +4,11 @@ use serde::{Deserialize, Serialize};
 use crate::text::text_type;
 
 text_type! {
-    /// The name of a network interface, as `ip link` shows it.
+    /// The name or an alternative name of a network interface, as `ip link` shows it.
     InterfaceName, {
         "type": "string",
         "minLength": 1,
-        "maxLength": 15,
+        "maxLength": 127,
         "x-kubernetes-validations": [{
             "rule": "self.matches('^[^/:\\\\s]*$') && self != '.' && self != '..'",
             "messageExpression": "'\"' + self + '\" cannot be an interface: write a name as ip link shows \
@@ -39,18 +39,20 @@ text_type! {
         self.defaultRoute",
 ).message("nothing is selected: write names, patterns or defaultRoute: true"))]
 pub struct InterfaceSelector {
-    /// Interfaces by name, `eth0`. One that a node does not have is awaited there and shown in status.
+    /// Interfaces by name or alternative name (altname), `eth0`. The status lists names that a node lacks; they are
+    /// selected once they appear.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 64))]
     #[x_kube(merge_strategy = ListMerge::Atomic)]
     pub names: Vec<InterfaceName>,
-    /// Interfaces by shell pattern (fnmatch: `*`, `?`, `[a-z]`, `[!a-z]`), `ens*`. Interfaces that come later
-    /// count too.
+    /// Interfaces by shell pattern (fnmatch: `*`, `?`, `[a-z]`, `[!a-z]`), `ens*`, including those that
+    /// appear later. Patterns do not match alternative names.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 64))]
     #[x_kube(merge_strategy = ListMerge::Atomic)]
     pub patterns: Vec<InterfacePattern>,
-    /// The interfaces that carry a node's default routes, IPv4 and IPv6. Default: false.
+    /// Every interface that carries an IPv4 or IPv6 default route, in any routing table. Pieces of a default route,
+    /// such as 0.0.0.0/1 or 2000::/3, count too. Default: false.
     #[serde(default)]
     pub default_route: bool,
 }

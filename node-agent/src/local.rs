@@ -63,6 +63,7 @@ fn interface(nic: &Nic, all: &[Nic], plan: &NodePlan) -> LocalInterface {
     let balances = plan.balancers.parts.iter().any(|part| part.balances);
     let interface = LocalInterface {
         name: nic.name.clone(),
+        alt_names: nic.alt_names.clone(),
         ifindex: nic.index,
         default_route: nic.default_route,
         without_ethernet: nic.without_ethernet,

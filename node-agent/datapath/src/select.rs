@@ -12,6 +12,8 @@ use crate::tables::{mask, set_bit};
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LocalInterface {
     pub name: String,
+    /// `interfaces.names` matches these too. Patterns do not: udev gives most NICs several, such as `enp…` and `enx…`.
+    pub alt_names: Vec<String>,
     pub ifindex: u32,
     /// A default route leaves by it.
     pub default_route: bool,
@@ -25,6 +27,12 @@ pub struct LocalInterface {
     pub vlan_stripping_fix: Option<String>,
     /// Why nothing may be attached to it: what the card does to packets.
     pub refusal: Option<Refusal>,
+}
+
+impl LocalInterface {
+    fn has_name(&self, name: &str) -> bool {
+        self.name == name || self.alt_names.iter().any(|alt_name| alt_name == name)
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -155,9 +163,9 @@ fn is_way_in(part: &BalancerPart, all: &[LocalInterface], interface: &LocalInter
     interface.default_route && !all.iter().any(|one| selects(&part.interfaces, one))
 }
 
-/// What a policy asks for and this node does not have: each missing name, or that nothing matches at all.
+/// Returns an error for each name that this node lacks, or one error if the selection matches no interface.
 pub fn missing(wanted: &Interfaces, interfaces: &[LocalInterface]) -> Vec<Error> {
-    let absent = |name: &&String| !interfaces.iter().any(|interface| interface.name == **name);
+    let absent = |name: &&String| !interfaces.iter().any(|interface| interface.has_name(name));
     let names = wanted.names.iter().filter(absent);
     let mut errors: Vec<_> = names.map(|name| Error::InterfaceMissing { interface: name.clone() }).collect();
     if errors.is_empty() && !interfaces.iter().any(|interface| selects(wanted, interface)) {
@@ -201,7 +209,7 @@ fn positions(selected: impl Iterator<Item = bool>) -> Vec<usize> {
 
 pub fn selects(wanted: &Interfaces, interface: &LocalInterface) -> bool {
     (wanted.default_route && interface.default_route)
-        || wanted.names.contains(&interface.name)
+        || wanted.names.iter().any(|name| interface.has_name(name))
         || wanted.patterns.iter().any(|pattern| matches(pattern, &interface.name))
 }
 
@@ -282,6 +290,16 @@ mod tests {
         assert_eq!((selected[0].interface.name.as_str(), selected[0].variant.entries[0]), ("eth0", 0b111));
         assert_eq!(selected[1].variant.entries[..2], [!0b11, 0b11]);
         assert_eq!(selected[1].attach, AttachMode::Native);
+    }
+
+    #[test]
+    fn names_match_alternative_names_and_patterns_do_not() {
+        let alt_names = vec!["enp0s31f6".into(), "uplink-to-the-first-provider".into()];
+        let all = [LocalInterface { alt_names, ..interface("eno1", 2, false) }];
+        let wanted = named(&["uplink-to-the-first-provider", "enp0s31f6"]);
+        assert!(missing(&wanted, &all).is_empty());
+        assert_eq!(select(&plan(vec![part("a", 0..1, wanted, AttachMode::Auto)]), &all, &[]).len(), 1);
+        assert!(!selects(&patterns(&["enp*"]), &all[0]));
     }
 
     #[test]

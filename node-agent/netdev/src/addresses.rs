@@ -1,12 +1,10 @@
-//! The node's addresses and the interfaces of its default routes.
+//! The node's addresses.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use futures::TryStreamExt;
-use netlink_packet_route::AddressFamily;
 use netlink_packet_route::address::{AddressAttribute, AddressMessage, AddressScope};
-use netlink_packet_route::route::{RouteAttribute, RouteHeader, RouteMessage, RouteType};
 
 use crate::{NetdevError, Netlink, vips};
 
@@ -29,20 +27,6 @@ impl Netlink {
         let messages: Vec<AddressMessage> = self.route.address().get().execute().try_collect().await?;
         Ok(messages.iter().filter_map(node_address).filter(|a| !a.address.is_loopback()).collect())
     }
-
-    /// Interfaces of the default routes in the main table, both families.
-    pub(crate) async fn default_routes(&self) -> Result<BTreeSet<u32>, NetdevError> {
-        let mut interfaces = BTreeSet::new();
-        for family in [AddressFamily::Inet, AddressFamily::Inet6] {
-            let mut request = RouteMessage::default();
-            request.header.address_family = family;
-            let mut routes = Box::pin(self.route.route().get(request).execute());
-            while let Some(route) = routes.try_next().await? {
-                interfaces.extend(default_interfaces(&route));
-            }
-        }
-        Ok(interfaces)
-    }
 }
 
 fn node_address(message: &AddressMessage) -> Option<NodeAddr> {
@@ -64,31 +48,4 @@ fn node_address(message: &AddressMessage) -> Option<NodeAddr> {
         single: message.header.prefix_len == if address.is_ipv4() { 32 } else { 128 },
         vip: vips::is_ours(message),
     })
-}
-
-fn default_interfaces(route: &RouteMessage) -> Vec<u32> {
-    let RouteHeader { destination_prefix_length: 0, kind: RouteType::Unicast, table, .. } = route.header
-    else {
-        return Vec::new();
-    };
-    let table = route
-        .attributes
-        .iter()
-        .find_map(|attribute| match attribute {
-            RouteAttribute::Table(table) => Some(*table),
-            _ => None,
-        })
-        .unwrap_or(table.into());
-    if table != u32::from(RouteHeader::RT_TABLE_MAIN) {
-        return Vec::new();
-    }
-    route
-        .attributes
-        .iter()
-        .flat_map(|attribute| match attribute {
-            RouteAttribute::Oif(index) => vec![*index],
-            RouteAttribute::MultiPath(hops) => hops.iter().map(|hop| hop.interface_index).collect(),
-            _ => Vec::new(),
-        })
-        .collect()
 }

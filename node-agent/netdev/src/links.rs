@@ -5,7 +5,8 @@ use std::path::Path;
 
 use futures::TryStreamExt;
 use netlink_packet_route::link::{
-    InfoKind, LinkAttribute, LinkFlags, LinkInfo, LinkLayerType, LinkMessage, LinkXdp, Stats64, XdpAttached,
+    InfoKind, LinkAttribute, LinkFlags, LinkInfo, LinkLayerType, LinkMessage, LinkXdp, Prop, Stats64,
+    XdpAttached,
 };
 
 use crate::{AttachedXdp, NetdevError, Netlink, Nic, XdpMode};
@@ -36,6 +37,7 @@ fn nic(message: LinkMessage) -> Nic {
     for attribute in message.attributes {
         match attribute {
             LinkAttribute::IfName(name) => nic.name = name,
+            LinkAttribute::PropList(list) => nic.alt_names = list.into_iter().filter_map(alt_name).collect(),
             LinkAttribute::Address(bytes) => nic.mac = bytes.try_into().ok(),
             LinkAttribute::Mtu(mtu) => nic.mtu = mtu,
             LinkAttribute::Controller(index) => nic.controller = Some(index),
@@ -52,6 +54,13 @@ fn nic(message: LinkMessage) -> Nic {
     }
     nic.driver = bus.zip(parent).and_then(|(bus, device)| bound_driver(&bus, &device)).or(kind);
     nic
+}
+
+fn alt_name(property: Prop) -> Option<String> {
+    match property {
+        Prop::AltIfName(name) => Some(name),
+        _ => None,
+    }
 }
 
 fn counters(nic: &mut Nic, stats: &Stats64) {

@@ -3,13 +3,16 @@
 use ethtool::EthtoolHandle;
 use genetlink::GenetlinkHandle;
 use rtnetlink::Handle;
+use rtnetlink::proto::ConnectionHandle;
 use tokio::task::AbortHandle;
 
 use crate::NetdevError;
+use crate::nexthops::{self, Nexthop};
 
 /// Open netlink sockets of the network namespace in which they were made. They end with this value.
 pub struct Netlink {
     pub(crate) route: Handle,
+    pub(crate) nexthop: ConnectionHandle<Nexthop>,
     /// `None` where the kernel has no generic netlink for it.
     pub(crate) ethtool: Option<EthtoolHandle>,
     pub(crate) generic: Option<GenetlinkHandle>,
@@ -20,10 +23,11 @@ impl Netlink {
     /// Must be called in a tokio runtime, which then drives the sockets.
     ///
     /// # Errors
-    /// Without a route socket nothing can be known; the other two are optional.
+    /// A route socket cannot be opened. The ethtool and generic netlink sockets are optional.
     pub fn open() -> Result<Netlink, NetdevError> {
         let (connection, route, _) = rtnetlink::new_connection()?;
-        let mut tasks = vec![tokio::spawn(connection).abort_handle()];
+        let (nexthop_task, nexthop) = nexthops::open()?;
+        let mut tasks = vec![tokio::spawn(connection).abort_handle(), nexthop_task];
         let ethtool = ethtool::new_connection().ok().map(|(connection, handle, _)| {
             tasks.push(tokio::spawn(connection).abort_handle());
             handle
@@ -32,7 +36,7 @@ impl Netlink {
             tasks.push(tokio::spawn(connection).abort_handle());
             handle
         });
-        Ok(Netlink { route, ethtool, generic, tasks })
+        Ok(Netlink { route, nexthop, ethtool, generic, tasks })
     }
 }
 

@@ -8,6 +8,8 @@ use crate::XdpFeatures;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Nic {
     pub name: String,
+    /// The names that `ip link` lists as `altname`.
+    pub alt_names: Vec<String>,
     pub index: u32,
     pub mac: Option<[u8; 6]>,
     /// The bound driver, or the kind of a virtual device (veth, bridge …).

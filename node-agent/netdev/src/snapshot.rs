@@ -15,6 +15,7 @@ pub struct Snapshot {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LinkState {
     pub name: String,
+    pub alt_names: Vec<String>,
     pub mac: Option<[u8; 6]>,
     pub mtu: u32,
     pub up: bool,
@@ -51,7 +52,7 @@ pub enum Event {
         index: u32,
         name: String,
     },
-    /// MAC address or MTU.
+    /// The MAC address, the MTU or the alternative names changed.
     Altered {
         index: u32,
         name: String,
@@ -77,8 +78,8 @@ impl Netlink {
     pub(crate) async fn snapshot_with(&self, default_routes: BTreeSet<u32>) -> Result<Snapshot, NetdevError> {
         let links = self.links().await?.into_iter().filter(|nic| !nic.loopback);
         let state = |nic: Nic| {
-            let Nic { name, mac, mtu, up, link_flaps: flaps, xdp, .. } = nic;
-            (nic.index, LinkState { name, mac, mtu, up, flaps, xdp })
+            let Nic { name, alt_names, mac, mtu, up, link_flaps: flaps, xdp, .. } = nic;
+            (nic.index, LinkState { name, alt_names, mac, mtu, up, flaps, xdp })
         };
         Ok(Snapshot { links: links.map(state).collect(), addresses: self.addresses().await?, default_routes })
     }
@@ -117,7 +118,7 @@ fn altered(index: u32, before: &LinkState, now: &LinkState, events: &mut Vec<Eve
     } else if now.up && before.flaps != now.flaps {
         events.push(Event::Flapped { index, name: name.clone() });
     }
-    if (before.mac, before.mtu) != (now.mac, now.mtu) {
+    if (before.mac, before.mtu, &before.alt_names) != (now.mac, now.mtu, &now.alt_names) {
         events.push(Event::Altered { index, name: name.clone() });
     }
     if before.xdp != now.xdp {

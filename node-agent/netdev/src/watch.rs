@@ -14,6 +14,8 @@ use rtnetlink::sys::SocketAddr;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout_at};
 
+use crate::nexthops::{self, Notifications};
+use crate::uplinks::has_default_prefix;
 use crate::{Event, NetdevError, Netlink, Snapshot};
 
 /// Messages come in bursts (a new interface makes ten); they are taken together.
@@ -48,12 +50,14 @@ pub struct Changes {
 pub async fn watch() -> Result<(Snapshot, mpsc::Receiver<Changes>), NetdevError> {
     let (connection, _, messages) = rtnetlink::new_multicast_connection(&GROUPS)?;
     let connection = tokio::spawn(connection).abort_handle();
+    let (nexthop_task, nexthops) = nexthops::subscribe()?;
     let netlink = Netlink::open()?;
     let first = netlink.snapshot().await?;
     let (sender, receiver) = mpsc::channel(16);
     let state = first.clone();
     tokio::spawn(async move {
-        follow(netlink, messages, state, sender).await;
+        follow(netlink, messages, nexthops, state, sender).await;
+        nexthop_task.abort();
         connection.abort();
     });
     Ok((first, receiver))
@@ -64,6 +68,7 @@ type Messages = UnboundedReceiver<(NetlinkMessage<RouteNetlinkMessage>, SocketAd
 async fn follow(
     netlink: Netlink,
     mut messages: Messages,
+    mut nexthops: Notifications,
     mut state: Snapshot,
     sender: mpsc::Sender<Changes>,
 ) {
@@ -79,6 +84,12 @@ async fn follow(
                 }
                 None => return,
             },
+            Some(_) = nexthops.next() => {
+                // A routing daemon changes many nexthops at once; one dump covers them all.
+                let end = Instant::now() + AT_MOST;
+                while let Ok(Some(_)) = timeout_at(end, nexthops.next()).await {}
+                (touched.default_routes, touched.paths) = (true, true);
+            }
             _ = recheck.tick() => touched.links = true,
             () = sender.closed() => return,
         }
@@ -134,7 +145,7 @@ impl Touched {
         match &message.payload {
             NetlinkPayload::InnerMessage(NewRoute(route) | DelRoute(route)) => {
                 self.paths = true;
-                self.default_routes |= route.header.destination_prefix_length == 0;
+                self.default_routes |= has_default_prefix(route);
             }
             NetlinkPayload::InnerMessage(NewNeighbour(_) | DelNeighbour(_)) => self.paths = true,
             // Of a link or an address, whose routes go without a message; or the socket overran.

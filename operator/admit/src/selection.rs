@@ -44,9 +44,9 @@ pub(crate) fn interfaces(found: &InterfaceSelector, checks: &mut Checks) -> Inte
         |text: &str| text.chars().any(|char| char == '/' || char == ':' || char.is_whitespace());
     for (index, name) in found.names.iter().enumerate() {
         let name = name.as_str();
-        // IFNAMSIZ counts the terminating zero.
-        if name.is_empty() || name.len() > 15 || name == "." || name == ".." || has_strange(name) {
-            let way_out = "write a name as ip link shows it, at most 15 characters, without blanks, / and :";
+        // The limit of alternative names, ALTIFNAMSIZ, without the terminating zero.
+        if name.is_empty() || name.len() > 127 || name == "." || name == ".." || has_strange(name) {
+            let way_out = "write a name as ip link shows it, at most 127 characters, without blanks, / and :";
             checks.refuse(
                 format!("{path}.names[{index}]"),
                 format!("\"{name}\" cannot be an interface: {way_out}"),

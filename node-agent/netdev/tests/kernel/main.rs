@@ -1,6 +1,7 @@
 //! The real kernel, in network namespaces of our own.
 
 mod sandbox;
+mod selection;
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;

@@ -1,0 +1,102 @@
+//! Detection of uplinks: the interfaces that `defaultRoute: true` selects.
+
+use std::collections::BTreeSet;
+use std::net::Ipv6Addr;
+
+use futures::TryStreamExt;
+use netlink_packet_route::AddressFamily;
+use netlink_packet_route::route::{RouteAddress, RouteAttribute, RouteHeader, RouteMessage, RouteType};
+
+use crate::{NetdevError, Netlink, Nic};
+
+/// The longest prefix that counts as a piece of a default route. No single network is larger than a /8.
+const MAX_PREFIX_LENGTH: u8 = 7;
+/// The start of 2000::/3, which holds every public IPv6 address.
+const GLOBAL_UNICAST: u128 = Ipv6Addr::new(0x2000, 0, 0, 0, 0, 0, 0, 0).to_bits();
+/// Name prefixes of the devices by which network plugins steer pod traffic, with default routes in tables of their own.
+const PLUGIN_DEVICES: [&str; 6] =
+    ["cilium_", "egress.calico", "wireguard.cali", "wg-v6.cali", "antrea-", "ovn-k8s-"];
+
+/// A default route, or a piece of one.
+#[derive(Default)]
+struct DefaultRoute {
+    is_in_main_table: bool,
+    interfaces: Vec<u32>,
+    nexthop: Option<u32>,
+}
+
+impl Netlink {
+    /// Returns the interfaces of the default routes of both families, in every routing table.
+    pub(crate) async fn default_routes(&self) -> Result<BTreeSet<u32>, NetdevError> {
+        let mut routes = Vec::new();
+        for family in [AddressFamily::Inet, AddressFamily::Inet6] {
+            let mut request = RouteMessage::default();
+            request.header.address_family = family;
+            let mut dump = Box::pin(self.route.route().get(request).execute());
+            while let Some(route) = dump.try_next().await? {
+                routes.extend(is_default(&route).then(|| DefaultRoute::of(&route)));
+            }
+        }
+        // With net.ipv4.nexthop_compat_mode=0, a route names only its nexthop object.
+        if routes.iter().any(|route| route.nexthop.is_some() && route.interfaces.is_empty()) {
+            let nexthops = self.nexthops().await?;
+            for route in &mut routes {
+                route.interfaces.extend(route.nexthop.iter().flat_map(|id| nexthops.interfaces(*id)));
+            }
+        }
+        let (main, other): (Vec<_>, Vec<_>) = routes.into_iter().partition(|route| route.is_in_main_table);
+        let mut uplinks: BTreeSet<u32> = main.into_iter().flat_map(|route| route.interfaces).collect();
+        let other: BTreeSet<u32> = other.into_iter().flat_map(|route| route.interfaces).collect();
+        if !other.is_subset(&uplinks) {
+            let external = self.links().await?.into_iter().filter(|nic| !is_internal(nic));
+            uplinks.extend(external.map(|nic| nic.index).filter(|index| other.contains(index)));
+        }
+        Ok(uplinks)
+    }
+}
+
+impl DefaultRoute {
+    fn of(message: &RouteMessage) -> DefaultRoute {
+        // The header has RT_TABLE_COMPAT for table numbers above 255.
+        let is_in_main_table = message.header.table == RouteHeader::RT_TABLE_MAIN;
+        let mut route = DefaultRoute { is_in_main_table, ..DefaultRoute::default() };
+        for attribute in &message.attributes {
+            match attribute {
+                RouteAttribute::Oif(index) => route.interfaces.push(*index),
+                RouteAttribute::MultiPath(hops) => {
+                    route.interfaces.extend(hops.iter().map(|hop| hop.interface_index))
+                }
+                RouteAttribute::NhId(id) => route.nexthop = Some(*id),
+                _ => {}
+            }
+        }
+        route
+    }
+}
+
+/// Whether the route leads to the Internet at large: a default route, or a piece such as 128.0.0.0/1 or 2000::/3.
+fn is_default(route: &RouteMessage) -> bool {
+    route.header.kind == RouteType::Unicast && has_default_prefix(route)
+}
+
+/// As [`is_default`], for routes of any type: a blackhole route may replace a default route.
+pub(crate) fn has_default_prefix(route: &RouteMessage) -> bool {
+    let length = route.header.destination_prefix_length;
+    let is_public = |attribute: &RouteAttribute| match attribute {
+        // Multicast and reserved addresses start at 224.0.0.0.
+        RouteAttribute::Destination(RouteAddress::Inet(network)) => network.octets()[0] < 224,
+        RouteAttribute::Destination(RouteAddress::Inet6(network)) => {
+            (network.to_bits() ^ GLOBAL_UNICAST).leading_zeros() >= length.min(3).into()
+        }
+        _ => false,
+    };
+    length <= 1 || (length <= MAX_PREFIX_LENGTH && route.attributes.iter().any(is_public))
+}
+
+/// Whether a route by this device only redirects traffic within the node or the cluster, or into a VPN over another uplink.
+fn is_internal(nic: &Nic) -> bool {
+    nic.loopback
+        || (nic.without_ethernet && matches!(nic.driver.as_deref(), Some("wireguard" | "tun")))
+        || matches!(nic.driver.as_deref(), Some("vrf" | "dummy"))
+        || PLUGIN_DEVICES.iter().any(|prefix| nic.name.starts_with(prefix))
+}
