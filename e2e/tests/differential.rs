@@ -4,9 +4,11 @@
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 use sluice_e2e::oracle::{
-    InForce, Mismatch, Tally, compare, compare_split, fuzz, hand_made, hand_made_among_many, random_node,
+    InForce, Mismatch, Node, Tally, compare, compare_split, fuzz, hand_made, hand_made_among_many, one_of_each,
+    random_node,
 };
 use sluice_e2e::packets::corpus;
+use sluice_policy::{Filter, Hook};
 
 /// Packets through random policies in the everyday run; `make fuzz` goes on from there.
 const RANDOM: u64 = 24_000;
@@ -42,7 +44,7 @@ fn verdicts_do_not_depend_on_how_a_frame_is_split() {
     // Within the Ethernet tags, the IP header, and the transport header of IPv4.
     for first_buffer in [14, 17, 30, 41] {
         let mut tally = Tally::default();
-        for (name, node) in nodes.iter().filter(|(_, node)| node.world.hook == sluice_policy::Hook::Xdp) {
+        for (name, node) in nodes.iter().filter(|(_, node)| node.world.hook == Hook::Xdp) {
             match compare_split(node, first_buffer, &packets) {
                 Ok(agreed) => tally.add(&agreed),
                 Err(error) => panic!("policies {name:?}, first buffer of {first_buffer} bytes: {error:#}"),
@@ -67,6 +69,27 @@ fn hand_made_policies_decide_the_same_among_a_thousand_rules() {
     }
     println!("{} packets: {tally:?}", packets.len());
     assert!(tally.by_rule >= 1000 && tally.audited >= 40, "{tally:?}");
+}
+
+/// A node with the hand-made filter at `hook`.
+fn node_at(hook: Hook) -> anyhow::Result<Node> {
+    let filters = one_of_each()?.world.filters;
+    let filters = filters.into_iter().map(|filter| Filter { hook, ..filter });
+    Node::new(filters.collect(), Vec::new())
+}
+
+#[test]
+fn the_failsafe_agrees_at_every_hook() {
+    if skipped() {
+        return;
+    }
+    let packets = corpus();
+    for hook in [Hook::Xdp, Hook::TcIngress, Hook::TcEgress] {
+        let node = node_at(hook).expect("the policies compile");
+        let tally =
+            compare(&node, &node.plan, &packets).unwrap_or_else(|error| panic!("{hook:?}: {error:#}"));
+        assert!(tally.failsafe >= 40, "{hook:?}: {tally:?}");
+    }
 }
 
 /// An agent checks a plan, tests its program before it attaches it, and reads it back: a sound one must not be refused.

@@ -1,9 +1,11 @@
-//! Traffic that no rule can cut: what keeps the network and the node's management alive.
+//! The failsafe: traffic that passes before every rule, because the network or the node's management depends on it.
 
+mod dhcp;
+mod protocols;
 mod rate;
 
 use sluice_abi::{
-    ControlPeer, MAX_FAILSAFE_PORTS, MAX_FAILSAFE_SOURCES, NodeAddress, Stat, failsafe_bit, features, kind,
+    ControlPeer, MAX_FAILSAFE_PORTS, MAX_FAILSAFE_SOURCES, NodeAddress, Stat, failsafe_bit, features,
 };
 
 use crate::classify::opaque;
@@ -14,14 +16,6 @@ use crate::maps::{NODE_ADDRS, PEER_PORTS, PEERS};
 use crate::packet::{Packet, SPECIAL, ether_type, protocol};
 
 const ACK: u32 = 0x10;
-const BFD: u32 = 3784;
-/// The bridge group addresses.
-const FIRST_BRIDGES: u64 = 0x0180_c200_0000;
-const LAST_BRIDGES: u64 = 0x0180_c200_000f;
-/// Routers of IS-IS: of level 1, of level 2 (ISO 10589), and between two of them alone (RFC 5309).
-const LEVEL_1: u64 = 0x0180_c200_0014;
-const LEVEL_2: u64 = 0x0180_c200_0015;
-const POINT_TO_POINT: u64 = 0x0900_2b00_0005;
 
 /// False for most TCP and UDP packets: by their port and flags failsafe would not look at them.
 #[inline(always)]
@@ -74,89 +68,26 @@ pub extern "C" fn failsafe(context: *mut Context, packet: *mut Packet) -> u32 {
     if !enabled(features::FAILSAFE) || packet.malformed != 0 || packet.is_later() {
         return 0;
     }
+    let frame = Frame::new(context);
     let passes = match packet.ether_type {
-        ether_type::ARP | ether_type::SLOW | ether_type::EAPOL | ether_type::LLDP => true,
-        ether_type::IPV4 | ether_type::IPV6 => is_kept(packet),
-        length if length < ether_type::FIRST || length == ether_type::LONG => {
-            is_to_bridges_or_routers(Frame::new(context))
-        }
-        _ => false,
+        ether_type::IPV4 | ether_type::IPV6 => is_exempt_ip(frame, packet),
+        _ => protocols::is_link_protocol(frame, packet),
     };
     passes as u32
 }
 
 #[inline(always)]
-fn is_to_bridges_or_routers(frame: Frame) -> bool {
-    let destination = frame.read::<u64>(0).map_or(0, |bytes| u64::from_be(bytes) >> 16);
-    matches!(destination, FIRST_BRIDGES..=LAST_BRIDGES | LEVEL_1 | LEVEL_2 | POINT_TO_POINT)
-}
-
-#[inline(always)]
-fn is_kept(packet: &Packet) -> bool {
+fn is_exempt_ip(frame: Frame, packet: &Packet) -> bool {
     match packet.protocol {
         protocol::TCP | protocol::UDP if packet.destination_port & SPECIAL != 0 => false,
         protocol::TCP => is_for_node(packet),
-        protocol::UDP => is_dhcp(packet) || is_bfd(packet) || is_for_node(packet),
-        protocol::ICMPV6 => is_neighbour_discovery(packet),
-        protocol::IGMP => packet.family == kind::FAMILY_V4 && packet.hop_limit == 1,
-        protocol::VRRP => packet.hop_limit == 255,
-        protocol::OSPF => {
-            (packet.hop_limit == 1 && is_to_ospf_routers(packet))
-                || ((packet.hop_limit == 1 || is_from_link(packet)) && is_between_neighbours(packet))
-        }
+        protocol::UDP => dhcp::is_dhcp(frame, packet) || protocols::is_bfd(packet) || is_for_node(packet),
+        protocol::ICMPV6 => protocols::is_neighbour_or_listener_discovery(packet),
+        protocol::IGMP => protocols::is_igmp(packet),
+        protocol::VRRP => protocols::is_vrrp(packet),
+        protocol::OSPF => protocols::is_ospf(packet),
         _ => false,
     }
-}
-
-/// By its source, fe80::/10, which nobody forwards. What OSPFv3 sends to one router alone has any hop limit (RFC 5340, A.1).
-#[inline(always)]
-fn is_from_link(packet: &Packet) -> bool {
-    packet.source[0] >> 54 == 0xfe80 >> 6
-}
-
-/// Neighbour and router discovery come from the link itself (hop limit 255, RFC 4861); so does multicast listener
-/// discovery (hop limit 1, RFC 3810).
-#[inline(always)]
-fn is_neighbour_discovery(packet: &Packet) -> bool {
-    if packet.icmp & SPECIAL != 0 {
-        return false;
-    }
-    match packet.icmp >> 8 & 0xff {
-        133..=137 => packet.hop_limit == 255,
-        130..=132 | 143 => packet.hop_limit == 1,
-        _ => false,
-    }
-}
-
-#[inline(always)]
-fn is_dhcp(packet: &Packet) -> bool {
-    let (server, client) = if packet.family == kind::FAMILY_V4 { (67, 68) } else { (547, 546) };
-    let ports = (packet.source_port, packet.destination_port);
-    ports == (server, client) || ports == (client, server)
-}
-
-#[inline(always)]
-fn is_bfd(packet: &Packet) -> bool {
-    packet.destination_port == BFD && packet.hop_limit == 255
-}
-
-/// 224.0.0.5, 224.0.0.6, ff02::5, ff02::6.
-#[inline(always)]
-fn is_to_ospf_routers(packet: &Packet) -> bool {
-    let [high, low] = packet.destination;
-    let group = match high {
-        0 if packet.family == kind::FAMILY_V4 => low.wrapping_sub(0xffff_e000_0000),
-        0xff02_0000_0000_0000 => low,
-        _ => 0,
-    };
-    group == 5 || group == 6
-}
-
-/// Routers tell their neighbours the most at their own addresses (RFC 2328, 8.1). What comes from afar may have a TTL of 1
-/// here as well, hence the rate.
-#[inline(always)]
-fn is_between_neighbours(packet: &Packet) -> bool {
-    is_to_node(packet) && is_within_rate(packet)
 }
 
 /// To an address of this node that is no VIP (or from it, on the way out): replies to its own control connections, and the ports that stay

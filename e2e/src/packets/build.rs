@@ -5,7 +5,7 @@ use std::net::{Ipv4Addr, Ipv6Addr};
 use super::place;
 
 pub const HOST: [u8; 6] = [2, 0, 0, 0, 0, 2];
-const SENDER: [u8; 6] = [2, 0, 0, 0, 0, 1];
+pub const SENDER: [u8; 6] = [2, 0, 0, 0, 0, 1];
 
 pub fn ethernet(ether_type: u16, payload: &[u8]) -> Vec<u8> {
     ethernet_to(HOST, ether_type, payload)

@@ -2,7 +2,9 @@
 
 use std::net::{Ipv4Addr, Ipv6Addr};
 
-use super::build::{Extension, Ipv4, Ipv6, ethernet, ethernet_to, icmp, tag, tcp, udp};
+use super::build::{
+    Extension, HOST, Ipv4, Ipv6, SENDER, ethernet, ethernet_to, icmp, patched, tag, tcp, udp, udp_of,
+};
 use super::corpus::Corpus;
 use super::place::{ADMIN_PORT, CLIENT4, NODE4, NODE6, PEER_PORT, PEER4, PEER6, VIP4, VIP6};
 
@@ -14,6 +16,8 @@ pub(super) fn add(corpus: &mut Corpus) {
     neighbours(corpus);
     routing(corpus);
     addresses(corpus);
+    dhcp_messages(corpus);
+    scopes(corpus);
     node_ports(corpus);
     limited_port(corpus);
     control_peers(corpus);
@@ -133,6 +137,57 @@ fn addresses(corpus: &mut Corpus) {
     }
     corpus
         .add("first fragment of DHCP", Ipv4 { fragment: 0x2000, ..Ipv4::default() }.frame(17, &udp(67, 68)));
+}
+
+fn dhcp_messages(corpus: &mut Corpus) {
+    let message = |(from, to), start: [u8; 3], client: [u8; 6], length| {
+        patched(patched(udp_of(from, to, length), 8, &start), 8 + 28, &client)
+    };
+    for (ports, op) in [((67, 68), 2), ((68, 67), 1), ((67, 68), 1), ((68, 67), 2)] {
+        for (client, to) in [(HOST, HOST), (SENDER, HOST), (SENDER, [0xff; 6])] {
+            let packet = Ipv4::default().packet(17, &message(ports, [op, 1, 6], client, 240));
+            corpus.add(
+                format!("DHCP {ports:?} op {op} of {client:?} to {to:?}"),
+                ethernet_to(to, 0x0800, &packet),
+            );
+        }
+    }
+    let reply = |start, length| message((67, 68), start, HOST, length);
+    let whole = reply([2, 1, 6], 240);
+    let short = Ipv4::default().frame(17, &reply([2, 1, 6], 239));
+    corpus.add("DHCP reply that only padding makes long enough", [&short[..], &[0; 8]].concat());
+    corpus.add("DHCP reply of another hardware type", Ipv4::default().frame(17, &reply([2, 32, 6], 240)));
+    corpus.add("DHCP reply in a VLAN", tag(0x8100, 100, &Ipv4::default().frame(17, &whole)));
+    corpus.add("DHCP reply in IPv6", Ipv6::default().frame(17, &whole));
+    corpus.add("DHCP reply over UDP-Lite", Ipv4::default().frame(136, &whole));
+    corpus.add(
+        "DHCP reply in a first fragment",
+        Ipv4 { fragment: 0x2000, ..Ipv4::default() }.frame(17, &whole),
+    );
+}
+
+/// Each protocol between addresses that routers forward and addresses that they do not.
+fn scopes(corpus: &mut Corpus) {
+    let link_local = Ipv6Addr::new(0xfe80, 0, 0, 0, 0, 0, 0, 1);
+    let servers = Ipv6Addr::new(0xff02, 0, 0, 0, 0, 0, 1, 2);
+    for (source, destination) in
+        [(link_local, servers), (Ipv6Addr::UNSPECIFIED, servers), (NODE6, link_local), (link_local, NODE6)]
+    {
+        let packet = Ipv6 { source, destination, hop_limit: 1, ..Ipv6::default() };
+        let name = |protocol: &str| format!("{protocol} from {source} to {destination}");
+        corpus.add(name("MLD"), packet.frame(58, &icmp(143, 0)));
+        corpus.add(name("DHCPv6 reply"), packet.frame(17, &udp(547, 546)));
+        corpus.add(name("DHCPv6 request"), packet.frame(17, &udp(546, 547)));
+    }
+    for (source, destination) in [(CLIENT4, NODE4), (NODE4, CLIENT4), (CLIENT4, VIP4)] {
+        let packet = |ttl| Ipv4 { source, destination, ttl, ..Ipv4::default() };
+        let name = |protocol: &str| format!("{protocol} from {source} to {destination}");
+        corpus.add(name("IGMP"), packet(1).frame(2, &[0x11; 8]));
+        corpus.add(name("VRRP"), packet(255).frame(112, &[0x31; 20]));
+        corpus.add(name("BFD"), packet(255).frame(17, &udp(49152, 3784)));
+    }
+    corpus.add("LACP to a host", ethernet(0x8809, &[1, 1]));
+    corpus.add("802.1X to a host", ethernet(0x888e, &[2, 1]));
 }
 
 fn node_ports(corpus: &mut Corpus) {

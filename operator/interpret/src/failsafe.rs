@@ -1,11 +1,13 @@
-//! Traffic that no rule can cut: what keeps the network and the node's management alive.
+//! The failsafe: traffic that passes before every rule, because the network or the node's management depends on it.
+
+pub(crate) mod dhcp;
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use sluice_policy::Hook;
 
 use crate::outcome::Kept;
-use crate::packet::{Ip, Packet, Ports, Transport, protocol};
+use crate::packet::{Fragment, Ip, Packet, Transport, protocol};
 use crate::world::{ControlPeer, Failsafe, FailsafePort, World};
 
 const ARP: u16 = 0x0806;
@@ -39,65 +41,59 @@ pub(crate) fn keeps(world: &World, packet: &Packet) -> Option<Kept> {
     if packet.malformed || packet.is_later_fragment() {
         return None;
     }
-    let of_network = |ip: &Ip| {
-        network_protocol(ip, packet)
-            .or_else(|| between_neighbours(world, failsafe, ip, packet))
-            .or_else(|| for_node(world, failsafe, ip, packet))
-    };
-    link_protocol(packet).or_else(|| packet.ip.as_ref().and_then(of_network))
+    let Some(ip) = &packet.ip else { return link_protocol(packet) };
+    network_protocol(world, failsafe, ip, packet).or_else(|| for_node(world, failsafe, ip, packet))
 }
 
 fn link_protocol(packet: &Packet) -> Option<Kept> {
+    let destination = packet.macs?.destination;
+    let is_to_bridges = destination.starts_with(&BRIDGES) && destination[5] < 16;
     match packet.ether_type? {
         ARP => Some(Kept::Arp),
-        SLOW => Some(Kept::SlowProtocol),
         EAPOL => Some(Kept::PortAuthentication),
-        LLDP => Some(Kept::Lldp),
-        length if length < FIRST_ETHER_TYPE || length == LONG => {
-            let destination = packet.macs?.destination;
-            if destination.starts_with(&BRIDGES) && destination[5] < 16 {
-                return Some(Kept::SpanningTree);
-            }
-            ISIS_ROUTERS.contains(&destination).then_some(Kept::IsIs)
-        }
+        SLOW => is_to_bridges.then_some(Kept::SlowProtocol),
+        LLDP => is_to_bridges.then_some(Kept::Lldp),
+        length if length < FIRST_ETHER_TYPE || length == LONG => match is_to_bridges {
+            true => Some(Kept::SpanningTree),
+            false => ISIS_ROUTERS.contains(&destination).then_some(Kept::IsIs),
+        },
         _ => None,
     }
 }
 
-fn network_protocol(ip: &Ip, packet: &Packet) -> Option<Kept> {
+/// A TTL of 255 proves that a packet was sent on the link. A TTL of 1 does not, so it also needs an address that routers do
+/// not forward.
+fn network_protocol(world: &World, failsafe: &Failsafe, ip: &Ip, packet: &Packet) -> Option<Kept> {
+    let leaves = world.hook == Hook::TcEgress;
+    let is_own = || world.is_own(if leaves { ip.source } else { ip.destination });
+    let is_multicast = ip.destination.is_multicast();
     let (kept, holds) = match (packet.protocol?, packet.transport) {
         (protocol::ICMPV6, Transport::Icmp { icmp_type: 133..=137, .. }) => {
-            (Kept::NeighbourDiscovery, ip.hop_limit == 255)
+            (Kept::NeighbourDiscovery, ip.hop_limit == 255 && packet.fragment == Fragment::Whole)
         }
         (protocol::ICMPV6, Transport::Icmp { icmp_type: 130..=132 | 143, .. }) => {
-            (Kept::MulticastListener, ip.hop_limit == 1)
+            let is_from_link = is_link_local(ip.source) || ip.source.is_unspecified();
+            (Kept::MulticastListener, ip.hop_limit == 1 && is_multicast && is_from_link)
         }
-        (protocol::IGMP, _) => (Kept::Igmp, ip.source.is_ipv4() && ip.hop_limit == 1),
-        (protocol::UDP, Transport::Ported(ports)) if is_dhcp(ip, ports) => (Kept::Dhcp, true),
-        (protocol::UDP, Transport::Ported(ports)) => (Kept::Bfd, is_bfd(ip, ports)),
-        (protocol::VRRP, _) => (Kept::Vrrp, ip.hop_limit == 255),
-        (protocol::OSPF, _) => (Kept::Ospf, ip.hop_limit == 1 && ALL_OSPF_ROUTERS.contains(&ip.destination)),
+        (protocol::IGMP, _) => (Kept::Igmp, ip.source.is_ipv4() && ip.hop_limit == 1 && is_multicast),
+        (protocol::UDP, Transport::Ported(ports)) if ports.destination == BFD => {
+            (Kept::Bfd, ip.hop_limit == 255 && is_own())
+        }
+        (protocol::UDP, _) => (Kept::Dhcp, dhcp::is_exempt(ip, packet, leaves)),
+        (protocol::VRRP, _) => (Kept::Vrrp, ip.hop_limit == 255 && (is_multicast || is_own())),
+        (protocol::OSPF, _) => {
+            let is_to_routers = ip.hop_limit == 1 && ALL_OSPF_ROUTERS.contains(&ip.destination);
+            // Unicast between neighbours: RFC 2328, 8.1 and RFC 5340, A.1.
+            let is_neighbour = if ip.source.is_ipv4() { ip.hop_limit == 1 } else { is_link_local(ip.source) };
+            (Kept::Ospf, is_to_routers || (is_neighbour && is_own() && (leaves || failsafe.within_rate)))
+        }
         _ => return None,
     };
     holds.then_some(kept)
 }
 
-/// OSPF between the routers' own addresses, as most of it is (RFC 2328, 8.1). From link-local ones it has any hop limit (RFC 5340, A.1).
-fn between_neighbours(world: &World, failsafe: &Failsafe, ip: &Ip, packet: &Packet) -> Option<Kept> {
-    let leaves = world.hook == Hook::TcEgress;
-    let own = if leaves { ip.source } else { ip.destination };
-    let is_from_link = matches!(ip.source, IpAddr::V6(source) if source.is_unicast_link_local());
-    let is_near = packet.protocol == Some(protocol::OSPF) && (ip.hop_limit == 1 || is_from_link);
-    (is_near && world.is_own(own) && (leaves || failsafe.within_rate)).then_some(Kept::Ospf)
-}
-
-fn is_dhcp(ip: &Ip, ports: Ports) -> bool {
-    let pair = if ip.source.is_ipv4() { [67, 68] } else { [546, 547] };
-    [ports.source, ports.destination] == pair || [ports.destination, ports.source] == pair
-}
-
-fn is_bfd(ip: &Ip, ports: Ports) -> bool {
-    ports.destination == BFD && ip.hop_limit == 255
+fn is_link_local(address: IpAddr) -> bool {
+    matches!(address, IpAddr::V6(address) if address.is_unicast_link_local())
 }
 
 fn opens(kept: &FailsafePort, source: IpAddr, to: (u8, u16)) -> bool {

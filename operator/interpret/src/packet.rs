@@ -14,6 +14,8 @@ use sluice_policy::Hook;
 #[cfg(doc)]
 use sluice_policy::NO_VLAN;
 
+use crate::failsafe::dhcp;
+
 /// Upper-layer protocol numbers (IANA, Assigned Internet Protocol Numbers).
 pub mod protocol {
     pub const ICMP: u8 = 1;
@@ -171,6 +173,7 @@ impl<'f> Packet<'f> {
             merged: false,
         };
         ethernet::read(frame, &mut packet);
+        packet.headers = packet.headers.max(dhcp::reads_to(&packet).unwrap_or_default());
         packet
     }
 

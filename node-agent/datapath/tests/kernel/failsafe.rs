@@ -1,6 +1,7 @@
 //! What no rule can cut, and what only looks like it. Every packet that failsafe lets go is dropped by the filter.
 
-use sluice_abi::{EntryAction, Stage, Stat, dimension::*};
+use sluice_abi::dimension::{DIRECT_PROTOCOL, PROTOCOL};
+use sluice_abi::{EntryAction, Stage, Stat};
 use sluice_datapath::load::Loaded;
 use sluice_datapath::test_run::XdpAction;
 use sluice_plan::{ControlEndpoint, FailsafeEntry, NodePlan};
@@ -44,14 +45,30 @@ fn stp(destination: [u8; 6], length: u16) -> Vec<u8> {
     frame
 }
 
+/// A DHCP message of the shortest length in a frame to the MAC address `to`.
+fn dhcp(ports: (u16, u16), op: u8, client: [u8; 6], to: [u8; 6]) -> Vec<u8> {
+    let message = [&[op, 1, 6][..], &[0; 25], &client, &[0; 206]].concat();
+    [&to[..], &v4(17, 64, &udp(ports.0, ports.1, &message))[6..]].concat()
+}
+
+fn v4_to(destination: &'static str, protocol: u8, ttl: u8, payload: &[u8]) -> Vec<u8> {
+    V4 { destination, protocol, ttl, ..V4 }.frame(payload)
+}
+
+fn from_link(destination: &'static str, next: u8, payload: &[u8]) -> Vec<u8> {
+    V6 { source: "fe80::1", destination, next, hop_limit: 1, ..V6 }.frame(payload)
+}
+
 #[test]
 fn what_keeps_the_network_and_the_node_alive_passes() {
     let node = node(&plan());
     let cases = [
         ("ARP", true, ethernet(&[], 0x0806, &[0; 28])),
         ("ARP in a VLAN", true, ethernet(&[(0x8100, 7)], 0x0806, &[0; 28])),
-        ("LACP", true, ethernet(&[], 0x8809, &[0; 46])),
-        ("LLDP", true, ethernet(&[], 0x88cc, &[0; 46])),
+        ("LACP", true, stp([1, 0x80, 0xc2, 0, 0, 2], 0x8809)),
+        ("LACP to a host", false, ethernet(&[], 0x8809, &[0; 46])),
+        ("LLDP", true, stp([1, 0x80, 0xc2, 0, 0, 0x0e], 0x88cc)),
+        ("LLDP to a host", false, ethernet(&[], 0x88cc, &[0; 46])),
         ("802.1X", true, ethernet(&[], 0x888e, &[0; 46])),
         ("another EtherType", false, ethernet(&[], 0x88cd, &[0; 46])),
         ("STP", true, stp([1, 0x80, 0xc2, 0, 0, 0], 38)),
@@ -66,16 +83,29 @@ fn what_keeps_the_network_and_the_node_alive_passes() {
         ("neighbour solicitation", true, v6(58, 255, &icmp(135, 0))),
         ("neighbour solicitation from afar", false, v6(58, 254, &icmp(135, 0))),
         ("an echo request", false, v6(58, 255, &icmp(128, 0))),
-        ("listener report", true, v6(58, 1, &icmp(143, 0))),
+        ("fragmented neighbour solicitation", false, v6(44, 255, &fragment(58, 0, true, &icmp(135, 0)))),
+        ("listener report", true, from_link("ff02::16", 58, &icmp(143, 0))),
+        ("listener report between routed addresses", false, v6(58, 1, &icmp(143, 0))),
         ("its type in IPv4", false, v4(1, 255, &icmp(135, 0))),
-        ("IGMP", true, v4(2, 1, &[0x16, 0, 0, 0, 0, 0, 0, 0])),
-        ("IGMP from afar", false, v4(2, 2, &[0x16, 0, 0, 0, 0, 0, 0, 0])),
-        ("DHCP to a client", true, v4(17, 64, &udp(67, 68, b""))),
-        ("DHCP to a server", true, v4(17, 64, &udp(68, 67, b""))),
+        ("IGMP", true, v4_to("224.0.0.1", 2, 1, &[0x11; 8])),
+        ("IGMP from afar", false, v4_to("224.0.0.1", 2, 2, &[0x11; 8])),
+        ("IGMP to the node with a TTL that ends there", false, v4(2, 1, &[0x11; 8])),
+        ("DHCP reply to this node", true, dhcp((67, 68), 2, DESTINATION_MAC, DESTINATION_MAC)),
+        ("DHCP reply by broadcast", true, dhcp((67, 68), 2, SOURCE_MAC, [0xff; 6])),
+        ("DHCP reply for another client", false, dhcp((67, 68), 2, SOURCE_MAC, DESTINATION_MAC)),
+        ("DHCP request by broadcast", true, dhcp((68, 67), 1, SOURCE_MAC, [0xff; 6])),
+        ("DHCP request by unicast", false, dhcp((68, 67), 1, SOURCE_MAC, DESTINATION_MAC)),
+        ("other data to the DHCP client", false, v4(17, 64, &udp(67, 68, &[7; 300]))),
+        ("other data to the DHCP server", false, v4(17, 64, &udp(68, 67, b"data"))),
         ("DHCP's port alone", false, v4(17, 64, &udp(67, 53, b""))),
-        ("DHCPv6", true, v6(17, 64, &udp(547, 546, b""))),
+        ("DHCPv6 reply", true, from_link("fe80::2", 17, &udp(547, 546, b""))),
+        ("DHCPv6 request", true, from_link("ff02::1:2", 17, &udp(546, 547, b""))),
+        ("DHCPv6 reply to a routed address", false, v6(17, 64, &udp(547, 546, b""))),
+        ("DHCPv6 request to a routed address", false, v6(17, 64, &udp(546, 547, b""))),
         ("DHCP's ports in IPv6", false, v6(17, 64, &udp(67, 68, b""))),
         ("VRRP", true, v4(112, 255, &[0; 8])),
+        ("VRRP to its group", true, v4_to("224.0.0.18", 112, 255, &[0; 8])),
+        ("VRRP to another host", false, v4_to("203.0.113.2", 112, 255, &[0; 8])),
         ("VRRP from afar", false, v4(112, 254, &[0; 8])),
         ("OSPF", true, ospf("224.0.0.5")),
         ("OSPF to designated routers", true, ospf("224.0.0.6")),
@@ -85,6 +115,7 @@ fn what_keeps_the_network_and_the_node_alive_passes() {
         ("OSPF to anybody", false, ospf("224.0.0.7")),
         ("OSPFv3", true, V6 { next: 89, hop_limit: 1, destination: "ff02::5", ..V6 }.frame(&[0; 24])),
         ("BFD", true, v4(17, 255, &udp(49152, 3784, b""))),
+        ("BFD to another host", false, v4_to("203.0.113.2", 17, 255, &udp(49152, 3784, b""))),
         ("BFD from afar", false, v4(17, 254, &udp(49152, 3784, b""))),
         ("SSH to the node", true, v4(6, 64, &tcp(4711, 22, SYN))),
         ("SSH to another address", false, V4 { destination: "203.0.113.2", ..V4 }.frame(&tcp(4711, 22, SYN))),

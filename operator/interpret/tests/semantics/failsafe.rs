@@ -60,8 +60,10 @@ fn link_protocols() {
         ("ARP", ethernet(0x0806, &[0; 28]), true),
         ("ARP in a VLAN", tag(0x8100, 9, &ethernet(0x0806, &[0; 28])), true),
         ("RARP", ethernet(0x8035, &[0; 28]), false),
-        ("LACP", ethernet(0x8809, &[1; 46]), true),
-        ("LLDP", ethernet(0x88cc, &[2; 46]), true),
+        ("LACP", bridge(2, 0x8809), true),
+        ("LACP to a host", ethernet(0x8809, &[1; 46]), false),
+        ("LLDP", bridge(14, 0x88cc), true),
+        ("LLDP to a host", ethernet(0x88cc, &[2; 46]), false),
         ("802.1X", ethernet(0x888e, &[2; 46]), true),
         ("MACsec", ethernet(0x88e5, &[2; 46]), false),
         ("STP", bridge(0, 38), true),
@@ -94,7 +96,19 @@ fn network_protocols() {
         let is_neighbour = (133..=137).contains(&icmp_type);
         let is_listener = (130..=132).contains(&icmp_type) || icmp_type == 143;
         assert_eq!(is_let_in(&v6(255, "ff02::1", 58, &icmp(icmp_type))), is_neighbour, "{icmp_type}");
-        assert_eq!(is_let_in(&v6(1, "ff02::1", 58, &icmp(icmp_type))), is_listener, "{icmp_type}");
+        for (source, destination, is_on_link) in [
+            ("fe80::1", "ff02::1", true),
+            ("::", "ff02::16", true),
+            ("2001:db8:5::1", "ff02::1", false),
+            ("fe80::1", "2001:db8::2", false),
+        ] {
+            let frame = V6 { source, destination, hop_limit: 1, ..V6::default() }.frame(58, &icmp(icmp_type));
+            assert_eq!(
+                is_let_in(&frame),
+                is_listener && is_on_link,
+                "{icmp_type} from {source} to {destination}"
+            );
+        }
         assert!(!is_let_in(&v6(254, "ff02::1", 58, &icmp(icmp_type))), "{icmp_type}");
         assert!(!is_let_in(&v4(255, "224.0.0.1", 1, &icmp(icmp_type))), "{icmp_type}");
     }
@@ -102,8 +116,14 @@ fn network_protocols() {
     for (name, frame, expected) in [
         ("IGMP", v4(1, "224.0.0.1", 2, &[0x11; 8]), true),
         ("IGMP from afar", v4(2, "224.0.0.1", 2, &[0x11; 8]), false),
-        ("DHCP answer", v4(64, far, 17, &udp(67, 68)), true),
-        ("DHCP request", v4(64, "255.255.255.255", 17, &udp(68, 67)), true),
+        ("IGMP to the node with a TTL that ends there", v4(1, NODE, 2, &[0x11; 8]), false),
+        ("other data to the DHCP client", v4(64, NODE, 17, &udp(67, 68)), false),
+        ("other data to the DHCP server", v4(64, NODE, 17, &udp(68, 67)), false),
+        ("DHCPv6 answer to a routed address", v6(64, "2001:db8::2", 17, &udp(547, 546)), false),
+        ("DHCPv6 request", v6(1, "ff02::1:2", 17, &udp(546, 547)), true),
+        ("DHCPv6 request to a routed address", v6(64, "2001:db8::2", 17, &udp(546, 547)), false),
+        ("unicast VRRP", v4(255, NODE, 112, &[0; 20]), true),
+        ("VRRP to another host", v4(255, far, 112, &[0; 20]), false),
         ("DHCP between servers", v4(64, far, 17, &udp(67, 67)), false),
         ("to the DHCP client from elsewhere", v4(64, far, 17, &udp(53, 68)), false),
         ("DHCPv6 answer", v6(64, "fe80::1", 17, &udp(547, 546)), true),
@@ -115,16 +135,43 @@ fn network_protocols() {
         ("OSPF designated routers", v4(1, "224.0.0.6", 89, &[0; 24]), true),
         ("OSPFv3", v6(1, "ff02::6", 89, &[0; 24]), true),
         ("OSPF to the node", v4(1, NODE, 89, &[0; 24]), true),
-        ("OSPFv3 to the node", v6(1, "2001:db8::2", 89, &[0; 24]), true),
+        ("OSPFv3 from a routed address", v6(1, "2001:db8::2", 89, &[0; 24]), false),
         ("OSPFv3 between neighbours", between_links.frame(89, &[0; 24]), true),
         ("OSPF to the node from afar", v4(2, NODE, 89, &[0; 24]), false),
         ("OSPF to a VIP", v4(1, VIP, 89, &[0; 24]), false),
         ("OSPF to a host", v4(1, far, 89, &[0; 24]), false),
         ("OSPF from afar", v4(2, "224.0.0.5", 89, &[0; 24]), false),
-        ("BFD", v4(255, far, 17, &udp(49152, 3784)), true),
-        ("BFD from afar", v4(254, far, 17, &udp(49152, 3784)), false),
+        ("BFD", v4(255, NODE, 17, &udp(49152, 3784)), true),
+        ("BFD to another host", v4(255, far, 17, &udp(49152, 3784)), false),
+        ("BFD from afar", v4(254, NODE, 17, &udp(49152, 3784)), false),
     ] {
         assert_eq!(is_let_in(&frame), expected, "{name}");
+    }
+}
+
+#[test]
+fn dhcp_must_be_a_broadcast_or_name_the_mac_address_of_its_client() {
+    let (receiver, sender, stranger, all) =
+        ([2, 0, 0, 0, 0, 2], [2, 0, 0, 0, 0, 1], [2, 0, 0, 0, 0, 9], [0xff; 6]);
+    let dhcp = |ports: [u16; 2], op: u8, client: [u8; 6], to: [u8; 6], length: u16| {
+        let mut datagram = [ports[0], ports[1], 8 + length, 0].map(u16::to_be_bytes).concat();
+        datagram.extend([&[op, 1, 6][..], &[0; 25], &client].concat());
+        datagram.resize(8 + usize::from(length), 0);
+        [&to[..], &V4::default().frame(17, &datagram)[6..]].concat()
+    };
+    let outgoing = World { hook: Hook::TcEgress, ..closed() };
+    for (name, frame, may_enter, may_leave) in [
+        ("reply to its client", dhcp([67, 68], 2, receiver, receiver, 240), true, true),
+        ("broadcast reply", dhcp([67, 68], 2, stranger, all, 300), true, true),
+        ("reply for another client", dhcp([67, 68], 2, stranger, receiver, 300), false, false),
+        ("short reply", dhcp([67, 68], 2, receiver, receiver, 239), false, false),
+        ("request to the client port", dhcp([67, 68], 1, receiver, receiver, 300), false, false),
+        ("broadcast request", dhcp([68, 67], 1, sender, all, 300), true, true),
+        ("renewal", dhcp([68, 67], 1, sender, receiver, 300), false, true),
+        ("renewal for another client", dhcp([68, 67], 1, stranger, receiver, 300), false, false),
+    ] {
+        assert_eq!(is_let_in(&frame), may_enter, "{name}");
+        assert_eq!(on_eth0(&outgoing, &frame).stage == Stage::Failsafe, may_leave, "{name}, outgoing");
     }
 }
 

@@ -1,0 +1,109 @@
+//! The built-in exceptions for link and routing protocols.
+//!
+//! A TTL of 255 proves that a packet was sent on the link (RFC 5082). A TTL of 1 proves nothing, since a remote sender can
+//! choose its TTL, so those protocols also need an address that routers do not forward.
+
+use sluice_abi::kind;
+
+use super::{is_to_node, is_within_rate};
+use crate::frame::Frame;
+use crate::packet::{Packet, SPECIAL, ether_type};
+
+const BFD_PORT: u32 = 3784;
+/// The group addresses that bridges do not forward (IEEE 802.1Q).
+const FIRST_BRIDGE_GROUP: u64 = 0x0180_c200_0000;
+const LAST_BRIDGE_GROUP: u64 = 0x0180_c200_000f;
+/// The IS-IS groups of level 1, level 2 (ISO 10589) and point-to-point links (RFC 5309).
+const ISIS_LEVEL_1: u64 = 0x0180_c200_0014;
+const ISIS_LEVEL_2: u64 = 0x0180_c200_0015;
+const ISIS_POINT_TO_POINT: u64 = 0x0900_2b00_0005;
+
+#[inline(always)]
+pub fn is_link_protocol(frame: Frame, packet: &Packet) -> bool {
+    let destination = frame.read::<u64>(0).map_or(0, |bytes| u64::from_be(bytes) >> 16);
+    let is_to_bridges = matches!(destination, FIRST_BRIDGE_GROUP..=LAST_BRIDGE_GROUP);
+    match packet.ether_type {
+        ether_type::ARP => true,
+        ether_type::EAPOL => true,
+        ether_type::SLOW => is_to_bridges,
+        ether_type::LLDP => is_to_bridges,
+        length if length < ether_type::FIRST || length == ether_type::LONG => match destination {
+            ISIS_LEVEL_1 | ISIS_LEVEL_2 | ISIS_POINT_TO_POINT => true,
+            _ => is_to_bridges,
+        },
+        _ => false,
+    }
+}
+
+/// Neighbour discovery (RFC 4861) is never fragmented (RFC 6980). MLD comes from a link-local or the unspecified
+/// address (RFC 3810, RFC 3590).
+#[inline(always)]
+pub fn is_neighbour_or_listener_discovery(packet: &Packet) -> bool {
+    if packet.icmp & SPECIAL != 0 {
+        return false;
+    }
+    match packet.icmp >> 8 & 0xff {
+        133..=137 => packet.hop_limit == 255 && packet.fragment == kind::WHOLE,
+        130..=132 | 143 => {
+            let is_unspecified = packet.source[0] | packet.source[1] == 0;
+            packet.hop_limit == 1
+                && is_to_multicast(packet)
+                && (is_link_local(packet.source) || is_unspecified)
+        }
+        _ => false,
+    }
+}
+
+#[inline(always)]
+pub fn is_igmp(packet: &Packet) -> bool {
+    packet.family == kind::FAMILY_V4 && packet.hop_limit == 1 && is_to_multicast(packet)
+}
+
+/// Single-hop BFD (RFC 5881). The source port is not checked, because some daemons use any ephemeral port.
+#[inline(always)]
+pub fn is_bfd(packet: &Packet) -> bool {
+    packet.destination_port == BFD_PORT && packet.hop_limit == 255 && is_to_node(packet)
+}
+
+/// keepalived can use another multicast group than the standard one, or the node's own address.
+#[inline(always)]
+pub fn is_vrrp(packet: &Packet) -> bool {
+    packet.hop_limit == 255 && (is_to_multicast(packet) || is_to_node(packet))
+}
+
+/// Neighbours also exchange unicast packets (RFC 2328, 8.1). OSPFv3 sends them from a link-local address (RFC 5340, A.1).
+/// IPv4 has only the TTL to go by, hence the rate limit.
+#[inline(always)]
+pub fn is_ospf(packet: &Packet) -> bool {
+    if packet.hop_limit == 1 && is_to_ospf_routers(packet) {
+        return true;
+    }
+    let is_neighbour =
+        if packet.family == kind::FAMILY_V4 { packet.hop_limit == 1 } else { is_link_local(packet.source) };
+    is_neighbour && is_to_node(packet) && is_within_rate(packet)
+}
+
+/// 224.0.0.5, 224.0.0.6, ff02::5, ff02::6.
+#[inline(always)]
+fn is_to_ospf_routers(packet: &Packet) -> bool {
+    let [high, low] = packet.destination;
+    let group = match high {
+        0 if packet.family == kind::FAMILY_V4 => low.wrapping_sub(0xffff_e000_0000),
+        0xff02_0000_0000_0000 => low,
+        _ => 0,
+    };
+    group == 5 || group == 6
+}
+
+/// 224.0.0.0/4 or ff00::/8.
+#[inline(always)]
+fn is_to_multicast(packet: &Packet) -> bool {
+    let [high, low] = packet.destination;
+    if packet.family == kind::FAMILY_V4 { low as u32 >> 28 == 0xe } else { high >> 56 == 0xff }
+}
+
+/// fe80::/10.
+#[inline(always)]
+pub fn is_link_local([high, _]: [u64; 2]) -> bool {
+    high >> 54 == 0xfe80 >> 6
+}
