@@ -8,7 +8,8 @@ use sluice_e2e::oracle::{
     random_node,
 };
 use sluice_e2e::packets::corpus;
-use sluice_policy::{Filter, Hook};
+use sluice_plan::Exception;
+use sluice_policy::{Action, Filter, Hook};
 
 /// Packets through random policies in the everyday run; `make fuzz` goes on from there.
 const RANDOM: u64 = 24_000;
@@ -112,6 +113,19 @@ fn every_plan_can_take_the_place_of_another() {
 }
 
 const RANDOM_PLANS: u64 = 40;
+
+/// The agent's self-test normally requires that ARP passes, and its read-back must find the switches again.
+#[test]
+fn an_agent_accepts_a_plan_without_failsafe_exceptions() {
+    if skipped() {
+        return;
+    }
+    let filters = one_of_each().expect("the policies compile").world.filters.into_iter();
+    let closed = filters.map(|filter| Filter { rules: Vec::new(), default_action: Action::Drop, ..filter });
+    let mut node = Node::new(closed.collect(), Vec::new()).expect("the policies compile");
+    node.plan.failsafe.disabled = Exception::ALL.into();
+    InForce::open().expect("a place for an agent").put(&node).expect("the plan is accepted");
+}
 
 #[test]
 fn random_packets_meet_random_policies() {

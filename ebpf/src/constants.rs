@@ -112,6 +112,13 @@ pub fn failsafe_open() -> u32 {
     unsafe { read_volatile(&raw const (*config()).failsafe_open) }
 }
 
+/// Whether a built-in failsafe exception, one of the `exempt` bits, is on.
+#[inline(always)]
+pub fn exempts(exception: u64) -> bool {
+    // SAFETY: `CONFIG` holds a `Config`.
+    (unsafe { read_volatile(&raw const (*config()).failsafe_disabled) }) & exception == 0
+}
+
 /// Whether failsafe looks at packets to this port at all.
 #[inline(always)]
 pub fn may_be_kept(port: u32) -> bool {

@@ -5,11 +5,11 @@ mod protocols;
 mod rate;
 
 use sluice_abi::{
-    ControlPeer, MAX_FAILSAFE_PORTS, MAX_FAILSAFE_SOURCES, NodeAddress, Stat, failsafe_bit, features,
+    ControlPeer, MAX_FAILSAFE_PORTS, MAX_FAILSAFE_SOURCES, NodeAddress, Stat, exempt, failsafe_bit, features,
 };
 
 use crate::classify::opaque;
-use crate::constants::{self, enabled, failsafe_open, failsafe_port, failsafe_source};
+use crate::constants::{self, enabled, exempts, failsafe_open, failsafe_port, failsafe_source};
 use crate::count::count_stat;
 use crate::frame::{Context, Frame};
 use crate::maps::{NODE_ADDRS, PEER_PORTS, PEERS};
@@ -81,21 +81,25 @@ fn is_exempt_ip(frame: Frame, packet: &Packet) -> bool {
     match packet.protocol {
         protocol::TCP | protocol::UDP if packet.destination_port & SPECIAL != 0 => false,
         protocol::TCP => is_for_node(packet),
-        protocol::UDP => dhcp::is_dhcp(frame, packet) || protocols::is_bfd(packet) || is_for_node(packet),
+        protocol::UDP => {
+            (exempts(exempt::DHCP) && dhcp::is_dhcp(frame, packet))
+                || (exempts(exempt::BFD) && protocols::is_bfd(packet))
+                || is_for_node(packet)
+        }
         protocol::ICMPV6 => protocols::is_neighbour_or_listener_discovery(packet),
-        protocol::IGMP => protocols::is_igmp(packet),
-        protocol::VRRP => protocols::is_vrrp(packet),
-        protocol::OSPF => protocols::is_ospf(packet),
+        protocol::IGMP => exempts(exempt::IGMP) && protocols::is_igmp(packet),
+        protocol::VRRP => exempts(exempt::VRRP) && protocols::is_vrrp(packet),
+        protocol::OSPF => exempts(exempt::OSPF) && protocols::is_ospf(packet),
         _ => false,
     }
 }
 
-/// To an address of this node that is no VIP (or from it, on the way out): replies to its own control connections, and the ports that stay
-/// reachable.
+/// Matches control replies and failsafe ports at an address of this node that is not a VIP. At egress, that address is the
+/// source.
 #[inline(always)]
 fn is_for_node(packet: &Packet) -> bool {
     let kept = kept_ports(packet);
-    let reply = may_be_from_peer(packet);
+    let reply = exempts(exempt::CONTROL_REPLIES) && may_be_from_peer(packet);
     if (kept == 0 && !reply) || !is_to_node(packet) {
         return false;
     }

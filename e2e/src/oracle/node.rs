@@ -81,6 +81,7 @@ fn failsafe(rate: u32) -> sluice_plan::Failsafe {
         packets_per_second: rate,
         burst: rate,
         control_endpoints: vec![peer(place::PEER4.into()), peer(place::PEER6.into())],
+        disabled: BTreeSet::new(),
     }
 }
 

@@ -103,7 +103,7 @@ pub mod dimension {
     }
 }
 
-/// Bits of [`Config::features`]; a clear bit removes the code.
+/// Bits of [`Config::features`]; a clear bit removes the code. Bits 48 and up are reserved for the plan encoding.
 pub mod features {
     /// One bit per dimension, at the dimension's index; the stages' bits are above all of them.
     pub const fn dimension(index: usize) -> u64 {
@@ -160,6 +160,8 @@ pub struct Config {
     pub failsafe_sources: [FailsafeSource; MAX_FAILSAFE_SOURCES],
     /// Bits (`failsafe_bit`) of those ports and of `PROTOCOL_PORTS`, so that one test tells most packets apart.
     pub failsafe_filter: u64,
+    /// The [`exempt`](crate::exempt) bits of the built-in exceptions that are turned off.
+    pub failsafe_disabled: u64,
     /// Where the features have `STRAIGHT`.
     pub straight: [Straight; MAX_STRAIGHT],
     /// Failsafe packets per second of one source above which the rules apply again.
@@ -192,6 +194,7 @@ impl Config {
         failsafe_sources: [FailsafeSource { address: [0; 2], mask: [0; 2], family: 0, ports: 0 };
             MAX_FAILSAFE_SOURCES],
         failsafe_filter: 0,
+        failsafe_disabled: 0,
         straight: [Straight {
             source: [0; 2],
             source_mask: [0; 2],

@@ -44,6 +44,24 @@ pub struct FailsafeSource {
     pub ports: u32,
 }
 
+/// Bits of [`Config::failsafe_disabled`](crate::Config::failsafe_disabled), one for each built-in exception.
+pub mod exempt {
+    pub const ARP: u64 = 1;
+    pub const EAPOL: u64 = 1 << 1;
+    pub const LACP: u64 = 1 << 2;
+    pub const LLDP: u64 = 1 << 3;
+    pub const STP: u64 = 1 << 4;
+    pub const ISIS: u64 = 1 << 5;
+    pub const NDP: u64 = 1 << 6;
+    pub const MLD: u64 = 1 << 7;
+    pub const IGMP: u64 = 1 << 8;
+    pub const DHCP: u64 = 1 << 9;
+    pub const BFD: u64 = 1 << 10;
+    pub const VRRP: u64 = 1 << 11;
+    pub const OSPF: u64 = 1 << 12;
+    pub const CONTROL_REPLIES: u64 = 1 << 13;
+}
+
 /// Ports that failsafe looks at whatever the fleet's configuration: DHCP, DHCPv6 (RFC 8415), BFD (RFC 5881).
 pub const PROTOCOL_PORTS: [u16; 5] = [67, 68, 546, 547, 3784];
 

@@ -35,7 +35,7 @@ pub use exception::{
 };
 pub use failsafe::{
     Bucket, ControlPeer, FAILSAFE_BUCKETS, FailsafePort, FailsafeSource, MAX_FAILSAFE_PORTS,
-    MAX_FAILSAFE_SOURCES, MAX_NODE_SET, NodeAddress, PROTOCOL_PORTS, failsafe_bit,
+    MAX_FAILSAFE_SOURCES, MAX_NODE_SET, NodeAddress, PROTOCOL_PORTS, exempt, failsafe_bit,
 };
 pub use headers::{extension_headers, ip_options};
 pub use large::{

@@ -3,9 +3,10 @@
 //! A TTL of 255 proves that a packet was sent on the link (RFC 5082). A TTL of 1 proves nothing, since a remote sender can
 //! choose its TTL, so those protocols also need an address that routers do not forward.
 
-use sluice_abi::kind;
+use sluice_abi::{exempt, kind};
 
 use super::{is_to_node, is_within_rate};
+use crate::constants::exempts;
 use crate::frame::Frame;
 use crate::packet::{Packet, SPECIAL, ether_type};
 
@@ -23,13 +24,13 @@ pub fn is_link_protocol(frame: Frame, packet: &Packet) -> bool {
     let destination = frame.read::<u64>(0).map_or(0, |bytes| u64::from_be(bytes) >> 16);
     let is_to_bridges = matches!(destination, FIRST_BRIDGE_GROUP..=LAST_BRIDGE_GROUP);
     match packet.ether_type {
-        ether_type::ARP => true,
-        ether_type::EAPOL => true,
-        ether_type::SLOW => is_to_bridges,
-        ether_type::LLDP => is_to_bridges,
+        ether_type::ARP => exempts(exempt::ARP),
+        ether_type::EAPOL => exempts(exempt::EAPOL),
+        ether_type::SLOW => exempts(exempt::LACP) && is_to_bridges,
+        ether_type::LLDP => exempts(exempt::LLDP) && is_to_bridges,
         length if length < ether_type::FIRST || length == ether_type::LONG => match destination {
-            ISIS_LEVEL_1 | ISIS_LEVEL_2 | ISIS_POINT_TO_POINT => true,
-            _ => is_to_bridges,
+            ISIS_LEVEL_1 | ISIS_LEVEL_2 | ISIS_POINT_TO_POINT => exempts(exempt::ISIS),
+            _ => exempts(exempt::STP) && is_to_bridges,
         },
         _ => false,
     }
@@ -43,8 +44,8 @@ pub fn is_neighbour_or_listener_discovery(packet: &Packet) -> bool {
         return false;
     }
     match packet.icmp >> 8 & 0xff {
-        133..=137 => packet.hop_limit == 255 && packet.fragment == kind::WHOLE,
-        130..=132 | 143 => {
+        133..=137 if exempts(exempt::NDP) => packet.hop_limit == 255 && packet.fragment == kind::WHOLE,
+        130..=132 | 143 if exempts(exempt::MLD) => {
             let is_unspecified = packet.source[0] | packet.source[1] == 0;
             packet.hop_limit == 1
                 && is_to_multicast(packet)

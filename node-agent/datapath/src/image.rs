@@ -7,7 +7,7 @@ use std::sync::OnceLock;
 
 use object::{Object, ObjectSymbol};
 use sluice_abi::{Bound32, Config, RecordV4, RecordV6, Straight, VipKey, table};
-use sluice_plan::{BalancerTables, FilterTables, Hook, LargeTables, NodePlan};
+use sluice_plan::{BalancerTables, Exception, FilterTables, Hook, LargeTables, NodePlan};
 
 use crate::bpf;
 use crate::load::{
@@ -99,6 +99,7 @@ impl Image {
         plan.failsafe.ports = crate::load::failsafe::ports(&self.config);
         plan.failsafe.packets_per_second = self.config.failsafe_rate;
         plan.failsafe.burst = self.config.failsafe_burst;
+        plan.failsafe.disabled = Exception::from_bits(self.config.failsafe_disabled);
         plan.failsafe.control_endpoints.retain(peers);
         plan
     }
@@ -247,6 +248,7 @@ fn config_difference(found: &Config, expected: &Config) -> Option<Mismatch> {
         failsafe_ports,
         failsafe_sources,
         failsafe_filter,
+        failsafe_disabled,
         straight,
         failsafe_rate,
         failsafe_burst,
@@ -268,6 +270,7 @@ fn config_difference(found: &Config, expected: &Config) -> Option<Mismatch> {
         ("failsafe_sources", found.failsafe_sources == *failsafe_sources),
         ("failsafe_open", found.failsafe_open == *failsafe_open),
         ("failsafe_filter", found.failsafe_filter == *failsafe_filter),
+        ("failsafe_disabled", found.failsafe_disabled == *failsafe_disabled),
         ("straight", found.straight == *straight),
         ("failsafe_rate", found.failsafe_rate == *failsafe_rate),
         ("failsafe_burst", found.failsafe_burst == *failsafe_burst),

@@ -11,7 +11,7 @@ mod straight;
 mod trees;
 
 use sluice_abi::{Entry, Stage, features};
-use sluice_plan::NodePlan;
+use sluice_plan::{Exception, NodePlan};
 
 use crate::error::{Error, Result};
 use crate::load::Loaded;
@@ -34,7 +34,7 @@ pub fn run(loaded: &Loaded, plan: &NodePlan, sets: &KernelSets, interface: &str)
     let failed = |detail: String| Error::SelfTestFailed { interface: interface.to_owned(), detail };
     let run = |frame: &[u8]| loaded.run(frame).map_err(|error| failed(error.to_string()));
     let arp = run(&probe::arp())?;
-    if arp.verdict != XdpAction::Pass {
+    if arp.verdict != XdpAction::Pass && !plan.failsafe.disabled.contains(&Exception::Arp) {
         return Err(failed(format!("an ARP request gave {:?}, not Pass", arp.verdict)));
     }
     let tables = Tables::new(plan, sets, loaded.config())?;

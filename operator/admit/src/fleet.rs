@@ -41,7 +41,7 @@ fn check_feed_target(found: &FeedTarget, path: &str, checks: &mut Checks) {
 }
 
 fn check_failsafe(found: &Failsafe, checks: &mut Checks) {
-    let Failsafe { ports, packets_per_second, burst, control_endpoints } = found;
+    let Failsafe { ports, packets_per_second, burst, control_endpoints, disabled: _ } = found;
     checks.at_most(ports.len(), MAX_PORTS, "failsafe.ports");
     let sources: usize = ports.iter().map(|entry| entry.sources.len()).sum();
     let message = format!("{sources} prefixes over all ports: write at most {MAX_SOURCES}");

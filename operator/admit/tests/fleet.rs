@@ -1,7 +1,7 @@
 //! The fleet configuration, good and bad.
 
 use sluice_admit::admit_fleet;
-use sluice_plan::Fleet;
+use sluice_plan::{Exception, Fleet};
 
 fn refused(yaml: &str) -> Vec<String> {
     let fleet: Fleet = serde_saphyr::from_str(yaml).expect("YAML of the right form");
@@ -85,4 +85,15 @@ fn a_feed_target_is_a_prefix_or_a_host_name() {
         let messages = refused(&format!("feedTargets: [{{host: \"{host}\"}}]"));
         assert!(messages[0].contains("is not a host name"), "{messages:?}");
     }
+}
+
+#[test]
+fn every_built_in_exception_can_be_disabled_by_its_documented_name() {
+    let names = "ARP, EAPOL, LACP, LLDP, STP, ISIS, NDP, MLD, IGMP, DHCP, BFD, VRRP, OSPF, ControlReplies";
+    let fleet: Fleet =
+        serde_saphyr::from_str(&format!("failsafe: {{disabled: [{names}]}}")).expect("known names");
+    assert_eq!(admit_fleet(fleet).expect("valid").failsafe.disabled, Exception::ALL.into());
+    let error =
+        serde_saphyr::from_str::<Fleet>("failsafe: {disabled: [BOOTP]}").expect_err("an unknown name");
+    assert!(error.to_string().contains("DHCP"), "{error}");
 }

@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 
 use ipnet::IpNet;
-use sluice_plan::Failsafe;
+use sluice_plan::{Exception, Failsafe};
 use sluice_policy::{Action, Filter, IcmpFamily, Match, Mode, PrefixSet};
 
 use crate::Surroundings;
@@ -17,7 +17,7 @@ pub(crate) fn warnings(filter: &Filter, certain: &[Reach], around: &Surroundings
     if filter.mode == Mode::Audit {
         return Vec::new();
     }
-    let (network, node) = (network_classes(), node_classes(around.failsafe));
+    let (network, node) = (network_classes(around.failsafe), node_classes(around.failsafe));
     let mut warnings = Vec::new();
     for (index, (rule, reach)) in filter.rules.iter().zip(certain).enumerate() {
         if rule.action != Action::Drop || rule.mode == Mode::Audit {
@@ -92,13 +92,10 @@ fn holds(set: &PrefixSet, address: IpAddr) -> bool {
     (set.is_open() || any(v4, v6)) && !any(except_v4, except_v6)
 }
 
-/// What keeps a network alive, whoever it is for.
-fn network_classes() -> Vec<Class> {
-    let dhcp = |client, server| {
-        let to_client = ports(UDP, Some(server), Some((client, client)));
-        let to_server = ports(UDP, Some(client), Some((server, server)));
-        [Class::new("DHCP", to_client), Class::new("DHCP", to_server)]
-    };
+/// Returns the traffic of the enabled exceptions that do not depend on the node's addresses.
+fn network_classes(failsafe: &Failsafe) -> Vec<Class> {
+    let is_on = |exception: &Exception| !failsafe.disabled.contains(exception);
+    let dhcp = |from, to| (Exception::Dhcp, Class::new("DHCP", ports(UDP, Some(from), Some((to, to)))));
     let messages = |types: &[u8]| types.iter().map(|one| (*one, None)).collect::<Vec<_>>();
     let v6 = |types: &[u8]| icmp(IcmpFamily::V6, &messages(types));
     let routers = PrefixSet {
@@ -106,23 +103,44 @@ fn network_classes() -> Vec<Class> {
         v6: vec!["ff02::5/128", "ff02::6/128"].into_iter().filter_map(|net| net.parse().ok()).collect(),
         ..PrefixSet::default()
     };
-    let mut link = everything();
-    link[1..].fill(None);
-    let mut classes = vec![
-        Class { name: "ARP, LLDP, LACP, 802.1X, spanning tree and IS-IS".to_owned(), reach: link },
-        Class::new("IPv6 neighbour discovery", v6(&[133, 134, 135, 136, 137])),
-        Class::new("MLD", v6(&[130, 131, 132, 143])),
-        Class::new("IGMP with TTL 1", protocol(2)),
-        Class::new("VRRP with TTL 255", protocol(112)),
-        Class::new("OSPF hellos", Match { destinations: Some(routers), ..protocol(89) }),
-        Class::new("BFD with TTL 255", ports(UDP, None, Some((3784, 3784)))),
+    let classes = [
+        (Exception::Ndp, Class::new("IPv6 neighbour discovery", v6(&[133, 134, 135, 136, 137]))),
+        (Exception::Mld, Class::new("MLD", v6(&[130, 131, 132, 143]))),
+        (Exception::Igmp, Class::new("IGMP with TTL 1", protocol(2))),
+        (Exception::Vrrp, Class::new("VRRP with TTL 255", protocol(112))),
+        (Exception::Ospf, Class::new("OSPF hellos", Match { destinations: Some(routers), ..protocol(89) })),
+        (Exception::Bfd, Class::new("BFD with TTL 255", ports(UDP, None, Some((3784, 3784))))),
+        dhcp(67, 68),
+        dhcp(68, 67),
+        dhcp(547, 546),
+        dhcp(546, 547),
     ];
-    classes.extend(dhcp(68, 67));
-    classes.extend(dhcp(546, 547));
-    classes
+    let enabled = classes.into_iter().filter(|(exception, _)| is_on(exception)).map(|(_, class)| class);
+    link_class(failsafe).into_iter().chain(enabled).collect()
 }
 
-/// What the node itself needs, to its own addresses.
+/// Returns the enabled exceptions below IP as one class.
+fn link_class(failsafe: &Failsafe) -> Option<Class> {
+    let all = [
+        (Exception::Arp, "ARP"),
+        (Exception::Lldp, "LLDP"),
+        (Exception::Lacp, "LACP"),
+        (Exception::Eapol, "802.1X"),
+        (Exception::Stp, "spanning tree"),
+        (Exception::Isis, "IS-IS"),
+    ];
+    let enabled = all.into_iter().filter(|(exception, _)| !failsafe.disabled.contains(exception));
+    let names: Vec<&str> = enabled.map(|(_, name)| name).collect();
+    let name = match names.split_last()? {
+        (only, []) => (*only).to_owned(),
+        (last, others) => format!("{} and {last}", others.join(", ")),
+    };
+    let mut reach = everything();
+    reach[1..].fill(None);
+    Some(Class { name, reach })
+}
+
+/// Returns the exempt traffic to the node's own addresses.
 fn node_classes(failsafe: &Failsafe) -> Vec<Class> {
     let port = |entry: &sluice_plan::FailsafeEntry| {
         let name = if entry.protocol == TCP { "TCP" } else { "UDP" };
@@ -145,7 +163,28 @@ fn node_classes(failsafe: &Failsafe) -> Vec<Class> {
         );
         Class::new(name, Match { sources: Some(set), ..matches })
     };
-    let ospf = Class::new("OSPF with TTL 1 to nodes", protocol(89));
-    let endpoints = failsafe.control_endpoints.iter().map(endpoint);
-    failsafe.ports.iter().map(port).chain(endpoints).chain([ospf]).collect()
+    let is_on = |exception| !failsafe.disabled.contains(&exception);
+    let ospf = is_on(Exception::Ospf).then(|| Class::new("OSPF with TTL 1 to nodes", protocol(89)));
+    let endpoints =
+        failsafe.control_endpoints.iter().filter(|_| is_on(Exception::ControlReplies)).map(endpoint);
+    failsafe.ports.iter().map(port).chain(endpoints).chain(ospf).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn disabled_exceptions_shadow_no_rule() {
+        let names = |disabled: &[Exception]| {
+            let disabled = disabled.iter().copied().collect();
+            let failsafe = Failsafe { ports: Vec::new(), disabled, ..Failsafe::default() };
+            let classes = network_classes(&failsafe).into_iter().chain(node_classes(&failsafe));
+            classes.map(|class| class.name).collect::<Vec<_>>().join("; ")
+        };
+        assert!(names(&[]).starts_with("ARP, LLDP, LACP, 802.1X, spanning tree and IS-IS; "));
+        let left = names(&[Exception::Dhcp, Exception::Lldp]);
+        assert!(left.contains("ARP") && !left.contains("DHCP") && !left.contains("LLDP"), "{left}");
+        assert_eq!(names(&Exception::ALL), "");
+    }
 }

@@ -1,9 +1,12 @@
 //! Fleet configuration: what authors of policies cannot change.
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
+
+use crate::Exception;
 
 /// Read from the chart's values or, in directory mode, from `fleet.yaml`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -46,6 +49,9 @@ pub struct Failsafe {
     pub burst: u32,
     /// Remote endpoints whose replies (this address, this source port, ACK set) are always let in.
     pub control_endpoints: Vec<ControlEndpoint>,
+    /// Built-in exceptions that are turned off. An empty set is not stored, because release 0.2.0 rejects unknown fields.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub disabled: BTreeSet<Exception>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -99,6 +105,7 @@ impl Default for Failsafe {
             packets_per_second: 1000,
             burst: 2000,
             control_endpoints: Vec::new(),
+            disabled: BTreeSet::new(),
         }
     }
 }

@@ -6,6 +6,7 @@
 mod balancers;
 mod encoding;
 mod epoch;
+mod exception;
 mod filters;
 mod fleet;
 mod schema;
@@ -13,6 +14,7 @@ mod schema;
 pub use balancers::{BalancerPart, BalancerTables, Balancers, HealthCheck, TargetRef, VipRef};
 pub use encoding::{DecodeError, Hash, decode, encode, fleet_hash};
 pub use epoch::Epoch;
+pub use exception::Exception;
 pub use filters::{AttachMode, FilterPart, FilterTables, Filters, Hook, Interfaces, LargeTables, PolicyRef};
 pub use fleet::{AddressPool, ControlEndpoint, Failsafe, FailsafeEntry, FeedTarget, Fleet};
 pub use schema::Schema;

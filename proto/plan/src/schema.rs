@@ -1,12 +1,13 @@
 //! The encodings of a plan: the newest, and the one of the version before, so that operator and agents are updated one
 //! after the other.
 
+use std::borrow::Cow;
 use std::fmt;
 
 use serde::Serialize;
 
 use crate::encoding::{DecodeError, Hash, decode, encode};
-use crate::{Balancers, Failsafe, Filters, NodePlan};
+use crate::{Balancers, ControlEndpoint, Exception, Failsafe, FailsafeEntry, Filters, NodePlan};
 
 /// Numbers an encoding: a reader of another one would misread it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -52,7 +53,14 @@ impl fmt::Display for Schema {
 }
 
 /// What every encoding has, in this order.
-type Common = (Filters, Balancers, Failsafe, Vec<String>);
+type Common = (Filters, Balancers, EncodedFailsafe, Vec<String>);
+
+/// Ports, packets per second, burst and control endpoints.
+type EncodedFailsafe = (Vec<FailsafeEntry>, u32, u32, Vec<ControlEndpoint>);
+
+/// [`Failsafe::disabled`] is encoded in the filters' feature word, from this bit up. Agents of release 0.2.0 ignore those
+/// bits, so they still load the plan, with every exception on.
+const DISABLED_SHIFT: u32 = 48;
 
 impl NodePlan {
     /// Canonical, in the plan's own encoding.
@@ -60,9 +68,15 @@ impl NodePlan {
         self.encode_as(self.schema)
     }
 
-    /// Canonical; what the encoding cannot say is not in it.
+    /// Returns the canonical bytes in `schema`, without the fields that it lacks.
     pub fn encode_as(&self, schema: Schema) -> Vec<u8> {
         let NodePlan { schema: _, filters, balancers, failsafe, sets, confirm_ms } = self;
+        let Failsafe { ports, packets_per_second, burst, control_endpoints, disabled } = failsafe;
+        let failsafe = (ports, packets_per_second, burst, control_endpoints);
+        let mut filters = Cow::Borrowed(filters);
+        if !disabled.is_empty() {
+            filters.to_mut().tables.features |= Exception::to_bits(disabled) << DISABLED_SHIFT;
+        }
         match schema {
             Schema::V2 => canonical((filters, balancers, failsafe, sets)),
             Schema::V3 => canonical((filters, balancers, failsafe, sets, confirm_ms)),
@@ -72,13 +86,17 @@ impl NodePlan {
     /// # Errors
     /// Anything but one whole plan in this encoding.
     pub fn decode(schema: Schema, bytes: &[u8]) -> Result<NodePlan, DecodeError> {
-        let (filters, balancers, failsafe, sets, confirm_ms) = match schema {
+        let (mut filters, balancers, failsafe, sets, confirm_ms) = match schema {
             Schema::V2 => {
                 let (filters, balancers, failsafe, sets): Common = decode(bytes)?;
                 (filters, balancers, failsafe, sets, 0)
             }
             Schema::V3 => decode(bytes)?,
         };
+        let disabled = Exception::from_bits(filters.tables.features >> DISABLED_SHIFT);
+        filters.tables.features &= !(Exception::to_bits(&disabled) << DISABLED_SHIFT);
+        let (ports, packets_per_second, burst, control_endpoints) = failsafe;
+        let failsafe = Failsafe { ports, packets_per_second, burst, control_endpoints, disabled };
         Ok(NodePlan { schema, filters, balancers, failsafe, sets, confirm_ms })
     }
 

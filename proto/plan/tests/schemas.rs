@@ -1,10 +1,11 @@
 //! The encodings byte by byte, the older one as the version before wrote it: see `proto/previous`.
 #![allow(clippy::unwrap_used, reason = "a helper's panic is the test's failure")]
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use sluice_plan::{
-    AttachMode, BalancerPart, BalancerTables, Balancers, ControlEndpoint, Failsafe, FailsafeEntry,
+    AttachMode, BalancerPart, BalancerTables, Balancers, ControlEndpoint, Exception, Failsafe, FailsafeEntry,
     FilterPart, FilterTables, Filters, Hash, HealthCheck, Hook, Interfaces, LargeTables, NodePlan, PolicyRef,
     Schema, TargetRef, VipRef,
 };
@@ -21,6 +22,18 @@ fn the_newest_encoding_adds_to_it() {
     assert_eq!(hex::encode(newest.encode()), format!("{}ac02", recorded()));
     assert_eq!(NodePlan::decode(Schema::V3, &newest.encode()).unwrap(), newest);
     assert_eq!(newest.encode_as(Schema::V2), plan().encode());
+}
+
+#[test]
+fn disabled_exceptions_travel_in_spare_feature_bits_of_both_encodings() {
+    for schema in Schema::ALL {
+        let mut disabling = NodePlan { schema, ..plan() };
+        disabling.failsafe.disabled = [Exception::Arp, Exception::ControlReplies].into();
+        assert_eq!(NodePlan::decode(schema, &disabling.encode()).unwrap(), disabling);
+        let mut as_older_agents_read_it = NodePlan { schema, ..plan() };
+        as_older_agents_read_it.filters.tables.features |= 1 << 48 | 1 << 61;
+        assert_eq!(disabling.encode(), as_older_agents_read_it.encode());
+    }
 }
 
 #[test]
@@ -130,6 +143,7 @@ fn plan() -> NodePlan {
         packets_per_second: 1000,
         burst: 2000,
         control_endpoints: vec![ControlEndpoint { address: backend, port: 9443 }],
+        disabled: BTreeSet::new(),
     };
     let sets = vec!["bad".into(), "worse".into()];
     NodePlan { schema: Schema::V2, filters, balancers, failsafe, sets, confirm_ms: 0 }

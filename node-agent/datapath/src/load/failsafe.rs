@@ -7,7 +7,7 @@ use sluice_abi::{
     Config, FailsafePort, FailsafeSource, MAX_FAILSAFE_PORTS, MAX_FAILSAFE_SOURCES, PROTOCOL_PORTS,
     failsafe_bit, kind,
 };
-use sluice_plan::{Failsafe, FailsafeEntry};
+use sluice_plan::{Exception, Failsafe, FailsafeEntry};
 
 use super::LoadError;
 
@@ -34,6 +34,7 @@ pub fn put(failsafe: &Failsafe, config: &mut Config) -> Result<(), LoadError> {
             next += 1;
         }
     }
+    config.failsafe_disabled = Exception::to_bits(&failsafe.disabled);
     config.failsafe_rate = failsafe.packets_per_second;
     config.failsafe_burst = failsafe.burst;
     Ok(())

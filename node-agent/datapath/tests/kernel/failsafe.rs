@@ -4,7 +4,7 @@ use sluice_abi::dimension::{DIRECT_PROTOCOL, PROTOCOL};
 use sluice_abi::{EntryAction, Stage, Stat};
 use sluice_datapath::load::Loaded;
 use sluice_datapath::test_run::XdpAction;
-use sluice_plan::{ControlEndpoint, FailsafeEntry, NodePlan};
+use sluice_plan::{ControlEndpoint, Exception, FailsafeEntry, NodePlan};
 
 use super::balancer;
 use super::frames::*;
@@ -144,6 +144,36 @@ fn what_keeps_the_network_and_the_node_alive_passes() {
         assert_eq!((outcome.verdict, stage(&outcome.trace)), expected, "{name}");
     }
     assert_eq!(node.staged_stat(Stat::FailsafePassed).expect("a statistic"), passed);
+}
+
+#[test]
+fn each_exception_can_be_turned_off_alone() {
+    let frames = Exception::ALL.map(|exception| match exception {
+        Exception::Arp => ethernet(&[], 0x0806, &[0; 28]),
+        Exception::Eapol => ethernet(&[], 0x888e, &[0; 46]),
+        Exception::Lacp => stp([1, 0x80, 0xc2, 0, 0, 2], 0x8809),
+        Exception::Lldp => stp([1, 0x80, 0xc2, 0, 0, 0x0e], 0x88cc),
+        Exception::Stp => stp([1, 0x80, 0xc2, 0, 0, 0], 38),
+        Exception::Isis => stp([1, 0x80, 0xc2, 0, 0, 0x14], 38),
+        Exception::Ndp => v6(58, 255, &icmp(135, 0)),
+        Exception::Mld => from_link("ff02::16", 58, &icmp(143, 0)),
+        Exception::Igmp => v4_to("224.0.0.1", 2, 1, &[0x11; 8]),
+        Exception::Dhcp => dhcp((67, 68), 2, DESTINATION_MAC, DESTINATION_MAC),
+        Exception::Bfd => v4(17, 255, &udp(49152, 3784, b"")),
+        Exception::Vrrp => v4(112, 255, &[0; 8]),
+        Exception::Ospf => ospf(NODE),
+        Exception::ControlReplies => v4(6, 64, &tcp(6443, 4711, ACK)),
+    });
+    for disabled in Exception::ALL {
+        let mut plan = plan();
+        plan.failsafe.disabled = [disabled].into();
+        let node = node(&plan);
+        for (exception, frame) in Exception::ALL.into_iter().zip(&frames) {
+            let expected = if exception == disabled { XdpAction::Drop } else { XdpAction::Pass };
+            assert_eq!(run(&node, frame).verdict, expected, "{exception:?} with {disabled:?} turned off");
+        }
+        assert_eq!(run(&node, &v4(6, 64, &tcp(4711, 22, SYN))).verdict, XdpAction::Pass, "a failsafe port");
+    }
 }
 
 #[test]
