@@ -48,6 +48,9 @@ fleet:
   # Where feeds of XdpAddressSets may be fetched from although it is inside; elsewhere only public addresses are.
   # - {prefix: 10.1.0.0/16, ports: [443]}      (no ports: every one)
   feedTargets: []
+  # Prefixes that a filter's allowCluster passes in addition to the nodes, their spec.podCIDRs and the API server.
+  # List the pod network here if the CNI assigns addresses from pools of its own, as Calico and Cilium do by default.
+  # clusterNetworks: [10.244.0.0/16]
 
 addressSets:
   # Namespaces whose ConfigMaps XdpAddressSets may name; they must exist. The operator may read those of no other.

@@ -4,7 +4,7 @@ mod decision;
 mod interpreted;
 mod kernel;
 
-use sluice_policy::Interfaces;
+use sluice_policy::{Filter, Interfaces};
 
 use crate::args::{Hook, Place, PolicyFiles};
 use crate::policies::{self, Policies};
@@ -27,11 +27,16 @@ pub fn read_for(files: &PolicyFiles, place: &Place) -> anyhow::Result<Policies> 
     Ok(policies)
 }
 
-/// Which connections a node has is not known here.
+/// Says which parts of the policies depend on a live node or cluster, and therefore pass less here.
 pub fn note_connections(policies: &Policies) {
     if policies.filters.iter().any(|filter| filter.allow_established) {
         eprintln!(
             "note: no packet here is of a connection that the node has: allowEstablished lets none pass"
+        );
+    }
+    if policies.filters.iter().any(Filter::allows_cluster) {
+        eprintln!(
+            "note: nodes and pods are not known here: allowCluster passes only the clusterNetworks of --fleet"
         );
     }
 }

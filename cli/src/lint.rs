@@ -3,6 +3,7 @@
 use std::process::ExitCode;
 
 use serde::Serialize;
+use sluice_lint::{Cluster, cluster_warning};
 
 use crate::args::{Lint, Output};
 use crate::output::{Head, print_line, print_structured, print_table, table, wide_table};
@@ -26,7 +27,11 @@ pub fn run(args: &Lint) -> anyhow::Result<ExitCode> {
     let policies = policies::read(&args.policies)?;
     let filters: Vec<_> = policies.filters.iter().collect();
     let found = sluice_lint::lint_all(&filters, &policies.fleet.failsafe, &args.node_address);
-    let lines = filters.iter().zip(found).flat_map(|(filter, warnings)| {
+    let cluster = Cluster { prefixes: policies.fleet.cluster_networks.clone(), lacks_pod_ranges: false };
+    let lines = filters.iter().zip(found).flat_map(|(filter, mut warnings)| {
+        if !args.no_kubernetes {
+            warnings.extend(cluster_warning(filter, &sluice_lint::before(filter, &filters), &cluster));
+        }
         warnings.into_iter().map(|warning| Line {
             policy: filter.object.name.clone(),
             rule: warning.rule,

@@ -10,7 +10,7 @@ use anyhow::{Context, bail};
 use sluice_address_set::AddressSet;
 use sluice_index::{Held, Object, ObjectKey, Policy, check_sets};
 use sluice_plan::Fleet;
-use sluice_policy::{Balancer, Filter, ListRef};
+use sluice_policy::{Balancer, CLUSTER, Filter, ListRef};
 use sluice_sets::ListState;
 use sluice_source::directory::{Directory, FLEET_FILE, Lists, parse_documents, parse_fleet};
 
@@ -62,6 +62,9 @@ pub fn read(args: &PolicyFiles) -> anyhow::Result<Policies> {
         }
     }
     policies.sets = sets.contents(args.fetch, &policies.fleet, &mut problems)?;
+    if policies.filters.iter().any(Filter::allows_cluster) {
+        policies.sets.insert(CLUSTER.to_owned(), policies.fleet.cluster_prefixes().collect());
+    }
     // Of a set without contents it is said already why.
     let known = sets.names().map(|name| (name, true)).collect();
     let refused = policies.filters.iter().filter_map(|filter| Some((filter, check_sets(filter, &known)?)));

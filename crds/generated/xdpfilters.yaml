@@ -51,6 +51,9 @@ spec:
               An XdpFilter is an ordered list of rules that packets meet in the driver of
               selected interfaces, before the node's network stack.
             properties:
+              allowCluster:
+                description: "Passes the cluster's own traffic before any rule of this filter: packets from its nodes, its pod ranges and the API server, or with hook TcEgress packets to them. The operator keeps these addresses current, and adds the fleet's clusterNetworks. The counter `_cluster` counts the packets. Default: false."
+                type: boolean
               allowEstablished:
                 default: false
                 description: "Whether replies to the node's own connections pass before any rule is asked; `_established` counts them. A reply is a TCP segment, but for one that begins a connection, or a UDP datagram, for which the interface's network namespace has a socket that is connected to where it comes from, or an ICMP error about a packet that such a socket has sent. Sockets that listen, or are connected to nobody, open nothing. Not covered: later fragments, other protocols, connections of pods and of those that the node forwards or translates addresses for, sockets bound to another interface. Not with hook TcEgress. Default: false."
@@ -1197,7 +1200,7 @@ spec:
                       maxLength: 1024
                       type: string
                     reason:
-                      description: "One word for programs: Shadowed, MatchesEverything, NeverMatches, ShadowedByFailsafe, OverlappingRateLimits, BurstTooSmall, AllowListIncomplete, SetGone, of nodes MarkNotPossible, GenericFallback; More stands for those that have no room here."
+                      description: "One word for programs: Shadowed, MatchesEverything, NeverMatches, ShadowedByFailsafe, OverlappingRateLimits, BurstTooSmall, AllowListIncomplete, ClusterTrafficDropped, SetGone, of nodes MarkNotPossible, GenericFallback; More stands for those that have no room here."
                       maxLength: 63
                       type: string
                     rule:

@@ -86,6 +86,11 @@ pub struct XdpFilterSpec {
     /// bound to another interface. Not with hook TcEgress. Default: false.
     #[serde(default)]
     pub allow_established: bool,
+    /// Passes the cluster's own traffic before any rule of this filter: packets from its nodes, its pod ranges and the
+    /// API server, or with hook TcEgress packets to them. The operator keeps these addresses current, and adds the
+    /// fleet's clusterNetworks. The counter `_cluster` counts the packets. Default: false.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub allow_cluster: bool,
     /// The rules in the order in which they are tried; the first match decides.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = "MAX_RULES"))]
@@ -227,7 +232,7 @@ pub struct FilterWarning {
     #[schemars(length(max = 63))]
     pub rule: Option<String>,
     /// One word for programs: Shadowed, MatchesEverything, NeverMatches, ShadowedByFailsafe,
-    /// OverlappingRateLimits, BurstTooSmall, AllowListIncomplete, SetGone, of nodes MarkNotPossible, GenericFallback;
+    /// OverlappingRateLimits, BurstTooSmall, AllowListIncomplete, ClusterTrafficDropped, SetGone, of nodes MarkNotPossible, GenericFallback;
     /// More stands for those that have no room here.
     #[schemars(length(max = 63))]
     pub reason: String,

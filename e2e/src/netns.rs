@@ -29,7 +29,7 @@ impl Netns {
         Ok(netns)
     }
 
-    /// One that somebody else made and removes.
+    /// Refers to a namespace that this value does not own, by its name or by an absolute path such as `/proc/PID/ns/net`.
     pub fn existing(name: &str) -> Netns {
         Netns { name: name.to_owned(), keep: true }
     }

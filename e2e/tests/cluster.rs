@@ -6,6 +6,8 @@
 mod checks;
 #[path = "cluster/cut_off.rs"]
 mod cut_off;
+#[path = "cluster/default_drop.rs"]
+mod default_drop;
 #[path = "cluster/disruptions.rs"]
 mod disruptions;
 #[path = "cluster/edits.rs"]

@@ -4,8 +4,8 @@
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 use sluice_e2e::oracle::{
-    InForce, Mismatch, Node, Tally, compare, compare_split, fuzz, hand_made, hand_made_among_many, one_of_each,
-    random_node,
+    InForce, Mismatch, Node, Tally, compare, compare_split, fuzz, hand_made, hand_made_among_many,
+    one_of_each, random_node,
 };
 use sluice_e2e::packets::corpus;
 use sluice_plan::Exception;

@@ -121,6 +121,7 @@ fn silent(filter: &Filter, warnings: &[Warning]) -> BTreeSet<String> {
             | Reason::OverlappingRateLimits
             | Reason::BurstTooSmall
             | Reason::AllowListIncomplete
+            | Reason::ClusterTrafficDropped
             | Reason::SetGone => {}
         }
     }

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use sluice_index::{Index, Snapshot};
-use sluice_lint::{Reason, Surroundings, Warning, lint};
+use sluice_lint::{Cluster, Reason, Surroundings, Warning, cluster_warning, lint};
 use sluice_plan::Failsafe;
 use sluice_policy::{Action, Filter};
 
@@ -14,7 +14,14 @@ use sluice_policy::{Action, Filter};
 pub struct Lints {
     /// By filter uid.
     known: BTreeMap<String, (Cause, Vec<Warning>)>,
+    /// The cluster that `of_cluster` was computed for. It is cached separately because every new node changes it.
+    cluster: Cluster,
+    /// By filter uid, with the uid and generation of each filter that the warning depends on.
+    of_cluster: BTreeMap<String, (Vec<Version>, Option<Warning>)>,
 }
+
+/// Uid and generation of a filter.
+type Version = (String, i64);
 
 /// All that warnings follow from.
 #[derive(Debug, PartialEq)]
@@ -24,7 +31,7 @@ struct Cause {
     /// Of which only drops at named destinations take notice.
     node_addresses: Arc<[IpAddr]>,
     /// Uid and generation of the filters before it, of which only an allow-list takes notice.
-    before: Vec<(String, i64)>,
+    before: Vec<Version>,
 }
 
 impl Lints {
@@ -52,11 +59,44 @@ impl Lints {
         }
         let mut all: BTreeMap<String, Vec<Warning>> =
             self.known.iter().map(|(uid, (_, warnings))| (uid.clone(), warnings.clone())).collect();
+        for (uid, warning) in self.cluster_warnings(index, &filters) {
+            all.entry(uid).or_default().push(warning);
+        }
         for filter in filters {
             let gone = index.gone_sets(filter).into_iter().map(set_gone);
             all.entry(filter.object.uid.clone()).or_default().extend(gone);
         }
         all
+    }
+
+    /// Returns the warnings about the cluster's own traffic, by filter uid. `filters` are in evaluation order.
+    fn cluster_warnings(&mut self, index: &Index, filters: &[&Filter]) -> Vec<(String, Warning)> {
+        let mut known = std::mem::take(&mut self.of_cluster);
+        let Some((addresses, has_pod_ranges)) = index.kubernetes_addresses() else { return Vec::new() };
+        let cluster = Cluster { prefixes: addresses.iter().collect(), lacks_pod_ranges: !has_pod_ranges };
+        if cluster != self.cluster {
+            self.cluster = cluster;
+            known.clear();
+        }
+        let mut passing: Vec<&Filter> = Vec::new();
+        for &filter in filters {
+            let inputs = passing.iter().chain([&filter]);
+            let inputs: Vec<_> = inputs.map(|one| (one.object.uid.clone(), one.object.generation)).collect();
+            let warning = match known.remove(&filter.object.uid) {
+                Some((known, warning)) if known == inputs => warning,
+                _ => cluster_warning(filter, &passing, &self.cluster),
+            };
+            self.of_cluster.insert(filter.object.uid.clone(), (inputs, warning));
+            if filter.default_action == Action::Pass
+                || filter.rules.iter().any(|rule| rule.action == Action::Pass)
+            {
+                passing.push(filter);
+            }
+        }
+        self.of_cluster
+            .iter()
+            .filter_map(|(uid, (_, warning))| Some((uid.clone(), warning.clone()?)))
+            .collect()
     }
 }
 

@@ -203,7 +203,7 @@ fn place(key: &ObjectKey, held: &Held, versions: &Versions, votes: &Votes) -> (P
     let entries = match &held.good {
         Some(Policy::Filter(newest)) => {
             let filter = versions.filters.get(held.uid.as_str()).copied().unwrap_or(newest);
-            placed.rules = u32::try_from(filter.rules.len()).unwrap_or(u32::MAX);
+            placed.rules = u32::try_from(filter.spec_rules().len()).unwrap_or(u32::MAX);
             placed.mode = if filter.mode == Mode::Audit { "Audit" } else { "Enforce" }.to_owned();
             placed.hash = Some(filter_hash(filter));
             placed.in_force = older(filter.object.generation);

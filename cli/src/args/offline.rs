@@ -110,6 +110,9 @@ pub struct Lint {
     /// An address of a node: drops of traffic to it are held against the failsafe; may be repeated
     #[arg(long, value_name = "ADDRESS")]
     pub node_address: Vec<IpAddr>,
+    /// The policies are for machines outside Kubernetes: do not warn about pod and overlay traffic
+    #[arg(long)]
+    pub no_kubernetes: bool,
     #[arg(short, long, value_enum, default_value_t)]
     pub output: Output,
 }

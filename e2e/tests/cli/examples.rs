@@ -75,14 +75,22 @@ fn check(example: &Path, hooks: &[&str], packets: &[(String, String)], verdict: 
         hooks.iter().flat_map(|hook| packets.iter().map(|packet| case(hook, packet))).collect();
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(file.path(), json!({"tests": tests}).to_string()).unwrap();
-    Said::of(cli().args(["test", "-f"]).arg(example).arg(file.path()))
+    let fleet = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(fleet.path(), "clusterNetworks: [10.0.0.0/8, 'fd00::/8']").unwrap();
+    Said::of(cli().args(["test", "-f"]).arg(example).arg("--fleet").arg(fleet.path()).arg(file.path()))
 }
 
 #[test]
 fn no_example_drops_ordinary_traffic() {
     let mut failures = Vec::new();
     for example in examples().into_iter().filter(|file| object(file)["kind"] == "XdpFilter") {
-        let said = check(&example, &["Xdp", "TcIngress", "TcEgress"], &ordinary_packets(), "Pass");
+        let (spec, mut packets) = (&object(&example)["spec"], ordinary_packets());
+        if spec["defaultAction"] == "Drop" {
+            // An allow-list exists to drop outsiders. It must keep the cluster working, on nodes that opt in.
+            assert!(spec["nodeSelector"].is_object(), "{}", example.display());
+            packets.retain(|(_, packet)| packet.contains("src=10.") || packet.contains("src=fd00:"));
+        }
+        let said = check(&example, &["Xdp", "TcIngress", "TcEgress"], &packets, "Pass");
         if said.code != 0 {
             let lines: Vec<&str> = said.out.lines().filter(|line| !line.starts_with("ok")).collect();
             failures.push(format!("{}:\n{}\n{}", example.display(), lines.join("\n"), said.err));

@@ -46,10 +46,12 @@ fn each_warning_names_its_rules_and_the_exit_code_says_whether_there_is_one() {
             "edge host Shadowed",
             "edge ssh ShadowedByFailsafe",
             "edge victim ShadowedByFailsafe",
-            "closed null AllowListIncomplete"
+            "closed null AllowListIncomplete",
+            "closed null ClusterTrafficDropped"
         ]
     );
     assert!(said.out.contains("decided before by net"), "{said:?}");
+    assert!(!lint(&bench, SHADOWED, &["--no-kubernetes"]).out.contains("ClusterTrafficDropped"));
     let table = lint(&bench, SHADOWED, &["-o", "wide"]).out;
     assert!(table.starts_with("POLICY  RULE  REASON"), "{table}");
     assert!(!table.contains("victim"), "no address of a node is known to be in it: {table}");

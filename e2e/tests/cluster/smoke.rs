@@ -3,7 +3,7 @@
 use sluice_e2e::cluster::{Cluster, Release};
 
 use crate::users::User;
-use crate::{NAMESPACE, NODES, checks, install};
+use crate::{NAMESPACE, NODES, checks, default_drop, install};
 
 /// Installs one operator replica with a CA that the chart generates. The long test covers three replicas and an existing CA.
 fn install_with_defaults(cluster: &Cluster) {
@@ -31,4 +31,5 @@ fn helm_install_enforces_the_examples_on_real_frames() {
     checks::frames_meet_the_policy(&cluster, &viewer);
     checks::nobody_is_locked_out(&cluster);
     checks::deleted_policies_are_detached(&cluster);
+    default_drop::keeps_the_cluster_working(&cluster);
 }

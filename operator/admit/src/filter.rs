@@ -37,6 +37,7 @@ pub fn admit_filter(found: &XdpFilter) -> Result<Filter, Vec<Refusal>> {
         default_action,
         malformed,
         allow_established,
+        allow_cluster,
         rules,
         expires_at,
         rollout,
@@ -59,7 +60,7 @@ pub fn admit_filter(found: &XdpFilter) -> Result<Filter, Vec<Refusal>> {
     );
     checks.at_most(rules.len(), MAX_RULES, "spec.rules");
     check_unique(rules, &mut checks);
-    let filter = Filter {
+    let mut filter = Filter {
         object,
         nodes: selection::nodes(node_selector.as_ref(), "spec.nodeSelector", &mut checks),
         interfaces: selection::interfaces(interfaces, &mut checks),
@@ -89,6 +90,9 @@ pub fn admit_filter(found: &XdpFilter) -> Result<Filter, Vec<Refusal>> {
         expires: moment(expires_at.as_ref(), "spec.expiresAt", &mut checks),
         rollout: rollout.as_ref().map(|found| rollout::admit(found, "spec.rollout", &mut checks)),
     };
+    if *allow_cluster {
+        filter.rules.insert(0, Rule::allow_cluster(filter.hook));
+    }
     checks.finish(filter)
 }
 

@@ -5,6 +5,7 @@ use std::fmt;
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 use sluice_crds::{Kind, XdpAddressSet, XdpFilter, XdpLoadBalancer};
 use sluice_plan::{Fleet, Hash, encode};
@@ -69,6 +70,10 @@ pub struct NodeObject {
     pub since: i64,
     /// Whether an agent is meant to run there, where that is known.
     pub runs_agent: Option<bool>,
+    /// The internal and external addresses in its status.
+    pub addresses: Vec<IpAddr>,
+    /// `spec.podCIDRs`. Empty if the CNI assigns pod addresses from its own pools.
+    pub pod_ranges: Vec<IpNet>,
 }
 
 #[derive(Clone, Debug, PartialEq)]

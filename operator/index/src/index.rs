@@ -9,11 +9,12 @@ use std::sync::Arc;
 use sluice_address_set::AddressSet;
 use sluice_admit::{Taken, grant_claims};
 use sluice_crds::Kind;
-use sluice_policy::{Balancer, Feed, Filter};
-use sluice_sets::Resolution;
+use sluice_policy::{Balancer, CLUSTER, Feed, Filter};
+use sluice_sets::{Contents, Resolution};
 
 use crate::awaited::awaited;
 use crate::class::{self, KnownNode, Refused, Snapshot};
+use crate::cluster;
 use crate::desired::{Desired, NodeObject, Object, ObjectKey, Problem};
 use crate::held::Held;
 use crate::node::Node;
@@ -266,13 +267,36 @@ impl Index {
             |held: &Held| grants.granted.get(held.uid.as_str()).map(|one| Arc::new((*one).clone()));
         let balancers = held.filter_map(balancer).collect();
         let snapshot = class::snapshot(&filters, balancers, &nodes, self.sets.now);
+        let sets = self.sets.contents().map(|(name, found)| (name.clone(), found.clone()));
         Snapshot {
             fleet: self.state.fleet.clone(),
-            sets: self.sets.contents().map(|(name, found)| (name.clone(), found.clone())).collect(),
+            sets: sets.chain(self.cluster_set(&nodes)).collect(),
             refused,
             awaited: awaited(self.awaited(), &snapshot),
             ..snapshot
         }
+    }
+
+    /// Returns the built-in set if some filter uses it. Until the source has been read, the committed contents stay: without the
+    /// Node objects the set would lose its pod ranges.
+    fn cluster_set(&self, nodes: &[KnownNode]) -> Option<(String, Arc<Contents>)> {
+        self.state.held.values().flat_map(Held::filters).any(Filter::allows_cluster).then(|| {
+            let restored = self.sets.restored_cluster.clone().filter(|_| !self.desired.synced);
+            let addresses =
+                restored.unwrap_or_else(|| cluster::addresses(&self.state.fleet, &self.desired, nodes));
+            let entries = addresses.len() as u64;
+            (CLUSTER.to_owned(), Arc::new(Contents::new(addresses, entries)))
+        })
+    }
+
+    /// Returns the addresses of the Kubernetes cluster and whether they include pod ranges. `None` in directory mode.
+    pub fn kubernetes_addresses(&self) -> Option<(AddressSet, bool)> {
+        self.desired.nodes.as_ref()?;
+        let (fleet, nodes) = (&self.state.fleet, self.nodes().collect::<Vec<_>>());
+        Some((
+            cluster::addresses(fleet, &self.desired, &nodes),
+            cluster::has_pod_ranges(fleet, &self.desired),
+        ))
     }
 
     fn nodes(&self) -> impl Iterator<Item = KnownNode<'_>> {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use sluice_address_set::AddressSet;
 use sluice_crds::{Kind, nearest};
-use sluice_policy::{Feed, Filter, ListRef, Rule, SetDefinition};
+use sluice_policy::{CLUSTER, Feed, Filter, ListRef, Rule, SetDefinition};
 use sluice_sets::{Contents, ListState, Resolution, resolve};
 
 use crate::desired::ObjectKey;
@@ -19,6 +19,8 @@ pub type Feeds = BTreeMap<Feed, ListState>;
 pub(crate) struct Sets {
     pub resolved: BTreeMap<String, Resolution>,
     pub feeds: Arc<Feeds>,
+    /// The built-in set as it was committed before a restart.
+    pub restored_cluster: Option<AddressSet>,
     /// Unix milliseconds.
     pub now: i64,
 }
@@ -33,9 +35,10 @@ pub struct SetRefused {
 
 impl Sets {
     /// Contents that were agreed on before a restart.
-    pub fn restore(contents: BTreeMap<String, AddressSet>) -> Sets {
+    pub fn restore(mut contents: BTreeMap<String, AddressSet>) -> Sets {
+        let restored_cluster = contents.remove(CLUSTER);
         let resolved = contents.into_iter().map(|(name, addresses)| (name, Resolution::in_force(addresses)));
-        Sets { resolved: resolved.collect(), ..Sets::default() }
+        Sets { resolved: resolved.collect(), restored_cluster, ..Sets::default() }
     }
 
     /// True if contents, or what is said of a set, changed.
@@ -144,9 +147,9 @@ pub fn check_sets(filter: &Filter, known: &BTreeMap<&str, bool>) -> Option<SetRe
     })
 }
 
-/// The sets that a filter's rules name, each with its place.
+/// Returns the sets that `spec.rules` name, each with its field path.
 fn named(filter: &Filter) -> impl Iterator<Item = (String, &String)> {
-    filter.rules.iter().enumerate().flat_map(|(rule, found)| {
+    filter.spec_rules().iter().enumerate().flat_map(|(rule, found)| {
         let sides = [("sources", &found.matches.sources), ("destinations", &found.matches.destinations)];
         sides.into_iter().flat_map(move |(side, set)| {
             let names = set.iter().flat_map(|set| &set.sets).enumerate();
@@ -171,7 +174,7 @@ pub(crate) fn in_use(held: &BTreeMap<ObjectKey, Held>) -> BTreeSet<String> {
 pub(crate) fn gone<'a>(filter: &'a Filter, held: &BTreeMap<ObjectKey, Held>) -> Vec<(&'a str, &'a str)> {
     let is_gone = |name: &str| held.get(&key(name)).is_none_or(|held| held.gone);
     let of_rule = |rule: &'a Rule| rule.matches.sets().map(|name| (rule.name.as_str(), name.as_str()));
-    filter.rules.iter().flat_map(of_rule).filter(|(_, name)| is_gone(name)).collect()
+    filter.spec_rules().iter().flat_map(of_rule).filter(|(_, name)| is_gone(name)).collect()
 }
 
 pub(crate) fn key(name: &str) -> ObjectKey {

@@ -272,6 +272,7 @@ fn a_node_that_is_to_run_an_agent_and_never_had_one_is_awaited_by_who_selects_it
         labels: BTreeMap::from([("role".to_owned(), role.to_owned())]),
         since: 7,
         runs_agent: Some(runs_agent),
+        ..NodeObject::default()
     };
     let nodes = [
         ("known", node("edge", true)),
@@ -373,4 +374,34 @@ fn a_filter_that_has_ended_is_in_force_nowhere() {
     let mut restarted = Index::restore(index.state().clone());
     assert!(restarted.set_time(5000));
     assert_eq!(restarted.snapshot().ended.len(), 1);
+}
+
+#[test]
+fn the_cluster_set_follows_the_nodes_and_survives_a_restart_without_the_source() {
+    let mut allowing = filter("edge", "192.0.2.0/24");
+    allowing["spec"]["allowCluster"] = true.into();
+    let with_nodes = |count: u8| {
+        let node = |number: u8| NodeObject {
+            addresses: vec![[172, 30, 0, 2 * number].into()],
+            pod_ranges: vec![format!("10.244.{}.0/24", 2 * number).parse().expect("a prefix")],
+            ..NodeObject::default()
+        };
+        let nodes = (1..=count).map(|number| (format!("node-{number}"), node(number))).collect();
+        Arc::new(Desired { nodes: Some(nodes), ..Desired::clone(&desired([allowing.clone()])) })
+    };
+    let contents = |index: &Index| index.snapshot().sets[sluice_policy::CLUSTER].addresses.clone();
+    let prefixes = |index: &Index| contents(index).iter().map(|net| net.to_string()).collect::<Vec<_>>();
+
+    let mut index = Index::default();
+    index.update(with_nodes(1));
+    assert_eq!(prefixes(&index), ["10.244.2.0/24", "172.30.0.2/32"]);
+    assert!(index.snapshot().refused.is_empty(), "the set needs no object");
+    assert!(index.update(with_nodes(2)));
+    assert_eq!(prefixes(&index), ["10.244.2.0/24", "10.244.4.0/24", "172.30.0.2/32", "172.30.0.4/32"]);
+
+    let committed = [(sluice_policy::CLUSTER.to_owned(), contents(&index))].into();
+    let mut restarted = Index::restore(index.state().clone()).with_contents(committed);
+    assert_eq!(prefixes(&restarted), prefixes(&index));
+    restarted.update(with_nodes(1));
+    assert_eq!(prefixes(&restarted), ["10.244.2.0/24", "172.30.0.2/32"]);
 }

@@ -41,8 +41,11 @@ pub(crate) fn warning(filter: &Filter, before: &[&Filter]) -> Option<Warning> {
 }
 
 fn passed(filter: &Filter, actions: &[Action]) -> Vec<Reach> {
-    let passing =
-        filter.rules.iter().filter(|rule| rule.mode == Mode::Enforce && actions.contains(&rule.action));
+    // The cluster rule passes nothing from outside the cluster.
+    let passing = filter
+        .spec_rules()
+        .iter()
+        .filter(|rule| rule.mode == Mode::Enforce && actions.contains(&rule.action));
     let mut passed: Vec<Reach> = passing.map(|rule| of_rule(&rule.matches, rule.later_fragments)).collect();
     if filter.allow_established {
         let errors = [

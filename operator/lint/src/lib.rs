@@ -7,6 +7,7 @@
 
 mod allow_list;
 mod class;
+mod cluster;
 mod failsafe;
 mod ranges;
 mod rates;
@@ -20,6 +21,7 @@ use std::net::IpAddr;
 use sluice_plan::Failsafe;
 use sluice_policy::{Filter, Hook};
 
+pub use cluster::{Cluster, cluster_warning};
 pub use warning::{Reason, Warning};
 
 /// What a filter's warnings depend on beside the filter itself.
@@ -56,12 +58,16 @@ pub fn lint(filter: &Filter, around: &Surroundings) -> Vec<Warning> {
     warnings
 }
 
-/// [`lint`] of each of these, as if they were all there is. Priority and name decide who comes before whom.
+/// Runs [`lint`] on each filter, in the order that priorities and names give them.
 pub fn lint_all(filters: &[&Filter], failsafe: &Failsafe, node_addresses: &[IpAddr]) -> Vec<Vec<Warning>> {
-    let rank = |filter: &Filter| (Reverse(filter.priority), filter.object.name.clone());
     let of = |filter: &&Filter| {
-        let before: Vec<_> = filters.iter().copied().filter(|other| rank(other) < rank(filter)).collect();
-        lint(filter, &Surroundings { failsafe, node_addresses, before: &before })
+        lint(filter, &Surroundings { failsafe, node_addresses, before: &before(filter, filters) })
     };
     filters.iter().map(of).collect()
+}
+
+/// Returns the filters among `all` that run before `filter`.
+pub fn before<'a>(filter: &Filter, all: &[&'a Filter]) -> Vec<&'a Filter> {
+    let rank = |filter: &Filter| (Reverse(filter.priority), filter.object.name.clone());
+    all.iter().copied().filter(|other| rank(other) < rank(filter)).collect()
 }

@@ -26,6 +26,8 @@ pub enum Reason {
     BurstTooSmall,
     /// The default is Drop, and traffic that the node itself needs is passed by no rule.
     AllowListIncomplete,
+    /// The filter drops traffic between the nodes and pods of a Kubernetes cluster.
+    ClusterTrafficDropped,
     /// An address set of the rule was deleted; its last contents stay in force.
     SetGone,
 }
@@ -41,6 +43,7 @@ impl Reason {
             Reason::OverlappingRateLimits => "OverlappingRateLimits",
             Reason::BurstTooSmall => "BurstTooSmall",
             Reason::AllowListIncomplete => "AllowListIncomplete",
+            Reason::ClusterTrafficDropped => "ClusterTrafficDropped",
             Reason::SetGone => "SetGone",
         }
     }

@@ -328,3 +328,71 @@ fn a_burst_that_merged_segments_exceed_is_told_where_there_are_some() {
         assert_eq!(told, is_told, "{hook} {matches} {limit}: {found:?}");
     }
 }
+
+mod cluster_traffic {
+    use sluice_lint::{Cluster, cluster_warning};
+    use sluice_policy::Filter;
+
+    fn filter(spec: &str) -> Filter {
+        let yaml = format!(
+            "{{apiVersion: sluice.dev/v1alpha1, kind: XdpFilter, metadata: {{name: edge}}, spec: {{interfaces: {{names: [eth0]}}, {spec}}}}}"
+        );
+        sluice_admit::admit_filter(&serde_saphyr::from_str(&yaml).expect("YAML")).expect("a valid filter")
+    }
+
+    fn pods() -> Cluster {
+        Cluster { prefixes: vec!["10.244.0.0/16".parse().expect("a prefix")], lacks_pod_ranges: false }
+    }
+
+    /// Returns the kinds of traffic that the warning names.
+    fn dropped(spec: &str, before: &[&Filter], cluster: &Cluster) -> Option<String> {
+        let message = cluster_warning(&filter(spec), before, cluster)?.message;
+        Some(message.split(['(', ')']).nth(1).expect("a list").to_owned())
+    }
+
+    const ALL: &str =
+        "pod DNS; pods and Services; Sluice's metrics; VXLAN; Geneve; IP-in-IP; WireGuard; IPsec; BGP";
+    const BOGONS: &str = "rules: [{name: private, action: Drop, match: {sources: {cidrs: [10.0.0.0/8]}}}]";
+
+    #[test]
+    fn the_warning_names_the_traffic_that_is_dropped() {
+        let drop = |matches| format!("rules: [{{name: one, action: Drop, match: {matches}}}]");
+        let allow =
+            |matches| format!("defaultAction: Drop, rules: [{{name: one, action: Pass, match: {matches}}}]");
+        for (spec, expected) in [
+            ("defaultAction: Drop".to_owned(), Some(ALL)),
+            ("defaultAction: Drop, attach: {hook: TcEgress}".to_owned(), Some(ALL)),
+            ("defaultAction: Drop, allowCluster: true".to_owned(), None),
+            ("defaultAction: Drop, mode: Audit".to_owned(), None),
+            (allow("{sources: {cidrs: [10.0.0.0/8]}}"), None),
+            (allow("{sources: {cidrs: [192.0.2.0/24]}}"), Some(ALL)),
+            (allow("{protocols: [TCP, UDP]}"), Some("IP-in-IP; IPsec")),
+            (drop("{protocols: [UDP]}"), Some("pod DNS; VXLAN; Geneve; WireGuard")),
+            (drop("{destinationPorts: ['81-1023'], tcpFlags: {set: [SYN], unset: [ACK]}}"), Some("BGP")),
+            (drop("{protocols: [UDP], sourcePorts: ['123']}"), None),
+            (drop("{protocols: [UDP], fragments: [Any]}"), None),
+            (drop("{sources: {cidrs: [198.51.100.0/24]}}"), None),
+            (BOGONS.to_owned(), Some(ALL)),
+        ] {
+            assert_eq!(dropped(&spec, &[], &pods()).as_deref(), expected, "{spec}");
+        }
+    }
+
+    #[test]
+    fn a_prefix_is_no_warning_while_the_clusters_addresses_are_unknown() {
+        assert_eq!(dropped(BOGONS, &[], &Cluster::default()), None);
+        assert_eq!(dropped("defaultAction: Drop", &[], &Cluster::default()).as_deref(), Some(ALL));
+    }
+
+    #[test]
+    fn an_earlier_filter_can_pass_the_cluster() {
+        assert_eq!(dropped("defaultAction: Drop", &[&filter("allowCluster: true")], &pods()), None);
+    }
+
+    #[test]
+    fn allow_cluster_warns_when_no_pod_range_is_known() {
+        let cluster = Cluster { lacks_pod_ranges: true, ..pods() };
+        let warning = cluster_warning(&filter("allowCluster: true"), &[], &cluster).expect("a warning");
+        assert!(warning.message.contains("fleet.clusterNetworks"), "{warning}");
+    }
+}

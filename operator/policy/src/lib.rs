@@ -5,6 +5,7 @@
 
 pub mod address_set;
 pub mod balancer;
+pub mod cluster;
 pub mod filter;
 pub mod mac;
 pub mod payload;
@@ -13,6 +14,7 @@ pub mod selection;
 
 pub use address_set::{Feed, ListFormat, ListRef, MaxGrowth, SetDefinition, SetEntry};
 pub use balancer::{Backend, Balancer, HealthCheck, VipPort};
+pub use cluster::CLUSTER;
 pub use filter::{
     Action, ExtensionHeader, Filter, FragmentKind, IcmpFamily, IcmpMatch, IpOption, LaterFragments, LimitKey,
     Malformed, Mark, Match, Mode, NO_VLAN, PortRange, PrefixSet, Rate, RateLimit, Rule, TcpFlags,

@@ -6,9 +6,9 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures::FutureExt;
-use k8s_openapi::api::core::v1::{Node, Service};
+use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
-use kube::api::{Api, PartialObjectMeta};
+use kube::api::Api;
 use kube::core::DeserializeGuard;
 use kube::runtime::reflector::Store;
 use kube::{Client, Resource, ResourceExt};
@@ -29,6 +29,7 @@ use crate::gather::gather;
 mod client;
 mod config_maps;
 mod follow;
+mod nodes;
 mod pods;
 mod services;
 
@@ -38,13 +39,15 @@ const API_SERVER: &str = "kubernetes.io/service-name=kubernetes";
 /// Endpoints, Services and pods may be hidden from this account; everything else goes on without them.
 const EXTRAS: Duration = Duration::from_secs(5);
 
+use nodes::Node;
+
 type Guarded<K> = DeserializeGuard<K>;
 
 struct Stores {
     filters: Store<Guarded<XdpFilter>>,
     balancers: Store<Guarded<XdpLoadBalancer>>,
     sets: Store<Guarded<XdpAddressSet>>,
-    nodes: Store<PartialObjectMeta<Node>>,
+    nodes: Store<Node>,
     /// Of the API server.
     endpoints: Store<EndpointSlice>,
     services: Store<Service>,
@@ -75,7 +78,6 @@ pub fn watch_cluster(
     let (balancers, balancers_listed) =
         reflect_anew(Api::all(client.clone()), all(), changed.clone(), asked.clone());
     let (sets, sets_listed) = reflect_anew(Api::all(client.clone()), all(), changed.clone(), asked.clone());
-    // Metadata only: a node's status changes every few seconds and its labels are all that matters here.
     let (nodes, nodes_listed) = reflect_anew(Api::all(client.clone()), all(), changed.clone(), asked.clone());
     let stores = Stores {
         filters,
@@ -135,7 +137,7 @@ async fn publish(
 }
 
 impl Given {
-    fn node(&self, node: &PartialObjectMeta<Node>) -> NodeObject {
+    fn node(&self, node: &Node) -> NodeObject {
         let labels = node.labels();
         let asked = |asked: &BTreeMap<String, String>| {
             asked.iter().all(|(key, value)| labels.get(key) == Some(value))
@@ -144,6 +146,8 @@ impl Given {
             since: node.creation_timestamp().map_or(0, |made| made.0.as_millisecond()),
             runs_agent: self.agents_on.as_ref().map(asked),
             labels: labels.clone(),
+            addresses: node.addresses(),
+            pod_ranges: node.pod_ranges(),
         }
     }
 }

@@ -16,6 +16,18 @@ pub struct Fleet {
     pub address_pools: Vec<AddressPool>,
     /// Where feeds of address sets may be fetched from although it is inside: elsewhere only public addresses are.
     pub feed_targets: Vec<FeedTarget>,
+    /// Prefixes that `allowCluster` passes in addition to those that the operator finds. An empty list is not stored, because
+    /// release 0.2.0 rejects unknown fields.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub cluster_networks: Vec<IpNet>,
+}
+
+impl Fleet {
+    /// Returns the part of the cluster's addresses that this configuration names.
+    pub fn cluster_prefixes(&self) -> impl Iterator<Item = IpNet> {
+        let endpoints = self.failsafe.control_endpoints.iter().map(|endpoint| IpNet::from(endpoint.address));
+        self.cluster_networks.iter().copied().chain(endpoints)
+    }
 }
 
 /// A prefix or a host name that the operator may fetch feeds from.

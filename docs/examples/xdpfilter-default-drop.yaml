@@ -1,0 +1,38 @@
+# An allow-list for a Kubernetes node's uplink. The cluster keeps working; from outside only web traffic and NodePorts get in.
+apiVersion: sluice.dev/v1alpha1
+kind: XdpFilter
+metadata:
+  name: default-drop
+spec:
+  # Label one node first, and check that it works.
+  nodeSelector:
+    matchLabels: {firewall: default-drop}
+  interfaces:
+    defaultRoute: true
+  # After the filters that block known sources.
+  priority: -100
+  defaultAction: Drop
+  # Nodes, pods and the API server: DNS, Services, scraping, overlays and BGP between nodes.
+  # If your CNI has address pools of its own, list them in the Helm value fleet.clusterNetworks.
+  allowCluster: true
+  rules:
+  - name: web
+    action: Pass
+    match: {protocols: [TCP, UDP], destinationPorts: ["80", "443"]}
+  - name: node-ports
+    action: Pass
+    match: {protocols: [TCP, UDP], destinationPorts: ["30000-32767"]}
+  # Replies to connections of the node and its pods. Masquerading may pick any port from 1024 on.
+  - name: tcp-replies
+    action: Pass
+    match: {tcpFlags: {set: [ACK]}, destinationPorts: ["1024-65535"]}
+  - name: dns-and-ntp-replies
+    action: Pass
+    match: {protocols: [UDP], sourcePorts: ["53", "123"]}
+  # Routers outside the cluster that peer with the nodes.
+  - name: bgp
+    action: Pass
+    match: {protocols: [TCP], destinationPorts: ["179"]}
+  - name: icmp
+    action: Pass
+    match: {icmp: [{type: 0}, {type: 3}, {type: 8}, {type: 11}, {family: IPv6}]}

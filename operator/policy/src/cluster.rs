@@ -1,0 +1,31 @@
+//! The rule that `allowCluster` stands for, and the built-in address set that it names.
+
+use crate::filter::{Action, Filter, LaterFragments, Match, Mode, PrefixSet, Rule};
+use crate::selection::Hook;
+
+/// Name of both the rule and the set. The API allows no underscore in the names that users choose.
+pub const CLUSTER: &str = "_cluster";
+
+impl Rule {
+    /// Passes packets from the cluster's addresses, or on egress to them.
+    pub fn allow_cluster(hook: Hook) -> Rule {
+        let cluster = Some(PrefixSet { sets: vec![CLUSTER.to_owned()], ..PrefixSet::default() });
+        let matches = match hook {
+            Hook::Xdp | Hook::TcIngress => Match { sources: cluster, ..Match::default() },
+            Hook::TcEgress => Match { destinations: cluster, ..Match::default() },
+        };
+        let (action, mode, later_fragments) = (Action::Pass, Mode::Enforce, LaterFragments::NoMatch);
+        Rule { name: CLUSTER.to_owned(), action, mode, later_fragments, matches }
+    }
+}
+
+impl Filter {
+    pub fn allows_cluster(&self) -> bool {
+        self.rules.first().is_some_and(|rule| rule.name == CLUSTER)
+    }
+
+    /// Returns the rules of `spec.rules`, without the one that `allowCluster` adds.
+    pub fn spec_rules(&self) -> &[Rule] {
+        &self.rules[usize::from(self.allows_cluster())..]
+    }
+}
