@@ -42,11 +42,14 @@ fleet:
     # Remote endpoints whose replies are always let in: {address: 192.0.2.1, port: 53}. The API server's are added to them,
     # but not that of a load balancer by which kubelets reach it: name it here.
     controlEndpoints: []
+    # Built-in exceptions to turn off, as listed in docs/writing-filters.md.
+    # disabled: [DHCP, OSPF]
   # Virtual addresses that XdpLoadBalancers may claim; without a pool no balancer is admitted.
   # - {name: public, prefixes: [203.0.113.0/24], namespaces: [web]}      (no namespaces: every one)
   addressPools: []
   # Where feeds of XdpAddressSets may be fetched from although it is inside; elsewhere only public addresses are.
   # - {prefix: 10.1.0.0/16, ports: [443]}      (no ports: every one)
+  # - {host: lists.example.com}                (a name that a proxy resolves)
   feedTargets: []
   # Prefixes that a filter's allowCluster passes in addition to the nodes, their spec.podCIDRs and the API server.
   # List the pod network here if the CNI assigns addresses from pools of its own, as Calico and Cilium do by default.

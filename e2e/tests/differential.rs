@@ -93,6 +93,24 @@ fn the_failsafe_agrees_at_every_hook() {
     }
 }
 
+#[test]
+fn disabled_failsafe_exceptions_agree() {
+    if skipped() {
+        return;
+    }
+    let packets = corpus();
+    let passed = |disabled: &[Exception]| {
+        let mut node = node_at(Hook::Xdp).expect("the policies compile");
+        node.disable(disabled);
+        let tally = compare(&node, &node.plan, &packets);
+        tally.unwrap_or_else(|error| panic!("without {disabled:?}: {error:#}")).failsafe
+    };
+    let with_all = passed(&[]);
+    for exception in Exception::ALL {
+        assert!(passed(&[exception]) < with_all, "no packet of the corpus needs {exception:?}");
+    }
+}
+
 /// An agent checks a plan, tests its program before it attaches it, and reads it back: a sound one must not be refused.
 #[test]
 fn every_plan_can_take_the_place_of_another() {

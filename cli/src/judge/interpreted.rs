@@ -54,6 +54,7 @@ impl Interpreter {
                 ports: ports.collect(),
                 within_rate: true,
                 control_peers: peers.collect(),
+                disabled: failsafe.disabled.clone(),
             }),
             node_addresses: place.node_address.clone(),
             default_route: Vec::new(),

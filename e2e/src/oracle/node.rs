@@ -7,7 +7,7 @@ use anyhow::Context;
 use sluice_balance::{Rings, repair_all};
 use sluice_compile::{BalancerInput, ClassInput, compile};
 use sluice_interpret::{ControlPeer, Failsafe, FailsafePort, Service, Sets, World};
-use sluice_plan::{ControlEndpoint, FailsafeEntry, NodePlan};
+use sluice_plan::{ControlEndpoint, Exception, FailsafeEntry, NodePlan};
 use sluice_policy::{Filter, Hook};
 
 use crate::packets::place;
@@ -58,6 +58,12 @@ impl Node {
         Ok(Node { world, plan })
     }
 
+    /// Turns built-in failsafe exceptions off, for both the kernel and the interpreter.
+    pub fn disable(&mut self, exceptions: &[Exception]) {
+        self.plan.failsafe.disabled.extend(exceptions);
+        self.world.failsafe = Some(for_interpreter(&self.plan.failsafe));
+    }
+
     /// The same node with other filters.
     pub fn with_filters(&self, filters: Vec<Filter>) -> anyhow::Result<Node> {
         let World { services, sets, .. } = self.world.clone();
@@ -98,6 +104,7 @@ fn for_interpreter(failsafe: &sluice_plan::Failsafe) -> Failsafe {
             .collect(),
         within_rate: failsafe.packets_per_second > 0,
         control_peers: peers.map(|peer| ControlPeer { address: peer.address, port: peer.port }).collect(),
+        disabled: failsafe.disabled.clone(),
     }
 }
 

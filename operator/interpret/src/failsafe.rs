@@ -4,6 +4,7 @@ pub(crate) mod dhcp;
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
+use sluice_plan::Exception;
 use sluice_policy::Hook;
 
 use crate::outcome::Kept;
@@ -41,8 +42,33 @@ pub(crate) fn keeps(world: &World, packet: &Packet) -> Option<Kept> {
     if packet.malformed || packet.is_later_fragment() {
         return None;
     }
-    let Some(ip) = &packet.ip else { return link_protocol(packet) };
-    network_protocol(world, failsafe, ip, packet).or_else(|| for_node(world, failsafe, ip, packet))
+    let is_on =
+        |kept: &Kept| exception(*kept).is_none_or(|exception| !failsafe.disabled.contains(&exception));
+    let Some(ip) = &packet.ip else { return link_protocol(packet).filter(is_on) };
+    network_protocol(world, failsafe, ip, packet)
+        .filter(is_on)
+        .or_else(|| for_node(world, failsafe, ip, packet))
+}
+
+/// Returns the switch that turns this traffic off. Failsafe ports have none: they are listed one by one.
+fn exception(kept: Kept) -> Option<Exception> {
+    Some(match kept {
+        Kept::Arp => Exception::Arp,
+        Kept::SlowProtocol => Exception::Lacp,
+        Kept::PortAuthentication => Exception::Eapol,
+        Kept::Lldp => Exception::Lldp,
+        Kept::SpanningTree => Exception::Stp,
+        Kept::IsIs => Exception::Isis,
+        Kept::NeighbourDiscovery => Exception::Ndp,
+        Kept::MulticastListener => Exception::Mld,
+        Kept::Igmp => Exception::Igmp,
+        Kept::Dhcp => Exception::Dhcp,
+        Kept::Bfd => Exception::Bfd,
+        Kept::Vrrp => Exception::Vrrp,
+        Kept::Ospf => Exception::Ospf,
+        Kept::ControlReply => Exception::ControlReplies,
+        Kept::Port => return None,
+    })
 }
 
 fn link_protocol(packet: &Packet) -> Option<Kept> {
@@ -101,8 +127,8 @@ fn opens(kept: &FailsafePort, source: IpAddr, to: (u8, u16)) -> bool {
         && (kept.sources.is_empty() || kept.sources.iter().any(|prefix| prefix.contains(&source)))
 }
 
-/// To an address of this node that is no VIP: replies of the control plane, and the ports that stay reachable. On the way
-/// out from it: what these are the other half of.
+/// Matches control replies and failsafe ports at an address of this node that is not a VIP. At egress, it matches the other
+/// direction of those connections.
 fn for_node(world: &World, failsafe: &Failsafe, ip: &Ip, packet: &Packet) -> Option<Kept> {
     let (number, ports) = (packet.protocol?, packet.ports()?);
     let leaves = world.hook == Hook::TcEgress;
@@ -112,6 +138,7 @@ fn for_node(world: &World, failsafe: &Failsafe, ip: &Ip, packet: &Packet) -> Opt
         return None;
     }
     let is_reply = matches!(packet.transport, Transport::Tcp { flags, .. } if leaves || flags & ACK != 0)
+        && !failsafe.disabled.contains(&Exception::ControlReplies)
         && failsafe.control_peers.contains(&ControlPeer { address, port });
     let to_kept_port = matches!(number, protocol::TCP | protocol::UDP)
         && failsafe.ports.iter().any(|port| opens(port, address, (number, own_port)));

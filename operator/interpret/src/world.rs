@@ -5,6 +5,7 @@ use std::net::IpAddr;
 
 use ipnet::IpNet;
 use sluice_address_set::AddressSet;
+use sluice_plan::Exception;
 use sluice_policy::{Balancer, Filter, Hook};
 
 use crate::connection::Connection;
@@ -47,6 +48,8 @@ pub struct Failsafe {
     /// Whether the packet's source is within the rate; above it the rules judge failsafe ports.
     pub within_rate: bool,
     pub control_peers: Vec<ControlPeer>,
+    /// Built-in exceptions that are turned off.
+    pub disabled: BTreeSet<Exception>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]

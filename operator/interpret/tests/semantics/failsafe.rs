@@ -35,6 +35,7 @@ fn closed() -> World {
             ],
             within_rate: true,
             control_peers: vec![ControlPeer { address: "192.0.2.1".parse().unwrap(), port: 6443 }],
+            ..Failsafe::default()
         }),
         node_addresses: [NODE, VIP, "2001:db8::2", "fe80::2"].map(|own| own.parse().unwrap()).to_vec(),
         ..World::default()
