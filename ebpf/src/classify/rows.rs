@@ -12,58 +12,76 @@ use crate::maps::{
 };
 use crate::packet::{Packet, SPECIAL};
 
-/// Hands on the row of each dimension that the plan uses. `None` if a map is not there.
+/// Calls `add` with the slot in [`Rows`] and the row of each dimension that the plan uses. Returns `None` if a map is missing.
 #[inline(always)]
-pub fn each(packet: &Packet, mut add: impl FnMut(*const Row)) -> Option<()> {
-    let mut row = |index| add(ROWS.get(index));
+pub fn each(packet: &Packet, mut add: impl FnMut(usize, *const Row)) -> Option<()> {
+    let mut row = |dimension, index| add(slot(dimension), ROWS.get(index));
     if used::<KIND>() {
         let kind = (packet.family * 5 + packet.fragment) * 2 + packet.malformed;
-        row(*DIRECT.get(DIRECT_KIND + kind));
+        row(KIND, *DIRECT.get(DIRECT_KIND + kind));
     }
     if used::<PROTOCOL>() {
-        row(*DIRECT.get(DIRECT_PROTOCOL + packet.protocol));
+        row(PROTOCOL, *DIRECT.get(DIRECT_PROTOCOL + packet.protocol));
     }
     if used::<SOURCE_V4>() {
-        row(match packet.family {
-            kind::FAMILY_V4 => search_v4::<SOURCE_V4, _, _>(&SRC4, &SOURCE_TRIE, packet.source[1] as u32),
-            kind::FAMILY_V6 => search128::<SOURCE_V6, _>(&SRC6, packet.source),
-            _ => special::<SOURCE_V4>(packet, ABSENT),
-        });
+        row(
+            SOURCE_V4,
+            match packet.family {
+                kind::FAMILY_V4 => search_v4::<SOURCE_V4, _, _>(&SRC4, &SOURCE_TRIE, packet.source[1] as u32),
+                kind::FAMILY_V6 => search128::<SOURCE_V6, _>(&SRC6, packet.source),
+                _ => special::<SOURCE_V4>(packet, ABSENT),
+            },
+        );
     }
     if used::<DESTINATION_V4>() {
         let address = packet.destination[1] as u32;
-        row(match packet.family {
-            kind::FAMILY_V4 => search_v4::<DESTINATION_V4, _, _>(&DST4, &DESTINATION_TRIE, address),
-            kind::FAMILY_V6 => search128::<DESTINATION_V6, _>(&DST6, packet.destination),
-            _ => special::<DESTINATION_V4>(packet, ABSENT),
-        });
+        row(
+            DESTINATION_V4,
+            match packet.family {
+                kind::FAMILY_V4 => search_v4::<DESTINATION_V4, _, _>(&DST4, &DESTINATION_TRIE, address),
+                kind::FAMILY_V6 => search128::<DESTINATION_V6, _>(&DST6, packet.destination),
+                _ => special::<DESTINATION_V4>(packet, ABSENT),
+            },
+        );
     }
     if used::<SOURCE_PORT>() {
-        row(match packet.source_port {
-            field if field & SPECIAL != 0 => special::<SOURCE_PORT>(packet, field & 1),
-            port => *SPORT.get(port),
-        });
+        row(
+            SOURCE_PORT,
+            match packet.source_port {
+                field if field & SPECIAL != 0 => special::<SOURCE_PORT>(packet, field & 1),
+                port => *SPORT.get(port),
+            },
+        );
     }
     if used::<DESTINATION_PORT>() {
-        row(match packet.destination_port {
-            field if field & SPECIAL != 0 => special::<DESTINATION_PORT>(packet, field & 1),
-            port => *DPORT.get(port),
-        });
+        row(
+            DESTINATION_PORT,
+            match packet.destination_port {
+                field if field & SPECIAL != 0 => special::<DESTINATION_PORT>(packet, field & 1),
+                port => *DPORT.get(port),
+            },
+        );
     }
     if used::<TCP_FLAGS>() {
-        row(match packet.tcp_flags {
-            field if field & SPECIAL != 0 => special::<TCP_FLAGS>(packet, field & 1),
-            flags => *DIRECT.get(DIRECT_TCP_FLAGS + flags),
-        });
+        row(
+            TCP_FLAGS,
+            match packet.tcp_flags {
+                field if field & SPECIAL != 0 => special::<TCP_FLAGS>(packet, field & 1),
+                flags => *DIRECT.get(DIRECT_TCP_FLAGS + flags),
+            },
+        );
     }
     if used::<ICMP>() {
-        row(match packet.icmp {
-            field if field & SPECIAL != 0 => special::<ICMP>(packet, field & 1),
-            icmp => search32::<ICMP, _>(&ICMP_BOUNDS, icmp),
-        });
+        row(
+            ICMP,
+            match packet.icmp {
+                field if field & SPECIAL != 0 => special::<ICMP>(packet, field & 1),
+                icmp => search32::<ICMP, _>(&ICMP_BOUNDS, icmp),
+            },
+        );
     }
     if enabled(features::DETAILS) {
-        add(DETAILS.get_ptr(0)?);
+        add(DETAILS_SLOT, DETAILS.get_ptr(0)?);
     }
     Some(())
 }
@@ -72,7 +90,7 @@ pub fn each(packet: &Packet, mut add: impl FnMut(*const Row)) -> Option<()> {
 #[inline(always)]
 pub fn and<const WORDS: usize>(packet: &Packet) -> Option<[u64; WORDS]> {
     let mut bits = core::array::from_fn(|word| mask(word as u32));
-    each(packet, |row| {
+    each(packet, |_, row| {
         for (word, bits) in bits.iter_mut().enumerate() {
             // SAFETY: the word is within the row.
             *bits &= unsafe { *row.cast::<u64>().add(word) };
@@ -81,50 +99,46 @@ pub fn and<const WORDS: usize>(packet: &Packet) -> Option<[u64; WORDS]> {
     Some(bits)
 }
 
-/// Dimensions that one packet is looked up in: an address has one family, and the details are one row.
-const MOST: usize = FIRST_DETAIL - 2 + 1;
+/// The details share one row, in the slot behind those of the other dimensions.
+const DETAILS_SLOT: usize = slot(FIRST_DETAIL);
 
-#[repr(C)]
-pub struct Rows {
-    rows: [MaybeUninit<*const Row>; MOST],
-    used: usize,
+/// An address has one family, so the IPv6 dimensions use the slots of the IPv4 ones.
+const fn slot(dimension: usize) -> usize {
+    if dimension > DESTINATION_V6 { dimension - 2 } else { dimension }
 }
 
+/// One packet's rows. Only the slots of the dimensions that the plan uses are set.
+#[repr(C)]
+pub struct Rows([MaybeUninit<*const Row>; DETAILS_SLOT + 1]);
+
 impl Rows {
-    /// Sets no more than the number: the rest would be cleared by a loop over its bytes, after which the verifier no
-    /// longer knows the number either.
     #[inline(always)]
     pub fn empty(place: &mut MaybeUninit<Rows>) -> &mut Rows {
-        let rows = place.as_mut_ptr();
-        // SAFETY: the other field may hold anything.
-        unsafe {
-            (&raw mut (*rows).used).write(0);
-            &mut *rows
-        }
+        // SAFETY: every slot may be uninitialised.
+        unsafe { place.assume_init_mut() }
     }
 
-    /// In place: the verifier loses what it knows of a copied pointer.
+    /// Fills the slots in place: the verifier loses what it knows of a copied pointer.
     #[inline(always)]
     pub fn fill(&mut self, packet: &Packet) -> Option<()> {
-        each(packet, |row| {
-            // SAFETY: at most `MOST` dimensions are looked up.
-            unsafe { *(&raw mut self.rows).cast::<*const Row>().add(self.used) = row };
-            self.used += 1;
-        })
+        // SAFETY: the slot is this value's own. Volatile, so that the rows stay on the stack until they are used.
+        each(packet, |slot, row| unsafe { self.0[slot].as_mut_ptr().write_volatile(row) })
     }
 
-    /// The AND of one word of all rows and of `bits`. `word` is below `WORDS`.
+    /// Returns the AND of `bits` and one word of every row. `word` is below `WORDS`. There is no loop: the loader removes the
+    /// tests and the unused dimensions, which leaves the verifier and the CPU a few instructions per row.
     #[inline(always)]
     pub fn and(&self, word: u32, bits: u64) -> u64 {
+        // SAFETY: `fill` set the slot under the same condition as below, and the word is within the row.
+        let of =
+            |slot: usize| unsafe { *self.0[slot].as_ptr().read_volatile().cast::<u64>().add(word as usize) };
         let mut bits = bits;
-        let mut index = 0;
-        while index < self.used {
-            // SAFETY: the first `used` rows are set, and the word is within the row.
-            bits &= unsafe {
-                let row = *(&raw const self.rows).cast::<*const Row>().add(index);
-                *row.cast::<u64>().add(word as usize)
-            };
-            index += 1;
+        macro_rules! and {
+            ($($dimension:ident),*) => { $(if used::<$dimension>() { bits &= of(slot($dimension)) })* };
+        }
+        and!(KIND, PROTOCOL, SOURCE_V4, DESTINATION_V4, SOURCE_PORT, DESTINATION_PORT, TCP_FLAGS, ICMP);
+        if enabled(features::DETAILS) {
+            bits &= of(DETAILS_SLOT);
         }
         bits
     }
