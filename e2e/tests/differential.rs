@@ -41,18 +41,20 @@ fn verdicts_do_not_depend_on_how_a_frame_is_split() {
         return;
     }
     let packets = corpus();
-    let nodes = hand_made().expect("the policies compile");
     // Within the Ethernet tags, the IP header, and the transport header of IPv4.
-    for first_buffer in [14, 17, 30, 41] {
-        let mut tally = Tally::default();
-        for (name, node) in nodes.iter().filter(|(_, node)| node.world.hook == Hook::Xdp) {
-            match compare_split(node, first_buffer, &packets) {
+    let first_buffer_sizes = [14, 17, 30, 41];
+    let mut tally = Tally::default();
+    for (name, node) in hand_made().expect("the policies compile") {
+        // Repeating a packet multiplies its rate, and then sources that share a kernel bucket limit each other.
+        let limits_rates = node.plan.filters.tables.features & sluice_abi::features::LIMITS != 0;
+        for sizes in first_buffer_sizes.chunks(if limits_rates { 1 } else { first_buffer_sizes.len() }) {
+            match compare_split(&node, sizes, &packets) {
                 Ok(agreed) => tally.add(&agreed),
-                Err(error) => panic!("policies {name:?}, first buffer of {first_buffer} bytes: {error:#}"),
+                Err(error) => panic!("policies {name:?}, first buffers of {sizes:?} bytes: {error:#}"),
             }
         }
-        reaches_everything(&tally);
     }
+    reaches_everything(&tally);
 }
 
 #[test]

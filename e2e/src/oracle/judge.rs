@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use anyhow::Context;
 use sluice_datapath::load::{Layout, Patch};
 use sluice_datapath::test_run::{MIN_FRAME, XdpAction};
 use sluice_interpret::packet::{Packet, protocol};
@@ -52,16 +53,17 @@ pub fn compare_patched(
     patches: &[Patch],
     packets: &[Named],
 ) -> anyhow::Result<Tally> {
-    compare_as(Layout::Plain, node, plan, patches, packets)
+    compare_as(&[Layout::Plain], node, plan, patches, packets)
 }
 
-/// [`compare`] with only `first_buffer` bytes of each frame in its first buffer. Needs Linux 6.18.
-pub fn compare_split(node: &Node, first_buffer: u32, packets: &[Named]) -> anyhow::Result<Tally> {
-    compare_as(Layout::Split(first_buffer), node, &node.plan, &[], packets)
+/// Runs [`compare`] on each packet once per size, with only that many bytes in its first buffer. Needs Linux 6.18.
+pub fn compare_split(node: &Node, first_buffer_sizes: &[u32], packets: &[Named]) -> anyhow::Result<Tally> {
+    let layouts: Vec<Layout> = first_buffer_sizes.iter().copied().map(Layout::Split).collect();
+    compare_as(&layouts, node, &node.plan, &[], packets)
 }
 
 fn compare_as(
-    layout: Layout,
+    layouts: &[Layout],
     node: &Node,
     plan: &NodePlan,
     patches: &[Patch],
@@ -70,7 +72,15 @@ fn compare_as(
     let judge = || {
         let kernel = Kernel::load(node, plan, patches)?;
         let (counts, limits) = (Counts::default(), Limits::default());
-        anyhow::Ok(Judge { kernel, layout, live: 0, node, counts, limits, time: Duration::ZERO })
+        anyhow::Ok(Judge {
+            kernel,
+            layouts: layouts.to_vec(),
+            live: 0,
+            node,
+            counts,
+            limits,
+            time: Duration::ZERO,
+        })
     };
     judge_all(judge, packets)
 }
@@ -100,8 +110,8 @@ fn judge_all<'n>(start: impl Fn() -> anyhow::Result<Judge<'n>>, packets: &[Named
 
 struct Judge<'n> {
     kernel: Kernel,
-    /// Layout of every frame that is not a merged packet.
-    layout: Layout,
+    /// Each packet is run once in each layout, unless it is a merged packet.
+    layouts: Vec<Layout>,
     /// Packets run without a trace.
     live: u64,
     node: &'n Node,
@@ -117,14 +127,23 @@ struct Judge<'n> {
 const GAP: Duration = Duration::from_millis(1);
 
 impl<'n> Judge<'n> {
+    /// Compares the packet in every layout, and returns the last outcome.
     fn judge(&mut self, packet: &Named) -> anyhow::Result<Outcome<'n>> {
+        let is_merged = Packet::parse_at(self.node.world.hook, &packet.frame).merged;
+        let layouts = if is_merged { vec![Layout::Merged] } else { self.layouts.clone() };
+        let mut outcome = None;
+        for layout in layouts {
+            outcome = Some(self.judge_as(layout, packet)?);
+        }
+        outcome.context("no layout is given")
+    }
+
+    fn judge_as(&mut self, layout: Layout, packet: &Named) -> anyhow::Result<Outcome<'n>> {
         let time = self.time;
         self.time += GAP;
         let outcome = evaluate_at(&self.node.world, HERE, &packet.frame, time, &mut self.limits);
         self.counts.add(&outcome, &packet.frame);
         let interpreter = Seen::by_interpreter(&outcome);
-        let is_merged = Packet::parse_at(self.node.world.hook, &packet.frame).merged;
-        let layout = if is_merged { Layout::Merged } else { self.layout };
         let Sight { seen, target, live } = self.kernel.see(&packet.frame, time, layout)?;
         let chosen = target.as_ref().map(|target| target.backend);
         let difference = if seen != interpreter {
