@@ -71,6 +71,7 @@ fn interface(nic: &Nic, all: &[Nic], plan: &NodePlan) -> LocalInterface {
         // Changes with each program that comes or goes, which is of interest to nobody else.
         forwards: nic.forwards().filter(|_| balances),
         vlan_stripping_fix: vlan_stripping_fix(nic, all),
+        has_vlan_metadata: nic.xdp_features.is_some_and(|features| features.vlan_tag()),
         refusal: None,
     };
     LocalInterface { refusal: balancer_refusal(nic, &interface, plan), ..interface }

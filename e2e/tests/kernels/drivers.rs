@@ -1,7 +1,9 @@
 //! Real frames through virtio, e1000, a bond and a VLAN device.
 
+use std::net::UdpSocket;
+
 use sluice_e2e::cluster::output;
-use sluice_e2e::fleet::Fleet;
+use sluice_e2e::fleet::{Fleet, Options};
 use sluice_e2e::frames;
 use sluice_e2e::netns::mac;
 use sluice_e2e::packets::{Ipv4, udp};
@@ -31,7 +33,7 @@ kind: XdpFilter
 metadata: {name: tags}
 spec:
   interfaces: {names: [e1000]}
-  rules: [{name: guests, action: Drop, match: {vlans: {outer: ['100']}}}]
+  rules: [{name: guests, action: Drop, match: {vlans: {outer: ['100']}, protocols: [UDP]}}]
 ";
 
 fn add_interfaces(fleet: &Fleet) {
@@ -115,4 +117,37 @@ fn vlan_rules_wait_for_the_offload_to_be_turned_off(fleet: &Fleet) {
     wait_for_status(fleet, "tags", |status| status.ready == "True");
     send(fleet, datagram(fleet, "e1000.100", INTERFACES.len() as u8, OPEN));
     wait_for_drops(fleet, "guests", FRAMES);
+}
+
+/// A veth passes a VLAN device's tag beside the frame, as a stripping NIC does, and offers it as metadata from Linux 6.8 on.
+#[test]
+#[ignore = "runs in a guest: make test-kernels"]
+fn a_stripped_tag_is_read_from_metadata_where_the_driver_offers_it() {
+    run("modprobe", &["8021q"]).unwrap();
+    let directory = tempfile::tempdir().unwrap();
+    let mut fleet = Fleet::build(Options::unique("tag", 1, directory.path())).unwrap();
+    for vlan in [GUEST_VLAN, 200] {
+        for (netns, parent, host) in [(&fleet.hub, "to-edge-1", 2), (&fleet.edges[0].netns, "eth0", 1)] {
+            let device = format!("link add link {parent} name v{vlan} type vlan id {vlan}");
+            configure(
+                netns,
+                &format!("{device}; addr add 10.{vlan}.0.{host}/24 dev v{vlan}; link set v{vlan} up"),
+            );
+        }
+    }
+    fleet.write_policy("tags.yaml", &TAGS.replace("e1000", "eth0")).unwrap();
+    fleet.start().unwrap();
+    let status = wait_for_status(&fleet, "tags", |status| status.ready == "True" || status.rejected == 1);
+    if run("uname", &["-r"]).unwrap().starts_with("6.1.") {
+        assert_eq!(status.failing[0].reason, "VlanTagsStripped");
+        return;
+    }
+    assert_eq!(status.ready, "True", "{status:?}");
+    let socket = guest::listen(&fleet, OPEN);
+    let client = fleet.hub.spawn(|| UdpSocket::bind("0.0.0.0:0")).join().unwrap().unwrap();
+    for address in ["10.100.0.1", "10.200.0.1"] {
+        (0..FRAMES).for_each(|_| _ = client.send_to(b"x", (address, OPEN)).unwrap());
+    }
+    assert_eq!(received(&socket, FRAMES), FRAMES, "only VLAN 200 arrives");
+    wait_for_drops(&fleet, "guests", FRAMES);
 }

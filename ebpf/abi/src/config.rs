@@ -134,7 +134,13 @@ pub mod features {
     pub const MARKS: u64 = 1 << 40;
     /// Packets leave by the interface: this node's end is their source.
     pub const EGRESS: u64 = 1 << 41;
+    /// The program is bound to one NIC and asks its driver for the VLAN tag that the NIC stripped.
+    pub const VLAN_METADATA: u64 = 1 << 42;
 }
+
+/// A helper number that no kernel has. The loader replaces calls to it with the kfunc `bpf_xdp_metadata_rx_vlan_tag`, whose id
+/// differs between kernels.
+pub const RX_VLAN_TAG_CALL: i32 = 0x7f00_0001;
 
 /// The program's read-only global `CONFIG`.
 #[repr(C)]

@@ -28,7 +28,7 @@ pub use classify::{
     ABSENT, Bound32, Bound64, Bound128, DEFAULT_ENTRY, ESTABLISHED_ENTRY, Entry, EntryAction, LATER,
     MALFORMED_ENTRY, MAX_BITS, MAX_ENTRIES, Row, WORDS, entry_flags, kind,
 };
-pub use config::{Config, Dimension, dimension, features};
+pub use config::{Config, Dimension, RX_VLAN_TAG_CALL, dimension, features};
 pub use count::{Counted, Counter, MAX_SLOTS, STAGED_OFFSET, STATS, Stat, VERDICTS};
 pub use exception::{
     ERRNOS, EXCEPTION_ACTIONS, EXCEPTION_FORWARD, EXCEPTION_REDIRECT, EXCEPTION_TRANSMIT, EXCEPTIONS,

@@ -3,6 +3,9 @@
 use aya_ebpf::bindings::xdp_md;
 use aya_ebpf::helpers::bpf_xdp_get_buff_len;
 use aya_ebpf::helpers::generated::{bpf_xdp_load_bytes, bpf_xdp_store_bytes};
+use sluice_abi::{RX_VLAN_TAG_CALL, features};
+
+use crate::constants::enabled;
 
 /// What the kernel hands the program.
 pub type Context = xdp_md;
@@ -33,10 +36,20 @@ pub fn interface(context: *mut Context) -> u32 {
     unsafe { (*context).ingress_ifindex }
 }
 
-/// Tags are in the frame, or the card took them off and nobody knows.
+/// Returns the tag that the NIC stripped, if the driver offers it as XDP metadata and the plan needs it.
 #[inline(always)]
-pub fn outer_tag(_context: *mut Context) -> Option<u16> {
-    None
+pub fn outer_tag(context: *mut Context) -> Option<u16> {
+    if !enabled(features::VLAN_METADATA) {
+        return None;
+    }
+    let (mut protocol, mut control) = (0u16, 0u16);
+    // SAFETY: a call by number, as of any helper. The kfunc that replaces it has this signature and writes only the two values.
+    let result = unsafe {
+        let rx_vlan_tag: unsafe extern "C" fn(*mut Context, *mut u16, *mut u16) -> i32 =
+            core::mem::transmute(RX_VLAN_TAG_CALL as usize);
+        rx_vlan_tag(context, &raw mut protocol, &raw mut control)
+    };
+    (result == 0).then_some(control)
 }
 
 /// One frame is one packet.

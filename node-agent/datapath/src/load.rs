@@ -21,6 +21,7 @@ mod run;
 mod specialise;
 mod tables;
 mod trie;
+pub(crate) mod vlan_metadata;
 
 use std::collections::BTreeMap;
 use std::io;
@@ -75,6 +76,9 @@ pub struct LoadSpec {
     pub limit_seed: u64,
     /// Tunnels that this node opens; see [`DecapPeer`] for the rows with an all-zero balancer.
     pub decap: Vec<DecapPeer>,
+    /// Binds the program to this interface, so that it can read stripped VLAN tags. The kernel runs such a program only there, in
+    /// native mode, and never on test frames.
+    pub bound_to: Option<u32>,
     /// Directory on bpffs with the pins of [`SHARED`]; they are made if missing. `None`: private maps.
     pub pins: Option<PathBuf>,
 }
@@ -97,6 +101,7 @@ impl LoadSpec {
             set_places: (0..count.sets as u32).collect(),
             limit_seed: 0,
             decap: Vec::new(),
+            bound_to: None,
             pins: None,
         }
     }
@@ -157,7 +162,7 @@ pub fn load_patched(plan: &NodePlan, spec: &LoadSpec, patches: &[Patch]) -> Resu
     patch::apply(&mut object, patches)?;
     let btf = prepared::btf(spec.hook)?;
     let maps = maps::create(&object, &config, &tables, spec.pins.as_deref(), btf)?;
-    let program = prepared::load_program(spec.hook, &mut object, &maps, btf)?;
+    let program = prepared::load_program(spec, &mut object, &maps, btf)?;
     Ok(Loaded { program, maps, config, hook: spec.hook })
 }
 

@@ -25,6 +25,8 @@ pub struct LocalInterface {
     pub forwards: Option<bool>,
     /// Set if VLAN tags are removed before XDP sees a frame: how to stop that.
     pub vlan_stripping_fix: Option<String>,
+    /// The driver offers a stripped VLAN tag as XDP metadata.
+    pub has_vlan_metadata: bool,
     /// Why nothing may be attached to it: what the card does to packets.
     pub refusal: Option<Refusal>,
 }
@@ -73,6 +75,8 @@ pub struct Variant {
     pub balancers: [u64; BALANCER_WORDS],
     /// The interface may carry tunnels to backends on this node.
     pub decap: bool,
+    /// See [`LoadSpec::bound_to`](crate::load::LoadSpec::bound_to).
+    pub bound_to: Option<u32>,
 }
 
 /// Attach modes that exclude each other on one interface, and the names of the filters that ask for them.

@@ -41,6 +41,10 @@ impl Datapath {
         }
         self.widen_peers(plan)?;
         let selections = select(plan, interfaces, &self.local.decaps(plan)).into_iter().flatten();
+        let selections = selections.map(|mut selection| {
+            self.handle_stripped_tags(plan, &mut selection);
+            selection
+        });
         // Each once, however many interfaces it is for.
         let variants: BTreeMap<Variant, String> =
             selections.map(|selection| (selection.variant, selection.interface.name)).collect();

@@ -7,12 +7,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use sluice_abi::dimension::{INNER_VLAN, OUTER_VLAN};
-use sluice_plan::{FilterPart, Hook, NodePlan};
+use sluice_plan::{AttachMode, FilterPart, Hook, NodePlan};
 
 use super::member::Member;
 use super::{Datapath, Staged};
 use crate::error::{Error, Problem, Result, reason};
-use crate::load::matches_on_field;
+use crate::link::Link;
+use crate::load::{matches_on_field, vlan_metadata};
 use crate::names::Names;
 use crate::select::{Exclusion, Refusal, Selection, Variant, selects};
 use crate::tables::mask;
@@ -21,8 +22,8 @@ use crate::tables::mask;
 pub(super) type RejectedFilters = BTreeMap<Variant, Exclusion>;
 
 impl Datapath {
-    /// Rejects the XDP filters that match on VLAN tags if the interface strips the tags.
-    pub(super) fn exclude_vlan_filters(&self, plan: &NodePlan, selection: &mut Selection) {
+    /// If the interface strips VLAN tags that an XDP filter matches on, reads the tags from XDP metadata or rejects the filter.
+    pub(super) fn handle_stripped_tags(&self, plan: &NodePlan, selection: &mut Selection) {
         let fix = selection.interface.vlan_stripping_fix.clone();
         let Some(fix) = fix.filter(|_| selection.variant.hook == Hook::Xdp) else { return };
         let matches_on_tags = |filter: &usize| {
@@ -31,7 +32,13 @@ impl Datapath {
                 .into_iter()
                 .any(|field| matches_on_field(&plan.filters.tables, &entries, field))
         };
-        for filter in selection.filters.clone().into_iter().filter(matches_on_tags) {
+        let filters: Vec<usize> = selection.filters.iter().copied().filter(matches_on_tags).collect();
+        if !filters.is_empty() && self.can_read_tags(selection) {
+            selection.variant.bound_to = Some(selection.interface.ifindex);
+            selection.attach = AttachMode::Native;
+            return;
+        }
+        for filter in filters {
             let part = &plan.filters.parts[filter];
             let reason = reason::VLAN_TAGS_STRIPPED.to_owned();
             let detail = format!(
@@ -47,6 +54,17 @@ impl Datapath {
                 selection.exclude(plan, Exclusion { filter, problem: Problem::from(&error) });
             }
         }
+    }
+
+    /// Metadata exists only in native mode. An interface that runs in generic mode stays there, because a change would leave a gap.
+    fn can_read_tags(&self, selection: &Selection) -> bool {
+        let is_native = |link: &Link| link.satisfies(AttachMode::Native);
+        let will_be_native = match selection.attach {
+            AttachMode::Native => true,
+            AttachMode::Generic => false,
+            AttachMode::Auto => self.links.get(&selection.place()).is_none_or(is_native),
+        };
+        selection.interface.has_vlan_metadata && will_be_native && vlan_metadata::is_available()
     }
 
     /// Returns the program for `selection`, after excluding the filters that the kernel rejects.

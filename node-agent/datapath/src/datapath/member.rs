@@ -55,8 +55,11 @@ impl Member {
         Member { program, terms, cost: OnceLock::new() }
     }
 
-    /// What a plain packet takes, measured when it is first asked for; `None` where that fails.
+    /// Returns the cost of a plain packet, measured on the first call. `None` if the program cannot run test frames.
     pub fn ns_per_packet(&self) -> Option<u32> {
+        if self.terms.as_ref().is_some_and(|terms| terms.spec.bound_to.is_some()) {
+            return None;
+        }
         if let Some(cost) = self.cost.get() {
             return Some(*cost);
         }

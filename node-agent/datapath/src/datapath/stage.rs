@@ -110,7 +110,7 @@ impl Datapath {
         for selected in select(plan, interfaces, &self.local.decaps(plan)) {
             match selected {
                 Ok(mut selection) => {
-                    self.exclude_vlan_filters(plan, &mut selection);
+                    self.handle_stripped_tags(plan, &mut selection);
                     let member = self.accepted_member(&mut staged, &names, &mut selection)?;
                     staged.selections.push((selection, member));
                 }
@@ -185,8 +185,11 @@ impl Datapath {
         let terms = Terms { plan: *hash, spec, config: *loaded.config(), tag: program.tag() };
         self.local.write_next_hops(program.map(NEXT_HOPS), plan)?;
         drop(loading);
-        tracing::info_span!("self-test", interface)
-            .in_scope(|| self_test::run(&loaded, plan, sets, interface))?;
+        let _testing = tracing::info_span!("self-test", interface).entered();
+        // The kernel runs no test frames through a bound program, so an unbound copy is tested in its place.
+        let unbound = terms.spec.bound_to.map(|_| LoadSpec { bound_to: None, ..terms.spec.clone() });
+        let copy = unbound.map(|spec| self.load_within_bounds(plan, &spec, interface)).transpose()?;
+        self_test::run(copy.as_ref().unwrap_or(&loaded), plan, sets, interface)?;
         Ok(Member::new(program, Some(terms)))
     }
 
@@ -211,6 +214,7 @@ impl Datapath {
             set_places: of(allotted.set_places, &names.sets),
             limit_seed: self.state.limit_seed,
             decap: if variant.decap { self.local.decap_peers(plan) } else { Vec::new() },
+            bound_to: variant.bound_to,
             pins: Some(self.root.clone()),
         }
     }

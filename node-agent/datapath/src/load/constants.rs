@@ -13,7 +13,8 @@ use super::tables::{ENTRY, LIMITS, SETS, TARGETS, array};
 use super::{COUNTER_CAPACITIES, LoadError, LoadSpec};
 
 /// Features that this node adds to the plan's.
-pub const NODE_FEATURES: u64 = features::FAILSAFE | features::BALANCER | features::DECAP | features::EGRESS;
+pub const NODE_FEATURES: u64 =
+    features::FAILSAFE | features::BALANCER | features::DECAP | features::EGRESS | features::VLAN_METADATA;
 
 /// Look-ups that a program omits if no entry of its interface needs them.
 pub const OPTIONAL_FEATURES: u64 = features::DETAILS & !features::PAYLOADS;
@@ -106,6 +107,9 @@ fn features_of(plan: &NodePlan, spec: &LoadSpec, bits: usize, straight: &[Straig
     }
     if !plan.balancers.tables.vips.is_empty() && spec.balancers != [0; BALANCER_WORDS] {
         found |= features::BALANCER;
+    }
+    if spec.bound_to.is_some() {
+        found |= features::VLAN_METADATA;
     }
     if !spec.decap.is_empty() {
         found |= features::DECAP;

@@ -14,7 +14,7 @@ use sluice_plan::Hook;
 
 use super::raw::ProgramKind;
 use super::specialise::{Constants, specialise};
-use super::{LoadError, maps, metadata, raw};
+use super::{LoadError, LoadSpec, maps, metadata, raw, vlan_metadata};
 use crate::object::{EXCEPTIONS_MAP, MARK_PROGRAM, TRACE_PROGRAMS, program};
 use crate::program::RODATA;
 
@@ -82,7 +82,7 @@ pub fn btf(hook: Hook) -> Result<BorrowedFd<'static>, LoadError> {
 }
 
 pub fn load_program(
-    hook: Hook,
+    spec: &LoadSpec,
     object: &mut Object,
     maps: &BTreeMap<String, MapData>,
     btf: BorrowedFd<'_>,
@@ -93,7 +93,7 @@ pub fn load_program(
     let by_name = maps.iter().filter_map(|(name, map)| {
         Some((name.as_str(), map.fd().as_fd().as_raw_fd(), definitions.get(name)?))
     });
-    let program = program(hook);
+    let program = program(spec.hook);
     object.programs.retain(|name, _| name == program);
     object.relocate_maps(by_name, &text).map_err(broken)?;
     object.relocate_calls(&text).map_err(broken)?;
@@ -103,8 +103,14 @@ pub fn load_program(
     {
         let map = map.fd().as_fd().as_raw_fd();
         specialise(function, &Constants { map, bytes: definition.data() });
+        if spec.bound_to.is_some() {
+            vlan_metadata::link(&mut function.instructions);
+        }
     }
-    let kind = if hook == Hook::Xdp { ProgramKind::Xdp } else { ProgramKind::Tcx };
+    let kind = match spec.hook {
+        Hook::Xdp => spec.bound_to.map_or(ProgramKind::Xdp, ProgramKind::BoundXdp),
+        Hook::TcIngress | Hook::TcEgress => ProgramKind::Tcx,
+    };
     load_one(object, program, kind, btf)
 }
 

@@ -17,6 +17,8 @@ const PROG_TYPE_RAW_TRACEPOINT: u32 = 17;
 const ATTACH_TYPE_XDP: u32 = 37;
 /// The program takes frames of several buffers (large MTUs).
 const XDP_HAS_FRAGS: u32 = 1 << 5;
+/// The program is bound to a device without being offloaded to it.
+const XDP_DEV_BOUND_ONLY: u32 = 1 << 6;
 /// The verifier's statistics and, on refusal, its last steps.
 const LOG: u32 = 1 | 4;
 const LOG_SIZE: usize = 16 << 20;
@@ -24,6 +26,8 @@ const LOG_SIZE: usize = 16 << 20;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ProgramKind {
     Xdp,
+    /// XDP for the interface with this index alone.
+    BoundXdp(u32),
     Tcx,
     RawTracepoint,
 }
@@ -33,6 +37,7 @@ impl ProgramKind {
     fn attributes(self) -> (u32, u32, u32) {
         match self {
             ProgramKind::Xdp => (PROG_TYPE_XDP, ATTACH_TYPE_XDP, XDP_HAS_FRAGS),
+            ProgramKind::BoundXdp(_) => (PROG_TYPE_XDP, ATTACH_TYPE_XDP, XDP_HAS_FRAGS | XDP_DEV_BOUND_ONLY),
             ProgramKind::Tcx => (PROG_TYPE_SCHED_CLS, 0, 0),
             ProgramKind::RawTracepoint => (PROG_TYPE_RAW_TRACEPOINT, 0, 0),
         }
@@ -102,7 +107,7 @@ fn load_once(request: &ProgramRequest<'_>, log: &mut [u8]) -> io::Result<OwnedFd
         kernel_version: 0,
         flags,
         name,
-        ifindex: 0,
+        ifindex: if let ProgramKind::BoundXdp(ifindex) = request.kind { ifindex } else { 0 },
         attach_type,
         btf: request.btf.as_raw_fd() as u32,
         function_size: request.function_size,

@@ -1,10 +1,10 @@
 //! A filter that cannot run on an interface does not block the other policies.
 
 use sluice_datapath::{Applied, Datapath, LocalInterface, Problem, ProgramBounds, reason};
-use sluice_plan::NodePlan;
+use sluice_plan::{AttachMode, NodePlan};
 use sluice_policy::{Action, ExtensionHeader, Filter, Hook, Match};
 
-use crate::plans::{compile, drop_port, filter, rule};
+use crate::plans::{compile, drop_port, filter, rule, with_attach};
 use crate::traffic::{passes, udp};
 use crate::world;
 
@@ -126,5 +126,26 @@ fn an_edit_that_cannot_be_loaded_is_named_and_its_previous_version_stays() {
         let error = datapath.apply(&edited, &eth).expect_err("an active filter is never left out");
         assert!(error.to_string().starts_with("XdpFilter/b: "), "{error}");
         assert_eq!(dropped_ports(), [7, 8]);
+    });
+}
+
+/// `make test-kernels` sends frames whose tag is really stripped, which needs VLAN devices.
+#[test]
+fn a_vlan_filter_runs_where_the_driver_offers_the_tag_as_metadata() {
+    world::run(|world| {
+        let [eth0] = stripping(&world.veth("eth0"));
+        let eth = [LocalInterface { has_vlan_metadata: true, ..eth0 }];
+        let plan = compile(&[dropping_also("tags", 8, guests())]);
+        let mut datapath = world.open();
+        let applied = datapath.apply(&plan, &eth).unwrap();
+        assert_eq!((problems(&applied, "tags"), dropped_ports()), (&[][..], vec![8]));
+
+        let state = datapath.state().clone();
+        drop(datapath);
+        let mut datapath = world.open_with(state);
+        assert_eq!(datapath.adopt(&plan, &eth).unwrap().loaded, 0);
+
+        let generic = datapath.apply(&with_attach(plan, AttachMode::Generic), &eth).unwrap();
+        assert_eq!(problems(&generic, "tags")[0].reason, reason::VLAN_TAGS_STRIPPED);
     });
 }
