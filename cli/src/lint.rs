@@ -27,7 +27,7 @@ pub fn run(args: &Lint) -> anyhow::Result<ExitCode> {
     let policies = policies::read(&args.policies)?;
     let filters: Vec<_> = policies.filters.iter().collect();
     let found = sluice_lint::lint_all(&filters, &policies.fleet.failsafe, &args.node_address);
-    let cluster = Cluster { prefixes: policies.fleet.cluster_networks.clone(), lacks_pod_ranges: false };
+    let cluster = Cluster { pods: policies.fleet.cluster_networks.clone(), ..Cluster::default() };
     let lines = filters.iter().zip(found).flat_map(|(filter, mut warnings)| {
         if !args.no_kubernetes {
             warnings.extend(cluster_warning(filter, &sluice_lint::before(filter, &filters), &cluster));

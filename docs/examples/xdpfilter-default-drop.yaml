@@ -1,4 +1,5 @@
-# An allow-list for a Kubernetes node's uplink. The cluster keeps working; from outside only web traffic and NodePorts get in.
+# An allow-list for a Kubernetes node's uplink. The cluster keeps working. From outside, only web traffic, NodePorts, BGP,
+# ICMP and packets that look like replies get in. The filter keeps no state, so a sender can forge such replies.
 apiVersion: sluice.dev/v1alpha1
 kind: XdpFilter
 metadata:
@@ -26,9 +27,13 @@ spec:
   - name: tcp-replies
     action: Pass
     match: {tcpFlags: {set: [ACK]}, destinationPorts: ["1024-65535"]}
+  # Overlays accept packets from anyone, so a forged reply must not reach them.
+  - name: overlays
+    action: Drop
+    match: {protocols: [UDP], destinationPorts: ["4789", "6081", "8472"]}
   - name: dns-and-ntp-replies
     action: Pass
-    match: {protocols: [UDP], sourcePorts: ["53", "123"]}
+    match: {protocols: [UDP], sourcePorts: ["53", "123"], destinationPorts: ["123", "1024-65535"]}
   # Routers outside the cluster that peer with the nodes.
   - name: bgp
     action: Pass

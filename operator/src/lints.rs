@@ -72,8 +72,8 @@ impl Lints {
     /// Returns the warnings about the cluster's own traffic, by filter uid. `filters` are in evaluation order.
     fn cluster_warnings(&mut self, index: &Index, filters: &[&Filter]) -> Vec<(String, Warning)> {
         let mut known = std::mem::take(&mut self.of_cluster);
-        let Some((addresses, has_pod_ranges)) = index.kubernetes_addresses() else { return Vec::new() };
-        let cluster = Cluster { prefixes: addresses.iter().collect(), lacks_pod_ranges: !has_pod_ranges };
+        let Some((nodes, pods)) = index.kubernetes_addresses() else { return Vec::new() };
+        let cluster = Cluster { lacks_pod_ranges: pods.is_empty(), nodes, pods };
         if cluster != self.cluster {
             self.cluster = cluster;
             known.clear();

@@ -12,20 +12,20 @@ use crate::desired::Desired;
 /// Collects the fleet's configured prefixes and the addresses of its nodes. In Kubernetes the Node objects supply those and the
 /// pod ranges, so that nodes without an agent count too. In directory mode the agents report them.
 pub(crate) fn addresses(fleet: &Fleet, desired: &Desired, agents: &[KnownNode]) -> AddressSet {
-    let objects = || desired.nodes.iter().flat_map(|nodes| nodes.values());
+    let (nodes, pods) = nodes_and_pods(fleet, desired).unwrap_or_default();
     // A node's other interfaces may carry cluster traffic too.
     let reported =
         agents.iter().flat_map(|known| &known.node.addresses).filter(|address| is_routable(address));
-    let hosts =
-        objects().flat_map(|node| &node.addresses).chain(reported).map(|address| IpNet::from(*address));
-    let pods = objects().flat_map(|node| &node.pod_ranges).copied();
-    fleet.cluster_prefixes().chain(hosts).chain(pods).collect()
+    let reported = reported.map(|address| IpNet::from(*address));
+    fleet.cluster_prefixes().chain(nodes).chain(pods).chain(reported).collect()
 }
 
-/// Whether anything says which addresses pods have.
-pub(crate) fn has_pod_ranges(fleet: &Fleet, desired: &Desired) -> bool {
-    let mut nodes = desired.nodes.iter().flat_map(|nodes| nodes.values());
-    !fleet.cluster_networks.is_empty() || nodes.any(|node| !node.pod_ranges.is_empty())
+/// Returns the addresses in the Node objects and the known pod ranges. `None` in directory mode.
+pub(crate) fn nodes_and_pods(fleet: &Fleet, desired: &Desired) -> Option<(Vec<IpNet>, Vec<IpNet>)> {
+    let nodes = desired.nodes.as_ref()?.values();
+    let hosts = nodes.clone().flat_map(|node| &node.addresses).map(|address| IpNet::from(*address));
+    let pods = nodes.flat_map(|node| &node.pod_ranges).chain(&fleet.cluster_networks);
+    Some((hosts.collect(), pods.copied().collect()))
 }
 
 fn is_routable(address: &IpAddr) -> bool {

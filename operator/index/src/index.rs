@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use ipnet::IpNet;
 use sluice_address_set::AddressSet;
 use sluice_admit::{Taken, grant_claims};
 use sluice_crds::Kind;
@@ -289,14 +290,9 @@ impl Index {
         })
     }
 
-    /// Returns the addresses of the Kubernetes cluster and whether they include pod ranges. `None` in directory mode.
-    pub fn kubernetes_addresses(&self) -> Option<(AddressSet, bool)> {
-        self.desired.nodes.as_ref()?;
-        let (fleet, nodes) = (&self.state.fleet, self.nodes().collect::<Vec<_>>());
-        Some((
-            cluster::addresses(fleet, &self.desired, &nodes),
-            cluster::has_pod_ranges(fleet, &self.desired),
-        ))
+    /// Returns the Kubernetes cluster's node addresses and pod ranges. `None` in directory mode.
+    pub fn kubernetes_addresses(&self) -> Option<(Vec<IpNet>, Vec<IpNet>)> {
+        cluster::nodes_and_pods(&self.state.fleet, &self.desired)
     }
 
     fn nodes(&self) -> impl Iterator<Item = KnownNode<'_>> {

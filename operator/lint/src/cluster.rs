@@ -1,7 +1,9 @@
 //! Warns about filters that drop a Kubernetes cluster's own traffic.
 
-use ipnet::{IpNet, Ipv4Net};
-use sluice_policy::{Action, Filter, FragmentKind, Match, Mode, PrefixSet, Rule, TcpFlags};
+use ipnet::IpNet;
+use sluice_policy::{
+    Action, Filter, FragmentKind, Hook, Match, Mode, NodeSelector, PrefixSet, Rule, TcpFlags,
+};
 
 use crate::class::{Class, TCP, UDP, ports, protocol};
 use crate::reach::{Product, Reach, certain, field, of_rule};
@@ -13,12 +15,16 @@ const ESP: u8 = 50;
 /// Stands for any source port that a client picks.
 const CLIENT_PORT: u16 = 40_000;
 const ADDRESSES: [usize; 2] = [field::SOURCE, field::DESTINATION];
+/// Where a cluster is assumed to be if its addresses are not known.
+const PRIVATE: [&str; 4] = ["10.0.0.0/8", "100.64.0.0/10", "172.16.0.0/12", "192.168.0.0/16"];
 
 /// The Kubernetes cluster that a filter runs in.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Cluster {
-    /// Its nodes and pods. Empty if they are not known, as for a file.
-    pub prefixes: Vec<IpNet>,
+    /// Addresses of its nodes. Empty if they are not known, as for a file.
+    pub nodes: Vec<IpNet>,
+    /// Its pod ranges. Empty if they are not known.
+    pub pods: Vec<IpNet>,
     /// The cluster is known, and nothing says which addresses its pods have.
     pub lacks_pod_ranges: bool,
 }
@@ -34,26 +40,26 @@ pub fn cluster_warning(filter: &Filter, before: &[&Filter], cluster: &Cluster) -
                        Helm value fleet.clusterNetworks";
         return if cluster.lacks_pod_ranges { warning(message.into()) } else { None };
     }
+    // The field that holds the address of the other host.
+    let remote = if filter.hook == Hook::TcEgress { field::DESTINATION } else { field::SOURCE };
     let mut undecided = traffic(cluster);
-    for earlier in
-        before.iter().filter(|earlier| earlier.hook == filter.hook && earlier.mode == Mode::Enforce)
-    {
+    for earlier in before.iter().filter(|earlier| always_runs_before(earlier, filter)) {
         if earlier.default_action == Action::Pass {
             return None;
         }
         for rule in enforced(earlier).filter(|rule| rule.action == Action::Pass) {
             let reach = of_rule(&rule.matches, rule.later_fragments);
-            undecided.retain(|kind| !kind.may_match(&reach));
+            undecided.retain_mut(|kind| kind.remains_after(&reach, remote));
         }
     }
     let mut dropped = Vec::new();
     for rule in enforced(filter) {
         if rule.action == Action::Drop {
             let reach = certain(&rule.matches, rule.later_fragments);
-            dropped.extend(undecided.extract_if(.., |kind| kind.matches(&reach, cluster)));
+            dropped.extend(undecided.extract_if(.., |kind| kind.is_matched_by(&reach)));
         } else if matches!(rule.action, Action::Pass | Action::Next) {
             let reach = of_rule(&rule.matches, rule.later_fragments);
-            undecided.retain(|kind| !kind.may_match(&reach));
+            undecided.retain_mut(|kind| kind.remains_after(&reach, remote));
         }
     }
     if filter.default_action == Action::Drop {
@@ -69,8 +75,21 @@ pub fn cluster_warning(filter: &Filter, before: &[&Filter], cluster: &Cluster) -
     if names.is_empty() { None } else { warning(message) }
 }
 
+/// Whether `earlier` is enforced on every node and interface of `filter`. Selectors that merely overlap do not count.
+fn always_runs_before(earlier: &Filter, filter: &Filter) -> bool {
+    (earlier.hook, earlier.mode) == (filter.hook, Mode::Enforce)
+        && (earlier.nodes == filter.nodes || earlier.nodes == NodeSelector::default())
+        && earlier.interfaces == filter.interfaces
+}
+
 fn enforced(filter: &Filter) -> impl Iterator<Item = &Rule> {
     filter.rules.iter().filter(|rule| rule.mode == Mode::Enforce)
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Hosts {
+    Nodes,
+    Pods,
 }
 
 /// One kind of cluster traffic in one address family.
@@ -80,17 +99,25 @@ struct Traffic {
     /// Index of the family in a [`Reach`].
     case: usize,
     packets: Product,
+    /// The hosts that send it, if their addresses are known.
+    hosts: Option<Hosts>,
 }
 
 impl Traffic {
-    fn may_match(&self, rule: &Reach) -> bool {
-        rule[self.case].as_ref().is_some_and(|rule| rule.meets(&self.packets))
+    /// Removes what a rule may pass, and returns whether anything is left. Every pod range must be passed. For nodes any overlap
+    /// is enough, because a node's addresses need not all carry cluster traffic.
+    fn remains_after(&mut self, rule: &Reach, remote: usize) -> bool {
+        let Some(rule) = rule[self.case].as_ref().filter(|rule| rule.meets(&self.packets)) else {
+            return true;
+        };
+        self.packets.0[remote] = self.packets.0[remote].without(&rule.0[remote]);
+        self.hosts == Some(Hosts::Pods) && !self.packets.0[remote].is_empty()
     }
 
-    /// Whether the rule matches all of this traffic between some of the cluster's addresses, or between any if those are unknown.
-    fn matches(&self, rule: &Reach, cluster: &Cluster) -> bool {
+    /// Whether the rule matches all of this traffic between some of the known addresses, or between all of the assumed ones.
+    fn is_matched_by(&self, rule: &Reach) -> bool {
         let Some(rule) = &rule[self.case] else { return false };
-        (0..field::COUNT).all(|field| match ADDRESSES.contains(&field) && !cluster.prefixes.is_empty() {
+        (0..field::COUNT).all(|field| match ADDRESSES.contains(&field) && self.hosts.is_some() {
             true => rule.0[field].meets(&self.packets.0[field]),
             false => rule.0[field].covers(&self.packets.0[field]),
         })
@@ -104,30 +131,31 @@ fn traffic(cluster: &Cluster) -> Vec<Traffic> {
         ..ports(TCP, Some(CLIENT_PORT), Some((port, port)))
     };
     let kinds = [
-        ("pod DNS", udp(53)),
-        ("pods and Services", connection(8080)),
-        ("Sluice's metrics", connection(9464)),
-        ("VXLAN", udp(4789)),
-        ("VXLAN", udp(8472)),
-        ("Geneve", udp(6081)),
-        ("IP-in-IP", protocol(IP_IN_IP)),
-        ("WireGuard", udp(51820)),
-        ("IPsec", protocol(ESP)),
-        ("BGP", connection(179)),
+        ("pod DNS", Hosts::Pods, udp(53)),
+        ("pods and Services", Hosts::Pods, connection(8080)),
+        ("Sluice's metrics", Hosts::Pods, connection(9464)),
+        ("VXLAN", Hosts::Nodes, udp(4789)),
+        ("VXLAN", Hosts::Nodes, udp(8472)),
+        ("Geneve", Hosts::Nodes, udp(6081)),
+        ("IP-in-IP", Hosts::Nodes, protocol(IP_IN_IP)),
+        ("WireGuard", Hosts::Nodes, udp(51820)),
+        ("IPsec", Hosts::Nodes, protocol(ESP)),
+        ("BGP", Hosts::Nodes, connection(179)),
     ];
-    let mut addresses = PrefixSet::default();
-    cluster.prefixes.iter().for_each(|prefix| addresses.push(*prefix));
-    if cluster.prefixes.is_empty() {
-        addresses.push(IpNet::V4(Ipv4Net::default()));
-    }
+    let private = PRIVATE.map(|prefix| prefix.parse::<IpNet>().expect("a constant prefix"));
     let mut traffic = Vec::new();
-    for (order, (name, matches)) in kinds.into_iter().enumerate() {
-        let (sources, destinations) = (Some(addresses.clone()), Some(addresses.clone()));
-        let fragments = vec![FragmentKind::None];
-        let class = Class::new(name, Match { sources, destinations, fragments, ..matches });
+    for (order, (name, hosts, matches)) in kinds.into_iter().enumerate() {
+        let known = if hosts == Hosts::Pods { &cluster.pods } else { &cluster.nodes };
+        let hosts = (!known.is_empty()).then_some(hosts);
+        let mut addresses = PrefixSet::default();
+        if known.is_empty() { &private[..] } else { known }.iter().for_each(|prefix| addresses.push(*prefix));
+        let (sources, destinations) = (Some(addresses.clone()), Some(addresses));
+        let class =
+            Class::new(name, Match { sources, destinations, fragments: vec![FragmentKind::None], ..matches });
         let families = class.reach.into_iter().enumerate();
         traffic.extend(
-            families.filter_map(|(case, packets)| Some(Traffic { name, order, case, packets: packets? })),
+            families
+                .filter_map(|(case, packets)| Some(Traffic { name, order, case, packets: packets?, hosts })),
         );
     }
     traffic

@@ -341,7 +341,8 @@ mod cluster_traffic {
     }
 
     fn pods() -> Cluster {
-        Cluster { prefixes: vec!["10.244.0.0/16".parse().expect("a prefix")], lacks_pod_ranges: false }
+        let prefixes = |text: &str| vec![text.parse().expect("a prefix")];
+        Cluster { nodes: prefixes("10.0.0.1/32"), pods: prefixes("10.244.0.0/16"), lacks_pod_ranges: false }
     }
 
     /// Returns the kinds of traffic that the warning names.
@@ -366,6 +367,10 @@ mod cluster_traffic {
             ("defaultAction: Drop, mode: Audit".to_owned(), None),
             (allow("{sources: {cidrs: [10.0.0.0/8]}}"), None),
             (allow("{sources: {cidrs: [192.0.2.0/24]}}"), Some(ALL)),
+            (
+                allow("{sources: {cidrs: [10.0.0.0/24, 10.244.1.0/24]}}"),
+                Some("pod DNS; pods and Services; Sluice's metrics"),
+            ),
             (allow("{protocols: [TCP, UDP]}"), Some("IP-in-IP; IPsec")),
             (drop("{protocols: [UDP]}"), Some("pod DNS; VXLAN; Geneve; WireGuard")),
             (drop("{destinationPorts: ['81-1023'], tcpFlags: {set: [SYN], unset: [ACK]}}"), Some("BGP")),
@@ -379,14 +384,22 @@ mod cluster_traffic {
     }
 
     #[test]
-    fn a_prefix_is_no_warning_while_the_clusters_addresses_are_unknown() {
+    fn an_unknown_cluster_is_assumed_to_have_some_private_addresses() {
         assert_eq!(dropped(BOGONS, &[], &Cluster::default()), None);
-        assert_eq!(dropped("defaultAction: Drop", &[], &Cluster::default()).as_deref(), Some(ALL));
+        let allow = |prefix| {
+            format!(
+                "defaultAction: Drop, rules: [{{name: a, action: Pass, match: {{sources: {{cidrs: [{prefix}]}}}}}}]"
+            )
+        };
+        assert_eq!(dropped(&allow("203.0.113.0/24"), &[], &Cluster::default()).as_deref(), Some(ALL));
+        assert_eq!(dropped(&allow("10.1.0.0/16"), &[], &Cluster::default()), None);
     }
 
     #[test]
     fn an_earlier_filter_can_pass_the_cluster() {
         assert_eq!(dropped("defaultAction: Drop", &[&filter("allowCluster: true")], &pods()), None);
+        let elsewhere = filter("allowCluster: true, nodeSelector: {matchLabels: {zone: b}}");
+        assert_eq!(dropped("defaultAction: Drop", &[&elsewhere], &pods()).as_deref(), Some(ALL));
     }
 
     #[test]
