@@ -8,6 +8,7 @@ use sluice_proto::v1::{CounterSample, ListRequest, RolloutStatus};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::agent::{Agent, NEW};
+use crate::calls::Port;
 use crate::operator::{Operator, PATIENCE};
 use crate::trio::Trio;
 use crate::whys::why;
@@ -48,11 +49,20 @@ async fn spread(agents: &mut [Agent], name: &str, generation: i64, nodes: usize)
     assert!(seen.is_ok(), "{name} {generation}: {:?} have it", having(agents, name, generation));
 }
 
-/// Waits until the CLI is told this of the newest generation of filter `edge`, and of its rollout.
+/// Waits until the rollout is done. That is later than the agents' receiving it, and only then can the next version roll back to it.
+async fn completed(port: Port<'_>, name: &str) {
+    wait_for_rollout(port, name, |_, rollout| rollout.phase == "Done").await;
+}
+
+/// Waits until the admin API reports this of the newest generation of filter `edge`, and of its rollout.
 async fn told(operator: &Operator, is: impl Fn(i64, &RolloutStatus) -> bool) {
-    let (mut admin, until) = (operator.port().admin().await, Instant::now() + PATIENCE);
+    wait_for_rollout(operator.port(), "edge", is).await;
+}
+
+async fn wait_for_rollout(port: Port<'_>, name: &str, is: impl Fn(i64, &RolloutStatus) -> bool) {
+    let (mut admin, until) = (port.admin().await, Instant::now() + PATIENCE);
     loop {
-        let request = ListRequest { name: "edge".to_owned() };
+        let request = ListRequest { name: name.to_owned() };
         let found = admin.list_policies(request).await.expect("an answer").into_inner().policies;
         if found.iter().any(|edge| edge.rollout.as_ref().is_some_and(|rollout| is(edge.generation, rollout)))
         {
@@ -71,6 +81,7 @@ async fn a_version_goes_out_in_waves_and_a_new_operator_goes_on() {
     let mut agents = agents(&operator);
     operator.save("edge.yaml", &filter("edge", "UDP", "promote@1", HELD));
     spread(&mut agents, "edge", 1, 5).await;
+    completed(operator.port(), "edge").await;
     let waves = |first, second| {
         format!("{{steps: [{{nodes: \"2\", hold: {first}}}, {{nodes: \"60%\", hold: {second}}}]}}")
     };
@@ -103,7 +114,9 @@ async fn a_version_that_a_node_refuses_goes_back_by_itself() {
     operator.save("edge.yaml", &filter("edge", "UDP", "promote@1", HELD));
     operator.save("other.yaml", &filter("other", "ICMP", "promote@1", HELD));
     spread(&mut agents, "edge", 1, 5).await;
+    completed(operator.port(), "edge").await;
     spread(&mut agents, "other", 1, 5).await;
+    completed(operator.port(), "other").await;
 
     let bad = Some(("edge".to_owned(), 2));
     agents.iter().for_each(|agent| _ = agent.refuses.send_replace(bad.clone()));
@@ -137,6 +150,7 @@ async fn a_version_is_not_taken_back_for_what_another_did_to_the_plan() {
     for name in ["edge", "other"] {
         operator.save(&format!("{name}.yaml"), &filter(name, "UDP", "promote@1", HELD));
         spread(&mut agents, name, 1, 5).await;
+        completed(operator.port(), name).await;
     }
     let bad = Some(("edge".to_owned(), 2));
     agents.iter().for_each(|agent| _ = agent.refuses.send_replace(bad.clone()));
@@ -165,7 +179,9 @@ async fn of_two_that_begin_together_the_sound_one_stays() {
         };
         save("UDP", "promote@1");
         spread(&mut agents, bad, 1, 5).await;
+        completed(operator.port(), bad).await;
         spread(&mut agents, good, 1, 5).await;
+        completed(operator.port(), good).await;
         let refused = Some((bad.to_owned(), 2));
         agents.iter().for_each(|agent| _ = agent.refuses.send_replace(refused.clone()));
         save("TCP", "");
@@ -183,6 +199,7 @@ async fn a_version_on_its_way_is_taken_back_while_the_next_is_refused() {
     let mut agents = agents(&operator);
     operator.save("edge.yaml", &filter("edge", "UDP", "promote@1", HELD));
     spread(&mut agents, "edge", 1, 5).await;
+    completed(operator.port(), "edge").await;
     operator.save("edge.yaml", &filter("edge", "TCP", "", HELD));
     spread(&mut agents, "edge", 2, 1).await;
     let next = |order: &str| {
@@ -205,6 +222,7 @@ async fn annotations_pause_resume_abort_and_promote() {
     };
     save("UDP", "promote@1");
     spread(&mut agents, "edge", 1, 5).await;
+    completed(operator.port(), "edge").await;
     save("TCP", "pause@2");
     spread(&mut agents, "edge", 2, 1).await;
     let said = operator.ready("xdpfilter-edge", "Paused").await;
@@ -235,6 +253,7 @@ async fn a_deletion_goes_in_waves_and_a_policy_that_comes_back_is_whole_again() 
     let rollout = "{steps: [{nodes: \"20%\", hold: 1s}]}";
     operator.save("edge.yaml", &filter("edge", "UDP", "promote@1", HELD));
     spread(&mut agents, "edge", 1, 5).await;
+    completed(operator.port(), "edge").await;
     operator.remove("edge.yaml");
     spread(&mut agents, "edge", 0, 1).await;
     told(&operator, |_, rollout| rollout.deleted).await;
@@ -275,6 +294,7 @@ async fn goes_back(gate: &str, counted: impl Fn(u64, bool) -> Telemetry, found: 
     let rollout = format!("{{steps: [{{nodes: \"20%\", hold: 1h}}], gates: {{{gate}: \"0.05\"}}}}");
     operator.save("edge.yaml", &filter("edge", "UDP", "promote@1", &rollout));
     spread(&mut agents, "edge", 1, 5).await;
+    completed(operator.port(), "edge").await;
     operator.save("edge.yaml", &filter("edge", "TCP", "", &rollout));
     spread(&mut agents, "edge", 2, 1).await;
     operator.ready("xdpfilter-edge", &format!("{gate} says nothing")).await;
@@ -317,6 +337,7 @@ async fn another_replica_goes_on_where_the_one_that_decided_was() {
     let rollout = |hold| format!("{{steps: [{{nodes: \"1\", hold: {hold}}}], maxUnreachable: \"100%\"}}");
     trio.save(&filter("edge", "UDP", "promote@1", &rollout("1h")));
     spread(&mut agents, "edge", 1, 3).await;
+    completed(trio.port(trio.deciding().await), "edge").await;
     trio.save(&filter("edge", "TCP", "", &rollout("1h")));
     spread(&mut agents, "edge", 2, 1).await;
     let first = having(&agents, "edge", 2);
