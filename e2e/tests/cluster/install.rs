@@ -78,7 +78,11 @@ pub fn install(cluster: &Cluster, directory: &Path) {
     assert_eq!(secrets, "", "the authority is the one that was there");
     if !is_real() {
         // The programs are of this version, and ask for rights that the previous chart does not give.
-        cluster.apply(&rights(cluster)).unwrap();
+        // They are applied in Helm's name, because Helm 4 does not overwrite fields that another manager owns.
+        let file = directory.join("rights.yaml");
+        std::fs::write(&file, rights(cluster)).unwrap();
+        let apply = ["apply", "--server-side", "--force-conflicts", "--field-manager=helm", "-f"];
+        cluster.kubectl(&[&apply[..], &[&file.display().to_string()]].concat()).unwrap();
     }
 }
 
