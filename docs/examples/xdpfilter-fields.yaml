@@ -38,7 +38,8 @@ spec:
     action: Drop
     mode: Audit
     match:
-      vlans: {outer: ["100-199"], inner: [none]}
+      # Most NICs strip VLAN tags, and the filter is rejected there until that is turned off: see docs/filters.md.
+      # vlans: {outer: ["100-199"], inner: [none]}
       destinationMacs: ["02:00:5e:00:00:00/ff:ff:ff:00:00:00"]
   - name: ntp-monlist
     action: Drop
