@@ -26,8 +26,8 @@ pub extern "C" fn first_v4(packet: *mut Packet, matched: *mut Matched, of: u32, 
 #[inline(never)]
 pub extern "C" fn first_v6(packet: *mut Packet, matched: *mut Matched, of: u32, from: u32, best: u64) -> u64 {
     let addresses = |packet: &Packet, found: &RecordV6| {
-        outside_halves(packet.source, &found.first_source, &found.last_source)
-            | outside_halves(packet.destination, &found.first_destination, &found.last_destination)
+        outside_halves(&packet.source, &found.first_source, &found.last_source)
+            | outside_halves(&packet.destination, &found.first_destination, &found.last_destination)
     };
     first_in(&RECORDS6, |found| &found.record, addresses, packet, matched, Among { of, from, best })
 }
@@ -104,8 +104,16 @@ fn outside(value: u32, first: u32, last: u32) -> u64 {
     opaque(value.wrapping_sub(first) | last.wrapping_sub(value)) >> 63
 }
 
+/// Returns 1 if either half of an IPv6 address is outside its range, else 0.
+///
+/// The volatile read keeps the compiler from copying the address, and values derived from it, to the stack before the
+/// loop. `first_v6` ends the deepest call chain, and Linux 6.1 rounds each frame up to 32 bytes within its limit of 512.
 #[inline(always)]
-fn outside_halves(value: [u64; 2], first: &[u64; 2], last: &[u64; 2]) -> u64 {
-    let half = |half: usize| borrow(value[half], first[half], 0) | borrow(last[half], value[half], 0);
+fn outside_halves(address: &[u64; 2], first: &[u64; 2], last: &[u64; 2]) -> u64 {
+    let half = |half: usize| {
+        // SAFETY: the pointer comes from a reference.
+        let value = unsafe { (&raw const address[half]).read_volatile() };
+        borrow(value, first[half], 0) | borrow(last[half], value, 0)
+    };
     half(0) | half(1)
 }
