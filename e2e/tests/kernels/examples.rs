@@ -70,7 +70,10 @@ fn a_confined_agent_enforces_the_examples_with_exact_counters() {
     }
     let (cpus, used) = (aya::util::nr_cpus().unwrap(), per_cpu_mib().saturating_sub(before));
     println!("the agent added {used} MiB to {before} MiB of per-CPU memory on {cpus} possible CPUs");
-    assert!(cpus >= 240 && used < 64);
+    assert!(used < 64);
+    // Linux 6.12 does not count qemu's hot-pluggable CPUs as possible CPUs, so only the 6.1 guest has 240.
+    let release = fs::read_to_string("/proc/sys/kernel/osrelease").unwrap();
+    assert!(cpus >= 240 || !release.starts_with("6.1."));
 
     frames_meet_the_examples(&fleet);
 }
