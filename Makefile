@@ -76,10 +76,10 @@ soak: build ## what takes too long for every test: 200 replacements of 10,000 ru
 	SLUICE_REPLACEMENTS=200 cargo test --workspace --test datapath -- replace:: --nocapture
 	SLUICE_SEEDS=$(or $(SEEDS),1000) cargo test --workspace --lib simulation:: -- --nocapture
 	SLUICE_MUTATIONS=$(or $(MUTATIONS),100000) cargo test --workspace --test decoders -- $(ALONE)
-	SLUICE_STEADY=600 SLUICE_API_AWAY=300 cargo test --workspace --test api_identity -- $(ALONE)
+	SLUICE_STEADY=600 SLUICE_API_AWAY=300 cargo test --workspace --test apiserver -- $(ALONE)
 	e2e/scripts/former.sh $(FORMER) $(TARGET_DIR)/former
 	$(WITH_FORMER) SLUICE_AUTHORITY=1 cargo test --workspace --test cluster -- $(ALONE)
-	$(WITH_FORMER) cargo test --workspace --test faults -- versions:: $(ALONE)
+	$(WITH_FORMER) cargo test --workspace --test faults -- upgrade:: $(ALONE)
 	$(MAKE) fuzz PACKETS=1000000
 
 bench: ## what a packet costs in empty programs, and an edit in milliseconds, for docs/ (BENCH='-o json' for a machine)

@@ -16,7 +16,9 @@ use sluice_telemetry::TelemetryArgs;
 
 pub use drops::{Drops, DropsOutput};
 pub use log_level::{LogLevel, Target};
-pub use offline::{Compile, Explain, Hook, LineOutput, Lint, Place, PolicyFiles, Simulate, Test, TestOutput};
+pub use offline::{
+    Compile, Explain, Hook, LineOutput, Lint, NodeArgs, PolicyFiles, Simulate, Test, TestOutput,
+};
 pub use rollout::{History, Rollout, RolloutStatus};
 pub use why::{PolicyName, Why};
 

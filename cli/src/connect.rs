@@ -4,7 +4,7 @@
 mod cluster;
 mod credentials;
 mod directory;
-mod outage;
+mod reconnect;
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -21,7 +21,7 @@ use credentials::Credentials;
 
 pub use cluster::client as cluster_client;
 pub use directory::ADDRESS_FILE;
-pub use outage::{Outage, policies};
+pub use reconnect::{Outage, policies};
 
 pub type Operator = AdminClient<InterceptedService<Channel, Credentials>>;
 
@@ -32,7 +32,7 @@ const KEEP_ALIVE: (Duration, Duration) = (Duration::from_secs(10), Duration::fro
 
 /// Which operator is meant.
 #[derive(Debug, PartialEq, Eq)]
-enum Place {
+enum OperatorLocation {
     Cluster,
     Directory {
         pki: PathBuf,
@@ -47,28 +47,28 @@ enum Place {
 /// Data directory of an operator without a cluster, on this machine.
 pub fn data_directory(connection: &Connection) -> Option<PathBuf> {
     match meant(connection) {
-        Place::Directory { data, .. } => data,
-        Place::Cluster | Place::Stranger { .. } => None,
+        OperatorLocation::Directory { data, .. } => data,
+        OperatorLocation::Cluster | OperatorLocation::Stranger { .. } => None,
     }
 }
 
 /// Whether the operator is one of a cluster.
 pub fn is_cluster(connection: &Connection) -> bool {
-    meant(connection) == Place::Cluster
+    meant(connection) == OperatorLocation::Cluster
 }
 
 /// Whether an operator without a cluster is named, whatever there is on this machine.
 pub fn names_directory(connection: &Connection) -> bool {
-    place(connection, true, &[]) != Place::Cluster
+    place(connection, true, &[]) != OperatorLocation::Cluster
 }
 
 pub async fn connect(connection: &Connection) -> anyhow::Result<Operator> {
     match meant(connection) {
-        Place::Cluster => cluster::connect(connection).await,
-        Place::Directory { pki, data } => {
+        OperatorLocation::Cluster => cluster::connect(connection).await,
+        OperatorLocation::Directory { pki, data } => {
             directory::connect(connection.operator.as_deref(), &pki, data.as_deref()).await
         }
-        Place::Stranger { address } => bail!(
+        OperatorLocation::Stranger { address } => bail!(
             "--operator (or SLUICE_OPERATOR) is {address}: give --pki, a directory with ca.crt, admin.crt and admin.key of \
              that operator's DATA/pki"
         ),
@@ -80,8 +80,8 @@ pub async fn connect(connection: &Connection) -> anyhow::Result<Operator> {
 /// With what went wrong on the way to the others.
 pub async fn connect_to_each(connection: &Connection) -> anyhow::Result<(Vec<Operator>, Vec<anyhow::Error>)> {
     match meant(connection) {
-        Place::Cluster => cluster::connect_to_each(connection).await,
-        Place::Directory { .. } | Place::Stranger { .. } => {
+        OperatorLocation::Cluster => cluster::connect_to_each(connection).await,
+        OperatorLocation::Directory { .. } | OperatorLocation::Stranger { .. } => {
             Ok((vec![connect(connection).await?], Vec::new()))
         }
     }
@@ -108,25 +108,25 @@ pub fn refusal(status: &Status) -> anyhow::Error {
     }
 }
 
-fn meant(connection: &Connection) -> Place {
+fn meant(connection: &Connection) -> OperatorLocation {
     place(connection, std::env::var_os("KUBECONFIG").is_some(), &USUAL_DATA.map(Path::new))
 }
 
 /// What is named decides; then KUBECONFIG; then what is found on this machine. An address is never that of a cluster's operator.
-fn place(connection: &Connection, kubeconfig: bool, usual: &[&Path]) -> Place {
+fn place(connection: &Connection, kubeconfig: bool, usual: &[&Path]) -> OperatorLocation {
     let Connection { data, operator, pki, kubeconfig: file, context, namespace: _ } = connection;
     if file.is_some() || context.is_some() {
-        return Place::Cluster;
+        return OperatorLocation::Cluster;
     }
     if let Some(pki) = pki {
-        return Place::Directory { pki: pki.clone(), data: data.clone() };
+        return OperatorLocation::Directory { pki: pki.clone(), data: data.clone() };
     }
     let found = || usual.iter().find(|data| data.join("pki").is_dir()).map(|data| data.to_path_buf());
     let is_cluster = kubeconfig && operator.is_none();
     match (data.clone().or_else(|| if is_cluster { None } else { found() }), operator) {
-        (Some(data), _) => Place::Directory { pki: data.join("pki"), data: Some(data) },
-        (None, Some(address)) => Place::Stranger { address: address.clone() },
-        (None, None) => Place::Cluster,
+        (Some(data), _) => OperatorLocation::Directory { pki: data.join("pki"), data: Some(data) },
+        (None, Some(address)) => OperatorLocation::Stranger { address: address.clone() },
+        (None, None) => OperatorLocation::Cluster,
     }
 }
 
@@ -148,8 +148,8 @@ fn admin(channel: Channel, credentials: Credentials) -> Operator {
 mod tests {
     use super::*;
 
-    fn directory(data: &Path) -> Place {
-        Place::Directory { pki: data.join("pki"), data: Some(data.to_owned()) }
+    fn directory(data: &Path) -> OperatorLocation {
+        OperatorLocation::Directory { pki: data.join("pki"), data: Some(data.to_owned()) }
     }
 
     #[test]
@@ -160,12 +160,12 @@ mod tests {
         let usual = [absent.as_path(), here.as_path()];
         let none = Connection::default();
         assert_eq!(place(&none, false, &usual), directory(&here));
-        assert_eq!(place(&none, true, &usual), Place::Cluster, "KUBECONFIG is set");
-        assert_eq!(place(&none, false, &usual[..1]), Place::Cluster, "nothing on this machine");
+        assert_eq!(place(&none, true, &usual), OperatorLocation::Cluster, "KUBECONFIG is set");
+        assert_eq!(place(&none, false, &usual[..1]), OperatorLocation::Cluster, "nothing on this machine");
         let named = Connection { data: Some("/elsewhere".into()), ..none.clone() };
         assert_eq!(place(&named, true, &usual), directory(Path::new("/elsewhere")));
         let context = Connection { context: Some("prod".into()), ..named };
-        assert_eq!(place(&context, false, &usual), Place::Cluster);
+        assert_eq!(place(&context, false, &usual), OperatorLocation::Cluster);
     }
 
     #[test]
@@ -173,13 +173,13 @@ mod tests {
         let machine = tempfile::tempdir().expect("a directory");
         std::fs::create_dir(machine.path().join("pki")).expect("a directory");
         let named = Connection { operator: Some("op-1:9443".into()), ..Connection::default() };
-        let stranger = Place::Stranger { address: "op-1:9443".into() };
+        let stranger = OperatorLocation::Stranger { address: "op-1:9443".into() };
         for kubeconfig in [false, true] {
             assert_eq!(place(&named, kubeconfig, &[]), stranger);
             assert_eq!(place(&named, kubeconfig, &[machine.path()]), directory(machine.path()));
         }
         let known = Connection { pki: Some("/keys".into()), ..named };
-        assert_eq!(place(&known, true, &[]), Place::Directory { pki: "/keys".into(), data: None });
+        assert_eq!(place(&known, true, &[]), OperatorLocation::Directory { pki: "/keys".into(), data: None });
     }
 
     #[test]

@@ -1,20 +1,20 @@
 //! `kubectl sluice explain`: which rules a packet meets, and which of their fields fit.
 
+mod format;
 mod line;
-mod words;
 
 use anyhow::{Context, anyhow};
 use sluice_interpret::packet::Packet;
 
 use crate::args::{Explain, LineOutput};
-use crate::capture::{self, Frame};
-use crate::judge::{self, Decision, Explanation, Interpreter};
+use crate::evaluate::{self, Decision, Explanation, Interpreter};
 use crate::output::{Tone, print_json_line, print_line, style};
 use crate::packet;
+use crate::pcap::{self, Frame};
 use line::Line;
 
 pub fn run(args: &Explain) -> anyhow::Result<()> {
-    let policies = judge::read_for(&args.policies, &args.place)?;
+    let policies = evaluate::read_for(&args.policies, &args.place)?;
     let interpreter = Interpreter::new(&policies, &args.place);
     if let Some(description) = &args.description {
         let frame = packet::frame(description).map_err(|error| anyhow!("packet: {error}"))?;
@@ -22,7 +22,7 @@ pub fn run(args: &Explain) -> anyhow::Result<()> {
     }
     let path = args.pcap.as_ref().expect("clap asks for a description or a capture");
     let wanted = args.packet.map(u64::from);
-    let mut frames = capture::open(path)?;
+    let mut frames = pcap::open(path)?;
     for number in 1u64.. {
         let place = || format!("{}: packet {number}", path.display());
         let Some(frame) = frames.next_frame().with_context(place)? else {
@@ -59,16 +59,16 @@ fn print(number: u64, packet: &Packet, explanation: &Explanation) -> std::io::Re
     if number > 1 {
         print_line("")?;
     }
-    print_line(words::packet(packet))?;
+    print_line(format::packet(packet))?;
     for considered in &explanation.considered {
         let (filter, rule) = (&considered.filter.object.name, &considered.rule.name);
-        print_line(format_args!("\n{filter}: {rule} {}", words::result(considered, packet)))?;
+        print_line(format_args!("\n{filter}: {rule} {}", format::result(considered, packet)))?;
         for checked in &considered.checked {
             let (answer, tone) = if checked.fits { ("yes", Tone::Good) } else { ("no", Tone::Bad) };
             let style = style(Some(tone));
             let (field, found) =
-                (words::field(checked.field), words::found(checked.field, considered.rule, packet));
-            let wanted = words::wanted(checked.field, considered.rule, packet).join(", ");
+                (format::field(checked.field), format::found(checked.field, considered.rule, packet));
+            let wanted = format::wanted(checked.field, considered.rule, packet).join(", ");
             print_line(format_args!("  {style}{answer:<3}{style:#}  {field}: {found}; wanted: {wanted}"))?;
         }
     }
@@ -76,7 +76,7 @@ fn print(number: u64, packet: &Packet, explanation: &Explanation) -> std::io::Re
     let style = style(Some(tone));
     let kept = explanation
         .kept
-        .map(|kept| format!(": {} is failsafe traffic", words::kept(kept)))
+        .map(|kept| format!(": {} is failsafe traffic", format::kept(kept)))
         .unwrap_or_default();
     print_line(format_args!("\n{style}{}{style:#}{kept}", explanation.decision.words()))
 }

@@ -1,20 +1,20 @@
 //! `kubectl sluice`: what the fleet does, what a policy becomes, what it would do to a capture.
 
 mod args;
-mod capture;
 mod compile;
 mod connect;
 mod counters;
 mod detach;
 mod drops;
+mod evaluate;
 mod explain;
 mod join;
-mod judge;
 mod lint;
 mod log_level;
 mod nodes;
 mod output;
 mod packet;
+mod pcap;
 mod policies;
 mod recover;
 mod replicas;

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail};
 use sluice_address_set::AddressSet;
-use sluice_index::{Held, Object, ObjectKey, Policy, check_sets};
+use sluice_index::{IndexEntry, Object, ObjectKey, Policy, check_sets};
 use sluice_plan::Fleet;
 use sluice_policy::{Balancer, CLUSTER, Filter, ListRef};
 use sluice_sets::ListState;
@@ -44,9 +44,9 @@ pub fn read(args: &PolicyFiles) -> anyhow::Result<Policies> {
                     first.display()
                 ));
             }
-            let held = Held::admit(None, 0, &key, &object);
-            problems.extend(held.refusals.iter().map(|refusal| format!("{}: {refusal}", file.display())));
-            match held.good {
+            let held = IndexEntry::admit(None, 0, &key, &object);
+            problems.extend(held.errors.iter().map(|refusal| format!("{}: {refusal}", file.display())));
+            match held.last_valid {
                 Some(Policy::Filter(filter)) => policies.filters.push(filter),
                 Some(Policy::Balancer(balancer)) => policies.balancers.push(balancer),
                 Some(Policy::Set(definition)) => sets.add(definition, &lists),

@@ -1,7 +1,7 @@
 //! `kubectl sluice rollout`.
 
+mod annotate;
 mod history;
-mod order;
 mod wait;
 
 use std::process::ExitCode;
@@ -21,10 +21,18 @@ const FILTER: &str = "XdpFilter";
 pub async fn run(connection: &Connection, what: &Rollout) -> anyhow::Result<ExitCode> {
     match what {
         Rollout::Status(args) => status(connection, args).await,
-        Rollout::Pause(args) => order::give(connection, &args.filter, sluice_rollout::Order::Pause).await,
-        Rollout::Resume(args) => order::give(connection, &args.filter, sluice_rollout::Order::Resume).await,
-        Rollout::Promote(args) => order::give(connection, &args.filter, sluice_rollout::Order::Promote).await,
-        Rollout::Undo(args) => order::give(connection, &args.filter, sluice_rollout::Order::Abort).await,
+        Rollout::Pause(args) => {
+            annotate::give(connection, &args.filter, sluice_rollout::RolloutCommand::Pause).await
+        }
+        Rollout::Resume(args) => {
+            annotate::give(connection, &args.filter, sluice_rollout::RolloutCommand::Resume).await
+        }
+        Rollout::Promote(args) => {
+            annotate::give(connection, &args.filter, sluice_rollout::RolloutCommand::Promote).await
+        }
+        Rollout::Undo(args) => {
+            annotate::give(connection, &args.filter, sluice_rollout::RolloutCommand::Abort).await
+        }
         Rollout::History(args) => history::run(connection, args).await,
     }
 }

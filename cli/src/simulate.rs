@@ -11,8 +11,8 @@ use std::time::Duration;
 use anyhow::{Context, ensure};
 
 use crate::args::Simulate;
-use crate::capture::{self, Frame, Frames, Writer};
-use crate::judge::{self, Decision, Interpreter, Kernel};
+use crate::evaluate::{self, Decision, Interpreter, Kernel};
+use crate::pcap::{self, Frame, Frames, Writer};
 use crate::policies::Policies;
 use printer::Printer;
 
@@ -21,8 +21,8 @@ pub fn run(args: &Simulate) -> anyhow::Result<()> {
         let name = write.display();
         ensure!(!is_one_file(&args.pcap, write), "--write {name} is the capture itself: name another file");
     }
-    let policies = judge::read_for(&args.policies, &args.place)?;
-    let mut frames = capture::open(&args.pcap)?;
+    let policies = evaluate::read_for(&args.policies, &args.place)?;
+    let mut frames = pcap::open(&args.pcap)?;
     let judge = Judge::new(&policies, args)?;
     let mut writer = args.write.as_deref().map(Writer::create).transpose()?;
     if let Some(writer) = &mut writer {

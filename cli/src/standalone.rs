@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
-use sluice_agent::args::{DetachArgs, Place};
+use sluice_agent::args::{DetachArgs, StateDirs};
 use sluice_operator::args::{RunArgs, Source, TRACED_NODES};
 use sluice_telemetry::{Service, Telemetry};
 use tokio::signal::unix::{SignalKind, signal};
@@ -47,7 +47,7 @@ async fn serve(args: &Standalone, policies: &Path) -> anyhow::Result<()> {
     let address = data.join(ADDRESS_FILE);
     fs::write(&address, args.listen.to_string()).with_context(|| address.display().to_string())?;
 
-    telemetry.open_door(&data);
+    telemetry.open_control_socket(&data);
     let stop = stop_on_signal()?;
     let mut parts = JoinSet::new();
     let operator = sluice_operator::run(operator_args(args, policies, &data), stop.clone());
@@ -75,8 +75,8 @@ async fn serve(args: &Standalone, policies: &Path) -> anyhow::Result<()> {
 }
 
 async fn detach(args: &Standalone) -> anyhow::Result<()> {
-    let place = Place { state: args.state.join("agent"), bpffs: args.bpffs.clone() };
-    sluice_agent::detach(DetachArgs { place, wait: Duration::ZERO, forget: false, stay: false }).await
+    let dirs = StateDirs { state: args.state.join("agent"), bpffs: args.bpffs.clone() };
+    sluice_agent::detach(DetachArgs { dirs, wait: Duration::ZERO, forget: false, stay: false }).await
 }
 
 fn operator_args(args: &Standalone, policies: &Path, data: &Path) -> RunArgs {

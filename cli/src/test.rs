@@ -10,17 +10,17 @@ use std::process::ExitCode;
 
 use anyhow::{Context, anyhow};
 
-use crate::args::{Place, Test, TestOutput};
-use crate::judge::{self, Interpreter};
+use crate::args::{NodeArgs, Test, TestOutput};
+use crate::evaluate::{self, Interpreter};
 use crate::output::{print_line, print_structured};
 use crate::policies::{self, Policies};
-use crate::{capture, packet};
+use crate::{packet, pcap};
 use file::{Case, Found};
 use report::{Report, Tried};
 
 pub fn run(args: &Test) -> anyhow::Result<ExitCode> {
     let policies = policies::read(&args.policies)?;
-    judge::note_connections(&policies);
+    evaluate::note_connections(&policies);
     let mut places = Places { policies, interpreters: BTreeMap::new() };
     let mut report = Report::default();
     for path in &args.tests {
@@ -57,7 +57,7 @@ fn frame(path: &Path, case: &Case) -> anyhow::Result<Vec<u8>> {
     }
     let pcap = case.pcap.as_ref().context("has no packet: write packet, or pcap with file and packet")?;
     let capture = path.parent().unwrap_or(Path::new("")).join(&pcap.file);
-    let mut frames = capture::open(&capture)?;
+    let mut frames = pcap::open(&capture)?;
     for number in 1..=pcap.packet.get() {
         let frame = frames.next_frame().with_context(|| format!("{}: packet {number}", capture.display()))?;
         let frame = frame.ok_or_else(|| {
@@ -73,14 +73,14 @@ fn frame(path: &Path, case: &Case) -> anyhow::Result<Vec<u8>> {
 /// The policies as each place has them, which many tests share.
 struct Places {
     policies: Policies,
-    interpreters: BTreeMap<Place, Interpreter>,
+    interpreters: BTreeMap<NodeArgs, Interpreter>,
 }
 
 impl Places {
-    fn at(&mut self, place: &Place) -> &Interpreter {
+    fn at(&mut self, place: &NodeArgs) -> &Interpreter {
         self.interpreters.entry(place.clone()).or_insert_with(|| {
             let mut policies = self.policies.clone();
-            judge::narrow(&mut policies, place);
+            evaluate::narrow(&mut policies, place);
             Interpreter::new(&policies, place)
         })
     }

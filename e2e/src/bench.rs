@@ -5,16 +5,17 @@
 
 use std::io;
 
-mod cells;
+pub mod cases;
 pub mod edits;
+pub mod end_to_end;
 mod frames;
 pub mod programs;
 pub mod report;
-pub mod rows;
+mod sampling;
+pub mod scale;
 pub mod sets;
-pub mod wire;
 
-pub use cells::{Rounds, one_process};
+pub use sampling::{Rounds, one_process};
 
 /// How often a round holds the empty program against itself: as a judge it has to be steadier than what it judges.
 const SAME: usize = 3;

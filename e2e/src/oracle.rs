@@ -2,28 +2,28 @@
 //!
 //! Policies go the whole way, compiled and loaded, on one side; on the other they are read rule by rule.
 
+mod applied;
 pub(crate) mod build;
+mod compare;
 mod count;
 mod generate;
-mod in_force;
-mod judge;
 mod kernel;
 mod mismatch;
 mod node;
+mod observed;
 mod policies;
 mod round;
-mod seen;
 mod shrink;
 
+pub use applied::AppliedPlans;
+pub use compare::{Tally, compare, compare_patched, compare_split};
 pub use generate::random_node;
-pub use in_force::InForce;
-pub use judge::{Tally, compare, compare_patched, compare_split};
 pub use kernel::Kernel;
 pub use mismatch::Mismatch;
 pub use node::Node;
+pub use observed::Observed;
 pub use policies::{
     balancer_alone, hand_made, hand_made_among_many, one_of_each, one_of_each_among_many, one_of_each_set,
     ports_alone,
 };
 pub use round::{Round, fuzz};
-pub use seen::Seen;

@@ -12,6 +12,7 @@ mod malformed;
 mod network;
 mod random;
 mod services;
+pub mod simple;
 
 pub use build::{Extension, Ipv4, Ipv6, ethernet, icmp, tcp, udp};
 pub use corpus::{Named, corpus};

@@ -5,6 +5,10 @@
 //! says that it overflowed: then nobody knows which verdict it would have met. A queue before the sender's interface
 //! holds it back instead, so that on Linux 6.16 or later there is none.
 
+pub mod capture;
+pub mod clients;
+pub mod frame_sender;
+pub mod http;
 mod losses;
 mod numbers;
 mod receiver;
@@ -18,10 +22,10 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
 
-use crate::netns::Netns;
-use crate::process::eventually;
+use crate::harness::netns::Netns;
+use crate::harness::process::eventually;
 use losses::{hold_back, interface_drops};
-use receiver::{Heard, receive};
+use receiver::{Received, receive};
 use sender::{Sent, send};
 
 /// Payload: a sequence number and padding, so that frames have the shortest length.
@@ -87,8 +91,8 @@ impl Shared {
 pub struct Traffic {
     shared: Arc<Shared>,
     sent: Arc<Sent>,
-    passed: Arc<Heard>,
-    leaked: Arc<Heard>,
+    passed: Arc<Received>,
+    leaked: Arc<Received>,
     /// The sender's namespace and interface.
     queue: (String, String),
     overflowed_before: u64,
@@ -103,7 +107,7 @@ impl Traffic {
         let queue = (route.from.name().to_owned(), route.interface.to_owned());
         hold_back(&queue.0, &queue.1)?;
         let shared = Arc::new(Shared::default());
-        let (passed, leaked) = (Arc::new(Heard::default()), Arc::new(Heard::default()));
+        let (passed, leaked) = (Arc::new(Received::default()), Arc::new(Received::default()));
         let mut receivers = Vec::new();
         for (port, heard) in [(route.passed, &passed), (route.dropped, &leaked)] {
             let (heard, shared) = (heard.clone(), shared.clone());

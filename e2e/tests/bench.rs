@@ -1,7 +1,7 @@
 //! The bench measures what it says. What it finds is for docs/benchmarks.md: no test waits for a number.
 
 use sluice_datapath::test_run::XdpAction;
-use sluice_e2e::bench::{rows, wire};
+use sluice_e2e::bench::{cases, end_to_end};
 
 /// Any interface will do where nothing is timed.
 const LOOPBACK: u32 = 1;
@@ -12,10 +12,9 @@ fn every_row_gets_its_verdict_ours_and_those_of_others() {
     if skips_privileged() {
         return;
     }
-    let all = rows::all(LOOPBACK).unwrap();
+    let all = cases::all(LOOPBACK).unwrap();
     for row in &all.rows {
-        let run =
-            |program: &sluice_datapath::measure::Repeatable| program.run(&row.frame, REPEATED, LOOPBACK);
+        let run = |program: &sluice_datapath::bench::Repeatable| program.run(&row.frame, REPEATED, LOOPBACK);
         assert_eq!(run(&row.program).unwrap(), row.expected, "{}", row.label.name);
         assert_eq!(run(&row.empty).unwrap(), XdpAction::Drop, "{}", row.label.name);
     }
@@ -29,7 +28,7 @@ fn frames_over_a_cable_meet_what_stands_at_its_end() {
     if skips_privileged() {
         return;
     }
-    assert_eq!(wire::check_verdicts(REPEATED).unwrap(), [""; 0]);
+    assert_eq!(end_to_end::check_verdicts(REPEATED).unwrap(), [""; 0]);
 }
 
 /// The bench leaves these rows out where the kernel makes no frames, and says so.
@@ -38,7 +37,7 @@ fn a_cable_is_measured_or_the_kernel_refuses_to_make_frames() {
     if skips_privileged() {
         return;
     }
-    let found = match (wire::refusal().unwrap(), wire::one_process(1)) {
+    let found = match (end_to_end::refusal().unwrap(), end_to_end::one_process(1)) {
         (None, found) => found.unwrap(),
         (Some(refusal), found) => {
             println!("NOT MEASURED: {refusal}");
@@ -46,7 +45,7 @@ fn a_cable_is_measured_or_the_kernel_refuses_to_make_frames() {
             return;
         }
     };
-    let costs = |row: &wire::Ratio| row.drops.is_finite() && row.passes.is_none_or(f64::is_finite);
+    let costs = |row: &end_to_end::Ratio| row.drops.is_finite() && row.passes.is_none_or(f64::is_finite);
     assert!(found.rows.iter().all(costs), "{found:?}");
     assert!(found.rows.iter().any(|row| row.passes.is_some()), "{found:?}");
     assert_eq!(found.missing, [""; 0]);

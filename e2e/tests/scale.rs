@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use sluice_e2e::scale::{Options, measure};
+use sluice_e2e::bench::scale::{Options, measure};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_figure_of_a_fleet_is_found() {

@@ -9,7 +9,7 @@ use sluice_abi::{Counted, HopState, NO_TARGET, NextHop, Stat, Vip, VipKey, featu
 
 use crate::constants::{balances, enabled};
 use crate::count::{count, count_stat};
-use crate::established::quoted;
+use crate::established::icmp_error;
 use crate::frame::Frame;
 use crate::maps::{NEXT_HOPS, RING, TARGET_SLOTS, VIP_SLOTS, VIPS};
 use crate::packet::{Packet, SPECIAL, protocol};
@@ -43,7 +43,7 @@ pub extern "C" fn join_connection(context: *mut xdp_md, packet: *mut Packet) -> 
     if !enabled(features::BALANCER) || packet.icmp & SPECIAL != 0 || packet.malformed != 0 {
         return 0;
     }
-    let Some(connection) = quoted::connection(Frame::new(context), packet) else { return 0 };
+    let Some(connection) = icmp_error::connection(Frame::new(context), packet) else { return 0 };
     packet.protocol = connection.protocol;
     packet.source = connection.remote;
     packet.source_port = connection.remote_port as u32;

@@ -1,26 +1,27 @@
 //! First match over the flattened entries of all filters: one row of bits per dimension, their AND, the lowest bit.
 
-mod continuing;
-mod large;
+mod bitmaps;
+pub mod inline;
 pub mod limit;
-mod rows;
+mod non_terminal;
 mod search;
-pub mod straight;
+mod tree;
 
 use core::mem::MaybeUninit;
 
 use sluice_abi::{Counted, Entry, EntryAction, entry_flags, features};
 
+use crate::barrier::opaque;
 use crate::constants::{enabled, mask, words};
 use crate::count::count;
 use crate::maps::ENTRIES;
 use crate::packet::Packet;
-use rows::Rows;
+use bitmaps::Rows;
 
-pub use large::{Found, classify_among_many};
-pub use rows::{special, used};
-pub use search::{borrow, flag, opaque, search32, search64, starts_at_or_below};
-pub use straight::classify_among_few;
+pub use bitmaps::{special, used};
+pub use inline::classify_among_few;
+pub use search::{borrow, flag, search32, search64, starts_at_or_below};
+pub use tree::classify_among_many;
 
 const PASS: u64 = 1;
 const DROP: u64 = 2;
@@ -42,7 +43,7 @@ pub extern "C" fn classify(packet: *mut Packet) -> u64 {
         return nothing();
     }
     if enabled(features::CONTINUING) {
-        return continuing::decide(packet, rows);
+        return non_terminal::decide(packet, rows);
     }
     match first(rows) {
         Some(index) => decide(packet, index),
@@ -72,7 +73,7 @@ const MOST_WORDS: usize = 4;
 
 #[inline(always)]
 fn first_of<const COUNT: usize>(packet: &Packet) -> Option<u32> {
-    let words = rows::and::<COUNT>(packet)?;
+    let words = bitmaps::and::<COUNT>(packet)?;
     let mut found = words.into_iter().enumerate().filter(|(_, bits)| *bits != 0);
     found.next().map(|(word, bits)| word as u32 * 64 + lowest(bits))
 }

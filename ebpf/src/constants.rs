@@ -9,7 +9,7 @@ use sluice_abi::{
     table,
 };
 
-use crate::classify::opaque;
+use crate::barrier::opaque;
 use crate::maps::CONFIG;
 
 /// Where the constants lie, hidden from the compiler.
@@ -121,7 +121,7 @@ pub fn exempts(exception: u64) -> bool {
 
 /// Whether failsafe looks at packets to this port at all.
 #[inline(always)]
-pub fn may_be_kept(port: u32) -> bool {
+pub fn may_be_failsafe(port: u32) -> bool {
     // SAFETY: `CONFIG` holds a `Config`.
     (unsafe { read_volatile(&raw const (*config()).failsafe_filter) }) & failsafe_bit(port) != 0
 }

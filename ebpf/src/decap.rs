@@ -8,7 +8,7 @@ use aya_ebpf::bindings::xdp_md;
 use aya_ebpf::helpers::bpf_xdp_adjust_head;
 use sluice_abi::{Address, DecapPeer, Stat, features, kind};
 
-use crate::classify::opaque;
+use crate::barrier::opaque;
 use crate::constants::enabled;
 use crate::count::count_stat;
 use crate::frame::{Access, Frame, OFFSET_MASK};

@@ -1,7 +1,7 @@
 //! Whether a connection of the node's own takes the packet: there is a socket that is connected to where it comes from,
 //! or to where a packet went that an ICMP error is about. Those that listen, or are connected to nobody, open nothing.
 
-pub mod quoted;
+pub mod icmp_error;
 
 use core::ptr::read_volatile;
 
@@ -32,7 +32,7 @@ pub extern "C" fn look_up_connection(context: *mut Context, packet: *mut Packet)
         return 0;
     }
     let connection = if packet.icmp & SPECIAL == 0 {
-        quoted::connection(Frame::new(context), packet)
+        icmp_error::connection(Frame::new(context), packet)
     } else {
         Connection::replied_by(packet)
     };

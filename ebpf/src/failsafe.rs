@@ -8,7 +8,7 @@ use sluice_abi::{
     ControlPeer, MAX_FAILSAFE_PORTS, MAX_FAILSAFE_SOURCES, NodeAddress, Stat, exempt, failsafe_bit, features,
 };
 
-use crate::classify::opaque;
+use crate::barrier::opaque;
 use crate::constants::{self, enabled, exempts, failsafe_open, failsafe_port, failsafe_source};
 use crate::count::count_stat;
 use crate::frame::{Context, Frame};
@@ -19,11 +19,11 @@ const ACK: u32 = 0x10;
 
 /// False for most TCP and UDP packets: by their port and flags failsafe would not look at them.
 #[inline(always)]
-pub fn may_be_kept(packet: &Packet) -> bool {
+pub fn may_be_failsafe(packet: &Packet) -> bool {
     match packet.protocol {
         protocol::TCP | protocol::UDP => {
-            constants::may_be_kept(packet.destination_port)
-                || (enabled(features::EGRESS) && constants::may_be_kept(packet.source_port))
+            constants::may_be_failsafe(packet.destination_port)
+                || (enabled(features::EGRESS) && constants::may_be_failsafe(packet.source_port))
                 || may_be_from_peer(packet)
         }
         _ => true,

@@ -21,6 +21,8 @@
 #[cfg(all(target_arch = "bpf", not(feature = "tc")))]
 mod balance;
 #[cfg(target_arch = "bpf")]
+mod barrier;
+#[cfg(target_arch = "bpf")]
 mod classify;
 #[cfg(target_arch = "bpf")]
 mod constants;
@@ -29,23 +31,23 @@ mod count;
 #[cfg(all(target_arch = "bpf", not(feature = "tc")))]
 mod decap;
 #[cfg(target_arch = "bpf")]
-mod details;
-#[cfg(target_arch = "bpf")]
 mod established;
 #[cfg(all(target_arch = "bpf", not(feature = "tc")))]
 mod exception;
 #[cfg(target_arch = "bpf")]
+mod extended;
+#[cfg(target_arch = "bpf")]
 mod failsafe;
 #[cfg(target_arch = "bpf")]
 mod frame;
+#[cfg(target_arch = "bpf")]
+mod hash;
 #[cfg(target_arch = "bpf")]
 mod link_header;
 #[cfg(target_arch = "bpf")]
 mod maps;
 #[cfg(all(target_arch = "bpf", not(feature = "tc")))]
 mod mark;
-#[cfg(target_arch = "bpf")]
-mod mix;
 #[cfg(target_arch = "bpf")]
 mod packet;
 #[cfg(target_arch = "bpf")]
@@ -62,6 +64,8 @@ mod table;
 mod tc;
 #[cfg(target_arch = "bpf")]
 mod trace;
+#[cfg(target_arch = "bpf")]
+mod tree_scratch;
 
 #[cfg(not(target_arch = "bpf"))]
 fn main() {}

@@ -10,8 +10,8 @@ use sluice_abi::{
     STATS, Sample, Target, Trace, Vip, VipKey, table,
 };
 
-use crate::classify::Found;
 use crate::table::Table;
+use crate::tree_scratch::Found;
 
 const SHARED_COUNTERS: usize = STAGED_OFFSET as usize;
 const SHARED_STATS: usize = 2 * STATS as usize;

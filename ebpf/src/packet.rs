@@ -4,7 +4,7 @@ use core::mem::MaybeUninit;
 
 use sluice_abi::{ABSENT, Address, LATER, kind};
 
-use crate::classify::opaque;
+use crate::barrier::opaque;
 use crate::frame::{self, Context};
 
 /// Set in a field that has no value; the low bits are then the offset of its special row.

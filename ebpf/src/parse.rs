@@ -2,13 +2,13 @@
 
 mod ethernet;
 pub mod extensions;
+pub mod fast;
 mod ipv4;
 mod ipv6;
-mod plain;
 mod transport;
 
 pub use ethernet::is_tag;
-pub use plain::read as plain;
+pub use fast::read as plain;
 #[cfg(not(feature = "tc"))]
 pub use {ipv4::Ipv4, ipv6::Ipv6};
 

@@ -8,13 +8,13 @@ use aya_ebpf::{macros::xdp, programs::XdpContext};
 use sluice_abi::{Stage, Stat, dimension::ESTABLISHED, features};
 
 use crate::classify::{
-    self, classify, classify_among_few, classify_among_many, classify_by_words, limit, straight,
+    self, classify, classify_among_few, classify_among_many, classify_by_words, inline, limit,
 };
 use crate::constants::{enabled, enabled_any};
 use crate::count::count_stat;
-use crate::details::look_up;
 use crate::established::look_up_connection;
-use crate::failsafe::{failsafe, may_be_kept};
+use crate::extended::look_up;
+use crate::failsafe::{failsafe, may_be_failsafe};
 use crate::frame::Context;
 use crate::packet::{EVASIVE, Packet};
 use crate::parse::{parse, plain};
@@ -34,12 +34,12 @@ use crate::{
 #[inline(always)]
 pub fn sluice_xdp(context: XdpContext) -> u32 {
     let context = context.ctx;
-    if let Some(verdict) = at_once(context) {
+    if let Some(verdict) = fast_path(context) {
         return verdict;
     }
     let mut place = MaybeUninit::uninit();
     let packet = read(context, &mut place);
-    let outcome = judge(context, packet);
+    let outcome = evaluate(context, packet);
     if enabled(features::MARKS) && outcome.verdict == XDP_PASS {
         mark::leave(context, packet);
     }
@@ -55,7 +55,7 @@ pub fn sluice_xdp(context: XdpContext) -> u32 {
 /// The verdict of a few rules on a packet that never leaves the registers: what most packets of most programs need.
 /// `None` where more is asked for; nothing has been counted then.
 #[inline(always)]
-pub fn at_once(context: *mut Context) -> Option<u32> {
+pub fn fast_path(context: *mut Context) -> Option<u32> {
     const MORE: u64 = features::dimension(ESTABLISHED)
         | features::LIMITS
         | features::MARKS
@@ -66,14 +66,14 @@ pub fn at_once(context: *mut Context) -> Option<u32> {
         return None;
     }
     let mut packet = plain(context)?;
-    if packet.staged != 0 || (enabled(features::FAILSAFE) && may_be_kept(&packet)) {
+    if packet.staged != 0 || (enabled(features::FAILSAFE) && may_be_failsafe(&packet)) {
         return None;
     }
     count_stat(&packet, Stat::Packets);
     if enabled(features::SETS) {
         put_sets(&mut packet);
     }
-    let drops = enabled(features::ENTRIES) && classify::drops(straight::decide(&packet));
+    let drops = enabled(features::ENTRIES) && classify::drops(inline::decide(&packet));
     Some(if drops { XDP_DROP } else { XDP_PASS })
 }
 
@@ -102,11 +102,11 @@ pub fn read(context: *mut Context, place: &mut MaybeUninit<Packet>) -> &mut Pack
 }
 
 #[inline(always)]
-pub fn judge(context: *mut Context, packet: &mut Packet) -> Outcome {
+pub fn evaluate(context: *mut Context, packet: &mut Packet) -> Outcome {
     if packet.malformed & EVASIVE != 0 {
         return Outcome::of(XDP_DROP, Stage::None);
     }
-    if enabled(features::FAILSAFE) && may_be_kept(packet) && failsafe(context, packet) != 0 {
+    if enabled(features::FAILSAFE) && may_be_failsafe(packet) && failsafe(context, packet) != 0 {
         count_stat(packet, Stat::FailsafePassed);
         return Outcome::of(XDP_PASS, Stage::Failsafe);
     }

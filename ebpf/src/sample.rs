@@ -6,7 +6,8 @@ use aya_ebpf::bindings::xdp_action::XDP_DROP;
 use aya_ebpf::helpers::generated::bpf_ktime_get_ns;
 use sluice_abi::{SAMPLE_BYTES, Sample, Sampling, Stat, UNITS_PER_NS, features};
 
-use crate::classify::{limit, opaque};
+use crate::barrier::opaque;
+use crate::classify::limit;
 use crate::constants::enabled;
 use crate::count::count_stat;
 use crate::frame::{Context, Frame};

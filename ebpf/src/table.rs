@@ -3,7 +3,7 @@
 use core::cell::UnsafeCell;
 use core::marker::PhantomData;
 
-use crate::classify::opaque;
+use crate::barrier::opaque;
 use crate::constants::last;
 
 /// In a section of its own. What lies there is as long as the loader makes it.

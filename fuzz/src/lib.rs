@@ -6,25 +6,25 @@ use std::time::{Duration, SystemTime};
 
 use prost::Message;
 use sluice_address_set::{AddressSet, Manifest};
-use sluice_pki::{Authority, NodeName, Peer, Tokens};
+use sluice_pki::{CertificateAuthority, NodeName, Peer, Tokens};
 use sluice_plan::{Epoch, Hash, NodePlan, Schema};
 use sluice_policy::ListFormat;
 use sluice_proto::v1;
-use sluice_raft::{answer_without_store, readable};
-use sluice_seal::{Seal, Statement, Trust};
+use sluice_raft::{answer_without_store, fuzzing};
+use sluice_seal::{PlanSignature, SignedPayload, TrustAnchors};
 
 /// What an operator has, made once.
-pub static AUTHORITY: LazyLock<Authority> =
-    LazyLock::new(|| Authority::generate(*NOW).expect("a new key and its certificate").0);
+pub static AUTHORITY: LazyLock<CertificateAuthority> =
+    LazyLock::new(|| CertificateAuthority::generate(*NOW).expect("a new key and its certificate").0);
 pub static TOKENS: LazyLock<Tokens> = LazyLock::new(|| Tokens::new(&[7; 32]));
 pub static NODE: LazyLock<NodeName> = LazyLock::new(|| NodeName::parse("edge-1").expect("a name"));
 pub static NOW: LazyLock<SystemTime> = LazyLock::new(SystemTime::now);
-static TRUST: LazyLock<Trust> = LazyLock::new(|| AUTHORITY.trust().expect("its own certificate"));
+static TRUST: LazyLock<TrustAnchors> = LazyLock::new(|| AUTHORITY.trust().expect("its own certificate"));
 
 /// Life of what is certified.
 pub const DAY: Duration = Duration::from_secs(86_400);
 /// What a seal is put under.
-pub const STATEMENT: Statement<'static> = Statement {
+pub const STATEMENT: SignedPayload<'static> = SignedPayload {
     cluster_id: "store",
     node: "edge-1",
     epoch: Epoch { incarnation: 1, term: 2, index: 3 },
@@ -71,12 +71,12 @@ pub fn replica_call(bytes: &[u8]) -> bool {
 }
 
 pub fn replica_reply(bytes: &[u8]) -> bool {
-    readable::is_reply(bytes)
+    fuzzing::is_reply(bytes)
 }
 
 /// The state of another replica.
 pub fn snapshot(bytes: &[u8]) -> bool {
-    readable::is_snapshot(bytes)
+    fuzzing::is_snapshot(bytes)
 }
 
 /// The shortest of these calls.
@@ -128,7 +128,7 @@ pub fn user_proof(bytes: &[u8]) -> bool {
 /// A signature, 64 bytes, and its signer's certificate.
 pub fn seal(bytes: &[u8]) -> bool {
     let (signature, certificate) = bytes.split_at(bytes.len().min(64));
-    let seal = Seal { certificate: certificate.to_vec(), signature: signature.to_vec() };
+    let seal = PlanSignature { certificate: certificate.to_vec(), signature: signature.to_vec() };
     TRUST.verify(&STATEMENT, &seal, *NOW).is_ok()
 }
 

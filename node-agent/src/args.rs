@@ -46,7 +46,7 @@ pub enum Command {
         #[command(flatten)]
         level: LevelArgs,
         #[command(flatten)]
-        place: Place,
+        place: StateDirs,
     },
 }
 
@@ -68,7 +68,7 @@ pub struct RunArgs {
     #[arg(long, env = "SLUICE_TOKEN_FILE", default_value = "/var/run/secrets/sluice/token")]
     pub token_file: PathBuf,
     #[command(flatten)]
-    pub place: Place,
+    pub dirs: StateDirs,
     /// KEY=VALUE that node selectors match (directory mode); may be repeated
     #[arg(long = "label", env = "SLUICE_LABELS", value_delimiter = ',', value_parser = label)]
     pub labels: Vec<(String, String)>,
@@ -84,7 +84,7 @@ pub struct RunArgs {
 }
 
 #[derive(Clone, Debug, Args)]
-pub struct Place {
+pub struct StateDirs {
     /// Directory for the confirmed plan and the certificate
     #[arg(long, env = "SLUICE_STATE", default_value = "/var/lib/sluice-agent")]
     pub state: PathBuf,
@@ -96,7 +96,7 @@ pub struct Place {
 #[derive(Clone, Debug, Args)]
 pub struct DetachArgs {
     #[command(flatten)]
-    pub place: Place,
+    pub dirs: StateDirs,
     /// How long to wait for an agent that still runs, as 30s
     #[arg(long, default_value = "0s", value_parser = wait)]
     pub wait: Duration,
@@ -114,7 +114,7 @@ impl TryFrom<RunArgs> for Config {
     fn try_from(args: RunArgs) -> anyhow::Result<Config> {
         anyhow::ensure!(!args.node.is_empty(), "--node is missing: the name that the join token is for");
         anyhow::ensure!(!args.operator.is_empty(), "--operator is missing: HOST:PORT, as in 192.0.2.1:9443");
-        let Place { state, bpffs } = args.place;
+        let StateDirs { state, bpffs } = args.dirs;
         Ok(Config {
             node: args.node,
             operator: args.operator,
@@ -185,7 +185,7 @@ mod tests {
     fn detach_needs_no_operator() {
         let cli = parse(&["detach", "--bpffs", "/sys/fs/bpf/x"]).expect("a good line");
         assert!(
-            matches!(cli.command, Some(Command::Detach(args)) if args.place.bpffs.as_os_str() == "/sys/fs/bpf/x")
+            matches!(cli.command, Some(Command::Detach(args)) if args.dirs.bpffs.as_os_str() == "/sys/fs/bpf/x")
         );
     }
 }

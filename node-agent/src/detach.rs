@@ -10,9 +10,9 @@ use sluice_netdev::Netlink;
 use sluice_store::{Error as StoreError, PLAN, SEAL, Store};
 use tokio::time::{Instant, sleep};
 
-use crate::args::{DetachArgs, Place};
-use crate::confirmation::CONFIRMATION;
-use crate::records::DATAPATH;
+use crate::args::{DetachArgs, StateDirs};
+use crate::plan::commit_confirm::CONFIRMATION;
+use crate::storage::keys::DATAPATH;
 
 /// How often an agent that still runs is looked for.
 const RETRY: Duration = Duration::from_millis(200);
@@ -23,7 +23,7 @@ const RETRY: Duration = Duration::from_millis(200);
 /// # Errors
 /// Also when the state directory is in use: an agent that still runs would attach again.
 pub async fn detach(args: DetachArgs) -> anyhow::Result<()> {
-    let Place { state, bpffs } = args.place;
+    let StateDirs { state, bpffs } = args.dirs;
     // Held to the end, so that no agent starts in between.
     let store = open(&state, args.wait).await?;
     if let Some(store) = &store {

@@ -1,15 +1,14 @@
 //! The agent's main loop: one thing after another, so that nothing here needs a lock.
 
-mod apply;
-mod changes;
+pub mod apply;
+mod channels;
+mod confirm_timeout;
 mod drift;
-mod outlets;
-pub mod sets;
-pub mod standing;
-mod trial;
-mod turn;
+mod expiry;
+mod host_events;
+pub mod state;
 
-pub use outlets::{Inlets, Outlets};
+pub use channels::{Inputs, Outputs};
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
@@ -17,7 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context;
-use sluice_client::{Dialling, Held};
+use sluice_client::{AppliedVersion, Dialling};
 use sluice_datapath::Drift;
 use sluice_netdev::{Facts, Netlink, Snapshot};
 use sluice_store::Store;
@@ -25,13 +24,14 @@ use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until};
 use tokio_util::sync::CancellationToken;
 use tracing::Span;
 
-use crate::boot::{Booted, endpoints};
-use crate::confirmation::Confirmation;
-use crate::kernel::Kernel;
-use crate::records::OPERATORS;
-use crate::shelf::StoreShelf;
-use crate::{facts, local, samples};
-use standing::Standing;
+use crate::datapath_thread::DatapathHandle;
+use crate::host::{interfaces, node_facts};
+use crate::plan::commit_confirm::Confirmation;
+use crate::report::counters;
+use crate::startup::{Started, endpoints};
+use crate::storage::keys::OPERATORS;
+use crate::storage::shard_store::DiskShardStore;
+use state::AppliedState;
 
 /// Loss counters of cards move without an event.
 const FACTS_EVERY: Duration = Duration::from_secs(5);
@@ -43,29 +43,29 @@ const RECHECK_SETS: Duration = Duration::from_secs(60);
 const VERIFY_EVERY: Duration = Duration::from_secs(30);
 
 pub struct Engine {
-    kernel: Kernel,
+    datapath: DatapathHandle,
     store: Arc<Store>,
-    shelf: Arc<StoreShelf>,
+    shards: Arc<DiskShardStore>,
     netlink: Netlink,
     facts: Facts,
     /// The facts could not be read when they may have changed.
-    unread: bool,
+    facts_are_stale: bool,
     /// What others changed, until it is known what came of the repair.
-    found: Vec<Drift>,
+    found_drift: Vec<Drift>,
     /// What the last repair left as it was.
-    unmended: Vec<Drift>,
+    unrepaired_drift: Vec<Drift>,
     /// Interfaces that went with their pods, until drift is noted.
-    ended: BTreeSet<String>,
-    standing: Standing,
-    unkept: Option<apply::Unkept>,
+    removed_pod_interfaces: BTreeSet<String>,
+    applied: AppliedState,
+    deferred: Option<apply::DeferredPlan>,
     confirmation: Option<Confirmation>,
-    silence: trial::Silence,
+    confirm_timer: confirm_timeout::ConfirmTimer,
     /// A turn that failed is not tried again before.
-    next_turn: Instant,
+    expiry_retry_at: Instant,
     /// What is heard before that says nothing of the plan in force.
     settled: Instant,
     /// The disk still has a plan that was taken back, and its trial, which must not go without it.
-    disk_is_behind: bool,
+    store_is_stale: bool,
     operators: Vec<SocketAddr>,
     /// As the data plane was told last.
     addresses: BTreeSet<IpAddr>,
@@ -73,50 +73,50 @@ pub struct Engine {
     default_routes: BTreeSet<u32>,
     /// Most of all address sets together, as [`Manifest::weight`](sluice_address_set::Manifest::weight) counts them.
     set_prefixes: u64,
-    outlets: Outlets,
+    outputs: Outputs,
     /// The step of edits that is being put in force.
-    edit: Span,
+    span: Span,
 }
 
 impl Engine {
     /// `now` is what the watch on the interfaces starts from.
     pub fn new(
-        booted: Booted,
-        shelf: Arc<StoreShelf>,
+        started: Started,
+        shards: Arc<DiskShardStore>,
         now: &Snapshot,
         set_prefixes: u64,
-        outlets: Outlets,
+        outputs: Outputs,
     ) -> Engine {
-        let Booted { kernel, store, netlink, facts, operators, confirmed, confirmation } = booted;
-        let standing = Standing::at_boot(confirmed);
-        let addresses = local::addresses(&facts, &standing.plan);
+        let Started { datapath, store, netlink, facts, operators, restored, confirmation } = started;
+        let applied = AppliedState::at_startup(restored);
+        let addresses = interfaces::addresses(&facts, &applied.plan);
         let default_routes = now.default_routes.clone();
         let mut engine = Engine {
-            kernel,
+            datapath,
             store,
-            shelf,
+            shards,
             netlink,
             facts,
-            unread: false,
-            found: Vec::new(),
-            unmended: Vec::new(),
-            ended: BTreeSet::new(),
-            standing,
-            unkept: None,
+            facts_are_stale: false,
+            found_drift: Vec::new(),
+            unrepaired_drift: Vec::new(),
+            removed_pod_interfaces: BTreeSet::new(),
+            applied,
+            deferred: None,
             confirmation,
-            silence: trial::Silence::default(),
-            next_turn: Instant::now(),
+            confirm_timer: confirm_timeout::ConfirmTimer::default(),
+            expiry_retry_at: Instant::now(),
             settled: Instant::now(),
-            disk_is_behind: false,
+            store_is_stale: false,
             operators,
             addresses,
             default_routes,
             set_prefixes,
-            outlets,
-            edit: Span::none(),
+            outputs,
+            span: Span::none(),
         };
-        engine.tell_of_trial();
-        engine.outlets.plan.send_replace(engine.standing.plan.clone());
+        engine.report_rollback();
+        engine.outputs.plan.send_replace(engine.applied.plan.clone());
         engine.publish();
         engine
     }
@@ -125,42 +125,42 @@ impl Engine {
     ///
     /// # Errors
     /// When the data plane's thread or the watch on the interfaces ended: the process must start anew.
-    pub async fn run(mut self, mut inlets: Inlets, stop: CancellationToken) -> anyhow::Result<()> {
+    pub async fn run(mut self, mut inputs: Inputs, stop: CancellationToken) -> anyhow::Result<()> {
         // Something may have changed between the first look at the interfaces and the watch on them.
-        self.look_around().await?;
+        self.rescan().await?;
         // Before the operator is dialled, which takes what the first report does not have for new.
         self.sample().await?;
-        let mut sample = ticks(inlets.report_interval);
+        let mut sample = ticks(inputs.report_interval);
         let mut refresh = ticks(FACTS_EVERY);
         let mut drift = ticks(DRIFT_EVERY);
         let mut verify = ticks(VERIFY_EVERY);
         verify.reset();
         loop {
-            inlets.pulse.beat();
-            let (silence_ends, turn_at) = (self.silence_ends(), self.turn_at());
+            inputs.watchdog.beat();
+            let (silence_ends, turn_at) = (self.confirm_deadline(), self.next_expiry());
             tokio::select! {
                 biased;
                 () = stop.cancelled() => return Ok(()),
-                Some(dialling) = inlets.dialling.recv() => self.let_in(dialling).await?,
-                Some(update) = inlets.updates.recv() => self.update(update).await?,
-                changes = inlets.changes.recv() => {
-                    self.changed(changes.context("the watch on the interfaces ended")?).await?;
+                Some(dialling) = inputs.dialling.recv() => self.allow_operators(dialling).await?,
+                Some(update) = inputs.updates.recv() => self.update(update).await?,
+                changes = inputs.changes.recv() => {
+                    self.on_host_event(changes.context("the watch on the interfaces ended")?).await?;
                 }
-                Ok(()) = inlets.heard.changed() => {
-                    let at = *inlets.heard.borrow_and_update();
-                    self.heard(at).await?;
+                Ok(()) = inputs.last_heartbeat.changed() => {
+                    let at = *inputs.last_heartbeat.borrow_and_update();
+                    self.on_heartbeat(at).await?;
                 }
                 () = sleep_until(silence_ends.unwrap_or_else(Instant::now)), if silence_ends.is_some() => {
-                    self.fell_silent().await?;
+                    self.on_confirm_timeout().await?;
                 }
-                () = sleep_until(turn_at.unwrap_or_else(Instant::now)), if turn_at.is_some() => self.turn().await?,
-                Ok(()) = inlets.health.changed() => self.health(&inlets.health.borrow_and_update()),
-                _ = drift.tick() => self.mend().await?,
+                () = sleep_until(turn_at.unwrap_or_else(Instant::now)), if turn_at.is_some() => self.on_expiry().await?,
+                Ok(()) = inputs.health.changed() => self.health(&inputs.health.borrow_and_update()),
+                _ = drift.tick() => self.repair_drift().await?,
                 _ = sample.tick() => self.sample().await?,
                 _ = refresh.tick() => {
                     self.refresh().await;
-                    self.try_again().await?;
-                    self.keep_at_last().await?;
+                    self.retry().await?;
+                    self.retry_deferred().await?;
                 }
                 _ = verify.tick() => self.verify().await?,
             }
@@ -168,7 +168,7 @@ impl Engine {
     }
 
     /// The operator's answers get in before it is dialled; those of a connection that still stands stay let in.
-    async fn let_in(&mut self, dialling: Dialling) -> anyhow::Result<()> {
+    async fn allow_operators(&mut self, dialling: Dialling) -> anyhow::Result<()> {
         if self.operators != dialling.endpoints {
             self.operators.clone_from(&dialling.endpoints);
             if let Err(error) = self.store.put(OPERATORS, &self.operators) {
@@ -176,7 +176,7 @@ impl Engine {
             }
         }
         let peers = endpoints(&self.operators);
-        if let Err(error) = self.kernel.call(move |datapath| datapath.set_control_peers(peers)).await? {
+        if let Err(error) = self.datapath.call(move |datapath| datapath.set_control_peers(peers)).await? {
             tracing::error!(%error, "the operator's answers may be dropped by a policy");
         }
         // Nobody waits any more if the client gave up.
@@ -185,15 +185,15 @@ impl Engine {
     }
 
     async fn sample(&mut self) -> anyhow::Result<()> {
-        let read = self.kernel.call(|datapath| {
+        let read = self.datapath.call(|datapath| {
             let found = (datapath.counters()?, datapath.stats()?, datapath.exceptions()?);
             Ok::<_, sluice_datapath::Error>((found, datapath.find_unmarked()?))
         });
         let unmarked = match read.await? {
             Ok(((counters, stats, exceptions), unmarked)) => {
-                self.outlets.telemetry.send_modify(|telemetry| {
-                    telemetry.counters = samples::counters(&counters);
-                    telemetry.stats = samples::stats(&stats);
+                self.outputs.telemetry.send_modify(|telemetry| {
+                    telemetry.counters = counters::counters(&counters);
+                    telemetry.stats = counters::stats(&stats);
                     telemetry.exceptions = exceptions.unwrap_or_default();
                 });
                 unmarked
@@ -208,13 +208,13 @@ impl Engine {
     }
 
     fn health(&self, found: &[sluice_health::Health]) {
-        self.outlets.telemetry.send_modify(|telemetry| telemetry.backends = samples::backends(found));
+        self.outputs.telemetry.send_modify(|telemetry| telemetry.backends = counters::backends(found));
     }
 
     /// Reads the node's facts anew; the former ones stay where that fails.
     async fn refresh(&mut self) {
         let read = self.netlink.facts_with(&self.default_routes).await;
-        self.unread = read.is_err();
+        self.facts_are_stale = read.is_err();
         match read {
             Ok(facts) => self.take_facts(facts),
             Err(error) => tracing::warn!(%error, "facts could not be read"),
@@ -223,9 +223,9 @@ impl Engine {
     }
 
     fn publish_facts(&self) {
-        let ours = facts::ours(self.standing.applied());
-        let now = facts::node_facts(&self.facts, &ours);
-        self.outlets.telemetry.send_if_modified(|telemetry| {
+        let ours = node_facts::own_programs(self.applied.applied());
+        let now = node_facts::node_facts(&self.facts, &ours);
+        self.outputs.telemetry.send_if_modified(|telemetry| {
             let changed = telemetry.facts != now;
             telemetry.facts = now;
             changed
@@ -233,13 +233,14 @@ impl Engine {
     }
 
     fn publish(&self) {
-        let on_trial = self.confirmation.as_ref().is_some_and(|trial| trial.until().is_some());
-        self.outlets.held.send_replace(Held { on_trial, ..self.standing.held() });
-        let mut now = self.standing.verdicts();
+        let awaits_confirmation =
+            self.confirmation.as_ref().is_some_and(|confirmation| confirmation.until().is_some());
+        self.outputs.applied.send_replace(AppliedVersion { awaits_confirmation, ..self.applied.version() });
+        let mut now = self.applied.verdicts();
         if let Some(plan) = now.resources.first_mut() {
-            plan.on_trial = matches!(self.confirmation, Some(Confirmation::Awaited { .. }));
+            plan.on_trial = matches!(self.confirmation, Some(Confirmation::Pending { .. }));
         }
-        self.outlets.verdicts.send_if_modified(|verdicts| {
+        self.outputs.verdicts.send_if_modified(|verdicts| {
             let changed = *verdicts != now;
             *verdicts = now;
             changed
@@ -249,14 +250,14 @@ impl Engine {
 
     /// VIPs of which this node is a backend are its own addresses while the plan says so.
     async fn serve_vips(&self) {
-        let wanted = local::served_vips(&self.standing.plan, &self.addresses);
+        let wanted = interfaces::served_vips(&self.applied.plan, &self.addresses);
         if !wanted.is_empty()
             && let Err(error) = self.netlink.ignore_arp_for_vips().await
         {
             tracing::warn!(%error, "this node may answer ARP for VIPs that belong to the balancers");
         }
-        let outcomes = self.standing.applied().map_or(&[][..], |applied| &applied.policies);
-        let ways_in = local::ways_in(&self.standing.plan, &self.facts, outcomes);
+        let outcomes = self.applied.applied().map_or(&[][..], |applied| &applied.policies);
+        let ways_in = interfaces::ingress_interfaces(&self.applied.plan, &self.facts, outcomes);
         if !ways_in.is_empty()
             && let Err(error) = self.netlink.accept_by_any_route(&ways_in).await
         {

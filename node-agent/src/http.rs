@@ -1,5 +1,7 @@
 //! Plain HTTP for probes and Prometheus.
 
+mod metrics;
+
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -8,34 +10,34 @@ use axum::extract::State;
 use axum::http::{StatusCode, header};
 use axum::response::IntoResponse;
 use axum::routing::get;
-use sluice_client::{Held, LinkState, Telemetry};
+use sluice_client::{AppliedVersion, LinkState, Telemetry};
 use sluice_plan::NodePlan;
 use sluice_proto::v1::{VerdictStage, Verdicts};
-use sluice_telemetry::Pulse;
+use sluice_telemetry::Watchdog;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use crate::metrics::{self, Moment};
+use crate::http::metrics::MetricsSnapshot;
 
 /// The agent as seen from outside.
 #[derive(Clone)]
-pub struct View {
+pub struct HttpState {
     pub telemetry: watch::Receiver<Telemetry>,
     pub plan: watch::Receiver<Arc<NodePlan>>,
-    pub held: watch::Receiver<Held>,
+    pub applied: watch::Receiver<AppliedVersion>,
     pub verdicts: watch::Receiver<Verdicts>,
     pub link: watch::Receiver<LinkState>,
     pub received: Arc<AtomicU64>,
     pub sent: Arc<AtomicU64>,
     /// Of the engine.
-    pub pulse: Pulse,
+    pub watchdog: Watchdog,
 }
 
 /// Serves until `stop`. `/healthz` answers as long as the engine goes on; `/readyz` while a plan is in force, whether an
 /// operator is connected or not, so that a rollout of agents does not wait for one that is away, and does not go on past
 /// agents that cannot put their plans in force.
-pub async fn serve(listener: TcpListener, view: View, stop: CancellationToken) -> std::io::Result<()> {
+pub async fn serve(listener: TcpListener, view: HttpState, stop: CancellationToken) -> std::io::Result<()> {
     let router = Router::new()
         .route("/healthz", get(healthz))
         .route("/readyz", get(readyz))
@@ -44,8 +46,8 @@ pub async fn serve(listener: TcpListener, view: View, stop: CancellationToken) -
     axum::serve(listener, router).with_graceful_shutdown(stop.cancelled_owned()).await
 }
 
-async fn healthz(State(view): State<View>) -> impl IntoResponse {
-    match view.pulse.missed() {
+async fn healthz(State(view): State<HttpState>) -> impl IntoResponse {
+    match view.watchdog.missed() {
         None => (StatusCode::OK, "ok\n".to_owned()),
         Some(silent) => {
             let words = format!("the engine has done nothing for {} s\n", silent.as_secs());
@@ -54,8 +56,8 @@ async fn healthz(State(view): State<View>) -> impl IntoResponse {
     }
 }
 
-async fn readyz(State(view): State<View>) -> impl IntoResponse {
-    let ready = ready(&view.held.borrow(), &view.verdicts.borrow(), &view.link.borrow());
+async fn readyz(State(view): State<HttpState>) -> impl IntoResponse {
+    let ready = ready(&view.applied.borrow(), &view.verdicts.borrow(), &view.link.borrow());
     match ready {
         Ok(words) => (StatusCode::OK, format!("{words}\n")),
         Err(missing) => (StatusCode::SERVICE_UNAVAILABLE, format!("{missing}\n")),
@@ -63,7 +65,7 @@ async fn readyz(State(view): State<View>) -> impl IntoResponse {
 }
 
 /// A plan that is in force is all that counts; else what keeps it away.
-fn ready(held: &Held, verdicts: &Verdicts, link: &LinkState) -> Result<&'static str, String> {
+fn ready(held: &AppliedVersion, verdicts: &Verdicts, link: &LinkState) -> Result<&'static str, String> {
     if !held.resources.is_empty() {
         let is_connected = matches!(link, LinkState::Connected(_));
         return Ok(if is_connected { "ok" } else { "enforcing the last plan; no operator connected" });
@@ -77,12 +79,12 @@ fn ready(held: &Held, verdicts: &Verdicts, link: &LinkState) -> Result<&'static 
     })
 }
 
-async fn metrics_text(State(view): State<View>) -> impl IntoResponse {
+async fn metrics_text(State(view): State<HttpState>) -> impl IntoResponse {
     let rejected = view.verdicts.borrow().resources.iter().any(|plan| plan.stage() == VerdictStage::Rejected);
-    let moment = Moment {
+    let moment = MetricsSnapshot {
         telemetry: view.telemetry.borrow().clone(),
         plan: view.plan.borrow().clone(),
-        held: view.held.borrow().clone(),
+        applied: view.applied.borrow().clone(),
         link: view.link.borrow().clone(),
         received: view.received.load(Ordering::Relaxed),
         sent: view.sent.load(Ordering::Relaxed),
@@ -103,14 +105,17 @@ mod tests {
     fn only_a_plan_in_force_makes_ready() {
         let connected = LinkState::Connected(([127, 0, 0, 1], 9443).into());
         let waiting = LinkState::Waiting("refused".to_owned());
-        let plan = Held { resources: [("plan".to_owned(), Hash::default())].into(), ..Held::default() };
+        let plan = AppliedVersion {
+            resources: [("plan".to_owned(), Hash::default())].into(),
+            ..AppliedVersion::default()
+        };
         let refused = ResourceVerdict {
             stage: VerdictStage::Rejected.into(),
             reason: "VerifierRefused".to_owned(),
             ..ResourceVerdict::default()
         };
         let refused = Verdicts { resources: vec![refused], ..Verdicts::default() };
-        let (none, nothing) = (Held::default(), Verdicts::default());
+        let (none, nothing) = (AppliedVersion::default(), Verdicts::default());
         for (held, verdicts, link, expected) in [
             (&plan, &nothing, &connected, Ok("ok")),
             // A newer plan that is refused takes nothing from the node.

@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 
 use clap::Parser;
-use sluice_agent::args::{Cli, Command, Place};
+use sluice_agent::args::{Cli, Command, StateDirs};
 use sluice_telemetry::{Service, Telemetry, give};
 use tokio_util::sync::CancellationToken;
 
@@ -19,7 +19,7 @@ async fn main() -> ExitCode {
 }
 
 async fn execute(cli: Cli) -> anyhow::Result<()> {
-    if let Some(Command::LogLevel { level, place: Place { state, .. } }) = &cli.command {
+    if let Some(Command::LogLevel { level, place: StateDirs { state, .. } }) = &cli.command {
         println!("{}", give(level, state).await?);
         return Ok(());
     }
@@ -41,7 +41,7 @@ async fn run(cli: Cli, mut telemetry: Telemetry) -> anyhow::Result<()> {
         }
         Some(Command::LogLevel { .. }) => unreachable!("seen to before logs were begun"),
         None => {
-            telemetry.open_door(&cli.run.place.state);
+            telemetry.open_control_socket(&cli.run.dirs.state);
             let stop = CancellationToken::new();
             stop_on_signal(stop.clone())?;
             let ended = sluice_agent::run(cli.run.try_into()?, stop).await;

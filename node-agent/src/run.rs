@@ -6,23 +6,26 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
 use anyhow::Context;
-use sluice_client::{Held, LinkState, Pace, Ports, Telemetry};
+use sluice_client::{AppliedVersion, ClientChannels, Intervals, LinkState, Telemetry};
 use sluice_health::Health;
 use sluice_netdev::{Changes, Netlink, watch as watch_interfaces};
 use sluice_proto::v1;
-use sluice_telemetry::Pulse;
+use sluice_telemetry::Watchdog;
 use tokio::net::TcpListener;
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use crate::boot::{Booted, boot};
-use crate::engine::{Engine, Inlets, Outlets};
-use crate::http::{self, View};
-use crate::shelf::StoreShelf;
-use crate::vault::StoreVault;
-use crate::{Config, backends, capabilities, drops, hops};
+use crate::Config;
+use crate::balancer::{health_checks, next_hops};
+use crate::engine::{Engine, Inputs, Outputs};
+use crate::host::capabilities;
+use crate::http::{self, HttpState};
+use crate::report::drop_samples;
+use crate::startup::{Started, start};
+use crate::storage::identity_store::DiskIdentityStore;
+use crate::storage::shard_store::DiskShardStore;
 
 /// Batches of samples that wait for the stream.
 const SAMPLE_BATCHES: usize = 8;
@@ -39,10 +42,10 @@ const SAMPLE_BATCHES: usize = 8;
 /// What must be mended first (privileges, bpffs, a damaged store, a port in use), and the loss of a vital part.
 pub async fn run(config: Config, stop: CancellationToken) -> anyhow::Result<()> {
     let listener = listen(config.metrics).await?;
-    let (booted, thread) = boot(&config).await?;
+    let (started, thread) = start(&config).await?;
     // Held to the end, so that the next agent finds the pins as this one leaves them.
-    let _store = booted.store.clone();
-    let ended = follow(config, booted, listener, stop).await;
+    let _store = started.store.clone();
+    let ended = follow(config, started, listener, stop).await;
     // The last callers are gone; what the data plane was doing is brought to its end.
     tokio::task::spawn_blocking(move || thread.join())
         .await?
@@ -53,28 +56,28 @@ pub async fn run(config: Config, stop: CancellationToken) -> anyhow::Result<()> 
 
 async fn follow(
     config: Config,
-    booted: Booted,
+    started: Started,
     listener: Option<TcpListener>,
     stop: CancellationToken,
 ) -> anyhow::Result<()> {
     let (now, changes) = watch_interfaces().await.context("watching this node's interfaces")?;
-    let shelf = Arc::new(StoreShelf::new(booted.store.clone()));
-    let wired = wire(&config, changes, shelf.clone());
-    let (plan, paths) = (wired.outlets.plan.subscribe(), wired.outlets.paths.subscribe());
+    let shard_store = Arc::new(DiskShardStore::new(started.store.clone()));
+    let wired = channels(&config, changes, shard_store.clone());
+    let (plan, paths) = (wired.outputs.plan.subscribe(), wired.outputs.paths.subscribe());
     let set_prefixes = config.set_prefixes.unwrap_or_else(capabilities::set_prefixes);
-    let client = client_config(&config, &booted, set_prefixes);
-    let vault = Arc::new(StoreVault(booted.store.clone()));
+    let client = client_config(&config, &started, set_prefixes);
+    let vault = Arc::new(DiskIdentityStore(started.store.clone()));
     let (wanted, checks) = watch::channel(BTreeSet::new());
 
     let mut parts = JoinSet::<anyhow::Result<()>>::new();
     if let Some(listener) = listener {
-        let (view, stop) = (wired.view, stop.clone());
+        let (view, stop) = (wired.http, stop.clone());
         parts.spawn(async move { http::serve(listener, view, stop).await.context("serving metrics") });
     }
-    parts.spawn(hops::keep(booted.kernel.clone(), Netlink::open()?, plan.clone(), paths));
-    parts.spawn(drops::follow(booted.kernel.clone(), wired.sampling, wired.samples));
+    parts.spawn(next_hops::maintain(started.datapath.clone(), Netlink::open()?, plan.clone(), paths));
+    parts.spawn(drop_samples::follow(started.datapath.clone(), wired.sampling, wired.samples));
     parts.spawn(async move {
-        backends::follow(plan, wanted).await;
+        health_checks::follow(plan, wanted).await;
         Ok(())
     });
     parts.spawn(async move {
@@ -82,10 +85,10 @@ async fn follow(
         Ok(())
     });
     // After the engine, which has put into the channels what Hello must tell.
-    let engine = Engine::new(booted, shelf, &now, set_prefixes, wired.outlets);
-    parts.spawn(async move { Ok(sluice_client::run(client, vault, wired.ports).await?) });
+    let engine = Engine::new(started, shard_store, &now, set_prefixes, wired.outputs);
+    parts.spawn(async move { Ok(sluice_client::run(client, vault, wired.client).await?) });
     let ended = tokio::select! {
-        ended = engine.run(wired.inlets, stop.clone()) => ended,
+        ended = engine.run(wired.inputs, stop.clone()) => ended,
         Some(part) = parts.join_next() => part.context("a part of the agent panicked").flatten(),
     };
     parts.shutdown().await;
@@ -93,67 +96,67 @@ async fn follow(
     ended
 }
 
-struct Wired {
-    outlets: Outlets,
-    inlets: Inlets,
-    ports: Ports,
-    view: View,
+struct Channels {
+    outputs: Outputs,
+    inputs: Inputs,
+    client: ClientChannels,
+    http: HttpState,
     health: watch::Sender<Vec<Health>>,
     sampling: watch::Receiver<v1::SampleRequest>,
     samples: mpsc::Sender<v1::SampleBatch>,
 }
 
-fn wire(config: &Config, changes: mpsc::Receiver<Changes>, shelf: Arc<StoreShelf>) -> Wired {
-    let (held, held_port) = watch::channel(Held::default());
+fn channels(config: &Config, changes: mpsc::Receiver<Changes>, shards: Arc<DiskShardStore>) -> Channels {
+    let (applied, held_port) = watch::channel(AppliedVersion::default());
     let (verdicts, verdicts_port) = watch::channel(v1::Verdicts::default());
     let (telemetry, telemetry_port) = watch::channel(Telemetry::default());
     let (plan, plan_port) = watch::channel(Arc::default());
     let (paths, _) = watch::channel(());
     let network = Arc::<Notify>::default();
     let (received, sent) = (Arc::<AtomicU64>::default(), Arc::<AtomicU64>::default());
-    let pulse = Pulse::default();
+    let watchdog = Watchdog::default();
     // One: while the engine is busy with an update, the stream waits.
     let (updates_port, updates) = mpsc::channel(1);
     let (dialling_port, dialling) = mpsc::channel(1);
     let (link, link_port) = watch::channel(LinkState::default());
     let (health, found) = watch::channel(Vec::new());
     let (sampling_port, sampling) = watch::channel(v1::SampleRequest::default());
-    let (heard_port, heard) = watch::channel(Instant::now());
+    let (heard_port, last_heartbeat) = watch::channel(Instant::now());
     let (samples, samples_port) = mpsc::channel(SAMPLE_BATCHES);
-    Wired {
-        outlets: Outlets { held, verdicts, telemetry, plan, paths, network: network.clone() },
-        inlets: Inlets {
+    Channels {
+        outputs: Outputs { applied, verdicts, telemetry, plan, paths, network: network.clone() },
+        inputs: Inputs {
             updates,
             dialling,
             changes,
             health: found,
-            heard,
+            last_heartbeat,
             report_interval: config.report_interval,
-            pulse: pulse.clone(),
+            watchdog: watchdog.clone(),
         },
-        view: View {
+        http: HttpState {
             telemetry: telemetry_port.clone(),
             plan: plan_port,
-            held: held_port.clone(),
+            applied: held_port.clone(),
             verdicts: verdicts_port.clone(),
             link: link_port,
             received: received.clone(),
             sent: sent.clone(),
-            pulse,
+            watchdog,
         },
-        ports: Ports {
-            held: held_port,
+        client: ClientChannels {
+            applied: held_port,
             verdicts: verdicts_port,
             telemetry: telemetry_port,
             updates: updates_port,
-            shelf,
+            shards,
             dialling: dialling_port,
             link,
             received,
             sent,
             network,
             sampling: sampling_port,
-            heard: heard_port,
+            last_heartbeat: heard_port,
             samples: samples_port,
         },
         health,
@@ -162,11 +165,11 @@ fn wire(config: &Config, changes: mpsc::Receiver<Changes>, shelf: Arc<StoreShelf
     }
 }
 
-fn client_config(config: &Config, booted: &Booted, set_prefixes: u64) -> sluice_client::Config {
+fn client_config(config: &Config, started: &Started, set_prefixes: u64) -> sluice_client::Config {
     sluice_client::Config {
         node: config.node.clone(),
         operator: config.operator.clone(),
-        known: booted.operators.clone(),
+        known: started.operators.clone(),
         published: config.operator_addresses.clone(),
         ca: config.ca.clone(),
         token: config.token.clone(),
@@ -174,7 +177,7 @@ fn client_config(config: &Config, booted: &Booted, set_prefixes: u64) -> sluice_
         version: env!("CARGO_PKG_VERSION").into(),
         boot_id: capabilities::boot_id(),
         capabilities: capabilities::capabilities(set_prefixes),
-        pace: Pace { report: config.report_interval, ..Pace::default() },
+        intervals: Intervals { report: config.report_interval, ..Intervals::default() },
     }
 }
 

@@ -1,5 +1,7 @@
 //! Plain HTTP for probes and Prometheus.
 
+pub mod metrics;
+
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
@@ -10,12 +12,11 @@ use axum::response::IntoResponse;
 use axum::routing::get;
 use sluice_index::Desired;
 use sluice_raft::Raft;
-use sluice_telemetry::Pulse;
+use sluice_telemetry::Watchdog;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 
-use crate::metrics;
-use crate::view::View;
+use crate::fleet_status::FleetStatus;
 
 /// What has to be there before this replica counts as ready.
 #[derive(Clone)]
@@ -25,12 +26,12 @@ pub struct Readiness {
     /// Once the others could do without any other replica than this one.
     caught_up: Arc<AtomicBool>,
     /// Of what decides, as long as it does so here.
-    pulse: Pulse,
+    pulse: Watchdog,
 }
 
 impl Readiness {
-    pub fn new(desired: watch::Receiver<Arc<Desired>>, pulse: Pulse) -> Readiness {
-        Readiness { desired, raft: Arc::default(), caught_up: Arc::default(), pulse }
+    pub fn new(desired: watch::Receiver<Arc<Desired>>, watchdog: Watchdog) -> Readiness {
+        Readiness { desired, raft: Arc::default(), caught_up: Arc::default(), pulse: watchdog }
     }
 
     /// From now on the port is served.
@@ -57,7 +58,7 @@ impl Readiness {
 
 #[derive(Clone)]
 struct Shared {
-    view: watch::Receiver<Arc<View>>,
+    view: watch::Receiver<Arc<FleetStatus>>,
     readiness: Readiness,
 }
 
@@ -65,14 +66,14 @@ struct Shared {
 /// agents are served and some replica decides.
 pub async fn serve(
     listener: TcpListener,
-    view: watch::Receiver<Arc<View>>,
+    fleet_status: watch::Receiver<Arc<FleetStatus>>,
     readiness: Readiness,
 ) -> std::io::Result<()> {
     let router = Router::new()
         .route("/healthz", get(healthz))
         .route("/readyz", get(readyz))
         .route("/metrics", get(metrics_text))
-        .with_state(Shared { view, readiness });
+        .with_state(Shared { view: fleet_status, readiness });
     axum::serve(listener, router).await
 }
 
@@ -94,8 +95,8 @@ async fn readyz(State(shared): State<Shared>) -> impl IntoResponse {
 }
 
 async fn metrics_text(State(shared): State<Shared>) -> impl IntoResponse {
-    let view = shared.view.borrow().clone();
+    let fleet_status = shared.view.borrow().clone();
     let replica = shared.readiness.raft.get().map(Raft::report);
     let content = [(header::CONTENT_TYPE, "application/openmetrics-text; version=1.0.0; charset=utf-8")];
-    (content, metrics::text(view, replica))
+    (content, metrics::text(fleet_status, replica))
 }

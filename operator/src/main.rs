@@ -37,7 +37,7 @@ async fn execute(cli: Cli) -> anyhow::Result<()> {
             let instance = cli.run.replica.clone().unwrap_or_default();
             let mut telemetry =
                 Telemetry::begin(&cli.telemetry, &Service { instance: &instance, ..SERVICE })?;
-            telemetry.open_door(&cli.run.data);
+            telemetry.open_control_socket(&cli.run.data);
             let stop = CancellationToken::new();
             stop_on_signal(stop.clone())?;
             let ended = sluice_operator::run(cli.run, stop).await;

@@ -1,15 +1,15 @@
 //! From a snapshot to the plans of every class. Pure: the same snapshot, rings and health give the same bytes.
 
+mod capabilities;
 #[cfg(test)]
-mod bounds_tests;
+mod capability_tests;
 mod classes;
-mod encoded;
-mod ends;
+mod encoded_plan;
+mod expiry;
 #[cfg(test)]
-mod ends_tests;
-mod fit;
+mod expiry_tests;
 #[cfg(test)]
-mod fit_tests;
+mod limit_tests;
 #[cfg(test)]
 mod set_tests;
 #[cfg(test)]
@@ -20,23 +20,23 @@ use std::net::IpAddr;
 
 use sluice_balance::{Rings, repair_all};
 use sluice_crds::reason;
-use sluice_index::{Class, Refused, Snapshot};
+use sluice_index::{Class, Rejection, Snapshot};
 use sluice_lint::Warning;
 use sluice_plan::Hash;
 use sluice_policy::{Balancer, Filter, ObjectRef};
 use sluice_raft::{Bytes, ClassKey, ClassPlan, Command, Schemas, State, Successors, shard_key};
 use sluice_sets::Contents;
 
-use crate::meant::Meant;
+use crate::fleet_status::expected::ExpectedState;
+pub use capabilities::DegradedPlan;
 use classes::Planner;
-pub use fit::Shortfall;
 
 /// The agreed rings of every balancer, by uid.
 pub type AllRings = BTreeMap<String, Rings>;
 
 /// What is to be agreed on, and what is left out of it.
 #[derive(Debug, Default)]
-pub struct Planned {
+pub struct FleetPlan {
     /// What the plans are made of.
     pub snapshot: Snapshot,
     pub classes: BTreeMap<ClassKey, Bytes>,
@@ -52,31 +52,32 @@ pub struct Planned {
     pub set_hashes: BTreeMap<String, Hash>,
     pub rings: AllRings,
     /// By policy uid: (reason, message).
-    pub refusals: BTreeMap<String, (String, String)>,
+    pub rejections: BTreeMap<String, (String, String)>,
     /// By node, why its plan is not its class's.
-    pub shortfalls: BTreeMap<String, Shortfall>,
+    pub degraded: BTreeMap<String, DegradedPlan>,
     /// By filter uid: what is hardly meant in it.
     pub warnings: BTreeMap<String, Vec<Warning>>,
     /// Follows from the rest.
-    pub meant: Meant,
+    pub expected: ExpectedState,
 }
 
-impl Planned {
+impl FleetPlan {
     /// Nothing is planned anew: what is agreed on is in force.
-    pub fn agreed(snapshot: Snapshot, agreed: &State) -> Planned {
-        let refusals = refusals(&snapshot);
-        let hashes = agreed.classes.iter().map(|(key, plan)| (key.clone(), plan.hash)).collect();
-        let class_sets = agreed.classes.iter().map(|(key, plan)| (key.clone(), plan.sets.clone())).collect();
-        let set_hashes = agreed.sets.iter().map(|(name, set)| (name.clone(), set.hash)).collect();
-        Planned {
+    pub fn committed(snapshot: Snapshot, committed: &State) -> FleetPlan {
+        let refusals = rejections(&snapshot);
+        let hashes = committed.classes.iter().map(|(key, plan)| (key.clone(), plan.hash)).collect();
+        let class_sets =
+            committed.classes.iter().map(|(key, plan)| (key.clone(), plan.sets.clone())).collect();
+        let set_hashes = committed.sets.iter().map(|(name, set)| (name.clone(), set.hash)).collect();
+        FleetPlan {
             snapshot,
-            refusals,
+            rejections: refusals,
             hashes,
             class_sets,
             set_hashes,
-            node_class: (*agreed.node_class).clone(),
-            rings: rings_of(agreed),
-            ..Planned::default()
+            node_class: (*committed.node_class).clone(),
+            rings: rings_of(committed),
+            ..FleetPlan::default()
         }
     }
 
@@ -95,50 +96,50 @@ impl Planned {
     }
 
     /// Plans and contents of sets as they are agreed on. Contents that cannot be had now stay what they are.
-    pub fn fleet(&self, agreed: &State) -> (BTreeMap<ClassKey, ClassPlan>, BTreeMap<String, Bytes>) {
+    pub fn fleet(&self, committed: &State) -> (BTreeMap<ClassKey, ClassPlan>, BTreeMap<String, Bytes>) {
         let plan = |(key, plan): (&ClassKey, &Bytes)| {
             let sets = self.class_sets.get(key).cloned().unwrap_or_default();
             (key.clone(), ClassPlan { plan: plan.clone(), sets })
         };
         let manifest = |name: &String| match self.snapshot.sets.get(name) {
             Some(contents) => Some((name.clone(), Bytes::from(contents.shards().0.encode()))),
-            None => agreed.sets.get(name).map(|set| (name.clone(), set.bytes.clone())),
+            None => committed.sets.get(name).map(|set| (name.clone(), set.bytes.clone())),
         };
         (self.classes.iter().map(plan).collect(), self.used_sets().filter_map(manifest).collect())
     }
 
     /// Shards of the sets in use that are not agreed on yet, in parts that are agreed on one after the other.
-    pub fn shards(&self, agreed: &State) -> Vec<BTreeMap<String, Bytes>> {
+    pub fn shards(&self, committed: &State) -> Vec<BTreeMap<String, Bytes>> {
         let used = self.used_sets().filter_map(|name| self.snapshot.sets.get(name));
-        missing_shards(used.map(AsRef::as_ref), agreed)
+        missing_shards(used.map(AsRef::as_ref), committed)
     }
 
     /// Also those that are meant for nodes without a plan, which stay on what they have: the status tells of them, and a restart
     /// must know them.
     fn used_sets(&self) -> impl Iterator<Item = &String> {
-        let stay = self.shortfalls.keys().filter(|node| self.hash_of(node).is_none());
+        let stay = self.degraded.keys().filter(|node| self.hash_of(node).is_none());
         let classes: BTreeSet<_> = stay.filter_map(|node| self.snapshot.node_class.get(node)).collect();
         let filters = classes.into_iter().flat_map(|class| &self.snapshot.classes[class].filters);
-        let meant = filters.flat_map(|filter| filter.sets());
-        self.class_sets.values().flatten().chain(meant).collect::<BTreeSet<_>>().into_iter()
+        let expected = filters.flat_map(|filter| filter.sets());
+        self.class_sets.values().flatten().chain(expected).collect::<BTreeSet<_>>().into_iter()
     }
 
     /// Filters that these plans bring into force, or would, had they not ended.
-    pub fn filters_in_force(&self) -> impl Iterator<Item = &Filter> {
-        let kept = move |filter: &&Filter| match self.refusals.get(&filter.object.uid) {
+    pub fn active_filters(&self) -> impl Iterator<Item = &Filter> {
+        let kept = move |filter: &&Filter| match self.rejections.get(&filter.object.uid) {
             // Of a version whose sets are not there: the one in force is another, and goes on.
             Some((reason, _)) if reason == reason::UNKNOWN_SET => true,
-            Some(_) => self.has_a_node(&filter.object, Shortfall::of),
+            Some(_) => self.has_a_node(&filter.object, DegradedPlan::of_filter),
             None => true,
         };
-        self.snapshot.filters.iter().chain(&self.snapshot.over).map(AsRef::as_ref).filter(kept)
+        self.snapshot.filters.iter().chain(&self.snapshot.expired).map(AsRef::as_ref).filter(kept)
     }
 
     /// Balancers that these plans bring into force.
-    pub fn in_force(&self) -> impl Iterator<Item = &Balancer> {
+    pub fn active_balancers(&self) -> impl Iterator<Item = &Balancer> {
         let kept = move |balancer: &&Balancer| {
-            !self.refusals.contains_key(&balancer.object.uid)
-                || self.has_a_node(&balancer.object, Shortfall::of_balancer)
+            !self.rejections.contains_key(&balancer.object.uid)
+                || self.has_a_node(&balancer.object, DegradedPlan::of_balancer)
         };
         self.snapshot.balancers.iter().map(AsRef::as_ref).filter(kept)
     }
@@ -147,7 +148,7 @@ impl Planned {
     fn has_a_node(
         &self,
         object: &ObjectRef,
-        withheld: fn(&Shortfall, &str) -> Option<(String, String)>,
+        withheld: fn(&DegradedPlan, &str) -> Option<(String, String)>,
     ) -> bool {
         let is_for = |class: &&Class| {
             let balancers = class.balancers.iter().filter(|chosen| chosen.balances);
@@ -155,31 +156,35 @@ impl Planned {
             class.filters.iter().map(|filter| &filter.object).chain(balancers).any(|one| one == object)
         };
         let has = |node: &String| {
-            self.shortfalls.get(node).is_none_or(|shortfall| withheld(shortfall, &object.uid).is_none())
+            self.degraded.get(node).is_none_or(|degraded| withheld(degraded, &object.uid).is_none())
         };
         self.snapshot.classes.values().filter(is_for).flat_map(|class| &class.nodes).any(has)
     }
 }
 
-pub fn plan(snapshot: Snapshot, agreed: &State, unhealthy: &BTreeMap<String, BTreeSet<IpAddr>>) -> Planned {
-    let rings = rings(&snapshot, &rings_of(agreed), unhealthy);
-    let planned = Planned { refusals: refusals(&snapshot), ..Planned::default() };
-    let mut planner = Planner { snapshot: &snapshot, agreed, unhealthy, rings: &rings, planned };
+pub fn plan(
+    snapshot: Snapshot,
+    committed: &State,
+    unhealthy: &BTreeMap<String, BTreeSet<IpAddr>>,
+) -> FleetPlan {
+    let rings = rings(&snapshot, &rings_of(committed), unhealthy);
+    let fleet_plan = FleetPlan { rejections: rejections(&snapshot), ..FleetPlan::default() };
+    let mut planner = Planner { snapshot: &snapshot, committed, unhealthy, rings: &rings, fleet_plan };
     for (key, class) in &snapshot.classes {
         planner.class(key, class);
     }
-    let planned = planner.planned;
-    let planned = Planned { snapshot, rings, ..planned };
-    let set_hashes = set_hashes(&planned, agreed);
-    Planned { set_hashes, ..planned }
+    let fleet_plan = planner.fleet_plan;
+    let fleet_plan = FleetPlan { snapshot, rings, ..fleet_plan };
+    let set_hashes = set_hashes(&fleet_plan, committed);
+    FleetPlan { set_hashes, ..fleet_plan }
 }
 
-fn set_hashes(planned: &Planned, agreed: &State) -> BTreeMap<String, Hash> {
-    let hash = |name: &String| match planned.snapshot.sets.get(name) {
+fn set_hashes(fleet_plan: &FleetPlan, committed: &State) -> BTreeMap<String, Hash> {
+    let hash = |name: &String| match fleet_plan.snapshot.sets.get(name) {
         Some(contents) => Some((name.clone(), contents.hash())),
-        None => agreed.sets.get(name).map(|set| (name.clone(), set.hash)),
+        None => committed.sets.get(name).map(|set| (name.clone(), set.hash)),
     };
-    planned.used_sets().filter_map(hash).collect()
+    fleet_plan.used_sets().filter_map(hash).collect()
 }
 
 /// As much as one command may well carry.
@@ -188,11 +193,11 @@ const PART_BYTES: usize = Command::MAX_BYTES / 4;
 /// Shards that are not agreed on yet.
 pub fn missing_shards<'a>(
     sets: impl Iterator<Item = &'a Contents>,
-    agreed: &State,
+    committed: &State,
 ) -> Vec<BTreeMap<String, Bytes>> {
     let (mut parts, mut part, mut bytes) = (Vec::new(), BTreeMap::new(), 0);
     for shard in sets.flat_map(|contents| &contents.shards().1) {
-        if agreed.shard(shard.hash).is_some() {
+        if committed.shard(shard.hash).is_some() {
             continue;
         }
         bytes += shard.bytes.len();
@@ -209,14 +214,14 @@ pub fn missing_shards<'a>(
 }
 
 /// Versions that other objects keep from being in force, by uid.
-fn refusals(snapshot: &Snapshot) -> BTreeMap<String, (String, String)> {
-    let words = |why: &Refused| (why.reason().to_owned(), why.to_string());
-    snapshot.refused.iter().map(|(uid, why)| (uid.clone(), words(why))).collect()
+fn rejections(snapshot: &Snapshot) -> BTreeMap<String, (String, String)> {
+    let words = |why: &Rejection| (why.reason().to_owned(), why.to_string());
+    snapshot.rejected.iter().map(|(uid, why)| (uid.clone(), words(why))).collect()
 }
 
 /// Those in force.
-fn rings_of(agreed: &State) -> AllRings {
-    sluice_plan::decode(&agreed.rings).unwrap_or_default()
+fn rings_of(committed: &State) -> AllRings {
+    sluice_plan::decode(&committed.rings).unwrap_or_default()
 }
 
 fn rings(

@@ -1,10 +1,11 @@
 //! Writes status: on change only, each object at most once a second; and tells of what changed.
 
-mod outlet;
-mod statuses;
-mod turns;
+mod cache;
+mod round_robin;
+mod sink;
+pub mod taint;
 
-pub use outlet::Writer;
+pub use sink::StatusSink;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -12,14 +13,14 @@ use std::time::Duration;
 
 use sluice_crds::Kind;
 use sluice_index::{Desired, ObjectKey};
-use sluice_status::{Change, News, NodeState, Notices, Pace};
+use sluice_status::{EventBuilder, EventQueue, NodeState, StatusDiff, WriteRateLimiter};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep};
 
-use crate::clock::steady;
-use crate::view::View;
-use statuses::{Said, Statuses};
-use turns::{behind, in_turn};
+use crate::clock::monotonic_ms;
+use crate::fleet_status::FleetStatus;
+use cache::{StatusCache, StatusUpdate};
+use round_robin::{interleave, starting_after};
 
 const ROUND: Duration = Duration::from_millis(200);
 /// Writes in any second: a budget that an API server does not feel.
@@ -28,45 +29,45 @@ const PER_SECOND: usize = 50;
 const SHARE: u32 = 20;
 
 pub struct Publisher {
-    writer: Arc<Writer>,
-    view: watch::Receiver<Arc<View>>,
+    writer: Arc<StatusSink>,
+    fleet_status: watch::Receiver<Arc<FleetStatus>>,
     desired: watch::Receiver<Arc<Desired>>,
     /// Takes the names of the nodes that have a status already.
-    former: mpsc::Sender<BTreeSet<String>>,
+    known_nodes: mpsc::Sender<BTreeSet<String>>,
     /// After how many outages of the source the statuses that are there were read, if they were.
     found_after: Option<u64>,
     /// By whoever decided before, until this replica has others.
-    statuses: Statuses,
-    pace: Pace,
-    news: News,
+    cache: StatusCache,
+    rate_limit: WriteRateLimiter,
+    events: EventQueue,
     /// By name, what is written of a node as it stands.
     settled: BTreeMap<String, Arc<NodeState>>,
     /// The policy and the node whose turn it was last.
     last: (Option<ObjectKey>, Option<String>),
     /// By name, how often each kind of drift on a node was told of.
-    drift_told: BTreeMap<String, BTreeMap<String, u64>>,
+    reported_drift: BTreeMap<String, BTreeMap<String, u64>>,
     problems: Vec<String>,
 }
 
 impl Publisher {
     pub fn new(
-        writer: Arc<Writer>,
-        view: watch::Receiver<Arc<View>>,
+        writer: Arc<StatusSink>,
+        fleet_status: watch::Receiver<Arc<FleetStatus>>,
         desired: watch::Receiver<Arc<Desired>>,
-        former: mpsc::Sender<BTreeSet<String>>,
+        known_nodes: mpsc::Sender<BTreeSet<String>>,
     ) -> Publisher {
         Publisher {
             writer,
-            view,
+            fleet_status,
             desired,
-            former,
+            known_nodes,
             found_after: None,
-            statuses: Statuses::default(),
-            pace: Pace::new(PER_SECOND),
-            news: News::default(),
+            cache: StatusCache::default(),
+            rate_limit: WriteRateLimiter::new(PER_SECOND),
+            events: EventQueue::default(),
             settled: BTreeMap::new(),
             last: (None, None),
-            drift_told: BTreeMap::new(),
+            reported_drift: BTreeMap::new(),
             problems: Vec::new(),
         }
     }
@@ -74,7 +75,7 @@ impl Publisher {
     /// Runs until the view ends. It can be dropped at any time and run again.
     pub async fn run(&mut self) {
         // All of it is written.
-        let mut done: Option<Arc<View>> = None;
+        let mut done: Option<Arc<FleetStatus>> = None;
         let mut pause = ROUND;
         loop {
             let outages = self.desired.borrow().outages;
@@ -83,49 +84,50 @@ impl Publisher {
                 (self.found_after, done) = (Some(outages), None);
             }
             sleep(pause).await;
-            if self.view.has_changed().is_err() {
+            if self.fleet_status.has_changed().is_err() {
                 return;
             }
-            self.tell().await;
-            let view = self.view.borrow().clone();
+            self.emit_events().await;
+            let fleet_status = self.fleet_status.borrow().clone();
             // After a restart nobody was heard of yet: what was written before is nearer to the truth.
-            if !view.settled || done.as_ref().is_some_and(|done| Arc::ptr_eq(done, &view)) {
+            if !fleet_status.settled || done.as_ref().is_some_and(|done| Arc::ptr_eq(done, &fleet_status)) {
                 continue;
             }
             let begun = Instant::now();
-            let policies = if view.all_known { self.policies(&view) } else { Vec::new() };
-            let nodes = self.nodes(&view);
+            let policies = if fleet_status.all_known { self.policies(&fleet_status) } else { Vec::new() };
+            let nodes = self.nodes(&fleet_status);
             pause = ROUND.max(begun.elapsed() * SHARE);
-            done = (policies.is_empty() && nodes.is_empty()).then(|| view.clone());
-            view.end_edits(|key| view.all_known && policies.iter().all(|said| said.key != *key));
-            self.write_due(in_turn(self.due(policies), self.due(nodes)), &view).await;
-            self.note_drift(&view);
-            self.remove_gone(&view).await;
-            self.write_problems(&view);
+            done = (policies.is_empty() && nodes.is_empty()).then(|| fleet_status.clone());
+            fleet_status
+                .end_traces(|key| fleet_status.all_known && policies.iter().all(|said| said.key != *key));
+            self.write_due(interleave(self.due(policies), self.due(nodes)), &fleet_status).await;
+            self.note_drift(&fleet_status);
+            self.remove_gone(&fleet_status).await;
+            self.write_problems(&fleet_status);
         }
     }
 
     /// Another replica may have written, or a store was put back: what is there and is true needs no word.
     async fn find_written(&mut self) {
         let found = loop {
-            match self.writer.found().await {
+            match self.writer.existing().await {
                 Ok(found) => break found,
                 Err(error) => tracing::warn!(%error, "statuses cannot be read; tried again"),
             }
             sleep(Duration::from_secs(1)).await;
         };
-        self.statuses = Statuses::of(found);
+        self.cache = StatusCache::of(found);
         self.settled.clear();
         if self.found_after.is_none() {
-            let nodes = self.statuses.keys().filter(|key| key.kind == Kind::XdpNode.name());
+            let nodes = self.cache.keys().filter(|key| key.kind == Kind::XdpNode.name());
             // Nobody waits for it where this replica decides no more.
-            _ = self.former.send(nodes.map(|key| key.name.clone()).collect()).await;
+            _ = self.known_nodes.send(nodes.map(|key| key.name.clone()).collect()).await;
         }
     }
 
-    async fn write_due(&mut self, unwritten: impl Iterator<Item = Said>, view: &View) {
+    async fn write_due(&mut self, unwritten: impl Iterator<Item = StatusUpdate>, fleet_status: &FleetStatus) {
         for said in unwritten {
-            if !self.pace.take(&said.key, Instant::now().into_std()) {
+            if !self.rate_limit.take(&said.key, Instant::now().into_std()) {
                 continue;
             }
             if said.key.kind == Kind::XdpNode.name() {
@@ -135,11 +137,11 @@ impl Publisher {
             }
             match self.write(&said).await {
                 Ok(Some(uid)) => {
-                    view.end_edits(|key| *key == said.key);
+                    fleet_status.end_traces(|key| *key == said.key);
                     self.wrote(said, uid);
                 }
                 // The next round makes it anew.
-                Ok(None) => self.statuses.remove(&said.key),
+                Ok(None) => self.cache.remove(&said.key),
                 Err(error) => {
                     tracing::warn!(object = %said.key, %error, "status not written; tried again");
                     // It may be the API server that is away, for all of them.
@@ -149,14 +151,14 @@ impl Publisher {
         }
     }
 
-    fn due(&self, unwritten: Vec<Said>) -> Vec<Said> {
-        unwritten.into_iter().filter(|said| !self.statuses.rests(said)).collect()
+    fn due(&self, unwritten: Vec<StatusUpdate>) -> Vec<StatusUpdate> {
+        unwritten.into_iter().filter(|said| !self.cache.is_throttled(said)).collect()
     }
 
     /// The object's uid; `None` if it is an XdpNode that somebody deleted. A policy is gone when its source says so.
-    async fn write(&self, said: &Said) -> anyhow::Result<Option<String>> {
+    async fn write(&self, said: &StatusUpdate) -> anyhow::Result<Option<String>> {
         let is_node = said.key.kind == Kind::XdpNode.name();
-        let known = self.statuses.uid(&said.key).map(str::to_owned);
+        let known = self.cache.uid(&said.key).map(str::to_owned);
         let made = match known {
             None if is_node => self.writer.create_node(&said.key.name).await?,
             known => known.unwrap_or_default(),
@@ -166,56 +168,55 @@ impl Publisher {
         Ok((is_there || !is_node).then_some(uid))
     }
 
-    fn wrote(&mut self, said: Said, uid: String) {
-        let Said { key, status, .. } = said;
-        let before = self.statuses.get(&key, &uid);
-        for notice in Notices::new(&key, &uid).of_change(before.as_ref(), &status) {
-            self.news.add(notice, Instant::now().into_std());
+    fn wrote(&mut self, said: StatusUpdate, uid: String) {
+        let StatusUpdate { key, status, .. } = said;
+        let before = self.cache.get(&key, &uid);
+        for notice in EventBuilder::new(&key, &uid).of_change(before.as_ref(), &status) {
+            self.events.add(notice, Instant::now().into_std());
         }
-        self.statuses.insert(key, uid, &status);
+        self.cache.insert(key, uid, &status);
     }
 
     /// Those whose statuses were not written yet, or otherwise.
-    fn policies(&self, view: &View) -> Vec<Said> {
+    fn policies(&self, fleet_status: &FleetStatus) -> Vec<StatusUpdate> {
         let now = jiff::Timestamp::now();
-        let policies = behind(&view.objects, self.last.0.as_ref());
-        let policies =
-            policies.map(|(key, (placed, state))| self.statuses.of_object(key, placed, state, now));
-        policies.filter(|said| said.change != Change::Nothing).collect()
+        let policies = starting_after(&fleet_status.objects, self.last.0.as_ref());
+        let policies = policies.map(|(key, (input, state))| self.cache.of_object(key, input, state, now));
+        policies.filter(|said| said.diff != StatusDiff::None).collect()
     }
 
     /// The next of them, likewise: no more of those that are due than a second has room for.
-    fn nodes(&mut self, view: &View) -> Vec<Said> {
-        let (now, steady) = (jiff::Timestamp::now(), steady());
+    fn nodes(&mut self, fleet_status: &FleetStatus) -> Vec<StatusUpdate> {
+        let (now, monotonic) = (jiff::Timestamp::now(), monotonic_ms());
         let (mut unwritten, mut due, last) = (Vec::new(), 0, self.last.1.clone());
-        for (name, node) in behind(&view.nodes, last.as_ref()) {
+        for (name, node) in starting_after(&fleet_status.nodes, last.as_ref()) {
             if due == PER_SECOND {
                 break;
             }
             if self.settled.get(name).is_some_and(|settled| Arc::ptr_eq(settled, node)) {
                 continue;
             }
-            let said = self.statuses.of_node(name, node, now, steady);
-            if said.change != Change::Nothing {
+            let said = self.cache.of_node(name, node, now, monotonic);
+            if said.diff != StatusDiff::None {
                 self.settled.remove(name);
-                due += usize::from(!self.statuses.rests(&said));
+                due += usize::from(!self.cache.is_throttled(&said));
                 unwritten.push(said);
-            } else if node.connected || node.is_silent(steady) {
+            } else if node.connected || node.is_unreachable(monotonic) {
                 self.settled.insert(name.clone(), node.clone());
             }
         }
         unwritten
     }
 
-    async fn remove_gone(&mut self, view: &View) {
+    async fn remove_gone(&mut self, fleet_status: &FleetStatus) {
         let gone: Vec<ObjectKey> =
-            self.statuses.keys().filter(|key| self.is_gone(key, view)).cloned().collect();
+            self.cache.keys().filter(|key| self.is_gone(key, fleet_status)).cloned().collect();
         for key in gone {
             match self.writer.remove(&key).await {
                 Ok(()) => {
-                    self.statuses.remove(&key);
+                    self.cache.remove(&key);
                     self.settled.remove(&key.name);
-                    self.drift_told.remove(&key.name);
+                    self.reported_drift.remove(&key.name);
                 }
                 Err(error) => tracing::warn!(object = %key, %error, "status not removed; tried again"),
             }
@@ -223,44 +224,44 @@ impl Publisher {
     }
 
     /// A node that the cluster has may yet be heard of.
-    fn is_gone(&self, key: &ObjectKey, view: &View) -> bool {
+    fn is_gone(&self, key: &ObjectKey, fleet_status: &FleetStatus) -> bool {
         if key.kind != Kind::XdpNode.name() {
-            return !view.objects.contains_key(key);
+            return !fleet_status.objects.contains_key(key);
         }
         let exists = self.desired.borrow().nodes.as_ref().is_some_and(|nodes| nodes.contains_key(&key.name));
-        !view.nodes.contains_key(&key.name) && !exists
+        !fleet_status.nodes.contains_key(&key.name) && !exists
     }
 
     /// Once the node has an object that it can be told of.
-    fn note_drift(&mut self, view: &View) {
-        let drifting = view.nodes.iter().filter(|(_, node)| !node.drift.is_empty());
+    fn note_drift(&mut self, fleet_status: &FleetStatus) {
+        let drifting = fleet_status.nodes.iter().filter(|(_, node)| !node.drift.is_empty());
         for (name, node) in drifting {
             let key = ObjectKey::new(Kind::XdpNode, "", name);
-            let Some(uid) = self.statuses.uid(&key) else { continue };
-            let told = self.drift_told.entry(name.clone()).or_default();
+            let Some(uid) = self.cache.uid(&key) else { continue };
+            let told = self.reported_drift.entry(name.clone()).or_default();
             let known = |what: &str| told.get(what).copied().unwrap_or_default();
-            for notice in Notices::new(&key, uid).of_drift(node, known) {
-                self.news.add(notice, Instant::now().into_std());
+            for notice in EventBuilder::new(&key, uid).of_drift(node, known) {
+                self.events.add(notice, Instant::now().into_std());
             }
             told.extend(node.drift.iter().map(|(what, drift)| (what.clone(), drift.times)));
         }
     }
 
-    async fn tell(&mut self) {
-        while let Some(notice) = self.news.next(Instant::now().into_std()) {
-            if let Err(error) = self.writer.tell(&notice).await {
+    async fn emit_events(&mut self) {
+        while let Some(notice) = self.events.next(Instant::now().into_std()) {
+            if let Err(error) = self.writer.emit(&notice).await {
                 tracing::warn!(object = %notice.object, reason = notice.reason, %error, "an event is lost");
                 return;
             }
         }
-        let left_out = self.news.take_left_out();
+        let left_out = self.events.take_dropped();
         if left_out > 0 {
             tracing::info!(left_out, "more events than anybody would read; statuses say how things are");
         }
     }
 
-    fn write_problems(&mut self, view: &View) {
-        let problems: Vec<String> = view.problems.iter().map(ToString::to_string).collect();
+    fn write_problems(&mut self, fleet_status: &FleetStatus) {
+        let problems: Vec<String> = fleet_status.problems.iter().map(ToString::to_string).collect();
         if problems == self.problems {
             return;
         }

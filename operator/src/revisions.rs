@@ -4,11 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
-use sluice_index::{Held, Index, Object, ObjectKey};
+use sluice_index::{Index, IndexEntry, Object, ObjectKey};
 use sluice_raft::{Bytes, State};
 
 /// Of each filter.
-const KEPT: usize = 10;
+const MAX_REVISIONS: usize = 10;
 const PREFIX: &str = "revision/";
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -20,27 +20,27 @@ pub struct Revision {
 }
 
 /// Those that go out and are not agreed on yet.
-pub fn new(index: &Index, agreed: &State, now: i64) -> BTreeMap<String, Bytes> {
-    let going = index.state().held.iter().filter_map(|(key, held)| {
-        let blob = format!("{PREFIX}{}/{:020}", held.uid, held.rolling.as_ref()?.to?);
-        (!agreed.blobs.contains_key(&blob)).then_some((blob, key, held))
+pub fn new(index: &Index, committed: &State, now: i64) -> BTreeMap<String, Bytes> {
+    let going = index.state().entries.iter().filter_map(|(key, entry)| {
+        let blob = format!("{PREFIX}{}/{:020}", entry.uid, entry.rollout.as_ref()?.target?);
+        (!committed.blobs.contains_key(&blob)).then_some((blob, key, entry))
     });
     let encoded = |revision: &Revision| serde_json::to_vec(revision).expect("a spec has string keys only");
-    let new = going.filter_map(|(blob, key, held)| Some((blob, revision(index, key, held, now)?)));
+    let new = going.filter_map(|(blob, key, entry)| Some((blob, revision(index, key, entry, now)?)));
     new.map(|(blob, revision)| (blob, Bytes::from(encoded(&revision)))).collect()
 }
 
 /// Keys of those that there are too many of, or whose filter is gone.
-pub fn outdated(index: &Index, agreed: &State) -> Vec<String> {
-    let uids: BTreeSet<&str> = index.state().held.values().map(|held| held.uid.as_str()).collect();
+pub fn outdated(index: &Index, committed: &State) -> Vec<String> {
+    let uids: BTreeSet<&str> = index.state().entries.values().map(|entry| entry.uid.as_str()).collect();
     let mut by_uid: BTreeMap<&str, Vec<&String>> = BTreeMap::new();
-    for (key, _) in beginning_with(agreed, PREFIX) {
+    for (key, _) in beginning_with(committed, PREFIX) {
         if let Some((uid, _)) = key[PREFIX.len()..].rsplit_once('/') {
             by_uid.entry(uid).or_default().push(key);
         }
     }
     let outdated = by_uid.into_iter().flat_map(|(uid, keys)| {
-        let kept = if uids.contains(uid) { KEPT } else { 0 };
+        let kept = if uids.contains(uid) { MAX_REVISIONS } else { 0 };
         let count = keys.len().saturating_sub(kept);
         keys.into_iter().take(count).cloned()
     });
@@ -48,21 +48,21 @@ pub fn outdated(index: &Index, agreed: &State) -> Vec<String> {
 }
 
 /// The oldest first.
-pub fn of(agreed: &State, uid: &str) -> Vec<Revision> {
+pub fn of(committed: &State, uid: &str) -> Vec<Revision> {
     let first = format!("{PREFIX}{uid}/");
-    let of_filter = beginning_with(agreed, &first);
+    let of_filter = beginning_with(committed, &first);
     of_filter.filter_map(|(_, bytes)| serde_json::from_slice(bytes).ok()).collect()
 }
 
-fn beginning_with<'a>(agreed: &'a State, first: &'a str) -> impl Iterator<Item = (&'a String, &'a Bytes)> {
-    agreed.blobs.range(first.to_owned()..).take_while(move |(key, _)| key.starts_with(first))
+fn beginning_with<'a>(committed: &'a State, first: &'a str) -> impl Iterator<Item = (&'a String, &'a Bytes)> {
+    committed.blobs.range(first.to_owned()..).take_while(move |(key, _)| key.starts_with(first))
 }
 
-fn revision(index: &Index, key: &ObjectKey, held: &Held, at: i64) -> Option<Revision> {
-    let generation = held.rolling.as_ref()?.to?;
+fn revision(index: &Index, key: &ObjectKey, entry: &IndexEntry, at: i64) -> Option<Revision> {
+    let generation = entry.rollout.as_ref()?.target?;
     let Object::Filter(filter) = index.object(key)? else { return None };
     // What is written now may be a later version that is refused.
-    if held.generation != generation || !held.refusals.is_empty() {
+    if entry.generation != generation || !entry.errors.is_empty() {
         return None;
     }
     let spec = serde_json::to_value(&filter.spec).expect("a spec has string keys only");
@@ -95,28 +95,28 @@ mod tests {
         index.begin_rollouts(0);
     }
 
-    fn keep(index: &Index, agreed: &mut State, now: i64) {
-        for (key, bytes) in new(index, agreed, now) {
-            agreed.blobs.insert_mut(key, bytes);
+    fn keep(index: &Index, committed: &mut State, now: i64) {
+        for (key, bytes) in new(index, committed, now) {
+            committed.blobs.insert_mut(key, bytes);
         }
-        outdated(index, agreed).iter().for_each(|key| _ = agreed.blobs.remove_mut(key));
+        outdated(index, committed).iter().for_each(|key| _ = committed.blobs.remove_mut(key));
     }
 
     #[test]
     fn the_last_ten_that_went_out_are_kept_as_long_as_their_filter() {
-        let (mut index, mut agreed) = (Index::default(), State::default());
+        let (mut index, mut committed) = (Index::default(), State::default());
         for generation in 1..=12 {
             save(&mut index, generation, &format!("192.0.2.{generation}/32"));
-            keep(&index, &mut agreed, generation);
-            keep(&index, &mut agreed, 100);
+            keep(&index, &mut committed, generation);
+            keep(&index, &mut committed, 100);
         }
         save(&mut index, 13, "192.0.2.1/24");
-        keep(&index, &mut agreed, 13);
-        let kept = of(&agreed, "u");
+        keep(&index, &mut committed, 13);
+        let kept = of(&committed, "u");
         let found: Vec<(i64, i64)> = kept.iter().map(|one| (one.generation, one.at)).collect();
         assert_eq!(found, (3..=12).map(|generation| (generation, generation)).collect::<Vec<_>>());
         assert_eq!(kept[9].spec["rules"][0]["match"]["sources"]["cidrs"][0], "192.0.2.12/32");
-        keep(&Index::default(), &mut agreed, 14);
-        assert!(of(&agreed, "u").is_empty());
+        keep(&Index::default(), &mut committed, 14);
+        assert!(of(&committed, "u").is_empty());
     }
 }

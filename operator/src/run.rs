@@ -10,18 +10,20 @@ use kube::Client;
 use rustls::ServerConfig;
 use sluice_distribute::{Distributor, Drops, LARGEST_REQUEST};
 use sluice_index::Desired;
-use sluice_pki::{Authority, Credentials, Directory, NodeName, Tokens, accept, listen, server_tls};
+use sluice_pki::{
+    CertificateAuthority, Credentials, Directory, NodeName, Tokens, accept, listen, server_tls,
+};
 use sluice_plan::Fleet;
 use sluice_proto::OPERATOR_NAME;
 use sluice_proto::v1::admin_server::AdminServer;
 use sluice_proto::v1::replication_server::ReplicationServer;
-use sluice_raft::{Options, Peers, ProposeError, Raft, found_or_join, has_store};
-use sluice_replicas::{Addresses, Answers, Channels, Desk, ReplicationService};
-use sluice_source::kubernetes::Given;
+use sluice_raft::{Options, Peers, ProposeError, Raft, bootstrap_or_join, has_store};
+use sluice_replicas::{Addresses, AgentEventRouter, Channels, RaftHandler, ReplicationService};
+use sluice_source::kubernetes::StaticConfig;
 use sluice_source::{directory, kubernetes};
 use sluice_status::writer::directory::DirectoryWriter;
 use sluice_status::writer::kubernetes::KubernetesWriter;
-use sluice_telemetry::Pulse;
+use sluice_telemetry::Watchdog;
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
@@ -29,40 +31,40 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
 
-use crate::admin::{AdminDoor, AdminService};
-use crate::alone::Alone;
+use crate::admin::auth::Authorizer;
+use crate::admin::force_new_cluster::ForceNewCluster;
+use crate::admin::{AdminService, LeaderProxy};
 use crate::args::{RunArgs, Source};
-use crate::duty::Duty;
-use crate::gate::Gate;
+use crate::enroll::join_token::EnrollmentMode;
+use crate::enroll::token_review::ReviewedTokens;
+use crate::fleet_status::FleetStatus;
 use crate::http::{self, Readiness};
-use crate::join::Joining;
+use crate::leader::LeaderLoop;
 use crate::own_address::OwnAddress;
-use crate::publish::Writer;
-use crate::taint::Clients;
-use crate::tokens::ReviewedTokens;
-use crate::view::View;
+use crate::publish::StatusSink;
+use crate::publish::taint::Clients;
 
 /// Events of all agents that may wait to be passed on.
 const EVENTS: usize = 1024;
 
-const LAST_WORDS: Duration = Duration::from_secs(1);
+const FAILURE_GRACE: Duration = Duration::from_secs(1);
 /// Age and grace of a connection to a replica without a store. It serves once all of these have ended, which no client may hold up.
-const FOUNDING: Duration = Duration::from_secs(4);
+const BOOTSTRAP_CONNECTION_AGE: Duration = Duration::from_secs(4);
 
 /// The parts that differ between a cluster and a directory.
-struct Ports {
+struct ModeParts {
     desired: watch::Receiver<Arc<Desired>>,
-    ask: watch::Sender<u64>,
-    authority: Arc<Authority>,
-    joining: Joining,
-    gate: Gate,
-    writer: Writer,
-    tainted: Option<Clients>,
+    relist: watch::Sender<u64>,
+    authority: Arc<CertificateAuthority>,
+    enrollment: EnrollmentMode,
+    authorizer: Authorizer,
+    writer: StatusSink,
+    taint_clients: Option<Clients>,
     own_address: Option<OwnAddress>,
 }
 
 /// Who this replica is to agents, to the CLI and to the others.
-struct Standing {
+struct Endpoints {
     listener: TcpListener,
     tls: Arc<ServerConfig>,
     channels: Channels,
@@ -70,9 +72,9 @@ struct Standing {
 }
 
 /// By which it is seen what is decided here, and that it is.
-struct Deciding {
-    view: watch::Sender<Arc<View>>,
-    pulse: Pulse,
+struct LeaderHandles {
+    fleet_status: watch::Sender<Arc<FleetStatus>>,
+    watchdog: Watchdog,
     /// Of an edit, about.
     traced_nodes: usize,
 }
@@ -82,36 +84,36 @@ struct Deciding {
 /// # Errors
 /// Something that it needs is not there; nothing was served then. After that only a failed store ends it.
 pub async fn run(args: RunArgs, stop: CancellationToken) -> anyhow::Result<()> {
-    let mut ports = match &args.source {
-        Source::Directory(path) => directory_ports(path, &args).await?,
-        Source::Kubernetes => cluster_ports(&args).await?,
+    let mut parts = match &args.source {
+        Source::Directory(path) => directory_parts(path, &args).await?,
+        Source::Kubernetes => cluster_parts(&args).await?,
     };
-    let standing = stand(&args, &ports).await?;
+    let endpoints = open_endpoints(&args, &parts).await?;
     // Started before the store is opened, because new replicas must find each other to create it. Ends with this function.
     let _publishing: JoinSet<()> =
-        ports.own_address.take().map(OwnAddress::keep_published).into_iter().collect();
+        parts.own_address.take().map(OwnAddress::keep_published).into_iter().collect();
     let http_listener = bind(args.metrics, "--metrics")?;
-    let (view_sender, view) = watch::channel(Arc::new(View::default()));
-    let pulse = Pulse::default();
-    let readiness = Readiness::new(ports.desired.clone(), pulse.clone());
-    let deciding = Deciding { view: view_sender, pulse, traced_nodes: args.traced_nodes };
+    let (view_sender, fleet_status) = watch::channel(Arc::new(FleetStatus::default()));
+    let watchdog = Watchdog::default();
+    let readiness = Readiness::new(parts.desired.clone(), watchdog.clone());
+    let deciding = LeaderHandles { fleet_status: view_sender, watchdog, traced_nodes: args.traced_nodes };
     // Of their own, so that they answer also when what decides does not go on. They end with this function.
     let mut probes = JoinSet::new();
-    probes.spawn(http::serve(http_listener, view, readiness.clone()));
+    probes.spawn(http::serve(http_listener, fleet_status, readiness.clone()));
     let served = async {
         let (fail, mut failed) = oneshot::channel();
         let dir = args.data.join("raft");
         tokio::select! {
-            founded = found(&dir, &standing) => founded?,
+            founded = bootstrap(&dir, &endpoints) => founded?,
             () = stop.cancelled() => return Ok(()),
         }
         // Nobody waits any more for a store that fails while the operator ends.
         let options = Options::new(|reason| _ = fail.send(reason));
-        let raft = Raft::open(&dir, Options { peers: standing.peers.clone(), ..options }).await?;
+        let raft = Raft::open(&dir, Options { peers: endpoints.peers.clone(), ..options }).await?;
         readiness.opened(raft.clone());
         let outcome = tokio::select! {
-            outcome = serve(ports, standing, &raft, &dir, deciding, stop.clone()) => match outcome {
-                Err(error) if is_stopped(&error) => Err(last_words(&mut failed).await.unwrap_or(error)),
+            outcome = serve(parts, endpoints, &raft, &dir, deciding, stop.clone()) => match outcome {
+                Err(error) if is_stopped(&error) => Err(failure_reason(&mut failed).await.unwrap_or(error)),
                 outcome => outcome,
             },
             Ok(reason) = &mut failed => Err(ProposeError::Stopped(reason).into()),
@@ -130,22 +132,22 @@ fn is_stopped(error: &anyhow::Error) -> bool {
     matches!(error.downcast_ref(), Some(ProposeError::Stopped(_)))
 }
 
-async fn last_words(failed: &mut oneshot::Receiver<String>) -> Option<anyhow::Error> {
-    let reason = timeout(LAST_WORDS, failed).await.ok()?.ok()?;
+async fn failure_reason(failed: &mut oneshot::Receiver<String>) -> Option<anyhow::Error> {
+    let reason = timeout(FAILURE_GRACE, failed).await.ok()?.ok()?;
     Some(ProposeError::Stopped(reason).into())
 }
 
-async fn stand(args: &RunArgs, ports: &Ports) -> anyhow::Result<Standing> {
+async fn open_endpoints(args: &RunArgs, parts: &ModeParts) -> anyhow::Result<Endpoints> {
     let listener = bind(args.listen, "--listen")?;
     // Agents, the CLI and replicas verify this name wherever they reach the operator; the others are for further clients.
     let names = [args.names.as_slice(), &[OPERATOR_NAME.to_owned()]].concat();
-    let authority = ports.authority.clone();
+    let authority = parts.authority.clone();
     let credentials = Credentials::new(authority, &names, Credentials::VALIDITY, SystemTime::now)?;
     let addresses =
         Addresses::open(args.data.join("replicas")).with_published(args.operator_addresses.clone());
     let (tls, channels) = (server_tls(credentials.clone())?, Channels::new(credentials, addresses));
     let peers = peers(args, &channels)?;
-    Ok(Standing { listener, tls, channels, peers })
+    Ok(Endpoints { listener, tls, channels, peers })
 }
 
 fn peers(args: &RunArgs, channels: &Channels) -> anyhow::Result<Option<Peers>> {
@@ -157,24 +159,25 @@ fn peers(args: &RunArgs, channels: &Channels) -> anyhow::Result<Option<Peers>> {
 }
 
 /// Sees to it that there is a store. Meanwhile the others are told that there is none yet.
-async fn found(dir: &Path, standing: &Standing) -> anyhow::Result<()> {
-    let Some(peers) = &standing.peers else { return Ok(()) };
+async fn bootstrap(dir: &Path, endpoints: &Endpoints) -> anyhow::Result<()> {
+    let Some(peers) = &endpoints.peers else { return Ok(()) };
     if has_store(dir, &peers.own)? {
         return Ok(());
     }
-    let listener = standing.listener.as_fd().try_clone_to_owned()?;
+    let listener = endpoints.listener.as_fd().try_clone_to_owned()?;
     let listener = TcpListener::from_std(listener.into())?;
     let (_intake, closed) = watch::channel(None);
-    let replication = ReplicationServer::new(ReplicationService::new(Answers::WithoutStore, closed));
+    let replication = ReplicationServer::new(ReplicationService::new(RaftHandler::WithoutStore, closed));
     let is_founded = CancellationToken::new();
-    let mut server =
-        tonic::transport::Server::builder().max_connection_age(FOUNDING).max_connection_age_grace(FOUNDING);
+    let mut server = tonic::transport::Server::builder()
+        .max_connection_age(BOOTSTRAP_CONNECTION_AGE)
+        .max_connection_age_grace(BOOTSTRAP_CONNECTION_AGE);
     let served = server.add_service(replication).serve_with_incoming_shutdown(
-        accept(listener, standing.tls.clone()),
+        accept(listener, endpoints.tls.clone()),
         is_founded.clone().cancelled_owned(),
     );
     let founded = async {
-        let founded = found_or_join(dir, peers).await;
+        let founded = bootstrap_or_join(dir, peers).await;
         // Connections that were opened to this answer must not outlive it.
         is_founded.cancel();
         founded
@@ -185,42 +188,42 @@ async fn found(dir: &Path, standing: &Standing) -> anyhow::Result<()> {
 }
 
 async fn serve(
-    ports: Ports,
-    standing: Standing,
+    parts: ModeParts,
+    endpoints: Endpoints,
     raft: &Raft,
     dir: &Path,
-    deciding: Deciding,
+    deciding: LeaderHandles,
     stop: CancellationToken,
 ) -> anyhow::Result<()> {
-    let Deciding { view, pulse, traced_nodes } = deciding;
+    let LeaderHandles { fleet_status, watchdog, traced_nodes } = deciding;
     let (event_sender, said) = mpsc::channel(EVENTS);
     let (again_sender, again) = watch::channel(0);
-    let (confirm_sender, confirm) = mpsc::channel(1);
-    let (ask, questions) = mpsc::channel(1);
-    let (intake_sender, intake) = watch::channel(None);
+    let (confirm_sender, confirm_deletion) = mpsc::channel(1);
+    let (diagnose, diagnose_requests) = mpsc::channel(1);
+    let (intake_sender, inbox) = watch::channel(None);
     let cluster_id = raft.identity().cluster_id.clone();
     let drops = Drops::default();
-    let Standing { listener, tls, channels, peers: _ } = standing;
+    let Endpoints { listener, tls, channels, peers: _ } = endpoints;
     let restart = stop.child_token();
-    let (join, tokens, limits) = ports.joining.parts(raft);
+    let (join, tokens, limits) = parts.enrollment.parts(raft);
     let admin = AdminService {
-        view: view.subscribe(),
-        gate: ports.gate,
+        fleet_status: fleet_status.subscribe(),
+        authorizer: parts.authorizer,
         cluster_id: cluster_id.clone(),
-        confirm: confirm_sender,
-        ask,
+        confirm_deletion: confirm_sender,
+        diagnose,
         raft: raft.clone(),
-        alone: Alone { dir: dir.to_owned(), restart: restart.clone() },
+        force_new_cluster: ForceNewCluster { dir: dir.to_owned(), restart: restart.clone() },
         drops: drops.clone(),
         join,
-        intake: intake.clone(),
+        inbox: inbox.clone(),
     };
-    let admin = AdminDoor { here: admin, channels: channels.clone() };
+    let admin = LeaderProxy { local: admin, channels: channels.clone() };
     let distributor = Distributor {
         state: raft.state(),
         cluster_id,
         replica: Arc::new(raft.clone()),
-        authority: ports.authority.clone(),
+        authority: parts.authority.clone(),
         tokens,
         events: event_sender,
         again,
@@ -228,25 +231,25 @@ async fn serve(
         limits,
         clock: SystemTime::now,
     };
-    let replication = ReplicationService::new(Answers::Replica(raft.clone()), intake);
+    let replication = ReplicationService::new(RaftHandler::Replica(raft.clone()), inbox);
     let admin = AdminServer::new(admin).max_decoding_message_size(LARGEST_REQUEST);
     let routes = Routes::new(admin).add_service(ReplicationServer::new(replication));
-    let duty = Duty {
+    let duty = LeaderLoop {
         raft: raft.clone(),
-        lines: Arc::new(channels),
-        desk: Desk::open(said, again_sender),
+        relay_transport: Arc::new(channels),
+        router: AgentEventRouter::open(said, again_sender),
         drops,
-        desired: ports.desired,
-        ask: ports.ask,
-        confirm,
-        questions,
-        pulse,
+        desired: parts.desired,
+        relist: parts.relist,
+        confirm_deletion,
+        diagnose_requests,
+        pulse: watchdog,
         traced_nodes,
-        intake: intake_sender,
-        view,
-        writer: Arc::new(ports.writer),
-        tainted: ports.tainted,
-        authority: ports.authority,
+        inbox: intake_sender,
+        fleet_status,
+        writer: Arc::new(parts.writer),
+        taint_clients: parts.taint_clients,
+        authority: parts.authority,
     };
     tracing::info!(listen = ?listener.local_addr(), replica = %raft.identity(), "serving");
     tokio::select! {
@@ -260,7 +263,7 @@ async fn serve(
     Ok(())
 }
 
-async fn directory_ports(path: &Path, args: &RunArgs) -> anyhow::Result<Ports> {
+async fn directory_parts(path: &Path, args: &RunArgs) -> anyhow::Result<ModeParts> {
     if args.readiness_taint {
         anyhow::bail!("--readiness-taint: a directory has no nodes; it goes with --source kubernetes alone");
     }
@@ -274,19 +277,19 @@ async fn directory_ports(path: &Path, args: &RunArgs) -> anyhow::Result<Ports> {
         // Another of them may decide now.
         writer.clear().context("status directory")?;
     }
-    Ok(Ports {
+    Ok(ModeParts {
         desired: directory::watch(path).await?,
-        ask: watch::Sender::default(),
+        relist: watch::Sender::default(),
         authority: Arc::new(pki.authority),
-        joining: Joining::Tokens(pki.tokens),
-        gate: Gate::Certificate,
-        writer: Writer::Directory(writer),
-        tainted: None,
+        enrollment: EnrollmentMode::Tokens(pki.tokens),
+        authorizer: Authorizer::Certificate,
+        writer: StatusSink::Directory(writer),
+        taint_clients: None,
         own_address: None,
     })
 }
 
-async fn cluster_ports(args: &RunArgs) -> anyhow::Result<Ports> {
+async fn cluster_parts(args: &RunArgs) -> anyhow::Result<ModeParts> {
     let config = kube::Config::infer().await.context("no cluster: run in a pod, or set KUBECONFIG")?;
     let (client, watching) = (Client::try_from(config.clone())?, kubernetes::watching_client(config)?);
     let authority = match &args.ca_dir {
@@ -295,22 +298,22 @@ async fn cluster_ports(args: &RunArgs) -> anyhow::Result<Ports> {
                 let file = directory.join(name);
                 std::fs::read_to_string(&file).with_context(|| format!("--ca-dir: {}", file.display()))
             };
-            Authority::from_pem(&read("ca.crt")?, &read("ca.key")?)?
+            CertificateAuthority::from_pem(&read("ca.crt")?, &read("ca.key")?)?
         }
         None => Directory::open(&args.data, SystemTime::now())?.authority,
     };
     let authority = Arc::new(authority);
-    let (given, ask) =
-        (Given { fleet: fleet(args)?, agents_on: args.agents_on.clone() }, watch::Sender::default());
-    Ok(Ports {
-        desired: kubernetes::watch_cluster(watching.clone(), given, &ask.subscribe()),
-        ask,
+    let (given, relist) =
+        (StaticConfig { fleet: fleet(args)?, agents_on: args.agents_on.clone() }, watch::Sender::default());
+    Ok(ModeParts {
+        desired: kubernetes::watch_cluster(watching.clone(), given, &relist.subscribe()),
+        relist,
         authority: authority.clone(),
-        joining: Joining::Reviewed(ReviewedTokens::new(client.clone(), &args.namespace)),
-        gate: Gate::AccessReview { client: client.clone(), authority },
-        writer: Writer::Kubernetes(Box::new(KubernetesWriter::new(client.clone()))),
+        enrollment: EnrollmentMode::Reviewed(ReviewedTokens::new(client.clone(), &args.namespace)),
+        authorizer: Authorizer::AccessReview { client: client.clone(), authority },
+        writer: StatusSink::Kubernetes(Box::new(KubernetesWriter::new(client.clone()))),
         own_address: OwnAddress::new(client.clone(), args),
-        tainted: args.readiness_taint.then_some(Clients { watching, writing: client }),
+        taint_clients: args.readiness_taint.then_some(Clients { watching, writing: client }),
     })
 }
 

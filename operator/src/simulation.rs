@@ -14,16 +14,16 @@
 //! it again.
 
 mod agent;
-mod chaos;
-mod record;
+mod faults;
+mod invariants;
 mod replica;
-mod wires;
+mod transport;
 mod world;
 
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use chaos::Chaos;
+use faults::FaultInjector;
 use turmoil::Builder;
 use world::World;
 
@@ -65,13 +65,13 @@ fn run(seed: u64) {
         let world = world.clone();
         sim.host(world::agent(index), move || agent::run(world.clone(), index));
     }
-    let mut chaos = Chaos::new(seed, world.clone());
+    let mut chaos = FaultInjector::new(seed, world.clone());
     while sim.elapsed() < TROUBLE {
         chaos.next(&mut sim);
         sim.step().unwrap_or_else(|error| panic!("seed {seed}: {error}"));
         world.record.check(&world, seed);
     }
-    chaos.make_peace(&mut sim);
+    chaos.heal_all(&mut sim);
     let mut missing = String::new();
     while sim.elapsed() < TROUBLE + PEACE {
         sim.step().unwrap_or_else(|error| panic!("seed {seed}: {error}"));

@@ -1,8 +1,8 @@
 //! The agent protocol: what operator, agents and CLI say to each other (`sluice/v1.proto`).
 
-mod splice;
+mod byte_delta;
 
-pub use splice::{spliced, splices};
+pub use byte_delta::{spliced, splices};
 
 /// Messages, clients and servers of `sluice.v1`.
 #[allow(clippy::all, clippy::unwrap_used, reason = "generated code")]

@@ -17,7 +17,7 @@ pub enum TelemetryError {
 
 /// Why a process cannot be told its level.
 #[derive(Debug, thiserror::Error)]
-pub enum DoorError {
+pub enum ControlSocketError {
     #[error("nothing that runs here listens at {socket}: {source}")]
     Nobody {
         socket: PathBuf,

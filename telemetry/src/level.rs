@@ -9,7 +9,7 @@ use tracing_subscriber::{EnvFilter, Registry};
 
 /// What a process is told of its level.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Order {
+pub enum LevelRequest {
     Look,
     /// Until the process ends, if no time is given.
     Set {
@@ -21,7 +21,7 @@ pub enum Order {
 
 /// What it says to that.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Said {
+pub struct LevelResponse {
     pub directives: String,
     pub usual: String,
     /// When it is as usual again, in Unix milliseconds.
@@ -63,30 +63,30 @@ impl Level {
 
     /// # Errors
     /// What is wrong with the order.
-    pub fn take(&mut self, order: Order) -> Result<Said, String> {
+    pub fn take(&mut self, order: LevelRequest) -> Result<LevelResponse, String> {
         match order {
-            Order::Look => {}
-            Order::Set { directives, for_ms } => {
+            LevelRequest::Look => {}
+            LevelRequest::Set { directives, for_ms } => {
                 parse(&directives)?;
                 self.log(&directives);
                 let ends = for_ms.and_then(|ms| Instant::now().checked_add(Duration::from_millis(ms)));
                 self.other = Some((directives, ends));
             }
-            Order::Reset => self.end(),
+            LevelRequest::Reset => self.end(),
         }
         Ok(self.said())
     }
 
-    fn said(&self) -> Said {
+    fn said(&self) -> LevelResponse {
         let usual = self.usual.clone();
         let Some((directives, ends)) = self.other.clone() else {
-            return Said { directives: usual.clone(), usual, until: None };
+            return LevelResponse { directives: usual.clone(), usual, until: None };
         };
         let left = ends.map(|ends| ends.saturating_duration_since(Instant::now()).as_millis());
         let until = left.map(|left| {
             jiff::Timestamp::now().as_millisecond().saturating_add(i64::try_from(left).unwrap_or(i64::MAX))
         });
-        Said { directives, usual, until }
+        LevelResponse { directives, usual, until }
     }
 
     fn log(&self, directives: &str) {
@@ -105,8 +105,8 @@ mod tests {
 
     use super::*;
 
-    fn set(directives: &str, for_ms: Option<u64>) -> Order {
-        Order::Set { directives: directives.to_owned(), for_ms }
+    fn set(directives: &str, for_ms: Option<u64>) -> LevelRequest {
+        LevelRequest::Set { directives: directives.to_owned(), for_ms }
     }
 
     #[tokio::test(start_paused = true)]
@@ -129,8 +129,8 @@ mod tests {
         let error = level.take(set("sluice=loud", None)).unwrap_err();
         assert!(error.contains("write debug"), "{error}");
         assert!(logs_debug(), "what cannot be read changes nothing");
-        let usual = Said { directives: "info".to_owned(), usual: "info".to_owned(), until: None };
-        assert_eq!(level.take(Order::Reset), Ok(usual.clone()));
-        assert_eq!((logs_debug(), level.take(Order::Look)), (false, Ok(usual)));
+        let usual = LevelResponse { directives: "info".to_owned(), usual: "info".to_owned(), until: None };
+        assert_eq!(level.take(LevelRequest::Reset), Ok(usual.clone()));
+        assert_eq!((logs_debug(), level.take(LevelRequest::Look)), (false, Ok(usual)));
     }
 }

@@ -7,17 +7,17 @@
 //! * A collector that does not answer costs the traces and nothing else.
 
 mod args;
-mod door;
+mod control_socket;
 mod error;
 mod level;
 mod logs;
-mod pulse;
 mod telemetry;
 mod traces;
+mod watchdog;
 
 pub use args::{LevelArgs, TelemetryArgs};
-pub use door::{SOCKET, give};
-pub use error::{DoorError, TelemetryError};
-pub use pulse::Pulse;
+pub use control_socket::{SOCKET, give};
+pub use error::{ControlSocketError, TelemetryError};
 pub use telemetry::{Service, Telemetry};
 pub use traces::{Root, step, traceparent};
+pub use watchdog::Watchdog;

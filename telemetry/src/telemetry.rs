@@ -8,7 +8,7 @@ use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 
 use crate::args::TelemetryArgs;
-use crate::door;
+use crate::control_socket;
 use crate::error::TelemetryError;
 use crate::level::{self, Level};
 use crate::{logs, traces};
@@ -52,11 +52,11 @@ impl Telemetry {
     }
 
     /// Lets who may change the level do so, by a socket in this directory.
-    pub fn open_door(&mut self, directory: &Path) {
+    pub fn open_control_socket(&mut self, directory: &Path) {
         let Some(level) = self.level.take() else { return };
         let directory = directory.to_owned();
         tokio::spawn(async move {
-            let Err(error) = door::serve(level, &directory).await;
+            let Err(error) = control_socket::serve(level, &directory).await;
             tracing::warn!(directory = %directory.display(), %error, "the log level cannot be changed while this runs");
         });
     }

@@ -23,7 +23,7 @@ pub struct PolicyFiles {
 
 /// Where packets arrive.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Args)]
-pub struct Place {
+pub struct NodeArgs {
     /// Only policies that select this interface by name or pattern [default: all that are given]
     #[arg(long, value_name = "NAME")]
     pub interface: Option<String>,
@@ -155,7 +155,7 @@ pub struct Explain {
     #[arg(long, value_name = "NUMBER", conflicts_with = "description")]
     pub packet: Option<std::num::NonZeroU64>,
     #[command(flatten)]
-    pub place: Place,
+    pub place: NodeArgs,
     #[arg(short, long, value_enum, default_value_t)]
     pub output: LineOutput,
 }
@@ -221,7 +221,7 @@ pub struct Simulate {
     #[arg(long)]
     pub interpret: bool,
     #[command(flatten)]
-    pub place: Place,
+    pub place: NodeArgs,
     /// Write the packets to a pcapng file, each with its verdict and the rule that decided
     #[arg(long, value_name = "FILE")]
     pub write: Option<PathBuf>,

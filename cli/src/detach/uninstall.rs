@@ -28,7 +28,7 @@ pub async fn finish(client: &Client, namespace: &str, nodes: &Nodes) -> anyhow::
     let detached = nodes.detached();
     stop_operator(client, namespace, &detached).await?;
     let writer = &KubernetesWriter::new(client.clone());
-    let found = writer.found().await.context("reading the statuses")?;
+    let found = writer.existing().await.context("reading the statuses")?;
     let statuses = uninstalled(found, &detached, jiff::Timestamp::now());
     stream::iter(statuses.into_iter().map(Ok))
         .try_for_each_concurrent(CONCURRENT_WRITES, |(key, found)| async move {

@@ -7,8 +7,8 @@ use std::time::Duration;
 use sluice_proto::v1::{Drop, DropSample};
 
 use super::line::policy;
-use crate::capture::{Frame, Writer};
-use crate::judge::Decision;
+use crate::evaluate::Decision;
+use crate::pcap::{Frame, Writer};
 
 pub struct File {
     writer: Writer,

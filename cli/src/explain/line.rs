@@ -4,8 +4,8 @@ use serde::Serialize;
 use sluice_interpret::Considered;
 use sluice_interpret::packet::Packet;
 
-use super::words;
-use crate::judge::{DecisionLine, Explanation};
+use super::format;
+use crate::evaluate::{DecisionLine, Explanation};
 
 /// What `simulate -o json` says of the packet, and why.
 #[derive(Serialize)]
@@ -43,7 +43,7 @@ impl<'a> Line<'a> {
     pub fn new(number: u64, packet: &Packet, explanation: &'a Explanation) -> Line<'a> {
         Line {
             decision: explanation.decision.line(number),
-            failsafe: explanation.kept.map(words::kept),
+            failsafe: explanation.kept.map(format::kept),
             considered: explanation.considered.iter().map(|considered| rule(considered, packet)).collect(),
         }
     }
@@ -51,17 +51,17 @@ impl<'a> Line<'a> {
 
 fn rule<'a>(considered: &'a Considered, packet: &Packet) -> Rule<'a> {
     let fields = considered.checked.iter().map(|checked| Field {
-        field: words::field(checked.field),
+        field: format::field(checked.field),
         fits: checked.fits,
-        packet: words::found(checked.field, considered.rule, packet),
-        wanted: words::wanted(checked.field, considered.rule, packet),
+        packet: format::found(checked.field, considered.rule, packet),
+        wanted: format::wanted(checked.field, considered.rule, packet),
     });
     Rule {
         policy: &considered.filter.object.name,
         rule: &considered.rule.name,
         matches: considered.matches(),
-        action: words::action(considered.rule),
-        mode: words::mode(considered),
+        action: format::action(considered.rule),
+        mode: format::mode(considered),
         fields: fields.collect(),
     }
 }

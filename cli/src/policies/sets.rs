@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use sluice_address_set::AddressSet;
-use sluice_feed::{Fetcher, Known, Targets, fetch_once};
+use sluice_feed::{FeedState, Fetcher, Targets, fetch_once};
 use sluice_plan::Fleet;
 use sluice_policy::{Feed, ListRef, SetDefinition};
 use sluice_sets::{ListState, resolve};
@@ -78,7 +78,7 @@ impl SetFiles {
             ListRef::ConfigMap { .. } | ListRef::File(_) => None,
         });
         let fetch = |feed: &Feed| {
-            let known = Known::default();
+            let known = FeedState::default();
             let now = jiff::Timestamp::now().as_millisecond();
             (feed.clone(), runtime.block_on(fetch_once(&fetcher, feed, &known, &targets, now)).state)
         };

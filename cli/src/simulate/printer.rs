@@ -7,7 +7,7 @@ use crate::args::LineOutput;
 use crate::output::{Tone, print_json_line, style};
 use crate::policies::Policies;
 
-use crate::judge::Decision;
+use crate::evaluate::Decision;
 
 pub struct Printer {
     output: LineOutput,

@@ -11,8 +11,8 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use sluice_crds::{UnknownField, unknown_fields_of};
 
-use crate::args::{Hook, Place};
-use crate::judge::Decision;
+use crate::args::{Hook, NodeArgs};
+use crate::evaluate::Decision;
 
 /// What a file of tests holds.
 #[derive(Debug, Deserialize, JsonSchema)]
@@ -143,8 +143,8 @@ const STAGES: [&str; 5] = ["Failsafe", "Filter", "LoadBalancer", "Default", "Mal
 const MODES: [&str; 2] = ["Enforce", "Audit"];
 
 impl Case {
-    pub fn place(&self) -> Place {
-        Place {
+    pub fn place(&self) -> NodeArgs {
+        NodeArgs {
             interface: self.interface.clone(),
             node_labels: self.node_labels.clone().map(|labels| labels.into_iter().collect()),
             node_address: self.node_addresses.clone(),

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use sluice_proto::v1::ListRequest;
 
 use super::median;
-use crate::fleet::{Fleet, Options};
+use crate::harness::fleet::{Fleet, Options};
 
 const NODES: u32 = 3;
 const FILE: &str = "edge.yaml";
@@ -36,7 +36,7 @@ pub fn measure(edits: usize) -> anyhow::Result<Edits> {
     fleet.start()?;
     fleet.wait_ready("edge", NODES, "", PATIENCE)?;
     let took = (1..=edits)
-        .map(|number| edit(&fleet, number).with_context(|| format!("edit {number}{}", fleet.last_words())))
+        .map(|number| edit(&fleet, number).with_context(|| format!("edit {number}{}", fleet.log_tails())))
         .collect::<anyhow::Result<Vec<f64>>>()?;
     let changes_features = |(index, _): &(usize, &f64)| (index + 1).is_multiple_of(FEATURE_EACH);
     Ok(Edits {

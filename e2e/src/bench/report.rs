@@ -10,13 +10,13 @@ pub use write::replace_measured;
 use anyhow::ensure;
 use serde::Serialize;
 
-use super::cells::{Ratio, Rounds};
+use super::cases::{Bar, Label};
 use super::edits::Edits;
+use super::end_to_end::{self, Wire};
 use super::median;
 use super::programs::Facts;
-use super::rows::{Bar, Label};
+use super::sampling::{Ratio, Rounds};
 use super::sets::SetTimes;
-use super::wire::{self, Wire};
 
 #[derive(Debug, Serialize)]
 pub struct Report {
@@ -152,7 +152,7 @@ fn even<T>(all: Vec<T>, same: fn(&T) -> f64, uneven: f64) -> anyhow::Result<Vec<
 }
 
 fn cables(even: &[Wire]) -> Cables {
-    let row = |(index, ratio): (usize, &wire::Ratio)| {
+    let row = |(index, ratio): (usize, &end_to_end::Ratio)| {
         let passes: Vec<f64> = even.iter().filter_map(|one| one.rows[index].passes).collect();
         CableRow {
             label: ratio.label.clone(),

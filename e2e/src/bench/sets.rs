@@ -14,7 +14,7 @@ use sluice_plan::Hash;
 use sluice_policy::ListFormat;
 
 use super::median;
-use crate::fleet::{Fleet, Options};
+use crate::harness::fleet::{Fleet, Options};
 
 /// Of what takes milliseconds.
 const ROUNDS: usize = 9;

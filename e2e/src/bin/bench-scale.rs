@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Parser;
-use sluice_e2e::scale::{Options, measure};
+use sluice_e2e::bench::scale::{Options, measure};
 use tikv_jemallocator::Jemalloc;
 use tokio::runtime::Builder;
 

@@ -7,7 +7,7 @@ use anyhow::{Context, ensure};
 use clap::{Parser, ValueEnum};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use sluice_e2e::bench::{edits, one_process, report, sets, wire};
+use sluice_e2e::bench::{edits, end_to_end, one_process, report, sets};
 
 #[derive(Parser)]
 struct Arguments {
@@ -65,13 +65,13 @@ fn main() -> anyhow::Result<()> {
     let arguments = Arguments::parse();
     match arguments.part {
         Some(Part::Packets) => return print(&one_process(arguments.rounds)?),
-        Some(Part::Wire) => return print(&wire::one_process(arguments.rounds)?),
+        Some(Part::Wire) => return print(&end_to_end::one_process(arguments.rounds)?),
         None => {}
     }
     run_statistics_are_off()?;
     let load = load()?;
     let packets = measure(&arguments, Part::Packets)?;
-    let refusal = wire::refusal()?;
+    let refusal = end_to_end::refusal()?;
     let wire = if refusal.is_none() { measure(&arguments, Part::Wire)? } else { Vec::new() };
     let mut report = report::gather(packets, wire, arguments.rounds, load, arguments.uneven)?;
     report.missing.extend(refusal);

@@ -10,7 +10,7 @@ use sluice_abi::{
 };
 use sluice_datapath::load::{Layout, LoadError, LoadSpec, Loaded, Patch, load_patched};
 use sluice_datapath::test_run::XdpAction;
-use sluice_datapath::{Names, SlotKey, mask};
+use sluice_datapath::{CounterNames, SlotKey, mask};
 use sluice_interpret::{Counted, DEFAULT_NAME, ESTABLISHED_NAME, MALFORMED_NAME, Stage};
 use sluice_plan::NodePlan;
 use sluice_policy::Hook;
@@ -18,12 +18,12 @@ use sluice_policy::Hook;
 use super::build::HERE;
 use super::count::{Count, Counts, Key};
 use super::node::Node;
-use super::seen::Seen;
-use crate::room::{self, Room};
+use super::observed::Observed;
+use crate::harness::anonymous_netns::{self, Room};
 
 pub struct Kernel {
     loaded: Loaded,
-    names: Names,
+    names: CounterNames,
     /// Backend of each target.
     backends: Vec<IpAddr>,
     live: Option<Live>,
@@ -38,8 +38,8 @@ struct Live {
 }
 
 /// What the kernel did with one packet.
-pub struct Sight {
-    pub seen: Seen,
+pub struct Observation {
+    pub seen: Observed,
     pub target: Option<Target>,
     /// The verdict without a trace, where it cannot be another.
     pub live: Option<XdpAction>,
@@ -61,10 +61,10 @@ impl Kernel {
         let backends = parts.flat_map(|part| part.targets.iter().map(|target| target.backend)).collect();
         let live =
             is_stateless(&loaded).then(|| Ok::<_, anyhow::Error>(Live { ingress: interface()?, limited: 0 }));
-        Ok(Kernel { loaded, names: Names::of(plan)?, backends, live: live.transpose()? })
+        Ok(Kernel { loaded, names: CounterNames::of(plan)?, backends, live: live.transpose()? })
     }
 
-    pub fn see(&mut self, frame: &[u8], time: Duration, layout: Layout) -> anyhow::Result<Sight> {
+    pub fn see(&mut self, frame: &[u8], time: Duration, layout: Layout) -> anyhow::Result<Observation> {
         let outcome = self.loaded.run_at(frame, time, layout)?;
         let trace = outcome.trace;
         let decider = self.entry(trace.entry)?.filter(|_| trace.stage == AbiStage::Filter as u8);
@@ -72,7 +72,7 @@ impl Kernel {
         let balancer =
             target.as_ref().filter(|_| outcome.verdict == XdpAction::Tx).map(|target| &target.key.0);
         let stage = stage(&trace, decider)?;
-        let seen = Seen {
+        let seen = Observed {
             verdict: outcome.verdict,
             stage,
             policy: balancer.or(decider.map(|key| &key.policy)).cloned(),
@@ -82,7 +82,7 @@ impl Kernel {
             mark: (trace.mark.value, trace.mark.mask),
         };
         let live = self.run_live(frame, stage)?;
-        Ok(Sight { seen, target, live })
+        Ok(Observation { seen, target, live })
     }
 
     fn run_live(&mut self, frame: &[u8], stage: Stage) -> anyhow::Result<Option<XdpAction>> {
@@ -121,7 +121,7 @@ impl Kernel {
             (AbiCounted::Audited, Counted::Audited),
             (AbiCounted::Continue, Counted::Continue),
         ];
-        let Names { entries, vips, targets, limits: _, sets: _ } = &self.names;
+        let CounterNames { entries, vips, targets, limits: _, sets: _ } = &self.names;
         let mut counts = Counts::default();
         for (slot, SlotKey { policy, name }) in (0..).zip(entries.iter().chain(vips).chain(targets)) {
             for (kind, counted) in kinds {
@@ -179,10 +179,10 @@ pub fn interface() -> anyhow::Result<u32> {
         if let Some((index, _)) = made.get() {
             return Ok(*index);
         }
-        room::leave()?;
+        anonymous_netns::leave()?;
         let other_end = Room::create()?;
         other_end.connect("eth0", "02:00:00:00:00:01")?;
-        let index = room::index("eth0")?;
+        let index = anonymous_netns::index("eth0")?;
         Ok(made.get_or_init(|| (index, other_end)).0)
     })
 }

@@ -3,24 +3,24 @@
 use std::fmt;
 use std::net::IpAddr;
 
-use sluice_interpret::World;
+use sluice_interpret::NodeContext;
 
 use super::count::{Count, Key};
-use super::seen::Seen;
+use super::observed::Observed;
 
 #[derive(Clone, Debug)]
 pub struct Mismatch {
     pub packet: String,
     pub frame: Vec<u8>,
     pub difference: Difference,
-    pub world: World,
+    pub world: NodeContext,
 }
 
 #[derive(Clone, Debug)]
 pub enum Difference {
     Outcome {
-        kernel: Seen,
-        interpreter: Seen,
+        kernel: Observed,
+        interpreter: Observed,
     },
     /// The balancer chose a backend that it must not.
     Backend {

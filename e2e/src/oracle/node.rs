@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use anyhow::Context;
 use sluice_balance::{Rings, repair_all};
 use sluice_compile::{BalancerInput, ClassInput, compile};
-use sluice_interpret::{ControlPeer, Failsafe, FailsafePort, Service, Sets, World};
+use sluice_interpret::{ControlPeer, Failsafe, FailsafePort, NodeContext, Service, Sets};
 use sluice_plan::{ControlEndpoint, Exception, FailsafeEntry, NodePlan};
 use sluice_policy::{Filter, Hook};
 
@@ -17,7 +17,7 @@ const UNREACHED_RATE: u32 = 1_000_000;
 
 #[derive(Clone, Debug)]
 pub struct Node {
-    pub world: World,
+    pub world: NodeContext,
     pub plan: NodePlan,
 }
 
@@ -44,7 +44,7 @@ impl Node {
         rate: u32,
     ) -> anyhow::Result<Node> {
         let failsafe = failsafe(rate);
-        let world = World {
+        let world = NodeContext {
             hook: filters.first().map_or(Hook::Xdp, |filter| filter.hook),
             failsafe: Some(for_interpreter(&failsafe)),
             filters,
@@ -66,7 +66,7 @@ impl Node {
 
     /// The same node with other filters.
     pub fn with_filters(&self, filters: Vec<Filter>) -> anyhow::Result<Node> {
-        let World { services, sets, .. } = self.world.clone();
+        let NodeContext { services, sets, .. } = self.world.clone();
         Self::with_rate(filters, services, sets, self.plan.failsafe.packets_per_second)
     }
 }
@@ -108,7 +108,7 @@ fn for_interpreter(failsafe: &sluice_plan::Failsafe) -> Failsafe {
     }
 }
 
-fn plan(world: &World, failsafe: sluice_plan::Failsafe) -> anyhow::Result<NodePlan> {
+fn plan(world: &NodeContext, failsafe: sluice_plan::Failsafe) -> anyhow::Result<NodePlan> {
     let unhealthy: Vec<BTreeSet<IpAddr>> = world.services.iter().map(unhealthy).collect();
     let rings: Vec<Rings> = world
         .services

@@ -6,8 +6,8 @@ use rand::rngs::StdRng;
 
 use crate::packets::{Generator, Named};
 
+use super::compare::{Tally, compare};
 use super::generate::random_node;
-use super::judge::{Tally, compare};
 use super::mismatch::Mismatch;
 use super::node::Node;
 use super::shrink::shrink;

@@ -4,7 +4,7 @@ use sluice_policy::Filter;
 
 use crate::packets::Named;
 
-use super::judge::compare;
+use super::compare::compare;
 use super::mismatch::Mismatch;
 use super::node::Node;
 

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use anyhow::Context;
 
-use crate::netns::ip;
-use crate::process::{eventually, run};
+use crate::harness::netns::ip;
+use crate::harness::process::{eventually, run};
 
 /// Longer than what a sender's socket lets out.
 const QUEUE: &str = "10000";

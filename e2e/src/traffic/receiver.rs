@@ -22,14 +22,14 @@ const BUFFER: usize = 64 << 20;
 
 /// What a socket heard.
 #[derive(Debug, Default)]
-pub struct Heard {
+pub struct Received {
     count: AtomicU64,
     judged: AtomicU64,
     overflowed: AtomicU64,
     longest_gap_ns: AtomicU64,
 }
 
-impl Heard {
+impl Received {
     pub fn count(&self) -> u64 {
         self.count.load(Ordering::Relaxed)
     }
@@ -51,7 +51,7 @@ impl Heard {
 }
 
 /// Counts until the end, and then what is on its way yet.
-pub fn receive(port: u16, heard: &Heard, shared: &Shared, ready: Sender<()>) -> anyhow::Result<()> {
+pub fn receive(port: u16, heard: &Received, shared: &Shared, ready: Sender<()>) -> anyhow::Result<()> {
     favour_this_thread()?;
     let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, port)).with_context(|| format!("port {port}"))?;
     setsockopt(&socket, sockopt::RcvBufForce, &BUFFER).context("a large receive buffer: root is needed")?;

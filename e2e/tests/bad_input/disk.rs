@@ -2,9 +2,9 @@
 
 use std::net::Ipv4Addr;
 
-use sluice_e2e::disk::Disk;
-use sluice_e2e::fleet::Fleet;
-use sluice_e2e::process::tail;
+use sluice_e2e::harness::disk::Disk;
+use sluice_e2e::harness::fleet::Fleet;
+use sluice_e2e::harness::process::tail;
 use sluice_e2e::traffic::{Route, Traffic};
 
 use crate::{PATIENCE, assert_documented, fleet, policy, wait_message};

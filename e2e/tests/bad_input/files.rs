@@ -3,7 +3,7 @@
 use std::fs;
 use std::os::unix::fs::symlink;
 
-use sluice_e2e::process::eventually;
+use sluice_e2e::harness::process::eventually;
 
 use crate::{PATIENCE, assert_documented, fleet, policy, wait_message};
 

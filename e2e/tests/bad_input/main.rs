@@ -10,8 +10,8 @@ mod volume;
 
 use std::time::Duration;
 
-use sluice_e2e::fleet::{Fleet, Options};
-use sluice_e2e::process::eventually;
+use sluice_e2e::harness::fleet::{Fleet, Options};
+use sluice_e2e::harness::process::eventually;
 
 const PATIENCE: Duration = Duration::from_secs(30);
 
@@ -45,7 +45,7 @@ fn wait_message(fleet: &Fleet, policy: &str, wanted: &str) -> String {
         last = fleet.statuses()?.into_iter().find(|status| status.name == policy);
         Ok(last.as_ref().map(|status| status.message.clone()).filter(|message| message.contains(wanted)))
     });
-    found.unwrap_or_else(|error| panic!("{error:#}: {last:?}{}", fleet.last_words()))
+    found.unwrap_or_else(|error| panic!("{error:#}: {last:?}{}", fleet.log_tails()))
 }
 
 /// The page has a row for the message; `…` in it stands for anything.

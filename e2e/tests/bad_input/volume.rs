@@ -3,7 +3,7 @@
 use std::fs;
 
 use anyhow::Context;
-use sluice_e2e::process::{eventually, program};
+use sluice_e2e::harness::process::{eventually, program};
 
 use crate::{PATIENCE, assert_documented, fleet, policy};
 
@@ -23,7 +23,7 @@ fn a_lost_volume_is_recovered_from_while_agents_enforce() {
     let said = eventually(PATIENCE, || {
         Ok(fs::read_to_string(&file).ok().filter(|text| text.contains("node edge-1: enforces epoch")))
     });
-    let said = said.unwrap_or_else(|error| panic!("{error:#}{}", fleet.last_words()));
+    let said = said.unwrap_or_else(|error| panic!("{error:#}{}", fleet.log_tails()));
     assert!(said.contains("run `kubectl sluice recover`"), "{said}");
     assert_documented(said.trim());
     // The operator says so before the agent has heard of it.

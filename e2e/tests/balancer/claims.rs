@@ -1,10 +1,10 @@
 //! Whose address it is, from the saved file to the node and the status.
 
 use serde_json::Value;
-use sluice_e2e::fleet::{Fleet, Options};
-use sluice_e2e::process::eventually;
+use sluice_e2e::harness::fleet::{Fleet, Options};
+use sluice_e2e::harness::process::eventually;
 
-use crate::shop::PATIENCE;
+use crate::fixture::PATIENCE;
 
 fn balancer(namespace: &str, name: &str, address: &str) -> String {
     format!(
@@ -30,7 +30,7 @@ fn wait(fleet: &Fleet, object: &str, reason: &str) -> String {
         panic!(
             "{object} {reason}: {error:#}: {:?}{}",
             condition(fleet, object, "Accepted"),
-            fleet.last_words()
+            fleet.log_tails()
         )
     });
     found.2

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use sluice_e2e::clients::Clients;
-use sluice_e2e::process::eventually;
+use sluice_e2e::harness::process::eventually;
+use sluice_e2e::traffic::clients::Clients;
 
-use crate::shop::{CLIENT, PATIENCE, Shop, VIP4, WEIGHTS};
+use crate::fixture::{CLIENT, PATIENCE, Shop, VIP4, WEIGHTS};
 use crate::traffic::to_vip;
 
 const FILTER: &str = "apiVersion: sluice.dev/v1alpha1

@@ -3,13 +3,13 @@
 
 mod claims;
 mod filters;
+mod fixture;
 mod health;
-mod shop;
 mod simulate;
 mod traffic;
 mod tunnels;
 
-use shop::Shop;
+use fixture::Shop;
 
 /// One fleet for all of it: each step starts from what the step before left.
 #[test]

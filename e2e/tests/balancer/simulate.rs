@@ -9,10 +9,10 @@ use std::time::Duration;
 
 use pcap_file::pcap::{PcapPacket, PcapWriter};
 use serde_json::{Value, json};
+use sluice_e2e::harness::process::program;
 use sluice_e2e::packets::{Ipv4, Ipv6, tcp, udp};
-use sluice_e2e::process::program;
 
-use crate::shop::{CLIENT, VIP4, VIP6};
+use crate::fixture::{CLIENT, VIP4, VIP6};
 
 const SYN: u8 = 2;
 

@@ -3,12 +3,12 @@
 use std::net::Ipv4Addr;
 use std::time::Duration;
 
-use sluice_e2e::capture::Capture;
-use sluice_e2e::clients::Clients;
+use sluice_e2e::harness::process::eventually;
 use sluice_e2e::packets::{Ipv4, udp};
-use sluice_e2e::process::eventually;
+use sluice_e2e::traffic::capture::Capture;
+use sluice_e2e::traffic::clients::Clients;
 
-use crate::shop::{BALANCER, CLIENT, PATIENCE, Shop, VIP4, WEIGHTS};
+use crate::fixture::{BALANCER, CLIENT, PATIENCE, Shop, VIP4, WEIGHTS};
 
 /// Flows that the shares are counted with.
 const FLOWS: u64 = 20_000;

@@ -5,8 +5,8 @@ use std::time::Instant;
 
 use nix::sys::signal::Signal;
 use serde_json::Value;
-use sluice_e2e::fleet::Fleet;
-use sluice_e2e::process::{Process, eventually, run};
+use sluice_e2e::harness::fleet::Fleet;
+use sluice_e2e::harness::process::{Process, eventually, run};
 
 use crate::fleet::{Cli, PATIENCE, send};
 use crate::wireshark;
@@ -79,7 +79,7 @@ fn until_it_says(fleet: &Fleet, drops: &Process, what: &str, edge: usize) {
         send(fleet, edge, 5353, 1);
         Ok((drops.log().matches(what).count() > before).then_some(()))
     });
-    said.unwrap_or_else(|error| panic!("{what}: {error}: {}{}", drops.log(), fleet.last_words()));
+    said.unwrap_or_else(|error| panic!("{what}: {error}: {}{}", drops.log(), fleet.log_tails()));
 }
 
 fn in_tcpdump(capture: &Path, packets: usize) {

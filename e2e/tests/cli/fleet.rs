@@ -6,11 +6,11 @@ use std::process::Command;
 use std::time::Duration;
 
 use serde_json::Value;
-use sluice_e2e::fleet::{Fleet, Options};
-use sluice_e2e::frames;
-use sluice_e2e::netns::{Netns, mac};
-use sluice_e2e::process::{eventually, program};
-use sluice_e2e::sender::Sender;
+use sluice_e2e::harness::fleet::{Fleet, Options};
+use sluice_e2e::harness::netns::{Netns, mac};
+use sluice_e2e::harness::process::{eventually, program};
+use sluice_e2e::packets::simple;
+use sluice_e2e::traffic::frame_sender::Sender;
 
 use crate::run::{Said, quiet};
 use crate::{drops, metrics};
@@ -58,14 +58,14 @@ impl Cli<'_> {
             last = self.run(line).json();
             Ok(found(&last).then(|| last.clone()))
         });
-        asked.unwrap_or_else(|error| panic!("{line}: {error}: {last:#}{}", self.0.last_words()))
+        asked.unwrap_or_else(|error| panic!("{line}: {error}: {last:#}{}", self.0.log_tails()))
     }
 }
 
 pub fn send(fleet: &Fleet, edge: usize, port: u16, count: u64) {
     let to = mac(&fleet.edges[edge].netns, "eth0").unwrap();
     let net = edge as u8 + 1;
-    let frame = frames::udp([2, 0, 0, 0, 0, 9], to, [10, 80, net, 1], [10, 80, net, 2], 4000, port);
+    let frame = simple::udp([2, 0, 0, 0, 0, 9], to, [10, 80, net, 1], [10, 80, net, 2], 4000, port);
     assert_eq!(frame.len() as u64, FRAME);
     let interface = format!("to-edge-{net}");
     let sender = Sender::start(&fleet.hub, &interface, 20_000, count, move |_, buffer| {
@@ -206,7 +206,7 @@ fn what_is_hardly_meant_is_in_the_status(fleet: &Fleet) {
             Ok(is_there.then_some(status))
         });
         found.unwrap_or_else(|error| {
-            panic!("{error}: {:#}{}", written().unwrap_or_default(), fleet.last_words())
+            panic!("{error}: {:#}{}", written().unwrap_or_default(), fleet.log_tails())
         })
     };
     wait(0, "Accepted");

@@ -2,18 +2,18 @@
 #![allow(clippy::unwrap_used, reason = "a test says what failed by failing")]
 
 mod captures;
+mod doc_examples;
 mod drops;
 mod examples;
-mod expected;
 mod explain;
 mod fleet;
 mod lint;
 mod metrics;
-mod pages;
 mod rollout;
 mod run;
 mod simulate;
 mod standalone;
 mod streaming;
+mod test_command;
 mod why;
 mod wireshark;

@@ -5,7 +5,7 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::time::Duration;
 
-use sluice_e2e::netns::Netns;
+use sluice_e2e::harness::netns::Netns;
 
 pub type Labels = BTreeMap<String, String>;
 /// By metric name and labels.

@@ -2,7 +2,7 @@
 //! further and goes back by itself, and packets are dropped as before.
 
 use serde_json::Value;
-use sluice_e2e::fleet::{Fleet, Options};
+use sluice_e2e::harness::fleet::{Fleet, Options};
 
 use crate::fleet::{Cli, PATIENCE, send};
 

@@ -2,7 +2,7 @@
 
 use std::process::{Command, Output, Stdio};
 
-use sluice_e2e::process::program;
+use sluice_e2e::harness::process::program;
 
 /// The command, without what the surroundings of the test would say to it.
 pub fn cli() -> Command {

@@ -6,9 +6,9 @@ use std::process::{Command, Stdio};
 
 use rand::SeedableRng;
 use rand::rngs::StdRng;
+use sluice_e2e::harness::process::program;
 use sluice_e2e::packets::place::{CLIENT4, NODE4, VIP4};
 use sluice_e2e::packets::{Generator, Ipv4, Ipv6, corpus, ethernet, tcp, udp};
-use sluice_e2e::process::program;
 
 use crate::captures::{Format, LINUX_COOKED};
 use crate::run::{Said, cli, quiet};

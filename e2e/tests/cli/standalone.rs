@@ -12,10 +12,10 @@ use std::process::Command;
 use std::time::Duration;
 
 use nix::sys::signal::Signal;
-use sluice_e2e::frames;
-use sluice_e2e::netns::{End, Netns, connect, mac};
-use sluice_e2e::process::{Process, eventually, program};
-use sluice_e2e::sender::Sender;
+use sluice_e2e::harness::netns::{End, Netns, connect, mac};
+use sluice_e2e::harness::process::{Process, eventually, program};
+use sluice_e2e::packets::simple;
+use sluice_e2e::traffic::frame_sender::Sender;
 
 use crate::fleet::lone_netns;
 use crate::run::{Said, quiet};
@@ -103,7 +103,7 @@ impl Machine {
 
     fn send(&self, port: u16, count: u64) {
         let to = mac(&self.machine, "eth0").unwrap();
-        let frame = frames::udp([2, 0, 0, 0, 0, 9], to, [10, 81, 0, 1], [10, 81, 0, 2], 4000, port);
+        let frame = simple::udp([2, 0, 0, 0, 0, 9], to, [10, 81, 0, 1], [10, 81, 0, 2], 4000, port);
         let sender = Sender::start(&self.wire, "eth0", 20_000, count, move |_, buffer| {
             buffer[..frame.len()].copy_from_slice(&frame);
             frame.len()

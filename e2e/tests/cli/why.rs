@@ -5,8 +5,8 @@ use std::process::{Child, Stdio};
 use std::sync::mpsc;
 
 use serde_json::Value;
-use sluice_e2e::fleet::{Fleet, Options, labelled};
-use sluice_e2e::process::eventually;
+use sluice_e2e::harness::fleet::{Fleet, Options, labelled};
+use sluice_e2e::harness::process::eventually;
 
 use crate::fleet::{Cli, PATIENCE};
 
@@ -37,7 +37,7 @@ fn says(fleet: &Fleet, node: &str, policy: &str, reason: &str) -> Value {
         assert_eq!(said.code, code, "{said:?}");
         Ok((last["reason"] == reason).then(|| last.clone()))
     });
-    said.unwrap_or_else(|error| panic!("{error}: {last:#}{}", fleet.last_words()))
+    said.unwrap_or_else(|error| panic!("{error}: {last:#}{}", fleet.log_tails()))
 }
 
 #[track_caller]

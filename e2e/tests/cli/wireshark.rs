@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::process::Command;
 
-use sluice_e2e::cluster::output;
+use sluice_e2e::harness::cluster::output;
 
 /// A packet as it is shown.
 #[derive(Debug, PartialEq, Eq)]

@@ -6,11 +6,11 @@ use std::path::Path;
 use std::time::Duration;
 
 use serde_json::Value;
-use sluice_e2e::cluster::Cluster;
-use sluice_e2e::frames;
-use sluice_e2e::netns::mac;
-use sluice_e2e::process::eventually;
-use sluice_e2e::sender::Sender;
+use sluice_e2e::harness::cluster::Cluster;
+use sluice_e2e::harness::netns::mac;
+use sluice_e2e::harness::process::eventually;
+use sluice_e2e::packets::simple;
+use sluice_e2e::traffic::frame_sender::Sender;
 
 use crate::users::User;
 use crate::{NODES, PATIENCE, address};
@@ -45,11 +45,11 @@ pub fn frames_meet_the_policy(cluster: &Cluster, viewer: &User) {
     for node in NODES {
         let to = mac(&cluster.netns(node), "eth0").unwrap();
         let address = address(node).octets();
-        send(cluster, node, FRAMES, frames::udp(FROM, to, [198, 51, 100, 7], address, 4000, 7));
-        send(cluster, node, FRAMES, frames::udp(FROM, to, [192, 0, 2, 200], address, 4000, 5001));
-        send(cluster, node, FRAMES, frames::syn(FROM, to, [192, 0, 2, 200], address, 4000, 25));
-        send(cluster, node, FRAMES, frames::later_fragment(FROM, to, [192, 0, 2, 200], address));
-        send(cluster, node, FRAMES, frames::udp(FROM, to, [192, 0, 2, 200], address, 4000, 7));
+        send(cluster, node, FRAMES, simple::udp(FROM, to, [198, 51, 100, 7], address, 4000, 7));
+        send(cluster, node, FRAMES, simple::udp(FROM, to, [192, 0, 2, 200], address, 4000, 5001));
+        send(cluster, node, FRAMES, simple::syn(FROM, to, [192, 0, 2, 200], address, 4000, 25));
+        send(cluster, node, FRAMES, simple::later_fragment(FROM, to, [192, 0, 2, 200], address));
+        send(cluster, node, FRAMES, simple::udp(FROM, to, [192, 0, 2, 200], address, 4000, 7));
     }
     let rules = ["bad-nets", "syn-elsewhere", "udp-flood", "udp-fragments"];
     for node in NODES {
@@ -87,11 +87,11 @@ pub fn nobody_is_locked_out(cluster: &Cluster) {
             .unwrap_or_else(|_| panic!("the kubelet of {node} does not reach the API server"));
     }
     // The API server reaches every kubelet.
-    assert!(cluster.last_words().contains("plan in force"), "{}", cluster.last_words());
+    assert!(cluster.log_tails().contains("plan in force"), "{}", cluster.log_tails());
     cluster.kubectl(&["delete", "xdpfilter/closed"]).unwrap();
     for node in NODES {
         let open = eventually(PATIENCE, || Ok(connects(cluster, node).then_some(())));
-        open.unwrap_or_else(|_| panic!("{node} does not open again\n{}", cluster.last_words()));
+        open.unwrap_or_else(|_| panic!("{node} does not open again\n{}", cluster.log_tails()));
     }
 }
 

@@ -6,10 +6,10 @@ use std::net::{Ipv4Addr, SocketAddr, TcpStream, UdpSocket};
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use sluice_e2e::cluster::Cluster;
-use sluice_e2e::http;
-use sluice_e2e::netns::Netns;
-use sluice_e2e::process::eventually;
+use sluice_e2e::harness::cluster::Cluster;
+use sluice_e2e::harness::netns::Netns;
+use sluice_e2e::harness::process::eventually;
+use sluice_e2e::traffic::http;
 use socket2::{Domain, Socket, Type};
 
 use crate::{NODES, PATIENCE, address};

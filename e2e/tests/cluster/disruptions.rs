@@ -5,14 +5,14 @@ use std::net::{SocketAddr, TcpStream};
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
-use sluice_e2e::cluster::Cluster;
-use sluice_e2e::http::ask;
-use sluice_e2e::process::eventually;
+use sluice_e2e::harness::cluster::Cluster;
+use sluice_e2e::harness::process::eventually;
+use sluice_e2e::traffic::http::ask;
 use sluice_e2e::traffic::{Route, Traffic};
 
+use crate::ready_checker::{Witness, an_edit_reaches_every_node};
 use crate::recovery::node_of;
 use crate::users::User;
-use crate::witness::{Witness, an_edit_reaches_every_node};
 use crate::{NAMESPACE, NODES, PATIENCE, address};
 
 /// Status must tell of a silent node within this: if its agent was still on its way back to an operator that started anew,

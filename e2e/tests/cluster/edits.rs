@@ -8,7 +8,7 @@ use kube::config::{KubeConfigOptions, Kubeconfig};
 use kube::{Client, Config};
 use serde_json::{Value, json};
 use sluice_crds::XdpFilter;
-use sluice_e2e::cluster::Cluster;
+use sluice_e2e::harness::cluster::Cluster;
 use tokio::runtime::Runtime;
 
 use crate::{NAMESPACE, NODES, PATIENCE};
@@ -59,7 +59,7 @@ fn reach_every_node(cluster: &Cluster, filter: &str, path: &str, value: impl Fn(
         cluster.wait_for("xdpfilter", filter, PATIENCE, ready).unwrap();
         agreed.push(first_words(cluster, "operator", "plans agreed", from)[0]);
         let agents = first_words(cluster, "agent", "plan in force", from);
-        assert_eq!(agents.len(), NODES.len(), "{}", cluster.last_words());
+        assert_eq!(agents.len(), NODES.len(), "{}", cluster.log_tails());
         enforced.extend(agents.into_iter().max());
     }
     for (what, mut took) in [("the operator agreed", agreed), ("the last of three nodes enforces", enforced)]

@@ -4,10 +4,10 @@ use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use sluice_e2e::cluster::{Cluster, output};
-use sluice_e2e::http;
-use sluice_e2e::netns::Netns;
-use sluice_e2e::process::eventually;
+use sluice_e2e::harness::cluster::{Cluster, output};
+use sluice_e2e::harness::netns::Netns;
+use sluice_e2e::harness::process::eventually;
+use sluice_e2e::traffic::http;
 
 use crate::upgrades::{is_real, previous_chart};
 use crate::{NAMESPACE, NODES, PATIENCE};

@@ -3,8 +3,8 @@
 use std::time::Instant;
 
 use serde_json::Value;
-use sluice_e2e::cluster::{Cluster, Release};
-use sluice_e2e::process::eventually;
+use sluice_e2e::harness::cluster::{Cluster, Release};
+use sluice_e2e::harness::process::eventually;
 
 use crate::disruptions::{Floods, TOLD, condition, ready_everywhere};
 use crate::recovery::node_of;
@@ -79,7 +79,7 @@ pub fn lost_and_replaced(cluster: &Cluster, node: &str, floods: &mut Floods) {
     cluster.script("node.sh", &["stop", node]).unwrap();
     // The cluster knows after 16 s; what was tainted is what it would put pods on when it is back.
     eventually(TOLD, || Ok(tainted(cluster, node).then_some(())))
-        .unwrap_or_else(|_| panic!("a lost node does not wait for its agent\n{}", cluster.last_words()));
+        .unwrap_or_else(|_| panic!("a lost node does not wait for its agent\n{}", cluster.log_tails()));
     cluster.kubectl(&["delete", "node", node]).unwrap();
     let without = |object: &Value| {
         object["status"]["nodes"]["summary"] == "2/2" && condition(object, "Ready") == "Programmed"
@@ -98,7 +98,7 @@ pub fn lost_and_replaced(cluster: &Cluster, node: &str, floods: &mut Floods) {
         Ok((!on.is_empty()).then(|| floods.leaked(node)))
     };
     let before = eventually(PATIENCE * 2, placed)
-        .unwrap_or_else(|_| panic!("no pod is put on the new node\n{}", cluster.last_words()));
+        .unwrap_or_else(|_| panic!("no pod is put on the new node\n{}", cluster.log_tails()));
     floods.judge_from_now(node);
     cluster.kubectl(&["wait", "--for=condition=Ready", "--timeout=30s", "pod/guest"]).unwrap();
     ready_everywhere(cluster);
@@ -121,7 +121,7 @@ fn tainted_cluster_without_dns_is_installed_used_and_uninstalled() {
     let values = ["--set=agent.readinessTaint=true", "--set=ca.existingSecret="];
     cluster.helm(&[&command[..], &install::values(), &values].concat()).unwrap();
     eventually(PATIENCE, || Ok(NODES.iter().all(|node| !tainted(&cluster, node)).then_some(())))
-        .unwrap_or_else(|_| panic!("nodes stay tainted\n{}", cluster.last_words()));
+        .unwrap_or_else(|_| panic!("nodes stay tainted\n{}", cluster.log_tails()));
     users::certificate_kubeconfigs_work(&cluster, directory.path());
     install::uninstall_reports_every_node_as_detached(&cluster);
 }

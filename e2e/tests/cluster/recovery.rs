@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-use sluice_e2e::cluster::Cluster;
-use sluice_e2e::process::eventually;
+use sluice_e2e::harness::cluster::Cluster;
+use sluice_e2e::harness::process::eventually;
 
 use crate::NAMESPACE;
 use crate::disruptions::{Floods, ready_everywhere, ready_within};
+use crate::doc_commands::{OPERATE, Terminal, commands};
 use crate::install::volume;
-use crate::page::{OPERATE, Terminal, commands};
-use crate::witness::{an_edit_reaches_every_node, close_another_port, nobody_knows_of};
+use crate::ready_checker::{an_edit_reaches_every_node, close_another_port, nobody_knows_of};
 
 const JOINED: Duration = Duration::from_secs(60);
 pub const DISK: &str = "/var/lib/sluice-operator";
@@ -54,7 +54,7 @@ fn all_are_there(cluster: &Cluster, terminal: &Terminal<'_>) -> String {
     let found = eventually(JOINED, complete);
     // Why a pod has no node, its log cannot say.
     let placing = || cluster.kubectl(&["get", "pv,pvc,events", "-n", NAMESPACE]).unwrap_or_default();
-    found.unwrap_or_else(|_| panic!("{last}\n{}\n{}", placing(), cluster.last_words()));
+    found.unwrap_or_else(|_| panic!("{last}\n{}\n{}", placing(), cluster.log_tails()));
     last
 }
 
@@ -97,7 +97,7 @@ pub fn of_most_replicas(cluster: &Cluster, terminal: &Terminal<'_>, floods: &Flo
             Ok(None)
         }
     };
-    eventually(JOINED, recovered).unwrap_or_else(|_| panic!("{last}\n{}", cluster.last_words()));
+    eventually(JOINED, recovered).unwrap_or_else(|_| panic!("{last}\n{}", cluster.log_tails()));
     rest.iter().for_each(|command| _ = terminal.run(command).unwrap());
     provide(cluster, &nodes);
     all_are_there(cluster, terminal);

@@ -1,13 +1,13 @@
 //! The cluster forgets all of its objects, or its authority is replaced, and people do what the pages say.
 
-use sluice_e2e::cluster::Cluster;
-use sluice_e2e::process::eventually;
+use sluice_e2e::harness::cluster::Cluster;
+use sluice_e2e::harness::process::eventually;
 
 use crate::disruptions::Floods;
+use crate::doc_commands::{OPERATE, SECURITY, Terminal, commands};
 use crate::install::volume;
-use crate::page::{OPERATE, SECURITY, Terminal, commands};
+use crate::ready_checker::{an_edit_reaches_every_node, close_another_port};
 use crate::recovery::{DISK, nodes_take};
-use crate::witness::{an_edit_reaches_every_node, close_another_port};
 use crate::{NAMESPACE, NODES, PATIENCE};
 
 /// In this order, so that each finds whom it asks.

@@ -1,6 +1,6 @@
 //! One Helm install of the current chart with traffic: the cluster test that `make test` runs.
 
-use sluice_e2e::cluster::{Cluster, Release};
+use sluice_e2e::harness::cluster::{Cluster, Release};
 
 use crate::users::User;
 use crate::{NAMESPACE, NODES, checks, default_drop, install};

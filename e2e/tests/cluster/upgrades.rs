@@ -4,12 +4,12 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use serde_json::Value;
-use sluice_e2e::cluster::{Cluster, Release};
-use sluice_e2e::process::eventually;
+use sluice_e2e::harness::cluster::{Cluster, Release};
+use sluice_e2e::harness::process::eventually;
 
 use crate::disruptions::{Floods, ready_everywhere};
 use crate::install::{PATIENT_HELM, chart, values};
-use crate::witness::{an_edit_reaches_every_node, close_another_port, open_on};
+use crate::ready_checker::{an_edit_reaches_every_node, close_another_port, open_on};
 use crate::{NAMESPACE, PATIENCE};
 
 /// As it was when operators first were three. Its filters know no `confirmTimeout`.
@@ -93,7 +93,7 @@ pub fn rolled_back(cluster: &Cluster, floods: &Floods) {
         let path = format!("jsonpath={{.status.{field}}}");
         let counted =
             || Ok((cluster.kubectl(&["get", what, "-n", NAMESPACE, "-o", &path])? == "2").then_some(()));
-        eventually(PATIENCE, counted).unwrap_or_else(|_| panic!("{what}: {}", cluster.last_words()));
+        eventually(PATIENCE, counted).unwrap_or_else(|_| panic!("{what}: {}", cluster.log_tails()));
     };
     away("sts/sluice-operator", "readyReplicas");
     away("ds/sluice-agent", "numberReady");

@@ -8,9 +8,9 @@ use std::sync::mpsc::{Receiver, channel};
 use std::thread;
 
 use serde_json::{Value, json};
-use sluice_e2e::client_certificate::ClientCertificate;
-use sluice_e2e::cluster::{Cluster, output};
-use sluice_e2e::process::{eventually, program};
+use sluice_e2e::harness::client_certificate::ClientCertificate;
+use sluice_e2e::harness::cluster::{Cluster, output};
+use sluice_e2e::harness::process::{eventually, program};
 
 use crate::{NAMESPACE, PATIENCE};
 

@@ -19,8 +19,8 @@ use sluice_address_set::AddressSet;
 use sluice_e2e::oracle::random_node;
 use sluice_plan::{Hash, Schema};
 use sluice_proto::v1;
-use sluice_raft::{Command, Plan, State, readable};
-use sluice_seal::Seal;
+use sluice_raft::{Command, Plan, State, fuzzing};
+use sluice_seal::PlanSignature;
 
 use crate::readers::{self, AUTHORITY, DAY, NODE, NOW, STATEMENT, TOKENS, WHO};
 
@@ -91,7 +91,7 @@ fn packed_list() -> Target {
 
 /// One of each kind, as the test of their encoding has them.
 fn replies() -> Target {
-    let said = include_str!("../../../operator/raft/src/call/words.txt").lines();
+    let said = include_str!("../../../operator/raft/src/rpc/words.txt").lines();
     let said = said.map(|line| hex::decode(line).unwrap()).filter(|said| !readers::replica_call(said));
     target("replica_reply", said, readers::replica_reply)
 }
@@ -103,14 +103,14 @@ fn snapshot() -> Target {
         node_class: Arc::new([("edge-1".to_owned(), "a".into())].into()),
         ..State::default()
     };
-    target("snapshot", [readable::snapshot_of(&state)], readers::snapshot)
+    target("snapshot", [fuzzing::snapshot_of(&state)], readers::snapshot)
 }
 
 /// Between replicas: the layout's number, to whom, and what.
 fn calls() -> Target {
     let put = Command::PutBlob { key: "key".into(), bytes: vec![7; 90].into() };
     let take = Command::TakeToken { number: [1; 16], by: Hash([2; 32]), until: 900, now: 0 };
-    let decided = Command::Decided { term: 3, command: sluice_plan::encode(&put).into() };
+    let decided = Command::TermFenced { term: 3, command: sluice_plan::encode(&put).into() };
     let propose = |command| [vec![1, 0, 5], sluice_plan::encode(&command)].concat();
     let examples = [WHO.to_vec(), propose(put), propose(take), propose(decided)];
     target("replica_call", examples, readers::replica_call)
@@ -169,7 +169,7 @@ fn identities() -> [Target; 5] {
     let request = CertificateParams::new(["edge-1".into()]).unwrap().serialize_request(&key).unwrap();
     let request = request.der().to_vec();
     let certificate = AUTHORITY.sign_node(&request, &NODE, 0, *NOW, DAY).unwrap().chain.swap_remove(0);
-    let Seal { certificate: signers, signature } =
+    let PlanSignature { certificate: signers, signature } =
         AUTHORITY.issue_signer(STATEMENT.cluster_id, *NOW).unwrap().seal(&STATEMENT);
     let seal = [signature, signers].concat();
     let token = TOKENS.token(&NODE, *NOW + DAY).into_bytes();

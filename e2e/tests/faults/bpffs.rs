@@ -3,8 +3,8 @@
 use std::path::PathBuf;
 use std::process::Command;
 
-use sluice_e2e::fleet::Fleet;
-use sluice_e2e::process::{Process, eventually, run};
+use sluice_e2e::harness::fleet::Fleet;
+use sluice_e2e::harness::process::{Process, eventually, run};
 
 use crate::probes;
 use crate::{PATIENCE, finish, flow, watch};
@@ -59,7 +59,7 @@ fn an_agent_whose_bpf_file_system_is_unmounted_says_so_and_pins_again_when_it_is
         Ok(status.filter(|status| status.message.contains("run `mount -t bpf bpf /sys/fs/bpf`")))
     };
     let status = eventually(PATIENCE, || told(&fleet)).unwrap_or_else(|error| {
-        panic!("{error:#}: {:?}{}", fleet.statuses(), fleet.last_words());
+        panic!("{error:#}: {:?}{}", fleet.statuses(), fleet.log_tails());
     });
     assert!(status.message.contains("BpffsMissing") && status.ready != "True", "{status:?}");
     flow(&traffic);
@@ -68,7 +68,7 @@ fn an_agent_whose_bpf_file_system_is_unmounted_says_so_and_pins_again_when_it_is
     // What cannot be pinned would not outlive the agent, so it waits.
     fleet.write_policy("edge.yaml", &probes::policy(1)).unwrap();
     let refused = || Ok(fleet.edges[0].agent.as_ref().unwrap().log().contains("plan rejected").then_some(()));
-    eventually(PATIENCE, refused).unwrap_or_else(|error| panic!("{error:#}{}", fleet.last_words()));
+    eventually(PATIENCE, refused).unwrap_or_else(|error| panic!("{error:#}{}", fleet.log_tails()));
     probes.assert_newest(0);
 
     // Nobody edits anything.

@@ -3,9 +3,9 @@
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use rcgen::{CertificateParams, KeyPair};
-use sluice_e2e::fleet::Fleet;
-use sluice_e2e::process::{eventually, program, run};
-use sluice_pki::{Authority, NodeName};
+use sluice_e2e::harness::fleet::Fleet;
+use sluice_e2e::harness::process::{eventually, program, run};
+use sluice_pki::{CertificateAuthority, NodeName};
 use sluice_store::{IDENTITY, Identity, Store};
 
 use crate::{PATIENCE, enforcing, finish, flow, probes};
@@ -31,7 +31,7 @@ fn a_node_whose_certificate_ended_enforces_on_and_joins_anew_by_a_token() {
         let log = fleet.edges[0].agent.as_ref().unwrap().log();
         Ok(log.contains("kubectl sluice join").then_some(()))
     };
-    eventually(PATIENCE, said).unwrap_or_else(|_| panic!("{}", fleet.last_words()));
+    eventually(PATIENCE, said).unwrap_or_else(|_| panic!("{}", fleet.log_tails()));
     flow(&traffic);
     probes.assert_newest(0);
     let operator = program("sluice-operator").unwrap().display().to_string();
@@ -47,7 +47,7 @@ fn a_node_whose_certificate_ended_enforces_on_and_joins_anew_by_a_token() {
 /// Puts another certificate in the place of the agent's, as its operator would give one, and says when it ends.
 fn certify(fleet: &Fleet, valid: Duration) -> SystemTime {
     let read = |file: &str| std::fs::read_to_string(fleet.data().join("pki").join(file)).unwrap();
-    let authority = Authority::from_pem(&read("ca.crt"), &read("ca.key")).unwrap();
+    let authority = CertificateAuthority::from_pem(&read("ca.crt"), &read("ca.key")).unwrap();
     let key = KeyPair::generate().unwrap();
     let request = CertificateParams::new(["edge-1".to_owned()]).unwrap().serialize_request(&key).unwrap();
     let name = NodeName::parse("edge-1").unwrap();

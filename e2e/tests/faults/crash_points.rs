@@ -12,8 +12,8 @@ use nix::libc::SIGKILL;
 use nix::sys::signal::{Signal, raise};
 use sluice_agent::args::Cli;
 use sluice_agent::{Config, run};
-use sluice_e2e::fleet::Fleet;
-use sluice_e2e::process::Process;
+use sluice_e2e::harness::fleet::Fleet;
+use sluice_e2e::harness::process::Process;
 use tokio_util::sync::CancellationToken;
 use tracing::Subscriber;
 use tracing::span::Id;
@@ -85,7 +85,7 @@ fn die_after_each(prefix: &str, steps: &[&str], object: &str, edit: impl Fn(&Fle
         edit(&fleet, version);
         let agent = fleet.edges[0].agent.as_mut().unwrap();
         let status = agent.wait(PATIENCE).unwrap_or_else(|error| panic!("{step} is no step: {error:#}"));
-        assert_eq!(status.signal(), Some(SIGKILL), "{step}: {}", fleet.last_words());
+        assert_eq!(status.signal(), Some(SIGKILL), "{step}: {}", fleet.log_tails());
         assert!(!crash_file.exists(), "it died of something else than {step}");
         flow(&traffic);
         // Nobody has told the operator of it.

@@ -3,13 +3,13 @@
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
-use sluice_e2e::fleet::Fleet;
-use sluice_e2e::netns::{End, Netns, connect};
-use sluice_e2e::process::{Process, eventually, tail};
+use sluice_e2e::harness::fleet::Fleet;
+use sluice_e2e::harness::netns::{End, Netns, connect};
+use sluice_e2e::harness::process::{Process, eventually, tail};
 use sluice_proto::v1::{ListRequest, ReplicaStatus};
 
 use crate::PATIENCE;
-use crate::wire::Cable;
+use crate::fault_proxy::Cable;
 
 pub struct Hosts(pub [Host; 3]);
 

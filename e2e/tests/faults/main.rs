@@ -3,19 +3,19 @@
 
 mod bpffs;
 mod certificate;
+mod churn;
 mod crash_points;
+mod fault_proxy;
 mod hosts;
 mod network;
 mod probes;
 mod process;
 mod replicas;
-mod storms;
-mod versions;
-mod wire;
+mod upgrade;
 
 use std::time::Duration;
 
-use sluice_e2e::fleet::{Fleet, Options};
+use sluice_e2e::harness::fleet::{Fleet, Options};
 use sluice_e2e::traffic::{Route, Traffic};
 
 use probes::Probes;

@@ -3,13 +3,13 @@
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use sluice_e2e::fleet::Fleet;
-use sluice_e2e::process::eventually;
+use sluice_e2e::harness::fleet::Fleet;
+use sluice_e2e::harness::process::eventually;
 use sluice_e2e::traffic::Traffic;
 use sluice_proto::v1::PolicyStatus;
 
+use crate::fault_proxy::{ALL, Cable, LATER, NONE, Relay, THREE_OF_TEN};
 use crate::probes::{self, Probes};
-use crate::wire::{ALL, Cable, LATER, NONE, Relay, THREE_OF_TEN};
 use crate::{PATIENCE, finish, flow, start};
 
 /// After its last word a node is unreachable; what the operator looks at seconds later is shown at once.
@@ -103,5 +103,5 @@ fn until_the_other_has_it(fleet: &Fleet, before: &PolicyStatus, begun: Instant) 
         let is_there = status.hash != before.hash && status.programmed == 1;
         Ok(unreachable.filter(|_| is_there))
     });
-    waited.unwrap_or_else(|error| panic!("{error:#}: {:?}{}", fleet.statuses(), fleet.last_words()))
+    waited.unwrap_or_else(|error| panic!("{error:#}: {:?}{}", fleet.statuses(), fleet.log_tails()))
 }

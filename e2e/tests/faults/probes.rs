@@ -4,7 +4,7 @@ use std::net::{Ipv4Addr, UdpSocket};
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::Duration;
 
-use sluice_e2e::fleet::Fleet;
+use sluice_e2e::harness::fleet::Fleet;
 
 use crate::DROPPED;
 

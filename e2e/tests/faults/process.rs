@@ -6,7 +6,7 @@ use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
 
 use nix::libc::SIGKILL;
-use sluice_e2e::process::{Process, tail};
+use sluice_e2e::harness::process::{Process, tail};
 
 use crate::probes;
 use crate::{PATIENCE, enforcing, finish, flow, watch};
@@ -82,7 +82,7 @@ fn an_agent_that_runs_out_of_memory_leaves_what_it_enforced_and_comes_back() {
         (0..ADDRESSES).map(|n| format!("{}\n", Ipv4Addr::from(0x0a00_0000 + 5 * n))).collect();
     fleet.write_policy("newest.txt", &(probes::list(1) + &crowd)).unwrap();
     let status = fleet.edges[0].agent.as_mut().unwrap().wait(PATIENCE).unwrap();
-    assert_eq!((status.signal(), memory.kills()), (Some(SIGKILL), 1), "{}", fleet.last_words());
+    assert_eq!((status.signal(), memory.kills()), (Some(SIGKILL), 1), "{}", fleet.log_tails());
     flow(&traffic);
     probes.assert_newest(0);
 

@@ -3,14 +3,14 @@
 use std::net::Ipv4Addr;
 use std::time::{Duration, Instant};
 
-use sluice_e2e::disk::Disk;
-use sluice_e2e::fleet::Fleet;
-use sluice_e2e::process::{eventually, tail};
+use sluice_e2e::harness::disk::Disk;
+use sluice_e2e::harness::fleet::Fleet;
+use sluice_e2e::harness::process::{eventually, tail};
 use sluice_e2e::traffic::Traffic;
 
+use crate::fault_proxy::{ALL, NONE};
 use crate::hosts::Hosts;
 use crate::probes::{self, Probes};
-use crate::wire::{ALL, NONE};
 use crate::{PATIENCE, finish, flow};
 
 /// Nobody closes a connection: it has to be noticed.

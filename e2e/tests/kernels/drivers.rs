@@ -2,12 +2,12 @@
 
 use std::net::UdpSocket;
 
-use sluice_e2e::cluster::output;
-use sluice_e2e::fleet::{Fleet, Options};
-use sluice_e2e::frames;
-use sluice_e2e::netns::mac;
+use sluice_e2e::harness::cluster::output;
+use sluice_e2e::harness::fleet::{Fleet, Options};
+use sluice_e2e::harness::netns::mac;
+use sluice_e2e::harness::process::run;
+use sluice_e2e::packets::simple;
 use sluice_e2e::packets::{Ipv4, udp};
-use sluice_e2e::process::run;
 
 use crate::guest::{self, CLIENT_MAC, FRAMES, configure, received, send, wait_for_drops, wait_for_status};
 
@@ -65,7 +65,7 @@ fn datagram(fleet: &Fleet, interface: &str, net: u8, port: u16) -> Vec<u8> {
     let to = mac(&fleet.edges[0].netns, interface).unwrap();
     let (source, destination) = ([10, net, 0, 2], [10, net, 0, 1]);
     if interface.ends_with(".100") {
-        return frames::tagged_udp(CLIENT_MAC, to, GUEST_VLAN, source, destination, port);
+        return simple::tagged_udp(CLIENT_MAC, to, GUEST_VLAN, source, destination, port);
     }
     let mut datagram = udp(4000, port);
     datagram.resize(if interface == "jumbo" { 8000 } else { 26 }, 0);

@@ -3,11 +3,11 @@
 use std::fs;
 use std::path::Path;
 
-use sluice_e2e::fleet::Fleet;
-use sluice_e2e::frames;
-use sluice_e2e::netns::mac;
+use sluice_e2e::harness::fleet::Fleet;
+use sluice_e2e::harness::netns::mac;
+use sluice_e2e::harness::process::{Process, run};
+use sluice_e2e::packets::simple;
 use sluice_e2e::packets::{Extension, Ipv6, udp};
-use sluice_e2e::process::{Process, run};
 
 use crate::guest::{
     self, CLIENT_MAC, FRAMES, TIMEOUT, configure, received, send, wait_for_drops, wait_for_status,
@@ -82,16 +82,16 @@ fn frames_meet_the_examples(fleet: &Fleet) {
     let to = mac(&fleet.edges[0].netns, "eth0").unwrap();
     let routed = Ipv6::behind(vec![Extension::short(43)]).packet(17, &udp(4000, 7));
     let dropped = [
-        ("bad-nets", frames::udp(CLIENT_MAC, to, [198, 51, 100, 7], NODE, 4000, 7)),
-        ("udp-flood", frames::udp(CLIENT_MAC, to, CLIENT, NODE, 4000, 5001)),
-        ("syn-elsewhere", frames::syn(CLIENT_MAC, to, CLIENT, NODE, 4000, 25)),
+        ("bad-nets", simple::udp(CLIENT_MAC, to, [198, 51, 100, 7], NODE, 4000, 7)),
+        ("udp-flood", simple::udp(CLIENT_MAC, to, CLIENT, NODE, 4000, 5001)),
+        ("syn-elsewhere", simple::syn(CLIENT_MAC, to, CLIENT, NODE, 4000, 25)),
         ("routing-headers", [&to[..], &CLIENT_MAC, &[0x86, 0xdd], &routed].concat()),
     ];
     let (echo, flooded) = (guest::listen(fleet, 7), guest::listen(fleet, 5001));
     for (_, frame) in &dropped {
         send(fleet, frame.clone());
     }
-    send(fleet, frames::udp(CLIENT_MAC, to, CLIENT, NODE, 4000, 7));
+    send(fleet, simple::udp(CLIENT_MAC, to, CLIENT, NODE, 4000, 7));
     assert_eq!((received(&echo, FRAMES), received(&flooded, 0)), (FRAMES, 0));
     for (rule, _) in dropped {
         wait_for_drops(fleet, rule, FRAMES);

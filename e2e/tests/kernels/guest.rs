@@ -4,10 +4,10 @@ use std::net::UdpSocket;
 use std::time::Duration;
 
 use nix::sys::socket::{setsockopt, sockopt::RcvBufForce};
-use sluice_e2e::fleet::{Fleet, Options};
-use sluice_e2e::netns::{Netns, ip};
-use sluice_e2e::process::{eventually, run};
-use sluice_e2e::sender::Sender;
+use sluice_e2e::harness::fleet::{Fleet, Options};
+use sluice_e2e::harness::netns::{Netns, ip};
+use sluice_e2e::harness::process::{eventually, run};
+use sluice_e2e::traffic::frame_sender::Sender;
 use sluice_proto::v1::PolicyStatus;
 use tempfile::TempDir;
 
@@ -83,7 +83,7 @@ pub fn received(socket: &UdpSocket, expected: u64) -> u64 {
 pub fn wait_for_status(fleet: &Fleet, policy: &str, is: impl Fn(&PolicyStatus) -> bool) -> PolicyStatus {
     let status = || fleet.statuses().ok()?.into_iter().find(|status| status.name == policy);
     poll(|| status().filter(&is))
-        .unwrap_or_else(|| panic!("{policy} stays {:?}{}", status(), fleet.last_words()))
+        .unwrap_or_else(|| panic!("{policy} stays {:?}{}", status(), fleet.log_tails()))
 }
 
 /// Waits until the rule has dropped exactly this many packets.

@@ -3,10 +3,10 @@
 use std::process::Command;
 
 use sluice_abi::{dimension, features};
-use sluice_e2e::cluster::output;
+use sluice_e2e::harness::cluster::output;
+use sluice_e2e::harness::process::program;
 use sluice_e2e::oracle::{Node, compare, hand_made, hand_made_among_many, one_of_each};
 use sluice_e2e::packets::{Ipv4, corpus, tcp};
-use sluice_e2e::process::program;
 use sluice_policy::{Filter, Hook};
 
 /// Bits for the parts of a program that `features` does not name.

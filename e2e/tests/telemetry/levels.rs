@@ -6,8 +6,8 @@ use std::path::Path;
 use std::process::Command;
 
 use serde_json::Value;
-use sluice_e2e::fleet::Fleet;
-use sluice_e2e::process::{eventually, program};
+use sluice_e2e::harness::fleet::Fleet;
+use sluice_e2e::harness::process::{eventually, program};
 
 use crate::{PATIENCE, filter, fleet};
 

@@ -10,8 +10,8 @@ use std::net::TcpStream;
 use std::path::Path;
 use std::time::Duration;
 
-use sluice_e2e::fleet::{Fleet, Options};
-use sluice_e2e::netns::Netns;
+use sluice_e2e::harness::fleet::{Fleet, Options};
+use sluice_e2e::harness::netns::Netns;
 
 const PATIENCE: Duration = Duration::from_secs(20);
 

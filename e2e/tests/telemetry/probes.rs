@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
-use sluice_e2e::netns::Netns;
-use sluice_e2e::process::{eventually, run};
+use sluice_e2e::harness::netns::Netns;
+use sluice_e2e::harness::process::{eventually, run};
 
 use crate::{PATIENCE, filter, fleet, page};
 

@@ -1,6 +1,6 @@
 //! The trace of an edit, over a real operator and a real agent.
 
-use sluice_e2e::process::eventually;
+use sluice_e2e::harness::process::eventually;
 
 use crate::collector::{Collector, PORT, Span};
 use crate::{PATIENCE, filter, fleet};

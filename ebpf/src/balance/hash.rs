@@ -1,7 +1,7 @@
 //! The hash of a flow. The same on every node, so that a flow that moves to another node stays on its backend, and the
 //! same in `operator/balance/src/flow.rs`, which foretells it.
 
-use crate::mix::mix;
+use crate::hash::mix;
 use crate::packet::Packet;
 
 /// The second multiplier of MurmurHash3's 64-bit finaliser (Appleby, public domain).

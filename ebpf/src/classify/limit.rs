@@ -7,8 +7,8 @@ use sluice_abi::{COST_DIGITS, FullAt, LIMIT_BUCKETS, Limit, LimitKey, UNITS_PER_
 
 use crate::constants::{enabled, limit_seed};
 use crate::frame::{Context, Frame};
+use crate::hash::mix;
 use crate::maps::{LIMITS, REGIONS, TOKENS, TRACE};
-use crate::mix::mix;
 use crate::packet::Packet;
 
 /// Its offset in the Ethernet header.

@@ -3,10 +3,9 @@
 //! Without branches on the data: the verifier would follow both sides of each of them, 2^17 ways for the largest
 //! table, and the processor would guess every second one wrong. The number of steps is a constant of the plan.
 
-use core::arch::asm;
-
 use sluice_abi::{Bound32, Bound64, Bound128, trie};
 
+use crate::barrier::opaque;
 use crate::constants::dimension;
 use crate::table::Table;
 
@@ -99,13 +98,4 @@ pub fn flag(bit: u64) -> u32 {
 pub fn borrow(one: u64, other: u64, carried: u64) -> u64 {
     let difference = opaque(one.wrapping_sub(other).wrapping_sub(carried));
     opaque(((!one & other) | ((!one | other) & difference)) >> 63)
-}
-
-/// Hides where a number comes from, or the compiler makes the arithmetic a branch again.
-#[inline(always)]
-pub fn opaque(number: u64) -> u64 {
-    let mut number = number;
-    // SAFETY: no instruction.
-    unsafe { asm!("/* {0} */", inout(reg) number, options(pure, nomem, nostack, preserves_flags)) };
-    number
 }

@@ -6,7 +6,7 @@ use aya_ebpf::bindings::xdp_md;
 use aya_ebpf::helpers::generated::{bpf_loop, bpf_xdp_adjust_tail};
 use sluice_abi::features;
 
-use crate::classify::opaque;
+use crate::barrier::opaque;
 use crate::constants::enabled;
 use crate::frame::Frame;
 

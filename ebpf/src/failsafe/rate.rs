@@ -5,8 +5,8 @@ use aya_ebpf::helpers::generated::bpf_ktime_get_coarse_ns;
 use sluice_abi::FAILSAFE_BUCKETS;
 
 use crate::constants::failsafe_rate;
+use crate::hash::mix;
 use crate::maps::BUCKETS;
-use crate::mix::mix;
 use crate::packet::Packet;
 
 const SECOND: u64 = 1_000_000_000;

@@ -3,7 +3,7 @@
 
 use sluice_abi::{dimension, extension_headers, features, kind};
 
-use crate::classify::opaque;
+use crate::barrier::opaque;
 use crate::constants::enabled;
 use crate::frame::{Access, Context, Frame, OFFSET_MASK};
 use crate::packet::UNKNOWN_PROTOCOL;

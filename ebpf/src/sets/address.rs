@@ -3,7 +3,8 @@
 use sluice_abi::{BucketV4, BucketV6, SetNode};
 
 use super::blocks::Blocks;
-use crate::classify::{borrow, flag, opaque, starts_at_or_below};
+use crate::barrier::opaque;
+use crate::classify::{borrow, flag, starts_at_or_below};
 
 pub trait Address: Copy {
     type Bound: Copy;

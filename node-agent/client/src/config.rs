@@ -23,12 +23,12 @@ pub struct Config {
     pub version: String,
     pub boot_id: String,
     pub capabilities: Capabilities,
-    pub pace: Pace,
+    pub intervals: Intervals,
 }
 
 /// How often and how patiently.
 #[derive(Clone, Copy, Debug)]
-pub struct Pace {
+pub struct Intervals {
     pub report: Duration,
     /// Only for a process that hangs: a host that is gone the kernels notice.
     pub heartbeat: Duration,
@@ -42,19 +42,19 @@ pub struct Pace {
     /// who begins anew has lost its turn.
     pub handshake: Duration,
     /// A host that acknowledges nothing counts as gone after this, at first as well.
-    pub unheard: Duration,
+    pub dead_peer: Duration,
 }
 
-impl Default for Pace {
+impl Default for Intervals {
     fn default() -> Self {
-        Pace {
+        Intervals {
             report: Duration::from_secs(1),
             heartbeat: Duration::from_secs(30),
             waiting: Duration::from_secs(1),
             backoff: (Duration::from_millis(200), Duration::from_secs(30)),
             connect: Duration::from_secs(5),
             handshake: Duration::from_secs(10),
-            unheard: Duration::from_secs(2),
+            dead_peer: Duration::from_secs(2),
         }
     }
 }

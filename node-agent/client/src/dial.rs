@@ -8,13 +8,13 @@ use std::time::Duration;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::TokioIo;
 use sluice_proto::OPERATOR_NAME;
-use sluice_seal::Trust;
+use sluice_seal::TrustAnchors;
 use socket2::SockRef;
 use tokio::net::TcpStream;
 use tonic::transport::{Certificate, Channel, ClientTlsConfig, Endpoint};
 use tower::ServiceExt;
 
-use crate::{ClientError, Config, Identity, Pace};
+use crate::{ClientError, Config, Identity, Intervals};
 
 /// A process that does not answer any more counts as gone after both. It is heard more often than that, so that nothing is
 /// asked of one that is well.
@@ -68,7 +68,7 @@ pub(crate) async fn connect(
     }
     let failed = |source| ClientError::Connect { endpoint: endpoint.to_string(), source };
     let (opened, socket) = mpsc::channel();
-    let tcp = connector(&config.pace).map_response(move |stream: TokioIo<TcpStream>| {
+    let tcp = connector(&config.intervals).map_response(move |stream: TokioIo<TcpStream>| {
         // Nobody waits for one that the channel opens later, by itself.
         _ = opened.send(SockRef::from(stream.inner()).try_clone());
         stream
@@ -76,7 +76,7 @@ pub(crate) async fn connect(
     let channel = Endpoint::from_shared(format!("https://{endpoint}"))
         .and_then(|endpoint| endpoint.tls_config(tls))
         .map_err(failed)?
-        .connect_timeout(config.pace.connect + config.pace.handshake)
+        .connect_timeout(config.intervals.connect + config.intervals.handshake)
         .http2_keep_alive_interval(KEEP_ALIVE.0)
         .keep_alive_timeout(KEEP_ALIVE.1)
         .keep_alive_while_idle(true)
@@ -85,27 +85,27 @@ pub(crate) async fn connect(
         .map_err(failed)?;
     // The kernel counts from the first thing that is not acknowledged, and on a stream that is sent up to a probe's time after
     // the host fell silent.
-    let left = config.pace.unheard.saturating_sub(PROBE).max(PROBE);
+    let left = config.intervals.dead_peer.saturating_sub(PROBE).max(PROBE);
     if let Err(error) = socket.try_iter().try_for_each(|socket| socket?.set_tcp_user_timeout(Some(left))) {
         tracing::debug!(%error, "the loss of this operator's host will be noticed a second later");
     }
     Ok(channel)
 }
 
-fn connector(pace: &Pace) -> HttpConnector {
+fn connector(intervals: &Intervals) -> HttpConnector {
     let mut tcp = HttpConnector::new();
     tcp.enforce_http(false);
     tcp.set_nodelay(true);
-    tcp.set_connect_timeout(Some(pace.connect));
+    tcp.set_connect_timeout(Some(intervals.connect));
     tcp.set_keepalive(Some(PROBE));
     tcp.set_keepalive_interval(Some(PROBE));
-    tcp.set_tcp_user_timeout(Some(pace.unheard));
+    tcp.set_tcp_user_timeout(Some(intervals.dead_peer));
     tcp
 }
 
 /// Whose signature on plans counts: the same authority's.
-pub(crate) async fn trust(config: &Config) -> Result<Trust, ClientError> {
-    let trust = Trust::from_pem(&read(&config.ca).await?);
+pub(crate) async fn trust(config: &Config) -> Result<TrustAnchors, ClientError> {
+    let trust = TrustAnchors::from_pem(&read(&config.ca).await?);
     trust.map_err(|source| ClientError::Authority { path: config.ca.clone(), source })
 }
 

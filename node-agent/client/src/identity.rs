@@ -22,7 +22,7 @@ impl std::fmt::Debug for Identity {
 }
 
 /// Where the identity is kept over restarts, so that an agent comes back while nobody can judge its token.
-pub trait Vault: Send + Sync + 'static {
+pub trait IdentityStore: Send + Sync + 'static {
     fn load(&self) -> Option<Identity>;
     fn save(&self, identity: &Identity);
 }

@@ -16,10 +16,10 @@ use tokio::time::{Instant, sleep, timeout};
 use tonic::transport::Channel;
 
 use crate::backoff::Backoff;
-use crate::papers::Papers;
-use crate::patience::Patience;
-use crate::session::{Ending, Session};
-use crate::{ClientError, Config, Dialling, Identity, LinkState, Ports, Vault, dial};
+use crate::cert_renewal::CertManager;
+use crate::session::{CloseReason, Session};
+use crate::timeout::AdaptiveTimeout;
+use crate::{ClientChannels, ClientError, Config, Dialling, Identity, IdentityStore, LinkState, dial};
 
 /// How long a data plane may take to let the operator's answers in before the connection is tried anyway.
 const ALLOW: Duration = Duration::from_secs(2);
@@ -35,35 +35,48 @@ const MAX_UNPUBLISHED: usize = 3;
 ///
 /// # Errors
 /// Only [`ClientError::Ended`]; everything else is waited out.
-pub async fn run(config: Config, vault: Arc<dyn Vault>, ports: Ports) -> Result<(), ClientError> {
-    let (mut backoff, mut patience) = (Backoff::new(config.pace.backoff), Patience::default());
-    let pace = config.pace;
-    let (papers, known) = (Papers::new(vault, &config.node), config.known.clone());
-    let (others, last) = (Vec::new(), None);
-    let mut client = Client { config, ports, papers, known, in_vain: false, others, last, names: false };
+pub async fn run(
+    config: Config,
+    identity_store: Arc<dyn IdentityStore>,
+    channels: ClientChannels,
+) -> Result<(), ClientError> {
+    let (mut backoff, mut timeouts) = (Backoff::new(config.intervals.backoff), AdaptiveTimeout::default());
+    let intervals = config.intervals;
+    let (certificates, known) = (CertManager::new(identity_store, &config.node), config.known.clone());
+    let (redirects, last) = (Vec::new(), None);
+    let mut client = Client {
+        config,
+        channels,
+        certificates,
+        known,
+        known_failed: false,
+        redirects,
+        last,
+        sends_versions: false,
+    };
     loop {
-        client.config.pace = patience.of(&pace);
-        if client.is_on_trial() {
-            client.config.pace.connect = pace.connect;
+        client.config.intervals = timeouts.of(&intervals);
+        if client.awaits_confirmation() {
+            client.config.intervals.connect = intervals.connect;
         }
         let (mut heard, begun) = (false, Instant::now());
         let ended = client.attempt(&mut heard).await;
-        patience.learn(ended.as_ref().err(), heard, begun.elapsed());
+        timeouts.learn(ended.as_ref().err(), heard, begun.elapsed());
         if heard {
             backoff.reset();
         }
         match ended {
-            Ok(Ending::Room) => {}
-            Ok(Ending::Unnamed) => client.names = true,
-            Ok(Ending::GoAway(go_away)) => sleep(client.told_to_go(go_away)).await,
+            Ok(CloseReason::DiskSpaceFreed) => {}
+            Ok(CloseReason::VersionsUnknown) => client.sends_versions = true,
+            Ok(CloseReason::GoAway(go_away)) => sleep(client.on_go_away(go_away)).await,
             Err(ClientError::Ended) => return Err(ClientError::Ended),
             Err(error) => {
                 // Agents notice a lost host each at a moment of its own, and have waited long enough by then.
                 let is_lost = heard && error.is_timeout();
                 let pause = if is_lost { Duration::ZERO } else { backoff.next(&mut rand::rng()) };
-                let pause = if client.is_on_trial() { pause.min(pace.waiting) } else { pause };
+                let pause = if client.awaits_confirmation() { pause.min(intervals.waiting) } else { pause };
                 client.failed(&error, pause);
-                if wait(&client.ports.network, pause, pace.backoff.0).await {
+                if wait(&client.channels.network, pause, intervals.backoff.0).await {
                     backoff.reset();
                 }
             }
@@ -73,59 +86,59 @@ pub async fn run(config: Config, vault: Arc<dyn Vault>, ports: Ports) -> Result<
 
 struct Client {
     config: Config,
-    ports: Ports,
-    papers: Papers,
+    channels: ClientChannels,
+    certificates: CertManager,
     /// Resolved last: an operator must be reachable while the name server is not.
     known: Vec<SocketAddr>,
     /// They were dialled since, and nobody was there.
-    in_vain: bool,
+    known_failed: bool,
     /// Named by the operator that said goodbye; tried first, once.
-    others: Vec<String>,
+    redirects: Vec<String>,
     /// Where it was connected last; after a failure tried after all others.
     last: Option<SocketAddr>,
     /// The next stream says what the node has without being asked.
-    names: bool,
+    sends_versions: bool,
 }
 
 impl Client {
     /// Then no wait grows: a plan that was taken back comes again, for good, unless the operator is reached soon without it.
-    fn is_on_trial(&self) -> bool {
-        self.ports.held.borrow().on_trial
+    fn awaits_confirmation(&self) -> bool {
+        self.channels.applied.borrow().awaits_confirmation
     }
 
-    async fn attempt(&mut self, heard: &mut bool) -> Result<Ending, ClientError> {
-        self.ports.link.send_replace(LinkState::Connecting);
+    async fn attempt(&mut self, heard: &mut bool) -> Result<CloseReason, ClientError> {
+        self.channels.link.send_replace(LinkState::Connecting);
         let endpoints = self.endpoints().await?;
         self.allow(&endpoints).await?;
-        self.papers.certify(&self.config, &endpoints).await?;
-        let (endpoint, channel) = connect(&endpoints, &self.config, self.papers.identity()).await?;
+        self.certificates.ensure_certificate(&self.config, &endpoints).await?;
+        let (endpoint, channel) = connect(&endpoints, &self.config, self.certificates.identity()).await?;
         tracing::info!(operator = %endpoint, "connected");
-        (self.last, self.in_vain) = (Some(endpoint), false);
-        self.ports.link.send_replace(LinkState::Connected(endpoint));
+        (self.last, self.known_failed) = (Some(endpoint), false);
+        self.channels.link.send_replace(LinkState::Connected(endpoint));
         let trust = dial::trust(&self.config).await?;
-        let names = std::mem::take(&mut self.names);
+        let names = std::mem::take(&mut self.sends_versions);
         tokio::select! {
-            ended = Session::run(channel, trust, &self.config, &mut self.ports, heard, names) => ended,
-            never = self.papers.keep_fresh(&self.config, &endpoints) => match never {},
+            ended = Session::run(channel, trust, &self.config, &mut self.channels, heard, names) => ended,
+            never = self.certificates.renew_in_background(&self.config, &endpoints) => match never {},
         }
     }
 
     /// Returns the addresses to dial: first those that a departing operator named, then the others in random order, and last the
     /// one that was just lost.
     async fn endpoints(&mut self) -> Result<Vec<SocketAddr>, ClientError> {
-        let others = std::mem::take(&mut self.others);
+        let others = std::mem::take(&mut self.redirects);
         let others = timeout(RESOLVE.0, join_all(others.iter().map(|other| dial::resolve(other)))).await;
         let mut endpoints: Vec<SocketAddr> = others.into_iter().flatten().flatten().flatten().collect();
         let mut published = dial::published(self.config.published.as_deref()).await;
-        let patience = match (self.known.is_empty() && published.is_empty(), self.in_vain) {
+        let limit = match (self.known.is_empty() && published.is_empty(), self.known_failed) {
             (true, _) => Duration::MAX,
             (false, false) => RESOLVE.0,
             (false, true) => RESOLVE.1,
         };
-        let found = timeout(patience, dial::resolve(&self.config.operator)).await;
+        let found = timeout(limit, dial::resolve(&self.config.operator)).await;
         let late =
             |late: Elapsed| ClientError::Resolve { host: self.config.operator.clone(), source: late.into() };
-        self.in_vain = true;
+        self.known_failed = true;
         match found.unwrap_or_else(|elapsed| Err(late(elapsed))) {
             Ok(mut found) => {
                 found.shuffle(&mut rand::rng());
@@ -151,28 +164,28 @@ impl Client {
     async fn allow(&self, endpoints: &[SocketAddr]) -> Result<(), ClientError> {
         let (allowed, answer) = oneshot::channel();
         let dialling = Dialling { endpoints: endpoints.to_vec(), allowed };
-        self.ports.dialling.send(dialling).await.map_err(|_| ClientError::Ended)?;
+        self.channels.dialling.send(dialling).await.map_err(|_| ClientError::Ended)?;
         if timeout(ALLOW, answer).await.is_err() {
             tracing::warn!("the data plane is slow to let the operator in; dialling all the same");
         }
         Ok(())
     }
 
-    fn told_to_go(&mut self, go_away: GoAway) -> Duration {
+    fn on_go_away(&mut self, go_away: GoAway) -> Duration {
         tracing::info!(reason = go_away.reason, "the operator asks to reconnect");
-        self.ports.link.send_replace(LinkState::Waiting(go_away.reason));
-        self.others = go_away.others;
+        self.channels.link.send_replace(LinkState::Waiting(go_away.reason));
+        self.redirects = go_away.others;
         let least = Duration::from_millis(go_away.retry_after_ms.into());
         // Not earlier than asked, and not all at the same moment.
-        least + rand::rng().random_range(Duration::ZERO..=self.config.pace.backoff.0)
+        least + rand::rng().random_range(Duration::ZERO..=self.config.intervals.backoff.0)
     }
 
     fn failed(&mut self, error: &ClientError, pause: Duration) {
         tracing::warn!(%error, retry_ms = pause.as_millis() as u64, "no connection to the operator");
-        self.ports.link.send_replace(LinkState::Waiting(error.to_string()));
+        self.channels.link.send_replace(LinkState::Waiting(error.to_string()));
         // A token that is refused says nothing of the certificate.
         if matches!(error, ClientError::Stream(_)) && error.is_unauthenticated() {
-            self.papers.refuse();
+            self.certificates.mark_rejected();
         }
     }
 }
@@ -202,8 +215,8 @@ pub(crate) async fn connect(
         if let Some(&endpoint) = next {
             tried.push(async move { (endpoint, dial::connect(endpoint, config, identity).await) });
         }
-        let patience = if next.is_some() { SLOW } else { config.pace.connect };
-        match timeout(patience, tried.next()).await {
+        let wait = if next.is_some() { SLOW } else { config.intervals.connect };
+        match timeout(wait, tried.next()).await {
             Ok(Some((endpoint, Ok(channel)))) => return Ok((endpoint, channel)),
             Ok(Some((_, Err(error)))) => last = error,
             Ok(None) => return Err(last),

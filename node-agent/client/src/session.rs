@@ -11,27 +11,27 @@ use sluice_proto::v1::agent_message::Kind as Out;
 use sluice_proto::v1::distribution_client::DistributionClient;
 use sluice_proto::v1::server_message::Kind as In;
 use sluice_proto::v1::{self, AgentMessage, ServerMessage};
-use sluice_seal::Trust;
+use sluice_seal::TrustAnchors;
 use sluice_telemetry::step;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Channel;
 
-use crate::beat::until_next;
-use crate::deltas::Deltas;
-use crate::fetch::{self, Fetch, Open, Shards};
-use crate::verify::{Judge, Refusal};
-use crate::{ClientError, Config, Ports};
+use crate::heartbeat::until_next;
+use crate::report_deltas::Deltas;
+use crate::shard_fetch::{self, Open, ShardFetch, Shards};
+use crate::verify::{UpdateError, UpdateVerifier};
+use crate::{ClientChannels, ClientError, Config};
 
 /// Why a stream ended without a fault.
 #[derive(Debug)]
-pub(crate) enum Ending {
+pub(crate) enum CloseReason {
     GoAway(v1::GoAway),
     /// What found no room on the disk has some now: a new stream brings the update again.
-    Room,
+    DiskSpaceFreed,
     /// The operator does not know what the node has, and does not ask: versions before did not.
-    Unnamed,
+    VersionsUnknown,
 }
 
 /// A plan of a node is far below this; the library's default of 4 MiB is not.
@@ -41,11 +41,11 @@ const OUTGOING: usize = 4;
 
 pub(crate) struct Session<'a> {
     pub config: &'a Config,
-    pub ports: &'a mut Ports,
+    pub channels: &'a mut ClientChannels,
     /// Set once the operator has said anything: the connection is good.
     pub heard: &'a mut bool,
     outgoing: mpsc::Sender<AgentMessage>,
-    trust: Trust,
+    trust: TrustAnchors,
     /// Certificate of the key that signs on this stream, as it came last.
     signer: Vec<u8>,
     deltas: Deltas,
@@ -54,34 +54,36 @@ pub(crate) struct Session<'a> {
     /// There is telemetry that was not reported.
     pending: bool,
     /// Samples of drops that found no room since the last that did.
-    lost: u64,
+    lost_samples: u64,
     /// The operator was told what is held, or knew it.
-    named: bool,
+    versions_sent: bool,
     /// The update whose shards are on their way.
     fetching: Option<(Open, v1::Update)>,
     /// Shards of the last update that could not be kept, if some could not.
-    unkept: Option<Shards>,
+    unsaved_shards: Option<Shards>,
 }
 
 impl<'a> Session<'a> {
     /// Runs until the stream ends. With `names` its Hello says what the node has; else the operator asks for it.
     pub async fn run(
         channel: Channel,
-        trust: Trust,
+        trust: TrustAnchors,
         config: &'a Config,
-        ports: &'a mut Ports,
+        channels: &'a mut ClientChannels,
         heard: &'a mut bool,
         names: bool,
-    ) -> Result<Ending, ClientError> {
+    ) -> Result<CloseReason, ClientError> {
         let (outgoing, queue) = mpsc::channel(OUTGOING);
-        let hello =
-            v1::Hello { have: if names { have(ports) } else { HashMap::new() }, ..hello(config, ports) };
-        let named = names || ports.held.borrow().resources.is_empty();
-        let signer = ports.held.borrow().signer.clone();
+        let hello = v1::Hello {
+            have: if names { have(channels) } else { HashMap::new() },
+            ..hello(config, channels)
+        };
+        let versions_sent = names || channels.applied.borrow().resources.is_empty();
+        let signer = channels.applied.borrow().signer.clone();
         let deltas = Deltas::after_hello(hello.facts.clone().unwrap_or_default());
         let mut session = Session {
             config,
-            ports,
+            channels,
             heard,
             outgoing,
             trust,
@@ -89,32 +91,35 @@ impl<'a> Session<'a> {
             deltas,
             nonce: 0,
             pending: false,
-            lost: 0,
-            named,
+            lost_samples: 0,
+            versions_sent,
             fetching: None,
-            unkept: None,
+            unsaved_shards: None,
         };
         session.send(Out::Hello(hello)).await?;
-        session.ports.verdicts.mark_changed();
-        session.ports.telemetry.mark_changed();
-        while session.ports.samples.try_recv().is_ok() {}
+        session.channels.verdicts.mark_changed();
+        session.channels.telemetry.mark_changed();
+        while session.channels.samples.try_recv().is_ok() {}
         let mut client = DistributionClient::new(channel).max_decoding_message_size(LARGEST_MESSAGE);
         let stream = client.sync(ReceiverStream::new(queue)).await.map_err(ClientError::Stream)?;
         session.follow(stream.into_inner()).await
     }
 
-    async fn follow(&mut self, mut incoming: tonic::Streaming<ServerMessage>) -> Result<Ending, ClientError> {
-        let mut report = ticks(self.config.pace.report);
+    async fn follow(
+        &mut self,
+        mut incoming: tonic::Streaming<ServerMessage>,
+    ) -> Result<CloseReason, ClientError> {
+        let mut report = ticks(self.config.intervals.report);
         let mut beat = (Instant::now(), now_ms());
         // Agents that came back together do not beat together.
         let mut part = rand::random::<f32>();
         loop {
-            let next_beat = beat.0 + until_next(self.pace().mul_f32(part), beat.1);
+            let next_beat = beat.0 + until_next(self.heartbeat_interval().mul_f32(part), beat.1);
             tokio::select! {
                 message = incoming.message() => {
                     let message = message.map_err(ClientError::Stream)?.ok_or(ClientError::Closed)?;
                     *self.heard = true;
-                    self.ports.received.fetch_add(message.encoded_len() as u64, Ordering::Relaxed);
+                    self.channels.received.fetch_add(message.encoded_len() as u64, Ordering::Relaxed);
                     match message.kind {
                         Some(In::Update(update)) => {
                             if let Some(ending) = self.update(update).await? {
@@ -122,37 +127,37 @@ impl<'a> Session<'a> {
                             }
                         }
                         Some(In::AskHave(_)) => {
-                            self.named = true;
-                            self.send(Out::Have(v1::Have { resources: have(self.ports) })).await?;
+                            self.versions_sent = true;
+                            self.send(Out::Have(v1::Have { resources: have(self.channels) })).await?;
                         }
-                        Some(In::Sample(request)) => _ = self.ports.sampling.send_replace(request),
+                        Some(In::Sample(request)) => _ = self.channels.sampling.send_replace(request),
                         Some(In::Shards(shards)) => self.shards(shards).await?,
-                        Some(In::SayAgain(_)) => self.say_again(),
-                        Some(In::GoAway(go_away)) => return Ok(Ending::GoAway(go_away)),
-                        Some(In::Heartbeat(_)) => _ = self.ports.heard.send_replace(Instant::now()),
+                        Some(In::SayAgain(_)) => self.resync(),
+                        Some(In::GoAway(go_away)) => return Ok(CloseReason::GoAway(go_away)),
+                        Some(In::Heartbeat(_)) => _ = self.channels.last_heartbeat.send_replace(Instant::now()),
                         None => {}
                     }
                 }
-                changed = self.ports.verdicts.changed() => {
+                changed = self.channels.verdicts.changed() => {
                     changed.map_err(|_| ClientError::Ended)?;
                     self.verdicts().await?;
                 }
-                changed = self.ports.telemetry.changed() => {
+                changed = self.channels.telemetry.changed() => {
                     changed.map_err(|_| ClientError::Ended)?;
                     self.pending = true;
                     // Clients of a backend that is down wait for the operator to hear of it.
-                    let urgent = self.deltas.is_urgent(&self.ports.telemetry.borrow_and_update());
+                    let urgent = self.deltas.is_urgent(&self.channels.telemetry.borrow_and_update());
                     if urgent {
                         self.report().await?;
                     }
                 }
-                Some(batch) = self.ports.samples.recv() => self.samples(batch),
+                Some(batch) = self.channels.samples.recv() => self.samples(batch),
                 _ = report.tick(), if self.pending => self.report().await?,
                 () = sleep_until(next_beat) => {
                     (beat, part) = ((Instant::now(), now_ms()), 1.0);
                     self.send(Out::Heartbeat(v1::Heartbeat { at: now_ms() })).await?;
-                    if self.has_room_at_last().await {
-                        return Ok(Ending::Room);
+                    if self.disk_space_freed().await {
+                        return Ok(CloseReason::DiskSpaceFreed);
                     }
                 }
             }
@@ -160,42 +165,46 @@ impl<'a> Session<'a> {
     }
 
     /// Between two heartbeats.
-    fn pace(&self) -> Duration {
-        let waits = self.unkept.is_some() || self.ports.held.borrow().on_trial;
-        if waits { self.config.pace.waiting } else { self.config.pace.heartbeat }
+    fn heartbeat_interval(&self) -> Duration {
+        let waits = self.unsaved_shards.is_some() || self.channels.applied.borrow().awaits_confirmation;
+        if waits { self.config.intervals.waiting } else { self.config.intervals.heartbeat }
     }
 
     /// Whoever decides now has heard nothing of this node yet.
-    fn say_again(&mut self) {
+    fn resync(&mut self) {
         self.deltas = Deltas::default();
-        self.ports.verdicts.mark_changed();
-        self.ports.telemetry.mark_changed();
+        self.channels.verdicts.mark_changed();
+        self.channels.telemetry.mark_changed();
     }
 
-    async fn update(&mut self, update: v1::Update) -> Result<Option<Ending>, ClientError> {
-        let held = self.ports.held.borrow().clone();
+    async fn update(&mut self, update: v1::Update) -> Result<Option<CloseReason>, ClientError> {
+        let applied = self.channels.applied.borrow().clone();
         if !update.signer.is_empty() {
             self.signer.clone_from(&update.signer);
         }
         let (node, now) = (&self.config.node, SystemTime::now());
-        let judge = Judge { node, trust: &self.trust, signer: &self.signer, now };
-        let verified = step("verify", &update.traces).in_scope(|| judge.verify(&update, &held));
+        let verifier = UpdateVerifier { node, trust: &self.trust, signer: &self.signer, now };
+        let verified = step("verify", &update.traces).in_scope(|| verifier.verify(&update, &applied));
         let fetch = match verified {
-            Ok(verified) => match Fetch::begin(verified, &update, &self.ports.shelf).await {
-                Err(Refusal::Unfollowed { key }) => return self.ask_for_all_of(&key).await.map(|()| None),
+            Ok(verified) => match ShardFetch::begin(verified, &update, &self.channels.shards).await {
+                Err(UpdateError::Unfollowed { key }) => {
+                    return self.ask_for_all_of(&key).await.map(|()| None);
+                }
                 begun => begun,
             },
-            Err(Refusal::FleetHash) if !self.named => return Ok(Some(Ending::Unnamed)),
+            Err(UpdateError::FleetHash) if !self.versions_sent => {
+                return Ok(Some(CloseReason::VersionsUnknown));
+            }
             Err(refusal) => Err(refusal),
         };
-        self.unkept = matches!(fetch, Err(Refusal::NotKept(_))).then(Shards::new);
-        self.go_on(fetch, update).await.map(|()| None)
+        self.unsaved_shards = matches!(fetch, Err(UpdateError::NotPersisted(_))).then(Shards::new);
+        self.advance(fetch, update).await.map(|()| None)
     }
 
     /// What is held under this key cannot be found, so no change of it leads anywhere.
     async fn ask_for_all_of(&self, key: &str) -> Result<(), ClientError> {
         tracing::warn!(key, "what is enforced is not on disk: asking for the whole");
-        let mut resources = have(self.ports);
+        let mut resources = have(self.channels);
         // Of nothing that is known there. Without the key the operator would not have it removed.
         resources.insert(key.to_owned(), Hash::default().0.to_vec());
         self.send(Out::Have(v1::Have { resources })).await
@@ -205,34 +214,38 @@ impl<'a> Session<'a> {
         // Late ones, of an update that was refused meanwhile.
         let Some((mut open, update)) = self.fetching.take() else { return Ok(()) };
         let fetch = match open.take(shards) {
-            Ok(taken) => self.keep(taken).await.map(|()| open.settle()),
+            Ok(taken) => self.persist(taken).await.map(|()| open.settle()),
             Err(refusal) => Err(refusal),
         };
-        self.go_on(fetch, update).await
+        self.advance(fetch, update).await
     }
 
-    async fn keep(&mut self, shards: Shards) -> Result<(), Refusal> {
-        let kept = fetch::keep(shards.clone(), &self.ports.shelf).await;
-        self.unkept = kept.is_err().then_some(shards);
+    async fn persist(&mut self, shards: Shards) -> Result<(), UpdateError> {
+        let kept = shard_fetch::keep(shards.clone(), &self.channels.shards).await;
+        self.unsaved_shards = kept.is_err().then_some(shards);
         kept
     }
 
     /// Whether shards were refused for want of room that can be kept now.
-    async fn has_room_at_last(&mut self) -> bool {
-        match self.unkept.take() {
-            Some(shards) => self.keep(shards).await.is_ok(),
+    async fn disk_space_freed(&mut self) -> bool {
+        match self.unsaved_shards.take() {
+            Some(shards) => self.persist(shards).await.is_ok(),
             None => false,
         }
     }
 
     /// Passes an update on once its shards are there; until then they are asked for.
-    async fn go_on(&mut self, fetch: Result<Fetch, Refusal>, update: v1::Update) -> Result<(), ClientError> {
+    async fn advance(
+        &mut self,
+        fetch: Result<ShardFetch, UpdateError>,
+        update: v1::Update,
+    ) -> Result<(), ClientError> {
         match fetch {
-            Ok(Fetch::Done(verified)) => {
+            Ok(ShardFetch::Done(verified)) => {
                 self.nonce = update.nonce;
-                self.ports.updates.send(verified).await.map_err(|_| ClientError::Ended)
+                self.channels.updates.send(verified).await.map_err(|_| ClientError::Ended)
             }
-            Ok(Fetch::Open(mut open)) => {
+            Ok(ShardFetch::Open(mut open)) => {
                 if let Some(hashes) = open.ask() {
                     self.send(Out::Want(v1::Want { nonce: update.nonce, hashes })).await?;
                 }
@@ -241,14 +254,14 @@ impl<'a> Session<'a> {
             }
             Err(refusal) => {
                 tracing::warn!(reason = refusal.reason(), "update refused: {refusal}");
-                let held = self.ports.held.borrow().clone();
-                self.send(Out::Verdicts(refusal.verdicts(&update, &held))).await
+                let applied = self.channels.applied.borrow().clone();
+                self.send(Out::Verdicts(refusal.verdicts(&update, &applied))).await
             }
         }
     }
 
     async fn verdicts(&mut self) -> Result<(), ClientError> {
-        let mut verdicts = self.ports.verdicts.borrow_and_update().clone();
+        let mut verdicts = self.channels.verdicts.borrow_and_update().clone();
         if verdicts.resources.is_empty() {
             return Ok(());
         }
@@ -261,7 +274,7 @@ impl<'a> Session<'a> {
 
     async fn report(&mut self) -> Result<(), ClientError> {
         self.pending = false;
-        let report = self.deltas.report(&self.ports.telemetry.borrow_and_update());
+        let report = self.deltas.report(&self.channels.telemetry.borrow_and_update());
         match report {
             Some(report) => self.send(Out::Report(report)).await,
             None => Ok(()),
@@ -270,13 +283,13 @@ impl<'a> Session<'a> {
 
     /// Without waiting: what the operator decides by goes first.
     fn samples(&mut self, mut batch: v1::SampleBatch) {
-        batch.lost += self.lost;
+        batch.lost += self.lost_samples;
         let (number, lost) = (batch.samples.len() as u64, batch.lost);
         let message = AgentMessage { kind: Some(Out::Samples(batch)) };
         let bytes = message.encoded_len();
         let sent = self.outgoing.try_send(message);
         self.count_sent(if sent.is_ok() { bytes } else { 0 });
-        self.lost = if sent.is_ok() { 0 } else { number + lost };
+        self.lost_samples = if sent.is_ok() { 0 } else { number + lost };
     }
 
     async fn send(&self, kind: Out) -> Result<(), ClientError> {
@@ -286,30 +299,30 @@ impl<'a> Session<'a> {
     }
 
     fn count_sent(&self, bytes: usize) {
-        self.ports.sent.fetch_add(bytes as u64, Ordering::Relaxed);
+        self.channels.sent.fetch_add(bytes as u64, Ordering::Relaxed);
     }
 }
 
 /// Hash of each resource that is enforced now.
-fn have(ports: &Ports) -> HashMap<String, Vec<u8>> {
-    let held = ports.held.borrow();
-    held.resources.iter().map(|(key, hash)| (key.clone(), hash.0.to_vec())).collect()
+fn have(channels: &ClientChannels) -> HashMap<String, Vec<u8>> {
+    let applied = channels.applied.borrow();
+    applied.resources.iter().map(|(key, hash)| (key.clone(), hash.0.to_vec())).collect()
 }
 
-fn hello(config: &Config, ports: &Ports) -> v1::Hello {
-    let held = ports.held.borrow();
+fn hello(config: &Config, channels: &ClientChannels) -> v1::Hello {
+    let applied = channels.applied.borrow();
     v1::Hello {
         node: config.node.clone(),
         boot_id: config.boot_id.clone(),
         version: config.version.clone(),
         plan_schemas: Schema::numbers(),
         capabilities: Some(config.capabilities.clone()),
-        last_epoch: held.epoch.map(Into::into),
-        fleet_hash: if held.resources.is_empty() { Vec::new() } else { held.fleet_hash().0.to_vec() },
+        last_epoch: applied.epoch.map(Into::into),
+        fleet_hash: if applied.resources.is_empty() { Vec::new() } else { applied.fleet_hash().0.to_vec() },
         labels: config.labels.clone().into_iter().collect(),
-        facts: Some(ports.telemetry.borrow().facts.clone()),
-        cluster_id: held.cluster_id.clone(),
-        signer: if held.signer.is_empty() { Vec::new() } else { Hash::of(&held.signer).0.to_vec() },
+        facts: Some(channels.telemetry.borrow().facts.clone()),
+        cluster_id: applied.cluster_id.clone(),
+        signer: if applied.signer.is_empty() { Vec::new() } else { Hash::of(&applied.signer).0.to_vec() },
         have: HashMap::new(),
         dialled: since_boot(),
         set_changes: true,

@@ -4,12 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::SystemTime;
 
 use bytes::Bytes;
-use sluice_address_set::Damaged;
+use sluice_address_set::CorruptShard;
 use sluice_plan::{Epoch, Hash, Schema};
 use sluice_proto::{PLAN, SET, v1};
-use sluice_seal::{Refused, Seal, Statement, Trust};
+use sluice_seal::{PlanSignature, SignatureError, SignedPayload, TrustAnchors};
 
-use crate::Held;
+use crate::AppliedVersion;
 
 /// An update whose signature and hashes hold.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -18,13 +18,13 @@ pub struct Update {
     pub epoch: Epoch,
     pub cluster_id: String,
     /// Proves the whole that is held after it.
-    pub seal: Seal,
+    pub signature: PlanSignature,
     /// Of the plan, whether it is among `set` or was held before.
     pub schema: Schema,
     /// Key, hash and bytes of each resource that differs from what is held.
     pub set: Vec<(String, Hash, Bytes)>,
     pub removed: Vec<String>,
-    /// Which of [`Held::steps`] it goes by: how many successors took their turn before it.
+    /// Which of [`AppliedVersion::steps`] it goes by: how many successors took their turn before it.
     pub step: usize,
     /// Trace contexts of the edits that it brings.
     pub traces: Vec<String>,
@@ -32,11 +32,11 @@ pub struct Update {
 
 /// Why an update is not taken.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Refusal {
+pub enum UpdateError {
     #[error("the update names no epoch")]
     NoEpoch,
     #[error("this update is not the operator's: {0}")]
-    Seal(Refused),
+    Signature(SignatureError),
     #[error("epoch {offered} is older than {held}, which is enforced")]
     StaleEpoch { offered: Epoch, held: Epoch },
     #[error(
@@ -53,42 +53,42 @@ pub enum Refusal {
     )]
     Schema { found: u32 },
     #[error("address set `{key}`: {problem}")]
-    Set { key: String, problem: Damaged },
+    Set { key: String, problem: CorruptShard },
     #[error("`{key}` is sent as a change of what is not here")]
     Unfollowed { key: String },
     #[error("shard {0} does not have the hash that it is sent with")]
     AlteredShard(Hash),
     #[error("the address sets' shards cannot be kept: {0}")]
-    NotKept(String),
+    NotPersisted(String),
 }
 
-impl Refusal {
+impl UpdateError {
     /// As conditions have it.
     pub fn reason(&self) -> &'static str {
         match self {
-            Refusal::NoEpoch => "InvalidUpdate",
-            Refusal::Seal(Refused::Unsigned) => "Unsigned",
-            Refusal::Seal(Refused::Foreign(_)) => "ForeignSigner",
-            Refusal::Seal(Refused::Expired) => "SignerExpired",
-            Refusal::Seal(Refused::Altered) => "BadSignature",
-            Refusal::StaleEpoch { .. } => "StaleEpoch",
-            Refusal::OtherStore { .. } => "OtherStore",
-            Refusal::Unfollowed { .. }
-            | Refusal::Altered { .. }
-            | Refusal::AlteredShard(_)
-            | Refusal::FleetHash => "HashMismatch",
-            Refusal::Schema { .. } => "UnknownSchema",
-            Refusal::Set { .. } => "InvalidSet",
-            Refusal::NotKept(_) => "StateNotKept",
+            UpdateError::NoEpoch => "InvalidUpdate",
+            UpdateError::Signature(SignatureError::Unsigned) => "Unsigned",
+            UpdateError::Signature(SignatureError::Foreign(_)) => "ForeignSigner",
+            UpdateError::Signature(SignatureError::Expired) => "SignerExpired",
+            UpdateError::Signature(SignatureError::Altered) => "BadSignature",
+            UpdateError::StaleEpoch { .. } => "StaleEpoch",
+            UpdateError::OtherStore { .. } => "OtherStore",
+            UpdateError::Unfollowed { .. }
+            | UpdateError::Altered { .. }
+            | UpdateError::AlteredShard(_)
+            | UpdateError::FleetHash => "HashMismatch",
+            UpdateError::Schema { .. } => "UnknownSchema",
+            UpdateError::Set { .. } => "InvalidSet",
+            UpdateError::NotPersisted(_) => "StateNotKept",
         }
     }
 
     /// The answer to the operator: every resource is rejected, what is enforced stays. An update that sets none is
     /// about those that are held.
-    pub(crate) fn verdicts(&self, update: &v1::Update, held: &Held) -> v1::Verdicts {
+    pub(crate) fn verdicts(&self, update: &v1::Update, applied: &AppliedVersion) -> v1::Verdicts {
         let set = update.set.iter().map(|resource| (resource.key.clone(), resource.hash.clone()));
-        let held = held.resources.iter().map(|(key, hash)| (key.clone(), hash.0.to_vec()));
-        let resources: BTreeMap<_, _> = held.chain(set).collect();
+        let applied = applied.resources.iter().map(|(key, hash)| (key.clone(), hash.0.to_vec()));
+        let resources: BTreeMap<_, _> = applied.chain(set).collect();
         let resource = |(key, hash)| v1::ResourceVerdict {
             key,
             hash,
@@ -106,35 +106,35 @@ impl Refusal {
 }
 
 /// By which an update is judged.
-pub(crate) struct Judge<'a> {
+pub(crate) struct UpdateVerifier<'a> {
     pub node: &'a str,
-    pub trust: &'a Trust,
+    pub trust: &'a TrustAnchors,
     /// Certificate of updates that bring none.
     pub signer: &'a [u8],
     pub now: SystemTime,
 }
 
-impl Judge<'_> {
+impl UpdateVerifier<'_> {
     /// The signature first: nothing else of what a stranger sent is worth a look.
-    pub fn verify(&self, update: &v1::Update, held: &Held) -> Result<Update, Refusal> {
-        let epoch = update.epoch.map(Epoch::from).ok_or(Refusal::NoEpoch)?;
-        let number = schema(update, held);
-        let seal = self.proven(update, epoch, number)?;
-        no_time_travel(update, epoch, held)?;
-        let schema = Schema::numbered(number).ok_or(Refusal::Schema { found: number })?;
+    pub fn verify(&self, update: &v1::Update, applied: &AppliedVersion) -> Result<Update, UpdateError> {
+        let epoch = update.epoch.map(Epoch::from).ok_or(UpdateError::NoEpoch)?;
+        let number = schema(update, applied);
+        let signature = self.verify_signature(update, epoch, number)?;
+        check_epoch(update, epoch, applied)?;
+        let schema = Schema::numbered(number).ok_or(UpdateError::Schema { found: number })?;
         let set = update.set.iter().map(resource).collect::<Result<Vec<_>, _>>()?;
         let keys: BTreeSet<&str> = set.iter().map(|(key, ..)| key.as_str()).collect();
         if keys.len() != set.len() {
             // The fleet hash proves one of each.
-            return Err(Refusal::FleetHash);
+            return Err(UpdateError::FleetHash);
         }
-        let step = step(update, &set, held).ok_or(Refusal::FleetHash)?;
+        let step = step(update, &set, applied).ok_or(UpdateError::FleetHash)?;
         let (cluster_id, removed) = (update.cluster_id.clone(), update.removed.clone());
         Ok(Update {
             nonce: update.nonce,
             epoch,
             cluster_id,
-            seal,
+            signature,
             schema,
             set,
             removed,
@@ -143,56 +143,62 @@ impl Judge<'_> {
         })
     }
 
-    fn proven(&self, update: &v1::Update, epoch: Epoch, schema: u32) -> Result<Seal, Refusal> {
+    fn verify_signature(
+        &self,
+        update: &v1::Update,
+        epoch: Epoch,
+        schema: u32,
+    ) -> Result<PlanSignature, UpdateError> {
         let certificate = if update.signer.is_empty() { self.signer } else { &update.signer };
-        let seal = Seal { certificate: certificate.to_vec(), signature: update.signature.clone() };
-        let fleet_hash = Hash::from_slice(&update.fleet_hash).ok_or(Refusal::FleetHash)?;
+        let signature =
+            PlanSignature { certificate: certificate.to_vec(), signature: update.signature.clone() };
+        let fleet_hash = Hash::from_slice(&update.fleet_hash).ok_or(UpdateError::FleetHash)?;
         let cluster_id = &update.cluster_id;
-        let statement = Statement { cluster_id, node: self.node, epoch, fleet_hash, schema };
-        self.trust.verify(&statement, &seal, self.now).map_err(Refusal::Seal)?;
-        Ok(seal)
+        let statement = SignedPayload { cluster_id, node: self.node, epoch, fleet_hash, schema };
+        self.trust.verify(&statement, &signature, self.now).map_err(UpdateError::Signature)?;
+        Ok(signature)
     }
 }
 
 /// Epochs of one store are ordered; another store must have taken a higher incarnation.
-fn no_time_travel(update: &v1::Update, offered: Epoch, held: &Held) -> Result<(), Refusal> {
-    let Some(now) = held.epoch else { return Ok(()) };
-    let other = !held.cluster_id.is_empty() && held.cluster_id != update.cluster_id;
+fn check_epoch(update: &v1::Update, offered: Epoch, applied: &AppliedVersion) -> Result<(), UpdateError> {
+    let Some(now) = applied.epoch else { return Ok(()) };
+    let other = !applied.cluster_id.is_empty() && applied.cluster_id != update.cluster_id;
     if other && offered.incarnation <= now.incarnation {
-        let (from, of) = (update.cluster_id.clone(), held.cluster_id.clone());
-        return Err(Refusal::OtherStore { offered, from, held: now, of });
+        let (from, of) = (update.cluster_id.clone(), applied.cluster_id.clone());
+        return Err(UpdateError::OtherStore { offered, from, held: now, of });
     }
     if offered < now {
-        return Err(Refusal::StaleEpoch { offered, held: now });
+        return Err(UpdateError::StaleEpoch { offered, held: now });
     }
     Ok(())
 }
 
 /// Number of the encoding of the plan that is in force after the update.
-fn schema(update: &v1::Update, held: &Held) -> u32 {
+fn schema(update: &v1::Update, applied: &AppliedVersion) -> u32 {
     let plan = update.set.iter().find(|resource| resource.key == PLAN);
-    plan.map_or(held.schema.number(), |plan| plan.schema)
+    plan.map_or(applied.schema.number(), |plan| plan.schema)
 }
 
 /// From where the update leads to the fleet hash that it names. The operator may not have heard yet that a successor took its
 /// turn, or may say so before the node's own clock does.
-fn step(update: &v1::Update, set: &[(String, Hash, Bytes)], held: &Held) -> Option<usize> {
+fn step(update: &v1::Update, set: &[(String, Hash, Bytes)], applied: &AppliedVersion) -> Option<usize> {
     let leads = |resources: &BTreeMap<String, Hash>| {
         let mut after = resources.clone();
         update.removed.iter().for_each(|key| _ = after.remove(key));
         after.extend(set.iter().map(|(key, hash, _)| (key.clone(), *hash)));
-        update.fleet_hash == Held { resources: after, ..Held::default() }.fleet_hash().0
+        update.fleet_hash == AppliedVersion { resources: after, ..AppliedVersion::default() }.fleet_hash().0
     };
-    if leads(&held.resources) { Some(held.step) } else { held.steps.iter().position(leads) }
+    if leads(&applied.resources) { Some(applied.step) } else { applied.steps.iter().position(leads) }
 }
 
 /// What a change of an address set leads to is compared once it is known. Nothing else comes as a change.
-fn resource(resource: &v1::Resource) -> Result<(String, Hash, Bytes), Refusal> {
+fn resource(resource: &v1::Resource) -> Result<(String, Hash, Bytes), UpdateError> {
     let hash = match &resource.change {
         Some(_) if resource.key.starts_with(SET) => Hash::from_slice(&resource.hash),
         _ => Some(Hash::of(&resource.bytes)).filter(|hash| resource.hash == hash.0),
     };
-    let hash = hash.ok_or_else(|| Refusal::Altered { key: resource.key.clone() })?;
+    let hash = hash.ok_or_else(|| UpdateError::Altered { key: resource.key.clone() })?;
     Ok((resource.key.clone(), hash, resource.bytes.clone()))
 }
 

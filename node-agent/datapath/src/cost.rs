@@ -6,7 +6,7 @@ use std::os::fd::BorrowedFd;
 use sluice_plan::Hook;
 
 use crate::load::test_run;
-use crate::self_test::strangers;
+use crate::self_test::unmatched_packets;
 use crate::test_run::STAGED;
 
 /// Whatever else the machine does can only make a run longer: of so many the shortest counts.
@@ -20,7 +20,7 @@ const REPEAT: u32 = 1;
 pub fn ns_per_packet(program: BorrowedFd<'_>, hook: Hook) -> io::Result<u32> {
     let ingress = (hook == Hook::Xdp).then_some(STAGED);
     let mut dearest = 0;
-    for frame in strangers() {
+    for frame in unmatched_packets() {
         let mut shortest = u32::MAX;
         for _ in 0..ROUNDS {
             shortest = shortest.min(test_run(program, &frame, &mut [], REPEAT, ingress)?.duration);

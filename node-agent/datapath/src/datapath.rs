@@ -4,8 +4,8 @@ mod adopt;
 mod commit;
 mod drift;
 mod exclusion;
-mod member;
-mod recheck;
+mod loaded_program;
+mod set_audit;
 mod stage;
 mod swap;
 
@@ -23,30 +23,30 @@ use std::time::Duration;
 use sluice_abi::{NextHop, Stat};
 use sluice_plan::{ControlEndpoint, Hash, Hook, NodePlan};
 
-use crate::bounds::ProgramBounds;
 use crate::counters::{self, Counts, Stats};
 use crate::drops::Dropped;
 use crate::error::{Context, Result};
 use crate::exceptions::Exceptions;
 use crate::excluded::ExcludedFilters;
-use crate::host;
 use crate::link::Link;
-use crate::local::Local;
+use crate::mark_headroom::{MarkHeadroom, Running};
 use crate::marks::Marks;
+use crate::node_maps::NodeMaps;
 use crate::outcome::Applied;
 use crate::pin;
+use crate::pinned_maps::PinnedMaps;
+use crate::preflight;
 use crate::program::{self, NEXT_HOPS};
+use crate::program_limits::ProgramLimits;
 use crate::readback;
-use crate::select::{LocalInterface, Place};
+use crate::select::{AttachPoint, LocalInterface};
 use crate::sets::KernelSets;
-use crate::shared::Shared;
 use crate::slots::SlotKey;
 use crate::state::State;
-use crate::unmarked::{Running, Unmarked};
 use exclusion::RejectedFilters;
-use member::Member;
-use recheck::Turns;
-use swap::RefusedMode;
+use loaded_program::LoadedProgram;
+use set_audit::AuditCursor;
+use swap::RejectedMode;
 
 /// Holds what the kernel runs for us. Dropping it changes nothing there.
 ///
@@ -65,34 +65,34 @@ pub struct Datapath {
     root: PathBuf,
     state: State,
     /// As an earlier process left it: what its programs use is part of this.
-    found: State,
-    local: Local,
-    shared: Shared,
-    links: BTreeMap<Place, Link>,
-    refused_modes: BTreeMap<Place, RefusedMode>,
+    inherited: State,
+    node_maps: NodeMaps,
+    pinned: PinnedMaps,
+    links: BTreeMap<AttachPoint, Link>,
+    rejected_modes: BTreeMap<AttachPoint, RejectedMode>,
     excluded: ExcludedFilters,
     marks: Marks,
-    unmarked: Unmarked,
+    mark_headroom: MarkHeadroom,
     /// Address sets of the plan in force.
     sets: KernelSets,
     /// For the next plan.
     offered: KernelSets,
     current: Option<Current>,
     /// Let in by an earlier process, whose programs go on until a plan is in force.
-    found_peers: Vec<ControlEndpoint>,
+    inherited_peers: Vec<ControlEndpoint>,
     /// Every program that a link may run: those of the current plan, and those that outlive it somewhere.
-    members: Vec<Arc<Member>>,
+    programs: Vec<Arc<LoadedProgram>>,
     interfaces: Vec<LocalInterface>,
     /// Those that led to backends when the plan was applied.
     egress: BTreeSet<u32>,
-    turns: Turns,
+    audit: AuditCursor,
     /// Sets whose maps held something else than their contents, until those made anew are at their places.
     altered: BTreeSet<String>,
     /// `None` where the kernel refuses.
     exceptions: Option<Exceptions>,
     /// Number of the next directory of pins.
     next_dir: u64,
-    program_bounds: ProgramBounds,
+    program_bounds: ProgramLimits,
 }
 
 /// The plan in force.
@@ -106,17 +106,17 @@ impl Datapath {
     /// Checks kernel, privileges and bpffs, opens what is pinned below `root` (`/sys/fs/bpf/sluice`), and makes the
     /// maps that programs share. Changes nothing on any interface.
     pub fn open(root: PathBuf, state: State) -> Result<Datapath> {
-        host::check(&root)?;
+        preflight::check(&root)?;
         make_dirs(&root)?;
-        let shared = Shared::open(&root)?;
+        let pinned = PinnedMaps::open(&root)?;
         let links =
             Link::adopt_all(&root.join("links"))?.into_iter().map(|link| (link.place(), link)).collect();
         let mut state = state.seeded();
-        shared.set_places().claim(&mut state.set_places)?;
-        let found_peers = readback::read_peers(shared.peers.set.as_fd())?;
+        pinned.set_places().claim(&mut state.set_places)?;
+        let found_peers = readback::read_peers(pinned.peers.set.as_fd())?;
         let marks = Marks::open(root.join("marks"))?;
-        let unmarked = Unmarked::new(shared.stats.as_fd())?;
-        let (members, next_dir) = adopt::pinned(&root.join("programs"))?;
+        let mark_headroom = MarkHeadroom::new(pinned.stats.as_fd())?;
+        let (programs, next_dir) = adopt::pinned(&root.join("programs"))?;
         let exceptions = Exceptions::attach()
             .inspect_err(
                 |error| tracing::warn!(%error, "XDP exceptions and failed transmits are not counted"),
@@ -125,32 +125,32 @@ impl Datapath {
         Ok(Datapath {
             excluded: ExcludedFilters::open(root.join("excluded")),
             root,
-            found: state.clone(),
+            inherited: state.clone(),
             state,
-            local: Local::default(),
-            shared,
+            node_maps: NodeMaps::default(),
+            pinned,
             links,
-            refused_modes: BTreeMap::new(),
+            rejected_modes: BTreeMap::new(),
             marks,
-            unmarked,
+            mark_headroom,
             sets: KernelSets::new(),
             offered: KernelSets::new(),
             current: None,
-            found_peers: found_peers.iter().map(readback::control_endpoint).collect(),
-            members,
+            inherited_peers: found_peers.iter().map(readback::control_endpoint).collect(),
+            programs,
             interfaces: Vec::new(),
             egress: BTreeSet::new(),
-            turns: Turns::default(),
+            audit: AuditCursor::default(),
             altered: BTreeSet::new(),
             exceptions,
             next_dir,
-            program_bounds: ProgramBounds::default(),
+            program_bounds: ProgramLimits::default(),
         })
     }
 
     /// With other bounds of programs than those that are stated.
     #[must_use]
-    pub fn with_program_bounds(self, program_bounds: ProgramBounds) -> Datapath {
+    pub fn with_program_bounds(self, program_bounds: ProgramLimits) -> Datapath {
         Datapath { program_bounds, ..self }
     }
 
@@ -180,8 +180,8 @@ impl Datapath {
 
     /// This node's own addresses that are no VIP. If that makes it a backend of other VIPs, the plan is applied again.
     pub fn set_node_addresses(&mut self, addresses: BTreeSet<IpAddr>) -> Result<Option<Applied>> {
-        self.local.addresses = addresses;
-        self.local.write_addresses(self.shared.node_addresses.as_fd())?;
+        self.node_maps.addresses = addresses;
+        self.node_maps.write_addresses(self.pinned.node_addresses.as_fd())?;
         let interfaces = self.interfaces.clone();
         self.write_next_hops()?;
         self.interfaces_changed(&interfaces)
@@ -190,14 +190,14 @@ impl Datapath {
     /// Remote ends of this node's own control connections (operator, API server); those of the plan are added, and before there
     /// is one those that were let in already.
     pub fn set_control_peers(&mut self, peers: BTreeSet<ControlEndpoint>) -> Result<()> {
-        self.local.peers = peers;
+        self.node_maps.peers = peers;
         self.narrow_peers()
     }
 
     /// How this node reaches each backend; those that are not named are unresolved. Where other interfaces lead to them now,
     /// [`Datapath::drift`] says so: [`Datapath::interfaces_changed`] finds out whether they take frames.
     pub fn set_next_hops(&mut self, next_hops: BTreeMap<IpAddr, NextHop>) -> Result<()> {
-        self.local.next_hops = next_hops;
+        self.node_maps.next_hops = next_hops;
         self.write_next_hops()
     }
 
@@ -211,34 +211,34 @@ impl Datapath {
     }
 
     pub fn counters(&self) -> Result<BTreeMap<SlotKey, Counts>> {
-        self.shared.counters.read(&self.state.slots)
+        self.pinned.counters.read(&self.state.slots)
     }
 
     pub fn stats(&self) -> Result<Stats> {
-        counters::read_stats(self.shared.stats.as_fd())
+        counters::read_stats(self.pinned.stats.as_fd())
     }
 
     /// Whether some interface has come to leave packets without their mark. Policies that mark there get a note when the plan
     /// is applied the next time.
     pub fn find_unmarked(&mut self) -> Result<bool> {
-        self.unmarked.look(self.shared.stats.as_fd(), running_xdp(&self.links))
+        self.mark_headroom.look(self.pinned.stats.as_fd(), running_xdp(&self.links))
     }
 
     /// Has drops sampled for so long from now on; not at all ends it.
     pub fn sample_drops(&mut self, how_long: Duration) -> Result<()> {
         let statistics = self.sample_statistics()?;
-        self.shared.drops.listen(how_long, statistics)
+        self.pinned.drops.listen(how_long, statistics)
     }
 
     /// The samples since the last time.
     pub fn dropped(&mut self) -> Result<Dropped> {
         let statistics = self.sample_statistics()?;
-        self.shared.drops.take(&self.state.slots, statistics)
+        self.pinned.drops.take(&self.state.slots, statistics)
     }
 
     /// The end of the process. What is in force stays; where no plan ever was, what [`Datapath::open`] made goes again.
     pub fn leave(self) {
-        let used = !self.links.is_empty() || !self.members.is_empty() || !self.state.is_unused();
+        let used = !self.links.is_empty() || !self.programs.is_empty() || !self.state.is_unused();
         if !used
             && self.current.is_none()
             && let Err(error) = self.detach_all()
@@ -257,7 +257,7 @@ impl Datapath {
         for dir in ["links", "programs", "marks", "excluded"] {
             program::remove_dir(&self.root.join(dir))?;
         }
-        for (path, _) in self.shared.pins() {
+        for (path, _) in self.pinned.pins() {
             pin::remove(&path)?;
         }
         match fs::remove_dir(&self.root) {
@@ -279,9 +279,9 @@ impl Datapath {
     /// Puts back what others removed and every plan needs.
     fn keep_shared(&self) -> Result<()> {
         // It may have been unmounted since.
-        host::check_bpffs(&self.root)?;
+        preflight::check_bpffs(&self.root)?;
         make_dirs(&self.root)?;
-        self.shared.ensure_pinned()
+        self.pinned.ensure_pinned()
     }
 
     fn sample_statistics(&self) -> Result<[u64; 2]> {
@@ -291,8 +291,8 @@ impl Datapath {
 
     fn write_next_hops(&self) -> Result<()> {
         let Some(current) = &self.current else { return Ok(()) };
-        for member in self.members.iter().filter(|member| member.plan_hash() == Some(current.hash)) {
-            self.local.write_next_hops(member.program.map(NEXT_HOPS), &current.plan)?;
+        for member in self.programs.iter().filter(|member| member.plan_hash() == Some(current.hash)) {
+            self.node_maps.write_next_hops(member.program.map(NEXT_HOPS), &current.plan)?;
         }
         Ok(())
     }
@@ -306,7 +306,7 @@ fn make_dirs(root: &Path) -> Result<()> {
 }
 
 /// What each interface runs in front of the network stack, by its index.
-fn running_xdp(links: &BTreeMap<Place, Link>) -> impl Fn(u32) -> Option<Running> + '_ {
+fn running_xdp(links: &BTreeMap<AttachPoint, Link>) -> impl Fn(u32) -> Option<Running> + '_ {
     |ifindex| {
         let link = links.get(&(ifindex, Hook::Xdp))?;
         Some(Running { program_id: link.program_id().ok()?, mode: link.mode() })

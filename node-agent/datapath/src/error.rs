@@ -5,10 +5,10 @@ use std::path::{Path, PathBuf};
 
 use sluice_plan::Hook;
 
+use crate::attached::Attached;
 use crate::bpf::LinkMode;
 use crate::driver_error::{Cause, DriverError};
 use crate::load::LoadError;
-use crate::query::Attached;
 
 /// Reasons of conditions, one word for programs.
 pub mod reason {
@@ -203,6 +203,12 @@ impl Error {
 pub struct Problem {
     pub reason: String,
     pub detail: String,
+}
+
+impl Problem {
+    pub fn new(reason: &str, detail: String) -> Problem {
+        Problem { reason: reason.into(), detail }
+    }
 }
 
 impl From<&Error> for Problem {

@@ -7,13 +7,13 @@ use std::path::{Path, PathBuf};
 
 use sluice_plan::{AttachMode, Hook};
 
+use crate::attached::{self, AttachedMode as XdpPlace};
 use crate::bpf::{self, Kind, LinkMode};
-use crate::chain;
 use crate::driver_error::DriverError;
 use crate::error::{Context, Error, Result};
 use crate::pin;
-use crate::query::{self, Place as XdpPlace};
-use crate::select::Place;
+use crate::select::AttachPoint;
+use crate::tcx_order;
 
 /// Dropping it leaves the program attached; only [`Link::detach`] takes it off.
 #[derive(Debug)]
@@ -82,7 +82,7 @@ impl Link {
         self.mode.hook()
     }
 
-    pub fn place(&self) -> Place {
+    pub fn place(&self) -> AttachPoint {
         (self.ifindex, self.hook())
     }
 
@@ -118,7 +118,7 @@ impl Link {
 
     /// Returns whether a program other than that of `mark_link` runs before this one at its tc hook.
     pub fn is_displaced(&self, mark_link: Option<BorrowedFd<'_>>) -> bool {
-        chain::is_displaced(self.fd.as_fd(), mark_link)
+        tcx_order::is_displaced(self.fd.as_fd(), mark_link)
     }
 
     /// Replaces this tcx link with one that runs `program` at the front of the chain, or directly after `mark_link`.
@@ -230,7 +230,7 @@ fn explain(
     match error.raw_os_error() {
         Some(libc::ENODEV) => Error::InterfaceMissing { interface },
         Some(libc::EPERM | libc::EACCES) => Error::NoPrivilege { missing: vec!["CAP_NET_ADMIN"] },
-        _ => match query::attached(ifindex) {
+        _ => match attached::attached(ifindex) {
             Ok(Some(found)) => Error::ForeignProgram { interface, found },
             _ if error.raw_os_error() == Some(libc::EEXIST) => Error::BelowProgram { interface },
             _ => Error::AttachRefused {
@@ -243,7 +243,7 @@ fn explain(
 }
 
 fn mode_of(ifindex: u32) -> Option<LinkMode> {
-    match query::attached(ifindex) {
+    match attached::attached(ifindex) {
         Ok(Some(attached)) if attached.place == XdpPlace::Generic => Some(LinkMode::Generic),
         Ok(Some(_)) => Some(LinkMode::Native),
         _ => None,

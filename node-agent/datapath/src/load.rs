@@ -8,15 +8,15 @@
 //! The table maps belong to this one load. The counters and the maps of [`SHARED`] are pinned in [`LoadSpec::pins`], so they
 //! outlive the program; without a pin directory they are private to this load.
 
-mod addressed;
 mod constants;
+pub mod direct_tables;
+mod elf_cache;
 pub(crate) mod failsafe;
 mod maps;
 mod metadata;
-mod patch;
+mod mutation;
 mod pins;
-mod prepared;
-mod raw;
+mod prog_load;
 mod run;
 mod specialise;
 mod tables;
@@ -39,16 +39,16 @@ use crate::sets::{KernelSet, KernelSets};
 use crate::slots::SlotTable;
 use crate::{bpf, sets};
 
-pub(crate) use addressed::{Addressed, addressed, element_size as addressed_element};
 pub(crate) use constants::{NODE_FEATURES, OPTIONAL_FEATURES, config_of, matches_on_field};
+pub(crate) use direct_tables::{DirectTable, addressed, element_size as addressed_element};
+pub(crate) use elf_cache::btf as prepared_btf;
+pub(crate) use elf_cache::{TracePrograms, load_mark_program, load_one, load_trace_programs};
 pub(crate) use maps::{array as new_array, new as new_map, program_array as new_program_array};
-pub use patch::Patch;
+pub use mutation::Patch;
 pub use pins::SHARED;
 pub(crate) use pins::{COUNTER_CAPACITIES, counters_pin, pin_of};
-pub(crate) use prepared::btf as prepared_btf;
-pub(crate) use prepared::{TracePrograms, load_mark_program, load_one, load_trace_programs};
-pub use raw::ProgramFacts;
-pub(crate) use raw::{ProgramKind, ProgramRequest, load as load_program, load_btf, program_facts};
+pub use prog_load::ProgramFacts;
+pub(crate) use prog_load::{ProgramKind, ProgramRequest, load as load_program, load_btf, program_facts};
 pub use run::Layout;
 pub(crate) use run::{live_run, test_run, test_run_as, test_run_behind_metadata};
 pub(crate) use tables::{entries_with_slots, with_slots};
@@ -158,11 +158,11 @@ pub fn load_patched(plan: &NodePlan, spec: &LoadSpec, patches: &[Patch]) -> Resu
     if let Some(directory) = &spec.pins {
         pins::check(directory)?;
     }
-    let mut object = prepared::object(spec.hook, &config)?;
-    patch::apply(&mut object, patches)?;
-    let btf = prepared::btf(spec.hook)?;
+    let mut object = elf_cache::object(spec.hook, &config)?;
+    mutation::apply(&mut object, patches)?;
+    let btf = elf_cache::btf(spec.hook)?;
     let maps = maps::create(&object, &config, &tables, spec.pins.as_deref(), btf)?;
-    let program = prepared::load_program(spec, &mut object, &maps, btf)?;
+    let program = elf_cache::load_program(spec, &mut object, &maps, btf)?;
     Ok(Loaded { program, maps, config, hook: spec.hook })
 }
 
@@ -174,7 +174,7 @@ impl Loaded {
     /// Id, tag and sizes of the program, asked by its descriptor (no CAP_SYS_ADMIN).
     pub fn facts(&self) -> Result<ProgramFacts, LoadError> {
         let failed = |source| LoadError::Map { name: "program".into(), action: "ask for its facts", source };
-        raw::program_facts(self.program_fd()).map_err(failed)
+        prog_load::program_facts(self.program_fd()).map_err(failed)
     }
 
     pub fn hook(&self) -> Hook {
@@ -217,7 +217,7 @@ impl Loaded {
         // They are sorted, and so are the keys: every set gets the place that it was loaded with.
         let given = places.allocate(&keys, SET_PLACES);
         given.map_err(|wanted| Error::SetPlacesExhausted { wanted })?;
-        sets::Places(self.map_fd("SETS")?).put(&sets::of_plan(plan, &made)?, &places)
+        sets::SetSlots(self.map_fd("SETS")?).put(&sets::of_plan(plan, &made)?, &places)
     }
 
     /// What test runs have counted in a slot, over all CPUs.

@@ -10,13 +10,13 @@ use sluice_abi::{Entry, EntryAction};
 use sluice_plan::{FilterPart, Hook, NodePlan};
 
 use crate::bpf::{self, Kind};
-use crate::chain;
 use crate::error::{Context, Error, Result};
 use crate::link::{self, pin_name};
 use crate::load::load_mark_program;
 use crate::pin;
-use crate::select::{Place, Selection};
-use crate::tables;
+use crate::select::{AttachPoint, Selection};
+use crate::tcx_order;
+use crate::validate;
 
 #[derive(Debug)]
 pub struct Marks {
@@ -50,7 +50,7 @@ pub fn filter_marks(plan: &NodePlan, filter: &FilterPart) -> Result<bool> {
     if plan.filters.tables.marks.is_empty() || filter.hook != Hook::Xdp {
         return Ok(false);
     }
-    let entries: Vec<Entry> = tables::elements("entries", &plan.filters.tables.entries)?;
+    let entries: Vec<Entry> = validate::elements("entries", &plan.filters.tables.entries)?;
     let own = entries.get(filter.first.into()..filter.end.into()).unwrap_or_default();
     Ok(own.iter().any(|entry| entry.action == EntryAction::Mark as u8))
 }
@@ -91,7 +91,7 @@ impl Marks {
     }
 
     /// Returns the link of the mark program that the filter program at this hook must follow, if there is one.
-    pub fn link_before(&self, (ifindex, hook): Place) -> Option<BorrowedFd<'_>> {
+    pub fn link_before(&self, (ifindex, hook): AttachPoint) -> Option<BorrowedFd<'_>> {
         let link = self.links.get(&ifindex).filter(|_| hook == Hook::TcIngress)?;
         (interface_of(link.fd.as_fd()).is_some() && !link.is_displaced()).then(|| link.fd.as_fd())
     }
@@ -119,7 +119,7 @@ impl Marks {
 
 impl MarkLink {
     fn is_displaced(&self) -> bool {
-        chain::is_displaced(self.fd.as_fd(), None)
+        tcx_order::is_displaced(self.fd.as_fd(), None)
     }
 
     /// Attaches a second copy of the program at the front before detaching this one, so no packet loses its mark.

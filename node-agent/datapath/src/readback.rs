@@ -10,10 +10,10 @@ use sluice_plan::{ControlEndpoint, Hash, NodePlan};
 
 use crate::bpf;
 use crate::error::{Context, Result};
-use crate::image::Image;
-use crate::local::address_bytes;
+use crate::map_snapshot::MapSnapshot;
+use crate::node_maps::address_bytes;
+use crate::pinned_maps::{PinnedMaps, map_id};
 use crate::program::Program;
-use crate::shared::{Shared, map_id};
 
 /// What was read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -99,11 +99,11 @@ impl fmt::Display for Mismatch {
 pub fn read_back(
     program: &Program,
     plan: &NodePlan,
-    expected: &Image,
+    expected: &MapSnapshot,
     tag: [u8; 8],
-    shared: &Shared,
+    shared: &PinnedMaps,
 ) -> Result<std::result::Result<ReadBack, Mismatch>> {
-    let found = Image::read(program).context(|| "reading the tables back".into())?;
+    let found = MapSnapshot::read(program).context(|| "reading the tables back".into())?;
     let (peers, ports) = (read_peers(shared.peers.set.as_fd())?, shared.peers.ports()?);
     let known = |peer: ControlPeer| peers.contains(&peer) && ports & failsafe_bit(peer.port.into()) != 0;
     let rebuilt = found.plan(plan, |endpoint| known(control_peer(endpoint)));
@@ -130,7 +130,7 @@ pub fn control_endpoint(peer: &ControlPeer) -> ControlEndpoint {
 
 /// The tables are only worth reading if the program's instructions refer to no others. It need not use all of them: code
 /// that the plan has no use for is not part of it.
-fn other_map(program: &Program, shared: &Shared) -> Result<Option<Mismatch>> {
+fn other_map(program: &Program, shared: &PinnedMaps) -> Result<Option<Mismatch>> {
     let mut known = shared.ids()?;
     for name in program.map_names() {
         known.insert(map_id(program.map(name), name)?);

@@ -6,7 +6,7 @@ use sluice_abi::{BALANCER_WORDS, WORDS};
 use sluice_plan::{AttachMode, BalancerPart, Hook, Interfaces, NodePlan};
 
 use crate::error::{Error, Problem};
-use crate::tables::{mask, set_bit};
+use crate::validate::{mask, set_bit};
 
 /// An interface of this node, as the agent knows it from netlink.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -28,7 +28,7 @@ pub struct LocalInterface {
     /// The driver offers a stripped VLAN tag as XDP metadata.
     pub has_vlan_metadata: bool,
     /// Why nothing may be attached to it: what the card does to packets.
-    pub refusal: Option<Refusal>,
+    pub rejection: Option<InterfaceRejection>,
 }
 
 impl LocalInterface {
@@ -38,7 +38,7 @@ impl LocalInterface {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Refusal {
+pub struct InterfaceRejection {
     /// A condition's reason, one word.
     pub reason: String,
     /// With the command that mends it.
@@ -89,7 +89,7 @@ pub struct Conflict {
 
 impl Selection {
     /// Of the one link that it needs.
-    pub fn place(&self) -> Place {
+    pub fn place(&self) -> AttachPoint {
         (self.interface.ifindex, self.variant.hook)
     }
 
@@ -108,13 +108,13 @@ impl Variant {
 }
 
 /// Index and hook of an interface.
-pub type Place = (u32, Hook);
+pub type AttachPoint = (u32, Hook);
 
 const HOOKS: [Hook; 3] = [Hook::Xdp, Hook::TcIngress, Hook::TcEgress];
 
 impl Conflict {
     /// Only XDP has modes.
-    pub fn place(&self) -> Place {
+    pub fn place(&self) -> AttachPoint {
         (self.interface.ifindex, Hook::Xdp)
     }
 

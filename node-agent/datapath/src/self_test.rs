@@ -4,27 +4,27 @@
 //! kernel has to come to the same verdict by the same entry. Runs count in the staged half of the counters only.
 
 mod classify;
+mod inline;
 mod payload;
 mod probe;
 mod sets;
-mod straight;
 mod trees;
 
 use sluice_abi::{Entry, Stage, features};
 use sluice_plan::{Exception, NodePlan};
 
+use crate::counter_names::entry_name;
 use crate::error::{Error, Result};
 use crate::load::Loaded;
-use crate::names::entry_name;
 use crate::sets::KernelSets;
-use crate::tables::elements;
 use crate::test_run::{Outcome, XdpAction};
-use classify::{Judgement, Tables};
+use crate::validate::elements;
+use classify::{Expected, Tables};
 use probe::Packet;
 use sets::Sets;
 use trees::Trees;
 
-pub use probe::strangers;
+pub use probe::unmatched_packets;
 
 /// Entries at each end of the list that are tried.
 const TRIED: usize = 8;
@@ -40,7 +40,7 @@ pub fn run(loaded: &Loaded, plan: &NodePlan, sets: &KernelSets, interface: &str)
     let tables = Tables::new(plan, sets, loaded.config())?;
     for entry in tried(&tables) {
         let Some(packet) = packet_for(&tables, entry) else { continue };
-        let expected = tables.judge(&packet);
+        let expected = tables.evaluate(&packet);
         let outcome = run(&packet.frame())?;
         compare(&expected, &outcome).map_err(|found| {
             failed(format!("the packet for {} {found}", describe(plan, &tables.entries, entry)))
@@ -60,12 +60,12 @@ fn tried(tables: &Tables) -> Vec<usize> {
 
 fn packet_for(tables: &Tables, entry: usize) -> Option<Packet> {
     match tables.straight() {
-        Some(comparisons) => straight::packet_for(entry, comparisons, &tables.sets),
+        Some(comparisons) => inline::packet_for(entry, comparisons, &tables.sets),
         None => probe::packet_for(tables, entry),
     }
 }
 
-fn compare(expected: &Judgement, outcome: &Outcome) -> std::result::Result<(), String> {
+fn compare(expected: &Expected, outcome: &Outcome) -> std::result::Result<(), String> {
     let Outcome { verdict, trace, .. } = outcome;
     if trace.stage == Stage::Failsafe as u8 {
         // It happened to look like a protocol that no rule can cut.

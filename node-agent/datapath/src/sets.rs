@@ -111,9 +111,9 @@ pub(crate) fn key(name: &str) -> SlotKey {
 }
 
 /// The map of all sets.
-pub(crate) struct Places<'a>(pub BorrowedFd<'a>);
+pub(crate) struct SetSlots<'a>(pub BorrowedFd<'a>);
 
-impl Places<'_> {
+impl SetSlots<'_> {
     /// Puts each set at its place, all of them by one call but for families that became empty. Returns once no program looks into what was there before.
     pub fn put(&self, sets: &KernelSets, places: &SlotTable) -> Result<()> {
         let (mut keys, mut values) = (Vec::new(), Vec::new());

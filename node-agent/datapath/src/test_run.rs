@@ -11,7 +11,7 @@ use sluice_plan::{Hook, NodePlan};
 
 use crate::bpf;
 use crate::load::{Layout, LoadError, Loaded, test_run_as, test_run_behind_metadata};
-use crate::local::{Local, Peers};
+use crate::node_maps::{NodeMaps, Peers};
 
 /// The kernel runs nothing shorter than an Ethernet header (`ETH_HLEN`).
 pub const MIN_FRAME: usize = 14;
@@ -126,7 +126,7 @@ impl Loaded {
 
     /// What a node knows beside its plan: its own addresses, and the plan's control endpoints as peers.
     pub fn set_surroundings(&self, plan: &NodePlan, addresses: &[IpAddr]) -> Result<(), crate::error::Error> {
-        let local = Local { addresses: addresses.iter().copied().collect(), ..Local::default() };
+        let local = NodeMaps { addresses: addresses.iter().copied().collect(), ..NodeMaps::default() };
         let fd = |name| self.map_fd(name).expect("every program has the shared maps");
         local.write_addresses(fd("NODE_ADDRS"))?;
         let peers = Peers { set: fd("PEERS"), ports: fd("PEER_PORTS") };

@@ -8,7 +8,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::AbortHandle;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use crate::judge::Judge;
+use crate::hysteresis::RiseFall;
 use crate::probe::probe;
 use crate::{Check, Health};
 
@@ -78,13 +78,13 @@ fn publish(running: &BTreeMap<Check, Running>, found: &watch::Sender<Vec<Health>
 }
 
 async fn repeat(check: Check, results: mpsc::Sender<(Check, Health)>) {
-    let mut judge = Judge::new(check.rise, check.fall);
+    let mut judge = RiseFall::new(check.rise, check.fall);
     // Many nodes that get the same plan at once must not knock at the same moments.
     sleep(jitter(check.interval)).await;
     loop {
         let begun = Instant::now();
         let result = probe(&check).await;
-        if let Some(healthy) = judge.hear(result.is_ok()) {
+        if let Some(healthy) = judge.record(result.is_ok()) {
             let (policy, address) = (check.policy.clone(), check.target.ip());
             let health = Health { policy, address, healthy, detail: result.err().unwrap_or_default() };
             if results.send((check.clone(), health)).await.is_err() {

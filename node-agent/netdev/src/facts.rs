@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::{NetdevError, Netlink, Nic, NodeAddr, Softnet, card, xdp_features};
+use crate::{NetdevError, Netlink, Nic, NodeAddr, Softnet, ethtool, xdp_features};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Facts {
@@ -24,7 +24,7 @@ impl Netlink {
         let mut nics = self.links().await?;
         nics.retain(|nic| !nic.loopback);
         if let Some(ethtool) = &self.ethtool {
-            card::describe(ethtool, &mut nics).await;
+            ethtool::describe(ethtool, &mut nics).await;
         }
         let mut features = match &self.generic {
             Some(generic) => xdp_features::read(generic).await,

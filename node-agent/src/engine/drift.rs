@@ -1,12 +1,12 @@
 //! What others do to interfaces, programs, pins and sets of this node: noticed, repaired, counted, told.
 
-use sluice_client::Drifted;
+use sluice_client::DriftCount;
 use sluice_datapath::{Applied, Drift};
 use sluice_netdev::{Event, Facts};
 use tokio::time::Instant;
 
 use super::{Engine, RECHECK_SETS};
-use crate::{facts, local};
+use crate::host::{interfaces, node_facts};
 
 /// Somebody took an interface down, or its carrier went; our program is still on it.
 const INTERFACE_DOWN: &str = "interface_down";
@@ -14,35 +14,35 @@ const INTERFACE_DOWN: &str = "interface_down";
 impl Engine {
     /// What no event told: a program that was detached or a pin that was removed behind our back, interfaces that could
     /// not be read when they changed. A repair that did not help is left to the slower looks.
-    pub(super) async fn mend(&mut self) -> anyhow::Result<()> {
+    pub(super) async fn repair_drift(&mut self) -> anyhow::Result<()> {
         let reread =
-            self.kernel.call(|datapath| datapath.recheck_sets(RECHECK_SETS, Instant::now().into_std()));
+            self.datapath.call(|datapath| datapath.recheck_sets(RECHECK_SETS, Instant::now().into_std()));
         if let Err(error) = reread.await? {
             tracing::error!(%error, "an address set cannot be read again");
         }
         let found = self.drift().await?;
-        let news = !found.is_empty() && found != self.unmended;
-        if news || self.unread {
-            self.look_around().await?;
+        let news = !found.is_empty() && found != self.unrepaired_drift;
+        if news || self.facts_are_stale {
+            self.rescan().await?;
             // What came meanwhile is for the next look.
-            self.unmended = self.drift().await?;
-            self.unmended.retain(|drift| found.contains(drift));
+            self.unrepaired_drift = self.drift().await?;
+            self.unrepaired_drift.retain(|drift| found.contains(drift));
         } else {
-            self.unmended = found;
+            self.unrepaired_drift = found;
         }
         Ok(())
     }
 
     pub(super) async fn drift(&self) -> anyhow::Result<Vec<Drift>> {
-        let interfaces = local::interfaces(&self.facts, &self.standing.plan);
-        self.kernel.call(move |datapath| datapath.drift(&interfaces)).await
+        let interfaces = interfaces::interfaces(&self.facts, &self.applied.plan);
+        self.datapath.call(move |datapath| datapath.drift(&interfaces)).await
     }
 
     /// Before whatever may repair it on the way.
     pub(super) async fn find_drift(&mut self) -> anyhow::Result<()> {
         for drift in self.drift().await? {
-            if !self.found.contains(&drift) {
-                self.found.push(drift);
+            if !self.found_drift.contains(&drift) {
+                self.found_drift.push(drift);
             }
         }
         Ok(())
@@ -53,9 +53,9 @@ impl Engine {
         let Facts { nics, addresses, .. } = &self.facts;
         let is_there = |index: u32| now.nics.binary_search_by_key(&index, |nic| nic.index).is_ok();
         let went = nics.iter().filter(|nic| !is_there(nic.index) && self.runs_on(nic.index));
-        let ended = went.filter(|nic| facts::is_of_pod(nic, addresses)).map(|nic| nic.name.clone());
+        let ended = went.filter(|nic| node_facts::is_of_pod(nic, addresses)).map(|nic| nic.name.clone());
         let ended: Vec<String> = ended.collect();
-        self.ended.extend(ended);
+        self.removed_pod_interfaces.extend(ended);
         self.facts = now;
     }
 
@@ -63,17 +63,17 @@ impl Engine {
     pub(super) async fn note_drift(&mut self) -> anyhow::Result<()> {
         let mut left = self.drift().await?;
         // What came after it was looked for is still to be repaired, and counted then.
-        left.retain(|drift| self.found.contains(drift) || self.unmended.contains(drift));
-        let known = std::mem::replace(&mut self.unmended, left);
-        for drift in std::mem::take(&mut self.found).iter().filter(|drift| !known.contains(drift)) {
+        left.retain(|drift| self.found_drift.contains(drift) || self.unrepaired_drift.contains(drift));
+        let known = std::mem::replace(&mut self.unrepaired_drift, left);
+        for drift in std::mem::take(&mut self.found_drift).iter().filter(|drift| !known.contains(drift)) {
             let Some(what) = drift.what() else { continue };
             if matches!(drift, Drift::InterfaceGone { .. }) && self.is_of_pod(drift.place()) {
                 continue;
             }
-            let repaired = !self.unmended.contains(drift) && !self.is_hindered_at(drift.place());
+            let repaired = !self.unrepaired_drift.contains(drift) && !self.is_hindered_at(drift.place());
             self.count_drift(what, drift.place(), repaired);
         }
-        self.ended.clear();
+        self.removed_pod_interfaces.clear();
         Ok(())
     }
 
@@ -101,26 +101,26 @@ impl Engine {
     /// Pods come and go, and their interfaces with them: that is nobody's deed.
     fn is_of_pod(&self, interface: &str) -> bool {
         let Facts { nics, addresses, .. } = &self.facts;
-        self.ended.contains(interface)
-            || nics.iter().any(|nic| nic.name == interface && facts::is_of_pod(nic, addresses))
+        self.removed_pod_interfaces.contains(interface)
+            || nics.iter().any(|nic| nic.name == interface && node_facts::is_of_pod(nic, addresses))
     }
 
     fn runs_on(&self, index: u32) -> bool {
-        let interfaces = self.standing.applied().map_or(&[][..], |applied: &Applied| &applied.interfaces);
+        let interfaces = self.applied.applied().map_or(&[][..], |applied: &Applied| &applied.interfaces);
         interfaces.iter().any(|interface| interface.ifindex == index && interface.attachment.is_some())
     }
 
     fn is_hindered_at(&self, interface: &str) -> bool {
-        let Some(applied) = self.standing.applied() else { return true };
+        let Some(applied) = self.applied.applied() else { return true };
         applied.interfaces.iter().any(|found| found.name == interface && found.problem.is_some())
     }
 
     fn count_drift(&self, what: &str, place: &str, repaired: bool) {
         tracing::warn!(what, place, repaired, "not as it was left");
-        self.outlets.telemetry.send_modify(|telemetry| {
+        self.outputs.telemetry.send_modify(|telemetry| {
             let before = telemetry.drift.get(what).map_or(0, |drifted| drifted.count);
             let drifted =
-                Drifted { count: before + 1, place: place.to_owned(), repaired, at: Instant::now() };
+                DriftCount { count: before + 1, place: place.to_owned(), repaired, at: Instant::now() };
             telemetry.drift.insert(what.to_owned(), drifted);
         });
     }

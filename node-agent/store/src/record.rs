@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use sluice_plan::{Epoch, Hash, NodePlan, Schema};
-use sluice_seal::Seal;
+use sluice_seal::PlanSignature;
 
 use crate::Key;
 
@@ -12,7 +12,7 @@ use crate::Key;
 pub const PLAN: Key<StoredPlan> = Key::new("plan");
 /// What proves that the plan and its sets are the operator's. A record of its own: versions that signed nothing wrote
 /// none.
-pub const SEAL: Key<Seal> = Key::new("seal");
+pub const SEAL: Key<PlanSignature> = Key::new("seal");
 /// Encoded manifest of each address set that is in force, by name.
 pub const SETS: Key<BTreeMap<String, Vec<u8>>> = Key::new("sets");
 /// What takes the plan's place, and when. A record of its own: versions before kept none.

@@ -9,10 +9,10 @@ use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use nix::sys::signal::Signal;
 use sluice_proto::v1::VerdictStage;
 
+use crate::confirm_timeout::{hears_of_taken_back, on_trial, wait_answers};
 use crate::network::{CONTROL, Network, WAN, eventually};
 use crate::operator::Operator;
 use crate::plans::drops_ping;
-use crate::trial::{hears_of_taken_back, on_trial, wait_answers};
 use crate::{Node, enforce_and_end, hello, programmed_everywhere};
 
 /// A file system of 8 MiB at a directory.

@@ -1,16 +1,16 @@
 //! The agent's binary on a real kernel, under the operator's own port.
 
+mod confirm_timeout;
 mod disk;
+mod expiry;
 mod foreign;
 mod marks;
 mod network;
 mod operator;
 mod plans;
-mod seals;
 mod sets;
+mod signatures;
 mod tamper;
-mod trial;
-mod turns;
 
 use std::path::{Path, PathBuf};
 use std::process::Command;

@@ -6,9 +6,9 @@ use std::time::SystemTime;
 
 use sluice_address_set::AddressSet;
 use sluice_distribute::{
-    AgentEvent, AgentEventKind, Alone, Distributor, Drops, Limits, TokenCheck, TokenRefused,
+    AgentEvent, AgentEventKind, Distributor, Drops, Limits, SingleReplica, TokenCheck, TokenRefused,
 };
-use sluice_pki::{Authority, Credentials, NodeName, Tokens, server_tls};
+use sluice_pki::{CertificateAuthority, Credentials, NodeName, Tokens, server_tls};
 use sluice_plan::{Epoch, Hash, NodePlan, Schema};
 use sluice_proto::v1::ResourceVerdict;
 use sluice_proto::{OPERATOR_NAME, PLAN};
@@ -29,7 +29,7 @@ pub const NODE: &str = "edge-1";
 pub const ADDRESS: &str = "10.93.0.1:9443";
 
 pub struct Operator {
-    authority: Arc<Authority>,
+    authority: Arc<CertificateAuthority>,
     signer: Bytes,
     state: watch::Sender<Arc<State>>,
     events: mpsc::Receiver<AgentEvent>,
@@ -51,7 +51,7 @@ impl TokenCheck for AnyTimes {
 impl Operator {
     /// Writes `ca.crt` and `token` into `dir`.
     pub async fn start(dir: &Path) -> Operator {
-        let (authority, _) = Authority::generate(SystemTime::now()).expect("an authority");
+        let (authority, _) = CertificateAuthority::generate(SystemTime::now()).expect("an authority");
         let tokens = Tokens::new(&[7; 32]);
         let node = NodeName::parse(NODE).expect("a name");
         std::fs::write(dir.join("ca.crt"), authority.pem()).expect("written");
@@ -65,7 +65,7 @@ impl Operator {
 
 /// All that is left of an operator.
 pub struct Stopped {
-    authority: Arc<Authority>,
+    authority: Arc<CertificateAuthority>,
     signer: Bytes,
 }
 
@@ -81,7 +81,7 @@ impl Stopped {
         let distributor = Distributor {
             state: states,
             cluster_id: "store".into(),
-            replica: Arc::new(Alone),
+            replica: Arc::new(SingleReplica),
             authority: authority.clone(),
             tokens: Arc::new(AnyTimes(tokens)),
             events: sender,

@@ -13,13 +13,13 @@ use sluice_policy::{Feed, ListFormat, ListRef, MaxGrowth, ObjectRef, SetDefiniti
 
 use crate::addresses::prefix;
 use crate::balancer::duration;
+use crate::error::{ValidationError, Validator};
+use crate::expiry::moment;
 use crate::filter::check_name;
-use crate::moment::moment;
-use crate::refusal::{Checks, Refusal};
 
 /// # Errors
 /// Everything that is wrong with the object.
-pub fn admit_address_set(found: &XdpAddressSet) -> Result<SetDefinition, Vec<Refusal>> {
+pub fn admit_address_set(found: &XdpAddressSet) -> Result<SetDefinition, Vec<ValidationError>> {
     let object = ObjectRef {
         kind: Kind::XdpAddressSet.name().to_owned(),
         namespace: String::new(),
@@ -27,53 +27,53 @@ pub fn admit_address_set(found: &XdpAddressSet) -> Result<SetDefinition, Vec<Ref
         uid: found.metadata.uid.clone().unwrap_or_default(),
         generation: found.metadata.generation.unwrap_or_default(),
     };
-    let mut checks = Checks::new(object.clone());
-    check_name(&object.name, &mut checks);
+    let mut validator = Validator::new(object.clone());
+    check_name(&object.name, &mut validator);
     // Without `..`: a new field does not compile until it is looked at.
     let XdpAddressSetSpec { entries, config_maps, files, feeds, sets, except } = &found.spec;
-    checks.at_most(entries.len(), MAX_SET_ENTRIES, "spec.entries");
-    checks.at_most(config_maps.len(), MAX_SET_CONFIG_MAPS, "spec.configMaps");
-    checks.at_most(files.len(), MAX_SET_FILES, "spec.files");
-    checks.at_most(feeds.len(), MAX_SET_FEEDS, "spec.feeds");
-    checks.at_most(except.len(), MAX_SET_EXCEPT, "spec.except");
-    unique(files.iter().map(ListFile::as_str), "spec.files", &mut checks);
-    unique(feeds.iter().map(|feed| feed.url.as_str()), "spec.feeds", &mut checks);
-    unique(sets.iter().map(SetName::as_str), "spec.sets", &mut checks);
+    validator.at_most(entries.len(), MAX_SET_ENTRIES, "spec.entries");
+    validator.at_most(config_maps.len(), MAX_SET_CONFIG_MAPS, "spec.configMaps");
+    validator.at_most(files.len(), MAX_SET_FILES, "spec.files");
+    validator.at_most(feeds.len(), MAX_SET_FEEDS, "spec.feeds");
+    validator.at_most(except.len(), MAX_SET_EXCEPT, "spec.except");
+    unique(files.iter().map(ListFile::as_str), "spec.files", &mut validator);
+    unique(feeds.iter().map(|feed| feed.url.as_str()), "spec.feeds", &mut validator);
+    unique(sets.iter().map(SetName::as_str), "spec.sets", &mut validator);
     let mut lists = Vec::new();
     for (index, wanted) in config_maps.iter().enumerate() {
-        lists.push(config_map(wanted, &format!("spec.configMaps[{index}]"), &mut checks));
+        lists.push(config_map(wanted, &format!("spec.configMaps[{index}]"), &mut validator));
     }
     for (index, wanted) in files.iter().enumerate() {
-        lists.extend(file(wanted, &format!("spec.files[{index}]"), &mut checks));
+        lists.extend(file(wanted, &format!("spec.files[{index}]"), &mut validator));
     }
     for (index, wanted) in feeds.iter().enumerate() {
-        lists.push(ListRef::Feed(feed(wanted, &format!("spec.feeds[{index}]"), &mut checks)));
+        lists.push(ListRef::Feed(feed(wanted, &format!("spec.feeds[{index}]"), &mut validator)));
     }
     let except = except.iter().enumerate().filter_map(|(index, cidr)| {
-        let refuse = |message| checks.refuse(format!("spec.except[{index}]"), message);
+        let refuse = |message| validator.reject(format!("spec.except[{index}]"), message);
         prefix(cidr.as_str()).map_err(refuse).ok()
     });
     let except = except.collect();
     let entries = entries.iter().enumerate();
     let definition = SetDefinition {
         object,
-        entries: entries.filter_map(|(index, found)| entry(found, index, &mut checks)).collect(),
+        entries: entries.filter_map(|(index, found)| entry(found, index, &mut validator)).collect(),
         lists,
-        sets: set_names(sets, "spec.sets", &mut checks),
+        sets: set_names(sets, "spec.sets", &mut validator),
         except,
     };
-    checks.finish(definition)
+    validator.finish(definition)
 }
 
 /// Also those of a rule.
-pub(crate) fn set_names(found: &[SetName], path: &str, checks: &mut Checks) -> Vec<String> {
-    checks.at_most(found.len(), MAX_SET_NAMES, path);
+pub(crate) fn set_names(found: &[SetName], path: &str, validator: &mut Validator) -> Vec<String> {
+    validator.at_most(found.len(), MAX_SET_NAMES, path);
     for (index, name) in found.iter().enumerate() {
         if !is_name(name.as_str(), 63) {
             let message = format!(
                 "\"{name}\" cannot be an XdpAddressSet: write a name of lower-case letters, digits, - and ."
             );
-            checks.refuse(format!("{path}[{index}]"), message);
+            validator.reject(format!("{path}[{index}]"), message);
         }
     }
     found.iter().map(|name| name.as_str().to_owned()).collect()
@@ -88,11 +88,11 @@ pub(crate) fn is_name(name: &str, longest: usize) -> bool {
         && [bytes.first(), bytes.last()].into_iter().flatten().all(|byte| outer(*byte))
 }
 
-fn unique<'a>(found: impl Iterator<Item = &'a str>, path: &str, checks: &mut Checks) {
+fn unique<'a>(found: impl Iterator<Item = &'a str>, path: &str, validator: &mut Validator) {
     let mut seen = BTreeSet::new();
     for (index, text) in found.enumerate() {
         if !seen.insert(text) {
-            checks.refuse(
+            validator.reject(
                 format!("{path}[{index}]"),
                 format!("\"{text}\" is there twice: remove one of the two"),
             );
@@ -100,52 +100,52 @@ fn unique<'a>(found: impl Iterator<Item = &'a str>, path: &str, checks: &mut Che
     }
 }
 
-fn entry(found: &ApiEntry, index: usize, checks: &mut Checks) -> Option<SetEntry> {
+fn entry(found: &ApiEntry, index: usize, validator: &mut Validator) -> Option<SetEntry> {
     let path = format!("spec.entries[{index}]");
     let ApiEntry { cidr, comment, expires_at } = found;
     if comment.as_ref().is_some_and(|text| text.chars().count() > 128) {
-        checks.refuse(format!("{path}.comment"), "is longer than 128 characters: shorten it");
+        validator.reject(format!("{path}.comment"), "is longer than 128 characters: shorten it");
     }
-    let expires = moment(expires_at.as_ref(), &format!("{path}.expiresAt"), checks);
+    let expires = moment(expires_at.as_ref(), &format!("{path}.expiresAt"), validator);
     let prefix =
-        prefix(cidr.as_str()).map_err(|message| checks.refuse(format!("{path}.cidr"), message)).ok()?;
+        prefix(cidr.as_str()).map_err(|message| validator.reject(format!("{path}.cidr"), message)).ok()?;
     Some(SetEntry { prefix, expires })
 }
 
-fn config_map(found: &ConfigMapList, path: &str, checks: &mut Checks) -> ListRef {
+fn config_map(found: &ConfigMapList, path: &str, validator: &mut Validator) -> ListRef {
     let ConfigMapList { namespace, name, key } = found.clone();
-    checks.label(&namespace, &format!("{path}.namespace"));
+    validator.label(&namespace, &format!("{path}.namespace"));
     if !is_name(&name, 253) {
         let message =
             format!("\"{name}\" cannot be a ConfigMap: write a name of lower-case letters, digits, - and .");
-        checks.refuse(format!("{path}.name"), message);
+        validator.reject(format!("{path}.name"), message);
     }
     if key.as_ref().is_some_and(|key| key.is_empty() || key.len() > 253) {
-        checks.refuse(format!("{path}.key"), "cannot be a key of a ConfigMap: write 1 to 253 characters");
+        validator.reject(format!("{path}.key"), "cannot be a key of a ConfigMap: write 1 to 253 characters");
     }
     ListRef::ConfigMap { namespace, name, key }
 }
 
-fn file(found: &ListFile, path: &str, checks: &mut Checks) -> Option<ListRef> {
+fn file(found: &ListFile, path: &str, validator: &mut Validator) -> Option<ListRef> {
     let text = found.as_str();
     let outside = text.starts_with('/') || text.split('/').any(|part| part == "..");
     if text.is_empty() || text.len() > 255 || outside {
         let message = format!(
             "\"{text}\" is not below the folder of this file: write a path from there on, as lists/scanners.txt"
         );
-        checks.refuse(path, message);
+        validator.reject(path, message);
         return None;
     }
     Some(ListRef::File(text.to_owned()))
 }
 
-fn feed(found: &ApiFeed, path: &str, checks: &mut Checks) -> Feed {
+fn feed(found: &ApiFeed, path: &str, validator: &mut Validator) -> Feed {
     let ApiFeed { url, format, interval, timeout, max_bytes, min_entries, max_shrink, max_growth } = found;
-    check_url(url, &format!("{path}.url"), checks);
+    check_url(url, &format!("{path}.url"), validator);
     let bytes = max_bytes.unwrap_or(ApiFeed::DEFAULT_MAX_BYTES);
     if bytes == 0 || bytes > MAX_FEED_BYTES {
         let message = format!("{bytes} is out of range: write a number from 1 to {MAX_FEED_BYTES}");
-        checks.refuse(format!("{path}.maxBytes"), message);
+        validator.reject(format!("{path}.maxBytes"), message);
     }
     let interval = interval.clone().unwrap_or_else(|| ApiFeed::DEFAULT_INTERVAL.into());
     let timeout = timeout.clone().unwrap_or_else(|| ApiFeed::DEFAULT_TIMEOUT.into());
@@ -156,60 +156,61 @@ fn feed(found: &ApiFeed, path: &str, checks: &mut Checks) -> Feed {
             FeedFormat::Plain => ListFormat::Plain,
             FeedFormat::SpamhausJson => ListFormat::SpamhausJson,
         },
-        interval: feed_interval(&interval, &format!("{path}.interval"), checks),
-        timeout: duration(&timeout, &format!("{path}.timeout"), checks).unwrap_or_default(),
+        interval: feed_interval(&interval, &format!("{path}.interval"), validator),
+        timeout: duration(&timeout, &format!("{path}.timeout"), validator).unwrap_or_default(),
         max_bytes: bytes,
         min_entries: u64::from(min_entries.unwrap_or(ApiFeed::DEFAULT_MIN_ENTRIES)),
-        max_shrink: percent(&max_shrink, &format!("{path}.maxShrink"), checks),
+        max_shrink: percent(&max_shrink, &format!("{path}.maxShrink"), validator),
         max_growth: max_growth
             .as_ref()
-            .and_then(|found| growth(found, &format!("{path}.maxGrowth"), checks))
+            .and_then(|found| growth(found, &format!("{path}.maxGrowth"), validator))
             .unwrap_or_default(),
     }
 }
 
-fn check_url(found: &FeedUrl, path: &str, checks: &mut Checks) {
+fn check_url(found: &FeedUrl, path: &str, validator: &mut Validator) {
     let text = found.as_str();
     let message = || {
         format!("\"{text}\" is not where a feed can be: write an address as https://feeds.example/drop.txt")
     };
-    let Ok(url) = url::Url::parse(text) else { return checks.refuse(path, message()) };
+    let Ok(url) = url::Url::parse(text) else { return validator.reject(path, message()) };
     let web = matches!(url.scheme(), "http" | "https") && url.has_host();
-    checks.require(web && text.len() <= 1024, path, &message());
+    validator.require(web && text.len() <= 1024, path, &message());
     let bare = url.username().is_empty() && url.password().is_none();
     let message =
         "credentials do not belong into an object that many may read: remove what stands before the @";
-    checks.require(bare, path, message);
+    validator.require(bare, path, message);
 }
 
-fn feed_interval(found: &FeedInterval, path: &str, checks: &mut Checks) -> Duration {
+fn feed_interval(found: &FeedInterval, path: &str, validator: &mut Validator) -> Duration {
     let Some(parsed) = found.to_std().filter(|_| !found.as_str().contains("ms")) else {
         let message = format!("\"{found}\" is not a length of time: write \"30m\", \"1h\" or \"24h\"");
-        checks.refuse(path, message);
+        validator.reject(path, message);
         return Duration::ZERO;
     };
     let week = Duration::from_secs(168 * 3600);
     let message = format!("\"{found}\" is out of range: write a time from 10s to 168h");
-    checks.require((Duration::from_secs(10)..=week).contains(&parsed), path, &message);
+    validator.require((Duration::from_secs(10)..=week).contains(&parsed), path, &message);
     parsed
 }
 
-fn percent(found: &Percent, path: &str, checks: &mut Checks) -> u8 {
+fn percent(found: &Percent, path: &str, validator: &mut Validator) -> u8 {
     let parsed = parse_percent(found.as_str()).filter(|number| *number <= 100);
     if parsed.is_none() {
-        checks.refuse(path, format!("\"{found}\" is not a share: write 0% to 100%"));
+        validator.reject(path, format!("\"{found}\" is not a share: write 0% to 100%"));
     }
     parsed.unwrap_or_default()
 }
 
-fn growth(found: &Growth, path: &str, checks: &mut Checks) -> Option<MaxGrowth> {
+fn growth(found: &Growth, path: &str, validator: &mut Validator) -> Option<MaxGrowth> {
     if found.as_str() == "Unlimited" {
         return Some(MaxGrowth::Unlimited);
     }
     let most = MaxGrowth::MAX_PERCENT;
     let parsed = parse_percent(found.as_str()).filter(|number| *number <= most);
     if parsed.is_none() {
-        checks.refuse(path, format!("\"{found}\" is not a growth limit: write 0% to {most}%, or Unlimited"));
+        validator
+            .reject(path, format!("\"{found}\" is not a growth limit: write 0% to {most}%, or Unlimited"));
     }
     parsed.map(MaxGrowth::Percent)
 }

@@ -7,19 +7,19 @@ use sluice_crds::{AddressMatch, Cidr, IpAddress, MAX_ENTRIES};
 use sluice_policy::PrefixSet;
 
 use crate::address_set::set_names;
-use crate::refusal::Checks;
+use crate::error::Validator;
 
-pub(crate) fn prefix_set(found: &AddressMatch, path: &str, checks: &mut Checks) -> PrefixSet {
+pub(crate) fn prefix_set(found: &AddressMatch, path: &str, validator: &mut Validator) -> PrefixSet {
     let AddressMatch { cidrs, sets, except } = found;
     if cidrs.is_empty() && sets.is_empty() && except.is_empty() {
-        checks.refuse(path, "no prefix is named: write cidrs, sets or except, or remove the field");
+        validator.reject(path, "no prefix is named: write cidrs, sets or except, or remove the field");
     }
-    let sets = set_names(sets, &format!("{path}.sets"), checks);
+    let sets = set_names(sets, &format!("{path}.sets"), validator);
     let mut set = PrefixSet { sets, ..PrefixSet::default() };
-    for net in prefixes(cidrs, &format!("{path}.cidrs"), checks) {
+    for net in prefixes(cidrs, &format!("{path}.cidrs"), validator) {
         set.push(net);
     }
-    for net in prefixes(except, &format!("{path}.except"), checks) {
+    for net in prefixes(except, &format!("{path}.except"), validator) {
         match net {
             IpNet::V4(net) => set.except_v4.push(net),
             IpNet::V6(net) => set.except_v6.push(net),
@@ -28,10 +28,10 @@ pub(crate) fn prefix_set(found: &AddressMatch, path: &str, checks: &mut Checks) 
     set
 }
 
-fn prefixes(found: &[Cidr], path: &str, checks: &mut Checks) -> Vec<IpNet> {
-    checks.at_most(found.len(), MAX_ENTRIES, path);
+fn prefixes(found: &[Cidr], path: &str, validator: &mut Validator) -> Vec<IpNet> {
+    validator.at_most(found.len(), MAX_ENTRIES, path);
     let parsed = found.iter().enumerate().filter_map(|(index, cidr)| {
-        prefix(cidr.as_str()).map_err(|message| checks.refuse(format!("{path}[{index}]"), message)).ok()
+        prefix(cidr.as_str()).map_err(|message| validator.reject(format!("{path}[{index}]"), message)).ok()
     });
     parsed.collect()
 }
@@ -57,18 +57,18 @@ pub(crate) fn prefix(text: &str) -> Result<IpNet, String> {
 }
 
 /// A canonical global unicast address.
-pub(crate) fn unicast(found: &IpAddress, path: &str, checks: &mut Checks) -> Option<IpAddr> {
+pub(crate) fn unicast(found: &IpAddress, path: &str, validator: &mut Validator) -> Option<IpAddr> {
     let text = found.as_str();
     let Ok(address) = text.parse::<IpAddr>() else {
         let message = format!("\"{text}\" is not an IP address: write one as 203.0.113.10 or 2001:db8::10");
-        checks.refuse(path, message);
+        validator.reject(path, message);
         return None;
     };
     if address.to_string() != text {
-        checks.refuse(path, format!("\"{text}\" is not in canonical form: write {address}"));
+        validator.reject(path, format!("\"{text}\" is not in canonical form: write {address}"));
     } else if !is_unicast(address) {
         let message = "is a loopback, link-local, multicast or unspecified address: write a unicast address";
-        checks.refuse(path, format!("\"{text}\" {message}"));
+        validator.reject(path, format!("\"{text}\" {message}"));
     }
     Some(address)
 }

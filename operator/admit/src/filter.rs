@@ -11,13 +11,13 @@ use sluice_policy::{
     Action, AttachMode, Filter, Hook, LaterFragments, Malformed, Mark, Mode, ObjectRef, Rule,
 };
 
-use crate::moment::moment;
-use crate::refusal::{Checks, Refusal};
+use crate::error::{ValidationError, Validator};
+use crate::expiry::moment;
 use crate::{limit, matching, rollout, selection};
 
 /// # Errors
 /// Everything that is wrong with the object.
-pub fn admit_filter(found: &XdpFilter) -> Result<Filter, Vec<Refusal>> {
+pub fn admit_filter(found: &XdpFilter) -> Result<Filter, Vec<ValidationError>> {
     let object = ObjectRef {
         kind: Kind::XdpFilter.name().to_owned(),
         namespace: String::new(),
@@ -25,8 +25,8 @@ pub fn admit_filter(found: &XdpFilter) -> Result<Filter, Vec<Refusal>> {
         uid: found.metadata.uid.clone().unwrap_or_default(),
         generation: found.metadata.generation.unwrap_or_default(),
     };
-    let mut checks = Checks::new(object.clone());
-    check_name(&object.name, &mut checks);
+    let mut validator = Validator::new(object.clone());
+    check_name(&object.name, &mut validator);
     // Without `..`: a new field does not compile until it is looked at.
     let XdpFilterSpec {
         node_selector,
@@ -43,27 +43,27 @@ pub fn admit_filter(found: &XdpFilter) -> Result<Filter, Vec<Refusal>> {
         rollout,
     } = &found.spec;
     if i16::try_from(*priority).is_err() {
-        checks.refuse(
+        validator.reject(
             "spec.priority",
             format!("{priority} is out of range: write a number from -32768 to 32767"),
         );
     }
-    checks.require(
+    validator.require(
         attach.hook == ApiHook::Xdp || attach.mode == ApiAttach::Auto,
         "spec.attach",
         "mode says how XDP is attached, and hook is another: remove mode, or write hook: Xdp",
     );
-    checks.require(
+    validator.require(
         attach.hook != ApiHook::TcEgress || !allow_established,
         "spec",
         "allowEstablished is about packets that come in: remove it, or write another hook",
     );
-    checks.at_most(rules.len(), MAX_RULES, "spec.rules");
-    check_unique(rules, &mut checks);
+    validator.at_most(rules.len(), MAX_RULES, "spec.rules");
+    check_unique(rules, &mut validator);
     let mut filter = Filter {
         object,
-        nodes: selection::nodes(node_selector.as_ref(), "spec.nodeSelector", &mut checks),
-        interfaces: selection::interfaces(interfaces, &mut checks),
+        nodes: selection::nodes(node_selector.as_ref(), "spec.nodeSelector", &mut validator),
+        interfaces: selection::interfaces(interfaces, &mut validator),
         attach: match attach.mode {
             ApiAttach::Auto => AttachMode::Auto,
             ApiAttach::Native => AttachMode::Native,
@@ -86,50 +86,50 @@ pub fn admit_filter(found: &XdpFilter) -> Result<Filter, Vec<Refusal>> {
             MalformedAction::Drop => Malformed::Drop,
         },
         allow_established: *allow_established,
-        rules: rules.iter().enumerate().map(|(index, found)| rule(found, index, &mut checks)).collect(),
-        expires: moment(expires_at.as_ref(), "spec.expiresAt", &mut checks),
-        rollout: rollout.as_ref().map(|found| rollout::admit(found, "spec.rollout", &mut checks)),
+        rules: rules.iter().enumerate().map(|(index, found)| rule(found, index, &mut validator)).collect(),
+        expires: moment(expires_at.as_ref(), "spec.expiresAt", &mut validator),
+        rollout: rollout.as_ref().map(|found| rollout::admit(found, "spec.rollout", &mut validator)),
     };
     if *allow_cluster {
         filter.rules.insert(0, Rule::allow_cluster(filter.hook));
     }
-    checks.finish(filter)
+    validator.finish(filter)
 }
 
-pub(crate) fn check_name(name: &str, checks: &mut Checks) {
+pub(crate) fn check_name(name: &str, validator: &mut Validator) {
     let message = "the name is longer than 63 characters, which counters and metrics carry: shorten it";
-    checks.require(name.len() <= 63, "metadata.name", message);
+    validator.require(name.len() <= 63, "metadata.name", message);
 }
 
-fn check_unique(rules: &[FilterRule], checks: &mut Checks) {
+fn check_unique(rules: &[FilterRule], validator: &mut Validator) {
     let mut seen = BTreeSet::new();
     for (index, rule) in rules.iter().enumerate() {
         if !seen.insert(rule.name.as_str()) {
             let message = format!("rule names must be unique: rename one of the two named \"{}\"", rule.name);
-            checks.refuse(format!("spec.rules[{index}].name"), message);
+            validator.reject(format!("spec.rules[{index}].name"), message);
         }
     }
 }
 
-fn rule(found: &FilterRule, index: usize, checks: &mut Checks) -> Rule {
+fn rule(found: &FilterRule, index: usize, validator: &mut Validator) -> Rule {
     let path = format!("spec.rules[{index}]");
     let FilterRule { name, action, rate_limit, mark, mode, later_fragments, matches } = found;
-    checks.label(name, &format!("{path}.name"));
+    validator.label(name, &format!("{path}.name"));
     if later_fragments.is_some() && !matches.has_l4_fields() {
         let message = "laterFragments changes nothing in a rule without ports, tcpFlags, icmp or payload from L4 on: \
              remove it";
-        checks.refuse(format!("{path}.laterFragments"), message);
+        validator.reject(format!("{path}.laterFragments"), message);
     }
     Rule {
         name: name.clone(),
-        action: admit_action(*action, (rate_limit.as_ref(), mark.as_ref()), &path, checks),
+        action: admit_action(*action, (rate_limit.as_ref(), mark.as_ref()), &path, validator),
         mode: policy_mode(mode.unwrap_or_default()),
         later_fragments: match found.later_fragments() {
             ApiLater::MatchL3 => LaterFragments::MatchL3,
             ApiLater::NoMatch => LaterFragments::NoMatch,
             ApiLater::Drop => LaterFragments::Drop,
         },
-        matches: matching::admit(matches, &format!("{path}.match"), checks),
+        matches: matching::admit(matches, &format!("{path}.match"), validator),
     }
 }
 
@@ -138,18 +138,18 @@ fn admit_action(
     action: RuleAction,
     (rate_limit, mark): (Option<&RateLimit>, Option<&ApiMark>),
     path: &str,
-    checks: &mut Checks,
+    validator: &mut Validator,
 ) -> Action {
     if rate_limit.is_some() && action != RuleAction::RateLimit {
         let message =
             "rateLimit is of no use to another action: write action: RateLimit, or remove rateLimit";
-        checks.refuse(path, message);
+        validator.reject(path, message);
     }
     if mark.is_some() && action != RuleAction::Mark {
-        checks.refuse(path, "mark is of no use to another action: write action: Mark, or remove mark");
+        validator.reject(path, "mark is of no use to another action: write action: Mark, or remove mark");
     }
     let mut missing = |message| {
-        checks.refuse(path, message);
+        validator.reject(path, message);
         Action::Drop
     };
     match action {
@@ -158,23 +158,23 @@ fn admit_action(
         RuleAction::Next => Action::Next,
         RuleAction::Count => Action::Count,
         RuleAction::RateLimit => match rate_limit {
-            Some(rate) => Action::RateLimit(limit::admit(rate, &format!("{path}.rateLimit"), checks)),
+            Some(rate) => Action::RateLimit(limit::admit(rate, &format!("{path}.rateLimit"), validator)),
             None => missing(
                 "action RateLimit needs to know the rate: add rateLimit with packetsPerSecond or bytesPerSecond, and \
                  burst",
             ),
         },
         RuleAction::Mark => match mark {
-            Some(mark) => Action::Mark(admit_mark(mark, &format!("{path}.mark"), checks)),
+            Some(mark) => Action::Mark(admit_mark(mark, &format!("{path}.mark"), validator)),
             None => missing("action Mark needs to know the mark: add mark with value"),
         },
     }
 }
 
-fn admit_mark(found: &ApiMark, path: &str, checks: &mut Checks) -> Mark {
+fn admit_mark(found: &ApiMark, path: &str, validator: &mut Validator) -> Mark {
     let ApiMark { value, mask } = *found;
     let mask = mask.unwrap_or(u32::MAX);
-    checks.require(
+    validator.require(
         mask != 0,
         path,
         "mask has no bits, so nothing is marked: write the bits to decide, or remove mask",
@@ -185,7 +185,7 @@ fn admit_mark(found: &ApiMark, path: &str, checks: &mut Checks) -> Mark {
             "value {value} has bits that mask {mask} leaves alone: write mask {wanted}, or value {}",
             value & mask
         );
-        checks.refuse(path, message);
+        validator.reject(path, message);
     }
     Mark { value, mask }
 }

@@ -5,7 +5,7 @@ use sluice_policy::ObjectRef;
 
 use crate::address_set::is_name;
 use crate::addresses::prefix;
-use crate::refusal::{Checks, Refusal};
+use crate::error::{ValidationError, Validator};
 
 /// As many as the kernel program compares.
 const MAX_PORTS: usize = 8;
@@ -13,73 +13,73 @@ const MAX_SOURCES: usize = 32;
 
 /// # Errors
 /// Everything that is wrong with it.
-pub fn admit_fleet(found: Fleet) -> Result<Fleet, Vec<Refusal>> {
+pub fn admit_fleet(found: Fleet) -> Result<Fleet, Vec<ValidationError>> {
     let object =
         ObjectRef { kind: "Fleet".to_owned(), name: "configuration".to_owned(), ..ObjectRef::default() };
-    let mut checks = Checks::new(object);
-    check_failsafe(&found.failsafe, &mut checks);
+    let mut validator = Validator::new(object);
+    check_failsafe(&found.failsafe, &mut validator);
     for (index, pool) in found.address_pools.iter().enumerate() {
-        check_pool(pool, &format!("addressPools[{index}]"), &mut checks);
+        check_pool(pool, &format!("addressPools[{index}]"), &mut validator);
     }
     for (index, target) in found.feed_targets.iter().enumerate() {
-        check_feed_target(target, &format!("feedTargets[{index}]"), &mut checks);
+        check_feed_target(target, &format!("feedTargets[{index}]"), &mut validator);
     }
-    checks.finish(found)
+    validator.finish(found)
 }
 
-fn check_feed_target(found: &FeedTarget, path: &str, checks: &mut Checks) {
+fn check_feed_target(found: &FeedTarget, path: &str, validator: &mut Validator) {
     let FeedTarget { prefix: text, ports, host } = found;
     if let Some(host) = host {
-        checks.require(text.is_empty(), path, "has both prefix and host: write one entry for each");
+        validator.require(text.is_empty(), path, "has both prefix and host: write one entry for each");
         let message = format!("\"{host}\" is not a host name: write a name as feeds.example, or use prefix");
         let is_name = is_name(host, 253) && matches!(url::Host::parse(host), Ok(url::Host::Domain(_)));
-        checks.require(is_name, &format!("{path}.host"), &message);
+        validator.require(is_name, &format!("{path}.host"), &message);
     } else if let Err(message) = prefix(text) {
-        checks.refuse(format!("{path}.prefix"), message);
+        validator.reject(format!("{path}.prefix"), message);
     }
-    checks.require(!ports.contains(&0), &format!("{path}.ports"), "0 is no port: write 1 to 65535");
+    validator.require(!ports.contains(&0), &format!("{path}.ports"), "0 is no port: write 1 to 65535");
 }
 
-fn check_failsafe(found: &Failsafe, checks: &mut Checks) {
+fn check_failsafe(found: &Failsafe, validator: &mut Validator) {
     let Failsafe { ports, packets_per_second, burst, control_endpoints, disabled: _ } = found;
-    checks.at_most(ports.len(), MAX_PORTS, "failsafe.ports");
+    validator.at_most(ports.len(), MAX_PORTS, "failsafe.ports");
     let sources: usize = ports.iter().map(|entry| entry.sources.len()).sum();
     let message = format!("{sources} prefixes over all ports: write at most {MAX_SOURCES}");
-    checks.require(sources <= MAX_SOURCES, "failsafe.ports[*].sources", &message);
+    validator.require(sources <= MAX_SOURCES, "failsafe.ports[*].sources", &message);
     for (index, entry) in ports.iter().enumerate() {
         let path = format!("failsafe.ports[{index}]");
-        checks.require(entry.port > 0, &format!("{path}.port"), "0 is no port: write 1 to 65535");
+        validator.require(entry.port > 0, &format!("{path}.port"), "0 is no port: write 1 to 65535");
         if !matches!(entry.protocol, 6 | 17) {
             let message = format!("{} has no ports: write 6 (TCP) or 17 (UDP)", entry.protocol);
-            checks.refuse(format!("{path}.protocol"), message);
+            validator.reject(format!("{path}.protocol"), message);
         }
         for (index, net) in entry.sources.iter().enumerate() {
             if let Err(message) = prefix(&net.to_string()) {
-                checks.refuse(format!("{path}.sources[{index}]"), message);
+                validator.reject(format!("{path}.sources[{index}]"), message);
             }
         }
     }
     for (rate, name) in [(*packets_per_second, "packetsPerSecond"), (*burst, "burst")] {
         let message = "0 lets nobody in: write at least 1; for no failsafe ports write ports: []";
-        checks.require(rate > 0, &format!("failsafe.{name}"), message);
+        validator.require(rate > 0, &format!("failsafe.{name}"), message);
     }
     for (index, endpoint) in control_endpoints.iter().enumerate() {
         let path = format!("failsafe.controlEndpoints[{index}].port");
-        checks.require(endpoint.port > 0, &path, "0 is no port: write 1 to 65535");
+        validator.require(endpoint.port > 0, &path, "0 is no port: write 1 to 65535");
     }
 }
 
-fn check_pool(found: &AddressPool, path: &str, checks: &mut Checks) {
+fn check_pool(found: &AddressPool, path: &str, validator: &mut Validator) {
     let AddressPool { name, prefixes, namespaces } = found;
-    checks.label(name, &format!("{path}.name"));
+    validator.label(name, &format!("{path}.name"));
     let message = "is empty: write at least one prefix, as 203.0.113.0/24";
-    checks.require(!prefixes.is_empty(), &format!("{path}.prefixes"), message);
+    validator.require(!prefixes.is_empty(), &format!("{path}.prefixes"), message);
     for (index, text) in prefixes.iter().enumerate() {
         if let Err(message) = prefix(text) {
-            checks.refuse(format!("{path}.prefixes[{index}]"), message);
+            validator.reject(format!("{path}.prefixes[{index}]"), message);
         }
     }
     for (index, namespace) in namespaces.iter().enumerate() {
-        checks.label(namespace, &format!("{path}.namespaces[{index}]"));
+        validator.label(namespace, &format!("{path}.namespaces[{index}]"));
     }
 }

@@ -6,49 +6,49 @@ use sluice_crds::{
 };
 use sluice_policy::{LimitKey, Rate, RateLimit};
 
-use crate::refusal::Checks;
+use crate::error::Validator;
 
 /// Where something is refused, what comes back is of no use.
-pub(crate) fn admit(found: &ApiLimit, path: &str, checks: &mut Checks) -> RateLimit {
+pub(crate) fn admit(found: &ApiLimit, path: &str, validator: &mut Validator) -> RateLimit {
     let ApiLimit { packets_per_second, bytes_per_second, burst, per, prefix } = found;
     let (rate, per_second) = match (*packets_per_second, *bytes_per_second) {
         (Some(packets), None) => {
             let path = format!("{path}.packetsPerSecond");
-            in_range(packets, 1, MAX_PACKETS_PER_SECOND, &path, checks);
+            in_range(packets, 1, MAX_PACKETS_PER_SECOND, &path, validator);
             (Rate::PacketsPerSecond(packets), packets)
         }
         (None, Some(bytes)) => {
-            in_range(bytes, 1, MAX_BYTES_PER_SECOND, &format!("{path}.bytesPerSecond"), checks);
+            in_range(bytes, 1, MAX_BYTES_PER_SECOND, &format!("{path}.bytesPerSecond"), validator);
             if *burst < MIN_BYTES_BURST {
                 let message = "burst in bytes is less than a frame has, which would then never pass: write at least 1518";
-                checks.refuse(path, message);
+                validator.reject(path, message);
             }
             (Rate::BytesPerSecond(bytes), bytes)
         }
         _ => {
             let message = "a rate counts one thing: write either packetsPerSecond or bytesPerSecond";
-            checks.refuse(path, message);
+            validator.reject(path, message);
             (Rate::PacketsPerSecond(1), 1)
         }
     };
     let most = per_second.saturating_mul(MAX_BURST_SECONDS).max(1);
-    in_range(*burst, 1, most, &format!("{path}.burst"), checks);
-    RateLimit { rate, burst: *burst, per: key(per.unwrap_or_default(), prefix.as_ref(), path, checks) }
+    in_range(*burst, 1, most, &format!("{path}.burst"), validator);
+    RateLimit { rate, burst: *burst, per: key(per.unwrap_or_default(), prefix.as_ref(), path, validator) }
 }
 
-fn in_range(found: u64, least: u64, most: u64, path: &str, checks: &mut Checks) {
+fn in_range(found: u64, least: u64, most: u64, path: &str, validator: &mut Validator) {
     if found < least || found > most {
-        checks.refuse(path, format!("{found} is out of range: write a number from {least} to {most}"));
+        validator.reject(path, format!("{found} is out of range: write a number from {least} to {most}"));
     }
 }
 
-fn key(per: ApiKey, prefix: Option<&PrefixLengths>, path: &str, checks: &mut Checks) -> LimitKey {
+fn key(per: ApiKey, prefix: Option<&PrefixLengths>, path: &str, validator: &mut Validator) -> LimitKey {
     if prefix.is_some() && per != ApiKey::SourcePrefix {
-        checks.refuse(path, "prefix is of no use here: write per: SourcePrefix, or remove prefix");
+        validator.reject(path, "prefix is of no use here: write per: SourcePrefix, or remove prefix");
     }
-    let length = |found: Option<u8>, default, most, name, checks: &mut Checks| {
+    let length = |found: Option<u8>, default, most, name, validator: &mut Validator| {
         let length = found.unwrap_or(default);
-        in_range(length.into(), 0, most, &format!("{path}.prefix.{name}"), checks);
+        in_range(length.into(), 0, most, &format!("{path}.prefix.{name}"), validator);
         length
     };
     match per {
@@ -59,8 +59,8 @@ fn key(per: ApiKey, prefix: Option<&PrefixLengths>, path: &str, checks: &mut Che
         ApiKey::SourcePrefix => {
             let PrefixLengths { ipv4, ipv6 } = prefix.cloned().unwrap_or_default();
             LimitKey::SourcePrefix {
-                v4: length(ipv4, PrefixLengths::DEFAULT_IPV4, 32, "ipv4", checks),
-                v6: length(ipv6, PrefixLengths::DEFAULT_IPV6, 128, "ipv6", checks),
+                v4: length(ipv4, PrefixLengths::DEFAULT_IPV4, 32, "ipv4", validator),
+                v6: length(ipv6, PrefixLengths::DEFAULT_IPV6, 128, "ipv6", validator),
             }
         }
     }

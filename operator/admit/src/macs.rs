@@ -3,12 +3,12 @@
 use sluice_crds::{MAX_FEW_ENTRIES, MacAddress};
 use sluice_policy::MacMatch;
 
-use crate::refusal::Checks;
+use crate::error::Validator;
 
-pub(crate) fn macs(found: &[MacAddress], path: &str, checks: &mut Checks) -> Vec<MacMatch> {
-    checks.at_most(found.len(), MAX_FEW_ENTRIES, path);
+pub(crate) fn macs(found: &[MacAddress], path: &str, validator: &mut Validator) -> Vec<MacMatch> {
+    validator.at_most(found.len(), MAX_FEW_ENTRIES, path);
     let parsed = found.iter().enumerate().filter_map(|(index, text)| {
-        mac(text).map_err(|message| checks.refuse(format!("{path}[{index}]"), message)).ok()
+        mac(text).map_err(|message| validator.reject(format!("{path}[{index}]"), message)).ok()
     });
     parsed.collect()
 }

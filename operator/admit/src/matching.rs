@@ -12,12 +12,12 @@ use sluice_policy::{
 };
 
 use crate::addresses::prefix_set;
-use crate::contradictions;
+use crate::error::Validator;
 use crate::macs::macs;
 use crate::payload::payloads;
-use crate::refusal::Checks;
+use crate::unsatisfiable;
 
-pub(crate) fn admit(found: &ApiMatch, path: &str, checks: &mut Checks) -> Match {
+pub(crate) fn admit(found: &ApiMatch, path: &str, validator: &mut Validator) -> Match {
     let ApiMatch {
         sources,
         destinations,
@@ -39,51 +39,51 @@ pub(crate) fn admit(found: &ApiMatch, path: &str, checks: &mut Checks) -> Match 
         extension_headers,
         payload,
     } = found;
-    checks.at_most(ip_options.len(), MAX_ENTRIES, &format!("{path}.ipOptions"));
-    checks.at_most(extension_headers.len(), MAX_ENTRIES, &format!("{path}.extensionHeaders"));
+    validator.at_most(ip_options.len(), MAX_ENTRIES, &format!("{path}.ipOptions"));
+    validator.at_most(extension_headers.len(), MAX_ENTRIES, &format!("{path}.extensionHeaders"));
     let VlanMatch { outer, inner } = vlans.clone().unwrap_or_default();
     if vlans.is_some() && outer.is_empty() && inner.is_empty() {
-        checks.refuse(format!("{path}.vlans"), "no id is named: write outer or inner, or remove vlans");
+        validator.reject(format!("{path}.vlans"), "no id is named: write outer or inner, or remove vlans");
     }
-    checks.at_most(fragments.len(), MAX_ENTRIES, &format!("{path}.fragments"));
+    validator.at_most(fragments.len(), MAX_ENTRIES, &format!("{path}.fragments"));
     let admitted = Match {
-        sources: sources.as_ref().map(|set| prefix_set(set, &format!("{path}.sources"), checks)),
+        sources: sources.as_ref().map(|set| prefix_set(set, &format!("{path}.sources"), validator)),
         destinations: destinations
             .as_ref()
-            .map(|set| prefix_set(set, &format!("{path}.destinations"), checks)),
-        source_macs: macs(source_macs, &format!("{path}.sourceMacs"), checks),
-        destination_macs: macs(destination_macs, &format!("{path}.destinationMacs"), checks),
-        outer_vlan: few_ranges(&outer, &format!("{path}.vlans.outer"), checks),
-        inner_vlan: few_ranges(&inner, &format!("{path}.vlans.inner"), checks),
-        ether_types: ether_type_numbers(ether_types, &format!("{path}.etherTypes"), checks),
-        protocols: numbers(protocols, &format!("{path}.protocols"), checks),
-        source_ports: ports(source_ports, &format!("{path}.sourcePorts"), checks),
-        destination_ports: ports(destination_ports, &format!("{path}.destinationPorts"), checks),
-        tcp_flags: tcp_flags.as_ref().map(|flags| masks(flags, &format!("{path}.tcpFlags"), checks)),
-        icmp: icmp_matches(icmp, &format!("{path}.icmp"), checks),
-        length: few_ranges(length, &format!("{path}.length"), checks),
-        hop_limit: few_ranges(ttl, &format!("{path}.ttl"), checks),
-        dscp: few_ranges(dscp, &format!("{path}.dscp"), checks),
-        ecn: few_ranges(ecn, &format!("{path}.ecn"), checks),
+            .map(|set| prefix_set(set, &format!("{path}.destinations"), validator)),
+        source_macs: macs(source_macs, &format!("{path}.sourceMacs"), validator),
+        destination_macs: macs(destination_macs, &format!("{path}.destinationMacs"), validator),
+        outer_vlan: few_ranges(&outer, &format!("{path}.vlans.outer"), validator),
+        inner_vlan: few_ranges(&inner, &format!("{path}.vlans.inner"), validator),
+        ether_types: ether_type_numbers(ether_types, &format!("{path}.etherTypes"), validator),
+        protocols: numbers(protocols, &format!("{path}.protocols"), validator),
+        source_ports: ports(source_ports, &format!("{path}.sourcePorts"), validator),
+        destination_ports: ports(destination_ports, &format!("{path}.destinationPorts"), validator),
+        tcp_flags: tcp_flags.as_ref().map(|flags| masks(flags, &format!("{path}.tcpFlags"), validator)),
+        icmp: icmp_matches(icmp, &format!("{path}.icmp"), validator),
+        length: few_ranges(length, &format!("{path}.length"), validator),
+        hop_limit: few_ranges(ttl, &format!("{path}.ttl"), validator),
+        dscp: few_ranges(dscp, &format!("{path}.dscp"), validator),
+        ecn: few_ranges(ecn, &format!("{path}.ecn"), validator),
         fragments: fragments.iter().map(fragment).collect(),
         ip_options: ip_options.iter().map(ip_option).collect(),
         extension_headers: extension_headers.iter().map(extension_header).collect(),
-        payload: payloads(payload, &format!("{path}.payload"), checks),
+        payload: payloads(payload, &format!("{path}.payload"), validator),
     };
-    contradictions::refuse(&admitted, path, checks);
+    unsatisfiable::refuse(&admitted, path, validator);
     admitted
 }
 
-fn ether_type_numbers(found: &[EtherType], path: &str, checks: &mut Checks) -> Vec<u16> {
-    checks.at_most(found.len(), MAX_FEW_ENTRIES, path);
+fn ether_type_numbers(found: &[EtherType], path: &str, validator: &mut Validator) -> Vec<u16> {
+    validator.at_most(found.len(), MAX_FEW_ENTRIES, path);
     let parsed = found.iter().enumerate().filter_map(|(index, ether_type)| {
-        ether_type.number().map_err(|message| checks.refuse(format!("{path}[{index}]"), message)).ok()
+        ether_type.number().map_err(|message| validator.reject(format!("{path}[{index}]"), message)).ok()
     });
     parsed.collect()
 }
 
-fn numbers(found: &[Protocol], path: &str, checks: &mut Checks) -> Vec<u8> {
-    checks.at_most(found.len(), MAX_ENTRIES, path);
+fn numbers(found: &[Protocol], path: &str, validator: &mut Validator) -> Vec<u8> {
+    validator.at_most(found.len(), MAX_ENTRIES, path);
     let mut numbers = Vec::new();
     for (index, protocol) in found.iter().enumerate() {
         match protocol.number() {
@@ -96,41 +96,41 @@ fn numbers(found: &[Protocol], path: &str, checks: &mut Checks) -> Vec<u8> {
                          \"0\" to \"255\""
                         .to_owned(),
                 };
-                checks
-                    .refuse(format!("{path}[{index}]"), format!("\"{text}\" is not an IP protocol: {hint}"));
+                validator
+                    .reject(format!("{path}[{index}]"), format!("\"{text}\" is not an IP protocol: {hint}"));
             }
         }
     }
     numbers
 }
 
-fn ports(found: &[ApiPorts], path: &str, checks: &mut Checks) -> Vec<PortRange> {
-    checks.at_most(found.len(), MAX_ENTRIES, path);
-    let ranges = ranges(found, path, checks).into_iter();
+fn ports(found: &[ApiPorts], path: &str, validator: &mut Validator) -> Vec<PortRange> {
+    validator.at_most(found.len(), MAX_ENTRIES, path);
+    let ranges = ranges(found, path, validator).into_iter();
     ranges.map(|range| PortRange { first: *range.start(), last: *range.end() }).collect()
 }
 
 /// Of a field of which a rule lists few.
-fn few_ranges<T: NumberText>(found: &[T], path: &str, checks: &mut Checks) -> Vec<RangeInclusive<u16>> {
-    checks.at_most(found.len(), MAX_FEW_ENTRIES, path);
-    ranges(found, path, checks)
+fn few_ranges<T: NumberText>(found: &[T], path: &str, validator: &mut Validator) -> Vec<RangeInclusive<u16>> {
+    validator.at_most(found.len(), MAX_FEW_ENTRIES, path);
+    ranges(found, path, validator)
 }
 
-fn ranges<T: NumberText>(found: &[T], path: &str, checks: &mut Checks) -> Vec<RangeInclusive<u16>> {
+fn ranges<T: NumberText>(found: &[T], path: &str, validator: &mut Validator) -> Vec<RangeInclusive<u16>> {
     let parsed = found.iter().enumerate().filter_map(|(index, text)| {
-        text.range().map_err(|message| checks.refuse(format!("{path}[{index}]"), message)).ok()
+        text.range().map_err(|message| validator.reject(format!("{path}[{index}]"), message)).ok()
     });
     parsed.collect()
 }
 
-fn masks(found: &TcpFlagsMatch, path: &str, checks: &mut Checks) -> TcpFlags {
+fn masks(found: &TcpFlagsMatch, path: &str, validator: &mut Validator) -> TcpFlags {
     let mask = |flags: &[TcpFlag]| flags.iter().fold(0, |mask, flag| mask | flag_bit(*flag));
     let flags = TcpFlags { set: mask(&found.set), unset: mask(&found.unset) };
     if flags == TcpFlags::default() {
-        checks.refuse(path, "no flag is named: write set or unset, or remove tcpFlags");
+        validator.reject(path, "no flag is named: write set or unset, or remove tcpFlags");
     }
     if flags.set & flags.unset != 0 {
-        checks.refuse(path, "a flag cannot be both set and unset: remove it from one of them");
+        validator.reject(path, "a flag cannot be both set and unset: remove it from one of them");
     }
     flags
 }
@@ -148,11 +148,11 @@ fn flag_bit(flag: TcpFlag) -> u8 {
     }
 }
 
-fn icmp_matches(found: &[ApiIcmp], path: &str, checks: &mut Checks) -> Vec<IcmpMatch> {
-    checks.at_most(found.len(), MAX_ENTRIES, path);
+fn icmp_matches(found: &[ApiIcmp], path: &str, validator: &mut Validator) -> Vec<IcmpMatch> {
+    validator.at_most(found.len(), MAX_ENTRIES, path);
     for (index, one) in found.iter().enumerate() {
         if one.icmp_type.is_none() && one.code.is_some() {
-            checks.refuse(format!("{path}[{index}]"), "a code means nothing without its type: add type");
+            validator.reject(format!("{path}[{index}]"), "a code means nothing without its type: add type");
         }
     }
     let admitted = found.iter().map(|one| IcmpMatch {

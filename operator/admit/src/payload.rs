@@ -3,23 +3,23 @@
 use sluice_crds::{MAX_PAYLOADS, PayloadLayer, PayloadMatch as ApiPayload};
 use sluice_policy::{Layer, PayloadMatch};
 
-use crate::refusal::Checks;
+use crate::error::Validator;
 
-pub(crate) fn payloads(found: &[ApiPayload], path: &str, checks: &mut Checks) -> Vec<PayloadMatch> {
-    checks.at_most(found.len(), MAX_PAYLOADS, path);
+pub(crate) fn payloads(found: &[ApiPayload], path: &str, validator: &mut Validator) -> Vec<PayloadMatch> {
+    validator.at_most(found.len(), MAX_PAYLOADS, path);
     let admitted = found.iter().enumerate();
-    admitted.filter_map(|(index, one)| payload(one, &format!("{path}[{index}]"), checks)).collect()
+    admitted.filter_map(|(index, one)| payload(one, &format!("{path}[{index}]"), validator)).collect()
 }
 
-fn payload(found: &ApiPayload, path: &str, checks: &mut Checks) -> Option<PayloadMatch> {
+fn payload(found: &ApiPayload, path: &str, validator: &mut Validator) -> Option<PayloadMatch> {
     let ApiPayload { from, offset, value, mask } = found;
     if *offset > ApiPayload::MAX_OFFSET {
         let message =
             format!("{offset} is out of range: write a number from 0 to {}", ApiPayload::MAX_OFFSET);
-        checks.refuse(format!("{path}.offset"), message);
+        validator.reject(format!("{path}.offset"), message);
     }
     let mut bytes = |text: &sluice_crds::HexBytes, name: &str| {
-        text.bytes().map_err(|message| checks.refuse(format!("{path}.{name}"), message)).ok()
+        text.bytes().map_err(|message| validator.reject(format!("{path}.{name}"), message)).ok()
     };
     let value = bytes(value, "value");
     let mask = match mask {
@@ -29,11 +29,11 @@ fn payload(found: &ApiPayload, path: &str, checks: &mut Checks) -> Option<Payloa
     let (value, mask) = (value?, mask?);
     if mask.len() != value.len() {
         let message = "mask and value are not of the same length: write as many bytes of mask as of value, or remove mask";
-        checks.refuse(path, message);
+        validator.reject(path, message);
         return None;
     }
     if mask.iter().all(|byte| *byte == 0) {
-        checks.refuse(
+        validator.reject(
             format!("{path}.mask"),
             "no bit of it counts: write the bits that do, or remove the entry",
         );
@@ -41,7 +41,7 @@ fn payload(found: &ApiPayload, path: &str, checks: &mut Checks) -> Option<Payloa
     let within: Vec<u8> = value.iter().zip(&mask).map(|(value, mask)| value & mask).collect();
     if within != value {
         let message = format!("{} has bits outside its mask: write {}", written(&value), written(&within));
-        checks.refuse(format!("{path}.value"), message);
+        validator.reject(format!("{path}.value"), message);
     }
     Some(PayloadMatch { from: layer(*from), offset: *offset, value, mask })
 }
@@ -69,9 +69,9 @@ mod tests {
     fn admitted(value: &str, mask: Option<&str>, offset: u16) -> Result<Vec<PayloadMatch>, Vec<String>> {
         let found =
             ApiPayload { from: PayloadLayer::L4, offset, value: value.into(), mask: mask.map(Into::into) };
-        let mut checks = Checks::new(ObjectRef::default());
-        let made = payloads(&[found], "match.payload", &mut checks);
-        checks.finish(made).map_err(|refusals| {
+        let mut validator = Validator::new(ObjectRef::default());
+        let made = payloads(&[found], "match.payload", &mut validator);
+        validator.finish(made).map_err(|refusals| {
             refusals.into_iter().map(|refusal| format!("{}: {}", refusal.path, refusal.message)).collect()
         })
     }

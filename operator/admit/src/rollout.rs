@@ -9,7 +9,7 @@ use sluice_crds::{
 use sluice_policy::{Gates, Rollout, Share, Step};
 
 use crate::balancer::duration;
-use crate::refusal::Checks;
+use crate::error::Validator;
 use crate::selection;
 
 const MAX_HOLD: Duration = Duration::from_secs(168 * 3600);
@@ -17,36 +17,36 @@ const MIN_CONFIRM: Duration = Duration::from_secs(10);
 const MAX_REJECTS: u32 = 100_000;
 const MAX_NS: u32 = 100_000;
 
-pub(crate) fn admit(found: &ApiRollout, path: &str, checks: &mut Checks) -> Rollout {
+pub(crate) fn admit(found: &ApiRollout, path: &str, validator: &mut Validator) -> Rollout {
     let ApiRollout { canary, steps, gates, max_unreachable, auto_rollback, confirm_timeout } = found;
-    checks.at_most(steps.len(), MAX_STEPS, &format!("{path}.steps"));
+    validator.at_most(steps.len(), MAX_STEPS, &format!("{path}.steps"));
     let at = |index: usize| format!("{path}.steps[{index}]");
     let steps: Vec<Step> =
-        steps.iter().enumerate().map(|(index, found)| step(found, &at(index), checks)).collect();
+        steps.iter().enumerate().map(|(index, found)| step(found, &at(index), validator)).collect();
     for (index, pair) in steps.windows(2).enumerate() {
         let message = "a step has no more nodes than the one before: nodes counts those of earlier steps too, so write \
                        more";
-        checks.require(grows(pair[0].nodes, pair[1].nodes), &at(index + 1), message);
+        validator.require(grows(pair[0].nodes, pair[1].nodes), &at(index + 1), message);
     }
     let silent = max_unreachable.clone().unwrap_or_else(|| ApiRollout::DEFAULT_MAX_UNREACHABLE.into());
     Rollout {
         canary: canary
             .as_ref()
-            .map(|canary| selection::nodes(Some(canary), &format!("{path}.canary"), checks)),
+            .map(|canary| selection::nodes(Some(canary), &format!("{path}.canary"), validator)),
         steps,
-        gates: admit_gates(gates, &format!("{path}.gates"), checks),
-        max_unreachable: share(&silent, &format!("{path}.maxUnreachable"), checks),
+        gates: admit_gates(gates, &format!("{path}.gates"), validator),
+        max_unreachable: share(&silent, &format!("{path}.maxUnreachable"), validator),
         auto_rollback: auto_rollback.unwrap_or(true),
         confirm_timeout: confirm_timeout
             .as_ref()
-            .and_then(|found| admit_confirm(found, &format!("{path}.confirmTimeout"), checks)),
+            .and_then(|found| admit_confirm(found, &format!("{path}.confirmTimeout"), validator)),
     }
 }
 
-fn admit_confirm(found: &ApiDuration, path: &str, checks: &mut Checks) -> Option<Duration> {
-    let timeout = duration(found, path, checks)?;
+fn admit_confirm(found: &ApiDuration, path: &str, validator: &mut Validator) -> Option<Duration> {
+    let timeout = duration(found, path, validator)?;
     let message = "confirmTimeout is shorter than a few of the operator's heartbeats: write 10s or more";
-    checks.require(timeout >= MIN_CONFIRM, path, message);
+    validator.require(timeout >= MIN_CONFIRM, path, message);
     Some(timeout)
 }
 
@@ -59,34 +59,34 @@ fn grows(before: Share, after: Share) -> bool {
     }
 }
 
-fn step(found: &RolloutStep, path: &str, checks: &mut Checks) -> Step {
+fn step(found: &RolloutStep, path: &str, validator: &mut Validator) -> Step {
     let RolloutStep { nodes, hold } = found;
-    let nodes = share(nodes, &format!("{path}.nodes"), checks);
+    let nodes = share(nodes, &format!("{path}.nodes"), validator);
     let message = "a step without nodes does nothing: write 1 or more, or remove the step";
-    checks.require(!matches!(nodes, Share::Percent(0) | Share::Count(0)), path, message);
-    let hold = hold.as_ref().map(|hold| admit_hold(hold, &format!("{path}.hold"), checks));
+    validator.require(!matches!(nodes, Share::Percent(0) | Share::Count(0)), path, message);
+    let hold = hold.as_ref().map(|hold| admit_hold(hold, &format!("{path}.hold"), validator));
     Step { nodes, hold: hold.unwrap_or_default() }
 }
 
-fn admit_gates(found: &RolloutGates, path: &str, checks: &mut Checks) -> Gates {
+fn admit_gates(found: &RolloutGates, path: &str, validator: &mut Validator) -> Gates {
     let RolloutGates { max_rejects, max_drop_ratio, max_balancer_error_ratio, max_ns_per_packet } = found;
     let max_rejects = max_rejects.unwrap_or_default();
     let message = format!("{max_rejects} is out of range: write a number from 0 to {MAX_REJECTS}");
-    checks.require(max_rejects <= MAX_REJECTS, &format!("{path}.maxRejects"), &message);
+    validator.require(max_rejects <= MAX_REJECTS, &format!("{path}.maxRejects"), &message);
     let mut admitted = |found: &Option<Ratio>, name: &str| {
-        found.as_ref().map(|found| ratio(found, &format!("{path}.{name}"), checks))
+        found.as_ref().map(|found| ratio(found, &format!("{path}.{name}"), validator))
     };
     let max_drop_ratio = admitted(max_drop_ratio, "maxDropRatio");
     let max_balancer_error_ratio = admitted(max_balancer_error_ratio, "maxBalancerErrorRatio");
     if let Some(ns) = max_ns_per_packet {
         let message = format!("{ns} is out of range: write a number from 1 to {MAX_NS}");
-        checks.require((1..=MAX_NS).contains(ns), &format!("{path}.maxNsPerPacket"), &message);
+        validator.require((1..=MAX_NS).contains(ns), &format!("{path}.maxNsPerPacket"), &message);
     }
     let max_ns_per_packet = *max_ns_per_packet;
     Gates { max_rejects, max_drop_ratio, max_balancer_error_ratio, max_ns_per_packet }
 }
 
-fn share(found: &NodeShare, path: &str, checks: &mut Checks) -> Share {
+fn share(found: &NodeShare, path: &str, validator: &mut Validator) -> Share {
     let text = found.as_str();
     let number = |digits: &str, most: u32| {
         let plain = digits == "0" || !digits.starts_with(['0', '+']);
@@ -100,13 +100,13 @@ fn share(found: &NodeShare, path: &str, checks: &mut Checks) -> Share {
     };
     parsed.unwrap_or_else(|| {
         let message = format!("\"{text}\" is no part of the nodes: write a number as 3 or a share as 10%");
-        checks.refuse(path, message);
+        validator.reject(path, message);
         Share::Percent(100)
     })
 }
 
 /// In millionths.
-fn ratio(found: &Ratio, path: &str, checks: &mut Checks) -> u32 {
+fn ratio(found: &Ratio, path: &str, validator: &mut Validator) -> u32 {
     let text = found.as_str();
     let (whole, decimals) = text.split_once('.').map_or((text, None), |(whole, rest)| (whole, Some(rest)));
     let parsed = match (whole, decimals) {
@@ -118,18 +118,18 @@ fn ratio(found: &Ratio, path: &str, checks: &mut Checks) -> u32 {
         _ => None,
     };
     parsed.filter(|millionths| *millionths <= 1_000_000).unwrap_or_else(|| {
-        checks.refuse(path, format!("\"{text}\" is no ratio: write a number from 0 to 1, as 0.05"));
+        validator.reject(path, format!("\"{text}\" is no ratio: write a number from 0 to 1, as 0.05"));
         0
     })
 }
 
-fn admit_hold(found: &Hold, path: &str, checks: &mut Checks) -> Duration {
+fn admit_hold(found: &Hold, path: &str, validator: &mut Validator) -> Duration {
     let Some(length) = found.to_std() else {
         let message = format!("\"{found}\" is not a length of time: write \"30s\", \"10m\" or \"24h\"");
-        checks.refuse(path, message);
+        validator.reject(path, message);
         return Duration::ZERO;
     };
     let message = format!("\"{found}\" is out of range: write a time up to 168h");
-    checks.require(length <= MAX_HOLD, path, &message);
+    validator.require(length <= MAX_HOLD, path, &message);
     length
 }

@@ -14,7 +14,8 @@ fn refusals(file: &Path) -> Vec<String> {
     if !unknown.is_empty() {
         return unknown.into_iter().map(|field| format!("unknown field {}", field.path)).collect();
     }
-    let lines = |refusals: Vec<sluice_admit::Refusal>| refusals.iter().map(ToString::to_string).collect();
+    let lines =
+        |refusals: Vec<sluice_admit::ValidationError>| refusals.iter().map(ToString::to_string).collect();
     match kind {
         Kind::XdpFilter => match serde_json::from_value::<XdpFilter>(value) {
             Ok(filter) => admit_filter(&filter).err().map(lines).unwrap_or_default(),

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use sluice_policy::Balancer;
 
 use crate::hash;
-use crate::repair::{Weighted, repair};
+use crate::rebalance::{Weighted, repair};
 use crate::ring::Ring;
 
 /// A virtual address with the port and protocol that are balanced on it.

@@ -3,10 +3,10 @@
 use sluice_abi::{Bound32, Bound128, dimension};
 use sluice_policy::{PrefixSet, Rule};
 
+use crate::bitmaps::EntrySet;
 use crate::encode::Tables;
 use crate::flatten::Flat;
 use crate::prefixes;
-use crate::rows::EntrySet;
 use crate::sweep::{Accepts, Interval, Span, Value, sweep};
 
 pub fn sources(flat: &Flat, tables: &mut Tables) {

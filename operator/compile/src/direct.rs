@@ -3,10 +3,10 @@
 use sluice_abi::{dimension, kind};
 use sluice_policy::{FragmentKind, IcmpFamily, LaterFragments, Match, Rule, TcpFlags};
 
+use crate::bitmaps::EntrySet;
 use crate::encode::Tables;
 use crate::flatten::{Flat, Matcher};
 use crate::layer4::Layer4;
-use crate::rows::EntrySet;
 
 /// Packets whose protocol is unknown.
 const UNKNOWN_PROTOCOL: u32 = 256;

@@ -4,7 +4,7 @@ use bytemuck::Pod;
 use sluice_abi::{Dimension, Entry, EntryAction, Pattern, Straight, dimension, entry_flags, features, tests};
 use sluice_plan::{FilterTables, LargeTables};
 
-use crate::rows::{EntrySet, Rows};
+use crate::bitmaps::{EntrySet, Rows};
 
 /// Tables as the dimensions fill them in.
 pub struct Tables {

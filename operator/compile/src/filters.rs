@@ -4,13 +4,13 @@ use sluice_abi::MAX_BITS;
 use sluice_plan::{FilterTables, Filters, LargeTables};
 use sluice_policy::Filter;
 
+use crate::action_params::{Settings, settings};
 use crate::encode::{Tables, bytes};
 use crate::error::CompileError;
 use crate::flatten::{Flat, flatten, ordered};
+use crate::inline::straight;
 use crate::sets::Split;
-use crate::settings::{Settings, settings};
-use crate::straight::straight;
-use crate::{addresses, details, direct, icmp, large, macs, payload, ports, sets};
+use crate::{addresses, direct, extended, icmp, macs, payload, ports, sets, tree};
 
 /// The filters in evaluation order with their tables, and how many entries there are.
 pub fn filters(filters: &[&Filter]) -> Result<(Filters, usize), CompileError> {
@@ -20,7 +20,7 @@ pub fn filters(filters: &[&Filter]) -> Result<(Filters, usize), CompileError> {
     let tables = match straight(&flat) {
         Some(straight) => Tables::straight(&flat.entries, &straight),
         None if flat.entries.len() <= MAX_BITS => rows(&flat),
-        None => large::tables(&flat)?,
+        None => tree::tables(&flat)?,
     };
     let tables = FilterTables { limits: bytes(&limits), marks: bytes(&marks), ..tables };
     Ok((Filters { parts: flat.parts, tables }, flat.entries.len()))
@@ -41,14 +41,14 @@ pub fn look_ups(flat: &Flat) -> Tables {
     ports::destination_ports(flat, &mut tables);
     direct::tcp_flags(flat, &mut tables);
     icmp::icmp(flat, &mut tables);
-    details::hop_limits(flat, &mut tables);
-    details::traffic_classes(flat, &mut tables);
-    details::lengths(flat, &mut tables);
+    extended::hop_limits(flat, &mut tables);
+    extended::traffic_classes(flat, &mut tables);
+    extended::lengths(flat, &mut tables);
     macs::macs(flat, &mut tables);
-    details::vlans(flat, &mut tables);
-    details::ether_types(flat, &mut tables);
-    details::ip_options(flat, &mut tables);
-    details::extension_headers(flat, &mut tables);
+    extended::vlans(flat, &mut tables);
+    extended::ether_types(flat, &mut tables);
+    extended::ip_options(flat, &mut tables);
+    extended::extension_headers(flat, &mut tables);
     payload::payloads(flat, &mut tables);
     sets::sources(flat, &mut tables);
     sets::destinations(flat, &mut tables);

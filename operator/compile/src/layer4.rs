@@ -2,8 +2,8 @@
 
 use sluice_policy::{LaterFragments, Rule};
 
+use crate::bitmaps::EntrySet;
 use crate::flatten::Flat;
-use crate::rows::EntrySet;
 
 /// How one layer-4 dimension looks to packets that do not carry its field.
 pub struct Layer4<'a> {

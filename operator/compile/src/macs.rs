@@ -3,8 +3,8 @@
 use sluice_abi::{Bound64, dimension};
 use sluice_policy::{MacMatch, Rule};
 
-use crate::details;
 use crate::encode::Tables;
+use crate::extended;
 use crate::flatten::Flat;
 use crate::sweep::{Accepts, Interval, Span, sweep};
 
@@ -20,7 +20,7 @@ pub fn ranges(rule: &Rule) -> usize {
 }
 
 fn addresses(flat: &Flat, tables: &mut Tables, index: usize, wanted: impl Fn(&Rule) -> &[MacMatch]) {
-    let Some((users, open)) = details::users(flat, |rule| !wanted(rule).is_empty()) else { return };
+    let Some((users, open)) = extended::users(flat, |rule| !wanted(rule).is_empty()) else { return };
     let accepts: Vec<Accepts<u64>> = users
         .iter()
         .map(|(entry, rule)| Accepts { entry: *entry, spans: wanted(rule).iter().flat_map(spans).collect() })

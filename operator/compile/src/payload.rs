@@ -3,8 +3,8 @@
 use sluice_abi::{MAX_PATTERNS, PATTERN_BYTES, PATTERNS_OF_GROUP, Pattern, PatternLayer, dimension};
 use sluice_policy::{LaterFragments, Layer, PayloadMatch, Rule};
 
-use crate::details::users;
 use crate::encode::Tables;
+use crate::extended::users;
 use crate::flatten::Flat;
 
 pub fn payloads(flat: &Flat, tables: &mut Tables) {

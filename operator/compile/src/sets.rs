@@ -10,10 +10,10 @@ use std::collections::BTreeSet;
 use sluice_abi::dimension;
 use sluice_policy::{Filter, Match, PrefixSet, Rule};
 
-use crate::details::users;
+use crate::bitmaps::EntrySet;
 use crate::encode::Tables;
+use crate::extended::users;
 use crate::flatten::Flat;
-use crate::rows::EntrySet;
 
 /// A filter's rules, those with prefixes and sets on one side cut up.
 pub struct Split<'a> {

@@ -1,6 +1,6 @@
 //! Values that entries accept → elementary intervals, each with the row of the entries that accept it.
 
-use crate::rows::{EntrySet, Rows};
+use crate::bitmaps::{EntrySet, Rows};
 
 /// Values from `first` to `last`, both included.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

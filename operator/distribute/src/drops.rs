@@ -1,7 +1,7 @@
 //! Samples of dropped packets, from the streams to whoever watches. They go beside the events, and whoever is slow loses
 //! some and is told how many, so that no flood of them holds up anything.
 
-mod asking;
+mod sample_lease;
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use sluice_proto::v1::SampleBatch;
 use tokio::sync::{broadcast, watch};
 
-pub(crate) use asking::Asking;
+pub(crate) use sample_lease::SampleLease;
 
 /// Batches of all nodes that wait for a watcher.
 const WAITING: usize = 256;
@@ -98,8 +98,8 @@ impl Drops {
     }
 
     /// What the agent of a node is to be told.
-    pub(crate) fn asking(&self, node: &str) -> Asking {
-        Asking::new(node, self.watchers.subscribe())
+    pub(crate) fn asking(&self, node: &str) -> SampleLease {
+        SampleLease::new(node, self.watchers.subscribe())
     }
 
     fn count<R>(&self, change: impl FnOnce(&mut Count) -> R) -> R {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use sluice_pki::{Authority, NodeName, Peer};
+use sluice_pki::{CertificateAuthority, NodeName, Peer};
 use sluice_proto::v1::enrollment_server::Enrollment;
 use sluice_proto::v1::{EnrollRequest, EnrollResponse};
 use sluice_raft::State;
@@ -31,7 +31,7 @@ pub enum TokenRefused {
 }
 
 pub struct Enroller {
-    pub authority: Arc<Authority>,
+    pub authority: Arc<CertificateAuthority>,
     pub tokens: Arc<dyn TokenCheck>,
     /// Whose certificates were revoked.
     pub state: watch::Receiver<Arc<State>>,

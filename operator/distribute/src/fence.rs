@@ -5,7 +5,7 @@ use sluice_proto::v1;
 
 /// The epoch that we cannot follow.
 #[derive(Debug, PartialEq, Eq)]
-pub struct Ahead(pub Epoch);
+pub struct EpochAhead(pub Epoch);
 
 /// Within one incarnation only epochs of one store can be compared; a new incarnation is above all earlier ones,
 /// whichever store they come from.
@@ -14,11 +14,11 @@ pub fn check(
     enforced_of: &str,
     ours: Epoch,
     our_cluster: &str,
-) -> Result<(), Ahead> {
+) -> Result<(), EpochAhead> {
     let Some(epoch) = enforced else { return Ok(()) };
     let same_store = enforced_of.is_empty() || enforced_of == our_cluster;
     let follows = epoch.incarnation < ours.incarnation || (same_store && epoch <= ours);
-    if follows { Ok(()) } else { Err(Ahead(epoch)) }
+    if follows { Ok(()) } else { Err(EpochAhead(epoch)) }
 }
 
 pub fn from_wire(epoch: v1::Epoch) -> Epoch {
@@ -38,7 +38,7 @@ mod tests {
     #[test]
     fn an_epoch_follows_only_what_it_can_be_compared_with() {
         let ours = (1, 2, 10);
-        let refused = |epoch| Err(Ahead(at(epoch)));
+        let refused = |epoch| Err(EpochAhead(at(epoch)));
         for (enforced, cluster, ours, expected) in [
             (None, "", ours, Ok(())),
             (Some((1, 2, 9)), "a", ours, Ok(())),

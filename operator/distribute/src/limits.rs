@@ -1,7 +1,7 @@
 use std::time::Duration;
 
 use rand::Rng;
-use sluice_pki::Authority;
+use sluice_pki::CertificateAuthority;
 
 /// What keeps many agents from hurting each other.
 #[derive(Clone, Debug)]
@@ -11,7 +11,7 @@ pub struct Limits {
     /// Enrollments at once; each may cost a call to the API server.
     pub enrolling: usize,
     /// Connections without a certificate, and calls on all of them together.
-    pub strangers: usize,
+    pub unauthenticated: usize,
     /// So long agents wait for their turn at either before they are sent away: another handshake costs more than a wait.
     pub turn: Duration,
     /// A stream's first message must come within this, and so must a request without a certificate.
@@ -35,14 +35,14 @@ impl Default for Limits {
         Limits {
             joining: 256,
             enrolling: 32,
-            strangers: 4096,
+            unauthenticated: 4096,
             turn: Duration::from_secs(10),
             hello: Duration::from_secs(10),
             catch_up: Duration::from_secs(2),
             verdict: Duration::from_secs(120),
             age: Duration::from_secs(30 * 60),
             spread: Duration::from_secs(2),
-            certificate: Authority::NODE_VALIDITY,
+            certificate: CertificateAuthority::NODE_VALIDITY,
             drain: Duration::from_secs(5),
         }
     }

@@ -27,9 +27,9 @@ impl Replica for sluice_raft::Raft {
 
 /// The only one.
 #[derive(Clone, Copy, Debug)]
-pub struct Alone;
+pub struct SingleReplica;
 
-impl Replica for Alone {
+impl Replica for SingleReplica {
     fn others(&self) -> Vec<String> {
         Vec::new()
     }

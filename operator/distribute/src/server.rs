@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use rustls::ServerConfig;
-use sluice_pki::{Authority, accept};
+use sluice_pki::{CertificateAuthority, accept};
 use sluice_proto::v1::enrollment_server::EnrollmentServer;
 use sluice_raft::State;
 use tokio::net::TcpListener;
@@ -14,13 +14,13 @@ use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
 use tonic::transport::Server;
 
-use crate::changes::Changes;
 use crate::enroll::Enroller;
 use crate::service::{Shared, Streams};
 use crate::sessions::Sessions;
+use crate::set_deltas::SetDeltaCache;
 use crate::signers::Signers;
-use crate::strangers::{LARGEST_REQUEST, few_calls, few_connections};
-use crate::{AgentEvent, Drops, Limits, Replica, ServeError, TokenCheck, frames};
+use crate::unauthenticated::{LARGEST_REQUEST, few_calls, few_connections};
+use crate::{AgentEvent, Drops, Limits, Replica, ServeError, TokenCheck, grpc_codec};
 
 /// Everything that serving agents takes.
 pub struct Distributor {
@@ -28,7 +28,7 @@ pub struct Distributor {
     /// Of [`sluice_raft::Identity`]: which store the epochs come from.
     pub cluster_id: String,
     pub replica: Arc<dyn Replica>,
-    pub authority: Arc<Authority>,
+    pub authority: Arc<CertificateAuthority>,
     pub tokens: Arc<dyn TokenCheck>,
     /// Must be read as long as the port is served: streams wait for room in it.
     pub events: mpsc::Sender<AgentEvent>,
@@ -53,13 +53,13 @@ impl Distributor {
         others: Routes,
         drain: CancellationToken,
     ) -> Result<(), ServeError> {
-        let Limits { drain: patience, strangers, .. } = self.limits;
+        let Limits { drain: patience, unauthenticated, .. } = self.limits;
         let routes = self.routes(others, &drain);
         let mut server = Server::builder()
             .http2_keepalive_interval(Some(KEEPALIVE.0))
             .http2_keepalive_timeout(Some(KEEPALIVE.1))
             .max_concurrent_streams(64);
-        let incoming = few_connections(accept(listener, tls), strangers);
+        let incoming = few_connections(accept(listener, tls), unauthenticated);
         let served =
             server.add_routes(routes).serve_with_incoming_shutdown(incoming, drain.clone().cancelled_owned());
         tokio::select! {
@@ -76,8 +76,8 @@ impl Distributor {
             Enroller { authority, tokens, state: self.state.clone(), clock, admission, turn, valid };
         let enrollment = EnrollmentServer::new(enroller).max_decoding_message_size(LARGEST_REQUEST);
         let others = others.add_service(enrollment).into_axum_router();
-        let others = few_calls(others, self.limits.strangers, self.limits.hello);
-        others.merge(frames::routes(self.streams(drain))).into()
+        let others = few_calls(others, self.limits.unauthenticated, self.limits.hello);
+        others.merge(grpc_codec::routes(self.streams(drain))).into()
     }
 
     /// For who brings connections of its own.
@@ -118,9 +118,11 @@ impl Distributor {
 
 /// The state, seen anew only when it has news for agents: thousands of streams are not woken for anything else. And what
 /// changed of address sets.
-fn news(mut state: watch::Receiver<Arc<State>>) -> (watch::Receiver<Arc<State>>, watch::Receiver<Changes>) {
+fn news(
+    mut state: watch::Receiver<Arc<State>>,
+) -> (watch::Receiver<Arc<State>>, watch::Receiver<SetDeltaCache>) {
     let (sender, plans) = watch::channel(state.borrow_and_update().clone());
-    let (change, changes) = watch::channel(Changes::default());
+    let (change, changes) = watch::channel(SetDeltaCache::default());
     tokio::spawn(async move {
         while state.changed().await.is_ok() {
             let newest = state.borrow_and_update().clone();

@@ -5,7 +5,7 @@ use std::time::SystemTime;
 
 use futures::StreamExt;
 use futures::stream::Map;
-use sluice_pki::{Holder, Peer};
+use sluice_pki::{NodeIdentity, Peer};
 use sluice_proto::v1::ServerMessage;
 use sluice_raft::State;
 use tokio::sync::{Semaphore, mpsc, watch};
@@ -13,10 +13,10 @@ use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Status};
 
-use crate::changes::Changes;
 use crate::sessions::Sessions;
+use crate::set_deltas::SetDeltaCache;
 use crate::signers::Signers;
-use crate::stream::Said;
+use crate::stream::AgentMessageStream;
 use crate::{AgentEvent, Drops, Limits, Replica, stream};
 
 /// What all streams share.
@@ -25,7 +25,7 @@ pub struct Shared {
     /// older one.
     pub state: watch::Receiver<Arc<State>>,
     /// At least as new as that state.
-    pub changes: watch::Receiver<Changes>,
+    pub changes: watch::Receiver<SetDeltaCache>,
     pub signers: Signers,
     pub cluster_id: String,
     pub replica: Arc<dyn Replica>,
@@ -45,13 +45,13 @@ pub struct Shared {
 
 impl Shared {
     /// Whether a node's certificate counts: it was not revoked, as far as this replica has heard.
-    pub fn admits(&self, holder: &Holder) -> Result<(), Status> {
+    pub fn admits(&self, holder: &NodeIdentity) -> Result<(), Status> {
         admits(&self.state.borrow(), holder)
     }
 }
 
 /// As [`Shared::admits`], for who has a state.
-pub fn admits(state: &State, Holder { node, series }: &Holder) -> Result<(), Status> {
+pub fn admits(state: &State, NodeIdentity { node, series }: &NodeIdentity) -> Result<(), Status> {
     if *series >= state.series(node) {
         return Ok(());
     }
@@ -73,7 +73,7 @@ pub struct Streams(pub(crate) Arc<Shared>);
 
 impl Streams {
     /// Hears `said` until the stream ends; what is answered comes out.
-    pub fn open(&self, holder: Holder, said: impl Said) -> Answers {
+    pub fn open(&self, holder: NodeIdentity, said: impl AgentMessageStream) -> Answers {
         // One: whoever reads slowly holds up itself, and only the newest state is made into a message.
         let (sender, receiver) = mpsc::channel(1);
         tokio::spawn(stream::run(self.0.clone(), holder, said, sender));
@@ -81,7 +81,7 @@ impl Streams {
     }
 
     /// Of who calls.
-    pub(crate) fn sync(&self, request: Request<impl Said>) -> Result<Answers, Status> {
+    pub(crate) fn sync(&self, request: Request<impl AgentMessageStream>) -> Result<Answers, Status> {
         let holder = match Peer::of(&request) {
             Ok(Some(Peer::Node(holder))) => holder,
             Ok(Some(Peer::Admin(name))) => {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use futures::{Stream, TryStreamExt};
-use sluice_pki::Holder;
+use sluice_pki::NodeIdentity;
 use sluice_plan::Epoch;
 use sluice_proto::v1::agent_message::Kind as Word;
 use sluice_proto::v1::server_message::Kind;
@@ -16,9 +16,9 @@ use tonic::Status;
 use tracing::Span;
 use tracing::field::display;
 
-use crate::offer::Offer;
 use crate::service::{Answer, Shared, admits};
 use crate::sessions::Session;
+use crate::sync_state::SyncState;
 use crate::{AgentEvent, AgentEventKind, fence};
 
 type Outgoing = mpsc::Sender<Answer>;
@@ -51,9 +51,9 @@ impl Owed {
 }
 
 /// What an agent says, or why that is no message.
-pub trait Said: Stream<Item = Result<AgentMessage, Status>> + Send + Unpin + 'static {}
+pub trait AgentMessageStream: Stream<Item = Result<AgentMessage, Status>> + Send + Unpin + 'static {}
 
-impl<S: Stream<Item = Result<AgentMessage, Status>> + Send + Unpin + 'static> Said for S {}
+impl<S: Stream<Item = Result<AgentMessage, Status>> + Send + Unpin + 'static> AgentMessageStream for S {}
 
 /// The same in memory of its own: a task is as large as the largest that it may hold, and there are thousands that hold
 /// nothing.
@@ -61,7 +61,12 @@ trait Incoming: Stream<Item = Result<Box<AgentMessage>, Status>> + Send + Unpin 
 
 impl<S: Stream<Item = Result<Box<AgentMessage>, Status>> + Send + Unpin> Incoming for S {}
 
-pub async fn run(shared: Arc<Shared>, holder: Holder, incoming: impl Said, outgoing: Outgoing) {
+pub async fn run(
+    shared: Arc<Shared>,
+    holder: NodeIdentity,
+    incoming: impl AgentMessageStream,
+    outgoing: Outgoing,
+) {
     let node = &holder.node;
     let mut incoming = incoming.map_ok(Box::new);
     let end = match serve(&shared, &holder, &mut incoming, &outgoing).await {
@@ -90,13 +95,13 @@ enum Never {}
 
 async fn serve(
     shared: &Shared,
-    holder: &Holder,
+    holder: &NodeIdentity,
     incoming: &mut impl Incoming,
     outgoing: &Outgoing,
 ) -> Result<Never, End> {
     let node = holder.node.as_str();
-    let (session, mut offer, permit) = Box::pin(greet(shared, node, incoming)).await?;
-    let ended = follow(shared, holder, &session, &mut offer, permit, incoming, outgoing).await;
+    let (session, mut sync, permit) = Box::pin(greet(shared, node, incoming)).await?;
+    let ended = follow(shared, holder, &session, &mut sync, permit, incoming, outgoing).await;
     tell(shared, node, session.id, AgentEventKind::Disconnected).await?;
     ended
 }
@@ -106,7 +111,7 @@ async fn greet(
     shared: &Shared,
     node: &str,
     incoming: &mut impl Incoming,
-) -> Result<(Session, Offer, OwnedSemaphorePermit), End> {
+) -> Result<(Session, SyncState, OwnedSemaphorePermit), End> {
     // A node has one place among those that come, however many streams it opens.
     let arrival = shared.arrivals.enter(node);
     let (permit, hello) = tokio::select! {
@@ -122,7 +127,7 @@ async fn greet(
         () = session.superseded.cancelled() => return Err(End::Away(NEWER)),
         caught_up = caught_up(shared, &hello) => caught_up,
     };
-    if let Err(fence::Ahead(epoch)) = caught_up {
+    if let Err(fence::EpochAhead(epoch)) = caught_up {
         if hello.cluster_id == shared.cluster_id && !shared.replica.decides() {
             return Err(End::Away("this replica has not caught up"));
         }
@@ -135,9 +140,9 @@ async fn greet(
         tell(AgentEventKind::Ahead { epoch, hello: Box::new(hello) }).await?;
         return Err(End::Refused(refused));
     }
-    let offer = Offer::new(node.to_owned(), shared.cluster_id.clone(), &hello);
+    let sync = SyncState::new(node.to_owned(), shared.cluster_id.clone(), &hello);
     tell(AgentEventKind::Connected(Box::new(hello))).await?;
-    Ok((session, offer, permit))
+    Ok((session, sync, permit))
 }
 
 /// Its turn, and its first message.
@@ -155,7 +160,7 @@ async fn arrive(
 }
 
 /// Whether the node can follow this replica, which may have to hear of the node's epoch first.
-async fn caught_up(shared: &Shared, hello: &Hello) -> Result<(), fence::Ahead> {
+async fn caught_up(shared: &Shared, hello: &Hello) -> Result<(), fence::EpochAhead> {
     let enforced = hello.last_epoch.map(fence::from_wire);
     let follows = |ours: Epoch| fence::check(enforced, &hello.cluster_id, ours, &shared.cluster_id);
     let now = follows(shared.state.borrow().epoch);
@@ -187,9 +192,9 @@ async fn hello(shared: &Shared, node: &str, incoming: &mut impl Incoming) -> Res
 
 async fn follow(
     shared: &Shared,
-    holder: &Holder,
+    holder: &NodeIdentity,
     session: &Session,
-    offer: &mut Offer,
+    sync: &mut SyncState,
     joining: OwnedSemaphorePermit,
     incoming: &mut impl Incoming,
     outgoing: &Outgoing,
@@ -210,9 +215,9 @@ async fn follow(
     loop {
         let signer = shared.signers.of(&state.borrow_and_update());
         admits(&state.borrow(), holder).map_err(End::Refused)?;
-        offer.set_time(unix_millis(shared.clock));
+        sync.set_time(unix_millis(shared.clock));
         // A new store has no signer for a moment.
-        let due = signer.as_ref().is_some_and(|signer| offer.is_due(&state.borrow(), signer));
+        let due = signer.as_ref().is_some_and(|signer| sync.is_due(&state.borrow(), signer));
         if !due {
             // Its first update is on its way, or it has to wait for others: room for the next agent.
             drop(joining.take());
@@ -223,23 +228,23 @@ async fn follow(
             () = session.superseded.cancelled() => return Err(End::Away(NEWER)),
             said = incoming.try_next() => {
                 // What it takes to hear is not kept while nothing is said.
-                Box::pin(hear(shared, node, session, offer, said, &mut owed)).await?;
-                if !offer.waits_for_answer() {
+                Box::pin(hear(shared, node, session, sync, said, &mut owed)).await?;
+                if !sync.waits_for_answer() {
                     drop(std::mem::replace(&mut sending, Span::none()));
                 }
             }
             Ok(()) = again.changed() => owed.say_again = true,
-            room = outgoing.reserve(), if due || owed.say_again || owed.heartbeat || offer.owes_shards() => {
+            room = outgoing.reserve(), if due || owed.say_again || owed.heartbeat || sync.owes_shards() => {
                 let room = room.map_err(|_| End::Gone)?;
                 if let Some(word) = owed.next(shared.clock) {
                     room.send(message(word));
                     continue;
                 }
-                let next = match (offer.shards(), &signer) {
+                let next = match (sync.shards(), &signer) {
                     (Some(shards), _) => Some(Kind::Shards(shards)),
-                    (None, Some(signer)) => match offer.next(&state.borrow_and_update(), signer) {
+                    (None, Some(signer)) => match sync.next(&state.borrow_and_update(), signer) {
                         Some(Kind::Update(mut update)) => {
-                            offer.shorten(&mut update, &shared.changes.borrow());
+                            sync.shorten(&mut update, &shared.changes.borrow());
                             sending = traced(node, &mut update);
                             Some(Kind::Update(update))
                         }
@@ -253,7 +258,7 @@ async fn follow(
                 }
             }
             changed = state.changed() => changed.map_err(|_| End::Away("the operator ends"))?,
-            () = sleep_until(answer_due), if offer.waits_for_answer() => {
+            () = sleep_until(answer_due), if sync.waits_for_answer() => {
                 return Err(End::Away("no answer to the last message came"));
             }
             request = asking.due() => match outgoing.try_reserve() {
@@ -285,22 +290,22 @@ async fn hear(
     shared: &Shared,
     node: &str,
     session: &Session,
-    offer: &mut Offer,
+    sync: &mut SyncState,
     said: Result<Option<Box<AgentMessage>>, Status>,
     owed: &mut Owed,
 ) -> Result<(), End> {
     let Some(said) = said.map_err(End::Refused)? else { return Err(End::Gone) };
     match said.kind {
         Some(Word::Verdicts(verdicts)) => {
-            offer.hear(&verdicts);
+            sync.hear(&verdicts);
             tell(shared, node, session.id, AgentEventKind::Verdicts(verdicts)).await
         }
         Some(Word::Want(want)) => {
-            offer.want(&want);
+            sync.want(&want);
             Ok(())
         }
         Some(Word::Have(have)) => {
-            offer.have(&have);
+            sync.have(&have);
             Ok(())
         }
         Some(Word::Report(report)) => {
@@ -338,7 +343,7 @@ fn unix_millis(clock: fn() -> SystemTime) -> i64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::frames::Messages;
+    use crate::grpc_codec::Messages;
 
     fn size<A, B, C, F>(_: impl Fn(A, B, C) -> F) -> usize {
         size_of::<F>()

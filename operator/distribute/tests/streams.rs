@@ -19,7 +19,7 @@ use agent::{Stream, brief, certificate, enroll, hello, hello_with, join};
 use operator::{CLUSTER, Operator, PATIENCE, is_connected, signer, state};
 use rcgen::KeyPair;
 use sluice_distribute::{AgentEventKind, Limits};
-use sluice_pki::{Authority, NodeName, Tokens};
+use sluice_pki::{CertificateAuthority, NodeName, Tokens};
 use sluice_plan::Epoch;
 use sluice_proto::v1;
 use sluice_proto::v1::agent_message::Kind as Said;
@@ -149,7 +149,7 @@ async fn a_stream_speaks_for_the_node_of_its_certificate_only() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_certificate_of_another_authority_does_not_get_through_tls() {
     let (_push, operator) = start(state(1, "one"), Limits::default()).await;
-    let (foreign, _) = Authority::generate(SystemTime::now()).unwrap();
+    let (foreign, _) = CertificateAuthority::generate(SystemTime::now()).unwrap();
     let identity = foreign.issue_admin("admin", SystemTime::now()).unwrap();
     let refused = tokio::time::timeout(PATIENCE, async {
         // TLS 1.3 lets a client believe that it is connected until it reads.
@@ -328,7 +328,7 @@ async fn silent_streams_of_a_node_hold_up_no_other() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_restarted_operator_serves_the_same_epoch() {
     let dir = tempfile::tempdir().unwrap();
-    let authority = Arc::new(Authority::generate(SystemTime::now()).unwrap().0);
+    let authority = Arc::new(CertificateAuthority::generate(SystemTime::now()).unwrap().0);
     let raft = Raft::open(dir.path(), options()).await.unwrap();
     let epoch = raft.propose(put("one")).await.unwrap().epoch;
     let operator = Operator::start_with(authority.clone(), raft.state(), Limits::default()).await;

@@ -18,7 +18,7 @@ use url::{Host, Url};
 
 use crate::fetch::FetchError;
 use crate::proxy::Proxy;
-use crate::target::Targets;
+use crate::ssrf::Targets;
 
 pub trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
 

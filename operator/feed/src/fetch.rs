@@ -24,7 +24,7 @@ use crate::body;
 use crate::connect::{Connection, connect, tls};
 use crate::proxy::{Proxies, Proxy};
 use crate::retry::retry_after;
-use crate::target::Targets;
+use crate::ssrf::Targets;
 
 const MAX_REDIRECTS: usize = 5;
 

@@ -6,17 +6,17 @@
 //! short, too slow, unreadable or held back by a guard leaves the last good one as it is.
 
 mod body;
+mod cache;
 mod connect;
 mod fetch;
-mod follow;
-mod keep;
+mod poller;
 mod proxy;
 mod retry;
-mod target;
+mod ssrf;
 
 pub use body::unpack;
+pub use cache::{CachedFeed, FeedCache, read_kept};
 pub use fetch::{FetchError, Fetched, Fetcher, Validators};
-pub use follow::{Known, KnownFeeds, fetch_once, follow};
-pub use keep::{Kept, KeptFeed, read_kept};
+pub use poller::{FeedState, FeedStates, fetch_once, follow};
 pub use proxy::Proxies;
-pub use target::Targets;
+pub use ssrf::Targets;

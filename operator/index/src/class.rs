@@ -5,15 +5,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use sluice_admit::ClaimRefused;
+use sluice_admit::ClaimError;
 use sluice_plan::{Fleet, Hash};
 use sluice_policy::{Balancer, Filter};
 use sluice_sets::Contents;
 
-use crate::awaited::Awaited;
-use crate::candidates::Candidates;
+use crate::missing_agents::MissingAgent;
 use crate::node::{Capabilities, Node};
-use crate::sets::SetRefused;
+use crate::selector_index::SelectorIndex;
+use crate::sets::SetReferenceError;
 use crate::versions::{Assigned, Versions};
 
 /// Stable while the same policies (by uid) select a node, whatever their contents; of one that rolls out, nodes with the
@@ -33,9 +33,9 @@ pub struct Snapshot {
     /// that all nodes are to have in the end.
     pub filters: Vec<Arc<Filter>>,
     /// By uid of a filter that was to be among `filters` and has ended, when it did, in Unix milliseconds.
-    pub ended: BTreeMap<String, i64>,
+    pub expired_at: BTreeMap<String, i64>,
     /// Those versions: nobody has the one before any more either.
-    pub over: Vec<Arc<Filter>>,
+    pub expired: Vec<Arc<Filter>>,
     /// By uid of a filter that is on its way and by node, what each is to have of it now.
     pub rolling: BTreeMap<String, BTreeMap<String, Assigned>>,
     /// Contents of address sets, by name.
@@ -44,30 +44,30 @@ pub struct Snapshot {
     pub balancers: Vec<Arc<Balancer>>,
     /// By uid, why the newest version of an object is not in force. An earlier one may be among `balancers` or `filters`;
     /// otherwise it is left out whole: half of a service answers its clients worse than none.
-    pub refused: BTreeMap<String, Refused>,
+    pub rejected: BTreeMap<String, Rejection>,
     /// Addresses of the nodes that each balancer (by uid) selects.
     pub balancer_nodes: BTreeMap<String, BTreeSet<IpAddr>>,
     /// Addresses of every node.
     pub node_addresses: BTreeSet<IpAddr>,
     /// By uid of a policy, the nodes that it selects and that wait for their first agent.
-    pub awaited: BTreeMap<String, Arc<[Awaited]>>,
+    pub missing_agents: BTreeMap<String, Arc<[MissingAgent]>>,
 }
 
 /// Why other objects keep a sound version from being in force.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Refused {
+pub enum Rejection {
     #[error("{0}")]
-    Claim(ClaimRefused),
+    Claim(ClaimError),
     #[error("{0}")]
-    Set(SetRefused),
+    Set(SetReferenceError),
 }
 
-impl Refused {
+impl Rejection {
     /// A reason of the conditions.
     pub fn reason(&self) -> &'static str {
         match self {
-            Refused::Claim(claim) => claim.reason(),
-            Refused::Set(_) => sluice_crds::reason::UNKNOWN_SET,
+            Rejection::Claim(claim) => claim.reason(),
+            Rejection::Set(_) => sluice_crds::reason::UNKNOWN_SET,
         }
     }
 }
@@ -111,7 +111,7 @@ pub(crate) fn snapshot(
     now: i64,
 ) -> Snapshot {
     let mut snapshot = Snapshot { now, ..Snapshot::default() };
-    let candidates = Candidates::of(filters.iter().map(Versions::selector));
+    let candidates = SelectorIndex::of(filters.iter().map(Versions::selector));
     for known in nodes {
         let KnownNode { name, node, labels } = *known;
         let filters: Vec<&Versions> = candidates.on(labels).into_iter().map(|at| &filters[at]).collect();
@@ -131,8 +131,8 @@ pub(crate) fn snapshot(
     for filter in filters.iter().filter_map(Versions::aim) {
         match filter.expires.filter(|_| filter.has_ended(now)) {
             Some(at) => {
-                snapshot.ended.insert(filter.object.uid.clone(), at);
-                snapshot.over.push(filter.clone());
+                snapshot.expired_at.insert(filter.object.uid.clone(), at);
+                snapshot.expired.push(filter.clone());
             }
             None => snapshot.filters.push(filter.clone()),
         }

@@ -13,11 +13,11 @@ use sluice_crds::Kind;
 use sluice_policy::{Balancer, CLUSTER, Feed, Filter};
 use sluice_sets::{Contents, Resolution};
 
-use crate::awaited::awaited;
-use crate::class::{self, KnownNode, Refused, Snapshot};
+use crate::class::{self, KnownNode, Rejection, Snapshot};
 use crate::cluster;
 use crate::desired::{Desired, NodeObject, Object, ObjectKey, Problem};
-use crate::held::Held;
+use crate::entry::IndexEntry;
+use crate::missing_agents::missing_agents;
 use crate::node::Node;
 use crate::sets::{self, Feeds, Sets};
 use crate::state::IndexState;
@@ -70,7 +70,7 @@ impl Index {
     }
 
     /// Those of them that are meant to have one.
-    pub fn awaited(&self) -> impl Iterator<Item = (&String, &NodeObject)> {
+    pub fn missing_agents(&self) -> impl Iterator<Item = (&String, &NodeObject)> {
         self.without_agent().filter(|(_, node)| node.runs_agent == Some(true))
     }
 
@@ -86,27 +86,27 @@ impl Index {
 
     /// Whether a source that was not read anew has other nodes or labels than were agreed on: they may be older, and plans by them
     /// would take filters off nodes.
-    pub fn doubts(&self, desired: &Desired) -> bool {
+    pub fn is_stale(&self, desired: &Desired) -> bool {
         desired.partial && self.state.labels.zip(desired.labels()).is_some_and(|(agreed, own)| agreed != own)
     }
 
     /// Takes over the newest desired state; false if nothing of it changes what is in force or what is said of it.
     pub fn update(&mut self, desired: Arc<Desired>) -> bool {
         let before = self.state.clone();
-        let this = 1 + self.state.held.values().map(|held| held.since).max().unwrap_or_default();
+        let this = 1 + self.state.entries.values().map(|entry| entry.first_seen).max().unwrap_or_default();
         for (key, object) in &desired.objects {
             let seen =
                 self.desired.objects.get(key).is_some_and(|old| Arc::ptr_eq(old, object) || old == object);
             if !seen {
-                let (previous, deleted) = (self.state.held.remove(key), self.state.take_deleted(key));
-                let held = Held::admit(previous, deleted, key, object).came_with(this);
-                self.state.held.insert(key.clone(), held);
+                let (previous, deleted) = (self.state.entries.remove(key), self.state.take_deleted(key));
+                let entry = IndexEntry::admit(previous, deleted, key, object).first_seen_in(this);
+                self.state.entries.insert(key.clone(), entry);
             }
         }
         if desired.synced && !desired.partial {
             self.remove_absent(&desired);
         }
-        let sets_changed = self.sets.update(&self.state.held, &desired.lists);
+        let sets_changed = self.sets.update(&self.state.entries, &desired.lists);
         if let Some(fleet) = &desired.fleet {
             self.state.fleet = fleet.clone();
             if desired.endpoints_unread {
@@ -147,9 +147,9 @@ impl Index {
         if confirmed {
             self.let_go(&self.desired.clone());
         }
-        let before = self.state.held.len();
-        self.state.retain(|_, held| !held.gone || !held.leaves_in_waves());
-        confirmed || self.state.held.len() < before
+        let before = self.state.entries.len();
+        self.state.retain(|_, entry| !entry.deleted || !entry.leaves_in_waves());
+        confirmed || self.state.entries.len() < before
     }
 
     /// What feeds gave; true if it changes anything.
@@ -173,13 +173,14 @@ impl Index {
 
     /// When the next version of a filter ends that may be in force somewhere.
     fn next_end(&self) -> Option<i64> {
-        let ends = self.state.held.values().flat_map(Held::filters).filter_map(|filter| filter.expires);
+        let ends =
+            self.state.entries.values().flat_map(IndexEntry::filters).filter_map(|filter| filter.expires);
         ends.filter(|at| *at > self.sets.now).min()
     }
 
     /// Feeds that sets draw from.
     pub fn feeds(&self) -> BTreeSet<Feed> {
-        sets::feeds(&self.state.held)
+        sets::feeds(&self.state.entries)
     }
 
     /// Addresses of the fleet itself, as far as they are known: its nodes, Services and pods, and where the API server is.
@@ -202,13 +203,13 @@ impl Index {
     }
 
     /// Rules of a filter, each with a set that the source no longer has.
-    pub fn gone_sets<'a>(&self, filter: &'a Filter) -> Vec<(&'a str, &'a str)> {
-        sets::gone(filter, &self.state.held)
+    pub fn deleted_sets<'a>(&self, filter: &'a Filter) -> Vec<(&'a str, &'a str)> {
+        sets::gone(filter, &self.state.entries)
     }
 
     fn resolve(&mut self) -> bool {
         let lists = &self.desired.lists;
-        self.sets.update(&self.state.held, lists)
+        self.sets.update(&self.state.entries, lists)
     }
 
     /// An agent's greeting or a change of its facts.
@@ -223,7 +224,7 @@ impl Index {
     /// Remembers which versions were planned for: those of balancers stay while newer ones may not have their addresses,
     /// those of filters while the sets of newer ones are not there. Sets that are gone and that nothing uses any more are
     /// let go of.
-    pub fn set_in_force<'a>(
+    pub fn set_active<'a>(
         &mut self,
         balancers: impl IntoIterator<Item = &'a Balancer>,
         filters: impl IntoIterator<Item = &'a Filter>,
@@ -232,48 +233,48 @@ impl Index {
             balancers.into_iter().map(|balancer| (balancer.object.uid.as_str(), balancer)).collect();
         let filters: BTreeMap<&str, &Filter> =
             filters.into_iter().map(|filter| (filter.object.uid.as_str(), filter)).collect();
-        for held in self.state.held.values_mut() {
-            if let Some(balancer) = balancers.get(held.uid.as_str()) {
-                held.in_force = Some((*balancer).clone());
+        for entry in self.state.entries.values_mut() {
+            if let Some(balancer) = balancers.get(entry.uid.as_str()) {
+                entry.active_balancer = Some((*balancer).clone());
             }
-            if let Some(filter) = filters.get(held.uid.as_str()) {
-                held.set_filter_in_force(filter);
+            if let Some(filter) = filters.get(entry.uid.as_str()) {
+                entry.set_active_filter(filter);
             }
         }
-        let used = sets::in_use(&self.state.held);
+        let used = sets::in_use(&self.state.entries);
         let set = Kind::XdpAddressSet.name();
-        self.state.retain(|key, held| !held.gone || key.kind != set || used.contains(&key.name));
+        self.state.retain(|key, entry| !entry.deleted || key.kind != set || used.contains(&key.name));
         self.resolve();
     }
 
     pub fn snapshot(&self) -> Snapshot {
         let nodes: Vec<_> = self.nodes().collect();
-        let held = self.state.held.values();
+        let entries = self.state.entries.values();
         let pools = &self.state.fleet.address_pools;
-        let grants = grant_claims(held.clone().filter_map(Held::claim), pools, &self.taken(&nodes));
-        let mut refused: BTreeMap<String, Refused> = BTreeMap::new();
-        for (uid, why) in &grants.refused {
-            refused.insert((*uid).to_owned(), Refused::Claim(why.clone()));
+        let grants = grant_claims(entries.clone().filter_map(IndexEntry::claim), pools, &self.taken(&nodes));
+        let mut rejected: BTreeMap<String, Rejection> = BTreeMap::new();
+        for (uid, why) in &grants.rejected {
+            rejected.insert((*uid).to_owned(), Rejection::Claim(why.clone()));
         }
-        let known = self.sets.known(&self.state.held);
-        let versions = |held| {
-            let (usable, why) = sets::usable(held, &known);
+        let known = self.sets.known(&self.state.entries);
+        let versions = |entry| {
+            let (usable, why) = sets::usable(entry, &known);
             if let Some(why) = why {
-                refused.insert(held.uid.clone(), Refused::Set(why));
+                rejected.insert(entry.uid.clone(), Rejection::Set(why));
             }
-            Versions::of(held, usable)
+            Versions::of(entry, usable)
         };
-        let filters: Vec<Versions> = held.clone().filter_map(versions).collect();
+        let filters: Vec<Versions> = entries.clone().filter_map(versions).collect();
         let balancer =
-            |held: &Held| grants.granted.get(held.uid.as_str()).map(|one| Arc::new((*one).clone()));
-        let balancers = held.filter_map(balancer).collect();
+            |entry: &IndexEntry| grants.granted.get(entry.uid.as_str()).map(|one| Arc::new((*one).clone()));
+        let balancers = entries.filter_map(balancer).collect();
         let snapshot = class::snapshot(&filters, balancers, &nodes, self.sets.now);
         let sets = self.sets.contents().map(|(name, found)| (name.clone(), found.clone()));
         Snapshot {
             fleet: self.state.fleet.clone(),
             sets: sets.chain(self.cluster_set(&nodes)).collect(),
-            refused,
-            awaited: awaited(self.awaited(), &snapshot),
+            rejected,
+            missing_agents: missing_agents(self.missing_agents(), &snapshot),
             ..snapshot
         }
     }
@@ -281,7 +282,7 @@ impl Index {
     /// Returns the built-in set if some filter uses it. Until the source has been read, the committed contents stay: without the
     /// Node objects the set would lose its pod ranges.
     fn cluster_set(&self, nodes: &[KnownNode]) -> Option<(String, Arc<Contents>)> {
-        self.state.held.values().flat_map(Held::filters).any(Filter::allows_cluster).then(|| {
+        self.state.entries.values().flat_map(IndexEntry::filters).any(Filter::allows_cluster).then(|| {
             let restored = self.sets.restored_cluster.clone().filter(|_| !self.desired.synced);
             let addresses =
                 restored.unwrap_or_else(|| cluster::addresses(&self.state.fleet, &self.desired, nodes));
@@ -318,9 +319,9 @@ impl Index {
     /// An empty or half-read source must not open every node: more than half gone at once (of at least four) is held,
     /// until a person confirms it or the objects are back. Policies count by themselves as well, however many sets there are.
     fn remove_absent(&mut self, desired: &Desired) {
-        let objects = || self.state.held.iter();
+        let objects = || self.state.entries.iter();
         let policies = || objects().filter(|(key, _)| key.kind != Kind::XdpAddressSet.name());
-        let has_gone = |(key, held): &(&ObjectKey, &Held)| !held.gone && !desired.names(key);
+        let has_gone = |(key, entry): &(&ObjectKey, &IndexEntry)| !entry.deleted && !desired.names(key);
         let most = |gone: usize, all: usize| all >= 4 && gone * 2 > all;
         let gone = objects().filter(has_gone).count();
         let many =
@@ -336,11 +337,11 @@ impl Index {
     /// waves outlives it until the last.
     fn let_go(&mut self, desired: &Desired) {
         let set = Kind::XdpAddressSet.name();
-        self.state.retain(|key, held| desired.names(key) || key.kind == set || held.leaves_in_waves());
-        let used = sets::in_use(&self.state.held);
-        self.state.retain(|key, held| {
-            held.gone = !desired.names(key);
-            !held.gone || key.kind != set || used.contains(&key.name)
+        self.state.retain(|key, entry| desired.names(key) || key.kind == set || entry.leaves_in_waves());
+        let used = sets::in_use(&self.state.entries);
+        self.state.retain(|key, entry| {
+            entry.deleted = !desired.names(key);
+            !entry.deleted || key.kind != set || used.contains(&key.name)
         });
     }
 }

@@ -9,7 +9,7 @@ use sluice_policy::{CLUSTER, Feed, Filter, ListRef, Rule, SetDefinition};
 use sluice_sets::{Contents, ListState, Resolution, resolve};
 
 use crate::desired::ObjectKey;
-use crate::held::{Held, Policy};
+use crate::entry::{IndexEntry, Policy};
 
 /// What feeds gave, by feed.
 pub type Feeds = BTreeMap<Feed, ListState>;
@@ -28,7 +28,7 @@ pub(crate) struct Sets {
 /// A rule's set that cannot be used.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{path}: {problem}")]
-pub struct SetRefused {
+pub struct SetReferenceError {
     pub path: String,
     pub problem: String,
 }
@@ -42,18 +42,22 @@ impl Sets {
     }
 
     /// True if contents, or what is said of a set, changed.
-    pub fn update(&mut self, held: &BTreeMap<ObjectKey, Held>, lists: &BTreeMap<ListRef, ListState>) -> bool {
+    pub fn update(
+        &mut self,
+        entry: &BTreeMap<ObjectKey, IndexEntry>,
+        lists: &BTreeMap<ListRef, ListState>,
+    ) -> bool {
         let list = |_: &SetDefinition, wanted: &ListRef| match wanted {
             ListRef::Feed(feed) => self.feeds.get(feed).cloned(),
             other => lists.get(other).cloned(),
         };
-        let mut resolved = resolve(&definitions(held, false).collect(), &list, &self.resolved, self.now);
+        let mut resolved = resolve(&definitions(entry, false).collect(), &list, &self.resolved, self.now);
         // Without their objects, since filters still use them. Nothing outside of them is followed, but their entries end.
-        let gone = resolve(&definitions(held, true).collect(), &|_, _| None, &self.resolved, self.now);
+        let gone = resolve(&definitions(entry, true).collect(), &|_, _| None, &self.resolved, self.now);
         resolved.extend(gone.into_iter().filter(|(_, found)| found.unresolved.is_none()));
         // Those that cannot be made anew, or whose objects were never sound.
         for (name, old) in &self.resolved {
-            if !resolved.contains_key(name) && held.contains_key(&key(name)) {
+            if !resolved.contains_key(name) && entry.contains_key(&key(name)) {
                 resolved.insert(name.clone(), old.lasting());
             }
         }
@@ -69,10 +73,12 @@ impl Sets {
     }
 
     /// The sets that the source has, and whether each has contents.
-    pub fn known<'a>(&self, held: &'a BTreeMap<ObjectKey, Held>) -> BTreeMap<&'a str, bool> {
-        let is_set = |(key, held): &(&ObjectKey, &Held)| key.kind == Kind::XdpAddressSet.name() && !held.gone;
+    pub fn known<'a>(&self, entry: &'a BTreeMap<ObjectKey, IndexEntry>) -> BTreeMap<&'a str, bool> {
+        let is_set = |(key, entry): &(&ObjectKey, &IndexEntry)| {
+            key.kind == Kind::XdpAddressSet.name() && !entry.deleted
+        };
         let has_contents = |name: &str| self.resolved.get(name).is_some_and(|found| found.contents.is_some());
-        held.iter().filter(is_set).map(|(key, _)| (key.name.as_str(), has_contents(&key.name))).collect()
+        entry.iter().filter(is_set).map(|(key, _)| (key.name.as_str(), has_contents(&key.name))).collect()
     }
 
     pub fn contents(&self) -> impl Iterator<Item = (&String, &Arc<Contents>)> {
@@ -93,16 +99,21 @@ fn same(old: &Resolution, new: &Resolution) -> bool {
 }
 
 /// Those that the source has, or those that are gone.
-fn definitions(held: &BTreeMap<ObjectKey, Held>, gone: bool) -> impl Iterator<Item = (&str, &SetDefinition)> {
-    held.iter().filter(move |(_, held)| held.gone == gone).filter_map(|(key, held)| match &held.good {
-        Some(Policy::Set(definition)) => Some((key.name.as_str(), definition)),
-        _ => None,
+fn definitions(
+    entry: &BTreeMap<ObjectKey, IndexEntry>,
+    gone: bool,
+) -> impl Iterator<Item = (&str, &SetDefinition)> {
+    entry.iter().filter(move |(_, entry)| entry.deleted == gone).filter_map(|(key, entry)| {
+        match &entry.last_valid {
+            Some(Policy::Set(definition)) => Some((key.name.as_str(), definition)),
+            _ => None,
+        }
     })
 }
 
 /// Feeds that are to be fetched.
-pub(crate) fn feeds(held: &BTreeMap<ObjectKey, Held>) -> BTreeSet<Feed> {
-    let lists = definitions(held, false).flat_map(|(_, definition)| &definition.lists);
+pub(crate) fn feeds(entry: &BTreeMap<ObjectKey, IndexEntry>) -> BTreeSet<Feed> {
+    let lists = definitions(entry, false).flat_map(|(_, definition)| &definition.lists);
     let feeds = lists.filter_map(|list| match list {
         ListRef::Feed(feed) => Some(feed.clone()),
         ListRef::ConfigMap { .. } | ListRef::File(_) => None,
@@ -112,12 +123,14 @@ pub(crate) fn feeds(held: &BTreeMap<ObjectKey, Held>) -> BTreeSet<Feed> {
 
 /// The version of a filter that may be in force, and why it is not the newest if it is not.
 pub(crate) fn usable<'a>(
-    held: &'a Held,
+    entry: &'a IndexEntry,
     known: &BTreeMap<&str, bool>,
-) -> (Option<&'a Filter>, Option<SetRefused>) {
-    let Some(Policy::Filter(newest)) = held.good.as_ref().filter(|_| !held.gone) else { return (None, None) };
+) -> (Option<&'a Filter>, Option<SetReferenceError>) {
+    let Some(Policy::Filter(newest)) = entry.last_valid.as_ref().filter(|_| !entry.deleted) else {
+        return (None, None);
+    };
     // What was planned for goes on with the sets that it has, even if their objects are gone.
-    let in_force = held.filter_in_force();
+    let in_force = entry.active_filter();
     if in_force.is_some_and(|known| known.object.generation == newest.object.generation) {
         return (Some(newest), None);
     }
@@ -128,7 +141,7 @@ pub(crate) fn usable<'a>(
 }
 
 /// The first set of a filter that cannot be used. `known` are the sets that are there, and whether each has contents.
-pub fn check_sets(filter: &Filter, known: &BTreeMap<&str, bool>) -> Option<SetRefused> {
+pub fn check_sets(filter: &Filter, known: &BTreeMap<&str, bool>) -> Option<SetReferenceError> {
     named(filter).find_map(|(path, name)| {
         let problem = match known.get(name.as_str()) {
             Some(true) => return None,
@@ -143,7 +156,7 @@ pub fn check_sets(filter: &Filter, known: &BTreeMap<&str, bool>) -> Option<SetRe
                 format!("there is no XdpAddressSet \"{name}\": {hint}")
             }
         };
-        Some(SetRefused { path, problem })
+        Some(SetReferenceError { path, problem })
     })
 }
 
@@ -159,20 +172,23 @@ fn named(filter: &Filter) -> impl Iterator<Item = (String, &String)> {
 }
 
 /// Names of the sets that filters in force use.
-pub(crate) fn in_use(held: &BTreeMap<ObjectKey, Held>) -> BTreeSet<String> {
-    let versions = held.values().flat_map(|held| {
-        let newest = match &held.good {
+pub(crate) fn in_use(entry: &BTreeMap<ObjectKey, IndexEntry>) -> BTreeSet<String> {
+    let versions = entry.values().flat_map(|entry| {
+        let newest = match &entry.last_valid {
             Some(Policy::Filter(filter)) => Some(filter),
             _ => None,
         };
-        newest.into_iter().chain(held.filter_in_force()).chain(held.former())
+        newest.into_iter().chain(entry.active_filter()).chain(entry.previous())
     });
     versions.flat_map(Filter::sets).cloned().collect()
 }
 
 /// Rules of a filter with sets that the source no longer has.
-pub(crate) fn gone<'a>(filter: &'a Filter, held: &BTreeMap<ObjectKey, Held>) -> Vec<(&'a str, &'a str)> {
-    let is_gone = |name: &str| held.get(&key(name)).is_none_or(|held| held.gone);
+pub(crate) fn gone<'a>(
+    filter: &'a Filter,
+    entry: &BTreeMap<ObjectKey, IndexEntry>,
+) -> Vec<(&'a str, &'a str)> {
+    let is_gone = |name: &str| entry.get(&key(name)).is_none_or(|entry| entry.deleted);
     let of_rule = |rule: &'a Rule| rule.matches.sets().map(|name| (rule.name.as_str(), name.as_str()));
     filter.spec_rules().iter().flat_map(of_rule).filter(|(_, name)| is_gone(name)).collect()
 }

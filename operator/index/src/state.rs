@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use sluice_plan::{Fleet, Hash};
 
 use crate::desired::ObjectKey;
-use crate::held::{Held, uid_by_name};
+use crate::entry::{IndexEntry, uid_by_name};
 use crate::node::Node;
 
 /// Deleted objects that are remembered.
@@ -16,8 +16,8 @@ const DELETED: usize = 1_000;
 /// What a restarted operator needs to serve the last good version before its source has spoken.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct IndexState {
-    #[serde(with = "listed")]
-    pub held: BTreeMap<ObjectKey, Held>,
+    #[serde(with = "listed", rename = "held")]
+    pub entries: BTreeMap<ObjectKey, IndexEntry>,
     pub nodes: BTreeMap<String, Node>,
     /// Over the cluster's nodes and their labels.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -39,10 +39,10 @@ pub struct IndexState {
 
 impl IndexState {
     /// Lets go of all other objects.
-    pub(crate) fn retain(&mut self, mut stays: impl FnMut(&ObjectKey, &mut Held) -> bool) {
-        let gone = self.held.extract_if(.., |key, held| !stays(key, held));
-        let counted = gone.filter(|(key, held)| held.uid == uid_by_name(key));
-        self.deleted.extend(counted.map(|(key, held)| (key, held.generation)));
+    pub(crate) fn retain(&mut self, mut stays: impl FnMut(&ObjectKey, &mut IndexEntry) -> bool) {
+        let gone = self.entries.extract_if(.., |key, entry| !stays(key, entry));
+        let counted = gone.filter(|(key, entry)| entry.uid == uid_by_name(key));
+        self.deleted.extend(counted.map(|(key, entry)| (key, entry.generation)));
         self.deleted.drain(..self.deleted.len().saturating_sub(DELETED));
     }
 
@@ -60,13 +60,18 @@ mod listed {
     use serde::{Deserialize, Deserializer, Serializer};
 
     use crate::desired::ObjectKey;
-    use crate::held::Held;
+    use crate::entry::IndexEntry;
 
-    pub fn serialize<S: Serializer>(held: &BTreeMap<ObjectKey, Held>, to: S) -> Result<S::Ok, S::Error> {
-        to.collect_seq(held)
+    pub fn serialize<S: Serializer>(
+        entry: &BTreeMap<ObjectKey, IndexEntry>,
+        to: S,
+    ) -> Result<S::Ok, S::Error> {
+        to.collect_seq(entry)
     }
 
-    pub fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<BTreeMap<ObjectKey, Held>, D::Error> {
+    pub fn deserialize<'de, D: Deserializer<'de>>(
+        from: D,
+    ) -> Result<BTreeMap<ObjectKey, IndexEntry>, D::Error> {
         Ok(Vec::deserialize(from)?.into_iter().collect())
     }
 }

@@ -6,8 +6,8 @@ use sluice_policy::{Filter, NodeSelector};
 use sluice_rollout::{Gate, Phase};
 
 use crate::class::KnownNode;
-use crate::held::Held;
-use crate::rolling::{Rolling, is_canary};
+use crate::entry::IndexEntry;
+use crate::rollout_state::{RolloutState, is_canary};
 
 /// What a node is to have of a filter that rolls out.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -37,17 +37,17 @@ pub struct Newest {
 }
 
 impl Newest {
-    fn of(rolling: &Rolling) -> Newest {
+    fn of(rollout_state: &RolloutState) -> Newest {
         Newest {
-            since: rolling.progress.since,
-            again: rolling.progress.again,
-            goes_back: rolling.rollout.auto_rollback,
-            halted: matches!(rolling.progress.phase, Phase::Halted(Gate::Rejects)),
-            held: match rolling.progress.phase {
+            since: rollout_state.progress.since,
+            again: rollout_state.progress.retried,
+            goes_back: rollout_state.rollout.auto_rollback,
+            halted: matches!(rollout_state.progress.phase, Phase::Halted(Gate::Rejects)),
+            held: match rollout_state.progress.phase {
                 Phase::Holding { since } => Some(since),
                 _ => None,
             },
-            max_rejects: rolling.rollout.gates.max_rejects as usize,
+            max_rejects: rollout_state.rollout.gates.max_rejects as usize,
         }
     }
 }
@@ -61,20 +61,20 @@ pub(crate) enum Versions<'a> {
         uid: &'a str,
         newest: Option<Arc<Filter>>,
         former: Option<Arc<Filter>>,
-        rolling: &'a Rolling,
+        rolling: &'a RolloutState,
     },
 }
 
 impl<'a> Versions<'a> {
     /// `newest` is none once the object is gone.
-    pub fn of(held: &'a Held, newest: Option<&Filter>) -> Option<Versions<'a>> {
+    pub fn of(entry: &'a IndexEntry, newest: Option<&Filter>) -> Option<Versions<'a>> {
         let shared = |filter: &Filter| Arc::new(filter.clone());
-        match &held.rolling {
-            Some(rolling) if rolling.progress.phase != Phase::Done => Some(Versions::Two {
-                uid: &held.uid,
+        match &entry.rollout {
+            Some(rollout_state) if rollout_state.progress.phase != Phase::Done => Some(Versions::Two {
+                uid: &entry.uid,
                 newest: newest.map(shared),
-                former: rolling.former.as_deref().map(shared),
-                rolling,
+                former: rollout_state.previous.as_deref().map(shared),
+                rolling: rollout_state,
             }),
             _ => newest.map(shared).map(Versions::One),
         }
@@ -84,8 +84,8 @@ impl<'a> Versions<'a> {
     pub fn aim(&self) -> Option<&Arc<Filter>> {
         match self {
             Versions::One(filter) => Some(filter),
-            Versions::Two { former, rolling, .. }
-                if matches!(rolling.progress.phase, Phase::RolledBack(_)) =>
+            Versions::Two { former, rolling: rollout_state, .. }
+                if matches!(rollout_state.progress.phase, Phase::RolledBack(_)) =>
             {
                 former.as_ref()
             }
@@ -105,9 +105,9 @@ impl<'a> Versions<'a> {
     pub fn on(&self, node: &KnownNode, now: i64) -> Option<(&Arc<Filter>, bool)> {
         let (filter, is_former) = match self {
             Versions::One(filter) => (filter, false),
-            Versions::Two { uid, newest, former, rolling } => {
-                let canary = is_canary(&rolling.rollout, node.labels);
-                match rolling.progress.reach.covers(uid, node.name, canary) {
+            Versions::Two { uid, newest, former, rolling: rollout_state } => {
+                let canary = is_canary(&rollout_state.rollout, node.labels);
+                match rollout_state.progress.reach.covers(uid, node.name, canary) {
                     true => (newest.as_ref()?, false),
                     false => (former.as_ref()?, true),
                 }
@@ -119,13 +119,13 @@ impl<'a> Versions<'a> {
 
     /// With the uid, if it rolls out and either version selects the node.
     pub fn assigned(&self, node: &KnownNode, now: i64) -> Option<(&'a str, Assigned)> {
-        let Versions::Two { uid, newest, former, rolling } = self else { return None };
+        let Versions::Two { uid, newest, former, rolling: rollout_state } = self else { return None };
         let selects = |filter: &Arc<Filter>| filter.nodes.matches(node.labels);
         newest.iter().chain(former).any(selects).then(|| {
             let generation = self.on(node, now).map(|(filter, _)| filter.object.generation);
-            let canary = is_canary(&rolling.rollout, node.labels);
-            let is_reached = rolling.progress.reach.covers(uid, node.name, canary);
-            (*uid, Assigned { generation, canary, newest: is_reached.then(|| Newest::of(rolling)) })
+            let canary = is_canary(&rollout_state.rollout, node.labels);
+            let is_reached = rollout_state.progress.reach.covers(uid, node.name, canary);
+            (*uid, Assigned { generation, canary, newest: is_reached.then(|| Newest::of(rollout_state)) })
         })
     }
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use serde_json::{Value, json};
 use sluice_crds::Kind;
 use sluice_index::{
-    Capabilities, Desired, Held, Index, IndexState, Node, NodeObject, Object, ObjectKey, Policy,
+    Capabilities, Desired, Index, IndexEntry, IndexState, Node, NodeObject, Object, ObjectKey, Policy,
 };
 use sluice_plan::{AddressPool, ControlEndpoint, Failsafe, Fleet};
 
@@ -17,12 +17,12 @@ fn a_refused_version_leaves_the_last_good_one_in_force() {
     index.update(desired([filter("edge", "192.0.2.1/24")]));
     let held = held(&index, "edge");
     assert_eq!(held.generation, 2);
-    assert!(held.refusals[0].contains("spec.rules[0].match.sources.cidrs[0]"), "{:?}", held.refusals);
+    assert!(held.errors[0].contains("spec.rules[0].match.sources.cidrs[0]"), "{:?}", held.errors);
     assert_eq!(sources(held), "192.0.2.0/24");
 
     index.update(desired([filter("edge", "203.0.113.0/24")]));
     let held = self::held(&index, "edge");
-    assert_eq!((held.generation, held.refusals.len()), (3, 0));
+    assert_eq!((held.generation, held.errors.len()), (3, 0));
     assert_eq!(sources(held), "203.0.113.0/24");
 }
 
@@ -48,7 +48,7 @@ fn a_file_that_is_written_again_has_no_generation_that_a_node_may_still_enforce(
         index.update(desired([filter("edge", cidr)]));
         assert_eq!(held(&index, "edge").generation, generation);
         index.update(desired([]));
-        assert!(index.state().held.is_empty());
+        assert!(index.state().entries.is_empty());
         let stored = serde_json::to_value(index.state()).expect("plain data");
         index = Index::restore(serde_json::from_value(stored).expect("as it was stored"));
     }
@@ -66,7 +66,7 @@ fn a_policy_that_was_stored_before_a_field_was_known_is_still_known() {
     }
     let sources = fields["sources"].as_object_mut().expect("the rule has sources");
     assert!(sources.remove("sets").is_some());
-    let read: Held = serde_json::from_value(stored).expect("an older version's");
+    let read: IndexEntry = serde_json::from_value(stored).expect("an older version's");
     assert_eq!(&read, known);
 }
 
@@ -74,7 +74,7 @@ fn a_policy_that_was_stored_before_a_field_was_known_is_still_known() {
 fn a_version_in_force_is_stored_once_and_outlives_refused_ones() {
     let planned = |index: &mut Index| {
         let filters = index.snapshot().filters;
-        index.set_in_force([], filters.iter().map(AsRef::as_ref));
+        index.set_active([], filters.iter().map(AsRef::as_ref));
     };
     let with_set = |cidr: &str| {
         let mut filter = filter("edge", cidr);
@@ -102,7 +102,7 @@ fn an_object_made_anew_under_an_old_name_does_not_inherit() {
     let mut index = Index::default();
     index.update(desired([with_uid(filter("edge", "192.0.2.0/24"), "one")]));
     index.update(desired([with_uid(filter("edge", "not a prefix"), "two")]));
-    assert_eq!(held(&index, "edge").good, None);
+    assert_eq!(held(&index, "edge").last_valid, None);
 }
 
 #[test]
@@ -111,7 +111,7 @@ fn absence_means_nothing_before_the_source_was_read() {
     index.update(desired([filter("edge", "192.0.2.0/24")]));
     let unread = Desired { synced: false, ..Desired::default() };
     assert!(!index.update(Arc::new(unread)));
-    assert!(held(&index, "edge").good.is_some());
+    assert!(held(&index, "edge").last_valid.is_some());
 }
 
 #[test]
@@ -209,7 +209,7 @@ fn the_loss_of_all_policies_waits_however_many_sets_stay() {
     let mut index = Index::default();
     index.update(with_sets(desired(["a", "b", "c", "d", "e"].map(|name| filter(name, "192.0.2.0/24")))));
     index.update(with_sets(desired([])));
-    assert_eq!((index.state().held.len(), index.state().mass_deletion), (11, Some(5)));
+    assert_eq!((index.state().entries.len(), index.state().mass_deletion), (11, Some(5)));
 }
 
 #[test]
@@ -257,10 +257,11 @@ fn the_state_survives_its_encoding() {
     let mut index = Index::default();
     index.update(desired([filter("edge", "192.0.2.0/24")]));
     index.set_node("a", node("edge"));
-    let IndexState { held, nodes, .. } = index.state().clone();
-    let text = serde_json::to_string(&(held.values().collect::<Vec<_>>(), &nodes)).unwrap();
-    let (held_again, nodes_again): (Vec<Held>, BTreeMap<String, Node>) = serde_json::from_str(&text).unwrap();
-    assert_eq!((held_again, nodes_again), (held.into_values().collect(), nodes));
+    let IndexState { entries, nodes, .. } = index.state().clone();
+    let text = serde_json::to_string(&(entries.values().collect::<Vec<_>>(), &nodes)).unwrap();
+    let (held_again, nodes_again): (Vec<IndexEntry>, BTreeMap<String, Node>) =
+        serde_json::from_str(&text).unwrap();
+    assert_eq!((held_again, nodes_again), (entries.into_values().collect(), nodes));
     let older: Node =
         serde_json::from_str(r#"{"labels": {}, "addresses": [], "capabilities": "native=true"}"#).unwrap();
     assert_eq!(older, Node::default(), "an older version's nodes are known until their agents say more");
@@ -289,7 +290,7 @@ fn a_node_that_is_to_run_an_agent_and_never_had_one_is_awaited_by_who_selects_it
     index.set_node("known", Node::default());
     let without: Vec<&str> = index.without_agent().map(|(name, _)| name.as_str()).collect();
     assert_eq!(without, ["elsewhere", "lonely"]);
-    let awaited = index.snapshot().awaited;
+    let awaited = index.snapshot().missing_agents;
     let of = |name: &str| -> Vec<&str> {
         awaited[&held(&index, name).uid].iter().map(|awaited| &*awaited.node).collect()
     };
@@ -337,16 +338,16 @@ fn node(role: &str) -> Node {
     Node { labels: BTreeMap::from([("role".to_owned(), role.to_owned())]), ..Node::default() }
 }
 
-fn held<'a>(index: &'a Index, name: &str) -> &'a Held {
-    &index.state().held[&ObjectKey::new(Kind::XdpFilter, "", name)]
+fn held<'a>(index: &'a Index, name: &str) -> &'a IndexEntry {
+    &index.state().entries[&ObjectKey::new(Kind::XdpFilter, "", name)]
 }
 
 fn names(index: &Index) -> Vec<&str> {
-    index.state().held.keys().map(|key| key.name.as_str()).collect()
+    index.state().entries.keys().map(|key| key.name.as_str()).collect()
 }
 
-fn sources(held: &Held) -> String {
-    let Some(Policy::Filter(filter)) = &held.good else { panic!("no filter in force: {held:?}") };
+fn sources(entry: &IndexEntry) -> String {
+    let Some(Policy::Filter(filter)) = &entry.last_valid else { panic!("no filter in force: {entry:?}") };
     let sources = filter.rules[0].matches.sources.as_ref().expect("the rule has sources");
     sources.v4.iter().map(ToString::to_string).collect::<Vec<_>>().join(" ")
 }
@@ -365,7 +366,7 @@ fn a_filter_that_has_ended_is_in_force_nowhere() {
         };
         let [class] = snapshot.classes.values().collect::<Vec<_>>()[..] else { panic!("a class") };
         assert_eq!(snapshot.filters.len(), class.filters.len());
-        (names(class), snapshot.ended.into_values().collect::<Vec<_>>())
+        (names(class), snapshot.expired_at.into_values().collect::<Vec<_>>())
     };
     let both = ["brief", "edge"].map(str::to_owned).to_vec();
     assert_eq!((in_force(&index), index.next_expiry()), ((both, vec![]), Some(1000)));
@@ -373,7 +374,7 @@ fn a_filter_that_has_ended_is_in_force_nowhere() {
     assert_eq!((in_force(&index), index.next_expiry()), ((vec!["edge".to_owned()], vec![1000]), None));
     let mut restarted = Index::restore(index.state().clone());
     assert!(restarted.set_time(5000));
-    assert_eq!(restarted.snapshot().ended.len(), 1);
+    assert_eq!(restarted.snapshot().expired_at.len(), 1);
 }
 
 #[test]
@@ -395,7 +396,7 @@ fn the_cluster_set_follows_the_nodes_and_survives_a_restart_without_the_source()
     let mut index = Index::default();
     index.update(with_nodes(1));
     assert_eq!(prefixes(&index), ["10.244.2.0/24", "172.30.0.2/32"]);
-    assert!(index.snapshot().refused.is_empty(), "the set needs no object");
+    assert!(index.snapshot().rejected.is_empty(), "the set needs no object");
     assert!(index.update(with_nodes(2)));
     assert_eq!(prefixes(&index), ["10.244.2.0/24", "10.244.4.0/24", "172.30.0.2/32", "172.30.0.4/32"]);
 

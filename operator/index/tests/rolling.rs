@@ -6,7 +6,7 @@ use std::sync::Arc;
 use serde_json::{Value, json};
 use sluice_crds::Kind;
 use sluice_index::{Desired, Index, Node, Object, ObjectKey};
-use sluice_rollout::{Phase, Seen, Word};
+use sluice_rollout::{NodeObservation, NodePhase, Phase};
 
 const UID: &str = "uid-of-edge";
 
@@ -56,7 +56,7 @@ impl World {
     fn plan(&mut self) {
         self.index.begin_rollouts(self.now);
         let snapshot = self.index.snapshot();
-        self.index.set_in_force([], snapshot.filters.iter().chain(&snapshot.over).map(AsRef::as_ref));
+        self.index.set_active([], snapshot.filters.iter().chain(&snapshot.expired).map(AsRef::as_ref));
         self.index = Index::restore(self.index.state().clone());
         self.index.begin_rollouts(self.now);
     }
@@ -67,14 +67,14 @@ impl World {
             self.now += 3_600_000;
             let snapshot = self.index.snapshot();
             let nodes = snapshot.rolling.get(UID).into_iter().flatten();
-            let seen = nodes.map(|(name, assigned)| Seen {
+            let seen = nodes.map(|(name, assigned)| NodeObservation {
                 name,
                 canary: assigned.canary,
-                word: Word::Has,
+                state: NodePhase::Programmed,
                 packets: None,
                 ns_per_packet: None,
             });
-            let seen: BTreeMap<String, Vec<Seen>> = [(UID.to_owned(), seen.collect())].into();
+            let seen: BTreeMap<String, Vec<NodeObservation>> = [(UID.to_owned(), seen.collect())].into();
             self.index.observe_rollouts(&seen, self.now);
         }
         self.plan();
@@ -182,8 +182,8 @@ fn nodes_go_by_the_selector_of_the_version_that_they_have() {
     world.spread();
     assert_eq!(world.counts(), [(1, 3)].into());
     world.save([selecting(1, 2, "new")]);
-    let rolling = &world.index.snapshot().rolling[UID];
-    assert_eq!(rolling.len(), 6, "those of either");
+    let rollout_state = &world.index.snapshot().rolling[UID];
+    assert_eq!(rollout_state.len(), 6, "those of either");
     let counts = world.counts();
     assert!(counts.values().sum::<usize>() < 6 && counts.contains_key(&1), "{counts:?}");
     world.spread();
@@ -196,11 +196,11 @@ fn a_filter_that_nodes_have_from_a_lost_store_is_on_all_of_them() {
     let mut world = World::new();
     world.save([filter(1, 1)]);
     assert_eq!(world.counts(), [(1, 3)].into());
-    world.index.take_as_spread();
+    world.index.assume_rolled_out();
     world.plan();
     assert_eq!(world.counts(), [(1, 7)].into());
     world.save([filter(2, 2)]);
-    world.index.take_as_spread();
+    world.index.assume_rolled_out();
     assert_eq!(world.counts(), [(1, 4), (2, 3)].into(), "there is a version before");
 }
 
@@ -211,10 +211,10 @@ fn a_deletion_keeps_the_last_version_where_it_has_not_come_to() {
     world.spread();
     world.save([]);
     assert_eq!(world.counts(), [(1, 4)].into());
-    assert!(world.index.state().held.values().next().expect("held").gone);
+    assert!(world.index.state().entries.values().next().expect("held").deleted);
     world.spread();
     assert_eq!(world.counts(), BTreeMap::new());
-    assert!(world.index.state().held.is_empty(), "nothing is left of it");
+    assert!(world.index.state().entries.is_empty(), "nothing is left of it");
 }
 
 #[test]
@@ -279,8 +279,8 @@ fn a_version_without_a_rollout_comes_to_all_at_once() {
     assert_eq!(world.counts(), [(1, 7)].into());
     world.save([filter(1, 2)]);
     assert_eq!(world.counts(), [(2, 7)].into(), "a rollout alone is no other version");
-    let held = world.index.state().held.values().next().expect("held");
-    assert_eq!(held.rolling.as_ref().expect("a rollout").progress.phase, Phase::Done);
+    let entry = world.index.state().entries.values().next().expect("held");
+    assert_eq!(entry.rollout.as_ref().expect("a rollout").progress.phase, Phase::Done);
 }
 
 #[test]
@@ -319,7 +319,7 @@ fn each_version_ends_at_its_own_moment() {
     assert_eq!(world.index.next_expiry(), Some(1000));
     assert!(!world.index.set_time(999) && world.index.set_time(1000), "the clock alone ends it");
     assert_eq!(world.counts(), [(1, 4)].into(), "where it has come to");
-    assert_eq!(world.index.snapshot().ended, [(UID.to_owned(), 1000)].into());
+    assert_eq!(world.index.snapshot().expired_at, [(UID.to_owned(), 1000)].into());
     assert_eq!(world.index.next_expiry(), Some(2000));
     assert!(world.index.set_time(2000) && !world.index.set_time(3000));
     assert_eq!((world.counts(), world.index.next_expiry()), (BTreeMap::new(), None));

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use serde_json::json;
 use sluice_crds::Kind;
 use sluice_index::{Desired, Index, Node, Object, ObjectKey};
-use sluice_rollout::{Seen, Word};
+use sluice_rollout::{NodeObservation, NodePhase};
 
 const NODES: [&str; 7] = ["n1", "n2", "n3", "n4", "n5", "n6", "n7"];
 const FILTERS: [&str; 3] = ["a", "b", "c"];
@@ -33,49 +33,62 @@ fn begin(holds: [&str; 3]) -> Index {
 }
 
 /// How many nodes are to have each filter after those that were to have it said this.
-fn say(index: &mut Index, now: i64, words: [Word; 3]) -> [usize; 3] {
-    let rolling = index.snapshot().rolling;
-    let said = FILTERS.into_iter().zip(words).map(|(uid, word)| {
-        let seen = rolling.get(uid).into_iter().flatten().map(|(name, assigned)| {
-            let word = if assigned.newest.is_some() { word.clone() } else { Word::Has };
-            Seen { name, canary: false, word, packets: None, ns_per_packet: None }
+fn say(index: &mut Index, now: i64, words: [NodePhase; 3]) -> [usize; 3] {
+    let rollout_state = index.snapshot().rolling;
+    let said = FILTERS.into_iter().zip(words).map(|(uid, state)| {
+        let seen = rollout_state.get(uid).into_iter().flatten().map(|(name, assigned)| {
+            let state = if assigned.newest.is_some() { state.clone() } else { NodePhase::Programmed };
+            NodeObservation { name, canary: false, state, packets: None, ns_per_packet: None }
         });
         (uid.to_owned(), seen.collect())
     });
     index.observe_rollouts(&said.collect(), now);
-    let rolling = index.snapshot().rolling;
-    FILTERS.map(|uid| rolling[uid].values().filter(|assigned| assigned.newest.is_some()).count())
+    let rollout_state = index.snapshot().rolling;
+    FILTERS.map(|uid| rollout_state[uid].values().filter(|assigned| assigned.newest.is_some()).count())
 }
 
-fn refuses() -> Word {
-    Word::RefusesWithOthers("no".to_owned())
+fn refuses() -> NodePhase {
+    NodePhase::RejectedWithOthers("no".to_owned())
 }
 
 /// Which of two versions nodes refuse is told by the other alone.
 #[test]
 fn what_was_refused_with_another_comes_again_once_nodes_have_answered_to_that() {
     let mut index = begin(["1h"; 3]);
-    assert_eq!(say(&mut index, 1_000, [Word::Pending, refuses(), Word::Has]), [3, 0, 3]);
-    assert_eq!(say(&mut index, 2_000, [Word::Pending, Word::Has, Word::Has]), [3, 0, 3]);
+    assert_eq!(say(&mut index, 1_000, [NodePhase::Pending, refuses(), NodePhase::Programmed]), [3, 0, 3]);
+    assert_eq!(
+        say(&mut index, 2_000, [NodePhase::Pending, NodePhase::Programmed, NodePhase::Programmed]),
+        [3, 0, 3]
+    );
     let one_by_one = "its hold begins, and one thing comes after the other";
-    assert_eq!(say(&mut index, 3_000, [Word::Has, Word::Has, Word::Has]), [3, 0, 3], "{one_by_one}");
-    assert_eq!(say(&mut index, 4_000, [Word::Has, Word::Has, Word::Has]), [3, 3, 3]);
+    assert_eq!(
+        say(&mut index, 3_000, [NodePhase::Programmed, NodePhase::Programmed, NodePhase::Programmed]),
+        [3, 0, 3],
+        "{one_by_one}"
+    );
+    assert_eq!(
+        say(&mut index, 4_000, [NodePhase::Programmed, NodePhase::Programmed, NodePhase::Programmed]),
+        [3, 3, 3]
+    );
 }
 
 #[test]
 fn nobody_else_waits_for_others() {
     let mut index = begin(["1h", "1h", "1ms"]);
-    assert_eq!(say(&mut index, 1_000, [Word::Pending, refuses(), Word::Has]), [3, 0, 3]);
-    assert_eq!(say(&mut index, 2_000, [Word::Pending, Word::Has, Word::Has]), [3, 0, 7]);
+    assert_eq!(say(&mut index, 1_000, [NodePhase::Pending, refuses(), NodePhase::Programmed]), [3, 0, 3]);
+    assert_eq!(
+        say(&mut index, 2_000, [NodePhase::Pending, NodePhase::Programmed, NodePhase::Programmed]),
+        [3, 0, 7]
+    );
 }
 
 /// Two that have waited for a minute would be refused together again, and the sound one taken back.
 #[test]
 fn of_those_that_wait_for_an_answer_that_never_comes_one_begins_a_minute_after_the_last_change() {
     let mut index = begin(["1h"; 3]);
-    let pending = || [Word::Pending, Word::Pending, Word::Pending];
-    assert_eq!(say(&mut index, 1_000, [refuses(), Word::Pending, Word::Pending]), [0, 3, 3]);
-    assert_eq!(say(&mut index, 2_000, [Word::Pending, refuses(), Word::Pending]), [0, 0, 3]);
+    let pending = || [NodePhase::Pending, NodePhase::Pending, NodePhase::Pending];
+    assert_eq!(say(&mut index, 1_000, [refuses(), NodePhase::Pending, NodePhase::Pending]), [0, 3, 3]);
+    assert_eq!(say(&mut index, 2_000, [NodePhase::Pending, refuses(), NodePhase::Pending]), [0, 0, 3]);
     for (now, expected) in [
         (61_999, [0, 0, 3]),
         (62_000, [3, 0, 3]),
@@ -91,7 +104,7 @@ fn of_those_that_wait_for_an_answer_that_never_comes_one_begins_a_minute_after_t
 #[test]
 fn a_wave_that_is_held_up_hides_no_later_one() {
     let mut index = begin(["1s", "10s", "1h"]);
-    say(&mut index, 0, [Word::Has, Word::Has, Word::Has]);
+    say(&mut index, 0, [NodePhase::Programmed, NodePhase::Programmed, NodePhase::Programmed]);
     let a_minute = "whoever is tried again waits no longer";
     for (now, next, why) in
         [(999, 1_000, "a"), (1_000, 10_000, "b"), (10_000, 60_000, a_minute), (60_000, 3_600_000, "c")]

@@ -4,12 +4,12 @@
 use std::net::IpAddr;
 
 use crate::connection::Connection;
+use crate::context::{NodeContext, Service};
 use crate::interfaces::selects;
 use crate::outcome::{Outcome, Stage, Verdict};
 use crate::packet::{Fragment, Packet};
-use crate::world::{Service, World};
 
-pub(crate) fn run<'w>(world: &'w World, interface: &str, packet: &Packet, outcome: &mut Outcome<'w>) {
+pub(crate) fn run<'w>(world: &'w NodeContext, interface: &str, packet: &Packet, outcome: &mut Outcome<'w>) {
     let (Some(ip), Some(connection)) = (packet.ip, Connection::named_by(packet)) else { return };
     // The pieces of a datagram would go different ways: only the first has ports. So they all go on to the node.
     if packet.fragment != Fragment::Whole || packet.malformed {

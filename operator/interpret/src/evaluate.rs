@@ -4,22 +4,22 @@ use std::time::Duration;
 
 use sluice_policy::Hook;
 
-use crate::considered::{Considered, Watch};
+use crate::context::NodeContext;
 use crate::limits::{Arrival, Limits};
 use crate::outcome::{Outcome, Stage, Verdict};
 use crate::packet::Packet;
-use crate::world::World;
+use crate::trace::{Considered, Watch};
 use crate::{balancer, failsafe, filters};
 
 /// What a node with these policies does with a frame (Ethernet header first, no FCS) that arrives on the interface and is
 /// within every rate.
-pub fn evaluate<'w>(world: &'w World, interface: &str, frame: &[u8]) -> Outcome<'w> {
+pub fn evaluate<'w>(world: &'w NodeContext, interface: &str, frame: &[u8]) -> Outcome<'w> {
     watched(world, interface, frame, Arrival::new(frame, None), &mut Watch::Off)
 }
 
 /// [`evaluate`] for a frame that arrives at this time, on any clock, after those that took from `limits`.
 pub fn evaluate_at<'w>(
-    world: &'w World,
+    world: &'w NodeContext,
     interface: &str,
     frame: &[u8],
     time: Duration,
@@ -29,7 +29,11 @@ pub fn evaluate_at<'w>(
 }
 
 /// [`evaluate`], and every rule that was looked at on the way, in that order.
-pub fn explain<'w>(world: &'w World, interface: &str, frame: &[u8]) -> (Outcome<'w>, Vec<Considered<'w>>) {
+pub fn explain<'w>(
+    world: &'w NodeContext,
+    interface: &str,
+    frame: &[u8],
+) -> (Outcome<'w>, Vec<Considered<'w>>) {
     let mut watch = Watch::Keep(Vec::new());
     let outcome = watched(world, interface, frame, Arrival::new(frame, None), &mut watch);
     let Watch::Keep(considered) = watch else { return (outcome, Vec::new()) };
@@ -37,7 +41,7 @@ pub fn explain<'w>(world: &'w World, interface: &str, frame: &[u8]) -> (Outcome<
 }
 
 fn watched<'w>(
-    world: &'w World,
+    world: &'w NodeContext,
     interface: &str,
     frame: &[u8],
     mut arrival: Arrival<'_>,

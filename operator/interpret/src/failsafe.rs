@@ -7,9 +7,9 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use sluice_plan::Exception;
 use sluice_policy::Hook;
 
-use crate::outcome::Kept;
+use crate::context::{ControlPeer, Failsafe, FailsafePort, NodeContext};
+use crate::outcome::FailsafeReason;
 use crate::packet::{Fragment, Ip, Packet, Transport, protocol};
-use crate::world::{ControlPeer, Failsafe, FailsafePort, World};
 
 const ARP: u16 = 0x0806;
 /// LACP and the other slow protocols.
@@ -37,13 +37,14 @@ const ALL_OSPF_ROUTERS: [IpAddr; 4] = [
     IpAddr::V6(Ipv6Addr::new(0xff02, 0, 0, 0, 0, 0, 0, 6)),
 ];
 
-pub(crate) fn keeps(world: &World, packet: &Packet) -> Option<Kept> {
+pub(crate) fn keeps(world: &NodeContext, packet: &Packet) -> Option<FailsafeReason> {
     let failsafe = world.failsafe.as_ref()?;
     if packet.malformed || packet.is_later_fragment() {
         return None;
     }
-    let is_on =
-        |kept: &Kept| exception(*kept).is_none_or(|exception| !failsafe.disabled.contains(&exception));
+    let is_on = |kept: &FailsafeReason| {
+        exception(*kept).is_none_or(|exception| !failsafe.disabled.contains(&exception))
+    };
     let Some(ip) = &packet.ip else { return link_protocol(packet).filter(is_on) };
     network_protocol(world, failsafe, ip, packet)
         .filter(is_on)
@@ -51,37 +52,37 @@ pub(crate) fn keeps(world: &World, packet: &Packet) -> Option<Kept> {
 }
 
 /// Returns the switch that turns this traffic off. Failsafe ports have none: they are listed one by one.
-fn exception(kept: Kept) -> Option<Exception> {
+fn exception(kept: FailsafeReason) -> Option<Exception> {
     Some(match kept {
-        Kept::Arp => Exception::Arp,
-        Kept::SlowProtocol => Exception::Lacp,
-        Kept::PortAuthentication => Exception::Eapol,
-        Kept::Lldp => Exception::Lldp,
-        Kept::SpanningTree => Exception::Stp,
-        Kept::IsIs => Exception::Isis,
-        Kept::NeighbourDiscovery => Exception::Ndp,
-        Kept::MulticastListener => Exception::Mld,
-        Kept::Igmp => Exception::Igmp,
-        Kept::Dhcp => Exception::Dhcp,
-        Kept::Bfd => Exception::Bfd,
-        Kept::Vrrp => Exception::Vrrp,
-        Kept::Ospf => Exception::Ospf,
-        Kept::ControlReply => Exception::ControlReplies,
-        Kept::Port => return None,
+        FailsafeReason::Arp => Exception::Arp,
+        FailsafeReason::SlowProtocol => Exception::Lacp,
+        FailsafeReason::PortAuthentication => Exception::Eapol,
+        FailsafeReason::Lldp => Exception::Lldp,
+        FailsafeReason::SpanningTree => Exception::Stp,
+        FailsafeReason::IsIs => Exception::Isis,
+        FailsafeReason::NeighbourDiscovery => Exception::Ndp,
+        FailsafeReason::MulticastListener => Exception::Mld,
+        FailsafeReason::Igmp => Exception::Igmp,
+        FailsafeReason::Dhcp => Exception::Dhcp,
+        FailsafeReason::Bfd => Exception::Bfd,
+        FailsafeReason::Vrrp => Exception::Vrrp,
+        FailsafeReason::Ospf => Exception::Ospf,
+        FailsafeReason::ControlReply => Exception::ControlReplies,
+        FailsafeReason::Port => return None,
     })
 }
 
-fn link_protocol(packet: &Packet) -> Option<Kept> {
+fn link_protocol(packet: &Packet) -> Option<FailsafeReason> {
     let destination = packet.macs?.destination;
     let is_to_bridges = destination.starts_with(&BRIDGES) && destination[5] < 16;
     match packet.ether_type? {
-        ARP => Some(Kept::Arp),
-        EAPOL => Some(Kept::PortAuthentication),
-        SLOW => is_to_bridges.then_some(Kept::SlowProtocol),
-        LLDP => is_to_bridges.then_some(Kept::Lldp),
+        ARP => Some(FailsafeReason::Arp),
+        EAPOL => Some(FailsafeReason::PortAuthentication),
+        SLOW => is_to_bridges.then_some(FailsafeReason::SlowProtocol),
+        LLDP => is_to_bridges.then_some(FailsafeReason::Lldp),
         length if length < FIRST_ETHER_TYPE || length == LONG => match is_to_bridges {
-            true => Some(Kept::SpanningTree),
-            false => ISIS_ROUTERS.contains(&destination).then_some(Kept::IsIs),
+            true => Some(FailsafeReason::SpanningTree),
+            false => ISIS_ROUTERS.contains(&destination).then_some(FailsafeReason::IsIs),
         },
         _ => None,
     }
@@ -89,29 +90,39 @@ fn link_protocol(packet: &Packet) -> Option<Kept> {
 
 /// A TTL of 255 proves that a packet was sent on the link. A TTL of 1 does not, so it also needs an address that routers do
 /// not forward.
-fn network_protocol(world: &World, failsafe: &Failsafe, ip: &Ip, packet: &Packet) -> Option<Kept> {
+fn network_protocol(
+    world: &NodeContext,
+    failsafe: &Failsafe,
+    ip: &Ip,
+    packet: &Packet,
+) -> Option<FailsafeReason> {
     let leaves = world.hook == Hook::TcEgress;
     let is_own = || world.is_own(if leaves { ip.source } else { ip.destination });
     let is_multicast = ip.destination.is_multicast();
     let (kept, holds) = match (packet.protocol?, packet.transport) {
         (protocol::ICMPV6, Transport::Icmp { icmp_type: 133..=137, .. }) => {
-            (Kept::NeighbourDiscovery, ip.hop_limit == 255 && packet.fragment == Fragment::Whole)
+            (FailsafeReason::NeighbourDiscovery, ip.hop_limit == 255 && packet.fragment == Fragment::Whole)
         }
         (protocol::ICMPV6, Transport::Icmp { icmp_type: 130..=132 | 143, .. }) => {
             let is_from_link = is_link_local(ip.source) || ip.source.is_unspecified();
-            (Kept::MulticastListener, ip.hop_limit == 1 && is_multicast && is_from_link)
+            (FailsafeReason::MulticastListener, ip.hop_limit == 1 && is_multicast && is_from_link)
         }
-        (protocol::IGMP, _) => (Kept::Igmp, ip.source.is_ipv4() && ip.hop_limit == 1 && is_multicast),
+        (protocol::IGMP, _) => {
+            (FailsafeReason::Igmp, ip.source.is_ipv4() && ip.hop_limit == 1 && is_multicast)
+        }
         (protocol::UDP, Transport::Ported(ports)) if ports.destination == BFD => {
-            (Kept::Bfd, ip.hop_limit == 255 && is_own())
+            (FailsafeReason::Bfd, ip.hop_limit == 255 && is_own())
         }
-        (protocol::UDP, _) => (Kept::Dhcp, dhcp::is_exempt(ip, packet, leaves)),
-        (protocol::VRRP, _) => (Kept::Vrrp, ip.hop_limit == 255 && (is_multicast || is_own())),
+        (protocol::UDP, _) => (FailsafeReason::Dhcp, dhcp::is_exempt(ip, packet, leaves)),
+        (protocol::VRRP, _) => (FailsafeReason::Vrrp, ip.hop_limit == 255 && (is_multicast || is_own())),
         (protocol::OSPF, _) => {
             let is_to_routers = ip.hop_limit == 1 && ALL_OSPF_ROUTERS.contains(&ip.destination);
             // Unicast between neighbours: RFC 2328, 8.1 and RFC 5340, A.1.
             let is_neighbour = if ip.source.is_ipv4() { ip.hop_limit == 1 } else { is_link_local(ip.source) };
-            (Kept::Ospf, is_to_routers || (is_neighbour && is_own() && (leaves || failsafe.within_rate)))
+            (
+                FailsafeReason::Ospf,
+                is_to_routers || (is_neighbour && is_own() && (leaves || failsafe.within_rate)),
+            )
         }
         _ => return None,
     };
@@ -129,7 +140,7 @@ fn opens(kept: &FailsafePort, source: IpAddr, to: (u8, u16)) -> bool {
 
 /// Matches control replies and failsafe ports at an address of this node that is not a VIP. At egress, it matches the other
 /// direction of those connections.
-fn for_node(world: &World, failsafe: &Failsafe, ip: &Ip, packet: &Packet) -> Option<Kept> {
+fn for_node(world: &NodeContext, failsafe: &Failsafe, ip: &Ip, packet: &Packet) -> Option<FailsafeReason> {
     let (number, ports) = (packet.protocol?, packet.ports()?);
     let leaves = world.hook == Hook::TcEgress;
     let ends = [(ip.source, ports.source), (ip.destination, ports.destination)];
@@ -143,7 +154,7 @@ fn for_node(world: &World, failsafe: &Failsafe, ip: &Ip, packet: &Packet) -> Opt
     let to_kept_port = matches!(number, protocol::TCP | protocol::UDP)
         && failsafe.ports.iter().any(|port| opens(port, address, (number, own_port)));
     if is_reply {
-        return Some(Kept::ControlReply);
+        return Some(FailsafeReason::ControlReply);
     }
-    (to_kept_port && (leaves || failsafe.within_rate)).then_some(Kept::Port)
+    (to_kept_port && (leaves || failsafe.within_rate)).then_some(FailsafeReason::Port)
 }

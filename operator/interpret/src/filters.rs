@@ -4,17 +4,17 @@ use std::cmp::Reverse;
 
 use sluice_policy::{Action, Filter, LaterFragments, Malformed, Mark, Mode, Rule};
 
-use crate::considered::Watch;
+use crate::context::NodeContext;
 use crate::interfaces::selects;
 use crate::limits::Arrival;
 use crate::outcome::{
-    Counted, DEFAULT_NAME, Decider, ESTABLISHED_NAME, MALFORMED_NAME, Matched, Outcome, Stage, Verdict,
+    Counted, DEFAULT_NAME, DecidedBy, ESTABLISHED_NAME, MALFORMED_NAME, Matched, Outcome, Stage, Verdict,
 };
 use crate::packet::Packet;
-use crate::world::World;
+use crate::trace::Watch;
 
 pub(crate) fn run<'w>(
-    world: &'w World,
+    world: &'w NodeContext,
     interface: &str,
     packet: &Packet,
     arrival: &mut Arrival<'_>,
@@ -43,7 +43,7 @@ enum Flow {
 }
 
 fn enforce<'w>(
-    world: &'w World,
+    world: &'w NodeContext,
     filter: &'w Filter,
     packet: &Packet,
     arrival: &mut Arrival<'_>,
@@ -72,7 +72,7 @@ fn enforce<'w>(
 
 /// A filter in Audit is absent but for what it would have done.
 fn audit<'w>(
-    world: &'w World,
+    world: &'w NodeContext,
     filter: &'w Filter,
     packet: &Packet,
     arrival: &mut Arrival<'_>,
@@ -95,7 +95,7 @@ struct Hit<'w> {
 /// Established connections, where the filter lets them be; the first rule that packets do not go on from, else the malformed setting, else the default action. Notes what the
 /// others did on the way, or would have done if they or the filter were not in Audit.
 fn first_match<'w>(
-    world: &'w World,
+    world: &'w NodeContext,
     filter: &'w Filter,
     packet: &Packet,
     arrival: &mut Arrival<'_>,
@@ -155,7 +155,7 @@ impl Hit<'_> {
 
 impl<'w> Outcome<'w> {
     fn count(&mut self, filter: &'w Filter, name: &'w str, counted: Counted) {
-        self.matched.push(Matched { entry: Decider { policy: &filter.object, name }, counted });
+        self.matched.push(Matched { entry: DecidedBy { policy: &filter.object, name }, counted });
     }
 
     /// The last one decides each bit.
@@ -166,7 +166,7 @@ impl<'w> Outcome<'w> {
     /// Only the first Drop is recorded.
     fn audit(&mut self, filter: &'w Filter, name: &'w str, action: Action) {
         if action == Action::Drop && self.audited.is_none() {
-            self.audited = Some(Decider { policy: &filter.object, name });
+            self.audited = Some(DecidedBy { policy: &filter.object, name });
         }
     }
 }

@@ -2,9 +2,9 @@
 
 use sluice_policy::Interfaces;
 
-use crate::world::World;
+use crate::context::NodeContext;
 
-pub(crate) fn selects(interfaces: &Interfaces, world: &World, name: &str) -> bool {
+pub(crate) fn selects(interfaces: &Interfaces, world: &NodeContext, name: &str) -> bool {
     interfaces.names.iter().any(|selected| selected == name)
         || interfaces.patterns.iter().any(|pattern| fits(pattern.as_bytes(), name.as_bytes()))
         || interfaces.default_route && world.default_route.iter().any(|selected| selected == name)
@@ -90,7 +90,7 @@ mod tests {
 
     #[test]
     fn names_patterns_and_default_routes_add_up() {
-        let world = World { default_route: vec!["wan".into()], ..World::default() };
+        let world = NodeContext { default_route: vec!["wan".into()], ..NodeContext::default() };
         let interfaces =
             Interfaces { names: vec!["eth0".into()], patterns: vec!["ens*".into()], default_route: true };
         for (name, expected) in [("eth0", true), ("ens7", true), ("wan", true), ("eth1", false)] {

@@ -11,8 +11,8 @@ use sluice_policy::{
     FragmentKind, IcmpFamily, IcmpMatch, LaterFragments, Match, PortRange, PrefixSet, Rule, TcpFlags,
 };
 
+use crate::context::Sets;
 use crate::packet::{Fragment, Packet, Transport, transport};
-use crate::world::Sets;
 
 /// A field of a rule's match, named as the API names it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

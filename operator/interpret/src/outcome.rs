@@ -22,12 +22,12 @@ pub struct Outcome<'w> {
     /// The mode of what decided; `None` where nothing did. Audit never decides, see `audited`.
     pub mode: Option<Mode>,
     /// The first Drop that Audit kept from happening.
-    pub audited: Option<Decider<'w>>,
+    pub audited: Option<DecidedBy<'w>>,
     pub malformed: bool,
     /// What rules made of the packet's mark, whatever became of it. Bits outside of the mask are 0 and stay as they were.
     pub mark: Mark,
     /// As what the failsafe let it through.
-    pub kept: Option<Kept>,
+    pub kept: Option<FailsafeReason>,
     /// Every entry that counted the packet, in order.
     pub matched: Vec<Matched<'w>>,
     /// Where the balancer may send it; which of them is the ring's business. Empty unless the verdict is Tx.
@@ -56,7 +56,7 @@ pub enum Stage {
 
 /// Traffic that no rule can cut.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Kept {
+pub enum FailsafeReason {
     Arp,
     /// LACP and the other slow protocols.
     SlowProtocol,
@@ -79,7 +79,7 @@ pub enum Kept {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Decider<'w> {
+pub struct DecidedBy<'w> {
     pub policy: &'w ObjectRef,
     /// A rule's name, [`DEFAULT_NAME`], [`MALFORMED_NAME`] or [`ESTABLISHED_NAME`].
     pub name: &'w str,
@@ -87,7 +87,7 @@ pub struct Decider<'w> {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Matched<'w> {
-    pub entry: Decider<'w>,
+    pub entry: DecidedBy<'w>,
     pub counted: Counted,
 }
 

@@ -2,8 +2,8 @@
 
 use sluice_policy::{Action, Filter, IcmpFamily, Mode};
 
-use crate::class::{Class, TCP, UDP, acknowledged, icmp, ports, protocol};
-use crate::reach::{CASES, Case, Reach, everything, of_rule};
+use crate::match_space::{CASES, Case, MatchSpace, everything, of_rule};
+use crate::traffic_class::{TCP, TrafficClass, UDP, acknowledged, icmp, ports, protocol};
 use crate::warning::{Reason, Warning};
 
 /// From which Linux takes source ports unless told otherwise (net.ipv4.ip_local_port_range).
@@ -40,51 +40,55 @@ pub(crate) fn warning(filter: &Filter, before: &[&Filter]) -> Option<Warning> {
     })
 }
 
-fn passed(filter: &Filter, actions: &[Action]) -> Vec<Reach> {
+fn passed(filter: &Filter, actions: &[Action]) -> Vec<MatchSpace> {
     // The cluster rule passes nothing from outside the cluster.
     let passing = filter
         .spec_rules()
         .iter()
         .filter(|rule| rule.mode == Mode::Enforce && actions.contains(&rule.action));
-    let mut passed: Vec<Reach> = passing.map(|rule| of_rule(&rule.matches, rule.later_fragments)).collect();
+    let mut passed: Vec<MatchSpace> =
+        passing.map(|rule| of_rule(&rule.matches, rule.later_fragments)).collect();
     if filter.allow_established {
         let errors = [
             icmp(IcmpFamily::V4, &[(3, None), (11, None), (12, None)]),
             icmp(IcmpFamily::V6, &[(1, None), (2, None), (3, None), (4, None)]),
         ];
         let replies = [acknowledged(protocol(TCP)), protocol(UDP)];
-        passed.extend(replies.into_iter().chain(errors).map(|matches| Class::new("", matches).reach));
+        passed.extend(replies.into_iter().chain(errors).map(|matches| TrafficClass::new("", matches).reach));
     }
     passed
 }
 
 /// What a node cannot do without. Path MTU discovery matters in a family of which something passes.
-fn needed(passed: &[Reach]) -> Vec<Class> {
+fn needed(passed: &[MatchSpace]) -> Vec<TrafficClass> {
     let has = |case: Case| {
         let index = CASES.iter().position(|one| *one == case);
         index.is_some_and(|index| passed.iter().any(|reach| reach[index].is_some()))
     };
     let (first, last) = EPHEMERAL;
     let mut classes = vec![
-        Class::new(
+        TrafficClass::new(
             format!("replies to the node's own TCP connections (ACK, to ports {first}-{last})"),
             acknowledged(ports(TCP, None, Some(EPHEMERAL))),
         ),
-        Class::new("DNS replies (UDP from port 53)", ports(UDP, Some(53), None)),
-        Class::new("NTP replies (UDP from port 123)", ports(UDP, Some(123), None)),
+        TrafficClass::new("DNS replies (UDP from port 53)", ports(UDP, Some(53), None)),
+        TrafficClass::new("NTP replies (UDP from port 123)", ports(UDP, Some(123), None)),
     ];
     if has(Case::V4) {
         let matches = icmp(IcmpFamily::V4, &[(3, Some(4))]);
-        classes.push(Class::new("ICMP fragmentation needed (type 3, code 4: path MTU discovery)", matches));
+        classes.push(TrafficClass::new(
+            "ICMP fragmentation needed (type 3, code 4: path MTU discovery)",
+            matches,
+        ));
     }
     if has(Case::V6) {
         let matches = icmp(IcmpFamily::V6, &[(2, None)]);
-        classes.push(Class::new("ICMPv6 packet too big (type 2: path MTU discovery)", matches));
+        classes.push(TrafficClass::new("ICMPv6 packet too big (type 2: path MTU discovery)", matches));
     }
     classes
 }
 
-fn meet(one: &Reach, other: &Reach) -> bool {
+fn meet(one: &MatchSpace, other: &MatchSpace) -> bool {
     one.iter()
         .zip(other)
         .any(|(one, other)| one.as_ref().zip(other.as_ref()).is_some_and(|(one, other)| one.meets(other)))

@@ -5,8 +5,8 @@ use sluice_policy::{
     Action, Filter, FragmentKind, Hook, Match, Mode, NodeSelector, PrefixSet, Rule, TcpFlags,
 };
 
-use crate::class::{Class, TCP, UDP, ports, protocol};
-use crate::reach::{Product, Reach, certain, field, of_rule};
+use crate::match_space::{MatchSpace, Product, certain, field, of_rule};
+use crate::traffic_class::{TCP, TrafficClass, UDP, ports, protocol};
 use crate::warning::{Reason, Warning};
 
 const SYN: u8 = 0x02;
@@ -96,7 +96,7 @@ enum Hosts {
 struct Traffic {
     name: &'static str,
     order: usize,
-    /// Index of the family in a [`Reach`].
+    /// Index of the family in a [`MatchSpace`].
     case: usize,
     packets: Product,
     /// The hosts that send it, if their addresses are known.
@@ -106,7 +106,7 @@ struct Traffic {
 impl Traffic {
     /// Removes what a rule may pass, and returns whether anything is left. Every pod range must be passed. For nodes any overlap
     /// is enough, because a node's addresses need not all carry cluster traffic.
-    fn remains_after(&mut self, rule: &Reach, remote: usize) -> bool {
+    fn remains_after(&mut self, rule: &MatchSpace, remote: usize) -> bool {
         let Some(rule) = rule[self.case].as_ref().filter(|rule| rule.meets(&self.packets)) else {
             return true;
         };
@@ -115,7 +115,7 @@ impl Traffic {
     }
 
     /// Whether the rule matches all of this traffic between some of the known addresses, or between all of the assumed ones.
-    fn is_matched_by(&self, rule: &Reach) -> bool {
+    fn is_matched_by(&self, rule: &MatchSpace) -> bool {
         let Some(rule) = &rule[self.case] else { return false };
         (0..field::COUNT).all(|field| match ADDRESSES.contains(&field) && self.hosts.is_some() {
             true => rule.0[field].meets(&self.packets.0[field]),
@@ -150,8 +150,10 @@ fn traffic(cluster: &Cluster) -> Vec<Traffic> {
         let mut addresses = PrefixSet::default();
         if known.is_empty() { &private[..] } else { known }.iter().for_each(|prefix| addresses.push(*prefix));
         let (sources, destinations) = (Some(addresses.clone()), Some(addresses));
-        let class =
-            Class::new(name, Match { sources, destinations, fragments: vec![FragmentKind::None], ..matches });
+        let class = TrafficClass::new(
+            name,
+            Match { sources, destinations, fragments: vec![FragmentKind::None], ..matches },
+        );
         let families = class.reach.into_iter().enumerate();
         traffic.extend(
             families

@@ -6,14 +6,14 @@ use ipnet::IpNet;
 use sluice_plan::{Exception, Failsafe};
 use sluice_policy::{Action, Filter, IcmpFamily, Match, Mode, PrefixSet};
 
-use crate::Surroundings;
-use crate::class::{Class, TCP, UDP, acknowledged, icmp, ports, protocol};
-use crate::reach::{CASES, Product, Reach, everything, field};
+use crate::LintContext;
+use crate::match_space::{CASES, MatchSpace, Product, everything, field};
 use crate::shadow::{covers, decides};
+use crate::traffic_class::{TCP, TrafficClass, UDP, acknowledged, icmp, ports, protocol};
 use crate::warning::{Reason, Warning};
 
 /// `certain` is what the rules match at least. Of rules alone: that a default action leaves failsafe traffic be is what it is documented to do.
-pub(crate) fn warnings(filter: &Filter, certain: &[Reach], around: &Surroundings) -> Vec<Warning> {
+pub(crate) fn warnings(filter: &Filter, certain: &[MatchSpace], around: &LintContext) -> Vec<Warning> {
     if filter.mode == Mode::Audit {
         return Vec::new();
     }
@@ -35,7 +35,7 @@ pub(crate) fn warnings(filter: &Filter, certain: &[Reach], around: &Surroundings
     warnings
 }
 
-fn earlier<'a>(filter: &Filter, reaches: &'a [Reach], end: usize) -> Vec<&'a Reach> {
+fn earlier<'a>(filter: &Filter, reaches: &'a [MatchSpace], end: usize) -> Vec<&'a MatchSpace> {
     filter.rules[..end]
         .iter()
         .zip(reaches)
@@ -45,7 +45,11 @@ fn earlier<'a>(filter: &Filter, reaches: &'a [Reach], end: usize) -> Vec<&'a Rea
 }
 
 /// What an earlier rule decides whole is none of this one's.
-fn warning<'a>(name: &str, classes: impl Iterator<Item = &'a Class>, earlier: &[&Reach]) -> Option<Warning> {
+fn warning<'a>(
+    name: &str,
+    classes: impl Iterator<Item = &'a TrafficClass>,
+    earlier: &[&MatchSpace],
+) -> Option<Warning> {
     let mut left: Vec<&str> = classes
         .filter(|class| !earlier.iter().any(|before| covers(before, &class.reach)))
         .map(|class| class.name.as_str())
@@ -64,7 +68,7 @@ fn warning<'a>(name: &str, classes: impl Iterator<Item = &'a Class>, earlier: &[
 
 /// Whether a rule takes all of the class in a family, or nothing else; some fields set aside. The failsafe has no part in
 /// later fragments.
-fn is_about(reach: &Reach, class: &Reach, aside: &[usize]) -> bool {
+fn is_about(reach: &MatchSpace, class: &MatchSpace, aside: &[usize]) -> bool {
     let within = |outer: &Product, inner: &Product| {
         (0..field::COUNT).all(|field| aside.contains(&field) || outer.0[field].covers(&inner.0[field]))
     };
@@ -93,9 +97,10 @@ fn holds(set: &PrefixSet, address: IpAddr) -> bool {
 }
 
 /// Returns the traffic of the enabled exceptions that do not depend on the node's addresses.
-fn network_classes(failsafe: &Failsafe) -> Vec<Class> {
+fn network_classes(failsafe: &Failsafe) -> Vec<TrafficClass> {
     let is_on = |exception: &Exception| !failsafe.disabled.contains(exception);
-    let dhcp = |from, to| (Exception::Dhcp, Class::new("DHCP", ports(UDP, Some(from), Some((to, to)))));
+    let dhcp =
+        |from, to| (Exception::Dhcp, TrafficClass::new("DHCP", ports(UDP, Some(from), Some((to, to)))));
     let messages = |types: &[u8]| types.iter().map(|one| (*one, None)).collect::<Vec<_>>();
     let v6 = |types: &[u8]| icmp(IcmpFamily::V6, &messages(types));
     let routers = PrefixSet {
@@ -104,12 +109,15 @@ fn network_classes(failsafe: &Failsafe) -> Vec<Class> {
         ..PrefixSet::default()
     };
     let classes = [
-        (Exception::Ndp, Class::new("IPv6 neighbour discovery", v6(&[133, 134, 135, 136, 137]))),
-        (Exception::Mld, Class::new("MLD", v6(&[130, 131, 132, 143]))),
-        (Exception::Igmp, Class::new("IGMP with TTL 1", protocol(2))),
-        (Exception::Vrrp, Class::new("VRRP with TTL 255", protocol(112))),
-        (Exception::Ospf, Class::new("OSPF hellos", Match { destinations: Some(routers), ..protocol(89) })),
-        (Exception::Bfd, Class::new("BFD with TTL 255", ports(UDP, None, Some((3784, 3784))))),
+        (Exception::Ndp, TrafficClass::new("IPv6 neighbour discovery", v6(&[133, 134, 135, 136, 137]))),
+        (Exception::Mld, TrafficClass::new("MLD", v6(&[130, 131, 132, 143]))),
+        (Exception::Igmp, TrafficClass::new("IGMP with TTL 1", protocol(2))),
+        (Exception::Vrrp, TrafficClass::new("VRRP with TTL 255", protocol(112))),
+        (
+            Exception::Ospf,
+            TrafficClass::new("OSPF hellos", Match { destinations: Some(routers), ..protocol(89) }),
+        ),
+        (Exception::Bfd, TrafficClass::new("BFD with TTL 255", ports(UDP, None, Some((3784, 3784))))),
         dhcp(67, 68),
         dhcp(68, 67),
         dhcp(547, 546),
@@ -120,7 +128,7 @@ fn network_classes(failsafe: &Failsafe) -> Vec<Class> {
 }
 
 /// Returns the enabled exceptions below IP as one class.
-fn link_class(failsafe: &Failsafe) -> Option<Class> {
+fn link_class(failsafe: &Failsafe) -> Option<TrafficClass> {
     let all = [
         (Exception::Arp, "ARP"),
         (Exception::Lldp, "LLDP"),
@@ -137,11 +145,11 @@ fn link_class(failsafe: &Failsafe) -> Option<Class> {
     };
     let mut reach = everything();
     reach[1..].fill(None);
-    Some(Class { name, reach })
+    Some(TrafficClass { name, reach })
 }
 
 /// Returns the exempt traffic to the node's own addresses.
-fn node_classes(failsafe: &Failsafe) -> Vec<Class> {
+fn node_classes(failsafe: &Failsafe) -> Vec<TrafficClass> {
     let port = |entry: &sluice_plan::FailsafeEntry| {
         let name = if entry.protocol == TCP { "TCP" } else { "UDP" };
         let matches = ports(entry.protocol, None, Some((entry.port, entry.port)));
@@ -151,7 +159,7 @@ fn node_classes(failsafe: &Failsafe) -> Vec<Class> {
             set
         });
         let from = if sources.is_some() { " from its sources" } else { "" };
-        Class::new(format!("{name} port {}{from} to nodes", entry.port), Match { sources, ..matches })
+        TrafficClass::new(format!("{name} port {}{from} to nodes", entry.port), Match { sources, ..matches })
     };
     let endpoint = |endpoint: &sluice_plan::ControlEndpoint| {
         let mut set = PrefixSet::default();
@@ -161,10 +169,10 @@ fn node_classes(failsafe: &Failsafe) -> Vec<Class> {
             "replies of the control endpoint {}",
             std::net::SocketAddr::new(endpoint.address, endpoint.port)
         );
-        Class::new(name, Match { sources: Some(set), ..matches })
+        TrafficClass::new(name, Match { sources: Some(set), ..matches })
     };
     let is_on = |exception| !failsafe.disabled.contains(&exception);
-    let ospf = is_on(Exception::Ospf).then(|| Class::new("OSPF with TTL 1 to nodes", protocol(89)));
+    let ospf = is_on(Exception::Ospf).then(|| TrafficClass::new("OSPF with TTL 1 to nodes", protocol(89)));
     let endpoints =
         failsafe.control_endpoints.iter().filter(|_| is_on(Exception::ControlReplies)).map(endpoint);
     failsafe.ports.iter().map(port).chain(endpoints).chain(ospf).collect()

@@ -6,13 +6,13 @@
 //! matches and too small where it stands for what was decided before. Not every such rule is found.
 
 mod allow_list;
-mod class;
 mod cluster;
 mod failsafe;
+mod match_space;
 mod ranges;
 mod rates;
-mod reach;
 mod shadow;
+mod traffic_class;
 mod warning;
 
 use std::cmp::Reverse;
@@ -26,7 +26,7 @@ pub use warning::{Reason, Warning};
 
 /// What a filter's warnings depend on beside the filter itself.
 #[derive(Clone, Copy, Debug)]
-pub struct Surroundings<'a> {
+pub struct LintContext<'a> {
     pub failsafe: &'a Failsafe,
     /// Addresses of nodes, as far as they are known: traffic to them is where the failsafe holds.
     pub node_addresses: &'a [IpAddr],
@@ -35,11 +35,11 @@ pub struct Surroundings<'a> {
 }
 
 /// Everything that is odd about a filter, in the order of its rules; what is about the filter as a whole comes last.
-pub fn lint(filter: &Filter, around: &Surroundings) -> Vec<Warning> {
+pub fn lint(filter: &Filter, around: &LintContext) -> Vec<Warning> {
     let reaches: Vec<_> =
-        filter.rules.iter().map(|rule| reach::of_rule(&rule.matches, rule.later_fragments)).collect();
+        filter.rules.iter().map(|rule| match_space::of_rule(&rule.matches, rule.later_fragments)).collect();
     let certain: Vec<_> =
-        filter.rules.iter().map(|rule| reach::certain(&rule.matches, rule.later_fragments)).collect();
+        filter.rules.iter().map(|rule| match_space::certain(&rule.matches, rule.later_fragments)).collect();
     let mut warnings = shadow::warnings(filter, &reaches, &certain);
     warnings.extend(rates::warnings(filter, &reaches, &certain));
     // What these know is how packets come in.
@@ -61,7 +61,7 @@ pub fn lint(filter: &Filter, around: &Surroundings) -> Vec<Warning> {
 /// Runs [`lint`] on each filter, in the order that priorities and names give them.
 pub fn lint_all(filters: &[&Filter], failsafe: &Failsafe, node_addresses: &[IpAddr]) -> Vec<Vec<Warning>> {
     let of = |filter: &&Filter| {
-        lint(filter, &Surroundings { failsafe, node_addresses, before: &before(filter, filters) })
+        lint(filter, &LintContext { failsafe, node_addresses, before: &before(filter, filters) })
     };
     filters.iter().map(of).collect()
 }

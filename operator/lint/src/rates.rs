@@ -5,7 +5,7 @@
 
 use sluice_policy::{Action, Filter, Hook, LimitKey, Mode, Rate, RateLimit, Rule};
 
-use crate::reach::{Reach, and, is_nothing};
+use crate::match_space::{MatchSpace, and, is_nothing};
 use crate::shadow::{Deciding, covers, decides, shadowing};
 use crate::warning::{Reason, Warning};
 
@@ -15,10 +15,10 @@ const MERGED: u64 = 14 + 65_535;
 const MERGING: [u8; 2] = [6, 17];
 
 /// A rule that limits a rate, what it matches at most, and what at least.
-type Limiting<'a> = (&'a Rule, RateLimit, &'a Reach, &'a Reach);
+type Limiting<'a> = (&'a Rule, RateLimit, &'a MatchSpace, &'a MatchSpace);
 
 /// `reaches` is what the rules match at most, `certain` what they match at least.
-pub(crate) fn warnings(filter: &Filter, reaches: &[Reach], certain: &[Reach]) -> Vec<Warning> {
+pub(crate) fn warnings(filter: &Filter, reaches: &[MatchSpace], certain: &[MatchSpace]) -> Vec<Warning> {
     let mut warnings = Vec::new();
     if filter.mode == Mode::Audit {
         return warnings;

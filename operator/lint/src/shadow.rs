@@ -4,18 +4,18 @@ use std::collections::BTreeSet;
 
 use sluice_policy::{Filter, Rule};
 
+use crate::match_space::{MatchSpace, Product, everything, field, is_nothing};
 use crate::ranges::Ranges;
-use crate::reach::{Product, Reach, everything, field, is_nothing};
 use crate::warning::{Reason, Warning};
 
 /// Rules behind one that matches everything, and rules that shadow another, are named up to this many.
 const NAMED: usize = 5;
 
 /// A rule that leaves the filter with the first packet that matches, and what it matches.
-pub(crate) type Deciding<'a> = (&'a Rule, &'a Reach);
+pub(crate) type Deciding<'a> = (&'a Rule, &'a MatchSpace);
 
 /// `reaches` is what the rules match at most, `certain` what they match at least.
-pub(crate) fn warnings(filter: &Filter, reaches: &[Reach], certain: &[Reach]) -> Vec<Warning> {
+pub(crate) fn warnings(filter: &Filter, reaches: &[MatchSpace], certain: &[MatchSpace]) -> Vec<Warning> {
     let mut warnings = Vec::new();
     let mut deciding: Vec<Deciding> = Vec::new();
     for (index, (rule, reach)) in filter.rules.iter().zip(reaches).enumerate() {
@@ -55,7 +55,7 @@ pub(crate) fn decides(rule: &Rule) -> bool {
 }
 
 /// Names of earlier rules that take all that this one could.
-pub(crate) fn shadowing<'a>(reach: &Reach, deciding: &[Deciding<'a>]) -> Option<Vec<&'a str>> {
+pub(crate) fn shadowing<'a>(reach: &MatchSpace, deciding: &[Deciding<'a>]) -> Option<Vec<&'a str>> {
     if let Some((rule, _)) = deciding.iter().find(|(_, before)| covers(before, reach)) {
         return Some(vec![&rule.name]);
     }
@@ -71,7 +71,7 @@ pub(crate) fn shadowing<'a>(reach: &Reach, deciding: &[Deciding<'a>]) -> Option<
     Some(by.into_iter().map(|index| deciding[index].0.name.as_str()).collect())
 }
 
-pub(crate) fn covers(before: &Reach, reach: &Reach) -> bool {
+pub(crate) fn covers(before: &MatchSpace, reach: &MatchSpace) -> bool {
     before.iter().zip(reach).all(|(before, product)| match (before, product) {
         (_, None) => true,
         (None, Some(_)) => false,

@@ -1,7 +1,7 @@
 //! What is warned of, and what is not, on policies as users write them.
 #![expect(clippy::unwrap_used, reason = "the policies of a test are valid")]
 
-use sluice_lint::{Reason, Surroundings, lint};
+use sluice_lint::{LintContext, Reason, lint};
 use sluice_policy::Filter;
 
 /// Rules in YAML, and what stands beside them in the spec.
@@ -18,7 +18,7 @@ fn filter(name: &str, beside: &str, rules: &str) -> Filter {
 fn warnings_of(filter: &Filter, before: &[&Filter], addresses: &[&str]) -> Vec<(String, Reason, String)> {
     let addresses: Vec<_> = addresses.iter().map(|address| address.parse().unwrap()).collect();
     let failsafe = sluice_plan::Failsafe::default();
-    let around = Surroundings { failsafe: &failsafe, node_addresses: &addresses, before };
+    let around = LintContext { failsafe: &failsafe, node_addresses: &addresses, before };
     let said = lint(filter, &around).into_iter();
     said.map(|one| (one.rule.unwrap_or_default(), one.reason, one.message)).collect()
 }

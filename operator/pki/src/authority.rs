@@ -7,14 +7,14 @@ use rcgen::{
     ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, KeyUsagePurpose, PKCS_ED25519, PublicKeyData,
     SerialNumber,
 };
-use sluice_seal::{Signer, Trust};
+use sluice_seal::{Signer, TrustAnchors};
 use x509_parser::certificate::X509Certificate;
 use x509_parser::prelude::FromDer;
 
 use crate::{NodeName, Peer, PkiError};
 
 /// Signs for nodes, for the operator itself and for its administrators.
-pub struct Authority {
+pub struct CertificateAuthority {
     issuer: Issuer<'static, KeyPair>,
     pem: String,
     der: Vec<u8>,
@@ -35,14 +35,14 @@ pub struct KeyAndCertificate {
     pub key: String,
 }
 
-impl Authority {
+impl CertificateAuthority {
     /// A node renews at half of this; a stolen key is worth no more than it.
     pub const NODE_VALIDITY: Duration = Duration::from_secs(24 * 60 * 60);
     /// A stolen key that signs plans is worth no more than this; it is replaced at half of it.
     pub const SIGNER_VALIDITY: Duration = Duration::from_secs(30 * 24 * 60 * 60);
 
     /// A new authority; keep its key.
-    pub fn generate(now: SystemTime) -> Result<(Authority, KeyAndCertificate), PkiError> {
+    pub fn generate(now: SystemTime) -> Result<(CertificateAuthority, KeyAndCertificate), PkiError> {
         let key = KeyPair::generate().map_err(refused)?.serialize_pem();
         let authority = Self::of_key(&key, now)?;
         let certificate = authority.pem.clone();
@@ -50,7 +50,7 @@ impl Authority {
     }
 
     /// The authority whose key this is, by a new certificate: whoever has an earlier one believes the same peers and plans.
-    pub(crate) fn of_key(key: &str, now: SystemTime) -> Result<Authority, PkiError> {
+    pub(crate) fn of_key(key: &str, now: SystemTime) -> Result<CertificateAuthority, PkiError> {
         let pair = KeyPair::from_pem(key)
             .map_err(|error| PkiError::Authority { part: "key", reason: error.to_string() })?;
         let mut params = validity(now, 10 * YEAR, NODES_BEHIND);
@@ -61,7 +61,7 @@ impl Authority {
         Self::from_pem(&certificate, key)
     }
 
-    pub fn from_pem(certificate: &str, key: &str) -> Result<Authority, PkiError> {
+    pub fn from_pem(certificate: &str, key: &str) -> Result<CertificateAuthority, PkiError> {
         let unreadable = |part, reason: String| PkiError::Authority { part, reason };
         let key = KeyPair::from_pem(key).map_err(|error| unreadable("key", error.to_string()))?;
         let (_, pem) = x509_parser::pem::parse_x509_pem(certificate.as_bytes())
@@ -75,7 +75,7 @@ impl Authority {
         }
         let issuer = Issuer::from_ca_cert_pem(certificate, key)
             .map_err(|error| unreadable("certificate", error.to_string()))?;
-        Ok(Authority { issuer, pem: certificate.to_owned(), der: pem.contents })
+        Ok(CertificateAuthority { issuer, pem: certificate.to_owned(), der: pem.contents })
     }
 
     /// Certificate in PEM: what agents and the CLI verify the operator against.
@@ -116,9 +116,9 @@ impl Authority {
     }
 
     /// Believes what this authority certifies, and none of the others that `ca.crt` may name behind it.
-    pub fn trust(&self) -> Result<Trust, PkiError> {
+    pub fn trust(&self) -> Result<TrustAnchors, PkiError> {
         let own = self.pem.split_inclusive("-----END CERTIFICATE-----").next().unwrap_or_default();
-        Trust::from_pem(own)
+        TrustAnchors::from_pem(own)
             .map_err(|error| PkiError::Authority { part: "certificate", reason: error.to_string() })
     }
 

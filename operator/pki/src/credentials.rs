@@ -10,12 +10,12 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 
-use crate::{Authority, KeyAndCertificate, PkiError};
+use crate::{CertificateAuthority, KeyAndCertificate, PkiError};
 
 /// One certificate at a time; another, with a key of its own, once half of its life is over, or if the clock was ahead when it
 /// was issued. It is made when it is asked for, so nothing has to run for it, and connections that stand are not touched.
 pub struct Credentials {
-    authority: Arc<Authority>,
+    authority: Arc<CertificateAuthority>,
     names: Vec<String>,
     valid: Duration,
     clock: fn() -> SystemTime,
@@ -36,7 +36,7 @@ impl Credentials {
 
     /// `names` are the DNS names and IP addresses that the replica is reached by.
     pub fn new(
-        authority: Arc<Authority>,
+        authority: Arc<CertificateAuthority>,
         names: &[String],
         valid: Duration,
         clock: fn() -> SystemTime,
@@ -45,7 +45,7 @@ impl Credentials {
         Ok(Arc::new(Credentials { authority, names: names.to_vec(), valid, clock, current: current.into() }))
     }
 
-    pub fn authority(&self) -> &Authority {
+    pub fn authority(&self) -> &CertificateAuthority {
         &self.authority
     }
 
@@ -82,7 +82,7 @@ impl fmt::Debug for Credentials {
 }
 
 fn issue(
-    authority: &Authority,
+    authority: &CertificateAuthority,
     names: &[String],
     valid: Duration,
     now: SystemTime,

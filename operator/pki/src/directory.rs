@@ -6,11 +6,11 @@ use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
 use crate::authority::YEAR;
-use crate::{Authority, KeyAndCertificate, PkiError, Tokens, files};
+use crate::{CertificateAuthority, KeyAndCertificate, PkiError, Tokens, files};
 
 /// `DATA/pki`, or another directory that replicas share: ca.crt, ca.key, token.key, admin.crt, admin.key. Keys have mode 0600.
 pub struct Directory {
-    pub authority: Authority,
+    pub authority: CertificateAuthority,
     pub tokens: Tokens,
     path: PathBuf,
 }
@@ -50,22 +50,22 @@ fn make_private(path: &Path) -> Result<(), PkiError> {
 
 /// The key is written first: a certificate without its key could not be told from a lost key. Where the certificate is lost the key
 /// gets another, so that the nodes that have the lost one notice nothing.
-fn authority(dir: &Path, now: SystemTime) -> Result<Authority, PkiError> {
+fn authority(dir: &Path, now: SystemTime) -> Result<CertificateAuthority, PkiError> {
     let (cert_path, key_path) = (dir.join("ca.crt"), dir.join("ca.key"));
     match (files::read(&cert_path)?, files::read(&key_path)?) {
-        (Some(certificate), Some(key)) => Authority::from_pem(&certificate, &key)
+        (Some(certificate), Some(key)) => CertificateAuthority::from_pem(&certificate, &key)
             .map_err(|error| PkiError::Damaged { path: cert_path, reason: error.to_string() }),
         (Some(_), None) => {
             Err(PkiError::Damaged { path: key_path, reason: "ca.crt is there, its key is not".into() })
         }
         (None, Some(key)) => {
-            let authority = Authority::of_key(&key, now)
+            let authority = CertificateAuthority::of_key(&key, now)
                 .map_err(|error| PkiError::Damaged { path: key_path, reason: error.to_string() })?;
             files::write(&cert_path, authority.pem().as_bytes(), 0o644)?;
             Ok(authority)
         }
         (None, None) => {
-            let (authority, pair) = Authority::generate(now)?;
+            let (authority, pair) = CertificateAuthority::generate(now)?;
             files::write(&key_path, pair.key.as_bytes(), 0o600)?;
             files::write(&cert_path, pair.certificate.as_bytes(), 0o644)?;
             Ok(authority)
@@ -86,7 +86,7 @@ fn tokens(dir: &Path) -> Result<Tokens, PkiError> {
     Ok(Tokens::new(&key))
 }
 
-fn admin(dir: &Path, authority: &Authority, now: SystemTime) -> Result<(), PkiError> {
+fn admin(dir: &Path, authority: &CertificateAuthority, now: SystemTime) -> Result<(), PkiError> {
     let (cert_path, key_path) = (dir.join("admin.crt"), dir.join("admin.key"));
     let kept = files::read(&cert_path)?.is_some_and(|found| authority.vouches_for(&found, now, YEAR / 3));
     if kept && files::read(&key_path)?.is_some() {

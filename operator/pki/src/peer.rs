@@ -9,7 +9,7 @@ use crate::PkiError;
 /// Who is on the other end. TLS has verified the chain; this reads the name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Peer {
-    Node(Holder),
+    Node(NodeIdentity),
     /// Directory mode's CLI.
     Admin(String),
     /// A replica of the operator.
@@ -18,7 +18,7 @@ pub enum Peer {
 
 /// Whom a node's certificate is for.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Holder {
+pub struct NodeIdentity {
     pub node: String,
     /// The certificates of a node are of one series until they are revoked; those that are made after that are of a later
     /// one. 0 of nodes that nothing was ever revoked of.
@@ -62,7 +62,7 @@ impl Peer {
                 let series = subject.iter_organizational_unit().next().map_or(Ok("0"), |unit| unit.as_str());
                 let series = series.ok().and_then(|series| series.parse().ok());
                 let series = series.ok_or_else(|| unreadable("the organizational unit is no series"))?;
-                Ok(Peer::Node(Holder { node: name, series }))
+                Ok(Peer::Node(NodeIdentity { node: name, series }))
             }
             Peer::ADMIN => Ok(Peer::Admin(name)),
             Peer::OPERATOR => Ok(Peer::Operator(name)),

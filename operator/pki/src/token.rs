@@ -16,7 +16,7 @@ pub struct Tokens(hmac::Key);
 
 /// What a token says that is this operator's and not over.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Ticket {
+pub struct JoinTokenClaims {
     /// That it lets in.
     pub node: NodeName,
     /// No other token has it.
@@ -41,7 +41,7 @@ impl Tokens {
     }
 
     /// The comparison takes the same time whatever differs.
-    pub fn check(&self, token: &str, now: SystemTime) -> Result<Ticket, PkiError> {
+    pub fn check(&self, token: &str, now: SystemTime) -> Result<JoinTokenClaims, PkiError> {
         let (node, rest) = split(token).ok_or(PkiError::Token)?;
         let node = NodeName::parse(node).map_err(|_| PkiError::Token)?;
         let rest = hex::decode(rest).map_err(|_| PkiError::Token)?;
@@ -54,7 +54,7 @@ impl Tokens {
         if until <= now {
             return Err(PkiError::TokenOver { node: node.to_string() });
         }
-        Ok(Ticket { node, number, until })
+        Ok(JoinTokenClaims { node, number, until })
     }
 }
 

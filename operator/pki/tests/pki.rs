@@ -6,23 +6,23 @@ use std::os::unix::fs::PermissionsExt;
 use std::time::{Duration, SystemTime};
 
 use rcgen::{CertificateParams, DnType, KeyPair};
-use sluice_pki::{Authority, Credentials, Directory, Holder, NodeName, Peer, PkiError};
-use sluice_seal::Statement;
+use sluice_pki::{CertificateAuthority, Credentials, Directory, NodeIdentity, NodeName, Peer, PkiError};
+use sluice_seal::SignedPayload;
 
 const DAY: Duration = Duration::from_secs(86_400);
 
 #[test]
 fn the_name_is_the_callers_whatever_the_request_says() {
-    let authority = Authority::generate(now()).unwrap().0;
+    let authority = CertificateAuthority::generate(now()).unwrap().0;
     let signed = authority.sign_node(&request("edge-2"), &node("edge-1"), 0, now(), DAY).unwrap();
     assert_eq!(
         Peer::from_der(&signed.chain[0]).unwrap(),
-        Peer::Node(Holder { node: "edge-1".into(), series: 0 })
+        Peer::Node(NodeIdentity { node: "edge-1".into(), series: 0 })
     );
     let later = authority.sign_node(&request("edge-2"), &node("edge-1"), 57, now(), DAY).unwrap();
     assert_eq!(
         Peer::from_der(&later.chain[0]).unwrap(),
-        Peer::Node(Holder { node: "edge-1".into(), series: 57 })
+        Peer::Node(NodeIdentity { node: "edge-1".into(), series: 57 })
     );
     assert_eq!(signed.not_after, now() + DAY);
     assert_eq!(signed.chain.len(), 2);
@@ -30,7 +30,7 @@ fn the_name_is_the_callers_whatever_the_request_says() {
 
 #[test]
 fn two_certificates_of_one_key_have_two_serials() {
-    let authority = Authority::generate(now()).unwrap().0;
+    let authority = CertificateAuthority::generate(now()).unwrap().0;
     let request = request("edge-1");
     let serial = |der: &[u8]| x509_parser::parse_x509_certificate(der).unwrap().1.raw_serial().to_vec();
     let first = authority.sign_node(&request, &node("edge-1"), 0, now(), DAY).unwrap();
@@ -41,7 +41,7 @@ fn two_certificates_of_one_key_have_two_serials() {
 /// A node may start before it has the time from others.
 #[test]
 fn what_nodes_judge_is_good_by_a_clock_that_is_a_day_behind() {
-    let authority = Authority::generate(now()).unwrap().0;
+    let authority = CertificateAuthority::generate(now()).unwrap().0;
     let seconds_before = |der: &[u8]| {
         let (_, certificate) = x509_parser::parse_x509_certificate(der).unwrap();
         1_900_000_000 - certificate.validity().not_before.timestamp()
@@ -56,7 +56,7 @@ fn what_nodes_judge_is_good_by_a_clock_that_is_a_day_behind() {
 
 #[test]
 fn a_request_that_is_altered_is_refused() {
-    let authority = Authority::generate(now()).unwrap().0;
+    let authority = CertificateAuthority::generate(now()).unwrap().0;
     let mut altered = request("edge-1");
     let middle = altered.len() / 2;
     altered[middle] ^= 1;
@@ -99,15 +99,15 @@ fn the_administrators_certificate_is_renewed_in_time_and_not_before() {
 
 #[test]
 fn an_authority_is_a_matching_pair_that_may_sign() {
-    let (_, one) = Authority::generate(now()).unwrap();
-    let (authority, other) = Authority::generate(now()).unwrap();
-    assert!(Authority::from_pem(&one.certificate, &one.key).is_ok());
-    let mixed = Authority::from_pem(&one.certificate, &other.key).map(|_| ()).unwrap_err();
+    let (_, one) = CertificateAuthority::generate(now()).unwrap();
+    let (authority, other) = CertificateAuthority::generate(now()).unwrap();
+    assert!(CertificateAuthority::from_pem(&one.certificate, &one.key).is_ok());
+    let mixed = CertificateAuthority::from_pem(&one.certificate, &other.key).map(|_| ()).unwrap_err();
     assert!(matches!(mixed, PkiError::KeyMismatch), "{mixed}");
     let leaf = authority.issue_admin("admin", now()).unwrap();
-    let refused = Authority::from_pem(&leaf.certificate, &leaf.key).map(|_| ()).unwrap_err();
+    let refused = CertificateAuthority::from_pem(&leaf.certificate, &leaf.key).map(|_| ()).unwrap_err();
     assert!(refused.to_string().contains("CA:FALSE"), "{refused}");
-    assert!(Authority::from_pem("", "").is_err());
+    assert!(CertificateAuthority::from_pem("", "").is_err());
 }
 
 #[test]
@@ -115,7 +115,7 @@ fn a_lost_or_foreign_key_is_named_with_its_file() {
     let data = tempfile::tempdir().unwrap();
     Directory::open(data.path(), now()).unwrap();
     let key = data.path().join("pki/ca.key");
-    fs::write(&key, Authority::generate(now()).unwrap().1.key).unwrap();
+    fs::write(&key, CertificateAuthority::generate(now()).unwrap().1.key).unwrap();
     let refused = Directory::open(data.path(), now()).map(|_| ()).unwrap_err().to_string();
     assert!(refused.contains("pki/ca.crt") && refused.contains("does not belong"), "{refused}");
     fs::remove_file(&key).unwrap();
@@ -137,14 +137,14 @@ fn a_lost_certificate_is_replaced_and_nodes_that_have_it_go_on() {
     assert_eq!(read("ca.crt"), second.authority.pem());
 
     let (epoch, fleet_hash) = Default::default();
-    let statement = Statement { cluster_id: "store", node: "edge-1", epoch, fleet_hash, schema: 0 };
+    let statement = SignedPayload { cluster_id: "store", node: "edge-1", epoch, fleet_hash, schema: 0 };
     let seal = second.authority.issue_signer("store", now()).unwrap().seal(&statement);
     first.authority.trust().unwrap().verify(&statement, &seal, now()).unwrap();
 }
 
 #[test]
 fn server_names_are_dns_names_and_addresses() {
-    let authority = Authority::generate(now()).unwrap().0;
+    let authority = CertificateAuthority::generate(now()).unwrap().0;
     let names = ["localhost", "10.0.0.1", "fd00::1"].map(String::from);
     let issued = authority.issue_operator(&names, now(), DAY).unwrap();
     let pem = x509_parser::pem::parse_x509_pem(issued.certificate.as_bytes()).unwrap().1;

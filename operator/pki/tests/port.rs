@@ -9,7 +9,7 @@ use std::time::{Duration, SystemTime};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use rustls::{ClientConfig, RootCertStore};
-use sluice_pki::{Authority, Credentials, KeyAndCertificate, Peer, accept, server_tls};
+use sluice_pki::{CertificateAuthority, Credentials, KeyAndCertificate, Peer, accept, server_tls};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, copy, split};
 use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::TlsConnector;
@@ -28,7 +28,7 @@ fn clock() -> SystemTime {
 #[tokio::test]
 async fn new_connections_see_a_new_certificate_and_old_ones_go_on() {
     BEHIND.store(40 * 60, Ordering::Relaxed);
-    let authority = Arc::new(Authority::generate(clock()).unwrap().0);
+    let authority = Arc::new(CertificateAuthority::generate(clock()).unwrap().0);
     let own = Credentials::new(authority.clone(), &[NAME.to_owned()], LIFE, clock).unwrap();
     let first_pair = own.pair();
     assert!(Arc::ptr_eq(&first_pair, &own.pair()), "one for all");
@@ -52,7 +52,7 @@ async fn new_connections_see_a_new_certificate_and_old_ones_go_on() {
 async fn who_started_with_its_clock_ahead_is_believed_once_the_clock_is_right() {
     static AHEAD: AtomicU64 = AtomicU64::new(3600);
     let clock = || SystemTime::now() + Duration::from_secs(AHEAD.load(Ordering::Relaxed));
-    let authority = Arc::new(Authority::generate(SystemTime::now()).unwrap().0);
+    let authority = Arc::new(CertificateAuthority::generate(SystemTime::now()).unwrap().0);
     let own = Credentials::new(authority.clone(), &[NAME.to_owned()], LIFE, clock).unwrap();
     let address = echo(own).await;
     AHEAD.store(0, Ordering::Relaxed);
@@ -62,7 +62,7 @@ async fn who_started_with_its_clock_ahead_is_believed_once_the_clock_is_right() 
 
 #[tokio::test]
 async fn a_client_that_says_nothing_holds_up_nobody() {
-    let authority = Arc::new(Authority::generate(SystemTime::now()).unwrap().0);
+    let authority = Arc::new(CertificateAuthority::generate(SystemTime::now()).unwrap().0);
     let own = Credentials::new(authority.clone(), &[NAME.to_owned()], LIFE, SystemTime::now).unwrap();
     let address = echo(own).await;
     let mut silent = Vec::new();
@@ -76,10 +76,10 @@ async fn a_client_that_says_nothing_holds_up_nobody() {
 /// With TLS 1.3 a client has begun to talk when its certificate is looked at.
 #[tokio::test]
 async fn who_is_refused_is_told_so_whatever_it_says_meanwhile() {
-    let authority = Arc::new(Authority::generate(SystemTime::now()).unwrap().0);
+    let authority = Arc::new(CertificateAuthority::generate(SystemTime::now()).unwrap().0);
     let own = Credentials::new(authority.clone(), &[NAME.to_owned()], LIFE, SystemTime::now).unwrap();
     let address = echo(own).await;
-    let stranger = Authority::generate(SystemTime::now()).unwrap().0;
+    let stranger = CertificateAuthority::generate(SystemTime::now()).unwrap().0;
     let shown = stranger.issue_admin("admin", SystemTime::now()).unwrap();
     for _ in 0..20 {
         let mut stream = connect_as(&authority, address, Some(&shown)).await;
@@ -110,12 +110,12 @@ async fn echo(own: Arc<Credentials>) -> SocketAddr {
     address
 }
 
-async fn connect(authority: &Authority, address: SocketAddr) -> TlsStream<TcpStream> {
+async fn connect(authority: &CertificateAuthority, address: SocketAddr) -> TlsStream<TcpStream> {
     connect_as(authority, address, None).await
 }
 
 async fn connect_as(
-    authority: &Authority,
+    authority: &CertificateAuthority,
     address: SocketAddr,
     own: Option<&KeyAndCertificate>,
 ) -> TlsStream<TcpStream> {

@@ -52,7 +52,7 @@ pub enum Command {
     },
     /// The command within, if it comes to stand in the log in the term that it was decided in; else nothing: another
     /// replica may have decided otherwise meanwhile.
-    Decided {
+    TermFenced {
         term: u64,
         /// Encoded, and no other of this kind: a command that holds commands could be nested until its reader has no
         /// stack left.
@@ -91,15 +91,15 @@ impl Command {
     pub const MAX_BYTES: usize = 16 << 20;
 
     /// This one, as decided in a term.
-    pub(crate) fn decided_in(self, term: u64) -> Command {
-        Command::Decided { term, command: encode(&self).into() }
+    pub(crate) fn fenced_to(self, term: u64) -> Command {
+        Command::TermFenced { term, command: encode(&self).into() }
     }
 
     /// What it comes to where it was agreed on in a term; none if it was decided in another.
-    pub(crate) fn agreed_in(self, agreed: u64) -> Option<Command> {
-        let Command::Decided { term, command } = self else { return Some(self) };
+    pub(crate) fn committed_in(self, agreed: u64) -> Option<Command> {
+        let Command::TermFenced { term, command } = self else { return Some(self) };
         let inner = (term == agreed).then(|| postcard::from_bytes(&command).ok())?;
-        inner.filter(|inner| !matches!(inner, Command::Decided { .. } | Command::Whole { .. }))
+        inner.filter(|inner| !matches!(inner, Command::TermFenced { .. } | Command::Whole { .. }))
     }
 
     /// Whether it takes what was taken.
@@ -137,7 +137,7 @@ impl Command {
             Command::PutBlob { key, bytes } => key.len() + bytes.len(),
             Command::RemoveBlob { key } => key.len(),
             Command::Recover { .. } | Command::TakeToken { .. } | Command::Whole { .. } => 0,
-            Command::Decided { command, .. } => command.len(),
+            Command::TermFenced { command, .. } => command.len(),
         }
     }
 }

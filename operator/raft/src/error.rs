@@ -41,10 +41,10 @@ pub enum ProposeError {
     #[error("another replica leads")]
     Elsewhere(Option<String>),
     #[error("another replica may have decided meanwhile")]
-    Overtaken,
+    NotLeader,
     /// The command may be agreed on all the same.
     #[error("the leader at {leader} gave no answer: {reason}")]
-    Unreached { leader: String, reason: String },
+    Unreachable { leader: String, reason: String },
     #[error(
         "the store stopped: {0}; agents go on enforcing what they have: mend the cause (is the disk full?) and start \
          the operator again"

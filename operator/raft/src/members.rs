@@ -8,9 +8,9 @@ use openraft::{BasicNode, ChangeMembers, Membership, RaftMetrics, ServerState};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{MissedTickBehavior, interval, timeout};
 
-use crate::call::Reply;
 use crate::config::TypeConfig;
 use crate::peers::Peers;
+use crate::rpc::Reply;
 use crate::{Command, Identity};
 
 /// An address that wants to be a member, and where the answer goes.

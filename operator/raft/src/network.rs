@@ -19,9 +19,9 @@ use openraft::{BasicNode, OptionalSend, RaftNetwork, RaftNetworkFactory, Snapsho
 
 use crate::Identity;
 use crate::append::{Answer, Appends, Request};
-use crate::call::{Call, Reply};
 use crate::config::{TypeConfig, Vote};
 use crate::peers::Peers;
+use crate::rpc::{Call, Reply};
 
 /// Makes a client for each member.
 pub struct Network {

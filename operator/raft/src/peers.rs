@@ -9,7 +9,7 @@ use futures::future::BoxFuture;
 use tokio::time::timeout;
 
 use crate::Identity;
-use crate::call::{Call, Reply, Request, decode, encode};
+use crate::rpc::{Call, Reply, Request, decode, encode};
 
 /// The replicas of a cluster, as this one is told of them.
 #[derive(Clone)]
@@ -25,13 +25,13 @@ pub struct Peers {
 pub trait Transport: Send + Sync + 'static {
     /// Hands `request` to [`Raft::answer`](crate::Raft::answer) of the replica at `address`, and its answer back.
     /// How long an answer may take is the caller's: it drops the future.
-    fn call(&self, address: &str, request: Bytes) -> BoxFuture<'static, Result<Bytes, Unreached>>;
+    fn call(&self, address: &str, request: Bytes) -> BoxFuture<'static, Result<Bytes, Unreachable>>;
 }
 
 /// Whether the replica has seen the request is not known.
 #[derive(Clone, Debug, thiserror::Error)]
 #[error("{0}")]
-pub struct Unreached(pub String);
+pub struct Unreachable(pub String);
 
 impl Peers {
     pub(crate) fn others(&self) -> impl Iterator<Item = &String> {
@@ -45,11 +45,11 @@ impl Peers {
         to: Option<Identity>,
         call: Call,
         within: Duration,
-    ) -> Result<Reply, Unreached> {
+    ) -> Result<Reply, Unreachable> {
         let answer = self.transport.call(address, encode(&Request { to, call }));
         let answer = timeout(within, answer).await;
-        let answer = answer.map_err(|_| Unreached(format!("no answer within {within:?}")))?;
-        decode(&answer?).map_err(Unreached)
+        let answer = answer.map_err(|_| Unreachable(format!("no answer within {within:?}")))?;
+        decode(&answer?).map_err(Unreachable)
     }
 
     pub(crate) fn founds(&self) -> bool {

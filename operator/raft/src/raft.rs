@@ -10,13 +10,13 @@ use openraft::{BasicNode, RaftMetrics};
 use tokio::sync::{Mutex, mpsc, watch};
 use tokio::time::{Instant, sleep, timeout_at};
 
-use crate::call::{Call, Reply};
 use crate::config::{LOG_BYTES, TypeConfig, config};
-use crate::lead::leads;
+use crate::leadership::leads;
 use crate::members::{self, Join, leader_address};
 use crate::network::{Network, Silent};
 use crate::peers::Peers;
-use crate::store::{self, LogStore, Place, Stop, Store};
+use crate::rpc::{Call, Reply};
+use crate::store::{self, Location, LogStore, Stop, Store};
 use crate::{Applied, Command, Identity, OpenError, ProposeError, State};
 
 /// How a replica runs.
@@ -66,9 +66,9 @@ impl Raft {
         std::fs::create_dir_all(dir).map_err(|source| OpenError::Io { path: dir.to_owned(), source })?;
         let expected = identify(dir)?;
         if expected.is_none() && !dir.join(store::FILE).exists() {
-            store::make(&Place::Directory(dir), &Identity::new_cluster())?;
+            store::make(&Location::Directory(dir), &Identity::new_cluster())?;
         }
-        let store = store::open(&Place::Directory(dir), expected.as_ref())?;
+        let store = store::open(&Location::Directory(dir), expected.as_ref())?;
         // After the log's own copy: a crash in between leaves a log that still names itself.
         if expected.is_none() {
             store.identity.write(dir)?;
@@ -157,7 +157,7 @@ impl Raft {
     /// None where nobody leads, or whoever is there does not.
     async fn forward(&self, command: &Command, deadline: Instant) -> Result<Option<Applied>, ProposeError> {
         let (Some((to, leader)), Some(peers)) = (self.leader(), &self.inner.peers) else { return Ok(None) };
-        let unreached = |reason: String| ProposeError::Unreached { leader: leader.clone(), reason };
+        let unreached = |reason: String| ProposeError::Unreachable { leader: leader.clone(), reason };
         let within = deadline.saturating_duration_since(Instant::now());
         let reply = peers.ask(&leader, Some(to), Call::Propose(command.clone()), within).await;
         match reply.map_err(|error| unreached(error.to_string()))? {

@@ -30,7 +30,7 @@ impl State {
     /// Number of the encoding of a plan.
     pub fn schema_of(&self, plan: &Plan) -> u32 {
         let said = self.blobs.get(SCHEMAS).map(|bytes| self.read.schemas.of(bytes));
-        said.and_then(|said| said.0.get(&plan.hash).copied()).unwrap_or(Schema::UNSAID.number())
+        said.and_then(|said| said.0.get(&plan.hash).copied()).unwrap_or(Schema::IMPLICIT.number())
     }
 }
 
@@ -43,11 +43,11 @@ mod tests {
     fn a_plan_of_which_nothing_is_said_is_in_the_encoding_before() {
         let [new, old] = [&b"new"[..], b"old"].map(|bytes| Plan::new(Bytes::from_static(bytes)));
         let mut state = State::default();
-        assert_eq!(state.schema_of(&new), Schema::UNSAID.number());
+        assert_eq!(state.schema_of(&new), Schema::IMPLICIT.number());
         let mut schemas = Schemas::default();
         schemas.set(new.hash, 3);
         state.blobs = [(SCHEMAS.to_owned(), schemas.encoded())].into_iter().collect();
-        assert_eq!((state.schema_of(&new), state.schema_of(&old)), (3, Schema::UNSAID.number()));
+        assert_eq!((state.schema_of(&new), state.schema_of(&old)), (3, Schema::IMPLICIT.number()));
         schemas.set(old.hash, 2);
         schemas.set(new.hash, 4);
         state.blobs = [(SCHEMAS.to_owned(), schemas.encoded())].into_iter().collect();

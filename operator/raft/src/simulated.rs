@@ -9,21 +9,21 @@ use rand08::{RngCore, SeedableRng};
 
 use crate::peers::Peers;
 pub use crate::store::disk::Disk;
-use crate::store::{self, Place};
-use crate::{OpenError, Options, Raft, found};
+use crate::store::{self, Location};
+use crate::{OpenError, Options, Raft, bootstrap};
 
 /// As [`found_or_join`](crate::found_or_join).
 pub async fn found_or_join(disk: &Disk, peers: &Peers) -> Result<(), OpenError> {
     if disk.is_empty() {
-        let identity = found::identity(peers).await;
-        store::make(&Place::Simulated(disk.clone()), &identity)?;
+        let identity = bootstrap::identity(peers).await;
+        store::make(&Location::Simulated(disk.clone()), &identity)?;
     }
     Ok(())
 }
 
 /// As [`Raft::open`].
 pub async fn open(disk: &Disk, options: Options) -> Result<Raft, OpenError> {
-    Raft::start(store::open(&Place::Simulated(disk.clone()), None)?, options).await
+    Raft::start(store::open(&Location::Simulated(disk.clone()), None)?, options).await
 }
 
 /// From here on what this thread's elections draw follows from `seed`.

@@ -10,7 +10,7 @@ use sluice_address_set::Manifest;
 use sluice_plan::{Epoch, Hash};
 
 use crate::command::ClassPlan;
-use crate::{ClassKey, Command, LastRead, Schemas, Step, Successors};
+use crate::{BlobCache, ClassKey, Command, Schemas, Step, Successors};
 
 /// What all replicas agree on. Parts are shared between versions, so a clone is cheap.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -45,8 +45,8 @@ pub type Blobs = RedBlackTreeMapSync<String, Bytes>;
 /// Blobs that are asked for again and again.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ReadBlobs {
-    pub(crate) schemas: LastRead<Schemas>,
-    pub(crate) successors: LastRead<Successors>,
+    pub(crate) schemas: BlobCache<Schemas>,
+    pub(crate) successors: BlobCache<Successors>,
 }
 
 /// An encoded `NodePlan`, with the hash that names it.
@@ -101,7 +101,7 @@ impl State {
             Command::Whole { of, parts } => self.take_whole(of, parts, touched),
             command => (Some(command), false),
         };
-        let command = command.and_then(|command| command.agreed_in(term));
+        let command = command.and_then(|command| command.committed_in(term));
         let Some(command) = command.filter(|command| !command.is_void(self)) else {
             return Outcome { void: true, changed: had_parts };
         };
@@ -149,7 +149,7 @@ impl State {
             Command::PutBlob { key, bytes } => self.put([(key, bytes)].into(), touched),
             Command::RemoveBlob { key } => self.remove(vec![key], touched),
             Command::PutBlobs { blobs } => self.put(blobs, touched),
-            Command::Decided { .. } | Command::Whole { .. } => unreachable!("what was agreed on is none"),
+            Command::TermFenced { .. } | Command::Whole { .. } => unreachable!("what was agreed on is none"),
             Command::Recover { seen_incarnation } => {
                 let incarnation = self.epoch.incarnation.max(seen_incarnation).saturating_add(1);
                 self.epoch = Epoch { incarnation, term, index };
@@ -278,7 +278,7 @@ mod tests {
         assert!(take(1, 8, 20).is_void(&taken) && !take(2, 8, 20).is_void(&taken));
         assert!(!take(1, 7, 20).is_void(&taken), "whoever took it asks again");
         assert_eq!(taken.after(take(1, 8, 20), 1, 2), taken);
-        assert_eq!(taken.after(take(1, 8, 20).decided_in(1), 1, 2), taken);
+        assert_eq!(taken.after(take(1, 8, 20).fenced_to(1), 1, 2), taken);
         let later = taken.after(take(3, 7, 1000), 1, 3);
         assert_eq!(later.blobs.keys().collect::<Vec<_>>(), [&token_key(&[3; 16])]);
     }
@@ -286,10 +286,10 @@ mod tests {
     #[test]
     fn what_was_decided_in_another_term_is_void() {
         let put = Command::PutBlob { key: "key".to_owned(), bytes: Bytes::from_static(b"value") };
-        let decided = |term| put.clone().decided_in(term);
+        let decided = |term| put.clone().fenced_to(term);
         let before = State::default();
         assert_eq!(before.after(decided(3), 4, 10), before);
         assert_eq!(before.after(decided(4), 4, 10), before.after(put.clone(), 4, 10));
-        assert_eq!(before.after(decided(4).decided_in(4), 4, 10), before, "none holds another");
+        assert_eq!(before.after(decided(4).fenced_to(4), 4, 10), before, "none holds another");
     }
 }

@@ -43,7 +43,7 @@ pub const FILE: &str = "raft.redb";
 const BEGUN: &str = "begun";
 
 /// Where a store is.
-pub enum Place<'a> {
+pub enum Location<'a> {
     Directory(&'a Path),
     #[cfg(feature = "simulation")]
     Simulated(disk::Disk),
@@ -51,12 +51,12 @@ pub enum Place<'a> {
 
 /// Reads everything into memory and starts the writer. A file that has no identity yet is given the expected or a new
 /// one.
-pub fn open(place: &Place, expected: Option<&Identity>) -> Result<Store, OpenError> {
+pub fn open(place: &Location, expected: Option<&Identity>) -> Result<Store, OpenError> {
     let (db, loaded) = read(place, expected)?;
     let (writer, stop) = match place {
-        Place::Directory(_) => writer::start(db),
+        Location::Directory(_) => writer::start(db),
         #[cfg(feature = "simulation")]
-        Place::Simulated(disk) => writer::start_simulated(db, disk.clone()),
+        Location::Simulated(disk) => writer::start_simulated(db, disk.clone()),
     };
     let (publish, state) = watch::channel(loaded.machine.state.clone());
     Ok(Store {
@@ -68,7 +68,7 @@ pub fn open(place: &Place, expected: Option<&Identity>) -> Result<Store, OpenErr
     })
 }
 
-fn read(place: &Place, expected: Option<&Identity>) -> Result<(Database, Loaded), OpenError> {
+fn read(place: &Location, expected: Option<&Identity>) -> Result<(Database, Loaded), OpenError> {
     let path = place.path();
     let db = place.open()?;
     let loaded = load(&db, expected).map_err(|error| unreadable(&path, &error))?;
@@ -89,25 +89,25 @@ fn load(db: &Database, expected: Option<&Identity>) -> Result<Loaded, tables::Er
     if tables::install_received(db, &loaded)? { tables::load(db, expected) } else { Ok(loaded) }
 }
 
-impl Place<'_> {
+impl Location<'_> {
     /// Of its file, for messages.
     fn path(&self) -> PathBuf {
         match self {
-            Place::Directory(dir) => dir.join(FILE),
+            Location::Directory(dir) => dir.join(FILE),
             #[cfg(feature = "simulation")]
-            Place::Simulated(_) => PathBuf::from(FILE),
+            Location::Simulated(_) => PathBuf::from(FILE),
         }
     }
 
     fn open(&self) -> Result<Database, OpenError> {
         let path = self.path();
         let opened = match self {
-            Place::Directory(_) => {
+            Location::Directory(_) => {
                 make_private(&path).map_err(|source| OpenError::Io { path: path.clone(), source })?;
                 Database::builder().set_cache_size(CACHE_BYTES).create(&path)
             }
             #[cfg(feature = "simulation")]
-            Place::Simulated(disk) => {
+            Location::Simulated(disk) => {
                 return disk.open().map_err(|error| OpenError::Start(error.to_string()));
             }
         };
@@ -127,23 +127,23 @@ impl Place<'_> {
 
 /// Makes the file of a replica that was given its identity: all of it, or nothing where it fails. Half a file would be taken
 /// for a replica's, and have no name.
-pub fn make(place: &Place, identity: &Identity) -> Result<(), OpenError> {
+pub fn make(place: &Location, identity: &Identity) -> Result<(), OpenError> {
     match place {
-        Place::Directory(dir) => {
+        Location::Directory(dir) => {
             let (begun, path) = (dir.join(BEGUN), place.path());
             let failed = |source| OpenError::Io { path: path.clone(), source };
             make_empty(&begun).map_err(failed)?;
-            read(&Place::Directory(&begun), Some(identity))?;
+            read(&Location::Directory(&begun), Some(identity))?;
             fs::rename(begun.join(FILE), &path).map_err(failed)?;
             fs::remove_dir(&begun).and_then(|()| sync_parent(&path)).map_err(failed)
         }
         #[cfg(feature = "simulation")]
-        Place::Simulated(_) => read(place, Some(identity)).map(drop),
+        Location::Simulated(_) => read(place, Some(identity)).map(drop),
     }
 }
 
 /// Makes the replica that was `former` the only one of a new cluster, if it is not that yet.
-pub fn stand_alone(place: &Place, former: &Identity, own: &str) -> Result<Identity, OpenError> {
+pub fn stand_alone(place: &Location, former: &Identity, own: &str) -> Result<Identity, OpenError> {
     let db = place.open()?;
     load(&db, Some(former))
         .and_then(|_| tables::stand_alone(&db, former, own))

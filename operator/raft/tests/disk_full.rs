@@ -11,7 +11,9 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use nix::mount::{MsFlags, mount};
 use nix::sched::{CloneFlags, unshare};
-use sluice_raft::{Bytes, Command, Options, Peers, ProposeError, Raft, Transport, Unreached, found_or_join};
+use sluice_raft::{
+    Bytes, Command, Options, Peers, ProposeError, Raft, Transport, Unreachable, bootstrap_or_join,
+};
 
 #[test]
 fn a_full_disk_ends_agreement_and_leaves_the_last_state() {
@@ -87,11 +89,11 @@ async fn join_again(mount: PathBuf) {
     let (dir, peers) = (mount.join("second"), peers("second", Some(first.clone())));
     let ballast = mount.join("ballast");
     fill(&ballast);
-    let refused = found_or_join(&dir, &peers).await.unwrap_err();
+    let refused = bootstrap_or_join(&dir, &peers).await.unwrap_err();
     assert!(refused.to_string().contains("No space left"), "{refused}");
 
     fs::remove_file(&ballast).unwrap();
-    found_or_join(&dir, &peers).await.unwrap();
+    bootstrap_or_join(&dir, &peers).await.unwrap();
     let second = Raft::open(&dir, options(peers)).await.unwrap();
     assert_eq!(second.identity().cluster_id, first.identity().cluster_id, "it founded a cluster of its own");
     second.shutdown().await;
@@ -102,8 +104,8 @@ async fn join_again(mount: PathBuf) {
 struct To(Option<Raft>);
 
 impl Transport for To {
-    fn call(&self, address: &str, request: Bytes) -> BoxFuture<'static, Result<Bytes, Unreached>> {
-        let (raft, unreached) = (self.0.clone(), Unreached(address.to_owned()));
+    fn call(&self, address: &str, request: Bytes) -> BoxFuture<'static, Result<Bytes, Unreachable>> {
+        let (raft, unreached) = (self.0.clone(), Unreachable(address.to_owned()));
         async move { Ok(raft.ok_or(unreached)?.answer(&request).await) }.boxed()
     }
 }

@@ -29,19 +29,19 @@ async fn open(dir: &Path) -> Raft {
 async fn what_is_too_large_for_an_entry_is_agreed_on_all_the_same() {
     let dir = tempfile::tempdir().unwrap();
     let raft = open(dir.path()).await;
-    let lead = raft.lead().await.unwrap();
-    let first = lead.propose(fleet(3, 1)).await.unwrap().epoch;
-    let large = lead.propose(fleet(17, 2)).await.unwrap().epoch;
+    let leadership = raft.lead().await.unwrap();
+    let first = leadership.propose(fleet(3, 1)).await.unwrap().epoch;
+    let large = leadership.propose(fleet(17, 2)).await.unwrap().epoch;
     assert!(large > first);
     let agreed = raft.state().borrow().clone();
     assert_eq!((agreed.epoch, agreed.classes.len(), agreed.node_class.len()), (large, 17, 17));
     assert_eq!(agreed.blobs.keys().collect::<Vec<_>>(), ["index"], "no part is left");
-    assert_eq!(lead.propose(fleet(17, 2)).await.unwrap().epoch, large, "the same plans");
+    assert_eq!(leadership.propose(fleet(17, 2)).await.unwrap().epoch, large, "the same plans");
     raft.shutdown().await;
 
     let raft = open(dir.path()).await;
     assert_eq!(*raft.state().borrow().clone(), *agreed, "read from the disk");
-    let overtaken = lead.propose(fleet(17, 3)).await.expect_err("another lead may have begun");
-    assert!(matches!(overtaken, ProposeError::Overtaken | ProposeError::Stopped(_)), "{overtaken}");
+    let overtaken = leadership.propose(fleet(17, 3)).await.expect_err("another lead may have begun");
+    assert!(matches!(overtaken, ProposeError::NotLeader | ProposeError::Stopped(_)), "{overtaken}");
     raft.shutdown().await;
 }

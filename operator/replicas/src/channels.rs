@@ -15,12 +15,12 @@ use crate::Addresses;
 pub struct Channels {
     own: Arc<Credentials>,
     addresses: Addresses,
-    open: Arc<Mutex<HashMap<(String, Lane), Open>>>,
+    open: Arc<Mutex<HashMap<(String, ChannelClass), Open>>>,
 }
 
 /// Heartbeats must not wait behind megabytes in one connection.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
-pub(crate) enum Lane {
+pub(crate) enum ChannelClass {
     Quick,
     Bulk,
 }
@@ -42,10 +42,10 @@ impl Channels {
     /// # Errors
     /// That is no address.
     pub fn to(&self, address: &str) -> Result<Channel, tonic::transport::Error> {
-        self.on(Lane::Quick, address)
+        self.on(ChannelClass::Quick, address)
     }
 
-    pub(crate) fn on(&self, lane: Lane, address: &str) -> Result<Channel, tonic::transport::Error> {
+    pub(crate) fn on(&self, lane: ChannelClass, address: &str) -> Result<Channel, tonic::transport::Error> {
         let (own, key) = (self.own.pair(), (address.to_owned(), lane));
         // No code that can panic runs under the lock.
         let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
@@ -60,7 +60,7 @@ impl Channels {
             .tls_config(tls)?
             .connect_timeout(CONNECT)
             .http2_keep_alive_interval(SILENCE)
-            .keep_alive_timeout(if lane == Lane::Bulk { BEHIND_BULK } else { SILENCE })
+            .keep_alive_timeout(if lane == ChannelClass::Bulk { BEHIND_BULK } else { SILENCE })
             .keep_alive_while_idle(true)
             .connect_with_connector_lazy(self.addresses.clone());
         open.insert(key, Open { shows: own, channel: channel.clone() });

@@ -1,7 +1,7 @@
 //! What replicas of an operator say to each other, all over mutual TLS with operators' certificates: calls of the
 //! consensus, and what agents say to a replica that does not decide.
 //!
-//! Each replica serves agents; one decides. A [`Desk`] takes in what the agents of this replica say and hands it to whoever
+//! Each replica serves agents; one decides. A [`AgentEventRouter`] takes in what the agents of this replica say and hands it to whoever
 //! decides: here, or over a relay to where that is.
 //!
 //! # Guarantees
@@ -12,19 +12,19 @@
 
 mod addresses;
 mod channels;
-mod desk;
-mod intake;
-mod lines;
+mod chunking;
+mod event_router;
+mod leader_inbox;
 mod relay;
+mod relay_transport;
 mod samples;
 mod service;
 mod transport;
-mod wire;
 
 pub use addresses::Addresses;
 pub use channels::Channels;
-pub use desk::Desk;
-pub use intake::{Heard, Intake};
-pub use lines::{Lines, Orders};
+pub use event_router::AgentEventRouter;
+pub use leader_inbox::{LeaderInbox, RelayedEvent};
 pub use relay::relay;
-pub use service::{Answers, ReplicationService};
+pub use relay_transport::{Orders, RelayTransport};
+pub use service::{RaftHandler, ReplicationService};

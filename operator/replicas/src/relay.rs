@@ -13,14 +13,19 @@ use tokio::time::sleep;
 use tonic::Status;
 
 use crate::samples::Watched;
-use crate::{Desk, Lines};
+use crate::{AgentEventRouter, RelayTransport};
 
 /// Relays to whichever other replica decides, for as long as it is polled.
-pub async fn relay(raft: &Raft, lines: &dyn Lines, desk: &Desk, drops: &Drops) -> std::convert::Infallible {
+pub async fn relay(
+    raft: &Raft,
+    lines: &dyn RelayTransport,
+    router: &AgentEventRouter,
+    drops: &Drops,
+) -> std::convert::Infallible {
     loop {
         let ended = tokio::select! {
             biased;
-            ended = once(raft, lines, desk, drops) => ended,
+            ended = once(raft, lines, router, drops) => ended,
             () = raft.leader_changed() => continue,
         };
         if let Err(status) = ended {
@@ -31,7 +36,12 @@ pub async fn relay(raft: &Raft, lines: &dyn Lines, desk: &Desk, drops: &Drops) -
 }
 
 /// Until the stream ends.
-async fn once(raft: &Raft, lines: &dyn Lines, desk: &Desk, drops: &Drops) -> Result<(), Status> {
+async fn once(
+    raft: &Raft,
+    lines: &dyn RelayTransport,
+    router: &AgentEventRouter,
+    drops: &Drops,
+) -> Result<(), Status> {
     // It leads and does not decide yet: its own desk will be heard without a relay, and not twice.
     let Some((decides, leader)) = raft.leader().filter(|(leader, _)| leader != raft.identity()) else {
         return Ok(());
@@ -42,8 +52,8 @@ async fn once(raft: &Raft, lines: &dyn Lines, desk: &Desk, drops: &Drops) -> Res
     outgoing.try_send(first).expect("an empty queue has room");
     let mut orders = lines.relay(&leader, queue).await?;
     tracing::info!(leader, "what agents say goes to the replica that decides");
-    let (ear, mut heard) = mpsc::channel(1);
-    let _listening = desk.listen(ear);
+    let (subscriber, mut heard) = mpsc::channel(1);
+    let _listening = router.listen(subscriber);
     let (watched, wanted) = watch::channel(BTreeSet::new());
     let mut samples = Watched::new(drops.clone(), wanted);
     loop {
@@ -94,16 +104,16 @@ mod tests {
     use futures::FutureExt;
     use futures::future::BoxFuture;
     use sluice_proto::v1::RelayOrder;
-    use sluice_raft::{Bytes, Options, Peers, Transport, Unreached, found_or_join};
+    use sluice_raft::{Bytes, Options, Peers, Transport, Unreachable, bootstrap_or_join};
     use tokio::time::timeout;
 
     use super::*;
-    use crate::lines::Orders;
+    use crate::relay_transport::Orders;
 
     /// Whoever is called says so.
     struct Called(mpsc::Sender<String>);
 
-    impl Lines for Called {
+    impl RelayTransport for Called {
         fn relay(
             &self,
             leader: &str,
@@ -115,8 +125,8 @@ mod tests {
     }
 
     impl Transport for Called {
-        fn call(&self, _: &str, _: Bytes) -> BoxFuture<'static, Result<Bytes, Unreached>> {
-            async { Err(Unreached("nobody is there".to_owned())) }.boxed()
+        fn call(&self, _: &str, _: Bytes) -> BoxFuture<'static, Result<Bytes, Unreachable>> {
+            async { Err(Unreachable("nobody is there".to_owned())) }.boxed()
         }
     }
 
@@ -126,15 +136,15 @@ mod tests {
         let (dir, (calls, mut called)) = (tempfile::tempdir().expect("a directory"), mpsc::channel(8));
         let transport = Arc::new(Called(calls.clone()));
         let peers = Peers { own: "a".to_owned(), all: vec!["a".to_owned()], transport };
-        found_or_join(dir.path(), &peers).await.expect("a store");
+        bootstrap_or_join(dir.path(), &peers).await.expect("a store");
         let options = Options { peers: Some(peers), ..Options::new(|reason| panic!("{reason}")) };
         let raft = Raft::open(dir.path(), options).await.expect("opened");
         drop(raft.lead().await.expect("it leads"));
         assert!(raft.leader().is_some_and(|(leader, _)| leader == *raft.identity()));
-        let desk = Desk::open(mpsc::channel(1).1, watch::Sender::default());
+        let router = AgentEventRouter::open(mpsc::channel(1).1, watch::Sender::default());
         let lines = Called(calls);
         let drops = Drops::default();
-        let relayed = relay(&raft, &lines, &desk, &drops);
+        let relayed = relay(&raft, &lines, &router, &drops);
         assert!(timeout(10 * AGAIN, relayed).await.is_err(), "it goes on");
         assert_eq!(called.try_recv().ok(), None);
         raft.shutdown().await;

@@ -14,25 +14,25 @@ use tokio::sync::{mpsc, watch};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
-use crate::wire::{parts, whole};
-use crate::{Heard, Intake};
+use crate::chunking::{parts, whole};
+use crate::{LeaderInbox, RelayedEvent};
 
 /// Who answers calls of the consensus.
-pub enum Answers {
+pub enum RaftHandler {
     WithoutStore,
     Replica(Raft),
 }
 
 pub struct ReplicationService {
-    pub answers: Answers,
+    pub handler: RaftHandler,
     /// None while this replica does not decide.
-    pub intake: watch::Receiver<Option<Intake>>,
+    pub inbox: watch::Receiver<Option<LeaderInbox>>,
     relays: AtomicU64,
 }
 
 impl ReplicationService {
-    pub fn new(answers: Answers, intake: watch::Receiver<Option<Intake>>) -> ReplicationService {
-        ReplicationService { answers, intake, relays: AtomicU64::default() }
+    pub fn new(handler: RaftHandler, inbox: watch::Receiver<Option<LeaderInbox>>) -> ReplicationService {
+        ReplicationService { handler, inbox, relays: AtomicU64::default() }
     }
 
     /// Takes in what a replica relays, until that ends or this one decides no more.
@@ -41,11 +41,11 @@ impl ReplicationService {
     /// This replica does not decide. A relay that is for another ends with an error.
     pub fn take_in(
         &self,
-        mut relayed: impl Words,
+        mut relayed: impl RelayStream,
     ) -> Result<ReceiverStream<Result<RelayOrder, Status>>, Status> {
-        let mut intake = self.intake.clone();
-        let open = intake.borrow_and_update().clone();
-        let Some((Answers::Replica(raft), open)) = open.map(|open| (&self.answers, open)) else {
+        let mut inbox = self.inbox.clone();
+        let open = inbox.borrow_and_update().clone();
+        let Some((RaftHandler::Replica(raft), open)) = open.map(|open| (&self.handler, open)) else {
             return Err(Status::failed_precondition("this replica does not decide"));
         };
         let own = raft.identity().clone();
@@ -53,7 +53,7 @@ impl ReplicationService {
         let (orders, answer) = mpsc::channel(1);
         tokio::spawn(async move {
             match addressed(&own, &mut relayed).await {
-                Ok(()) => take_in(replica, open, intake, relayed, orders).await,
+                Ok(()) => take_in(replica, open, inbox, relayed, orders).await,
                 // Whoever relays may have gone.
                 Err(status) => _ = orders.send(Err(status)).await,
             }
@@ -62,9 +62,9 @@ impl ReplicationService {
     }
 
     async fn answer(&self, request: &[u8]) -> Bytes {
-        match &self.answers {
-            Answers::WithoutStore => answer_without_store(request),
-            Answers::Replica(raft) => raft.answer(request).await,
+        match &self.handler {
+            RaftHandler::WithoutStore => answer_without_store(request),
+            RaftHandler::Replica(raft) => raft.answer(request).await,
         }
     }
 }
@@ -98,12 +98,12 @@ fn require_operator<T>(request: &Request<T>) -> Result<(), Status> {
 }
 
 /// What a replica relays.
-pub trait Words: Stream<Item = Result<Relayed, Status>> + Send + Unpin + 'static {}
+pub trait RelayStream: Stream<Item = Result<Relayed, Status>> + Send + Unpin + 'static {}
 
-impl<S: Stream<Item = Result<Relayed, Status>> + Send + Unpin + 'static> Words for S {}
+impl<S: Stream<Item = Result<Relayed, Status>> + Send + Unpin + 'static> RelayStream for S {}
 
 /// Whether a relay is for this replica, as its first word says.
-async fn addressed(own: &Identity, relayed: &mut impl Words) -> Result<(), Status> {
+async fn addressed(own: &Identity, relayed: &mut impl RelayStream) -> Result<(), Status> {
     let first = relayed.next().await.transpose()?.and_then(|first| first.kind);
     match first {
         Some(Kind::To(Addressee { cluster_id, node_id }))
@@ -120,9 +120,9 @@ async fn addressed(own: &Identity, relayed: &mut impl Words) -> Result<(), Statu
 /// Runs until the relay ends or this replica decides no more.
 async fn take_in(
     replica: u64,
-    open: Intake,
-    mut intake: watch::Receiver<Option<Intake>>,
-    mut relayed: impl Words,
+    open: LeaderInbox,
+    mut inbox: watch::Receiver<Option<LeaderInbox>>,
+    mut relayed: impl RelayStream,
     orders: mpsc::Sender<Result<RelayOrder, Status>>,
 ) {
     let mut watched = open.drops.watched();
@@ -130,7 +130,7 @@ async fn take_in(
     loop {
         tokio::select! {
             biased;
-            _ = intake.changed() => break,
+            _ = inbox.changed() => break,
             Ok(()) = watched.changed() => {
                 let nodes = watched.borrow_and_update().values().cloned().collect();
                 if orders.send(Ok(RelayOrder { watched: nodes })).await.is_err() {
@@ -146,10 +146,10 @@ async fn take_in(
         }
     }
     // If nobody hears it, nobody decides here any more.
-    _ = open.heard.send(Heard::RelayEnded(replica)).await;
+    _ = open.events.send(RelayedEvent::RelayEnded(replica)).await;
 }
 
-async fn pass_on(replica: u64, open: &Intake, message: Relayed) -> bool {
+async fn pass_on(replica: u64, open: &LeaderInbox, message: Relayed) -> bool {
     let Relayed { node, session, kind } = message;
     let kind = match kind {
         Some(Kind::Connected(hello)) => AgentEventKind::Connected(Box::new(hello)),
@@ -171,7 +171,7 @@ async fn pass_on(replica: u64, open: &Intake, message: Relayed) -> bool {
         Some(Kind::To(_)) | None => return true,
     };
     let event = AgentEvent { node, session, kind };
-    open.heard.send(Heard::Agent { replica, event }).await.is_ok()
+    open.events.send(RelayedEvent::Agent { replica, event }).await.is_ok()
 }
 
 #[cfg(test)]

@@ -2,23 +2,24 @@ use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use sluice_proto::v1::replication_client::ReplicationClient;
-use sluice_raft::{Transport, Unreached};
+use sluice_raft::{Transport, Unreachable};
 use tonic::Status;
 
 use crate::Channels;
-use crate::channels::Lane;
-use crate::wire::{parts, whole};
+use crate::channels::ChannelClass;
+use crate::chunking::{parts, whole};
 
 /// Bytes of a request: 50 ms of 10 Mbit/s.
 const BULK: usize = 64 << 10;
 
 impl Transport for Channels {
-    fn call(&self, address: &str, request: Bytes) -> BoxFuture<'static, Result<Bytes, Unreached>> {
-        let channel = self.on(if request.len() > BULK { Lane::Bulk } else { Lane::Quick }, address);
+    fn call(&self, address: &str, request: Bytes) -> BoxFuture<'static, Result<Bytes, Unreachable>> {
+        let channel =
+            self.on(if request.len() > BULK { ChannelClass::Bulk } else { ChannelClass::Quick }, address);
         async move {
-            let mut client = ReplicationClient::new(channel.map_err(|error| Unreached(error.to_string()))?);
+            let mut client = ReplicationClient::new(channel.map_err(|error| Unreachable(error.to_string()))?);
             let answer = async { whole(client.call(parts(request)).await?.into_inner()).await };
-            answer.await.map_err(|status: Status| Unreached(status.message().to_owned()))
+            answer.await.map_err(|status: Status| Unreachable(status.message().to_owned()))
         }
         .boxed()
     }

@@ -4,8 +4,8 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::progress::Going;
-use crate::{Before, Progress, Seen, Word};
+use crate::progress::RolloutContext;
+use crate::{Baseline, NodeObservation, NodePhase, Progress};
 
 /// Fewer packets a second say nothing of a ratio.
 const ENOUGH: f64 = 100.0;
@@ -47,10 +47,10 @@ impl fmt::Display for Gate {
     }
 }
 
-impl Going<'_> {
+impl RolloutContext<'_> {
     /// The first gate that fails. Refusals that are in doubt come last: whatever else fails is certain.
-    pub(crate) fn failure(&self, progress: &Progress, nodes: &[Seen]) -> Option<Failure> {
-        let reached: Vec<&Seen> = self.reached(progress, nodes).collect();
+    pub(crate) fn failure(&self, progress: &Progress, nodes: &[NodeObservation]) -> Option<Failure> {
+        let reached: Vec<&NodeObservation> = self.reached(progress, nodes).collect();
         let failed = |gate, found: Option<String>| found.map(|found| Failure { gate, found });
         let refused = failed(Gate::Rejects, self.rejects(&reached));
         let certain = refused.clone().filter(|_| !self.is_in_doubt(progress, nodes));
@@ -64,11 +64,13 @@ impl Going<'_> {
             .or(refused)
     }
 
-    fn rejects(&self, reached: &[&Seen]) -> Option<String> {
+    fn rejects(&self, reached: &[&NodeObservation]) -> Option<String> {
         let refusing: Vec<String> = reached
             .iter()
-            .filter_map(|node| match &node.word {
-                Word::Refuses(why) | Word::RefusesWithOthers(why) => Some(format!("{}: {why}", node.name)),
+            .filter_map(|node| match &node.state {
+                NodePhase::Rejected(why) | NodePhase::RejectedWithOthers(why) => {
+                    Some(format!("{}: {why}", node.name))
+                }
                 _ => None,
             })
             .collect();
@@ -78,15 +80,15 @@ impl Going<'_> {
     }
 
     /// Whether another version may be why nodes refuse this one. It is given the benefit of the doubt once.
-    pub(crate) fn is_in_doubt(&self, progress: &Progress, nodes: &[Seen]) -> bool {
-        let is_certain = |node: &&Seen| matches!(node.word, Word::Refuses(_));
+    pub(crate) fn is_in_doubt(&self, progress: &Progress, nodes: &[NodeObservation]) -> bool {
+        let is_certain = |node: &&NodeObservation| matches!(node.state, NodePhase::Rejected(_));
         let certain = self.reached(progress, nodes).filter(is_certain).count();
-        !progress.again && certain <= self.rollout.gates.max_rejects as usize
+        !progress.retried && certain <= self.rollout.gates.max_rejects as usize
     }
 
     /// Those that were heard of after the wave began, and no more.
-    fn fell_silent(&self, progress: &Progress, reached: &[&Seen], all: usize) -> Option<String> {
-        let fell = |node: &&&Seen| matches!(node.word, Word::Silent(Some(last)) if last >= progress.since);
+    fn fell_silent(&self, progress: &Progress, reached: &[&NodeObservation], all: usize) -> Option<String> {
+        let fell = |node: &&&NodeObservation| matches!(node.state, NodePhase::Unreachable(Some(last)) if last >= progress.since);
         let silent: Vec<String> = reached.iter().filter(fell).map(|node| node.name.to_owned()).collect();
         let count = silent.len();
         (count > self.may_be_silent(reached.len(), all)).then(|| {
@@ -98,7 +100,7 @@ impl Going<'_> {
         })
     }
 
-    fn compare(&self, what: Compared, progress: &Progress, nodes: &[Seen]) -> Option<String> {
+    fn compare(&self, what: Compared, progress: &Progress, nodes: &[NodeObservation]) -> Option<String> {
         let bound = self.bound(what)?;
         let (version, before) =
             (self.share(what, progress, nodes)?, self.share_before(what, progress, nodes)?);
@@ -124,9 +126,9 @@ impl Going<'_> {
     }
 
     /// Of the nodes that have it; what the others take is not its fault.
-    fn takes_long(&self, reached: &[&Seen]) -> Option<String> {
+    fn takes_long(&self, reached: &[&NodeObservation]) -> Option<String> {
         let bound = self.rollout.gates.max_ns_per_packet?;
-        let has_it = reached.iter().filter(|node| node.word == Word::Has);
+        let has_it = reached.iter().filter(|node| node.state == NodePhase::Programmed);
         let measured = has_it.filter_map(|node| Some((node.name, node.ns_per_packet?)));
         let slow = measured.filter(|(_, ns)| *ns > bound).map(|(name, ns)| format!("{name}: {ns} ns"));
         let slow: Vec<String> = slow.collect();
@@ -135,7 +137,7 @@ impl Going<'_> {
     }
 
     /// What is asked for and cannot be answered now.
-    pub(crate) fn blind(&self, progress: &Progress, nodes: &[Seen]) -> Option<String> {
+    pub(crate) fn blind(&self, progress: &Progress, nodes: &[NodeObservation]) -> Option<String> {
         let says_nothing = |what: Compared| {
             self.bound(what)?;
             let whose = if self.share(what, progress, nodes).is_none() {
@@ -155,7 +157,8 @@ impl Going<'_> {
         };
         let measures_nothing = || {
             self.rollout.gates.max_ns_per_packet?;
-            let mut has_it = self.reached(progress, nodes).filter(|node| node.word == Word::Has).peekable();
+            let mut has_it =
+                self.reached(progress, nodes).filter(|node| node.state == NodePhase::Programmed).peekable();
             has_it.peek()?;
             let blind = has_it.all(|node| node.ns_per_packet.is_none());
             blind.then(|| {
@@ -168,32 +171,32 @@ impl Going<'_> {
     }
 
     /// What the others show before more nodes are drawn in.
-    pub(crate) fn before(&self, progress: &Progress, nodes: &[Seen]) -> Before {
-        Before {
+    pub(crate) fn before(&self, progress: &Progress, nodes: &[NodeObservation]) -> Baseline {
+        Baseline {
             drop_ratio_before: self.share_before(Compared::Drops, progress, nodes),
             balancer_error_ratio_before: self.share_before(Compared::BalancerErrors, progress, nodes),
         }
     }
 
     /// Of the nodes that have the new version, in millionths.
-    fn share(&self, what: Compared, progress: &Progress, nodes: &[Seen]) -> Option<u32> {
-        what.share(self.reached(progress, nodes).filter(|node| node.word == Word::Has))
+    fn share(&self, what: Compared, progress: &Progress, nodes: &[NodeObservation]) -> Option<u32> {
+        what.share(self.reached(progress, nodes).filter(|node| node.state == NodePhase::Programmed))
     }
 
     /// The same of the others or, once there are none, as it was last seen. Where nothing was before, nothing was dropped.
-    fn share_before(&self, what: Compared, progress: &Progress, nodes: &[Seen]) -> Option<u32> {
+    fn share_before(&self, what: Compared, progress: &Progress, nodes: &[NodeObservation]) -> Option<u32> {
         let last = match what {
             Compared::Drops if self.is_new => return Some(0),
-            Compared::Drops => progress.before.drop_ratio_before,
-            Compared::BalancerErrors => progress.before.balancer_error_ratio_before,
+            Compared::Drops => progress.baseline.drop_ratio_before,
+            Compared::BalancerErrors => progress.baseline.balancer_error_ratio_before,
         };
         let others = nodes.iter().filter(|node| !self.reaches(progress, node.name, node.canary));
-        what.share(others.filter(|node| node.word == Word::Has)).or(last)
+        what.share(others.filter(|node| node.state == NodePhase::Programmed)).or(last)
     }
 }
 
 impl Compared {
-    fn share<'a>(self, nodes: impl Iterator<Item = &'a Seen<'a>>) -> Option<u32> {
+    fn share<'a>(self, nodes: impl Iterator<Item = &'a NodeObservation<'a>>) -> Option<u32> {
         let parts = nodes.filter_map(|node| node.packets).map(|packets| match self {
             Compared::Drops => (packets.dropped, packets.met),
             Compared::BalancerErrors => (packets.failed, packets.balanced),

@@ -2,50 +2,50 @@
 //! so every replica decides the same, and what was met is the [`Progress`] that they agree on.
 //!
 //! # Expected flow
-//! [`Going::begin`] when a version is to go out, [`Going::step`] whenever something was heard or a hold may be over. A
+//! [`RolloutContext::begin`] when a version is to go out, [`RolloutContext::step`] whenever something was heard or a hold may be over. A
 //! step that draws nodes in is the last word on what they said before: the next one needs new words.
 
+mod command;
 mod gates;
-mod order;
 mod progress;
-mod standing;
+mod summary;
 mod waves;
 
+pub use command::{ANNOTATION, RolloutCommand, TargetedCommand};
 pub use gates::{Failure, Gate};
-pub use order::{ANNOTATION, Order, OrderedFor};
-pub use progress::{Before, Going, Phase, Progress};
-pub use standing::Standing;
-pub use waves::Reach;
+pub use progress::{Baseline, Phase, Progress, RolloutContext};
+pub use summary::RolloutSummary;
+pub use waves::WaveCutoff;
 
 /// What is known of a node that the version before or the new one selects.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Seen<'a> {
+pub struct NodeObservation<'a> {
     pub name: &'a str,
     /// By the rollout's canary selector.
     pub canary: bool,
     /// About what it is to have now: the new version where that reaches it, the one before elsewhere.
-    pub word: Word,
+    pub state: NodePhase,
     /// None where its agent said nothing of them lately.
-    pub packets: Option<Packets>,
+    pub packets: Option<PacketRates>,
     /// What a plain packet takes there with what it has now; none where its agent did not measure it.
     pub ns_per_packet: Option<u32>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Word {
+pub enum NodePhase {
     /// Read back from its kernel.
-    Has,
+    Programmed,
     Pending,
-    Refuses(String),
+    Rejected(String),
     /// The same, and another version that is as new there may be why.
-    RefusesWithOthers(String),
+    RejectedWithOthers(String),
     /// When its agent was heard last, in Unix milliseconds; none if that was before this process knew it.
-    Silent(Option<i64>),
+    Unreachable(Option<i64>),
 }
 
 /// Packets a second of a node.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
-pub struct Packets {
+pub struct PacketRates {
     /// That met any policy.
     pub met: f64,
     /// That this one dropped.

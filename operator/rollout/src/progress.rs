@@ -3,21 +3,21 @@
 use serde::{Deserialize, Serialize};
 use sluice_policy::Rollout;
 
+use crate::command::RolloutCommand;
 use crate::gates::{Failure, Gate};
-use crate::order::Order;
 use crate::waves::{Wave, waves};
-use crate::{Reach, Seen, Word};
+use crate::{NodeObservation, NodePhase, WaveCutoff};
 
 /// A version that goes out, and how.
 #[derive(Clone, Copy, Debug)]
-pub struct Going<'a> {
+pub struct RolloutContext<'a> {
     pub rollout: &'a Rollout,
     /// Its uid: two policies begin with different nodes.
     pub policy: &'a str,
     /// There was no version before.
     pub is_new: bool,
     /// Of this very version.
-    pub order: Option<Order>,
+    pub command: Option<RolloutCommand>,
     /// Nodes have yet to say what they make of other versions. One that comes again waits for that.
     pub others_turn: bool,
 }
@@ -28,20 +28,20 @@ pub struct Progress {
     pub phase: Phase,
     /// Counted from 0.
     pub wave: usize,
-    pub reach: Reach,
+    pub reach: WaveCutoff,
     /// When the wave began, in Unix milliseconds.
     pub since: i64,
     /// Nodes refused it together with other versions that were as new there: it begins, or began, once more.
-    #[serde(default)]
-    pub again: bool,
+    #[serde(default, rename = "again")]
+    pub retried: bool,
     #[serde(flatten)]
-    pub before: Before,
+    pub baseline: Baseline,
 }
 
 /// What the version before did where it was last, in millionths.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Before {
+pub struct Baseline {
     /// Of all packets, those that it dropped.
     pub drop_ratio_before: Option<u32>,
     /// Of those to virtual addresses, those that reached no backend.
@@ -66,59 +66,61 @@ pub enum Phase {
 
 impl Progress {
     pub fn done() -> Progress {
-        let (phase, reach, before) = (Phase::Done, Reach::ALL, Before::default());
-        Progress { phase, wave: 0, reach, since: 0, again: false, before }
+        let (phase, reach, baseline) = (Phase::Done, WaveCutoff::ALL, Baseline::default());
+        Progress { phase, wave: 0, reach, since: 0, retried: false, baseline }
     }
 
     /// No node is to have it before its turn comes.
     pub fn waits(&self) -> bool {
-        self.reach == Reach::default() && !matches!(self.phase, Phase::RolledBack(_) | Phase::Done)
+        self.reach == WaveCutoff::default() && !matches!(self.phase, Phase::RolledBack(_) | Phase::Done)
     }
 
     fn step_aside(&self, now: i64) -> Progress {
-        let (phase, reach) = (Phase::Advancing, Reach::default());
-        Progress { phase, wave: 0, reach, since: now, again: true, before: self.before }
+        let (phase, reach) = (Phase::Advancing, WaveCutoff::default());
+        Progress { phase, wave: 0, reach, since: now, retried: true, baseline: self.baseline }
     }
 }
 
-impl Going<'_> {
+impl RolloutContext<'_> {
     /// The first wave that has nodes. Where there are none at all it is over before it begins.
-    pub fn begin(&self, nodes: &[Seen], now: i64) -> Progress {
-        let nobody = Progress { reach: Reach::default(), ..Progress::done() };
+    pub fn begin(&self, nodes: &[NodeObservation], now: i64) -> Progress {
+        let nobody = Progress { reach: WaveCutoff::default(), ..Progress::done() };
         let begun = self.draw(&nobody, 0, nodes, now);
-        if self.order == Some(Order::Promote) { self.promote(&begun, nodes, now) } else { begun }
+        if self.command == Some(RolloutCommand::Promote) { self.promote(&begun, nodes, now) } else { begun }
     }
 
     /// Where a version stands that went out by other waves so far: at the last one that has nobody left to draw in. If even the first
     /// has, that begins; it has all that were reached before. One that waits for its turn goes on waiting.
-    pub fn resume(&self, progress: &Progress, nodes: &[Seen], now: i64) -> Progress {
+    pub fn resume(&self, progress: &Progress, nodes: &[NodeObservation], now: i64) -> Progress {
         let reached = progress.reach.count(self.policy, nodes);
         let is_drawn = |(kind, _): &&(Wave, i64)| {
             kind.reach(self.policy, nodes, progress.reach).count(self.policy, nodes) == reached
         };
         match self.waves().iter().take_while(is_drawn).count() {
             _ if progress.waits() => progress.clone(),
-            0 => Progress { before: progress.before, again: progress.again, ..self.begin(nodes, now) },
+            0 => {
+                Progress { baseline: progress.baseline, retried: progress.retried, ..self.begin(nodes, now) }
+            }
             drawn => Progress { wave: drawn - 1, ..progress.clone() },
         }
     }
 
     /// What follows from what was heard; the same as before if nothing does.
-    pub fn step(&self, progress: &Progress, nodes: &[Seen], now: i64) -> Progress {
+    pub fn step(&self, progress: &Progress, nodes: &[NodeObservation], now: i64) -> Progress {
         let turned = |phase: Phase| Progress { phase, ..progress.clone() };
-        match (&progress.phase, self.order) {
-            (Phase::Done, Some(Order::Abort)) => self.roll_back(progress, None, now),
+        match (&progress.phase, self.command) {
+            (Phase::Done, Some(RolloutCommand::Abort)) => self.roll_back(progress, None, now),
             (Phase::Done, _) => progress.clone(),
-            (_, Some(Order::Promote)) => self.promote(progress, nodes, now),
+            (_, Some(RolloutCommand::Promote)) => self.promote(progress, nodes, now),
             (Phase::RolledBack(_), _) => progress.clone(),
-            (_, Some(Order::Abort)) => self.roll_back(progress, None, now),
+            (_, Some(RolloutCommand::Abort)) => self.roll_back(progress, None, now),
             (phase, order) => match self.failure(progress, nodes) {
                 Some(failure) if !self.rollout.auto_rollback => turned(Phase::Halted(failure.gate)),
                 Some(Failure { gate: Gate::Rejects, .. }) if self.is_in_doubt(progress, nodes) => {
                     progress.step_aside(now)
                 }
                 Some(failure) => self.roll_back(progress, Some(failure), now),
-                None if order == Some(Order::Pause) => turned(Phase::Paused),
+                None if order == Some(RolloutCommand::Pause) => turned(Phase::Paused),
                 None if progress.waits() && self.gives_way(progress) => turned(Phase::Advancing),
                 None if progress.waits() => self.draw(progress, 0, nodes, now),
                 None => self.advance(progress, phase, nodes, now),
@@ -127,8 +129,8 @@ impl Going<'_> {
     }
 
     /// Whether nodes that it has come to have yet to say what they make of it.
-    pub fn is_unanswered(&self, progress: &Progress, nodes: &[Seen]) -> bool {
-        self.reached(progress, nodes).any(|node| node.word == Word::Pending)
+    pub fn is_unanswered(&self, progress: &Progress, nodes: &[NodeObservation]) -> bool {
+        self.reached(progress, nodes).any(|node| node.state == NodePhase::Pending)
     }
 
     pub fn reaches(&self, progress: &Progress, node: &str, canary: bool) -> bool {
@@ -137,7 +139,12 @@ impl Going<'_> {
 
     /// Which wave will draw a node in as things are now, counted from 1, and how many there are; none if one has, or if
     /// it is not among these nodes.
-    pub fn wave_of(&self, progress: &Progress, nodes: &[Seen], node: &str) -> Option<(usize, usize)> {
+    pub fn wave_of(
+        &self,
+        progress: &Progress,
+        nodes: &[NodeObservation],
+        node: &str,
+    ) -> Option<(usize, usize)> {
         let node = nodes.iter().find(|seen| seen.name == node)?;
         if self.reaches(progress, node.name, node.canary) {
             return None;
@@ -149,15 +156,15 @@ impl Going<'_> {
             reach = kind.reach(self.policy, nodes, reach);
             (wave, reach)
         });
-        let covers = |reach: Reach| reach.covers(self.policy, node.name, node.canary);
+        let covers = |reach: WaveCutoff| reach.covers(self.policy, node.name, node.canary);
         drawn.filter(|(_, reach)| covers(*reach)).map(|(wave, _)| (wave + 1, waves.len())).next()
     }
 
     pub(crate) fn reached<'s>(
         &self,
         progress: &Progress,
-        nodes: &'s [Seen<'s>],
-    ) -> impl Iterator<Item = &'s Seen<'s>> {
+        nodes: &'s [NodeObservation<'s>],
+    ) -> impl Iterator<Item = &'s NodeObservation<'s>> {
         nodes.iter().filter(|node| self.reaches(progress, node.name, node.canary))
     }
 
@@ -177,10 +184,10 @@ impl Going<'_> {
 
     /// Whether its next wave waits for others: if nodes refuse that, it is clear what they refuse.
     pub(crate) fn gives_way(&self, progress: &Progress) -> bool {
-        progress.again && self.others_turn
+        progress.retried && self.others_turn
     }
 
-    fn advance(&self, progress: &Progress, phase: &Phase, nodes: &[Seen], now: i64) -> Progress {
+    fn advance(&self, progress: &Progress, phase: &Phase, nodes: &[NodeObservation], now: i64) -> Progress {
         let complete = self.is_complete(progress, nodes);
         let since = match phase {
             // A clock that was set back begins the hold anew instead of drawing it out.
@@ -199,26 +206,26 @@ impl Going<'_> {
     }
 
     /// Draws in the nodes of the first wave from this one on that has any of its own.
-    fn draw(&self, progress: &Progress, from: usize, nodes: &[Seen], now: i64) -> Progress {
-        let before = self.before(progress, nodes);
+    fn draw(&self, progress: &Progress, from: usize, nodes: &[NodeObservation], now: i64) -> Progress {
+        let baseline = self.before(progress, nodes);
         let waves = self.waves();
         for (wave, (kind, _)) in waves.iter().enumerate().skip(from) {
             let reach = kind.reach(self.policy, nodes, progress.reach);
             if reach.count(self.policy, nodes) > progress.reach.count(self.policy, nodes) {
-                let again = progress.again;
-                return Progress { phase: Phase::Advancing, wave, reach, since: now, again, before };
+                let retried = progress.retried;
+                return Progress { phase: Phase::Advancing, wave, reach, since: now, retried, baseline };
             }
         }
-        Progress { wave: waves.len() - 1, since: now, before, ..Progress::done() }
+        Progress { wave: waves.len() - 1, since: now, baseline, ..Progress::done() }
     }
 
-    fn promote(&self, progress: &Progress, nodes: &[Seen], now: i64) -> Progress {
+    fn promote(&self, progress: &Progress, nodes: &[NodeObservation], now: i64) -> Progress {
         let last = self.waves().len() - 1;
-        let all = Progress { wave: last, reach: Reach::ALL, ..progress.clone() };
-        let pending = nodes.iter().any(|node| node.word == Word::Pending);
+        let all = Progress { wave: last, reach: WaveCutoff::ALL, ..progress.clone() };
+        let pending = nodes.iter().any(|node| node.state == NodePhase::Pending);
         match progress.phase {
             Phase::RolledBack(_) => Progress { phase: Phase::Advancing, since: now, ..all },
-            _ if progress.reach != Reach::ALL => Progress { phase: Phase::Advancing, since: now, ..all },
+            _ if progress.reach != WaveCutoff::ALL => Progress { phase: Phase::Advancing, since: now, ..all },
             _ if pending => Progress { phase: Phase::Advancing, ..all },
             _ => Progress { phase: Phase::Done, ..all },
         }
@@ -226,15 +233,15 @@ impl Going<'_> {
 
     fn roll_back(&self, progress: &Progress, failure: Option<Failure>, now: i64) -> Progress {
         let phase = Phase::RolledBack(failure);
-        Progress { phase, reach: Reach::default(), since: now, ..progress.clone() }
+        Progress { phase, reach: WaveCutoff::default(), since: now, ..progress.clone() }
     }
 
     /// Every node of the wave that can be reached has it, and no more than allowed cannot.
-    pub(crate) fn is_complete(&self, progress: &Progress, nodes: &[Seen]) -> bool {
+    pub(crate) fn is_complete(&self, progress: &Progress, nodes: &[NodeObservation]) -> bool {
         let count =
-            |is: fn(&Word) -> bool| self.reached(progress, nodes).filter(|node| is(&node.word)).count();
-        let silent = count(|word| matches!(word, Word::Silent(_)));
-        count(|word| *word == Word::Pending) == 0
+            |is: fn(&NodePhase) -> bool| self.reached(progress, nodes).filter(|node| is(&node.state)).count();
+        let silent = count(|word| matches!(word, NodePhase::Unreachable(_)));
+        count(|word| *word == NodePhase::Pending) == 0
             && silent <= self.may_be_silent(count(|_| true), nodes.len())
     }
 

@@ -5,30 +5,30 @@ use serde::{Deserialize, Serialize};
 use sluice_plan::Hash;
 use sluice_policy::{Rollout, Share};
 
-use crate::Seen;
+use crate::NodeObservation;
 
 /// How far a version goes. Grows from wave to wave.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Reach {
+pub struct WaveCutoff {
     canaries: bool,
     /// The highest place that it reaches.
     up_to: Option<u64>,
 }
 
-impl Reach {
-    pub const ALL: Reach = Reach { canaries: true, up_to: Some(u64::MAX) };
+impl WaveCutoff {
+    pub const ALL: WaveCutoff = WaveCutoff { canaries: true, up_to: Some(u64::MAX) };
 
     pub fn covers(self, policy: &str, node: &str, canary: bool) -> bool {
         (self.canaries && canary) || self.up_to.is_some_and(|up_to| place(policy, node) <= up_to)
     }
 
     /// How many of these nodes it covers.
-    pub(crate) fn count(self, policy: &str, nodes: &[Seen]) -> usize {
+    pub(crate) fn count(self, policy: &str, nodes: &[NodeObservation]) -> usize {
         nodes.iter().filter(|node| self.covers(policy, node.name, node.canary)).count()
     }
 
-    fn or(self, other: Reach) -> Reach {
-        Reach { canaries: self.canaries || other.canaries, up_to: self.up_to.max(other.up_to) }
+    fn or(self, other: WaveCutoff) -> WaveCutoff {
+        WaveCutoff { canaries: self.canaries || other.canaries, up_to: self.up_to.max(other.up_to) }
     }
 }
 
@@ -60,18 +60,18 @@ pub(crate) fn waves(rollout: &Rollout) -> Vec<(Wave, i64)> {
 
 impl Wave {
     /// Beyond what was reached before.
-    pub fn reach(self, policy: &str, nodes: &[Seen], before: Reach) -> Reach {
+    pub fn reach(self, policy: &str, nodes: &[NodeObservation], before: WaveCutoff) -> WaveCutoff {
         let reach = match self {
-            Wave::Canaries => Reach { canaries: true, up_to: None },
-            Wave::Step(Share::Percent(100)) | Wave::Rest => Reach::ALL,
-            Wave::Step(share) => Reach { canaries: true, up_to: up_to(share, policy, nodes) },
+            Wave::Canaries => WaveCutoff { canaries: true, up_to: None },
+            Wave::Step(Share::Percent(100)) | Wave::Rest => WaveCutoff::ALL,
+            Wave::Step(share) => WaveCutoff { canaries: true, up_to: up_to(share, policy, nodes) },
         };
         before.or(reach)
     }
 }
 
 /// The place of the last node of a share; none where the canaries are as many.
-fn up_to(share: Share, policy: &str, nodes: &[Seen]) -> Option<u64> {
+fn up_to(share: Share, policy: &str, nodes: &[NodeObservation]) -> Option<u64> {
     let mut places: Vec<u64> =
         nodes.iter().filter(|node| !node.canary).map(|node| place(policy, node.name)).collect();
     places.sort_unstable();

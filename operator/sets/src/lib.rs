@@ -1,16 +1,16 @@
 //! From lists of prefixes to the contents of sets. Pure.
 //!
 //! # Guarantees
-//! A list is read whole or not at all: one line that is no prefix, and the reading is a [`Fault`] with that line. A set
+//! A list is read whole or not at all: one line that is no prefix, and the reading is a [`ListError`] with that line. A set
 //! whose parts cannot all be had keeps the contents that it has; half a set is never made.
 
 mod contents;
+mod fast_parse;
 mod guard;
-mod line;
 mod list;
 mod resolve;
 
 pub use contents::Contents;
 pub use guard::check_reading;
-pub use list::{AddressList, Fault, ListState, read_list};
+pub use list::{AddressList, ListError, ListState, read_list};
 pub use resolve::{Resolution, Unresolved, resolve};

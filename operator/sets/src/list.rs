@@ -8,7 +8,7 @@ use serde::Deserialize;
 use sluice_address_set::AddressSet;
 use sluice_policy::ListFormat;
 
-use crate::line::plain_v4;
+use crate::fast_parse::plain_v4;
 
 /// What was read of a list.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -31,7 +31,7 @@ pub struct ListState {
 
 /// Why a reading is none.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Fault {
+pub enum ListError {
     #[error(
         "line {line}: \"{found}\" is no prefix and no address: write 192.0.2.0/24, 192.0.2.7 or 2001:db8::/32"
     )]
@@ -53,7 +53,7 @@ const LINE_BYTES: usize = 16;
 
 /// # Errors
 /// The first line that is not as the format has it, or the last one if more of it may be missing.
-pub fn read_list(bytes: &[u8], format: ListFormat) -> Result<AddressList, Fault> {
+pub fn read_list(bytes: &[u8], format: ListFormat) -> Result<AddressList, ListError> {
     let bytes = bytes.strip_prefix(b"\xef\xbb\xbf").unwrap_or(bytes);
     let mut reading = Reading { v4: Vec::with_capacity(bytes.len() / LINE_BYTES), ..Reading::default() };
     for (index, line) in bytes.split(|byte| *byte == b'\n').enumerate() {
@@ -64,14 +64,14 @@ pub fn read_list(bytes: &[u8], format: ListFormat) -> Result<AddressList, Fault>
             continue;
         }
         let line_number = index + 1;
-        let text = std::str::from_utf8(line).map_err(|_| Fault::NoText { line: line_number })?.trim();
+        let text = std::str::from_utf8(line).map_err(|_| ListError::NoText { line: line_number })?.trim();
         match format {
             ListFormat::Plain => reading.plain(line_number, text)?,
             ListFormat::SpamhausJson => reading.spamhaus(line_number, text)?,
         }
     }
     if let Some(found) = cut_short(bytes) {
-        return Err(Fault::CutShort { found });
+        return Err(ListError::CutShort { found });
     }
     let entries = reading.entries();
     let Reading { v4, v6, normalised } = reading;
@@ -115,23 +115,23 @@ impl Reading {
         }
     }
 
-    fn plain(&mut self, line: usize, text: &str) -> Result<(), Fault> {
+    fn plain(&mut self, line: usize, text: &str) -> Result<(), ListError> {
         let entry = text.split(['#', ';']).next().unwrap_or_default().trim();
         if entry.is_empty() { Ok(()) } else { self.add(line, entry) }
     }
 
-    fn spamhaus(&mut self, line: usize, text: &str) -> Result<(), Fault> {
+    fn spamhaus(&mut self, line: usize, text: &str) -> Result<(), ListError> {
         if text.is_empty() {
             return Ok(());
         }
-        let problem = |problem: String| Fault::NoJson { line, problem };
+        let problem = |problem: String| ListError::NoJson { line, problem };
         let record: Record = serde_json::from_str(text).map_err(|error| problem(error.to_string()))?;
         match record {
             Record { cidr: Some(cidr), .. } => self.add(line, &cidr),
             Record { kind: Some(kind), records, .. } if kind == "metadata" => {
                 let found = self.entries();
                 match records.filter(|named| *named != found) {
-                    Some(named) => Err(Fault::NotWhole { line, named, found }),
+                    Some(named) => Err(ListError::NotWhole { line, named, found }),
                     None => Ok(()),
                 }
             }
@@ -139,14 +139,14 @@ impl Reading {
         }
     }
 
-    fn add(&mut self, line: usize, text: &str) -> Result<(), Fault> {
+    fn add(&mut self, line: usize, text: &str) -> Result<(), ListError> {
         let parsed = if text.contains('/') {
             text.parse::<IpNet>().ok()
         } else {
             text.parse::<IpAddr>().ok().map(IpNet::from)
         };
         let Some(net) = parsed else {
-            return Err(Fault::NoPrefix { line, found: text.chars().take(QUOTED).collect() });
+            return Err(ListError::NoPrefix { line, found: text.chars().take(QUOTED).collect() });
         };
         self.take(net);
         Ok(())
@@ -157,7 +157,7 @@ impl Reading {
 mod tests {
     use super::*;
 
-    fn plain(text: &str) -> Result<AddressList, Fault> {
+    fn plain(text: &str) -> Result<AddressList, ListError> {
         read_list(text.as_bytes(), ListFormat::Plain)
     }
 
@@ -183,7 +183,7 @@ mod tests {
             let said = plain(text).expect_err(text).to_string();
             assert!(said.contains(says), "{said}");
         }
-        assert_eq!(read_list(b"192.0.2.1\n\xff", ListFormat::Plain), Err(Fault::NoText { line: 2 }));
+        assert_eq!(read_list(b"192.0.2.1\n\xff", ListFormat::Plain), Err(ListError::NoText { line: 2 }));
         let long = plain(&"x".repeat(1000)).expect_err("no prefix").to_string();
         assert!(long.len() < 200, "{long}");
     }

@@ -7,8 +7,8 @@
 mod file;
 mod lists;
 mod parse;
+mod partial_writes;
 mod scan;
-mod unfinished;
 mod watch;
 
 pub use lists::Lists;

@@ -22,15 +22,15 @@ use tokio::time::timeout;
 
 pub use self::client::{short_watches, watching_client};
 use self::config_maps::ConfigMaps;
-use self::follow::{Listed, reflect, reflect_anew};
-pub use self::follow::{events, never};
-use crate::gather::gather;
+use crate::debounce::debounce;
+use reflector::{Listed, reflect, reflect_anew};
+pub use reflector::{events, never};
 
 mod client;
 mod config_maps;
-mod follow;
 mod nodes;
 mod pods;
+mod reflector;
 mod services;
 
 const QUIET: Duration = Duration::from_millis(10);
@@ -58,7 +58,7 @@ struct Stores {
 
 /// What the API server does not say.
 #[derive(Clone, Debug, Default)]
-pub struct Given {
+pub struct StaticConfig {
     pub fleet: Fleet,
     /// Labels of the nodes that are meant to run an agent, if that is known.
     pub agents_on: Option<BTreeMap<String, String>>,
@@ -68,7 +68,7 @@ pub struct Given {
 /// Each number that is `asked` with has the policies listed anew.
 pub fn watch_cluster(
     client: Client,
-    given: Given,
+    given: StaticConfig,
     asked: &watch::Receiver<u64>,
 ) -> watch::Receiver<Arc<Desired>> {
     let (changed, changes) = mpsc::channel(1);
@@ -102,7 +102,7 @@ pub fn watch_cluster(
 async fn publish(
     stores: Stores,
     mut config_maps: ConfigMaps,
-    given: Given,
+    given: StaticConfig,
     mut changes: mpsc::Receiver<()>,
     sender: watch::Sender<Arc<Desired>>,
 ) {
@@ -132,11 +132,11 @@ async fn publish(
             () = sender.closed() => return,
             change = changes.recv() => if change.is_none() { return },
         }
-        gather(&mut changes, QUIET).await;
+        debounce(&mut changes, QUIET).await;
     }
 }
 
-impl Given {
+impl StaticConfig {
     fn node(&self, node: &Node) -> NodeObject {
         let labels = node.labels();
         let asked = |asked: &BTreeMap<String, String>| {
@@ -178,7 +178,7 @@ impl Stores {
         }
     }
 
-    fn desired(&self, given: &Given, seen: &mut Seen) -> Desired {
+    fn desired(&self, given: &StaticConfig, seen: &mut Seen) -> Desired {
         // Before the objects are looked at: what is said to be listed anew must be.
         let listed =
             self.listed.iter().map(|kind| kind.asked.load(Ordering::Acquire)).min().unwrap_or_default();

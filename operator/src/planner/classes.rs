@@ -9,20 +9,20 @@ use sluice_index::{Capabilities, Class, Snapshot};
 use sluice_plan::{Balancers, Hash, NodePlan, Schema};
 use sluice_raft::{ClassKey, State};
 
-use super::encoded::Encoded;
-use super::ends::ends;
-use super::fit::{Lack, Shortfall, lack, weight};
-use super::{AllRings, Planned};
+use super::capabilities::{DegradedPlan, MissingCapability, missing_capability, weight};
+use super::encoded_plan::EncodedPlan;
+use super::expiry::expiries;
+use super::{AllRings, FleetPlan};
 
 /// Of nodes that are sent nothing: no plan has this key.
-const AS_THEY_ARE: &str = "as-they-are";
+const UNCHANGED: &str = "as-they-are";
 
 pub struct Planner<'a> {
     pub snapshot: &'a Snapshot,
-    pub agreed: &'a State,
+    pub committed: &'a State,
     pub unhealthy: &'a BTreeMap<String, BTreeSet<IpAddr>>,
     pub rings: &'a AllRings,
-    pub planned: Planned,
+    pub fleet_plan: FleetPlan,
 }
 
 impl Planner<'_> {
@@ -31,68 +31,74 @@ impl Planner<'_> {
     pub fn class(&mut self, key: &str, class: &Class) {
         let mut kinds = BTreeMap::<Capabilities, Vec<&String>>::new();
         for node in &class.nodes {
-            kinds.entry(self.takes(node)).or_default().push(node);
+            kinds.entry(self.capabilities(node)).or_default().push(node);
         }
         let all = self.compile(class);
         let mut whole = BTreeMap::new();
-        for (takes, nodes) in kinds {
-            match self.first_lack(class, &all, &takes) {
+        for (capabilities, nodes) in kinds {
+            match self.first_missing(class, &all, &capabilities) {
                 (Some(plan), None) => {
-                    let encoded =
-                        whole.entry(takes.schema).or_insert_with(|| self.encode(class, plan, takes.schema));
-                    let key = class_key(key, takes.schema);
+                    let encoded = whole
+                        .entry(capabilities.schema)
+                        .or_insert_with(|| self.encode(class, plan, capabilities.schema));
+                    let key = class_key(key, capabilities.schema);
                     nodes.iter().for_each(|node| self.assign(node, &key, encoded));
                 }
-                _ => self.fit(key, class, &takes, &nodes),
+                _ => self.plan_degraded(key, class, &capabilities, &nodes),
             }
         }
     }
 
     /// What no node or such nodes cannot take is left out where no earlier version of it can be in force; a node where one
     /// may be keeps all filters of its last good plan.
-    fn fit(&mut self, key: &str, class: &Class, takes: &Capabilities, nodes: &[&String]) {
-        let (less, lacks) = self.without(class, takes);
-        let left_out: Vec<&str> = lacks.iter().map(|lack| lack.uid.as_str()).collect();
+    fn plan_degraded(&mut self, key: &str, class: &Class, capabilities: &Capabilities, nodes: &[&String]) {
+        let (less, lacks) = self.without(class, capabilities);
+        let left_out: Vec<&str> = lacks.iter().map(|missing| missing.uid.as_str()).collect();
         let key = format!("{key}-without-{}", Hash::of(left_out.join(" ").as_bytes()).short());
-        let key = class_key(&key, takes.schema);
-        let encoded = less.as_ref().map(|(class, plan)| self.encode(class, plan, takes.schema));
+        let key = class_key(&key, capabilities.schema);
+        let encoded = less.as_ref().map(|(class, plan)| self.encode(class, plan, capabilities.schema));
         // Where one of them is too much, an earlier version of it goes on.
         let has_all = |(less, _): &&(Class, NodePlan)| less.balancers.len() == class.balancers.len();
         let balancers = less.as_ref().filter(has_all).map(|(_, plan)| &plan.balancers);
-        let lacks: Arc<[Lack]> = lacks.into();
+        let lacks: Arc<[MissingCapability]> = lacks.into();
         let (mut known, mut kept) = (BTreeMap::new(), BTreeMap::new());
         for &node in nodes {
             let less = encoded.as_ref().filter(|_| !self.may_have(node, &lacks, &mut known));
-            let balances = match less {
+            let updates_balancers = match less {
                 Some(less) => {
                     self.assign(node, &key, less);
                     true
                 }
-                None => self.keep(node, balancers, &mut kept),
+                None => self.keep_previous(node, balancers, &mut kept),
             };
-            let shortfall = Shortfall { lacks: lacks.clone(), stays: less.is_none(), balances };
-            self.planned.shortfalls.insert(node.clone(), shortfall);
+            let degraded =
+                DegradedPlan { missing: lacks.clone(), keeps_previous: less.is_none(), updates_balancers };
+            self.fleet_plan.degraded.insert(node.clone(), degraded);
         }
     }
 
     /// As much of a class as such nodes can take, its plan, and what is left out of it. What does not compile is refused for
     /// every node.
-    fn without(&mut self, class: &Class, takes: &Capabilities) -> (Option<(Class, NodePlan)>, Vec<Lack>) {
+    fn without(
+        &mut self,
+        class: &Class,
+        capabilities: &Capabilities,
+    ) -> (Option<(Class, NodePlan)>, Vec<MissingCapability>) {
         let (mut class, mut lacks) = (class.clone(), Vec::new());
         loop {
             let compiled = self.compile(&class);
-            let lack = match self.first_lack(&class, &compiled, takes) {
+            let missing = match self.first_missing(&class, &compiled, capabilities) {
                 (plan, None) => return (plan.map(|plan| (class.clone(), plan.clone())), lacks),
-                (_, Some(lack)) => lack,
+                (_, Some(missing)) => missing,
             };
             if compiled.is_err() {
-                let words = (lack.reason.to_owned(), lack.message.clone());
-                self.planned.refusals.insert(lack.uid.clone(), words);
+                let words = (missing.reason.to_owned(), missing.message.clone());
+                self.fleet_plan.rejections.insert(missing.uid.clone(), words);
             }
             let others = class.filters.len() + class.balancers.len();
-            class.filters.retain(|filter| filter.object.uid != lack.uid);
-            class.balancers.retain(|chosen| chosen.balancer.object.uid != lack.uid);
-            lacks.push(lack);
+            class.filters.retain(|filter| filter.object.uid != missing.uid);
+            class.balancers.retain(|chosen| chosen.balancer.object.uid != missing.uid);
+            lacks.push(missing);
             if class.filters.len() + class.balancers.len() == others {
                 return (None, lacks);
             }
@@ -100,28 +106,28 @@ impl Planner<'_> {
     }
 
     /// The plan, if it compiled, and the first object that is too much.
-    fn first_lack<'p>(
+    fn first_missing<'p>(
         &self,
         class: &Class,
         compiled: &'p Result<NodePlan, CompileError>,
-        takes: &Capabilities,
-    ) -> (Option<&'p NodePlan>, Option<Lack>) {
+        capabilities: &Capabilities,
+    ) -> (Option<&'p NodePlan>, Option<MissingCapability>) {
         match compiled {
-            Ok(plan) => (Some(plan), lack(class, plan, &self.snapshot.sets, takes)),
+            Ok(plan) => (Some(plan), missing_capability(class, plan, &self.snapshot.sets, capabilities)),
             Err(error) => (None, Some(error.into())),
         }
     }
 
     /// Whether the node's last good plan may have any version of these. `known` are plans that were asked before.
-    fn may_have(&self, node: &str, lacks: &[Lack], known: &mut BTreeMap<Hash, bool>) -> bool {
-        let Some(key) = self.agreed.node_class.get(node) else { return false };
-        let Some(plan) = self.agreed.classes.get(key) else { return true };
+    fn may_have(&self, node: &str, lacks: &[MissingCapability], known: &mut BTreeMap<Hash, bool>) -> bool {
+        let Some(key) = self.committed.node_class.get(node) else { return false };
+        let Some(plan) = self.committed.classes.get(key) else { return true };
         *known.entry(plan.hash).or_insert_with(|| {
-            let schema = Schema::numbered(self.agreed.schema_of(plan));
+            let schema = Schema::numbered(self.committed.schema_of(plan));
             schema.and_then(|schema| NodePlan::decode(schema, &plan.bytes).ok()).is_none_or(|plan| {
                 let filters = plan.filters.parts.iter().map(|part| &part.policy.uid);
                 let mut all = filters.chain(plan.balancers.parts.iter().map(|part| &part.policy.uid));
-                all.any(|uid| lacks.iter().any(|lack| lack.uid == *uid))
+                all.any(|uid| lacks.iter().any(|missing| missing.uid == *uid))
             })
         })
     }
@@ -129,22 +135,26 @@ impl Planner<'_> {
     /// On the filters of its last good plan, beside the present balancers: backends that die must not keep their connections
     /// for as long as a filter is wrong. Its sets change on, too, as long as the node has room for them. One that never had any
     /// plan stays without. True if it gets these balancers. `kept` are plans that were made before.
-    fn keep(
+    fn keep_previous(
         &mut self,
         node: &str,
         balancers: Option<&Balancers>,
-        kept: &mut BTreeMap<Hash, (Encoded, bool)>,
+        kept: &mut BTreeMap<Hash, (EncodedPlan, bool)>,
     ) -> bool {
-        let Some(key) = self.agreed.node_class.get(node) else { return false };
-        let succession = |plan| self.agreed.succession(plan, self.snapshot.now);
-        match self.agreed.classes.get(key).map(succession) {
-            Some((plan, next))
-                if weight(&plan.sets, &self.snapshot.sets) <= self.takes(node).set_prefixes =>
+        let Some(key) = self.committed.node_class.get(node) else { return false };
+        let succession = |plan| self.committed.succession(plan, self.snapshot.now);
+        match self.committed.classes.get(key).map(succession) {
+            Some((plan, successors))
+                if weight(&plan.sets, &self.snapshot.sets) <= self.capabilities(node).set_prefixes =>
             {
                 let (encoded, balances) = kept.entry(plan.hash).or_insert_with(|| {
-                    let next = next.into_iter().map(|(at, plan)| (at, plan.clone())).collect();
-                    let last = Encoded { schema: self.agreed.schema_of(plan), plan: plan.clone(), next };
-                    let present = balancers.and_then(|balancers| last.beside(balancers));
+                    let successors = successors.into_iter().map(|(at, plan)| (at, plan.clone())).collect();
+                    let last = EncodedPlan {
+                        schema: self.committed.schema_of(plan),
+                        plan: plan.clone(),
+                        successors,
+                    };
+                    let present = balancers.and_then(|balancers| last.with_balancers(balancers));
                     present.map_or((last, false), |present| (present, true))
                 });
                 let key = ClassKey(format!("kept-{}", encoded.plan.hash.short()));
@@ -152,25 +162,25 @@ impl Planner<'_> {
                 *balances
             }
             _ => {
-                self.planned.node_class.insert(node.to_owned(), AS_THEY_ARE.into());
+                self.fleet_plan.node_class.insert(node.to_owned(), UNCHANGED.into());
                 false
             }
         }
     }
 
-    fn assign(&mut self, node: &str, key: &ClassKey, encoded: &Encoded) {
-        self.planned.node_class.insert(node.to_owned(), key.clone());
-        if self.planned.hashes.insert(key.clone(), encoded.plan.hash).is_none() {
-            self.planned.put(key, encoded);
+    fn assign(&mut self, node: &str, key: &ClassKey, encoded: &EncodedPlan) {
+        self.fleet_plan.node_class.insert(node.to_owned(), key.clone());
+        if self.fleet_plan.hashes.insert(key.clone(), encoded.plan.hash).is_none() {
+            self.fleet_plan.put(key, encoded);
         }
     }
 
-    fn encode(&self, class: &Class, plan: &NodePlan, schema: Schema) -> Encoded {
-        let next = ends(class, self.snapshot.now);
-        Encoded::new(schema, plan, next.map_while(|(at, rest)| Some((at, self.compile(&rest).ok()?))))
+    fn encode(&self, class: &Class, plan: &NodePlan, schema: Schema) -> EncodedPlan {
+        let next = expiries(class, self.snapshot.now);
+        EncodedPlan::new(schema, plan, next.map_while(|(at, rest)| Some((at, self.compile(&rest).ok()?))))
     }
 
-    fn takes(&self, node: &str) -> Capabilities {
+    fn capabilities(&self, node: &str) -> Capabilities {
         self.snapshot.capabilities.get(node).copied().unwrap_or_default()
     }
 

@@ -40,27 +40,27 @@ fn of(cidrs: &[&str]) -> Value {
 }
 
 /// What the reconciler does once a directory holds these.
-fn save<const N: usize>(index: &mut Index, objects: [(ObjectKey, Arc<Object>); N]) -> Planned {
+fn save<const N: usize>(index: &mut Index, objects: [(ObjectKey, Arc<Object>); N]) -> FleetPlan {
     index.update(Arc::new(Desired { synced: true, objects: objects.into(), ..Desired::default() }));
     agree(index)
 }
 
-fn agree(index: &mut Index) -> Planned {
-    let planned = plan(index.snapshot(), &State::default(), &BTreeMap::new());
-    index.set_in_force(planned.in_force(), planned.filters_in_force());
-    planned
+fn agree(index: &mut Index) -> FleetPlan {
+    let fleet_plan = plan(index.snapshot(), &State::default(), &BTreeMap::new());
+    index.set_active(fleet_plan.active_balancers(), fleet_plan.active_filters());
+    fleet_plan
 }
 
 /// Names of the sets in the one node's plan, and the prefixes of the named set.
-fn in_plan(planned: &Planned, name: &str) -> (Vec<String>, Vec<String>) {
-    let [bytes] = &planned.classes.values().collect::<Vec<_>>()[..] else { panic!("one class") };
+fn in_plan(fleet_plan: &FleetPlan, name: &str) -> (Vec<String>, Vec<String>) {
+    let [bytes] = &fleet_plan.classes.values().collect::<Vec<_>>()[..] else { panic!("one class") };
     let plan = NodePlan::decode(Schema::NEWEST, bytes).expect("a plan");
-    let contents = planned.snapshot.sets.get(name).map(|contents| &contents.addresses);
+    let contents = fleet_plan.snapshot.sets.get(name).map(|contents| &contents.addresses);
     (plan.sets, contents.into_iter().flat_map(|set| set.iter()).map(|net| net.to_string()).collect())
 }
 
-fn refused(planned: &Planned) -> Vec<String> {
-    planned.refusals.values().map(|(reason, message)| format!("{reason}: {message}")).collect()
+fn refused(fleet_plan: &FleetPlan) -> Vec<String> {
+    fleet_plan.rejections.values().map(|(reason, message)| format!("{reason}: {message}")).collect()
 }
 
 #[test]
@@ -104,12 +104,12 @@ fn a_version_that_names_an_unknown_set_is_refused_and_the_last_good_one_stays() 
 #[test]
 fn a_filter_without_an_earlier_version_waits_for_its_set() {
     let mut index = index();
-    let planned = save(&mut index, [filter(&["bad"])]);
-    assert!(in_plan(&planned, "bad").0.is_empty() && planned.snapshot.filters.is_empty());
+    let fleet_plan = save(&mut index, [filter(&["bad"])]);
+    assert!(in_plan(&fleet_plan, "bad").0.is_empty() && fleet_plan.snapshot.filters.is_empty());
     // There, but its list was never read.
-    let planned = save(&mut index, [filter(&["bad"]), set("bad", json!({"files": ["a.txt"]}))]);
-    assert!(refused(&planned)[0].contains("has no contents yet"), "{:?}", refused(&planned));
-    assert!(planned.snapshot.filters.is_empty());
+    let fleet_plan = save(&mut index, [filter(&["bad"]), set("bad", json!({"files": ["a.txt"]}))]);
+    assert!(refused(&fleet_plan)[0].contains("has no contents yet"), "{:?}", refused(&fleet_plan));
+    assert!(fleet_plan.snapshot.filters.is_empty());
 }
 
 #[test]
@@ -118,7 +118,7 @@ fn a_set_in_use_does_not_vanish_with_its_object() {
     save(&mut index, [filter(&["bad"]), set("bad", of(&["192.0.2.0/24"]))]);
     let gone = save(&mut index, [filter(&["bad"])]);
     assert_eq!(in_plan(&gone, "bad"), (vec!["bad".to_owned()], vec!["192.0.2.0/24".to_owned()]));
-    let warnings = crate::lints::Lints::default().of(&index, &gone.snapshot);
+    let warnings = crate::reconciler::lint_cache::LintCache::default().of(&index, &gone.snapshot);
     let said: Vec<String> = warnings.values().flatten().map(ToString::to_string).collect();
     assert!(said[0].starts_with("SetGone: bad uses the set bad, which was deleted"), "{said:?}");
     // A restart has what was agreed on.
@@ -132,7 +132,7 @@ fn a_set_in_use_does_not_vanish_with_its_object() {
     assert_eq!(in_plan(&edited, "bad").1, ["192.0.2.0/24"]);
     // It goes with the last filter that uses it.
     save(&mut index, []);
-    assert!(index.sets().is_empty() && index.state().held.is_empty());
+    assert!(index.sets().is_empty() && index.state().entries.is_empty());
 }
 
 #[test]
@@ -140,9 +140,9 @@ fn a_set_that_breaks_keeps_its_contents() {
     let mut index = index();
     save(&mut index, [filter(&["bad"]), set("bad", of(&["192.0.2.0/24"]))]);
     for spec in [of(&["192.0.2.1/24"]), json!({"sets": ["bad"]}), json!({"sets": ["none"]})] {
-        let planned = save(&mut index, [filter(&["bad"]), set("bad", spec)]);
-        assert_eq!(in_plan(&planned, "bad").1, ["192.0.2.0/24"]);
-        assert!(refused(&planned).is_empty(), "the filter is as it was");
+        let fleet_plan = save(&mut index, [filter(&["bad"]), set("bad", spec)]);
+        assert_eq!(in_plan(&fleet_plan, "bad").1, ["192.0.2.0/24"]);
+        assert!(refused(&fleet_plan).is_empty(), "the filter is as it was");
     }
 }
 

@@ -56,19 +56,19 @@ fn save(index: &mut Index, balancers: &[Value]) {
     index.update(Arc::new(Desired { synced: true, objects, fleet: Some(fleet()), ..Desired::default() }));
 }
 
-fn planned(index: &Index) -> Planned {
+fn planned(index: &Index) -> FleetPlan {
     plan(index.snapshot(), &State::default(), &BTreeMap::new())
 }
 
 /// Names of the balancers that the one node balances for.
-fn in_plan(planned: &Planned) -> Vec<String> {
-    let [bytes] = &planned.classes.values().collect::<Vec<_>>()[..] else { panic!("one class") };
+fn in_plan(fleet_plan: &FleetPlan) -> Vec<String> {
+    let [bytes] = &fleet_plan.classes.values().collect::<Vec<_>>()[..] else { panic!("one class") };
     let plan = NodePlan::decode(Schema::NEWEST, bytes).expect("a plan");
     plan.balancers.parts.into_iter().map(|part| part.policy.name).collect()
 }
 
-fn reasons(planned: &Planned) -> Vec<&str> {
-    planned.refusals.values().map(|(reason, _)| reason.as_str()).collect()
+fn reasons(fleet_plan: &FleetPlan) -> Vec<&str> {
+    fleet_plan.rejections.values().map(|(reason, _)| reason.as_str()).collect()
 }
 
 #[test]
@@ -107,7 +107,7 @@ fn a_service_keeps_its_address() {
     assert!(index.update(Arc::new(desired)));
     let planned = planned(&index);
     assert_eq!((in_plan(&planned), reasons(&planned)), (vec!["b".to_owned()], vec!["AddressInUse"]));
-    let (_, why) = planned.refusals.values().next().expect("one");
+    let (_, why) = planned.rejections.values().next().expect("one");
     assert!(why.contains("203.0.113.7: belongs to Service web/shop"), "{why}");
     assert_eq!(index.state().services.len(), 1, "what no pool holds is not kept");
 }
@@ -124,7 +124,7 @@ fn a_pod_keeps_its_address_as_long_as_it_has_it() {
     let (changed, planned) = said(&[("203.0.113.7", "Pod web/shop-0")]);
     assert!(changed);
     assert_eq!((in_plan(&planned), reasons(&planned)), (vec!["b".to_owned()], vec!["AddressInUse"]));
-    let (_, why) = planned.refusals.values().next().expect("one");
+    let (_, why) = planned.rejections.values().next().expect("one");
     assert!(why.contains("203.0.113.7: belongs to Pod web/shop-0"), "{why}");
     assert!(!said(&[("203.0.113.7", "Pod web/shop-0")]).0, "nothing is planned anew for the same pods");
     assert_eq!(in_plan(&said(&[]).1), ["a", "b"]);
@@ -148,7 +148,7 @@ fn a_node_and_a_control_endpoint_keep_their_addresses() {
     let planned = planned(&index);
     assert!(in_plan(&planned).is_empty());
     assert_eq!(reasons(&planned), ["AddressInUse", "AddressInUse"]);
-    let said: String = planned.refusals.values().map(|(_, message)| message.as_str()).collect();
+    let said: String = planned.rejections.values().map(|(_, message)| message.as_str()).collect();
     assert!(said.contains("node edge-1") && said.contains("control endpoint"), "{said}");
 }
 
@@ -160,14 +160,14 @@ fn of_two_claims_the_one_that_was_there_first_stays_in_the_plan() {
     save(&mut index, &[old, new.clone()]);
     let planned = planned(&index);
     assert_eq!(in_plan(&planned), ["z-old"]);
-    let (reason, message) = planned.refusals.values().next().expect("a refusal");
+    let (reason, message) = planned.rejections.values().next().expect("a refusal");
     assert_eq!(reason, "Conflict");
     assert!(message.contains("XdpLoadBalancer/web/z-old"), "{message}");
     // The winner goes: the other has its claim.
     save(&mut index, &[new]);
     let planned = self::planned(&index);
     assert_eq!(in_plan(&planned), ["a-new"]);
-    assert!(planned.refusals.is_empty());
+    assert!(planned.rejections.is_empty());
 }
 
 #[test]
@@ -181,15 +181,15 @@ fn age_outlives_a_restart() {
 }
 
 /// What the reconciler does with a plan.
-fn agree(index: &mut Index) -> Planned {
+fn agree(index: &mut Index) -> FleetPlan {
     let planned = planned(index);
-    index.set_in_force(planned.in_force(), planned.filters_in_force());
+    index.set_active(planned.active_balancers(), planned.active_filters());
     planned
 }
 
 /// Addresses that the one node balances for.
-fn vips(planned: &Planned) -> Vec<String> {
-    let all = planned.snapshot.classes.values().flat_map(|class| &class.balancers);
+fn vips(fleet_plan: &FleetPlan) -> Vec<String> {
+    let all = fleet_plan.snapshot.classes.values().flat_map(|class| &class.balancers);
     all.flat_map(|chosen| &chosen.balancer.addresses).map(ToString::to_string).collect()
 }
 
@@ -205,9 +205,9 @@ fn a_refused_claim_leaves_the_last_good_version_in_force() {
         assert_eq!(second.classes, first.classes, "no byte of the plan changes");
     }
     let restarted = Index::restore(index.state().clone());
-    let agreed = Planned::agreed(restarted.snapshot(), &State::default());
+    let committed = FleetPlan::committed(restarted.snapshot(), &State::default());
     assert_eq!(
-        (vips(&agreed), reasons(&agreed)),
+        (vips(&committed), reasons(&committed)),
         (vec!["203.0.113.10".to_owned()], vec!["AddressNotGranted"])
     );
     // It is in nobody's way any more once a good version follows.
@@ -242,6 +242,6 @@ fn a_version_that_never_was_in_force_does_not_come_back() {
 fn before_the_first_plan_after_a_restart_the_refused_are_known() {
     let mut index = index();
     save(&mut index, &[balancer("mail", "mx", "203.0.113.10")]);
-    let planned = Planned::agreed(index.snapshot(), &State::default());
-    assert_eq!(reasons(&planned), ["AddressNotGranted"]);
+    let fleet_plan = FleetPlan::committed(index.snapshot(), &State::default());
+    assert_eq!(reasons(&fleet_plan), ["AddressNotGranted"]);
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures::{StreamExt, stream};
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
-use sluice_client::Held;
+use sluice_client::AppliedVersion;
 use sluice_plan::{Epoch, Hash, NodePlan, Schema};
 use sluice_proto::PLAN;
 use sluice_proto::v1::agent_message::Kind as Word;
@@ -18,7 +18,7 @@ use tokio::sync::mpsc;
 use tokio::time::sleep;
 
 use super::REPLICAS;
-use super::wires::{PORT, STREAM, dial, talk};
+use super::transport::{PORT, STREAM, dial, talk};
 use super::world::{OnDisk, World, agent, replica};
 
 pub async fn run(world: World, index: usize) -> turmoil::Result {
@@ -78,15 +78,15 @@ fn reads(index: usize) -> Vec<u32> {
 
 fn hello(world: &World, index: usize) -> Hello {
     let disk = world.held[index].lock().expect("no panic under the lock");
-    let held = &disk.held;
-    let Held { epoch, cluster_id, resources, .. } = held;
+    let applied = &disk.held;
+    let AppliedVersion { epoch, cluster_id, resources, .. } = applied;
     Hello {
         node: agent(index),
         boot_id: "boot".to_owned(),
         plan_schemas: reads(index),
         last_epoch: epoch.map(Into::into),
         cluster_id: cluster_id.clone(),
-        fleet_hash: if resources.is_empty() { Vec::new() } else { held.fleet_hash().0.to_vec() },
+        fleet_hash: if resources.is_empty() { Vec::new() } else { applied.fleet_hash().0.to_vec() },
         dialled: turmoil::sim_elapsed().map_or(0, |elapsed| elapsed.as_nanos() as u64 + 1),
         ..Hello::default()
     }
@@ -99,15 +99,15 @@ fn have(world: &World, index: usize) -> HashMap<String, Vec<u8>> {
 
 fn take(world: &World, index: usize, update: &Update) {
     let mut disk = world.held[index].lock().expect("no panic under the lock");
-    let OnDisk { held, plan, .. } = &mut *disk;
+    let OnDisk { held: entry, plan, .. } = &mut *disk;
     let epoch = Epoch::from(update.epoch.expect("an update has an epoch"));
-    update.removed.iter().for_each(|key| _ = held.resources.remove(key));
+    update.removed.iter().for_each(|key| _ = entry.resources.remove(key));
     for resource in &update.set {
         let hash = Hash::from_slice(&resource.hash).expect("a hash");
         if hash != Hash::of(&resource.bytes) {
             world.record.wrong(format!("{} got other bytes than it was told", agent(index)));
         }
-        held.resources.insert(resource.key.clone(), hash);
+        entry.resources.insert(resource.key.clone(), hash);
         if resource.key == PLAN {
             if !reads(index).contains(&resource.schema) {
                 world.record.wrong(format!("{} got an encoding that it does not read", agent(index)));
@@ -117,12 +117,12 @@ fn take(world: &World, index: usize, update: &Update) {
             *plan = node.filters.parts.into_iter().map(|part| part.policy).collect();
         }
     }
-    let before = held.epoch.replace(epoch);
-    held.cluster_id.clone_from(&update.cluster_id);
-    if held.fleet_hash().0.as_slice() != update.fleet_hash {
+    let before = entry.epoch.replace(epoch);
+    entry.cluster_id.clone_from(&update.cluster_id);
+    if entry.fleet_hash().0.as_slice() != update.fleet_hash {
         world.record.wrong(format!("{} has another whole than was meant", agent(index)));
     }
-    world.record.taken(index, before, epoch, held.fleet_hash());
+    world.record.taken(index, before, epoch, entry.fleet_hash());
 }
 
 fn verdicts(world: &World, index: usize, nonce: u64) -> Verdicts {

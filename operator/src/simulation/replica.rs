@@ -5,29 +5,29 @@ use std::time::{Duration, SystemTime};
 
 use futures::{SinkExt, StreamExt, stream};
 use sluice_distribute::{Distributor, Drops, Limits, Streams, TokenCheck, TokenRefused};
-use sluice_pki::{Holder, NodeName};
+use sluice_pki::{NodeIdentity, NodeName};
 use sluice_proto::v1::{AgentMessage, Relayed, ServerMessage};
 use sluice_raft::simulated::{found_or_join, open};
 use sluice_raft::{OpenError, Options, Peers, Raft, answer_without_store};
-use sluice_replicas::{Answers, Desk, ReplicationService};
-use sluice_telemetry::Pulse;
+use sluice_replicas::{AgentEventRouter, RaftHandler, ReplicationService};
+use sluice_telemetry::Watchdog;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use turmoil::net::TcpListener;
 
 use super::REPLICAS;
-use super::wires::{CALL, PORT, RELAY, STREAM, Wire, Wires, frames, talk};
+use super::transport::{CALL, PORT, RELAY, STREAM, SimulatedTransport, Wire, frames, talk};
 use super::world::{Running, World, replica};
-use crate::duty::Duty;
-use crate::publish::Writer;
-use crate::view::View;
+use crate::fleet_status::FleetStatus;
+use crate::leader::LeaderLoop;
+use crate::publish::StatusSink;
 
 /// Nobody joins here: connections say who they are.
-struct Nobody;
+struct NoEnrollment;
 
 #[tonic::async_trait]
-impl TokenCheck for Nobody {
+impl TokenCheck for NoEnrollment {
     async fn node_of(&self, _: &str, _: &[u8]) -> Result<NodeName, TokenRefused> {
         Err(TokenRefused::Denied("nobody joins".to_owned()))
     }
@@ -45,8 +45,11 @@ pub async fn run(world: World, index: usize) -> turmoil::Result {
     let served = Arc::new(OnceLock::new());
     tokio::spawn(serve(listener, served.clone()));
     let address = |index| format!("{}:{PORT}", replica(index));
-    let peers =
-        Peers { own: address(index), all: (0..REPLICAS).map(address).collect(), transport: Arc::new(Wires) };
+    let peers = Peers {
+        own: address(index),
+        all: (0..REPLICAS).map(address).collect(),
+        transport: Arc::new(SimulatedTransport),
+    };
     let (raft, failed) = loop {
         match begin(&world, index, peers.clone()).await {
             Ok(begun) => break begun,
@@ -54,11 +57,11 @@ pub async fn run(world: World, index: usize) -> turmoil::Result {
             Err(_) => sleep(Duration::from_millis(500)).await,
         }
     };
-    let view = watch::Sender::new(Arc::new(View::default()));
-    let running = Running { raft: raft.clone(), view: view.subscribe(), failed: false };
+    let fleet_status = watch::Sender::new(Arc::new(FleetStatus::default()));
+    let running = Running { raft: raft.clone(), view: fleet_status.subscribe(), failed: false };
     world.running()[index] = Some(running);
     tokio::spawn(watched(world.clone(), index, raft.clone()));
-    let duty = put_together(&world, index, &raft, view, &served);
+    let duty = put_together(&world, index, &raft, fleet_status, &served);
     tokio::select! {
         biased;
         _ = failed => {}
@@ -88,19 +91,19 @@ fn put_together(
     world: &World,
     index: usize,
     raft: &Raft,
-    view: watch::Sender<Arc<View>>,
+    fleet_status: watch::Sender<Arc<FleetStatus>>,
     served: &OnceLock<Open>,
-) -> Duty {
+) -> LeaderLoop {
     let (events, said) = mpsc::channel(64);
     let (again_sender, again) = watch::channel(0);
-    let (intake_sender, intake) = watch::channel(None);
+    let (intake_sender, inbox) = watch::channel(None);
     let drops = Drops::default();
     let distributor = Distributor {
         state: raft.state(),
         cluster_id: raft.identity().cluster_id.clone(),
         replica: Arc::new(raft.clone()),
         authority: world.authority.clone(),
-        tokens: Arc::new(Nobody),
+        tokens: Arc::new(NoEnrollment),
         events,
         again,
         drops: drops.clone(),
@@ -109,27 +112,27 @@ fn put_together(
     };
     let open = Open {
         raft: raft.clone(),
-        replication: ReplicationService::new(Answers::Replica(raft.clone()), intake),
+        replication: ReplicationService::new(RaftHandler::Replica(raft.clone()), inbox),
         streams: distributor.streams(&CancellationToken::new()),
     };
     assert!(served.set(open).is_ok(), "a process puts itself together once");
-    let ask = watch::Sender::new(world.desired[index].borrow().listed);
-    tokio::spawn(list(world.clone(), index, ask.subscribe()));
-    Duty {
+    let relist = watch::Sender::new(world.desired[index].borrow().listed);
+    tokio::spawn(list(world.clone(), index, relist.subscribe()));
+    LeaderLoop {
         raft: raft.clone(),
-        lines: Arc::new(Wires),
-        desk: Desk::open(said, again_sender),
+        relay_transport: Arc::new(SimulatedTransport),
+        router: AgentEventRouter::open(said, again_sender),
         drops,
         desired: world.desired[index].subscribe(),
-        ask,
-        confirm: mpsc::channel(1).1,
-        questions: mpsc::channel(1).1,
-        pulse: Pulse::default(),
+        relist,
+        confirm_deletion: mpsc::channel(1).1,
+        diagnose_requests: mpsc::channel(1).1,
+        pulse: Watchdog::default(),
         traced_nodes: 0,
-        intake: intake_sender,
-        view,
-        writer: Arc::new(Writer::Nowhere),
-        tainted: None,
+        inbox: intake_sender,
+        fleet_status,
+        writer: Arc::new(StatusSink::Nowhere),
+        taint_clients: None,
         authority: world.authority.clone(),
     }
 }
@@ -185,7 +188,7 @@ async fn answer(mut wire: Wire, served: Arc<OnceLock<Open>>) -> Option<()> {
         let node = String::from_utf8(node.to_vec()).ok()?;
         let (hear, answers) = mpsc::channel::<ServerMessage>(1);
         let said = talk::<_, AgentMessage>(wire, received(answers));
-        let mut answer = open.streams.open(Holder { node, series: 0 }, said);
+        let mut answer = open.streams.open(NodeIdentity { node, series: 0 }, said);
         while let Some(Ok(message)) = answer.next().await {
             hear.send(message).await.ok()?;
         }

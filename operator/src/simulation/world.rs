@@ -6,18 +6,18 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::SystemTime;
 
 use serde_json::json;
-use sluice_client::Held;
+use sluice_client::AppliedVersion;
 use sluice_crds::Kind;
 use sluice_index::{Desired, Object, ObjectKey};
-use sluice_pki::Authority;
+use sluice_pki::CertificateAuthority;
 use sluice_raft::Raft;
 use sluice_raft::simulated::Disk;
 use sluice_rollout::Phase;
 use tokio::sync::watch;
 
-use super::record::{Record, wanted_of};
+use super::invariants::{Invariants, wanted_of};
 use super::{AGENTS, REPLICAS};
-use crate::view::View;
+use crate::fleet_status::FleetStatus;
 
 #[derive(Clone)]
 pub struct World {
@@ -26,8 +26,8 @@ pub struct World {
     /// What each replica reads of the source.
     pub desired: Vec<watch::Sender<Arc<Desired>>>,
     pub held: Vec<Arc<Mutex<OnDisk>>>,
-    pub authority: Arc<Authority>,
-    pub record: Arc<Record>,
+    pub authority: Arc<CertificateAuthority>,
+    pub record: Arc<Invariants>,
     running: Arc<Mutex<Vec<Option<Running>>>>,
     newest: Arc<Mutex<BTreeMap<String, i64>>>,
     source: Arc<Mutex<Source>>,
@@ -49,7 +49,7 @@ pub type Edited = (u64, Arc<Desired>);
 /// What an agent has on its disk.
 #[derive(Clone, Default)]
 pub struct OnDisk {
-    pub held: Held,
+    pub held: AppliedVersion,
     pub plan: Vec<sluice_plan::PolicyRef>,
     pub starts: u64,
 }
@@ -58,7 +58,7 @@ pub struct OnDisk {
 #[derive(Clone)]
 pub struct Running {
     pub raft: Raft,
-    pub view: watch::Receiver<Arc<View>>,
+    pub view: watch::Receiver<Arc<FleetStatus>>,
     /// Its store failed: it is to be started anew.
     pub failed: bool,
 }
@@ -96,7 +96,7 @@ impl World {
             disks: (0..REPLICAS).map(|_| Disk::default()).collect(),
             desired: (0..REPLICAS).map(|_| watch::channel(Arc::default()).0).collect(),
             held: (0..AGENTS).map(|_| Arc::default()).collect(),
-            authority: Arc::new(Authority::generate(SystemTime::now()).unwrap().0),
+            authority: Arc::new(CertificateAuthority::generate(SystemTime::now()).unwrap().0),
             record: Arc::default(),
             running: Arc::new(Mutex::new(vec![None; REPLICAS])),
             newest: Arc::default(),
@@ -169,7 +169,7 @@ impl World {
         if open.len() < REPLICAS {
             return Some(format!("{} of {REPLICAS} replicas run", open.len()));
         }
-        let decide = open.iter().filter(|one| one.view.borrow().known).collect::<Vec<_>>();
+        let decide = open.iter().filter(|one| one.view.borrow().is_leader).collect::<Vec<_>>();
         let [decides] = decide[..] else { return Some(format!("{} replicas decide", decide.len())) };
         let states: Vec<_> = open.iter().map(|one| one.raft.state().borrow().clone()).collect();
         if states.iter().any(|state| state != &states[0]) {
@@ -177,23 +177,23 @@ impl World {
             return Some(format!("the replicas are at epochs {}", epochs.join(", ")));
         }
         let wanted = self.desired[0].borrow().clone();
-        let view = decides.view.borrow().clone();
+        let fleet_status = decides.view.borrow().clone();
         for (key, object) in &wanted.objects {
             let Object::Filter(filter) = &**object else { continue };
-            let Some((placed, state)) = view.objects.get(key) else {
+            let Some((input, state)) = fleet_status.objects.get(key) else {
                 return Some(format!("{key} is not known"));
             };
-            let rolling = placed.rolling.as_ref().map(|rolling| &rolling.standing);
+            let rolling = input.rollout.as_ref().map(|rolling| &rolling.summary);
             let wanted = filter.metadata.generation.unwrap_or_default();
             // Agents that crash fall silent, and a gate takes back what they were sent: that is an end, too.
             let taken_back =
                 rolling.is_some_and(|rolling| matches!(rolling.phase, Phase::RolledBack(Some(_))));
-            if placed.generation == wanted && taken_back {
+            if input.generation == wanted && taken_back {
                 continue;
             }
-            if placed.generation != wanted || placed.in_force.is_some() {
-                let why = rolling.map_or("", |rolling| &rolling.words);
-                return Some(format!("{key} is at {} instead of {wanted}: {why}", placed.generation));
+            if input.generation != wanted || input.active_generation.is_some() {
+                let why = rolling.map_or("", |rolling| &rolling.message);
+                return Some(format!("{key} is at {} instead of {wanted}: {why}", input.generation));
             }
             if (state.desired, state.programmed) != (AGENTS as u32, AGENTS as u32) {
                 let (programmed, desired, failing) = (state.programmed, state.desired, &state.failing);
@@ -201,8 +201,8 @@ impl World {
             }
         }
         self.held.iter().enumerate().find_map(|(index, disk)| {
-            let held = disk.lock().unwrap().held.fleet_hash();
-            (wanted_of(&states[0], &agent(index)) != Some(held))
+            let applied = disk.lock().unwrap().held.fleet_hash();
+            (wanted_of(&states[0], &agent(index)) != Some(applied))
                 .then(|| format!("{} does not enforce what was agreed on last", agent(index)))
         })
     }

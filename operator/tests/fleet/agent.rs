@@ -5,7 +5,10 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use sluice_client::{Config, Held, Identity, LinkState, Pace, Ports, Shelf, Telemetry, Vault, run};
+use sluice_client::{
+    AppliedVersion, ClientChannels, Config, Identity, IdentityStore, Intervals, LinkState, ShardStore,
+    Telemetry, run,
+};
 use sluice_plan::{Hash, NodePlan, PolicyRef, Schema};
 use sluice_proto::v1::{self, Capabilities, VerdictStage};
 use tokio::sync::{mpsc, watch};
@@ -37,14 +40,14 @@ pub async fn has(agent: &mut Agent, filters: &[(&str, i64)]) {
 
 struct Nothing;
 
-impl Vault for Nothing {
+impl IdentityStore for Nothing {
     fn load(&self) -> Option<Identity> {
         None
     }
     fn save(&self, _: &Identity) {}
 }
 
-impl Shelf for Nothing {
+impl ShardStore for Nothing {
     fn missing(&self, shards: &[Hash]) -> Result<Vec<Hash>, String> {
         Ok(shards.to_vec())
     }
@@ -73,9 +76,12 @@ impl Agent {
             version: "0.1.0".to_owned(),
             boot_id: "boot".to_owned(),
             capabilities,
-            pace: Pace { backoff: (Pace::default().backoff.0, Pace::default().backoff.0), ..Pace::default() },
+            intervals: Intervals {
+                backoff: (Intervals::default().backoff.0, Intervals::default().backoff.0),
+                ..Intervals::default()
+            },
         };
-        let (held, held_port) = watch::channel(Held::default());
+        let (held, held_port) = watch::channel(AppliedVersion::default());
         let (verdicts, verdicts_port) = watch::channel(v1::Verdicts::default());
         let (told, filters) = watch::channel(Vec::new());
         let (refuses, refused) = watch::channel(None);
@@ -85,19 +91,19 @@ impl Agent {
         let (samples, samples_port) = mpsc::channel(1);
         let (updates_port, mut updates) = mpsc::channel::<sluice_client::Update>(1);
         let (dialling, mut dialled) = mpsc::channel::<sluice_client::Dialling>(1);
-        let ports = Ports {
-            held: held_port,
+        let ports = ClientChannels {
+            applied: held_port,
             verdicts: verdicts_port,
             telemetry: telemetry_port,
             updates: updates_port,
-            shelf: Arc::new(Nothing),
+            shards: Arc::new(Nothing),
             dialling,
             link,
             received: Arc::default(),
             sent: Arc::default(),
             network: Arc::default(),
             sampling,
-            heard: watch::channel(tokio::time::Instant::now()).0,
+            last_heartbeat: watch::channel(tokio::time::Instant::now()).0,
             samples: samples_port,
         };
         let mut parts = JoinSet::new();
@@ -139,7 +145,7 @@ fn policies_of(schema: Schema, plan: &[u8]) -> Vec<PolicyRef> {
     plan.filters.parts.into_iter().map(|part| part.policy).collect()
 }
 
-fn take(held: &mut Held, update: &sluice_client::Update) {
+fn take(held: &mut AppliedVersion, update: &sluice_client::Update) {
     held.epoch = Some(update.epoch);
     held.cluster_id.clone_from(&update.cluster_id);
     held.schema = update.schema;
@@ -158,7 +164,12 @@ fn refusal(plan: Hash) -> v1::ResourceVerdict {
     }
 }
 
-fn confirm(nonce: u64, epoch: sluice_plan::Epoch, held: &Held, policies: &[PolicyRef]) -> v1::Verdicts {
+fn confirm(
+    nonce: u64,
+    epoch: sluice_plan::Epoch,
+    held: &AppliedVersion,
+    policies: &[PolicyRef],
+) -> v1::Verdicts {
     let stage = VerdictStage::Programmed.into();
     let policy = |policy: &PolicyRef| v1::PolicyVerdict {
         uid: policy.uid.clone(),

@@ -2,7 +2,7 @@
 
 use std::time::SystemTime;
 
-use sluice_pki::{Authority, KeyAndCertificate};
+use sluice_pki::{CertificateAuthority, KeyAndCertificate};
 
 use crate::agent::{NEW, has};
 use crate::operator::{Operator, filter};
@@ -10,7 +10,7 @@ use crate::operator::{Operator, filter};
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_new_authority_takes_over_and_no_node_needs_a_token() {
     let operator = Operator::start();
-    let (_, new) = Authority::generate(SystemTime::now()).expect("an authority");
+    let (_, new) = CertificateAuthority::generate(SystemTime::now()).expect("an authority");
     let old = operator.authority();
     let certified = operator.port().identity(&operator.token("edge-2")).await;
     let mut agent = operator.agent("edge-1", NEW);

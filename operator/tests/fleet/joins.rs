@@ -4,7 +4,7 @@ use sluice_proto::v1::admin_client::AdminClient;
 use sluice_proto::v1::{EnrollResponse, JoinRequest};
 use tonic::{Code, Status};
 
-use crate::calls::request;
+use crate::admin_client::request;
 use crate::operator::Operator;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

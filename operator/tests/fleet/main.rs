@@ -1,9 +1,10 @@
 //! A whole operator and agents without a kernel.
 
+mod admin_client;
 mod agent;
 mod authority;
-mod calls;
-mod ends;
+mod diagnose;
+mod expiry;
 mod joins;
 mod limits;
 mod lost_store;
@@ -11,5 +12,4 @@ mod operator;
 mod replicas;
 mod revocations;
 mod rollouts;
-mod trio;
-mod whys;
+mod three_replicas;

@@ -12,7 +12,7 @@ use tonic::Code;
 
 use crate::agent::Agent;
 use crate::operator::{PATIENCE, filter};
-use crate::trio::Trio;
+use crate::three_replicas::Trio;
 
 const CAPABILITIES: Capabilities =
     Capabilities { kernel: String::new(), tcx: true, entries: 10_240, set_prefixes: 1 << 22, successors: 0 };

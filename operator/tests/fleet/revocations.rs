@@ -7,7 +7,7 @@ use tonic::{Code, Status};
 
 use crate::agent::{Agent, NEW, has};
 use crate::operator::{Operator, PATIENCE, filter};
-use crate::trio::Trio;
+use crate::three_replicas::Trio;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_revoked_node_keeps_what_it_has_and_joins_again_by_a_new_token() {

@@ -7,11 +7,11 @@ use sluice_plan::Hash;
 use sluice_proto::v1::{CounterSample, ListRequest, RolloutStatus};
 use tokio::time::{Instant, sleep, timeout};
 
+use crate::admin_client::Port;
 use crate::agent::{Agent, NEW};
-use crate::calls::Port;
+use crate::diagnose::why;
 use crate::operator::{Operator, PATIENCE};
-use crate::trio::Trio;
-use crate::whys::why;
+use crate::three_replicas::Trio;
 
 const NODES: [&str; 5] = ["a", "b", "c", "d", "e"];
 

@@ -2,7 +2,7 @@ use sluice_plan::Hash;
 
 /// Why manifest and shards are no set.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Damaged {
+pub enum CorruptShard {
     #[error("the manifest does not decode: {0}")]
     Manifest(String),
     #[error("the manifest names {found} prefixes, a set has at most {limit}")]

@@ -5,14 +5,14 @@
 //!
 //! IPv4-mapped IPv6 prefixes are IPv6: no packet's IPv4 address is in them.
 
+mod apply_delta;
 mod error;
-mod follow;
 mod net;
-mod recut;
+mod reshard;
 mod set;
 mod shards;
 
-pub use error::Damaged;
+pub use error::CorruptShard;
 pub use set::AddressSet;
 pub use shards::{Manifest, Shard};
 

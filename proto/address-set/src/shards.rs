@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use sluice_plan::Hash;
 
 use crate::set::weight;
-use crate::{AddressSet, Damaged, MAX_PREFIXES, SHARD_PREFIXES};
+use crate::{AddressSet, CorruptShard, MAX_PREFIXES, SHARD_PREFIXES};
 
 /// Names a set's shards, in the order of their places.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -50,15 +50,15 @@ impl Manifest {
         weight(self.v4.into(), self.v6.into())
     }
 
-    pub fn decode(bytes: &[u8]) -> Result<Manifest, Damaged> {
+    pub fn decode(bytes: &[u8]) -> Result<Manifest, CorruptShard> {
         let manifest: Manifest =
-            sluice_plan::decode(bytes).map_err(|error| Damaged::Manifest(error.to_string()))?;
+            sluice_plan::decode(bytes).map_err(|error| CorruptShard::Manifest(error.to_string()))?;
         if manifest.encode() != bytes {
-            return Err(Damaged::Manifest("its encoding is not the canonical one".into()));
+            return Err(CorruptShard::Manifest("its encoding is not the canonical one".into()));
         }
         let found = u64::from(manifest.v4) + u64::from(manifest.v6);
         if found > MAX_PREFIXES as u64 {
-            return Err(Damaged::TooLarge { found, limit: MAX_PREFIXES });
+            return Err(CorruptShard::TooLarge { found, limit: MAX_PREFIXES });
         }
         Ok(manifest)
     }
@@ -91,15 +91,15 @@ impl AddressSet {
     pub fn from_shards<B: AsRef<[u8]>>(
         manifest: &Manifest,
         mut shard: impl FnMut(Hash) -> Option<B>,
-    ) -> Result<AddressSet, Damaged> {
+    ) -> Result<AddressSet, CorruptShard> {
         let mut nets = Vec::with_capacity(manifest.v4 as usize + manifest.v6 as usize);
         for &hash in &manifest.shards {
-            let bytes = shard(hash).ok_or(Damaged::Missing(hash))?;
-            read(bytes.as_ref(), &mut nets).ok_or(Damaged::Shard(hash))?;
+            let bytes = shard(hash).ok_or(CorruptShard::Missing(hash))?;
+            read(bytes.as_ref(), &mut nets).ok_or(CorruptShard::Shard(hash))?;
         }
         let set = AddressSet::collect(nets);
         // The shards' names are those of their bytes: equal manifests are equal bytes.
-        if set.shards().0 == *manifest { Ok(set) } else { Err(Damaged::NotCanonical) }
+        if set.shards().0 == *manifest { Ok(set) } else { Err(CorruptShard::NotCanonical) }
     }
 }
 

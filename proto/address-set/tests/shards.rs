@@ -5,7 +5,7 @@ use std::net::{Ipv4Addr, Ipv6Addr};
 
 use bytes::Bytes;
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
-use sluice_address_set::{AddressSet, Damaged, MAX_PREFIXES, Manifest, SHARD_PREFIXES, Shard};
+use sluice_address_set::{AddressSet, CorruptShard, MAX_PREFIXES, Manifest, SHARD_PREFIXES, Shard};
 use sluice_plan::Hash;
 
 /// `n` prefixes of each family that do not collapse.
@@ -27,7 +27,7 @@ fn by_hash(shards: Vec<Shard>) -> BTreeMap<Hash, Bytes> {
     shards.into_iter().map(|shard| (shard.hash, shard.bytes)).collect()
 }
 
-fn rebuilt(manifest: &Manifest, shards: &BTreeMap<Hash, Bytes>) -> Result<AddressSet, Damaged> {
+fn rebuilt(manifest: &Manifest, shards: &BTreeMap<Hash, Bytes>) -> Result<AddressSet, CorruptShard> {
     AddressSet::from_shards(manifest, |hash| shards.get(&hash).cloned())
 }
 
@@ -102,7 +102,7 @@ fn damage_is_noticed() {
 
     let mut missing = shards.clone();
     missing.remove(&first);
-    assert_eq!(rebuilt(&manifest, &missing), Err(Damaged::Missing(first)));
+    assert_eq!(rebuilt(&manifest, &missing), Err(CorruptShard::Missing(first)));
 
     for cut in 1..=4 {
         let mut short = shards.clone();
@@ -115,22 +115,22 @@ fn damage_is_noticed() {
     let flipped: Vec<u8> =
         shards[&first].iter().enumerate().map(|(i, byte)| byte ^ u8::from(i == 1)).collect();
     other.insert(first, flipped.into());
-    assert_eq!(rebuilt(&manifest, &other), Err(Damaged::NotCanonical));
+    assert_eq!(rebuilt(&manifest, &other), Err(CorruptShard::NotCanonical));
 
     let mut reordered = manifest.clone();
     reordered.shards.swap(0, 1);
-    assert_eq!(rebuilt(&reordered, &shards), Err(Damaged::NotCanonical));
+    assert_eq!(rebuilt(&reordered, &shards), Err(CorruptShard::NotCanonical));
 
     let miscounted = Manifest { v4: manifest.v4 + 1, ..manifest.clone() };
-    assert_eq!(rebuilt(&miscounted, &shards), Err(Damaged::NotCanonical));
+    assert_eq!(rebuilt(&miscounted, &shards), Err(CorruptShard::NotCanonical));
 
     let nonsense = BTreeMap::from([(first, Bytes::from_static(&[40, 1, 2, 3, 4, 5]))]);
     let manifest = Manifest { shards: vec![first], v4: 1, v6: 0 };
-    assert_eq!(rebuilt(&manifest, &nonsense), Err(Damaged::Shard(first)));
+    assert_eq!(rebuilt(&manifest, &nonsense), Err(CorruptShard::Shard(first)));
 }
 
 /// The set behind `after`, from `before` and what only one of the two has.
-fn followed(before: &AddressSet, after: &AddressSet) -> Result<AddressSet, Damaged> {
+fn followed(before: &AddressSet, after: &AddressSet) -> Result<AddressSet, CorruptShard> {
     let ((from, old), (to, new)) = (before.shards(), after.shards());
     let all = by_hash(old.into_iter().chain(new).collect());
     before.follow(&from, &to, |hash| {
@@ -163,12 +163,12 @@ fn damage_is_noticed_on_the_way_to_the_next_set() {
     let with = |bytes: Option<Bytes>, to: &Manifest| {
         before.follow(&from, to, |hash| if hash == changed { bytes.clone() } else { all.get(&hash).cloned() })
     };
-    assert_eq!(with(None, &to), Err(Damaged::Missing(changed)));
-    assert_eq!(with(Some(Bytes::from_static(&[32, 1, 2, 3, 4])), &to), Err(Damaged::Shard(changed)));
+    assert_eq!(with(None, &to), Err(CorruptShard::Missing(changed)));
+    assert_eq!(with(Some(Bytes::from_static(&[32, 1, 2, 3, 4])), &to), Err(CorruptShard::Shard(changed)));
     let sound = all.get(&changed).cloned();
-    assert_eq!(with(sound.clone(), &Manifest { v6: 7, ..to.clone() }), Err(Damaged::NotCanonical));
+    assert_eq!(with(sound.clone(), &Manifest { v6: 7, ..to.clone() }), Err(CorruptShard::NotCanonical));
     // Shards of a set that this one is not.
-    assert_eq!(after.follow(&from, &to, |hash| all.get(&hash)), Err(Damaged::NotCanonical));
+    assert_eq!(after.follow(&from, &to, |hash| all.get(&hash)), Err(CorruptShard::NotCanonical));
     assert!(with(sound, &to).is_ok());
 }
 
@@ -176,7 +176,7 @@ fn damage_is_noticed_on_the_way_to_the_next_set() {
 fn a_manifest_is_bounded() {
     let manifest = Manifest { shards: Vec::new(), v4: MAX_PREFIXES as u32, v6: 1 };
     let error = Manifest::decode(&manifest.encode()).unwrap_err();
-    assert_eq!(error, Damaged::TooLarge { found: MAX_PREFIXES as u64 + 1, limit: MAX_PREFIXES });
+    assert_eq!(error, CorruptShard::TooLarge { found: MAX_PREFIXES as u64 + 1, limit: MAX_PREFIXES });
     let mut padded = Manifest::default().encode();
     padded.push(0);
     assert!(Manifest::decode(&padded).is_err());

@@ -23,7 +23,7 @@ impl Schema {
     pub const ALL: [Schema; 2] = [Schema::V3, Schema::V2];
     pub const NEWEST: Schema = Schema::ALL[0];
     /// Of plans whose writer said nothing of their encoding: versions before 3 had but one.
-    pub const UNSAID: Schema = Schema::V2;
+    pub const IMPLICIT: Schema = Schema::V2;
 
     /// As messages and signatures have it.
     pub fn number(self) -> u32 {

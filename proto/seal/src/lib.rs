@@ -1,7 +1,7 @@
 //! What makes a plan the operator's: a signature over the node, the epoch and all that the node is to enforce, and the
 //! certificate of the key that it was made with.
 //!
-//! Operator and agent share one [`Statement`], so that both mean the same bytes. The agent knows no key: it knows the
+//! Operator and agent share one [`SignedPayload`], so that both mean the same bytes. The agent knows no key: it knows the
 //! fleet's authority, which certifies a key for a while and for this purpose. So a key is replaced without a word to the
 //! nodes, and two are good at the same time.
 //!
@@ -14,14 +14,14 @@ mod statement;
 mod trust;
 
 pub use signer::Signer;
-pub use statement::Statement;
-pub use trust::{ROLE, Refused, Trust, Unreadable};
+pub use statement::SignedPayload;
+pub use trust::{ROLE, SignatureError, TrustAnchors, Unreadable};
 
 use serde::{Deserialize, Serialize};
 
-/// Proves a [`Statement`].
+/// Proves a [`SignedPayload`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Seal {
+pub struct PlanSignature {
     /// DER, of the key.
     pub certificate: Vec<u8>,
     /// Ed25519.

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use sluice_plan::{Hash, decode, encode};
 
 use crate::trust::Facts;
-use crate::{Seal, Statement, Trust};
+use crate::{PlanSignature, SignedPayload, TrustAnchors};
 
 /// Signs for the operator.
 pub struct Signer {
@@ -52,18 +52,18 @@ impl Signer {
         &self.stored.certificate
     }
 
-    pub fn signature(&self, statement: &Statement<'_>) -> Vec<u8> {
+    pub fn signature(&self, statement: &SignedPayload<'_>) -> Vec<u8> {
         self.pair.sign(&statement.bytes()).as_ref().to_vec()
     }
 
-    pub fn seal(&self, statement: &Statement<'_>) -> Seal {
-        Seal { certificate: self.stored.certificate.clone(), signature: self.signature(statement) }
+    pub fn seal(&self, statement: &SignedPayload<'_>) -> PlanSignature {
+        PlanSignature { certificate: self.stored.certificate.clone(), signature: self.signature(statement) }
     }
 
     /// When another one should take its place, so that both are good for as long as each other's updates are on their
     /// way: at half of its life, and at once if nodes that trust `trust` take nothing of it for this store, be it that it was
     /// certified by a clock that was ahead.
-    pub fn replace_at(&self, trust: &Trust, cluster_id: &str, now: SystemTime) -> SystemTime {
+    pub fn replace_at(&self, trust: &TrustAnchors, cluster_id: &str, now: SystemTime) -> SystemTime {
         match trust.certified(&self.stored.certificate, cluster_id) {
             Ok(facts) if facts.begin <= now => facts.half_life(),
             _ => SystemTime::UNIX_EPOCH,

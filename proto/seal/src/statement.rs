@@ -2,7 +2,7 @@ use sluice_plan::{Epoch, Hash, encode};
 
 /// What is signed: that this node is to enforce these resources, under this number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Statement<'a> {
+pub struct SignedPayload<'a> {
     /// The store that the epoch comes from.
     pub cluster_id: &'a str,
     pub node: &'a str,
@@ -13,10 +13,10 @@ pub struct Statement<'a> {
     pub schema: u32,
 }
 
-impl Statement<'_> {
+impl SignedPayload<'_> {
     /// One encoding for each statement.
     pub fn bytes(&self) -> Vec<u8> {
-        let Statement { cluster_id, node, epoch, fleet_hash, schema } = self;
+        let SignedPayload { cluster_id, node, epoch, fleet_hash, schema } = self;
         encode(&(DOMAIN, schema, cluster_id, node, epoch, fleet_hash))
     }
 }

@@ -10,14 +10,14 @@ use x509_parser::oid_registry::OID_SIG_ED25519;
 use x509_parser::pem::Pem;
 use x509_parser::prelude::FromDer;
 
-use crate::{Seal, Statement};
+use crate::{PlanSignature, SignedPayload};
 
 /// Organization of the certificates of keys that sign plans. Their common name is the store's.
 pub const ROLE: &str = "sluice:signer";
 
 /// The authorities of the fleet, as `--ca` names them.
 #[derive(Clone)]
-pub struct Trust {
+pub struct TrustAnchors {
     /// DER.
     authorities: Vec<Vec<u8>>,
     /// The last certificate that one of them issued, and what it says: every update of a stream comes under the same one,
@@ -37,7 +37,7 @@ pub struct Unreadable(String);
 
 /// Why a statement is not believed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Refused {
+pub enum SignatureError {
     #[error("it is not signed: update the operator first, its agents after it")]
     Unsigned,
     #[error("its signer has {0}: copy ca.crt from this operator, or see who else answers at its address")]
@@ -50,8 +50,8 @@ pub enum Refused {
     Altered,
 }
 
-impl Trust {
-    pub fn from_pem(text: &str) -> Result<Trust, Unreadable> {
+impl TrustAnchors {
+    pub fn from_pem(text: &str) -> Result<TrustAnchors, Unreadable> {
         let mut authorities = Vec::new();
         for pem in Pem::iter_from_buffer(text.as_bytes()) {
             let contents = pem.map_err(|error| Unreadable(error.to_string()))?.contents;
@@ -61,56 +61,66 @@ impl Trust {
         if authorities.is_empty() {
             Err(Unreadable("there is none".into()))
         } else {
-            Ok(Trust { authorities, last: Arc::default() })
+            Ok(TrustAnchors { authorities, last: Arc::default() })
         }
     }
 
     /// Whether the statement is the operator's, by a certificate that is good at `now`.
-    pub fn verify(&self, statement: &Statement<'_>, seal: &Seal, now: SystemTime) -> Result<(), Refused> {
+    pub fn verify(
+        &self,
+        statement: &SignedPayload<'_>,
+        seal: &PlanSignature,
+        now: SystemTime,
+    ) -> Result<(), SignatureError> {
         let facts = self.proven(statement, seal)?;
-        if facts.begin <= now && now < facts.end { Ok(()) } else { Err(Refused::Expired) }
+        if facts.begin <= now && now < facts.end { Ok(()) } else { Err(SignatureError::Expired) }
     }
 
     /// The same for what was verified when it came: its certificate may have ended since, and that makes nothing of it
     /// less true. A machine whose operator is away must start with what it had.
-    pub fn verify_kept(&self, statement: &Statement<'_>, seal: &Seal) -> Result<(), Refused> {
+    pub fn verify_persisted(
+        &self,
+        statement: &SignedPayload<'_>,
+        seal: &PlanSignature,
+    ) -> Result<(), SignatureError> {
         self.proven(statement, seal).map(drop)
     }
 
-    fn proven(&self, statement: &Statement<'_>, seal: &Seal) -> Result<Facts, Refused> {
+    fn proven(&self, statement: &SignedPayload<'_>, seal: &PlanSignature) -> Result<Facts, SignatureError> {
         if seal.signature.is_empty() {
-            return Err(Refused::Unsigned);
+            return Err(SignatureError::Unsigned);
         }
         let facts = self.certified(&seal.certificate, statement.cluster_id)?;
         let key = UnparsedPublicKey::new(&ED25519, &facts.key);
-        key.verify(&statement.bytes(), &seal.signature).map_err(|_| Refused::Altered)?;
+        key.verify(&statement.bytes(), &seal.signature).map_err(|_| SignatureError::Altered)?;
         Ok(facts)
     }
 
     /// What a certificate says that an authority of the fleet issued.
-    fn issued(&self, certificate: &[u8]) -> Result<Facts, Refused> {
+    fn issued(&self, certificate: &[u8]) -> Result<Facts, SignatureError> {
         // No code that can panic runs under the lock.
         let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(Issued { facts, .. }) = last.as_ref().filter(|issued| issued.certificate == certificate) {
             return Ok(facts.clone());
         }
-        let facts = Facts::read(certificate).ok_or(Refused::Foreign("no certificate of an Ed25519 key"))?;
+        let facts =
+            Facts::read(certificate).ok_or(SignatureError::Foreign("no certificate of an Ed25519 key"))?;
         if !self.authorities.iter().any(|authority| is_issued(certificate, authority)) {
-            return Err(Refused::Foreign("another authority's certificate"));
+            return Err(SignatureError::Foreign("another authority's certificate"));
         }
         *last = Some(Issued { certificate: certificate.to_vec(), facts: facts.clone() });
         Ok(facts)
     }
 
     /// Whether it is the certificate of a key that signs for this store.
-    pub(crate) fn certified(&self, certificate: &[u8], cluster_id: &str) -> Result<Facts, Refused> {
+    pub(crate) fn certified(&self, certificate: &[u8], cluster_id: &str) -> Result<Facts, SignatureError> {
         let facts = self.issued(certificate)?;
         // A node's or an administrator's key must not sign for the operator, nor one store's for another.
         if facts.role != ROLE || !facts.is_for_signing {
-            return Err(Refused::Foreign("a certificate for something else"));
+            return Err(SignatureError::Foreign("a certificate for something else"));
         }
         if facts.cluster_id != cluster_id {
-            return Err(Refused::Foreign("another store's certificate"));
+            return Err(SignatureError::Foreign("another store's certificate"));
         }
         Ok(facts)
     }

@@ -3,13 +3,13 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use sluice_pki::Authority;
+use sluice_pki::CertificateAuthority;
 use sluice_plan::{Epoch, Hash};
-use sluice_seal::{Refused, Seal, Signer, Statement, Trust};
+use sluice_seal::{PlanSignature, SignatureError, SignedPayload, Signer, TrustAnchors};
 use x509_parser::certificate::X509Certificate;
 use x509_parser::prelude::FromDer;
 
-const STATEMENT: Statement<'_> = Statement {
+const STATEMENT: SignedPayload<'_> = SignedPayload {
     cluster_id: "store",
     node: "edge-1",
     epoch: Epoch { incarnation: 1, term: 2, index: 3 },
@@ -24,8 +24,8 @@ fn now() -> SystemTime {
     UNIX_EPOCH + Duration::from_secs(1_900_000_000)
 }
 
-fn authority() -> Authority {
-    Authority::generate(now()).unwrap().0
+fn authority() -> CertificateAuthority {
+    CertificateAuthority::generate(now()).unwrap().0
 }
 
 #[test]
@@ -35,16 +35,16 @@ fn a_seal_is_good_for_its_statement_alone() {
     let seal = authority.issue_signer("store", now()).unwrap().seal(&STATEMENT);
     assert_eq!(trust.verify(&STATEMENT, &seal, now()), Ok(()));
     for other in [
-        Statement { node: "edge-2", ..STATEMENT },
-        Statement { epoch: Epoch { index: 4, ..STATEMENT.epoch }, ..STATEMENT },
-        Statement { epoch: Epoch { incarnation: 0, ..STATEMENT.epoch }, ..STATEMENT },
-        Statement { fleet_hash: Hash([8; 32]), ..STATEMENT },
-        Statement { schema: 2, ..STATEMENT },
+        SignedPayload { node: "edge-2", ..STATEMENT },
+        SignedPayload { epoch: Epoch { index: 4, ..STATEMENT.epoch }, ..STATEMENT },
+        SignedPayload { epoch: Epoch { incarnation: 0, ..STATEMENT.epoch }, ..STATEMENT },
+        SignedPayload { fleet_hash: Hash([8; 32]), ..STATEMENT },
+        SignedPayload { schema: 2, ..STATEMENT },
     ] {
-        assert_eq!(trust.verify(&other, &seal, now()), Err(Refused::Altered), "{other:?}");
+        assert_eq!(trust.verify(&other, &seal, now()), Err(SignatureError::Altered), "{other:?}");
     }
-    let elsewhere = Statement { cluster_id: "other", ..STATEMENT };
-    assert!(matches!(trust.verify(&elsewhere, &seal, now()), Err(Refused::Foreign(_))));
+    let elsewhere = SignedPayload { cluster_id: "other", ..STATEMENT };
+    assert!(matches!(trust.verify(&elsewhere, &seal, now()), Err(SignatureError::Foreign(_))));
 }
 
 #[test]
@@ -55,7 +55,7 @@ fn no_byte_of_a_seal_can_be_changed() {
     for at in 0..seal.signature.len() {
         let mut altered = seal.clone();
         altered.signature[at] ^= 1;
-        assert_eq!(trust.verify(&STATEMENT, &altered, now()), Err(Refused::Altered), "byte {at}");
+        assert_eq!(trust.verify(&STATEMENT, &altered, now()), Err(SignatureError::Altered), "byte {at}");
     }
     // The authority's own signature has more than one encoding; what it signed has one.
     let (_, certificate) = X509Certificate::from_der(&seal.certificate).unwrap();
@@ -73,24 +73,24 @@ fn what_was_kept_stays_good_after_its_certificate() {
     let authority = authority();
     let trust = authority.trust().unwrap();
     let seal = authority.issue_signer("store", now()).unwrap().seal(&STATEMENT);
-    let late = now() + Authority::SIGNER_VALIDITY;
-    assert_eq!(trust.verify(&STATEMENT, &seal, late), Err(Refused::Expired));
-    assert_eq!(trust.verify_kept(&STATEMENT, &seal), Ok(()));
-    let stranger = Authority::generate(now()).unwrap().0.trust().unwrap();
-    assert!(matches!(stranger.verify_kept(&STATEMENT, &seal), Err(Refused::Foreign(_))));
-    assert_eq!(trust.verify_kept(&STATEMENT, &Seal::default()), Err(Refused::Unsigned));
+    let late = now() + CertificateAuthority::SIGNER_VALIDITY;
+    assert_eq!(trust.verify(&STATEMENT, &seal, late), Err(SignatureError::Expired));
+    assert_eq!(trust.verify_persisted(&STATEMENT, &seal), Ok(()));
+    let stranger = CertificateAuthority::generate(now()).unwrap().0.trust().unwrap();
+    assert!(matches!(stranger.verify_persisted(&STATEMENT, &seal), Err(SignatureError::Foreign(_))));
+    assert_eq!(trust.verify_persisted(&STATEMENT, &PlanSignature::default()), Err(SignatureError::Unsigned));
 }
 
 #[test]
 fn a_node_may_trust_an_authority_and_its_successor() {
     let (old, new) = (authority(), authority());
-    let both = Trust::from_pem(&format!("{}{}", old.pem(), new.pem())).unwrap();
+    let both = TrustAnchors::from_pem(&format!("{}{}", old.pem(), new.pem())).unwrap();
     for authority in [&old, &new] {
         let seal = authority.issue_signer("store", now()).unwrap().seal(&STATEMENT);
         assert_eq!(both.verify(&STATEMENT, &seal, now()), Ok(()));
     }
     for text in ["", "no certificate", "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n"] {
-        assert!(Trust::from_pem(text).is_err(), "{text:?}");
+        assert!(TrustAnchors::from_pem(text).is_err(), "{text:?}");
     }
 }
 
@@ -105,7 +105,7 @@ fn a_signer_comes_back_and_is_replaced_in_time() {
 
     let trust = authority.trust().unwrap();
     let due = signer.replace_at(&trust, "store", now());
-    let half = now() + Authority::SIGNER_VALIDITY / 2;
+    let half = now() + CertificateAuthority::SIGNER_VALIDITY / 2;
     assert!(half - DAY < due && due <= half, "{due:?}");
     assert_eq!(signer.replace_at(&trust, "other", now()), UNIX_EPOCH, "of another store, at once");
     let ahead = now() - 2 * DAY;

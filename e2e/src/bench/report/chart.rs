@@ -1,7 +1,7 @@
 //! The report as a bar chart.
 
 use super::{Report, Spread};
-use crate::bench::rows::Label;
+use crate::bench::cases::Label;
 
 /// Pixels: where bars begin, how long the longest is, and how much text may stand behind it.
 const NAMES: f64 = 330.0;

@@ -3,7 +3,7 @@
 use comfy_table::{CellAlignment, ContentArrangement, presets};
 
 use super::{CableRow, Cables, Report, Row, Spread};
-use crate::bench::rows::Label;
+use crate::bench::cases::Label;
 
 /// A load average below which nobody else counts.
 const QUIET: f64 = 1.5;

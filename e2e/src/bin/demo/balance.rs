@@ -5,18 +5,18 @@ use std::io::Write;
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
-use sluice_e2e::clients::{Clients, Log};
-use sluice_e2e::process::eventually;
+use sluice_e2e::harness::process::eventually;
+use sluice_e2e::traffic::clients::{Clients, Log};
 
-use crate::stage::{BALANCER, EDGES, PATIENCE, Stage, VIP, backend, step};
 use crate::stop::Stop;
+use crate::topology::{BALANCER, EDGES, PATIENCE, Topology, VIP, backend, step};
 
 const CLIENTS: u16 = 80;
 /// Between two requests of whichever client.
 const PAUSE: Duration = Duration::from_millis(2);
 const KILLED: &str = "edge-3";
 
-pub fn act(stage: &mut Stage, stop: &Stop) -> anyhow::Result<()> {
+pub fn act(stage: &mut Topology, stop: &Stop) -> anyhow::Result<()> {
     step(
         "docs/examples/xdploadbalancer.yaml is saved: one address for the three web servers, half for the first",
     );
@@ -44,7 +44,7 @@ pub fn act(stage: &mut Stage, stop: &Stop) -> anyhow::Result<()> {
 }
 
 /// Clients that have an answer each.
-fn start(stage: &Stage) -> anyhow::Result<Clients> {
+fn start(stage: &Topology) -> anyhow::Result<Clients> {
     let to = format!("{VIP}:80").parse()?;
     // A node's web server has the address once its agent has put it there.
     for (number, edge) in (1..).zip(&stage.fleet.edges) {

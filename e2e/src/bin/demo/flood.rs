@@ -4,26 +4,26 @@ use std::collections::BTreeMap;
 use std::io::Write;
 use std::time::{Duration, Instant};
 
-use sluice_e2e::fleet::Fleet;
-use sluice_e2e::frames;
-use sluice_e2e::netns::mac;
-use sluice_e2e::sender::Sender;
+use sluice_e2e::harness::fleet::Fleet;
+use sluice_e2e::harness::netns::mac;
+use sluice_e2e::packets::simple;
+use sluice_e2e::traffic::frame_sender::Sender;
 
-use crate::reader::Reader;
-use crate::stage::{EDGES, FILTER, PATIENCE, Stage, step};
+use crate::http_client::HttpClient;
 use crate::stop::Stop;
+use crate::topology::{EDGES, FILTER, PATIENCE, Topology, step};
 
 /// Of each flood and node; four floods run on each of three nodes.
 const FRAMES_PER_SECOND: u64 = 2_000;
 
-pub fn act(stage: &Stage, stop: &Stop) -> anyhow::Result<()> {
+pub fn act(stage: &Topology, stop: &Stop) -> anyhow::Result<()> {
     let fleet = &stage.fleet;
     step(
         "attack: UDP, SYN from spoofed sources, VLAN-tagged and fragmented floods; and people who read a web page",
     );
     let floods = floods(fleet)?;
-    let readers: Vec<Reader> =
-        (1..=EDGES).map(|edge| Reader::start(&fleet.hub, format!("10.80.{edge}.2:80"))).collect();
+    let readers: Vec<HttpClient> =
+        (1..=EDGES).map(|edge| HttpClient::start(&fleet.hub, format!("10.80.{edge}.2:80"))).collect();
     watch(fleet, &readers, 2, stop)?;
     step("docs/examples/xdpfilter.yaml is saved among the policies");
     fleet.write_policy("edge.yaml", FILTER)?;
@@ -58,16 +58,16 @@ fn floods(fleet: &Fleet) -> anyhow::Result<Vec<Sender>> {
                 frame.len()
             })
         };
-        floods.push(start(Box::new(move |_| frames::udp(from, to, source, node, 4000, 9))));
-        floods.push(start(Box::new(move |number| frames::syn(from, to, spoofed(number), node, 1024, 23))));
-        floods.push(start(Box::new(move |_| frames::tagged_udp(from, to, 100, source, node, 5000))));
-        floods.push(start(Box::new(move |_| frames::later_fragment(from, to, source, node))));
+        floods.push(start(Box::new(move |_| simple::udp(from, to, source, node, 4000, 9))));
+        floods.push(start(Box::new(move |number| simple::syn(from, to, spoofed(number), node, 1024, 23))));
+        floods.push(start(Box::new(move |_| simple::tagged_udp(from, to, 100, source, node, 5000))));
+        floods.push(start(Box::new(move |_| simple::later_fragment(from, to, source, node))));
     }
     Ok(floods)
 }
 
 /// The table, once a second.
-fn watch(fleet: &Fleet, readers: &[Reader], seconds: u32, stop: &Stop) -> anyhow::Result<()> {
+fn watch(fleet: &Fleet, readers: &[HttpClient], seconds: u32, stop: &Stop) -> anyhow::Result<()> {
     for _ in 0..seconds {
         stop.pause(Duration::from_secs(1))?;
         let nodes = fleet.counters()?;
@@ -84,7 +84,7 @@ fn watch(fleet: &Fleet, readers: &[Reader], seconds: u32, stop: &Stop) -> anyhow
             {
                 *rules.entry(&counter.rule).or_default() += counter.packets;
             }
-            let pages = readers.get(index).map(Reader::answered).unwrap_or_default();
+            let pages = readers.get(index).map(HttpClient::answered).unwrap_or_default();
             if rules.is_empty() {
                 writeln!(out, "    {:<8} {:<16} {:>10} {:>9}", node.node, "-", "-", pages)?;
             }

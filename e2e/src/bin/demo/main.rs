@@ -2,18 +2,18 @@
 
 mod balance;
 mod flood;
-mod reader;
-mod stage;
-mod standing;
+mod http_client;
+mod persistent;
 mod stop;
+mod topology;
 
 use std::sync::Arc;
 
 use clap::{Parser, Subcommand};
-use sluice_e2e::http;
+use sluice_e2e::traffic::http;
 
-use stage::{Stage, step};
 use stop::Stop;
+use topology::{Topology, step};
 
 #[derive(Parser)]
 #[command(about = "Three edge nodes under attack, in network namespaces of this machine (root)")]
@@ -36,15 +36,15 @@ enum Command {
 fn main() -> anyhow::Result<()> {
     match Cli::parse().command {
         Some(Command::Serve { port, name }) => http::serve(port, &name),
-        Some(Command::Up) => standing::up(),
-        Some(Command::Down) => standing::down(),
+        Some(Command::Up) => persistent::up(),
+        Some(Command::Down) => persistent::down(),
         None => demo(),
     }
 }
 
 fn demo() -> anyhow::Result<()> {
     let stop = Arc::new(Stop::on_ctrl_c()?);
-    let mut stage = Stage::build()?;
+    let mut stage = Topology::build()?;
     let played = flood::act(&stage, &stop).and_then(|()| balance::act(&mut stage, &stop));
     step("everything is taken away");
     drop(stage);
@@ -55,7 +55,7 @@ fn demo() -> anyhow::Result<()> {
 mod tests {
     use std::process::Command;
 
-    use sluice_e2e::process::program;
+    use sluice_e2e::harness::process::program;
 
     #[test]
     fn nodes_that_were_left_running_are_left_alone() {

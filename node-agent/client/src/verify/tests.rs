@@ -1,7 +1,7 @@
 use std::sync::LazyLock;
 use std::time::Duration;
 
-use sluice_pki::{Authority, NodeName};
+use sluice_pki::{CertificateAuthority, NodeName};
 use sluice_seal::Signer;
 
 use super::*;
@@ -9,10 +9,11 @@ use super::*;
 const NODE: &str = "edge-1";
 /// Some time in the life of the certificates below.
 static NOW: LazyLock<SystemTime> = LazyLock::new(SystemTime::now);
-static AUTHORITY: LazyLock<Authority> = LazyLock::new(|| Authority::generate(*NOW).expect("an authority").0);
+static AUTHORITY: LazyLock<CertificateAuthority> =
+    LazyLock::new(|| CertificateAuthority::generate(*NOW).expect("an authority").0);
 static SIGNER: LazyLock<Signer> = LazyLock::new(|| signer(&AUTHORITY, "a"));
 
-fn signer(authority: &Authority, store: &str) -> Signer {
+fn signer(authority: &CertificateAuthority, store: &str) -> Signer {
     authority.issue_signer(store, *NOW).expect("a signer")
 }
 
@@ -20,8 +21,8 @@ fn at(incarnation: u64, index: u64) -> Epoch {
     Epoch { incarnation, term: 1, index }
 }
 
-fn held(epoch: Epoch) -> Held {
-    Held {
+fn held(epoch: Epoch) -> AppliedVersion {
+    AppliedVersion {
         cluster_id: "a".into(),
         epoch: Some(epoch),
         resources: [("old".into(), Hash::of(b"old"))].into(),
@@ -29,13 +30,14 @@ fn held(epoch: Epoch) -> Held {
         step: 0,
         schema: Schema::NEWEST,
         signer: Vec::new(),
-        on_trial: false,
+        awaits_confirmation: false,
     }
 }
 
 /// Replaces `old` by `plan`.
 fn update(epoch: Epoch) -> v1::Update {
-    let after = Held { resources: [("plan".into(), Hash::of(b"new"))].into(), ..Held::default() };
+    let after =
+        AppliedVersion { resources: [("plan".into(), Hash::of(b"new"))].into(), ..AppliedVersion::default() };
     let resource = v1::Resource {
         key: "plan".into(),
         hash: Hash::of(b"new").0.into(),
@@ -58,33 +60,33 @@ fn update(epoch: Epoch) -> v1::Update {
 }
 
 fn signed(signer: &Signer, node: &str, update: v1::Update) -> v1::Update {
-    let statement = Statement {
+    let statement = SignedPayload {
         cluster_id: &update.cluster_id,
         node,
         epoch: update.epoch.expect("an epoch").into(),
         fleet_hash: Hash::from_slice(&update.fleet_hash).expect("a hash"),
         schema: update.set[0].schema,
     };
-    let Seal { certificate, signature } = signer.seal(&statement);
+    let PlanSignature { certificate, signature } = signer.seal(&statement);
     v1::Update { signature, signer: certificate, ..update }
 }
 
-fn verify(update: &v1::Update, held: &Held) -> Result<Update, Refusal> {
-    verify_at(*NOW, update, held)
+fn verify(update: &v1::Update, applied: &AppliedVersion) -> Result<Update, UpdateError> {
+    verify_at(*NOW, update, applied)
 }
 
-fn verify_at(now: SystemTime, update: &v1::Update, held: &Held) -> Result<Update, Refusal> {
+fn verify_at(now: SystemTime, update: &v1::Update, applied: &AppliedVersion) -> Result<Update, UpdateError> {
     let trust = AUTHORITY.trust().expect("an authority");
-    Judge { node: NODE, trust: &trust, signer: SIGNER.certificate(), now }.verify(update, held)
+    UpdateVerifier { node: NODE, trust: &trust, signer: SIGNER.certificate(), now }.verify(update, applied)
 }
 
 #[test]
 fn a_whole_and_newer_update_is_taken() {
     let taken = verify(&update(at(1, 6)), &held(at(1, 5))).expect("a good update");
     assert_eq!((taken.nonce, taken.epoch, taken.set[0].0.as_str()), (7, at(1, 6), "plan"));
-    assert_eq!(taken.seal.certificate, SIGNER.certificate());
+    assert_eq!(taken.signature.certificate, SIGNER.certificate());
     assert!(verify(&update(at(1, 5)), &held(at(1, 5))).is_ok(), "the same epoch again is no travel in time");
-    let virgin = Held { resources: held(at(0, 0)).resources, ..Held::default() };
+    let virgin = AppliedVersion { resources: held(at(0, 0)).resources, ..AppliedVersion::default() };
     assert!(verify(&update(at(0, 0)), &virgin).is_ok(), "a node without an epoch takes any");
     let short = v1::Update { signer: Vec::new(), ..update(at(1, 6)) };
     assert_eq!(verify(&short, &held(at(1, 5))), Ok(taken), "by the certificate that came before");
@@ -110,26 +112,27 @@ fn what_the_operator_did_not_sign_is_refused() {
 #[test]
 fn a_signer_must_be_the_authoritys_and_for_this() {
     let reason = |update: &v1::Update| verify(update, &held(at(1, 5))).expect_err("refused").reason();
-    let (stranger, _) = Authority::generate(*NOW).expect("an authority");
+    let (stranger, _) = CertificateAuthority::generate(*NOW).expect("an authority");
     assert_eq!(reason(&signed(&signer(&stranger, "a"), NODE, update(at(1, 6)))), "ForeignSigner");
     assert_eq!(reason(&signed(&signer(&AUTHORITY, "b"), NODE, update(at(1, 6)))), "ForeignSigner");
     let node = NodeName::parse("a").expect("a name");
     let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ED25519).expect("a key");
     let request = rcgen::CertificateParams::default().serialize_request(&key).expect("a request");
-    let of_node =
-        AUTHORITY.sign_node(request.der(), &node, 0, *NOW, Authority::NODE_VALIDITY).expect("a certificate");
+    let of_node = AUTHORITY
+        .sign_node(request.der(), &node, 0, *NOW, CertificateAuthority::NODE_VALIDITY)
+        .expect("a certificate");
     let posing = Signer::new(key.serialize_der(), of_node.chain[0].clone()).expect("a pair");
     assert_eq!(reason(&signed(&posing, NODE, update(at(1, 6)))), "ForeignSigner", "a node is no signer");
 }
 
 #[test]
 fn keys_follow_each_other_and_overlap() {
-    let half = *NOW + Authority::SIGNER_VALIDITY / 2;
+    let half = *NOW + CertificateAuthority::SIGNER_VALIDITY / 2;
     let next = AUTHORITY.issue_signer("a", half).expect("a signer");
     let by_next = signed(&next, NODE, update(at(1, 7)));
     assert!(verify_at(half, &update(at(1, 6)), &held(at(1, 5))).is_ok());
     assert!(verify_at(half, &by_next, &held(at(1, 6))).is_ok());
-    let late = *NOW + Authority::SIGNER_VALIDITY + Duration::from_secs(1);
+    let late = *NOW + CertificateAuthority::SIGNER_VALIDITY + Duration::from_secs(1);
     let refusal = verify_at(late, &update(at(1, 6)), &held(at(1, 5))).expect_err("over");
     assert_eq!(refusal.reason(), "SignerExpired");
     assert!(verify_at(late, &by_next, &held(at(1, 6))).is_ok());
@@ -140,7 +143,7 @@ fn keys_follow_each_other_and_overlap() {
 #[test]
 fn an_older_epoch_is_refused_and_named() {
     let refusal = verify(&update(at(1, 4)), &held(at(1, 5))).expect_err("older");
-    assert_eq!(refusal, Refusal::StaleEpoch { offered: at(1, 4), held: at(1, 5) });
+    assert_eq!(refusal, UpdateError::StaleEpoch { offered: at(1, 4), held: at(1, 5) });
     let verdicts = refusal.verdicts(&update(at(1, 4)), &held(at(1, 5)));
     let keys: Vec<_> = verdicts.resources.iter().map(|resource| resource.key.as_str()).collect();
     assert_eq!(keys, ["old", "plan"]);
@@ -161,7 +164,7 @@ fn another_store_needs_a_higher_incarnation() {
 fn altered_bytes_are_refused() {
     let mut altered = update(at(1, 6));
     altered.set[0].bytes = Bytes::from_static(b"neW");
-    assert_eq!(verify(&altered, &held(at(1, 5))), Err(Refusal::Altered { key: "plan".into() }));
+    assert_eq!(verify(&altered, &held(at(1, 5))), Err(UpdateError::Altered { key: "plan".into() }));
 }
 
 #[test]
@@ -169,7 +172,7 @@ fn a_plan_that_says_it_is_a_change_is_compared_all_the_same() {
     let mut altered = update(at(1, 6));
     altered.set[0].bytes = Bytes::from_static(b"evil");
     altered.set[0].change = Some(v1::SetChange::default());
-    assert_eq!(verify(&altered, &held(at(1, 5))), Err(Refusal::Altered { key: "plan".into() }));
+    assert_eq!(verify(&altered, &held(at(1, 5))), Err(UpdateError::Altered { key: "plan".into() }));
 }
 
 /// The signature is of the last; whoever looks for the plan finds the first.
@@ -180,7 +183,7 @@ fn nothing_comes_twice_in_one_update() {
     let resource =
         v1::Resource { hash: Hash::of(&unsigned).0.into(), bytes: unsigned, ..twice.set[0].clone() };
     twice.set.insert(0, resource);
-    assert_eq!(verify(&twice, &held(at(1, 5))), Err(Refusal::FleetHash));
+    assert_eq!(verify(&twice, &held(at(1, 5))), Err(UpdateError::FleetHash));
 }
 
 #[test]
@@ -188,9 +191,13 @@ fn a_plan_in_another_encoding_is_refused() {
     let mut later = update(at(1, 6));
     later.set[0].schema = 4;
     let refusal = verify(&later, &held(at(1, 5))).expect_err("not what was signed");
-    assert_eq!(refusal, Refusal::Seal(Refused::Altered), "bytes that are good in one are not in another");
+    assert_eq!(
+        refusal,
+        UpdateError::Signature(SignatureError::Altered),
+        "bytes that are good in one are not in another"
+    );
     let refusal = verify(&signed(&SIGNER, NODE, later), &held(at(1, 5))).expect_err("it would be misread");
-    assert_eq!((&refusal, refusal.reason()), (&Refusal::Schema { found: 4 }, "UnknownSchema"));
+    assert_eq!((&refusal, refusal.reason()), (&UpdateError::Schema { found: 4 }, "UnknownSchema"));
     assert!(refusal.to_string().contains("in encoding 4, this agent reads 3 and 2:"), "{refusal}");
 }
 
@@ -198,7 +205,7 @@ fn a_plan_in_another_encoding_is_refused() {
 fn the_whole_is_checked_too() {
     let mut partial = update(at(1, 6));
     partial.removed.clear();
-    assert_eq!(verify(&partial, &held(at(1, 5))), Err(Refusal::FleetHash));
+    assert_eq!(verify(&partial, &held(at(1, 5))), Err(UpdateError::FleetHash));
 }
 
 mod previous;
@@ -214,12 +221,13 @@ fn an_update_may_go_by_any_turn_of_what_was_signed() {
         resources(&[("plan", "one"), ("successor/2000", "none")]),
         resources(&[("plan", "none")]),
     ];
-    let now = Held { resources: steps[1].clone(), steps: steps.clone(), step: 1, ..held(at(1, 5)) };
+    let now = AppliedVersion { resources: steps[1].clone(), steps: steps.clone(), step: 1, ..held(at(1, 5)) };
     let to = |removed: &[&str], after: &BTreeMap<String, Hash>| {
-        let fleet_hash = Held { resources: after.clone(), ..Held::default() }.fleet_hash().0.to_vec();
+        let fleet_hash =
+            AppliedVersion { resources: after.clone(), ..AppliedVersion::default() }.fleet_hash().0.to_vec();
         let removed = removed.iter().map(|key| (*key).to_owned()).collect();
         let update = v1::Update { set: Vec::new(), removed, fleet_hash, ..update(at(1, 6)) };
-        let statement = Statement {
+        let statement = SignedPayload {
             cluster_id: "a",
             node: NODE,
             epoch: at(1, 6),
@@ -237,9 +245,9 @@ fn an_update_may_go_by_any_turn_of_what_was_signed() {
     assert_eq!(step(&["successor/2000"], &steps[2]), Ok(2), "and ahead");
     assert_eq!(
         step(&[], &resources(&[("plan", "both")])),
-        Err(Refusal::FleetHash),
+        Err(UpdateError::FleetHash),
         "what nobody signed together"
     );
-    let newer = verify(&to(&[], &steps[2]), &Held { epoch: Some(at(1, 7)), ..now.clone() });
-    assert!(matches!(newer, Err(Refusal::StaleEpoch { .. })), "a moment makes nothing of an old word");
+    let newer = verify(&to(&[], &steps[2]), &AppliedVersion { epoch: Some(at(1, 7)), ..now.clone() });
+    assert!(matches!(newer, Err(UpdateError::StaleEpoch { .. })), "a moment makes nothing of an old word");
 }

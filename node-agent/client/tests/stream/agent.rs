@@ -8,7 +8,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use sluice_client::{
-    Config, Dialling, Held, Identity, LinkState, Pace, Ports, Shelf, Telemetry, Update, Vault, run,
+    AppliedVersion, ClientChannels, Config, Dialling, Identity, IdentityStore, Intervals, LinkState,
+    ShardStore, Telemetry, Update, run,
 };
 use sluice_plan::Hash;
 use sluice_proto::v1;
@@ -18,7 +19,7 @@ use tokio::time::timeout;
 use crate::operator::{Operator, WITHIN};
 
 pub struct Agent {
-    pub held: watch::Sender<Held>,
+    pub held: watch::Sender<AppliedVersion>,
     pub verdicts: watch::Sender<v1::Verdicts>,
     pub telemetry: watch::Sender<Telemetry>,
     pub updates: mpsc::Receiver<Update>,
@@ -38,7 +39,7 @@ pub type Dialled = Vec<std::net::SocketAddr>;
 #[derive(Default)]
 pub struct Memory(pub Mutex<Option<Identity>>);
 
-impl Vault for Memory {
+impl IdentityStore for Memory {
     fn load(&self) -> Option<Identity> {
         self.0.lock().expect("no panic").clone()
     }
@@ -56,7 +57,7 @@ pub struct Boards {
     pub is_full: AtomicBool,
 }
 
-impl Shelf for Boards {
+impl ShardStore for Boards {
     fn missing(&self, shards: &[Hash]) -> Result<Vec<Hash>, String> {
         let boards = self.shards.lock().expect("no panic");
         Ok(shards.iter().filter(|hash| !boards.contains_key(hash)).copied().collect())
@@ -75,35 +76,64 @@ impl Shelf for Boards {
     }
 }
 
-fn quick() -> Pace {
-    Pace {
+fn quick() -> Intervals {
+    Intervals {
         report: Duration::from_millis(20),
         heartbeat: Duration::from_millis(50),
         backoff: (Duration::from_millis(10), Duration::from_millis(100)),
-        ..Pace::default()
+        ..Intervals::default()
     }
 }
 
 impl Agent {
-    pub fn start(dir: &Path, operator: &Operator, held: Held, vault: Arc<Memory>) -> Agent {
-        Agent::launch(dir, operator, held, vault, quick())
+    pub fn start(
+        dir: &Path,
+        operator: &Operator,
+        applied: AppliedVersion,
+        identity_store: Arc<Memory>,
+    ) -> Agent {
+        Agent::launch(dir, operator, applied, identity_store, quick())
     }
 
     pub fn with_reports_every(report: Duration, dir: &Path, operator: &Operator) -> Agent {
-        Agent::launch(dir, operator, Held::default(), Arc::default(), Pace { report, ..quick() })
+        Agent::launch(
+            dir,
+            operator,
+            AppliedVersion::default(),
+            Arc::default(),
+            Intervals { report, ..quick() },
+        )
     }
 
-    pub fn launch(dir: &Path, operator: &Operator, held: Held, vault: Arc<Memory>, pace: Pace) -> Agent {
-        Agent::dialling(operator.address.to_string(), dir, held, vault, pace)
+    pub fn launch(
+        dir: &Path,
+        operator: &Operator,
+        applied: AppliedVersion,
+        identity_store: Arc<Memory>,
+        intervals: Intervals,
+    ) -> Agent {
+        Agent::dialling(operator.address.to_string(), dir, applied, identity_store, intervals)
     }
 
     /// Starts an agent whose operator name does not resolve. An empty label is invalid, so no DNS query is sent.
     pub fn without_dns(dir: &Path) -> Agent {
-        Agent::dialling("operator..invalid:9443".into(), dir, Held::default(), Arc::default(), quick())
+        Agent::dialling(
+            "operator..invalid:9443".into(),
+            dir,
+            AppliedVersion::default(),
+            Arc::default(),
+            quick(),
+        )
     }
 
-    fn dialling(operator: String, dir: &Path, held: Held, vault: Arc<Memory>, pace: Pace) -> Agent {
-        let shelf = Arc::<Boards>::default();
+    fn dialling(
+        operator: String,
+        dir: &Path,
+        applied: AppliedVersion,
+        identity_store: Arc<Memory>,
+        intervals: Intervals,
+    ) -> Agent {
+        let shard_store = Arc::<Boards>::default();
         let config = Config {
             node: "edge-1".into(),
             operator,
@@ -115,9 +145,9 @@ impl Agent {
             version: "0.1.0".into(),
             boot_id: "boot".into(),
             capabilities: v1::Capabilities { kernel: "6.18".into(), ..Default::default() },
-            pace,
+            intervals,
         };
-        let (held, held_port) = watch::channel(held);
+        let (applied, held_port) = watch::channel(applied);
         let (verdicts, verdicts_port) = watch::channel(v1::Verdicts::default());
         let (telemetry, telemetry_port) = watch::channel(Telemetry::default());
         let (updates_port, updates) = mpsc::channel(1);
@@ -126,27 +156,27 @@ impl Agent {
         let (samples, samples_port) = mpsc::channel(1);
         let (link_port, link) = watch::channel(LinkState::default());
         let (heard_port, heard) = watch::channel(tokio::time::Instant::now());
-        let ports = Ports {
-            held: held_port,
+        let channels = ClientChannels {
+            applied: held_port,
             verdicts: verdicts_port,
             telemetry: telemetry_port,
             updates: updates_port,
-            shelf: shelf.clone(),
+            shards: shard_store.clone(),
             dialling,
             link: link_port,
             received: Arc::default(),
             sent: Arc::default(),
             network: Arc::default(),
             sampling: sampling_port,
-            heard: heard_port,
+            last_heartbeat: heard_port,
             samples: samples_port,
         };
         let allowed = Arc::<Mutex<Vec<Dialled>>>::default();
         let allowing = tokio::spawn(allow(dialled, allowed.clone()));
-        let client = run(config, vault.clone(), ports);
+        let client = run(config, identity_store.clone(), channels);
         let running = tokio::spawn(async move { _ = client.await });
         Agent {
-            held,
+            held: applied,
             verdicts,
             telemetry,
             updates,
@@ -154,8 +184,8 @@ impl Agent {
             heard,
             sampling,
             samples,
-            vault,
-            shelf,
+            vault: identity_store,
+            shelf: shard_store,
             running,
             allowing,
             allowed,

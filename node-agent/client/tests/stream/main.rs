@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use agent::{Agent, Memory};
 use bytes::Bytes;
 use operator::{Operator, WITHIN};
-use sluice_client::{Held, LinkState, Pace, Telemetry};
+use sluice_client::{AppliedVersion, Intervals, LinkState, Telemetry};
 use sluice_plan::{Epoch, Hash, Schema, fleet_hash};
 use sluice_proto::v1::agent_message::Kind;
 use sluice_proto::v1::server_message::Kind as Server;
@@ -72,7 +72,7 @@ async fn a_token_of_another_node_stays_good_for_that_one() {
     let dir = TempDir::new().expect("a directory");
     let operator = Operator::start(dir.path()).await;
     operator.write_token(dir.path(), "edge-2");
-    let agent = Agent::start(dir.path(), &operator, Held::default(), Arc::default());
+    let agent = Agent::start(dir.path(), &operator, AppliedVersion::default(), Arc::default());
     let words = "the token is node `edge-2`'s, and this is `edge-1`";
     let told = |link: &LinkState| matches!(link, LinkState::Waiting(reason) if reason.contains(words));
     timeout(WITHIN, agent.link.clone().wait_for(told)).await.expect("in time").expect("the client runs");
@@ -117,7 +117,7 @@ async fn an_operator_that_does_not_ask_is_told_by_the_next_stream() {
 async fn an_update_goes_through_and_its_verdict_comes_back() {
     let dir = TempDir::new().expect("a directory");
     let mut operator = Operator::start(dir.path()).await;
-    let mut agent = Agent::start(dir.path(), &operator, Held::default(), Arc::default());
+    let mut agent = Agent::start(dir.path(), &operator, AppliedVersion::default(), Arc::default());
     let mut conversation = operator.conversation().await;
     conversation.next(hello).await;
     conversation.update(update(epoch(1), 77)).await;
@@ -153,7 +153,7 @@ async fn what_is_not_signed_older_or_altered_never_reaches_the_data_plane() {
 async fn a_restarted_operator_is_found_again_with_the_same_certificate() {
     let dir = TempDir::new().expect("a directory");
     let mut operator = Operator::start(dir.path()).await;
-    let agent = Agent::start(dir.path(), &operator, Held::default(), Arc::default());
+    let agent = Agent::start(dir.path(), &operator, AppliedVersion::default(), Arc::default());
     let mut conversation = operator.conversation().await;
     conversation.next(hello).await;
     // Without a token: coming back must need nobody who could judge one.
@@ -176,7 +176,7 @@ async fn a_certificate_is_renewed_beside_its_stream() {
     let life = Duration::from_secs(4);
     let mut operator = Operator::start_with_life(dir.path(), life).await;
     let begun = Instant::now();
-    let _agent = Agent::start(dir.path(), &operator, Held::default(), Arc::default());
+    let _agent = Agent::start(dir.path(), &operator, AppliedVersion::default(), Arc::default());
     let mut conversation = operator.conversation().await;
     conversation.next(hello).await;
     operator.certifies().await;
@@ -195,11 +195,11 @@ async fn a_certificate_is_renewed_beside_its_stream() {
 async fn a_new_process_uses_the_certificate_that_was_kept() {
     let dir = TempDir::new().expect("a directory");
     let mut operator = Operator::start(dir.path()).await;
-    let vault = Arc::<Memory>::default();
-    let first = Agent::start(dir.path(), &operator, Held::default(), vault.clone());
+    let identity_store = Arc::<Memory>::default();
+    let first = Agent::start(dir.path(), &operator, AppliedVersion::default(), identity_store.clone());
     operator.conversation().await.next(hello).await;
     drop(first);
-    let _second = Agent::start(dir.path(), &operator, Held::default(), vault);
+    let _second = Agent::start(dir.path(), &operator, AppliedVersion::default(), identity_store);
     operator.conversation().await.next(hello).await;
     assert_eq!(operator.enrolled(), ["edge-1"], "once");
 }
@@ -207,14 +207,14 @@ async fn a_new_process_uses_the_certificate_that_was_kept() {
 #[tokio::test]
 async fn a_certificate_of_another_authority_is_exchanged() {
     let dir = TempDir::new().expect("a directory");
-    let vault = Arc::<Memory>::default();
+    let identity_store = Arc::<Memory>::default();
     let mut former = Operator::start(dir.path()).await;
-    let agent = Agent::start(dir.path(), &former, Held::default(), vault.clone());
+    let agent = Agent::start(dir.path(), &former, AppliedVersion::default(), identity_store.clone());
     former.conversation().await.next(hello).await;
     drop(agent);
-    let stale = vault.0.lock().expect("no panic").clone();
+    let stale = identity_store.0.lock().expect("no panic").clone();
     let mut operator = Operator::start(dir.path()).await;
-    let agent = Agent::start(dir.path(), &operator, Held::default(), vault);
+    let agent = Agent::start(dir.path(), &operator, AppliedVersion::default(), identity_store);
     operator.conversation().await.next(hello).await;
     assert_eq!(operator.enrolled(), ["edge-1"]);
     assert_ne!(*agent.vault.0.lock().expect("no panic"), stale);
@@ -225,7 +225,7 @@ async fn a_certificate_of_another_authority_is_exchanged() {
 async fn a_certificate_that_one_operator_refuses_is_good_for_the_next() {
     let dir = TempDir::new().expect("a directory");
     let mut operator = Operator::start(dir.path()).await;
-    let agent = Agent::start(dir.path(), &operator, Held::default(), Arc::default());
+    let agent = Agent::start(dir.path(), &operator, AppliedVersion::default(), Arc::default());
     let conversation = operator.conversation().await;
     std::fs::write(dir.path().join("token"), "one that was used").expect("written");
     conversation.fail(Status::unauthenticated("of another time")).await;
@@ -240,7 +240,7 @@ async fn an_operator_of_another_authority_is_not_talked_to() {
     let other = TempDir::new().expect("a directory");
     let mut imposter = Operator::start(dir.path()).await;
     Operator::start(other.path()).await.publish(dir.path());
-    let agent = Agent::start(dir.path(), &imposter, Held::default(), Arc::default());
+    let agent = Agent::start(dir.path(), &imposter, AppliedVersion::default(), Arc::default());
     let refused =
         |link: &LinkState| matches!(link, LinkState::Waiting(reason) if reason.contains("certificate"));
     let link =
@@ -255,7 +255,7 @@ async fn go_away_leads_to_the_named_other_after_the_asked_pause() {
     let dir = TempDir::new().expect("a directory");
     let mut operator = Operator::start(dir.path()).await;
     let mut other = operator.twin().await;
-    let _agent = Agent::start(dir.path(), &operator, Held::default(), Arc::default());
+    let _agent = Agent::start(dir.path(), &operator, AppliedVersion::default(), Arc::default());
     let mut conversation = operator.conversation().await;
     conversation.next(hello).await;
     let asked = std::time::Instant::now();
@@ -271,7 +271,7 @@ async fn go_away_leads_to_the_named_other_after_the_asked_pause() {
 async fn a_broken_stream_is_opened_again() {
     let dir = TempDir::new().expect("a directory");
     let mut operator = Operator::start(dir.path()).await;
-    let _agent = Agent::start(dir.path(), &operator, Held::default(), Arc::default());
+    let _agent = Agent::start(dir.path(), &operator, AppliedVersion::default(), Arc::default());
     for _ in 0..3 {
         let mut conversation = operator.conversation().await;
         conversation.next(hello).await;
@@ -284,7 +284,7 @@ async fn a_broken_stream_is_opened_again() {
 async fn reports_carry_what_changed() {
     let dir = TempDir::new().expect("a directory");
     let mut operator = Operator::start(dir.path()).await;
-    let agent = Agent::start(dir.path(), &operator, Held::default(), Arc::default());
+    let agent = Agent::start(dir.path(), &operator, AppliedVersion::default(), Arc::default());
     let mut conversation = operator.conversation().await;
     conversation.next(hello).await;
     for (packets, delta) in [(100, 0), (130, 30)] {
@@ -300,7 +300,7 @@ async fn reports_carry_what_changed() {
 async fn everything_is_said_again_to_whoever_has_not_heard_it() {
     let dir = TempDir::new().expect("a directory");
     let mut operator = Operator::start(dir.path()).await;
-    let agent = Agent::start(dir.path(), &operator, Held::default(), Arc::default());
+    let agent = Agent::start(dir.path(), &operator, AppliedVersion::default(), Arc::default());
     let mut conversation = operator.conversation().await;
     let dialled = conversation.next(hello).await.dialled;
     agent.verdicts.send_replace(programmed(7));
@@ -334,7 +334,7 @@ async fn a_backend_that_goes_down_is_told_at_once() {
 async fn samples_are_asked_for_and_sent() {
     let dir = TempDir::new().expect("a directory");
     let mut operator = Operator::start(dir.path()).await;
-    let mut agent = Agent::start(dir.path(), &operator, Held::default(), Arc::default());
+    let mut agent = Agent::start(dir.path(), &operator, AppliedVersion::default(), Arc::default());
     let mut conversation = operator.conversation().await;
     conversation.next(hello).await;
     let request = v1::SampleRequest { for_ms: 15_000 };
@@ -364,7 +364,7 @@ fn counted(packets: u64) -> Telemetry {
 async fn the_operator_is_heard_of_by_its_heartbeats_alone() {
     let dir = TempDir::new().expect("a directory");
     let mut operator = Operator::start(dir.path()).await;
-    let mut agent = Agent::start(dir.path(), &operator, Held::default(), Arc::default());
+    let mut agent = Agent::start(dir.path(), &operator, AppliedVersion::default(), Arc::default());
     let conversation = operator.conversation().await;
     conversation.update(update(epoch(1), 1)).await;
     agent.update().await;
@@ -378,9 +378,9 @@ async fn the_operator_is_heard_of_by_its_heartbeats_alone() {
 async fn with_a_plan_on_trial_it_does_not_back_off() {
     let dir = TempDir::new().expect("a directory");
     let mut operator = Operator::start(dir.path()).await;
-    let pace = Pace { backoff: (1_000 * WITHIN, 1_000 * WITHIN), ..Pace::default() };
-    let on_trial = Held { on_trial: true, ..held(epoch(1)) };
-    let _agent = Agent::launch(dir.path(), &operator, on_trial, Arc::default(), pace);
+    let intervals = Intervals { backoff: (1_000 * WITHIN, 1_000 * WITHIN), ..Intervals::default() };
+    let on_trial = AppliedVersion { awaits_confirmation: true, ..held(epoch(1)) };
+    let _agent = Agent::launch(dir.path(), &operator, on_trial, Arc::default(), intervals);
     operator.conversation().await.fail(Status::unavailable("not now")).await;
     operator.conversation().await;
 }
@@ -389,8 +389,8 @@ fn epoch(index: u64) -> Epoch {
     Epoch { incarnation: 0, term: 1, index }
 }
 
-fn held(epoch: Epoch) -> Held {
-    Held {
+fn held(epoch: Epoch) -> AppliedVersion {
+    AppliedVersion {
         cluster_id: "store".into(),
         epoch: Some(epoch),
         resources: [("plan".into(), Hash::of(PLAN))].into(),
@@ -398,7 +398,7 @@ fn held(epoch: Epoch) -> Held {
         step: 0,
         schema: Schema::NEWEST,
         signer: b"a certificate".into(),
-        on_trial: false,
+        awaits_confirmation: false,
     }
 }
 

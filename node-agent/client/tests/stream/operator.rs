@@ -7,14 +7,16 @@ use std::pin::Pin;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime};
 
-use sluice_pki::{Authority, Credentials, Holder, NodeName, Peer, Tokens, accept, server_tls};
+use sluice_pki::{
+    CertificateAuthority, Credentials, NodeIdentity, NodeName, Peer, Tokens, accept, server_tls,
+};
 use sluice_plan::{Hash, Schema};
 use sluice_proto::OPERATOR_NAME;
 use sluice_proto::v1::agent_message::Kind;
 use sluice_proto::v1::distribution_server::{Distribution, DistributionServer};
 use sluice_proto::v1::enrollment_server::{Enrollment, EnrollmentServer};
 use sluice_proto::v1::{AgentMessage, EnrollRequest, EnrollResponse, ServerMessage, Update, server_message};
-use sluice_seal::{Seal, Signer, Statement};
+use sluice_seal::{PlanSignature, SignedPayload, Signer};
 use tokio::net::TcpListener;
 use tokio::sync::Notify;
 use tokio::sync::mpsc::{self, Receiver, Sender, UnboundedReceiver, UnboundedSender};
@@ -45,7 +47,7 @@ pub struct Conversation {
 
 #[derive(Clone)]
 struct Shared {
-    authority: Arc<Authority>,
+    authority: Arc<CertificateAuthority>,
     signer: Arc<Signer>,
     tokens: Tokens,
     enrolled: Arc<Mutex<VecDeque<String>>>,
@@ -58,19 +60,19 @@ struct Shared {
 impl Operator {
     /// Writes `ca.crt` and `token` for the agent into `dir`.
     pub async fn start(dir: &Path) -> Operator {
-        Operator::start_with_life(dir, Authority::NODE_VALIDITY).await
+        Operator::start_with_life(dir, CertificateAuthority::NODE_VALIDITY).await
     }
 
     /// Agents' certificates are good for as long as `valid`.
     pub async fn start_with_life(dir: &Path, valid: Duration) -> Operator {
-        let (authority, _) = Authority::generate(SystemTime::now()).expect("an authority");
+        let (authority, _) = CertificateAuthority::generate(SystemTime::now()).expect("an authority");
         let address = "127.0.0.1:0".parse().expect("an address");
         let operator = Operator::listen(Arc::new(authority), address, valid).await;
         operator.publish(dir);
         operator
     }
 
-    async fn listen(authority: Arc<Authority>, address: SocketAddr, valid: Duration) -> Operator {
+    async fn listen(authority: Arc<CertificateAuthority>, address: SocketAddr, valid: Duration) -> Operator {
         let listener = TcpListener::bind(address).await.expect("a port of the loopback");
         let address = listener.local_addr().expect("bound");
         let (sender, streams) = mpsc::unbounded_channel();
@@ -161,8 +163,8 @@ impl Conversation {
         let epoch = update.epoch.expect("an epoch").into();
         let schema = update.set.first().map_or(Schema::NEWEST.number(), |plan| plan.schema);
         let (cluster_id, node) = (&update.cluster_id, &self.node);
-        let statement = Statement { cluster_id, node, epoch, fleet_hash, schema };
-        let Seal { certificate, signature } = self.signer.seal(&statement);
+        let statement = SignedPayload { cluster_id, node, epoch, fleet_hash, schema };
+        let PlanSignature { certificate, signature } = self.signer.seal(&statement);
         let update = Update { signature, signer: certificate, ..update };
         self.send(server_message::Kind::Update(update)).await;
     }
@@ -204,7 +206,7 @@ impl Distribution for Shared {
         request: Request<Streaming<AgentMessage>>,
     ) -> Result<Response<Self::SyncStream>, Status> {
         let peer = Peer::of(&request).map_err(|error| Status::unauthenticated(error.to_string()))?;
-        let Some(Peer::Node(Holder { node, .. })) = peer else {
+        let Some(Peer::Node(NodeIdentity { node, .. })) = peer else {
             return Err(Status::unauthenticated("no node's certificate"));
         };
         let (to_agent, outgoing) = mpsc::channel(8);

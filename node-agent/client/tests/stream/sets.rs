@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 use ipnet::{IpNet, Ipv4Net};
 use sluice_address_set::{AddressSet, Manifest, Shard};
-use sluice_client::Held;
+use sluice_client::AppliedVersion;
 use sluice_plan::{Hash, fleet_hash};
 use sluice_proto::splices;
 use sluice_proto::v1::agent_message::Kind;
@@ -24,7 +24,7 @@ use crate::{PLAN, epoch, update, verdicts};
 async fn only_what_is_not_on_the_shelf_is_asked_for() {
     let dir = TempDir::new().expect("a directory");
     let mut operator = Operator::start(dir.path()).await;
-    let mut agent = Agent::start(dir.path(), &operator, Held::default(), Arc::default());
+    let mut agent = Agent::start(dir.path(), &operator, AppliedVersion::default(), Arc::default());
     let mut conversation = operator.conversation().await;
     let (with_set, shards) = with_set(1, set(0..9_000));
     assert!(shards.len() > 2);
@@ -42,15 +42,15 @@ async fn only_what_is_not_on_the_shelf_is_asked_for() {
     }
     let update = agent.update().await;
     assert_eq!(update.set.len(), 2);
-    let shelf = agent.shelf.shards.lock().expect("no panic").clone();
-    assert!(shards.iter().all(|shard| shelf[&shard.hash] == shard.bytes));
+    let shard_store = agent.shelf.shards.lock().expect("no panic").clone();
+    assert!(shards.iter().all(|shard| shard_store[&shard.hash] == shard.bytes));
 }
 
 #[tokio::test]
 async fn a_stream_that_broke_is_gone_on_with_where_it_was() {
     let dir = TempDir::new().expect("a directory");
     let mut operator = Operator::start(dir.path()).await;
-    let mut agent = Agent::start(dir.path(), &operator, Held::default(), Arc::default());
+    let mut agent = Agent::start(dir.path(), &operator, AppliedVersion::default(), Arc::default());
     let mut conversation = operator.conversation().await;
     let (with_set, shards) = with_set(1, set(0..9_000));
     conversation.update(with_set.clone()).await;
@@ -71,7 +71,7 @@ async fn a_stream_that_broke_is_gone_on_with_where_it_was() {
 async fn what_found_no_room_is_asked_for_again_once_there_is_some() {
     let dir = TempDir::new().expect("a directory");
     let mut operator = Operator::start(dir.path()).await;
-    let mut agent = Agent::start(dir.path(), &operator, Held::default(), Arc::default());
+    let mut agent = Agent::start(dir.path(), &operator, AppliedVersion::default(), Arc::default());
     agent.shelf.is_full.store(true, Ordering::Relaxed);
     let mut conversation = operator.conversation().await;
     let (with_set, shards) = with_set(1, set(0..9_000));
@@ -97,7 +97,7 @@ async fn what_found_no_room_is_asked_for_again_once_there_is_some() {
 async fn an_altered_shard_and_a_manifest_that_is_none_refuse_the_update() {
     let dir = TempDir::new().expect("a directory");
     let mut operator = Operator::start(dir.path()).await;
-    let mut agent = Agent::start(dir.path(), &operator, Held::default(), Arc::default());
+    let mut agent = Agent::start(dir.path(), &operator, AppliedVersion::default(), Arc::default());
     let mut conversation = operator.conversation().await;
     let (with_set, shards) = with_set(1, set(0..100));
     conversation.update(with_set).await;
@@ -136,8 +136,8 @@ async fn a_set_that_is_held_is_followed_by_what_changed() {
     let update = agent.update().await;
     assert_eq!(update.set[1].2, whole.set[1].bytes);
     let new = AddressSet::from_shards(&Manifest::decode(&update.set[1].2).expect("a manifest"), |hash| {
-        let shelf = agent.shelf.shards.lock().expect("no panic");
-        shelf.get(&hash).cloned().or_else(|| shard(0..9_000, hash))
+        let shard_store = agent.shelf.shards.lock().expect("no panic");
+        shard_store.get(&hash).cloned().or_else(|| shard(0..9_000, hash))
     });
     assert_eq!(new, Ok(set(0..9_001)));
 
@@ -175,9 +175,10 @@ async fn a_change_that_finds_no_room_waits_for_it() {
 
 /// One that enforces what an update brought. Its shards are not looked at.
 fn agent_with(brought: &v1::Update, dir: &Path, operator: &Operator) -> Agent {
-    let held = brought.set.iter().map(|one| (one.key.clone(), Hash::from_slice(&one.hash).expect("a hash")));
-    let held = Held { resources: held.collect(), ..Held::default() };
-    let agent = Agent::start(dir, operator, held, Arc::default());
+    let applied =
+        brought.set.iter().map(|one| (one.key.clone(), Hash::from_slice(&one.hash).expect("a hash")));
+    let applied = AppliedVersion { resources: applied.collect(), ..AppliedVersion::default() };
+    let agent = Agent::start(dir, operator, applied, Arc::default());
     agent.shelf.manifests.lock().expect("no panic").push(brought.set[1].bytes.clone());
     agent
 }

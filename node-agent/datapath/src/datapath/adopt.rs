@@ -8,16 +8,16 @@ use std::sync::Arc;
 use sluice_plan::NodePlan;
 
 use super::Datapath;
-use super::member::{Member, Terms};
-use super::stage::Allotted;
+use super::loaded_program::{LoadParams, LoadedProgram};
+use super::stage::Allocations;
+use crate::counter_names::CounterNames;
 use crate::error::{Context, Result};
 use crate::load::config_of;
-use crate::names::Names;
 use crate::outcome::Applied;
 use crate::program::Program;
 use crate::select::{LocalInterface, Variant, select};
 use crate::state::State;
-use crate::tables;
+use crate::validate;
 
 impl Datapath {
     /// Puts the plan confirmed last in force at start. Programs that are pinned, of this build, and hold exactly this
@@ -29,9 +29,9 @@ impl Datapath {
 
     /// Gives terms to the pinned programs that prove to hold them.
     fn recognise(&mut self, plan: &NodePlan, interfaces: &[LocalInterface]) -> Result<()> {
-        tables::check(plan)?;
+        validate::check(plan)?;
         let hash = plan.hash();
-        let names = Names::of(plan)?;
+        let names = CounterNames::of(plan)?;
         let State { slots, regions, set_places, .. } = &self.state.clone();
         if names.all().iter().any(|key| slots.get(key).is_none())
             || names.limits.iter().any(|key| regions.get(key).is_none())
@@ -40,7 +40,7 @@ impl Datapath {
             return Ok(());
         }
         self.widen_peers(plan)?;
-        let selections = select(plan, interfaces, &self.local.decaps(plan)).into_iter().flatten();
+        let selections = select(plan, interfaces, &self.node_maps.decaps(plan)).into_iter().flatten();
         let selections = selections.map(|mut selection| {
             self.handle_stripped_tags(plan, &mut selection);
             selection
@@ -49,28 +49,28 @@ impl Datapath {
         let variants: BTreeMap<Variant, String> =
             selections.map(|selection| (selection.variant, selection.interface.name)).collect();
         for (variant, interface) in variants {
-            let allotted = Allotted { slots, regions, set_places };
-            let spec = self.spec(plan, &names, &allotted, &variant);
+            let allocations = Allocations { slots, regions, set_places };
+            let spec = self.spec(plan, &names, &allocations, &variant);
             let config = config_of(plan, &spec)?;
             let Some(tag) = self.state.trusted_tag(spec.hook, &config) else { continue };
-            let terms = Terms { plan: hash, spec, config, tag };
-            self.recognise_one(plan, terms, &interface);
+            let params = LoadParams { plan: hash, spec, config, tag };
+            self.recognise_one(plan, params, &interface);
         }
         Ok(())
     }
 
-    fn recognise_one(&mut self, plan: &NodePlan, terms: Terms, interface: &str) {
-        if self.members.iter().any(|member| member.serves(terms.plan, &terms.spec)) {
+    fn recognise_one(&mut self, plan: &NodePlan, params: LoadParams, interface: &str) {
+        if self.programs.iter().any(|member| member.serves(params.plan, &params.spec)) {
             return;
         }
-        for at in 0..self.members.len() {
-            if self.members[at].terms.is_some() {
+        for at in 0..self.programs.len() {
+            if self.programs[at].params.is_some() {
                 continue;
             }
-            match terms.read_back(&self.members[at].program, plan, &self.shared, interface) {
+            match params.read_back(&self.programs[at].program, plan, &self.pinned, interface) {
                 Ok(_) => {
-                    let Some(member) = Arc::get_mut(&mut self.members[at]) else { continue };
-                    member.terms = Some(terms);
+                    let Some(member) = Arc::get_mut(&mut self.programs[at]) else { continue };
+                    member.params = Some(params);
                     return;
                 }
                 Err(error) => tracing::info!(%error, "a pinned program is not the plan's"),
@@ -81,7 +81,7 @@ impl Datapath {
 
 /// The programs pinned in `dir`, and the number behind the highest directory in use. One that cannot be opened whole is
 /// left out: the next commit removes its pins.
-pub fn pinned(dir: &Path) -> Result<(Vec<Arc<Member>>, u64)> {
+pub fn pinned(dir: &Path) -> Result<(Vec<Arc<LoadedProgram>>, u64)> {
     let mut members = Vec::new();
     let mut next = 0;
     for entry in fs::read_dir(dir).context(|| format!("listing {}", dir.display()))? {
@@ -89,7 +89,7 @@ pub fn pinned(dir: &Path) -> Result<(Vec<Arc<Member>>, u64)> {
         let number = path.file_name().and_then(|name| name.to_str()?.parse::<u64>().ok());
         next = number.map_or(next, |number| next.max(number + 1));
         match Program::open(&path) {
-            Ok(program) => members.push(Arc::new(Member::new(program, None))),
+            Ok(program) => members.push(Arc::new(LoadedProgram::new(program, None))),
             Err(error) => tracing::warn!(%error, "pins of a program are incomplete"),
         }
     }

@@ -9,17 +9,17 @@ use std::sync::Arc;
 use sluice_abi::NextHop;
 use sluice_plan::Hook;
 
-use super::member::{Member, Terms};
+use super::loaded_program::{LoadParams, LoadedProgram};
 use super::{Current, Datapath, Staged, running_xdp};
 use crate::error::{Context, Error, Problem, Result};
 use crate::link::Link;
+use crate::mark_headroom::MarkHeadroom;
 use crate::marks::{filter_marks, marks};
 use crate::outcome::{Applied, InterfaceOutcome, PolicyOutcome};
 use crate::readback::{Mismatch, ReadBack};
-use crate::select::{Conflict, Place, Selection, missing};
+use crate::select::{AttachPoint, Conflict, Selection, missing};
 use crate::slots::SlotKey;
-use crate::unmarked::Unmarked;
-use crate::{egress, program, sets};
+use crate::{program, redirect_targets, sets};
 
 impl Datapath {
     /// Freezes the tables, reads every element back, and only then swaps each interface by one link update. After an
@@ -48,7 +48,7 @@ impl Datapath {
     /// Removes what a plan that was not put in force left behind. The error that led here is the one to tell.
     pub(super) fn clean_up(&mut self) {
         self.offered.clear();
-        let (places, owned) = (self.shared.set_places(), &self.state.set_places);
+        let (places, owned) = (self.pinned.set_places(), &self.state.set_places);
         if let Err(error) = places.put(&self.sets, owned).and_then(|()| places.keep(owned)) {
             tracing::error!(%error, "an address set of the plan in force is not as it was");
         }
@@ -67,12 +67,12 @@ impl Datapath {
             }
             member.program.freeze()?;
             member.program.ensure_pinned()?;
-            let terms = member.terms.as_ref().expect("a staged program has terms");
+            let params = member.params.as_ref().expect("a staged program has terms");
             let found =
-                terms.read_back(&member.program, &staged.plan, &self.shared, &selection.interface.name)?;
+                params.read_back(&member.program, &staged.plan, &self.pinned, &selection.interface.name)?;
             read = read.or(Some(found));
         }
-        if let Some(set) = self.shared.set_places().lost(&staged.sets, &staged.set_places)?
+        if let Some(set) = self.pinned.set_places().lost(&staged.sets, &staged.set_places)?
             && let Some((selection, _)) = staged.selections.first()
         {
             let (interface, set) = (selection.interface.name.clone(), set.to_owned());
@@ -88,8 +88,8 @@ impl Datapath {
         outcomes: Vec<InterfaceOutcome>,
     ) -> Result<Applied> {
         let took = staged.begun.elapsed();
-        self.unmarked.renew(self.shared.stats.as_fd(), running_xdp(&self.links))?;
-        let policies = policies(&staged, &outcomes, &self.unmarked, &self.local.next_hops)?;
+        self.mark_headroom.renew(self.pinned.stats.as_fd(), running_xdp(&self.links))?;
+        let policies = policies(&staged, &outcomes, &self.mark_headroom, &self.node_maps.next_hops)?;
         let members: Vec<_> = staged.selections.iter().map(|(_, member)| member.clone()).collect();
         let facts = members.iter().filter_map(|member| member.program.facts().ok());
         let program = facts.max_by_key(|facts| facts.verified_instructions);
@@ -99,10 +99,10 @@ impl Datapath {
         self.excluded.replace(&staged.plan, staged.selections.iter().map(|(selection, _)| selection))?;
         self.current = Some(Current { plan: staged.plan, hash: staged.hash, rejected: staged.rejected });
         self.interfaces = staged.interfaces;
-        self.egress = self.local.next_hops.values().map(|hop| hop.ifindex).collect();
-        let terms = members.iter().filter_map(|member: &Arc<Member>| member.terms.as_ref());
+        self.egress = self.node_maps.next_hops.values().map(|hop| hop.ifindex).collect();
+        let params = members.iter().filter_map(|member: &Arc<LoadedProgram>| member.params.as_ref());
         // Interfaces may share a program.
-        let programs: BTreeSet<_> = terms.map(Terms::identity).collect();
+        let programs: BTreeSet<_> = params.map(LoadParams::identity).collect();
         self.state.programs = programs.into_iter().collect();
         self.state.slots = staged.slots;
         self.state.regions = staged.regions;
@@ -121,8 +121,9 @@ impl Datapath {
         Ok(Applied { read_back, interfaces, policies, sets, program, ns_per_packet, loaded, took })
     }
 
-    fn detach_all_but(&mut self, keep: &BTreeSet<Place>) -> Result<()> {
-        let gone: Vec<Place> = self.links.keys().copied().filter(|place| !keep.contains(place)).collect();
+    fn detach_all_but(&mut self, keep: &BTreeSet<AttachPoint>) -> Result<()> {
+        let gone: Vec<AttachPoint> =
+            self.links.keys().copied().filter(|place| !keep.contains(place)).collect();
         for link in gone.iter().filter_map(|place| self.links.remove(place)).collect::<Vec<_>>() {
             link.detach()?;
         }
@@ -131,13 +132,13 @@ impl Datapath {
 
     /// Keeps the programs of the active plan, and older ones that still run on an interface that rejected the new one.
     /// A program of the active plan is kept even without an interface, so that a recreated interface is filtered at once.
-    fn keep_running(&mut self, current: Vec<Arc<Member>>) -> Result<()> {
+    fn keep_running(&mut self, current: Vec<Arc<LoadedProgram>>) -> Result<()> {
         let (running, hash) = (self.running()?, self.plan_hash());
         let mut kept = current;
-        for member in self.members.drain(..) {
+        for member in self.programs.drain(..) {
             let known = kept.iter().any(|other| other.program.id() == member.program.id());
             // A copy that was loaded to move a tc link supersedes the original.
-            let superseded = kept.iter().any(|other| other.terms == member.terms);
+            let superseded = kept.iter().any(|other| other.params == member.params);
             let waits = member.plan_hash() == hash && !superseded;
             if (running.contains(&member.program.id()) || waits) && !known {
                 kept.push(member);
@@ -145,42 +146,42 @@ impl Datapath {
         }
         kept.sort_by_key(|member| member.program.id());
         kept.dedup_by_key(|member| member.program.id());
-        self.members = kept;
-        self.members.iter().try_for_each(|member| member.program.ensure_pinned())
+        self.programs = kept;
+        self.programs.iter().try_for_each(|member| member.program.ensure_pinned())
     }
 
     /// A slot is free once no program counts in it any more, and a region once none takes from it.
     fn free_slots(&mut self, owners: &BTreeSet<SlotKey>, limiting: &BTreeSet<SlotKey>) -> Result<()> {
         let hash = self.plan_hash();
-        let former = self.members.iter().filter(|member| member.plan_hash() != hash);
+        let former = self.programs.iter().filter(|member| member.plan_hash() != hash);
         let [mut slots, mut regions, mut places]: [BTreeSet<u32>; 3] = Default::default();
         for member in former {
-            if let Some(Terms { spec, .. }) = &member.terms {
+            if let Some(LoadParams { spec, .. }) = &member.params {
                 slots.extend([&spec.entry_slots, &spec.vip_slots, &spec.target_slots].into_iter().flatten());
                 regions.extend(&spec.limit_regions);
                 places.extend(&spec.set_places);
             } else {
                 // Of one that was found pinned nobody knows what it uses of all that was given out then.
-                slots.extend(self.found.slots.taken());
-                regions.extend(self.found.regions.taken());
-                places.extend(self.found.set_places.taken());
+                slots.extend(self.inherited.slots.taken());
+                regions.extend(self.inherited.regions.taken());
+                places.extend(self.inherited.set_places.taken());
             }
         }
 
-        self.shared.drops.gather(&self.state.slots)?;
-        self.shared.counters.zero(&self.state.slots.retain(owners, &slots))?;
+        self.pinned.drops.gather(&self.state.slots)?;
+        self.pinned.counters.zero(&self.state.slots.retain(owners, &slots))?;
         self.state.regions.retain(limiting, &regions);
         let sets = self.sets.keys().map(|name| sets::key(name)).collect();
         self.state.set_places.retain(&sets, &places);
-        self.shared.set_places().keep(&self.state.set_places)
+        self.pinned.set_places().keep(&self.state.set_places)
     }
 
     pub(super) fn narrow_peers(&self) -> Result<()> {
-        self.local.write_peers(&self.shared.peers, self.endpoints_in_force())
+        self.node_maps.write_peers(&self.pinned.peers, self.active_endpoints())
     }
 
     fn remove_unused_pins(&self) -> Result<()> {
-        let used: BTreeSet<_> = self.members.iter().map(|member| member.program.dir()).collect();
+        let used: BTreeSet<_> = self.programs.iter().map(|member| member.program.dir()).collect();
         let dir = self.root.join("programs");
         for entry in fs::read_dir(&dir).context(|| format!("listing {}", dir.display()))? {
             let path = entry.context(|| format!("listing {}", dir.display()))?.path();
@@ -198,7 +199,7 @@ impl Datapath {
 
 impl Staged {
     /// Interfaces that some policy selects, whether it can be put in force there or not.
-    fn keep(&self) -> BTreeSet<Place> {
+    fn keep(&self) -> BTreeSet<AttachPoint> {
         let selected = self.selections.iter().map(|(selection, _)| selection.place());
         selected.chain(self.conflicts.iter().map(Conflict::place)).collect()
     }
@@ -222,7 +223,7 @@ impl Staged {
 fn policies(
     staged: &Staged,
     outcomes: &[InterfaceOutcome],
-    unmarked: &Unmarked,
+    unmarked: &MarkHeadroom,
     next_hops: &BTreeMap<IpAddr, NextHop>,
 ) -> Result<Vec<PolicyOutcome>> {
     let Staged { plan, interfaces, selections, conflicts, .. } = staged;
@@ -257,7 +258,7 @@ fn policies(
     let balancers = plan.balancers.parts.iter().enumerate().map(|(position, part)| {
         let met = met(&|selection| selection.balancers.contains(&position), Hook::Xdp, &part.interfaces);
         let missing = if part.balances { missing(&part.interfaces, interfaces) } else { Vec::new() };
-        let closed = egress::closed(part, &met, outcomes, interfaces, next_hops);
+        let closed = redirect_targets::closed(part, &met, outcomes, interfaces, next_hops);
         Ok(PolicyOutcome::new(&part.policy, &missing, &met).with_problems(&closed))
     });
     filters.chain(balancers).collect()

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use super::Datapath;
+use crate::attached;
 use crate::link::Link;
-use crate::query;
 use crate::select::LocalInterface;
 
 /// Something that is not as the last apply left it; [`Datapath::interfaces_changed`] repairs it.
@@ -102,18 +102,19 @@ impl Datapath {
         let filters = self.links.values().filter(|link| self.is_displaced(link)).map(|link| link.place().0);
         let displaced: BTreeSet<u32> = filters.chain(self.marks.displaced()).collect();
         found.extend(displaced.iter().map(|ifindex| Drift::Displaced { interface: self.name_of(*ifindex) }));
-        let unpinned = self.members.iter().filter(|member| !member.program.is_pinned());
+        let unpinned = self.programs.iter().filter(|member| !member.program.is_pinned());
         found.extend(unpinned.map(|member| Drift::ProgramUnpinned { program_id: member.program.id() }));
-        if !self.shared.is_pinned() {
+        if !self.pinned.is_pinned() {
             found.push(Drift::SharedUnpinned);
         }
         found.extend(self.altered.iter().map(|set| Drift::AlteredSet { set: set.clone() }));
         // A map that does not answer has lost them all.
-        let lost = self.shared.set_places().lost(&self.sets, &self.state.set_places);
+        let lost = self.pinned.set_places().lost(&self.sets, &self.state.set_places);
         let lost = lost.unwrap_or_else(|_| self.sets.keys().next().map(String::as_str));
         let replaced = lost.filter(|set| !self.altered.contains(*set));
         found.extend(replaced.map(|set| Drift::OtherSet { set: set.to_owned() }));
-        let leads_elsewhere = self.local.next_hops.values().any(|hop| !self.egress.contains(&hop.ifindex));
+        let leads_elsewhere =
+            self.node_maps.next_hops.values().any(|hop| !self.egress.contains(&hop.ifindex));
         if self.current.is_some() && (self.interfaces != interfaces || leads_elsewhere) {
             found.push(Drift::OtherInterfaces);
         }
@@ -136,7 +137,7 @@ impl Datapath {
                 Drift::InterfaceGone { interface }
             });
         };
-        if self.members.iter().all(|member| member.program.id() != program_id) {
+        if self.programs.iter().all(|member| member.program.id() != program_id) {
             return Some(Drift::OtherProgram { interface, program_id });
         }
         if !link.is_pinned() {
@@ -156,5 +157,5 @@ impl Datapath {
 
 /// A link is the same whether its interface went or somebody detached it.
 pub(super) fn is_there(ifindex: u32) -> bool {
-    !query::attached(ifindex).is_err_and(|error| error.raw_os_error() == Some(libc::ENODEV))
+    !attached::attached(ifindex).is_err_and(|error| error.raw_os_error() == Some(libc::ENODEV))
 }

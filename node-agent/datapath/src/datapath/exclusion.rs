@@ -9,14 +9,14 @@ use std::sync::Arc;
 use sluice_abi::dimension::{INNER_VLAN, OUTER_VLAN};
 use sluice_plan::{AttachMode, FilterPart, Hook, NodePlan};
 
-use super::member::Member;
+use super::loaded_program::LoadedProgram;
 use super::{Datapath, Staged};
+use crate::counter_names::CounterNames;
 use crate::error::{Error, Problem, Result, reason};
 use crate::link::Link;
 use crate::load::{matches_on_field, vlan_metadata};
-use crate::names::Names;
-use crate::select::{Exclusion, Refusal, Selection, Variant, selects};
-use crate::tables::mask;
+use crate::select::{Exclusion, InterfaceRejection, Selection, Variant, selects};
+use crate::validate::mask;
 
 /// For each variant that could not be loaded, the filter to leave out. Cached because a rejected load can take seconds.
 pub(super) type RejectedFilters = BTreeMap<Variant, Exclusion>;
@@ -47,7 +47,7 @@ impl Datapath {
                 part.policy.name
             );
             if self.is_active(selection, part) {
-                selection.interface.refusal.get_or_insert(Refusal { reason, detail });
+                selection.interface.rejection.get_or_insert(InterfaceRejection { reason, detail });
             } else {
                 let error =
                     Error::InterfaceRefused { interface: selection.interface.name.clone(), reason, detail };
@@ -68,16 +68,16 @@ impl Datapath {
     }
 
     /// Returns the program for `selection`, after excluding the filters that the kernel rejects.
-    pub(super) fn accepted_member(
+    pub(super) fn accepted_program(
         &mut self,
         staged: &mut Staged,
-        names: &Names,
+        names: &CounterNames,
         selection: &mut Selection,
-    ) -> Result<Arc<Member>> {
+    ) -> Result<Arc<LoadedProgram>> {
         loop {
             let exclusion = match staged.rejected.get(&selection.variant) {
                 Some(exclusion) => exclusion.clone(),
-                None => match self.member(staged, names, selection) {
+                None => match self.load_program(staged, names, selection) {
                     Err(error) if is_rejection(&error) => {
                         self.find_rejected(staged, names, selection, error)?
                     }
@@ -97,7 +97,7 @@ impl Datapath {
     fn find_rejected(
         &mut self,
         staged: &Staged,
-        names: &Names,
+        names: &CounterNames,
         selection: &Selection,
         mut error: Error,
     ) -> Result<Exclusion> {
@@ -112,7 +112,7 @@ impl Datapath {
         while low < failing {
             let middle = low.midpoint(failing);
             let variant = selection.variant.with_filters(plan, &filters[..middle]);
-            let spec = self.spec(plan, names, &staged.allotted(), &variant);
+            let spec = self.spec(plan, names, &staged.allocations(), &variant);
             match self.load_within_bounds(plan, &spec, &selection.interface.name) {
                 Ok(_) => low = middle + 1,
                 Err(rejection) if is_rejection(&rejection) => (failing, error) = (middle, rejection),

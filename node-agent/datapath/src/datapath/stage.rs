@@ -10,18 +10,18 @@ use sluice_plan::{ControlEndpoint, Hash, NodePlan};
 
 use super::Datapath;
 use super::exclusion::RejectedFilters;
-use super::member::{Member, Terms};
+use super::loaded_program::{LoadParams, LoadedProgram};
+use crate::counter_names::CounterNames;
 use crate::error::{Error, Result};
-use crate::limits;
 use crate::link::Link;
 use crate::load::{LoadSpec, Loaded};
-use crate::names::Names;
+use crate::pinned_maps::load_replacing_pins;
 use crate::program::{NEXT_HOPS, Program};
+use crate::rate_limits;
 use crate::select::{Conflict, LocalInterface, Selection, Variant, select};
 use crate::sets::{self, KernelSets};
-use crate::shared::load_replacing_pins;
 use crate::slots::{SlotKey, SlotTable};
-use crate::{self_test, tables};
+use crate::{self_test, validate};
 
 /// A plan whose programs are loaded, pinned and self-tested, and run nowhere yet. Not committing it leaves pins behind
 /// that the next commit removes.
@@ -30,7 +30,7 @@ pub struct Staged {
     pub(super) hash: Hash,
     pub(super) interfaces: Vec<LocalInterface>,
     /// With the program that each interface gets.
-    pub(super) selections: Vec<(Selection, Arc<Member>)>,
+    pub(super) selections: Vec<(Selection, Arc<LoadedProgram>)>,
     pub(super) conflicts: Vec<Conflict>,
     pub(super) rejected: RejectedFilters,
     pub(super) slots: SlotTable,
@@ -46,15 +46,15 @@ pub struct Staged {
 }
 
 /// What is whose on this node.
-pub(super) struct Allotted<'a> {
+pub(super) struct Allocations<'a> {
     pub slots: &'a SlotTable,
     pub regions: &'a SlotTable,
     pub set_places: &'a SlotTable,
 }
 
 impl Staged {
-    pub(super) fn allotted(&self) -> Allotted<'_> {
-        Allotted { slots: &self.slots, regions: &self.regions, set_places: &self.set_places }
+    pub(super) fn allocations(&self) -> Allocations<'_> {
+        Allocations { slots: &self.slots, regions: &self.regions, set_places: &self.set_places }
     }
 
     /// Directories with the pins of the programs that the plan gets, tables included.
@@ -73,19 +73,19 @@ impl Datapath {
     fn try_stage(&mut self, plan: &NodePlan, interfaces: &[LocalInterface]) -> Result<Staged> {
         self.keep_shared()?;
         let begun = Instant::now();
-        tables::check(plan)?;
+        validate::check(plan)?;
         let hash = plan.hash();
-        let names = Names::of(plan)?;
+        let names = CounterNames::of(plan)?;
         let owners = names.all();
         let mut slots = self.state.slots.clone();
         let given = slots.allocate(&owners, MAX_SLOTS);
         let given = given.map_err(|wanted| Error::CounterSlotsExhausted { wanted })?;
-        self.shared.counters.zero(&given)?;
+        self.pinned.counters.zero(&given)?;
         let limiting = names.limiting();
         let mut regions = self.state.regions.clone();
         let given = regions.allocate(&limiting, LIMIT_REGIONS);
         for region in given.map_err(|wanted| Error::LimitRegionsExhausted { wanted })? {
-            limits::clear(self.shared.tokens.as_fd(), region)?;
+            rate_limits::clear(self.pinned.tokens.as_fd(), region)?;
         }
         let (sets, set_places) = self.place_sets(plan, &names)?;
         self.widen_peers(plan)?;
@@ -107,11 +107,11 @@ impl Datapath {
             loaded: 0,
             begun,
         };
-        for selected in select(plan, interfaces, &self.local.decaps(plan)) {
+        for selected in select(plan, interfaces, &self.node_maps.decaps(plan)) {
             match selected {
                 Ok(mut selection) => {
                     self.handle_stripped_tags(plan, &mut selection);
-                    let member = self.accepted_member(&mut staged, &names, &mut selection)?;
+                    let member = self.accepted_program(&mut staged, &names, &mut selection)?;
                     staged.selections.push((selection, member));
                 }
                 Err(conflict) => staged.conflicts.push(*conflict),
@@ -121,33 +121,33 @@ impl Datapath {
     }
 
     /// At once: programs in force meet a set as it was or as it will be, and both are answers.
-    fn place_sets(&self, plan: &NodePlan, names: &Names) -> Result<(KernelSets, SlotTable)> {
+    fn place_sets(&self, plan: &NodePlan, names: &CounterNames) -> Result<(KernelSets, SlotTable)> {
         let mut known = self.sets.clone();
         known.extend(self.offered.clone());
         let sets = sets::of_plan(plan, &known)?;
         let mut places = self.state.set_places.clone();
         let given = places.allocate(&names.sets.iter().cloned().collect(), SET_PLACES);
         given.map_err(|wanted| Error::SetPlacesExhausted { wanted })?;
-        tracing::info_span!("place-sets").in_scope(|| self.shared.set_places().put(&sets, &places))?;
+        tracing::info_span!("place-sets").in_scope(|| self.pinned.set_places().put(&sets, &places))?;
         Ok((sets, places))
     }
 
-    pub(super) fn member(
+    pub(super) fn load_program(
         &mut self,
         staged: &mut Staged,
-        names: &Names,
+        names: &CounterNames,
         selection: &Selection,
-    ) -> Result<Arc<Member>> {
+    ) -> Result<Arc<LoadedProgram>> {
         // A node may have hundreds of interfaces, and most of them share a program.
         let alike = staged.selections.iter().find(|(other, _)| other.variant == selection.variant);
         if let Some((_, member)) = alike {
             return Ok(member.clone());
         }
-        let spec = self.spec(&staged.plan, names, &staged.allotted(), &selection.variant);
+        let spec = self.spec(&staged.plan, names, &staged.allocations(), &selection.variant);
         // A displaced link is moved to the front by attaching a second copy of its program.
         let usable =
-            |member: &&Arc<Member>| member.serves(staged.hash, &spec) && !self.runs_displaced(member);
-        if let Some(member) = self.members.iter().find(usable) {
+            |member: &&Arc<LoadedProgram>| member.serves(staged.hash, &spec) && !self.runs_displaced(member);
+        if let Some(member) = self.programs.iter().find(usable) {
             return Ok(member.clone());
         }
         let member = self.load(staged, spec, &selection.interface.name)?;
@@ -164,45 +164,45 @@ impl Datapath {
     ) -> Result<Loaded> {
         let loaded = load_replacing_pins(plan, spec);
         // The loader may have pinned a larger counter array, even if the kernel then rejected the program.
-        self.shared.counters.open_new()?;
+        self.pinned.counters.open_new()?;
         let loaded = loaded?;
         self.program_bounds.check(&loaded.facts()?, interface)?;
         Ok(loaded)
     }
 
-    fn runs_displaced(&self, member: &Member) -> bool {
+    fn runs_displaced(&self, member: &LoadedProgram) -> bool {
         let runs = |link: &&Link| link.program_id().is_ok_and(|id| id == member.program.id());
         self.links.values().filter(runs).any(|link| self.is_displaced(link))
     }
 
-    fn load(&mut self, staged: &Staged, spec: LoadSpec, interface: &str) -> Result<Member> {
+    fn load(&mut self, staged: &Staged, spec: LoadSpec, interface: &str) -> Result<LoadedProgram> {
         let Staged { plan, hash, sets, .. } = staged;
         let loading = tracing::info_span!("load", interface).entered();
         let loaded = self.load_within_bounds(plan, &spec, interface)?;
         let dir = self.root.join("programs").join(self.next_dir.to_string());
         self.next_dir += 1;
         let program = Program::pin(&loaded, &dir)?;
-        let terms = Terms { plan: *hash, spec, config: *loaded.config(), tag: program.tag() };
-        self.local.write_next_hops(program.map(NEXT_HOPS), plan)?;
+        let params = LoadParams { plan: *hash, spec, config: *loaded.config(), tag: program.tag() };
+        self.node_maps.write_next_hops(program.map(NEXT_HOPS), plan)?;
         drop(loading);
         let _testing = tracing::info_span!("self-test", interface).entered();
         // The kernel runs no test frames through a bound program, so an unbound copy is tested in its place.
-        let unbound = terms.spec.bound_to.map(|_| LoadSpec { bound_to: None, ..terms.spec.clone() });
+        let unbound = params.spec.bound_to.map(|_| LoadSpec { bound_to: None, ..params.spec.clone() });
         let copy = unbound.map(|spec| self.load_within_bounds(plan, &spec, interface)).transpose()?;
         self_test::run(copy.as_ref().unwrap_or(&loaded), plan, sets, interface)?;
-        Ok(Member::new(program, Some(terms)))
+        Ok(LoadedProgram::new(program, Some(params)))
     }
 
     pub(super) fn spec(
         &self,
         plan: &NodePlan,
-        names: &Names,
-        allotted: &Allotted<'_>,
+        names: &CounterNames,
+        allocations: &Allocations<'_>,
         variant: &Variant,
     ) -> LoadSpec {
         // Every owner has its own: they were allocated from these names.
         let of = |table: &SlotTable, keys: &[SlotKey]| keys.iter().filter_map(|key| table.get(key)).collect();
-        let slots = |keys| of(allotted.slots, keys);
+        let slots = |keys| of(allocations.slots, keys);
         LoadSpec {
             hook: variant.hook,
             mask: variant.entries,
@@ -210,10 +210,10 @@ impl Datapath {
             entry_slots: slots(&names.entries),
             vip_slots: slots(&names.vips),
             target_slots: slots(&names.targets),
-            limit_regions: of(allotted.regions, &names.limits),
-            set_places: of(allotted.set_places, &names.sets),
+            limit_regions: of(allocations.regions, &names.limits),
+            set_places: of(allocations.set_places, &names.sets),
             limit_seed: self.state.limit_seed,
-            decap: if variant.decap { self.local.decap_peers(plan) } else { Vec::new() },
+            decap: if variant.decap { self.node_maps.decap_peers(plan) } else { Vec::new() },
             bound_to: variant.bound_to,
             pins: Some(self.root.clone()),
         }
@@ -221,15 +221,15 @@ impl Datapath {
 
     /// Peers of the plan in force and of the new one: neither may lose its connections while both run.
     pub(super) fn widen_peers(&self, plan: &NodePlan) -> Result<()> {
-        let endpoints = [self.endpoints_in_force(), &plan.failsafe.control_endpoints[..]].concat();
-        self.local.write_peers(&self.shared.peers, &endpoints)
+        let endpoints = [self.active_endpoints(), &plan.failsafe.control_endpoints[..]].concat();
+        self.node_maps.write_peers(&self.pinned.peers, &endpoints)
     }
 
     /// Before there is a plan, everybody whom the earlier process let in.
-    pub(super) fn endpoints_in_force(&self) -> &[ControlEndpoint] {
+    pub(super) fn active_endpoints(&self) -> &[ControlEndpoint] {
         match &self.current {
             Some(current) => &current.plan.failsafe.control_endpoints,
-            None => &self.found_peers,
+            None => &self.inherited_peers,
         }
     }
 }

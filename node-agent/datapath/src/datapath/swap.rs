@@ -5,19 +5,19 @@ use std::sync::Arc;
 use sluice_plan::{Hook, NodePlan, PolicyRef};
 
 use super::drift::is_there;
-use super::member::Member;
+use super::loaded_program::LoadedProgram;
 use super::{Datapath, Staged};
 use crate::bpf;
 use crate::error::{Error, Problem, Result};
+use crate::foreign_program;
 use crate::link::Link;
 use crate::marks::marks;
 use crate::outcome::{Attachment, InterfaceOutcome};
-use crate::owner;
 use crate::readback::Mismatch;
-use crate::select::{Place, Selection};
+use crate::select::{AttachPoint, Selection};
 
 /// Who asked for a mode of attachment that an interface did not take, its MTU, and what it said.
-pub(super) struct RefusedMode {
+pub(super) struct RejectedMode {
     filters: Vec<PolicyRef>,
     mtu: u32,
     problem: Problem,
@@ -26,10 +26,10 @@ pub(super) struct RefusedMode {
 /// How to take one step back.
 enum Undo {
     /// Swap this place's link back to the program that it ran.
-    Swap(Place, Arc<Member>, Option<Arc<Member>>),
-    Detach(Place),
+    Swap(AttachPoint, Arc<LoadedProgram>, Option<Arc<LoadedProgram>>),
+    Detach(AttachPoint),
     /// Put back what ran in another mode, where nothing runs any more.
-    Attach(Box<Selection>, Arc<Member>),
+    Attach(Box<Selection>, Arc<LoadedProgram>),
 }
 
 impl Datapath {
@@ -62,7 +62,7 @@ impl Datapath {
         &mut self,
         plan: &NodePlan,
         selection: &Selection,
-        member: &Arc<Member>,
+        member: &Arc<LoadedProgram>,
         undo: &mut Vec<Undo>,
     ) -> Result<InterfaceOutcome> {
         let interface = &selection.interface;
@@ -72,7 +72,7 @@ impl Datapath {
             return Ok(self.outcome(selection, Some(Problem::from(&error))));
         }
         // What the card does to packets matters in front of the stack, which undoes it.
-        if let Some(refusal) = &interface.refusal
+        if let Some(refusal) = &interface.rejection
             && selection.variant.hook == Hook::Xdp
         {
             let error = Error::InterfaceRefused {
@@ -91,7 +91,7 @@ impl Datapath {
         if self.links.get(&selection.place()).is_some_and(|link| !link.satisfies(selection.attach)) {
             return self.change_mode(plan, selection, member, undo);
         }
-        self.refused_modes.remove(&selection.place());
+        self.rejected_modes.remove(&selection.place());
         let not_moved = self.move_to_front(selection, member, undo).err();
         let problem = match self.links.get(&selection.place()) {
             Some(link) => {
@@ -111,7 +111,7 @@ impl Datapath {
     fn move_to_front(
         &mut self,
         selection: &Selection,
-        member: &Arc<Member>,
+        member: &Arc<LoadedProgram>,
         undo: &mut Vec<Undo>,
     ) -> Result<()> {
         let place = selection.place();
@@ -137,7 +137,7 @@ impl Datapath {
         &self,
         interface: &str,
         link: &Link,
-        member: &Arc<Member>,
+        member: &Arc<LoadedProgram>,
         undo: &mut Vec<Undo>,
     ) -> Result<()> {
         let running = link.program_id()?;
@@ -154,12 +154,12 @@ impl Datapath {
         link.ensure_pinned()
     }
 
-    fn attach(&mut self, selection: &Selection, member: &Member) -> Result<()> {
+    fn attach(&mut self, selection: &Selection, member: &LoadedProgram) -> Result<()> {
         let (name, ifindex) = (&selection.interface.name, selection.interface.ifindex);
         let dir = self.root.join("links");
         let (hook, mark_link) = (selection.variant.hook, self.marks.link_before(selection.place()));
         let link = Link::attach(&dir, member.program.fd(), name, ifindex, hook, selection.attach, mark_link)
-            .map_err(|error| owner::name(error, &self.root, ifindex))?;
+            .map_err(|error| foreign_program::name(error, &self.root, ifindex))?;
         self.links.insert(selection.place(), link);
         Ok(())
     }
@@ -170,12 +170,12 @@ impl Datapath {
         &mut self,
         plan: &NodePlan,
         selection: &Selection,
-        member: &Arc<Member>,
+        member: &Arc<LoadedProgram>,
         undo: &mut Vec<Undo>,
     ) -> Result<InterfaceOutcome> {
         let filters = selection.filters.iter().map(|position| plan.filters.parts[*position].policy.clone());
         let (filters, mtu): (Vec<_>, _) = (filters.collect(), selection.interface.mtu);
-        if let Some(refused) = self.refused_modes.get(&selection.place())
+        if let Some(refused) = self.rejected_modes.get(&selection.place())
             && (&refused.filters, refused.mtu) == (&filters, mtu)
         {
             return Ok(self.outcome(selection, Some(refused.problem.clone())));
@@ -201,8 +201,8 @@ impl Datapath {
             self.step_back(back)?;
         }
         let problem = Problem::from(&error);
-        let refused = RefusedMode { filters, mtu, problem: problem.clone() };
-        self.refused_modes.insert(selection.place(), refused);
+        let refused = RejectedMode { filters, mtu, problem: problem.clone() };
+        self.rejected_modes.insert(selection.place(), refused);
         Ok(self.outcome(selection, Some(problem)))
     }
 
@@ -242,15 +242,15 @@ impl Datapath {
     }
 
     fn forget_dead_links(&mut self) {
-        let dead: Vec<Place> =
+        let dead: Vec<AttachPoint> =
             self.links.iter().filter(|(_, link)| link.is_dead()).map(|(place, _)| *place).collect();
         for link in dead.iter().filter_map(|place| self.links.remove(place)) {
             link.forget();
         }
-        self.refused_modes.retain(|place, _| self.links.contains_key(place));
+        self.rejected_modes.retain(|place, _| self.links.contains_key(place));
     }
 
-    fn member_by_id(&self, id: u32) -> Option<Arc<Member>> {
-        self.members.iter().find(|member| member.program.id() == id).cloned()
+    fn member_by_id(&self, id: u32) -> Option<Arc<LoadedProgram>> {
+        self.programs.iter().find(|member| member.program.id() == id).cloned()
     }
 }

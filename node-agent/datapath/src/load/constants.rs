@@ -7,7 +7,7 @@ use sluice_abi::{
 };
 use sluice_plan::{FilterTables, Hook, NodePlan};
 
-use super::addressed::{Addressed, addressed};
+use super::direct_tables::{DirectTable, addressed};
 use super::failsafe;
 use super::tables::{ENTRY, LIMITS, SETS, TARGETS, array};
 use super::{COUNTER_CAPACITIES, LoadError, LoadSpec};
@@ -51,7 +51,7 @@ pub fn config_of(plan: &NodePlan, spec: &LoadSpec) -> Result<Config, LoadError> 
     config(plan, spec, &addressed(plan, spec)?)
 }
 
-pub fn config(plan: &NodePlan, spec: &LoadSpec, addressed: &[Addressed]) -> Result<Config, LoadError> {
+pub fn config(plan: &NodePlan, spec: &LoadSpec, addressed: &[DirectTable]) -> Result<Config, LoadError> {
     let tables = &plan.filters.tables;
     let count = Counts::of(plan);
     same_length(ENTRY, count.entries, spec.entry_slots.len())?;

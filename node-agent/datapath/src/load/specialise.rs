@@ -5,23 +5,23 @@
 //! program: numbers are propagated through the registers, branches that they decide are taken, and what nobody reads or
 //! reaches any more is gone. What remains does the same with each packet, and its tag covers the constants too.
 
-mod compact;
+mod const_propagation;
+mod dead_code;
 mod instruction;
-mod live;
-mod values;
+mod liveness;
 
 use aya_obj::Function;
 
+pub use const_propagation::Constants;
 use instruction::Code;
-pub use values::Constants;
 
 /// For a program whose maps and calls are relocated.
 pub fn specialise(program: &mut Function, constants: &Constants) {
     let mut code = Code(program.instructions.iter().map(Into::into).collect());
     // Numbers first: they decide what is reached, and only of that it matters what it reads.
-    let reached = values::fold(&mut code, constants);
-    let needed = live::needed(&code, &reached);
-    let compacted = compact::compact(code, needed);
+    let reached = const_propagation::fold(&mut code, constants);
+    let needed = liveness::needed(&code, &reached);
+    let compacted = dead_code::compact(code, needed);
     program.instructions = compacted.instructions.into_iter().map(Into::into).collect();
     let functions = &mut program.func_info;
     functions.func_info.retain(|function| reached[function.insn_off as usize]);

@@ -8,10 +8,10 @@ use sluice_abi::{
     entry_flags, features, ip_options, kind,
 };
 
+use super::inline;
 use super::payload;
 use super::probe::Packet;
 use super::sets::{self, Sets};
-use super::straight;
 use super::trees::Trees;
 
 pub struct Tables {
@@ -28,7 +28,7 @@ pub struct Tables {
 
 /// What the tables make of a packet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Judgement {
+pub struct Expected {
     pub drops: bool,
     pub entry: Option<usize>,
     pub audited: Option<usize>,
@@ -48,9 +48,9 @@ impl Tables {
         self.config.features & features::dimension(dimension) != 0
     }
 
-    pub fn judge(&self, packet: &Packet) -> Judgement {
+    pub fn evaluate(&self, packet: &Packet) -> Expected {
         let mut matched = match self.straight() {
-            Some(comparisons) => straight::matched(comparisons, &self.sets, packet),
+            Some(comparisons) => inline::matched(comparisons, &self.sets, packet),
             None => self.matched(packet),
         };
         if self.config.features & features::ENTRIES == 0 {
@@ -81,7 +81,7 @@ impl Tables {
         }
     }
 
-    fn first_match(&self, packet: &Packet, matched: &Row) -> Judgement {
+    fn first_match(&self, packet: &Packet, matched: &Row) -> Expected {
         let mut audited = None;
         let mut at = 0;
         while let Some(found) = self.first(packet, matched, at) {
@@ -97,10 +97,10 @@ impl Tables {
                 () if filter_audited || entry.action == EntryAction::Next as u8 => {
                     usize::from(entry.next_filter)
                 }
-                () => return Judgement { drops, entry: Some(found), audited },
+                () => return Expected { drops, entry: Some(found), audited },
             };
         }
-        Judgement { drops: false, entry: None, audited }
+        Expected { drops: false, entry: None, audited }
     }
 
     fn rows_of(&self, packet: &Packet) -> Vec<Row> {

@@ -102,7 +102,7 @@ pub fn has_ports(protocol: u8) -> bool {
 }
 
 /// Plain packets between addresses that are set aside for documentation, TCP and UDP over either family.
-pub fn strangers() -> Vec<Vec<u8>> {
+pub fn unmatched_packets() -> Vec<Vec<u8>> {
     let between = [true, false].map(|v4| (default_address(v4, 1), default_address(v4, 2)));
     let packets = between.into_iter().flat_map(|(source, destination)| {
         [TCP, UDP].map(|protocol| Packet {
@@ -320,8 +320,8 @@ impl Packet {
                 frame.extend((6 << 28 | u32::from(self.traffic_class) << 20).to_be_bytes());
                 frame.extend((payload.len() as u16).to_be_bytes());
                 frame.extend([self.protocol, self.hop_limit]);
-                frame.extend(crate::local::address_bytes(source));
-                frame.extend(crate::local::address_bytes(destination));
+                frame.extend(crate::node_maps::address_bytes(source));
+                frame.extend(crate::node_maps::address_bytes(destination));
             }
         }
         frame.extend(payload);

@@ -10,7 +10,7 @@ use sluice_plan::LargeTables;
 use super::classify::bit;
 use super::probe::Packet;
 use crate::error::Result;
-use crate::tables::elements;
+use crate::validate::elements;
 
 /// What ports are that a packet lacks: no number of 16 bits.
 const NO_PORT: u64 = 1 << 31;

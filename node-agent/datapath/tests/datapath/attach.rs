@@ -3,7 +3,7 @@
 use std::os::unix::fs::MetadataExt;
 
 use sluice_abi::MAX_STRAIGHT;
-use sluice_datapath::{Drift, Error, LinkMode, LocalInterface, Refusal, attached};
+use sluice_datapath::{Drift, Error, InterfaceRejection, LinkMode, LocalInterface, attached};
 use sluice_plan::AttachMode;
 
 use crate::plans::{compile, drop_port, drop_ports, filter, with_attach};
@@ -239,9 +239,11 @@ fn a_renamed_interface_is_judged_by_its_new_name() {
 #[test]
 fn a_card_that_alters_packets_is_refused_with_the_check_s_own_words() {
     world::run(|world| {
-        let refusal =
-            Refusal { reason: "LroOn".into(), detail: "turn it off: ethtool -K eth0 lro off".into() };
-        let eth = [LocalInterface { refusal: Some(refusal), ..world.veth("eth0") }];
+        let refusal = InterfaceRejection {
+            reason: "LroOn".into(),
+            detail: "turn it off: ethtool -K eth0 lro off".into(),
+        };
+        let eth = [LocalInterface { rejection: Some(refusal), ..world.veth("eth0") }];
         let applied = world.open().apply(&drop_ports(&["eth0"], &[7]), &eth).unwrap();
         let problem = &applied.policies[0].problems[0];
         assert_eq!(problem.reason, "LroOn");

@@ -1,6 +1,6 @@
 //! Programs that are larger than an agent takes.
 
-use sluice_datapath::{ProgramBounds, reason};
+use sluice_datapath::{ProgramLimits, reason};
 
 use crate::plans::{compile, drop_port, drop_ports, drop_source, filter};
 use crate::traffic::{Wire, udp};
@@ -17,11 +17,11 @@ fn a_program_over_a_bound_is_refused_before_any_link_runs_it() {
 
         // What runs is just within them.
         let (verified_instructions, jited_bytes) = (found.verified_instructions, found.jited_size);
-        let wide = ProgramBounds::default();
+        let wide = ProgramLimits::default();
         let large = compile(&[filter("edge", &["eth0"], vec![drop_source("203.0.113.0/24"), drop_port(7)])]);
         for (bounds, limit, what) in [
-            (ProgramBounds { verified_instructions, ..wide }, verified_instructions, "for the verifier"),
-            (ProgramBounds { jited_bytes, ..wide }, jited_bytes, "bytes of machine code"),
+            (ProgramLimits { verified_instructions, ..wide }, verified_instructions, "for the verifier"),
+            (ProgramLimits { jited_bytes, ..wide }, jited_bytes, "bytes of machine code"),
         ] {
             datapath = datapath.with_program_bounds(bounds);
             let error = datapath.apply(&large, &eth).expect_err("a larger program");

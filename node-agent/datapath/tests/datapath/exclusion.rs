@@ -1,6 +1,6 @@
 //! A filter that cannot run on an interface does not block the other policies.
 
-use sluice_datapath::{Applied, Datapath, LocalInterface, Problem, ProgramBounds, reason};
+use sluice_datapath::{Applied, Datapath, LocalInterface, Problem, ProgramLimits, reason};
 use sluice_plan::{AttachMode, NodePlan};
 use sluice_policy::{Action, ExtensionHeader, Filter, Hook, Match};
 
@@ -92,7 +92,7 @@ fn too_small_for(plan: &NodePlan, world: &world::World, eth: &[LocalInterface]) 
     let mut datapath = world.open();
     let size = datapath.apply(plan, eth).unwrap().program.expect("a program").jited_size;
     datapath.detach_all().unwrap();
-    world.open().with_program_bounds(ProgramBounds { jited_bytes: size - 1, ..ProgramBounds::default() })
+    world.open().with_program_bounds(ProgramLimits { jited_bytes: size - 1, ..ProgramLimits::default() })
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! Another's program on the interface: an XDP program whose link is not pinned in our directory.
 
-use sluice_datapath::{Datapath, Place, State, attached};
+use sluice_datapath::{AttachedMode, Datapath, State, attached};
 use sluice_plan::AttachMode;
 
 use crate::plans::{drop_ports, with_attach};
@@ -9,7 +9,9 @@ use crate::world;
 
 #[test]
 fn it_is_named_and_not_displaced() {
-    for (mode, place) in [(AttachMode::Native, Place::Native), (AttachMode::Generic, Place::Generic)] {
+    for (mode, place) in
+        [(AttachMode::Native, AttachedMode::Native), (AttachMode::Generic, AttachedMode::Generic)]
+    {
         world::run(move |world| {
             let interfaces = ["eth0", "eth1"].map(|name| world.veth(name));
             let mut other = Datapath::open(world.bpffs().join("other"), State::default()).unwrap();

@@ -2,10 +2,10 @@
 
 use std::os::fd::{AsFd, AsRawFd};
 
+use sluice_datapath::bench::{Flows, Repeatable};
 use sluice_datapath::load::{LoadSpec, Loaded, load};
-use sluice_datapath::measure::{Flows, Repeatable};
 use sluice_datapath::test_run::XdpAction;
-use sluice_datapath::{LocalInterface, Refusal, SlotTable};
+use sluice_datapath::{InterfaceRejection, LocalInterface, SlotTable};
 use sluice_plan::NodePlan;
 use sluice_policy::{Action, LimitKey, Match, PortRange, Rate, RateLimit, Rule};
 
@@ -65,8 +65,8 @@ fn rules_of_plans_in_between_leave_their_regions() {
             compile(&[filter("edge", &["eth0", "eth1"], vec![slow(name, LimitKey::Source), drop_port(7)])])
         };
         datapath.apply(&plan("a"), &eth).unwrap();
-        let refusal = Some(Refusal { reason: "LroOn".into(), detail: String::new() });
-        let hindered = [eth[0].clone(), LocalInterface { refusal, ..eth[1].clone() }];
+        let rejection = Some(InterfaceRejection { reason: "LroOn".into(), detail: String::new() });
+        let hindered = [eth[0].clone(), LocalInterface { rejection, ..eth[1].clone() }];
         for name in ["b", "c", "d"] {
             datapath.apply(&plan(name), &hindered).unwrap();
         }

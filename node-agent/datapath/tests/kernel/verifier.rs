@@ -6,7 +6,7 @@ use sluice_abi::{
     Bit, DecapPeer, EntryAction, MAX_BITS, MAX_PATTERNS, MAX_STRAIGHT, Node, PATTERN_BYTES, Pattern,
     Straight, TREES, WORDS, dimension::*, family, features, kind, leaf, tests,
 };
-use sluice_datapath::ProgramBounds;
+use sluice_datapath::ProgramLimits;
 use sluice_datapath::load::{LoadSpec, load};
 use sluice_plan::{LargeTables, NodePlan};
 
@@ -77,7 +77,7 @@ fn verified(plan: &NodePlan) -> u32 {
     let loaded = load(plan, &spec).unwrap_or_else(|error| panic!("{error}"));
     let facts = loaded.facts().expect("facts");
     // Far from what an agent refuses, so that other kernels and machines may take more.
-    let bounds = ProgramBounds::default();
+    let bounds = ProgramLimits::default();
     assert!(facts.jited_size <= bounds.jited_bytes / 2, "{} bytes", facts.jited_size);
     let verified = facts.verified_instructions;
     assert!(verified <= bounds.verified_instructions / 4, "{verified} instructions");

@@ -5,10 +5,10 @@ use std::sync::{Arc, LazyLock};
 use std::time::{Duration, SystemTime};
 
 use sluice_distribute::{
-    AgentEvent, AgentEventKind, Alone, Distributor, Drops, Limits, Replica, ServeError, TokenCheck,
+    AgentEvent, AgentEventKind, Distributor, Drops, Limits, Replica, ServeError, SingleReplica, TokenCheck,
     TokenRefused,
 };
-use sluice_pki::{Authority, Credentials, KeyAndCertificate, NodeName, Tokens, server_tls};
+use sluice_pki::{CertificateAuthority, Credentials, KeyAndCertificate, NodeName, Tokens, server_tls};
 use sluice_plan::Epoch;
 use sluice_raft::{Bytes, Plan, SIGNER, State};
 use tokio::net::TcpListener;
@@ -20,7 +20,7 @@ use tonic::service::Routes;
 
 pub struct Operator {
     pub address: SocketAddr,
-    pub authority: Arc<Authority>,
+    pub authority: Arc<CertificateAuthority>,
     pub tokens: Tokens,
     pub events: mpsc::Receiver<AgentEvent>,
     pub drain: CancellationToken,
@@ -35,21 +35,21 @@ pub const CLUSTER: &str = "0123456789abcdef0123456789abcdef";
 
 impl Operator {
     pub async fn start(state: watch::Receiver<Arc<State>>, limits: Limits) -> Operator {
-        let (authority, _) = Authority::generate(SystemTime::now()).unwrap();
+        let (authority, _) = CertificateAuthority::generate(SystemTime::now()).unwrap();
         Operator::start_with(Arc::new(authority), state, limits).await
     }
 
     pub async fn start_with(
-        authority: Arc<Authority>,
+        authority: Arc<CertificateAuthority>,
         state: watch::Receiver<Arc<State>>,
         limits: Limits,
     ) -> Operator {
-        Operator::start_as(Arc::new(Alone), authority, state, limits).await
+        Operator::start_as(Arc::new(SingleReplica), authority, state, limits).await
     }
 
     pub async fn start_as(
         replica: Arc<dyn Replica>,
-        authority: Arc<Authority>,
+        authority: Arc<CertificateAuthority>,
         state: watch::Receiver<Arc<State>>,
         limits: Limits,
     ) -> Operator {
@@ -111,7 +111,7 @@ pub fn state(index: u64, plan: &str) -> Arc<State> {
 /// Of no matter whom: the agents of these tests look at no signature.
 pub fn signer() -> Bytes {
     static SIGNER: LazyLock<Bytes> = LazyLock::new(|| {
-        let (authority, _) = Authority::generate(SystemTime::now()).unwrap();
+        let (authority, _) = CertificateAuthority::generate(SystemTime::now()).unwrap();
         authority.issue_signer(CLUSTER, SystemTime::now()).unwrap().encode().into()
     });
     SIGNER.clone()

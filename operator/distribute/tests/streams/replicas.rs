@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, SystemTime};
 
 use sluice_distribute::{AgentEventKind, Limits, Replica};
-use sluice_pki::Authority;
+use sluice_pki::CertificateAuthority;
 use sluice_plan::Epoch;
 use sluice_proto::v1::agent_message::Kind as Said;
 use sluice_proto::v1::server_message::Kind;
@@ -43,7 +43,7 @@ impl Replica for Follower {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_replica_that_is_behind_waits_and_then_names_the_others() {
     let (push, states) = watch::channel(state(3, "old"));
-    let authority = Arc::new(Authority::generate(SystemTime::now()).unwrap().0);
+    let authority = Arc::new(CertificateAuthority::generate(SystemTime::now()).unwrap().0);
     let limits = Limits { catch_up: Duration::from_millis(200), ..Limits::default() };
     let mut operator = Operator::start_as(Follower::new(true), authority, states, limits).await;
     let identity = join(&operator, "edge-1").await;
@@ -66,7 +66,7 @@ async fn a_replica_that_is_behind_waits_and_then_names_the_others() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_replica_that_is_cut_off_is_no_sign_of_the_operator() {
     let (_push, states) = watch::channel(state(1, "one"));
-    let authority = Arc::new(Authority::generate(SystemTime::now()).unwrap().0);
+    let authority = Arc::new(CertificateAuthority::generate(SystemTime::now()).unwrap().0);
     let follower = Follower::new(false);
     let mut operator = Operator::start_as(follower.clone(), authority, states, Limits::default()).await;
     let mut agent = Stream::fresh(&operator, "edge-1").await;

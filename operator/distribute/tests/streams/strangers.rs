@@ -49,7 +49,7 @@ async fn a_request_is_small_and_comes_in_time() {
 
 #[tokio::test]
 async fn strangers_have_few_calls_and_nodes_are_served_beside_them() {
-    let (_push, operator) = start(state(1, "one"), Limits { strangers: 2, ..Limits::default() }).await;
+    let (_push, operator) = start(state(1, "one"), Limits { unauthenticated: 2, ..Limits::default() }).await;
     let identity = join(&operator, "edge-1").await;
     let stranger = channel(&operator, None).await;
     let mut calls: FuturesUnordered<_> = (0..3).map(|_| unfinished(stranger.clone(), 100)).collect();
@@ -59,7 +59,7 @@ async fn strangers_have_few_calls_and_nodes_are_served_beside_them() {
 
 #[tokio::test]
 async fn strangers_have_few_connections_and_nodes_are_served_beside_them() {
-    let (_push, operator) = start(state(1, "one"), Limits { strangers: 1, ..Limits::default() }).await;
+    let (_push, operator) = start(state(1, "one"), Limits { unauthenticated: 1, ..Limits::default() }).await;
     let identity = join(&operator, "edge-1").await;
     let answered = async || {
         let stranger = try_channel(&operator, None).await.ok()?;

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use flate2::Compression;
 use flate2::write::GzEncoder;
-use sluice_feed::{Fetcher, Kept, Known, KnownFeeds, Proxies, Targets, fetch_once, follow};
+use sluice_feed::{FeedCache, FeedState, FeedStates, Fetcher, Proxies, Targets, fetch_once, follow};
 use sluice_plan::FeedTarget;
 use sluice_policy::{Feed, ListFormat, MaxGrowth};
 use tokio::sync::watch;
@@ -45,15 +45,15 @@ fn direct() -> Fetcher {
     Fetcher::new([], Proxies::default())
 }
 
-async fn fetched(server: &Server, feed: &Feed, known: &Known) -> Known {
+async fn fetched(server: &Server, feed: &Feed, known: &FeedState) -> FeedState {
     fetch_once(&direct(), feed, known, &only(server.address), 1_000).await
 }
 
-fn entries(known: &Known) -> Option<u64> {
+fn entries(known: &FeedState) -> Option<u64> {
     known.state.good.as_ref().map(|good| good.entries)
 }
 
-fn fault(known: &Known) -> &str {
+fn fault(known: &FeedState) -> &str {
     known.state.fault.as_deref().unwrap_or("none")
 }
 
@@ -71,10 +71,10 @@ async fn a_feed_is_read_and_asked_for_again_only_if_it_changed() {
     })
     .await;
     let feed = feed(&server, "/lists/a.txt?all=1");
-    let first = fetched(&server, &feed, &Known::default()).await;
+    let first = fetched(&server, &feed, &FeedState::default()).await;
     assert_eq!((entries(&first), fault(&first), first.state.fetched), (Some(4), "none", Some(1_000)));
     let again = fetched(&server, &feed, &first).await;
-    let good = |known: &Known| known.state.good.clone().expect("good");
+    let good = |known: &FeedState| known.state.good.clone().expect("good");
     assert!(Arc::ptr_eq(&good(&first), &good(&again)), "nothing is made anew of it");
     let asked = server.asked.lock().expect("asked").clone();
     assert!(asked[0].starts_with("GET /lists/a.txt?all=1 HTTP/1.1\r\n"), "{asked:?}");
@@ -89,7 +89,7 @@ async fn what_is_inside_is_not_asked_unless_the_fleet_names_it() {
     for host in ["127.0.0.1", "localhost", "[::ffff:127.0.0.1]", "2130706433", "0x7f.1"] {
         let url = format!("http://{host}:{port}/");
         let feed = Feed { url, ..feed(&server, "/") };
-        let known = fetch_once(&direct(), &feed, &Known::default(), &Targets::default(), 0).await;
+        let known = fetch_once(&direct(), &feed, &FeedState::default(), &Targets::default(), 0).await;
         assert!(
             fault(&known).contains("a loopback address, which no feed is fetched from"),
             "{}",
@@ -132,7 +132,7 @@ async fn every_redirect_target_is_checked() {
         ("/ftp", "/list.txt\" is not where a feed can be"),
         ("/nowhere", "redirects to nowhere"),
     ] {
-        let known = fetched(&server, &feed(&server, path), &Known::default()).await;
+        let known = fetched(&server, &feed(&server, path), &FeedState::default()).await;
         assert!(fault(&known).contains(says), "{path}: {}", fault(&known));
     }
     assert_eq!(inside.requests(), 0);
@@ -169,9 +169,9 @@ async fn a_reading_that_is_broken_leaves_the_last_good_one() {
     })
     .await;
     let large = |feed: Feed| Feed { max_bytes: 1 << 20, ..feed };
-    let known = fetched(&server, &feed(&server, "/good"), &Known::default()).await;
+    let known = fetched(&server, &feed(&server, "/good"), &FeedState::default()).await;
     for (path, count) in [("/gzip", 4), ("/wide", 2)] {
-        let read = fetched(&server, &feed(&server, path), &Known::default()).await;
+        let read = fetched(&server, &feed(&server, path), &FeedState::default()).await;
         assert_eq!((entries(&read), fault(&read)), (Some(count), "none"), "{path}");
     }
     for (path, says) in [
@@ -225,7 +225,7 @@ async fn a_server_is_who_its_certificate_says_and_never_leads_to_plain_http() {
         url: format!("https://localhost:{}{path}", server.address.port()),
         ..feed(&server, "/")
     };
-    let (targets, none) = (only(server.address), Known::default());
+    let (targets, none) = (only(server.address), FeedState::default());
     let trusting = Fetcher::new(server.authority.clone(), Proxies::default());
     let known = fetch_once(&trusting, &at("/list"), &none, &targets, 0).await;
     assert_eq!((entries(&known), fault(&known)), (Some(4), "none"));
@@ -241,15 +241,18 @@ async fn a_server_is_who_its_certificate_says_and_never_leads_to_plain_http() {
 
 /// What is known once this holds.
 async fn once(
-    feeds: &mut watch::Receiver<Arc<KnownFeeds>>,
-    holds: impl Fn(&KnownFeeds) -> bool,
-) -> Arc<KnownFeeds> {
+    feeds: &mut watch::Receiver<Arc<FeedStates>>,
+    holds: impl Fn(&FeedStates) -> bool,
+) -> Arc<FeedStates> {
     let wanted = feeds.wait_for(|all| holds(all));
     timeout(Duration::from_secs(10), wanted).await.expect("in time").expect("followed").clone()
 }
 
 /// The first state of the one feed for which this holds.
-async fn state(feeds: &mut watch::Receiver<Arc<KnownFeeds>>, holds: impl Fn(&Known) -> bool) -> Known {
+async fn state(
+    feeds: &mut watch::Receiver<Arc<FeedStates>>,
+    holds: impl Fn(&FeedState) -> bool,
+) -> FeedState {
     let found = once(feeds, |all| all.values().next().is_some_and(&holds)).await;
     found.values().next().expect("waited for").clone()
 }
@@ -267,7 +270,7 @@ async fn a_feed_is_followed_through_faults_new_guards_and_restarts() {
     let first = feed(&server, "/");
     let wanted = watch::Sender::new([first.clone()].into());
     let targets = watch::Sender::new(Targets::default());
-    let mut feeds = follow(direct(), wanted.subscribe(), targets.subscribe(), Kept::default());
+    let mut feeds = follow(direct(), wanted.subscribe(), targets.subscribe(), FeedCache::default());
     state(&mut feeds, |known| fault(known).contains("loopback")).await;
     targets.send_replace(only(server.address));
     let good = state(&mut feeds, |known| entries(known) == Some(4)).await;
@@ -282,7 +285,7 @@ async fn a_feed_is_followed_through_faults_new_guards_and_restarts() {
 
     // A restart while the server does not answer: what was kept is there at once.
     turn.store(2, Ordering::SeqCst);
-    let kept: Kept = [(sluice_feed::KeptFeed::key(&first), good)].into_iter().collect();
+    let kept: FeedCache = [(sluice_feed::CachedFeed::key(&first), good)].into_iter().collect();
     let wanted = watch::Sender::new([first.clone()].into());
     let mut feeds = follow(direct(), wanted.subscribe(), targets.subscribe(), kept);
     let known = state(&mut feeds, |_| true).await;
@@ -307,7 +310,7 @@ async fn new_guards_begin_with_the_longest_reading() {
     let lax = Feed { min_entries: 0, max_shrink: 100, ..strict.clone() };
     let wanted = watch::Sender::new([strict.clone(), lax.clone()].into());
     let targets = watch::Sender::new(only(server.address));
-    let mut feeds = follow(direct(), wanted.subscribe(), targets.subscribe(), Kept::default());
+    let mut feeds = follow(direct(), wanted.subscribe(), targets.subscribe(), FeedCache::default());
     once(&mut feeds, |all| all.len() == 2 && all.values().all(|known| entries(known) == Some(4))).await;
     is_short.store(true, Ordering::SeqCst);
     once(&mut feeds, |all| entries(&all[&lax]) == Some(1)).await;
@@ -329,7 +332,7 @@ async fn a_feed_that_suddenly_covers_everything_is_held_back_until_max_growth_al
     let guarded = feed(&server, "/");
     let wanted = watch::Sender::new([guarded.clone()].into());
     let targets = watch::Sender::new(only(server.address));
-    let mut feeds = follow(direct(), wanted.subscribe(), targets.subscribe(), Kept::default());
+    let mut feeds = follow(direct(), wanted.subscribe(), targets.subscribe(), FeedCache::default());
     state(&mut feeds, |known| entries(known) == Some(4)).await;
 
     is_wide.store(true, Ordering::SeqCst);
@@ -362,7 +365,7 @@ async fn the_next_attempt_waits_for_retry_after() {
     .await;
     let wanted = watch::Sender::new([feed(&server, "/")].into());
     let targets = watch::Sender::new(only(server.address));
-    let mut feeds = follow(direct(), wanted.subscribe(), targets.subscribe(), Kept::default());
+    let mut feeds = follow(direct(), wanted.subscribe(), targets.subscribe(), FeedCache::default());
     let refused = state(&mut feeds, |known| known.state.fault.is_some()).await;
     assert!(fault(&refused).ends_with("the next attempt waits at least 1 s"), "{}", fault(&refused));
     // A change of feedTargets normally triggers a retry at once.

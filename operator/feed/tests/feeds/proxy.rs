@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 
-use sluice_feed::{Fetcher, Known, Proxies, Targets, fetch_once};
+use sluice_feed::{FeedState, Fetcher, Proxies, Targets, fetch_once};
 use sluice_plan::FeedTarget;
 use sluice_policy::Feed;
 use tokio::io::{AsyncWriteExt, copy_bidirectional};
@@ -48,11 +48,11 @@ impl Proxy {
     }
 }
 
-async fn fetch(server: &Server, url: &str, variables: &[(&str, &str)], targets: &Targets) -> Known {
+async fn fetch(server: &Server, url: &str, variables: &[(&str, &str)], targets: &Targets) -> FeedState {
     let variable = |name: &str| variables.iter().find(|pair| pair.0 == name).map(|pair| pair.1.to_owned());
     let fetcher = Fetcher::new(server.authority.clone(), Proxies::from_variables(variable));
     let feed = Feed { url: url.to_owned(), ..feed(server, "/") };
-    fetch_once(&fetcher, &feed, &Known::default(), targets, 0).await
+    fetch_once(&fetcher, &feed, &FeedState::default(), targets, 0).await
 }
 
 fn trusting_localhost(port: u16) -> Targets {

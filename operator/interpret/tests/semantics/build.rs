@@ -2,7 +2,7 @@
 
 use std::net::{Ipv4Addr, Ipv6Addr};
 
-use sluice_interpret::{Outcome, World, evaluate};
+use sluice_interpret::{NodeContext, Outcome, evaluate};
 use sluice_policy::*;
 
 pub fn ethernet(ether_type: u16, payload: &[u8]) -> Vec<u8> {
@@ -177,11 +177,11 @@ pub fn ports(first: u16, last: u16) -> Vec<PortRange> {
     vec![PortRange { first, last }]
 }
 
-pub fn world(filters: Vec<Filter>) -> World {
-    World { filters, ..World::default() }
+pub fn world(filters: Vec<Filter>) -> NodeContext {
+    NodeContext { filters, ..NodeContext::default() }
 }
 
-pub fn on_eth0<'w>(world: &'w World, frame: &[u8]) -> Outcome<'w> {
+pub fn on_eth0<'w>(world: &'w NodeContext, frame: &[u8]) -> Outcome<'w> {
     evaluate(world, "eth0", frame)
 }
 

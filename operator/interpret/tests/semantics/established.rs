@@ -1,7 +1,7 @@
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
-use sluice_interpret::{Connection, Counted, Stage, Verdict, World};
+use sluice_interpret::{Connection, Counted, NodeContext, Stage, Verdict};
 use sluice_policy::{Action, Filter, Malformed, Match, Mode};
 
 use crate::build::*;
@@ -22,7 +22,7 @@ fn closed() -> Filter {
 }
 
 /// The node has connections of TCP to port 443 and of UDP to port 53, both from its port 40000.
-fn node(filters: Vec<Filter>) -> World {
+fn node(filters: Vec<Filter>) -> NodeContext {
     let connection = |protocol, local: &str, remote: &str| {
         let end = |text: &str| text.parse::<SocketAddr>().unwrap();
         Connection { protocol, local: end(local), remote: end(remote) }
@@ -32,7 +32,7 @@ fn node(filters: Vec<Filter>) -> World {
         connection(6, "[2001:db8::2]:40000", "[2001:db8::1]:443"),
         connection(17, "198.51.100.1:40000", "192.0.2.1:53"),
     ]);
-    World { connections, ..world(filters) }
+    NodeContext { connections, ..world(filters) }
 }
 
 fn passes(frame: &[u8]) -> bool {

@@ -1,4 +1,4 @@
-use sluice_interpret::{Field, Kept, Stage, explain};
+use sluice_interpret::{FailsafeReason, Field, Stage, explain};
 use sluice_policy::{Action, LaterFragments, Match};
 
 use crate::build::*;
@@ -45,6 +45,6 @@ fn the_failsafe_says_what_it_keeps_and_asks_no_rule() {
     let mut world = world(vec![filter("f", vec![rule("all", Action::Drop, Match::default())])]);
     world.failsafe = Some(Default::default());
     let (outcome, considered) = explain(&world, "eth0", &ethernet(0x0806, &[0; 28]));
-    assert_eq!((outcome.stage, outcome.kept), (Stage::Failsafe, Some(Kept::Arp)));
+    assert_eq!((outcome.stage, outcome.kept), (Stage::Failsafe, Some(FailsafeReason::Arp)));
     assert!(considered.is_empty());
 }

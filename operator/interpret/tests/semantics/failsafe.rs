@@ -1,4 +1,4 @@
-use sluice_interpret::{ControlPeer, Failsafe, FailsafePort, Service, Stage, Verdict, World};
+use sluice_interpret::{ControlPeer, Failsafe, FailsafePort, NodeContext, Service, Stage, Verdict};
 use sluice_policy::{Action, Balancer, Filter, Hook, Interfaces, Match, VipPort};
 
 use crate::build::*;
@@ -11,7 +11,7 @@ fn port(port: u16, protocol: u8, sources: &[&str]) -> FailsafePort {
 }
 
 /// A node that drops everything.
-fn closed() -> World {
+fn closed() -> NodeContext {
     let balancer = Balancer {
         object: object("vip"),
         created: 0,
@@ -23,7 +23,7 @@ fn closed() -> World {
         slots: 256,
         health_check: None,
     };
-    World {
+    NodeContext {
         hook: Hook::Xdp,
         filters: vec![filter("closed", vec![rule("all", Action::Drop, Match::default())])],
         services: vec![Service::all_healthy(balancer)],
@@ -38,7 +38,7 @@ fn closed() -> World {
             ..Failsafe::default()
         }),
         node_addresses: [NODE, VIP, "2001:db8::2", "fe80::2"].map(|own| own.parse().unwrap()).to_vec(),
-        ..World::default()
+        ..NodeContext::default()
     }
 }
 
@@ -160,7 +160,7 @@ fn dhcp_must_be_a_broadcast_or_name_the_mac_address_of_its_client() {
         datagram.resize(8 + usize::from(length), 0);
         [&to[..], &V4::default().frame(17, &datagram)[6..]].concat()
     };
-    let outgoing = World { hook: Hook::TcEgress, ..closed() };
+    let outgoing = NodeContext { hook: Hook::TcEgress, ..closed() };
     for (name, frame, may_enter, may_leave) in [
         ("reply to its client", dhcp([67, 68], 2, receiver, receiver, 240), true, true),
         ("broadcast reply", dhcp([67, 68], 2, stranger, all, 300), true, true),
@@ -240,7 +240,7 @@ fn above_the_rate_the_rules_judge_again() {
 fn what_is_let_in_is_answered() {
     let world = closed();
     let filters = world.filters.into_iter().map(|filter| Filter { hook: Hook::TcEgress, ..filter }).collect();
-    let world = World { hook: Hook::TcEgress, filters, ..world };
+    let world = NodeContext { hook: Hook::TcEgress, filters, ..world };
     let is_let_out = |source, destination, payload: &[u8]| {
         let frame = V4 { source, destination, ..V4::default() }.frame(6, payload);
         on_eth0(&world, &frame).verdict == Verdict::Pass

@@ -1,6 +1,6 @@
 use std::time::Duration;
 
-use sluice_interpret::{Counted, Limits, Verdict, World, evaluate, evaluate_at};
+use sluice_interpret::{Counted, Limits, NodeContext, Verdict, evaluate, evaluate_at};
 use sluice_policy::*;
 
 use crate::build::*;
@@ -12,7 +12,7 @@ fn limited(rate: Rate, burst: u64, per: LimitKey) -> Rule {
     rule("limit", Action::RateLimit(RateLimit { rate, burst, per }), Match::default())
 }
 
-fn packets(per_second: u64, burst: u64, per: LimitKey) -> World {
+fn packets(per_second: u64, burst: u64, per: LimitKey) -> NodeContext {
     world(vec![filter("f", vec![limited(Rate::PacketsPerSecond(per_second), burst, per)])])
 }
 
@@ -21,7 +21,7 @@ fn from(source: &'static str) -> Vec<u8> {
 }
 
 /// How many of `count` packets, one each `gap`, pass.
-fn passed(world: &World, limits: &mut Limits, frame: &[u8], count: u32, gap: Duration) -> u32 {
+fn passed(world: &NodeContext, limits: &mut Limits, frame: &[u8], count: u32, gap: Duration) -> u32 {
     let verdicts = (0..count).map(|number| evaluate_at(world, "eth0", frame, gap * number, limits).verdict);
     verdicts.filter(|verdict| *verdict == Verdict::Pass).count() as u32
 }

@@ -1,6 +1,6 @@
 use std::net::IpAddr;
 
-use sluice_interpret::{Service, Stage, Verdict, World};
+use sluice_interpret::{NodeContext, Service, Stage, Verdict};
 use sluice_policy::{Action, Backend, Balancer, Match, Mode, VipPort};
 
 use crate::build::*;
@@ -12,7 +12,7 @@ fn backend(address: &str, weight: u16) -> Backend {
     Backend { address: address.parse().unwrap(), weight }
 }
 
-fn node() -> World {
+fn node() -> NodeContext {
     let balancer = Balancer {
         object: object("web"),
         created: 0,
@@ -29,7 +29,7 @@ fn node() -> World {
         slots: 256,
         health_check: None,
     };
-    World { services: vec![Service::all_healthy(balancer)], ..World::default() }
+    NodeContext { services: vec![Service::all_healthy(balancer)], ..NodeContext::default() }
 }
 
 fn to_vip(port: u16) -> Vec<u8> {

@@ -190,4 +190,4 @@ const GROUP: usize = 256;
 
 #[cfg(test)]
 #[cfg(feature = "simulation")]
-mod power;
+mod power_loss_tests;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use sluice_raft::{NotAlone, go_on_alone, has_store};
+use sluice_raft::{ForceNewClusterError, force_new_cluster, has_store};
 use tokio::time::{sleep, timeout};
 
 use crate::fleet::{Fleet, PATIENCE, all_vote, has, leader, plan, text};
@@ -10,8 +10,8 @@ use crate::fleet::{Fleet, PATIENCE, all_vote, has, leader, plan, text};
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn who_outlived_the_others_goes_on_above_their_epochs_and_they_join_it_anew() {
     let (fleet, mut rafts) = Fleet::founded(3).await;
-    let (leads, lead) = leader(&rafts.iter().collect::<Vec<_>>()).await;
-    let before = lead.propose(plan("before")).await.unwrap().epoch;
+    let (leads, leadership) = leader(&rafts.iter().collect::<Vec<_>>()).await;
+    let before = leadership.propose(plan("before")).await.unwrap().epoch;
     let left = (leads + 1) % 3;
     has(&rafts[left], before).await;
     let others: Vec<usize> = (0..3).filter(|index| *index != left).collect();
@@ -20,7 +20,7 @@ async fn who_outlived_the_others_goes_on_above_their_epochs_and_they_join_it_ane
         fleet.lose_disk(*lost);
     }
     let former = rafts[left].identity().clone();
-    go_on_alone(&fleet.dir(left), &former).unwrap();
+    force_new_cluster(&fleet.dir(left), &former).unwrap();
     fleet.stop(left, &rafts[left]).await;
     // Who is told that there is none founds another cluster.
     assert!(has_store(&fleet.dir(left), &Fleet::address(left)).unwrap());
@@ -28,8 +28,8 @@ async fn who_outlived_the_others_goes_on_above_their_epochs_and_they_join_it_ane
     rafts[left] = timeout(PATIENCE, fleet.start(left)).await.unwrap().unwrap();
     assert_ne!(rafts[left].identity().cluster_id, former.cluster_id);
     assert_eq!(text(&rafts[left]), "before", "with all that it had");
-    let (_, lead) = leader(&[&rafts[left]]).await;
-    let after = lead.propose(plan("after")).await.unwrap().epoch;
+    let (_, leadership) = leader(&[&rafts[left]]).await;
+    let after = leadership.propose(plan("after")).await.unwrap().epoch;
     assert!(after.incarnation > before.incarnation, "{after} after {before}");
     for lost in &others {
         rafts[*lost] = timeout(PATIENCE, fleet.start(*lost)).await.unwrap().unwrap();
@@ -50,14 +50,14 @@ async fn who_outlived_the_others_goes_on_above_their_epochs_and_they_join_it_ane
 async fn nobody_goes_on_alone_beside_others_that_are_there() {
     let (fleet, rafts) = Fleet::founded(3).await;
     let address = Fleet::address;
-    let (leads, lead) = leader(&rafts.iter().collect::<Vec<_>>()).await;
+    let (leads, leadership) = leader(&rafts.iter().collect::<Vec<_>>()).await;
     let (a, b) = ((leads + 1) % 3, (leads + 2) % 3);
     let lost = [address(leads), address(b)];
     let led = rafts[a].stands_alone(&lost).await;
-    assert!(matches!(&led, Err(NotAlone::Led(by)) if *by == address(leads)), "{led:?}");
+    assert!(matches!(&led, Err(ForceNewClusterError::Led(by)) if *by == address(leads)), "{led:?}");
     let unnamed = rafts[a].stands_alone(&lost[..1]).await;
-    assert!(matches!(unnamed, Err(NotAlone::OtherNames { .. })), "{unnamed:?}");
-    drop(lead);
+    assert!(matches!(unnamed, Err(ForceNewClusterError::OtherNames { .. })), "{unnamed:?}");
+    drop(leadership);
 
     fleet.stop(leads, &rafts[leads]).await;
     // Cut off from each other they cannot elect; one that answers is no lost one.
@@ -72,7 +72,10 @@ async fn nobody_goes_on_alone_beside_others_that_are_there() {
     assert!(alone.is_ok(), "{alone:?}");
     let back = timeout(PATIENCE, fleet.start(b)).await.unwrap().unwrap();
     let there = rafts[a].stands_alone(&lost).await;
-    assert!(matches!(there, Err(NotAlone::There { .. } | NotAlone::Led(_))), "{there:?}");
+    assert!(
+        matches!(there, Err(ForceNewClusterError::There { .. } | ForceNewClusterError::Led(_))),
+        "{there:?}"
+    );
     back.shutdown().await;
     rafts[a].shutdown().await;
 }
@@ -80,17 +83,17 @@ async fn nobody_goes_on_alone_beside_others_that_are_there() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_that_outlived_the_others_may_go_on_alone() {
     let (fleet, rafts) = Fleet::founded(3).await;
-    let (leads, lead) = leader(&rafts.iter().collect::<Vec<_>>()).await;
+    let (leads, leadership) = leader(&rafts.iter().collect::<Vec<_>>()).await;
     let others = [(leads + 1) % 3, (leads + 2) % 3];
     for other in others {
         fleet.stop(other, &rafts[other]).await;
     }
-    timeout(PATIENCE, lead.lapsed()).await.unwrap();
+    timeout(PATIENCE, leadership.lapsed()).await.unwrap();
     // It says so with its next word of itself.
     let lost = others.map(Fleet::address);
     let alone = async {
         while let Err(refused) = rafts[leads].stands_alone(&lost).await {
-            assert!(matches!(refused, NotAlone::Led(_)), "{refused}");
+            assert!(matches!(refused, ForceNewClusterError::Led(_)), "{refused}");
             sleep(Duration::from_millis(50)).await;
         }
     };

@@ -9,8 +9,8 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use redb::{ReadableDatabase, ReadableTableMetadata};
 use sluice_raft::{
-    Bytes, Command, Identity, Lead, Options, Peers, Raft, Transport, Unreached, answer_without_store,
-    found_or_join,
+    Bytes, Command, Identity, Leadership, Options, Peers, Raft, Transport, Unreachable, answer_without_store,
+    bootstrap_or_join,
 };
 use tempfile::TempDir;
 use tokio::task::JoinHandle;
@@ -81,7 +81,7 @@ impl Fleet {
         tokio::spawn(async move {
             let own = peers.own.clone();
             net.wires(|wires| wires.there.insert(own.clone(), None));
-            found_or_join(&dir, &peers).await.expect("a store");
+            bootstrap_or_join(&dir, &peers).await.expect("a store");
             let options = Options::new(|reason| panic!("{reason}"));
             let propose_timeout = Duration::from_secs(3);
             let options = Options { peers: Some(peers), propose_timeout, ..options };
@@ -145,13 +145,13 @@ impl Net {
 }
 
 impl Transport for Wire {
-    fn call(&self, address: &str, request: Bytes) -> BoxFuture<'static, Result<Bytes, Unreached>> {
+    fn call(&self, address: &str, request: Bytes) -> BoxFuture<'static, Result<Bytes, Unreachable>> {
         let found = self.net.wires(|wires| {
             let is_cut = wires.cut.contains(address) || wires.cut.contains(&self.own);
             (wires.there.get(address).cloned().filter(|_| !is_cut), wires.delay)
         });
         async move {
-            let (Some(there), delay) = found else { return Err(Unreached("nobody is there".to_owned())) };
+            let (Some(there), delay) = found else { return Err(Unreachable("nobody is there".to_owned())) };
             sleep(delay).await;
             match there {
                 Some(raft) => Ok(raft.answer(&request).await),
@@ -174,11 +174,11 @@ pub async fn all_vote(rafts: &[Raft]) {
 }
 
 /// Whichever of them comes to decide, and its place.
-pub async fn leader(rafts: &[&Raft]) -> (usize, Lead) {
+pub async fn leader(rafts: &[&Raft]) -> (usize, Leadership) {
     let each = rafts.iter().map(|raft| raft.lead().boxed());
     let first = timeout(PATIENCE, futures::future::select_all(each)).await.expect("one leads in time");
-    let (lead, index, _) = first;
-    (index, lead.expect("its store works"))
+    let (leadership, index, _) = first;
+    (index, leadership.expect("its store works"))
 }
 
 /// Waits until a replica has what `epoch` names.

@@ -57,8 +57,8 @@ async fn three_stores_of_the_version_before_go_on_and_are_restarted_one_by_one()
         fleet.stop(index, &rafts[index]).await;
         let rest: Vec<&Raft> =
             rafts.iter().enumerate().filter(|(other, _)| *other != index).map(|(_, raft)| raft).collect();
-        let (_, lead) = leader(&rest).await;
-        let epoch = lead.propose(plan(&format!("without {index}"))).await.unwrap().epoch;
+        let (_, leadership) = leader(&rest).await;
+        let epoch = leadership.propose(plan(&format!("without {index}"))).await.unwrap().epoch;
         assert!(epoch > before);
         before = epoch;
         rafts[index] = timeout(PATIENCE, fleet.start(index)).await.unwrap().unwrap();

@@ -32,8 +32,8 @@ async fn replicas_found_one_cluster_and_serve_the_same_epoch() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_dead_leader_is_followed_within_four_seconds_and_nothing_is_lost() {
     let (fleet, rafts) = Fleet::founded(3).await;
-    let (dead, lead) = leader(&all(&rafts)).await;
-    let before = lead.propose(plan("before")).await.unwrap().epoch;
+    let (dead, leadership) = leader(&all(&rafts)).await;
+    let before = leadership.propose(plan("before")).await.unwrap().epoch;
     fleet.stop(dead, &rafts[dead]).await;
     let died = Instant::now();
     let rest: Vec<&Raft> = others(&rafts, dead);
@@ -42,7 +42,7 @@ async fn a_dead_leader_is_followed_within_four_seconds_and_nothing_is_lost() {
     let took = died.elapsed();
     assert!(took < Duration::from_secs(4), "{took:?}");
     assert!(after > before, "{after} after {before}");
-    assert!(next.term() > lead.term());
+    assert!(next.term() > leadership.term());
 
     // Back from its own disk, under its own name.
     let again = timeout(PATIENCE, fleet.start(dead)).await.unwrap().unwrap();
@@ -77,11 +77,11 @@ async fn who_lost_its_disk_comes_back_under_an_id_that_nobody_ever_had() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_that_nobody_reaches_may_not_decide() {
     let (fleet, rafts) = Fleet::founded(3).await;
-    let (alone, lead) = leader(&all(&rafts)).await;
-    lead.propose(plan("before")).await.unwrap();
+    let (alone, leadership) = leader(&all(&rafts)).await;
+    leadership.propose(plan("before")).await.unwrap();
     fleet.cut(alone);
-    timeout(PATIENCE, lead.lapsed()).await.unwrap();
-    assert!(!lead.renewed().await, "nobody reaches it yet");
+    timeout(PATIENCE, leadership.lapsed()).await.unwrap();
+    assert!(!leadership.renewed().await, "nobody reaches it yet");
     // The consensus says so a moment after the clock did.
     let noticed = async {
         while rafts[alone].is_leader() {
@@ -93,11 +93,11 @@ async fn a_leader_that_nobody_reaches_may_not_decide() {
     let (_, next) = leader(&rest).await;
     let decided = next.propose(plan("by the others")).await.unwrap().epoch;
     // It waits for a quorum while it is alone, and finds out that it was overtaken.
-    let late = tokio::spawn(async move { lead.propose(plan("by the one alone")).await });
+    let late = tokio::spawn(async move { leadership.propose(plan("by the one alone")).await });
     sleep(Duration::from_millis(300)).await;
     fleet.heal();
     let late = timeout(PATIENCE, late).await.unwrap().unwrap();
-    assert!(matches!(late, Err(ProposeError::Overtaken)), "{late:?}");
+    assert!(matches!(late, Err(ProposeError::NotLeader)), "{late:?}");
     has(&rafts[alone], decided).await;
     assert_eq!(text(&rafts[alone]), "by the others");
     shut(rafts).await;
@@ -107,22 +107,22 @@ async fn a_leader_that_nobody_reaches_may_not_decide() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_that_nobody_reached_for_a_moment_goes_on() {
     let (fleet, rafts) = Fleet::founded(3).await;
-    let (leads, lead) = leader(&all(&rafts)).await;
+    let (leads, leadership) = leader(&all(&rafts)).await;
     fleet.cut(leads);
-    timeout(PATIENCE, lead.lapsed()).await.unwrap();
+    timeout(PATIENCE, leadership.lapsed()).await.unwrap();
     // Before the others elect one of them.
     fleet.heal();
-    assert!(lead.renewed().await);
-    assert!(timeout(Duration::from_secs(2), lead.lapsed()).await.is_err(), "it is well");
-    lead.propose(plan("after")).await.unwrap();
+    assert!(leadership.renewed().await);
+    assert!(timeout(Duration::from_secs(2), leadership.lapsed()).await.is_err(), "it is well");
+    leadership.propose(plan("after")).await.unwrap();
     shut(rafts).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_restarted_leader_decides_only_once_a_quorum_has_answered() {
     let (fleet, rafts) = Fleet::founded(3).await;
-    let (first, lead) = leader(&all(&rafts)).await;
-    let before = lead.propose(plan("before")).await.unwrap().epoch;
+    let (first, leadership) = leader(&all(&rafts)).await;
+    let before = leadership.propose(plan("before")).await.unwrap().epoch;
     for (index, raft) in rafts.iter().enumerate() {
         fleet.stop(index, raft).await;
     }
@@ -130,23 +130,23 @@ async fn a_restarted_leader_decides_only_once_a_quorum_has_answered() {
     assert_eq!(alone.state().borrow().epoch, before, "served at once, from the disk");
     assert!(timeout(Duration::from_secs(3), alone.lead()).await.is_err(), "nobody confirmed it");
     let second = timeout(PATIENCE, fleet.start((first + 1) % 3)).await.unwrap().unwrap();
-    let (_, lead) = leader(&[&alone, &second]).await;
-    assert!(lead.propose(plan("after")).await.unwrap().epoch > before);
+    let (_, leadership) = leader(&[&alone, &second]).await;
+    assert!(leadership.propose(plan("after")).await.unwrap().epoch > before);
     shut(vec![alone, second]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_call_for_another_replica_changes_nothing() {
     let (fleet, rafts) = Fleet::founded(3).await;
-    let (leads, lead) = leader(&all(&rafts)).await;
-    let before = lead.propose(plan("before")).await.unwrap().epoch;
+    let (leads, leadership) = leader(&all(&rafts)).await;
+    let before = leadership.propose(plan("before")).await.unwrap().epoch;
     for raft in &rafts {
         has(raft, before).await;
     }
     // Pods take over each other's addresses.
     let (a, b) = ((leads + 1) % 3, (leads + 2) % 3);
     fleet.swap(a, b);
-    timeout(PATIENCE, lead.lapsed()).await.unwrap();
+    timeout(PATIENCE, leadership.lapsed()).await.unwrap();
     assert_eq!(text(&rafts[a]), "before");
     fleet.swap(a, b);
     let applied = rafts[leads].propose(plan("after")).await.unwrap();
@@ -159,8 +159,8 @@ async fn a_call_for_another_replica_changes_nothing() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_proposal_is_for_the_leader_of_this_cluster_and_for_nobody_at_its_address() {
     let (fleet, rafts) = Fleet::founded(3).await;
-    let (leads, lead) = leader(&all(&rafts)).await;
-    lead.propose(plan("before")).await.unwrap();
+    let (leads, leadership) = leader(&all(&rafts)).await;
+    leadership.propose(plan("before")).await.unwrap();
     let dir = tempfile::tempdir().unwrap();
     let stranger =
         Raft::open(dir.path(), sluice_raft::Options::new(|reason| panic!("{reason}"))).await.unwrap();
@@ -176,10 +176,10 @@ async fn a_proposal_is_for_the_leader_of_this_cluster_and_for_nobody_at_its_addr
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_takes_longer_than_a_heartbeat_arrives_all_the_same() {
     let (fleet, rafts) = Fleet::founded(3).await;
-    let (_, lead) = leader(&all(&rafts)).await;
+    let (_, leadership) = leader(&all(&rafts)).await;
     // Above the time that openraft gives a call, below the leader's lease.
     fleet.delay(Duration::from_millis(450));
-    let applied = timeout(PATIENCE, lead.propose(plan("slow"))).await.unwrap().unwrap();
+    let applied = timeout(PATIENCE, leadership.propose(plan("slow"))).await.unwrap().unwrap();
     fleet.delay(Duration::ZERO);
     for raft in &rafts {
         has(raft, applied.epoch).await;
@@ -190,16 +190,16 @@ async fn what_takes_longer_than_a_heartbeat_arrives_all_the_same() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn who_was_away_for_long_catches_up_by_a_snapshot_that_leaves_no_old_key() {
     let (fleet, mut rafts) = Fleet::founded(3).await;
-    let (leads, lead) = leader(&all(&rafts)).await;
+    let (leads, leadership) = leader(&all(&rafts)).await;
     let away = (leads + 1) % 3;
     let key = |key: &str| sluice_raft::Command::PutBlob { key: key.to_owned(), bytes: "x".into() };
-    lead.propose(key("old")).await.unwrap();
+    leadership.propose(key("old")).await.unwrap();
     fleet.stop(away, &rafts[away]).await;
-    lead.propose(sluice_raft::Command::RemoveBlob { key: "old".to_owned() }).await.unwrap();
+    leadership.propose(sluice_raft::Command::RemoveBlob { key: "old".to_owned() }).await.unwrap();
     let big = "x".repeat(1 << 20);
     let mut epoch = sluice_plan::Epoch::default();
     for round in 0..40 {
-        epoch = lead.propose(plan(&format!("{round} {big}"))).await.unwrap().epoch;
+        epoch = leadership.propose(plan(&format!("{round} {big}"))).await.unwrap().epoch;
     }
     rafts[away] = timeout(PATIENCE, fleet.start(away)).await.unwrap().unwrap();
     has(&rafts[away], epoch).await;
@@ -212,10 +212,10 @@ async fn who_was_away_for_long_catches_up_by_a_snapshot_that_leaves_no_old_key()
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn large_entries_are_cut_from_every_log() {
     let (fleet, rafts) = Fleet::founded(3).await;
-    let (_, lead) = leader(&all(&rafts)).await;
+    let (_, leadership) = leader(&all(&rafts)).await;
     let big = "x".repeat(1 << 20);
     for round in 0..60 {
-        let epoch = lead.propose(plan(&format!("{round} {big}"))).await.unwrap().epoch;
+        let epoch = leadership.propose(plan(&format!("{round} {big}"))).await.unwrap().epoch;
         for raft in &rafts {
             has(raft, epoch).await;
         }

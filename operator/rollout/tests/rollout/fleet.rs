@@ -3,11 +3,13 @@
 use std::time::Duration;
 
 use sluice_policy::{Gates, Rollout, Share, Step};
-use sluice_rollout::{Going, Order, Packets, Phase, Progress, Seen, Standing, Word};
+use sluice_rollout::{
+    NodeObservation, NodePhase, PacketRates, Phase, Progress, RolloutCommand, RolloutContext, RolloutSummary,
+};
 
 pub struct Fleet {
     pub policy: String,
-    pub order: Option<Order>,
+    pub order: Option<RolloutCommand>,
     pub is_new: bool,
     pub others_turn: bool,
     settings: Rollout,
@@ -19,8 +21,8 @@ pub struct Fleet {
 struct Node {
     name: String,
     canary: bool,
-    word: Word,
-    packets: Option<Packets>,
+    word: NodePhase,
+    packets: Option<PacketRates>,
     ns_per_packet: Option<u32>,
 }
 
@@ -62,7 +64,7 @@ impl Fleet {
         self.nodes.push(Node {
             name: name.to_owned(),
             canary: false,
-            word: Word::Pending,
+            word: NodePhase::Pending,
             packets: None,
             ns_per_packet: None,
         });
@@ -86,22 +88,22 @@ impl Fleet {
     pub fn step(&mut self, now: i64) {
         let next = self.going().step(&self.progress, &self.seen(), now);
         if next.reach != self.progress.reach {
-            self.nodes.iter_mut().for_each(|node| node.word = Word::Pending);
+            self.nodes.iter_mut().for_each(|node| node.word = NodePhase::Pending);
         }
         (self.progress, self.now) = (next, now);
     }
 
     pub fn all_have_it(&mut self) {
-        self.nodes.iter_mut().for_each(|node| node.word = Word::Has);
+        self.nodes.iter_mut().for_each(|node| node.word = NodePhase::Programmed);
     }
 
-    pub fn says(&mut self, name: &str, word: Word) {
+    pub fn says(&mut self, name: &str, word: NodePhase) {
         let node = self.nodes.iter_mut().find(|node| node.name == name);
         node.expect("a node").word = word;
     }
 
     /// What each node with the version counts, and each of the others.
-    pub fn count(&mut self, version: Option<Packets>, before: Option<Packets>) {
+    pub fn count(&mut self, version: Option<PacketRates>, before: Option<PacketRates>) {
         let reached = self.reached();
         for node in &mut self.nodes {
             node.packets = if reached.contains(&node.name) { version } else { before };
@@ -130,22 +132,28 @@ impl Fleet {
         self.going().wave_of(&self.progress, &self.seen(), node)
     }
 
-    pub fn standing(&self) -> Standing {
-        self.going().standing(&self.progress, &self.seen(), self.now)
+    pub fn standing(&self) -> RolloutSummary {
+        self.going().summary(&self.progress, &self.seen(), self.now)
     }
 
-    fn going(&self) -> Going<'_> {
+    fn going(&self) -> RolloutContext<'_> {
         let Fleet { policy, order, is_new, others_turn, settings, .. } = self;
-        Going { rollout: settings, policy, is_new: *is_new, order: *order, others_turn: *others_turn }
+        RolloutContext {
+            rollout: settings,
+            policy,
+            is_new: *is_new,
+            command: *order,
+            others_turn: *others_turn,
+        }
     }
 
-    fn seen(&self) -> Vec<Seen<'_>> {
+    fn seen(&self) -> Vec<NodeObservation<'_>> {
         self.nodes
             .iter()
-            .map(|Node { name, canary, word, packets, ns_per_packet }| Seen {
+            .map(|Node { name, canary, word, packets, ns_per_packet }| NodeObservation {
                 name,
                 canary: *canary,
-                word: word.clone(),
+                state: word.clone(),
                 packets: *packets,
                 ns_per_packet: *ns_per_packet,
             })

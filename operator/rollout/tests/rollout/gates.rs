@@ -1,7 +1,7 @@
 //! Versions that do harm without a refusal.
 
 use sluice_policy::{Gates, Rollout};
-use sluice_rollout::{Packets, Phase};
+use sluice_rollout::{PacketRates, Phase};
 
 use crate::fleet::{Fleet, rollout};
 
@@ -9,13 +9,13 @@ use crate::fleet::{Fleet, rollout};
 fn a_version_that_drops_more_than_the_one_before_goes_back() {
     let gates = Gates { max_drop_ratio: Some(50_000), ..Gates::default() };
     let settings = Rollout { gates, ..rollout(&[("20%", 30)]) };
-    let packets = |met: f64, dropped: f64| Some(Packets { met, dropped, ..Packets::default() });
+    let packets = |met: f64, dropped: f64| Some(PacketRates { met, dropped, ..PacketRates::default() });
     let judged = |version, before| {
         let mut fleet = Fleet::new(10, settings.clone());
         fleet.all_have_it();
         fleet.count(version, before);
         fleet.step(1_000);
-        (fleet.phase(), fleet.standing().words)
+        (fleet.phase(), fleet.standing().message)
     };
     let holds = Phase::Holding { since: 1_000 };
     assert_eq!(judged(packets(100.0, 24.0), packets(100.0, 20.0)).0, holds, "4 % more");
@@ -38,15 +38,16 @@ fn a_version_that_drops_more_than_the_one_before_goes_back() {
 #[test]
 fn a_version_with_which_balancers_lose_packets_goes_back() {
     let gates = Gates { max_balancer_error_ratio: Some(10_000), ..Gates::default() };
-    let packets =
-        |balanced: f64, failed: f64| Some(Packets { met: 1e6, balanced, failed, ..Packets::default() });
+    let packets = |balanced: f64, failed: f64| {
+        Some(PacketRates { met: 1e6, balanced, failed, ..PacketRates::default() })
+    };
     let judged = |is_new: bool, version, before| {
         let mut fleet = Fleet::new(10, Rollout { gates: gates.clone(), ..rollout(&[("20%", 30)]) });
         fleet.is_new = is_new;
         fleet.all_have_it();
         fleet.count(version, before);
         fleet.step(1_000);
-        (fleet.phase(), fleet.standing().words)
+        (fleet.phase(), fleet.standing().message)
     };
     let holds = Phase::Holding { since: 1_000 };
     // Also of a new filter: balancers were there before.
@@ -88,7 +89,7 @@ fn a_version_that_makes_packets_dear_goes_back() {
     fleet.takes(&first, 501);
     fleet.step(2_000);
     assert!(matches!(fleet.phase(), Phase::RolledBack(_)), "{:?}", fleet.phase());
-    let words = fleet.standing().words;
+    let words = fleet.standing().message;
     let found =
         format!("maxNsPerPacket did not hold: a packet takes more than 500 ns on 1 nodes: {first}: 501 ns");
     assert!(words.starts_with(&found), "{words}");
@@ -99,12 +100,12 @@ fn the_last_wave_is_compared_with_what_was_before() {
     let gates = Gates { max_drop_ratio: Some(50_000), ..Gates::default() };
     let mut fleet = Fleet::new(10, Rollout { gates, ..rollout(&[("20%", 0), ("100%", 30)]) });
     fleet.all_have_it();
-    let quiet = Some(Packets { met: 100.0, dropped: 1.0, ..Packets::default() });
+    let quiet = Some(PacketRates { met: 100.0, dropped: 1.0, ..PacketRates::default() });
     fleet.count(quiet, quiet);
     fleet.step(1_000);
     assert_eq!(fleet.updated(), 10);
     fleet.all_have_it();
-    fleet.count(Some(Packets { met: 100.0, dropped: 9.0, ..Packets::default() }), None);
+    fleet.count(Some(PacketRates { met: 100.0, dropped: 9.0, ..PacketRates::default() }), None);
     fleet.step(2_000);
     assert!(matches!(fleet.phase(), Phase::RolledBack(_)), "{:?}", fleet.phase());
 }
@@ -115,7 +116,7 @@ fn where_nothing_was_before_nothing_was_dropped() {
     let mut fleet = Fleet::new(10, Rollout { gates, ..rollout(&[("20%", 30)]) });
     fleet.is_new = true;
     fleet.all_have_it();
-    fleet.count(Some(Packets { met: 100.0, dropped: 9.0, ..Packets::default() }), None);
+    fleet.count(Some(PacketRates { met: 100.0, dropped: 9.0, ..PacketRates::default() }), None);
     fleet.step(1_000);
     assert!(matches!(fleet.phase(), Phase::RolledBack(_)), "{:?}", fleet.phase());
 }

@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 
 use fleet::{Fleet, rollout};
 use sluice_policy::{Gates, Rollout, Share};
-use sluice_rollout::{Before, Failure, Gate, Phase, Progress, Word};
+use sluice_rollout::{Baseline, Failure, Gate, NodePhase, Phase, Progress};
 
 fn names(reached: &[String]) -> BTreeSet<&str> {
     reached.iter().map(String::as_str).collect()
@@ -74,10 +74,10 @@ fn a_hold_does_not_end_before_all_nodes_were_heard() {
     fleet.all_have_it();
     fleet.step(0);
     let first = fleet.reached()[0].clone();
-    fleet.says(&first, Word::Pending);
+    fleet.says(&first, NodePhase::Pending);
     fleet.step(60_000);
     assert_eq!((fleet.phase(), fleet.updated()), (Phase::Holding { since: 0 }, 2));
-    assert_eq!(fleet.standing().words, "1 of the wave's 2 nodes have it");
+    assert_eq!(fleet.standing().message, "1 of the wave's 2 nodes have it");
     assert_eq!(fleet.standing().until, None, "that was before");
     fleet.all_have_it();
     fleet.step(60_001);
@@ -130,17 +130,17 @@ fn a_version_that_is_refused_goes_back() {
     let first = fleet.reached()[0].clone();
     fleet.all_have_it();
     fleet.step(1_000);
-    fleet.says(&first, Word::Refuses("NoDriver: no".to_owned()));
+    fleet.says(&first, NodePhase::Rejected("NoDriver: no".to_owned()));
     fleet.step(2_000);
     let found = format!("1 of 2 nodes refuse it: {first}: NoDriver: no");
     assert_eq!(fleet.phase(), Phase::RolledBack(Some(Failure { gate: Gate::Rejects, found })));
     assert_eq!(fleet.updated(), 0);
-    assert!(fleet.standing().words.ends_with("; 0 of 10 nodes have the version before again"));
+    assert!(fleet.standing().message.ends_with("; 0 of 10 nodes have the version before again"));
     fleet.all_have_it();
     fleet.step(100_000);
     assert_eq!(fleet.updated(), 0, "it is not tried again");
-    assert!(fleet.standing().words.ends_with("save another version"), "{}", fleet.standing().words);
-    assert!(fleet.standing().words.starts_with("maxRejects did not hold: 1 of 2 nodes refuse it"));
+    assert!(fleet.standing().message.ends_with("save another version"), "{}", fleet.standing().message);
+    assert!(fleet.standing().message.starts_with("maxRejects did not hold: 1 of 2 nodes refuse it"));
 }
 
 #[test]
@@ -149,7 +149,7 @@ fn refusals_that_are_allowed_hold_nothing_up() {
     let mut fleet = Fleet::new(10, Rollout { gates, ..rollout(&[("20%", 0)]) });
     let first = fleet.reached()[0].clone();
     fleet.all_have_it();
-    fleet.says(&first, Word::Refuses("no".to_owned()));
+    fleet.says(&first, NodePhase::Rejected("no".to_owned()));
     fleet.step(1_000);
     assert_eq!(fleet.updated(), 10);
 }
@@ -159,15 +159,15 @@ fn without_automatic_rollback_a_gate_stops_until_it_holds_again() {
     let mut fleet = Fleet::new(10, Rollout { auto_rollback: false, ..rollout(&[("20%", 30)]) });
     let first = fleet.reached()[0].clone();
     fleet.all_have_it();
-    fleet.says(&first, Word::Refuses("no".to_owned()));
+    fleet.says(&first, NodePhase::Rejected("no".to_owned()));
     fleet.step(1_000);
     assert_eq!((fleet.phase(), fleet.updated()), (Phase::Halted(Gate::Rejects), 2));
-    assert!(fleet.standing().words.contains("1 of 2 nodes refuse it"), "{}", fleet.standing().words);
+    assert!(fleet.standing().message.contains("1 of 2 nodes refuse it"), "{}", fleet.standing().message);
     // They are sent a plan with a change of another policy.
-    fleet.says(&first, Word::Pending);
+    fleet.says(&first, NodePhase::Pending);
     fleet.step(1_500);
     assert_eq!(fleet.phase(), Phase::Halted(Gate::Rejects));
-    assert!(fleet.standing().words.contains("have answered since"), "{}", fleet.standing().words);
+    assert!(fleet.standing().message.contains("have answered since"), "{}", fleet.standing().message);
     fleet.all_have_it();
     fleet.step(2_000);
     assert_eq!(fleet.phase(), Phase::Holding { since: 2_000 });
@@ -179,18 +179,18 @@ fn a_node_that_falls_silent_after_the_change_takes_it_back_and_one_before_stops_
         let mut fleet = Fleet::new(10, rollout(&[("20%", 0)]));
         let first = fleet.reached()[0].clone();
         fleet.all_have_it();
-        fleet.says(&first, Word::Silent(last));
+        fleet.says(&first, NodePhase::Unreachable(last));
         fleet.step(6_000);
         assert!(format!("{:?}", fleet.phase()).starts_with(phase), "{last:?}: {:?}", fleet.phase());
         if last.is_none() {
-            assert!(fleet.standing().words.ends_with(&format!("waits for silent nodes: {first}")));
+            assert!(fleet.standing().message.ends_with(&format!("waits for silent nodes: {first}")));
         }
     }
     let one = Rollout { max_unreachable: Share::Count(1), ..rollout(&[("20%", 0)]) };
     let mut fleet = Fleet::new(10, one);
     let first = fleet.reached()[0].clone();
     fleet.all_have_it();
-    fleet.says(&first, Word::Silent(Some(500)));
+    fleet.says(&first, NodePhase::Unreachable(Some(500)));
     fleet.step(6_000);
     assert_eq!(fleet.updated(), 10, "one may");
 }
@@ -200,11 +200,11 @@ fn a_wave_of_which_no_node_answers_vouches_for_nothing() {
     for (last, phase) in [(Some(500), "RolledBack"), (None, "Advancing")] {
         let mut fleet = Fleet::new(500, rollout(&[("3", 0)]));
         fleet.all_have_it();
-        fleet.reached().iter().for_each(|node| fleet.says(node, Word::Silent(last)));
+        fleet.reached().iter().for_each(|node| fleet.says(node, NodePhase::Unreachable(last)));
         fleet.step(6_000);
         assert!(fleet.updated() <= 3, "although five of all may be silent");
         assert!(format!("{:?}", fleet.phase()).starts_with(phase), "{last:?}: {:?}", fleet.phase());
-        assert!(fleet.standing().words.contains("silent"), "{}", fleet.standing().words);
+        assert!(fleet.standing().message.contains("silent"), "{}", fleet.standing().message);
     }
 }
 
@@ -217,8 +217,8 @@ fn where_there_are_no_nodes_it_is_over_before_it_begins() {
 /// A replica of the version before agreed on it.
 #[test]
 fn progress_of_the_version_before_is_read() {
-    let before = Before { drop_ratio_before: Some(12_000), balancer_error_ratio_before: None };
-    let now = Progress { phase: Phase::Holding { since: 7 }, wave: 1, before, ..Progress::done() };
+    let baseline = Baseline { drop_ratio_before: Some(12_000), balancer_error_ratio_before: None };
+    let now = Progress { phase: Phase::Holding { since: 7 }, wave: 1, baseline, ..Progress::done() };
     let mut words = serde_json::to_value(&now).expect("plain fields");
     assert_eq!(words["drop_ratio_before"], 12_000, "where it was");
     let fields = words.as_object_mut().expect("an object");

@@ -1,6 +1,6 @@
 //! What somebody wants of a rollout.
 
-use sluice_rollout::{Order, OrderedFor, Phase, Word};
+use sluice_rollout::{NodePhase, Phase, RolloutCommand, TargetedCommand};
 
 use crate::fleet::{Fleet, rollout};
 
@@ -8,18 +8,18 @@ use crate::fleet::{Fleet, rollout};
 fn a_pause_holds_as_long_as_it_stands_and_gates_go_on() {
     let mut fleet = Fleet::new(10, rollout(&[("20%", 30)]));
     fleet.all_have_it();
-    fleet.order = Some(Order::Pause);
+    fleet.order = Some(RolloutCommand::Pause);
     fleet.step(1_000);
     fleet.step(100_000);
     assert_eq!((fleet.phase(), fleet.updated()), (Phase::Paused, 2));
-    fleet.order = Some(Order::Resume);
+    fleet.order = Some(RolloutCommand::Resume);
     fleet.step(101_000);
     assert_eq!(fleet.phase(), Phase::Holding { since: 101_000 }, "the hold begins anew");
-    fleet.order = Some(Order::Pause);
+    fleet.order = Some(RolloutCommand::Pause);
     fleet.step(102_000);
     assert_eq!(fleet.phase(), Phase::Paused, "as often as somebody likes");
     let first = fleet.reached()[0].clone();
-    fleet.says(&first, Word::Refuses("no".to_owned()));
+    fleet.says(&first, NodePhase::Rejected("no".to_owned()));
     fleet.step(103_000);
     assert!(matches!(fleet.phase(), Phase::RolledBack(Some(_))));
 }
@@ -27,34 +27,34 @@ fn a_pause_holds_as_long_as_it_stands_and_gates_go_on() {
 #[test]
 fn what_was_taken_back_comes_again_only_by_promotion() {
     let mut fleet = Fleet::new(10, rollout(&[("20%", 30)]));
-    fleet.order = Some(Order::Abort);
+    fleet.order = Some(RolloutCommand::Abort);
     fleet.step(1_000);
     assert_eq!((fleet.phase(), fleet.updated()), (Phase::RolledBack(None), 0));
-    for order in [None, Some(Order::Resume), Some(Order::Pause)] {
+    for order in [None, Some(RolloutCommand::Resume), Some(RolloutCommand::Pause)] {
         fleet.order = order;
         fleet.step(2_000);
         assert_eq!(fleet.phase(), Phase::RolledBack(None), "{order:?}");
     }
-    fleet.order = Some(Order::Promote);
+    fleet.order = Some(RolloutCommand::Promote);
     fleet.step(3_000);
     assert_eq!((fleet.phase(), fleet.updated()), (Phase::Advancing, 10));
     let first = fleet.reached()[0].clone();
     fleet.all_have_it();
-    fleet.says(&first, Word::Refuses("no".to_owned()));
+    fleet.says(&first, NodePhase::Rejected("no".to_owned()));
     fleet.step(4_000);
     assert_eq!(fleet.phase(), Phase::Done, "gates do not count for what somebody wants everywhere");
-    fleet.order = Some(Order::Abort);
+    fleet.order = Some(RolloutCommand::Abort);
     fleet.step(5_000);
     assert_eq!((fleet.phase(), fleet.updated()), (Phase::RolledBack(None), 0), "also what is everywhere");
 }
 
 #[test]
 fn an_order_names_the_generation_that_it_is_about() {
-    let order: OrderedFor = "abort@12".parse().expect("an order");
-    assert_eq!(order, OrderedFor { order: Order::Abort, generation: 12 });
+    let order: TargetedCommand = "abort@12".parse().expect("an order");
+    assert_eq!(order, TargetedCommand { command: RolloutCommand::Abort, generation: 12 });
     assert_eq!(order.to_string(), "abort@12");
     for wrong in ["", "abort", "abort@", "stop@3", "pause@x", "Pause@3"] {
-        let said = wrong.parse::<OrderedFor>().expect_err(wrong);
+        let said = wrong.parse::<TargetedCommand>().expect_err(wrong);
         assert!(said.contains("as pause@3"), "{said}");
     }
 }

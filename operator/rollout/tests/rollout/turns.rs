@@ -1,6 +1,6 @@
 //! Versions that nodes refuse together with others.
 
-use sluice_rollout::{Gate, Phase, Word};
+use sluice_rollout::{Gate, NodePhase, Phase};
 
 use crate::fleet::{Fleet, rollout};
 
@@ -13,7 +13,7 @@ fn what_was_refused_with_others_comes_again_alone_and_once() {
     let refuses = |fleet: &mut Fleet, now| {
         let one = fleet.reached()[0].clone();
         fleet.all_have_it();
-        fleet.says(&one, Word::RefusesWithOthers("no".to_owned()));
+        fleet.says(&one, NodePhase::RejectedWithOthers("no".to_owned()));
         fleet.step(now);
     };
     fleet.others_turn = true;
@@ -21,7 +21,7 @@ fn what_was_refused_with_others_comes_again_alone_and_once() {
     fleet.step(2_001);
     assert_eq!((fleet.phase(), fleet.updated()), (Phase::Advancing, 0));
     let says = |fleet: &Fleet, words: &str| {
-        let said = fleet.standing().words;
+        let said = fleet.standing().message;
         assert!(said.ends_with(words), "{said}");
     };
     says(&fleet, "it begins again once they have answered to those");
@@ -45,8 +45,8 @@ fn what_was_refused_with_others_comes_again_alone_and_once() {
 fn what_also_does_harm_for_certain_is_not_tried_again() {
     let mut fleet = Fleet::new(10, rollout(&[("20%", 0)]));
     let [one, other] = [0, 1].map(|at| fleet.reached()[at].clone());
-    fleet.says(&one, Word::RefusesWithOthers("no".to_owned()));
-    fleet.says(&other, Word::Silent(Some(500)));
+    fleet.says(&one, NodePhase::RejectedWithOthers("no".to_owned()));
+    fleet.says(&other, NodePhase::Unreachable(Some(500)));
     fleet.step(6_000);
     let Phase::RolledBack(Some(failure)) = fleet.phase() else { panic!("{:?}", fleet.phase()) };
     assert_eq!(failure.gate, Gate::Heartbeats, "{}", failure.found);
@@ -57,7 +57,7 @@ fn what_also_does_harm_for_certain_is_not_tried_again() {
 fn an_edit_of_the_steps_gives_no_third_try() {
     let refused = |fleet: &mut Fleet, now| {
         let one = fleet.reached()[0].clone();
-        fleet.says(&one, Word::RefusesWithOthers("no".to_owned()));
+        fleet.says(&one, NodePhase::RejectedWithOthers("no".to_owned()));
         fleet.step(now);
     };
     let mut fleet = Fleet::new(10, rollout(&[("1", 0)]));

@@ -10,14 +10,14 @@ use sluice_policy::{ListFormat, ListRef};
 use sluice_sets::{AddressList, ListState, read_list};
 
 use super::file::{Stamp, read_bytes};
-use super::unfinished::Unfinished;
+use super::partial_writes::PartialWrites;
 
 /// What was last read of each file.
 #[derive(Debug, Default)]
 pub struct Lists {
     files: BTreeMap<String, (Option<Stamp>, ListState)>,
     /// These are read once they are whole.
-    pub(super) unfinished: Unfinished,
+    pub(super) unfinished: PartialWrites,
 }
 
 impl Lists {

@@ -50,7 +50,7 @@ pub fn parse_documents(file: &Path, text: &str) -> Result<Vec<Document>, Vec<Pro
 pub fn parse_fleet(file: &Path, text: &str) -> Result<Fleet, Vec<Problem>> {
     let found = serde_saphyr::from_str(text).map_err(|error| vec![yaml_problem(file, 0, &error)])?;
     sluice_admit::admit_fleet(found).map_err(|refusals| {
-        let problem = |refusal: sluice_admit::Refusal| Problem {
+        let problem = |refusal: sluice_admit::ValidationError| Problem {
             place: file.display().to_string(),
             message: format!("{}: {}", refusal.path, refusal.message),
         };

@@ -12,7 +12,7 @@ use sluice_plan::Fleet;
 use super::file::{Stamp, read_text};
 use super::lists::Lists;
 use super::parse::{Document, MAX_FILE_BYTES, parse_documents, parse_fleet};
-use super::unfinished::Unfinished;
+use super::partial_writes::PartialWrites;
 
 /// Of a directory, what is no policy but the fleet configuration.
 pub const FLEET_FILE: &str = "fleet.yaml";
@@ -83,7 +83,7 @@ impl Directory {
     }
 
     /// For whoever follows the directory to note which lists are being written.
-    pub(super) fn unfinished(&self) -> Unfinished {
+    pub(super) fn unfinished(&self) -> PartialWrites {
         self.lists.unfinished.clone()
     }
 

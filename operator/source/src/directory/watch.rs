@@ -11,7 +11,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::timeout;
 
 use super::scan::Directory;
-use crate::gather::gather;
+use crate::debounce::debounce;
 
 /// An editor's burst (write, rename, chmod) becomes one reading.
 const QUIET: Duration = Duration::from_millis(10);
@@ -74,7 +74,7 @@ impl Followed {
                     }
                 }
             }
-            gather(&mut events, QUIET).await;
+            debounce(&mut events, QUIET).await;
             publish(&mut self.directory, &sender);
         }
     }

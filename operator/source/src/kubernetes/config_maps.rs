@@ -16,7 +16,7 @@ use sluice_sets::{ListState, read_list};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 
-use super::follow::events;
+use super::reflector::events;
 use super::short_watches;
 
 /// Namespace and name.

@@ -11,7 +11,7 @@ use serde::Deserialize;
 use sluice_plan::AddressPool;
 use tokio::sync::{mpsc, watch};
 
-use super::follow::{observe, owner};
+use super::reflector::{observe, owner};
 
 /// Whose each address is; `None` until every pod was listed once.
 pub type Owners = Option<BTreeMap<IpAddr, String>>;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::Service;
 
-use super::follow::owner;
+use super::reflector::owner;
 
 /// Of the cluster, external, and of load balancers, with the Service that has each.
 pub fn addresses(services: &[Arc<Service>]) -> BTreeMap<IpAddr, String> {

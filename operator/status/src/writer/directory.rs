@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use serde_json::Value;
 use sluice_index::ObjectKey;
 
-use super::Found;
+use super::ExistingStatus;
 
 #[derive(Debug)]
 pub struct DirectoryWriter {
@@ -23,7 +23,7 @@ impl DirectoryWriter {
     }
 
     /// What an earlier process wrote; a file that is no status is none.
-    pub fn found(&self) -> io::Result<BTreeMap<ObjectKey, Found>> {
+    pub fn existing(&self) -> io::Result<BTreeMap<ObjectKey, ExistingStatus>> {
         let mut found = BTreeMap::new();
         for path in self.files("yaml")? {
             let text = fs::read_to_string(path)?;
@@ -35,7 +35,7 @@ impl DirectoryWriter {
                 namespace: word(&metadata["namespace"]),
                 name: word(&metadata["name"]),
             };
-            found.insert(key, Found { uid: String::new(), status: object["status"].clone() });
+            found.insert(key, ExistingStatus { uid: String::new(), status: object["status"].clone() });
         }
         Ok(found)
     }

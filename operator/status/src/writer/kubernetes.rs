@@ -6,15 +6,15 @@ use std::time::Duration;
 use k8s_openapi::api::core::v1::ObjectReference;
 use kube::api::{Api, DeleteParams, DynamicObject, GroupVersionKind, ListParams, Patch, PatchParams};
 use kube::core::ApiResource;
-use kube::runtime::events::{Event, EventType, Recorder, Reporter};
+use kube::runtime::events::{self, EventType, Recorder, Reporter};
 use kube::{Client, ResourceExt};
 use serde_json::{Value, json};
 use sluice_crds::{API_VERSION, GROUP, Kind, VERSION};
 use sluice_index::ObjectKey;
 use tokio::time::timeout;
 
-use super::Found;
-use crate::notice::Notice;
+use super::ExistingStatus;
+use crate::events::Event;
 
 /// Of the API server's answer to a field that the definition of a kind does not have.
 const UNDECLARED: &str = ": field not declared in schema";
@@ -48,7 +48,7 @@ impl KubernetesWriter {
     }
 
     /// Every status that the API server holds.
-    pub async fn found(&self) -> Result<BTreeMap<ObjectKey, Found>, WriteError> {
+    pub async fn existing(&self) -> Result<BTreeMap<ObjectKey, ExistingStatus>, WriteError> {
         let mut all = BTreeMap::new();
         for kind in Kind::ALL {
             let api = self.api(&ObjectKey::new(kind, "", ""));
@@ -60,7 +60,7 @@ impl KubernetesWriter {
                         ObjectKey::new(kind, &object.namespace().unwrap_or_default(), &object.name_any());
                     let uid = object.uid().unwrap_or_default();
                     let status = object.data.get("status").cloned().unwrap_or_default();
-                    all.insert(key, Found { uid, status });
+                    all.insert(key, ExistingStatus { uid, status });
                 }
                 match list.metadata.continue_.filter(|token| !token.is_empty()) {
                     Some(token) => page.continue_token = Some(token),
@@ -72,8 +72,8 @@ impl KubernetesWriter {
     }
 
     /// As an Event; like ones within some minutes are one series.
-    pub async fn tell(&self, notice: &Notice) -> Result<(), WriteError> {
-        let Notice { object, uid, warning, reason, action, note } = notice;
+    pub async fn emit(&self, notice: &Event) -> Result<(), WriteError> {
+        let Event { object, uid, warning, reason, action, note } = notice;
         let regarding = ObjectReference {
             api_version: Some(API_VERSION.to_owned()),
             kind: Some(object.kind.clone()),
@@ -82,7 +82,7 @@ impl KubernetesWriter {
             uid: Some(uid.clone()).filter(|uid| !uid.is_empty()),
             ..ObjectReference::default()
         };
-        let event = Event {
+        let event = events::Event {
             type_: if *warning { EventType::Warning } else { EventType::Normal },
             reason: reason.clone(),
             note: Some(note.clone()),

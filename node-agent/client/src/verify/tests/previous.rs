@@ -24,14 +24,14 @@ fn heard(name: &str) -> v1::Update {
 }
 
 /// As the recorded Hello says.
-fn before() -> Held {
+fn before() -> AppliedVersion {
     let Some(v1::agent_message::Kind::Hello(hello)) =
         v1::AgentMessage::decode(&*word("says-hello")).expect("a message").kind
     else {
         panic!("a Hello was expected");
     };
     let hash = |(key, hash): (String, Vec<u8>)| (key, Hash::from_slice(&hash).expect("a hash"));
-    Held {
+    AppliedVersion {
         cluster_id: hello.cluster_id,
         epoch: hello.last_epoch.map(Into::into),
         resources: hello.have.into_iter().map(hash).collect(),
@@ -39,15 +39,16 @@ fn before() -> Held {
         step: 0,
         schema: Schema::V2,
         signer: Vec::new(),
-        on_trial: false,
+        awaits_confirmation: false,
     }
 }
 
 #[test]
 fn updates_of_the_version_before_are_taken_in_its_encoding() {
-    let trust = Trust::from_pem(include_str!("../../../../../proto/previous/ca.crt")).expect("an authority");
-    let judge = |update: &v1::Update, held: &Held, signer: &[u8]| {
-        Judge { node: NODE, trust: &trust, signer, now: then() }.verify(update, held)
+    let trust =
+        TrustAnchors::from_pem(include_str!("../../../../../proto/previous/ca.crt")).expect("an authority");
+    let judge = |update: &v1::Update, applied: &AppliedVersion, signer: &[u8]| {
+        UpdateVerifier { node: NODE, trust: &trust, signer, now: then() }.verify(update, applied)
     };
     let update = heard("hears-update");
     let taken = judge(&update, &before(), &[]).expect("it is the operator's");
@@ -56,13 +57,13 @@ fn updates_of_the_version_before_are_taken_in_its_encoding() {
     let plan = NodePlan::decode(taken.schema, &taken.set[0].2).expect("a plan");
     assert_eq!((plan.hash(), plan.confirm_ms), (taken.set[0].1, 0), "it is hashed as it was sent");
 
-    let mut held = before();
-    held.resources.remove("set/gone");
-    held.resources.extend(taken.set.iter().map(|(key, hash, _)| (key.clone(), *hash)));
-    held.epoch = Some(taken.epoch);
+    let mut applied = before();
+    applied.resources.remove("set/gone");
+    applied.resources.extend(taken.set.iter().map(|(key, hash, _)| (key.clone(), *hash)));
+    applied.epoch = Some(taken.epoch);
     let again = heard("hears-epoch");
-    let taken = judge(&again, &held, &update.signer).expect("by what is held");
+    let taken = judge(&again, &applied, &update.signer).expect("by what is held");
     assert_eq!((taken.schema, taken.epoch.index, taken.set.len()), (Schema::V2, 8, 0));
-    held.schema = Schema::V3;
-    assert_eq!(judge(&again, &held, &update.signer), Err(Refusal::Seal(Refused::Altered)));
+    applied.schema = Schema::V3;
+    assert_eq!(judge(&again, &applied, &update.signer), Err(UpdateError::Signature(SignatureError::Altered)));
 }

@@ -45,9 +45,9 @@ fn exit() -> Instruction {
 
 fn specialised(code: &[&[Instruction]]) -> Vec<Instruction> {
     let mut code = Code(code.concat());
-    let reached = values::fold(&mut code, &Constants { map: MAP, bytes: &BYTES });
-    let needed = live::needed(&code, &reached);
-    compact::compact(code, needed).instructions
+    let reached = const_propagation::fold(&mut code, &Constants { map: MAP, bytes: &BYTES });
+    let needed = liveness::needed(&code, &reached);
+    dead_code::compact(code, needed).instructions
 }
 
 #[test]

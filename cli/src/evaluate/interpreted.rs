@@ -1,0 +1,155 @@
+//! Decisions by the interpreter.
+
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use sluice_balance::{Flow, Rings, Vip};
+use sluice_interpret::packet::{Packet, Transport};
+use sluice_interpret::{
+    Connection, Considered, ControlPeer, DEFAULT_NAME, ESTABLISHED_NAME, Failsafe, FailsafePort,
+    FailsafeReason, Limits, MALFORMED_NAME, NodeContext, Outcome, Service, Stage, Verdict, evaluate,
+    evaluate_at, explain,
+};
+
+use super::INTERFACE;
+use super::decision::{Decider, Decision};
+use crate::args::NodeArgs;
+use crate::compile;
+use crate::policies::Policies;
+
+/// The most that an ICMP error quotes before the ports end: an IPv4 header with options, and they.
+const QUOTED: usize = 64;
+
+pub struct Interpreter {
+    world: NodeContext,
+    rings: Rings,
+    limits: RefCell<Limits>,
+}
+
+/// A decision and what led to it.
+pub struct Explanation<'w> {
+    pub decision: Decision,
+    /// As what the failsafe let the packet through, before any rule.
+    pub kept: Option<FailsafeReason>,
+    pub considered: Vec<Considered<'w>>,
+}
+
+impl Interpreter {
+    pub fn new(policies: &Policies, place: &NodeArgs) -> Interpreter {
+        let failsafe = &policies.fleet.failsafe;
+        let ports = failsafe.ports.iter().map(|entry| FailsafePort {
+            port: entry.port,
+            protocol: entry.protocol,
+            sources: entry.sources.clone(),
+        });
+        let peers = failsafe
+            .control_endpoints
+            .iter()
+            .map(|endpoint| ControlPeer { address: endpoint.address, port: endpoint.port });
+        let world = NodeContext {
+            filters: policies.filters.clone(),
+            hook: place.hook.into(),
+            services: policies.balancers.iter().cloned().map(Service::all_healthy).collect(),
+            failsafe: Some(Failsafe {
+                ports: ports.collect(),
+                within_rate: true,
+                control_peers: peers.collect(),
+                disabled: failsafe.disabled.clone(),
+            }),
+            node_addresses: place.node_address.clone(),
+            default_route: Vec::new(),
+            connections: BTreeSet::new(),
+            sets: policies.sets.clone(),
+        };
+        let limits = RefCell::default();
+        Interpreter { world, limits, rings: compile::rings(policies).into_iter().flatten().collect() }
+    }
+
+    /// Parses a frame as the simulated hook sees it.
+    pub fn parse<'f>(&self, frame: &'f [u8]) -> Packet<'f> {
+        Packet::parse_at(self.world.hook, frame)
+    }
+
+    /// Within every rate.
+    pub fn decide(&self, frame: &[u8]) -> Decision {
+        self.decision(evaluate(&self.world, INTERFACE, frame), frame)
+    }
+
+    /// After the frames before it.
+    pub fn decide_at(&self, frame: &[u8], time: Duration) -> Decision {
+        let outcome = evaluate_at(&self.world, INTERFACE, frame, time, &mut self.limits.borrow_mut());
+        self.decision(outcome, frame)
+    }
+
+    pub fn explain(&self, frame: &[u8]) -> Explanation<'_> {
+        let (outcome, considered) = explain(&self.world, INTERFACE, frame);
+        Explanation { kept: outcome.kept, decision: self.decision(outcome, frame), considered }
+    }
+
+    /// Where what has a say ends: the headers, the bytes that rules look at, and of ICMP errors what they quote to a balancer.
+    pub fn reads_to(&self, packet: &Packet) -> usize {
+        let patterns = self.world.filters.iter().flat_map(|filter| &filter.rules);
+        let places = patterns.flat_map(|rule| &rule.matches.payload).map(|wanted| packet.place_ends(wanted));
+        let is_error = matches!(packet.transport, Transport::Icmp { icmp_type: 1..=4 | 11 | 12, .. });
+        let quoted = packet.layers.payload.filter(|_| is_error && !self.world.services.is_empty());
+        places.chain(quoted.map(|start| start + QUOTED)).fold(packet.headers, usize::max)
+    }
+
+    fn decision(&self, outcome: Outcome, frame: &[u8]) -> Decision {
+        let verdict = match outcome.verdict {
+            Verdict::Pass => "Pass",
+            Verdict::Drop => "Drop",
+            Verdict::Tx => "Tx",
+        };
+        match outcome.stage {
+            Stage::Failsafe => Decision { verdict, stage: "Failsafe", ..Decision::default() },
+            Stage::LoadBalancer => Decision {
+                verdict,
+                stage: "LoadBalancer",
+                policy: outcome.policy.map(|policy| policy.name.clone()),
+                mode: Some("Enforce"),
+                backend: (outcome.verdict == Verdict::Tx).then(|| self.backend(frame)).flatten(),
+                ..Decision::default()
+            },
+            Stage::Filter | Stage::Default | Stage::Malformed | Stage::Established => {
+                let decided = outcome.policy.map(|policy| Decider {
+                    policy: policy.name.clone(),
+                    rule: outcome.rule.map(str::to_owned),
+                    stage: match outcome.stage {
+                        Stage::Filter => "Filter",
+                        Stage::Malformed => "Malformed",
+                        Stage::Established => "Established",
+                        _ => "Default",
+                    },
+                });
+                let audited = outcome.audited.map(|audited| decider(&audited.policy.name, audited.name));
+                Decision::of_filters(verdict, decided, audited, outcome.malformed)
+            }
+        }
+    }
+
+    fn backend(&self, frame: &[u8]) -> Option<String> {
+        let Connection { protocol, local, remote } = Connection::named_by(&Packet::parse(frame))?;
+        let ring = self.rings.get(&Vip { address: local.ip(), port: local.port(), protocol })?;
+        let flow = Flow {
+            source: remote.ip(),
+            destination: local.ip(),
+            source_port: remote.port(),
+            destination_port: local.port(),
+            protocol,
+        };
+        ring.backend(&flow).map(|backend| backend.to_string())
+    }
+}
+
+/// From the name under which an entry is counted.
+pub fn decider(policy: &str, name: &str) -> Decider {
+    let (rule, stage) = match name {
+        DEFAULT_NAME => (None, "Default"),
+        MALFORMED_NAME => (None, "Malformed"),
+        ESTABLISHED_NAME => (None, "Established"),
+        rule => (Some(rule.to_owned()), "Filter"),
+    };
+    Decider { policy: policy.to_owned(), rule, stage }
+}

@@ -1,0 +1,36 @@
+//! Says what is wanted of a rollout, in the object's annotation: by the user's own rights, and not in the spec, which
+//! somebody may keep in version control.
+
+use std::process::ExitCode;
+
+use anyhow::{Context, bail};
+use kube::api::{Api, Patch, PatchParams};
+use serde_json::json;
+use sluice_crds::XdpFilter;
+use sluice_rollout::{ANNOTATION, RolloutCommand, TargetedCommand};
+
+use super::generation;
+use super::wait::until_read;
+use crate::args::Connection;
+use crate::connect::{cluster_client, is_cluster};
+use crate::output::print_line;
+
+pub async fn give(connection: &Connection, name: &str, command: RolloutCommand) -> anyhow::Result<ExitCode> {
+    let (filter, rollout) = until_read(connection, name).await?;
+    // The newest may be refused: an order about that does nothing now, and would hit it once it goes out.
+    let command = TargetedCommand { command, generation: generation(&filter, &rollout) };
+    if !is_cluster(connection) {
+        bail!(
+            "without a cluster the file decides: write `annotations: {{{ANNOTATION}: {command}}}` under metadata of XdpFilter \
+             {name}"
+        );
+    }
+    let filters: Api<XdpFilter> = Api::all(cluster_client(connection).await?);
+    let patch = Patch::Merge(json!({"metadata": {"annotations": {ANNOTATION: command.to_string()}}}));
+    let patched = filters.patch_metadata(name, &PatchParams::default(), &patch).await;
+    patched.with_context(|| format!("annotating XdpFilter {name}"))?;
+    print_line(format_args!(
+        "XdpFilter {name}: {ANNOTATION}: {command}; see `kubectl sluice rollout status {name}`"
+    ))?;
+    Ok(ExitCode::SUCCESS)
+}

@@ -1,0 +1,9 @@
+//! TODO
+
+pub(crate) mod anonymous_netns;
+pub mod client_certificate;
+pub mod cluster;
+pub mod disk;
+pub mod fleet;
+pub mod netns;
+pub mod process;

@@ -1,0 +1,200 @@
+//! A real Kubernetes of namespaces, by the scripts in `e2e/cluster`; it goes when this process does.
+
+use std::path::{Path, PathBuf};
+use std::process::{Command, Output};
+use std::time::Duration;
+
+use anyhow::{Context, bail};
+use serde_json::Value;
+
+use crate::harness::netns::Netns;
+use crate::harness::process::{eventually, program};
+
+pub struct Cluster {
+    name: String,
+    scripts: PathBuf,
+    pub kubeconfig: PathBuf,
+}
+
+/// Programs under the version that a chart asks for.
+pub struct Release {
+    pub version: &'static str,
+    pub programs: PathBuf,
+    /// Those that are asked for.
+    pub images: &'static [&'static str],
+}
+
+impl Release {
+    /// Those that were built last.
+    pub fn this() -> anyhow::Result<Release> {
+        let built = program("sluice-agent")?;
+        let programs = built.parent().context("a program lies in a directory")?.to_owned();
+        Ok(Release { version: env!("CARGO_PKG_VERSION"), programs, images: &["operator", "agent", "cli"] })
+    }
+}
+
+impl Cluster {
+    /// API server and etcd only.
+    pub fn api(name: &str) -> anyhow::Result<Cluster> {
+        Cluster::start(name, "api-up.sh", &[])
+    }
+
+    /// All of it, with these nodes, which have the images of these releases. Each node imports them itself, all at once,
+    /// before it is Ready.
+    pub fn with_nodes(name: &str, nodes: &[&str], releases: &[Release]) -> anyhow::Result<Cluster> {
+        let images = tempfile::tempdir()?;
+        let mut arguments = Vec::new();
+        for release in releases {
+            let directory = images.path().join(release.version);
+            let mut build = Command::new(scripts().join("images.py"));
+            build.env("TAG", release.version).arg(&release.programs).arg(&directory).args(release.images);
+            output(&mut build)?;
+            for image in release.images {
+                let tar = directory.join(format!("{image}.tar"));
+                arguments.extend(["--image".to_owned(), tar.display().to_string()]);
+            }
+        }
+        let arguments = arguments.iter().map(String::as_str).chain(nodes.iter().copied());
+        Cluster::start(name, "up.sh", &arguments.collect::<Vec<_>>())
+    }
+
+    fn start(prefix: &str, script: &str, nodes: &[&str]) -> anyhow::Result<Cluster> {
+        let pid = std::process::id().to_string();
+        let mut cluster =
+            Cluster { name: format!("{prefix}-{pid}"), scripts: scripts(), kubeconfig: PathBuf::new() };
+        let said = cluster.script(script, &[&["--owner", pid.as_str()], nodes].concat())?;
+        let path = said.lines().find_map(|line| line.strip_prefix("KUBECONFIG="));
+        cluster.kubeconfig = path.with_context(|| format!("{script} names no kubeconfig"))?.into();
+        Ok(cluster)
+    }
+
+    /// Runs a script of `e2e/cluster`; its output, or all that it said.
+    pub fn script(&self, name: &str, arguments: &[&str]) -> anyhow::Result<String> {
+        let mut command = Command::new(self.scripts.join(name));
+        output(command.env("CLUSTER", &self.name).args(arguments))
+    }
+
+    /// What accounts of namespace sluice-system asked for, an event in JSON on each line.
+    pub fn audit_log(&self) -> PathBuf {
+        self.state().join("audit.log")
+    }
+
+    /// Its own files: certificates, logs, etcd's data, and the socket where its API server answers.
+    pub fn state(&self) -> PathBuf {
+        let pki = self.kubeconfig.parent();
+        pki.and_then(Path::parent).unwrap_or(Path::new(".")).to_owned()
+    }
+
+    /// kubectl as cluster admin.
+    pub fn kubectl(&self, arguments: &[&str]) -> anyhow::Result<String> {
+        output(&mut self.kubectl_command(arguments))
+    }
+
+    /// The same, not run yet.
+    pub fn kubectl_command(&self, arguments: &[&str]) -> Command {
+        let mut command = Command::new(self.scripts.join("k"));
+        self.meant_by(command.args(arguments));
+        command
+    }
+
+    /// A kubeconfig in `directory` for who has this token and nothing else.
+    pub fn kubeconfig_of(&self, name: &str, token: &str, directory: &Path) -> anyhow::Result<PathBuf> {
+        let kubeconfig = directory.join(format!("{name}.kubeconfig"));
+        std::fs::copy(&self.kubeconfig, &kubeconfig)?;
+        let of = format!("--kubeconfig={}", kubeconfig.display());
+        let token = format!("--token={}", token.trim());
+        self.kubectl(&[&of, "config", "set-credentials", name, &token])?;
+        self.kubectl(&[&of, "config", "set-context", "--current", &format!("--user={name}")])?;
+        Ok(kubeconfig)
+    }
+
+    /// An object as the API server has it.
+    pub fn object(&self, kind: &str, name: &str) -> anyhow::Result<Value> {
+        Ok(serde_json::from_str(&self.kubectl(&["get", kind, name, "-o", "json"])?)?)
+    }
+
+    /// What kstatus says of `KIND/NAME`.
+    pub fn health(&self, object: &str) -> anyhow::Result<String> {
+        let mut command = Command::new(self.scripts.join("health"));
+        Ok(output(self.meant_by(command.arg(object)))?.trim().to_owned())
+    }
+
+    /// Creates or changes what a text of YAML describes.
+    pub fn apply(&self, yaml: &str) -> anyhow::Result<String> {
+        let file = tempfile::Builder::new().suffix(".yaml").tempfile()?;
+        std::fs::write(file.path(), yaml)?;
+        self.kubectl(&["apply", "-f", &file.path().display().to_string()])
+    }
+
+    /// Asks until `is` is true of an object.
+    pub fn wait_for(
+        &self,
+        kind: &str,
+        name: &str,
+        within: Duration,
+        mut is: impl FnMut(&Value) -> bool,
+    ) -> anyhow::Result<Value> {
+        let mut last = None;
+        let found = eventually(within, || {
+            last = self.object(kind, name).ok();
+            Ok(last.clone().filter(|object| is(object)))
+        });
+        found.with_context(|| {
+            let status = last.map(|last| last["status"].to_string()).unwrap_or_default();
+            format!("{kind} {name} stays {status}\n{}", self.log_tails())
+        })
+    }
+
+    /// How all our pods are, and the ends of their logs, for a failing test's message.
+    pub fn log_tails(&self) -> String {
+        let of_namespace = "-n=sluice-system";
+        let pods =
+            self.kubectl(&["get", "pods", of_namespace, "-l=app.kubernetes.io/name=sluice", "-o=name"]);
+        // One by one: a node that nobody reaches says nothing, and must not keep the others from speaking.
+        let words = |pod: &str| self.kubectl(&["logs", of_namespace, pod, "--prefix", "--tail=15"]);
+        let or_why = |said: anyhow::Result<String>| said.unwrap_or_else(|error| format!("{error:#}\n"));
+        let how_they_are = || self.kubectl(&["get", "pods", of_namespace, "-o=wide"]);
+        match pods {
+            Ok(pods) => [how_they_are()].into_iter().chain(pods.lines().map(words)).map(or_why).collect(),
+            Err(error) => format!("{error:#}"),
+        }
+    }
+
+    /// Helm, with the administrator's rights.
+    pub fn helm(&self, arguments: &[&str]) -> anyhow::Result<String> {
+        // What hooks print is on standard error.
+        let mut command = Command::new("sh");
+        command.args(["-c", "exec \"$0\" \"$@\" 2>&1"]).arg(self.scripts.join("helm"));
+        output(self.meant_by(command.args(arguments))).with_context(|| self.log_tails())
+    }
+
+    /// Has a command, and the scripts that it runs, find this cluster.
+    pub fn meant_by<'c>(&self, command: &'c mut Command) -> &'c mut Command {
+        // Clusters come and go under one address; what kubectl remembers of one goes with it.
+        let cache = self.kubeconfig.with_file_name("kubectl-cache");
+        command.env("KUBECONFIG", &self.kubeconfig).env("CLUSTER", &self.name).env("KUBECACHEDIR", cache)
+    }
+
+    /// A command inside all namespaces of a node.
+    pub fn on_node(&self, node: &str, command: &[&str]) -> anyhow::Result<String> {
+        self.script("node-exec.sh", &[&[node], command].concat())
+    }
+
+    pub fn netns(&self, of: &str) -> Netns {
+        Netns::existing(&format!("{}.{of}", self.name))
+    }
+}
+
+fn scripts() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("cluster")
+}
+
+/// Standard output, or an error with all that was said.
+pub fn output(command: &mut Command) -> anyhow::Result<String> {
+    let Output { status, stdout, stderr } = command.output().with_context(|| format!("{command:?}"))?;
+    let stdout = String::from_utf8_lossy(&stdout).into_owned();
+    if !status.success() {
+        bail!("{command:?}: {status}\n{stdout}{}", String::from_utf8_lossy(&stderr));
+    }
+    Ok(stdout)
+}

@@ -1,0 +1,67 @@
+//! Plans as an agent puts them in force: checked, self-tested, swapped in on an interface, and read back. One takes the place of
+//! the other.
+
+use std::sync::Arc;
+
+use anyhow::{Context, ensure};
+use nix::mount::{MntFlags, MsFlags, mount, umount2};
+use sluice_address_set::AddressSet;
+use sluice_datapath::{Datapath, KernelSet, LocalInterface, State, reason};
+use sluice_plan::Hash;
+use tempfile::TempDir;
+
+use super::build::HERE;
+use super::kernel::interface;
+use super::node::Node;
+
+/// An interface of this thread's own network namespace, and the pins of what runs there.
+pub struct AppliedPlans {
+    datapath: Option<Datapath>,
+    interface: LocalInterface,
+    pins: TempDir,
+}
+
+impl AppliedPlans {
+    pub fn open() -> anyhow::Result<AppliedPlans> {
+        let interface = LocalInterface {
+            name: HERE.into(),
+            ifindex: interface()?,
+            mtu: 1500,
+            ..LocalInterface::default()
+        };
+        let pins = tempfile::tempdir()?;
+        mount(Some("bpf"), pins.path(), Some("bpf"), MsFlags::empty(), None::<&str>)
+            .context("root is needed")?;
+        let datapath = Datapath::open(pins.path().join("sluice"), State::default())?;
+        Ok(AppliedPlans { datapath: Some(datapath), interface, pins })
+    }
+
+    /// Fails if any policy that selects the interface is not in force there.
+    pub fn put(&mut self, node: &Node) -> anyhow::Result<()> {
+        let Node { world, plan } = node;
+        let datapath = self.datapath.as_mut().context("it ended")?;
+        let used = world.sets.iter().filter(|(name, _)| plan.sets.contains(name));
+        let made = |(name, contents): (&String, &AddressSet)| {
+            anyhow::Ok((name.clone(), Arc::new(KernelSet::make(Hash::default(), contents.clone())?)))
+        };
+        datapath.offer_sets(used.map(made).collect::<Result<_, _>>()?);
+        let is_default = world.default_route.iter().any(|name| name == HERE);
+        let interface = LocalInterface { default_route: is_default, ..self.interface.clone() };
+        let applied = datapath.apply(plan, &[interface])?;
+        let problems = applied.policies.iter().flat_map(|policy| &policy.problems);
+        // Some policies are meant for other interfaces.
+        let problems: Vec<_> =
+            problems.filter(|problem| problem.reason != reason::INTERFACE_MISSING).collect();
+        ensure!(problems.is_empty(), "{problems:?}");
+        Ok(())
+    }
+}
+
+impl Drop for AppliedPlans {
+    fn drop(&mut self) {
+        if let Some(Err(error)) = self.datapath.take().map(Datapath::detach_all) {
+            eprintln!("programs stay: {error}");
+        }
+        _ = umount2(self.pins.path(), MntFlags::MNT_DETACH);
+    }
+}

@@ -1,0 +1,100 @@
+//! The operator's way to the API server: it can be cut, silenced, closed and opened.
+
+use std::io::{Read, Write};
+use std::net::{Shutdown, TcpListener, TcpStream};
+use std::os::unix::net::UnixStream;
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::mpsc::channel;
+use std::sync::{Arc, Mutex};
+use std::thread;
+
+use sluice_e2e::harness::netns::Netns;
+
+#[derive(Clone, Default)]
+pub struct Wire {
+    is_closed: Arc<AtomicBool>,
+    connections: Arc<Mutex<Vec<Connection>>>,
+}
+
+struct Connection {
+    operator: TcpStream,
+    is_silent: Arc<AtomicBool>,
+}
+
+impl Wire {
+    pub const ADDRESS: &str = "127.0.0.1:7443";
+
+    /// From [`Wire::ADDRESS`] in the namespace to the server's socket, for as long as the test runs.
+    pub fn start(netns: &Netns, socket: PathBuf) -> Wire {
+        let wire = Wire::default();
+        let (own, (ready, bound)) = (wire.clone(), channel());
+        netns.spawn(move || {
+            let listener = TcpListener::bind(Wire::ADDRESS).unwrap();
+            ready.send(()).unwrap();
+            listener.incoming().for_each(|operator| own.pass(operator.unwrap(), &socket));
+        });
+        bound.recv().unwrap();
+        wire
+    }
+
+    /// Ends the connections of this moment.
+    pub fn cut(&self) {
+        for connection in self.connections.lock().unwrap().drain(..) {
+            _ = connection.operator.shutdown(Shutdown::Both);
+        }
+    }
+
+    /// The connections of this moment carry nothing any more, and neither end is told.
+    pub fn silence(&self) {
+        for connection in self.connections.lock().unwrap().iter() {
+            connection.is_silent.store(true, Ordering::SeqCst);
+        }
+    }
+
+    pub fn close(&self) {
+        self.is_closed.store(true, Ordering::SeqCst);
+        self.cut();
+    }
+
+    pub fn open(&self) {
+        self.is_closed.store(false, Ordering::SeqCst);
+    }
+
+    fn pass(&self, operator: TcpStream, socket: &PathBuf) {
+        if self.is_closed.load(Ordering::SeqCst) {
+            return;
+        }
+        let Ok(server) = UnixStream::connect(socket) else { return };
+        let is_silent = Arc::new(AtomicBool::new(false));
+        let (up, down) = (is_silent.clone(), is_silent.clone());
+        self.connections
+            .lock()
+            .unwrap()
+            .push(Connection { operator: operator.try_clone().unwrap(), is_silent });
+        let (from, to) = (operator.try_clone().unwrap(), server.try_clone().unwrap());
+        let (ends, closes) = (server.try_clone().unwrap(), operator.try_clone().unwrap());
+        thread::spawn(move || one_way(from, to, &up, || ends.shutdown(Shutdown::Both)));
+        thread::spawn(move || one_way(server, operator, &down, || closes.shutdown(Shutdown::Both)));
+    }
+}
+
+/// Until one end goes, which the other is told.
+fn one_way(
+    mut from: impl Read,
+    mut to: impl Write,
+    is_silent: &AtomicBool,
+    end: impl FnOnce() -> std::io::Result<()>,
+) {
+    let mut buffer = [0; 8192];
+    loop {
+        let length = from.read(&mut buffer).unwrap_or(0);
+        if is_silent.load(Ordering::SeqCst) {
+            return;
+        }
+        if length == 0 || to.write_all(&buffer[..length]).is_err() {
+            break;
+        }
+    }
+    _ = end();
+}

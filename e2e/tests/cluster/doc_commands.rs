@@ -1,0 +1,93 @@
+//! Commands of docs/operate.md and docs/security.md, run as they stand there.
+
+use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
+use std::process::Command;
+
+use sluice_e2e::harness::cluster::{Cluster, output};
+use sluice_e2e::harness::process::program;
+use tempfile::TempDir;
+
+pub const OPERATE: &str = include_str!("../../../docs/operate.md");
+pub const SECURITY: &str = include_str!("../../../docs/security.md");
+
+/// The terminal of who follows a page: kubectl with its plugin, Helm, the charts, and files that one command leaves to the next.
+pub struct Terminal<'c> {
+    cluster: &'c Cluster,
+    directory: TempDir,
+    token: String,
+}
+
+/// An administrator of the cluster, whose token the operator can have reviewed.
+const ADMINISTRATOR: &str = "
+apiVersion: v1
+kind: ServiceAccount
+metadata: {name: administrator, namespace: default}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRoleBinding
+metadata: {name: administrator}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: cluster-admin}
+subjects: [{kind: ServiceAccount, name: administrator, namespace: default}]
+";
+
+impl Terminal<'_> {
+    pub fn open(cluster: &Cluster) -> Terminal<'_> {
+        let directory = tempfile::tempdir().unwrap();
+        let repository = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
+        std::os::unix::fs::symlink(repository.join("charts"), directory.path().join("charts")).unwrap();
+        let scripts = repository.join("e2e/cluster");
+        let (scripts, plugin) = (scripts.display(), program("kubectl-sluice").unwrap());
+        let kubectl = format!(
+            "if [ \"$1\" = sluice ]; then shift; exec {} \"$@\"; fi\nexec {scripts}/k \"$@\"",
+            plugin.display()
+        );
+        for (name, text) in [("kubectl", kubectl), ("helm", format!("exec {scripts}/helm \"$@\""))] {
+            let path = directory.path().join("bin").join(name);
+            std::fs::create_dir_all(path.parent().unwrap()).unwrap();
+            std::fs::write(&path, format!("#!/bin/sh\n{text}\n")).unwrap();
+            std::fs::set_permissions(&path, PermissionsExt::from_mode(0o755)).unwrap();
+        }
+        let mut terminal = Terminal { cluster, directory, token: String::new() };
+        terminal.log_in();
+        terminal
+    }
+
+    /// Anew where the cluster has forgotten its accounts.
+    pub fn log_in(&mut self) {
+        self.cluster.apply(ADMINISTRATOR).unwrap();
+        self.token = self.cluster.kubectl(&["create", "token", "administrator"]).unwrap().trim().to_owned();
+    }
+
+    /// What a command prints, or all that it said when it failed.
+    pub fn run(&self, command: &str) -> anyhow::Result<String> {
+        let path = format!("{}/bin:{}", self.directory.path().display(), std::env::var("PATH")?);
+        let mut shell = Command::new("sh");
+        shell.args(["-c", command]).current_dir(self.directory.path());
+        output(self.cluster.meant_by(&mut shell).env("PATH", path).env("SLUICE_TOKEN", &self.token))
+    }
+
+    /// The commands under a heading, one after the other.
+    pub fn follow(&self, page: &str, heading: &str) {
+        for command in commands(page, heading) {
+            self.run(&command).unwrap_or_else(|error| panic!("{heading}: {error:#}"));
+        }
+    }
+}
+
+/// What stands in a section's blocks, a command each.
+pub fn commands(page: &str, heading: &str) -> Vec<String> {
+    let (_, section) = page.split_once(&format!("\n{heading}\n")).unwrap_or_else(|| panic!("no {heading}"));
+    let (mut commands, mut is_block) = (Vec::new(), false);
+    for line in section.replace("\\\n", "").lines().map(str::trim) {
+        match line {
+            "```" => is_block = !is_block,
+            "" => {}
+            _ if is_block => commands.push(line.to_owned()),
+            _ if line.starts_with('#') => break,
+            _ => {}
+        }
+    }
+    assert!(!commands.is_empty(), "no commands under {heading}");
+    commands
+}

@@ -1,0 +1,114 @@
+//! The main job on a real Kubernetes: Helm installs, policies become Ready, frames meet them, and nothing that happens to
+//! releases, agents, operator, nodes or API server lets one packet through that must not pass. Needs root.
+#![allow(clippy::unwrap_used, reason = "a test says what failed by failing")]
+
+mod checks;
+mod confirm_timeout;
+mod default_drop;
+mod disruptions;
+mod doc_commands;
+mod edits;
+mod install;
+mod nodes;
+mod ready_checker;
+mod recovery;
+mod restore;
+mod rollout;
+mod smoke;
+mod upgrades;
+mod users;
+
+use std::net::Ipv4Addr;
+use std::time::{Duration, Instant};
+
+use sluice_e2e::harness::cluster::{Cluster, Release};
+
+const NODES: [&str; 3] = ["node-a", "node-b", "node-c"];
+const NAMESPACE: &str = "sluice-system";
+/// Twice what anything took on two processors that others use too.
+const PATIENCE: Duration = Duration::from_secs(60);
+
+/// Of its eth0.
+fn address(node: &str) -> Ipv4Addr {
+    let (last, _) = (11..).zip(NODES).find(|(_, name)| *name == node).expect("one of the three");
+    Ipv4Addr::new(172, 30, 0, last)
+}
+
+#[test]
+fn the_main_job_on_three_nodes() {
+    let begun = Instant::now();
+    let step = |name: &str| println!("[{:>5.1} s] {name}", begun.elapsed().as_secs_f64());
+    let directory = tempfile::tempdir().unwrap();
+    let releases = [upgrades::previous_release().unwrap(), Release::this().unwrap()];
+    let cluster = Cluster::with_nodes("slk", &NODES, &releases).unwrap();
+    step("three nodes are up");
+    install::install(&cluster, directory.path());
+    step("helm install of the previous chart");
+    let _backends = install::serve_backends(&cluster);
+    checks::apply_examples(&cluster);
+    step("both examples are Ready");
+    let floods = disruptions::Floods::start(&cluster);
+    upgrades::from_the_previous_chart(&cluster, &floods);
+    floods.stop();
+    step("helm upgrade to this chart, amid edits");
+    install::agents_run_unprivileged(&cluster);
+    edits::of_one_policy(&cluster);
+    step("edits of one policy reach every node");
+    let [viewer, stranger, debugger] = users::User::create(&cluster, directory.path());
+    checks::frames_meet_the_policy(&cluster, &viewer);
+    step("frames are dropped and passed, and counted to the packet");
+    viewer.sees_only_what_it_may_list();
+    viewer.is_told_why();
+    step("a user sees what it may list");
+    edits::of_the_example(&cluster);
+    step("edits of the example reach every node");
+    checks::nobody_is_locked_out(&cluster);
+    step("a filter that drops everything locks nobody out");
+
+    let mut floods = disruptions::Floods::start(&cluster);
+    viewer.sees_drops();
+    stranger.is_refused_drops();
+    step("drops are shown to who may list their policies");
+    disruptions::agent_pod_deleted(&cluster, "node-b");
+    step("agent pod deleted and back");
+    debugger.changes_levels();
+    viewer.may_change_no_level();
+    step("who may exec in the pods changes their log levels");
+    upgrades::rolled_back(&cluster, &floods);
+    step("an upgrade that does not start, and helm rollback");
+    nodes::drained(&cluster, "node-b", &floods, || confirm_timeout::comes_back_by_itself(&cluster, "node-b"));
+    step("node drained, cut off by a policy that it takes back, and filled again");
+    nodes::partitioned(&cluster, &viewer, &mut floods);
+    step("the node of the replica that decides partitioned and back");
+    disruptions::leader_killed(&cluster, &viewer, &floods);
+    step("the replica that decides killed, and an edit");
+    disruptions::node_off_and_on(&cluster, "node-c", &mut floods);
+    step("node off, told, and back");
+    nodes::lost_and_replaced(&cluster, "node-c", &mut floods);
+    step("node lost, deleted, and another in its place");
+    disruptions::api_server_killed(&cluster, &floods);
+    step("API server and all replicas killed, the replicas back without it, and the API server back");
+    let mut terminal = doc_commands::Terminal::open(&cluster);
+    rollout::by_command(&cluster, &terminal);
+    step("a version held, taken back and sent out by command");
+    recovery::of_one_replica(&cluster, &terminal, &floods);
+    step("the volume of one replica lost, and another joined");
+    recovery::of_most_replicas(&cluster, &terminal, &floods);
+    step("the volumes of two replicas lost, and the third told to go on");
+    recovery::of_all_replicas(&cluster, &terminal, &floods);
+    step("all volumes lost, and recovered");
+    // Three releases, one after the other: `make soak` has the time.
+    if std::env::var_os("SLUICE_AUTHORITY").is_some() {
+        restore::authority(&cluster, &terminal, &floods);
+        step("another authority");
+    }
+    restore::all_objects(&cluster, &mut terminal, &floods);
+    step("all objects of the cluster lost, and restored");
+    disruptions::namespace_deleted(&cluster);
+    step("namespace deleted with a balancer in it");
+    floods.stop();
+    checks::deleted_policies_are_detached(&cluster);
+    step("deleted policies are detached");
+    install::uninstall_with_a_node_lost(&cluster);
+    step("helm uninstall names the lost node and leaves the CRDs and the volume");
+}

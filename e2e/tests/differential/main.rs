@@ -1,0 +1,204 @@
+//! The kernel program and the interpreter agree on every packet: verdict, stage, what decided, what audit recorded,
+//! and every counter.
+
+mod lint;
+mod mutations;
+
+use rand::SeedableRng;
+use rand::rngs::StdRng;
+use sluice_e2e::oracle::{
+    AppliedPlans, Mismatch, Node, Tally, compare, compare_split, fuzz, hand_made, hand_made_among_many,
+    one_of_each, random_node,
+};
+use sluice_e2e::packets::corpus;
+use sluice_plan::Exception;
+use sluice_policy::{Action, Filter, Hook};
+
+/// Packets through random policies in the everyday run; `make fuzz` goes on from there.
+const RANDOM: u64 = 24_000;
+const PER_ROUND: usize = 600;
+const SEED: u64 = 20_260_101;
+
+#[test]
+fn hand_made_packets_meet_hand_made_policies() {
+    if skipped() {
+        return;
+    }
+    let packets = corpus();
+    let mut tally = Tally::default();
+    for (name, node) in hand_made().expect("the policies compile") {
+        match compare(&node, &node.plan, &packets) {
+            Ok(agreed) => tally.add(&agreed),
+            Err(error) => panic!("policies {name:?}: {error:#}"),
+        }
+    }
+    println!("{} packets: {tally:?}", packets.len());
+    assert!(packets.len() >= 200, "{} packets", packets.len());
+    reaches_everything(&tally);
+}
+
+/// Some drivers put few or none of the headers in the first buffer, as mlx5 does at a jumbo MTU.
+#[test]
+fn verdicts_do_not_depend_on_how_a_frame_is_split() {
+    if skipped() {
+        return;
+    }
+    let packets = corpus();
+    // Within the Ethernet tags, the IP header, and the transport header of IPv4.
+    let first_buffer_sizes = [14, 17, 30, 41];
+    let mut tally = Tally::default();
+    for (name, node) in hand_made().expect("the policies compile") {
+        // Repeating a packet multiplies its rate, and then sources that share a kernel bucket limit each other.
+        let limits_rates = node.plan.filters.tables.features & sluice_abi::features::LIMITS != 0;
+        for sizes in first_buffer_sizes.chunks(if limits_rates { 1 } else { first_buffer_sizes.len() }) {
+            match compare_split(&node, sizes, &packets) {
+                Ok(agreed) => tally.add(&agreed),
+                Err(error) => panic!("policies {name:?}, first buffers of {sizes:?} bytes: {error:#}"),
+            }
+        }
+    }
+    reaches_everything(&tally);
+}
+
+#[test]
+fn hand_made_policies_decide_the_same_among_a_thousand_rules() {
+    if skipped() {
+        return;
+    }
+    let packets = corpus();
+    let mut tally = Tally::default();
+    for (name, node) in hand_made_among_many().expect("the policies compile") {
+        match compare(&node, &node.plan, &packets) {
+            Ok(agreed) => tally.add(&agreed),
+            Err(error) => panic!("policies {name:?}: {error:#}"),
+        }
+    }
+    println!("{} packets: {tally:?}", packets.len());
+    assert!(tally.by_rule >= 1000 && tally.audited >= 40, "{tally:?}");
+}
+
+/// A node with the hand-made filter at `hook`.
+fn node_at(hook: Hook) -> anyhow::Result<Node> {
+    let filters = one_of_each()?.world.filters;
+    let filters = filters.into_iter().map(|filter| Filter { hook, ..filter });
+    Node::new(filters.collect(), Vec::new())
+}
+
+#[test]
+fn the_failsafe_agrees_at_every_hook() {
+    if skipped() {
+        return;
+    }
+    let packets = corpus();
+    for hook in [Hook::Xdp, Hook::TcIngress, Hook::TcEgress] {
+        let node = node_at(hook).expect("the policies compile");
+        let tally =
+            compare(&node, &node.plan, &packets).unwrap_or_else(|error| panic!("{hook:?}: {error:#}"));
+        assert!(tally.failsafe >= 40, "{hook:?}: {tally:?}");
+    }
+}
+
+#[test]
+fn disabled_failsafe_exceptions_agree() {
+    if skipped() {
+        return;
+    }
+    let packets = corpus();
+    let passed = |disabled: &[Exception]| {
+        let mut node = node_at(Hook::Xdp).expect("the policies compile");
+        node.disable(disabled);
+        let tally = compare(&node, &node.plan, &packets);
+        tally.unwrap_or_else(|error| panic!("without {disabled:?}: {error:#}")).failsafe
+    };
+    let with_all = passed(&[]);
+    for exception in Exception::ALL {
+        assert!(passed(&[exception]) < with_all, "no packet of the corpus needs {exception:?}");
+    }
+}
+
+/// An agent checks a plan, tests its program before it attaches it, and reads it back: a sound one must not be refused.
+#[test]
+fn every_plan_can_take_the_place_of_another() {
+    if skipped() {
+        return;
+    }
+    let made = hand_made().expect("the policies compile").into_iter();
+    let among_many = hand_made_among_many().expect("the policies compile");
+    let random = |seed| random_node(&mut StdRng::seed_from_u64(seed)).expect("the policies compile");
+    let random = (0..RANDOM_PLANS).map(|seed| ("random", random(seed)));
+    let (mut agent, mut refused) = (AppliedPlans::open().expect("a place for an agent"), Vec::new());
+    for (number, (name, node)) in made.chain(among_many).chain(random).enumerate() {
+        if let Err(error) = agent.put(&node) {
+            refused.push(format!("{number}, {name}: {error:#}"));
+        }
+    }
+    assert!(refused.is_empty(), "{}", refused.join("\n"));
+}
+
+const RANDOM_PLANS: u64 = 40;
+
+/// The agent's self-test normally requires that ARP passes, and its read-back must find the switches again.
+#[test]
+fn an_agent_accepts_a_plan_without_failsafe_exceptions() {
+    if skipped() {
+        return;
+    }
+    let filters = one_of_each().expect("the policies compile").world.filters.into_iter();
+    let closed = filters.map(|filter| Filter { rules: Vec::new(), default_action: Action::Drop, ..filter });
+    let mut node = Node::new(closed.collect(), Vec::new()).expect("the policies compile");
+    node.plan.failsafe.disabled = Exception::ALL.into();
+    AppliedPlans::open().expect("a place for an agent").put(&node).expect("the plan is accepted");
+}
+
+#[test]
+fn random_packets_meet_random_policies() {
+    if skipped() {
+        return;
+    }
+    match fuzz(SEED, 0, RANDOM, PER_ROUND) {
+        Ok(tally) => {
+            println!("{tally:?}");
+            assert!(tally.verdicts >= 20_000, "{} verdicts", tally.verdicts);
+            reaches_everything(&tally);
+        }
+        Err(error) => panic!("{error:#}"),
+    }
+}
+
+/// A comparison that never meets a stage says nothing about it.
+fn reaches_everything(tally: &Tally) {
+    for (what, count) in [
+        ("drops", tally.drops),
+        ("transmits", tally.transmits),
+        ("audited", tally.audited),
+        ("malformed", tally.malformed),
+        ("failsafe", tally.failsafe),
+        ("by rule", tally.by_rule),
+        ("by default", tally.by_default),
+        ("by the malformed setting", tally.by_malformed),
+        ("by a balancer", tally.by_balancer),
+        ("live runs", tally.live),
+    ] {
+        assert!(count >= 40, "{what}: only {count} of {}", tally.verdicts);
+    }
+}
+
+#[test]
+fn a_disagreement_says_how_to_see_it_again() {
+    if skipped() {
+        return;
+    }
+    let node = hand_made().expect("the policies compile").swap_remove(1).1;
+    let other = hand_made().expect("the policies compile").swap_remove(2).1;
+    let error =
+        compare(&node, &other.plan, &corpus()).expect_err("other policies than the interpreter reads");
+    let text = error.downcast::<Mismatch>().expect("a mismatch").to_string();
+    for part in ["frame: ", "kernel: ", "interpreter: ", "filter: {\"object\":"] {
+        assert!(text.contains(part), "{part:?} is missing in {text}");
+    }
+}
+
+/// Loading a program takes CAP_BPF, CAP_NET_ADMIN and CAP_PERFMON; without them this fails unless told to skip.
+fn skipped() -> bool {
+    std::env::var_os("SLUICE_SKIP_PRIVILEGED").is_some_and(|value| value == "1")
+}

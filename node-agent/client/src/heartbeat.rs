@@ -1,0 +1,30 @@
+//! When an agent says that it is there.
+
+use std::time::Duration;
+
+/// Agents that beat at one pace do so at this many moments of it, which they share.
+const MOMENTS: i64 = 30;
+
+/// From `now` (Unix milliseconds) until the next heartbeat: the pace, or up to a thirtieth of it less. An operator that wakes for
+/// one agent then hears hundreds.
+pub(crate) fn until_next(interval: Duration, now: i64) -> Duration {
+    let interval = interval.as_millis() as i64;
+    let step = (interval / MOMENTS).max(1);
+    Duration::from_millis((interval - (now + interval).rem_euclid(step)).unsigned_abs())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn agents_beat_together_and_never_late() {
+        let interval = Duration::from_secs(30);
+        for now in [0, 1, 999, 1_000, 1_766_000_123_456, -5] {
+            let wait = until_next(interval, now);
+            assert!(wait <= interval && wait > interval - Duration::from_secs(1), "{now}: {wait:?}");
+            assert_eq!((now + wait.as_millis() as i64).rem_euclid(1_000), 0);
+        }
+        assert_eq!(until_next(Duration::from_millis(10), 7), Duration::from_millis(10));
+    }
+}

@@ -1,0 +1,84 @@
+//! Which XDP program an interface runs now, whoever attached it, by RTM_GETLINK.
+
+use std::fmt;
+use std::io;
+use std::os::fd::AsFd;
+
+use netlink_packet_route::RouteNetlinkMessage;
+use netlink_packet_route::link::{LinkAttribute, LinkMessage, LinkXdp, XdpAttached};
+
+use crate::bpf;
+use crate::rtnetlink::{self, Reply};
+
+/// An XDP program on an interface.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Attached {
+    pub program_id: u32,
+    pub place: AttachedMode,
+    /// Readable with `CAP_SYS_ADMIN` only.
+    pub name: Option<String>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum AttachedMode {
+    Native,
+    Generic,
+    Offload,
+    /// In more than one place at once.
+    Several,
+}
+
+impl fmt::Display for Attached {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let name = self.name.as_deref().unwrap_or("name not readable");
+        write!(f, "id {}, mode {:?}, {name}", self.program_id, self.place)
+    }
+}
+
+/// `None` where nothing is attached; `ENODEV` where there is no such interface in this network namespace.
+pub fn attached(ifindex: u32) -> io::Result<Option<Attached>> {
+    let link = get_link(ifindex)?;
+    let nested = link.attributes.into_iter().find_map(|attribute| match attribute {
+        LinkAttribute::Xdp(nested) => Some(nested),
+        _ => None,
+    });
+    Ok(nested.and_then(|nested| parse(&nested)).map(|(place, program_id)| Attached {
+        program_id,
+        place,
+        name: program_name(program_id),
+    }))
+}
+
+/// The name of a program by its id, where the kernel lets us see it.
+fn program_name(id: u32) -> Option<String> {
+    let program = bpf::program_by_id(id).ok()?;
+    bpf::program_info(program.as_fd()).ok().map(|info| info.name).filter(|name| !name.is_empty())
+}
+
+fn parse(nested: &[LinkXdp]) -> Option<(AttachedMode, u32)> {
+    let place = nested.iter().find_map(|attribute| match attribute {
+        LinkXdp::Attached(XdpAttached::Driver) => Some(AttachedMode::Native),
+        LinkXdp::Attached(XdpAttached::SocketBuffer) => Some(AttachedMode::Generic),
+        LinkXdp::Attached(XdpAttached::Hardware) => Some(AttachedMode::Offload),
+        LinkXdp::Attached(XdpAttached::Multiple) => Some(AttachedMode::Several),
+        _ => None,
+    })?;
+    // With several programs there is no `ProgId`; any one of them shows whose they are.
+    let id = nested.iter().find_map(|attribute| match attribute {
+        LinkXdp::ProgId(id) | LinkXdp::DrvProgId(id) | LinkXdp::SkbProgId(id) | LinkXdp::HwProgId(id) => {
+            Some(*id)
+        }
+        _ => None,
+    })?;
+    Some((place, id))
+}
+
+fn get_link(ifindex: u32) -> io::Result<LinkMessage> {
+    let mut request = LinkMessage::default();
+    request.header.index = ifindex;
+    match rtnetlink::request(RouteNetlinkMessage::GetLink(request))? {
+        Reply::Message(RouteNetlinkMessage::NewLink(link)) => Ok(link),
+        Reply::Error { source, .. } => Err(source),
+        Reply::Message(_) | Reply::Ack => Err(io::Error::other("unexpected reply to RTM_GETLINK")),
+    }
+}

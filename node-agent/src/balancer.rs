@@ -1,0 +1,4 @@
+//! TODO
+
+pub mod health_checks;
+pub mod next_hops;

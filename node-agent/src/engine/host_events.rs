@@ -1,0 +1,156 @@
+//! What happens on the node meanwhile: interfaces, addresses, programs.
+
+use std::collections::BTreeSet;
+
+use sluice_datapath::{Applied, Problem};
+use sluice_netdev::{Changes, Event, Snapshot};
+use sluice_plan::NodePlan;
+
+use super::Engine;
+use crate::host::{interfaces, node_facts};
+use crate::plan::sets;
+use crate::storage::keys::DATAPATH;
+
+impl Engine {
+    pub(super) async fn on_host_event(&mut self, changes: Changes) -> anyhow::Result<()> {
+        // Nothing was ever attached to these, so there is nothing to leave there.
+        let is_bare =
+            |index: &u32| self.facts.nics.iter().any(|nic| nic.index == *index && nic.without_ethernet);
+        self.default_routes.retain(|index| !is_bare(index));
+        self.default_routes = uplinks(&self.default_routes, &changes.now);
+        let ours = node_facts::own_programs(self.applied.applied());
+        let matters = |event: &&Event| match event {
+            // What the data plane did itself.
+            Event::XdpChanged { index, to, .. } => {
+                let was_in_the_way = to.is_none() && self.applied.is_degraded();
+                was_in_the_way || to.map(|to| to.program_id) != ours.get(index).map(|ours| ours.program_id)
+            }
+            Event::PathsChanged | Event::AddressesChanged => false,
+            Event::Up { .. } | Event::Down { .. } | Event::Flapped { .. } => false,
+            Event::Came { .. } | Event::Went { .. } | Event::Renamed { .. } => true,
+            Event::Altered { .. } | Event::DefaultRoutesChanged => true,
+        };
+        let only_paths = changes.events.iter().all(|event| *event == Event::PathsChanged);
+        self.outputs.paths.send_replace(());
+        let reachable = |event: &Event| {
+            matches!(event, Event::Up { .. } | Event::AddressesChanged | Event::DefaultRoutesChanged)
+        };
+        if changes.events.iter().any(reachable) {
+            self.outputs.network.notify_waiters();
+        }
+        if only_paths {
+            return Ok(());
+        }
+        let news: Vec<_> = changes.events.iter().filter(matters).collect();
+        if !news.is_empty() {
+            tracing::info!(events = ?news, "interfaces changed");
+        }
+        let look = !news.is_empty() | self.note_flaps(&changes.events);
+        self.refresh().await;
+        let plan = self.applied.plan.clone();
+        let told = self.sync_addresses(&plan).await?;
+        if look || told {
+            self.verify().await?;
+            self.serve_vips().await;
+        }
+        Ok(())
+    }
+
+    /// Once at the start of the watch.
+    pub(super) async fn rescan(&mut self) -> anyhow::Result<()> {
+        self.refresh().await;
+        let plan = self.applied.plan.clone();
+        self.sync_addresses(&plan).await?;
+        self.verify().await?;
+        self.serve_vips().await;
+        Ok(())
+    }
+
+    /// An interface may take tomorrow what it refused today, and nobody says so.
+    pub(super) async fn retry(&mut self) -> anyhow::Result<()> {
+        if self.applied.is_degraded() { self.verify().await } else { Ok(()) }
+    }
+
+    /// Reads back what is in force, repairs it, and says so.
+    pub(super) async fn verify(&mut self) -> anyhow::Result<()> {
+        self.reapply().await?;
+        self.publish();
+        Ok(())
+    }
+
+    pub(super) async fn reapply(&mut self) -> anyhow::Result<()> {
+        let Some(hash) = self.applied.hash() else { return Ok(()) };
+        self.find_drift().await?;
+        let (plan, store) = (self.applied.plan.clone(), self.store.clone());
+        let manifests = self.applied.manifests.clone();
+        let interfaces = interfaces::interfaces(&self.facts, &plan);
+        let outcome = self.datapath.call(move |datapath| -> Result<Applied, Problem> {
+            sets::offer(datapath, &store, &plan, &manifests, &manifests)?;
+            // After a start that failed the data plane has no plan yet, or another.
+            let applied = match datapath.plan_hash() == Some(hash) {
+                true => datapath.interfaces_changed(&interfaces).transpose(),
+                false => Some(datapath.adopt(&plan, &interfaces)),
+            };
+            let applied = applied.unwrap_or_else(|| datapath.apply(&plan, &interfaces));
+            let applied = applied.map_err(|error| Problem::from(&error))?;
+            if applied.loaded > 0
+                && let Err(error) = store.put(DATAPATH, datapath.state())
+            {
+                tracing::warn!(%error, "counter slots could not be kept");
+            }
+            Ok(applied)
+        });
+        let outcome = outcome.await?;
+        if let Err(problem) = &outcome {
+            tracing::error!(reason = problem.reason, "the plan is not in force: {}", problem.detail);
+        }
+        self.applied.recheck(outcome);
+        self.note_drift().await
+    }
+
+    /// The node's own addresses under this plan, if they are others than the data plane knows. Whether they were.
+    pub(super) async fn sync_addresses(&mut self, plan: &NodePlan) -> anyhow::Result<bool> {
+        let addresses = interfaces::addresses(&self.facts, plan);
+        if addresses == self.addresses {
+            return Ok(false);
+        }
+        self.addresses.clone_from(&addresses);
+        self.find_drift().await?;
+        if let Err(error) = self.datapath.call(move |datapath| datapath.set_node_addresses(addresses)).await?
+        {
+            tracing::error!(%error, "the data plane does not know this node's addresses");
+        }
+        Ok(true)
+    }
+}
+
+/// Interfaces with a default route, and those that had one: a route that a flood or a pulled cable took away comes back, and packets
+/// come before it does. That others have one says nothing of that.
+fn uplinks(before: &BTreeSet<u32>, now: &Snapshot) -> BTreeSet<u32> {
+    let still_there = before.iter().copied().filter(|index| now.links.contains_key(index));
+    still_there.chain(now.default_routes.iter().copied()).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use sluice_netdev::LinkState;
+
+    use super::*;
+
+    #[test]
+    fn an_uplink_stays_one_while_its_route_is_away() {
+        let now = |links: &[u32], routes: &[u32]| Snapshot {
+            links: links.iter().map(|index| (*index, LinkState::default())).collect(),
+            default_routes: routes.iter().copied().collect(),
+            ..Snapshot::default()
+        };
+        for (before, now, expected) in [
+            (vec![2, 5], now(&[2, 3, 5], &[5]), vec![2, 5]),
+            (vec![2, 5], now(&[2, 3, 5], &[]), vec![2, 5]),
+            (vec![2, 5], now(&[3, 5], &[3, 5]), vec![3, 5]),
+            (vec![], now(&[2, 3, 5], &[2]), vec![2]),
+        ] {
+            assert_eq!(uplinks(&BTreeSet::from_iter(before), &now), BTreeSet::from_iter(expected), "{now:?}");
+        }
+    }
+}

@@ -1,0 +1,6 @@
+//! TODO
+
+pub mod capabilities;
+pub mod interfaces;
+mod memory;
+pub mod node_facts;

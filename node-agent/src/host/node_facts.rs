@@ -1,0 +1,176 @@
+//! What the node is, in the protocol's words.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use sluice_datapath::{Applied, Attached, LinkMode, attached};
+use sluice_netdev::{Facts, Nic, NodeAddr};
+use sluice_plan::Hook;
+use sluice_proto::v1;
+
+/// Our own program on an interface.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct OwnProgram {
+    pub program_id: u32,
+    pub mode: &'static str,
+}
+
+/// `ours` says in which mode our program runs, by interface index.
+pub fn node_facts(facts: &Facts, ours: &BTreeMap<u32, OwnProgram>) -> v1::NodeFacts {
+    let services = of_services(facts);
+    let own = facts.addresses.iter().filter(|own| own.global && !own.vip && services != Some(own.index));
+    let softnet = facts.softnet.unwrap_or_default();
+    let nics = facts.nics.iter().map(|card| (card, ours.get(&card.index)));
+    v1::NodeFacts {
+        nics: nics
+            .filter(|(card, ours)| ours.is_some() || card.xdp.is_some() || !is_of_pod(card, &facts.addresses))
+            .map(|(card, ours)| nic(card, ours))
+            .collect(),
+        addresses: own.map(|own| own.address.to_string()).collect(),
+        softnet_dropped: softnet.dropped,
+        softnet_time_squeeze: softnet.time_squeeze,
+    }
+}
+
+/// The interface where kube-proxy keeps the address of every Service, the same on each node, where it works by IPVS.
+pub fn of_services(facts: &Facts) -> Option<u32> {
+    facts.nics.iter().find(|nic| nic.name == "kube-ipvs0").map(|nic| nic.index)
+}
+
+/// The node's end of a pod's interface, of which there may be hundreds that come and go: some network plugins give it an
+/// address, but never a network. The uplink of a node that is a container itself is of the same kind.
+pub fn is_of_pod(nic: &Nic, addresses: &BTreeSet<NodeAddr>) -> bool {
+    let has_network = || addresses.iter().any(|own| own.index == nic.index && own.global && !own.single);
+    matches!(nic.driver.as_deref(), Some("veth" | "netkit")) && !nic.default_route && !has_network()
+}
+
+/// Our programs by interface index, as the last apply left them.
+pub fn own_programs(applied: Option<&Applied>) -> BTreeMap<u32, OwnProgram> {
+    let interfaces = applied.iter().flat_map(|applied| &applied.interfaces);
+    let attached =
+        interfaces.filter_map(|interface| Some((interface.ifindex, interface.attachment.as_ref()?)));
+    attached
+        .filter(|(_, attachment)| attachment.mode.hook() == Hook::Xdp)
+        .map(|(index, attachment)| {
+            (index, OwnProgram { program_id: attachment.program_id, mode: mode(attachment.mode) })
+        })
+        .collect()
+}
+
+pub fn mode(mode: LinkMode) -> &'static str {
+    match mode {
+        LinkMode::Native => "native",
+        LinkMode::Generic => "generic",
+        LinkMode::TcIngress => "tcIngress",
+        LinkMode::TcEgress => "tcEgress",
+    }
+}
+
+fn nic(nic: &Nic, ours: Option<&OwnProgram>) -> v1::Nic {
+    v1::Nic {
+        name: nic.name.clone(),
+        ifindex: nic.index,
+        driver: nic.driver.clone().unwrap_or_default(),
+        speed_mbps: nic.speed_mbps.unwrap_or(0),
+        mtu: nic.mtu,
+        rx_queues: nic.rx_queues,
+        tx_queues: nic.tx_queues,
+        channels: nic.channels.unwrap_or(0),
+        up: nic.up,
+        default_route: nic.default_route,
+        xdp_mode: ours.map(|ours| ours.mode.to_owned()).unwrap_or_default(),
+        xdp_features: nic
+            .xdp_features
+            .iter()
+            .flat_map(|features| features.names())
+            .map(str::to_owned)
+            .collect(),
+        vlan_stripping: nic.vlan_stripping.unwrap_or(false),
+        lro: nic.lro.unwrap_or(false),
+        rx_dropped: nic.rx_dropped,
+        rx_errors: nic.rx_errors,
+        rx_fcs_errors: nic.rx_fcs_errors,
+        link_flaps: nic.link_flaps,
+        foreign: foreign(nic, ours, || attached(nic.index).ok().flatten()),
+        mac: nic.mac.map(|mac| mac.map(|byte| format!("{byte:02x}")).join(":")).unwrap_or_default(),
+    }
+}
+
+/// Looked at twice: what was read of the card may be older than the last swap, and then names our former program.
+fn foreign(
+    nic: &Nic,
+    ours: Option<&OwnProgram>,
+    now: impl FnOnce() -> Option<Attached>,
+) -> Option<v1::ForeignProgram> {
+    let is_ours = |id: u32| ours.is_some_and(|ours| ours.program_id == id);
+    let mode = nic.xdp.filter(|there| !is_ours(there.program_id))?.mode;
+    let Attached { program_id: id, name, .. } = now().filter(|now| !is_ours(now.program_id))?;
+    Some(v1::ForeignProgram { id, mode: mode.to_string(), name: name.unwrap_or_default() })
+}
+
+#[cfg(test)]
+mod tests {
+    use sluice_datapath::AttachedMode;
+    use sluice_netdev::{AttachedXdp, XdpMode};
+
+    use super::*;
+
+    #[test]
+    fn interfaces_of_pods_are_not_the_nodes() {
+        let nic = |index, driver: &str| Nic { index, driver: Some(driver.into()), ..Nic::default() };
+        let uplink = Nic { default_route: true, ..nic(2, "veth") };
+        let xdp = Some(AttachedXdp { mode: XdpMode::Native, program_id: u32::MAX });
+        let watched = Nic { xdp, ..nic(3, "veth") };
+        let nics = vec![
+            nic(1, "ixgbe"),
+            uplink,
+            watched,
+            nic(4, "veth"),
+            nic(5, "veth"),
+            nic(6, "netkit"),
+            nic(7, "veth"),
+        ];
+        let address = |index, single| NodeAddr {
+            index,
+            address: "192.0.2.1".parse().expect("an address"),
+            global: true,
+            single,
+            vip: false,
+        };
+        let addresses = [address(4, true), address(7, false)].into();
+        let ours = BTreeMap::from([(5, OwnProgram { program_id: 8, mode: "native" })]);
+        let told = node_facts(&Facts { nics, addresses, ..Facts::default() }, &ours).nics;
+        assert_eq!(told.iter().map(|nic| nic.ifindex).collect::<Vec<_>>(), [1, 2, 3, 5, 7]);
+    }
+
+    #[test]
+    fn addresses_of_services_are_not_the_nodes() {
+        let nic = |index, name: &str| Nic { index, name: name.into(), ..Nic::default() };
+        let address = |index, text: &str| {
+            let address = text.parse().expect("an address");
+            NodeAddr { index, address, global: true, single: true, vip: false }
+        };
+        let facts = Facts {
+            nics: vec![nic(2, "eth0"), nic(3, "kube-ipvs0")],
+            addresses: [address(2, "192.0.2.1"), address(3, "10.96.0.1")].into(),
+            ..Facts::default()
+        };
+        assert_eq!(node_facts(&facts, &BTreeMap::new()).addresses, ["192.0.2.1"]);
+    }
+
+    #[test]
+    fn our_former_program_is_nobody_elses() {
+        let nic = |program_id| Nic {
+            xdp: Some(AttachedXdp { mode: XdpMode::Native, program_id }),
+            ..Nic::default()
+        };
+        let now = |program_id| {
+            move || Some(Attached { program_id, place: AttachedMode::Native, name: Some("other".into()) })
+        };
+        let ours = OwnProgram { program_id: 8, mode: "native" };
+        assert_eq!(foreign(&nic(7), Some(&ours), now(8)), None, "the card was read before the swap");
+        assert_eq!(foreign(&nic(7), Some(&ours), || None), None, "it is gone");
+        let found = foreign(&nic(9), Some(&ours), now(9)).expect("another's");
+        assert_eq!((found.id, found.mode.as_str(), found.name.as_str()), (9, "native", "other"));
+        assert!(foreign(&nic(9), None, now(9)).is_some());
+    }
+}

@@ -1,0 +1,6 @@
+//! TODO
+
+pub mod commit_confirm;
+pub mod persisted;
+pub mod schedule;
+pub mod sets;

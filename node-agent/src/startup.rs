@@ -1,0 +1,116 @@
+//! From the start of the process to the confirmed plan in force, before anybody is dialled.
+
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::thread::JoinHandle;
+use std::time::{Duration, Instant};
+
+use anyhow::Context;
+use sluice_datapath::{Applied, Datapath, Problem};
+use sluice_netdev::{Facts, Netlink};
+use sluice_plan::{ControlEndpoint, NodePlan};
+use sluice_store::{SUCCESSORS, Store};
+use tokio::time::timeout;
+
+use crate::Config;
+use crate::balancer::next_hops;
+use crate::datapath_thread::DatapathHandle;
+use crate::engine::state::Provenance;
+use crate::host::interfaces;
+use crate::plan::commit_confirm::{self, Confirmation};
+use crate::plan::persisted::{self, PersistedPlan};
+use crate::plan::schedule::{PlanSchedule, now};
+use crate::plan::sets::{self, Manifests};
+use crate::storage::keys::{DATAPATH, OPERATORS};
+
+/// What is ready when the operator is dialled.
+pub struct Started {
+    pub datapath: DatapathHandle,
+    pub store: Arc<Store>,
+    pub netlink: Netlink,
+    pub facts: Facts,
+    pub operators: Vec<SocketAddr>,
+    pub restored: Option<RestoredPlan>,
+    pub confirmation: Option<Confirmation>,
+}
+
+/// The plan confirmed last, and what became of it now.
+pub struct RestoredPlan {
+    pub provenance: Provenance,
+    pub schedule: PlanSchedule,
+    pub manifests: Arc<Manifests>,
+    pub outcome: Result<Applied, Problem>,
+}
+
+/// With the thread of the data plane, which ends when nobody can call it any more.
+pub async fn start(config: &Config) -> anyhow::Result<(Started, JoinHandle<()>)> {
+    let begun = Instant::now();
+    let store = Arc::new(Store::open(&config.state)?);
+    let state = store.get(DATAPATH)?.unwrap_or_default();
+    let (datapath, thread) = DatapathHandle::start(config.bpffs.clone(), state).await?;
+    let netlink = Netlink::open()?;
+    let facts = netlink.facts().await.context("reading this node's interfaces")?;
+    let operators = store.get(OPERATORS)?.unwrap_or_default();
+    let restored = restore(config, &store, &datapath, (&netlink, &facts), &operators).await?;
+    if let Some(restored) = &restored {
+        let (epoch, hash, took_ms) =
+            (restored.provenance.epoch, restored.schedule.current().hash, begun.elapsed().as_millis() as u64);
+        match &restored.outcome {
+            Ok(_) => tracing::info!(%epoch, %hash, took_ms, "the confirmed plan is in force"),
+            Err(problem) => tracing::error!(%epoch, %hash, reason = problem.reason, "{}", problem.detail),
+        }
+    }
+    // What was refused is so also where it was the first plan of all.
+    let confirmation =
+        commit_confirm::read(&store, config)?.filter(|trial| restored.is_some() || trial.until().is_none());
+    Ok((Started { datapath, store, netlink, facts, operators, restored, confirmation }, thread))
+}
+
+/// However many backends there are, filters do not wait longer for the way to them.
+const NEXT_HOP_TIMEOUT: Duration = Duration::from_millis(500);
+
+async fn restore(
+    config: &Config,
+    store: &Arc<Store>,
+    kernel: &DatapathHandle,
+    (netlink, facts): (&Netlink, &Facts),
+    operators: &[SocketAddr],
+) -> anyhow::Result<Option<RestoredPlan>> {
+    let Some(PersistedPlan { provenance, schedule, manifests }) = persisted::read(config, store)? else {
+        let addresses = interfaces::addresses(facts, &NodePlan::default());
+        kernel.call(move |datapath| datapath.set_node_addresses(addresses)).await??;
+        return Ok(None);
+    };
+    // What has ended meanwhile is not put in force once more.
+    let schedule = schedule.at(now());
+    let adopted = schedule.current().plan.clone();
+    let (addresses, interfaces) =
+        (interfaces::addresses(facts, &adopted), interfaces::interfaces(facts, &adopted));
+    let (peers, keep, successors) = (endpoints(operators), store.clone(), schedule.stored());
+    // Where the program is loaded anew, as by another version of the agent, it has to know the way to the backends at once.
+    let next_hops = timeout(NEXT_HOP_TIMEOUT, next_hops::known(netlink, &adopted)).await.unwrap_or_default();
+    let manifests = Arc::new(manifests);
+    let of_sets = manifests.clone();
+    let adopt = move |datapath: &mut Datapath| -> Result<Applied, Problem> {
+        datapath.set_node_addresses(addresses).map_err(|error| Problem::from(&error))?;
+        datapath.set_control_peers(peers).map_err(|error| Problem::from(&error))?;
+        datapath.set_next_hops(next_hops).map_err(|error| Problem::from(&error))?;
+        sets::offer(datapath, &keep, &adopted, &of_sets, &Manifests::new())?;
+        let applied = datapath.adopt(&adopted, &interfaces).map_err(|error| Problem::from(&error))?;
+        let kept = keep.update(|update| {
+            update.put(&DATAPATH, datapath.state())?;
+            update.put(&SUCCESSORS, &successors)
+        });
+        if let Err(error) = kept {
+            tracing::warn!(%error, "counter slots could not be kept");
+        }
+        Ok(applied)
+    };
+    let outcome = kernel.call(adopt).await?;
+    Ok(Some(RestoredPlan { provenance, schedule, manifests, outcome }))
+}
+
+pub fn endpoints(operators: &[SocketAddr]) -> BTreeSet<ControlEndpoint> {
+    operators.iter().map(|at| ControlEndpoint { address: at.ip(), port: at.port() }).collect()
+}

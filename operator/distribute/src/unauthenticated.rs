@@ -1,0 +1,111 @@
+//! Callers without a certificate: nodes that join, the CLI in a cluster, and anybody else who reaches the port. What they can have
+//! the operator hold is bounded, and they take nothing from those who have one.
+
+use std::io::{self, IoSlice};
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use axum::Router;
+use axum::body::Body;
+use axum::extract::Request;
+use axum::middleware::{Next, from_fn};
+use axum::response::Response;
+use futures::stream;
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::{Instant, timeout_at};
+use tokio_stream::{Stream, StreamExt};
+use tonic::Status;
+use tonic::transport::server::{Connected, TcpConnectInfo, TlsConnectInfo};
+
+/// In bytes, for services that strangers may call: a request is read whole before anybody asks whose it is.
+pub const LARGEST_REQUEST: usize = 16 << 10;
+
+type Handshake = TlsConnectInfo<TcpConnectInfo>;
+
+/// Strangers have at `most` so many calls without an answer, and `patience` to say what they want.
+pub fn few_calls(routes: Router, most: usize, patience: Duration) -> Router {
+    let places = Arc::new(Semaphore::new(most));
+    routes.layer(from_fn(move |request, next| call(places.clone(), patience, request, next)))
+}
+
+async fn call(places: Arc<Semaphore>, patience: Duration, request: Request, next: Next) -> Response {
+    if request.extensions().get().and_then(Handshake::peer_certs).is_some() {
+        return next.run(request).await;
+    }
+    let Ok(_place) = places.try_acquire() else {
+        return Status::resource_exhausted("many call without a certificate now").into_http();
+    };
+    next.run(request.map(|body| until(body, Instant::now() + patience))).await
+}
+
+fn until(body: Body, deadline: Instant) -> Body {
+    Body::from_stream(stream::try_unfold(body.into_data_stream(), move |mut rest| async move {
+        let next = timeout_at(deadline, rest.try_next()).await;
+        let next =
+            next.map_err(|_| axum::Error::new(Status::deadline_exceeded("the request did not come whole")))?;
+        next.map(|bytes| bytes.zip(Some(rest)))
+    }))
+}
+
+/// Strangers have at `most` so many connections; further ones are hung up on.
+pub fn few_connections<C: Connected<ConnectInfo = Handshake>>(
+    incoming: impl Stream<Item = io::Result<C>>,
+    most: usize,
+) -> impl Stream<Item = io::Result<LimitedConnection<C>>> {
+    let places = Arc::new(Semaphore::new(most));
+    let count = move |connection: C| {
+        let is_known = connection.connect_info().peer_certs().is_some();
+        let _place = if is_known { None } else { Some(places.clone().try_acquire_owned().ok()?) };
+        Some(LimitedConnection { connection, _place })
+    };
+    incoming.filter_map(move |connection| connection.map(&count).transpose())
+}
+
+/// A connection that keeps its place as long as it stands.
+pub struct LimitedConnection<C> {
+    connection: C,
+    _place: Option<OwnedSemaphorePermit>,
+}
+
+impl<C: Connected> Connected for LimitedConnection<C> {
+    type ConnectInfo = C::ConnectInfo;
+
+    fn connect_info(&self) -> C::ConnectInfo {
+        self.connection.connect_info()
+    }
+}
+
+impl<C: AsyncRead + Unpin> AsyncRead for LimitedConnection<C> {
+    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context, into: &mut ReadBuf) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.connection).poll_read(cx, into)
+    }
+}
+
+impl<C: AsyncWrite + Unpin> AsyncWrite for LimitedConnection<C> {
+    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.connection).poll_write(cx, bytes)
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context,
+        parts: &[IoSlice],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.connection).poll_write_vectored(cx, parts)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.connection.is_write_vectored()
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.connection).poll_flush(cx)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.connection).poll_shutdown(cx)
+    }
+}

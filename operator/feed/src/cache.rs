@@ -1,0 +1,73 @@
+//! What is kept of a feed over a restart.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+use sluice_address_set::AddressSet;
+use sluice_plan::Hash;
+use sluice_policy::{Feed, ListFormat};
+use sluice_sets::{AddressList, ListState};
+
+use crate::fetch::Validators;
+use crate::poller::FeedState;
+
+/// Last good readings from before, by [`CachedFeed::key`].
+#[derive(Debug, Default)]
+pub struct FeedCache(BTreeMap<String, FeedState>);
+
+/// Beside the addresses themselves.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CachedFeed {
+    pub entries: u64,
+    pub normalised: u64,
+    pub fetched: Option<i64>,
+    pub validators: Validators,
+    /// Hash of the addresses' manifest.
+    pub set: String,
+}
+
+impl CachedFeed {
+    /// Names what is kept of a feed, whatever its guards.
+    pub fn key(feed: &Feed) -> String {
+        let format = match feed.format {
+            ListFormat::Plain => "plain",
+            ListFormat::SpamhausJson => "spamhaus",
+        };
+        Hash::of(format!("{format} {}", feed.url).as_bytes()).to_hex()[..32].to_owned()
+    }
+
+    /// `set` is the hash of the addresses' manifest.
+    pub fn of(known: &FeedState, list: &AddressList, set: Hash) -> CachedFeed {
+        CachedFeed {
+            entries: list.entries,
+            normalised: list.normalised,
+            fetched: known.state.fetched,
+            validators: known.validators.clone(),
+            set: set.to_hex(),
+        }
+    }
+}
+
+impl FeedCache {
+    pub fn get(&self, feed: &Feed) -> Option<&FeedState> {
+        self.0.get(&CachedFeed::key(feed))
+    }
+}
+
+impl FromIterator<(String, FeedState)> for FeedCache {
+    fn from_iter<I: IntoIterator<Item = (String, FeedState)>>(known: I) -> FeedCache {
+        FeedCache(known.into_iter().collect())
+    }
+}
+
+/// What was kept, with its addresses.
+pub fn read_kept(kept: CachedFeed, addresses: AddressSet) -> FeedState {
+    let CachedFeed { entries, normalised, fetched, validators, set: _ } = kept;
+    let list = AddressList { addresses, entries, normalised };
+    FeedState {
+        state: ListState { good: Some(Arc::new(list)), fault: None, fetched },
+        validators,
+        retry_after: None,
+    }
+}

@@ -1,0 +1,245 @@
+//! Feeds fetched again and again.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use sluice_policy::Feed;
+use sluice_sets::{AddressList, ListState, check_reading, read_list};
+use tokio::sync::{mpsc, watch};
+use tokio::task::JoinHandle;
+use tokio::time::sleep;
+
+use crate::cache::FeedCache;
+use crate::fetch::{FetchError, Fetched, Fetcher, Validators};
+use crate::retry::pause;
+use crate::ssrf::Targets;
+
+/// What is known of a feed.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct FeedState {
+    pub state: ListState,
+    /// Of the last good reading.
+    pub validators: Validators,
+    /// The delay that the server asked for in its last response.
+    pub retry_after: Option<Duration>,
+}
+
+impl FeedState {
+    /// Of the last good reading.
+    pub fn entries(&self) -> Option<u64> {
+        self.state.good.as_ref().map(|good| good.entries)
+    }
+
+    /// Chooses between the readings of two feeds that share a URL but not their guards. The stricter guard stops
+    /// accepting downloads first, so the older reading wins. Of two equally old readings, the longer one wins.
+    pub fn more_cautious<'a>(&'a self, other: &'a FeedState) -> &'a FeedState {
+        let rank =
+            |known: &FeedState| (known.state.good.is_some(), Reverse(known.state.fetched), known.entries());
+        // Equal lists keep the first, or the stored reading would be rewritten after every download.
+        if rank(other) > rank(self) && other.state.good != self.state.good { other } else { self }
+    }
+}
+
+pub type FeedStates = BTreeMap<Feed, FeedState>;
+
+/// Fetches the `wanted` feeds repeatedly until the returned receiver is dropped. `kept` holds readings from before a restart.
+pub fn follow(
+    fetcher: Fetcher,
+    wanted: watch::Receiver<BTreeSet<Feed>>,
+    targets: watch::Receiver<Targets>,
+    kept: FeedCache,
+) -> watch::Receiver<Arc<FeedStates>> {
+    let (sender, receiver) = watch::channel(Arc::default());
+    let (news, heard) = mpsc::channel(16);
+    let follower = Follower { fetcher, targets, kept, news, tasks: BTreeMap::new() };
+    tokio::spawn(follower.run(wanted, heard, sender));
+    receiver
+}
+
+/// Fetches a feed once, checks it against its guards and returns its new state. `now` is in Unix milliseconds.
+pub async fn fetch_once(
+    fetcher: &Fetcher,
+    feed: &Feed,
+    known: &FeedState,
+    targets: &Targets,
+    now: i64,
+) -> FeedState {
+    let last = known.state.good.as_ref();
+    let fetched = fetcher.fetch(feed, &known.validators, targets).await;
+    let retry_after = match fetched {
+        Err(FetchError::RetryAfter { delay, .. }) => Some(delay),
+        _ => None,
+    };
+    let reading = fetched.map_err(|error| error.to_string()).and_then(|fetched| match fetched {
+        Fetched::Unchanged => Ok(None),
+        Fetched::New { bytes, validators } => {
+            let list = read_list(&bytes, feed.format).map_err(|fault| fault.to_string())?;
+            check_reading(&list, last.map(AsRef::as_ref), feed)?;
+            Ok(Some((list, validators)))
+        }
+    });
+    let mut after = FeedState { retry_after, ..known.clone() };
+    match reading {
+        Ok(new) => {
+            after.state.fault = None;
+            after.state.fetched = Some(now);
+            if let Some((list, validators)) = new {
+                after.validators = validators;
+                take(&mut after.state, list);
+            }
+        }
+        Err(fault) => after.state.fault = Some(fault),
+    }
+    after
+}
+
+/// The same list keeps its identity, so that nothing is made anew from it.
+fn take(state: &mut ListState, list: AddressList) {
+    if state.good.as_ref().is_none_or(|good| **good != list) {
+        state.good = Some(Arc::new(list));
+    }
+}
+
+struct Follower {
+    fetcher: Fetcher,
+    targets: watch::Receiver<Targets>,
+    kept: FeedCache,
+    news: mpsc::Sender<(Feed, FeedState)>,
+    tasks: BTreeMap<Feed, JoinHandle<()>>,
+}
+
+impl Follower {
+    async fn run(
+        mut self,
+        mut wanted: watch::Receiver<BTreeSet<Feed>>,
+        mut heard: mpsc::Receiver<(Feed, FeedState)>,
+        sender: watch::Sender<Arc<FeedStates>>,
+    ) {
+        wanted.mark_changed();
+        loop {
+            tokio::select! {
+                () = sender.closed() => break,
+                changed = wanted.changed() => {
+                    if changed.is_err() {
+                        break;
+                    }
+                    let feeds = wanted.borrow_and_update().clone();
+                    self.want(feeds, &sender);
+                }
+                Some((feed, known)) = heard.recv() => self.hear(feed, known, &sender),
+            }
+        }
+        self.tasks.values().for_each(JoinHandle::abort);
+    }
+
+    fn hear(&mut self, feed: Feed, known: FeedState, sender: &watch::Sender<Arc<FeedStates>>) {
+        // The last words of a task that was ended.
+        if !self.tasks.contains_key(&feed) {
+            return;
+        }
+        if let Some(fault) = &known.state.fault {
+            tracing::warn!(url = feed.url, fault, "feed not taken; its last good reading stays in force");
+        }
+        sender.send_modify(|all| {
+            Arc::make_mut(all).insert(feed, known);
+        });
+    }
+
+    fn want(&mut self, wanted: BTreeSet<Feed>, sender: &watch::Sender<Arc<FeedStates>>) {
+        let before = sender.borrow().clone();
+        self.tasks.retain(|feed, task| {
+            let stays = wanted.contains(feed);
+            if !stays {
+                task.abort();
+            }
+            stays
+        });
+        let mut all = FeedStates::new();
+        for feed in wanted {
+            // A feed whose guards or interval changed continues from the readings of the same list.
+            let of_list = before.iter().filter(|(old, _)| same_list(old, &feed));
+            let of_list = of_list.map(|(_, known)| known).reduce(FeedState::more_cautious);
+            let known = match before.get(&feed).or(of_list) {
+                Some(known) => known.clone(),
+                None => self.kept.get(&feed).cloned().unwrap_or_default(),
+            };
+            all.insert(feed.clone(), known.clone());
+            if !self.tasks.contains_key(&feed) {
+                let each = Each {
+                    fetcher: self.fetcher.clone(),
+                    targets: self.targets.clone(),
+                    news: self.news.clone(),
+                };
+                self.tasks.insert(feed.clone(), tokio::spawn(each.run(feed, known)));
+            }
+        }
+        if !self.tasks.is_empty() {
+            // For a feed that comes back later it would be out of date.
+            self.kept = FeedCache::default();
+        }
+        sender.send_replace(Arc::new(all));
+    }
+}
+
+fn same_list(one: &Feed, other: &Feed) -> bool {
+    (&one.url, one.format) == (&other.url, other.format)
+}
+
+/// The task of one feed.
+struct Each {
+    fetcher: Fetcher,
+    targets: watch::Receiver<Targets>,
+    news: mpsc::Sender<(Feed, FeedState)>,
+}
+
+impl Each {
+    async fn run(mut self, feed: Feed, mut known: FeedState) {
+        let mut failures = 0;
+        loop {
+            let targets = self.targets.borrow_and_update().clone();
+            let now = jiff::Timestamp::now().as_millisecond();
+            known = fetch_once(&self.fetcher, &feed, &known, &targets, now).await;
+            failures = if known.state.fault.is_some() { failures + 1 } else { 0 };
+            if self.news.send((feed.clone(), known.clone())).await.is_err() {
+                return;
+            }
+            let requested = known.retry_after.unwrap_or_default();
+            sleep(requested).await;
+            tokio::select! {
+                () = sleep(pause(feed.interval, failures).saturating_sub(requested)) => {}
+                // A target that was forbidden may be allowed now.
+                true = allows_other(&mut self.targets, &targets), if failures > 0 => {}
+            }
+        }
+    }
+}
+
+/// Waits until the fleet configuration allows something else; false if nobody will say. Addresses of the fleet itself come and
+/// go all the time, and are hardly ever why a feed cannot be had.
+async fn allows_other(targets: &mut watch::Receiver<Targets>, before: &Targets) -> bool {
+    targets.wait_for(|now| now.allowed != before.allowed).await.is_ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::IpAddr;
+
+    use sluice_plan::FeedTarget;
+    use tokio::time::timeout;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_service_more_is_no_reason_to_try_again() {
+        let (sender, before) = (watch::Sender::new(Targets::default()), Targets::default());
+        let mut targets = sender.subscribe();
+        sender.send_modify(|now| now.own.extend([IpAddr::from([1, 1, 1, 1])]));
+        let tries = timeout(Duration::ZERO, allows_other(&mut targets, &before)).await;
+        assert!(tries.is_err(), "it waits on");
+        let target = FeedTarget { prefix: "127.0.0.1/32".to_owned(), ..FeedTarget::default() };
+        sender.send_modify(|now| now.allowed.push(target));
+        assert!(allows_other(&mut targets, &before).await);
+    }
+}

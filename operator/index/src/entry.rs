@@ -1,0 +1,238 @@
+//! One object as the index holds it: the last good policy and what is wrong with the newest version, if anything.
+
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use serde::{Deserialize, Serialize};
+use sluice_admit::Claim;
+use sluice_plan::Hash;
+use sluice_policy::{Balancer, Filter, ObjectRef, SetDefinition};
+use sluice_rollout::ANNOTATION;
+
+use crate::desired::{Object, ObjectKey};
+use crate::rollout_state::RolloutState;
+
+/// An admitted object.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Policy {
+    Filter(Filter),
+    Balancer(Balancer),
+    Set(SetDefinition),
+}
+
+impl Policy {
+    pub fn object(&self) -> &ObjectRef {
+        match self {
+            Policy::Filter(filter) => &filter.object,
+            Policy::Balancer(balancer) => &balancer.object,
+            Policy::Set(set) => &set.object,
+        }
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct IndexEntry {
+    pub uid: String,
+    /// Newest generation that was looked at, good or not.
+    pub generation: i64,
+    /// With which update it came, counted from 1: its age where the source has no creation times.
+    #[serde(default, rename = "since")]
+    pub first_seen: i64,
+    /// Of the newest spec; tells a changed spec where the source has no generations of its own.
+    pub spec: Hash,
+    /// The newest version that is sound: what is in force, unless it is a balancer that may not have its addresses, or a
+    /// filter whose sets are not there.
+    #[serde(rename = "good")]
+    pub last_valid: Option<Policy>,
+    /// Of a balancer, the version that was last planned for.
+    #[serde(default, rename = "in_force")]
+    pub active_balancer: Option<Balancer>,
+    /// Of a filter.
+    #[serde(default, rename = "planned")]
+    pub(crate) active_filter: ActiveVersion,
+    /// Of a filter whose version in force goes out, or went out, in waves.
+    #[serde(default, rename = "rolling")]
+    pub rollout: Option<RolloutState>,
+    /// What the object's annotation wants of the rollout, as it stands there.
+    #[serde(default, rename = "order")]
+    pub rollout_command: Option<String>,
+    /// The source no longer has it: a set that is in force as long as a filter uses it, or a filter until waves have taken
+    /// it off all nodes.
+    #[serde(default, rename = "gone")]
+    pub deleted: bool,
+    /// Why the newest generation is not in force; empty if it is.
+    #[serde(rename = "refusals")]
+    pub errors: Vec<String>,
+}
+
+/// Which version of a filter was last planned for. Nearly always it is the newest, which is not stored twice.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum ActiveVersion {
+    #[default]
+    None,
+    /// [`IndexEntry::good`].
+    Newest,
+    Earlier(Box<Filter>),
+}
+
+impl IndexEntry {
+    /// Looks at a new version of an object. A refused one leaves the last good version in force. `deleted` is the last
+    /// generation of an object that had its name and its uid, or 0.
+    pub fn admit(previous: Option<IndexEntry>, deleted: i64, key: &ObjectKey, object: &Object) -> IndexEntry {
+        let spec = Hash::of(&spec_bytes(object));
+        let (uid, generation) = identity(previous.as_ref(), deleted, key, object, spec);
+        let replaced = previous.as_ref().filter(|entry| entry.uid != uid);
+        let replaced = replaced.and_then(|other| RolloutState::in_place_of(other, &uid));
+        // An object that was deleted and made anew under the same name has nothing else to fall back on.
+        let previous = previous.filter(|entry| entry.uid == uid);
+        let first_seen = previous.as_ref().map_or(0, |entry| entry.first_seen);
+        let (last_valid, active_balancer, active_filter, rollout) = previous
+            .map(|entry| (entry.last_valid, entry.active_balancer, entry.active_filter, entry.rollout))
+            .unwrap_or((None, None, ActiveVersion::None, replaced));
+        let (last_valid, active_filter, errors) = match admitted(object, &uid, generation) {
+            Ok(policy) => {
+                let active_filter = active_filter.behind(last_valid, &policy);
+                (Some(policy), active_filter, Vec::new())
+            }
+            Err(errors) => (last_valid, active_filter, errors),
+        };
+        let rollout_command =
+            metadata(object).annotations.as_ref().and_then(|all| all.get(ANNOTATION)).cloned();
+        IndexEntry {
+            uid,
+            generation,
+            first_seen,
+            spec,
+            last_valid,
+            active_balancer,
+            active_filter,
+            rollout,
+            rollout_command,
+            deleted: false,
+            errors,
+        }
+    }
+
+    /// The versions of a filter that may be in force somewhere.
+    pub(crate) fn filters(&self) -> impl Iterator<Item = &Filter> {
+        let good = self.last_valid.as_ref().and_then(|good| match good {
+            Policy::Filter(filter) => Some(filter),
+            Policy::Balancer(_) | Policy::Set(_) => None,
+        });
+        [good, self.active_filter(), self.previous()].into_iter().flatten()
+    }
+
+    /// The version that was last planned for, if it is a filter.
+    pub(crate) fn active_filter(&self) -> Option<&Filter> {
+        match (&self.active_filter, &self.last_valid) {
+            (ActiveVersion::Newest, Some(Policy::Filter(filter))) => Some(filter),
+            (ActiveVersion::Earlier(filter), _) => Some(filter),
+            _ => None,
+        }
+    }
+
+    pub(crate) fn set_active_filter(&mut self, filter: &Filter) {
+        self.active_filter = match &self.last_valid {
+            Some(Policy::Filter(newest)) if newest == filter => ActiveVersion::Newest,
+            _ => ActiveVersion::Earlier(Box::new(filter.clone())),
+        };
+    }
+
+    /// What it asks for, if it is a balancer.
+    pub(crate) fn claim(&self) -> Option<Claim<'_>> {
+        match &self.last_valid {
+            Some(Policy::Balancer(newest)) => Some(Claim { newest, active: self.active_balancer.as_ref() }),
+            Some(Policy::Filter(_) | Policy::Set(_)) | None => None,
+        }
+    }
+
+    /// Puts it among the others by age.
+    pub(crate) fn first_seen_in(mut self, update: i64) -> IndexEntry {
+        if self.first_seen == 0 {
+            self.first_seen = update;
+        }
+        if let Some(Policy::Balancer(balancer)) = &mut self.last_valid
+            && balancer.created == 0
+        {
+            balancer.created = self.first_seen;
+        }
+        self
+    }
+}
+
+impl ActiveVersion {
+    /// Where a newer version takes the place of the good one.
+    fn behind(self, good: Option<Policy>, newer: &Policy) -> ActiveVersion {
+        match (self, good) {
+            (ActiveVersion::Newest, Some(Policy::Filter(filter))) if !matches!(newer, Policy::Filter(new) if *new == filter) => {
+                ActiveVersion::Earlier(Box::new(filter))
+            }
+            (planned, _) => planned,
+        }
+    }
+}
+
+fn admitted(object: &Object, uid: &str, generation: i64) -> Result<Policy, Vec<String>> {
+    let lines =
+        |refusals: Vec<sluice_admit::ValidationError>| refusals.iter().map(ToString::to_string).collect();
+    match object {
+        Object::Filter(filter) => {
+            let mut filter = filter.clone();
+            filter.metadata.uid = Some(uid.to_owned());
+            filter.metadata.generation = Some(generation);
+            sluice_admit::admit_filter(&filter).map(Policy::Filter).map_err(lines)
+        }
+        Object::Balancer(balancer) => {
+            let mut balancer = balancer.clone();
+            balancer.metadata.uid = Some(uid.to_owned());
+            balancer.metadata.generation = Some(generation);
+            sluice_admit::admit_balancer(&balancer).map(Policy::Balancer).map_err(lines)
+        }
+        Object::Set(set) => {
+            let mut set = set.clone();
+            set.metadata.uid = Some(uid.to_owned());
+            set.metadata.generation = Some(generation);
+            sluice_admit::admit_address_set(&set).map(Policy::Set).map_err(lines)
+        }
+    }
+}
+
+/// An API server numbers its objects; a directory does not, so the uid follows from the name and the generation is
+/// counted whenever the spec changes.
+fn identity(
+    previous: Option<&IndexEntry>,
+    deleted: i64,
+    key: &ObjectKey,
+    object: &Object,
+    spec: Hash,
+) -> (String, i64) {
+    let ObjectMeta { uid, generation, .. } = metadata(object);
+    if let (Some(uid), Some(generation)) = (uid, *generation) {
+        return (uid.clone(), generation);
+    }
+    let generation = match previous {
+        Some(entry) if entry.spec == spec => entry.generation,
+        Some(entry) => entry.generation + 1,
+        None => deleted + 1,
+    };
+    (uid_by_name(key), generation)
+}
+
+pub(crate) fn uid_by_name(key: &ObjectKey) -> String {
+    Hash::of(key.to_string().as_bytes()).to_hex()[..32].to_owned()
+}
+
+fn metadata(object: &Object) -> &ObjectMeta {
+    match object {
+        Object::Filter(filter) => &filter.metadata,
+        Object::Balancer(balancer) => &balancer.metadata,
+        Object::Set(set) => &set.metadata,
+    }
+}
+
+fn spec_bytes(object: &Object) -> Vec<u8> {
+    match object {
+        Object::Filter(filter) => serde_json::to_vec(&filter.spec),
+        Object::Balancer(balancer) => serde_json::to_vec(&balancer.spec),
+        Object::Set(set) => serde_json::to_vec(&set.spec),
+    }
+    .expect("API types have string keys only, so they always serialise")
+}

@@ -1,0 +1,38 @@
+//! Nodes on which an agent is meant to run and none was ever heard of: what is meant for them is in force nowhere there.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use sluice_policy::NodeSelector;
+
+use crate::class::Snapshot;
+use crate::desired::NodeObject;
+use crate::selector_index::SelectorIndex;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct MissingAgent {
+    pub node: Arc<str>,
+    /// When the cluster came to have the node, in Unix milliseconds.
+    pub since: i64,
+}
+
+/// By uid, those that each policy selects.
+pub(crate) fn missing_agents<'a>(
+    nodes: impl Iterator<Item = (&'a String, &'a NodeObject)>,
+    snapshot: &Snapshot,
+) -> BTreeMap<String, Arc<[MissingAgent]>> {
+    let filters = snapshot.filters.iter().map(|filter| (&filter.object.uid, &filter.nodes));
+    let balancers = snapshot.balancers.iter().map(|balancer| (&balancer.object.uid, &balancer.nodes));
+    let policies: Vec<(&String, &NodeSelector)> = filters.chain(balancers).collect();
+    let candidates = SelectorIndex::of(policies.iter().map(|(_, selector)| Some(*selector)));
+    let mut awaited: BTreeMap<&String, Vec<MissingAgent>> = BTreeMap::new();
+    for (name, node) in nodes {
+        let node_awaited = MissingAgent { node: name.as_str().into(), since: node.since };
+        for (uid, selector) in candidates.on(&node.labels).into_iter().map(|at| policies[at]) {
+            if selector.matches(&node.labels) {
+                awaited.entry(uid).or_default().push(node_awaited.clone());
+            }
+        }
+    }
+    awaited.into_iter().map(|(uid, nodes)| (uid.clone(), nodes.into())).collect()
+}

@@ -1,0 +1,69 @@
+//! Which selectors may match a node, without a look at each of them on each node.
+
+use std::collections::BTreeMap;
+
+use sluice_policy::NodeSelector;
+
+/// Positions of selectors.
+#[derive(Default)]
+pub(crate) struct SelectorIndex<'a> {
+    /// By a label that they ask for.
+    by_label: BTreeMap<(&'a str, &'a str), Vec<usize>>,
+    /// Of those that ask for no label with a certain value.
+    others: Vec<usize>,
+}
+
+impl<'a> SelectorIndex<'a> {
+    /// `None` stands for what may match any node.
+    pub fn of(selectors: impl Iterator<Item = Option<&'a NodeSelector>>) -> SelectorIndex<'a> {
+        let mut candidates = SelectorIndex::default();
+        for (position, selector) in selectors.enumerate() {
+            let alike = match selector.and_then(|selector| selector.match_labels.first_key_value()) {
+                Some((key, value)) => candidates.by_label.entry((key, value)).or_default(),
+                None => &mut candidates.others,
+            };
+            alike.push(position);
+        }
+        candidates
+    }
+
+    /// In their order.
+    pub fn on(&self, labels: &'a BTreeMap<String, String>) -> Vec<usize> {
+        let with =
+            |(key, value): (&'a String, &'a String)| self.by_label.get(&(key.as_str(), value.as_str()));
+        let mut positions: Vec<usize> =
+            labels.iter().filter_map(with).chain([&self.others]).flatten().copied().collect();
+        positions.sort_unstable();
+        positions
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use sluice_policy::Requirement;
+
+    use super::*;
+
+    #[test]
+    fn whoever_matches_is_among_them_in_order() {
+        let labels = |labels: &[(&str, &str)]| -> BTreeMap<String, String> {
+            labels.iter().map(|&(key, value)| (key.to_owned(), value.to_owned())).collect()
+        };
+        let asks =
+            |asked: &[(&str, &str)]| NodeSelector { match_labels: labels(asked), requirements: vec![] };
+        let has_rack = NodeSelector {
+            requirements: vec![Requirement::Exists { key: "rack".into() }],
+            ..NodeSelector::default()
+        };
+        let selectors = [
+            asks(&[("role", "edge"), ("zone", "a")]),
+            asks(&[("role", "core")]),
+            has_rack,
+            asks(&[("zone", "a")]),
+        ];
+        let candidates = SelectorIndex::of(selectors.iter().map(Some).chain([None]));
+        assert_eq!(candidates.on(&labels(&[("role", "edge"), ("zone", "a")])), [0, 2, 3, 4]);
+        assert_eq!(candidates.on(&labels(&[("role", "core"), ("zone", "b")])), [1, 2, 4]);
+        assert_eq!(candidates.on(&labels(&[])), [2, 4]);
+    }
+}

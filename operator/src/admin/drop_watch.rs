@@ -1,0 +1,233 @@
+//! Samples of dropped packets for one caller: only those of policies that it may see, and asks for.
+
+use std::collections::HashMap;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::Stream;
+use sluice_crds::Kind;
+use sluice_distribute::{NodeBatch, Watcher};
+use sluice_index::ObjectKey;
+use sluice_proto::v1::{Drop, DropBatch, WatchDropsRequest};
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep_until};
+use tonic::Status;
+
+use crate::admin::auth::Principal;
+use crate::admin::visibility::Visibility;
+use crate::fleet_status::{FleetStatus, wait_for_leadership};
+
+/// What a caller may see is asked again while it watches.
+const REVIEW_EVERY: Duration = Duration::from_secs(60);
+
+pub type DropStream = Pin<Box<dyn Stream<Item = Result<DropBatch, Status>> + Send>>;
+
+pub struct DropWatch {
+    fleet_status: watch::Receiver<Arc<FleetStatus>>,
+    principal: Principal,
+    visibility: Visibility,
+    sees_nodes: bool,
+    wanted: WatchDropsRequest,
+    review: Instant,
+    /// Ends once this replica decides no more.
+    deposed: Pin<Box<dyn Future<Output = ()> + Send>>,
+}
+
+impl DropWatch {
+    /// # Errors
+    /// The API server cannot be asked.
+    pub async fn new(
+        fleet_status: watch::Receiver<Arc<FleetStatus>>,
+        principal: Principal,
+        visibility: Visibility,
+        wanted: WatchDropsRequest,
+    ) -> Result<DropWatch, Status> {
+        let sees_nodes = principal.may("list", Kind::XdpNode, None).await?;
+        let (review, deposed) = (Instant::now() + REVIEW_EVERY, Box::pin(deposed(fleet_status.clone())));
+        Ok(DropWatch { fleet_status, principal, visibility, sees_nodes, wanted, review, deposed })
+    }
+
+    /// That it watches; empty for all.
+    pub fn node(&self) -> &str {
+        &self.wanted.node
+    }
+
+    /// Until the caller hangs up, or may see nothing any more, or another replica decides.
+    pub fn stream(self, watcher: Watcher) -> DropStream {
+        let next = |state: Option<(DropWatch, Watcher)>| async move {
+            let (mut watching, mut watcher) = state?;
+            match watching.next(&mut watcher).await {
+                Ok(batch) => Some((Ok(batch), Some((watching, watcher)))),
+                Err(status) => Some((Err(status), None)),
+            }
+        };
+        Box::pin(futures::stream::unfold(Some((self, watcher)), next))
+    }
+
+    async fn next(&mut self, watcher: &mut Watcher) -> Result<DropBatch, Status> {
+        loop {
+            let (batch, missed) = tokio::select! {
+                found = watcher.next() => found,
+                () = &mut self.deposed => {
+                    return Err(Status::unavailable("this replica decides no more"));
+                }
+                () = sleep_until(self.review) => {
+                    let fleet_status = self.fleet_status.borrow().clone();
+                    self.visibility = Visibility::of(&self.principal, &fleet_status).await?;
+                    self.sees_nodes = self.principal.may("list", Kind::XdpNode, None).await?;
+                    self.review = Instant::now() + REVIEW_EVERY;
+                    continue;
+                }
+            };
+            let fleet_status = self.fleet_status.borrow().clone();
+            let visible =
+                visible(&fleet_status, &self.visibility, self.sees_nodes, &self.wanted, &batch, missed);
+            if visible.drops.len() as u64 + visible.lost + visible.suppressed > 0 {
+                return Ok(visible);
+            }
+        }
+    }
+}
+
+/// Without a view no sample is of a policy that anybody may see, and the stream would be silent for ever.
+async fn deposed(mut fleet_status: watch::Receiver<Arc<FleetStatus>>) {
+    while fleet_status.wait_for(|fleet_status| !fleet_status.is_leader).await.is_ok() {
+        if !wait_for_leadership(&mut fleet_status).await {
+            return;
+        }
+    }
+}
+
+fn visible(
+    fleet_status: &FleetStatus,
+    visibility: &Visibility,
+    sees_nodes: bool,
+    wanted: &WatchDropsRequest,
+    found: &NodeBatch,
+    missed: u64,
+) -> DropBatch {
+    let keys: HashMap<&str, &ObjectKey> =
+        fleet_status.objects.iter().map(|(key, (input, _))| (input.uid.as_str(), key)).collect();
+    let chosen = found.batch.samples.iter().filter_map(|sample| {
+        let key = *keys.get(sample.policy_uid.as_str())?;
+        let fits = |wanted: &str, found: &str| wanted.is_empty() || wanted == found;
+        let chosen =
+            visibility.allows(key) && fits(&wanted.policy, &key.name) && fits(&wanted.rule, &sample.name);
+        chosen.then(|| Drop {
+            kind: key.kind.clone(),
+            namespace: key.namespace.clone(),
+            policy: key.name.clone(),
+            sample: Some(sample.clone()),
+        })
+    });
+    DropBatch {
+        node: found.node.clone(),
+        drops: chosen.collect(),
+        lost: found.batch.lost + missed,
+        suppressed: if sees_nodes { found.batch.suppressed } else { 0 },
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::StreamExt;
+    use sluice_distribute::Drops;
+    use sluice_proto::v1::{DropSample, SampleBatch};
+    use sluice_status::{NodeCounts, StatusInput};
+    use tokio::time::timeout;
+    use tonic::Code;
+
+    use super::*;
+    use crate::fleet_status::LEADERSHIP_TIMEOUT;
+
+    fn view() -> FleetStatus {
+        let object = |kind, namespace, name: &str| {
+            let input = StatusInput { uid: format!("uid-of-{name}"), ..StatusInput::default() };
+            (ObjectKey::new(kind, namespace, name), (input, NodeCounts::default()))
+        };
+        let objects = [
+            object(Kind::XdpFilter, "", "edge"),
+            object(Kind::XdpLoadBalancer, "web", "shop"),
+            object(Kind::XdpLoadBalancer, "mail", "mx"),
+        ];
+        let mut fleet_status = FleetStatus::default();
+        fleet_status.objects = objects.into();
+        fleet_status
+    }
+
+    fn found() -> NodeBatch {
+        let samples =
+            [("edge", "flood"), ("edge", "scan"), ("shop", "v>b"), ("mx", "v>b"), ("gone", "flood")];
+        let samples = samples.map(|(policy, rule)| DropSample {
+            policy_uid: format!("uid-of-{policy}"),
+            name: rule.into(),
+            ..DropSample::default()
+        });
+        let batch = SampleBatch { samples: samples.into(), lost: 2, suppressed: 9 };
+        NodeBatch::new("edge-1", batch)
+    }
+
+    fn names(visibility: &Visibility, wanted: WatchDropsRequest) -> Vec<String> {
+        let batch = visible(&view(), visibility, true, &wanted, &found(), 0);
+        let name = |drop: Drop| format!("{}/{}", drop.policy, drop.sample.unwrap_or_default().name);
+        batch.drops.into_iter().map(name).collect()
+    }
+
+    #[test]
+    fn a_caller_sees_the_drops_of_the_policies_that_it_may_list() {
+        let everything = WatchDropsRequest::default;
+        assert_eq!(
+            names(&Visibility::all(), everything()),
+            ["edge/flood", "edge/scan", "shop/v>b", "mx/v>b"]
+        );
+        let tenant = Visibility::of_namespaces(["web"]);
+        assert_eq!(names(&tenant, everything()), ["shop/v>b"]);
+        let other = WatchDropsRequest { policy: "edge".into(), ..everything() };
+        assert!(names(&tenant, other).is_empty(), "asking for it by name helps nobody");
+    }
+
+    #[test]
+    fn a_caller_that_may_not_list_nodes_is_not_told_how_much_was_dropped() {
+        let told = |sees_nodes| {
+            let batch =
+                visible(&view(), &Visibility::all(), sees_nodes, &WatchDropsRequest::default(), &found(), 3);
+            (batch.lost, batch.suppressed)
+        };
+        assert_eq!((told(true), told(false)), ((5, 9), (5, 0)));
+    }
+
+    #[test]
+    fn policy_and_rule_narrow_it_down() {
+        let ask = |policy: &str, rule: &str| {
+            let wanted = WatchDropsRequest { policy: policy.into(), rule: rule.into(), node: String::new() };
+            names(&Visibility::all(), wanted)
+        };
+        assert_eq!(ask("edge", ""), ["edge/flood", "edge/scan"]);
+        assert_eq!(ask("", "v>b"), ["shop/v>b", "mx/v>b"]);
+        assert_eq!(ask("edge", "scan"), ["edge/scan"]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn who_watches_a_replica_that_decides_no_more_is_told() {
+        let mut decides = view();
+        decides.is_leader = true;
+        let (decides, drops) = (Arc::new(decides), Drops::default());
+        let (views, seen) = watch::channel(decides.clone());
+        let watching =
+            DropWatch::new(seen, Principal::Administrator, Visibility::all(), WatchDropsRequest::default())
+                .await;
+        let mut stream = watching.unwrap().stream(drops.watch("").unwrap());
+        views.send_replace(Arc::default());
+        assert!(
+            timeout(LEADERSHIP_TIMEOUT / 2, stream.next()).await.is_err(),
+            "a quorum may be back in a moment"
+        );
+        views.send_replace(decides);
+        assert!(timeout(2 * LEADERSHIP_TIMEOUT, stream.next()).await.is_err(), "it decides on");
+        views.send_replace(Arc::default());
+        let last = stream.next().await.unwrap();
+        assert_eq!(last.unwrap_err().code(), Code::Unavailable);
+        assert!(stream.next().await.is_none());
+    }
+}

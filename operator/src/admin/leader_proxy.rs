@@ -1,0 +1,176 @@
+//! Any replica may be asked; the one that decides answers, because only it knows.
+
+use sluice_pki::Peer;
+use sluice_proto::MAX_ANSWER_BYTES;
+use sluice_proto::v1::admin_client::AdminClient;
+use sluice_proto::v1::admin_server::Admin;
+use sluice_proto::v1::{
+    JoinRequest, JoinResponse, ListCountersResponse, ListNodesResponse, ListPoliciesResponse,
+    ListReplicasResponse, ListRequest, ListRevisionsResponse, RecoverRequest, RecoverResponse, RevokeRequest,
+    RevokeResponse, VersionResponse, WatchDropsRequest, WhyRequest, WhyResponse,
+};
+use sluice_replicas::Channels;
+use tonic::metadata::MetadataValue;
+use tonic::transport::Channel;
+use tonic::{Request, Response, Status};
+
+use super::AdminService;
+use crate::admin::drop_watch::DropStream;
+use crate::fleet_status::wait_for_leadership;
+
+/// Set by a replica that asks another for a caller; worth something only beside an operator's certificate.
+pub const FOR_ADMINISTRATOR: &str = "sluice-for-administrator";
+const FORWARDED: &str = "sluice-forwarded";
+
+pub struct LeaderProxy {
+    pub local: AdminService,
+    pub channels: Channels,
+}
+
+enum Target {
+    Local,
+    Leader(AdminClient<Channel>),
+}
+
+impl LeaderProxy {
+    /// Who answers; the request is made ready for that.
+    async fn route<T>(&self, request: &mut Request<T>) -> Result<Target, Status> {
+        let nobody = || Status::unavailable("no replica decides now: are most of them running? Try again");
+        if self.local.raft.is_leader() {
+            let knows = wait_for_leadership(&mut self.local.fleet_status.clone()).await;
+            return if knows { Ok(Target::Local) } else { Err(nobody()) };
+        }
+        let leader = self.local.raft.leader_address().ok_or_else(nobody)?;
+        // The replicas differ for a moment on who decides.
+        if request.metadata().contains_key(FORWARDED) {
+            return Err(nobody());
+        }
+        let administrator = matches!(Peer::of(request), Ok(Some(Peer::Admin(_))));
+        let metadata = request.metadata_mut();
+        metadata.remove(FOR_ADMINISTRATOR);
+        metadata.insert(FORWARDED, MetadataValue::from_static("1"));
+        if administrator {
+            metadata.insert(FOR_ADMINISTRATOR, MetadataValue::from_static("1"));
+        }
+        let channel = self.channels.to(&leader).map_err(|error| Status::internal(error.to_string()))?;
+        Ok(Target::Leader(AdminClient::new(channel).max_decoding_message_size(MAX_ANSWER_BYTES)))
+    }
+}
+
+#[tonic::async_trait]
+impl Admin for LeaderProxy {
+    type WatchDropsStream = DropStream;
+
+    async fn list_policies(
+        &self,
+        mut request: Request<ListRequest>,
+    ) -> Result<Response<ListPoliciesResponse>, Status> {
+        match self.route(&mut request).await? {
+            Target::Local => self.local.list_policies(request).await,
+            Target::Leader(mut leader) => leader.list_policies(request).await,
+        }
+    }
+
+    async fn list_nodes(
+        &self,
+        mut request: Request<ListRequest>,
+    ) -> Result<Response<ListNodesResponse>, Status> {
+        match self.route(&mut request).await? {
+            Target::Local => self.local.list_nodes(request).await,
+            Target::Leader(mut leader) => leader.list_nodes(request).await,
+        }
+    }
+
+    async fn list_counters(
+        &self,
+        mut request: Request<ListRequest>,
+    ) -> Result<Response<ListCountersResponse>, Status> {
+        match self.route(&mut request).await? {
+            Target::Local => self.local.list_counters(request).await,
+            Target::Leader(mut leader) => leader.list_counters(request).await,
+        }
+    }
+
+    async fn watch_drops(
+        &self,
+        mut request: Request<WatchDropsRequest>,
+    ) -> Result<Response<DropStream>, Status> {
+        match self.route(&mut request).await? {
+            Target::Local => self.local.watch_drops(request).await,
+            Target::Leader(mut leader) => {
+                let drops = leader.watch_drops(request).await?;
+                Ok(drops.map(|drops| Box::pin(drops) as DropStream))
+            }
+        }
+    }
+
+    async fn list_revisions(
+        &self,
+        mut request: Request<ListRequest>,
+    ) -> Result<Response<ListRevisionsResponse>, Status> {
+        match self.route(&mut request).await? {
+            Target::Local => self.local.list_revisions(request).await,
+            Target::Leader(mut leader) => leader.list_revisions(request).await,
+        }
+    }
+
+    async fn why(&self, mut request: Request<WhyRequest>) -> Result<Response<WhyResponse>, Status> {
+        match self.route(&mut request).await? {
+            Target::Local => self.local.why(request).await,
+            Target::Leader(mut leader) => leader.why(request).await,
+        }
+    }
+
+    async fn version(&self, mut request: Request<ListRequest>) -> Result<Response<VersionResponse>, Status> {
+        match self.route(&mut request).await? {
+            Target::Local => self.local.version(request).await,
+            Target::Leader(mut leader) => leader.version(request).await,
+        }
+    }
+
+    async fn list_replicas(
+        &self,
+        mut request: Request<ListRequest>,
+    ) -> Result<Response<ListReplicasResponse>, Status> {
+        match self.route(&mut request).await? {
+            Target::Local => self.local.list_replicas(request).await,
+            Target::Leader(mut leader) => leader.list_replicas(request).await,
+        }
+    }
+
+    async fn confirm_deletion(
+        &self,
+        mut request: Request<ListRequest>,
+    ) -> Result<Response<VersionResponse>, Status> {
+        match self.route(&mut request).await? {
+            Target::Local => self.local.confirm_deletion(request).await,
+            Target::Leader(mut leader) => leader.confirm_deletion(request).await,
+        }
+    }
+
+    async fn recover(
+        &self,
+        mut request: Request<RecoverRequest>,
+    ) -> Result<Response<RecoverResponse>, Status> {
+        // Nobody decides then: whoever is left is asked.
+        if !request.get_ref().lost.is_empty() {
+            return self.local.recover(request).await;
+        }
+        match self.route(&mut request).await? {
+            Target::Local => self.local.recover(request).await,
+            Target::Leader(mut leader) => leader.recover(request).await,
+        }
+    }
+
+    async fn revoke(&self, mut request: Request<RevokeRequest>) -> Result<Response<RevokeResponse>, Status> {
+        match self.route(&mut request).await? {
+            Target::Local => self.local.revoke(request).await,
+            Target::Leader(mut leader) => leader.revoke(request).await,
+        }
+    }
+
+    /// Every replica has the key of the tokens.
+    async fn join(&self, request: Request<JoinRequest>) -> Result<Response<JoinResponse>, Status> {
+        self.local.join(request).await
+    }
+}

@@ -1,0 +1,159 @@
+//! What the CLI is answered, in the protocol's words.
+
+use sluice_crds::RolloutStatus;
+use sluice_index::ObjectKey;
+use sluice_proto::v1::{self, FailingNode, NamedCounter, PolicyStatus, SetStatus, WhyRequest, WhyResponse};
+use sluice_status::{Conditions, NodeCounts, StatusInput, rollout_status};
+use tonic::Status;
+
+use crate::admin::visibility::Visibility;
+use crate::fleet_status::FleetStatus;
+use crate::fleet_status::counters::{self, Counter};
+use crate::fleet_status::diagnose::{Diagnosis, said_by};
+
+/// The one object that a question is about.
+pub fn requested_object(
+    fleet_status: &FleetStatus,
+    visibility: &Visibility,
+    asked: &WhyRequest,
+) -> Result<ObjectKey, Status> {
+    let WhyRequest { node: _, policy, kind, namespace } = asked;
+    let is_meant = |key: &ObjectKey| {
+        key.name == *policy
+            && (kind.is_empty() || key.kind == *kind)
+            && (namespace.is_empty() || key.namespace == *namespace)
+    };
+    let mut matching = fleet_status.objects.keys().filter(|key| visibility.allows(key) && is_meant(key));
+    match (matching.next(), matching.next()) {
+        (Some(key), None) => Ok(key.clone()),
+        (Some(one), Some(other)) => {
+            Err(Status::failed_precondition(format!("{policy} may be {one} or {other}: write it as that")))
+        }
+        (None, _) => Err(Status::not_found(format!(
+            "no policy is named {policy}, or you may not see it: `kubectl sluice status` lists them"
+        ))),
+    }
+}
+
+pub fn why(key: ObjectKey, name: String, answer: Diagnosis) -> WhyResponse {
+    let Diagnosis { why, generation, uid, node } = answer;
+    let node = node.as_deref();
+    let verdict = node.and_then(|node| node.policies.get(&uid)).cloned();
+    let (interfaces, notes) = verdict.map(|verdict| (verdict.interfaces, verdict.notes)).unwrap_or_default();
+    let (enforced, since) = why.enforced.unwrap_or_default();
+    WhyResponse {
+        node: name,
+        kind: key.kind,
+        namespace: key.namespace,
+        policy: key.name,
+        generation,
+        programmed: why.programmed,
+        reason: why.reason,
+        message: why.message,
+        said_by: said_by(why.by).to_owned(),
+        enforced,
+        since,
+        epoch: node.and_then(|node| node.epoch).map(Into::into),
+        plan_hash: node.and_then(|node| node.plan).map(|(hash, _)| hash.short()).unwrap_or_default(),
+        interfaces,
+        notes,
+    }
+}
+
+/// What a node's rules counted, as far as the caller may see them.
+pub fn counters(
+    fleet_status: &FleetStatus,
+    visibility: &Visibility,
+    node: &str,
+    policy: &str,
+) -> Vec<NamedCounter> {
+    let counters = counters::of_node(fleet_status, node).into_iter();
+    let chosen = counters.filter(|counter| {
+        visibility.allows(counter.key) && (policy.is_empty() || counter.key.name == policy)
+    });
+    let named = chosen.map(|Counter { key, name, verdict, total }| NamedCounter {
+        kind: key.kind.clone(),
+        namespace: key.namespace.clone(),
+        policy: key.name.clone(),
+        rule: name.to_owned(),
+        verdict: verdict.to_owned(),
+        packets: total.packets,
+        bytes: total.bytes,
+    });
+    named.collect()
+}
+
+fn warnings(input: &StatusInput, state: &NodeCounts) -> Vec<String> {
+    let notes = state.notes.iter().map(|(reason, note)| format!("{reason}: {note}"));
+    notes.chain(input.warnings.iter().map(ToString::to_string)).collect()
+}
+
+pub fn policy(input: &StatusInput, state: &NodeCounts) -> PolicyStatus {
+    let conditions = Conditions::new(&[], input.generation, jiff::Timestamp::now());
+    let conditions = match &input.set {
+        Some(_) => conditions.of_set(input, state),
+        None => conditions.of_policy(input, state),
+    };
+    let ready = conditions.into_iter().find(|condition| condition.type_ == "Ready");
+    let (ready, reason, message) =
+        ready.map(|ready| (ready.status, ready.reason, ready.message)).unwrap_or_default();
+    let key = input.key.clone().expect("the view places objects by their key");
+    let healthy = input.backends.iter().filter(|(_, healthy, _)| *healthy != Some(false)).count();
+    PolicyStatus {
+        kind: key.kind,
+        namespace: key.namespace,
+        name: key.name,
+        uid: input.uid.clone(),
+        generation: input.generation,
+        hash: input.hash.map(|hash| hash.short()).unwrap_or_default(),
+        mode: input.mode.clone(),
+        rules: input.rules,
+        desired: state.desired,
+        programmed: state.programmed,
+        rejected: state.rejected,
+        unreachable: state.unreachable,
+        dropped_packets: state.dropped_packets,
+        dropped_per_second: state.dropped_per_second,
+        ready,
+        reason,
+        message,
+        failing: state
+            .failing
+            .iter()
+            .map(|(node, reason, message)| FailingNode {
+                node: node.clone(),
+                reason: reason.clone(),
+                message: message.clone(),
+            })
+            .collect(),
+        backends_healthy: healthy as u32,
+        backends_total: input.backends.len() as u32,
+        warnings: warnings(input, state),
+        rollout: input.rollout.as_ref().map(|facts| {
+            let RolloutStatus { phase, wave, updated, total, message } = rollout_status(facts);
+            v1::RolloutStatus {
+                phase: format!("{phase:?}"),
+                wave,
+                updated,
+                total,
+                message,
+                generation: facts.generation.unwrap_or_default(),
+                deleted: facts.generation.is_none(),
+            }
+        }),
+        set: input.set.as_ref().map(|facts| SetStatus {
+            entries: facts.size.map_or(0, |size| size.entries),
+            prefixes: facts.size.map_or(0, |size| size.prefixes),
+            kernel_bytes: state.kernel_bytes,
+            last_fetch: facts.last_fetch().unwrap_or_default(),
+            error: facts.error().unwrap_or_default(),
+        }),
+    }
+}
+
+/// Nothing is known of it.
+pub fn no_node(node: &str) -> Status {
+    Status::not_found(format!(
+        "there is no node {node}: `kubectl sluice nodes` lists those that agents run on"
+    ))
+}

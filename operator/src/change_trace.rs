@@ -1,0 +1,147 @@
+//! Edits on their way: from when the source told of one to when the status of its object says what became of it. Each is
+//! said in the log with object and epoch, and is a trace where traces are wanted.
+
+mod trace;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use sluice_index::{Index, ObjectKey};
+use sluice_plan::Epoch;
+use sluice_raft::{Bytes, ClassKey, State, TRACES, Traces};
+use sluice_status::{NodeCounts, StatusInput};
+use tracing::Span;
+
+use crate::planner::FleetPlan;
+use trace::begin;
+pub use trace::{ChangeTrace, outcome};
+
+/// Traced at a time; those beyond are not.
+const MAX_TRACED: usize = 16;
+/// Traces that one update continues.
+const MAX_TRACES_PER_CLASS: usize = 4;
+/// What has not come to all nodes after this is traced no more.
+const LONGEST: Duration = Duration::from_secs(600);
+
+/// The version of an object that the index holds, by uid and generation.
+pub type Versions = BTreeMap<ObjectKey, (String, i64)>;
+
+/// Those that are not through.
+#[derive(Debug, Default)]
+pub struct ChangeTracker {
+    /// Those that no plan has yet, traced or not.
+    unplanned: Vec<Arc<ChangeTrace>>,
+    /// Traced ones that nodes have not answered yet,
+    in_progress: BTreeMap<ObjectKey, Arc<ChangeTrace>>,
+    /// and those whose outcome is known and not written down yet.
+    settled: Vec<Arc<ChangeTrace>>,
+    /// Nodes of an edit that are traced, about.
+    traced_nodes: usize,
+}
+
+/// Of every object that the index holds.
+pub fn versions(index: &Index) -> Versions {
+    let entries = index.state().entries.iter();
+    entries.map(|(key, entry)| (key.clone(), (entry.uid.clone(), entry.generation))).collect()
+}
+
+impl ChangeTracker {
+    pub fn new(traced_nodes: usize) -> ChangeTracker {
+        ChangeTracker { traced_nodes, ..ChangeTracker::default() }
+    }
+
+    /// Takes in what is another version than before.
+    pub fn begin(&mut self, before: &Versions, index: &Index) {
+        for (key, entry) in &index.state().entries {
+            let is_known =
+                |(uid, generation): &(String, i64)| *uid == entry.uid && *generation == entry.generation;
+            if entry.deleted || before.get(key).is_some_and(is_known) {
+                continue;
+            }
+            for refusal in &entry.errors {
+                tracing::warn!(object = %key, generation = entry.generation, "refused: {refusal}");
+            }
+            if let Some(older) = self.in_progress.remove(key) {
+                older.end(Some("a newer version took its place"));
+            }
+            self.unplanned.retain(|older| older.key != *key);
+            let has_room = self.in_progress.len() + self.settled.len() < MAX_TRACED;
+            let root = has_room.then(|| begin(key, entry, index.object(key))).flatten();
+            let edit = Arc::new(ChangeTrace::new(key, entry, root));
+            edit.wait("index");
+            if edit.root.is_some() {
+                self.in_progress.insert(key.clone(), edit.clone());
+            }
+            self.unplanned.push(edit);
+        }
+    }
+
+    /// What all edits that no plan has yet go through now, until it is dropped.
+    pub fn step(&self, name: &'static str) -> Vec<Span> {
+        let step = |edit: &Arc<ChangeTrace>| {
+            edit.resume();
+            edit.step(name)
+        };
+        self.unplanned.iter().map(step).collect()
+    }
+
+    /// The plans that have them are agreed on.
+    pub fn committed(&mut self, epoch: Epoch) {
+        for edit in self.unplanned.drain(..).filter(|edit| !edit.rejected) {
+            let ChangeTrace { key, generation, .. } = &*edit;
+            tracing::info!(object = %key, generation, %epoch, "agreed on");
+        }
+    }
+
+    /// What is agreed on with these plans, so that updates continue the traces: in place of what was before, and nothing
+    /// where nobody traces.
+    pub fn blob(&self, fleet_plan: &FleetPlan, committed: &State) -> Option<(String, Bytes)> {
+        let is_said = committed.blobs.get(TRACES).is_some_and(|traces| !traces.is_empty());
+        let traces = self.traces(fleet_plan);
+        let said = traces.map(|traces| traces.encoded()).or_else(|| is_said.then(Bytes::new))?;
+        Some((TRACES.to_owned(), said))
+    }
+
+    fn traces(&self, fleet_plan: &FleetPlan) -> Option<Traces> {
+        let mut classes: BTreeMap<ClassKey, Vec<String>> = BTreeMap::new();
+        for (edit, root) in self.in_progress.values().filter_map(|edit| Some((edit, edit.root.as_ref()?))) {
+            let touched = fleet_plan.snapshot.classes.values().filter(|class| edit.is_in(class));
+            let nodes = touched.flat_map(|class| &class.nodes);
+            let keys: BTreeSet<_> = nodes.filter_map(|node| fleet_plan.node_class.get(node)).collect();
+            for key in keys {
+                let of_class = classes.entry(key.clone()).or_default();
+                if of_class.len() < MAX_TRACES_PER_CLASS {
+                    of_class.push(root.traceparent());
+                }
+            }
+        }
+        let traces = Traces::new(classes, self.traced_nodes, fleet_plan.node_class.len());
+        Some(traces).filter(|traces| !traces.is_empty())
+    }
+
+    /// Those whose outcome is in what is shown now, for whoever writes it down.
+    pub fn settled(
+        &mut self,
+        objects: &BTreeMap<ObjectKey, (StatusInput, NodeCounts)>,
+    ) -> Vec<Arc<ChangeTrace>> {
+        let all = self.in_progress.values().chain(&self.settled);
+        for late in all.filter(|edit| edit.started.elapsed() > LONGEST) {
+            late.end(Some("not on all nodes, or not written down, after ten minutes"));
+        }
+        let is_known = |edit: &ChangeTrace| {
+            let shown = objects.get(&edit.key).filter(|(input, _)| input.generation == edit.generation);
+            shown.is_some_and(|(input, state)| outcome(input, state).is_some())
+        };
+        // What waits for its plan is not what is shown.
+        let is_fresh = |edit: &Arc<ChangeTrace>| self.unplanned.iter().any(|fresh| Arc::ptr_eq(fresh, edit));
+        let known = self.in_progress.extract_if(.., |_, edit| !is_fresh(edit) && is_known(edit));
+        for (_, edit) in known.collect::<Vec<_>>() {
+            edit.wait("status");
+            self.settled.push(edit);
+        }
+        self.in_progress.retain(|_, edit| !edit.has_ended());
+        self.settled.retain(|edit| !edit.has_ended());
+        self.settled.clone()
+    }
+}

@@ -1,0 +1,162 @@
+//! A new version of one object, on its way.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Mutex, PoisonError};
+use std::time::SystemTime;
+
+use sluice_crds::{Kind, reason};
+use sluice_index::{Class, IndexEntry, Object, ObjectKey};
+use sluice_status::{NodeCounts, StatusInput};
+use sluice_telemetry::Root;
+use tokio::time::Instant;
+use tracing::Span;
+
+/// A new version of an object.
+#[derive(Debug)]
+pub struct ChangeTrace {
+    pub key: ObjectKey,
+    pub uid: String,
+    pub generation: i64,
+    /// By the checks that need no other object.
+    pub rejected: bool,
+    pub started: Instant,
+    /// None where nothing is traced.
+    pub root: Option<Root>,
+    /// The step that is open while nobody works at it.
+    waiting: Mutex<Option<Span>>,
+    ended: AtomicBool,
+}
+
+/// What came of the newest version of an object, once that is known.
+pub fn outcome(input: &StatusInput, state: &NodeCounts) -> Option<Result<(), String>> {
+    if let Some((why, message)) = input.rejection.as_ref().filter(|(why, _)| why != reason::MASS_DELETION) {
+        return Some(Err(format!("{why}: {message}")));
+    }
+    if state.programmed == state.desired {
+        return Some(Ok(()));
+    }
+    let (node, why, message) = state.failing.first()?;
+    let all_said = state.programmed + state.rejected + state.unreachable == state.desired;
+    all_said.then(|| Err(format!("{node}: {why}: {message}")))
+}
+
+impl ChangeTrace {
+    pub fn new(key: &ObjectKey, entry: &IndexEntry, root: Option<Root>) -> ChangeTrace {
+        ChangeTrace {
+            key: key.clone(),
+            uid: entry.uid.clone(),
+            generation: entry.generation,
+            rejected: !entry.errors.is_empty(),
+            started: Instant::now(),
+            root,
+            waiting: Mutex::default(),
+            ended: AtomicBool::default(),
+        }
+    }
+
+    /// Whether nodes of the class are to have its object.
+    pub fn is_in(&self, class: &Class) -> bool {
+        let filters = class.filters.iter().map(|filter| &filter.object.uid);
+        let balancers = class.balancers.iter().map(|chosen| &chosen.balancer.object.uid);
+        let is_set = self.key.kind == Kind::XdpAddressSet.name();
+        let mut sets = class.filters.iter().flat_map(|filter| filter.sets());
+        filters.chain(balancers).any(|uid| *uid == self.uid)
+            || is_set && sets.any(|set| *set == self.key.name)
+    }
+
+    pub fn step(&self, name: &'static str) -> Span {
+        self.root.as_ref().map_or_else(Span::none, |root| root.step(name))
+    }
+
+    /// Opens a step that is over when the edit goes on.
+    pub fn wait(&self, name: &'static str) {
+        self.set_wait(Some(self.step(name)));
+    }
+
+    pub fn resume(&self) {
+        self.set_wait(None);
+    }
+
+    fn set_wait(&self, step: Option<Span>) {
+        // No code that can panic runs under the lock.
+        *self.waiting.lock().unwrap_or_else(PoisonError::into_inner) = step;
+    }
+
+    /// With the reason why it came to nothing, if it did.
+    pub fn end(&self, failure: Option<&str>) {
+        self.resume();
+        if !self.ended.swap(true, Ordering::Relaxed)
+            && let Some(root) = &self.root
+        {
+            root.end(failure);
+        }
+    }
+
+    pub fn has_ended(&self) -> bool {
+        self.ended.load(Ordering::Relaxed)
+    }
+}
+
+/// The trace of an edit; none where nothing is traced.
+pub fn begin(key: &ObjectKey, entry: &IndexEntry, object: Option<&Object>) -> Option<Root> {
+    let attributes = vec![
+        Root::attribute("sluice.object", key),
+        Root::attribute("sluice.uid", &entry.uid),
+        Root::attribute("sluice.generation", entry.generation),
+    ];
+    let now = SystemTime::now();
+    // The API server's clock is another machine's.
+    let since = object.and_then(edited_at).filter(|since| *since < now).unwrap_or(now);
+    Root::begin(since, attributes)
+}
+
+/// When its spec was edited last, as the API server noted; a directory notes nothing.
+fn edited_at(object: &Object) -> Option<SystemTime> {
+    let metadata = match object {
+        Object::Filter(filter) => &filter.metadata,
+        Object::Balancer(balancer) => &balancer.metadata,
+        Object::Set(set) => &set.metadata,
+    };
+    let of_spec = metadata.managed_fields.iter().flatten().filter(|entry| entry.subresource.is_none());
+    let last = of_spec.filter_map(|entry| entry.time.as_ref()).map(|time| time.0).max()?;
+    Some(SystemTime::from(last))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn an_edit_began_when_its_spec_was_written_and_not_its_status() {
+        let written = |subresource: &str, time: &str| json!({"manager": "m", "operation": "Apply", "subresource": subresource, "time": time});
+        let mut of_spec = written("", "2026-03-01T12:00:05Z");
+        of_spec.as_object_mut().expect("an entry").remove("subresource");
+        let fields = [of_spec, written("status", "2026-03-01T12:00:09Z")];
+        let filter = json!({"metadata": {"name": "edge", "managedFields": fields}, "spec": {"interfaces": {"names": ["eth0"]}}});
+        let object = Object::Filter(serde_json::from_value(filter).expect("a filter"));
+        let at = edited_at(&object).and_then(|at| jiff::Timestamp::try_from(at).ok());
+        assert_eq!(at.map(|at| at.to_string()), Some("2026-03-01T12:00:05Z".to_owned()));
+    }
+
+    #[test]
+    fn an_outcome_is_known_once_all_nodes_have_said_theirs() {
+        let input = StatusInput::default();
+        let state = |desired, programmed, rejected| {
+            let failing = vec![("a".to_owned(), "Why".to_owned(), "because".to_owned()); rejected as usize];
+            NodeCounts { desired, programmed, rejected, failing, ..NodeCounts::default() }
+        };
+        assert_eq!(outcome(&input, &state(2, 1, 0)), None);
+        assert_eq!(outcome(&input, &state(2, 0, 1)), None);
+        assert_eq!(outcome(&input, &state(2, 2, 0)), Some(Ok(())));
+        assert_eq!(outcome(&input, &state(0, 0, 0)), Some(Ok(())), "no node is to have it");
+        assert_eq!(outcome(&input, &state(2, 1, 1)), Some(Err("a: Why: because".to_owned())));
+        let refused = |why: &str| StatusInput {
+            rejection: Some((why.to_owned(), "x".to_owned())),
+            ..StatusInput::default()
+        };
+        assert_eq!(outcome(&refused("Invalid"), &state(2, 2, 0)), Some(Err("Invalid: x".to_owned())));
+        assert_eq!(outcome(&refused(reason::MASS_DELETION), &state(2, 2, 0)), Some(Ok(())), "it is in force");
+    }
+}

@@ -1,0 +1,4 @@
+//! TODO
+
+pub mod join_token;
+pub mod token_review;

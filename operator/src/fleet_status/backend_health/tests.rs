@@ -1,0 +1,222 @@
+use std::sync::Arc;
+
+use sluice_balance::repair_all;
+use sluice_index::ClassBalancer;
+use sluice_plan::Hash;
+use sluice_policy::{HealthCheck, Interfaces, NodeSelector, ObjectRef, VipPort};
+use sluice_proto::v1::{Hello, Report, ResourceVerdict, VerdictStage, Verdicts};
+
+use super::*;
+
+const UID: &str = "uid-of-web";
+const ONE: &str = "192.0.2.11";
+const OTHER: &str = "192.0.2.12";
+const V6: &str = "2001:db8::11";
+
+fn ip(text: &str) -> IpAddr {
+    text.parse().expect("an address")
+}
+
+fn balancer(checked: bool) -> Balancer {
+    let second = std::time::Duration::from_secs(1);
+    let check = HealthCheck { port: 80, interval: second, timeout: second, rise: 2, fall: 3 };
+    Balancer {
+        object: ObjectRef { uid: UID.to_owned(), ..ObjectRef::default() },
+        created: 1,
+        nodes: NodeSelector::default(),
+        interfaces: Interfaces::default(),
+        addresses: vec![ip("203.0.113.10"), ip("2001:db8:f::10")],
+        ports: vec![VipPort { name: "http".to_owned(), protocol: 6, port: 80 }],
+        backends: [ONE, OTHER, V6].map(|address| Backend { address: ip(address), weight: 1 }).into(),
+        slots: 256,
+        health_check: checked.then_some(check),
+    }
+}
+
+/// These nodes balance, or only have a backend.
+fn snapshot(balancer: Balancer, balances: bool, nodes: &[&str]) -> Snapshot {
+    let chosen = ClassBalancer { balancer: Arc::new(balancer), balances };
+    let nodes: BTreeSet<String> = nodes.iter().map(|node| (*node).to_owned()).collect();
+    let node_class = nodes.iter().map(|node| (node.clone(), "class".to_owned())).collect();
+    let class = Class { balancers: vec![chosen], nodes, ..Class::default() };
+    Snapshot { classes: [("class".to_owned(), class)].into(), node_class, ..Snapshot::default() }
+}
+
+fn word(backend: &str, healthy: bool) -> BackendHealth {
+    BackendHealth {
+        policy_uid: UID.to_owned(),
+        address: backend.to_owned(),
+        healthy,
+        detail: if healthy { "" } else { "refused" }.to_owned(),
+    }
+}
+
+fn say(registry: &mut NodeRegistry, node: &str, words: &[BackendHealth], now: i64) {
+    registry.connected(node, &Hello::default(), now);
+    registry.report(node, &Report { backends: words.to_vec(), ..Report::default() }, now);
+}
+
+/// What each node said of one backend; the other is healthy.
+fn book(words: &[(&str, bool)]) -> NodeRegistry {
+    let mut registry = NodeRegistry::default();
+    for (node, healthy) in words {
+        say(&mut registry, node, &[word(ONE, *healthy), word(OTHER, true)], 0);
+    }
+    registry
+}
+
+fn unhealthy(snapshot: &Snapshot, registry: &NodeRegistry, now: i64) -> Vec<IpAddr> {
+    unhealthy_beside(&AllRings::new(), snapshot, registry, now)
+}
+
+/// With these rings in force.
+fn unhealthy_beside(rings: &AllRings, snapshot: &Snapshot, registry: &NodeRegistry, now: i64) -> Vec<IpAddr> {
+    HealthVotes::count(snapshot, rings, registry, now).unhealthy.into_values().flatten().collect()
+}
+
+#[test]
+fn half_of_the_checking_nodes_take_a_backend_out() {
+    let nodes = ["a", "b", "c", "d"];
+    let count = |down: usize| {
+        let words: Vec<_> = (0..).zip(nodes).map(|(index, node)| (node, index >= down)).collect();
+        HealthVotes::count(&snapshot(balancer(true), true, &nodes), &AllRings::new(), &book(&words), 0)
+    };
+    assert!(count(1).unhealthy.is_empty());
+    assert_eq!(count(2).unhealthy, [(UID.to_owned(), [ip(ONE)].into())].into());
+    assert_eq!(count(2).of(UID, ip(ONE)), Some((false, "refused".to_owned())));
+    assert_eq!(count(0).of(UID, ip(ONE)), Some((true, String::new())));
+}
+
+#[test]
+fn a_node_that_lost_its_way_takes_no_backend_from_the_others() {
+    let snapshot = snapshot(balancer(true), true, &["lost", "edge"]);
+    let all = |healthy| [ONE, OTHER, V6].map(|backend| word(backend, healthy));
+    let mut registry = NodeRegistry::default();
+    say(&mut registry, "lost", &all(false), 0);
+    say(&mut registry, "edge", &all(true), 0);
+    assert!(unhealthy(&snapshot, &registry, 0).is_empty());
+    say(&mut registry, "edge", &[word(ONE, false)], 0);
+    assert_eq!(unhealthy(&snapshot, &registry, 0), [ip(ONE)], "nobody reaches it");
+    say(&mut registry, "edge", &[word(OTHER, false)], 0);
+    assert_eq!(unhealthy(&snapshot, &registry, 0), [ip(ONE), ip(OTHER)], "each family for itself");
+}
+
+#[test]
+fn a_backend_that_is_added_waits_for_its_first_passed_check_while_another_is_healthy() {
+    let snapshot = snapshot(balancer(true), true, &["a"]);
+    let rings = |without: &[&str]| -> AllRings {
+        let without = without.iter().map(|backend| ip(backend)).collect();
+        [(UID.to_owned(), repair_all(&Rings::new(), &balancer(true), &without))].into()
+    };
+    let out = |rings: &AllRings, words: &[BackendHealth]| {
+        let mut registry = NodeRegistry::default();
+        say(&mut registry, "a", words, 0);
+        unhealthy_beside(rings, &snapshot, &registry, 0)
+    };
+    let added = rings(&[ONE]);
+    assert_eq!(out(&added, &[word(OTHER, true)]), [ip(ONE)]);
+    assert!(out(&added, &[word(OTHER, true), word(ONE, true)]).is_empty());
+    assert_eq!(out(&added, &[word(OTHER, false)]), [ip(OTHER)], "nothing else is left to try");
+    for known in [rings(&[]), AllRings::new()] {
+        assert!(out(&known, &[word(OTHER, true)]).is_empty(), "in force, or the balancer is new");
+    }
+    let mut registry = NodeRegistry::default();
+    say(&mut registry, "a", &[word(OTHER, true)], 0);
+    let said = HealthVotes::count(&snapshot, &added, &registry, 0).of(UID, ip(ONE));
+    assert_eq!(said, Some((false, "no node has reached it yet".to_owned())));
+}
+
+/// It may never have checked that backend: it refuses the plan that has it.
+#[test]
+fn what_was_recalled_of_a_node_and_it_does_not_repeat_is_gone() {
+    let mut registry = NodeRegistry::default();
+    registry.await_reconnect("a", None, 0);
+    registry.restore_backend_health("a", &[BackendHealth { detail: String::new(), ..word(ONE, false) }]);
+    say(&mut registry, "a", &[word(OTHER, true)], 1);
+    let words: Vec<&str> =
+        registry.nodes()["a"].backends.keys().map(|(_, backend)| backend.as_str()).collect();
+    assert_eq!(words, [OTHER]);
+}
+
+#[test]
+fn an_address_is_served_by_weighted_backends_of_its_family() {
+    let mut balancer = balancer(true);
+    let unserved_without = |balancer: &Balancer, unhealthy: &[&str]| {
+        let unhealthy = unhealthy.iter().map(|backend| ip(backend)).collect();
+        unserved(&repair_all(&Rings::new(), balancer, &unhealthy))
+    };
+    assert!(unserved_without(&balancer, &[ONE]).is_empty());
+    assert_eq!(unserved_without(&balancer, &[V6]), ["[2001:db8:f::10]:80/TCP"]);
+    balancer.backends[0].weight = 0;
+    assert_eq!(unserved_without(&balancer, &[OTHER]), ["203.0.113.10:80/TCP"]);
+}
+
+#[test]
+fn a_check_that_is_gone_keeps_nobody_out() {
+    let (snapshot, book) = (snapshot(balancer(false), true, &["a"]), book(&[("a", false)]));
+    let votes = HealthVotes::count(&snapshot, &AllRings::new(), &book, 0);
+    assert!(votes.unhealthy.is_empty());
+    assert_eq!(votes.of(UID, ip(ONE)), None);
+}
+
+#[test]
+fn a_check_that_begins_again_knows_nothing_of_what_it_found_before() {
+    let mut book = book(&[("a", false)]);
+    let with_check = snapshot(balancer(true), true, &["a"]);
+    let mut confirm = |snapshot: &Snapshot, plan: &[u8]| {
+        let plan = Hash::of(plan);
+        let fleet_plan = FleetPlan {
+            snapshot: snapshot.clone(),
+            hashes: [("class".into(), plan)].into(),
+            node_class: [("a".to_owned(), "class".into())].into(),
+            ..FleetPlan::default()
+        };
+        let verdict = ResourceVerdict {
+            key: "plan".into(),
+            hash: plan.0.to_vec(),
+            stage: VerdictStage::Programmed.into(),
+            ..ResourceVerdict::default()
+        };
+        book.verdicts("a", &Verdicts { resources: vec![verdict], ..Verdicts::default() }, 0);
+        forget_removed_checks(&mut book, &fleet_plan, "a");
+        unhealthy(&with_check, &book, 0)
+    };
+    assert_eq!(confirm(&with_check, b"with"), [ip(ONE)]);
+    assert!(confirm(&snapshot(balancer(false), true, &["a"]), b"without").is_empty());
+}
+
+#[test]
+fn a_node_that_no_longer_balances_has_no_vote() {
+    let snapshot = snapshot(balancer(true), false, &["a"]);
+    assert!(unhealthy(&snapshot, &book(&[("a", false)]), 0).is_empty());
+}
+
+/// One that is cut off itself may be the first to speak.
+#[test]
+fn who_comes_to_decide_goes_on_from_what_was_agreed_on() {
+    let snapshot = snapshot(balancer(true), true, &["a", "b", "c"]);
+    for was_healthy in [true, false] {
+        let mut registry = NodeRegistry::default();
+        for node in ["a", "b", "c"] {
+            registry.await_reconnect(node, None, 0);
+            registry.restore_backend_health(node, &[word(ONE, was_healthy), word(OTHER, true)]);
+        }
+        let is_out_at = |registry: &NodeRegistry, now| !unhealthy(&snapshot, registry, now).is_empty();
+        let is_out = |registry: &NodeRegistry| is_out_at(registry, 1);
+        assert_eq!(is_out(&registry), !was_healthy);
+        say(&mut registry, "a", &[word(ONE, !was_healthy)], 1);
+        assert_eq!(is_out(&registry), !was_healthy, "one of three is not enough");
+        assert_eq!(is_out_at(&registry, 60_000), was_healthy, "the others are not coming back");
+    }
+}
+
+#[test]
+fn an_unreachable_node_is_heard_only_while_nobody_else_is() {
+    let snapshot = snapshot(balancer(true), true, &["a", "b"]);
+    let mut silent = book(&[("a", false)]);
+    silent.disconnected("a", 1);
+    assert_eq!(unhealthy(&snapshot, &silent, 1), [ip(ONE)], "its last word stands");
+    let mut one_silent = book(&[("a", false), ("b", true)]);
+    one_silent.disconnected("a", 1);
+    assert!(unhealthy(&snapshot, &one_silent, 1).is_empty());
+}

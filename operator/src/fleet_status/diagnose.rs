@@ -1,0 +1,93 @@
+//! Answers why a policy is, or is not, in force on a node, out of what the reconciler holds.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use sluice_crds::reason;
+use sluice_index::{Index, IndexEntry, ObjectKey, Policy};
+use sluice_plan::Epoch;
+use sluice_rollout::NodeObservation;
+use sluice_status::diagnose;
+use sluice_status::{DiagnoseInput, NodeDiagnosis, NodeRegistry, NodeState, ReportedBy, StatusInput};
+use tokio::sync::oneshot;
+
+use crate::clock::{monotonic_ms, now};
+use crate::fleet_status::{FleetStatus, lost};
+use crate::planner::FleetPlan;
+
+/// A question to whoever decides; none is the answer where there is no such node.
+pub struct DiagnoseRequest {
+    pub key: ObjectKey,
+    pub node: String,
+    pub reply: oneshot::Sender<Option<Diagnosis>>,
+}
+
+/// All of one moment.
+pub struct Diagnosis {
+    pub why: NodeDiagnosis,
+    /// Newest generation of the object.
+    pub generation: i64,
+    pub uid: String,
+    /// None of a node whose agent was never heard of.
+    pub node: Option<Arc<NodeState>>,
+}
+
+/// What the answer is found in.
+pub struct DiagnoseContext<'a> {
+    pub index: &'a Index,
+    pub fleet_plan: &'a FleetPlan,
+    pub registry: &'a NodeRegistry,
+    pub ahead: &'a BTreeMap<String, Epoch>,
+    pub fleet_status: &'a FleetStatus,
+}
+
+impl DiagnoseContext<'_> {
+    /// None if there is no such node, or no such object any more.
+    pub fn diagnose(&self, key: &ObjectKey, name: &str) -> Option<Diagnosis> {
+        let node = self.registry.nodes().get(name);
+        if node.is_none() && self.index.labels(name).is_none() && !self.ahead.contains_key(name) {
+            return None;
+        }
+        let (entry, (input, _)) = (self.index.state().entries.get(key)?, self.fleet_status.objects.get(key)?);
+        let why = match self.ahead.get(name) {
+            Some(epoch) => {
+                let (reason, lost) = (reason::EPOCH_AHEAD.to_owned(), lost((&name.to_owned(), epoch)));
+                NodeDiagnosis { reason, message: lost.message, ..NodeDiagnosis::default() }
+            }
+            None => self.why(entry, input, name),
+        };
+        let (generation, uid) = (input.generation, input.uid.clone());
+        Some(Diagnosis { why, generation, uid, node: node.cloned() })
+    }
+
+    fn why(&self, entry: &IndexEntry, input: &StatusInput, name: &str) -> NodeDiagnosis {
+        let labels = self.index.labels(name);
+        let mismatch = labels.and_then(|labels| selector(entry)?.mismatch(labels));
+        let now_steady = monotonic_ms();
+        let seen = self.fleet_plan.expected.rollouts.observations(self.registry, now_steady);
+        let heard: &[NodeObservation] = seen.get(&entry.uid).map_or(&[], Vec::as_slice);
+        let wave = entry.rollout.as_ref().and_then(|rolling| rolling.wave_of(&entry.uid, heard, name));
+        let node = self.registry.nodes().get(name).map(AsRef::as_ref);
+        let found = diagnose(&DiagnoseInput { input, name, node, mismatch, wave, now: now_steady });
+        // People read the machine's clock.
+        let shown = |at: i64| now() - (now_steady - at);
+        NodeDiagnosis { enforced: found.enforced.map(|(generation, at)| (generation, shown(at))), ..found }
+    }
+}
+
+/// Of the newest sound version; a set has none.
+fn selector(entry: &IndexEntry) -> Option<&sluice_policy::NodeSelector> {
+    match entry.last_valid.as_ref()? {
+        Policy::Filter(filter) => Some(&filter.nodes),
+        Policy::Balancer(balancer) => Some(&balancer.nodes),
+        Policy::Set(_) => None,
+    }
+}
+
+/// Whose word it is, for the wire.
+pub fn said_by(by: ReportedBy) -> &'static str {
+    match by {
+        ReportedBy::Operator => "operator",
+        ReportedBy::Agent => "agent",
+    }
+}

@@ -1,0 +1,77 @@
+//! What each node is to hold of each object, by the newest plans. It is worked out once for them, and every view shares it.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use sluice_plan::Hash;
+use sluice_status::Expected;
+
+use crate::fleet_status::rollout_progress::RolloutTargets;
+use crate::planner::{DegradedPlan, FleetPlan};
+
+#[derive(Debug, Default)]
+pub struct ExpectedState {
+    /// By uid, the nodes that a policy selects and the plan that each must hold.
+    policies: BTreeMap<String, Arc<[Expected]>>,
+    /// By name, the nodes that are to hold a set and the contents that each must hold.
+    sets: BTreeMap<String, Arc<[Expected]>>,
+    pub rollouts: RolloutTargets,
+}
+
+impl ExpectedState {
+    pub fn of(fleet_plan: &FleetPlan) -> ExpectedState {
+        let set = |(name, hash): (&String, &Hash)| (name.clone(), holders(name, *hash, fleet_plan));
+        let sets = fleet_plan.set_hashes.iter().map(set).collect();
+        ExpectedState { policies: policies(fleet_plan), sets, rollouts: RolloutTargets::of(fleet_plan) }
+    }
+
+    pub fn policy(&self, uid: &str) -> Arc<[Expected]> {
+        self.policies.get(uid).cloned().unwrap_or_default()
+    }
+
+    pub fn set(&self, name: &str) -> Arc<[Expected]> {
+        self.sets.get(name).cloned().unwrap_or_default()
+    }
+}
+
+fn policies(fleet_plan: &FleetPlan) -> BTreeMap<String, Arc<[Expected]>> {
+    let mut policies: BTreeMap<&str, Vec<Expected>> = BTreeMap::new();
+    for class in fleet_plan.snapshot.classes.values() {
+        let member = |node: &String| {
+            // A node without any plan yet has nothing that it could confirm.
+            let plan = fleet_plan.hash_of(node).unwrap_or_default();
+            (Arc::<str>::from(node.as_str()), plan, fleet_plan.degraded.get(node))
+        };
+        let members: Vec<_> = class.nodes.iter().map(member).collect();
+        let filters = class.filters.iter().map(|filter| (&filter.object, false));
+        let balancers = class.balancers.iter().filter(|chosen| chosen.balances);
+        let balancers = balancers.map(|chosen| (&chosen.balancer.object, true));
+        for (object, is_balancer) in filters.chain(balancers) {
+            let withheld = |lacks: &DegradedPlan| {
+                if is_balancer { lacks.of_balancer(&object.uid) } else { lacks.of_filter(&object.uid) }
+            };
+            let nodes = members.iter().map(|(node, plan, lacks)| Expected {
+                node: node.clone(),
+                plan: *plan,
+                generation: Some(object.generation),
+                withheld: lacks.and_then(withheld).map(Box::new),
+            });
+            policies.entry(&object.uid).or_default().extend(nodes);
+        }
+    }
+    let in_order = |mut nodes: Vec<Expected>| {
+        nodes.sort_by(|a, b| a.node.cmp(&b.node));
+        nodes.into()
+    };
+    policies.into_iter().map(|(uid, nodes)| (uid.to_owned(), in_order(nodes))).collect()
+}
+
+fn holders(name: &str, contents: Hash, fleet_plan: &FleetPlan) -> Arc<[Expected]> {
+    let expected = |node: &String| {
+        // A node with a plan gets the contents that its sets have now, whatever else it does not get.
+        let without_plan = fleet_plan.degraded.get(node).filter(|_| fleet_plan.hash_of(node).is_none());
+        let withheld = without_plan.and_then(DegradedPlan::of_all).map(Box::new);
+        Expected { node: node.as_str().into(), plan: contents, generation: None, withheld }
+    };
+    fleet_plan.node_class.keys().filter(|node| fleet_plan.holds(node, name)).map(expected).collect()
+}

@@ -1,0 +1,150 @@
+//! What the nodes say to filters that are on their way.
+
+mod unreachable;
+
+use std::collections::BTreeMap;
+
+use sluice_index::{Assigned, IndexEntry, Newest, RolloutState};
+use sluice_rollout::{NodeObservation, NodePhase, Phase};
+use sluice_status::{Expected, NodeCounts, NodeRegistry, RolloutInfo, observe, programmed_since};
+
+use crate::planner::{DegradedPlan, FleetPlan};
+
+pub use unreachable::cut_off;
+
+/// By uid of each filter that is on its way, what every node is to have of it.
+#[derive(Debug, Default)]
+pub struct RolloutTargets(BTreeMap<String, Vec<(Expected, Assigned)>>);
+
+impl RolloutTargets {
+    pub fn of(fleet_plan: &FleetPlan) -> RolloutTargets {
+        let expected = |uid: &str, node: &String, assigned: &Assigned| Expected {
+            node: node.as_str().into(),
+            plan: fleet_plan.hash_of(node).unwrap_or_default(),
+            generation: assigned.generation,
+            withheld: fleet_plan
+                .degraded
+                .get(node)
+                .and_then(|degraded: &DegradedPlan| degraded.of_filter(uid))
+                .map(Box::new),
+        };
+        let all = fleet_plan.snapshot.rolling.iter().map(|(uid, nodes)| {
+            let nodes =
+                nodes.iter().map(|(node, assigned)| (expected(uid, node, assigned), assigned.clone()));
+            (uid.clone(), nodes.collect())
+        });
+        RolloutTargets(all.collect())
+    }
+
+    pub fn observations(
+        &self,
+        registry: &NodeRegistry,
+        now: i64,
+    ) -> BTreeMap<String, Vec<NodeObservation<'_>>> {
+        let mut all = BTreeMap::new();
+        for (uid, nodes) in &self.0 {
+            let said = nodes.iter().filter_map(|(expected, assigned)| {
+                let node = registry.nodes().get(&*expected.node)?;
+                // It may have had it for longer than others of the wave.
+                let newest = assigned.newest.map(|newest| {
+                    let entry =
+                        [newest.held, programmed_since(uid, expected, node)].into_iter().flatten().min();
+                    Newest { held: entry, ..newest }
+                });
+                Some((observe(uid, expected, assigned, node, now), newest))
+            });
+            all.insert(uid.as_str(), said.collect());
+        }
+        attribute_rejections(all)
+    }
+}
+
+/// What each node says, and by what a newest version there is told from others.
+type Reports<'a> = Vec<(NodeObservation<'a>, Option<Newest>)>;
+
+/// By node, newest versions that may be why it refuses its plan, each with its uid.
+type Suspects<'a> = BTreeMap<&'a str, Vec<(&'a str, Newest)>>;
+
+/// What a node refuses is held against as few as possible of the versions that are new there; the others wait. So it is with its
+/// silence.
+fn attribute_rejections<'a>(all: BTreeMap<&str, Reports<'a>>) -> BTreeMap<String, Vec<NodeObservation<'a>>> {
+    let (mut refusing, last_came) = (Suspects::new(), unreachable::last_applied(&all));
+    for (uid, said) in &all {
+        let reached = said.iter().filter_map(|(seen, newest)| Some((seen, (*newest)?)));
+        let refuse = reached.filter(|(seen, _)| matches!(seen.state, NodePhase::Rejected(_)));
+        let count = refuse.clone().count();
+        for (seen, newest) in refuse.filter(|(_, newest)| count > newest.max_rejects) {
+            refusing.entry(seen.name).or_default().push((*uid, newest));
+        }
+    }
+    let judged = all.into_iter().map(|(uid, said)| {
+        let seen = said.into_iter().map(|(seen, newest)| {
+            let is_why = newest.is_some_and(|newest| unreachable::may_be_cause(&seen, &newest, &last_came));
+            let state = match seen.state {
+                NodePhase::Unreachable(last) => NodePhase::Unreachable(last.filter(|_| is_why)),
+                state => attribute(uid, state, at(&refusing, seen.name)),
+            };
+            NodeObservation { state, ..seen }
+        });
+        (uid.to_owned(), seen.collect())
+    });
+    judged.collect()
+}
+
+fn at<'a>(suspects: &'a Suspects, node: &str) -> &'a [(&'a str, Newest)] {
+    suspects.get(node).map_or(&[][..], Vec::as_slice)
+}
+
+/// Whether a version was in force wherever it had come to when the other came.
+fn was_there_before(one: &Newest, other: &Newest) -> bool {
+    one.held.is_some_and(|entry| entry < other.since)
+}
+
+/// What a node's word on a version comes to where it refuses these.
+fn attribute(uid: &str, word: NodePhase, suspects: &[(&str, Newest)]) -> NodePhase {
+    let Some((_, own)) = suspects.iter().find(|(one, _)| *one == uid) else { return word };
+    let may_be_why = |(one, other): &(&str, Newest)| *one != uid && !was_there_before(other, own);
+    match word {
+        NodePhase::Rejected(_) if !is_blamed(uid, suspects) => NodePhase::Pending,
+        NodePhase::Rejected(why) if suspects.iter().any(may_be_why) => NodePhase::RejectedWithOthers(why),
+        other => other,
+    }
+}
+
+/// Whether a version is the first to be taken for why a node refuses all of these. Of those that can be taken back it is the one
+/// that came last: what the node makes of the others says more. One that comes again has no third try, so all others that were not
+/// in force step aside before it. Whoever came after one that was refused and stands is not to blame; where nothing can be taken
+/// back, all others are.
+fn is_blamed(uid: &str, suspects: &[(&str, Newest)]) -> bool {
+    let stands_before =
+        |one: &Newest| suspects.iter().any(|(_, other)| other.halted && other.since < one.since);
+    let removable = suspects.iter().filter(|(_, one)| one.goes_back && !stands_before(one));
+    match removable.max_by_key(|(uid, one)| (one.held.is_none(), !one.again, one.since, *uid)) {
+        Some((last, _)) => *last == uid,
+        None => suspects.iter().any(|(one, newest)| *one == uid && !newest.goes_back),
+    }
+}
+
+/// For the status of an object, at this moment.
+pub fn info(
+    entry: &IndexEntry,
+    seen: &[NodeObservation],
+    others_turn: bool,
+    state: &NodeCounts,
+    now: i64,
+) -> Option<RolloutInfo> {
+    let rolling: &RolloutState = entry.rollout.as_ref()?;
+    let mut summary = rolling.summary(&entry.uid, seen, others_turn, now);
+    if summary.phase == Phase::Done {
+        summary.updated = (state.programmed as usize, state.desired as usize);
+    }
+    Some(RolloutInfo {
+        generation: rolling.target,
+        summary,
+        command_error: entry.ordered().and_then(Result::err),
+        max_unreachable: rolling.max_unreachable(),
+    })
+}
+
+#[cfg(test)]
+mod tests;

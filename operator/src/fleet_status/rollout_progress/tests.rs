@@ -1,0 +1,189 @@
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use serde_json::json;
+use sluice_crds::Kind;
+use sluice_index::{Desired, Index, Node, Object, ObjectKey, Snapshot};
+use sluice_plan::{Hash, Schema};
+use sluice_proto::PLAN;
+use sluice_proto::v1::{Hello, PolicyVerdict, ResourceVerdict, VerdictStage, Verdicts};
+
+use super::*;
+
+fn back(since: i64) -> Newest {
+    Newest { since, again: false, goes_back: true, halted: false, held: None, max_rejects: 0 }
+}
+
+fn held(since: i64) -> Newest {
+    Newest { held: Some(since), ..back(since) }
+}
+
+fn again(since: i64) -> Newest {
+    Newest { again: true, ..back(since) }
+}
+
+fn stays(since: i64) -> Newest {
+    Newest { goes_back: false, ..back(since) }
+}
+
+fn halted(since: i64) -> Newest {
+    Newest { halted: true, ..stays(since) }
+}
+
+#[test]
+fn a_refusal_is_held_against_as_few_as_may_be_why() {
+    // What it is to a, and to b: its own (!), in doubt (?), or nothing yet (-).
+    let cases = [
+        ("the last that can be taken back", vec![back(1), back(2)], "-?"),
+        ("one of two that came together", vec![back(1), back(1)], "-?"),
+        ("not one that would stand", vec![back(1), stays(2)], "?-"),
+        ("nor a removal or another that came with it and stands", vec![back(1), halted(1)], "?-"),
+        ("the one that stood refused before the other came", vec![halted(1), back(2)], "?-"),
+        ("all that stand, where nothing can be taken back", vec![stays(1), halted(2)], "??"),
+        ("not what was in force before that came", vec![back(2), held(1)], "!-"),
+        ("nor what was in force since, though that is less certain", vec![back(1), held(2)], "?-"),
+        ("the last of these", vec![held(1), held(2)], "-!"),
+        ("not one that has no other try, as long as another has", vec![again(2), back(1)], "-?"),
+        ("unless that was in force before", vec![again(2), held(1)], "!-"),
+        ("the last that has no other try", vec![again(1), again(2)], "-?"),
+        ("the only one", vec![back(1)], "!"),
+    ];
+    for (why, versions, expected) in cases {
+        let suspects: Vec<(&str, Newest)> = ["a", "b"].into_iter().zip(versions).collect();
+        let found = suspects.iter().map(|(uid, _)| {
+            match attribute(uid, NodePhase::Rejected(String::new()), &suspects) {
+                NodePhase::Rejected(_) => '!',
+                NodePhase::RejectedWithOthers(_) => '?',
+                _ => '-',
+            }
+        });
+        assert_eq!(found.collect::<String>(), expected, "{why}");
+    }
+}
+
+/// As an interface that does not take a program in the mode that one of them asks for.
+#[test]
+fn what_is_in_the_way_of_all_policies_of_an_interface_is_held_against_the_newest() {
+    let plan = Hash::of(b"plan");
+    let rejected = |uid: &str| PolicyVerdict {
+        uid: uid.to_owned(),
+        generation: 2,
+        stage: VerdictStage::Rejected.into(),
+        reason: "NativeRefused".to_owned(),
+        ..PolicyVerdict::default()
+    };
+    let verdict = ResourceVerdict {
+        key: PLAN.to_owned(),
+        hash: plan.0.to_vec(),
+        stage: VerdictStage::Programmed.into(),
+        policies: ["a", "b"].map(rejected).to_vec(),
+        ..ResourceVerdict::default()
+    };
+    let mut registry = NodeRegistry::default();
+    registry.connected("edge-1", &Hello { plan_schemas: Schema::numbers(), ..Hello::default() }, 0);
+    registry.verdicts("edge-1", &Verdicts { resources: vec![verdict], ..Verdicts::default() }, 0);
+    let words = |plan: Hash, versions: [Newest; 2]| {
+        let due = |newest| {
+            let expected = Expected { node: "edge-1".into(), plan, generation: Some(2), withheld: None };
+            vec![(expected, Assigned { generation: Some(2), canary: false, newest: Some(newest) })]
+        };
+        let due =
+            RolloutTargets(["a".to_owned(), "b".to_owned()].into_iter().zip(versions.map(due)).collect());
+        due.observations(&registry, 1).into_values().map(|seen| seen[0].state.clone()).collect::<Vec<_>>()
+    };
+    let refuses = NodePhase::Rejected("NativeRefused: ".to_owned());
+    assert_eq!(words(plan, [held(1), back(2)]), [NodePhase::Pending, refuses.clone()]);
+    let next = Hash::of(b"without b");
+    assert_eq!(
+        words(next, [held(1), back(2)]),
+        [NodePhase::Pending, NodePhase::Pending],
+        "it was another plan"
+    );
+    let bears = Newest { max_rejects: 1, ..back(3) };
+    assert_eq!(words(plan, [back(2), bears]), [refuses.clone(), refuses], "b may be refused");
+}
+
+const NODES: [&str; 4] = ["edge-1", "edge-2", "edge-3", "edge-4"];
+const FILTERS: [&str; 4] = ["a", "b", "c", "d"];
+
+fn desired() -> Arc<Desired> {
+    let object = |name: &str| {
+        let filter = json!({
+            "apiVersion": "sluice.dev/v1alpha1", "kind": "XdpFilter",
+            "metadata": {"name": name, "uid": name, "generation": 1},
+            "spec": {
+                "interfaces": {"names": ["eth0"]},
+                "rules": [{"name": "bad", "action": "Drop", "match": {"protocols": ["UDP"]}}],
+                "rollout": {"steps": [{"nodes": "50%"}]},
+            },
+        });
+        let filter = serde_json::from_value(filter).expect("a filter");
+        (ObjectKey::new(Kind::XdpFilter, "", name), Arc::new(Object::Filter(filter)))
+    };
+    Arc::new(Desired { synced: true, objects: FILTERS.map(object).into(), ..Desired::default() })
+}
+
+/// The filters that a node is to have, by uid.
+fn plan_of(snapshot: &Snapshot, node: &str) -> BTreeSet<String> {
+    let class = &snapshot.classes[&snapshot.node_class[node]];
+    class.filters.iter().map(|filter| filter.object.uid.clone()).collect()
+}
+
+/// What becomes of filters that begin in one moment, where nodes refuse every plan that has one of these. The first node
+/// answers at once, and each of the others takes longer.
+fn phases(bad: &BTreeSet<&str>) -> Vec<Phase> {
+    let mut index = Index::default();
+    NODES.iter().for_each(|node| _ = index.set_node(node, Node::default()));
+    index.update(desired());
+    let (mut in_force, mut answered) = (BTreeMap::new(), BTreeMap::new());
+    for turn in 1..400 {
+        index.begin_rollouts(turn * 100);
+        let snapshot = index.snapshot();
+        index.set_active([], snapshot.filters.iter().map(AsRef::as_ref));
+        for (_, node) in (1_i64..).zip(NODES).filter(|(capabilities, _)| turn % capabilities == 0) {
+            let plan = plan_of(&snapshot, node);
+            if !plan.iter().any(|uid| bad.contains(uid.as_str())) {
+                in_force.insert(node, plan.clone());
+            }
+            answered.insert(node, plan);
+        }
+        let word = |uid: &str, node: &str, is_reached: bool| {
+            let has_it = in_force.get(node).is_some_and(|plan| plan.contains(uid));
+            if has_it == is_reached {
+                NodePhase::Programmed
+            } else if answered.get(node) == Some(&plan_of(&snapshot, node)) {
+                NodePhase::Rejected("no".to_owned())
+            } else {
+                NodePhase::Pending
+            }
+        };
+        let all = snapshot.rolling.iter().map(|(uid, nodes)| {
+            let said = nodes.iter().map(|(name, assigned)| {
+                let word = word(uid, name, assigned.newest.is_some());
+                let seen =
+                    NodeObservation { name, canary: false, state: word, packets: None, ns_per_packet: None };
+                (seen, assigned.newest)
+            });
+            (uid.as_str(), said.collect())
+        });
+        index.observe_rollouts(&attribute_rejections(all.collect()), turn * 100);
+    }
+    let rolling = index.state().entries.values().filter_map(|entry| entry.rollout.as_ref());
+    rolling.map(|rolling| rolling.progress.phase.clone()).collect()
+}
+
+#[test]
+fn of_filters_that_begin_together_those_go_back_that_nodes_refuse() {
+    for chosen in 0..1 << FILTERS.len() {
+        let is_bad = |at: usize| (chosen >> at) & 1 == 1;
+        let bad = (0..FILTERS.len()).filter(|at| is_bad(*at)).map(|at| FILTERS[at]).collect();
+        for (at, phase) in phases(&bad).into_iter().enumerate() {
+            let is_as_it_should = match phase {
+                Phase::RolledBack(Some(_)) => is_bad(at),
+                Phase::Done => !is_bad(at),
+                _ => false,
+            };
+            assert!(is_as_it_should, "{bad:?}: {} {phase:?}", FILTERS[at]);
+        }
+    }
+}

@@ -1,0 +1,156 @@
+//! What a replica does besides serving its agents: it decides, or passes on what they say to the one that does.
+
+mod relist;
+mod signing_key;
+
+use std::collections::BTreeSet;
+use std::convert::Infallible;
+use std::pin::pin;
+use std::sync::Arc;
+
+use sluice_distribute::Drops;
+use sluice_index::Desired;
+use sluice_pki::CertificateAuthority;
+use sluice_raft::{Leadership, ProposeError, Raft};
+use sluice_replicas::{AgentEventRouter, LeaderInbox, RelayTransport, RelayedEvent, relay};
+use sluice_telemetry::Watchdog;
+use tokio::sync::{mpsc, watch};
+
+use crate::change_trace::ChangeTracker;
+use crate::leader::relist::RelistBarrier;
+use crate::publish::{Publisher, StatusSink};
+use crate::reconciler::{Inputs, Reconciler};
+
+use crate::fleet_status::FleetStatus;
+use crate::fleet_status::diagnose::DiagnoseRequest;
+use crate::publish::taint;
+
+/// What agents say that may wait for the reconciler.
+const EVENT_QUEUE: usize = 1024;
+
+pub struct LeaderLoop {
+    pub raft: Raft,
+    pub relay_transport: Arc<dyn RelayTransport>,
+    pub router: AgentEventRouter,
+    pub drops: Drops,
+    pub desired: watch::Receiver<Arc<Desired>>,
+    /// Has the source list its objects anew.
+    pub relist: watch::Sender<u64>,
+    pub confirm_deletion: mpsc::Receiver<()>,
+    pub diagnose_requests: mpsc::Receiver<DiagnoseRequest>,
+    /// Beats while this replica decides.
+    pub pulse: Watchdog,
+    /// Of an edit, about.
+    pub traced_nodes: usize,
+    pub inbox: watch::Sender<Option<LeaderInbox>>,
+    pub fleet_status: watch::Sender<Arc<FleetStatus>>,
+    pub writer: Arc<StatusSink>,
+    /// Where nodes wait for their agents by a taint, the API that has them.
+    pub taint_clients: Option<taint::Clients>,
+    /// Certifies the key that plans are signed with.
+    pub authority: Arc<CertificateAuthority>,
+}
+
+impl LeaderLoop {
+    /// Runs for ever.
+    ///
+    /// # Errors
+    /// The store failed: nothing can be agreed any more. Or the authority certifies no key for plans.
+    pub async fn run(mut self) -> anyhow::Result<Infallible> {
+        loop {
+            let leadership = tokio::select! {
+                biased;
+                leadership = self.raft.lead() => leadership?,
+                never = relay(&self.raft, &*self.relay_transport, &self.router, &self.drops) => match never {},
+            };
+            tracing::info!(term = leadership.term(), "this replica decides");
+            let outcome = self.lead(&leadership).await;
+            self.pulse.rest();
+            self.inbox.send_replace(None);
+            // What this replica knew is not the truth any more.
+            self.fleet_status.send_replace(Arc::default());
+            self.writer.retire();
+            if let Err(error) = outcome
+                && !matches!(error.downcast_ref(), Some(ProposeError::NotLeader))
+            {
+                return Err(error);
+            }
+            tracing::info!(term = leadership.term(), "this replica decides no more");
+        }
+    }
+
+    /// Until this replica leads no more. While no quorum confirms that it does, all of it stands still: a busy machine costs a
+    /// moment, and not what the agents have said.
+    async fn lead(&mut self, leadership: &Leadership) -> anyhow::Result<()> {
+        let fleet_status = self.fleet_status.clone();
+        let (former, former_nodes) = mpsc::channel(1);
+        let mut publisher =
+            Publisher::new(self.writer.clone(), self.fleet_status.subscribe(), self.desired.clone(), former);
+        let mut deciding = pin!(self.lead_with_quorum(leadership, former_nodes));
+        loop {
+            tokio::select! {
+                biased;
+                () = leadership.lapsed() => {}
+                outcome = &mut deciding => return outcome,
+                // A write that hangs ends with the lead: it must not arrive when another replica has written.
+                () = publisher.run() => return Ok(()),
+            }
+            // Another may decide, and know better.
+            let shown = fleet_status.send_replace(Arc::default());
+            if !leadership.renewed().await {
+                return Ok(());
+            }
+            fleet_status.send_replace(shown);
+            tracing::info!(
+                term = leadership.term(),
+                "this replica decides on: a quorum was out of reach for a moment"
+            );
+        }
+    }
+
+    async fn lead_with_quorum(
+        &mut self,
+        leadership: &Leadership,
+        known_nodes: mpsc::Receiver<BTreeSet<String>>,
+    ) -> anyhow::Result<()> {
+        let (hear, heard) = mpsc::channel(EVENT_QUEUE);
+        let (own, mut said) = mpsc::channel(1);
+        let unheard = self.router.leaderless_for();
+        let _listening = self.router.listen(own);
+        self.inbox.send_replace(Some(LeaderInbox { events: hear.clone(), drops: self.drops.clone() }));
+        let edits = ChangeTracker::new(self.traced_nodes);
+        let reconciler = Reconciler::new(
+            leadership.clone(),
+            unheard,
+            self.fleet_status.clone(),
+            self.pulse.clone(),
+            edits,
+        );
+        let (fresh, mut desired) = RelistBarrier::request(self.desired.clone(), &self.relist);
+        let (confirm_deletion, diagnose_requests) = (&mut self.confirm_deletion, &mut self.diagnose_requests);
+        let inputs =
+            Inputs { desired: &mut desired, known_nodes, agents: heard, confirm_deletion, diagnose_requests };
+        let own = async {
+            while let Some(event) = said.recv().await {
+                if hear.send(RelayedEvent::Agent { replica: 0, event }).await.is_err() {
+                    break;
+                }
+            }
+            std::future::pending().await
+        };
+        let tainting = async {
+            match self.taint_clients.clone() {
+                Some(clients) => taint::reconcile(clients, self.fleet_status.subscribe()).await,
+                None => std::future::pending().await,
+            }
+        };
+        tokio::select! {
+            biased;
+            reconciled = reconciler.run(inputs) => match reconciled? {},
+            never = fresh.follow() => match never {},
+            kept = signing_key::rotate(leadership, &self.authority) => match kept? {},
+            never = own => never,
+            never = tainting => match never {},
+        }
+    }
+}

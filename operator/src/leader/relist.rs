@@ -1,0 +1,99 @@
+//! What the source says, to a replica that has come to decide. Until then it followed the source for nothing, and may have lost
+//! it without knowing: what others agreed on meanwhile must not be undone.
+
+use std::convert::Infallible;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use sluice_index::Desired;
+use tokio::sync::watch;
+use tokio::time::sleep;
+
+/// Where the objects are not listed anew within this, all else goes on without them: backends die also while no API server
+/// answers.
+const RELIST_TIMEOUT: Duration = Duration::from_secs(5);
+
+pub struct RelistBarrier {
+    source: watch::Receiver<Arc<Desired>>,
+    /// The request to list the objects anew.
+    requested: u64,
+    sender: watch::Sender<Arc<Desired>>,
+}
+
+impl RelistBarrier {
+    /// Has the objects listed anew. Until they are, the receiver has nothing that was read.
+    pub fn request(
+        source: watch::Receiver<Arc<Desired>>,
+        ask: &watch::Sender<u64>,
+    ) -> (RelistBarrier, watch::Receiver<Arc<Desired>>) {
+        ask.send_modify(|request| *request += 1);
+        let (sender, receiver) = watch::channel(Arc::default());
+        let mut fresh = RelistBarrier { source, requested: *ask.borrow(), sender };
+        fresh.forward();
+        (fresh, receiver)
+    }
+
+    /// Hands on what follows the request.
+    pub async fn follow(mut self) -> Infallible {
+        let mut patience = pin!(sleep(RELIST_TIMEOUT));
+        let mut is_patient = true;
+        loop {
+            tokio::select! {
+                Ok(()) = self.source.changed() => {}
+                () = &mut patience, if is_patient => is_patient = false,
+                else => std::future::pending().await,
+            }
+            if !self.forward() && !is_patient {
+                let known = self.source.borrow().without_objects();
+                self.sender.send_replace(Arc::new(known));
+            }
+        }
+    }
+
+    /// True if the objects were listed since the request.
+    fn forward(&mut self) -> bool {
+        let known = self.source.borrow_and_update().clone();
+        let is_listed = known.listed >= self.requested;
+        if is_listed {
+            self.sender.send_replace(known);
+        }
+        is_listed
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use sluice_index::Problem;
+    use tokio::time::Instant;
+
+    use super::*;
+
+    fn read(listed: u64, problem: &str) -> Arc<Desired> {
+        let problems = vec![Problem { place: String::new(), message: problem.to_owned() }];
+        Arc::new(Desired { synced: true, problems, listed, ..Desired::default() })
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn what_was_read_before_the_request_is_not_taken_for_the_newest() {
+        let (source, ask) = (watch::Sender::new(read(0, "old")), watch::Sender::new(0));
+        let (fresh, mut known) = RelistBarrier::request(source.subscribe(), &ask);
+        tokio::spawn(fresh.follow());
+        assert!(!known.borrow_and_update().synced);
+        let begun = Instant::now();
+        known.changed().await.unwrap();
+        assert_eq!(begun.elapsed(), RELIST_TIMEOUT);
+        let without = known.borrow_and_update().clone();
+        assert!(without.synced && without.partial && without.problems.is_empty());
+        source.send_replace(read(1, "new"));
+        known.changed().await.unwrap();
+        assert_eq!(*known.borrow_and_update(), read(1, "new"));
+    }
+
+    #[tokio::test]
+    async fn a_source_that_is_never_behind_needs_no_moment() {
+        let (source, ask) = (watch::Sender::new(read(u64::MAX, "")), watch::Sender::new(0));
+        let (_fresh, known) = RelistBarrier::request(source.subscribe(), &ask);
+        assert!(known.borrow().synced);
+    }
+}

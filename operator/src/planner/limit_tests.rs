@@ -1,0 +1,60 @@
+//! What is too much for some nodes is in force on the others, and stays there.
+
+use std::sync::Arc;
+
+use serde_json::{Value, json};
+use sluice_index::{Desired, Node};
+
+use super::capability_tests::{ALL, Operator, filter, names, set, uses_set};
+use super::tests::{balancer, fleet};
+
+/// With the nodes `free` and `full`.
+fn operator() -> Operator {
+    let mut operator = Operator::with(&[("free", ALL)]);
+    let labels = [("role".to_owned(), "full".to_owned())].into();
+    operator.index.set_node("full", Node { labels, capabilities: ALL, ..Node::default() });
+    operator
+}
+
+fn for_full(mut object: Value) -> Value {
+    object["spec"]["nodeSelector"] = json!({"matchLabels": {"role": "full"}});
+    object
+}
+
+#[test]
+fn a_filter_outlives_its_set_where_it_is_in_force() {
+    let mut operator = operator();
+    let mut objects: Vec<Value> =
+        (0..64).map(|number| for_full(filter(&format!("f-{number:02}"), "Xdp", 1))).collect();
+    objects.extend([uses_set("x", "bad"), set("bad", 1, 0)]);
+    operator.save(&objects);
+    assert_eq!(operator.has("full").expect("a plan").len(), 64);
+    assert_eq!(operator.has("free"), names(&["x 1"]));
+    objects.pop();
+    operator.save(&objects);
+    assert_eq!(operator.has("free"), names(&["x 1"]), "without it the node would be open");
+}
+
+#[test]
+fn a_balancer_outlives_a_refused_claim_where_it_is_in_force() {
+    let mut operator = operator();
+    let fleet = Some(fleet());
+    operator.index.update(Arc::new(Desired { synced: true, partial: true, fleet, ..Desired::default() }));
+    // As many counters as a node holds: 128 virtual addresses with ports, each with 191 backends.
+    let mut large = for_full(balancer("web", "large", "203.0.113.11"));
+    let port = |port| json!({"name": format!("p{port}"), "protocol": "TCP", "port": port});
+    large["spec"]["addresses"] = (11..19).map(|host| format!("203.0.113.{host}")).collect();
+    large["spec"]["ports"] = (1..17).map(port).collect();
+    large["spec"]["backends"]["static"] =
+        (1..192).map(|host| json!({"address": format!("192.0.2.{host}")})).collect();
+    let balances = |operator: &Operator, node: &str| -> Vec<String> {
+        let parts = operator.plan_of(node).expect("a plan").balancers.parts;
+        parts.into_iter().map(|part| part.policy.name).collect()
+    };
+    // The second address is in no pool.
+    for address in ["203.0.113.10", "198.51.100.1"] {
+        operator.save(&[large.clone(), balancer("web", "shop", address)]);
+        assert_eq!(balances(&operator, "full"), ["large"]);
+        assert_eq!(balances(&operator, "free"), ["shop"], "{address}");
+    }
+}

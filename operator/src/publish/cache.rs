@@ -1,0 +1,163 @@
+//! Statuses as they are written, and what is to be said of an object instead.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use serde::Deserialize;
+use serde_json::Value;
+use sluice_crds::{Condition, Kind};
+use sluice_index::ObjectKey;
+use sluice_status::node_status;
+use sluice_status::writer::ExistingStatus;
+use sluice_status::{
+    NodeCounts, NodeState, StatusDiff, StatusInput, balancer_status, filter_status, set_status,
+};
+use tokio::time::Instant;
+
+/// Counters alone move a status no more often than this.
+const COUNTERS_EVERY: Duration = Duration::from_secs(30);
+
+#[derive(Default)]
+pub struct StatusCache(BTreeMap<ObjectKey, CachedStatus>);
+
+struct CachedStatus {
+    uid: String,
+    /// JSON: there are thousands, and hardly one is looked into.
+    status: String,
+    conditions: Vec<Condition>,
+    at: Instant,
+}
+
+impl CachedStatus {
+    fn new(uid: String, status: &Value) -> CachedStatus {
+        let conditions = Vec::deserialize(&status["conditions"]).unwrap_or_default();
+        CachedStatus { uid, status: status.to_string(), conditions, at: Instant::now() }
+    }
+
+    fn status(&self) -> Value {
+        serde_json::from_str(&self.status).expect("it was made from a value")
+    }
+}
+
+/// What is to be said of an object.
+pub struct StatusUpdate {
+    pub key: ObjectKey,
+    pub uid: String,
+    pub status: Value,
+    /// From what is written.
+    pub diff: StatusDiff,
+}
+
+impl StatusCache {
+    pub fn of(found: BTreeMap<ObjectKey, ExistingStatus>) -> StatusCache {
+        let written =
+            |(key, found): (ObjectKey, ExistingStatus)| (key, CachedStatus::new(found.uid, &found.status));
+        StatusCache(found.into_iter().map(written).collect())
+    }
+
+    pub fn keys(&self) -> impl Iterator<Item = &ObjectKey> {
+        self.0.keys()
+    }
+
+    /// Of the object with this uid; empty where that is not known.
+    pub fn get(&self, key: &ObjectKey, uid: &str) -> Option<Value> {
+        self.written(key, uid).map(CachedStatus::status)
+    }
+
+    pub fn uid(&self, key: &ObjectKey) -> Option<&str> {
+        self.0.get(key).map(|written| written.uid.as_str())
+    }
+
+    /// It was written just now.
+    pub fn insert(&mut self, key: ObjectKey, uid: String, status: &Value) {
+        self.0.insert(key, CachedStatus::new(uid, status));
+    }
+
+    pub fn remove(&mut self, key: &ObjectKey) {
+        self.0.remove(key);
+    }
+
+    /// Only counters moved, and that was written not long ago.
+    pub fn is_throttled(&self, said: &StatusUpdate) -> bool {
+        let age = self.0.get(&said.key).map(|written| written.at.elapsed());
+        said.diff == StatusDiff::Counters && age.is_some_and(|age| age < COUNTERS_EVERY)
+    }
+
+    pub fn of_object(
+        &self,
+        key: &ObjectKey,
+        input: &StatusInput,
+        state: &NodeCounts,
+        now: jiff::Timestamp,
+    ) -> StatusUpdate {
+        let previous = self.previous(key, &input.uid);
+        let status = if key.kind == Kind::XdpFilter.name() {
+            serde_json::to_value(filter_status(input, state, previous, now))
+        } else if key.kind == Kind::XdpAddressSet.name() {
+            serde_json::to_value(set_status(input, state, previous, now))
+        } else {
+            serde_json::to_value(balancer_status(input, state, previous, now))
+        };
+        self.update(key.clone(), input.uid.clone(), status.expect("a status has string keys only"))
+    }
+
+    pub fn of_node(
+        &self,
+        name: &str,
+        node: &NodeState,
+        now: jiff::Timestamp,
+        monotonic: i64,
+    ) -> StatusUpdate {
+        let key = ObjectKey::new(Kind::XdpNode, "", name);
+        let status = node_status(node, self.previous(&key, ""), now, monotonic);
+        let mut status = serde_json::to_value(status).expect("a status has string keys only");
+        if let Some(written) = self.0.get(&key).filter(|_| !node.greeted) {
+            // Nothing is known of the node itself since this replica decides.
+            let conditions = status["conditions"].take();
+            status = written.status();
+            status["conditions"] = conditions;
+        }
+        self.update(key, String::new(), status)
+    }
+
+    fn update(&self, key: ObjectKey, uid: String, status: Value) -> StatusUpdate {
+        let text = status.to_string();
+        let diff = match self.written(&key, &uid) {
+            None => StatusDiff::Significant,
+            // Nearly always, and quicker found.
+            Some(written) if written.status == text => StatusDiff::None,
+            Some(written) => StatusDiff::between(&written.status(), &status),
+        };
+        StatusUpdate { key, uid, status, diff }
+    }
+
+    /// Conditions as last written.
+    fn previous(&self, key: &ObjectKey, uid: &str) -> &[Condition] {
+        self.written(key, uid).map_or(&[], |written| &written.conditions)
+    }
+
+    /// An object that was made anew has no status, whatever the one of its name before had.
+    fn written(&self, key: &ObjectKey, uid: &str) -> Option<&CachedStatus> {
+        let is_its = |written: &&CachedStatus| uid.is_empty() || written.uid.is_empty() || written.uid == uid;
+        self.0.get(key).filter(is_its)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_object_made_anew_gets_a_status_although_it_says_the_same() {
+        let key = ObjectKey::new(Kind::XdpFilter, "", "edge");
+        let said = |statuses: &StatusCache, uid: &str| {
+            let input = StatusInput { uid: uid.to_owned(), generation: 1, ..StatusInput::default() };
+            statuses.of_object(&key, &input, &NodeCounts::default(), jiff::Timestamp::UNIX_EPOCH)
+        };
+        let mut statuses = StatusCache::default();
+        let first = said(&statuses, "one");
+        statuses.insert(key.clone(), "one".to_owned(), &first.status);
+        assert_eq!(said(&statuses, "one").diff, StatusDiff::None);
+        assert_eq!(said(&statuses, "another").diff, StatusDiff::Significant);
+    }
+}

@@ -1,0 +1,89 @@
+//! Where this operator's statuses go: to files or to an API server.
+
+use std::collections::BTreeMap;
+
+use serde_json::Value;
+use sluice_crds::Kind;
+use sluice_index::ObjectKey;
+use sluice_status::Event;
+use sluice_status::writer::ExistingStatus;
+use sluice_status::writer::directory::DirectoryWriter;
+use sluice_status::writer::kubernetes::KubernetesWriter;
+
+pub enum StatusSink {
+    Directory(DirectoryWriter),
+    Kubernetes(Box<KubernetesWriter>),
+    #[cfg(test)]
+    Nowhere,
+}
+
+impl StatusSink {
+    /// The statuses that are there.
+    pub async fn existing(&self) -> anyhow::Result<BTreeMap<ObjectKey, ExistingStatus>> {
+        Ok(match self {
+            StatusSink::Directory(writer) => writer.existing()?,
+            StatusSink::Kubernetes(writer) => writer.existing().await?,
+            #[cfg(test)]
+            StatusSink::Nowhere => BTreeMap::new(),
+        })
+    }
+
+    /// False if the object is gone.
+    pub async fn write(&self, key: &ObjectKey, uid: &str, status: &Value) -> anyhow::Result<bool> {
+        match self {
+            StatusSink::Directory(writer) => writer.write(key, status)?,
+            StatusSink::Kubernetes(writer) => return Ok(writer.write(key, uid, status).await?),
+            #[cfg(test)]
+            StatusSink::Nowhere => {}
+        }
+        Ok(true)
+    }
+
+    /// Its uid; files have none.
+    pub async fn create_node(&self, name: &str) -> anyhow::Result<String> {
+        match self {
+            StatusSink::Kubernetes(writer) => Ok(writer.create_node(name).await?),
+            _ => Ok(String::new()),
+        }
+    }
+
+    /// A policy's status went with the policy.
+    pub async fn remove(&self, key: &ObjectKey) -> anyhow::Result<()> {
+        match self {
+            StatusSink::Directory(writer) => Ok(writer.remove(key)?),
+            StatusSink::Kubernetes(writer) if key.kind == Kind::XdpNode.name() => {
+                Ok(writer.delete_node(&key.name).await?)
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// As an Event, or where there is no API server in the log.
+    pub async fn emit(&self, notice: &Event) -> anyhow::Result<()> {
+        match self {
+            StatusSink::Kubernetes(writer) => Ok(writer.emit(notice).await?),
+            _ => {
+                let Event { object, warning, reason, action, note, .. } = notice;
+                tracing::info!(%object, warning, reason, action, "{note}");
+                Ok(())
+            }
+        }
+    }
+
+    pub fn write_problems(&self, problems: &[String]) {
+        if let StatusSink::Directory(writer) = self
+            && let Err(error) = writer.write_problems(problems)
+        {
+            tracing::warn!(%error, "the list of problems is not written");
+        }
+    }
+
+    /// Another replica decides: what this one's files say is not true for long. An API server's statuses are that one's.
+    pub fn retire(&self) {
+        if let StatusSink::Directory(writer) = self
+            && let Err(error) = writer.clear()
+        {
+            tracing::error!(%error, "statuses that are not true any more cannot be removed");
+        }
+    }
+}

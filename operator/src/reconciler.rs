@@ -1,0 +1,358 @@
+//! The one task that holds the index and the book, and decides when to plan.
+//!
+//! # Expected flow
+//! desired state, greetings or health change → snapshot → plans → agreed → served (by the distribution server, which
+//! follows the agreed state on its own). Verdicts and reports only change what is said.
+
+mod agent_events;
+mod agent_sessions;
+mod feeds;
+pub(crate) mod index_store;
+mod known_nodes;
+pub mod lint_cache;
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use sluice_feed::FeedStates;
+use sluice_index::{Desired, Index, IndexState};
+use sluice_plan::{Epoch, encode};
+use sluice_raft::{Bytes, Command, Leadership, ProposeError, SCHEMAS, SUCCESSORS};
+use sluice_replicas::RelayedEvent;
+use sluice_status::{JOINING_MS, NodeRegistry};
+use sluice_telemetry::Watchdog;
+use tokio::sync::{mpsc, watch};
+use tokio::time::{Instant, sleep_until};
+
+use crate::change_trace::{ChangeTracker, versions};
+use crate::clock::{Timestamps, monotonic_ms, now};
+use crate::fleet_status::backend_health::{self, HealthVotes, Unhealthy};
+use crate::fleet_status::diagnose::{DiagnoseContext, DiagnoseRequest};
+use crate::fleet_status::expected::ExpectedState;
+use crate::fleet_status::rollout_progress::cut_off;
+use crate::fleet_status::{self, FleetStatus};
+use crate::planner::{self, FleetPlan};
+use crate::reconciler::agent_sessions::AgentSessions;
+use crate::reconciler::feeds::FeedManager;
+use crate::reconciler::lint_cache::LintCache;
+use crate::revisions;
+
+use agent_events::is_join;
+use index_store::INDEX;
+use known_nodes::KnownNodes;
+
+/// The view follows what agents say, but not sooner than this after the last,
+const MIN_STATUS_INTERVAL: Duration = Duration::from_millis(5);
+/// and so that making it takes at most one part in so many of the time, however large the fleet.
+const STATUS_BACKOFF_FACTOR: u32 = 10;
+/// Where nobody says anything it is made anew when the passing of time changes it, and this often in any case.
+const MAX_STATUS_INTERVAL: Duration = Duration::from_secs(30);
+/// Several causes within this become one plan,
+const PLAN_DEBOUNCE: Duration = Duration::from_millis(5);
+/// and nodes that join wait until so many times as long as the last plan took has passed: a fleet is planned for in few steps.
+const JOIN_BACKOFF_FACTOR: u32 = 3;
+/// They wait for this for each node that is connected, too: every stream looks whether an epoch is news to its node.
+const JOIN_DELAY_PER_NODE: Duration = Duration::from_micros(20);
+
+pub struct Reconciler {
+    leadership: Leadership,
+    /// For how long nobody decided before, as far as it is known.
+    leaderless_for: Option<Duration>,
+    /// How much of what the lead had lapsed the book knows of.
+    lapses: Duration,
+    index: Index,
+    registry: NodeRegistry,
+    sessions: AgentSessions,
+    /// Nodes that the cluster has; `None` where nodes are whoever joins.
+    existing: Option<BTreeSet<String>>,
+    /// Nodes that enforce what this store never agreed on.
+    ahead: BTreeMap<String, Epoch>,
+    fleet_plan: FleetPlan,
+    /// Backends that the plans leave out, by balancer uid.
+    unhealthy: Unhealthy,
+    lints: LintCache,
+    published_at: Instant,
+    /// What the last view took to make.
+    publish_took: Duration,
+    /// When it will be another although nobody said anything.
+    next_deadline: Option<i64>,
+    /// No plan is made before for nodes that join.
+    join_not_before: Instant,
+    fleet_status: watch::Sender<Arc<FleetStatus>>,
+    /// The source was read.
+    synced: bool,
+    /// And planned for: before, selectors may be held against labels that nobody said yet.
+    has_planned: bool,
+    /// Nodes that had an agent, though this store may never have heard of them.
+    known_nodes: KnownNodes,
+    feeds: FeedManager,
+    watchdog: Watchdog,
+    changes: ChangeTracker,
+}
+
+/// What reaches the reconciler.
+pub struct Inputs<'a> {
+    pub desired: &'a mut watch::Receiver<Arc<Desired>>,
+    /// Come once: those that have a status.
+    pub known_nodes: mpsc::Receiver<BTreeSet<String>>,
+    pub agents: mpsc::Receiver<RelayedEvent>,
+    /// Confirmations that a mass deletion was meant.
+    pub confirm_deletion: &'a mut mpsc::Receiver<()>,
+    pub diagnose_requests: &'a mut mpsc::Receiver<DiagnoseRequest>,
+}
+
+impl Reconciler {
+    /// Starts from what was agreed before this replica came to decide. `unheard` is for how long nobody did.
+    pub fn new(
+        leadership: Leadership,
+        leaderless_for: Option<Duration>,
+        fleet_status: watch::Sender<Arc<FleetStatus>>,
+        watchdog: Watchdog,
+        changes: ChangeTracker,
+    ) -> Reconciler {
+        let committed = leadership.raft().state().borrow().clone();
+        let state =
+            committed.blobs.get(INDEX).map_or_else(IndexState::default, |bytes| index_store::read(bytes));
+        let mut registry = NodeRegistry::default();
+        for name in state.nodes.keys() {
+            registry.await_reconnect(name, leaderless_for, monotonic_ms());
+        }
+        backend_health::restore(&mut registry, &committed);
+        let index = Index::restore(state).with_contents(feeds::contents(&committed));
+        let known_nodes = KnownNodes::new(!index.state().nodes.is_empty(), monotonic_ms());
+        let (mut fleet_plan, mut lints) =
+            (FleetPlan::committed(index.snapshot(), &committed), LintCache::default());
+        fleet_plan.warnings = lints.of(&index, &fleet_plan.snapshot);
+        fleet_plan.expected = ExpectedState::of(&fleet_plan);
+        Reconciler {
+            leadership,
+            leaderless_for,
+            lapses: Duration::ZERO,
+            fleet_plan,
+            unhealthy: Unhealthy::new(),
+            lints,
+            index,
+            registry,
+            sessions: AgentSessions::default(),
+            existing: None,
+            ahead: BTreeMap::new(),
+            published_at: Instant::now(),
+            publish_took: Duration::ZERO,
+            next_deadline: None,
+            join_not_before: Instant::now(),
+            fleet_status,
+            synced: false,
+            has_planned: false,
+            known_nodes,
+            feeds: FeedManager::default(),
+            watchdog,
+            changes,
+        }
+    }
+
+    /// Runs until it is dropped.
+    ///
+    /// # Errors
+    /// The store failed, or another replica may decide: nothing can be agreed any more.
+    pub async fn run(mut self, mut inputs: Inputs<'_>) -> Result<Infallible, ProposeError> {
+        self.index.set_time(now());
+        let mut fed = self.feeds.open(&self.leadership.raft().state().borrow());
+        self.take_desired(inputs.desired, &fed);
+        let mut plan_at = self.synced.then(Instant::now);
+        self.publish_status();
+        let mut is_news = false;
+        loop {
+            self.watchdog.beat();
+            let (mut joins, mut shown) = (false, false);
+            let changed = tokio::select! {
+                // What agents say comes last: there is always more of it.
+                biased;
+                Ok(()) = inputs.desired.changed() => self.take_desired(inputs.desired, &fed),
+                Ok(()) = fed.changed() => {
+                    let known = fed.borrow_and_update().clone();
+                    self.feeds.persist(&self.leadership, &known).await?;
+                    self.index.set_feeds(self.feeds.states(&self.index, &known))
+                }
+                () = sleep_until(self.expiry_at()), if self.index.next_expiry().is_some() => {
+                    self.index.set_time(now())
+                }
+                Some(nodes) = inputs.known_nodes.recv() => {
+                    self.known_nodes.set_listed(!nodes.is_empty());
+                    self.await_known_nodes(&nodes)
+                }
+                Some(()) = inputs.confirm_deletion.recv(), if self.synced => self.index.confirm_mass_deletion(),
+                Some(question) = inputs.diagnose_requests.recv() => {
+                    self.diagnose(question);
+                    false
+                }
+                () = sleep_until(plan_at.unwrap_or_else(Instant::now)), if plan_at.is_some() => {
+                    (plan_at, shown) = (None, true);
+                    self.plan().await?
+                }
+                // What waits to be planned is not shown: the plans in force are not its plans.
+                () = sleep_until(self.next_publish(is_news)), if plan_at.is_none() => {
+                    shown = true;
+                    self.publish_status()
+                }
+                Some(heard) = inputs.agents.recv() => {
+                    joins = is_join(&heard);
+                    self.on_agent_event(heard)
+                }
+            };
+            // What changes no plan may still be told: a refusal, or when a feed was fetched.
+            is_news = !shown;
+            // Before the source has spoken the agreed plans stay as they are.
+            if changed && self.synced {
+                let gathered = Instant::now() + PLAN_DEBOUNCE;
+                let due = if joins { gathered.max(self.join_not_before) } else { gathered };
+                plan_at = Some(plan_at.map_or(due, |at| at.min(due)));
+            }
+        }
+    }
+
+    fn take_desired(
+        &mut self,
+        desired: &mut watch::Receiver<Arc<Desired>>,
+        fed: &watch::Receiver<Arc<FeedStates>>,
+    ) -> bool {
+        let desired = desired.borrow_and_update().clone();
+        // Half a list of objects is no list: what was agreed before stays.
+        if !desired.synced || self.index.is_stale(&desired) {
+            return false;
+        }
+        let is_first = !std::mem::replace(&mut self.synced, true);
+        self.existing = desired.nodes.as_ref().map(|nodes| nodes.keys().cloned().collect());
+        let forgot = self.forget_deleted_nodes();
+        let before = versions(&self.index);
+        let changed = self.index.update(desired) || forgot;
+        if is_first {
+            self.note_all_overdue();
+        }
+        self.changes.begin(&before, &self.index);
+        self.feeds.want(&self.index);
+        self.index.set_feeds(self.feeds.states(&self.index, &fed.borrow())) || changed || is_first
+    }
+
+    /// When the next entry of a set leaves it.
+    fn expiry_at(&self) -> Instant {
+        Instant::now() + self.index.next_expiry().map_or(Duration::ZERO, |at| left(at, now()))
+    }
+
+    /// True if rollouts go on at once.
+    async fn plan(&mut self) -> Result<bool, ProposeError> {
+        let begun = Instant::now();
+        let committed = self.leadership.raft().state().borrow().clone();
+        self.index.begin_rollouts(monotonic_ms());
+        if self.follows_lost_store(&committed) {
+            self.index.assume_rolled_out();
+            if !self.known_nodes.is_stored() {
+                self.index.assume_previous();
+            }
+        }
+        let snapshot = self.index.snapshot();
+        let compiling = self.changes.step("compile");
+        self.unhealthy =
+            HealthVotes::count(&snapshot, &self.fleet_plan.rings, &self.registry, monotonic_ms()).unhealthy;
+        self.fleet_plan = planner::plan(snapshot, &committed, &self.unhealthy);
+        drop(compiling);
+        let committing = self.changes.step("commit");
+        for blobs in self.fleet_plan.shards(&committed) {
+            self.leadership.propose(Command::PutBlobs { blobs }).await?;
+        }
+        let (classes, sets) = self.fleet_plan.fleet(&committed);
+        self.index.set_active(self.fleet_plan.active_balancers(), self.fleet_plan.active_filters());
+        let mut blobs = revisions::new(&self.index, &committed, now());
+        // With the plans: a restart never finds newer policies beside older plans.
+        blobs.insert(INDEX.to_owned(), Bytes::from(index_store::write(self.index.state())));
+        blobs.insert(SCHEMAS.to_owned(), self.fleet_plan.schemas.encoded());
+        if !self.fleet_plan.successors.is_empty() || committed.blobs.contains_key(SUCCESSORS) {
+            blobs.insert(SUCCESSORS.to_owned(), self.fleet_plan.successors.encoded());
+        }
+        blobs.extend(self.changes.blob(&self.fleet_plan, &committed));
+        let command = Command::PutFleet {
+            classes,
+            sets,
+            node_class: self.fleet_plan.node_class.clone(),
+            rings: Bytes::from(encode(&self.fleet_plan.rings)),
+            blobs,
+        };
+        let applied = self.leadership.propose(command).await?;
+        drop(committing);
+        self.has_planned = true;
+        self.changes.committed(applied.epoch);
+        let outdated = revisions::outdated(&self.index, &self.leadership.raft().state().borrow());
+        for key in outdated {
+            self.leadership.propose(Command::RemoveBlob { key }).await?;
+        }
+        self.join_not_before = Instant::now()
+            + (begun.elapsed() * JOIN_BACKOFF_FACTOR).max(JOIN_DELAY_PER_NODE * self.sessions.open());
+        // Behind the agreement: nodes do not wait for warnings.
+        self.fleet_plan.warnings = self.lints.of(&self.index, &self.fleet_plan.snapshot);
+        self.fleet_plan.expected = ExpectedState::of(&self.fleet_plan);
+        tracing::info!(epoch = %applied.epoch, classes = self.fleet_plan.classes.len(), "plans agreed");
+        Ok(self.publish_status())
+    }
+
+    /// By what was shown last: what waits to be planned is not known of any node yet.
+    fn diagnose(&self, question: DiagnoseRequest) {
+        let Reconciler { index, fleet_plan, registry, ahead, .. } = self;
+        let fleet_status = &self.fleet_status.borrow();
+        let answer = DiagnoseContext { index, fleet_plan, registry, ahead, fleet_status }
+            .diagnose(&question.key, &question.node);
+        // Who asked may have hung up.
+        _ = question.reply.send(answer);
+    }
+
+    fn next_publish(&self, is_news: bool) -> Instant {
+        let soonest = self.published_at + MIN_STATUS_INTERVAL.max(self.publish_took * STATUS_BACKOFF_FACTOR);
+        let turn = self.next_deadline.map(|at| soonest.max(Instant::now() + left(at, monotonic_ms())));
+        turn.into_iter()
+            .chain(is_news.then_some(soonest))
+            .fold(self.published_at + MAX_STATUS_INTERVAL, Instant::min)
+    }
+
+    /// Says what is known, and takes rollouts on by it. True if the plans have to follow.
+    fn publish_status(&mut self) -> bool {
+        let (begun, at) = (Instant::now(), Timestamps::now());
+        let now = at.monotonic;
+        let lapses = self.leadership.lapses();
+        if lapses > self.lapses {
+            self.registry.extend_deadlines((lapses - self.lapses).as_millis() as i64, now);
+            self.lapses = lapses;
+        }
+        let epoch = self.leadership.raft().state().borrow().epoch;
+        let seen = self.fleet_plan.expected.rollouts.observations(&self.registry, now);
+        let mut shown =
+            fleet_status::build(&self.index, &self.fleet_plan, &self.registry, &seen, &self.ahead, epoch, at);
+        shown.settled &= self.known_nodes.is_listed();
+        // Before a plan, selectors may be held against labels that nobody said yet.
+        shown.all_known = self.has_planned && self.known_nodes.all_known(now);
+        shown.changes = self.changes.settled(&shown.objects);
+        // Who fell silent for good has no say any more.
+        let others_are_ill = self.has_planned && shown.unhealthy != self.unhealthy;
+        self.fleet_status.send_replace(Arc::new(shown));
+        let mut moved = false;
+        if self.has_planned {
+            moved = self.index.observe_rollouts(&seen, now);
+            cut_off(&seen).into_iter().for_each(|(node, by)| self.registry.cut_off(node, by));
+        }
+        let wave = self.index.next_wave(now);
+        let all_back = Some(self.known_nodes.deadline()).filter(|at| *at > now);
+        let overdue = self.index.missing_agents().map(|(_, node)| now + (node.since + JOINING_MS - at.wall));
+        let overdue = overdue.filter(|at| *at > now).min();
+        self.next_deadline =
+            self.registry.next_deadline(now).into_iter().chain(wave).chain(all_back).chain(overdue).min();
+        self.published_at = Instant::now();
+        self.publish_took = self.published_at - begun;
+        moved || others_are_ill
+    }
+}
+
+/// What is left until `at`.
+fn left(at: i64, now: i64) -> Duration {
+    Duration::from_millis((at - now).max(0).unsigned_abs())
+}

@@ -1,0 +1,214 @@
+//! What agents say, and what the index and the book take of it.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
+use sluice_distribute::{AgentEvent, AgentEventKind};
+use sluice_index::{Capabilities, Node};
+use sluice_plan::Schema;
+use sluice_proto::v1::{self, Hello, NodeFacts};
+use sluice_raft::State;
+use sluice_replicas::RelayedEvent;
+use sluice_status::JOINING_MS;
+
+use super::Reconciler;
+use super::index_store::INDEX;
+use crate::clock::{self, monotonic_ms};
+use crate::fleet_status::backend_health::{self, HealthVotes, Unhealthy};
+use crate::fleet_status::lost;
+use crate::planner::FleetPlan;
+use crate::reconciler::agent_sessions::SessionId;
+
+impl Reconciler {
+    /// A node that the cluster no longer has is not waited for once its agent is gone too. True if there was one.
+    pub fn forget_deleted_nodes(&mut self) -> bool {
+        let Some(nodes) = &self.existing else { return false };
+        let absent = self.index.state().nodes.keys().filter(|name| !nodes.contains(*name));
+        let absent: Vec<String> = absent.cloned().collect();
+        // Every one of them, not the first alone.
+        absent.iter().filter(|name| self.forget_if_deleted(name)).count() > 0
+    }
+
+    fn exists(&self, name: &str) -> bool {
+        self.existing.as_ref().is_none_or(|nodes| nodes.contains(name))
+    }
+
+    fn forget_if_deleted(&mut self, name: &str) -> bool {
+        !self.exists(name) && !self.is_connected(name) && self.forget(name)
+    }
+
+    fn forget(&mut self, name: &str) -> bool {
+        self.ahead.remove(name);
+        self.registry.forget(name);
+        self.index.remove_node(name)
+    }
+
+    fn is_connected(&self, name: &str) -> bool {
+        self.registry.nodes().get(name).is_some_and(|node| node.connected)
+    }
+
+    /// Nodes that had an agent are waited for, also where the store that knew them is lost. True if there are new ones.
+    pub fn await_known_nodes(&mut self, names: &BTreeSet<String>) -> bool {
+        let lost = names.iter().filter(|name| !self.index.state().nodes.contains_key(*name));
+        let lost: Vec<String> = lost.cloned().collect();
+        for name in &lost {
+            self.registry.await_reconnect(name, self.leaderless_for, monotonic_ms());
+            self.index.set_node(name, Node::default());
+        }
+        self.forget_deleted_nodes();
+        !lost.is_empty()
+    }
+
+    /// Whether this store is new in the place of one that was lost: most nodes enforce what it never agreed on, or it was numbered
+    /// above that before its first plan. A single node may come from elsewhere, and says nothing of the others.
+    pub fn follows_lost_store(&self, committed: &State) -> bool {
+        let is_recovered = committed.epoch.incarnation > State::default().epoch.incarnation;
+        let is_first = !committed.blobs.contains_key(INDEX);
+        self.ahead.len() > self.following() || (is_recovered && is_first)
+    }
+
+    /// Nodes that are not ahead of this store: those that it knew before may just not be back yet.
+    fn following(&self) -> usize {
+        if self.known_nodes.is_stored() {
+            self.registry.nodes().values().filter(|node| node.ahead.is_none()).count()
+        } else {
+            self.sessions.open() as usize
+        }
+    }
+
+    /// A node that has been in the cluster long enough to have had its agent is no newcomer when that comes.
+    fn note_overdue(&mut self, name: &str) {
+        if self.index.due_since(name).is_some_and(|since| since + JOINING_MS <= clock::now()) {
+            self.registry.overdue(name);
+        }
+    }
+
+    /// The cluster's nodes are known from now on: also of those whose agents were there before.
+    pub fn note_all_overdue(&mut self) {
+        let names: Vec<String> = self.registry.nodes().keys().cloned().collect();
+        names.iter().for_each(|name| self.note_overdue(name));
+    }
+
+    /// True if the plans may have to change.
+    pub fn on_agent_event(&mut self, heard: RelayedEvent) -> bool {
+        match heard {
+            RelayedEvent::Agent { replica, event } => self.apply_agent_event(replica, event),
+            RelayedEvent::RelayEnded(replica) => {
+                let now = monotonic_ms();
+                for name in self.sessions.relay_ended(replica) {
+                    self.registry.disconnected(&name, now);
+                }
+                self.forget_deleted_nodes()
+            }
+            // A live one goes on with what it has, and backends have to go on taking its tunnels.
+            RelayedEvent::Revoked(name) => {
+                let is_live =
+                    self.registry.nodes().get(&name).is_some_and(|node| !node.is_unreachable(monotonic_ms()));
+                !is_live && self.forget(&name)
+            }
+        }
+    }
+
+    fn apply_agent_event(&mut self, replica: u64, event: AgentEvent) -> bool {
+        let (name, now) = (event.node, monotonic_ms());
+        let at = SessionId { replica, session: event.session };
+        match event.kind {
+            AgentEventKind::Connected(hello) => {
+                if !self.sessions.opened(&name, at, &hello) {
+                    return false;
+                }
+                self.ahead.remove(&name);
+                let cluster_id = &self.leadership.raft().identity().cluster_id;
+                if !hello.cluster_id.is_empty() && hello.cluster_id != *cluster_id {
+                    self.known_nodes.saw_foreign_node();
+                }
+                self.registry.connected(&name, &hello, now);
+                self.note_overdue(&name);
+                self.index.set_node(&name, node(&hello))
+            }
+            AgentEventKind::Disconnected => {
+                // A restarted agent may be back before its old stream is seen to end.
+                if self.sessions.closed(&name, at) {
+                    self.registry.disconnected(&name, now);
+                }
+                self.forget_if_deleted(&name)
+            }
+            // A replica that was behind may say so after another has greeted the agent.
+            AgentEventKind::Ahead { hello, .. }
+                if self.sessions.is_late(&name, &hello) || !self.exists(&name) =>
+            {
+                false
+            }
+            AgentEventKind::Ahead { epoch, hello } => {
+                tracing::error!(
+                    node = name, %epoch, cluster = hello.cluster_id,
+                    "this node enforces an epoch that this store never agreed on: the volume was lost or is an older \
+                     copy; restore it, or run `kubectl sluice recover`"
+                );
+                self.registry.ahead(&name, lost((&name, &epoch)).message, now);
+                let is_news = self.ahead.insert(name.clone(), epoch).is_none();
+                // A replica of the version before does not say what the node is.
+                let known = hello.node.is_empty() && self.index.state().nodes.contains_key(&name);
+                let moved = !known && self.index.set_node(&name, node(&hello));
+                moved || is_news
+            }
+            AgentEventKind::Verdicts(_) | AgentEventKind::Report(_) if !self.sessions.counts(&name, at) => {
+                false
+            }
+            AgentEventKind::Verdicts(verdicts) => {
+                self.registry.verdicts(&name, &verdicts, now);
+                // Before, selectors are held against labels that nobody said yet.
+                if self.has_planned {
+                    backend_health::forget_removed_checks(&mut self.registry, &self.fleet_plan, &name);
+                }
+                false
+            }
+            AgentEventKind::Report(report) => {
+                let judges_anew = self.registry.report(&name, &report, now);
+                let moved = report.facts.as_ref().is_some_and(|facts| self.take_facts(&name, facts));
+                // The whole fleet's votes are not counted for each of thousands that come back and think as before.
+                moved || (judges_anew && self.unhealthy() != self.unhealthy)
+            }
+        }
+    }
+
+    /// In the eyes of the nodes that balance by the present plans.
+    fn unhealthy(&self) -> Unhealthy {
+        let FleetPlan { snapshot, rings, .. } = &self.fleet_plan;
+        HealthVotes::count(snapshot, rings, &self.registry, monotonic_ms()).unhealthy
+    }
+
+    fn take_facts(&mut self, name: &str, facts: &NodeFacts) -> bool {
+        let Some(known) = self.index.state().nodes.get(name) else { return false };
+        let node = Node { addresses: addresses(facts), ..known.clone() };
+        self.index.set_node(name, node)
+    }
+}
+
+pub fn is_join(heard: &RelayedEvent) -> bool {
+    let RelayedEvent::Agent { event, .. } = heard else { return false };
+    matches!(event.kind, AgentEventKind::Connected(_) | AgentEventKind::Ahead { .. })
+}
+
+fn node(hello: &Hello) -> Node {
+    Node {
+        labels: hello.labels.clone().into_iter().collect(),
+        addresses: hello.facts.as_ref().map(addresses).unwrap_or_default(),
+        capabilities: capabilities(hello),
+    }
+}
+
+fn capabilities(hello: &Hello) -> Capabilities {
+    let bound = |number: u64| if number == 0 { u64::MAX } else { number };
+    // One that reads none of ours is sent nothing.
+    let schema = Schema::newest_of(&hello.plan_schemas).unwrap_or_default();
+    let Some(v1::Capabilities { kernel: _, tcx, entries, set_prefixes, successors: _ }) = hello.capabilities
+    else {
+        return Capabilities { schema, ..Capabilities::default() };
+    };
+    Capabilities { tcx, entries: bound(entries.into()), set_prefixes: bound(set_prefixes), schema }
+}
+
+fn addresses(facts: &NodeFacts) -> BTreeSet<IpAddr> {
+    facts.addresses.iter().filter_map(|address| address.parse().ok()).collect()
+}

@@ -1,0 +1,218 @@
+//! Between the index and the feeds: what is to be fetched, from where it may be, and what of it outlives a restart.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use sluice_address_set::{AddressSet, Manifest};
+use sluice_feed::{CachedFeed, FeedCache, FeedState, FeedStates, Fetcher, Targets, follow, read_kept};
+use sluice_index::{Feeds, Index};
+use sluice_plan::Hash;
+use sluice_policy::Feed;
+use sluice_raft::{Bytes, Command, KEPT_SET, Leadership, ProposeError, State};
+use sluice_sets::{AddressList, Contents};
+use tokio::sync::watch;
+
+use crate::planner::missing_shards;
+
+/// Before what is kept of a feed beside its addresses.
+const FEED: &str = "feed/";
+/// A restart knows to within so many milliseconds when a feed was fetched last.
+const FETCHED: i64 = 60 * 60 * 1000;
+
+#[derive(Default)]
+pub struct FeedManager {
+    wanted: watch::Sender<BTreeSet<Feed>>,
+    targets: watch::Sender<Targets>,
+    /// The source has spoken: what is not wanted is wanted no more.
+    synced: bool,
+    /// Readings that are kept, by the keys of their feeds.
+    stored: BTreeMap<String, FeedState>,
+}
+
+impl FeedManager {
+    /// Begins to follow feeds, with what was kept of them.
+    pub fn open(&mut self, committed: &State) -> watch::Receiver<Arc<FeedStates>> {
+        self.stored = kept(committed);
+        let kept: FeedCache = self.stored.clone().into_iter().collect();
+        follow(Fetcher::default(), self.wanted.subscribe(), self.targets.subscribe(), kept)
+    }
+
+    /// Follows what the sets draw from now.
+    pub fn want(&mut self, index: &Index) {
+        self.synced = true;
+        let targets =
+            Targets { allowed: index.state().fleet.feed_targets.clone(), own: index.own_addresses() };
+        set(&self.targets, targets);
+        set(&self.wanted, index.feeds());
+    }
+
+    /// What the index takes of it: what was kept of a feed stands in until it is followed.
+    pub fn states(&self, index: &Index, known: &FeedStates) -> Arc<Feeds> {
+        let state = |feed: Feed| {
+            let found = known.get(&feed).or_else(|| self.stored.get(&CachedFeed::key(&feed)));
+            found.map(|found| (feed, found.state.clone()))
+        };
+        Arc::new(index.feeds().into_iter().filter_map(state).collect())
+    }
+
+    /// Agrees on readings that are new or confirmed, so that a restart without the network has them; forgets those of feeds
+    /// that nobody draws from.
+    ///
+    /// # Errors
+    /// The store failed, or another replica may decide.
+    pub async fn persist(&mut self, leadership: &Leadership, feeds: &FeedStates) -> Result<(), ProposeError> {
+        for (key, known) in readings(feeds) {
+            let Some(list) = &known.state.good else { continue };
+            let old = self.stored.get(&key);
+            if old.is_some_and(|old| is_recent_enough(old, known)) {
+                continue;
+            }
+            let committed = leadership.raft().state().borrow().clone();
+            let is_kept = old.is_some_and(|old| is_same_list(old, known));
+            let manifest = match committed.blobs.get(&stored_set(&key)).filter(|_| is_kept) {
+                Some(manifest) => manifest.clone(),
+                None => persist_addresses(leadership, list, &committed).await?,
+            };
+            let kept = serde_json::to_vec(&CachedFeed::of(known, list, Hash::of(&manifest)))
+                .expect("what is kept has string keys only");
+            let blobs = [(stored_set(&key), manifest), (format!("{FEED}{key}"), Bytes::from(kept))];
+            leadership.propose(Command::PutBlobs { blobs: blobs.into() }).await?;
+            self.stored.insert(key, known.clone());
+        }
+        if !self.synced {
+            return Ok(());
+        }
+        let wanted: BTreeSet<String> = self.wanted.borrow().iter().map(CachedFeed::key).collect();
+        let gone: Vec<String> = self.stored.keys().filter(|key| !wanted.contains(*key)).cloned().collect();
+        for key in gone {
+            for blob in [stored_set(&key), format!("{FEED}{key}")] {
+                leadership.propose(Command::RemoveBlob { key: blob }).await?;
+            }
+            self.stored.remove(&key);
+        }
+        Ok(())
+    }
+}
+
+/// Returns the reading to store for each list. Feeds that differ only in their guards share one.
+fn readings(feeds: &FeedStates) -> BTreeMap<String, &FeedState> {
+    let mut readings = BTreeMap::new();
+    for (feed, known) in feeds {
+        let chosen = readings.entry(CachedFeed::key(feed)).or_insert(known);
+        *chosen = FeedState::more_cautious(chosen, known);
+    }
+    readings
+}
+
+/// Whether a restart may have the older of two readings.
+fn is_recent_enough(old: &FeedState, new: &FeedState) -> bool {
+    let fetched = |known: &FeedState| known.state.fetched.unwrap_or_default();
+    is_same_list(old, new) && fetched(new) - fetched(old) < FETCHED
+}
+
+/// Whether the newer reading found the list as it was.
+fn is_same_list(old: &FeedState, new: &FeedState) -> bool {
+    matches!((&old.state.good, &new.state.good), (Some(old), Some(new)) if Arc::ptr_eq(old, new))
+}
+
+/// The manifest of a list's addresses, whose shards are agreed on then.
+async fn persist_addresses(
+    leadership: &Leadership,
+    list: &AddressList,
+    committed: &State,
+) -> Result<Bytes, ProposeError> {
+    let contents = Contents::new(list.addresses.clone(), list.entries);
+    for blobs in missing_shards(std::iter::once(&contents), committed) {
+        leadership.propose(Command::PutBlobs { blobs }).await?;
+    }
+    Ok(Bytes::from(contents.shards().0.encode()))
+}
+
+fn set<T: PartialEq>(sender: &watch::Sender<T>, new: T) {
+    sender.send_if_modified(|current| {
+        let changed = *current != new;
+        *current = new;
+        changed
+    });
+}
+
+fn stored_set(key: &str) -> String {
+    format!("{KEPT_SET}feed-{key}")
+}
+
+/// The contents of the sets that are agreed on, by name.
+pub fn contents(committed: &State) -> BTreeMap<String, AddressSet> {
+    let read = |(name, set): (&String, &sluice_raft::SetManifest)| {
+        addresses(committed, &set.bytes).map(|addresses| (name.clone(), addresses))
+    };
+    committed.sets.iter().filter_map(read).collect()
+}
+
+fn kept(committed: &State) -> BTreeMap<String, FeedState> {
+    let of = |(blob, bytes): (&String, &Bytes)| {
+        let key = blob.strip_prefix(FEED)?;
+        let kept: CachedFeed = serde_json::from_slice(bytes).ok()?;
+        let set = addresses(committed, committed.blobs.get(&stored_set(key))?)?;
+        Some((key.to_owned(), read_kept(kept, set)))
+    };
+    committed.blobs.iter().filter_map(of).collect()
+}
+
+fn addresses(committed: &State, manifest: &[u8]) -> Option<AddressSet> {
+    let read = Manifest::decode(manifest)
+        .and_then(|manifest| AddressSet::from_shards(&manifest, |hash| committed.shard(hash)));
+    read.inspect_err(|error| tracing::error!(%error, "a stored set of addresses is damaged")).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use sluice_policy::{ListFormat, MaxGrowth};
+    use sluice_sets::ListState;
+
+    use super::*;
+
+    fn read(entries: u64, fetched: i64) -> FeedState {
+        let list = AddressList { entries, ..AddressList::default() };
+        let state = ListState { good: Some(Arc::new(list)), fault: None, fetched: Some(fetched) };
+        FeedState { state, ..FeedState::default() }
+    }
+
+    #[test]
+    fn the_reading_of_the_stricter_guard_is_stored() {
+        let feed = |min_entries| Feed {
+            url: "https://feeds.example/drop.txt".to_owned(),
+            format: ListFormat::Plain,
+            interval: Duration::from_secs(60),
+            timeout: Duration::from_secs(1),
+            max_bytes: 1,
+            min_entries,
+            max_shrink: 50,
+            max_growth: MaxGrowth::default(),
+        };
+        for (lax, strict) in [(1, 1000), (1000, 1)] {
+            let feeds =
+                [(feed(0), read(lax, 0)), (feed(2), read(strict, 0)), (feed(3), FeedState::default())].into();
+            let kept: Vec<_> = readings(&feeds).into_values().map(FeedState::entries).collect();
+            assert_eq!(kept, [Some(1000)]);
+        }
+        // One guard accepted a list that grew; the other still holds the earlier, shorter one.
+        for (first, second) in [(read(101, 9), read(100, 5)), (read(100, 5), read(101, 9))] {
+            let feeds = [(feed(0), first), (feed(2), second)].into();
+            let kept: Vec<_> = readings(&feeds).into_values().map(FeedState::entries).collect();
+            assert_eq!(kept, [Some(100)]);
+        }
+    }
+
+    #[test]
+    fn a_reading_is_kept_again_when_it_changed_or_was_confirmed_long_after() {
+        let old = read(7, 0);
+        let confirmed = |fetched| {
+            let state = ListState { fetched: Some(fetched), ..old.state.clone() };
+            FeedState { state, ..FeedState::default() }
+        };
+        assert!(is_recent_enough(&old, &confirmed(FETCHED - 1)));
+        assert!(!is_recent_enough(&old, &confirmed(FETCHED)) && !is_recent_enough(&old, &read(7, 1)));
+    }
+}

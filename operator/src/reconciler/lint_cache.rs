@@ -1,0 +1,180 @@
+//! Warnings of every filter, made anew only for those whose warnings can have changed.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use sluice_index::{Index, Snapshot};
+use sluice_lint::{Cluster, LintContext, Reason, Warning, cluster_warning, lint};
+use sluice_plan::Failsafe;
+use sluice_policy::{Action, Filter};
+
+#[derive(Debug, Default)]
+pub struct LintCache {
+    /// By filter uid.
+    cached: BTreeMap<String, (LintInputs, Vec<Warning>)>,
+    /// The cluster that `of_cluster` was computed for. It is cached separately because every new node changes it.
+    cluster: Cluster,
+    /// By filter uid, with the uid and generation of each filter that the warning depends on.
+    of_cluster: BTreeMap<String, (Vec<Version>, Option<Warning>)>,
+}
+
+/// Uid and generation of a filter.
+type Version = (String, i64);
+
+/// All that warnings follow from.
+#[derive(Debug, PartialEq)]
+struct LintInputs {
+    generation: i64,
+    failsafe: Failsafe,
+    /// Of which only drops at named destinations take notice.
+    node_addresses: Arc<[IpAddr]>,
+    /// Uid and generation of the filters before it, of which only an allow-list takes notice.
+    before: Vec<Version>,
+}
+
+impl LintCache {
+    pub fn of(&mut self, index: &Index, snapshot: &Snapshot) -> BTreeMap<String, Vec<Warning>> {
+        let mut filters: Vec<&Filter> = snapshot.filters.iter().map(AsRef::as_ref).collect();
+        filters.sort_by_key(|filter| (Reverse(filter.priority), &filter.object.name));
+        let failsafe = &snapshot.fleet.failsafe;
+        let node_addresses: Arc<[IpAddr]> = snapshot.node_addresses.iter().copied().collect();
+        let mut known = std::mem::take(&mut self.cached);
+        for (position, filter) in filters.iter().enumerate() {
+            let takes_notice = filter.default_action == Action::Drop;
+            let before = if takes_notice { &filters[..position] } else { &[] };
+            let cause = LintInputs {
+                generation: filter.object.generation,
+                failsafe: failsafe.clone(),
+                node_addresses: if is_aimed(filter) { node_addresses.clone() } else { Arc::default() },
+                before: before.iter().map(|one| (one.object.uid.clone(), one.object.generation)).collect(),
+            };
+            let around = LintContext { failsafe, node_addresses: &cause.node_addresses, before };
+            let warnings = match known.remove(&filter.object.uid) {
+                Some((known, warnings)) if known == cause => warnings,
+                _ => lint(filter, &around),
+            };
+            self.cached.insert(filter.object.uid.clone(), (cause, warnings));
+        }
+        let mut all: BTreeMap<String, Vec<Warning>> =
+            self.cached.iter().map(|(uid, (_, warnings))| (uid.clone(), warnings.clone())).collect();
+        for (uid, warning) in self.cluster_warnings(index, &filters) {
+            all.entry(uid).or_default().push(warning);
+        }
+        for filter in filters {
+            let gone = index.deleted_sets(filter).into_iter().map(set_gone);
+            all.entry(filter.object.uid.clone()).or_default().extend(gone);
+        }
+        all
+    }
+
+    /// Returns the warnings about the cluster's own traffic, by filter uid. `filters` are in evaluation order.
+    fn cluster_warnings(&mut self, index: &Index, filters: &[&Filter]) -> Vec<(String, Warning)> {
+        let mut known = std::mem::take(&mut self.of_cluster);
+        let Some((nodes, pods)) = index.kubernetes_addresses() else { return Vec::new() };
+        let cluster = Cluster { lacks_pod_ranges: pods.is_empty(), nodes, pods };
+        if cluster != self.cluster {
+            self.cluster = cluster;
+            known.clear();
+        }
+        let mut passing: Vec<&Filter> = Vec::new();
+        for &filter in filters {
+            let inputs = passing.iter().chain([&filter]);
+            let inputs: Vec<_> = inputs.map(|one| (one.object.uid.clone(), one.object.generation)).collect();
+            let warning = match known.remove(&filter.object.uid) {
+                Some((known, warning)) if known == inputs => warning,
+                _ => cluster_warning(filter, &passing, &self.cluster),
+            };
+            self.of_cluster.insert(filter.object.uid.clone(), (inputs, warning));
+            if filter.default_action == Action::Pass
+                || filter.rules.iter().any(|rule| rule.action == Action::Pass)
+            {
+                passing.push(filter);
+            }
+        }
+        self.of_cluster
+            .iter()
+            .filter_map(|(uid, (_, warning))| Some((uid.clone(), warning.clone()?)))
+            .collect()
+    }
+}
+
+fn is_aimed(filter: &Filter) -> bool {
+    filter.rules.iter().any(|rule| rule.action == Action::Drop && rule.matches.destinations.is_some())
+}
+
+fn set_gone((rule, set): (&str, &str)) -> Warning {
+    let message = format!(
+        "uses the set {set}, which was deleted: its last contents stay in force; make it again, or remove it from the rule"
+    );
+    Warning { rule: Some(rule.to_owned()), reason: Reason::SetGone, message }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+    use sluice_crds::Kind;
+    use sluice_index::{Desired, Node, Object, ObjectKey};
+
+    use super::*;
+
+    fn filter(name: &str, beside: Value, rules: Value) -> Value {
+        let mut object = json!({
+            "apiVersion": "sluice.dev/v1alpha1", "kind": "XdpFilter", "metadata": {"name": name},
+            "spec": {"interfaces": {"names": ["eth0"]}, "rules": rules},
+        });
+        let spec = object["spec"].as_object_mut().expect("an object");
+        spec.extend(beside.as_object().expect("an object").clone());
+        object
+    }
+
+    fn save(index: &mut Index, filters: &[Value]) {
+        let object = |value: &Value| {
+            let found: sluice_crds::XdpFilter = serde_json::from_value(value.clone()).expect("a filter");
+            let name = found.metadata.name.clone().expect("a name");
+            (ObjectKey::new(Kind::XdpFilter, "", &name), Arc::new(Object::Filter(found)))
+        };
+        let objects = filters.iter().map(object).collect();
+        index.update(Arc::new(Desired { synced: true, objects, ..Desired::default() }));
+    }
+
+    #[test]
+    fn an_edit_changes_the_warnings_of_those_that_it_concerns() {
+        let (mut index, mut lints) = (Index::default(), LintCache::default());
+        let closed = filter("closed", json!({"defaultAction": "Drop"}), json!([]));
+        let open = json!([{"name": "all", "action": "Pass"}]);
+        let narrow = json!([{"name": "all", "action": "Pass", "match": {"protocols": ["GRE"]}}]);
+        for (rules, warned) in [(&narrow, true), (&open, false), (&narrow, true)] {
+            save(&mut index, &[filter("before", json!({"priority": 7}), rules.clone()), closed.clone()]);
+            let warnings = lints.of(&index, &index.snapshot());
+            assert_eq!(
+                warnings,
+                LintCache::default().of(&index, &index.snapshot()),
+                "what is kept is what is made anew"
+            );
+            let said: Vec<Reason> = warnings.values().flatten().map(|warning| warning.reason).collect();
+            assert_eq!(said == [Reason::AllowListIncomplete], warned, "{warnings:?}");
+        }
+        save(&mut index, &[]);
+        index.confirm_mass_deletion();
+        assert!(lints.of(&index, &index.snapshot()).is_empty(), "nothing is kept of what is gone");
+    }
+
+    #[test]
+    fn a_nodes_address_concerns_drops_at_named_destinations_alone() {
+        let cause = |matches: &Value, node: &str| {
+            let (mut index, mut lints) = (Index::default(), LintCache::default());
+            let addresses = [node.parse::<IpAddr>().expect("an address")].into();
+            index.set_node("edge-1", Node { addresses, ..Node::default() });
+            let rules = json!([{"name": "drop", "action": "Drop", "match": matches}]);
+            save(&mut index, &[filter("edge", json!({}), rules)]);
+            lints.of(&index, &index.snapshot());
+            lints.cached.into_values().next().expect("a filter").0
+        };
+        let everywhere = json!({"protocols": ["UDP"]});
+        assert_eq!(cause(&everywhere, "192.0.2.1"), cause(&everywhere, "192.0.2.2"));
+        let aimed = json!({"destinations": {"cidrs": ["192.0.2.0/24"]}});
+        assert_ne!(cause(&aimed, "192.0.2.1"), cause(&aimed, "192.0.2.2"));
+    }
+}

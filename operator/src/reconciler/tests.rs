@@ -1,0 +1,188 @@
+//! What a replica that has just come to decide makes of a store, and of the first words.
+
+use serde_json::json;
+use sluice_crds::Kind;
+use sluice_distribute::{AgentEvent, AgentEventKind};
+use sluice_index::{Node, NodeObject, Object, ObjectKey};
+use sluice_plan::Schema;
+use sluice_proto::v1::Hello;
+use sluice_raft::{Options, Raft};
+use sluice_rollout::{Phase, Progress};
+use tempfile::TempDir;
+
+use super::*;
+
+const NODES: [&str; 3] = ["a", "b", "c"];
+
+/// A filter that comes to one node first, by a label that the cluster's nodes have.
+fn desired() -> Arc<Desired> {
+    let filter = json!({
+        "apiVersion": "sluice.dev/v1alpha1", "kind": "XdpFilter", "metadata": {"name": "edge"},
+        "spec": {
+            "nodeSelector": {"matchLabels": {"role": "edge"}},
+            "interfaces": {"names": ["eth0"]},
+            "rules": [{"name": "bad", "action": "Drop", "match": {"protocols": ["UDP"]}}],
+            "rollout": {"steps": [{"nodes": "1"}]},
+        },
+    });
+    let filter = Object::Filter(serde_json::from_value(filter).expect("a filter"));
+    let labels = BTreeMap::from([("role".to_owned(), "edge".to_owned())]);
+    let node = |name: &str| (name.to_owned(), NodeObject { labels: labels.clone(), ..NodeObject::default() });
+    Arc::new(Desired {
+        synced: true,
+        objects: [(ObjectKey::new(Kind::XdpFilter, "", "edge"), Arc::new(filter))].into(),
+        nodes: Some(NODES.map(node).into()),
+        ..Desired::default()
+    })
+}
+
+async fn open(dir: &TempDir) -> Raft {
+    Raft::open(dir.path(), Options::new(|reason| panic!("the store failed: {reason}"))).await.unwrap()
+}
+
+async fn decides(raft: &Raft) -> Reconciler {
+    let leadership = raft.lead().await.unwrap();
+    Reconciler::new(
+        leadership,
+        None,
+        watch::Sender::new(Arc::default()),
+        Watchdog::default(),
+        ChangeTracker::new(0),
+    )
+}
+
+fn read_source(operator: &mut Reconciler) {
+    read(operator, desired());
+}
+
+/// True if the plans have to follow.
+fn read(operator: &mut Reconciler, desired: Arc<Desired>) -> bool {
+    let fed = operator.feeds.open(&operator.leadership.raft().state().borrow());
+    operator.take_desired(&mut watch::channel(desired).1, &fed)
+}
+
+fn progress(operator: &Reconciler) -> Progress {
+    let entry = operator.index.state().entries.values().next().expect("the filter");
+    entry.rollout.as_ref().expect("its rollout").progress.clone()
+}
+
+/// True if the plans have to follow.
+fn hear(operator: &mut Reconciler, node: &str, kind: AgentEventKind) -> bool {
+    operator.on_agent_event(RelayedEvent::Agent {
+        replica: 0,
+        event: AgentEvent { node: node.to_owned(), session: 1, kind },
+    })
+}
+
+/// Whoever decided before had begun to bring the filter to the nodes.
+async fn begin(raft: &Raft) {
+    let mut index = Index::default();
+    NODES.iter().for_each(|name| _ = index.set_node(name, Node::default()));
+    index.update(desired());
+    index.begin_rollouts(monotonic_ms());
+    let filters = index.snapshot().filters;
+    index.set_active([], filters.iter().map(AsRef::as_ref));
+    let blobs = [(INDEX.to_owned(), Bytes::from(index_store::write(index.state())))].into();
+    raft.propose(Command::PutBlobs { blobs }).await.unwrap();
+}
+
+fn ahead() -> AgentEventKind {
+    AgentEventKind::Ahead { epoch: Epoch::default(), hello: Box::default() }
+}
+
+/// Without the labels of the cluster's nodes no selector finds any, and a wave without nodes is over.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_rollout_waits_for_the_first_plan_of_who_comes_to_decide() {
+    let dir = tempfile::tempdir().unwrap();
+    let raft = open(&dir).await;
+    begin(&raft).await;
+    let mut operator = decides(&raft).await;
+    let before = progress(&operator);
+    read_source(&mut operator);
+    operator.publish_status();
+    assert_eq!(progress(&operator), before);
+    operator.plan().await.unwrap();
+    assert_eq!(progress(&operator).phase, Phase::Advancing);
+    raft.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn waves_take_no_filter_off_nodes_that_have_it_from_a_lost_store() {
+    let dir = tempfile::tempdir().unwrap();
+    let raft = open(&dir).await;
+    let mut operator = decides(&raft).await;
+    // Their statuses tell of them.
+    operator.await_known_nodes(&NODES.map(str::to_owned).into());
+    read_source(&mut operator);
+    operator.plan().await.unwrap();
+    assert_eq!(progress(&operator).phase, Phase::Advancing, "as in a new cluster");
+    let hello = Hello { plan_schemas: Schema::numbers(), ..Hello::default() };
+    hear(&mut operator, "a", AgentEventKind::Connected(Box::new(hello)));
+    for (node, phase) in [("b", Phase::Advancing), ("c", Phase::Done)] {
+        assert!(hear(&mut operator, node, ahead()), "{node}");
+        operator.plan().await.unwrap();
+        assert_eq!(progress(&operator).phase, phase, "{node}");
+    }
+    raft.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn nor_does_an_order_to_go_back_to_what_was_lost_with_it() {
+    let dir = tempfile::tempdir().unwrap();
+    let raft = open(&dir).await;
+    let mut operator = decides(&raft).await;
+    let mut aborted = Desired::clone(&desired());
+    for object in aborted.objects.values_mut() {
+        let Object::Filter(filter) = Arc::make_mut(object) else { unreachable!() };
+        filter.metadata.annotations = Some([(sluice_rollout::ANNOTATION.into(), "abort@1".into())].into());
+    }
+    read(&mut operator, Arc::new(aborted));
+    while operator.plan().await.unwrap() {}
+    NODES.iter().for_each(|node| _ = hear(&mut operator, node, ahead()));
+    while operator.plan().await.unwrap() {}
+    let filtered = operator.fleet_plan.snapshot.classes.values().filter(|class| !class.filters.is_empty());
+    assert_eq!(filtered.flat_map(|class| &class.nodes).count(), NODES.len());
+    raft.shutdown().await;
+}
+
+/// It may be the first to dial after a restart.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_from_elsewhere_brings_no_filter_to_all_nodes() {
+    let dir = tempfile::tempdir().unwrap();
+    let raft = open(&dir).await;
+    begin(&raft).await;
+    let mut operator = decides(&raft).await;
+    read_source(&mut operator);
+    hear(&mut operator, "a", ahead());
+    operator.plan().await.unwrap();
+    assert_eq!(progress(&operator).phase, Phase::Advancing);
+    raft.shutdown().await;
+}
+
+/// `sluice-operator recover`: no node is ahead of such a store.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn nor_does_the_first_plan_of_a_store_that_is_numbered_above_a_lost_one() {
+    let dir = tempfile::tempdir().unwrap();
+    let raft = open(&dir).await;
+    raft.raise(1).await.unwrap();
+    let mut operator = decides(&raft).await;
+    operator.await_known_nodes(&NODES.map(str::to_owned).into());
+    read_source(&mut operator);
+    operator.plan().await.unwrap();
+    assert_eq!(progress(&operator).phase, Phase::Done);
+    raft.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn without_its_source_it_plans_by_no_other_labels_than_were_agreed_on() {
+    let dir = tempfile::tempdir().unwrap();
+    let raft = open(&dir).await;
+    begin(&raft).await;
+    let mut operator = decides(&raft).await;
+    let mut other = Desired::clone(&desired());
+    other.nodes.as_mut().unwrap().get_mut("a").unwrap().labels.clear();
+    assert!(!read(&mut operator, Arc::new(other.without_objects())) && !operator.synced);
+    assert!(read(&mut operator, Arc::new(desired().without_objects())));
+    assert!(read(&mut operator, Arc::new(other)), "listed anew");
+    raft.shutdown().await;
+}

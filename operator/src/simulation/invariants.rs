@@ -1,0 +1,129 @@
+//! What was seen, held against what must never be.
+
+use std::collections::BTreeMap;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use sluice_plan::{Epoch, Hash, fleet_hash};
+use sluice_proto::{PLAN, set_key};
+use sluice_raft::State;
+use sluice_rollout::Phase;
+
+use super::AGENTS;
+use super::world::{World, agent, replica};
+use crate::reconciler::index_store::{self, INDEX};
+
+#[derive(Default)]
+pub struct Invariants(Mutex<Observed>);
+
+#[derive(Default)]
+struct Observed {
+    /// What each node is to enforce in an epoch.
+    committed: BTreeMap<Epoch, Vec<Option<Hash>>>,
+    /// By uid, the generation of each policy in the newest epoch that has it.
+    newest: BTreeMap<String, (Epoch, i64)>,
+    /// When each wave of a filter's version began, by uid, generation and the wave's number.
+    waves: BTreeMap<(String, i64, usize), i64>,
+    /// The newest that each replica showed.
+    shown: BTreeMap<usize, Epoch>,
+    /// What must never be: told here, because a panic of a simulated process ends that alone.
+    violations: Vec<String>,
+}
+
+impl Invariants {
+    /// A replica shows this state.
+    pub fn shown(&self, index: usize, state: &State) {
+        let mut seen = self.seen();
+        let epoch = state.epoch;
+        let content: Vec<_> = (0..AGENTS).map(|node| wanted_of(state, &agent(node))).collect();
+        if !seen.committed.contains_key(&epoch) {
+            seen.decided(state);
+        }
+        if *seen.committed.entry(epoch).or_insert_with(|| content.clone()) != content {
+            seen.violations.push(format!("epoch {epoch} is two things"));
+        }
+        let before = seen.shown.insert(index, epoch).unwrap_or_default();
+        if before > epoch {
+            seen.violations.push(format!("{} went from {before} to {epoch}", replica(index)));
+        }
+    }
+
+    /// A replica lost its disk.
+    pub fn forget(&self, index: usize) {
+        self.seen().shown.remove(&index);
+    }
+
+    /// An agent took an update.
+    pub fn taken(&self, index: usize, before: Option<Epoch>, epoch: Epoch, fleet: Hash) {
+        let mut seen = self.seen();
+        let node = agent(index);
+        if before.is_some_and(|before| before > epoch) {
+            seen.violations.push(format!("{node} went from {before:?} to {epoch}"));
+        }
+        if seen.committed.get(&epoch).and_then(|nodes| nodes[index]) != Some(fleet) {
+            seen.violations.push(format!("{node} was sent under {epoch} what was not agreed on"));
+        }
+    }
+
+    pub fn wrong(&self, what: String) {
+        self.seen().violations.push(what);
+    }
+
+    /// At this moment.
+    pub fn check(&self, world: &World, seed: u64) {
+        let running = world.running();
+        let decide = running.iter().enumerate().filter(|(_, one)| {
+            one.as_ref().is_some_and(|one| {
+                !one.failed && one.view.has_changed().is_ok() && one.view.borrow().is_leader
+            })
+        });
+        let decide: Vec<usize> = decide.map(|(index, _)| index).collect();
+        assert!(decide.len() <= 1, "seed {seed}: replicas {decide:?} decide at once");
+        let wrong = self.seen().violations.join("; ");
+        assert!(wrong.is_empty(), "seed {seed}: {wrong}");
+    }
+
+    fn seen(&self) -> MutexGuard<'_, Observed> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Observed {
+    /// Who comes to decide goes on where the one before was: with no older version, and no wave begins a second time.
+    fn decided(&mut self, state: &State) {
+        let entry = state.blobs.get(INDEX).map(|bytes| index_store::read(bytes).entries).unwrap_or_default();
+        for entry in entry.values() {
+            let newest = self.newest.entry(entry.uid.clone()).or_default();
+            // A replica may show an epoch after another has shown the next.
+            if newest.0 < state.epoch {
+                let (uid, before, now) = (&entry.uid, newest.1, entry.generation);
+                if now < before {
+                    self.violations
+                        .push(format!("{uid} went from {before} back to {now} in epoch {}", state.epoch));
+                }
+                *newest = (state.epoch, now);
+            }
+            let Some((generation, progress)) =
+                entry.rollout.as_ref().and_then(|rolling| Some((rolling.target?, &rolling.progress)))
+            else {
+                continue;
+            };
+            // Whoever took it back noted when.
+            if matches!(progress.phase, Phase::Done | Phase::RolledBack(_)) {
+                continue;
+            }
+            let (uid, wave, since) = (&entry.uid, progress.wave, progress.since);
+            let first = *self.waves.entry((uid.clone(), generation, wave)).or_insert(since);
+            if first != since {
+                self.violations
+                    .push(format!("wave {wave} of {uid}@{generation} began at {first} and at {since}"));
+            }
+        }
+    }
+}
+
+pub fn wanted_of(state: &State, node: &str) -> Option<Hash> {
+    let (_, plan) = state.plan_of(node)?;
+    let sets = state.sets_of(plan).map(|(name, set)| (set_key(name), set.hash)).collect::<Vec<_>>();
+    let all = std::iter::once((PLAN, plan.hash)).chain(sets.iter().map(|(key, hash)| (key.as_str(), *hash)));
+    Some(fleet_hash(all))
+}

@@ -1,0 +1,210 @@
+//! What rules counted: on one node, and on all together.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use sluice_proto::v1::{CounterSample, Report};
+
+use crate::nodes::registry::NodeState;
+
+/// Policy uid, counter name, verdict.
+pub type CounterKey = (String, String, String);
+
+pub type Counters = BTreeMap<CounterKey, Total>;
+
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub struct Total {
+    pub packets: u64,
+    pub bytes: u64,
+    /// Over the last report's interval.
+    pub packets_per_second: f64,
+}
+
+/// Those of one policy, by name and verdict.
+pub fn counters_of<'a>(
+    counters: &'a Counters,
+    uid: &str,
+) -> impl Iterator<Item = (&'a str, &'a str, &'a Total)> {
+    let first = (uid.to_owned(), String::new(), String::new());
+    let of_policy = counters.range(first..).take_while(move |((other, ..), _)| other == uid);
+    of_policy.map(|((_, name, verdict), total)| (name.as_str(), verdict.as_str(), total))
+}
+
+/// What came to a count. One that was made anew began at 0.
+pub(crate) fn since(before: u64, now: u64) -> u64 {
+    now.checked_sub(before).unwrap_or(now)
+}
+
+/// What all nodes counted since this replica decides. It does not fall when one of them restarts or leaves: whoever draws rates
+/// from it would take that for a reset, and all that is left for new packets.
+#[derive(Debug, Default)]
+pub(crate) struct Sums {
+    /// Without rates. Views share them.
+    totals: Arc<Counters>,
+    /// How many nodes have each counter.
+    nodes: BTreeMap<CounterKey, usize>,
+}
+
+impl Sums {
+    pub fn totals(&self) -> &Arc<Counters> {
+        &self.totals
+    }
+
+    /// One more node has this counter.
+    fn join(&mut self, key: &CounterKey) {
+        *self.nodes.entry(key.clone()).or_default() += 1;
+    }
+
+    /// A node has this counter no more. What none has is forgotten.
+    pub fn leave(&mut self, key: &CounterKey) {
+        let Some(nodes) = self.nodes.get_mut(key) else { return };
+        *nodes -= 1;
+        if *nodes == 0 {
+            self.nodes.remove(key);
+            Arc::make_mut(&mut self.totals).remove(key);
+        }
+    }
+
+    fn add(&mut self, key: &CounterKey, packets: u64, bytes: u64) {
+        // Views share what does not change.
+        if packets > 0 {
+            let total = Arc::make_mut(&mut self.totals).entry(key.clone()).or_default();
+            total.packets += packets;
+            total.bytes += bytes;
+        }
+    }
+}
+
+impl NodeState {
+    /// Takes the counters of a report, before its statistics.
+    pub(crate) fn count(&mut self, report: &Report, seconds: f64, sums: &mut Sums) {
+        let key =
+            |sample: &CounterSample| (sample.policy_uid.clone(), sample.name.clone(), sample.verdict.clone());
+        let samples: BTreeMap<_, _> = report.counters.iter().map(|sample| (key(sample), sample)).collect();
+        // A statistic that stands still is in the first report of a stream alone, and that names every counter that there is.
+        let names_all = report.stats.iter().any(|(name, value)| self.stats.get(name) == Some(value));
+        if names_all {
+            let gone = self.counters.extract_if(.., |key, _| !samples.contains_key(key));
+            gone.for_each(|(key, _)| sums.leave(&key));
+        }
+        // What is not reported has not changed.
+        self.counters.values_mut().for_each(|total| total.packets_per_second = 0.0);
+        for (key, sample) in samples {
+            let (packets, bytes) = match self.counters.get(&key) {
+                Some(before) => (since(before.packets, sample.packets), since(before.bytes, sample.bytes)),
+                // Since when it counts its agent knows, if anybody does.
+                None => {
+                    sums.join(&key);
+                    (sample.packets_delta, sample.bytes_delta)
+                }
+            };
+            sums.add(&key, packets, bytes);
+            let packets_per_second = packets as f64 / seconds;
+            self.counters
+                .insert(key, Total { packets: sample.packets, bytes: sample.bytes, packets_per_second });
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use sluice_proto::v1::Hello;
+
+    use super::*;
+    use crate::nodes::registry::NodeRegistry;
+
+    /// Packets in all, and those that each rule dropped: since it was made, and as far as the agent knows since the last report.
+    fn report(packets: u64, dropped: &[(&str, u64, u64)]) -> Report {
+        let sample = |&(name, packets, packets_delta): &(&str, u64, u64)| CounterSample {
+            policy_uid: "u".to_owned(),
+            name: name.to_owned(),
+            verdict: "drop".to_owned(),
+            packets,
+            packets_delta,
+            ..CounterSample::default()
+        };
+        let stats = [("packets".to_owned(), packets)].into();
+        Report { counters: dropped.iter().map(sample).collect(), stats, ..Report::default() }
+    }
+
+    /// The first of a stream.
+    fn first(packets: u64, dropped: &[(&str, u64, u64)]) -> Report {
+        let mut report = report(packets, dropped);
+        report.stats.insert("malformed".to_owned(), 0);
+        report
+    }
+
+    fn hello(boot_id: &str) -> Hello {
+        Hello { boot_id: boot_id.to_owned(), ..Hello::default() }
+    }
+
+    fn names(counters: &Counters) -> Vec<&str> {
+        counters_of(counters, "u").map(|(name, ..)| name).collect()
+    }
+
+    #[test]
+    fn a_node_that_comes_back_dropped_as_much_of_its_packets_as_before() {
+        let mut registry = NodeRegistry::default();
+        registry.connected("a", &hello("boot"), 0);
+        registry.report("a", &first(1_000, &[("flood", 100, 0)]), 1_000);
+        registry.report("a", &report(2_000, &[("flood", 300, 200)]), 2_000);
+        registry.disconnected("a", 2_500);
+        registry.connected("a", &hello("boot"), 3_000);
+        registry.report("a", &first(4_000, &[("flood", 700, 0)]), 4_000);
+        let node = &registry.nodes()["a"];
+        let dropped: f64 = node.counters.values().map(|total| total.packets_per_second).sum();
+        assert_eq!((node.packets_per_second, dropped), (1_000.0, 200.0));
+    }
+
+    #[test]
+    fn a_node_that_was_away_for_an_hour_counts_once() {
+        let mut registry = NodeRegistry::default();
+        registry.connected("a", &hello("boot"), 0);
+        registry.report("a", &first(1_000, &[("flood", 100, 0)]), 1_000);
+        registry.disconnected("a", 1_500);
+        registry.connected("a", &hello("boot"), 3_600_000);
+        registry.report("a", &first(3_601_000, &[("flood", 360_100, 0)]), 3_601_000);
+        let node = &registry.nodes()["a"];
+        let dropped: f64 = node.counters.values().map(|total| total.packets_per_second).sum();
+        assert_eq!((node.packets_per_second, dropped), (1_000.0, 100.0));
+    }
+
+    #[test]
+    fn a_counter_that_is_gone_is_forgotten_with_the_next_stream() {
+        let mut registry = NodeRegistry::default();
+        for node in ["a", "b"] {
+            registry.connected(node, &hello("boot"), 0);
+            registry.report(node, &first(0, &[]), 1_000);
+            registry.report(node, &report(9, &[("ban", 5, 5), ("flood", 4, 4)]), 2_000);
+        }
+        registry.report("a", &report(10, &[("flood", 5, 1)]), 3_000);
+        assert_eq!(names(&registry.nodes()["a"].counters), ["ban", "flood"], "it only stands still");
+        for (node, left) in [("a", vec!["ban", "flood"]), ("b", vec!["flood"])] {
+            registry.connected(node, &hello("boot"), 4_000);
+            registry.report(node, &first(11, &[("flood", 6, 0)]), 5_000);
+            assert_eq!(names(&registry.nodes()[node].counters), ["flood"]);
+            assert_eq!(names(registry.totals()), left, "after {node}");
+        }
+    }
+
+    #[test]
+    fn what_all_nodes_counted_does_not_fall_with_a_node() {
+        let mut registry = NodeRegistry::default();
+        let sum =
+            |registry: &NodeRegistry| registry.totals().values().map(|total| total.packets).sum::<u64>();
+        for node in ["a", "b"] {
+            registry.connected(node, &hello("before"), 0);
+            registry.report(node, &first(5_000, &[("flood", 1_000, 0)]), 1_000);
+            registry.report(node, &report(5_100, &[("flood", 1_030, 30)]), 2_000);
+        }
+        assert_eq!(sum(&registry), 60, "what was before is not of this replica's time");
+        registry.connected("a", &hello("after"), 60_000);
+        assert_eq!(registry.nodes()["a"].counters.values().next(), Some(&Total::default()));
+        registry.report("a", &first(7_000, &[("flood", 2_000, 0)]), 61_000);
+        assert_eq!(sum(&registry), 2_060, "a kernel counts from 0");
+        registry.forget("b");
+        assert_eq!(sum(&registry), 2_060);
+        registry.forget("a");
+        assert!(registry.totals().is_empty());
+    }
+}

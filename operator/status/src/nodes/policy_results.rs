@@ -1,0 +1,114 @@
+//! What a node says of the policies in its plan. Nodes with one plan nearly always say the same, which is held once.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Weak};
+
+use sluice_plan::Hash;
+use sluice_proto::v1::{PolicyVerdict, ResourceVerdict, VerdictStage};
+
+#[derive(Clone, Debug, Default)]
+pub struct PolicyResults {
+    /// In the order of their uids.
+    verdicts: Arc<[PolicyVerdict]>,
+    /// For each of them, since when the node has said so of this generation, as far as this process has heard it. Unix
+    /// milliseconds.
+    since: Box<[i64]>,
+}
+
+impl PolicyResults {
+    pub fn get(&self, uid: &str) -> Option<&PolicyVerdict> {
+        self.at(uid).map(|index| &self.verdicts[index])
+    }
+
+    /// Uids of those that something is in the way of.
+    pub fn rejected(&self) -> impl Iterator<Item = &str> {
+        let refused = self.verdicts.iter().filter(|verdict| verdict.stage() == VerdictStage::Rejected);
+        refused.map(|verdict| verdict.uid.as_str())
+    }
+
+    pub fn since(&self, uid: &str) -> Option<i64> {
+        self.at(uid).map(|index| self.since[index])
+    }
+
+    fn at(&self, uid: &str) -> Option<usize> {
+        self.verdicts.binary_search_by(|verdict| verdict.uid.as_str().cmp(uid)).ok()
+    }
+
+    /// None of them is known to be in force any more, for this reason.
+    pub(crate) fn lost(&self, why: &ResourceVerdict, now: i64) -> PolicyResults {
+        let lost = |verdict: &PolicyVerdict| PolicyVerdict {
+            stage: VerdictStage::Rejected.into(),
+            reason: why.reason.clone(),
+            detail: why.detail.clone(),
+            interfaces: Vec::new(),
+            ..verdict.clone()
+        };
+        self.next(self.verdicts.iter().map(lost).collect(), now)
+    }
+
+    /// The same node's next word.
+    pub(crate) fn next(&self, verdicts: Arc<[PolicyVerdict]>, now: i64) -> PolicyResults {
+        let is_same = |one: &PolicyVerdict, other: &PolicyVerdict| {
+            (one.generation, one.stage()) == (other.generation, other.stage())
+        };
+        let since = |verdict: &PolicyVerdict| {
+            let known = self.at(&verdict.uid).filter(|index| is_same(&self.verdicts[*index], verdict));
+            known.map_or(now, |index| self.since[index])
+        };
+        PolicyResults { since: verdicts.iter().map(since).collect(), verdicts }
+    }
+}
+
+/// By plan, what a node with it said last.
+#[derive(Debug, Default)]
+pub(crate) struct ResultInterner(BTreeMap<Hash, Weak<[PolicyVerdict]>>);
+
+impl ResultInterner {
+    pub fn share(&mut self, plan: Hash, said: &[PolicyVerdict]) -> Arc<[PolicyVerdict]> {
+        let known = self.0.get(&plan).and_then(Weak::upgrade);
+        let by_uid: BTreeMap<&str, &PolicyVerdict> =
+            said.iter().map(|verdict| (verdict.uid.as_str(), verdict)).collect();
+        if let Some(known) = known.filter(|known| known.iter().eq(by_uid.values().copied())) {
+            return known;
+        }
+        let new: Arc<[PolicyVerdict]> = by_uid.into_values().cloned().collect();
+        self.0.retain(|_, said| said.strong_count() > 0);
+        self.0.insert(plan, Arc::downgrade(&new));
+        new
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn said(generations: &[(&str, i64)]) -> Vec<PolicyVerdict> {
+        let verdict = |&(uid, generation): &(&str, i64)| PolicyVerdict {
+            uid: uid.into(),
+            generation,
+            stage: VerdictStage::Programmed.into(),
+            ..PolicyVerdict::default()
+        };
+        generations.iter().map(verdict).collect()
+    }
+
+    #[test]
+    fn what_nodes_with_one_plan_say_alike_is_held_once() {
+        let (mut sayings, plan) = (ResultInterner::default(), Hash::of(b"plan"));
+        let one = sayings.share(plan, &said(&[("a", 1), ("b", 1)]));
+        let other = sayings.share(plan, &said(&[("b", 1), ("a", 1)]));
+        assert!(Arc::ptr_eq(&one, &other));
+        assert_eq!(*sayings.share(plan, &said(&[("a", 2)])), said(&[("a", 2)]));
+        drop((one, other));
+        sayings.share(Hash::of(b"next"), &said(&[("a", 3)]));
+        assert_eq!(sayings.0.len(), 1, "what nobody says any more is forgotten");
+    }
+
+    #[test]
+    fn a_generation_is_in_force_since_it_was_said_first() {
+        let first = PolicyResults::default().next(said(&[("a", 1), ("b", 1)]).into(), 5);
+        let second = first.next(said(&[("a", 1), ("b", 2), ("c", 1)]).into(), 9);
+        assert_eq!(["a", "b", "c", "d"].map(|uid| second.since(uid)), [Some(5), Some(9), Some(9), None]);
+        assert_eq!(second.get("b").map(|verdict| verdict.generation), Some(2));
+    }
+}

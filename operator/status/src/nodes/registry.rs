@@ -1,0 +1,452 @@
+//! What each agent said last.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use sluice_plan::{Epoch, Hash};
+use sluice_proto::PLAN;
+use sluice_proto::v1::{self, Hello, NodeFacts, Report, VerdictStage, Verdicts};
+
+use crate::nodes::counters::{Counters, Sums, Total, since};
+use crate::nodes::policy_results::{PolicyResults, ResultInterner};
+
+/// Without a word for this long a node is unreachable; a reconnect takes less.
+pub const UNREACHABLE_MS: i64 = 5_000;
+/// So long a node may take to come back to operators of which none was there for it: the longest wait of an agent between two
+/// attempts is 30 s.
+pub const RECONNECT_MS: i64 = 30_000 + UNREACHABLE_MS;
+/// Without a report for this long nothing is counted any more: an agent sends none when nothing has changed.
+pub(crate) const RATE_MS: i64 = 3_000;
+/// A node that joins a running fleet counts once it confirmed its first plan, or after this long.
+pub const JOINING_MS: i64 = 60_000;
+/// Drift of longer ago was told to whoever decided then.
+const RECENT_MS: i64 = 60_000;
+/// Kinds of drift that a node is believed to know.
+const KINDS: usize = 32;
+
+/// The statistic of every packet that met a program.
+const PACKETS: &str = "packets";
+/// Those of what befell packets to virtual addresses: a backend got it, or none did.
+const TRANSMITTED: &str = "transmitted";
+const FAILED: [&str; 3] = ["no_backend", "no_next_hop", "oversize"];
+
+#[derive(Clone, Debug, Default)]
+pub struct NodeState {
+    pub connected: bool,
+    /// Greeted since this operator began to listen.
+    pub greeted: bool,
+    /// And said what it enforces.
+    pub reported: bool,
+    /// By uid, policies on their way that its silence is held against; none before that was judged.
+    pub cut_off_by: Option<BTreeSet<String>>,
+    /// Why it is not served: it enforces what this operator's store never agreed on.
+    pub ahead: Option<String>,
+    /// Of the boot that its agent spoke in last.
+    pub boot_id: String,
+    /// Unix milliseconds.
+    pub joined: i64,
+    pub last_seen: i64,
+    /// Without a connection it is silent after this.
+    pub reconnect_deadline: i64,
+    pub last_report: i64,
+    pub version: String,
+    /// Encodings of plans that its agent reads.
+    pub plan_schemas: Vec<u32>,
+    /// `None` of an agent that does not say.
+    pub capabilities: Option<v1::Capabilities>,
+    pub facts: NodeFacts,
+    pub epoch: Option<Epoch>,
+    /// Hash of the plan that the kernel holds, and how far it came.
+    pub plan: Option<(Hash, VerdictStage)>,
+    /// What came into force since then the node may yet take back by itself. Unix milliseconds.
+    pub unconfirmed_since: Option<i64>,
+    /// What the largest of its programs takes.
+    pub program: Option<v1::ProgramSize>,
+    /// Of the newest plan that was refused.
+    pub rejected: Option<(Hash, String, String)>,
+    /// Address sets, by name.
+    pub sets: BTreeMap<String, SetOnNode>,
+    pub policies: PolicyResults,
+    pub counters: Counters,
+    pub stats: BTreeMap<String, u64>,
+    /// That met any policy, over the last report's interval.
+    pub packets_per_second: f64,
+    /// To virtual addresses, and those of them that reached no backend; over the same interval.
+    pub balanced_per_second: f64,
+    pub failed_per_second: f64,
+    /// By policy uid and backend address.
+    pub backends: BackendReports,
+    /// What others did on the node, by what it was.
+    pub drift: BTreeMap<String, DriftOnNode>,
+}
+
+type BackendReports = BTreeMap<(String, String), v1::BackendHealth>;
+
+/// Something that was found otherwise than the agent had left it.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct DriftOnNode {
+    /// Since this operator heard of the node.
+    pub times: u64,
+    /// The last time: where, and whether all was as it was again.
+    pub place: String,
+    pub repaired: bool,
+    pub(crate) at: i64,
+    /// As the agent counts.
+    pub(crate) counted: u64,
+}
+
+/// An address set in a node's kernel.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct SetOnNode {
+    /// Hash of what was read back.
+    pub programmed: Option<Hash>,
+    pub kernel_bytes: u64,
+    /// Of the newest contents that were refused: hash, reason and detail.
+    pub rejected: Option<(Hash, String, String)>,
+}
+
+/// The nodes' last words. Times are Unix milliseconds and passed in. Views share what has not changed since.
+#[derive(Debug, Default)]
+pub struct NodeRegistry {
+    nodes: BTreeMap<String, Arc<NodeState>>,
+    interner: ResultInterner,
+    sums: Sums,
+}
+
+impl NodeRegistry {
+    pub fn nodes(&self) -> &BTreeMap<String, Arc<NodeState>> {
+        &self.nodes
+    }
+
+    /// By all nodes together, since this replica decides.
+    pub fn totals(&self) -> &Arc<Counters> {
+        self.sums.totals()
+    }
+
+    /// A node that another replica knew, or this one before a restart, and that its agent has yet to speak for. It does not
+    /// join, so it is never left out of what must be programmed. `unheard` is for how long nobody was there for it, where that
+    /// is known: about as long an agent waits until it tries again.
+    pub fn await_reconnect(&mut self, name: &str, unheard: Option<Duration>, now: i64) {
+        let waits =
+            unheard.and_then(|unheard| i64::try_from(unheard.as_millis()).ok()).unwrap_or(RECONNECT_MS);
+        let reconnect_deadline = now + waits.clamp(UNREACHABLE_MS, RECONNECT_MS);
+        self.nodes.entry(name.to_owned()).or_insert_with(|| {
+            Arc::new(NodeState { last_seen: now, reconnect_deadline, ..NodeState::default() })
+        });
+    }
+
+    /// What it said of backends before this process began.
+    pub fn restore_backend_health(&mut self, name: &str, backends: &[v1::BackendHealth]) {
+        let Some(node) = self.node(name) else { return };
+        let key = |one: &v1::BackendHealth| (one.policy_uid.clone(), one.address.clone());
+        node.backends.extend(backends.iter().map(|one| (key(one), one.clone())));
+    }
+
+    /// What it said of other backends than these is over.
+    pub fn retain_backends(&mut self, name: &str, stands: impl Fn(&(String, String)) -> bool) {
+        let is_over = |node: &Arc<NodeState>| !node.backends.keys().all(&stands);
+        // Views share what does not change.
+        if let Some(node) = self.nodes.get_mut(name).filter(|node| is_over(node)) {
+            Arc::make_mut(node).backends.retain(|key, _| stands(key));
+        }
+    }
+
+    /// Its agent dials and is sent away, until somebody has the store go on from there.
+    pub fn ahead(&mut self, name: &str, why: String, now: i64) {
+        self.await_reconnect(name, None, now);
+        if let Some(node) = self.node(name) {
+            node.ahead = Some(why);
+        }
+    }
+
+    fn node(&mut self, name: &str) -> Option<&mut NodeState> {
+        self.nodes.get_mut(name).map(Arc::make_mut)
+    }
+
+    /// True once every known node has said what it enforces, or why it cannot, or has been silent for too long.
+    pub fn settled(&self, now: i64) -> bool {
+        self.nodes.values().all(|node| node.reported || node.ahead.is_some() || node.is_unreachable(now))
+    }
+
+    /// When the passing of time alone changes next what is to be said of these nodes, if it does.
+    pub fn next_deadline(&self, now: i64) -> Option<i64> {
+        self.nodes.values().flat_map(|node| node.deadlines()).filter(|at| *at > now).min()
+    }
+
+    /// For so long until now nobody was heard: that is no node's silence.
+    pub fn extend_deadlines(&mut self, milliseconds: i64, now: i64) {
+        for node in self.nodes.values_mut() {
+            if !node.connected && node.reconnect_deadline >= now - milliseconds {
+                Arc::make_mut(node).reconnect_deadline += milliseconds;
+            }
+        }
+    }
+
+    pub fn forget(&mut self, name: &str) {
+        if let Some(node) = self.nodes.remove(name) {
+            node.counters.keys().for_each(|key| self.sums.leave(key));
+        }
+    }
+
+    pub fn connected(&mut self, name: &str, hello: &Hello, now: i64) {
+        let node = self
+            .nodes
+            .entry(name.to_owned())
+            .or_insert_with(|| Arc::new(NodeState { joined: joined(hello, now), ..NodeState::default() }));
+        let node = Arc::make_mut(node);
+        if node.boot_id != hello.boot_id {
+            // Its kernel is another: it holds nothing until its agent says so, and counts from 0.
+            (node.plan, node.reported) = (None, false);
+            node.policies = PolicyResults::default();
+            node.sets.clear();
+            node.counters.values_mut().for_each(|total| *total = Total::default());
+            node.stats.values_mut().for_each(|value| *value = 0);
+            node.boot_id.clone_from(&hello.boot_id);
+        }
+        node.connected = true;
+        node.greeted = true;
+        node.cut_off_by = None;
+        node.ahead = None;
+        // Who enforces nothing need not say so.
+        node.reported |= hello.last_epoch.is_none();
+        node.last_seen = now;
+        node.epoch = hello.last_epoch.map(Epoch::from).or(node.epoch);
+        node.version = hello.version.clone();
+        node.plan_schemas = hello.plan_schemas.clone();
+        node.capabilities = hello.capabilities.clone();
+        node.facts = hello.facts.clone().unwrap_or_default();
+    }
+
+    /// Its silence is held against these and, as long as it lasts, against no others.
+    pub fn cut_off(&mut self, name: &str, by: BTreeSet<String>) {
+        // Views share what does not change.
+        if let Some(node) = self.nodes.get_mut(name).filter(|node| node.cut_off_by.is_none()) {
+            Arc::make_mut(node).cut_off_by = Some(by);
+        }
+    }
+
+    /// It should have been there long ago: from now on it counts like any other.
+    pub fn overdue(&mut self, name: &str) {
+        if let Some(node) = self.node(name) {
+            node.joined = 0;
+        }
+    }
+
+    pub fn disconnected(&mut self, name: &str, now: i64) {
+        if let Some(node) = self.node(name) {
+            node.connected = false;
+            (node.last_seen, node.reconnect_deadline) = (now, now + UNREACHABLE_MS);
+        }
+    }
+
+    pub fn verdicts(&mut self, name: &str, verdicts: &Verdicts, now: i64) {
+        let Some(node) = self.nodes.get_mut(name).map(Arc::make_mut) else { return };
+        node.last_seen = now;
+        node.reported = true;
+        let epoch = verdicts.epoch.map(Epoch::from);
+        // They name everything that is enforced, and what was refused.
+        let named: BTreeSet<&str> = verdicts.resources.iter().map(|resource| resource.key.as_str()).collect();
+        node.sets.retain(|name, _| named.contains(format!("set/{name}").as_str()));
+        let refuses = verdicts.resources.iter().any(|resource| {
+            resource.key == PLAN
+                && [VerdictStage::Rejected, VerdictStage::RolledBack].contains(&resource.stage())
+        });
+        for resource in &verdicts.resources {
+            let Some(hash) = Hash::from_slice(&resource.hash) else { continue };
+            if let Some(name) = resource.key.strip_prefix("set/") {
+                node.sets.entry(name.to_owned()).or_default().take(hash, resource);
+                continue;
+            }
+            if resource.key != PLAN {
+                continue;
+            }
+            match resource.stage() {
+                VerdictStage::Programmed => {
+                    node.plan = Some((hash, VerdictStage::Programmed));
+                    node.rejected = None;
+                    // They come under that of what was refused.
+                    if !refuses {
+                        node.epoch = epoch;
+                    }
+                    node.program = resource.program;
+                    node.unconfirmed_since = resource.on_trial.then(|| node.unconfirmed_since.unwrap_or(now));
+                    node.policies = node.policies.next(self.interner.share(hash, &resource.policies), now);
+                }
+                VerdictStage::Rejected | VerdictStage::RolledBack => {
+                    node.rejected = Some((hash, resource.reason.clone(), resource.detail.clone()));
+                    if resource.lost {
+                        // It had a plan, so it is no newcomer that Ready goes on without.
+                        (node.plan, node.joined) = (None, node.joined.min(now - JOINING_MS));
+                        node.policies = node.policies.lost(resource, now);
+                    }
+                }
+                VerdictStage::Accepted | VerdictStage::Unspecified => {}
+            }
+        }
+    }
+
+    /// True if the node finds other backends healthy or ill than before.
+    pub fn report(&mut self, name: &str, report: &Report, now: i64) -> bool {
+        let Some(node) = self.nodes.get_mut(name).map(Arc::make_mut) else { return false };
+        node.last_seen = now;
+        let seconds = ((now - node.last_report).max(100)) as f64 / 1000.0;
+        node.last_report = now;
+        node.count(report, seconds, &mut self.sums);
+        // Of what a node says for the first time it is not known since when.
+        let more = |name: &str| {
+            let (before, now) = node.stats.get(name).zip(report.stats.get(name))?;
+            Some(since(*before, *now))
+        };
+        let rate = |name: &str| more(name).unwrap_or_default() as f64 / seconds;
+        let (met, sent) = (rate(PACKETS), rate(TRANSMITTED));
+        let failed = FAILED.iter().map(|name| rate(name)).sum();
+        node.packets_per_second = met;
+        (node.balanced_per_second, node.failed_per_second) = (sent + failed, failed);
+        node.stats.extend(report.stats.iter().map(|(name, value)| (name.clone(), *value)));
+        let judges_anew = !report.backends.is_empty() && node.apply_verdicts(&report.backends);
+        if let Some(info) = &report.facts {
+            node.facts = info.clone();
+        }
+        for drift in &report.drift {
+            if node.drift.contains_key(&drift.what) || node.drift.len() < KINDS {
+                node.drift.entry(drift.what.clone()).or_default().take(drift, now);
+            }
+        }
+        judges_anew
+    }
+}
+
+/// One that enforces something is no newcomer, but news to this store.
+fn joined(hello: &Hello, now: i64) -> i64 {
+    if hello.last_epoch.is_some() { 0 } else { now }
+}
+
+impl NodeState {
+    /// Without a connection, and for longer than coming back takes.
+    pub fn is_unreachable(&self, now: i64) -> bool {
+        !self.connected && now > self.reconnect_deadline
+    }
+
+    /// Takes its words on backends; true if they are others than before.
+    fn apply_verdicts(&mut self, words: &[v1::BackendHealth]) -> bool {
+        let healthy =
+            |words: &BackendReports| words.iter().map(|(key, word)| (key.clone(), word.healthy)).collect();
+        let before: Vec<_> = healthy(&self.backends);
+        // It names all that it has judged: what was recalled and it does not repeat was never its own.
+        self.backends.retain(|_, word| word.healthy || !word.detail.is_empty());
+        let key = |word: &v1::BackendHealth| (word.policy_uid.clone(), word.address.clone());
+        self.backends.extend(words.iter().map(|word| (key(word), word.clone())));
+        before != healthy(&self.backends)
+    }
+
+    /// The first moments at which it is silent, its rates are over, and it counts although it never had a plan.
+    fn deadlines(&self) -> impl Iterator<Item = i64> {
+        let silent = (!self.connected).then_some(self.reconnect_deadline + 1);
+        silent.into_iter().chain([self.last_report + RATE_MS + 1, self.joined + JOINING_MS])
+    }
+}
+
+impl DriftOnNode {
+    /// An agent says on each stream what it counted before, and begins at 1 when it starts.
+    fn take(&mut self, said: &v1::Drift, now: i64) {
+        let age = i64::try_from(said.age_ms).unwrap_or(i64::MAX);
+        let at = now.saturating_sub(age);
+        let counted_on = said.count.checked_sub(self.counted).filter(|more| self.counted > 0 && *more > 0);
+        // The moment is told within what a message takes on its way.
+        let is_new = counted_on.is_some() || at > self.at + 500;
+        if is_new && age <= RECENT_MS {
+            self.times += counted_on.unwrap_or(1);
+            (self.place, self.repaired, self.at) = (said.place.clone(), said.repaired, at);
+        }
+        self.counted = said.count;
+    }
+}
+
+impl SetOnNode {
+    fn take(&mut self, hash: Hash, verdict: &v1::ResourceVerdict) {
+        match verdict.stage() {
+            VerdictStage::Programmed => {
+                *self =
+                    SetOnNode { programmed: Some(hash), kernel_bytes: verdict.kernel_bytes, rejected: None };
+            }
+            VerdictStage::Rejected | VerdictStage::RolledBack => {
+                self.rejected = Some((hash, verdict.reason.clone(), verdict.detail.clone()));
+            }
+            VerdictStage::Accepted | VerdictStage::Unspecified => {}
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn nothing_is_said_otherwise_between_two_turns() {
+        let mut registry = NodeRegistry::default();
+        registry.await_reconnect("away", None, 0);
+        registry.connected("a", &Hello::default(), 1_000);
+        registry.report("a", &Report::default(), 2_000);
+        registry.connected("b", &Hello::default(), 2_500);
+        registry.disconnected("b", 3_000);
+        let mut turns = vec![3_000];
+        while let Some(next) = registry.next_deadline(turns[turns.len() - 1]) {
+            turns.push(next);
+        }
+        let silent = |name: &str, now| registry.nodes()[name].is_unreachable(now);
+        assert!(
+            !silent("b", 8_000) && silent("b", 8_001) && !silent("away", 35_000) && silent("away", 35_001)
+        );
+        assert_eq!(turns, [3_000, 3_001, 5_001, 8_001, 35_001, 60_000, 61_000, 62_500]);
+    }
+
+    #[test]
+    fn who_could_not_be_heard_was_not_silent() {
+        let mut registry = NodeRegistry::default();
+        for (name, lost) in [("a", 1_000), ("long ago", -9_000)] {
+            registry.connected(name, &Hello::default(), lost);
+            registry.disconnected(name, lost);
+        }
+        registry.extend_deadlines(3_000, 7_000);
+        let silent = |name: &str, now| registry.nodes()[name].is_unreachable(now);
+        assert!(!silent("a", 9_000) && silent("a", 9_001) && silent("long ago", 7_000));
+    }
+
+    #[test]
+    fn who_comes_back_and_thinks_as_before_changes_nothing() {
+        let word = |address: &str, healthy, detail: &str| v1::BackendHealth {
+            address: address.into(),
+            healthy,
+            detail: detail.into(),
+            ..v1::BackendHealth::default()
+        };
+        let mut registry = NodeRegistry::default();
+        registry.connected("a", &Hello::default(), 0);
+        registry.restore_backend_health("a", &[word("192.0.2.7", true, ""), word("192.0.2.8", false, "")]);
+        let mut judges_anew = |words: &[v1::BackendHealth]| {
+            registry.report("a", &Report { backends: words.to_vec(), ..Report::default() }, 1_000)
+        };
+        assert!(!judges_anew(&[word("192.0.2.7", true, ""), word("192.0.2.8", false, "refused")]));
+        assert!(!judges_anew(&[word("192.0.2.8", false, "timeout")]), "for another reason");
+        assert!(!judges_anew(&[]));
+        assert!(judges_anew(&[word("192.0.2.8", true, "")]));
+        assert!(judges_anew(&[word("192.0.2.9", true, "")]), "a new one");
+    }
+
+    #[test]
+    fn drift_is_news_once_whichever_stream_tells_it() {
+        let mut registry = NodeRegistry::default();
+        let hear = |registry: &mut NodeRegistry, count: u64, age_ms: u64, now: i64| {
+            let drift = v1::Drift { what: "pin_removed".into(), count, age_ms, ..v1::Drift::default() };
+            registry.report("a", &Report { drift: vec![drift], ..Report::default() }, now);
+            registry.nodes()["a"].drift["pin_removed"].times
+        };
+        registry.connected("a", &Hello::default(), 0);
+        assert_eq!(hear(&mut registry, 7, 3_600_000, 10_000), 0, "told to whoever decided then");
+        assert_eq!(hear(&mut registry, 8, 100, 20_000), 1);
+        assert_eq!(hear(&mut registry, 8, 5_100, 25_000), 1, "said again on another stream");
+        assert_eq!(hear(&mut registry, 11, 0, 30_000), 4);
+        assert_eq!(hear(&mut registry, 1, 0, 40_000), 5, "the agent was started anew");
+    }
+}

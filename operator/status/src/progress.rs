@@ -1,0 +1,362 @@
+//! How far one object has come on the nodes that it selects.
+
+pub(crate) mod diagnose;
+pub(crate) mod rollout;
+
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+use std::fmt;
+use std::sync::Arc;
+
+use sluice_crds::reason;
+use sluice_index::{MissingAgent, ObjectKey};
+use sluice_lint::Warning;
+use sluice_plan::{Hash, Schema};
+use sluice_proto::v1::{Note, PolicyVerdict, VerdictStage};
+
+use crate::nodes::counters::counters_of;
+use crate::nodes::registry::{JOINING_MS, NodeRegistry, NodeState, RATE_MS, SetOnNode};
+use crate::progress::rollout::RolloutInfo;
+use crate::render::address_set::SetInfo;
+
+/// Of a node that is meant to run an agent.
+const NO_AGENT_MESSAGE: &str = "no agent was ever heard of there, so nothing is enforced; where none is to run, say so in the \
+                           chart's agent.nodeSelector";
+/// Failing nodes that a status names.
+const MAX_NAMED_NODES: usize = 10;
+
+/// An object, where it belongs and what is wrong with it before any node is asked.
+#[derive(Clone, Debug, Default)]
+pub struct StatusInput {
+    pub key: Option<ObjectKey>,
+    pub uid: String,
+    pub generation: i64,
+    /// Of the epochs that its plans have: a store that was lost may have given the same generation to another version.
+    pub incarnation: u64,
+    pub hash: Option<Hash>,
+    pub rules: u32,
+    /// `Enforce` or `Audit`; empty for balancers.
+    pub mode: String,
+    /// (reason, message): refused by a check, by the compiler, or by an older claim.
+    pub rejection: Option<(String, String)>,
+    /// What is hardly meant in a filter that is in force.
+    pub warnings: Vec<Warning>,
+    /// The older generation that is in force while the newest is refused.
+    pub active_generation: Option<i64>,
+    /// Of a filter that is meant for no node any more, since when, in Unix milliseconds.
+    pub expired_at: Option<i64>,
+    /// In the order of their names.
+    pub nodes: Arc<[Expected]>,
+    /// Those that are to have it as well, once they have an agent.
+    pub missing_agents: Arc<[MissingAgent]>,
+    /// Now, by the clock that people set: what `awaited` says is the API server's.
+    pub at: i64,
+    /// Ports (name, healthy, total) and backends of a balancer.
+    pub ports: Vec<(String, u32, u32)>,
+    pub backends: Vec<(String, Option<bool>, String)>,
+    /// They come and go with their health.
+    pub checked: bool,
+    /// Its virtual addresses, with their ports, to which no backend takes connections.
+    pub unserved: Vec<String>,
+    /// Of an address set alone.
+    pub set: Option<SetInfo>,
+    /// Of a filter with a rollout.
+    pub rollout: Option<RolloutInfo>,
+}
+
+/// What a node must hold for the object's newest generation to be enforced there: a plan, or the contents of a set.
+/// There is one for each object on each node, so it is small.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Expected {
+    pub node: Arc<str>,
+    pub plan: Hash,
+    /// The version of the object that the plan has; none of a set, and where the plan has none.
+    pub generation: Option<i64>,
+    /// (reason, message): why the node is sent no newer version of the object than it has, if any.
+    pub withheld: Option<Box<(String, String)>>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct NodeCounts {
+    pub desired: u32,
+    pub programmed: u32,
+    pub rejected: u32,
+    pub unreachable: u32,
+    /// Nodes that enforce a filter that has ended: those that answer, and the others by their last word.
+    pub expired_but_active: u32,
+    pub expired_but_unreachable: u32,
+    /// Of all these nodes together, those that are missing with them.
+    pub interfaces_desired: u32,
+    /// Where this generation is in force, by the word of a node that answers.
+    pub interfaces_ready: u32,
+    /// (node, reason, message), at most ten.
+    pub failing: Vec<(String, String, String)>,
+    /// What nodes that enforce it say of it, by reason.
+    pub notes: BTreeMap<String, NodeNote>,
+    pub dropped_packets: u64,
+    pub dropped_per_second: f64,
+    pub oversize: u64,
+    /// Of an address set, on the node where it takes most.
+    pub kernel_bytes: u64,
+}
+
+/// What some nodes say of a policy that they enforce, in the words of the first of them.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct NodeNote {
+    pub node: String,
+    pub detail: String,
+    /// Nodes that say the same of themselves beside the first.
+    pub others: u32,
+}
+
+impl fmt::Display for NodeNote {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let NodeNote { node, detail, others } = self;
+        match others {
+            0 => write!(f, "{node}: {detail}"),
+            1 => write!(f, "{node}: {detail} (and another node)"),
+            _ => write!(f, "{node}: {detail} (and {others} more nodes)"),
+        }
+    }
+}
+
+pub(crate) enum NodeProgress {
+    Programmed,
+    Pending,
+    Rejected(String, String),
+    Unreachable(String),
+}
+
+impl NodeProgress {
+    /// Of a balancer in its newest version: that is not all of it where the node gets no newer plan.
+    fn with_former_backends(self) -> NodeProgress {
+        let stays = "backends that go down are not taken out there until this is mended";
+        match self {
+            NodeProgress::Rejected(reason, message) => {
+                NodeProgress::Rejected(reason, format!("{stays}: {message}"))
+            }
+            other => other,
+        }
+    }
+}
+
+pub fn count_nodes(input: &StatusInput, registry: &NodeRegistry, now: i64) -> NodeCounts {
+    let mut state = NodeCounts::default();
+    if input.expired_at.is_some() {
+        state.count_expired(&input.uid, registry, now);
+    }
+    let mut joining = 0;
+    for expected in &*input.nodes {
+        let Some(node) = registry.nodes().get(&*expected.node) else { continue };
+        count_drops(&mut state, input, node, now);
+        let set = input.set.as_ref().and(input.key.as_ref()).map(|key| node.sets.get(&key.name));
+        let found = node_progress(input, expected, node, now);
+        state.kernel_bytes = state.kernel_bytes.max(set.flatten().map_or(0, |set| set.kernel_bytes));
+        // One that confirmed any plan is a member, and what comes after is for it too.
+        let member = node.plan.is_some() || now - node.joined >= JOINING_MS;
+        if !matches!(found, NodeProgress::Programmed) && !member {
+            joining += 1;
+        }
+        if matches!(found, NodeProgress::Programmed) {
+            state.note(&expected.node, node.policies.get(&input.uid));
+        }
+        state.count_interfaces(input, node, now);
+        state.add(&expected.node, found);
+    }
+    // Joiners do not take Ready away from a fleet that has it; on their own they are the fleet.
+    if joining > 0
+        && state.programmed > 0
+        && state.programmed + joining == state.desired
+        && state.rejected == 0
+    {
+        state.desired -= joining;
+        state.unreachable = 0;
+        state.failing.clear();
+    }
+    let is_overdue = |awaited: &&MissingAgent| awaited.since + JOINING_MS <= input.at;
+    input.missing_agents.iter().filter(is_overdue).for_each(|awaited| state.add_missing_agent(&awaited.node));
+    state
+}
+
+impl Expected {
+    pub(crate) fn withheld(&self) -> Option<NodeProgress> {
+        let (reason, message) = self.withheld.as_deref().cloned()?;
+        Some(NodeProgress::Rejected(reason, message))
+    }
+}
+
+impl NodeCounts {
+    fn note(&mut self, node: &str, verdict: Option<&PolicyVerdict>) {
+        let notes = verdict.into_iter().flat_map(|verdict| &verdict.notes);
+        for (reason, details) in details_by_reason(notes) {
+            match self.notes.entry(reason) {
+                Entry::Occupied(known) => known.into_mut().others += 1,
+                Entry::Vacant(new) => {
+                    _ = new.insert(NodeNote { node: node.to_owned(), detail: details.join("; "), others: 0 });
+                }
+            }
+        }
+    }
+
+    fn count_expired(&mut self, uid: &str, registry: &NodeRegistry, now: i64) {
+        // What is refused on one interface may be in force on another.
+        let enforces = |node: &&NodeState| node.policies.get(uid).is_some();
+        for node in registry.nodes().values().map(AsRef::as_ref).filter(enforces) {
+            let count = if node.is_unreachable(now) {
+                &mut self.expired_but_unreachable
+            } else {
+                &mut self.expired_but_active
+            };
+            *count += 1;
+        }
+    }
+
+    /// What a node said of an older generation is how many there are, and of none that it is ready.
+    fn count_interfaces(&mut self, input: &StatusInput, node: &NodeState, now: i64) {
+        let Some(known) = node.policies.get(&input.uid) else { return };
+        let ready = u32::try_from(known.interfaces.len()).unwrap_or(u32::MAX);
+        // An agent of the version before does not say how many there are.
+        self.interfaces_desired += known.selected_interfaces.max(ready);
+        if known.generation == input.generation && !node.is_unreachable(now) {
+            self.interfaces_ready += ready;
+        }
+    }
+
+    fn add(&mut self, node: &str, found: NodeProgress) {
+        self.desired += 1;
+        match found {
+            NodeProgress::Programmed => self.programmed += 1,
+            NodeProgress::Pending => {}
+            NodeProgress::Rejected(reason, message) => {
+                self.rejected += 1;
+                self.name(node, &reason, message);
+            }
+            NodeProgress::Unreachable(message) => {
+                self.unreachable += 1;
+                self.name(node, reason::UNREACHABLE, message);
+            }
+        }
+    }
+
+    fn add_missing_agent(&mut self, node: &str) {
+        self.desired += 1;
+        self.unreachable += 1;
+        self.name(node, reason::NO_AGENT, NO_AGENT_MESSAGE.to_owned());
+    }
+
+    fn name(&mut self, node: &str, reason: &str, message: String) {
+        if self.failing.len() < MAX_NAMED_NODES {
+            self.failing.push((node.to_owned(), reason.to_owned(), message));
+        }
+    }
+}
+
+fn details_by_reason<'a>(notes: impl Iterator<Item = &'a Note>) -> BTreeMap<String, Vec<&'a str>> {
+    notes.fold(BTreeMap::new(), |mut details, note| {
+        details.entry(note.reason.clone()).or_default().push(&note.detail);
+        details
+    })
+}
+
+fn unreachable(node: &NodeState, now: i64) -> Option<NodeProgress> {
+    if let Some(why) = &node.ahead {
+        return Some(NodeProgress::Rejected(reason::EPOCH_AHEAD.to_owned(), why.clone()));
+    }
+    // Since when is said by its XdpNode: words that count on would be written again and again.
+    let words = || {
+        "its agent does not answer; the node keeps enforcing its last plan unless it was detached".to_owned()
+    };
+    node.is_unreachable(now).then(|| NodeProgress::Unreachable(words()))
+}
+
+fn set_on_node(set: Option<&SetOnNode>, expected: &Expected, node: &NodeState, now: i64) -> NodeProgress {
+    let refused = set.and_then(|set| set.rejected.as_ref()).filter(|(hash, ..)| *hash == expected.plan);
+    match (unreachable(node, now), refused) {
+        (Some(silent), _) => silent,
+        (None, Some(refused)) => rejected(refused),
+        (None, None) if set.is_some_and(|set| set.programmed == Some(expected.plan)) => {
+            NodeProgress::Programmed
+        }
+        (None, None) => expected.withheld().unwrap_or(NodeProgress::Pending),
+    }
+}
+
+fn rejected((_, reason, detail): &(Hash, String, String)) -> NodeProgress {
+    NodeProgress::Rejected(reason.clone(), detail.clone())
+}
+
+/// What became of an object on a node that is to have it.
+pub(crate) fn node_progress(
+    input: &StatusInput,
+    expected: &Expected,
+    node: &NodeState,
+    now: i64,
+) -> NodeProgress {
+    match input.set.as_ref().and(input.key.as_ref()) {
+        Some(key) => set_on_node(node.sets.get(&key.name), expected, node, now),
+        None => on_node(input, expected, node, now),
+    }
+}
+
+fn on_node(input: &StatusInput, expected: &Expected, node: &NodeState, now: i64) -> NodeProgress {
+    if let Some(silent) = unreachable(node, now) {
+        return silent;
+    }
+    let has_plan = node.plan.is_some_and(|(hash, _)| hash == expected.plan);
+    let is_ours = has_plan || node.epoch.is_none_or(|epoch| epoch.incarnation >= input.incarnation);
+    let known = node.policies.get(&input.uid).filter(|_| is_ours);
+    let is_newest = |verdict: &&PolicyVerdict| verdict.generation == input.generation;
+    // Also in an older plan, and where a newer one is refused: what that changes is another object's.
+    if known.filter(is_newest).is_some_and(|verdict| verdict.stage() == VerdictStage::Programmed) {
+        // Whatever it refused last: each backend that dies makes another plan of it.
+        let refuses = || node.rejected.as_ref().filter(|_| !has_plan).map(rejected);
+        let stays = if input.checked { refuses().or_else(|| expected.withheld()) } else { None };
+        return stays.map_or(NodeProgress::Programmed, NodeProgress::with_former_backends);
+    }
+    if let Some(refused) = node.rejected.as_ref().filter(|(hash, ..)| *hash == expected.plan) {
+        return rejected(refused);
+    }
+    match known {
+        Some(verdict) if is_newest(&verdict) && verdict.stage() == VerdictStage::Rejected => {
+            NodeProgress::Rejected(verdict.reason.clone(), verdict.detail.clone())
+        }
+        // Of a plan that says nothing of it, it is not known to be in force.
+        _ => expected.withheld().unwrap_or_else(|| pending(node)),
+    }
+}
+
+/// On its way, unless the node's agent cannot read what is sent: then nothing is.
+pub(crate) fn pending(node: &NodeState) -> NodeProgress {
+    if !node.greeted || Schema::newest_of(&node.plan_schemas).is_some() {
+        return NodeProgress::Pending;
+    }
+    let reads: Vec<String> = node.plan_schemas.iter().map(u32::to_string).collect();
+    let writes = Schema::ALL.map(|schema| schema.to_string()).join(" and ");
+    NodeProgress::Rejected(
+        reason::UNKNOWN_SCHEMA.to_owned(),
+        format!(
+            "its agent (version {}) reads plans in encoding {}, this operator writes {writes}: update the older of the \
+             two; what the node enforces stays in force",
+            node.version,
+            reads.join(", ")
+        ),
+    )
+}
+
+fn count_drops(state: &mut NodeCounts, input: &StatusInput, node: &NodeState, now: i64) {
+    for (_, verdict, total) in counters_of(&node.counters, &input.uid) {
+        match verdict {
+            "drop" => {
+                state.dropped_packets += total.packets;
+                if now - node.last_report <= RATE_MS {
+                    state.dropped_per_second += total.packets_per_second;
+                }
+            }
+            "oversize" => state.oversize += total.packets,
+            _ => {}
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,172 @@
+//! Why an object is, or is not, in force on one node.
+
+use sluice_crds::reason;
+use sluice_proto::v1::VerdictStage;
+
+use crate::nodes::registry::NodeState;
+use crate::progress::rollout::RolloutInfo;
+use crate::progress::{Expected, NodeProgress, StatusInput, node_progress};
+
+/// An object and a node, with all that is known of the two. Pure: times are Unix milliseconds and passed in.
+pub struct DiagnoseInput<'a> {
+    pub input: &'a StatusInput,
+    pub name: &'a str,
+    /// None of a node whose agent was never heard of.
+    pub node: Option<&'a NodeState>,
+    /// What the object's selector asks for and the node's labels do not have.
+    pub mismatch: Option<String>,
+    /// The wave of the rollout that will draw the node in, and how many there are.
+    pub wave: Option<(usize, usize)>,
+    pub now: i64,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct NodeDiagnosis {
+    /// The newest generation was read back from the node's kernel.
+    pub programmed: bool,
+    pub by: ReportedBy,
+    /// As conditions have it; besides NotSelected and NoAgent.
+    pub reason: String,
+    pub message: String,
+    /// The generation that the node is known to enforce, and since when it has said so.
+    pub enforced: Option<(i64, i64)>,
+}
+
+/// Whose word it is.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum ReportedBy {
+    #[default]
+    Operator,
+    Agent,
+}
+
+pub fn diagnose(asked: &DiagnoseInput) -> NodeDiagnosis {
+    let enforced = enforced(asked);
+    let (programmed, by, reason, message) = found_for(asked);
+    let stays = enforced.filter(|(generation, _)| !programmed && *generation != asked.input.generation);
+    let stays = stays.map(|(generation, _)| format!("; generation {generation} is in force there"));
+    NodeDiagnosis { programmed, by, reason, message: message + &stays.unwrap_or_default(), enforced }
+}
+
+/// Whether it is programmed, who says so, reason and message.
+type Finding = (bool, ReportedBy, String, String);
+
+fn found_for(asked: &DiagnoseInput) -> Finding {
+    if let Some(refused) = refused(asked) {
+        return refused;
+    }
+    let expected = asked.input.nodes.iter().find(|expected| *expected.node == *asked.name);
+    let Some(expected) = expected else { return not_meant(asked) };
+    let Some(node) = asked.node else { return no_agent() };
+    silent(node, asked.now)
+        .or_else(|| older_meant(asked, expected))
+        .unwrap_or_else(|| on_the_node(asked, expected, node))
+}
+
+fn not(by: ReportedBy, reason: &str, message: String) -> Finding {
+    (false, by, reason.to_owned(), message)
+}
+
+fn enforced(asked: &DiagnoseInput) -> Option<(i64, i64)> {
+    let (policies, uid) = (&asked.node?.policies, &asked.input.uid);
+    let known = policies.get(uid).filter(|known| known.stage() == VerdictStage::Programmed)?;
+    Some((known.generation, policies.since(uid)?))
+}
+
+/// Before any node is asked. What is held against a deletion is in force as ever.
+fn refused(asked: &DiagnoseInput) -> Option<Finding> {
+    let (why, message) = asked.input.rejection.as_ref().filter(|(why, _)| why != reason::MASS_DELETION)?;
+    Some(not(ReportedBy::Operator, why, message.clone()))
+}
+
+fn not_meant(asked: &DiagnoseInput) -> Finding {
+    if let Some(mismatch) = &asked.mismatch {
+        let message = format!("its nodeSelector does not select this node: {mismatch}");
+        return not(ReportedBy::Operator, reason::NOT_SELECTED, message);
+    }
+    let Some(node) = asked.node else { return no_agent() };
+    if asked.input.expired_at.is_some() {
+        return not(ReportedBy::Operator, reason::EXPIRED, ended(asked));
+    }
+    if asked.input.set.is_some() {
+        let message = "no filter that is in force on this node uses it".to_owned();
+        return not(ReportedBy::Operator, reason::UNUSED, message);
+    }
+    silent(node, asked.now).or_else(|| rolling_out(asked)).unwrap_or_else(|| {
+        not(
+            ReportedBy::Operator,
+            reason::PENDING,
+            "no plan that has it was made for this node yet".to_owned(),
+        )
+    })
+}
+
+fn ended(asked: &DiagnoseInput) -> String {
+    let ended = "its spec.expiresAt has passed, so no node is to have it";
+    match enforced(asked) {
+        Some(_) => format!("{ended}; by this node's last word it is still in force there"),
+        None => ended.to_owned(),
+    }
+}
+
+fn no_agent() -> Finding {
+    let message =
+        "no agent was ever heard of on this node: does one run there, and does it reach the operator?";
+    not(ReportedBy::Operator, reason::NO_AGENT, message.to_owned())
+}
+
+fn silent(node: &NodeState, now: i64) -> Option<Finding> {
+    let message = || {
+        let silent = (now - node.last_seen) / 1000;
+        format!(
+            "no word from its agent for {silent} s; the node keeps enforcing its last plan unless it was detached"
+        )
+    };
+    node.is_unreachable(now).then(|| not(ReportedBy::Operator, reason::UNREACHABLE, message()))
+}
+
+fn rolling_out(asked: &DiagnoseInput) -> Option<Finding> {
+    let (why, message) = asked.input.rollout.as_ref().and_then(RolloutInfo::abnormal)?;
+    let turn = asked.wave.map(|(wave, waves)| format!("this node's turn is in wave {wave}/{waves}; now "));
+    Some(not(ReportedBy::Operator, why, turn.unwrap_or_default() + &message))
+}
+
+/// A version before the newest is what the node is to have.
+fn older_meant(asked: &DiagnoseInput, expected: &Expected) -> Option<Finding> {
+    let older = expected.generation.is_some_and(|generation| generation != asked.input.generation);
+    if older { rolling_out(asked) } else { None }
+}
+
+/// The node is to have the newest version: its agent's words say whether it has.
+fn on_the_node(asked: &DiagnoseInput, expected: &Expected, node: &NodeState) -> Finding {
+    let input = asked.input;
+    match node_progress(input, expected, node, asked.now) {
+        NodeProgress::Programmed => {
+            let held = input.rejection.as_ref().map(|(_, message)| format!("; {message}"));
+            let message = "read back from its kernel".to_owned() + &held.unwrap_or_default();
+            (true, ReportedBy::Agent, reason::PROGRAMMED.to_owned(), message)
+        }
+        NodeProgress::Rejected(why, message) if expected.withheld.is_some() => {
+            not(ReportedBy::Operator, &why, format!("not sent: {message}"))
+        }
+        NodeProgress::Rejected(why, message) => {
+            let of_all = node.rejected.as_ref().is_some_and(|(hash, ..)| *hash == expected.plan);
+            let what = if of_all { "the node refused its plan as a whole" } else { "in the node's way" };
+            not(ReportedBy::Agent, &why, format!("{what}: {message}"))
+        }
+        NodeProgress::Unreachable(message) => not(ReportedBy::Operator, reason::UNREACHABLE, message),
+        NodeProgress::Pending => not(ReportedBy::Operator, reason::PENDING, on_its_way(expected, node)),
+    }
+}
+
+fn on_its_way(expected: &Expected, node: &NodeState) -> String {
+    let has = match &node.plan {
+        Some((plan, _)) => format!("the agent has confirmed plan {} last", plan.short()),
+        None => "the agent has confirmed no plan yet".to_owned(),
+    };
+    let link = if node.connected { "" } else { "; its stream is down just now" };
+    format!("plan {} is on its way, {has}{link}", expected.plan.short())
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,185 @@
+use std::sync::Arc;
+
+use sluice_plan::{Hash, Schema};
+use sluice_policy::Share;
+use sluice_proto::v1::{Hello, PolicyVerdict, ResourceVerdict, Verdicts};
+use sluice_rollout::{Phase, RolloutSummary};
+
+use super::*;
+use crate::nodes::registry::NodeRegistry;
+use crate::render::address_set::SetInfo;
+
+const PLAN: Hash = Hash([7; 32]);
+
+/// Generation 2 of a filter, which node `a` is to have in this version.
+fn placed(generation: Option<i64>) -> StatusInput {
+    let expected = generation.map(|generation| Expected {
+        node: "a".into(),
+        plan: PLAN,
+        generation: Some(generation),
+        withheld: None,
+    });
+    StatusInput {
+        uid: "u".to_owned(),
+        generation: 2,
+        nodes: expected.into_iter().collect(),
+        ..StatusInput::default()
+    }
+}
+
+/// Node `a`, whose agent greeted at 0.
+fn book() -> NodeRegistry {
+    let mut registry = NodeRegistry::default();
+    registry.connected("a", &Hello { plan_schemas: Schema::numbers(), ..Hello::default() }, 0);
+    registry
+}
+
+fn says(registry: &mut NodeRegistry, stage: VerdictStage, policy: VerdictStage, generation: i64, at: i64) {
+    let policy = PolicyVerdict {
+        uid: "u".to_owned(),
+        generation,
+        stage: policy.into(),
+        reason: "ForeignProgram".to_owned(),
+        detail: "eth0 is another's".to_owned(),
+        ..PolicyVerdict::default()
+    };
+    let resource = ResourceVerdict {
+        key: "plan".to_owned(),
+        hash: PLAN.0.to_vec(),
+        stage: stage.into(),
+        reason: "VerifierRefused".to_owned(),
+        detail: "too long".to_owned(),
+        policies: vec![policy],
+        ..ResourceVerdict::default()
+    };
+    registry.verdicts("a", &Verdicts { resources: vec![resource], ..Verdicts::default() }, at);
+}
+
+fn asked<'a>(input: &'a StatusInput, registry: &'a NodeRegistry, now: i64) -> DiagnoseInput<'a> {
+    let node = registry.nodes().get("a").map(AsRef::as_ref);
+    DiagnoseInput { input, name: "a", node, mismatch: None, wave: None, now }
+}
+
+fn rolling(phase: Phase) -> Option<RolloutInfo> {
+    let summary =
+        RolloutSummary { phase, wave: (1, 3), updated: (1, 9), message: "words".to_owned(), until: None };
+    Some(RolloutInfo {
+        generation: Some(2),
+        summary,
+        command_error: None,
+        max_unreachable: Share::Percent(1),
+    })
+}
+
+#[track_caller]
+fn says_why(asked: &DiagnoseInput, by: ReportedBy, reason: &str, parts: &[&str]) {
+    let why = diagnose(asked);
+    assert_eq!((why.programmed, why.by, why.reason.as_str()), (false, by, reason), "{why:?}");
+    assert!(parts.iter().all(|part| why.message.contains(part)), "{parts:?} is not all in {why:?}");
+}
+
+#[test]
+fn what_was_read_back_is_in_force_since_it_was_said_first() {
+    let (placed, mut book) = (placed(Some(2)), book());
+    says(&mut book, VerdictStage::Programmed, VerdictStage::Programmed, 1, 100);
+    says(&mut book, VerdictStage::Programmed, VerdictStage::Programmed, 2, 200);
+    says(&mut book, VerdictStage::Programmed, VerdictStage::Programmed, 2, 300);
+    let found = diagnose(&asked(&placed, &book, 400));
+    assert_eq!((found.programmed, found.by, found.enforced), (true, ReportedBy::Agent, Some((2, 200))));
+    // What vanished with many others stays in force, and it is said why.
+    let held = Some((reason::MASS_DELETION.to_owned(), "9 objects vanished".to_owned()));
+    let found = diagnose(&asked(&StatusInput { rejection: held, ..placed }, &book, 400));
+    assert!(found.programmed && found.message.ends_with("; 9 objects vanished"), "{found:?}");
+}
+
+#[test]
+fn a_refused_version_is_told_before_anything_of_the_node() {
+    let (placed, mut book) = (placed(Some(1)), book());
+    says(&mut book, VerdictStage::Programmed, VerdictStage::Programmed, 1, 100);
+    let rejection = Some(("Invalid".to_owned(), "spec.rules[0]: bad".to_owned()));
+    let placed = StatusInput { rejection, active_generation: Some(1), ..placed };
+    says_why(
+        &asked(&placed, &book, 400),
+        ReportedBy::Operator,
+        "Invalid",
+        &["spec.rules[0]: bad", "; generation 1 is in force there"],
+    );
+}
+
+#[test]
+fn a_node_that_is_not_meant_is_told_by_which_label() {
+    let (placed, book) = (placed(None), book());
+    let mismatch = Some("it asks for role=core, the node has role=edge".to_owned());
+    let unselected = DiagnoseInput { mismatch, ..asked(&placed, &book, 0) };
+    says_why(&unselected, ReportedBy::Operator, "NotSelected", &["the node has role=edge"]);
+    says_why(&asked(&placed, &book, 0), ReportedBy::Operator, "Pending", &["no plan"]);
+    let set = StatusInput { set: Some(SetInfo::default()), ..placed.clone() };
+    says_why(&asked(&set, &book, 0), ReportedBy::Operator, "Unused", &["no filter"]);
+}
+
+#[test]
+fn a_rollout_names_the_nodes_turn() {
+    let mut book = book();
+    says(&mut book, VerdictStage::Programmed, VerdictStage::Programmed, 1, 100);
+    for (phase, reason) in
+        [(Phase::Advancing, "RollingOut"), (Phase::Paused, "Paused"), (Phase::RolledBack(None), "RolledBack")]
+    {
+        let placed = StatusInput { rollout: rolling(phase), ..placed(Some(1)) };
+        let asked = DiagnoseInput { wave: Some((2, 3)), ..asked(&placed, &book, 400) };
+        let parts = ["turn is in wave 2/3", "words", "; generation 1 is in force there"];
+        says_why(&asked, ReportedBy::Operator, reason, &parts);
+    }
+    // Nothing of a new one yet; and the newest, which has come to this node, is not held up by the others.
+    let new = StatusInput { rollout: rolling(Phase::Advancing), ..placed(None) };
+    says_why(&asked(&new, &book, 400), ReportedBy::Operator, "RollingOut", &["wave 1/3: words"]);
+    says(&mut book, VerdictStage::Programmed, VerdictStage::Programmed, 2, 300);
+    let here = StatusInput { rollout: rolling(Phase::Advancing), ..placed(Some(2)) };
+    assert!(diagnose(&asked(&here, &book, 400)).programmed);
+}
+
+#[test]
+fn silence_is_counted_and_an_agent_that_never_came_is_told_from_it() {
+    let (placed, mut book) = (placed(Some(2)), book());
+    book.disconnected("a", 1_000);
+    says_why(&asked(&placed, &book, 91_000), ReportedBy::Operator, "Unreachable", &["for 90 s"]);
+    says_why(
+        &asked(&placed, &book, 2_000),
+        ReportedBy::Operator,
+        "Pending",
+        &["its stream is down just now"],
+    );
+    says_why(
+        &asked(&placed, &NodeRegistry::default(), 0),
+        ReportedBy::Operator,
+        "NoAgent",
+        &["no agent was ever heard of"],
+    );
+}
+
+#[test]
+fn the_agents_refusals_are_its_own_and_what_is_not_sent_is_the_operators() {
+    let (placed, mut book) = (placed(Some(2)), book());
+    says_why(&asked(&placed, &book, 0), ReportedBy::Operator, "Pending", &["has confirmed no plan yet"]);
+    says(&mut book, VerdictStage::Programmed, VerdictStage::Rejected, 2, 100);
+    says_why(
+        &asked(&placed, &book, 400),
+        ReportedBy::Agent,
+        "ForeignProgram",
+        &["in the node's way: eth0 is another's"],
+    );
+    says(&mut book, VerdictStage::Rejected, VerdictStage::Rejected, 2, 100);
+    says_why(
+        &asked(&placed, &book, 400),
+        ReportedBy::Agent,
+        "VerifierRefused",
+        &["plan as a whole: too long"],
+    );
+    let mut withheld = placed;
+    Arc::make_mut(&mut withheld.nodes)[0] = Expected {
+        plan: Hash([8; 32]),
+        withheld: Some(Box::new((reason::HOOK_REFUSED.to_owned(), "needs tcx".to_owned()))),
+        ..withheld.nodes[0].clone()
+    };
+    let fresh = self::book();
+    says_why(&asked(&withheld, &fresh, 0), ReportedBy::Operator, "HookRefused", &["not sent: needs tcx"]);
+}

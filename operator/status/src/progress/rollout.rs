@@ -1,0 +1,160 @@
+//! What nodes say to a rollout, and what is said of it.
+
+use sluice_crds::{RolloutPhase, RolloutStatus, reason};
+use sluice_index::Assigned;
+use sluice_policy::Share;
+use sluice_proto::v1::VerdictStage;
+use sluice_rollout::{NodeObservation, NodePhase, PacketRates, Phase, RolloutSummary};
+
+use crate::nodes::counters::counters_of;
+use crate::nodes::registry::{NodeState, RATE_MS};
+use crate::progress::{Expected, NodeProgress, pending};
+use crate::render::filter::MESSAGE_CHARS;
+
+/// A rollout as the status has it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RolloutInfo {
+    /// Of the version that goes out, or went out last; none once the object is gone.
+    pub generation: Option<i64>,
+    pub summary: RolloutSummary,
+    /// What is wrong with the annotation.
+    pub command_error: Option<String>,
+    pub max_unreachable: Share,
+}
+
+impl RolloutInfo {
+    /// A reason of the conditions, and the message, unless the version is on all nodes.
+    pub(crate) fn abnormal(&self) -> Option<(&'static str, String)> {
+        let reason = match self.summary.phase {
+            Phase::Advancing | Phase::Holding { .. } => reason::ROLLING_OUT,
+            Phase::Paused => reason::PAUSED,
+            Phase::Halted(_) => reason::HALTED,
+            Phase::RolledBack(_) => reason::ROLLED_BACK,
+            Phase::Done => return None,
+        };
+        Some((reason, self.message()))
+    }
+
+    pub fn wave(&self) -> String {
+        let (wave, waves) = self.summary.wave;
+        format!("{wave}/{waves}")
+    }
+
+    pub fn message(&self) -> String {
+        let RolloutSummary { phase, message, until, .. } = &self.summary;
+        let mut said = match phase {
+            Phase::Advancing | Phase::Holding { .. } => format!("wave {}: {message}", self.wave()),
+            _ => message.clone(),
+        };
+        if let Some(until) = until.and_then(|until| jiff::Timestamp::from_millisecond(until).ok()) {
+            said.push_str(&format!(" until {until:.0}"));
+        }
+        let parts = [Some(said).filter(|said| !said.is_empty()), self.command_error.clone()];
+        parts.into_iter().flatten().collect::<Vec<_>>().join("; ")
+    }
+}
+
+pub fn rollout_status(info: &RolloutInfo) -> RolloutStatus {
+    let (updated, total) = info.summary.updated;
+    let number = |nodes: usize| u32::try_from(nodes).unwrap_or(u32::MAX);
+    RolloutStatus {
+        phase: phase(&info.summary.phase),
+        wave: info.wave(),
+        updated: number(updated),
+        total: number(total),
+        message: info.message().chars().take(MESSAGE_CHARS).collect(),
+    }
+}
+
+fn phase(phase: &Phase) -> RolloutPhase {
+    match phase {
+        Phase::Advancing => RolloutPhase::Advancing,
+        Phase::Holding { .. } => RolloutPhase::Holding,
+        Phase::Paused => RolloutPhase::Paused,
+        Phase::Halted(_) => RolloutPhase::Halted,
+        Phase::RolledBack(_) => RolloutPhase::RolledBack,
+        Phase::Done => RolloutPhase::Done,
+    }
+}
+
+/// What a node says of the version of a policy that it is to have, whichever is to blame.
+pub fn observe<'a>(
+    uid: &str,
+    expected: &'a Expected,
+    assigned: &Assigned,
+    node: &NodeState,
+    now: i64,
+) -> NodeObservation<'a> {
+    NodeObservation {
+        name: &expected.node,
+        canary: assigned.canary,
+        state: node_state(uid, expected, node, now),
+        packets: (now - node.last_report <= RATE_MS).then(|| packets(uid, node)),
+        ns_per_packet: node.program.map(|program| program.ns_per_packet).filter(|ns| *ns > 0),
+    }
+}
+
+/// Since when the node has had that version, as far as this process has heard it. Unix milliseconds.
+pub fn programmed_since(uid: &str, expected: &Expected, node: &NodeState) -> Option<i64> {
+    let verdict = node.policies.get(uid)?;
+    let has_it =
+        Some(verdict.generation) == expected.generation && verdict.stage() == VerdictStage::Programmed;
+    node.policies.since(uid).filter(|_| has_it && !is_unconfirmed(uid, node))
+}
+
+/// A version that has stood its trial is not tried again with what comes after it.
+fn is_unconfirmed(uid: &str, node: &NodeState) -> bool {
+    node.unconfirmed_since.is_some_and(|trial| node.policies.since(uid).is_none_or(|since| since >= trial))
+}
+
+fn node_state(uid: &str, expected: &Expected, node: &NodeState, now: i64) -> NodePhase {
+    if node.is_unreachable(now) {
+        let may_be_why = node.cut_off_by.as_ref().is_none_or(|by| by.contains(uid));
+        return NodePhase::Unreachable((node.greeted && may_be_why).then_some(node.last_seen));
+    }
+    let refused = node.rejected.as_ref().filter(|(hash, ..)| *hash == expected.plan);
+    // What was withheld from the node is not in the plan.
+    let refused = refused.filter(|_| expected.withheld.is_none());
+    reported_state(uid, expected, node)
+        // Its word gets out where nothing comes in any more.
+        .map(|word| {
+            if word == NodePhase::Programmed && is_unconfirmed(uid, node) { NodePhase::Pending } else { word }
+        })
+        .or_else(|| refused.map(|(_, reason, detail)| NodePhase::Rejected(format!("{reason}: {detail}"))))
+        .unwrap_or_else(|| without_verdict(expected, node))
+}
+
+/// Of this version, whatever else is in the plan.
+fn reported_state(uid: &str, expected: &Expected, node: &NodeState) -> Option<NodePhase> {
+    let has_plan = node.plan == Some((expected.plan, VerdictStage::Programmed));
+    match (expected.generation, node.policies.get(uid)) {
+        // Also in an older plan, and where a newer one is refused: what that changes is another policy's.
+        (Some(generation), Some(verdict)) if verdict.generation == generation => match verdict.stage() {
+            VerdictStage::Programmed => Some(NodePhase::Programmed),
+            // Not in an older one: what was in its way may be gone from the newest.
+            VerdictStage::Rejected if has_plan => {
+                Some(NodePhase::Rejected(format!("{}: {}", verdict.reason, verdict.detail)))
+            }
+            _ => None,
+        },
+        (None, None) if has_plan && expected.withheld.is_none() => Some(NodePhase::Programmed),
+        _ => None,
+    }
+}
+
+fn without_verdict(expected: &Expected, node: &NodeState) -> NodePhase {
+    match expected.withheld().unwrap_or_else(|| pending(node)) {
+        NodeProgress::Rejected(reason, detail) => NodePhase::Rejected(format!("{reason}: {detail}")),
+        NodeProgress::Programmed | NodeProgress::Pending | NodeProgress::Unreachable(_) => NodePhase::Pending,
+    }
+}
+
+fn packets(uid: &str, node: &NodeState) -> PacketRates {
+    let drops = counters_of(&node.counters, uid).filter(|(_, verdict, _)| *verdict == "drop");
+    PacketRates {
+        met: node.packets_per_second,
+        dropped: drops.map(|(.., total)| total.packets_per_second).sum(),
+        balanced: node.balanced_per_second,
+        failed: node.failed_per_second,
+    }
+}

@@ -1,0 +1,484 @@
+use std::time::{Duration, Instant};
+
+use sluice_plan::Epoch;
+use sluice_proto::v1::{CounterSample, Hello, InterfaceState, Report, ResourceVerdict, Verdicts};
+
+use super::*;
+
+const PLAN: Hash = Hash([7; 32]);
+
+fn placed(nodes: &[&str]) -> StatusInput {
+    let expected =
+        |node: &&str| Expected { node: (*node).into(), plan: PLAN, generation: Some(2), withheld: None };
+    let nodes = nodes.iter().map(expected).collect();
+    StatusInput { uid: "u".to_owned(), generation: 2, nodes, ..StatusInput::default() }
+}
+
+fn hello() -> Hello {
+    Hello { plan_schemas: Schema::numbers(), ..Hello::default() }
+}
+
+fn book(nodes: &[&str]) -> NodeRegistry {
+    let mut registry = NodeRegistry::default();
+    for node in nodes {
+        registry.connected(node, &hello(), 0);
+    }
+    registry
+}
+
+/// The plan is in force, and this is of its policy.
+fn in_force(verdict: PolicyVerdict) -> ResourceVerdict {
+    ResourceVerdict {
+        key: "plan".to_owned(),
+        hash: PLAN.0.to_vec(),
+        stage: VerdictStage::Programmed.into(),
+        policies: vec![verdict],
+        ..Default::default()
+    }
+}
+
+fn hear(registry: &mut NodeRegistry, node: &str, verdict: PolicyVerdict) {
+    registry.verdicts(node, &Verdicts { resources: vec![in_force(verdict)], ..Default::default() }, 0);
+}
+
+fn say(registry: &mut NodeRegistry, node: &str, stage: VerdictStage, generation: i64, policy: VerdictStage) {
+    let verdict = PolicyVerdict {
+        uid: "u".to_owned(),
+        generation,
+        stage: policy.into(),
+        reason: "Why".to_owned(),
+        ..Default::default()
+    };
+    let resource = ResourceVerdict {
+        key: "plan".to_owned(),
+        hash: PLAN.0.to_vec(),
+        stage: stage.into(),
+        reason: "Why".to_owned(),
+        policies: vec![verdict],
+        ..Default::default()
+    };
+    registry.verdicts(node, &Verdicts { resources: vec![resource], ..Default::default() }, 0);
+}
+
+#[test]
+fn only_the_exact_generation_counts() {
+    let mut book = book(&["a", "b"]);
+    say(&mut book, "a", VerdictStage::Programmed, 2, VerdictStage::Programmed);
+    say(&mut book, "b", VerdictStage::Programmed, 1, VerdictStage::Programmed);
+    let state = count_nodes(&placed(&["a", "b"]), &book, JOINING_MS);
+    assert_eq!((state.desired, state.programmed, state.rejected), (2, 1, 0));
+}
+
+#[test]
+fn a_node_that_never_had_its_agent_counts_once_it_had_time_to_join() {
+    let mut book = book(&["a"]);
+    say(&mut book, "a", VerdictStage::Programmed, 2, VerdictStage::Programmed);
+    let counted = |at| {
+        let missing_agents = [MissingAgent { node: "lonely".into(), since: 1_000 }].into();
+        let state = count_nodes(&StatusInput { missing_agents, at, ..placed(&["a"]) }, &book, 0);
+        (state.desired, state.programmed, state.unreachable, state.failing)
+    };
+    assert_eq!(counted(JOINING_MS), (1, 1, 0, vec![]));
+    let (desired, programmed, unreachable, failing) = counted(JOINING_MS + 1_000);
+    assert_eq!((desired, programmed, unreachable), (2, 1, 1));
+    assert_eq!((&*failing[0].0, &*failing[0].1, failing.len()), ("lonely", "NoAgent", 1));
+}
+
+/// In directory mode generations are the store's own, and a lost store began with 1 as well.
+#[test]
+fn a_generation_of_a_lost_store_is_another_version() {
+    let mut book = book(&["a"]);
+    let stage = VerdictStage::Programmed.into();
+    let verdict = PolicyVerdict { uid: "u".to_owned(), generation: 2, stage, ..Default::default() };
+    let verdicts = |incarnation| Verdicts {
+        epoch: Some(Epoch { incarnation, term: 1, index: 9 }.into()),
+        resources: vec![in_force(verdict.clone())],
+        ..Default::default()
+    };
+    let programmed = |book: &NodeRegistry, plan| {
+        let mut placed = StatusInput { incarnation: 2, ..placed(&["a"]) };
+        Arc::make_mut(&mut placed.nodes)[0].plan = plan;
+        count_nodes(&placed, book, JOINING_MS).programmed
+    };
+    book.verdicts("a", &verdicts(1), 0);
+    assert_eq!((programmed(&book, Hash([8; 32])), programmed(&book, PLAN)), (0, 1));
+    book.verdicts("a", &verdicts(2), 0);
+    assert_eq!(programmed(&book, Hash([8; 32])), 1, "in an older plan of this store");
+}
+
+/// What it said of the boot before is no word about this one; a stream that was opened anew in the same boot is.
+#[test]
+fn a_node_that_boots_holds_nothing_until_it_says_so() {
+    let mut book = book(&["a"]);
+    let programmed = |book: &NodeRegistry| count_nodes(&placed(&["a"]), book, JOINING_MS).programmed;
+    let boot = |boot: &str| Hello { boot_id: boot.to_owned(), ..hello() };
+    book.connected("a", &boot("first"), 0);
+    say(&mut book, "a", VerdictStage::Programmed, 2, VerdictStage::Programmed);
+    book.connected("a", &boot("first"), 0);
+    assert_eq!(programmed(&book), 1);
+    book.connected("a", &boot("second"), 0);
+    assert_eq!(programmed(&book), 0);
+    say(&mut book, "a", VerdictStage::Programmed, 2, VerdictStage::Programmed);
+    assert_eq!(programmed(&book), 1);
+}
+
+/// A node that could not be given it stays on a plan that says nothing of it.
+#[test]
+fn a_plan_without_a_word_of_the_policy_does_not_show_it_in_force() {
+    let mut book = book(&["a"]);
+    hear(&mut book, "a", PolicyVerdict { uid: "another".to_owned(), generation: 2, ..Default::default() });
+    let state = count_nodes(&placed(&["a"]), &book, JOINING_MS);
+    assert_eq!((state.desired, state.programmed), (1, 0));
+}
+
+#[test]
+fn an_agent_that_cannot_read_the_plan_is_not_waited_for() {
+    let mut book = book(&["a"]);
+    say(&mut book, "a", VerdictStage::Programmed, 2, VerdictStage::Programmed);
+    let older = Hello { plan_schemas: vec![1], version: "0.0.9".to_owned(), ..Hello::default() };
+    ["a", "b"].iter().for_each(|node| book.connected(node, &older, 0));
+    let state = count_nodes(&placed(&["a", "b"]), &book, JOINING_MS);
+    assert_eq!((state.programmed, state.rejected), (1, 1), "what a has of before is in force");
+    let (node, reason, message) = &state.failing[0];
+    assert_eq!((node.as_str(), reason.as_str()), ("b", "UnknownSchema"));
+    assert!(message.contains("version 0.0.9) reads plans in encoding 1,"), "{message}");
+}
+
+#[test]
+fn an_edit_of_another_object_takes_nothing_away() {
+    let mut book = book(&["a", "b"]);
+    say(&mut book, "a", VerdictStage::Programmed, 2, VerdictStage::Programmed);
+    say(&mut book, "b", VerdictStage::Programmed, 1, VerdictStage::Programmed);
+    let mut placed = placed(&["a", "b"]);
+    Arc::make_mut(&mut placed.nodes).iter_mut().for_each(|expected| expected.plan = Hash([8; 32]));
+    let state = count_nodes(&placed, &book, JOINING_MS);
+    assert_eq!((state.desired, state.programmed), (2, 1), "b has an older generation");
+}
+
+/// The plan that the node refuses brings another object's new version; what it has of this one is the newest.
+#[test]
+fn a_plan_that_is_refused_takes_nothing_from_what_is_in_force() {
+    let mut book = book(&["a"]);
+    say(&mut book, "a", VerdictStage::Programmed, 2, VerdictStage::Programmed);
+    let refused = ResourceVerdict {
+        key: "plan".to_owned(),
+        hash: vec![8; 32],
+        stage: VerdictStage::Rejected.into(),
+        reason: "TooLarge".to_owned(),
+        ..Default::default()
+    };
+    book.verdicts("a", &Verdicts { resources: vec![refused], ..Default::default() }, 0);
+    let mut placed = placed(&["a"]);
+    Arc::make_mut(&mut placed.nodes)[0].plan = Hash([8; 32]);
+    let state = count_nodes(&placed, &book, JOINING_MS);
+    assert_eq!((state.programmed, state.rejected), (1, 0));
+    placed.generation = 3;
+    let state = count_nodes(&placed, &book, JOINING_MS);
+    assert_eq!((state.programmed, state.rejected, state.failing[0].1.as_str()), (0, 1, "TooLarge"));
+    // The plan would also take out backends that died.
+    let balancer = StatusInput { generation: 2, checked: true, ..placed };
+    let state = count_nodes(&balancer, &book, JOINING_MS);
+    assert_eq!((state.programmed, state.rejected, state.failing[0].1.as_str()), (0, 1, "TooLarge"));
+    assert!(state.failing[0].2.starts_with("backends that go down are not taken out"), "{state:?}");
+}
+
+#[test]
+fn a_refused_plan_and_a_refused_policy_name_the_node() {
+    let mut book = book(&["a", "b"]);
+    say(&mut book, "a", VerdictStage::Rejected, 2, VerdictStage::Rejected);
+    say(&mut book, "b", VerdictStage::Programmed, 2, VerdictStage::Rejected);
+    let state = count_nodes(&placed(&["a", "b"]), &book, JOINING_MS);
+    assert_eq!((state.rejected, state.failing.len()), (2, 2));
+    assert_eq!(state.failing[0].1, "Why");
+}
+
+#[test]
+fn a_plan_that_a_node_lost_is_not_programmed_and_one_that_it_keeps_is() {
+    for (lost, counts) in [(false, (2, 2, 0)), (true, (2, 1, 1))] {
+        let mut book = book(&["a", "b"]);
+        let counted = |book: &NodeRegistry| {
+            let state = count_nodes(&placed(&["a", "b"]), book, 0);
+            (state.desired, state.programmed, state.rejected)
+        };
+        for node in ["a", "b"] {
+            say(&mut book, node, VerdictStage::Programmed, 2, VerdictStage::Programmed);
+        }
+        let (stage, policies) = (VerdictStage::Rejected.into(), Vec::new());
+        let refused = ResourceVerdict { stage, policies, lost, ..in_force(PolicyVerdict::default()) };
+        book.verdicts("a", &Verdicts { resources: vec![refused], ..Default::default() }, 0);
+        assert_eq!(counted(&book), counts);
+        let ended = StatusInput { expired_at: Some(0), ..placed(&[]) };
+        assert_eq!(count_nodes(&ended, &book, 0).expired_but_active, 2, "some interfaces may run it still");
+        say(&mut book, "a", VerdictStage::Programmed, 2, VerdictStage::Programmed);
+        assert_eq!(counted(&book), (2, 2, 0));
+    }
+}
+
+#[test]
+fn a_rollout_waits_for_a_node_whose_plan_is_on_trial() {
+    use sluice_rollout::NodePhase;
+    let (mut book, placed) = (book(&["a"]), placed(&["a"]));
+    // The last is of something else.
+    for (now, on_trial, word) in [
+        (1, true, NodePhase::Pending),
+        (2, true, NodePhase::Pending),
+        (3, false, NodePhase::Programmed),
+        (4, true, NodePhase::Programmed),
+    ] {
+        let stage = VerdictStage::Programmed.into();
+        let plan = in_force(PolicyVerdict { uid: "u".into(), generation: 2, stage, ..Default::default() });
+        let resources = vec![ResourceVerdict { on_trial, ..plan }];
+        book.verdicts("a", &Verdicts { resources, ..Default::default() }, now);
+        assert_eq!(
+            crate::programmed_since("u", &placed.nodes[0], &book.nodes()["a"]).is_some(),
+            word == NodePhase::Programmed
+        );
+        assert_eq!(
+            crate::observe("u", &placed.nodes[0], &Default::default(), &book.nodes()["a"], 0).state,
+            word
+        );
+    }
+}
+
+#[test]
+fn what_a_node_notes_is_told_until_it_notes_it_no_more() {
+    let mut book = book(&["a", "b"]);
+    let note = |book: &mut NodeRegistry, node: &str, interfaces: &[&str]| {
+        let of = |name: &&str| Note {
+            reason: "MarkNotPossible".to_owned(),
+            detail: format!("interface {name}: no room"),
+        };
+        let verdict = PolicyVerdict {
+            uid: "u".to_owned(),
+            generation: 2,
+            stage: VerdictStage::Programmed.into(),
+            notes: interfaces.iter().map(of).collect(),
+            ..Default::default()
+        };
+        hear(book, node, verdict);
+    };
+    let said = |book: &NodeRegistry| {
+        let state = count_nodes(&placed(&["a", "b"]), book, JOINING_MS);
+        assert_eq!(state.programmed, 2, "it is no failure");
+        state.notes.iter().map(|(reason, note)| format!("{reason}: {note}")).collect::<Vec<_>>()
+    };
+    note(&mut book, "a", &[]);
+    note(&mut book, "b", &["eth0", "eth1"]);
+    assert_eq!(said(&book), ["MarkNotPossible: b: interface eth0: no room; interface eth1: no room"]);
+    note(&mut book, "a", &["eth0"]);
+    assert_eq!(said(&book), ["MarkNotPossible: a: interface eth0: no room (and another node)"]);
+    note(&mut book, "a", &[]);
+    note(&mut book, "b", &[]);
+    assert!(said(&book).is_empty());
+}
+
+#[test]
+fn a_flood_that_has_ended_drops_nothing_any_more() {
+    let mut book = book(&["a"]);
+    let sample = |name: &str, packets| CounterSample {
+        policy_uid: "u".to_owned(),
+        name: name.to_owned(),
+        verdict: "drop".to_owned(),
+        packets,
+        packets_delta: 500,
+        ..Default::default()
+    };
+    let report = |names: &[&str], packets| Report {
+        counters: names.iter().map(|name| sample(name, packets)).collect(),
+        ..Default::default()
+    };
+    let rate = |book: &NodeRegistry, now| count_nodes(&placed(&["a"]), book, now).dropped_per_second;
+    book.report("a", &report(&[], 0), 1_000);
+    book.report("a", &report(&["flood", "bad-nets"], 500), 2_000);
+    assert_eq!(rate(&book, 2_000), 1000.0);
+    book.report("a", &report(&["bad-nets"], 1_000), 3_000);
+    assert_eq!(rate(&book, 3_000), 500.0, "one of the two has ended");
+    assert_eq!(rate(&book, 60_000), 0.0, "an agent without news sends no report");
+}
+
+/// The bound is far above what it takes, so that a busy machine does not fail it, and a look at all of the node's counters does.
+#[test]
+fn a_policy_costs_no_more_for_what_others_count() {
+    let sample = |number: u32| CounterSample {
+        policy_uid: format!("other-{}", number % 64),
+        name: format!("rule-{number}"),
+        verdict: "drop".to_owned(),
+        ..Default::default()
+    };
+    let mut book = book(&["a"]);
+    book.report("a", &Report { counters: (0..10_000).map(sample).collect(), ..Default::default() }, 1_000);
+    let (placed, begun) = (placed(&["a"]), Instant::now());
+    for _ in 0..5_000 {
+        assert_eq!(count_nodes(&placed, &book, 1_000).dropped_packets, 0);
+    }
+    assert!(begun.elapsed() < Duration::from_secs(1), "took {:?}", begun.elapsed());
+}
+
+#[test]
+fn a_set_is_on_a_node_when_the_node_has_read_back_its_very_contents() {
+    let mut placed = placed(&["a", "b", "c"]);
+    placed.key = Some(ObjectKey::new(sluice_crds::Kind::XdpAddressSet, "", "bad"));
+    placed.set = Some(SetInfo::default());
+    let mut book = book(&["a", "b", "c"]);
+    let verdict = |hash: Hash, stage: VerdictStage, kernel_bytes| ResourceVerdict {
+        key: "set/bad".to_owned(),
+        hash: hash.0.to_vec(),
+        stage: stage.into(),
+        reason: "TooLarge".to_owned(),
+        kernel_bytes,
+        ..Default::default()
+    };
+    for (node, resource) in [
+        ("a", verdict(PLAN, VerdictStage::Programmed, 4096)),
+        ("b", verdict(Hash([8; 32]), VerdictStage::Programmed, 8192)),
+        ("c", verdict(PLAN, VerdictStage::Rejected, 0)),
+    ] {
+        book.verdicts(node, &Verdicts { resources: vec![resource], ..Default::default() }, 0);
+    }
+    let state = count_nodes(&placed, &book, JOINING_MS);
+    assert_eq!((state.desired, state.programmed, state.rejected, state.kernel_bytes), (3, 1, 1, 8192));
+    assert_eq!(state.failing[0].1, "TooLarge");
+    assert!(book.nodes().values().all(|node| node.plan.is_none()), "a set is no plan");
+}
+
+#[test]
+fn only_packets_that_were_too_long_for_its_own_backends_are_a_balancers() {
+    let sample = |uid: &str, verdict: &str, packets| CounterSample {
+        policy_uid: uid.to_owned(),
+        name: "203.0.113.10:80/TCP".to_owned(),
+        verdict: verdict.to_owned(),
+        packets,
+        ..Default::default()
+    };
+    let counters =
+        vec![sample("u", "oversize", 3), sample("another", "oversize", 40), sample("u", "drop", 5)];
+    let mut book = book(&["a", "b"]);
+    for node in ["a", "b"] {
+        let report = Report { counters: counters.clone(), ..Default::default() };
+        book.report(node, &report, 1_000);
+    }
+    let state = count_nodes(&placed(&["a", "b"]), &book, 1_000);
+    assert_eq!((state.oversize, state.dropped_packets), (6, 10));
+}
+
+#[test]
+fn silence_makes_unreachable_only_after_a_while() {
+    let mut book = book(&["a"]);
+    say(&mut book, "a", VerdictStage::Programmed, 2, VerdictStage::Programmed);
+    book.disconnected("a", 100_000);
+    assert_eq!(count_nodes(&placed(&["a"]), &book, 101_000).programmed, 1);
+    let later = count_nodes(&placed(&["a"]), &book, 110_000);
+    assert_eq!((later.programmed, later.unreachable), (0, 1));
+}
+
+#[test]
+fn a_joining_node_does_not_take_ready_away() {
+    let mut book = book(&["a"]);
+    say(&mut book, "a", VerdictStage::Programmed, 2, VerdictStage::Programmed);
+    book.connected("b", &hello(), 100_000);
+    let early = count_nodes(&placed(&["a", "b"]), &book, 101_000);
+    assert_eq!((early.desired, early.programmed), (1, 1));
+    let late = count_nodes(&placed(&["a", "b"]), &book, 100_000 + JOINING_MS);
+    assert_eq!((late.desired, late.programmed), (2, 1));
+}
+
+#[test]
+fn a_node_that_has_just_become_a_member_is_waited_for() {
+    let mut book = book(&["a", "b"]);
+    say(&mut book, "a", VerdictStage::Programmed, 2, VerdictStage::Programmed);
+    say(&mut book, "b", VerdictStage::Programmed, 1, VerdictStage::Programmed);
+    let state = count_nodes(&placed(&["a", "b"]), &book, 1_000);
+    assert_eq!((state.desired, state.programmed), (2, 1));
+}
+
+#[test]
+fn a_node_known_from_before_a_restart_does_not_join() {
+    let mut book = book(&["a"]);
+    say(&mut book, "a", VerdictStage::Programmed, 2, VerdictStage::Programmed);
+    book.await_reconnect("b", None, 100_000);
+    // An agent that missed its operator for half a minute waits as long between two attempts.
+    for now in [101_000, 130_000] {
+        assert!(!book.settled(now), "b may greet yet");
+        let state = count_nodes(&placed(&["a", "b"]), &book, now);
+        assert_eq!((state.desired, state.unreachable), (2, 0));
+    }
+    assert!(book.settled(136_000), "b is overdue");
+    assert_eq!(count_nodes(&placed(&["a", "b"]), &book, 136_000).unreachable, 1);
+    book.connected("b", &hello(), 136_000);
+    assert!(book.settled(136_000));
+    book.disconnected("b", 136_000);
+    assert_eq!(count_nodes(&placed(&["a", "b"]), &book, 142_000).unreachable, 1, "it was back");
+}
+
+#[test]
+fn a_node_that_went_with_the_replica_that_decided_is_told_of_soon() {
+    let mut registry = NodeRegistry::default();
+    // Another decides after seconds.
+    registry.await_reconnect("b", Some(Duration::from_secs(2)), 100_000);
+    assert!(!registry.settled(105_000), "it is on its way from the replica that is gone");
+    assert!(registry.settled(105_001));
+    assert_eq!(count_nodes(&placed(&["b"]), &registry, 105_001).unreachable, 1);
+    // Whoever tried in vain for longer takes as long to try again.
+    registry.await_reconnect("c", Some(Duration::from_secs(20)), 100_000);
+    assert!(!registry.settled(120_000) && registry.settled(120_001));
+}
+
+#[test]
+fn a_silent_node_is_unreachable_after_the_stated_time_and_said_so_in_the_same_words() {
+    let mut book = book(&["a", "b"]);
+    say(&mut book, "a", VerdictStage::Programmed, 2, VerdictStage::Programmed);
+    say(&mut book, "b", VerdictStage::Programmed, 2, VerdictStage::Programmed);
+    book.disconnected("a", 1_000);
+    let state = |now| count_nodes(&placed(&["a", "b"]), &book, now);
+    let before = state(1_000 + crate::nodes::registry::UNREACHABLE_MS);
+    assert_eq!((before.programmed, before.unreachable), (2, 0), "a reconnect takes less");
+    let after = state(1_001 + crate::nodes::registry::UNREACHABLE_MS);
+    assert_eq!((after.desired, after.programmed, after.unreachable), (2, 1, 1));
+    assert_eq!(state(10_000_000), after, "or it would be written each second");
+}
+
+#[test]
+fn one_interface_of_one_node_takes_ready_away() {
+    let mut book = book(&["a", "b"]);
+    say(&mut book, "a", VerdictStage::Programmed, 2, VerdictStage::Programmed);
+    // Its other interfaces have the policy.
+    say(&mut book, "b", VerdictStage::Programmed, 2, VerdictStage::Rejected);
+    let placed = placed(&["a", "b"]);
+    let state = count_nodes(&placed, &book, JOINING_MS);
+    let conditions = crate::Conditions::new(&[], 2, jiff::Timestamp::UNIX_EPOCH).of_policy(&placed, &state);
+    let ready = conditions.iter().find(|one| one.type_ == "Ready").expect("there");
+    assert_eq!((ready.status.as_str(), ready.reason.as_str()), ("False", "Rejected"));
+    assert!(ready.message.contains("b: Why"), "{}", ready.message);
+    let stalled = conditions.iter().find(|one| one.type_ == "Stalled").expect("kstatus reads it");
+    assert_eq!((stalled.status.as_str(), stalled.reason.as_str()), ("True", "Rejected"));
+}
+
+#[test]
+fn every_interface_of_every_selected_node_is_counted() {
+    let mut book = book(&["a", "b", "c", "d"]);
+    let mut count = |node: &str, generation: i64, selected: u32, in_force: &[&str]| {
+        let interface =
+            |name: &&str| InterfaceState { name: (*name).to_owned(), ..InterfaceState::default() };
+        let whole = selected as usize == in_force.len();
+        let stage = if whole { VerdictStage::Programmed } else { VerdictStage::Rejected };
+        let verdict = PolicyVerdict {
+            uid: "u".to_owned(),
+            generation,
+            stage: stage.into(),
+            interfaces: in_force.iter().map(interface).collect(),
+            selected_interfaces: selected,
+            ..Default::default()
+        };
+        hear(&mut book, node, verdict);
+    };
+    count("a", 2, 2, &["eth0", "eth1"]);
+    count("b", 2, 3, &["eth0"]);
+    count("c", 1, 1, &["eth0"]);
+    count("d", 2, 4, &["eth0", "eth1", "eth2", "eth3"]);
+    let state = |book: &NodeRegistry, now| count_nodes(&placed(&["a", "b", "c", "d"]), book, now);
+    let now = state(&book, JOINING_MS);
+    assert_eq!((now.interfaces_desired, now.interfaces_ready), (10, 7), "c has an older generation");
+    book.disconnected("d", JOINING_MS);
+    let later = state(&book, 2 * JOINING_MS);
+    assert_eq!((later.interfaces_desired, later.interfaces_ready), (10, 3), "nobody can say so of d");
+}
