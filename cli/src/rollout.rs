@@ -9,14 +9,13 @@ use std::process::ExitCode;
 use anyhow::bail;
 use comfy_table::Cell;
 use serde_json::{Value, json};
+use sluice_crds::Kind;
 use sluice_crds::reason;
 use sluice_proto::v1::{ListPoliciesResponse, ListRequest, PolicyStatus, RolloutStatus};
 
 use crate::args::{Connection, Output, Rollout, RolloutStatus as Args};
 use crate::connect::{Operator, answer, connect};
 use crate::output::{Head, Tone, print_line, print_structured, print_table, table, toned};
-
-const FILTER: &str = "XdpFilter";
 
 pub async fn run(connection: &Connection, what: &Rollout) -> anyhow::Result<ExitCode> {
     match what {
@@ -45,7 +44,7 @@ async fn rollout_of(operator: &mut Operator, name: &str) -> anyhow::Result<(Poli
 
 /// Of the policies of one name.
 fn filter_in(found: ListPoliciesResponse) -> Option<PolicyStatus> {
-    found.policies.into_iter().find(|policy| policy.kind == FILTER)
+    found.policies.into_iter().find(|policy| policy.kind == Kind::XdpFilter.name())
 }
 
 fn with_rollout(name: &str, filter: Option<PolicyStatus>) -> anyhow::Result<(PolicyStatus, RolloutStatus)> {

@@ -5,8 +5,9 @@ mod watch;
 
 use std::process::ExitCode;
 
-use comfy_table::{Cell, Table};
+use comfy_table::Cell;
 use serde_json::{Value, json};
+use sluice_crds::Kind;
 use sluice_proto::v1::{FailingNode, ListPoliciesResponse, ListRequest, PolicyStatus, SetStatus};
 
 use crate::args::{Connection, Output, Status};
@@ -14,10 +15,6 @@ use crate::connect::{answer, connect};
 use crate::output::{Head, Tone, print_line, print_structured, print_table, short, table, toned, wide_table};
 
 pub use deletion::confirm_deletion;
-
-const FILTER: &str = "XdpFilter";
-const BALANCER: &str = "XdpLoadBalancer";
-const SET: &str = "XdpAddressSet";
 
 pub async fn run(connection: &Connection, args: &Status) -> anyhow::Result<ExitCode> {
     let output = args.output;
@@ -34,10 +31,15 @@ pub async fn run(connection: &Connection, args: &Status) -> anyhow::Result<ExitC
 }
 
 fn print_tables(found: &ListPoliciesResponse, wide: bool) -> anyhow::Result<()> {
-    let tables = [(FILTER, filter_heads(wide)), (BALANCER, balancer_heads(wide)), (SET, set_heads(wide))];
     let mut printed = false;
-    for (kind, heads) in tables {
-        let mut policies = found.policies.iter().filter(|policy| policy.kind == kind).peekable();
+    for &kind in Kind::ALL {
+        let (heads, cells): (_, Cells) = match kind {
+            Kind::XdpFilter => (filter_heads(wide), filter_cells),
+            Kind::XdpLoadBalancer => (balancer_heads(wide), balancer_cells),
+            Kind::XdpAddressSet => (set_heads(wide), set_cells),
+            Kind::XdpNode => continue,
+        };
+        let mut policies = found.policies.iter().filter(|policy| policy.kind == kind.name()).peekable();
         if policies.peek().is_none() {
             continue;
         }
@@ -45,7 +47,7 @@ fn print_tables(found: &ListPoliciesResponse, wide: bool) -> anyhow::Result<()> 
             print_line("")?;
         }
         let mut rows = (if wide { wide_table } else { table })(&heads);
-        policies.for_each(|policy| add_row(&mut rows, policy, wide));
+        policies.for_each(|policy| _ = rows.add_row(cells(vec![Cell::new(name(policy))], policy, wide)));
         print_table(&rows)?;
         printed = true;
     }
@@ -109,19 +111,22 @@ fn heads(first: &'static str, own: &[Head], wide: bool) -> Vec<Head> {
     heads
 }
 
-fn add_row(rows: &mut Table, policy: &PolicyStatus, wide: bool) {
-    let mut cells = vec![Cell::new(name(policy))];
-    if policy.kind == SET {
-        rows.add_row(set_cells(cells, policy, wide));
-        return;
-    }
-    if policy.kind == BALANCER {
-        let (healthy, total) = (policy.backends_healthy, policy.backends_total);
-        let tone = if healthy == total { Tone::Good } else { Tone::Doubtful };
-        cells.push(toned(format!("{healthy}/{total}"), tone));
-    } else {
-        cells.extend([Cell::new(&policy.mode), Cell::new(policy.rules)]);
-    }
+/// Appends a policy's cells to those that every kind has.
+type Cells = fn(Vec<Cell>, &PolicyStatus, bool) -> Vec<Cell>;
+
+fn filter_cells(mut cells: Vec<Cell>, policy: &PolicyStatus, wide: bool) -> Vec<Cell> {
+    cells.extend([Cell::new(&policy.mode), Cell::new(policy.rules)]);
+    progress_cells(cells, policy, wide)
+}
+
+fn balancer_cells(mut cells: Vec<Cell>, policy: &PolicyStatus, wide: bool) -> Vec<Cell> {
+    let (healthy, total) = (policy.backends_healthy, policy.backends_total);
+    let tone = if healthy == total { Tone::Good } else { Tone::Doubtful };
+    cells.push(toned(format!("{healthy}/{total}"), tone));
+    progress_cells(cells, policy, wide)
+}
+
+fn progress_cells(mut cells: Vec<Cell>, policy: &PolicyStatus, wide: bool) -> Vec<Cell> {
     cells.extend([
         Cell::new(format!("{}/{}", policy.programmed, policy.desired)),
         Cell::new(short(policy.dropped_per_second)),
@@ -135,7 +140,7 @@ fn add_row(rows: &mut Table, policy: &PolicyStatus, wide: bool) {
             Cell::new(&policy.hash),
         ]);
     }
-    rows.add_row(cells);
+    cells
 }
 
 fn ready(policy: &PolicyStatus) -> Cell {

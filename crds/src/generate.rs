@@ -37,7 +37,7 @@ pub fn generated_files() -> Vec<(PathBuf, String)> {
     };
     ["crds/generated", "charts/sluice/files/crds"]
         .into_iter()
-        .flat_map(|folder| Kind::ALL.map(|kind| file(folder, kind)))
+        .flat_map(|folder| Kind::ALL.iter().copied().map(|kind| file(folder, kind)))
         .collect()
 }
 

@@ -1,5 +1,11 @@
+//! The API group and its kinds. Code that decides by kind uses a property from here or an exhaustive match.
+
+use std::cmp::Ordering;
 use std::fmt;
 use std::str::FromStr;
+
+use serde::{Deserialize, Serialize};
+use strum::VariantArray;
 
 /// The API group of every kind here.
 pub const GROUP: &str = "sluice.dev";
@@ -8,8 +14,8 @@ pub const VERSION: &str = "v1alpha1";
 /// What `apiVersion` says in an object of this group.
 pub const API_VERSION: &str = "sluice.dev/v1alpha1";
 
-/// The kinds of the group.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+/// The kinds of the group. They sort by name.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize, VariantArray)]
 pub enum Kind {
     XdpFilter,
     XdpLoadBalancer,
@@ -18,7 +24,12 @@ pub enum Kind {
 }
 
 impl Kind {
-    pub const ALL: [Kind; 4] = [Kind::XdpFilter, Kind::XdpLoadBalancer, Kind::XdpAddressSet, Kind::XdpNode];
+    pub const ALL: &[Kind] = Kind::VARIANTS;
+
+    /// Returns the kinds that users write.
+    pub fn declared() -> impl Iterator<Item = Kind> {
+        Kind::ALL.iter().copied().filter(|kind| kind.is_declared())
+    }
 
     /// As `kind` says it in an object.
     pub const fn name(self) -> &'static str {
@@ -41,7 +52,46 @@ impl Kind {
     }
 
     pub const fn is_namespaced(self) -> bool {
-        matches!(self, Kind::XdpLoadBalancer)
+        match self {
+            Kind::XdpLoadBalancer => true,
+            Kind::XdpFilter | Kind::XdpAddressSet | Kind::XdpNode => false,
+        }
+    }
+
+    /// Whether users write objects of this kind. The operator creates and deletes the others.
+    pub const fn is_declared(self) -> bool {
+        match self {
+            Kind::XdpFilter | Kind::XdpLoadBalancer | Kind::XdpAddressSet => true,
+            Kind::XdpNode => false,
+        }
+    }
+
+    /// Whether deleting such an object changes what happens to packets. The mass-deletion guard counts these separately.
+    pub const fn guards_mass_deletion(self) -> bool {
+        match self {
+            Kind::XdpFilter | Kind::XdpLoadBalancer => true,
+            Kind::XdpAddressSet | Kind::XdpNode => false,
+        }
+    }
+
+    /// Whether filters refer to such objects by name. A deleted one stays active until no filter uses it.
+    pub const fn is_referenced_by_filters(self) -> bool {
+        match self {
+            Kind::XdpAddressSet => true,
+            Kind::XdpFilter | Kind::XdpLoadBalancer | Kind::XdpNode => false,
+        }
+    }
+}
+
+impl Ord for Kind {
+    fn cmp(&self, other: &Kind) -> Ordering {
+        self.name().cmp(other.name())
+    }
+}
+
+impl PartialOrd for Kind {
+    fn partial_cmp(&self, other: &Kind) -> Option<Ordering> {
+        Some(self.cmp(other))
     }
 }
 
@@ -56,6 +106,6 @@ impl FromStr for Kind {
     type Err = String;
 
     fn from_str(kind: &str) -> Result<Self, String> {
-        Kind::ALL.into_iter().find(|known| known.name() == kind).ok_or_else(|| kind.to_owned())
+        Kind::ALL.iter().copied().find(|known| known.name() == kind).ok_or_else(|| kind.to_owned())
     }
 }

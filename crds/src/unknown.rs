@@ -69,7 +69,7 @@ fn walk(value: &Value, schema: &Value, path: &str, found: &mut Vec<UnknownField>
 
 fn schema(kind: Kind) -> &'static Value {
     static SCHEMAS: LazyLock<Vec<Value>> =
-        LazyLock::new(|| Kind::ALL.into_iter().map(object_schema).collect());
+        LazyLock::new(|| Kind::ALL.iter().copied().map(object_schema).collect());
     &SCHEMAS[kind as usize]
 }
 

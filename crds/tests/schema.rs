@@ -37,7 +37,7 @@ fn violations(kind: Kind, wrong: impl Fn(&Value) -> bool) -> Vec<String> {
 
 #[test]
 fn formats_are_those_that_an_api_server_knows() {
-    for kind in Kind::ALL {
+    for &kind in Kind::ALL {
         let unknown = |schema: &Value| {
             schema
                 .get("format")
@@ -49,7 +49,7 @@ fn formats_are_those_that_an_api_server_knows() {
 
 #[test]
 fn enums_hold_no_null() {
-    for kind in Kind::ALL {
+    for &kind in Kind::ALL {
         let null = |schema: &Value| {
             schema["enum"]
                 .as_array()
@@ -61,7 +61,7 @@ fn enums_hold_no_null() {
 
 #[test]
 fn lists_and_texts_are_bounded() {
-    for kind in Kind::ALL {
+    for &kind in Kind::ALL {
         let unbounded = |schema: &Value| match schema["type"].as_str() {
             Some("array") => schema.get("maxItems").is_none(),
             Some("string") => {
@@ -80,7 +80,7 @@ fn lists_and_texts_are_bounded() {
 
 #[test]
 fn lists_say_how_they_merge() {
-    for kind in Kind::ALL {
+    for &kind in Kind::ALL {
         let silent =
             |schema: &Value| schema["type"] == "array" && schema.get("x-kubernetes-list-type").is_none();
         assert_eq!(violations(kind, silent), Vec::<String>::new());
@@ -89,7 +89,7 @@ fn lists_say_how_they_merge() {
 
 #[test]
 fn fields_are_documented() {
-    for kind in Kind::ALL {
+    for &kind in Kind::ALL {
         let mut bare = Vec::new();
         each_schema(kind, &mut |path, schema| {
             for (name, property) in schema["properties"].as_object().into_iter().flatten() {
@@ -126,7 +126,7 @@ fn items_of_the_rules_have_no_default() {
 
 #[test]
 fn conditions_merge_by_type() {
-    for kind in Kind::ALL {
+    for &kind in Kind::ALL {
         let conditions = &root(kind)["properties"]["status"]["properties"]["conditions"];
         assert_eq!(conditions["x-kubernetes-list-type"], "map");
         assert_eq!(conditions["x-kubernetes-list-map-keys"], serde_json::json!(["type"]));

@@ -44,8 +44,8 @@ fn lengths_of_time_are_read_as_go_writes_them() {
 
 #[test]
 fn nearest_finds_slips_and_no_strangers() {
-    let kinds = Kind::ALL.map(Kind::name);
-    assert_eq!(nearest("XdpFiler", kinds), Some("XdpFilter"));
-    assert_eq!(nearest("xdpfilter", kinds), Some("XdpFilter"));
-    assert_eq!(nearest("Deployment", kinds), None);
+    let kinds = || Kind::ALL.iter().map(|kind| kind.name());
+    assert_eq!(nearest("XdpFiler", kinds()), Some("XdpFilter"));
+    assert_eq!(nearest("xdpfilter", kinds()), Some("XdpFilter"));
+    assert_eq!(nearest("Deployment", kinds()), None);
 }

@@ -1,6 +1,7 @@
 //! Access to the constants that the loader sets. Each read is volatile, or the compiler would fold the placeholder in;
 //! to the verifier the values are known, so it removes the code behind a test that fails.
 
+use aya_ebpf::Global;
 use core::ptr::read_volatile;
 
 use sluice_abi::{
@@ -10,7 +11,9 @@ use sluice_abi::{
 };
 
 use crate::barrier::opaque;
-use crate::maps::CONFIG;
+
+#[unsafe(no_mangle)]
+static CONFIG: Global<Config> = Global::new(Config::EMPTY);
 
 /// Where the constants lie, hidden from the compiler.
 #[inline(always)]

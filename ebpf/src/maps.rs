@@ -1,13 +1,12 @@
 //! The program's maps and its constants. Sizes given here are placeholders: the loader sets each table's from the plan.
 
-use aya_ebpf::Global;
 use aya_ebpf::btf_maps::{Array, ArrayOfMaps, HashMap, PerCpuArray, RingBuf};
 use aya_ebpf::macros::btf_map;
 use sluice_abi::{
-    Bit, Bound32, Bound64, Bound128, Bucket, Config, ControlPeer, Counter, DecapPeer, Entry,
-    FAILSAFE_BUCKETS, FullAt, LIMIT_BUCKETS, LIMIT_REGIONS, Limit, MAX_NODE_SET, MAX_SLOTS, Mark, NextHop,
-    Node, NodeAddress, Pattern, RecordV4, RecordV6, Row, SAMPLE_RING, SET_BLOCK, SET_PLACES, STAGED_OFFSET,
-    STATS, Sample, Target, Trace, Vip, VipKey, table,
+    Bit, Bound32, Bound64, Bound128, Bucket, ControlPeer, Counter, DecapPeer, Entry, FAILSAFE_BUCKETS,
+    FullAt, LIMIT_BUCKETS, LIMIT_REGIONS, Limit, MAX_NODE_SET, MAX_SLOTS, Mark, NextHop, Node, NodeAddress,
+    Pattern, RecordV4, RecordV6, Row, SAMPLE_RING, SET_BLOCK, SET_PLACES, STAGED_OFFSET, STATS, Sample,
+    Target, Trace, Vip, VipKey, table,
 };
 
 use crate::table::Table;
@@ -21,9 +20,6 @@ const SHARED_SLOTS: usize = MAX_SLOTS as usize;
 const NODE_SET: usize = MAX_NODE_SET as usize;
 /// Fill in what is unused: a lookup costs the same, and the kernel allocates elements on insertion.
 const BPF_F_NO_PREALLOC: usize = 1;
-
-#[unsafe(no_mangle)]
-pub static CONFIG: Global<Config> = Global::new(Config::EMPTY);
 
 /// Tables of the plan, each in a section of its name.
 macro_rules! tables {

@@ -6,9 +6,11 @@ mod confirm_timeout;
 mod drift;
 mod expiry;
 mod host_events;
-pub mod state;
+mod initial_state;
+mod state;
 
 pub use channels::{Inputs, Outputs};
+pub use initial_state::{RestoredPlan, Started, endpoints};
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
@@ -28,7 +30,6 @@ use crate::datapath_thread::DatapathHandle;
 use crate::host::{interfaces, node_facts};
 use crate::plan::commit_confirm::Confirmation;
 use crate::report::counters;
-use crate::startup::{Started, endpoints};
 use crate::storage::keys::OPERATORS;
 use crate::storage::shard_store::DiskShardStore;
 use state::AppliedState;
@@ -41,6 +42,9 @@ const DRIFT_EVERY: Duration = Duration::from_millis(250);
 const RECHECK_SETS: Duration = Duration::from_secs(60);
 /// What is in force is read back and repaired even if nobody says that it changed.
 const VERIFY_EVERY: Duration = Duration::from_secs(30);
+/// What was on its way when a plan came into force proves nothing of it. Neither does the word of a replica that the plan has
+/// cut off together with this node, until it has missed its leader.
+const SETTLE: Duration = Duration::from_secs(3);
 
 pub struct Engine {
     datapath: DatapathHandle,

@@ -1,6 +1,17 @@
-//! TODO
+//! The signed plan on a node: its expiry schedule, address sets, commit-confirm state and copy on disk.
 
 pub mod commit_confirm;
 pub mod persisted;
 pub mod schedule;
 pub mod sets;
+use sluice_plan::Epoch;
+use sluice_seal::PlanSignature;
+
+/// The store and epoch that a plan comes from, and its signature.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Provenance {
+    /// Id of the operator's store.
+    pub cluster: String,
+    pub epoch: Epoch,
+    pub signature: PlanSignature,
+}

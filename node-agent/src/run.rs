@@ -19,11 +19,11 @@ use tokio_util::sync::CancellationToken;
 
 use crate::Config;
 use crate::balancer::{health_checks, next_hops};
-use crate::engine::{Engine, Inputs, Outputs};
+use crate::engine::{Engine, Inputs, Outputs, Started};
 use crate::host::capabilities;
 use crate::http::{self, HttpState};
 use crate::report::drop_samples;
-use crate::startup::{Started, start};
+use crate::startup::start;
 use crate::storage::identity_store::DiskIdentityStore;
 use crate::storage::shard_store::DiskShardStore;
 

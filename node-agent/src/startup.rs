@@ -1,6 +1,5 @@
 //! From the start of the process to the confirmed plan in force, before anybody is dialled.
 
-use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::thread::JoinHandle;
@@ -9,39 +8,20 @@ use std::time::{Duration, Instant};
 use anyhow::Context;
 use sluice_datapath::{Applied, Datapath, Problem};
 use sluice_netdev::{Facts, Netlink};
-use sluice_plan::{ControlEndpoint, NodePlan};
+use sluice_plan::NodePlan;
 use sluice_store::{SUCCESSORS, Store};
 use tokio::time::timeout;
 
 use crate::Config;
 use crate::balancer::next_hops;
 use crate::datapath_thread::DatapathHandle;
-use crate::engine::state::Provenance;
+use crate::engine::{RestoredPlan, Started, endpoints};
 use crate::host::interfaces;
-use crate::plan::commit_confirm::{self, Confirmation};
+use crate::plan::commit_confirm::{self};
 use crate::plan::persisted::{self, PersistedPlan};
-use crate::plan::schedule::{PlanSchedule, now};
+use crate::plan::schedule::now;
 use crate::plan::sets::{self, Manifests};
 use crate::storage::keys::{DATAPATH, OPERATORS};
-
-/// What is ready when the operator is dialled.
-pub struct Started {
-    pub datapath: DatapathHandle,
-    pub store: Arc<Store>,
-    pub netlink: Netlink,
-    pub facts: Facts,
-    pub operators: Vec<SocketAddr>,
-    pub restored: Option<RestoredPlan>,
-    pub confirmation: Option<Confirmation>,
-}
-
-/// The plan confirmed last, and what became of it now.
-pub struct RestoredPlan {
-    pub provenance: Provenance,
-    pub schedule: PlanSchedule,
-    pub manifests: Arc<Manifests>,
-    pub outcome: Result<Applied, Problem>,
-}
 
 /// With the thread of the data plane, which ends when nobody can call it any more.
 pub async fn start(config: &Config) -> anyhow::Result<(Started, JoinHandle<()>)> {
@@ -109,8 +89,4 @@ async fn restore(
     };
     let outcome = kernel.call(adopt).await?;
     Ok(Some(RestoredPlan { provenance, schedule, manifests, outcome }))
-}
-
-pub fn endpoints(operators: &[SocketAddr]) -> BTreeSet<ControlEndpoint> {
-    operators.iter().map(|at| ControlEndpoint { address: at.ip(), port: at.port() }).collect()
 }

@@ -75,7 +75,7 @@ impl AdminService {
     /// Only for who may delete every policy: what is decided may be about any of them.
     async fn authorize_write<T>(&self, request: &Request<T>) -> Result<(), Status> {
         let principal = self.authorizer.recognise(&self.caller(request)).await?;
-        for kind in [Kind::XdpFilter, Kind::XdpLoadBalancer, Kind::XdpAddressSet] {
+        for kind in Kind::declared() {
             principal.require("delete", kind).await?;
         }
         Ok(())
@@ -107,10 +107,14 @@ impl Admin for AdminService {
         let name = &request.get_ref().name;
         let named = |key: &ObjectKey| name.is_empty() || key.name == *name;
         let chosen = fleet_status.objects.iter().filter(|(key, _)| visibility.allows(key) && named(key));
-        let policies = chosen.map(|(_, (input, state))| responses::policy(input, state)).collect();
+        let policies = chosen.map(|(key, (input, state))| responses::policy(key, input, state)).collect();
         // They quote files and objects of any kind and namespace.
-        let problems =
-            fleet_status.problems.iter().filter(|_| visibility.filters).map(ToString::to_string).collect();
+        let problems = fleet_status
+            .problems
+            .iter()
+            .filter(|_| visibility.allows_all(Kind::XdpFilter))
+            .map(ToString::to_string)
+            .collect();
         Ok(Response::new(ListPoliciesResponse { epoch: Some(fleet_status.epoch.into()), policies, problems }))
     }
 

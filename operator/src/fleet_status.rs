@@ -4,30 +4,27 @@ pub mod backend_health;
 pub mod counters;
 pub mod diagnose;
 pub mod expected;
+mod object_input;
 pub mod rollout_progress;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use sluice_compile::{balancer_hash, filter_hash};
-use sluice_crds::{Kind, reason};
-use sluice_index::{Index, IndexEntry, ObjectKey, Policy, Problem, Snapshot};
+use sluice_index::{Index, ObjectKey, Problem};
 use sluice_plan::{Epoch, Hash};
-use sluice_policy::{Balancer, Filter, ListRef, Mode, SetDefinition};
 use sluice_rollout::NodeObservation;
-use sluice_sets::Unresolved;
-use sluice_status::{
-    Counters, FeedInfo, NodeCounts, NodeRegistry, NodeState, SetInfo, SetSize, StatusInput, count_nodes,
-};
+use sluice_status::{Counters, Detail, NodeCounts, NodeRegistry, NodeState, StatusInput, count_nodes};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
 use crate::change_trace::{ChangeTrace, outcome};
 use crate::clock::Timestamps;
-use crate::fleet_status::backend_health::{HealthVotes, Unhealthy, unserved};
+use crate::fleet_status::backend_health::{HealthVotes, Unhealthy};
 use crate::fleet_status::counters::CounterName;
-use crate::planner::{AllRings, FleetPlan};
+use crate::fleet_status::expected::ExpectedState;
+use crate::fleet_status::object_input::InputBuilder;
+use crate::planner::FleetPlan;
 
 /// A replica that has just come to decide, or decides on after a moment without a quorum, knows everything by then.
 pub const LEADERSHIP_TIMEOUT: Duration = Duration::from_secs(5);
@@ -92,51 +89,38 @@ impl FleetStatus {
     }
 }
 
-/// `planned` belongs to the index as it was when it was last planned for, so no newer generation is ever held against
-/// an older plan. `seen` is what nodes say to filters that roll out, by uid.
+/// The reconciler's state from which the fleet status is built.
+pub struct StatusSources<'a> {
+    pub index: &'a Index,
+    /// Must have been planned from `index` as it is now, so that no new generation is compared with an older plan.
+    pub fleet_plan: &'a FleetPlan,
+    pub expected: &'a ExpectedState,
+    pub registry: &'a NodeRegistry,
+    /// Nodes whose epoch is ahead of this store.
+    pub ahead: &'a BTreeMap<String, Epoch>,
+}
+
+/// Builds the fleet status. `seen` holds the nodes' progress for each filter that is rolling out, by uid.
 pub fn build(
-    index: &Index,
-    fleet_plan: &FleetPlan,
-    registry: &NodeRegistry,
+    sources: &StatusSources,
     seen: &BTreeMap<String, Vec<NodeObservation>>,
-    ahead: &BTreeMap<String, Epoch>,
     epoch: Epoch,
     at: Timestamps,
 ) -> FleetStatus {
+    let StatusSources { index, fleet_plan, expected, registry, ahead } = *sources;
     let now = at.monotonic;
     let votes = HealthVotes::count(&fleet_plan.snapshot, &fleet_plan.rings, registry, now);
-    let versions = Versions::of(fleet_plan);
-    let heard = |uid: &String| seen.get(uid).map_or(&[][..], Vec::as_slice);
+    let inputs = InputBuilder::new(index, fleet_plan, expected, &votes);
     let others_turn = index.others_turn(seen, now);
     let (mut objects, mut counter_names) = (BTreeMap::new(), BTreeMap::new());
     for (key, entry) in &index.state().entries {
-        let (mut input, counted) = place(key, entry, &versions, &votes);
-        input.rejection = rejection(entry, fleet_plan, input.active_generation);
-        input.incarnation = epoch.incarnation;
-        if key.kind == Kind::XdpAddressSet.name() {
-            input.set = Some(SetInfo::default());
-            input.nodes = fleet_plan.expected.set(&key.name);
-        } else {
-            input.nodes = fleet_plan.expected.policy(&entry.uid);
-            input.missing_agents =
-                fleet_plan.snapshot.missing_agents.get(&entry.uid).cloned().unwrap_or_default();
-            input.at = at.wall;
-        }
-        if let Some(Policy::Set(definition)) = &entry.last_valid {
-            place_set(&mut input, definition, index, fleet_plan);
-        }
-        // They speak of the generation that is in force, and of no other.
-        if input.rejection.is_none() {
-            input.warnings = fleet_plan.warnings.get(&entry.uid).cloned().unwrap_or_default();
-        }
-        if let Some(gone) = index.state().mass_deletion.filter(|_| index.has_vanished(key)) {
-            let message =
-                format!("{gone} objects vanished from the source at once; all stay in force until confirmed");
-            input.rejection.get_or_insert((reason::MASS_DELETION.to_owned(), message));
-        }
+        let Some((mut input, counters)) = inputs.build(key, entry, epoch, at.wall) else { continue };
         let state = count_nodes(&input, registry, now);
-        input.rollout = rollout_progress::info(entry, heard(&entry.uid), others_turn, &state, now);
-        counter_names.insert(key.clone(), counted);
+        if let Detail::Filter(filter) = &mut input.detail {
+            let observed = seen.get(&entry.uid).map_or(&[][..], Vec::as_slice);
+            filter.rollout = rollout_progress::info(entry, observed, others_turn, &state, now);
+        }
+        counter_names.insert(key.clone(), counters);
         objects.insert(key.clone(), (input, state));
     }
     FleetStatus {
@@ -184,128 +168,11 @@ pub fn lost((node, epoch): (&String, &Epoch)) -> Problem {
     Problem { place: format!("node {node}"), message }
 }
 
-/// What the plans are made of, by uid.
-struct Versions<'a> {
-    balancers: BTreeMap<&'a str, &'a Balancer>,
-    filters: BTreeMap<&'a str, &'a Filter>,
-    ended: &'a BTreeMap<String, i64>,
-    rings: &'a AllRings,
-}
-
-impl<'a> Versions<'a> {
-    fn of(fleet_plan: &'a FleetPlan) -> Versions<'a> {
-        let Snapshot { balancers, filters, expired_at, .. } = &fleet_plan.snapshot;
-        Versions {
-            balancers: balancers.iter().map(|one| (one.object.uid.as_str(), one.as_ref())).collect(),
-            filters: filters.iter().map(|one| (one.object.uid.as_str(), one.as_ref())).collect(),
-            ended: expired_at,
-            rings: &fleet_plan.rings,
-        }
-    }
-}
-
-fn place(
-    key: &ObjectKey,
-    entry: &IndexEntry,
-    versions: &Versions,
-    votes: &HealthVotes,
-) -> (StatusInput, Vec<CounterName>) {
-    let mut input = StatusInput {
-        key: Some(key.clone()),
-        uid: entry.uid.clone(),
-        generation: entry.generation,
-        ..StatusInput::default()
-    };
-    let older = |generation: i64| (generation != entry.generation).then_some(generation);
-    let entries = match &entry.last_valid {
-        Some(Policy::Filter(newest)) => {
-            let filter = versions.filters.get(entry.uid.as_str()).copied().unwrap_or(newest);
-            input.rules = u32::try_from(filter.spec_rules().len()).unwrap_or(u32::MAX);
-            input.mode = if filter.mode == Mode::Audit { "Audit" } else { "Enforce" }.to_owned();
-            input.hash = Some(filter_hash(filter));
-            input.active_generation = older(filter.object.generation);
-            input.expired_at = versions.ended.get(&entry.uid).copied();
-            counters::of_filter(filter)
-        }
-        Some(Policy::Balancer(newest)) => {
-            let balancer = versions.balancers.get(entry.uid.as_str()).copied();
-            input.active_generation = balancer.and_then(|balancer| older(balancer.object.generation));
-            let balancer = balancer.unwrap_or(newest);
-            input.hash = Some(balancer_hash(balancer));
-            place_backends(&mut input, balancer, votes);
-            input.unserved = versions.rings.get(&entry.uid).map(unserved).unwrap_or_default();
-            counters::of_balancer(balancer)
-        }
-        Some(Policy::Set(_)) | None => Vec::new(),
-    };
-    (input, entries)
-}
-
-fn place_set(input: &mut StatusInput, definition: &SetDefinition, index: &Index, fleet_plan: &FleetPlan) {
-    let name = &definition.object.name;
-    let found = index.sets().get(name);
-    let contents = fleet_plan.snapshot.sets.get(name);
-    input.hash = contents.map(|contents| contents.hash());
-    input.set = Some(SetInfo {
-        size: contents.map(|contents| SetSize {
-            entries: contents.entries,
-            prefixes: u32::try_from(contents.addresses.len()).unwrap_or(u32::MAX),
-        }),
-        errors: found.map(|found| found.faults.clone()).unwrap_or_default(),
-        feeds: definition.lists.iter().filter_map(|list| feed_info(list, index)).collect(),
-    });
-    if let Some(unresolved) = found.and_then(|found| found.unresolved.as_ref()) {
-        input.rejection.get_or_insert((unresolved_reason(unresolved).to_owned(), unresolved.to_string()));
-    }
-}
-
-fn unresolved_reason(unresolved: &Unresolved) -> &'static str {
-    match unresolved {
-        Unresolved::UnknownSet(..) | Unresolved::WithoutContents(_) => reason::UNKNOWN_SET,
-        Unresolved::Cycle(_) => reason::SET_CYCLE,
-        Unresolved::UnreadList { .. } => reason::UNREAD_LIST,
-        Unresolved::TooLarge { .. } => reason::INVALID,
-    }
-}
-
-fn feed_info(list: &ListRef, index: &Index) -> Option<FeedInfo> {
-    let ListRef::Feed(feed) = list else { return None };
-    let state = index.feed_states().get(feed).cloned().unwrap_or_default();
-    let entries = state.good.map(|good| good.entries);
-    Some(FeedInfo { url: feed.url.clone(), entries, fetched: state.fetched, error: state.fault })
-}
-
-fn rejection(entry: &IndexEntry, fleet_plan: &FleetPlan, in_force: Option<i64>) -> Option<(String, String)> {
-    let unplanned = fleet_plan.rejections.get(&entry.uid).cloned();
-    let invalid = (!entry.errors.is_empty()).then(|| ("Invalid".to_owned(), entry.errors.join("; ")));
-    if in_force.is_some() {
-        invalid.or(unplanned)
-    } else {
-        // Without its addresses nothing of it is in force, whatever else is wrong with its newest generation.
-        unplanned.or(invalid)
-    }
-}
-
-fn place_backends(input: &mut StatusInput, balancer: &Balancer, votes: &HealthVotes) {
-    input.checked = balancer.health_check.is_some();
-    for backend in &balancer.backends {
-        let health = votes.of(&balancer.object.uid, backend.address);
-        let (healthy, why) = match health {
-            Some((healthy, why)) => (Some(healthy), why),
-            None => (balancer.health_check.is_none().then_some(true), String::new()),
-        };
-        input.backends.push((backend.address.to_string(), healthy, why));
-    }
-    let healthy = input.backends.iter().filter(|(_, healthy, _)| *healthy != Some(false)).count();
-    let counts =
-        (u32::try_from(healthy).unwrap_or(u32::MAX), u32::try_from(input.backends.len()).unwrap_or(u32::MAX));
-    input.ports = balancer.ports.iter().map(|port| (port.name.clone(), counts.0, counts.1)).collect();
-}
-
 #[cfg(test)]
 mod tests {
     use std::time::Instant;
 
+    use sluice_crds::Kind;
     use sluice_status::{Expected, Total};
 
     use super::*;

@@ -21,13 +21,11 @@ use std::net::IpAddr;
 use sluice_balance::{Rings, repair_all};
 use sluice_crds::reason;
 use sluice_index::{Class, Rejection, Snapshot};
-use sluice_lint::Warning;
 use sluice_plan::Hash;
 use sluice_policy::{Balancer, Filter, ObjectRef};
 use sluice_raft::{Bytes, ClassKey, ClassPlan, Command, Schemas, State, Successors, shard_key};
 use sluice_sets::Contents;
 
-use crate::fleet_status::expected::ExpectedState;
 pub use capabilities::DegradedPlan;
 use classes::Planner;
 
@@ -55,10 +53,6 @@ pub struct FleetPlan {
     pub rejections: BTreeMap<String, (String, String)>,
     /// By node, why its plan is not its class's.
     pub degraded: BTreeMap<String, DegradedPlan>,
-    /// By filter uid: what is hardly meant in it.
-    pub warnings: BTreeMap<String, Vec<Warning>>,
-    /// Follows from the rest.
-    pub expected: ExpectedState,
 }
 
 impl FleetPlan {

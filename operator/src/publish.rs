@@ -119,7 +119,7 @@ impl Publisher {
         self.cache = StatusCache::of(found);
         self.settled.clear();
         if self.found_after.is_none() {
-            let nodes = self.cache.keys().filter(|key| key.kind == Kind::XdpNode.name());
+            let nodes = self.cache.keys().filter(|key| key.kind == Kind::XdpNode);
             // Nobody waits for it where this replica decides no more.
             _ = self.known_nodes.send(nodes.map(|key| key.name.clone()).collect()).await;
         }
@@ -130,7 +130,7 @@ impl Publisher {
             if !self.rate_limit.take(&said.key, Instant::now().into_std()) {
                 continue;
             }
-            if said.key.kind == Kind::XdpNode.name() {
+            if said.key.kind == Kind::XdpNode {
                 self.last.1 = Some(said.key.name.clone());
             } else {
                 self.last.0 = Some(said.key.clone());
@@ -157,7 +157,7 @@ impl Publisher {
 
     /// The object's uid; `None` if it is an XdpNode that somebody deleted. A policy is gone when its source says so.
     async fn write(&self, said: &StatusUpdate) -> anyhow::Result<Option<String>> {
-        let is_node = said.key.kind == Kind::XdpNode.name();
+        let is_node = said.key.kind == Kind::XdpNode;
         let known = self.cache.uid(&said.key).map(str::to_owned);
         let made = match known {
             None if is_node => self.writer.create_node(&said.key.name).await?,
@@ -225,7 +225,7 @@ impl Publisher {
 
     /// A node that the cluster has may yet be heard of.
     fn is_gone(&self, key: &ObjectKey, fleet_status: &FleetStatus) -> bool {
-        if key.kind != Kind::XdpNode.name() {
+        if key.kind != Kind::XdpNode {
             return !fleet_status.objects.contains_key(key);
         }
         let exists = self.desired.borrow().nodes.as_ref().is_some_and(|nodes| nodes.contains_key(&key.name));

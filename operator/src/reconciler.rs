@@ -31,10 +31,10 @@ use tokio::time::{Instant, sleep_until};
 use crate::change_trace::{ChangeTracker, versions};
 use crate::clock::{Timestamps, monotonic_ms, now};
 use crate::fleet_status::backend_health::{self, HealthVotes, Unhealthy};
-use crate::fleet_status::diagnose::{DiagnoseContext, DiagnoseRequest};
+use crate::fleet_status::diagnose::DiagnoseRequest;
 use crate::fleet_status::expected::ExpectedState;
 use crate::fleet_status::rollout_progress::cut_off;
-use crate::fleet_status::{self, FleetStatus};
+use crate::fleet_status::{self, FleetStatus, StatusSources};
 use crate::planner::{self, FleetPlan};
 use crate::reconciler::agent_sessions::AgentSessions;
 use crate::reconciler::feeds::FeedManager;
@@ -72,6 +72,8 @@ pub struct Reconciler {
     /// Nodes that enforce what this store never agreed on.
     ahead: BTreeMap<String, Epoch>,
     fleet_plan: FleetPlan,
+    /// Derived from `fleet_plan`.
+    expected: ExpectedState,
     /// Backends that the plans leave out, by balancer uid.
     unhealthy: Unhealthy,
     lints: LintCache,
@@ -124,15 +126,15 @@ impl Reconciler {
         backend_health::restore(&mut registry, &committed);
         let index = Index::restore(state).with_contents(feeds::contents(&committed));
         let known_nodes = KnownNodes::new(!index.state().nodes.is_empty(), monotonic_ms());
-        let (mut fleet_plan, mut lints) =
+        let (fleet_plan, mut lints) =
             (FleetPlan::committed(index.snapshot(), &committed), LintCache::default());
-        fleet_plan.warnings = lints.of(&index, &fleet_plan.snapshot);
-        fleet_plan.expected = ExpectedState::of(&fleet_plan);
+        let expected = ExpectedState::of(&fleet_plan, lints.of(&index, &fleet_plan.snapshot));
         Reconciler {
             leadership,
             leaderless_for,
             lapses: Duration::ZERO,
             fleet_plan,
+            expected,
             unhealthy: Unhealthy::new(),
             lints,
             index,
@@ -290,21 +292,23 @@ impl Reconciler {
         }
         self.join_not_before = Instant::now()
             + (begun.elapsed() * JOIN_BACKOFF_FACTOR).max(JOIN_DELAY_PER_NODE * self.sessions.open());
-        // Behind the agreement: nodes do not wait for warnings.
-        self.fleet_plan.warnings = self.lints.of(&self.index, &self.fleet_plan.snapshot);
-        self.fleet_plan.expected = ExpectedState::of(&self.fleet_plan);
+        // Lint runs after the commit, so that nodes do not wait for it.
+        let warnings = self.lints.of(&self.index, &self.fleet_plan.snapshot);
+        self.expected = ExpectedState::of(&self.fleet_plan, warnings);
         tracing::info!(epoch = %applied.epoch, classes = self.fleet_plan.classes.len(), "plans agreed");
         Ok(self.publish_status())
     }
 
     /// By what was shown last: what waits to be planned is not known of any node yet.
     fn diagnose(&self, question: DiagnoseRequest) {
-        let Reconciler { index, fleet_plan, registry, ahead, .. } = self;
-        let fleet_status = &self.fleet_status.borrow();
-        let answer = DiagnoseContext { index, fleet_plan, registry, ahead, fleet_status }
-            .diagnose(&question.key, &question.node);
+        let answer = self.sources().diagnose(&self.fleet_status.borrow(), &question.key, &question.node);
         // Who asked may have hung up.
         _ = question.reply.send(answer);
+    }
+
+    fn sources(&self) -> StatusSources<'_> {
+        let Reconciler { index, fleet_plan, expected, registry, ahead, .. } = self;
+        StatusSources { index, fleet_plan, expected, registry, ahead }
     }
 
     fn next_publish(&self, is_news: bool) -> Instant {
@@ -325,9 +329,8 @@ impl Reconciler {
             self.lapses = lapses;
         }
         let epoch = self.leadership.raft().state().borrow().epoch;
-        let seen = self.fleet_plan.expected.rollouts.observations(&self.registry, now);
-        let mut shown =
-            fleet_status::build(&self.index, &self.fleet_plan, &self.registry, &seen, &self.ahead, epoch, at);
+        let seen = self.expected.rollouts.observations(&self.registry, now);
+        let mut shown = fleet_status::build(&self.sources(), &seen, epoch, at);
         shown.settled &= self.known_nodes.is_listed();
         // Before a plan, selectors may be held against labels that nobody said yet.
         shown.all_known = self.has_planned && self.known_nodes.all_known(now);

@@ -60,7 +60,7 @@ impl FromStr for PolicyName {
         let kind_of = |word: &str| {
             let is_meant =
                 |kind: &Kind| [kind.name(), kind.plural()].iter().any(|name| name.eq_ignore_ascii_case(word));
-            Kind::ALL.into_iter().find(is_meant).map(|kind| kind.name().to_owned())
+            Kind::ALL.iter().copied().find(is_meant).map(|kind| kind.name().to_owned())
         };
         let name = |kind: Option<String>, namespace: &str, name: &str| PolicyName {
             kind: kind.unwrap_or_default(),

@@ -224,7 +224,7 @@ fn ready_can_be_waited_for() {
 
 #[test]
 fn explain_knows_every_field() {
-    for kind in Kind::ALL {
+    for &kind in Kind::ALL {
         let page = SERVER.must(&["explain", kind.plural(), "--recursive"]);
         assert!(!page.contains("<no value>"), "{page}");
     }

@@ -7,8 +7,8 @@ use std::time::{Duration, SystemTime};
 
 use tokio::time::sleep;
 
+use crate::dial::connect_any;
 use crate::enroll::{Request, enroll, token};
-use crate::run::connect;
 use crate::{ClientError, Config, Identity, IdentityStore};
 
 /// When a renewal failed, while the certificate is still good.
@@ -101,7 +101,7 @@ impl CertManager {
             None => Request::new(config)?,
         };
         let request = self.request.insert(request);
-        let (_, channel) = connect(endpoints, config, None).await?;
+        let (_, channel) = connect_any(endpoints, config, None).await?;
         enroll(channel, config, request, token).await
     }
 
@@ -123,7 +123,7 @@ async fn renew(
     identity: Option<&Identity>,
 ) -> Result<Identity, ClientError> {
     let request = Request::new(config)?;
-    let (_, channel) = connect(endpoints, config, identity).await?;
+    let (_, channel) = connect_any(endpoints, config, identity).await?;
     enroll(channel, config, &request, String::new()).await
 }
 

@@ -6,11 +6,12 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
 use bytes::Bytes;
-use sluice_plan::{Epoch, Hash, Schema, fleet_hash};
+use sluice_plan::Hash;
 use sluice_proto::v1;
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 use tokio::time::Instant;
 
+use crate::AppliedVersion;
 use crate::Update;
 
 pub struct ClientChannels {
@@ -50,32 +51,6 @@ pub trait ShardStore: Send + Sync {
 
     /// Returns once they are on disk.
     fn put(&self, shards: &[(Hash, Bytes)]) -> Result<(), String>;
-}
-
-/// The last confirmed state.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct AppliedVersion {
-    pub cluster_id: String,
-    /// `None` on a node that never had a plan.
-    pub epoch: Option<Epoch>,
-    /// Enforced resources by key, with the successors that are kept.
-    pub resources: BTreeMap<String, Hash>,
-    /// What was signed last and, one after the other, what it comes to by itself; empty where nothing follows.
-    pub steps: Vec<BTreeMap<String, Hash>>,
-    /// Which of them `resources` are.
-    pub step: usize,
-    /// Of the plan among them.
-    pub schema: Schema,
-    /// Certificate of the key that signed them.
-    pub signer: Vec<u8>,
-    /// A word of the operator decides whether the plan stays.
-    pub awaits_confirmation: bool,
-}
-
-impl AppliedVersion {
-    pub fn fleet_hash(&self) -> Hash {
-        fleet_hash(self.resources.iter().map(|(key, hash)| (key.as_str(), *hash)))
-    }
 }
 
 /// What the node measured last; absolute values.

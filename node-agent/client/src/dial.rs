@@ -5,12 +5,15 @@ use std::path::Path;
 use std::sync::mpsc;
 use std::time::Duration;
 
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::TokioIo;
 use sluice_proto::OPERATOR_NAME;
 use sluice_seal::TrustAnchors;
 use socket2::SockRef;
 use tokio::net::TcpStream;
+use tokio::time::timeout;
 use tonic::transport::{Certificate, Channel, ClientTlsConfig, Endpoint};
 use tower::ServiceExt;
 
@@ -54,8 +57,34 @@ pub(crate) async fn published(directory: Option<&Path>) -> Vec<SocketAddr> {
     found
 }
 
+/// How long an endpoint may take to answer before the next one is dialled.
+const SLOW: Duration = Duration::from_millis(300);
+
+/// Connects to the first endpoint that answers. If one is slow, the next is dialled in parallel.
+pub(crate) async fn connect_any(
+    endpoints: &[SocketAddr],
+    config: &Config,
+    identity: Option<&Identity>,
+) -> Result<(SocketAddr, Channel), ClientError> {
+    let (mut last, mut waiting) = (ClientError::Closed, endpoints.iter());
+    let mut tried = FuturesUnordered::new();
+    loop {
+        let next = waiting.next();
+        if let Some(&endpoint) = next {
+            tried.push(async move { (endpoint, connect(endpoint, config, identity).await) });
+        }
+        let wait = if next.is_some() { SLOW } else { config.intervals.connect };
+        match timeout(wait, tried.next()).await {
+            Ok(Some((endpoint, Ok(channel)))) => return Ok((endpoint, channel)),
+            Ok(Some((_, Err(error)))) => last = error,
+            Ok(None) => return Err(last),
+            Err(_) => {}
+        }
+    }
+}
+
 /// Over TLS against the operator's own CA; with the identity if there is one.
-pub(crate) async fn connect(
+async fn connect(
     endpoint: SocketAddr,
     config: &Config,
     identity: Option<&Identity>,

@@ -4,30 +4,25 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::StreamExt;
 use futures::future::join_all;
-use futures::stream::FuturesUnordered;
 use rand::Rng;
 use rand::seq::SliceRandom;
 use sluice_proto::v1::GoAway;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::error::Elapsed;
 use tokio::time::{Instant, sleep, timeout};
-use tonic::transport::Channel;
 
 use crate::backoff::Backoff;
 use crate::cert_renewal::CertManager;
 use crate::session::{CloseReason, Session};
 use crate::timeout::AdaptiveTimeout;
-use crate::{ClientChannels, ClientError, Config, Dialling, Identity, IdentityStore, LinkState, dial};
+use crate::{ClientChannels, ClientError, Config, Dialling, IdentityStore, LinkState, dial};
 
 /// How long a data plane may take to let the operator's answers in before the connection is tried anyway.
 const ALLOW: Duration = Duration::from_secs(2);
 /// A name server has so long where addresses are known from before: a filter may drop its answers. The second is for when nobody
 /// was there.
 const RESOLVE: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(5));
-/// An operator that has not answered within this is not the only one that is tried.
-const SLOW: Duration = Duration::from_millis(300);
 /// Number of previously known addresses that are dialled beside the published ones: one for each replica.
 const MAX_UNPUBLISHED: usize = 3;
 
@@ -111,7 +106,8 @@ impl Client {
         let endpoints = self.endpoints().await?;
         self.allow(&endpoints).await?;
         self.certificates.ensure_certificate(&self.config, &endpoints).await?;
-        let (endpoint, channel) = connect(&endpoints, &self.config, self.certificates.identity()).await?;
+        let (endpoint, channel) =
+            dial::connect_any(&endpoints, &self.config, self.certificates.identity()).await?;
         tracing::info!(operator = %endpoint, "connected");
         (self.last, self.known_failed) = (Some(endpoint), false);
         self.channels.link.send_replace(LinkState::Connected(endpoint));
@@ -199,29 +195,6 @@ async fn wait(network: &Notify, pause: Duration, least: Duration) -> bool {
     tokio::select! {
         () = changed => true,
         () = sleep(pause - least) => false,
-    }
-}
-
-/// The first that answers. One that is slow to is not waited for alone: the next is tried beside it.
-pub(crate) async fn connect(
-    endpoints: &[SocketAddr],
-    config: &Config,
-    identity: Option<&Identity>,
-) -> Result<(SocketAddr, Channel), ClientError> {
-    let (mut last, mut waiting) = (ClientError::Closed, endpoints.iter());
-    let mut tried = FuturesUnordered::new();
-    loop {
-        let next = waiting.next();
-        if let Some(&endpoint) = next {
-            tried.push(async move { (endpoint, dial::connect(endpoint, config, identity).await) });
-        }
-        let wait = if next.is_some() { SLOW } else { config.intervals.connect };
-        match timeout(wait, tried.next()).await {
-            Ok(Some((endpoint, Ok(channel)))) => return Ok((endpoint, channel)),
-            Ok(Some((_, Err(error)))) => last = error,
-            Ok(None) => return Err(last),
-            Err(_) => {}
-        }
     }
 }
 

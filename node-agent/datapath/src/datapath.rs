@@ -23,6 +23,7 @@ use std::time::Duration;
 use sluice_abi::{NextHop, Stat};
 use sluice_plan::{ControlEndpoint, Hash, Hook, NodePlan};
 
+use crate::addresses::control_endpoint;
 use crate::counters::{self, Counts, Stats};
 use crate::drops::Dropped;
 use crate::error::{Context, Result};
@@ -136,7 +137,7 @@ impl Datapath {
             sets: KernelSets::new(),
             offered: KernelSets::new(),
             current: None,
-            inherited_peers: found_peers.iter().map(readback::control_endpoint).collect(),
+            inherited_peers: found_peers.iter().map(control_endpoint).collect(),
             programs,
             interfaces: Vec::new(),
             egress: BTreeSet::new(),

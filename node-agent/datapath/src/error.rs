@@ -1,5 +1,8 @@
 //! What can go wrong, with the reason that conditions carry and the way out.
 
+mod load;
+mod mismatch;
+
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -8,7 +11,9 @@ use sluice_plan::Hook;
 use crate::attached::Attached;
 use crate::bpf::LinkMode;
 use crate::driver_error::{Cause, DriverError};
-use crate::load::LoadError;
+
+pub use load::LoadError;
+pub use mismatch::Mismatch;
 
 /// Reasons of conditions, one word for programs.
 pub mod reason {
@@ -118,7 +123,7 @@ pub enum Error {
     #[error("self-test on interface {interface}: {detail}; the former plan stays in force")]
     SelfTestFailed { interface: String, detail: String },
     #[error("the kernel does not hold the plan on {interface}: {}", mismatch.to_string())]
-    ReadBackMismatch { interface: String, mismatch: crate::readback::Mismatch },
+    ReadBackMismatch { interface: String, mismatch: Mismatch },
     #[error(
         "interface {interface} leads to backends and takes no frames from XDP at other interfaces, so packets to them are \
          lost: name it in spec.interfaces, too; a bridge, in the place of the interfaces below it"

@@ -35,6 +35,7 @@ use sluice_address_set::AddressSet;
 use sluice_plan::{Hash, Hook, NodePlan};
 
 use crate::error::Error;
+pub use crate::error::LoadError;
 use crate::sets::{KernelSet, KernelSets};
 use crate::slots::SlotTable;
 use crate::{bpf, sets};
@@ -105,33 +106,6 @@ impl LoadSpec {
             pins: None,
         }
     }
-}
-
-#[derive(Debug, thiserror::Error)]
-pub enum LoadError {
-    /// The plan's bytes do not have the shape of the tables: it was made for another version, or damaged.
-    #[error("{table} of the plan: {problem}")]
-    Plan { table: &'static str, problem: String },
-    /// A pin of another version, or somebody else's.
-    #[error("{}: pinned map has {field} {found}, expected {expected}; remove the pin (its counters are lost)", path.display())]
-    Pin { path: PathBuf, field: &'static str, found: u32, expected: u32 },
-    #[error("the embedded object: {0}")]
-    Object(String),
-    /// The verifier refused, or a capability is missing (CAP_BPF, CAP_NET_ADMIN, CAP_PERFMON).
-    #[error("the kernel refuses the program: {log}")]
-    Program {
-        #[source]
-        source: io::Error,
-        /// The verifier's last lines; empty where it did not get to speak.
-        log: String,
-    },
-    #[error("map {name}: {action}")]
-    Map {
-        name: String,
-        action: &'static str,
-        #[source]
-        source: io::Error,
-    },
 }
 
 /// A program in the kernel with its maps.

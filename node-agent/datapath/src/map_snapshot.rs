@@ -10,12 +10,13 @@ use sluice_abi::{Bound32, Config, RecordV4, RecordV6, Straight, VipKey, table};
 use sluice_plan::{BalancerTables, Exception, FilterTables, Hook, LargeTables, NodePlan};
 
 use crate::bpf;
+use crate::error::Mismatch;
 use crate::load::{
     DirectTable, LoadError, LoadSpec, NODE_FEATURES, OPTIONAL_FEATURES, addressed, addressed_element,
     entries_with_slots, with_slots,
 };
-use crate::program::{self, Program, RODATA};
-use crate::readback::Mismatch;
+use crate::object::RODATA;
+use crate::program::{self, Program};
 use crate::validate::BOUNDS;
 
 #[derive(Clone, Debug, PartialEq)]

@@ -4,9 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 
-use sluice_abi::{Address, ControlPeer, DecapPeer, HopState, NextHop, NodeAddress, failsafe_bit};
+use sluice_abi::{ControlPeer, DecapPeer, HopState, NextHop, NodeAddress, failsafe_bit};
 use sluice_plan::{ControlEndpoint, NodePlan};
 
+use crate::addresses::{address_bytes, control_peer};
 use crate::bpf;
 use crate::error::{Context, Result};
 
@@ -37,14 +38,6 @@ impl<F: AsFd> Peers<F> {
     fn write_ports(&self, ports: u64) -> Result<()> {
         bpf::update(self.ports.as_fd(), &0u32.to_ne_bytes(), &ports.to_ne_bytes())
             .context(|| "writing the peers' ports".into())
-    }
-}
-
-/// 16 bytes in network order, IPv4 as `::ffff:a.b.c.d`.
-pub fn address_bytes(address: IpAddr) -> Address {
-    match address {
-        IpAddr::V4(v4) => v4.to_ipv6_mapped().octets(),
-        IpAddr::V6(v6) => v6.octets(),
     }
 }
 
@@ -83,8 +76,7 @@ impl NodeMaps {
 
     /// The filter of ports always covers the set: it grows before it and shrinks after it.
     pub fn write_peers<F: AsFd>(&self, maps: &Peers<F>, plan: &[ControlEndpoint]) -> Result<()> {
-        let wanted: BTreeSet<ControlPeer> =
-            self.peers.iter().chain(plan).map(crate::readback::control_peer).collect();
+        let wanted: BTreeSet<ControlPeer> = self.peers.iter().chain(plan).map(control_peer).collect();
         let ports = wanted.iter().fold(0, |ports, peer| ports | failsafe_bit(peer.port.into()));
         maps.write_ports(maps.ports()? | ports)?;
         write_set(maps.set.as_fd(), &wanted, "control peers")?;

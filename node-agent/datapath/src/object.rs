@@ -24,3 +24,6 @@ pub fn object(hook: Hook) -> &'static [u8] {
 pub fn program(hook: Hook) -> &'static str {
     if hook == Hook::Xdp { "sluice_xdp" } else { "sluice_tc" }
 }
+
+/// Name of the map that holds the constants of a program.
+pub const RODATA: &str = ".rodata";

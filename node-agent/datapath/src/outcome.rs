@@ -3,12 +3,13 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use sluice_plan::{Hash, PolicyRef};
+use sluice_plan::PolicyRef;
 
 use crate::bpf::LinkMode;
 use crate::error::{Error, Problem, reason};
 use crate::load::ProgramFacts;
 use crate::readback::ReadBack;
+use crate::sets::SetOutcome;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Applied {
@@ -26,15 +27,6 @@ pub struct Applied {
     pub loaded: usize,
     /// From the call until every link runs the plan.
     pub took: Duration,
-}
-
-/// An address set in the kernel.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct SetOutcome {
-    /// Names its contents.
-    pub hash: Hash,
-    /// What it takes up in the kernel.
-    pub kernel_bytes: u64,
 }
 
 /// An interface that at least one policy selects.

@@ -13,6 +13,7 @@ use sluice_plan::Hook;
 use crate::bpf::{self, Kind, ProgramInfo};
 use crate::error::{Context, Error, Result};
 use crate::load::{self, Loaded, ProgramFacts};
+use crate::object::RODATA;
 use crate::pin;
 
 /// Tables that the program looks elements up in.
@@ -30,7 +31,6 @@ const LOOKED_UP: [&str; 10] = [
 ];
 /// Follows the node's neighbours in place.
 pub const NEXT_HOPS: &str = "NEXT_HOPS";
-pub const RODATA: &str = ".rodata";
 /// What a program writes down for itself, and a test run reads.
 const NOTES: [&str; 3] = ["DETAILS", "FOUND", "TRACE"];
 const PROGRAM_PIN: &str = "program";

@@ -1,17 +1,15 @@
 //! What the kernel really holds, compared with the plan: the proof behind PROGRAMMED.
 
 use std::collections::BTreeSet;
-use std::fmt;
-use std::net::IpAddr;
 use std::os::fd::{AsFd, BorrowedFd};
 
 use sluice_abi::{ControlPeer, failsafe_bit};
-use sluice_plan::{ControlEndpoint, Hash, NodePlan};
+use sluice_plan::{Hash, NodePlan};
 
+use crate::addresses::control_peer;
 use crate::bpf;
-use crate::error::{Context, Result};
+use crate::error::{Context, Mismatch, Result};
 use crate::map_snapshot::MapSnapshot;
-use crate::node_maps::address_bytes;
 use crate::pinned_maps::{PinnedMaps, map_id};
 use crate::program::Program;
 
@@ -21,78 +19,6 @@ pub struct ReadBack {
     /// Hash of the plan as rebuilt from the kernel's bytes.
     pub plan_hash: Hash,
     pub program_tag: [u8; 8],
-}
-
-/// The first thing that is not as the plan has it.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Mismatch {
-    Element {
-        table: &'static str,
-        index: usize,
-        found: String,
-        expected: String,
-    },
-    Length {
-        table: &'static str,
-        found: usize,
-        expected: usize,
-    },
-    Constant {
-        field: &'static str,
-    },
-    /// The program uses a map that is neither a table pinned beside it nor one that the node's programs share.
-    OtherMap {
-        id: u32,
-    },
-    ControlEndpoints,
-    Tag {
-        found: String,
-        expected: String,
-    },
-    /// The link runs another program than the one that was read.
-    OtherProgram {
-        found: u32,
-        expected: u32,
-    },
-    /// Another map is at the place of this address set.
-    OtherSet {
-        set: String,
-    },
-    /// Every byte that was compared agrees and the hash does not.
-    PlanHash {
-        found: Hash,
-        expected: Hash,
-    },
-}
-
-impl fmt::Display for Mismatch {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Mismatch::Element { table, index, found, expected } => {
-                write!(f, "{table}[{index}] is {found}, the plan has {expected}")
-            }
-            Mismatch::Length { table, found, expected } => {
-                write!(f, "{table} has {found} elements, the plan has {expected}")
-            }
-            Mismatch::Constant { field } => write!(f, "the constant {field} is another than the plan's"),
-            Mismatch::OtherMap { id } => {
-                write!(f, "the program uses map {id}, which is none of those that were read")
-            }
-            Mismatch::ControlEndpoints => {
-                f.write_str("a control endpoint of the plan is not among the peers")
-            }
-            Mismatch::Tag { found, expected } => {
-                write!(f, "the program's tag is {found}, loaded was {expected}")
-            }
-            Mismatch::OtherProgram { found, expected } => {
-                write!(f, "the link runs program {found}, the plan's is {expected}")
-            }
-            Mismatch::OtherSet { set } => write!(f, "the place of the address set {set} holds another"),
-            Mismatch::PlanHash { found, expected } => {
-                write!(f, "the plan's hash is {found}, expected {expected}")
-            }
-        }
-    }
 }
 
 /// Reads `program` and compares it with `expected`; the inner error is what differs.
@@ -118,14 +44,6 @@ pub fn read_back(
             (found != wanted).then_some(Mismatch::PlanHash { found, expected: wanted })
         });
     Ok(mismatch.map_or(Ok(read), Err))
-}
-
-pub fn control_peer(endpoint: &ControlEndpoint) -> ControlPeer {
-    ControlPeer { address: address_bytes(endpoint.address), port: endpoint.port, reserved: [0; 2] }
-}
-
-pub fn control_endpoint(peer: &ControlPeer) -> ControlEndpoint {
-    ControlEndpoint { address: IpAddr::from(peer.address).to_canonical(), port: peer.port }
 }
 
 /// The tables are only worth reading if the program's instructions refer to no others. It need not use all of them: code

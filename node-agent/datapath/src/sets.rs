@@ -16,12 +16,20 @@ use sluice_plan::{Hash, NodePlan};
 
 use crate::bpf;
 use crate::error::{Context, Error, Result};
-use crate::outcome::SetOutcome;
 use crate::slots::{SlotKey, SlotTable};
 use blocks::Blocks;
 use layout::Layout;
 
 pub(crate) use blocks::new_places;
+
+/// An address set in the kernel.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SetOutcome {
+    /// Names its contents.
+    pub hash: Hash,
+    /// What it takes up in the kernel.
+    pub kernel_bytes: u64,
+}
 
 /// Elements of the map of all sets, two for each place.
 pub(crate) const ELEMENTS: u32 = 2 * SET_PLACES;

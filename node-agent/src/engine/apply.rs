@@ -13,9 +13,10 @@ use tracing::Span;
 use tracing::field::display;
 
 use super::Engine;
-use super::confirm_timeout::SETTLE;
-use super::state::{Provenance, RejectedPlan};
+use super::SETTLE;
+use super::state::RejectedPlan;
 use crate::host::interfaces;
+use crate::plan::Provenance;
 use crate::plan::commit_confirm::{self, Confirmation, policies_of};
 use crate::plan::schedule::{HashedPlan, PlanSchedule, now};
 use crate::plan::sets::{self, Manifests};

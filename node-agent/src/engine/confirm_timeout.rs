@@ -14,10 +14,6 @@ use crate::plan::commit_confirm::{Confirmation, PlanBundle, not_confirmed, persi
 use crate::plan::schedule::{HashedPlan, PlanSchedule, now};
 use crate::plan::sets;
 
-/// What was on its way when a plan came into force proves nothing of it. Neither does the word of a replica that the plan has
-/// cut off together with this node, until it has missed its leader.
-pub(super) const SETTLE: Duration = Duration::from_secs(3);
-
 /// Within this an agent that has started reaches an operator that is there, in milliseconds.
 const DIALLED: i64 = 10_000;
 

@@ -7,21 +7,12 @@ use sluice_client::AppliedVersion;
 use sluice_datapath::{Applied, Problem, reason};
 use sluice_plan::{Epoch, Hash, NodePlan};
 use sluice_proto::{PLAN, set_key, v1};
-use sluice_seal::PlanSignature;
 
+use super::initial_state::RestoredPlan;
+use crate::plan::Provenance;
 use crate::plan::schedule::{HashedPlan, PlanSchedule};
 use crate::plan::sets::Manifests;
 use crate::report::apply_results;
-use crate::startup::RestoredPlan;
-
-/// Where a plan comes from, and what proves it.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Provenance {
-    /// The store that the epoch is of.
-    pub cluster: String,
-    pub epoch: Epoch,
-    pub signature: PlanSignature,
-}
 
 #[derive(Default)]
 pub struct AppliedState {
@@ -211,6 +202,8 @@ mod tests {
     use sluice_plan::PolicyRef;
     use sluice_proto::v1::VerdictStage;
     use sluice_store::StoredSuccessors;
+
+    use sluice_seal::PlanSignature;
 
     use super::*;
     use crate::plan::commit_confirm::NOT_CONFIRMED;

@@ -9,7 +9,7 @@ use sluice_seal::PlanSignature;
 use sluice_store::{Key, Store, StoredPlan, StoredSuccessors, Update};
 
 use crate::Config;
-use crate::engine::state::Provenance;
+use crate::plan::Provenance;
 use crate::plan::persisted;
 use crate::plan::schedule::PlanSchedule;
 use crate::plan::sets::Manifests;

@@ -8,7 +8,7 @@ use sluice_seal::{SignedPayload, TrustAnchors};
 use sluice_store::{PLAN, SEAL, SETS, SUCCESSORS, Store, StoredPlan, StoredSuccessors};
 
 use crate::Config;
-use crate::engine::state::Provenance;
+use crate::plan::Provenance;
 use crate::plan::schedule::{HashedPlan, PlanSchedule};
 use crate::plan::sets::Manifests;
 use crate::storage::keys::CLUSTER;

@@ -11,7 +11,7 @@ use sluice_policy::{Balancer, Filter};
 use sluice_sets::Contents;
 
 use crate::missing_agents::MissingAgent;
-use crate::node::{Capabilities, Node};
+use crate::node::{Capabilities, KnownNode};
 use crate::selector_index::SelectorIndex;
 use crate::sets::SetReferenceError;
 use crate::versions::{Assigned, Versions};
@@ -86,22 +86,6 @@ pub struct ClassBalancer {
     pub balancer: Arc<Balancer>,
     /// The nodes balance for it; otherwise they only hold backends of it.
     pub balances: bool,
-}
-
-/// A node with the labels that selectors go by.
-#[derive(Clone, Copy)]
-pub(crate) struct KnownNode<'a> {
-    pub name: &'a str,
-    pub node: &'a Node,
-    pub labels: &'a BTreeMap<String, String>,
-}
-
-impl<'a> KnownNode<'a> {
-    /// Its addresses, and whose they are.
-    pub fn claims(&self) -> impl Iterator<Item = (IpAddr, String)> + use<'a> {
-        let owner = format!("node {}", self.name);
-        self.node.addresses.iter().map(move |address| (*address, owner.clone()))
-    }
 }
 
 pub(crate) fn snapshot(

@@ -6,8 +6,8 @@ use ipnet::IpNet;
 use sluice_address_set::AddressSet;
 use sluice_plan::Fleet;
 
-use crate::class::KnownNode;
 use crate::desired::Desired;
+use crate::node::KnownNode;
 
 /// Collects the fleet's configured prefixes and the addresses of its nodes. In Kubernetes the Node objects supply those and the
 /// pod ranges, so that nodes without an agent count too. In directory mode the agents report them.

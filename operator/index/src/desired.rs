@@ -86,14 +86,14 @@ pub enum Object {
 /// Kind, namespace (empty for cluster-scoped kinds) and name.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct ObjectKey {
-    pub kind: String,
+    pub kind: Kind,
     pub namespace: String,
     pub name: String,
 }
 
 impl ObjectKey {
     pub fn new(kind: Kind, namespace: &str, name: &str) -> ObjectKey {
-        ObjectKey { kind: kind.name().to_owned(), namespace: namespace.to_owned(), name: name.to_owned() }
+        ObjectKey { kind, namespace: namespace.to_owned(), name: name.to_owned() }
     }
 }
 

@@ -9,16 +9,15 @@ use std::sync::Arc;
 use ipnet::IpNet;
 use sluice_address_set::AddressSet;
 use sluice_admit::{Taken, grant_claims};
-use sluice_crds::Kind;
 use sluice_policy::{Balancer, CLUSTER, Feed, Filter};
 use sluice_sets::{Contents, Resolution};
 
-use crate::class::{self, KnownNode, Rejection, Snapshot};
+use crate::class::{self, Rejection, Snapshot};
 use crate::cluster;
 use crate::desired::{Desired, NodeObject, Object, ObjectKey, Problem};
 use crate::entry::IndexEntry;
 use crate::missing_agents::missing_agents;
-use crate::node::Node;
+use crate::node::{KnownNode, Node};
 use crate::sets::{self, Feeds, Sets};
 use crate::state::IndexState;
 use crate::versions::Versions;
@@ -242,8 +241,9 @@ impl Index {
             }
         }
         let used = sets::in_use(&self.state.entries);
-        let set = Kind::XdpAddressSet.name();
-        self.state.retain(|key, entry| !entry.deleted || key.kind != set || used.contains(&key.name));
+        self.state.retain(|key, entry| {
+            !entry.deleted || !key.kind.is_referenced_by_filters() || used.contains(&key.name)
+        });
         self.resolve();
     }
 
@@ -274,7 +274,7 @@ impl Index {
             fleet: self.state.fleet.clone(),
             sets: sets.chain(self.cluster_set(&nodes)).collect(),
             rejected,
-            missing_agents: missing_agents(self.missing_agents(), &snapshot),
+            missing_agents: missing_agents(self.missing_agents(), &snapshot.filters, &snapshot.balancers),
             ..snapshot
         }
     }
@@ -320,7 +320,7 @@ impl Index {
     /// until a person confirms it or the objects are back. Policies count by themselves as well, however many sets there are.
     fn remove_absent(&mut self, desired: &Desired) {
         let objects = || self.state.entries.iter();
-        let policies = || objects().filter(|(key, _)| key.kind != Kind::XdpAddressSet.name());
+        let policies = || objects().filter(|(key, _)| key.kind.guards_mass_deletion());
         let has_gone = |(key, entry): &(&ObjectKey, &IndexEntry)| !entry.deleted && !desired.names(key);
         let most = |gone: usize, all: usize| all >= 4 && gone * 2 > all;
         let gone = objects().filter(has_gone).count();
@@ -336,12 +336,13 @@ impl Index {
     /// A set outlives its object as long as a filter uses it: without it the filter would be another. A filter that goes in
     /// waves outlives it until the last.
     fn let_go(&mut self, desired: &Desired) {
-        let set = Kind::XdpAddressSet.name();
-        self.state.retain(|key, entry| desired.names(key) || key.kind == set || entry.leaves_in_waves());
+        self.state.retain(|key, entry| {
+            desired.names(key) || key.kind.is_referenced_by_filters() || entry.leaves_in_waves()
+        });
         let used = sets::in_use(&self.state.entries);
         self.state.retain(|key, entry| {
             entry.deleted = !desired.names(key);
-            !entry.deleted || key.kind != set || used.contains(&key.name)
+            !entry.deleted || !key.kind.is_referenced_by_filters() || used.contains(&key.name)
         });
     }
 }

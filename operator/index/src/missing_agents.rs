@@ -3,9 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use sluice_policy::NodeSelector;
+use sluice_policy::{Balancer, Filter, NodeSelector};
 
-use crate::class::Snapshot;
 use crate::desired::NodeObject;
 use crate::selector_index::SelectorIndex;
 
@@ -16,13 +15,14 @@ pub struct MissingAgent {
     pub since: i64,
 }
 
-/// By uid, those that each policy selects.
+/// Returns the nodes without an agent that each policy selects, by policy uid.
 pub(crate) fn missing_agents<'a>(
     nodes: impl Iterator<Item = (&'a String, &'a NodeObject)>,
-    snapshot: &Snapshot,
+    filters: &[Arc<Filter>],
+    balancers: &[Arc<Balancer>],
 ) -> BTreeMap<String, Arc<[MissingAgent]>> {
-    let filters = snapshot.filters.iter().map(|filter| (&filter.object.uid, &filter.nodes));
-    let balancers = snapshot.balancers.iter().map(|balancer| (&balancer.object.uid, &balancer.nodes));
+    let filters = filters.iter().map(|filter| (&filter.object.uid, &filter.nodes));
+    let balancers = balancers.iter().map(|balancer| (&balancer.object.uid, &balancer.nodes));
     let policies: Vec<(&String, &NodeSelector)> = filters.chain(balancers).collect();
     let candidates = SelectorIndex::of(policies.iter().map(|(_, selector)| Some(*selector)));
     let mut awaited: BTreeMap<&String, Vec<MissingAgent>> = BTreeMap::new();

@@ -18,6 +18,22 @@ pub struct Node {
     pub capabilities: Capabilities,
 }
 
+/// A node with the labels that selectors go by.
+#[derive(Clone, Copy)]
+pub(crate) struct KnownNode<'a> {
+    pub name: &'a str,
+    pub node: &'a Node,
+    pub labels: &'a BTreeMap<String, String>,
+}
+
+impl<'a> KnownNode<'a> {
+    /// Its addresses, and whose they are.
+    pub fn claims(&self) -> impl Iterator<Item = (IpAddr, String)> + use<'a> {
+        let owner = format!("node {}", self.name);
+        self.node.addresses.iter().map(move |address| (*address, owner.clone()))
+    }
+}
+
 /// What a node can take, as far as plans ask for it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Capabilities {

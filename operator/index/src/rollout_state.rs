@@ -8,8 +8,8 @@ use sluice_rollout::{
     NodeObservation, NodePhase, Phase, Progress, RolloutContext, RolloutSummary, TargetedCommand, WaveCutoff,
 };
 
-use crate::class::KnownNode;
 use crate::entry::IndexEntry;
+use crate::node::KnownNode;
 
 /// Generations count from 1.
 const NO_GENERATION: i64 = 0;

@@ -74,9 +74,8 @@ impl Sets {
 
     /// The sets that the source has, and whether each has contents.
     pub fn known<'a>(&self, entry: &'a BTreeMap<ObjectKey, IndexEntry>) -> BTreeMap<&'a str, bool> {
-        let is_set = |(key, entry): &(&ObjectKey, &IndexEntry)| {
-            key.kind == Kind::XdpAddressSet.name() && !entry.deleted
-        };
+        let is_set =
+            |(key, entry): &(&ObjectKey, &IndexEntry)| key.kind == Kind::XdpAddressSet && !entry.deleted;
         let has_contents = |name: &str| self.resolved.get(name).is_some_and(|found| found.contents.is_some());
         entry.iter().filter(is_set).map(|(key, _)| (key.name.as_str(), has_contents(&key.name))).collect()
     }

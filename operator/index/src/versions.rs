@@ -5,8 +5,8 @@ use std::sync::Arc;
 use sluice_policy::{Filter, NodeSelector};
 use sluice_rollout::{Gate, Phase};
 
-use crate::class::KnownNode;
 use crate::entry::IndexEntry;
+use crate::node::KnownNode;
 use crate::rollout_state::{RolloutState, is_canary};
 
 /// What a node is to have of a filter that rolls out.

@@ -9,11 +9,10 @@ use futures::FutureExt;
 use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use kube::api::Api;
-use kube::core::DeserializeGuard;
 use kube::runtime::reflector::Store;
-use kube::{Client, Resource, ResourceExt};
-use sluice_crds::{ConfigMapList, Kind, XdpAddressSet, XdpFilter, XdpLoadBalancer};
-use sluice_index::{Desired, NodeObject, Object, ObjectKey, Problem};
+use kube::{Client, ResourceExt};
+use sluice_crds::{ConfigMapList, Kind};
+use sluice_index::{Desired, NodeObject, Object};
 use sluice_plan::{ControlEndpoint, Fleet};
 use sluice_policy::ListRef;
 use sluice_sets::ListState;
@@ -29,6 +28,7 @@ pub use reflector::{events, never};
 mod client;
 mod config_maps;
 mod nodes;
+mod objects;
 mod pods;
 mod reflector;
 mod services;
@@ -40,20 +40,18 @@ const API_SERVER: &str = "kubernetes.io/service-name=kubernetes";
 const EXTRAS: Duration = Duration::from_secs(5);
 
 use nodes::Node;
-
-type Guarded<K> = DeserializeGuard<K>;
+use objects::{ObjectStore, Seen};
 
 struct Stores {
-    filters: Store<Guarded<XdpFilter>>,
-    balancers: Store<Guarded<XdpLoadBalancer>>,
-    sets: Store<Guarded<XdpAddressSet>>,
+    /// One for each kind that users write.
+    objects: Vec<Box<dyn ObjectStore>>,
     nodes: Store<Node>,
     /// Of the API server.
     endpoints: Store<EndpointSlice>,
     services: Store<Service>,
     pods: watch::Receiver<pods::Owners>,
     /// Of each kind of policy, and of the nodes, by whose labels policies go.
-    listed: [Arc<Listed>; 4],
+    listed: Vec<Arc<Listed>>,
 }
 
 /// What the API server does not say.
@@ -73,18 +71,14 @@ pub fn watch_cluster(
 ) -> watch::Receiver<Arc<Desired>> {
     let (changed, changes) = mpsc::channel(1);
     let all = short_watches;
-    let (filters, filters_listed) =
-        reflect_anew(Api::all(client.clone()), all(), changed.clone(), asked.clone());
-    let (balancers, balancers_listed) =
-        reflect_anew(Api::all(client.clone()), all(), changed.clone(), asked.clone());
-    let (sets, sets_listed) = reflect_anew(Api::all(client.clone()), all(), changed.clone(), asked.clone());
+    let watches = Kind::ALL.iter().filter_map(|kind| objects::watch(*kind, &client, &changed, asked));
+    let (objects, mut listed): (Vec<_>, Vec<_>) = watches.unzip();
     let (nodes, nodes_listed) = reflect_anew(Api::all(client.clone()), all(), changed.clone(), asked.clone());
+    listed.push(nodes_listed);
     let stores = Stores {
-        filters,
-        balancers,
-        sets,
+        objects,
         nodes,
-        listed: [filters_listed, balancers_listed, sets_listed, nodes_listed],
+        listed,
         endpoints: reflect(
             Api::namespaced(client.clone(), "default"),
             all().labels(API_SERVER),
@@ -107,9 +101,9 @@ async fn publish(
     sender: watch::Sender<Arc<Desired>>,
 ) {
     let ready = async {
-        stores.filters.wait_until_ready().await?;
-        stores.balancers.wait_until_ready().await?;
-        stores.sets.wait_until_ready().await?;
+        for store in &stores.objects {
+            store.ready().await?;
+        }
         stores.nodes.wait_until_ready().await
     };
     if ready.await.is_err() {
@@ -152,10 +146,6 @@ impl StaticConfig {
     }
 }
 
-/// Objects as last converted, by resource version: an unchanged object keeps its `Arc`.
-#[derive(Default)]
-struct Seen(BTreeMap<ObjectKey, (String, Arc<Object>)>);
-
 impl Stores {
     async fn wait_for_extras(&self) {
         let mut pods = self.pods.clone();
@@ -186,14 +176,8 @@ impl Stores {
         let fleet = Some(self.reachable(&given.fleet));
         let mut desired = Desired { synced: true, fleet, listed, outages, ..Desired::default() };
         let mut next = Seen::default();
-        for stored in self.filters.state() {
-            convert(Kind::XdpFilter, &stored, Object::Filter, seen, &mut next, &mut desired);
-        }
-        for stored in self.balancers.state() {
-            convert(Kind::XdpLoadBalancer, &stored, Object::Balancer, seen, &mut next, &mut desired);
-        }
-        for stored in self.sets.state() {
-            convert(Kind::XdpAddressSet, &stored, Object::Set, seen, &mut next, &mut desired);
+        for store in &self.objects {
+            store.read(seen, &mut next, &mut desired);
         }
         desired.nodes =
             Some(self.nodes.state().iter().map(|node| (node.name_any(), given.node(node))).collect());
@@ -246,40 +230,4 @@ fn lists(desired: &Desired, config_maps: &mut ConfigMaps) -> BTreeMap<ListRef, L
     let mut lists = config_maps.states(&wanted);
     lists.extend(files);
     lists
-}
-
-fn convert<K>(
-    kind: Kind,
-    stored: &Guarded<K>,
-    make: fn(K) -> Object,
-    seen: &Seen,
-    next: &mut Seen,
-    desired: &mut Desired,
-) where
-    K: Resource<DynamicType = ()> + Clone,
-{
-    let meta = match &stored.0 {
-        Ok(object) => object.meta(),
-        Err(invalid) => &invalid.metadata,
-    };
-    let (name, namespace) =
-        (meta.name.clone().unwrap_or_default(), meta.namespace.clone().unwrap_or_default());
-    let key = ObjectKey::new(kind, &namespace, &name);
-    let version = meta.resource_version.clone().unwrap_or_default();
-    let known = seen.0.get(&key);
-    let (version, object) = match (&stored.0, known) {
-        (Ok(_), Some((at, object))) if *at == version => (version, object.clone()),
-        (Ok(object), _) => (version, Arc::new(make(object.clone()))),
-        (Err(invalid), known) => {
-            let message = format!("cannot be read by this version of the operator: {}", invalid.error);
-            desired.problems.push(Problem { place: key.to_string(), message });
-            let Some((at, object)) = known else {
-                desired.unread.insert(key);
-                return;
-            };
-            (at.clone(), object.clone())
-        }
-    };
-    next.0.insert(key.clone(), (version, object.clone()));
-    desired.objects.insert(key, object);
 }

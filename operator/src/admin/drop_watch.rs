@@ -115,7 +115,7 @@ fn visible(
         let chosen =
             visibility.allows(key) && fits(&wanted.policy, &key.name) && fits(&wanted.rule, &sample.name);
         chosen.then(|| Drop {
-            kind: key.kind.clone(),
+            kind: key.kind.to_string(),
             namespace: key.namespace.clone(),
             policy: key.name.clone(),
             sample: Some(sample.clone()),

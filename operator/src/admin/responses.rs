@@ -2,8 +2,11 @@
 
 use sluice_crds::RolloutStatus;
 use sluice_index::ObjectKey;
+use sluice_policy::Mode;
 use sluice_proto::v1::{self, FailingNode, NamedCounter, PolicyStatus, SetStatus, WhyRequest, WhyResponse};
-use sluice_status::{Conditions, NodeCounts, StatusInput, rollout_status};
+use sluice_status::{
+    Detail, NodeCounts, RolloutInfo, SetInfo, StatusInput, object_conditions, rollout_status,
+};
 use tonic::Status;
 
 use crate::admin::visibility::Visibility;
@@ -20,7 +23,7 @@ pub fn requested_object(
     let WhyRequest { node: _, policy, kind, namespace } = asked;
     let is_meant = |key: &ObjectKey| {
         key.name == *policy
-            && (kind.is_empty() || key.kind == *kind)
+            && (kind.is_empty() || key.kind.name() == kind)
             && (namespace.is_empty() || key.namespace == *namespace)
     };
     let mut matching = fleet_status.objects.keys().filter(|key| visibility.allows(key) && is_meant(key));
@@ -43,7 +46,7 @@ pub fn why(key: ObjectKey, name: String, answer: Diagnosis) -> WhyResponse {
     let (enforced, since) = why.enforced.unwrap_or_default();
     WhyResponse {
         node: name,
-        kind: key.kind,
+        kind: key.kind.to_string(),
         namespace: key.namespace,
         policy: key.name,
         generation,
@@ -72,7 +75,7 @@ pub fn counters(
         visibility.allows(counter.key) && (policy.is_empty() || counter.key.name == policy)
     });
     let named = chosen.map(|Counter { key, name, verdict, total }| NamedCounter {
-        kind: key.kind.clone(),
+        kind: key.kind.to_string(),
         namespace: key.namespace.clone(),
         policy: key.name.clone(),
         rule: name.to_owned(),
@@ -85,29 +88,21 @@ pub fn counters(
 
 fn warnings(input: &StatusInput, state: &NodeCounts) -> Vec<String> {
     let notes = state.notes.iter().map(|(reason, note)| format!("{reason}: {note}"));
-    notes.chain(input.warnings.iter().map(ToString::to_string)).collect()
+    notes.chain(input.warnings().iter().map(ToString::to_string)).collect()
 }
 
-pub fn policy(input: &StatusInput, state: &NodeCounts) -> PolicyStatus {
-    let conditions = Conditions::new(&[], input.generation, jiff::Timestamp::now());
-    let conditions = match &input.set {
-        Some(_) => conditions.of_set(input, state),
-        None => conditions.of_policy(input, state),
-    };
+pub fn policy(key: &ObjectKey, input: &StatusInput, state: &NodeCounts) -> PolicyStatus {
+    let conditions = object_conditions(input, state, jiff::Timestamp::now());
     let ready = conditions.into_iter().find(|condition| condition.type_ == "Ready");
     let (ready, reason, message) =
         ready.map(|ready| (ready.status, ready.reason, ready.message)).unwrap_or_default();
-    let key = input.key.clone().expect("the view places objects by their key");
-    let healthy = input.backends.iter().filter(|(_, healthy, _)| *healthy != Some(false)).count();
-    PolicyStatus {
-        kind: key.kind,
-        namespace: key.namespace,
-        name: key.name,
+    let common = PolicyStatus {
+        kind: key.kind.to_string(),
+        namespace: key.namespace.clone(),
+        name: key.name.clone(),
         uid: input.uid.clone(),
         generation: input.generation,
         hash: input.hash.map(|hash| hash.short()).unwrap_or_default(),
-        mode: input.mode.clone(),
-        rules: input.rules,
         desired: state.desired,
         programmed: state.programmed,
         rejected: state.rejected,
@@ -126,28 +121,51 @@ pub fn policy(input: &StatusInput, state: &NodeCounts) -> PolicyStatus {
                 message: message.clone(),
             })
             .collect(),
-        backends_healthy: healthy as u32,
-        backends_total: input.backends.len() as u32,
         warnings: warnings(input, state),
-        rollout: input.rollout.as_ref().map(|facts| {
-            let RolloutStatus { phase, wave, updated, total, message } = rollout_status(facts);
-            v1::RolloutStatus {
-                phase: format!("{phase:?}"),
-                wave,
-                updated,
-                total,
-                message,
-                generation: facts.generation.unwrap_or_default(),
-                deleted: facts.generation.is_none(),
-            }
-        }),
-        set: input.set.as_ref().map(|facts| SetStatus {
-            entries: facts.size.map_or(0, |size| size.entries),
-            prefixes: facts.size.map_or(0, |size| size.prefixes),
-            kernel_bytes: state.kernel_bytes,
-            last_fetch: facts.last_fetch().unwrap_or_default(),
-            error: facts.error().unwrap_or_default(),
-        }),
+        ..PolicyStatus::default()
+    };
+    match &input.detail {
+        Detail::Filter(filter) => PolicyStatus {
+            mode: filter.mode.map(mode_name).unwrap_or_default().to_owned(),
+            rules: filter.rules,
+            rollout: filter.rollout.as_ref().map(rollout),
+            ..common
+        },
+        Detail::Balancer(balancer) => {
+            let (backends_healthy, backends_total) = balancer.backend_counts();
+            PolicyStatus { backends_healthy, backends_total, ..common }
+        }
+        Detail::Set(info) => PolicyStatus { set: Some(set(info, state)), ..common },
+    }
+}
+
+fn mode_name(mode: Mode) -> &'static str {
+    match mode {
+        Mode::Enforce => "Enforce",
+        Mode::Audit => "Audit",
+    }
+}
+
+fn rollout(info: &RolloutInfo) -> v1::RolloutStatus {
+    let RolloutStatus { phase, wave, updated, total, message } = rollout_status(info);
+    v1::RolloutStatus {
+        phase: format!("{phase:?}"),
+        wave,
+        updated,
+        total,
+        message,
+        generation: info.generation.unwrap_or_default(),
+        deleted: info.generation.is_none(),
+    }
+}
+
+fn set(info: &SetInfo, state: &NodeCounts) -> SetStatus {
+    SetStatus {
+        entries: info.size.map_or(0, |size| size.entries),
+        prefixes: info.size.map_or(0, |size| size.prefixes),
+        kernel_bytes: state.kernel_bytes,
+        last_fetch: info.last_fetch().unwrap_or_default(),
+        error: info.error().unwrap_or_default(),
     }
 }
 

@@ -1,20 +1,17 @@
-//! The policies of a view that a caller may see.
+//! Filters the admin API's results by the caller's RBAC permissions.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use sluice_crds::{GROUP, Kind};
 use sluice_index::ObjectKey;
 use tonic::Status;
 
-use crate::admin::auth::Principal;
+use super::auth::Principal;
 use crate::fleet_status::FleetStatus;
 
+/// The namespaces in which a caller may list each kind. A kind without an entry is hidden.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Visibility {
-    pub filters: bool,
-    sets: bool,
-    balancers: Namespaces,
-}
+pub struct Visibility(BTreeMap<Kind, Namespaces>);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Namespaces {
@@ -23,73 +20,70 @@ enum Namespaces {
 }
 
 impl Visibility {
-    /// Asks for each kind, and for balancers namespace by namespace where the caller may not list all of them.
-    ///
     /// # Errors
-    /// Not one policy may be seen, so an empty list would read as "there are none"; or nobody could be asked.
+    /// The caller may see nothing, so an empty list would mislead; or the access review failed.
     pub async fn of(principal: &Principal, fleet_status: &FleetStatus) -> Result<Visibility, Status> {
-        let filters = principal.may("list", Kind::XdpFilter, None).await?;
-        let sets = principal.may("list", Kind::XdpAddressSet, None).await?;
-        let visibility = Visibility { filters, sets, balancers: balancers(principal, fleet_status).await? };
-        if !visibility.is_empty() {
-            return Ok(visibility);
+        let mut visible = BTreeMap::new();
+        for kind in Kind::declared() {
+            visible.extend(namespaces(principal, kind, fleet_status).await?.map(|allowed| (kind, allowed)));
         }
-        let [filters, sets, balancers] =
-            [Kind::XdpFilter, Kind::XdpAddressSet, Kind::XdpLoadBalancer].map(Kind::plural);
-        Err(Status::permission_denied(format!(
-            "{principal} may list neither {filters}.{GROUP} nor {sets}.{GROUP} nor, in any namespace that has some, \
-             {balancers}.{GROUP}"
-        )))
+        if visible.is_empty() { Err(denied(principal)) } else { Ok(Visibility(visible)) }
     }
 
     pub fn allows(&self, key: &ObjectKey) -> bool {
-        if key.kind == Kind::XdpFilter.name() {
-            return self.filters;
-        }
-        if key.kind == Kind::XdpAddressSet.name() {
-            return self.sets;
-        }
-        match &self.balancers {
-            Namespaces::All => true,
-            Namespaces::Only(allowed) => allowed.contains(&key.namespace),
+        match self.0.get(&key.kind) {
+            Some(Namespaces::All) => true,
+            Some(Namespaces::Only(allowed)) => allowed.contains(&key.namespace),
+            None => false,
         }
     }
 
-    /// Filters and sets of nobody, and the balancers of these namespaces.
+    /// Whether the caller may list this kind in every namespace.
+    pub fn allows_all(&self, kind: Kind) -> bool {
+        self.0.get(&kind) == Some(&Namespaces::All)
+    }
+
+    /// Only the balancers of these namespaces.
     #[cfg(test)]
     pub fn of_namespaces<const N: usize>(namespaces: [&str; N]) -> Visibility {
-        let balancers = Namespaces::Only(namespaces.map(str::to_owned).into());
-        Visibility { filters: false, sets: false, balancers }
+        Visibility([(Kind::XdpLoadBalancer, Namespaces::Only(namespaces.map(str::to_owned).into()))].into())
     }
 
     #[cfg(test)]
     pub fn all() -> Visibility {
-        Visibility { filters: true, sets: true, balancers: Namespaces::All }
-    }
-
-    fn is_empty(&self) -> bool {
-        !self.filters
-            && !self.sets
-            && matches!(&self.balancers, Namespaces::Only(allowed) if allowed.is_empty())
+        Visibility(Kind::declared().map(|kind| (kind, Namespaces::All)).collect())
     }
 }
 
-async fn balancers(principal: &Principal, fleet_status: &FleetStatus) -> Result<Namespaces, Status> {
-    if principal.may("list", Kind::XdpLoadBalancer, None).await? {
-        return Ok(Namespaces::All);
+/// Asks cluster-wide first, then for each namespace that has an object of this kind.
+async fn namespaces(
+    principal: &Principal,
+    kind: Kind,
+    fleet_status: &FleetStatus,
+) -> Result<Option<Namespaces>, Status> {
+    if principal.may("list", kind, None).await? {
+        return Ok(Some(Namespaces::All));
     }
+    let objects = fleet_status.objects.keys().filter(|key| key.kind == kind && kind.is_namespaced());
     let mut allowed = BTreeSet::new();
-    for namespace in namespaces(fleet_status) {
-        if principal.may("list", Kind::XdpLoadBalancer, Some(namespace)).await? {
-            allowed.insert(namespace.to_owned());
+    for namespace in objects.map(|key| key.namespace.clone()).collect::<BTreeSet<_>>() {
+        if principal.may("list", kind, Some(&namespace)).await? {
+            allowed.insert(namespace);
         }
     }
-    Ok(Namespaces::Only(allowed))
+    Ok((!allowed.is_empty()).then_some(Namespaces::Only(allowed)))
 }
 
-fn namespaces(fleet_status: &FleetStatus) -> BTreeSet<&str> {
-    let balancers = fleet_status.objects.keys().filter(|key| key.kind == Kind::XdpLoadBalancer.name());
-    balancers.map(|key| key.namespace.as_str()).collect()
+fn denied(principal: &Principal) -> Status {
+    let resources = |namespaced: bool| {
+        let kinds = Kind::declared().filter(|kind| kind.is_namespaced() == namespaced);
+        kinds.map(|kind| format!("{}.{GROUP}", kind.plural())).collect::<Vec<_>>().join(" nor ")
+    };
+    Status::permission_denied(format!(
+        "{principal} may list neither {} nor, in any namespace that has some, {}",
+        resources(false),
+        resources(true)
+    ))
 }
 
 #[cfg(test)]
@@ -101,11 +95,11 @@ mod tests {
         let visibility = Visibility::of_namespaces(["web"]);
         assert!(visibility.allows(&ObjectKey::new(Kind::XdpLoadBalancer, "web", "shop")));
         assert!(!visibility.allows(&ObjectKey::new(Kind::XdpLoadBalancer, "mail", "mx")));
-        assert!(!visibility.allows(&ObjectKey::new(Kind::XdpFilter, "", "edge")));
-        let set = ObjectKey::new(Kind::XdpAddressSet, "", "scanners");
-        assert!(!visibility.allows(&set) && Visibility { sets: true, ..visibility.clone() }.allows(&set));
-        assert!(!visibility.is_empty());
-        assert!(Visibility::of_namespaces([]).is_empty());
+        for &kind in Kind::ALL.iter().filter(|kind| **kind != Kind::XdpLoadBalancer) {
+            let key = ObjectKey::new(kind, "web", "shop");
+            assert!(!visibility.allows(&key), "permission for balancers shows a {kind}");
+            assert!(Visibility([(kind, Namespaces::All)].into()).allows(&key));
+        }
     }
 
     #[tokio::test]

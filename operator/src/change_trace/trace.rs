@@ -56,12 +56,14 @@ impl ChangeTrace {
 
     /// Whether nodes of the class are to have its object.
     pub fn is_in(&self, class: &Class) -> bool {
-        let filters = class.filters.iter().map(|filter| &filter.object.uid);
-        let balancers = class.balancers.iter().map(|chosen| &chosen.balancer.object.uid);
-        let is_set = self.key.kind == Kind::XdpAddressSet.name();
-        let mut sets = class.filters.iter().flat_map(|filter| filter.sets());
-        filters.chain(balancers).any(|uid| *uid == self.uid)
-            || is_set && sets.any(|set| *set == self.key.name)
+        match self.key.kind {
+            Kind::XdpFilter => class.filters.iter().any(|filter| filter.object.uid == self.uid),
+            Kind::XdpLoadBalancer => class.balancers.iter().any(|one| one.balancer.object.uid == self.uid),
+            Kind::XdpAddressSet => {
+                class.filters.iter().flat_map(|filter| filter.sets()).any(|set| *set == self.key.name)
+            }
+            Kind::XdpNode => false,
+        }
     }
 
     pub fn step(&self, name: &'static str) -> Span {

@@ -1,19 +1,16 @@
 //! Answers why a policy is, or is not, in force on a node, out of what the reconciler holds.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use sluice_crds::reason;
-use sluice_index::{Index, IndexEntry, ObjectKey, Policy};
-use sluice_plan::Epoch;
+use sluice_index::{IndexEntry, ObjectKey, Policy};
 use sluice_rollout::NodeObservation;
 use sluice_status::diagnose;
-use sluice_status::{DiagnoseInput, NodeDiagnosis, NodeRegistry, NodeState, ReportedBy, StatusInput};
+use sluice_status::{DiagnoseInput, NodeDiagnosis, NodeState, ReportedBy, StatusInput};
 use tokio::sync::oneshot;
 
 use crate::clock::{monotonic_ms, now};
-use crate::fleet_status::{FleetStatus, lost};
-use crate::planner::FleetPlan;
+use crate::fleet_status::{FleetStatus, StatusSources, lost};
 
 /// A question to whoever decides; none is the answer where there is no such node.
 pub struct DiagnoseRequest {
@@ -32,23 +29,14 @@ pub struct Diagnosis {
     pub node: Option<Arc<NodeState>>,
 }
 
-/// What the answer is found in.
-pub struct DiagnoseContext<'a> {
-    pub index: &'a Index,
-    pub fleet_plan: &'a FleetPlan,
-    pub registry: &'a NodeRegistry,
-    pub ahead: &'a BTreeMap<String, Epoch>,
-    pub fleet_status: &'a FleetStatus,
-}
-
-impl DiagnoseContext<'_> {
+impl StatusSources<'_> {
     /// None if there is no such node, or no such object any more.
-    pub fn diagnose(&self, key: &ObjectKey, name: &str) -> Option<Diagnosis> {
+    pub fn diagnose(&self, fleet_status: &FleetStatus, key: &ObjectKey, name: &str) -> Option<Diagnosis> {
         let node = self.registry.nodes().get(name);
         if node.is_none() && self.index.labels(name).is_none() && !self.ahead.contains_key(name) {
             return None;
         }
-        let (entry, (input, _)) = (self.index.state().entries.get(key)?, self.fleet_status.objects.get(key)?);
+        let (entry, (input, _)) = (self.index.state().entries.get(key)?, fleet_status.objects.get(key)?);
         let why = match self.ahead.get(name) {
             Some(epoch) => {
                 let (reason, lost) = (reason::EPOCH_AHEAD.to_owned(), lost((&name.to_owned(), epoch)));
@@ -64,7 +52,7 @@ impl DiagnoseContext<'_> {
         let labels = self.index.labels(name);
         let mismatch = labels.and_then(|labels| selector(entry)?.mismatch(labels));
         let now_steady = monotonic_ms();
-        let seen = self.fleet_plan.expected.rollouts.observations(self.registry, now_steady);
+        let seen = self.expected.rollouts.observations(self.registry, now_steady);
         let heard: &[NodeObservation] = seen.get(&entry.uid).map_or(&[], Vec::as_slice);
         let wave = entry.rollout.as_ref().and_then(|rolling| rolling.wave_of(&entry.uid, heard, name));
         let node = self.registry.nodes().get(name).map(AsRef::as_ref);

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use sluice_lint::Warning;
 use sluice_plan::Hash;
 use sluice_status::Expected;
 
@@ -16,13 +17,20 @@ pub struct ExpectedState {
     /// By name, the nodes that are to hold a set and the contents that each must hold.
     sets: BTreeMap<String, Arc<[Expected]>>,
     pub rollouts: RolloutTargets,
+    /// Lint warnings, by filter uid.
+    pub warnings: BTreeMap<String, Vec<Warning>>,
 }
 
 impl ExpectedState {
-    pub fn of(fleet_plan: &FleetPlan) -> ExpectedState {
+    pub fn of(fleet_plan: &FleetPlan, warnings: BTreeMap<String, Vec<Warning>>) -> ExpectedState {
         let set = |(name, hash): (&String, &Hash)| (name.clone(), holders(name, *hash, fleet_plan));
         let sets = fleet_plan.set_hashes.iter().map(set).collect();
-        ExpectedState { policies: policies(fleet_plan), sets, rollouts: RolloutTargets::of(fleet_plan) }
+        ExpectedState {
+            policies: policies(fleet_plan),
+            sets,
+            rollouts: RolloutTargets::of(fleet_plan),
+            warnings,
+        }
     }
 
     pub fn policy(&self, uid: &str) -> Arc<[Expected]> {

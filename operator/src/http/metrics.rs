@@ -131,7 +131,7 @@ fn encode_objects(
         ];
         for (label, count) in counts {
             let labels = ObjectLabels {
-                kind: key.kind.clone(),
+                kind: key.kind.to_string(),
                 namespace: key.namespace.clone(),
                 policy: key.name.clone(),
                 state: label,
@@ -159,9 +159,9 @@ fn encode_rollouts(
     let help = "A wave of its rollout is watched, and the other nodes stay on the version before";
     let mut family = encoder.encode_descriptor("policy_holding", help, None, kind)?;
     for (key, (input, _)) in &fleet_status.objects {
-        let Some(rolling) = &input.rollout else { continue };
+        let Some(rolling) = input.rollout() else { continue };
         let labels = RolloutLabels {
-            kind: key.kind.clone(),
+            kind: key.kind.to_string(),
             namespace: key.namespace.clone(),
             policy: key.name.clone(),
         };
@@ -190,7 +190,7 @@ fn sum_rules(fleet_status: &FleetStatus) -> BTreeMap<RuleLabels, (u64, u64)> {
     let mut sums: BTreeMap<RuleLabels, (u64, u64)> = BTreeMap::new();
     for Counter { key, name, verdict, total } in of_fleet(fleet_status) {
         let labels = RuleLabels {
-            kind: key.kind.clone(),
+            kind: key.kind.to_string(),
             namespace: key.namespace.clone(),
             policy: key.name.clone(),
             rule: name.to_owned(),
@@ -225,7 +225,7 @@ mod tests {
     use sluice_index::ObjectKey;
     use sluice_policy::Share;
     use sluice_rollout::{Phase, RolloutSummary};
-    use sluice_status::RolloutInfo;
+    use sluice_status::{Detail, FilterInfo, RolloutInfo};
 
     use super::*;
 
@@ -256,7 +256,10 @@ mod tests {
             let summary = RolloutSummary { phase, wave: (1, 2), updated: (1, 10), message, until };
             let max_unreachable = Share::Percent(1);
             let facts = RolloutInfo { generation: Some(2), summary, command_error: None, max_unreachable };
-            StatusInput { rollout: Some(facts), ..StatusInput::default() }
+            StatusInput {
+                detail: Detail::Filter(FilterInfo { rollout: Some(facts), ..FilterInfo::default() }),
+                ..StatusInput::default()
+            }
         };
         let series = r#"sluice_policy_holding{kind="XdpFilter",namespace="",policy="edge"}"#;
         assert!(says(rolling(Some(600_000)), &format!("{series} 1")));

@@ -10,6 +10,7 @@ use sluice_raft::{Plan, SCHEMAS, SUCCESSORS, SetManifest};
 
 use super::tests::{balancer, fleet};
 use super::*;
+use crate::fleet_status::expected::ExpectedState;
 
 /// An operator between two edits: what it holds and what was agreed on.
 #[derive(Default)]
@@ -238,7 +239,7 @@ fn a_set_that_outgrows_every_node_is_refused_and_not_unused() {
     operator.save(&[edge.clone(), set("bad", 8, 2)]);
     operator.save(&[edge, set("bad", 10, 2)]);
     assert_eq!(operator.has("small"), None, "nothing is sent there");
-    let expected = ExpectedState::of(&operator.planned).set("bad");
+    let expected = ExpectedState::of(&operator.planned, BTreeMap::new()).set("bad");
     let [small] = &expected[..] else { panic!("of one node: {expected:?}") };
     let (reason, _) = small.withheld.as_deref().expect("refused");
     assert_eq!(reason, "TooManyPrefixes");

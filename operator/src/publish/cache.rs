@@ -9,9 +9,7 @@ use sluice_crds::{Condition, Kind};
 use sluice_index::ObjectKey;
 use sluice_status::node_status;
 use sluice_status::writer::ExistingStatus;
-use sluice_status::{
-    NodeCounts, NodeState, StatusDiff, StatusInput, balancer_status, filter_status, set_status,
-};
+use sluice_status::{NodeCounts, NodeState, StatusDiff, StatusInput, object_status};
 use tokio::time::Instant;
 
 /// Counters alone move a status no more often than this.
@@ -91,14 +89,7 @@ impl StatusCache {
         now: jiff::Timestamp,
     ) -> StatusUpdate {
         let previous = self.previous(key, &input.uid);
-        let status = if key.kind == Kind::XdpFilter.name() {
-            serde_json::to_value(filter_status(input, state, previous, now))
-        } else if key.kind == Kind::XdpAddressSet.name() {
-            serde_json::to_value(set_status(input, state, previous, now))
-        } else {
-            serde_json::to_value(balancer_status(input, state, previous, now))
-        };
-        self.update(key.clone(), input.uid.clone(), status.expect("a status has string keys only"))
+        self.update(key.clone(), input.uid.clone(), object_status(input, state, previous, now))
     }
 
     pub fn of_node(

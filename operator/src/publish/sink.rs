@@ -51,7 +51,7 @@ impl StatusSink {
     pub async fn remove(&self, key: &ObjectKey) -> anyhow::Result<()> {
         match self {
             StatusSink::Directory(writer) => Ok(writer.remove(key)?),
-            StatusSink::Kubernetes(writer) if key.kind == Kind::XdpNode.name() => {
+            StatusSink::Kubernetes(writer) if key.kind == Kind::XdpNode => {
                 Ok(writer.delete_node(&key.name).await?)
             }
             _ => Ok(()),

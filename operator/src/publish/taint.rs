@@ -18,9 +18,11 @@ use kube::runtime::{WatchStreamExt, reflector, watcher};
 use kube::{Client, ResourceExt};
 use serde_json::json;
 use sluice_plan::Hash;
+use sluice_policy::Mode;
 use sluice_proto::v1::VerdictStage;
 use sluice_source::kubernetes::{events, never, short_watches};
 use sluice_status::NodeState;
+use sluice_status::StatusInput;
 use tokio::sync::watch;
 use tokio::time::{MissedTickBehavior, interval, timeout};
 
@@ -108,7 +110,9 @@ fn due(
     written: &BTreeMap<String, String>,
 ) -> Vec<(Arc<Node>, bool)> {
     // Balancers are their namespaces', who must not keep everybody's pods from a node.
-    let enforcing = fleet_status.objects.values().filter(|(input, _)| input.mode == "Enforce");
+    let enforces =
+        |input: &StatusInput| input.filter().is_some_and(|filter| filter.mode == Some(Mode::Enforce));
+    let enforcing = fleet_status.objects.values().filter(|(input, _)| enforces(input));
     let filters: BTreeSet<&str> = enforcing.map(|(input, _)| input.uid.as_str()).collect();
     let due = nodes.iter().filter_map(|node| {
         let name = node.name_any();
@@ -154,7 +158,7 @@ mod tests {
     use sluice_crds::Kind;
     use sluice_index::ObjectKey;
     use sluice_proto::v1::{Hello, PolicyVerdict, ResourceVerdict, Verdicts};
-    use sluice_status::{NodeCounts, NodeRegistry, StatusInput};
+    use sluice_status::{BalancerInfo, Detail, FilterInfo, NodeCounts, NodeRegistry};
 
     use super::*;
 
@@ -190,11 +194,12 @@ mod tests {
     #[test]
     fn it_stays_while_something_is_in_the_way_of_a_filter() {
         use VerdictStage::{Programmed, Rejected};
-        for (kind, mode, stage, goes) in [
-            (Kind::XdpFilter, "Enforce", Programmed, true),
-            (Kind::XdpFilter, "Enforce", Rejected, false),
-            (Kind::XdpFilter, "Audit", Rejected, true),
-            (Kind::XdpLoadBalancer, "", Rejected, true),
+        let filter = |mode| Detail::Filter(FilterInfo { mode: Some(mode), ..FilterInfo::default() });
+        for (kind, detail, stage, goes) in [
+            (Kind::XdpFilter, filter(Mode::Enforce), Programmed, true),
+            (Kind::XdpFilter, filter(Mode::Enforce), Rejected, false),
+            (Kind::XdpFilter, filter(Mode::Audit), Rejected, true),
+            (Kind::XdpLoadBalancer, Detail::Balancer(BalancerInfo::default()), Rejected, true),
         ] {
             let plan = ResourceVerdict {
                 key: sluice_proto::PLAN.into(),
@@ -207,7 +212,7 @@ mod tests {
             (new.metadata.name, new.metadata.resource_version) = (Some("a".into()), Some("1".into()));
             registry.connected("a", &Hello::default(), 0);
             registry.verdicts("a", &Verdicts { resources: vec![plan], ..Default::default() }, 0);
-            let input = StatusInput { uid: "u".into(), mode: mode.into(), ..StatusInput::default() };
+            let input = StatusInput { uid: "u".into(), detail: detail.clone(), ..StatusInput::default() };
             let mut fleet_status = FleetStatus::default();
             fleet_status.objects.insert(ObjectKey::new(kind, "", "edge"), (input, NodeCounts::default()));
             fleet_status.nodes = registry.nodes().clone();
@@ -216,7 +221,7 @@ mod tests {
             assert_eq!(
                 due(&[Arc::new(new)], &fleet_status, &BTreeMap::new()).len(),
                 usize::from(goes),
-                "{mode} {stage:?}"
+                "{detail:?} {stage:?}"
             );
         }
     }

@@ -183,7 +183,7 @@ impl World {
             let Some((input, state)) = fleet_status.objects.get(key) else {
                 return Some(format!("{key} is not known"));
             };
-            let rolling = input.rollout.as_ref().map(|rolling| &rolling.summary);
+            let rolling = input.rollout().map(|rolling| &rolling.summary);
             let wanted = filter.metadata.generation.unwrap_or_default();
             // Agents that crash fall silent, and a gate takes back what they were sent: that is an end, too.
             let taken_back =

@@ -6,7 +6,7 @@ use serde_json::Value;
 use sluice_crds::{Kind, condition_type, reason};
 use sluice_index::ObjectKey;
 
-use crate::nodes::registry::{DriftOnNode, NodeState};
+use crate::nodes::node::{DriftOnNode, NodeState};
 
 /// Room that the API gives a note.
 const NOTE_BYTES: usize = 1024;
@@ -42,7 +42,7 @@ impl<'a> EventBuilder<'a> {
         let nothing = Value::Null;
         let before = before.unwrap_or(&nothing);
         self.of_conditions(before, now);
-        if self.object.kind == Kind::XdpNode.name() {
+        if self.object.kind == Kind::XdpNode {
             self.of_foreign_programs(before, now);
         } else {
             self.of_rollout(&before["rollout"], &now["rollout"]);
@@ -86,7 +86,7 @@ impl<'a> EventBuilder<'a> {
 
     fn is_warning(&self, ready: &Condition) -> bool {
         let of_policies = [reason::UNREACHABLE, reason::NO_NODES, reason::NO_HEALTHY_BACKENDS];
-        self.object.kind == Kind::XdpNode.name() || of_policies.contains(&ready.reason)
+        self.object.kind == Kind::XdpNode || of_policies.contains(&ready.reason)
     }
 
     /// Waves as they begin, and the end; what went wrong is a condition.

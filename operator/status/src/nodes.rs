@@ -1,5 +1,6 @@
-//! TODO
+//! The state that agents have reported.
 
 pub(crate) mod counters;
+pub(crate) mod node;
 mod policy_results;
 pub(crate) mod registry;

@@ -6,75 +6,22 @@ pub(crate) mod rollout;
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::fmt;
-use std::sync::Arc;
 
 use sluice_crds::reason;
-use sluice_index::{MissingAgent, ObjectKey};
-use sluice_lint::Warning;
+use sluice_index::MissingAgent;
 use sluice_plan::{Hash, Schema};
 use sluice_proto::v1::{Note, PolicyVerdict, VerdictStage};
 
+use crate::input::{Detail, Expected, StatusInput};
 use crate::nodes::counters::counters_of;
-use crate::nodes::registry::{JOINING_MS, NodeRegistry, NodeState, RATE_MS, SetOnNode};
-use crate::progress::rollout::RolloutInfo;
-use crate::render::address_set::SetInfo;
+use crate::nodes::node::{JOINING_MS, NodeState, RATE_MS, SetOnNode};
+use crate::nodes::registry::NodeRegistry;
 
 /// Of a node that is meant to run an agent.
 const NO_AGENT_MESSAGE: &str = "no agent was ever heard of there, so nothing is enforced; where none is to run, say so in the \
                            chart's agent.nodeSelector";
 /// Failing nodes that a status names.
 const MAX_NAMED_NODES: usize = 10;
-
-/// An object, where it belongs and what is wrong with it before any node is asked.
-#[derive(Clone, Debug, Default)]
-pub struct StatusInput {
-    pub key: Option<ObjectKey>,
-    pub uid: String,
-    pub generation: i64,
-    /// Of the epochs that its plans have: a store that was lost may have given the same generation to another version.
-    pub incarnation: u64,
-    pub hash: Option<Hash>,
-    pub rules: u32,
-    /// `Enforce` or `Audit`; empty for balancers.
-    pub mode: String,
-    /// (reason, message): refused by a check, by the compiler, or by an older claim.
-    pub rejection: Option<(String, String)>,
-    /// What is hardly meant in a filter that is in force.
-    pub warnings: Vec<Warning>,
-    /// The older generation that is in force while the newest is refused.
-    pub active_generation: Option<i64>,
-    /// Of a filter that is meant for no node any more, since when, in Unix milliseconds.
-    pub expired_at: Option<i64>,
-    /// In the order of their names.
-    pub nodes: Arc<[Expected]>,
-    /// Those that are to have it as well, once they have an agent.
-    pub missing_agents: Arc<[MissingAgent]>,
-    /// Now, by the clock that people set: what `awaited` says is the API server's.
-    pub at: i64,
-    /// Ports (name, healthy, total) and backends of a balancer.
-    pub ports: Vec<(String, u32, u32)>,
-    pub backends: Vec<(String, Option<bool>, String)>,
-    /// They come and go with their health.
-    pub checked: bool,
-    /// Its virtual addresses, with their ports, to which no backend takes connections.
-    pub unserved: Vec<String>,
-    /// Of an address set alone.
-    pub set: Option<SetInfo>,
-    /// Of a filter with a rollout.
-    pub rollout: Option<RolloutInfo>,
-}
-
-/// What a node must hold for the object's newest generation to be enforced there: a plan, or the contents of a set.
-/// There is one for each object on each node, so it is small.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Expected {
-    pub node: Arc<str>,
-    pub plan: Hash,
-    /// The version of the object that the plan has; none of a set, and where the plan has none.
-    pub generation: Option<i64>,
-    /// (reason, message): why the node is sent no newer version of the object than it has, if any.
-    pub withheld: Option<Box<(String, String)>>,
-}
 
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct NodeCounts {
@@ -142,16 +89,18 @@ impl NodeProgress {
 
 pub fn count_nodes(input: &StatusInput, registry: &NodeRegistry, now: i64) -> NodeCounts {
     let mut state = NodeCounts::default();
-    if input.expired_at.is_some() {
+    if input.expired_at().is_some() {
         state.count_expired(&input.uid, registry, now);
     }
     let mut joining = 0;
     for expected in &*input.nodes {
         let Some(node) = registry.nodes().get(&*expected.node) else { continue };
         count_drops(&mut state, input, node, now);
-        let set = input.set.as_ref().and(input.key.as_ref()).map(|key| node.sets.get(&key.name));
         let found = node_progress(input, expected, node, now);
-        state.kernel_bytes = state.kernel_bytes.max(set.flatten().map_or(0, |set| set.kernel_bytes));
+        if let Detail::Set(set) = &input.detail {
+            state.kernel_bytes =
+                state.kernel_bytes.max(node.sets.get(&set.name).map_or(0, |set| set.kernel_bytes));
+        }
         // One that confirmed any plan is a member, and what comes after is for it too.
         let member = node.plan.is_some() || now - node.joined >= JOINING_MS;
         if !matches!(found, NodeProgress::Programmed) && !member {
@@ -292,9 +241,9 @@ pub(crate) fn node_progress(
     node: &NodeState,
     now: i64,
 ) -> NodeProgress {
-    match input.set.as_ref().and(input.key.as_ref()) {
-        Some(key) => set_on_node(node.sets.get(&key.name), expected, node, now),
-        None => on_node(input, expected, node, now),
+    match &input.detail {
+        Detail::Set(set) => set_on_node(node.sets.get(&set.name), expected, node, now),
+        Detail::Filter(_) | Detail::Balancer(_) => on_node(input, expected, node, now),
     }
 }
 
@@ -310,7 +259,8 @@ fn on_node(input: &StatusInput, expected: &Expected, node: &NodeState, now: i64)
     if known.filter(is_newest).is_some_and(|verdict| verdict.stage() == VerdictStage::Programmed) {
         // Whatever it refused last: each backend that dies makes another plan of it.
         let refuses = || node.rejected.as_ref().filter(|_| !has_plan).map(rejected);
-        let stays = if input.checked { refuses().or_else(|| expected.withheld()) } else { None };
+        let checked = input.balancer().is_some_and(|balancer| balancer.checked);
+        let stays = if checked { refuses().or_else(|| expected.withheld()) } else { None };
         return stays.map_or(NodeProgress::Programmed, NodeProgress::with_former_backends);
     }
     if let Some(refused) = node.rejected.as_ref().filter(|(hash, ..)| *hash == expected.plan) {

@@ -1,7 +1,71 @@
-//! TODO
+//! Renders the API's status types, with one file per kind.
 
-pub(crate) mod address_set;
-pub(crate) mod conditions;
+mod address_set;
+mod balancer;
+mod conditions;
 pub(crate) mod filter;
 pub(crate) mod node;
 pub(crate) mod uninstalled;
+
+use serde_json::Value;
+use sluice_crds::{Condition, FailingNode, InterfaceSummary, NodeSummary};
+
+use crate::input::{Detail, StatusInput};
+use crate::progress::NodeCounts;
+use conditions::Conditions;
+
+/// The schema's limit on the length of a message.
+const MESSAGE_CHARS: usize = 1024;
+
+/// Returns the object's `status` as JSON. `previous` supplies the transition times of unchanged conditions.
+pub fn object_status(
+    input: &StatusInput,
+    state: &NodeCounts,
+    previous: &[Condition],
+    now: jiff::Timestamp,
+) -> Value {
+    match &input.detail {
+        Detail::Filter(filter) => {
+            serde_json::to_value(filter::filter_status(input, filter, state, previous, now))
+        }
+        Detail::Balancer(balancer) => {
+            serde_json::to_value(balancer::balancer_status(input, balancer, state, previous, now))
+        }
+        Detail::Set(set) => serde_json::to_value(address_set::set_status(input, set, state, previous, now)),
+    }
+    .expect("a status has string keys only")
+}
+
+/// Returns the conditions of [`object_status`] alone.
+pub fn object_conditions(input: &StatusInput, state: &NodeCounts, now: jiff::Timestamp) -> Vec<Condition> {
+    let conditions = Conditions::new(&[], input.generation, now);
+    match &input.detail {
+        Detail::Filter(_) | Detail::Balancer(_) => conditions.of_policy(input, state),
+        Detail::Set(set) => conditions.of_set(input, set, state),
+    }
+}
+
+fn interface_summary(state: &NodeCounts) -> Option<InterfaceSummary> {
+    let NodeCounts { interfaces_desired: desired, interfaces_ready: ready, .. } = *state;
+    (desired > 0).then_some(InterfaceSummary { desired, ready })
+}
+
+fn node_summary(state: &NodeCounts) -> NodeSummary {
+    NodeSummary {
+        desired: state.desired,
+        accepted: state.desired - state.rejected - state.unreachable,
+        programmed: state.programmed,
+        rejected: state.rejected,
+        unreachable: state.unreachable,
+        summary: format!("{}/{}", state.programmed, state.desired),
+        failing: state
+            .failing
+            .iter()
+            .map(|(node, reason, message)| FailingNode {
+                node: node.clone(),
+                reason: reason.clone(),
+                message: message.chars().take(MESSAGE_CHARS).collect(),
+            })
+            .collect(),
+    }
+}

@@ -11,12 +11,13 @@ use sluice_plan::Hook;
 
 use super::loaded_program::{LoadParams, LoadedProgram};
 use super::{Current, Datapath, Staged, running_xdp};
+use crate::error::Mismatch;
 use crate::error::{Context, Error, Problem, Result};
 use crate::link::Link;
 use crate::mark_headroom::MarkHeadroom;
 use crate::marks::{filter_marks, marks};
 use crate::outcome::{Applied, InterfaceOutcome, PolicyOutcome};
-use crate::readback::{Mismatch, ReadBack};
+use crate::readback::ReadBack;
 use crate::select::{AttachPoint, Conflict, Selection, missing};
 use crate::slots::SlotKey;
 use crate::{program, redirect_targets, sets};

@@ -8,12 +8,12 @@ use super::drift::is_there;
 use super::loaded_program::LoadedProgram;
 use super::{Datapath, Staged};
 use crate::bpf;
+use crate::error::Mismatch;
 use crate::error::{Error, Problem, Result};
 use crate::foreign_program;
 use crate::link::Link;
 use crate::marks::marks;
 use crate::outcome::{Attachment, InterfaceOutcome};
-use crate::readback::Mismatch;
 use crate::select::{AttachPoint, Selection};
 
 /// Who asked for a mode of attachment that an interface did not take, its MTU, and what it said.

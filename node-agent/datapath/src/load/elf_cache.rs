@@ -15,8 +15,8 @@ use sluice_plan::Hook;
 use super::prog_load::ProgramKind;
 use super::specialise::{Constants, specialise};
 use super::{LoadError, LoadSpec, maps, metadata, prog_load, vlan_metadata};
+use crate::object::RODATA;
 use crate::object::{EXCEPTIONS_MAP, MARK_PROGRAM, TRACE_PROGRAMS, program};
-use crate::program::RODATA;
 
 /// One for XDP, one for tcx.
 static SOURCES: [Source; 2] = [

@@ -320,8 +320,8 @@ impl Packet {
                 frame.extend((6 << 28 | u32::from(self.traffic_class) << 20).to_be_bytes());
                 frame.extend((payload.len() as u16).to_be_bytes());
                 frame.extend([self.protocol, self.hop_limit]);
-                frame.extend(crate::node_maps::address_bytes(source));
-                frame.extend(crate::node_maps::address_bytes(destination));
+                frame.extend(crate::addresses::address_bytes(source));
+                frame.extend(crate::addresses::address_bytes(destination));
             }
         }
         frame.extend(payload);

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use sluice_crds::Kind;
 use sluice_rollout::NodeObservation;
 
 use super::Index;
@@ -29,8 +28,7 @@ impl Index {
         for (entry, rollout_state) in self.state.entries.values_mut().zip(rollout_state) {
             entry.rollout = rollout_state;
         }
-        let set = Kind::XdpAddressSet.name();
-        self.state.retain(|key, entry| key.kind == set || !entry.has_left());
+        self.state.retain(|key, entry| key.kind.is_referenced_by_filters() || !entry.has_left());
     }
 
     /// Nodes have had filters from a store that was lost: one of which this store knows no version before counts as being on

@@ -114,7 +114,11 @@ fn unknown_kind(kind: &str) -> String {
     let names: Vec<&str> = Kind::ALL.iter().map(|kind| kind.name()).collect();
     match nearest(kind, names.iter().copied()) {
         Some(near) => format!("kind is \"{kind}\": did you mean {near}?"),
-        None => format!("kind is \"{kind}\": write XdpFilter, XdpLoadBalancer or XdpAddressSet"),
+        None => {
+            let mut declared: Vec<&str> = Kind::declared().map(Kind::name).collect();
+            let last = declared.pop().unwrap_or_default();
+            format!("kind is \"{kind}\": write {} or {last}", declared.join(", "))
+        }
     }
 }
 

@@ -3,10 +3,6 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use sluice_proto::v1::{CounterSample, Report};
-
-use crate::nodes::registry::NodeState;
-
 /// Policy uid, counter name, verdict.
 pub type CounterKey = (String, String, String);
 
@@ -51,7 +47,7 @@ impl Sums {
     }
 
     /// One more node has this counter.
-    fn join(&mut self, key: &CounterKey) {
+    pub fn join(&mut self, key: &CounterKey) {
         *self.nodes.entry(key.clone()).or_default() += 1;
     }
 
@@ -65,7 +61,7 @@ impl Sums {
         }
     }
 
-    fn add(&mut self, key: &CounterKey, packets: u64, bytes: u64) {
+    pub fn add(&mut self, key: &CounterKey, packets: u64, bytes: u64) {
         // Views share what does not change.
         if packets > 0 {
             let total = Arc::make_mut(&mut self.totals).entry(key.clone()).or_default();
@@ -75,40 +71,9 @@ impl Sums {
     }
 }
 
-impl NodeState {
-    /// Takes the counters of a report, before its statistics.
-    pub(crate) fn count(&mut self, report: &Report, seconds: f64, sums: &mut Sums) {
-        let key =
-            |sample: &CounterSample| (sample.policy_uid.clone(), sample.name.clone(), sample.verdict.clone());
-        let samples: BTreeMap<_, _> = report.counters.iter().map(|sample| (key(sample), sample)).collect();
-        // A statistic that stands still is in the first report of a stream alone, and that names every counter that there is.
-        let names_all = report.stats.iter().any(|(name, value)| self.stats.get(name) == Some(value));
-        if names_all {
-            let gone = self.counters.extract_if(.., |key, _| !samples.contains_key(key));
-            gone.for_each(|(key, _)| sums.leave(&key));
-        }
-        // What is not reported has not changed.
-        self.counters.values_mut().for_each(|total| total.packets_per_second = 0.0);
-        for (key, sample) in samples {
-            let (packets, bytes) = match self.counters.get(&key) {
-                Some(before) => (since(before.packets, sample.packets), since(before.bytes, sample.bytes)),
-                // Since when it counts its agent knows, if anybody does.
-                None => {
-                    sums.join(&key);
-                    (sample.packets_delta, sample.bytes_delta)
-                }
-            };
-            sums.add(&key, packets, bytes);
-            let packets_per_second = packets as f64 / seconds;
-            self.counters
-                .insert(key, Total { packets: sample.packets, bytes: sample.bytes, packets_per_second });
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
-    use sluice_proto::v1::Hello;
+    use sluice_proto::v1::{CounterSample, Hello, Report};
 
     use super::*;
     use crate::nodes::registry::NodeRegistry;

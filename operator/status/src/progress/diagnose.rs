@@ -3,9 +3,9 @@
 use sluice_crds::reason;
 use sluice_proto::v1::VerdictStage;
 
-use crate::nodes::registry::NodeState;
-use crate::progress::rollout::RolloutInfo;
-use crate::progress::{Expected, NodeProgress, StatusInput, node_progress};
+use crate::input::{Detail, Expected, RolloutInfo, StatusInput};
+use crate::nodes::node::NodeState;
+use crate::progress::{NodeProgress, node_progress};
 
 /// An object and a node, with all that is known of the two. Pure: times are Unix milliseconds and passed in.
 pub struct DiagnoseInput<'a> {
@@ -85,10 +85,10 @@ fn not_meant(asked: &DiagnoseInput) -> Finding {
         return not(ReportedBy::Operator, reason::NOT_SELECTED, message);
     }
     let Some(node) = asked.node else { return no_agent() };
-    if asked.input.expired_at.is_some() {
+    if asked.input.expired_at().is_some() {
         return not(ReportedBy::Operator, reason::EXPIRED, ended(asked));
     }
-    if asked.input.set.is_some() {
+    if let Detail::Set(_) = asked.input.detail {
         let message = "no filter that is in force on this node uses it".to_owned();
         return not(ReportedBy::Operator, reason::UNUSED, message);
     }
@@ -126,7 +126,7 @@ fn silent(node: &NodeState, now: i64) -> Option<Finding> {
 }
 
 fn rolling_out(asked: &DiagnoseInput) -> Option<Finding> {
-    let (why, message) = asked.input.rollout.as_ref().and_then(RolloutInfo::abnormal)?;
+    let (why, message) = asked.input.rollout().and_then(RolloutInfo::abnormal)?;
     let turn = asked.wave.map(|(wave, waves)| format!("this node's turn is in wave {wave}/{waves}; now "));
     Some(not(ReportedBy::Operator, why, turn.unwrap_or_default() + &message))
 }

@@ -1,81 +1,13 @@
 //! What nodes say to a rollout, and what is said of it.
 
-use sluice_crds::{RolloutPhase, RolloutStatus, reason};
 use sluice_index::Assigned;
-use sluice_policy::Share;
 use sluice_proto::v1::VerdictStage;
-use sluice_rollout::{NodeObservation, NodePhase, PacketRates, Phase, RolloutSummary};
+use sluice_rollout::{NodeObservation, NodePhase, PacketRates};
 
+use crate::input::Expected;
 use crate::nodes::counters::counters_of;
-use crate::nodes::registry::{NodeState, RATE_MS};
-use crate::progress::{Expected, NodeProgress, pending};
-use crate::render::filter::MESSAGE_CHARS;
-
-/// A rollout as the status has it.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct RolloutInfo {
-    /// Of the version that goes out, or went out last; none once the object is gone.
-    pub generation: Option<i64>,
-    pub summary: RolloutSummary,
-    /// What is wrong with the annotation.
-    pub command_error: Option<String>,
-    pub max_unreachable: Share,
-}
-
-impl RolloutInfo {
-    /// A reason of the conditions, and the message, unless the version is on all nodes.
-    pub(crate) fn abnormal(&self) -> Option<(&'static str, String)> {
-        let reason = match self.summary.phase {
-            Phase::Advancing | Phase::Holding { .. } => reason::ROLLING_OUT,
-            Phase::Paused => reason::PAUSED,
-            Phase::Halted(_) => reason::HALTED,
-            Phase::RolledBack(_) => reason::ROLLED_BACK,
-            Phase::Done => return None,
-        };
-        Some((reason, self.message()))
-    }
-
-    pub fn wave(&self) -> String {
-        let (wave, waves) = self.summary.wave;
-        format!("{wave}/{waves}")
-    }
-
-    pub fn message(&self) -> String {
-        let RolloutSummary { phase, message, until, .. } = &self.summary;
-        let mut said = match phase {
-            Phase::Advancing | Phase::Holding { .. } => format!("wave {}: {message}", self.wave()),
-            _ => message.clone(),
-        };
-        if let Some(until) = until.and_then(|until| jiff::Timestamp::from_millisecond(until).ok()) {
-            said.push_str(&format!(" until {until:.0}"));
-        }
-        let parts = [Some(said).filter(|said| !said.is_empty()), self.command_error.clone()];
-        parts.into_iter().flatten().collect::<Vec<_>>().join("; ")
-    }
-}
-
-pub fn rollout_status(info: &RolloutInfo) -> RolloutStatus {
-    let (updated, total) = info.summary.updated;
-    let number = |nodes: usize| u32::try_from(nodes).unwrap_or(u32::MAX);
-    RolloutStatus {
-        phase: phase(&info.summary.phase),
-        wave: info.wave(),
-        updated: number(updated),
-        total: number(total),
-        message: info.message().chars().take(MESSAGE_CHARS).collect(),
-    }
-}
-
-fn phase(phase: &Phase) -> RolloutPhase {
-    match phase {
-        Phase::Advancing => RolloutPhase::Advancing,
-        Phase::Holding { .. } => RolloutPhase::Holding,
-        Phase::Paused => RolloutPhase::Paused,
-        Phase::Halted(_) => RolloutPhase::Halted,
-        Phase::RolledBack(_) => RolloutPhase::RolledBack,
-        Phase::Done => RolloutPhase::Done,
-    }
-}
+use crate::nodes::node::{NodeState, RATE_MS};
+use crate::progress::{NodeProgress, pending};
 
 /// What a node says of the version of a policy that it is to have, whichever is to blame.
 pub fn observe<'a>(

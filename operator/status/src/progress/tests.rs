@@ -1,9 +1,11 @@
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use sluice_plan::Epoch;
 use sluice_proto::v1::{CounterSample, Hello, InterfaceState, Report, ResourceVerdict, Verdicts};
 
 use super::*;
+use crate::input::{BalancerInfo, FilterInfo, SetInfo};
 
 const PLAN: Hash = Hash([7; 32]);
 
@@ -176,7 +178,11 @@ fn a_plan_that_is_refused_takes_nothing_from_what_is_in_force() {
     let state = count_nodes(&placed, &book, JOINING_MS);
     assert_eq!((state.programmed, state.rejected, state.failing[0].1.as_str()), (0, 1, "TooLarge"));
     // The plan would also take out backends that died.
-    let balancer = StatusInput { generation: 2, checked: true, ..placed };
+    let balancer = StatusInput {
+        generation: 2,
+        detail: Detail::Balancer(BalancerInfo { checked: true, ..BalancerInfo::default() }),
+        ..placed
+    };
     let state = count_nodes(&balancer, &book, JOINING_MS);
     assert_eq!((state.programmed, state.rejected, state.failing[0].1.as_str()), (0, 1, "TooLarge"));
     assert!(state.failing[0].2.starts_with("backends that go down are not taken out"), "{state:?}");
@@ -207,7 +213,10 @@ fn a_plan_that_a_node_lost_is_not_programmed_and_one_that_it_keeps_is() {
         let refused = ResourceVerdict { stage, policies, lost, ..in_force(PolicyVerdict::default()) };
         book.verdicts("a", &Verdicts { resources: vec![refused], ..Default::default() }, 0);
         assert_eq!(counted(&book), counts);
-        let ended = StatusInput { expired_at: Some(0), ..placed(&[]) };
+        let ended = StatusInput {
+            detail: Detail::Filter(FilterInfo { expired_at: Some(0), ..FilterInfo::default() }),
+            ..placed(&[])
+        };
         assert_eq!(count_nodes(&ended, &book, 0).expired_but_active, 2, "some interfaces may run it still");
         say(&mut book, "a", VerdictStage::Programmed, 2, VerdictStage::Programmed);
         assert_eq!(counted(&book), (2, 2, 0));
@@ -317,8 +326,7 @@ fn a_policy_costs_no_more_for_what_others_count() {
 #[test]
 fn a_set_is_on_a_node_when_the_node_has_read_back_its_very_contents() {
     let mut placed = placed(&["a", "b", "c"]);
-    placed.key = Some(ObjectKey::new(sluice_crds::Kind::XdpAddressSet, "", "bad"));
-    placed.set = Some(SetInfo::default());
+    placed.detail = Detail::Set(SetInfo { name: "bad".to_owned(), ..SetInfo::default() });
     let mut book = book(&["a", "b", "c"]);
     let verdict = |hash: Hash, stage: VerdictStage, kernel_bytes| ResourceVerdict {
         key: "set/bad".to_owned(),
@@ -430,9 +438,9 @@ fn a_silent_node_is_unreachable_after_the_stated_time_and_said_so_in_the_same_wo
     say(&mut book, "b", VerdictStage::Programmed, 2, VerdictStage::Programmed);
     book.disconnected("a", 1_000);
     let state = |now| count_nodes(&placed(&["a", "b"]), &book, now);
-    let before = state(1_000 + crate::nodes::registry::UNREACHABLE_MS);
+    let before = state(1_000 + crate::nodes::node::UNREACHABLE_MS);
     assert_eq!((before.programmed, before.unreachable), (2, 0), "a reconnect takes less");
-    let after = state(1_001 + crate::nodes::registry::UNREACHABLE_MS);
+    let after = state(1_001 + crate::nodes::node::UNREACHABLE_MS);
     assert_eq!((after.desired, after.programmed, after.unreachable), (2, 1, 1));
     assert_eq!(state(10_000_000), after, "or it would be written each second");
 }
@@ -445,7 +453,7 @@ fn one_interface_of_one_node_takes_ready_away() {
     say(&mut book, "b", VerdictStage::Programmed, 2, VerdictStage::Rejected);
     let placed = placed(&["a", "b"]);
     let state = count_nodes(&placed, &book, JOINING_MS);
-    let conditions = crate::Conditions::new(&[], 2, jiff::Timestamp::UNIX_EPOCH).of_policy(&placed, &state);
+    let conditions = crate::object_conditions(&placed, &state, jiff::Timestamp::UNIX_EPOCH);
     let ready = conditions.iter().find(|one| one.type_ == "Ready").expect("there");
     assert_eq!((ready.status.as_str(), ready.reason.as_str()), ("False", "Rejected"));
     assert!(ready.message.contains("b: Why"), "{}", ready.message);

@@ -2,58 +2,22 @@
 
 use sluice_crds::{Condition, FeedStatus, XdpAddressSetStatus, condition_type, reason};
 
-use crate::progress::{NodeCounts, StatusInput};
-use crate::render::conditions::Conditions;
-use crate::render::filter::{MESSAGE_CHARS, node_summary};
-
-/// What is known of a set besides how far it has come.
-#[derive(Clone, Debug, Default, PartialEq)]
-pub struct SetInfo {
-    /// Before and after they are collapsed; `None` while it has no contents.
-    pub size: Option<SetSize>,
-    /// Faults of lists, each with its list, whose last good reading is in force.
-    pub errors: Vec<String>,
-    pub feeds: Vec<FeedInfo>,
-}
-
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct SetSize {
-    pub entries: u64,
-    pub prefixes: u32,
-}
-
-#[derive(Clone, Debug, Default, PartialEq)]
-pub struct FeedInfo {
-    pub url: String,
-    pub entries: Option<u64>,
-    /// Unix milliseconds.
-    pub fetched: Option<i64>,
-    pub error: Option<String>,
-}
-
-impl SetInfo {
-    /// The fetch that is longest ago, in Unix milliseconds; `None` where there is no feed, or one was never fetched.
-    pub fn last_fetch(&self) -> Option<i64> {
-        let fetches: Option<Vec<i64>> = self.feeds.iter().map(|feed| feed.fetched).collect();
-        fetches?.into_iter().min()
-    }
-
-    pub fn error(&self) -> Option<String> {
-        (!self.errors.is_empty()).then(|| self.errors.join("; "))
-    }
-}
+use super::conditions::Conditions;
+use super::{MESSAGE_CHARS, node_summary};
+use crate::input::{FeedInfo, SetInfo, StatusInput};
+use crate::progress::NodeCounts;
 
 pub fn set_status(
     input: &StatusInput,
+    info: &SetInfo,
     state: &NodeCounts,
     previous: &[Condition],
     now: jiff::Timestamp,
 ) -> XdpAddressSetStatus {
-    let info = input.set.clone().unwrap_or_default();
     let refused = input.rejection.as_ref().map(|(_, message)| message.clone());
     XdpAddressSetStatus {
         observed_generation: Some(input.generation),
-        conditions: Conditions::new(previous, input.generation, now).of_set(input, state),
+        conditions: Conditions::new(previous, input.generation, now).of_set(input, info, state),
         hash: input.hash.map(|hash| hash.short()),
         entries: info.size.map(|size| size.entries),
         prefixes: info.size.map(|size| size.prefixes),
@@ -61,7 +25,7 @@ pub fn set_status(
         nodes: Some(node_summary(state)),
         last_fetch: info.last_fetch().and_then(timestamp),
         error: refused.or_else(|| info.error()).map(short),
-        feeds: info.feeds.into_iter().map(feed_status).collect(),
+        feeds: info.feeds.iter().cloned().map(feed_status).collect(),
     }
 }
 
@@ -81,9 +45,9 @@ fn timestamp(at: i64) -> Option<String> {
 
 impl Conditions<'_> {
     /// As of policies; a set that nobody uses is as ready as it can be.
-    pub fn of_set(mut self, input: &StatusInput, state: &NodeCounts) -> Vec<Condition> {
+    pub fn of_set(mut self, input: &StatusInput, info: &SetInfo, state: &NodeCounts) -> Vec<Condition> {
         if let Some((why, message)) = &input.rejection {
-            let has_contents = input.set.as_ref().is_some_and(|set| set.size.is_some());
+            let has_contents = info.size.is_some();
             let held = match has_contents {
                 true => "its last contents stay in force".to_owned(),
                 false => "it has no contents, and filters cannot use it yet".to_owned(),
@@ -95,7 +59,7 @@ impl Conditions<'_> {
             self.set(condition_type::STALLED, true, why, held);
             return self.finish();
         }
-        let faults = input.set.as_ref().and_then(SetInfo::error);
+        let faults = info.error();
         let (accepted, message) = match faults {
             Some(faults) => (reason::LAST_GOOD, format!("the last good reading is in force of {faults}")),
             None => (reason::ACCEPTED, "the set is valid, and all of its lists were read".to_owned()),
@@ -114,10 +78,16 @@ impl Conditions<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::progress::Expected;
+    use crate::input::{Detail, Expected, SetSize};
+
+    fn info_of(input: &StatusInput) -> &SetInfo {
+        let Detail::Set(info) = &input.detail else { panic!("not a set") };
+        info
+    }
 
     fn said(input: &StatusInput, state: &NodeCounts) -> Vec<(String, String, String)> {
-        let conditions = Conditions::new(&[], 1, jiff::Timestamp::UNIX_EPOCH).of_set(input, state);
+        let conditions =
+            Conditions::new(&[], 1, jiff::Timestamp::UNIX_EPOCH).of_set(input, info_of(input), state);
         conditions.into_iter().map(|one| (one.type_, one.status, one.reason)).collect()
     }
 
@@ -127,7 +97,7 @@ mod tests {
 
     #[test]
     fn a_set_is_ready_when_nobody_uses_it_and_otherwise_when_the_nodes_hold_it() {
-        let mut input = StatusInput { set: Some(SetInfo::default()), ..StatusInput::default() };
+        let mut input = StatusInput { detail: Detail::Set(SetInfo::default()), ..StatusInput::default() };
         let idle = NodeCounts::default();
         assert_eq!(said(&input, &idle)[2], triple("Ready", "True", "Unused"));
         input.nodes = [Expected { node: "a".into(), ..Expected::default() }].into();
@@ -135,7 +105,7 @@ mod tests {
         assert_eq!(said(&input, &pending)[2], triple("Ready", "False", "Pending"));
         let done = NodeCounts { desired: 2, programmed: 2, kernel_bytes: 4096, ..NodeCounts::default() };
         assert_eq!(said(&input, &done)[2], triple("Ready", "True", "Programmed"));
-        let status = set_status(&input, &done, &[], jiff::Timestamp::UNIX_EPOCH);
+        let status = set_status(&input, info_of(&input), &done, &[], jiff::Timestamp::UNIX_EPOCH);
         assert_eq!(status.kernel_bytes, Some(4096));
     }
 
@@ -144,22 +114,25 @@ mod tests {
         let size = Some(SetSize { entries: 3, prefixes: 2 });
         let feed = |url: &str, fetched| FeedInfo { url: url.to_owned(), fetched, ..FeedInfo::default() };
         let info = SetInfo {
+            name: "bad".to_owned(),
             size,
             errors: vec!["a.txt: line 7: \"x\" is no prefix".to_owned()],
             feeds: vec![feed("a", Some(9_000)), feed("b", Some(5_000))],
         };
-        let mut input = StatusInput { set: Some(info), ..StatusInput::default() };
+        let mut input = StatusInput { detail: Detail::Set(info), ..StatusInput::default() };
         let state = NodeCounts::default();
         assert_eq!(said(&input, &state)[0], triple("Accepted", "True", "LastGood"));
-        let status = set_status(&input, &state, &[], jiff::Timestamp::UNIX_EPOCH);
+        let status = set_status(&input, info_of(&input), &state, &[], jiff::Timestamp::UNIX_EPOCH);
         assert_eq!(status.error.as_deref(), Some("a.txt: line 7: \"x\" is no prefix"));
         assert_eq!(status.last_fetch.as_deref(), Some("1970-01-01T00:00:05Z"));
         assert_eq!((status.entries, status.prefixes), (Some(3), Some(2)));
         input.rejection = Some((reason::SET_CYCLE.to_owned(), "is made of itself: a -> a".to_owned()));
-        let conditions = Conditions::new(&[], 1, jiff::Timestamp::UNIX_EPOCH).of_set(&input, &state);
+        let conditions =
+            Conditions::new(&[], 1, jiff::Timestamp::UNIX_EPOCH).of_set(&input, info_of(&input), &state);
         assert!(conditions[0].message.ends_with("a -> a; its last contents stay in force"));
-        input.set = Some(SetInfo::default());
-        let conditions = Conditions::new(&[], 1, jiff::Timestamp::UNIX_EPOCH).of_set(&input, &state);
+        input.detail = Detail::Set(SetInfo::default());
+        let conditions =
+            Conditions::new(&[], 1, jiff::Timestamp::UNIX_EPOCH).of_set(&input, info_of(&input), &state);
         assert!(conditions[0].message.ends_with("filters cannot use it yet"), "{}", conditions[0].message);
     }
 }

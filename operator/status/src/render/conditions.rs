@@ -5,8 +5,8 @@ use sluice_crds::{Condition, condition_type, reason};
 use sluice_lint::Reason;
 use sluice_policy::Share;
 
-use crate::progress::rollout::RolloutInfo;
-use crate::progress::{NodeCounts, StatusInput};
+use crate::input::{Detail, RolloutInfo, StatusInput};
+use crate::progress::NodeCounts;
 
 /// Rules that a condition's message names.
 const NAMED_RULES: usize = 10;
@@ -97,7 +97,7 @@ impl<'a> Conditions<'a> {
 
 /// Also of what is in force: a drop that failsafe traffic does not heed is a surprise on the day that it counts.
 fn acceptance(input: &StatusInput) -> (&'static str, String) {
-    let shadowed = input.warnings.iter().filter(|warning| warning.reason == Reason::ShadowedByFailsafe);
+    let shadowed = input.warnings().iter().filter(|warning| warning.reason == Reason::ShadowedByFailsafe);
     let rules: Vec<&str> = shadowed.filter_map(|warning| warning.rule.as_deref()).collect();
     let valid = "the object is valid and compiles".to_owned();
     if rules.is_empty() {
@@ -121,14 +121,17 @@ fn claim_refused(why: &str) -> bool {
 /// Whether no node has anything of what is refused and has no earlier generation. What goes over a bound on some nodes may be in
 /// force on others; and one with a rollout, deleted and made anew, leaves nodes the former until its own turn comes.
 fn is_nowhere(input: &StatusInput, why: &str) -> bool {
-    input.rollout.is_none() && (input.hash.is_none() || why == reason::UNKNOWN_SET)
+    input.rollout().is_none() && (input.hash.is_none() || why == reason::UNKNOWN_SET)
 }
 
 fn enforcing(input: &StatusInput, state: &NodeCounts) -> String {
-    if input.set.is_some() {
-        return format!("{} of {} nodes hold its present addresses", state.programmed, state.desired);
+    let NodeCounts { programmed, desired, .. } = state;
+    match input.detail {
+        Detail::Set(_) => format!("{programmed} of {desired} nodes hold its present addresses"),
+        Detail::Filter(_) | Detail::Balancer(_) => {
+            format!("{programmed} of {desired} nodes enforce generation {}", input.generation)
+        }
     }
-    format!("{} of {} nodes enforce generation {}", state.programmed, state.desired, input.generation)
 }
 
 fn readiness(input: &StatusInput, state: &NodeCounts) -> (bool, &'static str, String) {
@@ -138,7 +141,7 @@ fn readiness(input: &StatusInput, state: &NodeCounts) -> (bool, &'static str, St
         .first()
         .map(|(node, why, detail)| format!("; {node}: {why}: {detail}"))
         .unwrap_or_default();
-    if let Some(end) = input.expired_at.filter(|_| state.desired == 0) {
+    if let Some(end) = input.expired_at().filter(|_| state.desired == 0) {
         return ended(end, state);
     }
     if state.desired == 0 {
@@ -148,13 +151,13 @@ fn readiness(input: &StatusInput, state: &NodeCounts) -> (bool, &'static str, St
             "no node is selected: check nodeSelector against the nodes' labels".to_owned(),
         );
     }
-    if let Some((why, message)) = input.rollout.as_ref().and_then(RolloutInfo::abnormal) {
+    if let Some((why, message)) = input.rollout().and_then(RolloutInfo::abnormal) {
         return (false, why, format!("{programmed}; {message}"));
     }
     if state.rejected > 0 {
         return (false, reason::REJECTED, format!("{programmed}, {} refuse it{worst}", state.rejected));
     }
-    let unreachable = input.rollout.as_ref().map_or(Share::Percent(1), |rolling| rolling.max_unreachable);
+    let unreachable = input.rollout().map_or(Share::Percent(1), |rolling| rolling.max_unreachable);
     if state.unreachable as usize > unreachable.at_most(state.desired as usize) {
         return (
             false,
@@ -165,8 +168,8 @@ fn readiness(input: &StatusInput, state: &NodeCounts) -> (bool, &'static str, St
     if state.programmed + state.unreachable < state.desired {
         return (false, reason::PENDING, programmed);
     }
-    if let Some(first) = input.unserved.first() {
-        let others = and_more(input.unserved.len() - 1);
+    if let Some((first, others)) = input.balancer().and_then(|balancer| balancer.unserved.split_first()) {
+        let others = and_more(others.len());
         let message = format!("no healthy backend takes connections to {first}{others}: see status.backends");
         return (false, reason::NO_HEALTHY_BACKENDS, message);
     }
@@ -191,13 +194,16 @@ fn ended(at: i64, state: &NodeCounts) -> (bool, &'static str, String) {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::input::{BalancerInfo, FilterInfo};
 
     #[test]
     fn a_balancer_without_healthy_backends_is_programmed_and_not_ready() {
-        // Half of its backends are healthy, and all are of the other address family.
-        let ports = vec![("http".to_owned(), 3, 6)];
         let unserved = ["[2001:db8::10]:53/UDP", "[2001:db8::10]:80/TCP"].map(str::to_owned).into();
-        let input = StatusInput { generation: 4, ports, unserved, ..StatusInput::default() };
+        let input = StatusInput {
+            generation: 4,
+            detail: Detail::Balancer(BalancerInfo { unserved, ..BalancerInfo::default() }),
+            ..StatusInput::default()
+        };
         let state = NodeCounts { desired: 1, programmed: 1, ..NodeCounts::default() };
         let conditions = Conditions::new(&[], 4, jiff::Timestamp::UNIX_EPOCH).of_policy(&input, &state);
         let said: Vec<_> = conditions.iter().map(|one| (&*one.type_, &*one.status, &*one.reason)).collect();
@@ -211,7 +217,11 @@ mod tests {
 
     #[test]
     fn what_has_ended_is_ready_once_no_node_has_it() {
-        let input = StatusInput { generation: 4, expired_at: Some(1_000), ..StatusInput::default() };
+        let input = StatusInput {
+            generation: 4,
+            detail: Detail::Filter(FilterInfo { expired_at: Some(1_000), ..FilterInfo::default() }),
+            ..StatusInput::default()
+        };
         let said = |expired_but_active, expired_but_unreachable| {
             let state = NodeCounts { expired_but_active, expired_but_unreachable, ..NodeCounts::default() };
             let conditions = Conditions::new(&[], 4, jiff::Timestamp::UNIX_EPOCH).of_policy(&input, &state);
@@ -233,7 +243,11 @@ mod tests {
             message: String::new(),
         };
         let warnings = vec![warning("ssh", Reason::ShadowedByFailsafe), warning("web", Reason::Shadowed)];
-        let input = StatusInput { generation: 4, warnings, ..StatusInput::default() };
+        let input = StatusInput {
+            generation: 4,
+            detail: Detail::Filter(FilterInfo { warnings, ..FilterInfo::default() }),
+            ..StatusInput::default()
+        };
         let conditions = Conditions::new(&[], 4, jiff::Timestamp::UNIX_EPOCH);
         let accepted = &conditions.of_policy(&input, &NodeCounts::default())[0];
         assert_eq!((&*accepted.status, &*accepted.reason), ("True", "ShadowedByFailsafe"));

@@ -1,22 +1,21 @@
-//! The API's status of filters and balancers.
+//! Renders the status of an XdpFilter.
 
 use std::collections::BTreeMap;
 
 use sluice_crds::{
-    BackendHealth, BackendStatus, Condition, DroppedSummary, FailingNode, FilterWarning, InterfaceSummary,
-    MAX_WARNINGS, NodeSummary, PortStatus, XdpFilterStatus, XdpLoadBalancerStatus,
+    Condition, DroppedSummary, FilterWarning, MAX_WARNINGS, RolloutPhase, RolloutStatus, XdpFilterStatus,
 };
 use sluice_lint::Warning;
+use sluice_rollout::Phase;
 
-use crate::progress::rollout::rollout_status;
-use crate::progress::{NodeCounts, NodeNote, StatusInput};
-use crate::render::conditions::Conditions;
-
-/// Room that the schema gives the message of a failing node and of a warning.
-pub(crate) const MESSAGE_CHARS: usize = 1024;
+use super::conditions::Conditions;
+use super::{MESSAGE_CHARS, interface_summary, node_summary};
+use crate::input::{FilterInfo, RolloutInfo, StatusInput};
+use crate::progress::{NodeCounts, NodeNote};
 
 pub fn filter_status(
     input: &StatusInput,
+    filter: &FilterInfo,
     state: &NodeCounts,
     previous: &[Condition],
     now: jiff::Timestamp,
@@ -25,16 +24,39 @@ pub fn filter_status(
         observed_generation: Some(input.generation),
         conditions: Conditions::new(previous, input.generation, now).of_policy(input, state),
         hash: input.hash.map(|hash| hash.short()),
-        rules: Some(input.rules),
+        rules: Some(filter.rules),
         nodes: Some(node_summary(state)),
         interfaces: interface_summary(state),
-        rollout: input.rollout.as_ref().map(rollout_status),
+        rollout: filter.rollout.as_ref().map(rollout_status),
         dropped: (state.dropped_packets > 0).then(|| DroppedSummary {
             packets: state.dropped_packets,
             per_second: state.dropped_per_second.round() as u64,
             observed_at: now.to_string(),
         }),
-        warnings: warnings(&input.warnings, &state.notes),
+        warnings: warnings(&filter.warnings, &state.notes),
+    }
+}
+
+pub fn rollout_status(info: &RolloutInfo) -> RolloutStatus {
+    let (updated, total) = info.summary.updated;
+    let number = |nodes: usize| u32::try_from(nodes).unwrap_or(u32::MAX);
+    RolloutStatus {
+        phase: phase(&info.summary.phase),
+        wave: info.wave(),
+        updated: number(updated),
+        total: number(total),
+        message: info.message().chars().take(MESSAGE_CHARS).collect(),
+    }
+}
+
+fn phase(phase: &Phase) -> RolloutPhase {
+    match phase {
+        Phase::Advancing => RolloutPhase::Advancing,
+        Phase::Holding { .. } => RolloutPhase::Holding,
+        Phase::Paused => RolloutPhase::Paused,
+        Phase::Halted(_) => RolloutPhase::Halted,
+        Phase::RolledBack(_) => RolloutPhase::RolledBack,
+        Phase::Done => RolloutPhase::Done,
     }
 }
 
@@ -57,67 +79,6 @@ fn warnings(found: &[Warning], notes: &BTreeMap<String, NodeNote>) -> Vec<Filter
         warnings.push(FilterWarning { rule: None, reason: "More".to_owned(), message });
     }
     warnings
-}
-
-pub fn balancer_status(
-    input: &StatusInput,
-    state: &NodeCounts,
-    previous: &[Condition],
-    now: jiff::Timestamp,
-) -> XdpLoadBalancerStatus {
-    let port = |(name, healthy, total): &(String, u32, u32)| PortStatus {
-        name: name.clone(),
-        healthy: *healthy,
-        total: *total,
-    };
-    XdpLoadBalancerStatus {
-        observed_generation: Some(input.generation),
-        conditions: Conditions::new(previous, input.generation, now).of_policy(input, state),
-        hash: input.hash.map(|hash| hash.short()),
-        healthy: input.ports.first().map(|(_, healthy, total)| format!("{healthy}/{total}")),
-        nodes: Some(node_summary(state)),
-        interfaces: interface_summary(state),
-        ports: input.ports.iter().map(port).collect(),
-        backends: input.backends.iter().map(backend_status).collect(),
-        oversize_packets: (state.oversize > 0).then_some(state.oversize),
-    }
-}
-
-fn backend_status((address, healthy, message): &(String, Option<bool>, String)) -> BackendStatus {
-    BackendStatus {
-        address: address.clone(),
-        health: match healthy {
-            Some(true) => BackendHealth::Healthy,
-            Some(false) => BackendHealth::Unhealthy,
-            None => BackendHealth::Unknown,
-        },
-        message: (!message.is_empty()).then(|| message.chars().take(256).collect()),
-    }
-}
-
-fn interface_summary(state: &NodeCounts) -> Option<InterfaceSummary> {
-    let NodeCounts { interfaces_desired: desired, interfaces_ready: ready, .. } = *state;
-    (desired > 0).then_some(InterfaceSummary { desired, ready })
-}
-
-pub(crate) fn node_summary(state: &NodeCounts) -> NodeSummary {
-    NodeSummary {
-        desired: state.desired,
-        accepted: state.desired - state.rejected - state.unreachable,
-        programmed: state.programmed,
-        rejected: state.rejected,
-        unreachable: state.unreachable,
-        summary: format!("{}/{}", state.programmed, state.desired),
-        failing: state
-            .failing
-            .iter()
-            .map(|(node, reason, message)| FailingNode {
-                node: node.clone(),
-                reason: reason.clone(),
-                message: message.chars().take(MESSAGE_CHARS).collect(),
-            })
-            .collect(),
-    }
 }
 
 #[cfg(test)]

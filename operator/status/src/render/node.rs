@@ -6,7 +6,7 @@ use sluice_crds::{
 };
 use sluice_proto::v1;
 
-use crate::nodes::registry::NodeState;
+use crate::nodes::node::NodeState;
 use crate::render::conditions::Conditions;
 
 /// `steady` is the moment by the clock of the book.
@@ -89,7 +89,8 @@ mod tests {
     use sluice_proto::v1::Hello;
 
     use super::*;
-    use crate::nodes::registry::{NodeRegistry, RECONNECT_MS, UNREACHABLE_MS};
+    use crate::nodes::node::{RECONNECT_MS, UNREACHABLE_MS};
+    use crate::nodes::registry::NodeRegistry;
 
     fn ready(registry: &NodeRegistry, now: i64) -> (String, String) {
         let status = node_status(&registry.nodes()["a"], &[], jiff::Timestamp::UNIX_EPOCH, now);

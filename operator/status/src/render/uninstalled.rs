@@ -23,7 +23,7 @@ pub fn uninstalled(
     nodes: &BTreeMap<String, bool>,
     now: jiff::Timestamp,
 ) -> BTreeMap<ObjectKey, ExistingStatus> {
-    let is_node = |key: &ObjectKey| key.kind == Kind::XdpNode.name();
+    let is_node = |key: &ObjectKey| key.kind == Kind::XdpNode;
     let known = found.keys().filter(|key| is_node(key)).map(|key| &key.name).chain(nodes.keys());
     let remaining: BTreeSet<String> = known.filter(|node| nodes.get(*node) != Some(&true)).cloned().collect();
     let message = policy_message(&remaining);

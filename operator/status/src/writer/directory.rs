@@ -29,12 +29,10 @@ impl DirectoryWriter {
             let text = fs::read_to_string(path)?;
             let Ok(object) = serde_saphyr::from_str::<Value>(&text) else { continue };
             let word = |value: &Value| value.as_str().unwrap_or_default().to_owned();
+            let Ok(kind) = word(&object["kind"]).parse() else { continue };
             let metadata = &object["metadata"];
-            let key = ObjectKey {
-                kind: word(&object["kind"]),
-                namespace: word(&metadata["namespace"]),
-                name: word(&metadata["name"]),
-            };
+            let key =
+                ObjectKey { kind, namespace: word(&metadata["namespace"]), name: word(&metadata["name"]) };
             found.insert(key, ExistingStatus { uid: String::new(), status: object["status"].clone() });
         }
         Ok(found)
@@ -85,7 +83,7 @@ impl DirectoryWriter {
 }
 
 fn file_name(key: &ObjectKey) -> String {
-    let parts = [key.kind.to_lowercase(), key.namespace.clone(), key.name.clone()];
+    let parts = [key.kind.name().to_lowercase(), key.namespace.clone(), key.name.clone()];
     let parts: Vec<String> = parts.into_iter().filter(|part| !part.is_empty()).collect();
     format!("{}.yaml", parts.join("-"))
 }

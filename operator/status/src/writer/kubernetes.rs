@@ -50,7 +50,7 @@ impl KubernetesWriter {
     /// Every status that the API server holds.
     pub async fn existing(&self) -> Result<BTreeMap<ObjectKey, ExistingStatus>, WriteError> {
         let mut all = BTreeMap::new();
-        for kind in Kind::ALL {
+        for &kind in Kind::ALL {
             let api = self.api(&ObjectKey::new(kind, "", ""));
             let mut page = ListParams::default().limit(PAGE);
             loop {
@@ -76,7 +76,7 @@ impl KubernetesWriter {
         let Event { object, uid, warning, reason, action, note } = notice;
         let regarding = ObjectReference {
             api_version: Some(API_VERSION.to_owned()),
-            kind: Some(object.kind.clone()),
+            kind: Some(object.kind.to_string()),
             name: Some(object.name.clone()),
             namespace: Some(object.namespace.clone()).filter(|namespace| !namespace.is_empty()),
             uid: Some(uid.clone()).filter(|uid| !uid.is_empty()),
@@ -155,10 +155,8 @@ impl KubernetesWriter {
     }
 
     fn api(&self, key: &ObjectKey) -> Api<DynamicObject> {
-        let plural =
-            key.kind.parse::<Kind>().map_or_else(|kind| kind.to_lowercase(), |kind| kind.plural().to_owned());
-        let resource =
-            ApiResource::from_gvk_with_plural(&GroupVersionKind::gvk(GROUP, VERSION, &key.kind), &plural);
+        let gvk = GroupVersionKind::gvk(GROUP, VERSION, key.kind.name());
+        let resource = ApiResource::from_gvk_with_plural(&gvk, key.kind.plural());
         if key.namespace.is_empty() {
             Api::all_with(self.client.clone(), &resource)
         } else {

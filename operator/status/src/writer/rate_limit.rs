@@ -45,7 +45,11 @@ mod tests {
     use super::*;
 
     fn key(number: usize) -> ObjectKey {
-        ObjectKey { kind: "XdpFilter".into(), namespace: String::new(), name: format!("filter-{number}") }
+        ObjectKey {
+            kind: sluice_crds::Kind::XdpFilter,
+            namespace: String::new(),
+            name: format!("filter-{number}"),
+        }
     }
 
     /// What was let through by whom, at steps of 10 ms.

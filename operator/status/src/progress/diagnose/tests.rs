@@ -6,8 +6,8 @@ use sluice_proto::v1::{Hello, PolicyVerdict, ResourceVerdict, Verdicts};
 use sluice_rollout::{Phase, RolloutSummary};
 
 use super::*;
+use crate::input::{FilterInfo, SetInfo};
 use crate::nodes::registry::NodeRegistry;
-use crate::render::address_set::SetInfo;
 
 const PLAN: Hash = Hash([7; 32]);
 
@@ -113,7 +113,7 @@ fn a_node_that_is_not_meant_is_told_by_which_label() {
     let unselected = DiagnoseInput { mismatch, ..asked(&placed, &book, 0) };
     says_why(&unselected, ReportedBy::Operator, "NotSelected", &["the node has role=edge"]);
     says_why(&asked(&placed, &book, 0), ReportedBy::Operator, "Pending", &["no plan"]);
-    let set = StatusInput { set: Some(SetInfo::default()), ..placed.clone() };
+    let set = StatusInput { detail: Detail::Set(SetInfo::default()), ..placed.clone() };
     says_why(&asked(&set, &book, 0), ReportedBy::Operator, "Unused", &["no filter"]);
 }
 
@@ -124,16 +124,25 @@ fn a_rollout_names_the_nodes_turn() {
     for (phase, reason) in
         [(Phase::Advancing, "RollingOut"), (Phase::Paused, "Paused"), (Phase::RolledBack(None), "RolledBack")]
     {
-        let placed = StatusInput { rollout: rolling(phase), ..placed(Some(1)) };
+        let placed = StatusInput {
+            detail: Detail::Filter(FilterInfo { rollout: rolling(phase), ..FilterInfo::default() }),
+            ..placed(Some(1))
+        };
         let asked = DiagnoseInput { wave: Some((2, 3)), ..asked(&placed, &book, 400) };
         let parts = ["turn is in wave 2/3", "words", "; generation 1 is in force there"];
         says_why(&asked, ReportedBy::Operator, reason, &parts);
     }
     // Nothing of a new one yet; and the newest, which has come to this node, is not held up by the others.
-    let new = StatusInput { rollout: rolling(Phase::Advancing), ..placed(None) };
+    let new = StatusInput {
+        detail: Detail::Filter(FilterInfo { rollout: rolling(Phase::Advancing), ..FilterInfo::default() }),
+        ..placed(None)
+    };
     says_why(&asked(&new, &book, 400), ReportedBy::Operator, "RollingOut", &["wave 1/3: words"]);
     says(&mut book, VerdictStage::Programmed, VerdictStage::Programmed, 2, 300);
-    let here = StatusInput { rollout: rolling(Phase::Advancing), ..placed(Some(2)) };
+    let here = StatusInput {
+        detail: Detail::Filter(FilterInfo { rollout: rolling(Phase::Advancing), ..FilterInfo::default() }),
+        ..placed(Some(2))
+    };
     assert!(diagnose(&asked(&here, &book, 400)).programmed);
 }
 

@@ -1,0 +1,77 @@
+//! The first difference between a plan and what was read back from the kernel.
+
+use std::fmt;
+
+use sluice_plan::Hash;
+
+/// The first thing that is not as the plan has it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Mismatch {
+    Element {
+        table: &'static str,
+        index: usize,
+        found: String,
+        expected: String,
+    },
+    Length {
+        table: &'static str,
+        found: usize,
+        expected: usize,
+    },
+    Constant {
+        field: &'static str,
+    },
+    /// The program uses a map that is neither a table pinned beside it nor one that the node's programs share.
+    OtherMap {
+        id: u32,
+    },
+    ControlEndpoints,
+    Tag {
+        found: String,
+        expected: String,
+    },
+    /// The link runs another program than the one that was read.
+    OtherProgram {
+        found: u32,
+        expected: u32,
+    },
+    /// Another map is at the place of this address set.
+    OtherSet {
+        set: String,
+    },
+    /// Every byte that was compared agrees and the hash does not.
+    PlanHash {
+        found: Hash,
+        expected: Hash,
+    },
+}
+
+impl fmt::Display for Mismatch {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Mismatch::Element { table, index, found, expected } => {
+                write!(f, "{table}[{index}] is {found}, the plan has {expected}")
+            }
+            Mismatch::Length { table, found, expected } => {
+                write!(f, "{table} has {found} elements, the plan has {expected}")
+            }
+            Mismatch::Constant { field } => write!(f, "the constant {field} is another than the plan's"),
+            Mismatch::OtherMap { id } => {
+                write!(f, "the program uses map {id}, which is none of those that were read")
+            }
+            Mismatch::ControlEndpoints => {
+                f.write_str("a control endpoint of the plan is not among the peers")
+            }
+            Mismatch::Tag { found, expected } => {
+                write!(f, "the program's tag is {found}, loaded was {expected}")
+            }
+            Mismatch::OtherProgram { found, expected } => {
+                write!(f, "the link runs program {found}, the plan's is {expected}")
+            }
+            Mismatch::OtherSet { set } => write!(f, "the place of the address set {set} holds another"),
+            Mismatch::PlanHash { found, expected } => {
+                write!(f, "the plan's hash is {found}, expected {expected}")
+            }
+        }
+    }
+}

@@ -1,0 +1,39 @@
+//! The state that startup hands to the engine.
+
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use sluice_datapath::{Applied, Problem};
+use sluice_netdev::{Facts, Netlink};
+use sluice_plan::ControlEndpoint;
+use sluice_store::Store;
+
+use crate::datapath_thread::DatapathHandle;
+use crate::plan::Provenance;
+use crate::plan::commit_confirm::Confirmation;
+use crate::plan::schedule::PlanSchedule;
+use crate::plan::sets::Manifests;
+
+/// What is ready when the operator is dialled.
+pub struct Started {
+    pub datapath: DatapathHandle,
+    pub store: Arc<Store>,
+    pub netlink: Netlink,
+    pub facts: Facts,
+    pub operators: Vec<SocketAddr>,
+    pub restored: Option<RestoredPlan>,
+    pub confirmation: Option<Confirmation>,
+}
+
+/// The plan confirmed last, and what became of it now.
+pub struct RestoredPlan {
+    pub provenance: Provenance,
+    pub schedule: PlanSchedule,
+    pub manifests: Arc<Manifests>,
+    pub outcome: Result<Applied, Problem>,
+}
+
+pub fn endpoints(operators: &[SocketAddr]) -> BTreeSet<ControlEndpoint> {
+    operators.iter().map(|at| ControlEndpoint { address: at.ip(), port: at.port() }).collect()
+}

@@ -1,0 +1,185 @@
+//! Collects the status input of each object from the index and the fleet plan.
+
+use std::collections::BTreeMap;
+
+use sluice_compile::{balancer_hash, filter_hash};
+use sluice_crds::{BackendHealth, Kind, reason};
+use sluice_index::{Index, IndexEntry, ObjectKey, Policy, Snapshot};
+use sluice_plan::Epoch;
+use sluice_policy::{Balancer, Filter, ListRef};
+use sluice_sets::Unresolved;
+use sluice_status::{BackendInfo, BalancerInfo, Detail, FeedInfo, FilterInfo, SetInfo, SetSize, StatusInput};
+
+use super::backend_health::{HealthVotes, unserved};
+use super::counters::{self, CounterName};
+use super::expected::ExpectedState;
+use crate::planner::FleetPlan;
+
+pub struct InputBuilder<'a> {
+    index: &'a Index,
+    fleet_plan: &'a FleetPlan,
+    expected: &'a ExpectedState,
+    votes: &'a HealthVotes,
+    /// The versions that the plans contain, by uid.
+    filters: BTreeMap<&'a str, &'a Filter>,
+    balancers: BTreeMap<&'a str, &'a Balancer>,
+}
+
+impl<'a> InputBuilder<'a> {
+    pub fn new(
+        index: &'a Index,
+        fleet_plan: &'a FleetPlan,
+        expected: &'a ExpectedState,
+        votes: &'a HealthVotes,
+    ) -> InputBuilder<'a> {
+        let Snapshot { balancers, filters, .. } = &fleet_plan.snapshot;
+        let filters = filters.iter().map(|one| (one.object.uid.as_str(), one.as_ref())).collect();
+        let balancers = balancers.iter().map(|one| (one.object.uid.as_str(), one.as_ref())).collect();
+        InputBuilder { index, fleet_plan, expected, votes, filters, balancers }
+    }
+
+    /// Returns the object's input, without its rollout, and the names of its counters. `wall` is in Unix milliseconds.
+    pub fn build(
+        &self,
+        key: &ObjectKey,
+        entry: &IndexEntry,
+        epoch: Epoch,
+        wall: i64,
+    ) -> Option<(StatusInput, Vec<CounterName>)> {
+        let mut input = StatusInput {
+            uid: entry.uid.clone(),
+            generation: entry.generation,
+            incarnation: epoch.incarnation,
+            nodes: self.expected.policy(&entry.uid),
+            missing_agents: self
+                .fleet_plan
+                .snapshot
+                .missing_agents
+                .get(&entry.uid)
+                .cloned()
+                .unwrap_or_default(),
+            at: wall,
+            ..StatusInput::default()
+        };
+        let counters = match key.kind {
+            Kind::XdpFilter => self.add_filter(&mut input, entry),
+            Kind::XdpLoadBalancer => self.add_balancer(&mut input, entry),
+            Kind::XdpAddressSet => {
+                self.add_set(&mut input, &key.name, entry);
+                Vec::new()
+            }
+            Kind::XdpNode => return None,
+        };
+        if let Some(gone) = self.index.state().mass_deletion.filter(|_| self.index.has_vanished(key)) {
+            let message =
+                format!("{gone} objects vanished from the source at once; all stay in force until confirmed");
+            input.rejection.get_or_insert((reason::MASS_DELETION.to_owned(), message));
+        }
+        Some((input, counters))
+    }
+
+    fn add_filter(&self, input: &mut StatusInput, entry: &IndexEntry) -> Vec<CounterName> {
+        let (mut info, mut counters) = (FilterInfo::default(), Vec::new());
+        if let Some(Policy::Filter(newest)) = &entry.last_valid {
+            let filter = self.filters.get(entry.uid.as_str()).copied().unwrap_or(newest);
+            input.hash = Some(filter_hash(filter));
+            input.active_generation =
+                Some(filter.object.generation).filter(|active| *active != entry.generation);
+            info.rules = u32::try_from(filter.spec_rules().len()).unwrap_or(u32::MAX);
+            info.mode = Some(filter.mode);
+            info.expired_at = self.fleet_plan.snapshot.expired_at.get(&entry.uid).copied();
+            counters = counters::of_filter(filter);
+        }
+        input.rejection = rejection(entry, self.fleet_plan, input.active_generation);
+        // Warnings describe the active generation, so they would mislead beside a rejected newer one.
+        if input.rejection.is_none() {
+            info.warnings = self.expected.warnings.get(&entry.uid).cloned().unwrap_or_default();
+        }
+        input.detail = Detail::Filter(info);
+        counters
+    }
+
+    fn add_balancer(&self, input: &mut StatusInput, entry: &IndexEntry) -> Vec<CounterName> {
+        let (mut info, mut counters) = (BalancerInfo::default(), Vec::new());
+        if let Some(Policy::Balancer(newest)) = &entry.last_valid {
+            let active = self.balancers.get(entry.uid.as_str()).copied();
+            input.active_generation =
+                active.map(|one| one.object.generation).filter(|active| *active != entry.generation);
+            let balancer = active.unwrap_or(newest);
+            input.hash = Some(balancer_hash(balancer));
+            info = BalancerInfo {
+                ports: balancer.ports.iter().map(|port| port.name.clone()).collect(),
+                backends: self.backends(balancer),
+                checked: balancer.health_check.is_some(),
+                unserved: self.fleet_plan.rings.get(&entry.uid).map(unserved).unwrap_or_default(),
+            };
+            counters = counters::of_balancer(balancer);
+        }
+        input.rejection = rejection(entry, self.fleet_plan, input.active_generation);
+        input.detail = Detail::Balancer(info);
+        counters
+    }
+
+    fn backends(&self, balancer: &Balancer) -> Vec<BackendInfo> {
+        let backend = |address| {
+            let (health, message) = match self.votes.of(&balancer.object.uid, address) {
+                Some((true, message)) => (BackendHealth::Healthy, message),
+                Some((false, message)) => (BackendHealth::Unhealthy, message),
+                None if balancer.health_check.is_none() => (BackendHealth::Healthy, String::new()),
+                None => (BackendHealth::Unknown, String::new()),
+            };
+            BackendInfo { address, health, message }
+        };
+        balancer.backends.iter().map(|one| backend(one.address)).collect()
+    }
+
+    fn add_set(&self, input: &mut StatusInput, name: &str, entry: &IndexEntry) {
+        input.nodes = self.expected.set(name);
+        input.rejection = rejection(entry, self.fleet_plan, None);
+        let mut info = SetInfo { name: name.to_owned(), ..SetInfo::default() };
+        if let Some(Policy::Set(definition)) = &entry.last_valid {
+            let (resolution, contents) =
+                (self.index.sets().get(name), self.fleet_plan.snapshot.sets.get(name));
+            input.hash = contents.map(|contents| contents.hash());
+            info.size = contents.map(|contents| SetSize {
+                entries: contents.entries,
+                prefixes: u32::try_from(contents.addresses.len()).unwrap_or(u32::MAX),
+            });
+            info.errors = resolution.map(|found| found.faults.clone()).unwrap_or_default();
+            info.feeds = definition.lists.iter().filter_map(|list| feed_info(list, self.index)).collect();
+            if let Some(unresolved) = resolution.and_then(|found| found.unresolved.as_ref()) {
+                input
+                    .rejection
+                    .get_or_insert((unresolved_reason(unresolved).to_owned(), unresolved.to_string()));
+            }
+        }
+        input.detail = Detail::Set(info);
+    }
+}
+
+fn unresolved_reason(unresolved: &Unresolved) -> &'static str {
+    match unresolved {
+        Unresolved::UnknownSet(..) | Unresolved::WithoutContents(_) => reason::UNKNOWN_SET,
+        Unresolved::Cycle(_) => reason::SET_CYCLE,
+        Unresolved::UnreadList { .. } => reason::UNREAD_LIST,
+        Unresolved::TooLarge { .. } => reason::INVALID,
+    }
+}
+
+fn feed_info(list: &ListRef, index: &Index) -> Option<FeedInfo> {
+    let ListRef::Feed(feed) = list else { return None };
+    let state = index.feed_states().get(feed).cloned().unwrap_or_default();
+    let entries = state.good.map(|good| good.entries);
+    Some(FeedInfo { url: feed.url.clone(), entries, fetched: state.fetched, error: state.fault })
+}
+
+fn rejection(entry: &IndexEntry, fleet_plan: &FleetPlan, in_force: Option<i64>) -> Option<(String, String)> {
+    let unplanned = fleet_plan.rejections.get(&entry.uid).cloned();
+    let invalid = (!entry.errors.is_empty()).then(|| ("Invalid".to_owned(), entry.errors.join("; ")));
+    if in_force.is_some() {
+        invalid.or(unplanned)
+    } else {
+        // Without its addresses nothing of it is in force, whatever else is wrong with its newest generation.
+        unplanned.or(invalid)
+    }
+}

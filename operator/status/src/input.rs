@@ -1,0 +1,90 @@
+//! The facts about one object from which its status is built: common fields and one variant per kind.
+
+mod address_set;
+mod balancer;
+mod filter;
+
+use std::sync::Arc;
+
+use sluice_index::MissingAgent;
+use sluice_lint::Warning;
+use sluice_plan::Hash;
+
+pub use address_set::{FeedInfo, SetInfo, SetSize};
+pub use balancer::{BackendInfo, BalancerInfo};
+pub use filter::{FilterInfo, RolloutInfo};
+
+/// What the operator knows about an object before it looks at any node's report.
+#[derive(Clone, Debug, Default)]
+pub struct StatusInput {
+    pub uid: String,
+    pub generation: i64,
+    /// Incarnation of the current epochs. A lost store may have used the same generation for another version.
+    pub incarnation: u64,
+    pub hash: Option<Hash>,
+    /// Reason and message if validation, the compiler or an older VIP claim rejected the newest generation.
+    pub rejection: Option<(String, String)>,
+    /// The older generation that stays active while the newest is rejected.
+    pub active_generation: Option<i64>,
+    /// The selected nodes, sorted by name.
+    pub nodes: Arc<[Expected]>,
+    /// Selected nodes whose agent has never connected.
+    pub missing_agents: Arc<[MissingAgent]>,
+    /// Wall-clock time in Unix milliseconds, for comparison with the creation times in `missing_agents`.
+    pub at: i64,
+    pub detail: Detail,
+}
+
+/// The part of the input that depends on the kind.
+#[derive(Clone, Debug)]
+pub enum Detail {
+    Filter(FilterInfo),
+    Balancer(BalancerInfo),
+    Set(SetInfo),
+}
+
+impl Default for Detail {
+    fn default() -> Detail {
+        Detail::Filter(FilterInfo::default())
+    }
+}
+
+/// What a node must hold for the object's newest generation to be enforced there: a plan, or the contents of a set.
+/// There is one for each object on each node, so it is small.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Expected {
+    pub node: Arc<str>,
+    pub plan: Hash,
+    /// The version of the object that the plan has; none of a set, and where the plan has none.
+    pub generation: Option<i64>,
+    /// (reason, message): why the node is sent no newer version of the object than it has, if any.
+    pub withheld: Option<Box<(String, String)>>,
+}
+
+impl StatusInput {
+    pub fn filter(&self) -> Option<&FilterInfo> {
+        match &self.detail {
+            Detail::Filter(filter) => Some(filter),
+            Detail::Balancer(_) | Detail::Set(_) => None,
+        }
+    }
+
+    pub fn balancer(&self) -> Option<&BalancerInfo> {
+        match &self.detail {
+            Detail::Balancer(balancer) => Some(balancer),
+            Detail::Filter(_) | Detail::Set(_) => None,
+        }
+    }
+
+    pub fn rollout(&self) -> Option<&RolloutInfo> {
+        self.filter()?.rollout.as_ref()
+    }
+
+    pub fn expired_at(&self) -> Option<i64> {
+        self.filter()?.expired_at
+    }
+
+    pub fn warnings(&self) -> &[Warning] {
+        self.filter().map_or(&[], |filter| &filter.warnings)
+    }
+}

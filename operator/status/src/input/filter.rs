@@ -1,0 +1,61 @@
+//! Status input of an XdpFilter.
+
+use sluice_crds::reason;
+use sluice_lint::Warning;
+use sluice_policy::{Mode, Share};
+use sluice_rollout::{Phase, RolloutSummary};
+
+#[derive(Clone, Debug, Default)]
+pub struct FilterInfo {
+    pub rules: u32,
+    /// `None` if no generation was ever valid.
+    pub mode: Option<Mode>,
+    /// Lint warnings about the active generation.
+    pub warnings: Vec<Warning>,
+    /// When it expired, in Unix milliseconds.
+    pub expired_at: Option<i64>,
+    pub rollout: Option<RolloutInfo>,
+}
+
+/// A rollout as the status has it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RolloutInfo {
+    /// Of the version that goes out, or went out last; none once the object is gone.
+    pub generation: Option<i64>,
+    pub summary: RolloutSummary,
+    /// What is wrong with the annotation.
+    pub command_error: Option<String>,
+    pub max_unreachable: Share,
+}
+
+impl RolloutInfo {
+    /// A reason of the conditions, and the message, unless the version is on all nodes.
+    pub(crate) fn abnormal(&self) -> Option<(&'static str, String)> {
+        let reason = match self.summary.phase {
+            Phase::Advancing | Phase::Holding { .. } => reason::ROLLING_OUT,
+            Phase::Paused => reason::PAUSED,
+            Phase::Halted(_) => reason::HALTED,
+            Phase::RolledBack(_) => reason::ROLLED_BACK,
+            Phase::Done => return None,
+        };
+        Some((reason, self.message()))
+    }
+
+    pub fn wave(&self) -> String {
+        let (wave, waves) = self.summary.wave;
+        format!("{wave}/{waves}")
+    }
+
+    pub fn message(&self) -> String {
+        let RolloutSummary { phase, message, until, .. } = &self.summary;
+        let mut said = match phase {
+            Phase::Advancing | Phase::Holding { .. } => format!("wave {}: {message}", self.wave()),
+            _ => message.clone(),
+        };
+        if let Some(until) = until.and_then(|until| jiff::Timestamp::from_millisecond(until).ok()) {
+            said.push_str(&format!(" until {until:.0}"));
+        }
+        let parts = [Some(said).filter(|said| !said.is_empty()), self.command_error.clone()];
+        parts.into_iter().flatten().collect::<Vec<_>>().join("; ")
+    }
+}
