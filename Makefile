@@ -1,14 +1,14 @@
 # Thin names for commands that can be run by hand just as well.
 # CARGO_TARGET_DIR, SLUICE_CACHE (see setup.sh) and the usual cargo variables are respected.
 .DEFAULT_GOAL := help
-.PHONY: help setup build demo demo-up demo-down build-tests test test-full test-kernels verify fix generate fuzz fuzz-decoders soak bench bench-scale image clean
+.PHONY: help setup build demo demo-up demo-down build-tests test test-full test-kernels test-upgrade verify fix generate fuzz fuzz-decoders soak bench bench-scale image clean
 
 TARGET_DIR := $(or $(CARGO_TARGET_DIR),target)
 ARCH := $(shell uname -m)-unknown-linux-gnu
 # For suites whose tests own the machine in turn.
 ALONE := --test-threads=1 --nocapture
-# The last commit with another encoding of plans; its chart is the archive in e2e/fixtures.
-FORMER ?= ff7b6a0
+# The previous release, 0.2.0. Its chart and stores are in e2e/fixtures.
+FORMER ?= 00ae517
 WITH_FORMER := SLUICE_FORMER=$(abspath $(TARGET_DIR)/former/debug)
 
 help: ## this list
@@ -48,6 +48,11 @@ test-kernels: ## programs, NIC drivers and examples under Debian's 6.1 and 6.12 
 	./setup.sh kernels
 	e2e/kernels/run.sh $(TESTS)
 
+test-upgrade: build-tests ## upgrade from the programs of the previous release and roll back, under traffic (needs the git history)
+	e2e/scripts/former.sh $(FORMER) $(TARGET_DIR)/former
+	$(WITH_FORMER) cargo test --workspace --test cluster -- $(ALONE)
+	$(WITH_FORMER) cargo test --workspace --test faults -- upgrade:: $(ALONE)
+
 verify: ## format, lints, licences and advisories, generated files current, docs build
 	./setup.sh build verify
 	cargo fmt --all --check
@@ -77,9 +82,7 @@ soak: build ## what takes too long for every test: 200 replacements of 10,000 ru
 	SLUICE_SEEDS=$(or $(SEEDS),1000) cargo test --workspace --lib simulation:: -- --nocapture
 	SLUICE_MUTATIONS=$(or $(MUTATIONS),100000) cargo test --workspace --test decoders -- $(ALONE)
 	SLUICE_STEADY=600 SLUICE_API_AWAY=300 cargo test --workspace --test apiserver -- $(ALONE)
-	e2e/scripts/former.sh $(FORMER) $(TARGET_DIR)/former
-	$(WITH_FORMER) SLUICE_AUTHORITY=1 cargo test --workspace --test cluster -- $(ALONE)
-	$(WITH_FORMER) cargo test --workspace --test faults -- upgrade:: $(ALONE)
+	SLUICE_AUTHORITY=1 $(MAKE) test-upgrade
 	$(MAKE) fuzz PACKETS=1000000
 
 bench: ## what a packet costs in empty programs, and an edit in milliseconds, for docs/ (BENCH='-o json' for a machine)

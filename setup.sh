@@ -22,7 +22,7 @@ LLVM=(llvm-22-dev libpolly-22-dev libzstd-dev zlib1g-dev)
 KERNEL_RUST=(rustc-web cargo-web rust-web-src "${LLVM[@]}")
 BUILD_PACKAGES=(gcc libc6-dev iproute2 bpftool ethtool tcpdump procps)
 TEST_PACKAGES=(runc containernetworking-plugins socat openssl python3 iptables nftables iputils-ping xdp-tools
-  tshark)
+  tshark xz-utils)
 KERNELS_PACKAGES=(qemu-system-x86 busybox-static kmod apparmor)
 BENCH_PACKAGES=(ethtool iptables nftables xdp-tools)
 FUZZ_PACKAGES=(g++)

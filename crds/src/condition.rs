@@ -81,6 +81,8 @@ pub mod reason {
     /// A node rejects: its agent reads no encoding of plans that the operator writes, or none that can say what the filter
     /// asks for.
     pub const UNKNOWN_SCHEMA: &str = "UnknownSchema";
+    /// A warning: a node enforces the policy without a plan section that its agent cannot read.
+    pub const UNKNOWN_SECTION: &str = "UnknownSection";
     /// Of one node: the object's selector does not select it.
     pub const NOT_SELECTED: &str = "NotSelected";
     /// Of one node: no agent was ever heard of there.

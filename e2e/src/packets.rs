@@ -1,6 +1,5 @@
 //! Frames that say what the API says of packets: a corpus made by hand, where each has a name, and a generator.
 
-mod build;
 mod corpus;
 mod failsafe;
 mod fragments;
@@ -17,13 +16,13 @@ pub mod simple;
 pub use build::{Extension, Ipv4, Ipv6, ethernet, icmp, tcp, udp};
 pub use corpus::{Named, corpus};
 pub use random::{Generator, MACS, VLANS, addresses, ports};
+pub use sluice_frames as build;
 
 /// Addresses that the corpus, the policies and the node of the differential test agree on.
 pub mod place {
     use std::net::{Ipv4Addr, Ipv6Addr};
 
-    pub const CLIENT4: Ipv4Addr = Ipv4Addr::new(192, 0, 2, 1);
-    pub const CLIENT6: Ipv6Addr = Ipv6Addr::new(0x2001, 0xdb8, 1, 0, 0, 0, 0, 1);
+    pub use sluice_frames::{CLIENT4, CLIENT6};
     /// The node's own addresses.
     pub const NODE4: Ipv4Addr = Ipv4Addr::new(198, 51, 100, 1);
     pub const NODE6: Ipv6Addr = Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 1);

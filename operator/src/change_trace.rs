@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use sluice_index::{Index, ObjectKey};
 use sluice_plan::Epoch;
-use sluice_raft::{Bytes, ClassKey, State, TRACES, Traces};
+use sluice_raft::{Blob, Bytes, ClassKey, State, Traces};
 use sluice_status::{NodeCounts, StatusInput};
 use tracing::Span;
 
@@ -97,10 +97,11 @@ impl ChangeTracker {
     /// What is agreed on with these plans, so that updates continue the traces: in place of what was before, and nothing
     /// where nobody traces.
     pub fn blob(&self, fleet_plan: &FleetPlan, committed: &State) -> Option<(String, Bytes)> {
-        let is_said = committed.blobs.get(TRACES).is_some_and(|traces| !traces.is_empty());
+        let is_said = committed.blobs.get(Traces::KEY).is_some_and(|traces| !traces.is_empty());
         let traces = self.traces(fleet_plan);
-        let said = traces.map(|traces| traces.encoded()).or_else(|| is_said.then(Bytes::new))?;
-        Some((TRACES.to_owned(), said))
+        traces
+            .map(|traces| traces.entry())
+            .or_else(|| is_said.then(|| (Traces::KEY.to_owned(), Bytes::new())))
     }
 
     fn traces(&self, fleet_plan: &FleetPlan) -> Option<Traces> {

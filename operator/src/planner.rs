@@ -11,6 +11,8 @@ mod expiry_tests;
 #[cfg(test)]
 mod limit_tests;
 #[cfg(test)]
+mod release_tests;
+#[cfg(test)]
 mod set_tests;
 #[cfg(test)]
 mod tests;
@@ -21,7 +23,7 @@ use std::net::IpAddr;
 use sluice_balance::{Rings, repair_all};
 use sluice_crds::reason;
 use sluice_index::{Class, Rejection, Snapshot};
-use sluice_plan::Hash;
+use sluice_plan::{Hash, Sections};
 use sluice_policy::{Balancer, Filter, ObjectRef};
 use sluice_raft::{Bytes, ClassKey, ClassPlan, Command, Schemas, State, Successors, shard_key};
 use sluice_sets::Contents;
@@ -51,6 +53,8 @@ pub struct FleetPlan {
     pub rings: AllRings,
     /// By policy uid: (reason, message).
     pub rejections: BTreeMap<String, (String, String)>,
+    /// Sections that were left out of each plan, because its nodes cannot read them.
+    pub omitted: BTreeMap<ClassKey, Sections>,
     /// By node, why its plan is not its class's.
     pub degraded: BTreeMap<String, DegradedPlan>,
 }
@@ -78,6 +82,11 @@ impl FleetPlan {
     /// None as long as nothing is planned for the node, or where it stays on what the operator has no plan of.
     pub fn hash_of(&self, node: &str) -> Option<Hash> {
         self.hashes.get(self.node_class.get(node)?).copied()
+    }
+
+    /// Returns the sections that the node's plan lacks because its agent cannot read them.
+    pub fn omitted_for(&self, node: &str) -> Sections {
+        self.node_class.get(node).and_then(|class| self.omitted.get(class)).copied().unwrap_or_default()
     }
 
     /// Whether the node is to hold the set: its plan uses it or, where it stays on what it has, a filter that is meant for it.

@@ -19,9 +19,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use sluice_feed::FeedStates;
-use sluice_index::{Desired, Index, IndexState};
+use sluice_index::{Desired, Index};
 use sluice_plan::{Epoch, encode};
-use sluice_raft::{Bytes, Command, Leadership, ProposeError, SCHEMAS, SUCCESSORS};
+use sluice_raft::{Blob, Bytes, Command, Leadership, ProposeError, Successors};
 use sluice_replicas::RelayedEvent;
 use sluice_status::{JOINING_MS, NodeRegistry};
 use sluice_telemetry::Watchdog;
@@ -42,7 +42,6 @@ use crate::reconciler::lint_cache::LintCache;
 use crate::revisions;
 
 use agent_events::is_join;
-use index_store::INDEX;
 use known_nodes::KnownNodes;
 
 /// The view follows what agents say, but not sooner than this after the last,
@@ -117,8 +116,7 @@ impl Reconciler {
         changes: ChangeTracker,
     ) -> Reconciler {
         let committed = leadership.raft().state().borrow().clone();
-        let state =
-            committed.blobs.get(INDEX).map_or_else(IndexState::default, |bytes| index_store::read(bytes));
+        let state = index_store::read(&committed);
         let mut registry = NodeRegistry::default();
         for name in state.nodes.keys() {
             registry.await_reconnect(name, leaderless_for, monotonic_ms());
@@ -269,10 +267,9 @@ impl Reconciler {
         self.index.set_active(self.fleet_plan.active_balancers(), self.fleet_plan.active_filters());
         let mut blobs = revisions::new(&self.index, &committed, now());
         // With the plans: a restart never finds newer policies beside older plans.
-        blobs.insert(INDEX.to_owned(), Bytes::from(index_store::write(self.index.state())));
-        blobs.insert(SCHEMAS.to_owned(), self.fleet_plan.schemas.encoded());
-        if !self.fleet_plan.successors.is_empty() || committed.blobs.contains_key(SUCCESSORS) {
-            blobs.insert(SUCCESSORS.to_owned(), self.fleet_plan.successors.encoded());
+        blobs.extend([index_store::entry(self.index.state()), self.fleet_plan.schemas.entry()]);
+        if !self.fleet_plan.successors.is_empty() || committed.blobs.contains_key(Successors::KEY) {
+            blobs.extend([self.fleet_plan.successors.entry()]);
         }
         blobs.extend(self.changes.blob(&self.fleet_plan, &committed));
         let command = Command::PutFleet {

@@ -64,6 +64,7 @@ fn hello() -> Hello {
         boot_id: "boot".into(),
         version: "0.1.0".into(),
         plan_schemas: vec![2],
+        plan_sections: Vec::new(),
         capabilities: Some(Capabilities {
             kernel: "6.8".into(),
             tcx: true,

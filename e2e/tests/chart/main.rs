@@ -63,7 +63,7 @@ fn it_asks_for_the_images_of_its_own_release() {
     assert!(own.iter().zip(&previous).all(|(own, previous)| own != previous), "{own:?}");
 }
 
-const PREVIOUS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/fixtures/sluice-0.1.0.tgz");
+const PREVIOUS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/fixtures/0.2.0/chart.tgz");
 
 #[test]
 fn agents_have_three_capabilities_and_no_account_to_read_with() {

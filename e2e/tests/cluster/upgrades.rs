@@ -12,19 +12,19 @@ use crate::install::{PATIENT_HELM, chart, values};
 use crate::ready_checker::{an_edit_reaches_every_node, close_another_port, open_on};
 use crate::{NAMESPACE, PATIENCE};
 
-/// As it was when operators first were three. Its filters know no `confirmTimeout`.
+/// The chart of release 0.2.0. Its filters have no `allowCluster`.
 pub fn previous_chart() -> String {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("fixtures/sluice-0.1.0.tgz").display().to_string()
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("fixtures/0.2.0/chart.tgz").display().to_string()
 }
 
-/// Names a directory with the programs that went with that chart; `make soak` builds it. Without it those of this version go
+/// Names a directory with the programs that went with that chart; `make test-upgrade` builds it. Without it those of this version go
 /// by their name.
 const FORMER: &str = "SLUICE_FORMER";
 
 pub fn previous_release() -> anyhow::Result<Release> {
     let programs = std::env::var_os(FORMER).map(PathBuf::from);
     Ok(Release {
-        version: "0.1.0",
+        version: "0.2.0",
         programs: programs.map_or_else(|| Release::this().map(|this| this.programs), Ok)?,
         // Nobody uninstalls it.
         images: &["operator", "agent"],
@@ -46,7 +46,7 @@ fn schema(cluster: &Cluster) -> String {
 /// both versions agree on edits meanwhile.
 pub fn from_the_previous_chart(cluster: &Cluster, floods: &Floods) {
     let before = cluster.object("xdploadbalancer", "web").unwrap();
-    assert!(!schema(cluster).contains("confirmTimeout"), "the previous chart is in force");
+    assert!(!schema(cluster).contains("allowCluster"), "the previous chart is in force");
     let chart = chart();
     let upgrade = [&["upgrade", "sluice", &chart][..], &values(), &TAINTED].concat();
     let closed = std::thread::scope(|scope| {
@@ -63,7 +63,7 @@ pub fn from_the_previous_chart(cluster: &Cluster, floods: &Floods) {
         closed
     });
     floods.flow();
-    assert!(schema(cluster).contains("confirmTimeout"));
+    assert!(schema(cluster).contains("allowCluster"));
     ready_everywhere(cluster);
     an_edit_reaches_every_node(cluster);
     println!("{} edits while replicas of two versions agree on them", closed.len());

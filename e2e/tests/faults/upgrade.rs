@@ -12,7 +12,7 @@ use sluice_store::{Key, PLAN, Store};
 use crate::probes::{self, Probes};
 use crate::{PATIENCE, enforcing, finish, fleet, flow, start};
 
-/// Names a directory with the programs of the version before; `make soak` builds it. Without it this version follows itself.
+/// Names a directory with the programs of the version before; `make test-upgrade` builds it. Without it this version follows itself.
 const FORMER: &str = "SLUICE_FORMER";
 
 /// Each operator meets agents of both versions.

@@ -4,3 +4,4 @@
 mod actions;
 mod directory_mode;
 mod hitless;
+mod released_stores;

@@ -6,7 +6,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use nix::time::{ClockId, clock_gettime};
 use prost::Message;
-use sluice_plan::{Hash, Schema};
+use sluice_plan::{Hash, Schema, Sections};
 use sluice_proto::v1::agent_message::Kind as Out;
 use sluice_proto::v1::distribution_client::DistributionClient;
 use sluice_proto::v1::server_message::Kind as In;
@@ -316,6 +316,7 @@ fn hello(config: &Config, channels: &ClientChannels) -> v1::Hello {
         boot_id: config.boot_id.clone(),
         version: config.version.clone(),
         plan_schemas: Schema::numbers(),
+        plan_sections: Sections::ALL.ids(),
         capabilities: Some(config.capabilities.clone()),
         last_epoch: applied.epoch.map(Into::into),
         fleet_hash: if applied.resources.is_empty() { Vec::new() } else { applied.fleet_hash().0.to_vec() },

@@ -49,7 +49,7 @@ pub enum UpdateError {
     FleetHash,
     #[error(
         "the plan is in encoding {found}, this agent reads {}: update the older of agent and operator",
-        Schema::ALL.map(|schema| schema.to_string()).join(" and ")
+        Schema::ALL.map(|schema| schema.to_string()).join(", ")
     )]
     Schema { found: u32 },
     #[error("address set `{key}`: {problem}")]

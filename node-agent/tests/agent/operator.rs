@@ -13,8 +13,7 @@ use sluice_plan::{Epoch, Hash, NodePlan, Schema};
 use sluice_proto::v1::ResourceVerdict;
 use sluice_proto::{OPERATOR_NAME, PLAN};
 use sluice_raft::{
-    Bytes, ClassKey, Plan, SCHEMAS, SIGNER, SUCCESSORS, Schemas, SetManifest, State, Step, Successors,
-    shard_key,
+    Blob, Bytes, ClassKey, Plan, SIGNER, Schemas, SetManifest, State, Step, Successors, shard_key,
 };
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, watch};
@@ -120,7 +119,8 @@ impl Operator {
         let mut state = self.state(index, of(plan), plan.schema);
         let classes = next.iter().map(|(at, plan)| (key(at), of(plan)));
         Arc::make_mut(&mut state.classes).extend(classes);
-        state.blobs.insert_mut(SUCCESSORS.to_owned(), successors.encoded());
+        let (key, bytes) = successors.entry();
+        state.blobs.insert_mut(key, bytes);
         self.state.send_replace(Arc::new(state));
     }
 
@@ -195,7 +195,7 @@ impl Operator {
     fn state(&self, index: u64, plan: Plan, schema: Schema) -> State {
         let mut schemas = Schemas::default();
         schemas.set(plan.hash, schema.number());
-        let blobs = [(SIGNER.to_owned(), self.signer.clone()), (SCHEMAS.to_owned(), schemas.encoded())];
+        let blobs = [(SIGNER.to_owned(), self.signer.clone()), schemas.entry()];
         State {
             epoch: Epoch { incarnation: 1, term: 1, index },
             classes: Arc::new([("edge".into(), plan)].into()),

@@ -10,6 +10,7 @@ use sluice_plan::{Fleet, Hash};
 use sluice_policy::{Balancer, Filter};
 use sluice_sets::Contents;
 
+use crate::desired::ObjectKey;
 use crate::missing_agents::MissingAgent;
 use crate::node::{Capabilities, KnownNode};
 use crate::selector_index::SelectorIndex;
@@ -45,6 +46,8 @@ pub struct Snapshot {
     /// By uid, why the newest version of an object is not in force. An earlier one may be among `balancers` or `filters`;
     /// otherwise it is left out whole: half of a service answers its clients worse than none.
     pub rejected: BTreeMap<String, Rejection>,
+    /// Objects whose stored version this release cannot read, by uid. Nodes that enforce one must keep it.
+    pub unreadable: BTreeMap<String, ObjectKey>,
     /// Addresses of the nodes that each balancer (by uid) selects.
     pub balancer_nodes: BTreeMap<String, BTreeSet<IpAddr>>,
     /// Addresses of every node.

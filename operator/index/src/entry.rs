@@ -2,6 +2,7 @@
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 use sluice_admit::Claim;
 use sluice_plan::Hash;
 use sluice_policy::{Balancer, Filter, ObjectRef, SetDefinition};
@@ -28,7 +29,7 @@ impl Policy {
     }
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct IndexEntry {
     pub uid: String,
     /// Newest generation that was looked at, good or not.
@@ -61,6 +62,9 @@ pub struct IndexEntry {
     /// Why the newest generation is not in force; empty if it is.
     #[serde(rename = "refusals")]
     pub errors: Vec<String>,
+    /// The stored entry, if this release cannot read it. It stays until the object is valid again or deleted.
+    #[serde(skip)]
+    pub(crate) unreadable: Option<Value>,
 }
 
 /// Which version of a filter was last planned for. Nearly always it is the newest, which is not stored twice.
@@ -68,47 +72,43 @@ pub struct IndexEntry {
 pub(crate) enum ActiveVersion {
     #[default]
     None,
-    /// [`IndexEntry::good`].
+    /// [`IndexEntry::last_valid`].
     Newest,
     Earlier(Box<Filter>),
 }
 
 impl IndexEntry {
-    /// Looks at a new version of an object. A refused one leaves the last good version in force. `deleted` is the last
-    /// generation of an object that had its name and its uid, or 0.
+    /// Validates a new version of an object. If it is invalid, the last valid version stays. `deleted` is the last generation
+    /// of a deleted object with the same name and uid, or 0.
     pub fn admit(previous: Option<IndexEntry>, deleted: i64, key: &ObjectKey, object: &Object) -> IndexEntry {
         let spec = Hash::of(&spec_bytes(object));
         let (uid, generation) = identity(previous.as_ref(), deleted, key, object, spec);
-        let replaced = previous.as_ref().filter(|entry| entry.uid != uid);
-        let replaced = replaced.and_then(|other| RolloutState::in_place_of(other, &uid));
-        // An object that was deleted and made anew under the same name has nothing else to fall back on.
-        let previous = previous.filter(|entry| entry.uid == uid);
-        let first_seen = previous.as_ref().map_or(0, |entry| entry.first_seen);
-        let (last_valid, active_balancer, active_filter, rollout) = previous
-            .map(|entry| (entry.last_valid, entry.active_balancer, entry.active_filter, entry.rollout))
-            .unwrap_or((None, None, ActiveVersion::None, replaced));
-        let (last_valid, active_filter, errors) = match admitted(object, &uid, generation) {
-            Ok(policy) => {
-                let active_filter = active_filter.behind(last_valid, &policy);
-                (Some(policy), active_filter, Vec::new())
+        let previous = match previous {
+            Some(previous) if previous.uid == uid => previous,
+            // A recreated object has no valid version to fall back on.
+            other => {
+                let rollout = other.and_then(|other| RolloutState::in_place_of(&other, &uid));
+                IndexEntry { rollout, ..IndexEntry::default() }
             }
-            Err(errors) => (last_valid, active_filter, errors),
         };
         let rollout_command =
             metadata(object).annotations.as_ref().and_then(|all| all.get(ANNOTATION)).cloned();
-        IndexEntry {
-            uid,
-            generation,
-            first_seen,
-            spec,
-            last_valid,
-            active_balancer,
-            active_filter,
-            rollout,
-            rollout_command,
-            deleted: false,
-            errors,
+        let mut entry = IndexEntry { uid, generation, spec, rollout_command, deleted: false, ..previous };
+        match admitted(object, &entry.uid, generation) {
+            Ok(policy) => entry.set_valid(policy),
+            Err(errors) => entry.errors = errors,
         }
+        entry
+    }
+
+    fn set_valid(&mut self, policy: Policy) {
+        self.active_filter = std::mem::take(&mut self.active_filter).behind(self.last_valid.take(), &policy);
+        // Nodes enforce the unreadable version. Waves would take it off those that they have not reached yet.
+        if self.unreadable.take().is_some() && matches!(policy, Policy::Filter(_)) {
+            self.active_filter = ActiveVersion::Newest;
+        }
+        self.last_valid = Some(policy);
+        self.errors.clear();
     }
 
     /// The versions of a filter that may be in force somewhere.

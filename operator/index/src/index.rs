@@ -270,10 +270,12 @@ impl Index {
         let balancers = entries.filter_map(balancer).collect();
         let snapshot = class::snapshot(&filters, balancers, &nodes, self.sets.now);
         let sets = self.sets.contents().map(|(name, found)| (name.clone(), found.clone()));
+        let unreadable = self.state.entries.iter().filter(|(_, entry)| entry.unreadable.is_some());
         Snapshot {
             fleet: self.state.fleet.clone(),
             sets: sets.chain(self.cluster_set(&nodes)).collect(),
             rejected,
+            unreadable: unreadable.map(|(key, entry)| (entry.uid.clone(), key.clone())).collect(),
             missing_agents: missing_agents(self.missing_agents(), &snapshot.filters, &snapshot.balancers),
             ..snapshot
         }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
-use sluice_plan::Schema;
+use sluice_plan::{Format, Schema, Sections};
 
 /// Known since its agent's first greeting; kept when the agent is gone, because a silent node is still one that a policy
 /// selects and that does not confirm.
@@ -46,12 +46,27 @@ pub struct Capabilities {
     /// The newest encoding of plans that its agent reads.
     #[serde(default, with = "stored_schema")]
     pub schema: Schema,
+    /// The plan sections that its agent reads.
+    #[serde(default, with = "stored_sections")]
+    pub sections: Sections,
+}
+
+impl Capabilities {
+    pub fn format(&self) -> Format {
+        Format { schema: self.schema, sections: self.sections }
+    }
 }
 
 /// Of an agent that does not say: what it cannot take, it refuses itself.
 impl Default for Capabilities {
     fn default() -> Self {
-        Capabilities { tcx: true, entries: u64::MAX, set_prefixes: u64::MAX, schema: Schema::NEWEST }
+        Capabilities {
+            tcx: true,
+            entries: u64::MAX,
+            set_prefixes: u64::MAX,
+            schema: Schema::NEWEST,
+            sections: Sections::ALL,
+        }
     }
 }
 
@@ -66,5 +81,19 @@ mod stored_schema {
 
     pub fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Schema, D::Error> {
         Ok(Schema::numbered(u32::deserialize(from)?).unwrap_or_default())
+    }
+}
+
+/// Stores sections as `NAME/VERSION`.
+mod stored_sections {
+    use serde::{Deserialize, Deserializer, Serialize, Serializer};
+    use sluice_plan::Sections;
+
+    pub fn serialize<S: Serializer>(sections: &Sections, to: S) -> Result<S::Ok, S::Error> {
+        sections.ids().serialize(to)
+    }
+
+    pub fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Sections, D::Error> {
+        Ok(Sections::from_ids(&Vec::deserialize(from)?))
     }
 }

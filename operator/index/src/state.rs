@@ -1,43 +1,86 @@
-//! What is agreed on of the index.
+//! The part of the index that is committed to the raft store. Its field names, and those of all it contains, are a stored format.
+
+mod decode;
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
 use sluice_plan::{Fleet, Hash};
 
 use crate::desired::ObjectKey;
 use crate::entry::{IndexEntry, uid_by_name};
 use crate::node::Node;
 
+const STRING_KEYS: &str = "the index has string keys only";
+
 /// Deleted objects that are remembered.
 const DELETED: usize = 1_000;
 
-/// What a restarted operator needs to serve the last good version before its source has spoken.
+/// What a restarted operator needs to serve the last valid versions before it has read its source.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, remote = "Self")]
 pub struct IndexState {
-    #[serde(with = "listed", rename = "held")]
+    /// Stored as a list of pairs under `held`.
+    #[serde(skip)]
     pub entries: BTreeMap<ObjectKey, IndexEntry>,
     pub nodes: BTreeMap<String, Node>,
     /// Over the cluster's nodes and their labels.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) labels: Option<Hash>,
     pub fleet: Fleet,
     /// Addresses of Services, as far as an address pool has them.
-    #[serde(default)]
     pub services: BTreeMap<IpAddr, String>,
     /// And of pods.
-    #[serde(default)]
     pub pods: BTreeMap<IpAddr, String>,
     /// A source that lost more than half of its objects at once; they stay in force until it is confirmed.
     pub mass_deletion: Option<usize>,
     /// The last generations of objects that left a directory, the oldest first. One that is written again has the same uid, and
     /// counts on from there: a node that still enforces the old one must not pass for one that has the new.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[serde(skip)]
     deleted: Vec<(ObjectKey, i64)>,
+    #[serde(skip)]
+    foreign: Foreign,
+}
+
+/// Stored data that this release cannot read. It is written back unchanged, for the release that can.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+struct Foreign {
+    /// Entries and deletion records of unknown kinds.
+    entries: Vec<Value>,
+    deleted: Vec<Value>,
+    /// Unknown or unreadable top-level fields.
+    fields: Map<String, Value>,
 }
 
 impl IndexState {
+    /// Returns the JSON that [`IndexState::decode`] reads.
+    pub fn encode(&self) -> Vec<u8> {
+        let entries = self.entries.iter().map(|(key, entry)| match &entry.unreadable {
+            Some(stored) => Item::Unreadable(key, stored),
+            None => Item::Known(key, entry),
+        });
+        let deleted = self.deleted.iter().map(|(key, generation)| Item::Known(key, generation));
+        let stored = Stored {
+            held: entries.chain(self.foreign.entries.iter().map(Item::Foreign)).collect(),
+            deleted: deleted.chain(self.foreign.deleted.iter().map(Item::Foreign)).collect(),
+            rest: self,
+        };
+        if self.foreign.fields.is_empty() {
+            return serde_json::to_vec(&stored).expect(STRING_KEYS);
+        }
+        let mut stored = serde_json::to_value(&stored).expect(STRING_KEYS);
+        let empty = serde_json::to_value(PlainFields::default()).expect(STRING_KEYS);
+        for (name, value) in &self.foreign.fields {
+            // An unreadable field stays until the source has supplied a new value for it.
+            if stored.get(name) == empty.get(name) {
+                stored[name] = value.clone();
+            }
+        }
+        stored.to_string().into_bytes()
+    }
+
     /// Lets go of all other objects.
     pub(crate) fn retain(&mut self, mut stays: impl FnMut(&ObjectKey, &mut IndexEntry) -> bool) {
         let gone = self.entries.extract_if(.., |key, entry| !stays(key, entry));
@@ -53,25 +96,24 @@ impl IndexState {
     }
 }
 
-/// JSON has no keys but strings, so the map of objects is stored as a list.
-mod listed {
-    use std::collections::BTreeMap;
-
-    use serde::{Deserialize, Deserializer, Serializer};
-
-    use crate::desired::ObjectKey;
-    use crate::entry::IndexEntry;
-
-    pub fn serialize<S: Serializer>(
-        entry: &BTreeMap<ObjectKey, IndexEntry>,
-        to: S,
-    ) -> Result<S::Ok, S::Error> {
-        to.collect_seq(entry)
-    }
-
-    pub fn deserialize<'de, D: Deserializer<'de>>(
-        from: D,
-    ) -> Result<BTreeMap<ObjectKey, IndexEntry>, D::Error> {
-        Ok(Vec::deserialize(from)?.into_iter().collect())
-    }
+/// The stored form. It is serialized directly, because the index is written with every plan.
+#[derive(Serialize)]
+struct Stored<'a> {
+    held: Vec<Item<'a, IndexEntry>>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    deleted: Vec<Item<'a, i64>>,
+    #[serde(flatten, serialize_with = "IndexState::serialize")]
+    rest: &'a IndexState,
 }
+
+#[derive(Serialize)]
+#[serde(untagged)]
+enum Item<'a, T> {
+    Known(&'a ObjectKey, &'a T),
+    Unreadable(&'a ObjectKey, &'a Value),
+    Foreign(&'a Value),
+}
+
+/// The fields that serde handles by itself. `IndexState` implements no serde trait, because that would skip the entries.
+#[derive(Default, Serialize, Deserialize)]
+struct PlainFields(#[serde(with = "IndexState")] IndexState);

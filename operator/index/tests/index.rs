@@ -49,8 +49,7 @@ fn a_file_that_is_written_again_has_no_generation_that_a_node_may_still_enforce(
         assert_eq!(held(&index, "edge").generation, generation);
         index.update(desired([]));
         assert!(index.state().entries.is_empty());
-        let stored = serde_json::to_value(index.state()).expect("plain data");
-        index = Index::restore(serde_json::from_value(stored).expect("as it was stored"));
+        index = Index::restore(IndexState::decode(&index.state().encode()).0);
     }
 }
 

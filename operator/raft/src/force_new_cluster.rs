@@ -8,8 +8,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use futures::future::join_all;
+use sluice_atomic_file::{sync_parent, write_durably};
 
-use crate::files::{sync_parent, write_atomically};
 use crate::rpc::{Call, Reply};
 use crate::store::{self, Location};
 use crate::{Identity, OpenError, Raft};
@@ -58,7 +58,7 @@ impl Raft {
 pub fn force_new_cluster(dir: &Path, former: &Identity) -> Result<(), OpenError> {
     let path = dir.join(FILE);
     let text = serde_json::to_vec_pretty(former).expect("two plain fields always encode");
-    write_atomically(&path, &text).map_err(|source| OpenError::Io { path, source })
+    write_durably(&path, &text, 0o666).map_err(|source| OpenError::Io { path, source })
 }
 
 /// Does what [`go_on_alone`] left to be done, if anything. Whatever it was interrupted by, it can be called again.

@@ -7,9 +7,9 @@ use std::io;
 use std::path::Path;
 
 use serde::{Deserialize, Serialize};
+use sluice_atomic_file::write_durably;
 
 use crate::OpenError;
-use crate::files::write_atomically;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
@@ -42,7 +42,7 @@ impl Identity {
     pub(crate) fn write(&self, dir: &Path) -> Result<(), OpenError> {
         let path = dir.join(FILE);
         let text = serde_json::to_vec_pretty(self).expect("two plain fields always encode");
-        write_atomically(&path, &text).map_err(|source| OpenError::Io { path, source })
+        write_durably(&path, &text, 0o666).map_err(|source| OpenError::Io { path, source })
     }
 
     pub(crate) fn remove(dir: &Path) -> Result<(), OpenError> {

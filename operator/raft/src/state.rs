@@ -10,7 +10,7 @@ use sluice_address_set::Manifest;
 use sluice_plan::{Epoch, Hash};
 
 use crate::command::ClassPlan;
-use crate::{BlobCache, ClassKey, Command, Schemas, Step, Successors};
+use crate::{Blob, BlobCache, ClassKey, Command, Step};
 
 /// What all replicas agree on. Parts are shared between versions, so a clone is cheap.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -27,7 +27,7 @@ pub struct State {
     #[serde(skip)]
     pub step: Step,
     #[serde(skip)]
-    pub read: ReadBlobs,
+    pub read: BlobCache,
 }
 
 /// What a command came to.
@@ -41,13 +41,6 @@ pub(crate) struct Outcome {
 /// Values by key, of which another version costs what is changed: there may be a token of each node, and each is taken by a
 /// command of its own.
 pub type Blobs = RedBlackTreeMapSync<String, Bytes>;
-
-/// Blobs that are asked for again and again.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct ReadBlobs {
-    pub(crate) schemas: BlobCache<Schemas>,
-    pub(crate) successors: BlobCache<Successors>,
-}
 
 /// An encoded `NodePlan`, with the hash that names it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -66,6 +59,11 @@ pub struct SetManifest {
 }
 
 impl State {
+    /// Returns the value under the type's key, or `None` if the key is absent. Undecodable bytes give the default.
+    pub fn blob<T: Blob>(&self) -> Option<Arc<T>> {
+        self.blobs.get(T::KEY).map(|bytes| self.read.get(bytes))
+    }
+
     /// None as long as the node has no class.
     pub fn plan_of(&self, node: &str) -> Option<(&ClassKey, &Plan)> {
         let key = self.node_class.get(node)?;
@@ -255,7 +253,7 @@ impl Default for State {
             blobs: Blobs::default(),
             sets: Arc::default(),
             step: Step::default(),
-            read: ReadBlobs::default(),
+            read: BlobCache::default(),
         }
     }
 }

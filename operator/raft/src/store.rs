@@ -19,6 +19,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use redb::{Database, DatabaseError};
+use sluice_atomic_file::sync_parent;
 use tokio::sync::watch;
 
 pub use log::LogStore;
@@ -26,7 +27,6 @@ pub use machine::StateMachine;
 use tables::Loaded;
 pub use writer::Stop;
 
-use crate::files::sync_parent;
 use crate::{Identity, OpenError, State};
 
 /// What openraft runs on, and what is read beside it.

@@ -3,18 +3,18 @@
 
 use std::collections::BTreeMap;
 
-use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use sluice_plan::{Hash, encode};
+use sluice_plan::Hash;
 
-use crate::{ClassKey, Plan, State};
-
-/// Blob with them. None where nothing ends.
-pub const SUCCESSORS: &str = "plan-successors";
+use crate::{Blob, ClassKey, Plan, State};
 
 /// By the hash of a plan, the class of each plan that takes its place, and when, in Unix milliseconds; the first first.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Successors(BTreeMap<Hash, Vec<(i64, ClassKey)>>);
+
+impl Blob for Successors {
+    const KEY: &'static str = "plan-successors";
+}
 
 impl Successors {
     pub fn set(&mut self, plan: Hash, successors: Vec<(i64, ClassKey)>) {
@@ -24,19 +24,12 @@ impl Successors {
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
-
-    pub fn encoded(&self) -> Bytes {
-        encode(self).into()
-    }
 }
 
 impl State {
     /// What a plan has come to at `now`, and what takes its place after that, and when, in Unix milliseconds.
     pub fn succession<'a>(&'a self, plan: &'a Plan, now: i64) -> (&'a Plan, Vec<(i64, &'a Plan)>) {
-        let Some(bytes) = self.blobs.get(SUCCESSORS).filter(|bytes| !bytes.is_empty()) else {
-            return (plan, Vec::new());
-        };
-        let all = self.read.successors.of(bytes);
+        let Some(all) = self.blob::<Successors>() else { return (plan, Vec::new()) };
         let named = all.0.get(&plan.hash).map_or(&[][..], Vec::as_slice);
         // A leader of a version that knows none leaves them without their classes.
         let known = named.iter().map_while(|(at, class)| Some((*at, self.classes.get(class)?)));
@@ -49,6 +42,8 @@ impl State {
 mod tests {
     use std::sync::Arc;
 
+    use bytes::Bytes;
+
     use super::*;
 
     #[test]
@@ -59,7 +54,7 @@ mod tests {
         successors.set(both.hash, vec![(1000, "k-until-1000".into()), (2000, "k-until-2000".into())]);
         let mut state = State::default();
         assert_eq!(state.succession(both, 5000), (both, vec![]), "nothing is said of it");
-        state.blobs = [(SUCCESSORS.to_owned(), successors.encoded())].into_iter().collect();
+        state.blobs = [successors.entry()].into_iter().collect();
         assert_eq!(state.succession(both, 5000), (both, vec![]), "their classes are not there");
         let classes = [("k", both), ("k-until-1000", one), ("k-until-2000", none)];
         state.classes = Arc::new(classes.map(|(key, plan)| (key.into(), plan.clone())).into());

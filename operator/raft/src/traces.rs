@@ -2,14 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use sluice_plan::{Hash, encode};
+use sluice_plan::Hash;
 
-use crate::{ClassKey, State};
-
-/// Blob with them. None where nothing is traced.
-pub const TRACES: &str = "traces";
+use crate::{Blob, ClassKey, State};
 
 /// Edits that are on their way to the nodes of each class.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -18,6 +14,10 @@ pub struct Traces {
     classes: BTreeMap<ClassKey, Vec<String>>,
     /// The highest place of a node that is traced.
     up_to: u64,
+}
+
+impl Blob for Traces {
+    const KEY: &'static str = "traces";
 }
 
 impl Traces {
@@ -32,10 +32,6 @@ impl Traces {
         self.classes.is_empty()
     }
 
-    pub fn encoded(&self) -> Bytes {
-        encode(self).into()
-    }
-
     fn of(&self, class: &ClassKey, node: &str) -> Vec<String> {
         if place(node) > self.up_to {
             return Vec::new();
@@ -47,9 +43,7 @@ impl Traces {
 impl State {
     /// Traces that an update of this node continues.
     pub fn traces(&self, node: &str) -> Vec<String> {
-        let Some(bytes) = self.blobs.get(TRACES).filter(|bytes| !bytes.is_empty()) else { return Vec::new() };
-        // Of a later version: its agents are traced by replicas of that version.
-        let Ok(traces) = sluice_plan::decode::<Traces>(bytes) else { return Vec::new() };
+        let Some(traces) = self.blob::<Traces>() else { return Vec::new() };
         self.node_class.get(node).map(|class| traces.of(class, node)).unwrap_or_default()
     }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use sluice_lint::Warning;
-use sluice_plan::Hash;
+use sluice_plan::{Hash, Part};
 use sluice_status::Expected;
 
 use crate::fleet_status::rollout_progress::RolloutTargets;
@@ -48,21 +48,28 @@ fn policies(fleet_plan: &FleetPlan) -> BTreeMap<String, Arc<[Expected]>> {
         let member = |node: &String| {
             // A node without any plan yet has nothing that it could confirm.
             let plan = fleet_plan.hash_of(node).unwrap_or_default();
-            (Arc::<str>::from(node.as_str()), plan, fleet_plan.degraded.get(node))
+            (
+                Arc::<str>::from(node.as_str()),
+                plan,
+                fleet_plan.degraded.get(node),
+                fleet_plan.omitted_for(node),
+            )
         };
         let members: Vec<_> = class.nodes.iter().map(member).collect();
-        let filters = class.filters.iter().map(|filter| (&filter.object, false));
+        let filters = class.filters.iter().map(|filter| (&filter.object, Part::Filter));
         let balancers = class.balancers.iter().filter(|chosen| chosen.balances);
-        let balancers = balancers.map(|chosen| (&chosen.balancer.object, true));
-        for (object, is_balancer) in filters.chain(balancers) {
-            let withheld = |lacks: &DegradedPlan| {
-                if is_balancer { lacks.of_balancer(&object.uid) } else { lacks.of_filter(&object.uid) }
+        let balancers = balancers.map(|chosen| (&chosen.balancer.object, Part::Balancer));
+        for (object, part) in filters.chain(balancers) {
+            let withheld = |degraded: &DegradedPlan| match part {
+                Part::Filter => degraded.of_filter(&object.uid),
+                Part::Balancer => degraded.of_balancer(&object.uid),
             };
-            let nodes = members.iter().map(|(node, plan, lacks)| Expected {
+            let nodes = members.iter().map(|(node, plan, degraded, omitted)| Expected {
                 node: node.clone(),
                 plan: *plan,
                 generation: Some(object.generation),
-                withheld: lacks.and_then(withheld).map(Box::new),
+                withheld: degraded.and_then(withheld).map(Box::new),
+                omitted: omitted.filter(|section| section.affects(part)),
             });
             policies.entry(&object.uid).or_default().extend(nodes);
         }
@@ -79,7 +86,7 @@ fn holders(name: &str, contents: Hash, fleet_plan: &FleetPlan) -> Arc<[Expected]
         // A node with a plan gets the contents that its sets have now, whatever else it does not get.
         let without_plan = fleet_plan.degraded.get(node).filter(|_| fleet_plan.hash_of(node).is_none());
         let withheld = without_plan.and_then(DegradedPlan::of_all).map(Box::new);
-        Expected { node: node.as_str().into(), plan: contents, generation: None, withheld }
+        Expected { node: node.as_str().into(), plan: contents, withheld, ..Expected::default() }
     };
     fleet_plan.node_class.keys().filter(|node| fleet_plan.holds(node, name)).map(expected).collect()
 }

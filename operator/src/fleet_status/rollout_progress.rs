@@ -27,6 +27,7 @@ impl RolloutTargets {
                 .get(node)
                 .and_then(|degraded: &DegradedPlan| degraded.of_filter(uid))
                 .map(Box::new),
+            ..Expected::default()
         };
         let all = fleet_plan.snapshot.rolling.iter().map(|(uid, nodes)| {
             let nodes =

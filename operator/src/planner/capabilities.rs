@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use sluice_compile::CompileError;
 use sluice_crds::reason;
-use sluice_index::{Capabilities, Class};
+use sluice_index::{Capabilities, Class, ObjectKey};
 use sluice_plan::{NodePlan, Schema};
 use sluice_policy::{Action, Filter, Hook, ObjectRef};
 use sluice_sets::Contents;
@@ -52,6 +52,14 @@ impl DegradedPlan {
 }
 
 impl MissingCapability {
+    pub fn unreadable(uid: &str, key: &ObjectKey) -> MissingCapability {
+        let message = format!(
+            "{key}: another release stored this object, and this operator cannot read it; the node keeps its previous plan \
+             until the object is valid again or deleted"
+        );
+        MissingCapability { uid: uid.to_owned(), reason: reason::UNKNOWN_SCHEMA, message }
+    }
+
     fn to_pair(&self) -> (String, String) {
         (self.reason.to_owned(), self.message.clone())
     }

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use serde_json::{Value, json};
 use sluice_crds::Kind;
 use sluice_index::{Capabilities, Desired, Index, Node, Object, ObjectKey};
-use sluice_plan::{NodePlan, Schema};
-use sluice_raft::{Plan, SCHEMAS, SUCCESSORS, SetManifest};
+use sluice_plan::{NodePlan, Schema, Sections};
+use sluice_raft::{Blob, Plan, SetManifest};
 
 use super::tests::{balancer, fleet};
 use super::*;
@@ -50,10 +50,7 @@ impl Operator {
         self.agreed.sets =
             Arc::new(sets.into_iter().map(|(name, bytes)| (name, SetManifest::new(bytes))).collect());
         self.agreed.node_class = Arc::new(fleet_plan.node_class.clone());
-        let blobs = [
-            (SCHEMAS.to_owned(), fleet_plan.schemas.encoded()),
-            (SUCCESSORS.to_owned(), fleet_plan.successors.encoded()),
-        ];
+        let blobs = [fleet_plan.schemas.entry(), fleet_plan.successors.entry()];
         self.agreed.blobs = blobs.into_iter().collect();
         self.planned = fleet_plan;
     }
@@ -72,13 +69,13 @@ impl Operator {
     }
 
     /// What is said of the newest version of an object on a node.
-    fn withheld(&self, node: &str, name: &str) -> Option<(String, String)> {
+    pub(super) fn withheld(&self, node: &str, name: &str) -> Option<(String, String)> {
         let key = ObjectKey::new(Kind::XdpFilter, "", name);
         self.planned.degraded.get(node)?.of_filter(&self.index.state().entries[&key].uid)
     }
 }
 
-fn object(value: &Value) -> (ObjectKey, Arc<Object>) {
+pub(super) fn object(value: &Value) -> (ObjectKey, Arc<Object>) {
     let name = value["metadata"]["name"].as_str().expect("a name");
     let (kind, object) = match value["kind"].as_str() {
         Some("XdpFilter") => {
@@ -123,8 +120,13 @@ pub(super) fn set(name: &str, v4: u8, v6: u8) -> Value {
     })
 }
 
-pub(super) const ALL: Capabilities =
-    Capabilities { tcx: true, entries: 10_240, set_prefixes: 1 << 22, schema: Schema::NEWEST };
+pub(super) const ALL: Capabilities = Capabilities {
+    tcx: true,
+    entries: 10_240,
+    set_prefixes: 1 << 22,
+    schema: Schema::NEWEST,
+    sections: Sections::ALL,
+};
 pub(super) const OLD_KERNEL: Capabilities = Capabilities { tcx: false, ..ALL };
 
 pub(super) fn names(names: &[&str]) -> Option<Vec<String>> {
@@ -191,7 +193,7 @@ fn a_backend_that_dies_is_taken_out_also_where_a_filter_stays_what_it_was() {
         assert_eq!(operator.has(node), names(&["edge 1"]), "without it the node would be open");
         assert_eq!(operator.plan_of(node).expect("a plan").balancers, present);
     }
-    let meant = ExpectedState::of(&operator.planned).policy(&uid);
+    let meant = ExpectedState::of(&operator.planned, BTreeMap::new()).policy(&uid);
     assert_eq!(meant.iter().filter(|expected| expected.withheld.is_none()).count(), 3, "{meant:?}");
     let newer = hashes(&operator);
     assert_ne!(newer, kept);
@@ -354,8 +356,8 @@ fn agents_of_the_version_before_get_the_same_plan_in_their_encoding() {
     operator.save(&[filter("edge", "Xdp", 2)]);
     assert_eq!(operator.planned.classes.len(), 2);
     let [new, old] = ["new", "old"].map(|node| operator.agreed.plan_of(node).expect("a plan").1);
-    assert_eq!((operator.agreed.schema_of(new), operator.agreed.schema_of(old)), (3, 2));
-    let [mut read, written] = [(Schema::V3, new), (Schema::V2, old)]
+    assert_eq!((operator.agreed.schema_of(new), operator.agreed.schema_of(old)), (4, 2));
+    let [mut read, written] = [(Schema::V4, new), (Schema::V2, old)]
         .map(|(schema, plan)| NodePlan::decode(schema, &plan.bytes).expect("a plan"));
     read.schema = Schema::V2;
     assert_eq!(read, written);

@@ -5,8 +5,9 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use sluice_compile::{BalancerInput, ClassInput, CompileError, compile};
+use sluice_crds::Kind;
 use sluice_index::{Capabilities, Class, Snapshot};
-use sluice_plan::{Balancers, Hash, NodePlan, Schema};
+use sluice_plan::{Balancers, Format, Hash, NodePlan, Schema, Sections};
 use sluice_raft::{ClassKey, State};
 
 use super::capabilities::{DegradedPlan, MissingCapability, missing_capability, weight};
@@ -29,24 +30,44 @@ impl Planner<'_> {
     /// Compiles once for the class, and once more for each kind of node that cannot take all of it; encodes once for each
     /// encoding that some node of it needs.
     pub fn class(&mut self, key: &str, class: &Class) {
+        let all = self.compile(class);
         let mut kinds = BTreeMap::<Capabilities, Vec<&String>>::new();
-        for node in &class.nodes {
+        for node in self.keep_unreadable(class, all.as_ref().ok()) {
             kinds.entry(self.capabilities(node)).or_default().push(node);
         }
-        let all = self.compile(class);
         let mut whole = BTreeMap::new();
         for (capabilities, nodes) in kinds {
             match self.first_missing(class, &all, &capabilities) {
                 (Some(plan), None) => {
-                    let encoded = whole
-                        .entry(capabilities.schema)
-                        .or_insert_with(|| self.encode(class, plan, capabilities.schema));
-                    let key = class_key(key, capabilities.schema);
+                    let format = capabilities.format();
+                    let encoded = whole.entry(format).or_insert_with(|| self.encode(class, plan, format));
+                    let key = class_key(key, format.schema, encoded.omitted);
                     nodes.iter().for_each(|node| self.assign(node, &key, encoded));
                 }
                 _ => self.plan_degraded(key, class, &capabilities, &nodes),
             }
         }
+    }
+
+    /// Keeps the previous plan of nodes that enforce an object whose stored version is unreadable. Returns the other nodes.
+    fn keep_unreadable<'c>(&mut self, class: &'c Class, plan: Option<&NodePlan>) -> Vec<&'c String> {
+        let unreadable = &self.snapshot.unreadable;
+        if unreadable.is_empty() {
+            return class.nodes.iter().collect();
+        }
+        let missing: Arc<[_]> =
+            unreadable.iter().map(|(uid, key)| MissingCapability::unreadable(uid, key)).collect();
+        let has_all_balancers = unreadable.values().all(|key| key.kind != Kind::XdpLoadBalancer);
+        let balancers = plan.filter(|_| has_all_balancers).map(|plan| &plan.balancers);
+        let (mut known, mut kept) = (BTreeMap::new(), BTreeMap::new());
+        let (affected, others): (Vec<_>, _) =
+            class.nodes.iter().partition(|node| self.may_have(node, &missing, &mut known));
+        for node in affected {
+            let updates_balancers = self.keep_previous(node, balancers, &mut kept);
+            let degraded = DegradedPlan { missing: missing.clone(), keeps_previous: true, updates_balancers };
+            self.fleet_plan.degraded.insert(node.clone(), degraded);
+        }
+        others
     }
 
     /// What no node or such nodes cannot take is left out where no earlier version of it can be in force; a node where one
@@ -55,8 +76,12 @@ impl Planner<'_> {
         let (less, lacks) = self.without(class, capabilities);
         let left_out: Vec<&str> = lacks.iter().map(|missing| missing.uid.as_str()).collect();
         let key = format!("{key}-without-{}", Hash::of(left_out.join(" ").as_bytes()).short());
-        let key = class_key(&key, capabilities.schema);
-        let encoded = less.as_ref().map(|(class, plan)| self.encode(class, plan, capabilities.schema));
+        let encoded = less.as_ref().map(|(class, plan)| self.encode(class, plan, capabilities.format()));
+        let key = class_key(
+            &key,
+            capabilities.schema,
+            encoded.as_ref().map_or(Sections::NONE, |less| less.omitted),
+        );
         // Where one of them is too much, an earlier version of it goes on.
         let has_all = |(less, _): &&(Class, NodePlan)| less.balancers.len() == class.balancers.len();
         let balancers = less.as_ref().filter(has_all).map(|(_, plan)| &plan.balancers);
@@ -151,6 +176,7 @@ impl Planner<'_> {
                     let successors = successors.into_iter().map(|(at, plan)| (at, plan.clone())).collect();
                     let last = EncodedPlan {
                         schema: self.committed.schema_of(plan),
+                        omitted: Sections::NONE,
                         plan: plan.clone(),
                         successors,
                     };
@@ -175,9 +201,9 @@ impl Planner<'_> {
         }
     }
 
-    fn encode(&self, class: &Class, plan: &NodePlan, schema: Schema) -> EncodedPlan {
+    fn encode(&self, class: &Class, plan: &NodePlan, format: Format) -> EncodedPlan {
         let next = expiries(class, self.snapshot.now);
-        EncodedPlan::new(schema, plan, next.map_while(|(at, rest)| Some((at, self.compile(&rest).ok()?))))
+        EncodedPlan::new(format, plan, next.map_while(|(at, rest)| Some((at, self.compile(&rest).ok()?))))
     }
 
     fn capabilities(&self, node: &str) -> Capabilities {
@@ -189,12 +215,11 @@ impl Planner<'_> {
     }
 }
 
-/// Nodes that read an older encoding are a class of their own.
-fn class_key(key: &str, schema: Schema) -> ClassKey {
-    match schema {
-        Schema::NEWEST => ClassKey(key.to_owned()),
-        older => ClassKey(format!("{key}-in-{older}")),
-    }
+/// Nodes that read an older schema or fewer sections form a class of their own.
+fn class_key(key: &str, schema: Schema, omitted: Sections) -> ClassKey {
+    let older = (schema != Schema::NEWEST).then(|| format!("-in-{schema}"));
+    let omitted = omitted.iter().map(|section| format!("-no-{section}"));
+    ClassKey([key.to_owned()].into_iter().chain(older).chain(omitted).collect())
 }
 
 fn input<'a>(

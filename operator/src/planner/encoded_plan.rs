@@ -1,6 +1,6 @@
 //! A plan as it is agreed on, with those that follow it.
 
-use sluice_plan::{Balancers, NodePlan, Schema};
+use sluice_plan::{Balancers, Format, NodePlan, Schema, Sections};
 use sluice_raft::{Bytes, ClassKey, Plan};
 
 use super::FleetPlan;
@@ -8,22 +8,29 @@ use super::FleetPlan;
 /// A plan with the number of its encoding, and what takes its place, and when, in Unix milliseconds.
 pub struct EncodedPlan {
     pub schema: u32,
+    /// Sections that the plan should have and that its nodes cannot read.
+    pub omitted: Sections,
     pub plan: Plan,
     pub successors: Vec<(i64, Plan)>,
 }
 
 impl EncodedPlan {
     pub fn new(
-        schema: Schema,
+        format: Format,
         plan: &NodePlan,
         successors: impl Iterator<Item = (i64, NodePlan)>,
     ) -> EncodedPlan {
         let encode = |plan: &NodePlan| {
-            let bytes = Bytes::from(plan.encode_as(schema));
+            let bytes = Bytes::from(plan.encode_for(format));
             Plan { sets: plan.sets.clone(), ..Plan::new(bytes) }
         };
         let successors = successors.map(|(at, plan)| (at, encode(&plan))).collect();
-        EncodedPlan { schema: schema.number(), plan: encode(plan), successors }
+        EncodedPlan {
+            schema: format.schema.number(),
+            omitted: format.omits(plan),
+            plan: encode(plan),
+            successors,
+        }
     }
 
     /// The same filters with these balancers, also in what follows. None of a plan that cannot be read here.
@@ -40,6 +47,7 @@ impl EncodedPlan {
         let successors = self.successors.iter().map(|(at, plan)| Some((*at, with(plan)?)));
         Some(EncodedPlan {
             schema: self.schema,
+            omitted: self.omitted,
             plan: with(&self.plan)?,
             successors: successors.collect::<Option<_>>()?,
         })
@@ -49,8 +57,9 @@ impl EncodedPlan {
 impl FleetPlan {
     /// Each of those that follow is of a class of its own, which no node has.
     pub(super) fn put(&mut self, key: &ClassKey, encoded: &EncodedPlan) {
-        let EncodedPlan { schema, plan, successors } = encoded;
+        let EncodedPlan { schema, omitted, plan, successors } = encoded;
         self.put_plan(key.clone(), plan, *schema);
+        self.omitted.insert(key.clone(), *omitted);
         let mut named = Vec::new();
         for (at, successors) in successors {
             let key = ClassKey(format!("{}-until-{at}", key.0));

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 
 use sluice_distribute::{AgentEvent, AgentEventKind};
 use sluice_index::{Capabilities, Node};
-use sluice_plan::Schema;
+use sluice_plan::{Schema, Sections};
 use sluice_proto::v1::{self, Hello, NodeFacts};
 use sluice_raft::State;
 use sluice_replicas::RelayedEvent;
@@ -202,11 +202,12 @@ fn capabilities(hello: &Hello) -> Capabilities {
     let bound = |number: u64| if number == 0 { u64::MAX } else { number };
     // One that reads none of ours is sent nothing.
     let schema = Schema::newest_of(&hello.plan_schemas).unwrap_or_default();
+    let sections = Sections::from_ids(&hello.plan_sections);
     let Some(v1::Capabilities { kernel: _, tcx, entries, set_prefixes, successors: _ }) = hello.capabilities
     else {
-        return Capabilities { schema, ..Capabilities::default() };
+        return Capabilities { schema, sections, ..Capabilities::default() };
     };
-    Capabilities { tcx, entries: bound(entries.into()), set_prefixes: bound(set_prefixes), schema }
+    Capabilities { tcx, entries: bound(entries.into()), set_prefixes: bound(set_prefixes), schema, sections }
 }
 
 fn addresses(facts: &NodeFacts) -> BTreeSet<IpAddr> {

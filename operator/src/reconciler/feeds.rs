@@ -32,7 +32,7 @@ pub struct FeedManager {
 impl FeedManager {
     /// Begins to follow feeds, with what was kept of them.
     pub fn open(&mut self, committed: &State) -> watch::Receiver<Arc<FeedStates>> {
-        self.stored = kept(committed);
+        self.stored = stored_feeds(committed);
         let kept: FeedCache = self.stored.clone().into_iter().collect();
         follow(Fetcher::default(), self.wanted.subscribe(), self.targets.subscribe(), kept)
     }
@@ -148,7 +148,7 @@ pub fn contents(committed: &State) -> BTreeMap<String, AddressSet> {
     committed.sets.iter().filter_map(read).collect()
 }
 
-fn kept(committed: &State) -> BTreeMap<String, FeedState> {
+pub fn stored_feeds(committed: &State) -> BTreeMap<String, FeedState> {
     let of = |(blob, bytes): (&String, &Bytes)| {
         let key = blob.strip_prefix(FEED)?;
         let kept: CachedFeed = serde_json::from_slice(bytes).ok()?;

@@ -1,19 +1,25 @@
-//! The index as it is agreed on, beside the plans that follow from it.
+//! Reads and writes the index in the raft store, where it is committed together with the plans.
+
+#[cfg(test)]
+mod tests;
 
 use sluice_index::IndexState;
+use sluice_raft::{Bytes, State};
 
-/// Among the agreed blobs.
+/// Key of the index in the raft store.
 pub const INDEX: &str = "index";
 
-pub fn write(state: &IndexState) -> Vec<u8> {
-    serde_json::to_vec(state).expect("index state has string keys only")
+pub fn entry(state: &IndexState) -> (String, Bytes) {
+    (INDEX.to_owned(), state.encode().into())
 }
 
-/// Another version's may not be readable: then policies count from what the source says, and their last good versions
-/// are not known.
-pub fn read(bytes: &[u8]) -> IndexState {
-    serde_json::from_slice(bytes).unwrap_or_else(|error| {
-        tracing::warn!(%error, "the stored index cannot be read: last good versions are lost");
-        IndexState::default()
-    })
+pub fn read(committed: &State) -> IndexState {
+    let Some(bytes) = committed.blobs.get(INDEX) else { return IndexState::default() };
+    let (state, problems) = IndexState::decode(bytes);
+    for problem in problems {
+        tracing::warn!(
+            "this release cannot read a part of the stored index and keeps it unchanged: {problem}"
+        );
+    }
+    state
 }

@@ -82,7 +82,7 @@ async fn begin(raft: &Raft) {
     index.begin_rollouts(monotonic_ms());
     let filters = index.snapshot().filters;
     index.set_active([], filters.iter().map(AsRef::as_ref));
-    let blobs = [(INDEX.to_owned(), Bytes::from(index_store::write(index.state())))].into();
+    let blobs = [index_store::entry(index.state())].into();
     raft.propose(Command::PutBlobs { blobs }).await.unwrap();
 }
 

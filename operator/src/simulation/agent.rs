@@ -7,19 +7,19 @@ use futures::{StreamExt, stream};
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 use sluice_client::AppliedVersion;
-use sluice_plan::{Epoch, Hash, NodePlan, Schema};
+use sluice_client::fake::policies_of;
+use sluice_plan::{Epoch, Hash, Schema};
 use sluice_proto::PLAN;
 use sluice_proto::v1::agent_message::Kind as Word;
 use sluice_proto::v1::server_message::Kind;
-use sluice_proto::v1::{
-    AgentMessage, Have, Hello, PolicyVerdict, ResourceVerdict, ServerMessage, Update, VerdictStage, Verdicts,
-};
+use sluice_proto::v1::{AgentMessage, Have, Hello, ServerMessage, Update, Verdicts};
+use sluice_seal::PlanSignature;
 use tokio::sync::mpsc;
 use tokio::time::sleep;
 
 use super::REPLICAS;
 use super::transport::{PORT, STREAM, dial, talk};
-use super::world::{OnDisk, World, agent, replica};
+use super::world::{World, agent, replica};
 
 pub async fn run(world: World, index: usize) -> turmoil::Result {
     let starts = {
@@ -73,12 +73,12 @@ fn is_previous(index: usize) -> bool {
 }
 
 fn reads(index: usize) -> Vec<u32> {
-    if is_previous(index) { vec![Schema::V2.number()] } else { Schema::numbers() }
+    if is_previous(index) { vec![Schema::V3.number(), Schema::V2.number()] } else { Schema::numbers() }
 }
 
 fn hello(world: &World, index: usize) -> Hello {
     let disk = world.held[index].lock().expect("no panic under the lock");
-    let applied = &disk.held;
+    let applied = &disk.node.applied;
     let AppliedVersion { epoch, cluster_id, resources, .. } = applied;
     Hello {
         node: agent(index),
@@ -94,56 +94,47 @@ fn hello(world: &World, index: usize) -> Hello {
 
 fn have(world: &World, index: usize) -> HashMap<String, Vec<u8>> {
     let disk = world.held[index].lock().expect("no panic under the lock");
-    disk.held.resources.iter().map(|(key, hash)| (key.clone(), hash.0.to_vec())).collect()
+    disk.node.applied.resources.iter().map(|(key, hash)| (key.clone(), hash.0.to_vec())).collect()
 }
 
 fn take(world: &World, index: usize, update: &Update) {
-    let mut disk = world.held[index].lock().expect("no panic under the lock");
-    let OnDisk { held: entry, plan, .. } = &mut *disk;
+    let wrong = |what: &str| world.record.wrong(format!("{} {what}", agent(index)));
+    let node = &mut world.held[index].lock().expect("no panic under the lock").node;
+    let plan = update.set.iter().find(|resource| resource.key == PLAN);
+    if plan.is_some_and(|plan| !reads(index).contains(&plan.schema)) {
+        wrong("got an encoding that it does not read");
+    }
+    if update.set.iter().any(|resource| Hash::of(&resource.bytes).0 != *resource.hash) {
+        wrong("got other bytes than it was told");
+    }
+    let schema =
+        plan.map_or(node.applied.schema, |plan| Schema::numbered(plan.schema).expect("a known schema"));
     let epoch = Epoch::from(update.epoch.expect("an update has an epoch"));
-    update.removed.iter().for_each(|key| _ = entry.resources.remove(key));
-    for resource in &update.set {
-        let hash = Hash::from_slice(&resource.hash).expect("a hash");
-        if hash != Hash::of(&resource.bytes) {
-            world.record.wrong(format!("{} got other bytes than it was told", agent(index)));
-        }
-        entry.resources.insert(resource.key.clone(), hash);
-        if resource.key == PLAN {
-            if !reads(index).contains(&resource.schema) {
-                world.record.wrong(format!("{} got an encoding that it does not read", agent(index)));
-            }
-            let schema = Schema::numbered(resource.schema).expect("one that somebody reads");
-            let node = NodePlan::decode(schema, &resource.bytes).expect("a plan");
-            *plan = node.filters.parts.into_iter().map(|part| part.policy).collect();
-        }
+    let before = node.applied.epoch;
+    let unverified = sluice_client::Update {
+        nonce: update.nonce,
+        epoch,
+        cluster_id: update.cluster_id.clone(),
+        signature: PlanSignature::default(),
+        schema,
+        set: update
+            .set
+            .iter()
+            .map(|one| (one.key.clone(), Hash::of(&one.bytes), one.bytes.clone()))
+            .collect(),
+        removed: update.removed.clone(),
+        step: 0,
+        traces: Vec::new(),
+    };
+    node.apply(&unverified, plan.map(|plan| policies_of(schema, &plan.bytes)));
+    if node.applied.fleet_hash().0.as_slice() != update.fleet_hash {
+        wrong("has another whole than was meant");
     }
-    let before = entry.epoch.replace(epoch);
-    entry.cluster_id.clone_from(&update.cluster_id);
-    if entry.fleet_hash().0.as_slice() != update.fleet_hash {
-        world.record.wrong(format!("{} has another whole than was meant", agent(index)));
-    }
-    world.record.taken(index, before, epoch, entry.fleet_hash());
+    world.record.taken(index, before, epoch, node.applied.fleet_hash());
 }
 
 fn verdicts(world: &World, index: usize, nonce: u64) -> Verdicts {
-    let disk = world.held[index].lock().expect("no panic under the lock");
-    let stage = VerdictStage::Programmed.into();
-    let policies = disk.plan.iter().map(|policy| PolicyVerdict {
-        uid: policy.uid.clone(),
-        generation: policy.generation,
-        stage,
-        ..PolicyVerdict::default()
-    });
-    let policies: Vec<_> = policies.collect();
-    let resource = |(key, hash): (&String, &Hash)| ResourceVerdict {
-        key: key.clone(),
-        hash: hash.0.to_vec(),
-        stage,
-        policies: if key == PLAN { policies.clone() } else { Vec::new() },
-        ..ResourceVerdict::default()
-    };
-    let resources = disk.held.resources.iter().map(resource).collect();
-    Verdicts { nonce, epoch: disk.held.epoch.map(Into::into), resources }
+    world.held[index].lock().expect("no panic under the lock").node.verdicts(nonce)
 }
 
 fn message(kind: Word) -> AgentMessage {

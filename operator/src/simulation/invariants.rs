@@ -10,7 +10,7 @@ use sluice_rollout::Phase;
 
 use super::AGENTS;
 use super::world::{World, agent, replica};
-use crate::reconciler::index_store::{self, INDEX};
+use crate::reconciler::index_store;
 
 #[derive(Default)]
 pub struct Invariants(Mutex<Observed>);
@@ -90,8 +90,8 @@ impl Invariants {
 impl Observed {
     /// Who comes to decide goes on where the one before was: with no older version, and no wave begins a second time.
     fn decided(&mut self, state: &State) {
-        let entry = state.blobs.get(INDEX).map(|bytes| index_store::read(bytes).entries).unwrap_or_default();
-        for entry in entry.values() {
+        let entries = index_store::read(state).entries;
+        for entry in entries.values() {
             let newest = self.newest.entry(entry.uid.clone()).or_default();
             // A replica may show an epoch after another has shown the next.
             if newest.0 < state.epoch {

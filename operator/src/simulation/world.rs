@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::SystemTime;
 
 use serde_json::json;
-use sluice_client::AppliedVersion;
+use sluice_client::fake::FakeNode;
 use sluice_crds::Kind;
 use sluice_index::{Desired, Object, ObjectKey};
 use sluice_pki::CertificateAuthority;
@@ -49,8 +49,7 @@ pub type Edited = (u64, Arc<Desired>);
 /// What an agent has on its disk.
 #[derive(Clone, Default)]
 pub struct OnDisk {
-    pub held: AppliedVersion,
-    pub plan: Vec<sluice_plan::PolicyRef>,
+    pub node: FakeNode,
     pub starts: u64,
 }
 
@@ -201,7 +200,7 @@ impl World {
             }
         }
         self.held.iter().enumerate().find_map(|(index, disk)| {
-            let applied = disk.lock().unwrap().held.fleet_hash();
+            let applied = disk.lock().unwrap().node.applied.fleet_hash();
             (wanted_of(&states[0], &agent(index)) != Some(applied))
                 .then(|| format!("{} does not enforce what was agreed on last", agent(index)))
         })

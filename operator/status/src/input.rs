@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use sluice_index::MissingAgent;
 use sluice_lint::Warning;
-use sluice_plan::Hash;
+use sluice_plan::{Hash, Sections};
 
 pub use address_set::{FeedInfo, SetInfo, SetSize};
 pub use balancer::{BackendInfo, BalancerInfo};
@@ -59,6 +59,8 @@ pub struct Expected {
     pub generation: Option<i64>,
     /// (reason, message): why the node is sent no newer version of the object than it has, if any.
     pub withheld: Option<Box<(String, String)>>,
+    /// Plan sections that concern the object and that the node's agent cannot read.
+    pub omitted: Sections,
 }
 
 impl StatusInput {

@@ -9,7 +9,7 @@ use std::fmt;
 
 use sluice_crds::reason;
 use sluice_index::MissingAgent;
-use sluice_plan::{Hash, Schema};
+use sluice_plan::{Hash, Schema, Section};
 use sluice_proto::v1::{Note, PolicyVerdict, VerdictStage};
 
 use crate::input::{Detail, Expected, StatusInput};
@@ -107,7 +107,7 @@ pub fn count_nodes(input: &StatusInput, registry: &NodeRegistry, now: i64) -> No
             joining += 1;
         }
         if matches!(found, NodeProgress::Programmed) {
-            state.note(&expected.node, node.policies.get(&input.uid));
+            state.note(expected, node.policies.get(&input.uid));
         }
         state.count_interfaces(input, node, now);
         state.add(&expected.node, found);
@@ -135,13 +135,19 @@ impl Expected {
 }
 
 impl NodeCounts {
-    fn note(&mut self, node: &str, verdict: Option<&PolicyVerdict>) {
-        let notes = verdict.into_iter().flat_map(|verdict| &verdict.notes);
+    /// Adds the node's own warnings about the policy, and one for each plan section that it lacks.
+    fn note(&mut self, expected: &Expected, verdict: Option<&PolicyVerdict>) {
+        let omitted: Vec<Note> = expected.omitted.iter().map(omission_note).collect();
+        let notes = verdict.into_iter().flat_map(|verdict| &verdict.notes).chain(&omitted);
         for (reason, details) in details_by_reason(notes) {
             match self.notes.entry(reason) {
                 Entry::Occupied(known) => known.into_mut().others += 1,
                 Entry::Vacant(new) => {
-                    _ = new.insert(NodeNote { node: node.to_owned(), detail: details.join("; "), others: 0 });
+                    _ = new.insert(NodeNote {
+                        node: expected.node.to_string(),
+                        detail: details.join("; "),
+                        others: 0,
+                    });
                 }
             }
         }
@@ -198,6 +204,12 @@ impl NodeCounts {
             self.failing.push((node.to_owned(), reason.to_owned(), message));
         }
     }
+}
+
+fn omission_note(section: Section) -> Note {
+    let effect = section.effect_of_omission();
+    let detail = format!("its agent cannot read the plan section {section}, so {effect}; upgrade the agent");
+    Note { reason: reason::UNKNOWN_SECTION.to_owned(), detail }
 }
 
 fn details_by_reason<'a>(notes: impl Iterator<Item = &'a Note>) -> BTreeMap<String, Vec<&'a str>> {
@@ -281,7 +293,7 @@ pub(crate) fn pending(node: &NodeState) -> NodeProgress {
         return NodeProgress::Pending;
     }
     let reads: Vec<String> = node.plan_schemas.iter().map(u32::to_string).collect();
-    let writes = Schema::ALL.map(|schema| schema.to_string()).join(" and ");
+    let writes = Schema::ALL.map(|schema| schema.to_string()).join(", ");
     NodeProgress::Rejected(
         reason::UNKNOWN_SCHEMA.to_owned(),
         format!(

@@ -55,6 +55,10 @@ pub enum DecodeError {
     Postcard(#[from] postcard::Error),
     #[error("not a plan of this version: {0} bytes follow it")]
     Rest(usize),
+    #[error("the plan has section {name:?} in version {version}, which this release cannot read")]
+    UnknownSection { name: String, version: u32 },
+    #[error("the sections of the plan are empty, repeated or out of order")]
+    NotCanonical,
 }
 
 /// Canonical: fields in order, integers as varints, lists with their length (the postcard wire format, version 1).

@@ -10,6 +10,7 @@ mod exception;
 mod filters;
 mod fleet;
 mod schema;
+mod section;
 
 pub use balancers::{BalancerPart, BalancerTables, Balancers, HealthCheck, TargetRef, VipRef};
 pub use encoding::{DecodeError, Hash, decode, encode, fleet_hash};
@@ -17,7 +18,8 @@ pub use epoch::Epoch;
 pub use exception::Exception;
 pub use filters::{AttachMode, FilterPart, FilterTables, Filters, Hook, Interfaces, LargeTables, PolicyRef};
 pub use fleet::{AddressPool, ControlEndpoint, Failsafe, FailsafeEntry, FeedTarget, Fleet};
-pub use schema::Schema;
+pub use schema::{Format, Schema};
+pub use section::{Part, Section, Sections};
 
 /// Everything for one class of nodes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -1,28 +1,44 @@
-//! The encodings of a plan: the newest, and the one of the version before, so that operator and agents are updated one
-//! after the other.
+//! The encodings of a plan. Older ones stay, so that operators and agents can be upgraded in any order.
 
-use std::borrow::Cow;
 use std::fmt;
 
-use serde::Serialize;
-
 use crate::encoding::{DecodeError, Hash, decode, encode};
-use crate::{Balancers, ControlEndpoint, Exception, Failsafe, FailsafeEntry, Filters, NodePlan};
+use crate::section::{EncodedSections, Sections};
+use crate::{Balancers, ControlEndpoint, Failsafe, FailsafeEntry, Filters, NodePlan};
 
-/// Numbers an encoding: a reader of another one would misread it.
+/// The number of an encoding. Fields are encoded by position, so the bytes do not tell which one it is.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Schema {
-    /// Knows no [`NodePlan::confirm_ms`].
+    /// The body alone.
     V2 = 2,
-    #[default]
+    /// Adds [`NodePlan::confirm_ms`]. Release 0.2.0 writes this.
     V3 = 3,
+    /// Adds a list of [sections](crate::Section).
+    #[default]
+    V4 = 4,
+}
+
+/// What an agent can read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Format {
+    pub schema: Schema,
+    pub sections: Sections,
+}
+
+impl Format {
+    pub const NEWEST: Format = Format { schema: Schema::NEWEST, sections: Sections::ALL };
+
+    /// Returns the sections of the plan that this format leaves out.
+    pub fn omits(self, plan: &NodePlan) -> Sections {
+        plan.sections().filter(|section| self.schema < Schema::V4 || !self.sections.contains(section))
+    }
 }
 
 impl Schema {
-    /// That can be read and written, the newest first.
-    pub const ALL: [Schema; 2] = [Schema::V3, Schema::V2];
+    /// Newest first.
+    pub const ALL: [Schema; 3] = [Schema::V4, Schema::V3, Schema::V2];
     pub const NEWEST: Schema = Schema::ALL[0];
-    /// Of plans whose writer said nothing of their encoding: versions before 3 had but one.
+    /// The schema of committed plans that have none recorded.
     pub const IMPLICIT: Schema = Schema::V2;
 
     /// As messages and signatures have it.
@@ -52,60 +68,53 @@ impl fmt::Display for Schema {
     }
 }
 
-/// What every encoding has, in this order.
-type Common = (Filters, Balancers, EncodedFailsafe, Vec<String>);
+/// The start of every encoding. These types are frozen: new data goes into a section.
+type Body = (Filters, Balancers, EncodedFailsafe, Vec<String>);
 
 /// Ports, packets per second, burst and control endpoints.
 type EncodedFailsafe = (Vec<FailsafeEntry>, u32, u32, Vec<ControlEndpoint>);
 
-/// [`Failsafe::disabled`] is encoded in the filters' feature word, from this bit up. Agents of release 0.2.0 ignore those
-/// bits, so they still load the plan, with every exception on.
-const DISABLED_SHIFT: u32 = 48;
-
 impl NodePlan {
-    /// Canonical, in the plan's own encoding.
+    /// Returns the canonical bytes in the plan's own schema.
     pub fn encode(&self) -> Vec<u8> {
         self.encode_as(self.schema)
     }
 
     /// Returns the canonical bytes in `schema`, without the fields that it lacks.
     pub fn encode_as(&self, schema: Schema) -> Vec<u8> {
+        self.encode_for(Format { schema, sections: Sections::ALL })
+    }
+
+    /// Returns the canonical bytes without the fields and sections that `format` lacks.
+    pub fn encode_for(&self, format: Format) -> Vec<u8> {
         let NodePlan { schema: _, filters, balancers, failsafe, sets, confirm_ms } = self;
-        let Failsafe { ports, packets_per_second, burst, control_endpoints, disabled } = failsafe;
-        let failsafe = (ports, packets_per_second, burst, control_endpoints);
-        let mut filters = Cow::Borrowed(filters);
-        if !disabled.is_empty() {
-            filters.to_mut().tables.features |= Exception::to_bits(disabled) << DISABLED_SHIFT;
-        }
-        match schema {
-            Schema::V2 => canonical((filters, balancers, failsafe, sets)),
-            Schema::V3 => canonical((filters, balancers, failsafe, sets, confirm_ms)),
+        let Failsafe { ports, packets_per_second, burst, control_endpoints, disabled: _ } = failsafe;
+        let body = (filters, balancers, (ports, packets_per_second, burst, control_endpoints), sets);
+        match format.schema {
+            Schema::V2 => encode(&body),
+            Schema::V3 => encode(&(body, confirm_ms)),
+            Schema::V4 => encode(&(body, confirm_ms, self.encode_sections(format.sections))),
         }
     }
 
     /// # Errors
-    /// Anything but one whole plan in this encoding.
+    /// The bytes are not exactly one plan in this schema, or the plan has an unknown section.
     pub fn decode(schema: Schema, bytes: &[u8]) -> Result<NodePlan, DecodeError> {
-        let (mut filters, balancers, failsafe, sets, confirm_ms) = match schema {
-            Schema::V2 => {
-                let (filters, balancers, failsafe, sets): Common = decode(bytes)?;
-                (filters, balancers, failsafe, sets, 0)
-            }
-            Schema::V3 => decode(bytes)?,
+        let (body, confirm_ms, sections): (Body, u32, EncodedSections) = match schema {
+            Schema::V2 => (decode(bytes)?, 0, Vec::new()),
+            Schema::V3 => decode(bytes).map(|(body, confirm_ms)| (body, confirm_ms, Vec::new()))?,
+            Schema::V4 => decode(bytes)?,
         };
-        let disabled = Exception::from_bits(filters.tables.features >> DISABLED_SHIFT);
-        filters.tables.features &= !(Exception::to_bits(&disabled) << DISABLED_SHIFT);
-        let (ports, packets_per_second, burst, control_endpoints) = failsafe;
-        let failsafe = Failsafe { ports, packets_per_second, burst, control_endpoints, disabled };
-        Ok(NodePlan { schema, filters, balancers, failsafe, sets, confirm_ms })
+        let (filters, balancers, (ports, packets_per_second, burst, control_endpoints), sets) = body;
+        let failsafe =
+            Failsafe { ports, packets_per_second, burst, control_endpoints, ..Failsafe::default() };
+        let mut plan = NodePlan { schema, filters, balancers, failsafe, sets, confirm_ms };
+        plan.decode_sections(&sections)?;
+        Ok(plan)
     }
 
-    /// Hash of the canonical encoding; names this plan in the protocol, in status and in the agent's store.
+    /// Hash of the canonical encoding. It names the plan in the protocol, in status and in the agent's store.
     pub fn hash(&self) -> Hash {
         Hash::of(&self.encode())
     }
-}
-
-fn canonical(fields: impl Serialize) -> Vec<u8> {
-    encode(&fields)
 }

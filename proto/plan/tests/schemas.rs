@@ -6,8 +6,8 @@ use std::net::IpAddr;
 
 use sluice_plan::{
     AttachMode, BalancerPart, BalancerTables, Balancers, ControlEndpoint, Exception, Failsafe, FailsafeEntry,
-    FilterPart, FilterTables, Filters, Hash, HealthCheck, Hook, Interfaces, LargeTables, NodePlan, PolicyRef,
-    Schema, TargetRef, VipRef,
+    FilterPart, FilterTables, Filters, Format, Hash, HealthCheck, Hook, Interfaces, LargeTables, NodePlan,
+    PolicyRef, Schema, Sections, TargetRef, VipRef,
 };
 
 #[test]
@@ -17,41 +17,79 @@ fn a_plan_in_the_encoding_before_is_what_the_version_before_wrote() {
 }
 
 #[test]
-fn the_newest_encoding_adds_to_it() {
+fn schema_3_appends_the_confirm_timeout() {
     let newest = NodePlan { schema: Schema::V3, confirm_ms: 300, ..plan() };
     assert_eq!(hex::encode(newest.encode()), format!("{}ac02", recorded()));
     assert_eq!(NodePlan::decode(Schema::V3, &newest.encode()).unwrap(), newest);
     assert_eq!(newest.encode_as(Schema::V2), plan().encode());
 }
 
+fn with_disabled_exceptions() -> NodePlan {
+    let mut plan = NodePlan { schema: Schema::V4, ..plan() };
+    plan.failsafe.disabled = [Exception::Arp, Exception::ControlReplies].into();
+    plan
+}
+
 #[test]
-fn disabled_exceptions_travel_in_spare_feature_bits_of_both_encodings() {
-    for schema in Schema::ALL {
-        let mut disabling = NodePlan { schema, ..plan() };
-        disabling.failsafe.disabled = [Exception::Arp, Exception::ControlReplies].into();
-        assert_eq!(NodePlan::decode(schema, &disabling.encode()).unwrap(), disabling);
-        let mut as_older_agents_read_it = NodePlan { schema, ..plan() };
-        as_older_agents_read_it.filters.tables.features |= 1 << 48 | 1 << 61;
-        assert_eq!(disabling.encode(), as_older_agents_read_it.encode());
+fn schema_4_appends_the_sections_that_have_contents() {
+    let without = NodePlan { schema: Schema::V4, ..plan() };
+    assert_eq!(hex::encode(without.encode()), format!("{}0000", recorded()));
+    let with = with_disabled_exceptions();
+    let section = format!("13{}01028140", hex::encode("failsafe-exceptions"));
+    assert_eq!(hex::encode(with.encode()), format!("{}0001{section}", recorded()));
+    for plan in [without, with] {
+        assert_eq!(NodePlan::decode(Schema::V4, &plan.encode()).unwrap(), plan);
     }
 }
 
 #[test]
-fn neither_is_read_as_the_other_and_each_has_its_hash() {
-    let newest = NodePlan { schema: Schema::V3, ..plan() };
-    assert!(NodePlan::decode(Schema::V3, &plan().encode()).is_err());
-    assert!(NodePlan::decode(Schema::V2, &newest.encode()).is_err());
-    assert_ne!(newest.hash(), plan().hash());
+fn a_reader_without_a_section_gets_the_rest() {
+    let full = with_disabled_exceptions();
+    assert_eq!(Format::NEWEST.omits(&full), Sections::NONE);
+    for (schema, sections) in [(Schema::V4, Sections::NONE), (Schema::V3, Sections::ALL)] {
+        let format = Format { schema, sections };
+        assert_eq!(format.omits(&full).ids(), ["failsafe-exceptions/1"]);
+        assert_eq!(format.omits(&plan()), Sections::NONE);
+        assert_eq!(
+            NodePlan::decode(schema, &full.encode_for(format)).unwrap(),
+            NodePlan { schema, ..plan() }
+        );
+    }
+    let advertised = ["failsafe-exceptions/2", "sampling/1"].map(str::to_owned);
+    assert_eq!(Sections::from_ids(&advertised), Sections::NONE);
+    assert_eq!(Sections::from_ids(&Sections::ALL.ids()), Sections::ALL);
+}
+
+#[test]
+fn unknown_repeated_and_empty_sections_are_rejected() {
+    let error = |sections: &[(&str, u32, &[u8])]| {
+        let bytes = [plan().encode_as(Schema::V3), sluice_plan::encode(&sections)].concat();
+        NodePlan::decode(Schema::V4, &bytes).unwrap_err().to_string()
+    };
+    let known = "failsafe-exceptions";
+    assert!(error(&[("sampling", 1, &[1])]).contains("section \"sampling\" in version 1"));
+    assert!(error(&[(known, 2, &[1])]).contains("in version 2"));
+    assert!(error(&[(known, 1, &[1]), (known, 1, &[1])]).contains("repeated"));
+    assert!(error(&[(known, 1, &[0])]).contains("empty"));
+}
+
+#[test]
+fn no_schema_is_read_as_another() {
+    for written in Schema::ALL {
+        for read in Schema::ALL {
+            assert_eq!(NodePlan::decode(read, &plan().encode_as(written)).is_ok(), read == written);
+        }
+    }
 }
 
 #[test]
 fn the_newest_that_both_know_is_spoken() {
-    assert_eq!(Schema::numbers(), [3, 2]);
+    assert_eq!(Schema::numbers(), [4, 3, 2]);
     for (reads, spoken) in [
         (&[3, 2][..], Some(Schema::V3)),
         (&[2, 1], Some(Schema::V2)),
-        (&[4, 3], Some(Schema::V3)),
-        (&[4, 1], None),
+        (&[5, 4, 3], Some(Schema::V4)),
+        (&[5, 1], None),
         (&[], None),
     ] {
         assert_eq!(Schema::newest_of(reads), spoken, "{reads:?}");

@@ -7,11 +7,12 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant, SystemTime};
 
 use anyhow::Context;
+use sluice_client::fake::{FakeNode, MemoryIdentity};
 use sluice_pki::{Directory, NodeName};
 use sluice_plan::Hash;
 use tokio::time::timeout;
 
-use super::agent::{Agent, Common, Kept, Node, Seen, Slot};
+use super::agent::{Agent, Common, Node, Seen};
 use super::curve::Curve;
 use super::operator::authority;
 
@@ -24,7 +25,7 @@ pub struct Fleet {
     place: PathBuf,
     operator: String,
     classes: usize,
-    vaults: Vec<Arc<Slot>>,
+    vaults: Vec<Arc<MemoryIdentity>>,
     pub common: Arc<Common>,
     agents: Vec<Agent>,
 }
@@ -51,8 +52,8 @@ impl Fleet {
     }
 
     /// All at once, each with what it kept, if it kept anything.
-    fn start_with(&mut self, kept: Vec<Kept>) {
-        let node = |(index, vault): (usize, &Arc<Slot>)| Node {
+    fn start_with(&mut self, kept: Vec<FakeNode>) {
+        let node = |(index, vault): (usize, &Arc<MemoryIdentity>)| Node {
             name: name(index),
             role: index % self.classes,
             ca: self.pki.ca_file(),
@@ -60,7 +61,7 @@ impl Fleet {
             operator: self.operator.clone(),
             vault: vault.clone(),
         };
-        let kept = kept.into_iter().chain(std::iter::repeat_with(Kept::default));
+        let kept = kept.into_iter().chain(std::iter::repeat_with(FakeNode::default));
         let nodes = self.vaults.iter().enumerate().map(node).zip(kept);
         self.agents = nodes.map(|(node, kept)| Agent::start(node, self.common.clone(), kept)).collect();
     }
@@ -122,7 +123,7 @@ impl Fleet {
 
     /// By agent, the hash of a resource.
     pub fn held(&self, key: &str) -> Vec<Option<Hash>> {
-        self.agents.iter().map(|agent| agent.seen.borrow().resources.get(key).copied()).collect()
+        self.agents.iter().map(|agent| agent.seen.borrow().node.applied.resources.get(key).copied()).collect()
     }
 
     /// By agent, the bytes that it was sent.

@@ -203,7 +203,7 @@ impl Scene {
         let key = sluice_proto::set_key(SET);
         self.fleet.common.stock(true);
         self.policies.use_set(prefixes)?;
-        self.fleet.until(Instant::now(), |_, seen| seen.resources.contains_key(&key)).await?;
+        self.fleet.until(Instant::now(), |_, seen| seen.node.applied.resources.contains_key(&key)).await?;
         self.fleet.common.stock(false);
         sleep(AFTERMATH).await;
         let before = self.fleet.held(&key);
@@ -211,8 +211,10 @@ impl Scene {
         let extended = self.policies.extended_set(prefixes)?;
         let (used, start) = (self.operator.usage()?.cpu, Instant::now());
         extended.put()?;
-        let curve =
-            self.fleet.until(start, |index, seen| seen.resources.get(&key) != before[index].as_ref()).await?;
+        let curve = self
+            .fleet
+            .until(start, |index, seen| seen.node.applied.resources.get(&key) != before[index].as_ref())
+            .await?;
         Ok((curve, self.most_since(&received), (self.operator.usage()?.cpu - used).as_secs_f64()))
     }
 

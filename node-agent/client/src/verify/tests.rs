@@ -189,7 +189,7 @@ fn nothing_comes_twice_in_one_update() {
 #[test]
 fn a_plan_in_another_encoding_is_refused() {
     let mut later = update(at(1, 6));
-    later.set[0].schema = 4;
+    later.set[0].schema = 5;
     let refusal = verify(&later, &held(at(1, 5))).expect_err("not what was signed");
     assert_eq!(
         refusal,
@@ -197,8 +197,8 @@ fn a_plan_in_another_encoding_is_refused() {
         "bytes that are good in one are not in another"
     );
     let refusal = verify(&signed(&SIGNER, NODE, later), &held(at(1, 5))).expect_err("it would be misread");
-    assert_eq!((&refusal, refusal.reason()), (&UpdateError::Schema { found: 4 }, "UnknownSchema"));
-    assert!(refusal.to_string().contains("in encoding 4, this agent reads 3 and 2:"), "{refusal}");
+    assert_eq!((&refusal, refusal.reason()), (&UpdateError::Schema { found: 5 }, "UnknownSchema"));
+    assert!(refusal.to_string().contains("in encoding 5, this agent reads 4, 3, 2:"), "{refusal}");
 }
 
 #[test]

@@ -1,6 +1,7 @@
-//! Frames byte by byte: many of them are such as no library makes.
+//! The addresses and defaults of this suite's frames.
 
-use std::net::{Ipv4Addr, Ipv6Addr};
+use sluice_frames::{Ipv4, Ipv6, ethernet_between, tag};
+pub use sluice_frames::{icmp, tcp, udp_carrying as udp};
 
 pub const FIN: u8 = 1;
 pub const SYN: u8 = 2;
@@ -12,14 +13,8 @@ pub const SOURCE_MAC: [u8; 6] = [2, 0, 0, 0, 0, 2];
 
 /// `tags` are (tag protocol, VLAN id).
 pub fn ethernet(tags: &[(u16, u16)], ether_type: u16, payload: &[u8]) -> Vec<u8> {
-    let mut frame = [DESTINATION_MAC, SOURCE_MAC].concat();
-    for (protocol, id) in tags {
-        frame.extend(protocol.to_be_bytes());
-        frame.extend(id.to_be_bytes());
-    }
-    frame.extend(ether_type.to_be_bytes());
-    frame.extend(payload);
-    frame
+    let untagged = ethernet_between(SOURCE_MAC, DESTINATION_MAC, ether_type, payload);
+    tags.iter().rfold(untagged, |frame, (protocol, id)| tag(*protocol, *id, &frame))
 }
 
 #[derive(Clone)]
@@ -48,20 +43,17 @@ pub const V4: V4 = V4 {
 
 impl V4 {
     pub fn packet(&self, payload: &[u8]) -> Vec<u8> {
-        let header = 20 + self.options;
-        let total = (header + payload.len()) as i32 + self.excess;
-        let mut packet = vec![0x40 | (header / 4) as u8, self.class];
-        packet.extend((total as u16).to_be_bytes());
-        packet.extend([0x12, 0x34]);
-        packet.extend(self.fragment.to_be_bytes());
-        packet.extend([self.ttl, self.protocol, 0, 0]);
-        packet.extend(self.source.parse::<Ipv4Addr>().expect("an address").octets());
-        packet.extend(self.destination.parse::<Ipv4Addr>().expect("an address").octets());
-        packet.extend(vec![1; self.options]);
-        let sum = checksum(&packet);
-        packet[10..12].copy_from_slice(&sum.to_be_bytes());
-        packet.extend(payload);
-        packet
+        let header = Ipv4 {
+            source: self.source.parse().expect("an address"),
+            destination: self.destination.parse().expect("an address"),
+            ttl: self.ttl,
+            tos: self.class,
+            fragment: self.fragment,
+            options: vec![1; self.options],
+            total_length: Some(((20 + self.options + payload.len()) as i32 + self.excess) as u16),
+            ..Ipv4::default()
+        };
+        header.packet(self.protocol, payload)
     }
 
     pub fn frame(&self, payload: &[u8]) -> Vec<u8> {
@@ -83,13 +75,14 @@ pub const V6: V6 =
 
 impl V6 {
     pub fn packet(&self, payload: &[u8]) -> Vec<u8> {
-        let mut packet = (6u32 << 28 | u32::from(self.class) << 20).to_be_bytes().to_vec();
-        packet.extend((payload.len() as u16).to_be_bytes());
-        packet.extend([self.next, self.hop_limit]);
-        packet.extend(self.source.parse::<Ipv6Addr>().expect("an address").octets());
-        packet.extend(self.destination.parse::<Ipv6Addr>().expect("an address").octets());
-        packet.extend(payload);
-        packet
+        let header = Ipv6 {
+            source: self.source.parse().expect("an address"),
+            destination: self.destination.parse().expect("an address"),
+            hop_limit: self.hop_limit,
+            traffic_class: self.class,
+            ..Ipv6::default()
+        };
+        header.packet(self.next, payload)
     }
 
     pub fn frame(&self, payload: &[u8]) -> Vec<u8> {
@@ -108,29 +101,7 @@ pub fn fragment(next: u8, offset: u16, more: bool, payload: &[u8]) -> Vec<u8> {
     [&[next, 0, field[0], field[1], 0, 0, 0, 9], payload].concat()
 }
 
-pub fn tcp(source: u16, destination: u16, flags: u8) -> Vec<u8> {
-    let mut header = [source.to_be_bytes(), destination.to_be_bytes()].concat();
-    header.extend([0, 0, 0, 1, 0, 0, 0, 0, 0x50, flags, 0xff, 0xff, 0, 0, 0, 0]);
-    header
-}
-
-pub fn udp(source: u16, destination: u16, payload: &[u8]) -> Vec<u8> {
-    let mut header = [source.to_be_bytes(), destination.to_be_bytes()].concat();
-    header.extend((8 + payload.len() as u16).to_be_bytes());
-    header.extend([0, 0]);
-    [&header, payload].concat()
-}
-
-pub fn icmp(kind: u8, code: u8) -> Vec<u8> {
-    vec![kind, code, 0, 0, 0, 0, 0, 1]
-}
-
-/// RFC 1071; 0 over a header whose checksum is right.
+/// Zero over a header whose checksum is correct.
 pub fn checksum(bytes: &[u8]) -> u16 {
-    let mut sum: u32 =
-        bytes.chunks_exact(2).map(|word| u32::from(u16::from_be_bytes([word[0], word[1]]))).sum();
-    while sum >> 16 != 0 {
-        sum = (sum & 0xffff) + (sum >> 16);
-    }
-    !(sum as u16)
+    u16::from_be_bytes(sluice_frames::checksum(bytes))
 }

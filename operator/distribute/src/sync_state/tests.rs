@@ -7,7 +7,7 @@ use sluice_pki::CertificateAuthority;
 use sluice_plan::{Epoch, Hash, Schema, fleet_hash};
 use sluice_proto::PLAN;
 use sluice_proto::v1::{AskHave, Have, Hello, ResourceVerdict, Update, VerdictStage, Verdicts, Want};
-use sluice_raft::{Bytes, Plan, SCHEMAS, Schemas, SetManifest, State, Step, shard_key};
+use sluice_raft::{Blob, Bytes, Plan, Schemas, SetManifest, State, Step, shard_key};
 use sluice_seal::{PlanSignature, SignedPayload, Signer};
 
 use super::{Kind, SetDeltaCache, SyncState};
@@ -285,7 +285,7 @@ fn a_node_that_cannot_read_our_plans_is_sent_none() {
     let mut readable = State::clone(&state(2, "two"));
     let mut schemas = Schemas::default();
     schemas.set(Hash::of(b"two"), 7);
-    readable.blobs = [(SCHEMAS.to_owned(), schemas.encoded())].into_iter().collect();
+    readable.blobs = [schemas.entry()].into_iter().collect();
     let update = update(sync.next(&Arc::new(readable), signer()));
     assert_eq!((update.set[0].schema, sent(Some(Kind::Update(update)))), (7, "2 two".to_owned()));
 }

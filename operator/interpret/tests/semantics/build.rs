@@ -1,24 +1,9 @@
-//! Frames and policies in a few words.
+//! The defaults of this suite's frames and policies.
 
-use std::net::{Ipv4Addr, Ipv6Addr};
-
+use sluice_frames::{Extension, Ipv4, Ipv6, udp_carrying};
+pub use sluice_frames::{ethernet, tag, tcp};
 use sluice_interpret::{NodeContext, Outcome, evaluate};
 use sluice_policy::*;
-
-pub fn ethernet(ether_type: u16, payload: &[u8]) -> Vec<u8> {
-    let mut frame = vec![2, 0, 0, 0, 0, 2, 2, 0, 0, 0, 0, 1];
-    frame.extend(ether_type.to_be_bytes());
-    frame.extend(payload);
-    frame
-}
-
-pub fn tag(tpid: u16, vlan: u16, frame: &[u8]) -> Vec<u8> {
-    let mut tagged = frame[..12].to_vec();
-    tagged.extend(tpid.to_be_bytes());
-    tagged.extend(vlan.to_be_bytes());
-    tagged.extend(&frame[12..]);
-    tagged
-}
 
 pub struct V4 {
     pub source: &'static str,
@@ -44,17 +29,16 @@ impl Default for V4 {
 
 impl V4 {
     pub fn frame(&self, protocol: u8, payload: &[u8]) -> Vec<u8> {
-        let header = 20 + self.options.len();
-        let mut packet = vec![0x40 | (header / 4) as u8, self.class];
-        packet.extend(((header + payload.len()) as u16).to_be_bytes());
-        packet.extend([0, 7]);
-        packet.extend(self.fragment.to_be_bytes());
-        packet.extend([self.ttl, protocol, 0, 0]);
-        packet.extend(self.source.parse::<Ipv4Addr>().unwrap().octets());
-        packet.extend(self.destination.parse::<Ipv4Addr>().unwrap().octets());
-        packet.extend(&self.options);
-        packet.extend(payload);
-        ethernet(0x0800, &packet)
+        let header = Ipv4 {
+            source: self.source.parse().unwrap(),
+            destination: self.destination.parse().unwrap(),
+            ttl: self.ttl,
+            tos: self.class,
+            fragment: self.fragment,
+            options: self.options.clone(),
+            ..Ipv4::default()
+        };
+        header.frame(protocol, payload)
     }
 }
 
@@ -81,21 +65,17 @@ impl Default for V6 {
 
 impl V6 {
     pub fn frame(&self, protocol: u8, payload: &[u8]) -> Vec<u8> {
-        let mut numbers = self.extensions.iter().map(|(number, _)| *number).chain([protocol]);
-        let first = numbers.next().unwrap();
-        let mut behind = Vec::new();
-        for ((_, bytes), next) in self.extensions.iter().zip(numbers) {
-            behind.push(next);
-            behind.extend(&bytes[1..]);
-        }
-        behind.extend(payload);
-        let mut packet = vec![0x60 | self.class >> 4, self.class << 4, 0, 0];
-        packet.extend((behind.len() as u16).to_be_bytes());
-        packet.extend([first, self.hop_limit]);
-        packet.extend(self.source.parse::<Ipv6Addr>().unwrap().octets());
-        packet.extend(self.destination.parse::<Ipv6Addr>().unwrap().octets());
-        packet.extend(behind);
-        ethernet(0x86dd, &packet)
+        let extension =
+            |(number, bytes): &(u8, Vec<u8>)| Extension { number: *number, rest: bytes[1..].to_vec() };
+        let header = Ipv6 {
+            source: self.source.parse().unwrap(),
+            destination: self.destination.parse().unwrap(),
+            hop_limit: self.hop_limit,
+            traffic_class: self.class,
+            extensions: self.extensions.iter().map(extension).collect(),
+            ..Ipv6::default()
+        };
+        header.frame(protocol, payload)
     }
 }
 
@@ -105,16 +85,8 @@ pub fn fragment_header(offset: u16, more: bool) -> (u8, Vec<u8>) {
     (44, vec![0, 0, high, low, 0, 0, 0, 9])
 }
 
-pub fn tcp(source: u16, destination: u16, flags: u8) -> Vec<u8> {
-    let mut segment = [source.to_be_bytes(), destination.to_be_bytes()].concat();
-    segment.extend([0, 0, 0, 1, 0, 0, 0, 0, 0x50, flags, 0xff, 0xff, 0, 0, 0, 0]);
-    segment
-}
-
 pub fn udp(source: u16, destination: u16) -> Vec<u8> {
-    let mut datagram = [source.to_be_bytes(), destination.to_be_bytes()].concat();
-    datagram.extend([0, 12, 0, 0, b'd', b'a', b't', b'a']);
-    datagram
+    udp_carrying(source, destination, b"data")
 }
 
 pub fn object(name: &str) -> ObjectRef {

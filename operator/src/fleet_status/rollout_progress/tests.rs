@@ -84,7 +84,8 @@ fn what_is_in_the_way_of_all_policies_of_an_interface_is_held_against_the_newest
     registry.verdicts("edge-1", &Verdicts { resources: vec![verdict], ..Verdicts::default() }, 0);
     let words = |plan: Hash, versions: [Newest; 2]| {
         let due = |newest| {
-            let expected = Expected { node: "edge-1".into(), plan, generation: Some(2), withheld: None };
+            let expected =
+                Expected { node: "edge-1".into(), plan, generation: Some(2), ..Expected::default() };
             vec![(expected, Assigned { generation: Some(2), canary: false, newest: Some(newest) })]
         };
         let due =

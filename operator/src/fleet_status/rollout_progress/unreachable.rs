@@ -90,8 +90,12 @@ mod tests {
 
     fn due(versions: &[(&str, Newest)]) -> RolloutTargets {
         let due = versions.iter().map(|(uid, newest)| {
-            let expected =
-                Expected { node: NODE.into(), plan: Hash::of(b"next"), generation: Some(2), withheld: None };
+            let expected = Expected {
+                node: NODE.into(),
+                plan: Hash::of(b"next"),
+                generation: Some(2),
+                ..Expected::default()
+            };
             let assigned = Assigned { generation: Some(2), canary: false, newest: Some(*newest) };
             ((*uid).to_owned(), vec![(expected, assigned)])
         });

@@ -10,8 +10,12 @@ use crate::input::{BalancerInfo, FilterInfo, SetInfo};
 const PLAN: Hash = Hash([7; 32]);
 
 fn placed(nodes: &[&str]) -> StatusInput {
-    let expected =
-        |node: &&str| Expected { node: (*node).into(), plan: PLAN, generation: Some(2), withheld: None };
+    let expected = |node: &&str| Expected {
+        node: (*node).into(),
+        plan: PLAN,
+        generation: Some(2),
+        ..Expected::default()
+    };
     let nodes = nodes.iter().map(expected).collect();
     StatusInput { uid: "u".to_owned(), generation: 2, nodes, ..StatusInput::default() }
 }
@@ -489,4 +493,23 @@ fn every_interface_of_every_selected_node_is_counted() {
     book.disconnected("d", JOINING_MS);
     let later = state(&book, 2 * JOINING_MS);
     assert_eq!((later.interfaces_desired, later.interfaces_ready), (10, 3), "nobody can say so of d");
+}
+
+#[test]
+fn a_node_that_lacks_a_plan_section_is_programmed_with_a_warning() {
+    let mut book = book(&["a", "b"]);
+    ["a", "b"]
+        .iter()
+        .for_each(|node| say(&mut book, node, VerdictStage::Programmed, 2, VerdictStage::Programmed));
+    let mut input = placed(&["a", "b"]);
+    Arc::make_mut(&mut input.nodes)[1].omitted = sluice_plan::Sections::ALL;
+    let state = count_nodes(&input, &book, JOINING_MS);
+    assert_eq!(state.programmed, 2);
+    let warning = &crate::object_status(&input, &state, &[], jiff::Timestamp::UNIX_EPOCH)["warnings"][0];
+    assert_eq!(warning["reason"], "UnknownSection");
+    let message = warning["message"].as_str().unwrap();
+    assert!(
+        message.starts_with("b: its agent cannot read the plan section failsafe-exceptions/1"),
+        "{message}"
+    );
 }

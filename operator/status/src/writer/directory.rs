@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::io::{self, Write};
-use std::path::{Path, PathBuf};
+use std::io::{self};
+use std::path::PathBuf;
 
 use serde_json::Value;
 use sluice_index::ObjectKey;
@@ -59,7 +59,7 @@ impl DirectoryWriter {
             "status": status,
         });
         let text = serde_saphyr::to_string(&object).map_err(io::Error::other)?;
-        replace(&self.path.join(file_name(key)), &text)
+        sluice_atomic_file::write(&self.path.join(file_name(key)), text.as_bytes())
     }
 
     pub fn remove(&self, key: &ObjectKey) -> io::Result<()> {
@@ -78,7 +78,7 @@ impl DirectoryWriter {
                 _ => Ok(()),
             };
         }
-        replace(&file, &(problems.join("\n") + "\n"))
+        sluice_atomic_file::write(&file, (problems.join("\n") + "\n").as_bytes())
     }
 }
 
@@ -86,11 +86,4 @@ fn file_name(key: &ObjectKey) -> String {
     let parts = [key.kind.name().to_lowercase(), key.namespace.clone(), key.name.clone()];
     let parts: Vec<String> = parts.into_iter().filter(|part| !part.is_empty()).collect();
     format!("{}.yaml", parts.join("-"))
-}
-
-fn replace(file: &Path, text: &str) -> io::Result<()> {
-    let temporary = file.with_extension("tmp");
-    let mut written = fs::File::create(&temporary)?;
-    written.write_all(text.as_bytes())?;
-    fs::rename(temporary, file)
 }

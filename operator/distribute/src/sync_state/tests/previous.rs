@@ -27,7 +27,7 @@ fn state(index: u64) -> Arc<State> {
     schemas.set(plan.hash, Schema::V2.number());
     let set = |name: &str| (name.to_owned(), SetManifest::new(word(&format!("manifest-{name}")).into()));
     let shard = |name: &str| (shard_key(Hash::of(&word(name))), Bytes::from(word(name)));
-    let said = (SCHEMAS.to_owned(), schemas.encoded());
+    let said = schemas.entry();
     Arc::new(State {
         epoch: Epoch { incarnation: 1, term: 2, index },
         classes: Arc::new([("c".into(), plan)].into()),

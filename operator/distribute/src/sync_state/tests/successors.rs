@@ -2,7 +2,7 @@
 
 use sluice_proto::successor_key;
 use sluice_proto::v1::Capabilities;
-use sluice_raft::{SUCCESSORS, Successors};
+use sluice_raft::{Blob, Successors};
 
 use super::*;
 
@@ -15,7 +15,7 @@ fn coming_to(index: u64, plan: &'static str, next: &[(i64, &'static str)]) -> Ar
     let classes = next.iter().map(|(at, text)| (key(at), plan_of(text)));
     Arc::new(State {
         classes: Arc::new(classes.chain([("c".into(), plan_of(plan))]).collect()),
-        blobs: [(SUCCESSORS.to_owned(), successors.encoded())].into_iter().collect(),
+        blobs: [successors.entry()].into_iter().collect(),
         ..State::clone(&state(index, ""))
     })
 }

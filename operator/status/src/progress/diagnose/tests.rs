@@ -17,7 +17,7 @@ fn placed(generation: Option<i64>) -> StatusInput {
         node: "a".into(),
         plan: PLAN,
         generation: Some(generation),
-        withheld: None,
+        ..Expected::default()
     });
     StatusInput {
         uid: "u".to_owned(),

@@ -1,8 +1,10 @@
-//! Headers in a few words. Every length and number can be set to a wrong one.
+//! Builds frames for tests, byte by byte, so that every length and number can also be set to a wrong value.
 
 use std::net::{Ipv4Addr, Ipv6Addr};
 
-use super::place;
+/// Default source addresses.
+pub const CLIENT4: Ipv4Addr = Ipv4Addr::new(192, 0, 2, 1);
+pub const CLIENT6: Ipv6Addr = Ipv6Addr::new(0x2001, 0xdb8, 1, 0, 0, 0, 0, 1);
 
 pub const HOST: [u8; 6] = [2, 0, 0, 0, 0, 2];
 pub const SENDER: [u8; 6] = [2, 0, 0, 0, 0, 1];
@@ -12,7 +14,11 @@ pub fn ethernet(ether_type: u16, payload: &[u8]) -> Vec<u8> {
 }
 
 pub fn ethernet_to(destination: [u8; 6], ether_type: u16, payload: &[u8]) -> Vec<u8> {
-    [&destination[..], &SENDER, &ether_type.to_be_bytes(), payload].concat()
+    ethernet_between(SENDER, destination, ether_type, payload)
+}
+
+pub fn ethernet_between(source: [u8; 6], destination: [u8; 6], ether_type: u16, payload: &[u8]) -> Vec<u8> {
+    [&destination[..], &source, &ether_type.to_be_bytes(), payload].concat()
 }
 
 /// Puts a VLAN tag in front of what the frame has.
@@ -44,7 +50,7 @@ pub struct Ipv4 {
 impl Default for Ipv4 {
     fn default() -> Self {
         Ipv4 {
-            source: place::CLIENT4,
+            source: CLIENT4,
             destination: Ipv4Addr::new(198, 51, 100, 77),
             ttl: 64,
             tos: 0,
@@ -79,8 +85,8 @@ impl Ipv4 {
     }
 }
 
-/// RFC 1071.
-fn checksum(header: &[u8]) -> [u8; 2] {
+/// RFC 1071. Zero over a header whose checksum is correct.
+pub fn checksum(header: &[u8]) -> [u8; 2] {
     let words = header.chunks(2).map(|pair| u32::from(pair[0]) << 8 | u32::from(*pair.get(1).unwrap_or(&0)));
     let sum: u32 = words.sum();
     let folded = (sum & 0xffff) + (sum >> 16);
@@ -108,7 +114,7 @@ pub struct Extension {
 impl Default for Ipv6 {
     fn default() -> Self {
         Ipv6 {
-            source: place::CLIENT6,
+            source: CLIENT6,
             destination: Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 0x77),
             hop_limit: 64,
             traffic_class: 0,
@@ -195,13 +201,14 @@ pub fn udp(source: u16, destination: u16) -> Vec<u8> {
     udp_with(source, destination, 16)
 }
 
-/// With this many bytes of data.
+/// A datagram with this many bytes of data.
 pub fn udp_of(source: u16, destination: u16, data: usize) -> Vec<u8> {
-    let length = 8 + data as u16;
-    let mut datagram = [source.to_be_bytes(), destination.to_be_bytes(), length.to_be_bytes()].concat();
-    datagram.extend([0, 0]);
-    datagram.resize(length.into(), 0x5a);
-    datagram
+    udp_carrying(source, destination, &vec![0x5a; data])
+}
+
+pub fn udp_carrying(source: u16, destination: u16, data: &[u8]) -> Vec<u8> {
+    let length = 8 + data.len() as u16;
+    [&source.to_be_bytes()[..], &destination.to_be_bytes(), &length.to_be_bytes(), &[0, 0], data].concat()
 }
 
 /// With this length field and eight bytes of data.

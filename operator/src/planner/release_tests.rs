@@ -1,0 +1,82 @@
+//! Planning for fleets and stores that other releases have touched.
+
+use std::sync::Arc;
+
+use serde_json::{Value, json};
+use sluice_index::{Capabilities, Desired, Index, IndexState};
+use sluice_plan::{Exception, Fleet, Schema, Sections};
+
+use super::capability_tests::{ALL, Operator, filter, names, object};
+
+#[test]
+fn a_node_that_lacks_a_section_gets_the_rest_of_the_plan() {
+    let no_sections = Capabilities { sections: Sections::NONE, ..ALL };
+    let release_0_2 = Capabilities { schema: Schema::V3, ..no_sections };
+    let mut operator = Operator::with(&[("new", ALL), ("no-sections", no_sections), ("old", release_0_2)]);
+    operator.save(&[filter("edge", "Xdp", 1)]);
+    assert_eq!(operator.planned.classes.len(), 2, "an unused section splits no class");
+
+    let mut fleet = Fleet::default();
+    fleet.failsafe.disabled = [Exception::Dhcp].into();
+    let objects = [object(&filter("edge", "Xdp", 1))].into();
+    operator.index.update(Arc::new(Desired {
+        synced: true,
+        objects,
+        fleet: Some(fleet),
+        ..Desired::default()
+    }));
+    operator.plan();
+    for (node, has_section) in [("new", true), ("no-sections", false), ("old", false)] {
+        assert_eq!(operator.has(node), names(&["edge 1"]), "{node}");
+        assert_eq!(
+            operator.plan_of(node).unwrap().failsafe.disabled.len(),
+            usize::from(has_section),
+            "{node}"
+        );
+        assert_eq!(operator.planned.omitted_for(node) == Sections::NONE, has_section, "{node}");
+    }
+}
+
+/// Restarts the operator on an index in which a later release gave the first filter a match field of its own.
+fn restart_after_later_release(operator: &mut Operator) -> Value {
+    let mut stored: Value = serde_json::from_slice(&operator.index.state().encode()).unwrap();
+    stored["held"][0][1]["good"]["Filter"]["rules"][0]["matches"]["later"] = json!(["condition"]);
+    let (state, problems) = IndexState::decode(stored.to_string().as_bytes());
+    assert_eq!(problems, ["XdpFilter/edge: unknown field `later`"]);
+    operator.index = Index::restore(state);
+    stored["held"][0].take()
+}
+
+#[test]
+fn nodes_keep_a_filter_whose_stored_version_is_unreadable_until_it_is_valid_again() {
+    let mut operator = Operator::with(&[("a", ALL), ("b", ALL)]);
+    operator.save(&[filter("edge", "Xdp", 1), filter("other", "Xdp", 1)]);
+    let unreadable = restart_after_later_release(&mut operator);
+
+    let mut invalid = filter("edge", "Xdp", 1);
+    invalid["spec"]["rules"][0]["match"] = json!({"sources": {"cidrs": ["192.0.2.7/24"]}});
+    operator.save(&[invalid, filter("other", "Xdp", 2)]);
+    assert_eq!(operator.has("a"), names(&["edge 1", "other 1"]));
+    let (_, message) = operator.withheld("a", "other").unwrap();
+    assert!(message.starts_with("XdpFilter/edge: another release stored this object"), "{message}");
+    let stored: Value = serde_json::from_slice(&operator.index.state().encode()).unwrap();
+    assert_eq!(stored["held"][0], unreadable);
+
+    // No wave may leave a node without the filter.
+    let mut staged = filter("edge", "Xdp", 2);
+    staged["spec"]["rollout"] = json!({"steps": [{"nodes": "1", "hold": "1h"}]});
+    let objects = [&staged, &filter("other", "Xdp", 2)].map(object).into();
+    operator.index.update(Arc::new(Desired { synced: true, objects, ..Desired::default() }));
+    operator.index.begin_rollouts(0);
+    operator.plan();
+    assert_eq!(["a", "b"].map(|node| operator.has(node)), [0, 1].map(|_| names(&["edge 3", "other 2"])));
+}
+
+#[test]
+fn deleting_an_unreadable_filter_takes_it_off_the_nodes() {
+    let mut operator = Operator::with(&[("a", ALL)]);
+    operator.save(&[filter("edge", "Xdp", 1), filter("other", "Xdp", 1)]);
+    restart_after_later_release(&mut operator);
+    operator.save(&[filter("other", "Xdp", 1)]);
+    assert_eq!(operator.has("a"), names(&["other 1"]));
+}

@@ -1,0 +1,136 @@
+//! The named, versioned sections that follow the body of a plan from schema 4 on.
+//!
+//! A feature adds a section instead of a schema. Agents advertise the sections that they read, and the operator omits the others.
+//! Data without which a policy would do harm, such as a condition of a Drop rule, must not merely be omitted: the planner has to
+//! withhold the whole policy from such a node (`operator/src/planner/capabilities.rs`).
+
+use std::fmt;
+
+use strum::VariantArray;
+
+use crate::encoding::{DecodeError, decode, encode};
+use crate::{Exception, NodePlan};
+
+/// One version of one section. A released encoding never changes: a new version is a new variant.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, VariantArray)]
+pub enum Section {
+    /// [`Failsafe::disabled`](crate::Failsafe::disabled), as a word with one bit for each exception.
+    FailsafeExceptions,
+}
+
+impl Section {
+    /// Returns the name and version.
+    const fn id(self) -> (&'static str, u32) {
+        match self {
+            Section::FailsafeExceptions => ("failsafe-exceptions", 1),
+        }
+    }
+
+    /// Describes what a node does differently without this section.
+    pub const fn effect_of_omission(self) -> &'static str {
+        match self {
+            Section::FailsafeExceptions => {
+                "the failsafe exceptions that failsafe.disabled turns off still pass before any rule"
+            }
+        }
+    }
+
+    /// Whether its omission concerns the policies of this kind.
+    pub fn affects(self, part: Part) -> bool {
+        match self {
+            Section::FailsafeExceptions => part == Part::Filter,
+        }
+    }
+
+    /// Returns `None` if the plan has nothing to put in this section.
+    fn encode(self, plan: &NodePlan) -> Option<Vec<u8>> {
+        match self {
+            Section::FailsafeExceptions => {
+                let disabled = &plan.failsafe.disabled;
+                (!disabled.is_empty()).then(|| encode(&Exception::to_bits(disabled)))
+            }
+        }
+    }
+
+    fn decode_into(self, plan: &mut NodePlan, bytes: &[u8]) -> Result<(), DecodeError> {
+        match self {
+            Section::FailsafeExceptions => plan.failsafe.disabled = Exception::from_bits(decode(bytes)?),
+        }
+        Ok(())
+    }
+}
+
+/// The two kinds of policy that a plan contains.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Part {
+    Filter,
+    Balancer,
+}
+
+/// `NAME/VERSION`, as agents advertise it.
+impl fmt::Display for Section {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (name, version) = self.id();
+        write!(f, "{name}/{version}")
+    }
+}
+
+/// A set of sections. The bits are not stored or sent.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Sections(u32);
+
+impl Sections {
+    pub const NONE: Sections = Sections(0);
+    pub const ALL: Sections = Sections(u32::MAX >> (32 - Section::VARIANTS.len()));
+
+    /// Ignores sections that this release does not know.
+    pub fn from_ids(ids: &[String]) -> Sections {
+        Sections::ALL.filter(|section| ids.contains(&section.to_string()))
+    }
+
+    pub fn ids(self) -> Vec<String> {
+        self.iter().map(|section| section.to_string()).collect()
+    }
+
+    pub fn contains(self, section: Section) -> bool {
+        self.0 & 1 << section as u32 != 0
+    }
+
+    pub fn iter(self) -> impl Iterator<Item = Section> {
+        Section::VARIANTS.iter().copied().filter(move |section| self.contains(*section))
+    }
+
+    #[must_use]
+    pub fn filter(self, keep: impl Fn(Section) -> bool) -> Sections {
+        Sections(self.iter().filter(|section| keep(*section)).map(|section| 1 << section as u32).sum())
+    }
+}
+
+/// Name, version and contents of each section, sorted.
+pub(crate) type EncodedSections = Vec<(String, u32, Vec<u8>)>;
+
+impl NodePlan {
+    /// Returns the sections that this plan has contents for.
+    pub fn sections(&self) -> Sections {
+        Sections::ALL.filter(|section| section.encode(self).is_some())
+    }
+
+    pub(crate) fn encode_sections(&self, sections: Sections) -> EncodedSections {
+        let encoded =
+            |section: Section| Some((section.id().0.to_owned(), section.id().1, section.encode(self)?));
+        let mut all: EncodedSections = sections.iter().filter_map(encoded).collect();
+        all.sort_unstable();
+        all
+    }
+
+    /// Rejects unknown sections, because a plan that is read in part could drop or pass the wrong packets.
+    pub(crate) fn decode_sections(&mut self, sections: &EncodedSections) -> Result<(), DecodeError> {
+        for (name, version, bytes) in sections {
+            let known = Sections::ALL.iter().find(|section| section.id() == (name.as_str(), *version));
+            let unknown = || DecodeError::UnknownSection { name: name.clone(), version: *version };
+            known.ok_or_else(unknown)?.decode_into(self, bytes)?;
+        }
+        // Read-back encodes the plan again, and must arrive at the same hash.
+        if self.encode_sections(Sections::ALL) == *sections { Ok(()) } else { Err(DecodeError::NotCanonical) }
+    }
+}
