@@ -1,4 +1,4 @@
-//! The command line.
+//! Command-line arguments of `sluice-agent`.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;

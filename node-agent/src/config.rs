@@ -1,3 +1,5 @@
+//! Runtime configuration of the agent.
+
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::PathBuf;

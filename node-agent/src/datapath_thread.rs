@@ -1,4 +1,6 @@
-//! The data plane on a thread of its own: its calls block, and it must be used from one thread at a time.
+//! Runs data plane calls in order on a dedicated thread.
+//!
+//! The calls block, and the data plane must be used by one thread at a time.
 
 use std::path::PathBuf;
 use std::sync::mpsc;

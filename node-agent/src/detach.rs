@@ -1,4 +1,4 @@
-//! Taking Sluice off this node.
+//! The `detach` command, which removes Sluice's programs, pins, VIPs and stored plan from this node.
 
 use std::collections::BTreeSet;
 use std::path::Path;

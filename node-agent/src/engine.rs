@@ -1,4 +1,6 @@
-//! The agent's main loop: one thing after another, so that nothing here needs a lock.
+//! The agent's main event loop, which applies plans, reacts to host events and samples counters.
+//!
+//! It handles one event at a time, so its state needs no locks.
 
 pub mod apply;
 mod channels;

@@ -1,4 +1,4 @@
-//! TODO
+//! Discovery of the host's interfaces, addresses, kernel capabilities and memory limit.
 
 pub mod capabilities;
 pub mod interfaces;

@@ -1,4 +1,4 @@
-//! Plain HTTP for probes and Prometheus.
+//! Serves `/healthz`, `/readyz` and `/metrics` over plain HTTP.
 
 mod metrics;
 

@@ -1,4 +1,4 @@
-//! The agent's binary.
+//! Entry point of the `sluice-agent` binary.
 
 use std::process::ExitCode;
 

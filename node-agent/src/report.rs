@@ -1,4 +1,4 @@
-//! TODO
+//! Builds the protobuf messages that the agent sends to the operator: apply results, counters and drop samples.
 
 pub mod apply_results;
 pub mod counters;

@@ -1,4 +1,4 @@
-//! Puts the parts together.
+//! Starts the agent's tasks and connects them with channels.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;

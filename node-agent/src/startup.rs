@@ -1,4 +1,4 @@
-//! From the start of the process to the confirmed plan in force, before anybody is dialled.
+//! Opens the store and the data plane, and restores the last confirmed plan before the operator is contacted.
 
 use std::net::SocketAddr;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! TODO
+//! The agent's on-disk records other than the plan: client identity, address set shards and typed store keys.
 
 pub mod identity_store;
 pub mod keys;

@@ -1,4 +1,6 @@
-//! The CLI's side of the operator: reads the view, decides what waits for a person.
+//! The admin gRPC API, which serves the CLI's queries from the fleet status and executes administrative commands.
+//!
+//! The commands include decisions that the operator leaves to a person, such as confirming a mass deletion or a recovery.
 
 pub mod auth;
 mod drop_watch;

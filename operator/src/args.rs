@@ -1,4 +1,4 @@
-//! The command line.
+//! Command-line arguments of `sluice-operator`.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};

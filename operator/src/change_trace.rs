@@ -1,5 +1,6 @@
-//! Edits on their way: from when the source told of one to when the status of its object says what became of it. Each is
-//! said in the log with object and epoch, and is a trace where traces are wanted.
+//! Tracks each change to an object from its arrival from the source until its status shows the outcome.
+//!
+//! Each change is logged with its object and epoch. If tracing is enabled, it is also exported as a trace.
 
 mod trace;
 

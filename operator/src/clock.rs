@@ -1,4 +1,4 @@
-//! Two clocks: the one that people set, and one that only goes on.
+//! The wall clock and a monotonic clock, both in Unix milliseconds.
 
 use std::sync::LazyLock;
 

@@ -1,4 +1,4 @@
-//! What is said of every object and node at one moment: the base of status, CLI and metrics.
+//! A point-in-time status of every object and node, from which object statuses, CLI responses and metrics are derived.
 
 pub mod backend_health;
 pub mod counters;

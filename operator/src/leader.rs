@@ -1,4 +1,6 @@
-//! What a replica does besides serving its agents: it decides, or passes on what they say to the one that does.
+//! Runs the reconciler and the status publisher while this replica is leader, and relays agent events to the leader otherwise.
+//!
+//! Every replica serves its own agents in either role.
 
 mod relist;
 mod signing_key;

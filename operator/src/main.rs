@@ -1,4 +1,4 @@
-//! The operator's binary.
+//! Entry point of the `sluice-operator` binary.
 
 use std::process::ExitCode;
 

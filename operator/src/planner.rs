@@ -1,4 +1,6 @@
-//! From a snapshot to the plans of every class. Pure: the same snapshot, rings and health give the same bytes.
+//! Compiles a snapshot of the index into the plans of all node classes.
+//!
+//! Planning is pure: the same snapshot, rings and backend health produce the same bytes.
 
 mod capabilities;
 #[cfg(test)]

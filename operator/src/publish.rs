@@ -1,4 +1,6 @@
-//! Writes status: on change only, each object at most once a second; and tells of what changed.
+//! Writes the statuses of objects and nodes, and emits events for their changes.
+//!
+//! A status is written only when it changes, and at most once per second for each object.
 
 mod cache;
 mod round_robin;

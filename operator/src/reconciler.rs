@@ -1,8 +1,9 @@
-//! The one task that holds the index and the book, and decides when to plan.
+//! The leader's reconcile loop, a single task that owns the index and the node registry and decides when to plan.
 //!
 //! # Expected flow
-//! desired state, greetings or health change → snapshot → plans → agreed → served (by the distribution server, which
-//! follows the agreed state on its own). Verdicts and reports only change what is said.
+//! A change in the desired state, an agent's `Hello` or a change in backend health leads to a new snapshot. The snapshot is
+//! compiled into plans, which are committed to raft. The distribution server watches the committed state independently and serves
+//! the plans. Apply results and other reports update only the fleet status, unless they advance or roll back a rollout.
 
 mod agent_events;
 mod agent_sessions;
@@ -107,7 +108,7 @@ pub struct Inputs<'a> {
 }
 
 impl Reconciler {
-    /// Starts from what was agreed before this replica came to decide. `unheard` is for how long nobody did.
+    /// Starts from what was agreed before this replica came to decide. `leaderless_for` is for how long nobody did.
     pub fn new(
         leadership: Leadership,
         leaderless_for: Option<Duration>,

@@ -1,4 +1,6 @@
-//! The last versions of each filter with a rollout, as they were written: agreed on with the plans that first had them.
+//! The revision history of each filter that has a rollout.
+//!
+//! A revision holds the spec as it was written, and is committed together with the first plans that contain it.
 
 use std::collections::{BTreeMap, BTreeSet};
 

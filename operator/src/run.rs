@@ -1,4 +1,6 @@
-//! Puts the parts together.
+//! Starts an operator replica by setting up its source, raft store, servers and leader loop.
+//!
+//! The offline `token` and `recover` commands are also implemented here.
 
 use std::os::fd::AsFd;
 use std::path::Path;

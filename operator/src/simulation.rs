@@ -1,17 +1,16 @@
-//! Three whole operators and their agents in one thread, on simulated disks, clocks and cables, which fail as a seed has it.
+//! A seeded fault-injection simulation of three complete operators and their agents in one thread.
 //!
-//! Simulated are the disk ([`sluice_raft::simulated::Disk`]), the network (turmoil) and time; the consensus, the store, the relays,
-//! the streams, the reconciler and everything that it plans with are the operator's own.
+//! The disk ([`sluice_raft::simulated::Disk`]), the network (turmoil) and time are simulated. Consensus, the store, the relays,
+//! the streams, the reconciler and the planner are the production code.
 //!
-//! # What is checked, whatever happens
-//! * An epoch names one content for ever, and no replica goes back to an earlier one.
-//! * An agent is sent what is agreed on under the epoch that it comes with, and never goes back.
-//! * At no time do two replicas decide, and no wave of a rollout is begun twice.
-//! * Once everything works again, all replicas and agents come to the newest policies.
+//! # Invariants
+//! * An epoch always identifies the same content, and no replica returns to an earlier epoch.
+//! * An agent receives exactly the content committed under the update's epoch, and never returns to an earlier epoch.
+//! * Two replicas never act as leader at the same time, and no rollout wave starts twice.
+//! * After all faults are repaired, all replicas and agents converge on the newest policies.
 //!
-//! `SLUICE_SEEDS=1000` runs as many seeds, `SLUICE_SEED=7` that one. A seed decides on faults, latencies and elections; which of
-//! two things that are ready at the same moment comes first is the runtime's, so one that failed may take a few runs to do
-//! it again.
+//! `SLUICE_SEEDS=1000` runs 1000 seeds, and `SLUICE_SEED=7` runs only seed 7. A seed determines faults, latencies and elections.
+//! The runtime chooses the order of tasks that are ready at the same time, so a failing seed may need a few runs to fail again.
 
 mod agent;
 mod faults;

@@ -1,5 +1,6 @@
-//! A whole operator in directory mode, and a feed from a server on loopback: what its status says while the server is
-//! there, lies, and is gone, over a restart.
+//! Tests a feed's status across an operator restart while its server is healthy, sends bad data or is down.
+//!
+//! The test runs a complete operator in directory mode and a feed server on loopback.
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpListener};

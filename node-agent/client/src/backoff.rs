@@ -1,5 +1,6 @@
-//! Waits between attempts: exponential with full jitter, so that a fleet that lost its operator does not come back as
-//! one wave.
+//! Exponential backoff with full jitter between connection attempts.
+//!
+//! The jitter keeps a fleet that lost its operator from reconnecting all at once.
 
 use std::time::Duration;
 

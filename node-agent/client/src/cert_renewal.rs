@@ -1,4 +1,6 @@
-//! The agent's certificate: there is one, and it is exchanged for a new one at half of its life, beside the stream.
+//! Obtains the agent's client certificate and renews it at half of its lifetime.
+//!
+//! Renewal runs concurrently with the stream to the operator.
 
 use std::convert::Infallible;
 use std::net::SocketAddr;

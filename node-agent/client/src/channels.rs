@@ -1,4 +1,6 @@
-//! How the client and the rest of the agent meet: one struct of channels, each holding the latest of its kind.
+//! Channels and shared types that connect the client to the rest of the agent.
+//!
+//! One struct bundles the channels. Those that carry state hold only the latest value.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

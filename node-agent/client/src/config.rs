@@ -1,3 +1,5 @@
+//! Static configuration of the client: operator addresses, credential files, intervals and timeouts.
+
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::PathBuf;

@@ -1,4 +1,4 @@
-//! From the operator's name to a channel.
+//! Resolves the operator's addresses and opens a gRPC channel over TLS to the first one that answers.
 
 use std::net::SocketAddr;
 use std::path::Path;

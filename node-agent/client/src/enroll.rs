@@ -1,4 +1,4 @@
-//! A token, or a certificate that is about to end, for a new certificate.
+//! Requests a client certificate, authenticating with a token or with a certificate that is due for renewal.
 
 use pem::Pem;
 use rcgen::{CertificateParams, KeyPair};

@@ -1,3 +1,5 @@
+//! Errors of the client, with their classification and remediation hints.
+
 use std::error::Error as _;
 use std::io;
 use std::path::PathBuf;

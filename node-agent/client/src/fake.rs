@@ -1,4 +1,6 @@
-//! An agent without a kernel, for tests and benchmarks. It confirms every update that it does not reject on purpose.
+//! A fake agent for tests and benchmarks that runs the real client without a data plane.
+//!
+//! It confirms every update unless the caller makes it reject one.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;

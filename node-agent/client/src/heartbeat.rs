@@ -1,4 +1,4 @@
-//! When an agent says that it is there.
+//! Schedules heartbeats on time slots that all agents share, so that the operator receives them in batches.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! The agent's key and certificate.
+//! The agent's private key and client certificate, and the trait that persists them.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 

@@ -1,4 +1,4 @@
-//! From what was measured to what is worth sending on this stream.
+//! Reduces telemetry to the values that changed since the last report on the current stream.
 
 use std::collections::{BTreeMap, HashMap};
 

@@ -1,4 +1,4 @@
-//! Over and over: resolve, enrol if need be, connect, talk, wait.
+//! The reconnect loop: resolves the operator, enrolls if necessary, connects, runs a session and backs off.
 
 use std::net::SocketAddr;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! One stream, from Hello to its end.
+//! Runs one stream to an operator, from the `Hello` message until the stream closes.
 
 use std::collections::HashMap;
 use std::sync::atomic::Ordering;

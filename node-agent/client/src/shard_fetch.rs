@@ -1,4 +1,4 @@
-//! The shards that an update's address sets are made of: those that the node lacks are asked for, verified and kept.
+//! Fetches, verifies and stores the address set shards that an update needs and the node lacks.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,5 +1,7 @@
-//! How long an answer may take before a connection counts as dead. A dead host must be noticed soon, and a network that
-//! is slow or loses much must not be taken for one for ever: whoever timed out waits twice as long the next time.
+//! Adaptive timeouts for connecting to the operator and for detecting a dead connection.
+//!
+//! A dead host must be detected quickly, but a slow or lossy network must not be mistaken for one indefinitely. An attempt that
+//! times out therefore doubles the timeout of the next.
 
 use std::time::Duration;
 

@@ -1,4 +1,6 @@
-//! Whether an update may be taken: the operator's, whole, unaltered, and not older than what is enforced.
+//! Verifies an update's signature, hashes, completeness and epoch before it is applied.
+//!
+//! An update must be signed by the operator, unaltered, and no older than the plan that the node enforces.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::SystemTime;

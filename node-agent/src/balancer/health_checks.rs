@@ -1,4 +1,4 @@
-//! Which backends a plan wants checked.
+//! Derives the backend health checks to run from the active plan.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;

@@ -1,4 +1,4 @@
-//! Next hops of the backends that this node balances to, kept resolved and kept fresh.
+//! Resolves and refreshes the next hop of each backend that this node balances to.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;

@@ -1,4 +1,4 @@
-//! One update: decode, put in force, keep, answer.
+//! Decodes an update, applies it to the data plane, persists it and reports the result.
 
 use std::sync::Arc;
 

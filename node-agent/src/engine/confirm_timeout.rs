@@ -1,4 +1,4 @@
-//! Plans on trial: what the operator's words and its silence do to them.
+//! Confirms a plan when the operator's heartbeats continue, and rolls it back when the confirm timeout expires.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! What others do to interfaces, programs, pins and sets of this node: noticed, repaired, counted, told.
+//! Detects, repairs, counts and reports external changes to this node's interfaces, programs, pins and address sets.
 
 use sluice_client::DriftCount;
 use sluice_datapath::{Applied, Drift};

@@ -1,4 +1,6 @@
-//! What of the plan ends at a moment ends by this node's clock, whether the operator is heard of or not.
+//! Switches to the next precompiled plan when a filter expires.
+//!
+//! The switch follows this node's clock and needs no connection to the operator.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! What happens on the node meanwhile: interfaces, addresses, programs.
+//! Handles changes to the host's interfaces, addresses and attached programs, and reapplies the plan as needed.
 
 use std::collections::BTreeSet;
 

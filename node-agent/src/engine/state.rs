@@ -1,4 +1,4 @@
-//! Where this node stands: what it enforces, and what it had to refuse.
+//! The engine's record of the applied plan and of the last rejected one.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ pub struct AppliedState {
     /// Of the confirmed plan; `None` on a node that never had one.
     pub provenance: Option<Provenance>,
     hash: Option<Hash>,
-    /// The confirmed plan, or an empty one. Of `succession`, the one whose turn it is.
+    /// The confirmed plan, or an empty one. Of `schedule`, the one whose turn it is.
     pub plan: Arc<NodePlan>,
     /// As it was signed.
     pub schedule: PlanSchedule,

@@ -1,4 +1,6 @@
-//! What this node can take, for Hello: asked of the kernel, not concluded from its release.
+//! Determines the capabilities that the agent advertises in `Hello`.
+//!
+//! Kernel features are probed, not inferred from the kernel release.
 
 use std::fs;
 use std::path::Path;

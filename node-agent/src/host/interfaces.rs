@@ -1,4 +1,4 @@
-//! This node as the data plane must know it.
+//! Converts the host's interfaces and addresses into the data plane's input for a plan.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;

@@ -1,4 +1,4 @@
-//! How much memory this process may use.
+//! Reads this process's memory limit from its cgroup and the machine's total memory.
 
 use std::fs;
 use std::path::Path;

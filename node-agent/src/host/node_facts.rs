@@ -1,4 +1,4 @@
-//! What the node is, in the protocol's words.
+//! Builds the protobuf description of this node: its NICs, addresses and attached XDP programs.
 
 use std::collections::{BTreeMap, BTreeSet};
 

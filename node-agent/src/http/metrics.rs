@@ -1,4 +1,4 @@
-//! Prometheus series, made from the latest telemetry at every scrape.
+//! Renders the agent's Prometheus metrics from the latest telemetry at each scrape.
 
 use std::collections::{BTreeMap, HashMap};
 use std::fmt;

@@ -1,6 +1,8 @@
-//! Whether a plan may stay. One with a confirm time is in force on trial: unless the operator is heard of in time, the plan
-//! before is put back. If that does not bring the operator back in the same time again, the plan was not the cause and
-//! comes into force once more; otherwise it is not taken again.
+//! The persisted commit-confirm state, which determines whether a newly applied plan stays or is rolled back.
+//!
+//! A plan with a confirm timeout is applied provisionally. If the agent has no contact with the operator within the timeout, it
+//! restores the previous plan. If contact then returns within a second timeout, the new plan is rejected and not tried again.
+//! Otherwise the new plan was not the cause, and the agent reapplies it.
 
 use serde::{Deserialize, Serialize};
 use sluice_datapath::Problem;
@@ -60,7 +62,7 @@ pub fn policies_of(plan: &NodePlan) -> Hash {
     Hash::of(&encode(&(policies, &plan.failsafe)))
 }
 
-/// What [`keep`] wrote. A plan that the operator did not sign is not put in force.
+/// What [`persist`] wrote. A plan that the operator did not sign is not put in force.
 pub fn read(store: &Store, config: &Config) -> sluice_store::Result<Option<Confirmation>> {
     let Some(mut found) = store.get(CONFIRMATION)? else { return Ok(None) };
     if let Confirmation::Rejected { policies, .. } = &mut found {

@@ -1,4 +1,4 @@
-//! The plan on disk, as far as it is still what the operator signed.
+//! Loads the persisted plan and verifies that it still matches the operator's signature.
 
 use std::sync::Arc;
 

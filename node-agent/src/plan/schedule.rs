@@ -1,4 +1,6 @@
-//! A plan and what comes of it by itself: what of it ends at a moment ends without the operator.
+//! The schedule of a plan and the precompiled plans that replace it as filters expire.
+//!
+//! The schedule lets filters expire without the operator.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

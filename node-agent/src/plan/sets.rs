@@ -1,4 +1,4 @@
-//! The address sets of a plan: from manifests and shards on disk to sets in the kernel.
+//! Loads a plan's address sets into the kernel from their manifests and the shards on disk.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

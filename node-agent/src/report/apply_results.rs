@@ -1,4 +1,4 @@
-//! What came of a plan, in the protocol's words.
+//! Converts the result of applying a plan into protobuf messages for the operator.
 
 use sluice_datapath::{Applied, InterfaceOutcome, PolicyOutcome, Problem, ProgramFacts};
 use sluice_plan::{Epoch, Hash};

@@ -1,4 +1,4 @@
-//! Counters and statistics in the protocol's words.
+//! Converts the data plane's counters and statistics into protobuf messages.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Samples of dropped packets for the operator, while it asks for them.
+//! Collects samples of dropped packets while the operator requests them.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 

@@ -1,4 +1,4 @@
-//! The client's identity in the agent's store.
+//! Persists the client's private key and certificate in the agent's store.
 
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};

@@ -1,4 +1,4 @@
-//! What the agent keeps in its store beside the plan.
+//! Typed keys of the records that the agent stores alongside the plan.
 
 use std::net::SocketAddr;
 

@@ -1,4 +1,4 @@
-//! The client's address sets in the agent's store.
+//! Persists the address set shards that the client fetches, and deletes unused ones.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

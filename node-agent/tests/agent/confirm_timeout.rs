@@ -1,4 +1,4 @@
-//! Plans that stay only if the operator is heard of.
+//! Tests of commit-confirm: a plan is rolled back unless the agent stays in contact with the operator.
 
 use std::time::{Duration, Instant};
 

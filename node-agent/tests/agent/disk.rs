@@ -1,4 +1,4 @@
-//! A disk that runs full, a small one of its own.
+//! Tests of the agent on a full disk, using a small dedicated file system.
 
 use std::fs::File;
 use std::io::Write;

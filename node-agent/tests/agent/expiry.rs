@@ -1,4 +1,4 @@
-//! Filters that end at a moment, with nobody there to say so.
+//! Tests that filters expire on time without an operator.
 
 use std::thread::sleep;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};

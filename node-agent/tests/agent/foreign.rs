@@ -1,4 +1,4 @@
-//! Other people's XDP programs: told, and never displaced.
+//! Tests that third-party XDP programs are reported and never replaced.
 
 use std::path::{Path, PathBuf};
 

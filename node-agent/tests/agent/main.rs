@@ -1,4 +1,4 @@
-//! The agent's binary on a real kernel, under the operator's own port.
+//! Integration tests of the agent binary on a real kernel, against the operator's real distribution server.
 
 mod confirm_timeout;
 mod disk;

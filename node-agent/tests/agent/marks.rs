@@ -1,4 +1,4 @@
-//! Marks that do not reach their packets.
+//! Tests the warning for a driver that lacks the headroom for packet marks.
 
 use std::path::Path;
 

@@ -1,4 +1,6 @@
-//! Two network namespaces joined by a veth, and processes in them; all gone when dropped.
+//! Test fixture of two network namespaces joined by veth pairs, with processes running in them.
+//!
+//! Namespaces and processes are cleaned up on drop.
 
 use std::fs::File;
 use std::path::Path;

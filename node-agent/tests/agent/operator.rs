@@ -1,4 +1,4 @@
-//! The operator's port with a state that the test sets.
+//! A test operator that runs the real distribution server on a state set by the test.
 
 use std::path::Path;
 use std::sync::Arc;

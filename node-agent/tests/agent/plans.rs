@@ -1,4 +1,4 @@
-//! Compiled plans.
+//! Compiled plans for the tests to send to the agent.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Address sets on their way from the operator into the kernel.
+//! Tests of the delivery of address sets from the operator into the kernel.
 
 use nix::sys::signal::Signal;
 use sluice_address_set::AddressSet;

@@ -1,4 +1,4 @@
-//! What the operator did not sign is not loaded, wherever it comes from.
+//! Tests that the agent loads only plans that the operator signed, whatever their source.
 
 use sluice_plan::{Epoch, NodePlan, Schema};
 use sluice_proto::v1::VerdictStage;

@@ -1,4 +1,4 @@
-//! What others do to interfaces, links and pins of this node is repaired within a second, counted, and told.
+//! Tests that external changes to interfaces, BPF links and pins are repaired within a second, counted and reported.
 
 use std::path::Path;
 use std::time::{Duration, Instant};

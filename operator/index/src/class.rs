@@ -1,5 +1,6 @@
-//! Nodes that the same policies select form a class: one plan is compiled for all of them, and who cannot take it is found
-//! afterwards.
+//! Groups the nodes that the same policies select into node classes, and builds the snapshot for the planner.
+//!
+//! One plan is compiled for each class. Nodes that lack the capabilities for that plan are identified afterwards.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;

@@ -1,4 +1,4 @@
-//! What a source says should be, whole at every change.
+//! The desired state, which a source publishes in full on every change.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;

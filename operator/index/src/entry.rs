@@ -1,4 +1,4 @@
-//! One object as the index holds it: the last good policy and what is wrong with the newest version, if anything.
+//! The index entry of one object: its last valid version and any validation errors of its newest version.
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde::{Deserialize, Serialize};

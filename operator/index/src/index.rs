@@ -1,4 +1,4 @@
-//! The index itself.
+//! The `Index` type, which tracks objects, nodes and address sets as the desired state and the fleet change.
 
 mod rollouts;
 

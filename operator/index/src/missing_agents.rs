@@ -1,4 +1,6 @@
-//! Nodes on which an agent is meant to run and none was ever heard of: what is meant for them is in force nowhere there.
+//! Finds the selected nodes that should run an agent but from which none has ever connected.
+//!
+//! No policy is enforced on such a node.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

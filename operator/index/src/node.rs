@@ -1,4 +1,4 @@
-//! A node as the index needs it.
+//! The index's record of a node: its labels, addresses and capabilities.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;

@@ -1,4 +1,4 @@
-//! A filter with a rollout on its way to the nodes: which of them have the newest version, and what the others have.
+//! The rollout state of one filter, which determines the nodes that get the new version and the version that the others keep.
 
 use std::collections::BTreeMap;
 

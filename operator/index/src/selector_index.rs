@@ -1,4 +1,4 @@
-//! Which selectors may match a node, without a look at each of them on each node.
+//! An inverted index from labels to selectors, which avoids testing every selector against every node.
 
 use std::collections::BTreeMap;
 

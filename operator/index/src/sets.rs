@@ -1,4 +1,4 @@
-//! Address sets: what they are made of, and which versions of filters may use them.
+//! Resolves the contents of address sets and validates the references that filters make to them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,4 +1,6 @@
-//! The part of the index that is committed to the raft store. Its field names, and those of all it contains, are a stored format.
+//! The part of the index that is committed to the raft store.
+//!
+//! Its field names, and those of every type that it contains, are a stored format.
 
 mod decode;
 

@@ -1,4 +1,4 @@
-//! Which version of a filter each node is to have.
+//! Assigns a version of each filter to each node.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! Samples of dropped packets for one caller: only those of policies that it may see, and asks for.
+//! Streams samples of dropped packets to one caller, limited to the policies that the caller requested and may see.
 
 use std::collections::HashMap;
 use std::pin::Pin;

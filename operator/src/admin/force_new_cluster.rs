@@ -1,4 +1,6 @@
-//! A replica that outlived most others goes on without them, when somebody who knows that they are lost says so.
+//! Recovers from quorum loss by restarting a surviving replica as a new raft cluster.
+//!
+//! An administrator must state that the other replicas are lost.
 
 use std::path::PathBuf;
 

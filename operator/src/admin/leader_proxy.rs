@@ -1,4 +1,4 @@
-//! Any replica may be asked; the one that decides answers, because only it knows.
+//! Forwards admin API requests from any replica to the leader, which alone has the fleet status.
 
 use sluice_pki::Peer;
 use sluice_proto::MAX_ANSWER_BYTES;

@@ -1,4 +1,4 @@
-//! What the CLI is answered, in the protocol's words.
+//! Converts the fleet status into the admin API's protobuf responses.
 
 use sluice_crds::RolloutStatus;
 use sluice_index::ObjectKey;

@@ -1,4 +1,4 @@
-//! Revoked certificates: of one node, all that were made until now.
+//! Revokes all certificates issued to a node so far.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 

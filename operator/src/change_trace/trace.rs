@@ -1,4 +1,4 @@
-//! A new version of one object, on its way.
+//! The trace of one new object version, with a span for each step of its propagation.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, PoisonError};

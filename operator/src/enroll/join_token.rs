@@ -1,4 +1,4 @@
-//! Join tokens of directory mode: printed for an administrator, taken once.
+//! Issues the single-use join tokens of directory mode to administrators, and redeems them for agents.
 
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};

@@ -1,4 +1,4 @@
-//! Agents' ServiceAccount tokens, reviewed by the API server.
+//! Validates agents' ServiceAccount tokens with the Kubernetes TokenReview API.
 
 use std::time::Duration;
 

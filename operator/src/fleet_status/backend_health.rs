@@ -1,4 +1,4 @@
-//! Which backends answer, as the nodes' health checks see it.
+//! Aggregates the nodes' health check reports into the health of each backend.
 
 mod quorum;
 #[cfg(test)]

@@ -1,4 +1,6 @@
-//! What each rule counted on a node and on all of them, rules without a packet included, in the order of the policy.
+//! Lists the counters of each rule, for one node or summed over the fleet.
+//!
+//! Rules appear in policy order, including those that have matched no packet.
 
 use std::collections::BTreeMap;
 

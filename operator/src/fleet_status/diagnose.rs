@@ -1,4 +1,4 @@
-//! Answers why a policy is, or is not, in force on a node, out of what the reconciler holds.
+//! Answers requests to explain why a policy is or is not enforced on a node, using the reconciler's state.
 
 use std::sync::Arc;
 

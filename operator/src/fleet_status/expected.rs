@@ -1,4 +1,6 @@
-//! What each node is to hold of each object, by the newest plans. It is worked out once for them, and every view shares it.
+//! Derives from the newest plans the expected state of each object on each node.
+//!
+//! The result is computed once for those plans and shared by every fleet status built from them.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

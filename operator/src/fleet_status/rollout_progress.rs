@@ -1,4 +1,4 @@
-//! What the nodes say to filters that are on their way.
+//! Turns node reports into observations for each rollout, and attributes rejected plans to filter versions.
 
 mod unreachable;
 

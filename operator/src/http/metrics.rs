@@ -1,4 +1,4 @@
-//! Prometheus series, made from the view at every scrape.
+//! Renders the operator's Prometheus metrics from the fleet status at each scrape.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,5 +1,7 @@
-//! What the source says, to a replica that has come to decide. Until then it followed the source for nothing, and may have lost
-//! it without knowing: what others agreed on meanwhile must not be undone.
+//! Relists the desired state when this replica becomes leader.
+//!
+//! A follower does not act on its watch, which can go stale undetected. Planning from that state would undo changes that other
+//! replicas committed in the meantime.
 
 use std::convert::Infallible;
 use std::pin::pin;

@@ -1,7 +1,7 @@
-//! Keeps a key agreed on that plans are signed with.
+//! Creates, commits and rotates the key that signs plans.
 //!
-//! The replica that decides makes it and replaces it at half of its life; all of them sign with it. Nodes know the authority
-//! alone, so what the former key signed stays good on its way and on disk.
+//! The leader replaces the key at half of its lifetime, and all replicas sign with it. Nodes trust only the CA, so plans signed
+//! with the previous key remain valid in transit and on disk.
 
 use std::convert::Infallible;
 use std::time::{Duration, SystemTime};

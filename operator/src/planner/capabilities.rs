@@ -1,4 +1,4 @@
-//! What a node cannot take of its class's plan, by its own words: known before anything is sent.
+//! Checks a class's plan against a node's advertised capabilities before the plan is sent.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

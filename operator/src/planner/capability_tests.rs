@@ -1,4 +1,4 @@
-//! Nodes that cannot take all of what their class is planned for.
+//! Tests of planning for nodes that lack the capabilities for their class's full plan.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! Each class's plan, and which of its nodes get it.
+//! Compiles the plan of each class, with degraded variants for less capable nodes, and assigns a plan to each node.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;

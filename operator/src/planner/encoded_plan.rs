@@ -1,4 +1,4 @@
-//! A plan as it is agreed on, with those that follow it.
+//! A plan encoded for the raft log, together with the precompiled plans that replace it as filters expire.
 
 use sluice_plan::{Balancers, Format, NodePlan, Schema, Sections};
 use sluice_raft::{Bytes, ClassKey, Plan};

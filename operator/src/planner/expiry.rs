@@ -1,4 +1,4 @@
-//! What is left of a class at each moment at which something of it ends.
+//! Lists the upcoming expiry times of a class, each with the filters that remain after it.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! Plans that come to others by themselves.
+//! Tests of the precompiled plans that take over when filters expire.
 
 use serde_json::{Value, json};
 use sluice_index::Capabilities;

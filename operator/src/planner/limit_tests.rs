@@ -1,4 +1,4 @@
-//! What is too much for some nodes is in force on the others, and stays there.
+//! Tests that an object which exceeds the limits of some nodes stays active on the others.
 
 use std::sync::Arc;
 

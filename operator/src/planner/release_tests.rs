@@ -1,4 +1,4 @@
-//! Planning for fleets and stores that other releases have touched.
+//! Tests of planning with agents and stored data from other releases.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! Filters that use sets of addresses, from objects to plans.
+//! Tests of planning for filters that reference address sets.
 
 use std::sync::Arc;
 

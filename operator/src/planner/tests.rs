@@ -1,4 +1,4 @@
-//! Claims on virtual addresses, from objects to plans.
+//! Tests of planning for balancers' VIP claims and their conflicts.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! Statuses as they are written, and what is to be said of an object instead.
+//! Caches the last written statuses and computes the update that each object needs.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

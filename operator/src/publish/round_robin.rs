@@ -1,4 +1,4 @@
-//! Whose status is written next, where more is to be written than may be.
+//! Orders pending status writes round-robin, so that the rate limit starves no object.
 
 use std::collections::BTreeMap;
 use std::ops::Bound::{Excluded, Included, Unbounded};

@@ -1,4 +1,4 @@
-//! Where this operator's statuses go: to files or to an API server.
+//! Sends statuses and events to either the Kubernetes API server or, in directory mode, files and the log.
 
 use std::collections::BTreeMap;
 

@@ -1,8 +1,8 @@
-//! The taint that keeps ordinary pods from a node until its agent has programmed what is meant for it.
+//! Manages the taint that keeps ordinary pods off a node until its agent has programmed the node's plan.
 //!
-//! A node registers with it (the kubelet's `registerWithTaints`), the operator takes it off when the kernel holds the node's
-//! plan, and puts it on again when the cluster has lost the node or it has booted since its agent last spoke. An agent that is
-//! away while its node lives is no reason: what it attached stays in force.
+//! A node registers with the taint (the kubelet's `registerWithTaints`). The operator removes it once the kernel holds the node's
+//! plan. It restores the taint if Kubernetes has lost the node, or if the node has rebooted since its agent last reported. A
+//! disconnected agent on a live node does not cause a taint, because its programs stay attached.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
@@ -36,7 +36,7 @@ const ROUND: Duration = Duration::from_millis(500);
 const BUDGET: usize = 20;
 const CALL: Duration = Duration::from_secs(5);
 
-/// Whether a node should have the taint; `None` where it stays as it is, `meant` is the plan that it should hold.
+/// Whether a node should have the taint; `None` where it stays as it is, `expected` is the plan that it should hold.
 fn is_wanted(node: &Node, agent: &NodeState, expected: Option<Hash>) -> Option<bool> {
     let boot = node.status.as_ref().and_then(|status| status.node_info.as_ref()).map(|info| &info.boot_id);
     // Empty where one of them does not say.

@@ -1,4 +1,4 @@
-//! What agents say, and what the index and the book take of it.
+//! Applies agent events to the index and the node registry.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;

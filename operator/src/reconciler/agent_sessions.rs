@@ -1,4 +1,4 @@
-//! Which stream of a node counts, of the streams of all replicas.
+//! Tracks the current session of each node among the agent streams of all replicas.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,6 @@
-//! Between the index and the feeds: what is to be fetched, from where it may be, and what of it outlives a restart.
+//! Connects the index to the feed poller and persists feed contents across restarts.
+//!
+//! It tells the poller which feeds to fetch and which addresses it may fetch them from.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Whether all nodes are known that may have to be waited for.
+//! Determines whether the leader knows every node that it may have to wait for.
 
 use sluice_status::RECONNECT_MS;
 

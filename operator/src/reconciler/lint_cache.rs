@@ -1,4 +1,4 @@
-//! Warnings of every filter, made anew only for those whose warnings can have changed.
+//! Caches the lint warnings of each filter and recomputes only those whose inputs changed.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;

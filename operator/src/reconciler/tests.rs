@@ -1,4 +1,4 @@
-//! What a replica that has just come to decide makes of a store, and of the first words.
+//! Tests of a new leader's handling of the stored state and the first agent reports, including after a store was lost.
 
 use serde_json::json;
 use sluice_crds::Kind;

@@ -1,4 +1,4 @@
-//! An agent's process, without a kernel: it confirms what it is sent.
+//! A simulated agent that has no data plane and confirms every update.
 
 use std::collections::HashMap;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! What goes wrong, drawn from a seed.
+//! Injects and repairs faults in an order drawn from a seed.
 
 use std::collections::VecDeque;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! What was seen, held against what must never be.
+//! Records the states of replicas and agents, and checks them against the safety invariants.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};

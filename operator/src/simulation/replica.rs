@@ -1,4 +1,4 @@
-//! An operator's process: what `run` puts together, over simulated parts.
+//! A simulated operator process, which assembles the same components as `run` on simulated I/O.
 
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, SystemTime};

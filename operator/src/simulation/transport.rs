@@ -1,4 +1,4 @@
-//! Frames over simulated TCP: what mutual TLS and gRPC carry otherwise.
+//! A framed transport over simulated TCP that replaces gRPC and mutual TLS.
 
 use std::io;
 use std::time::Duration;

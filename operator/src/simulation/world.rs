@@ -1,4 +1,4 @@
-//! What outlives the processes: disks, the source, and what the checks look at.
+//! The simulation state that survives process crashes: disks, the source and the observations for the invariant checks.
 
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};

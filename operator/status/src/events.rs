@@ -1,4 +1,4 @@
-//! What of a status people want to be told of when it comes about: Kubernetes Events, or lines of a log.
+//! Derives Kubernetes Events, or log lines in directory mode, from status changes.
 
 pub(crate) mod queue;
 

@@ -1,4 +1,4 @@
-//! How far one object has come on the nodes that it selects.
+//! Counts the nodes that an object selects by their progress in enforcing it.
 
 pub(crate) mod diagnose;
 pub(crate) mod rollout;

@@ -1,4 +1,4 @@
-//! Where a status goes: to the Kubernetes API or to files.
+//! Writes statuses to the Kubernetes API or to files.
 
 use serde_json::Value;
 

@@ -1,4 +1,4 @@
-//! What an operator is asked without an agent: by its administrator, or by who has a node's key.
+//! A test client that calls an operator's APIs directly, as the administrator or with a node's key.
 
 use std::path::Path;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! A fake agent that a test can observe and have reject a filter.
+//! A fake agent that a test can observe and can configure to reject a filter.
 
 use std::path::Path;
 use std::sync::Arc;

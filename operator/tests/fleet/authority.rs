@@ -1,4 +1,4 @@
-//! One authority takes over from another, as docs/security.md has it.
+//! Tests CA rotation as described in docs/security.md.
 
 use std::time::SystemTime;
 

@@ -1,4 +1,4 @@
-//! Why a policy is not in force on a node, asked of a whole operator.
+//! Tests the operator's explanations of why a policy is not enforced on a node.
 
 use sluice_plan::Epoch;
 use sluice_proto::v1::{Capabilities, Hello, WhyRequest, WhyResponse};

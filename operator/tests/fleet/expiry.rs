@@ -1,4 +1,4 @@
-//! Filters that end by themselves.
+//! Tests that filters expire by the operator's clock.
 
 use std::time::{Duration, SystemTime};
 

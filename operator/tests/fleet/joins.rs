@@ -1,4 +1,4 @@
-//! Join tokens: made for an administrator, good once.
+//! Tests that join tokens are issued only to administrators and can be used only once.
 
 use sluice_proto::v1::admin_client::AdminClient;
 use sluice_proto::v1::{EnrollResponse, JoinRequest};

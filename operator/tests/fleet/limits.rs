@@ -1,4 +1,4 @@
-//! Agents that cannot take everything: what they are sent, and what the status says.
+//! Tests the plans and statuses for agents with limited capabilities.
 
 use sluice_proto::v1::Capabilities;
 

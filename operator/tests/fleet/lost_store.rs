@@ -1,4 +1,4 @@
-//! The operator's store is lost, and what stands beside it is not.
+//! Tests readiness after the operator loses its raft store but keeps its CA.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! A whole operator and agents without a kernel.
+//! Integration tests of complete operators with fake agents that have no data plane.
 
 mod admin_client;
 mod agent;

@@ -1,4 +1,4 @@
-//! A whole operator in directory mode.
+//! Test fixture that runs a complete operator in directory mode.
 
 use std::net::{SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};

@@ -1,5 +1,6 @@
-//! Three whole operators in directory mode, and agents without a kernel: what they are sent and what is said of them while
-//! operators come and go.
+//! Tests of plan delivery and status while three operator replicas fail and restart.
+//!
+//! The operators run in directory mode, with fake agents.
 
 use std::time::Duration;
 

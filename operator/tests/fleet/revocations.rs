@@ -1,4 +1,4 @@
-//! Certificates that are worth nothing before they end.
+//! Tests of certificate revocation.
 
 use sluice_client::LinkState;
 use sluice_proto::v1::RevokeRequest;

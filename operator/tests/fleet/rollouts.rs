@@ -1,4 +1,4 @@
-//! Versions that go out in waves, and back.
+//! Tests of staged rollouts: waves, gates, rollout commands and rollbacks.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Three operators on loopback that share policies and an authority.
+//! Test fixture that runs three operator replicas on loopback with shared policies and a shared CA.
 
 use std::net::{SocketAddr, TcpListener};
 use std::path::PathBuf;

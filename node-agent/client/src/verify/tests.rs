@@ -1,3 +1,5 @@
+//! Tests of update verification: signatures, key rotation, epochs, hashes and plan encodings.
+
 use std::sync::LazyLock;
 use std::time::Duration;
 

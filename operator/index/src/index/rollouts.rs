@@ -1,4 +1,4 @@
-//! Filters on their way to the nodes, all of them together.
+//! Starts, advances and rolls back the rollouts of all filters in the index.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Reads the stored index piece by piece, so that one unreadable piece costs nothing else.
+//! Decodes the stored index piece by piece, so that an unreadable entry or field does not affect the others.
 
 use serde::Deserialize;
 use serde::de::DeserializeOwned;

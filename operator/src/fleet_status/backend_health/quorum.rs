@@ -1,4 +1,6 @@
-//! From what nodes say of a balancer's backends to those that take no connections. Pure.
+//! Determines from the nodes' votes which backends of a balancer receive no connections.
+//!
+//! The functions are pure.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;

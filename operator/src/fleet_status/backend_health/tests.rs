@@ -1,3 +1,5 @@
+//! Tests of backend health voting, including unreachable nodes and leader changes.
+
 use std::sync::Arc;
 
 use sluice_balance::repair_all;

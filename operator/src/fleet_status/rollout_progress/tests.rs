@@ -1,3 +1,5 @@
+//! Tests of the attribution of a rejected plan to one of several concurrent rollouts.
+
 use std::collections::BTreeSet;
 use std::sync::Arc;
 

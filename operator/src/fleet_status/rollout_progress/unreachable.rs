@@ -1,5 +1,6 @@
-//! Which versions a node's silence is held against. There is no second try, which could cut the node off once more: all go back
-//! that may be why.
+//! Identifies the filter versions that may have made a node unreachable.
+//!
+//! All suspected versions are rolled back. None is retried, because a retry could cut the node off again.
 
 use std::collections::{BTreeMap, BTreeSet};
 

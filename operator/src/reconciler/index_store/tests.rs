@@ -1,4 +1,4 @@
-//! Opens the raft store that release 0.2.0 wrote: see `e2e/fixtures/0.2.0`.
+//! Tests that the stored index stays compatible across releases, using the raft store of release 0.2.0 in `e2e/fixtures/0.2.0`.
 
 use std::process::Command;
 

@@ -1,4 +1,4 @@
-//! Notices on their way, within bounds.
+//! A bounded, rate-limited queue of events that are waiting to be emitted.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};

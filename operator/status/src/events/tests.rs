@@ -1,3 +1,5 @@
+//! Tests of the events that status changes and drift produce.
+
 use serde_json::json;
 
 use super::*;

@@ -1,4 +1,4 @@
-//! What rules counted: on one node, and on all together.
+//! Accumulates rule counters for each node and for the whole fleet.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

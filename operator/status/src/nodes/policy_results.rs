@@ -1,4 +1,6 @@
-//! What a node says of the policies in its plan. Nodes with one plan nearly always say the same, which is held once.
+//! The result that a node reported for each policy in its plan.
+//!
+//! Nodes with the same plan nearly always report the same results, so identical results are stored once.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};

@@ -1,4 +1,4 @@
-//! What each agent said last.
+//! The registry of all nodes, which records the connection state and the latest reports of each agent.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

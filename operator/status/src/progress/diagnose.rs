@@ -1,4 +1,4 @@
-//! Why an object is, or is not, in force on one node.
+//! Explains why an object is or is not enforced on one node.
 
 use sluice_crds::reason;
 use sluice_proto::v1::VerdictStage;

@@ -1,4 +1,4 @@
-//! What nodes say to a rollout, and what is said of it.
+//! Converts a node's reported state into an observation for a rollout.
 
 use sluice_index::Assigned;
 use sluice_proto::v1::VerdictStage;

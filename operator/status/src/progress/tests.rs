@@ -1,3 +1,5 @@
+//! Tests of counting nodes by their progress, and of the resulting conditions.
+
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 

@@ -1,4 +1,4 @@
-//! The API's status of address sets.
+//! Renders the status of an XdpAddressSet.
 
 use sluice_crds::{Condition, FeedStatus, XdpAddressSetStatus, condition_type, reason};
 

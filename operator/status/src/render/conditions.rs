@@ -1,4 +1,4 @@
-//! Conditions whose transition times change only when their status does.
+//! Builds status conditions, updating a condition's transition time only when its status changes.
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use sluice_crds::{Condition, condition_type, reason};

@@ -1,4 +1,6 @@
-//! The API's status of a node: facts, never plan, hash or epoch.
+//! Renders the status of an XdpNode.
+//!
+//! The status describes the node itself and never contains a plan, hash or epoch.
 
 use sluice_crds::{
     Condition, ForeignProgram, MAX_NICS, Nic, NicQueues, Softnet, XdpMode, XdpNodeStatus, condition_type,

@@ -1,4 +1,4 @@
-//! Whether a status says something else than the one before.
+//! Classifies the difference between two statuses as none, counters only or significant.
 
 use serde_json::Value;
 

@@ -1,4 +1,4 @@
-//! One YAML file per object below `status/`, replaced whole on change.
+//! Writes each object's status to a YAML file under `status/`, replacing the file atomically on change.
 
 use std::collections::BTreeMap;
 use std::fs;

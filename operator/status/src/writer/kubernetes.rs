@@ -1,4 +1,4 @@
-//! Server-side apply of status subresources, by one field manager.
+//! Writes status subresources to the Kubernetes API by server-side apply, under a single field manager.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

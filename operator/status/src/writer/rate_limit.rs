@@ -1,4 +1,4 @@
-//! How fast an API server is written to, whatever changes.
+//! Limits the rate of status writes to the API server, per object and in total.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};

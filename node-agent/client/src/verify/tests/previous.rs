@@ -1,4 +1,4 @@
-//! What an operator of the version before sends, see `proto/previous`.
+//! Tests that updates recorded from the previous release's operator (`proto/previous`) pass verification.
 
 use prost::Message;
 use sluice_plan::NodePlan;

@@ -1,3 +1,5 @@
+//! Tests of the reasons and messages that diagnose an object on one node.
+
 use std::sync::Arc;
 
 use sluice_plan::{Hash, Schema};
