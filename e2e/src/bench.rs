@@ -1,7 +1,7 @@
-//! What a packet and an edit cost, measured so that a shared machine does not decide the result.
+//! Benchmarks per-packet cost and policy update latency in a way that tolerates the noise of a shared machine.
 //!
-//! A packet's cost is a ratio to an empty program's: both run in turn, for so short a time that both meet the machine
-//! in the same state. `docs/benchmarks.md` says how and what came of it.
+//! Per-packet cost is a ratio to the cost of an empty program. The two run alternately, in intervals short enough that both see
+//! the same machine load. `docs/benchmarks.md` has the method and the results.
 
 use std::io;
 

@@ -1,4 +1,4 @@
-//! TODO
+//! Test harness that provides network namespaces, processes, disks, fleets and Kubernetes clusters.
 
 pub(crate) mod anonymous_netns;
 pub mod client_certificate;

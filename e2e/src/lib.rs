@@ -1,4 +1,4 @@
-//! What the end-to-end tests share.
+//! Shared support code for the end-to-end tests, the benchmarks and the demo.
 
 pub mod bench;
 pub mod harness;

@@ -1,6 +1,6 @@
-//! The same packets through the kernel program and the interpreter: what both say must be the same.
+//! Differential test oracle that runs the same packets through the kernel program and the interpreter and compares the results.
 //!
-//! Policies go the whole way, compiled and loaded, on one side; on the other they are read rule by rule.
+//! The kernel side compiles and loads the policies. The interpreter evaluates them rule by rule.
 
 mod applied;
 pub(crate) mod build;

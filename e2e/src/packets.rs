@@ -1,4 +1,4 @@
-//! Frames that say what the API says of packets: a corpus made by hand, where each has a name, and a generator.
+//! Test frames that cover the API's packet semantics, from a fixed corpus of named frames and a random generator.
 
 mod corpus;
 mod failsafe;

@@ -1,9 +1,11 @@
-//! Steady numbered traffic of which half must pass a filter and half must not, and the count of every wrong verdict.
+//! Sends steady numbered traffic, of which a filter must pass half and drop half, and counts every wrong verdict.
 //!
-//! The sender writes bursts that the kernel cuts into datagrams (UDP GSO); the receiver is an ordinary socket behind the
-//! filter. A datagram that came although it must not is a leak. One that must come and did not is lost, unless a queue
-//! says that it overflowed: then nobody knows which verdict it would have met. A queue before the sender's interface
-//! holds it back instead, so that on Linux 6.16 or later there is none.
+//! The sender writes bursts that the kernel splits into datagrams (UDP GSO). The receiver is an ordinary socket behind the
+//! filter.
+//!
+//! A datagram that arrives but should have been dropped is a leak. A datagram that should have passed but does not arrive is
+//! lost, unless a queue reports an overflow, in which case its verdict is unknown. A queue in front of the sender's interface
+//! applies backpressure instead, so no such overflow occurs on Linux 6.16 or later.
 
 pub mod capture;
 pub mod clients;

@@ -1,4 +1,6 @@
-//! The bench measures what it says. What it finds is for docs/benchmarks.md: no test waits for a number.
+//! Tests that the benchmarks measure what they claim to measure.
+//!
+//! No test asserts on a timing; the results belong in `docs/benchmarks.md`.
 
 use sluice_datapath::test_run::XdpAction;
 use sluice_e2e::bench::{cases, end_to_end};

@@ -1,4 +1,6 @@
-//! The bench of large fleets measures what it says, here on a small one: no test waits for a number.
+//! Tests on a small fleet that the scale benchmark measures what it claims to measure.
+//!
+//! No test asserts on a timing.
 
 use std::time::Duration;
 

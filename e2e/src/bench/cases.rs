@@ -1,4 +1,6 @@
-//! What is measured: a program, a frame for it, and the verdict that shows that the right thing was measured.
+//! Defines the benchmark cases, each with a program, a frame and an expected verdict.
+//!
+//! The verdict confirms that the intended code path was measured.
 
 mod sets;
 mod sluice;

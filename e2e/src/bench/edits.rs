@@ -1,4 +1,4 @@
-//! From saving a policy to the last node having programmed it.
+//! Measures the latency from saving a policy until the last node has programmed it.
 
 use std::time::{Duration, Instant};
 

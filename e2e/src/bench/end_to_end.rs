@@ -1,4 +1,4 @@
-//! End to end: real frames over a cable to a receiver on the same CPU, and what that CPU spends on each.
+//! Measures end-to-end CPU time per frame by sending real frames over a veth pair to a receiver on the same CPU.
 
 mod clock;
 mod counters;

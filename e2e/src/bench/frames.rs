@@ -1,4 +1,6 @@
-//! The packets of all rows: 100 bytes, IPv4 without options.
+//! Builds the frames that the benchmark cases use.
+//!
+//! IPv4 frames are 100 bytes long and have no IP options. The IPv6 frame is longer by its larger header.
 
 use etherparse::PacketBuilder;
 

@@ -1,4 +1,4 @@
-//! What does not depend on the machine's mood: sizes.
+//! Records program sizes, which do not depend on machine load.
 
 use serde::{Deserialize, Serialize};
 use sluice_datapath::load::ProgramFacts;

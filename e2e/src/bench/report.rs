@@ -1,4 +1,4 @@
-//! All processes together: a table for people, JSON for machines.
+//! Aggregates the results of all benchmark processes into a report, for output as a table or as JSON.
 
 mod chart;
 mod tables;

@@ -1,4 +1,4 @@
-//! One process: every row against the empty program, in turn, in cells of a few milliseconds.
+//! Samples every case in one process, alternating with the empty program in intervals of a few milliseconds.
 
 use std::time::Duration;
 

@@ -1,8 +1,8 @@
-//! What a fleet of thousands costs its operator.
+//! Benchmarks the operator with a fleet of thousands of agents.
 //!
-//! The operator is the program itself, in a process of its own, of which alone memory and CPU are told. The agents are the
-//! agents' own client, each with its certificate, its TLS connection and its stream, in this process; in place of a kernel
-//! they have a word that says yes. `docs/scaling.md` says what follows from the numbers.
+//! The real operator binary runs in its own process, and only its memory and CPU use are reported. The agents run in this process
+//! and use the real agent client, each with its own certificate, TLS connection and stream. A stub that always reports success
+//! replaces the kernel. `docs/scaling.md` interprets the results.
 
 mod agent;
 mod curve;

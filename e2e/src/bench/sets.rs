@@ -1,4 +1,4 @@
-//! A large address set on its way: from a list into the kernel, and one prefix more.
+//! Measures the time to load a large address set from a list into the kernel, and to add one prefix to it.
 
 use std::fmt;
 use std::net::Ipv4Addr;

@@ -1,4 +1,4 @@
-//! What thousands of agents cost the operator; see `docs/scaling.md`.
+//! Command that benchmarks the operator with thousands of agents; see `docs/scaling.md`.
 
 use std::path::PathBuf;
 use std::time::Duration;

@@ -1,4 +1,6 @@
-//! What packets and edits cost; see `docs/benchmarks.md`. Needs root.
+//! Command that benchmarks per-packet cost and policy update latency; see `docs/benchmarks.md`.
+//!
+//! Needs root.
 
 use std::path::PathBuf;
 use std::process::{Command, Stdio};

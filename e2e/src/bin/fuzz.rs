@@ -1,4 +1,4 @@
-//! Random packets through random policies, in the kernel and in the interpreter, until they disagree.
+//! Differential fuzzer that runs random packets through random policies until the kernel and the interpreter disagree.
 
 use clap::Parser;
 use sluice_e2e::oracle::fuzz;

@@ -1,4 +1,6 @@
-//! Network namespaces of a process that measures or compares. They have no names, so nothing is left of them however the process ends.
+//! Creates unnamed network namespaces for benchmarks and differential tests.
+//!
+//! Because they have no names, they leave nothing behind, however the process exits.
 
 use std::fs::File;
 use std::os::fd::AsRawFd;

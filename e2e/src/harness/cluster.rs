@@ -1,4 +1,6 @@
-//! A real Kubernetes of namespaces, by the scripts in `e2e/cluster`; it goes when this process does.
+//! Runs a real Kubernetes cluster in Linux namespaces, using the scripts in `e2e/cluster`.
+//!
+//! The cluster is torn down when this process exits.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};

@@ -1,4 +1,4 @@
-//! Disks that run full, small ones of their own.
+//! Provides small dedicated file systems for disk-full tests.
 
 use std::fs;
 use std::io::{self, ErrorKind};

@@ -1,6 +1,7 @@
-//! A whole small fleet without Kubernetes: a hub namespace with the operator, edge namespaces with an agent each.
+//! Runs a small fleet without Kubernetes: the operator in a hub network namespace and one agent in each edge namespace.
 //!
-//! Each edge's `eth0` is cabled to the hub, so that control traffic and attacks come in by the same filtered interface.
+//! A veth pair connects each edge's `eth0` to the hub, so control traffic and flood traffic arrive on the same filtered
+//! interface.
 
 mod admin;
 mod router;

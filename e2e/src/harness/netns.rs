@@ -1,4 +1,4 @@
-//! Network namespaces of the tests and the demo: made, joined and removed again.
+//! Creates, connects and removes the network namespaces of the tests and the demo.
 
 use std::fs::File;
 use std::path::PathBuf;

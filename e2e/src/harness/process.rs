@@ -1,4 +1,4 @@
-//! Programs under test: started with their output in a file, ended by pid.
+//! Starts programs under test with their output in a log file, and stops them by pid.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};

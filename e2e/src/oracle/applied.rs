@@ -1,5 +1,6 @@
-//! Plans as an agent puts them in force: checked, self-tested, swapped in on an interface, and read back. One takes the place of
-//! the other.
+//! Applies plans as an agent does: validates, self-tests, swaps in on an interface and reads back.
+//!
+//! Each plan replaces the previous one.
 
 use std::sync::Arc;
 

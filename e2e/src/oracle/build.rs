@@ -1,4 +1,4 @@
-//! Policies in a few words.
+//! Shorthand builders for test policies.
 
 use std::net::IpAddr;
 use std::ops::RangeInclusive;

@@ -1,4 +1,4 @@
-//! Both sides on a list of packets.
+//! Compares the kernel program with the interpreter on a list of packets.
 
 use std::time::Duration;
 

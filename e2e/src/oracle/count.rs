@@ -1,4 +1,4 @@
-//! Counters, by policy and name.
+//! Collects and compares counters by policy and name.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Random policies that an admission would let through.
+//! Generates random policies that pass validation.
 
 mod link;
 mod network;

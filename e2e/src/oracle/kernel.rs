@@ -1,4 +1,4 @@
-//! The kernel's side: a node's plan, loaded.
+//! Loads a node's plan and runs packets through it, as the kernel side of the comparison.
 
 use std::cell::OnceCell;
 use std::net::IpAddr;

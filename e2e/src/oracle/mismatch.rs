@@ -1,4 +1,4 @@
-//! A disagreement, with all that is needed to see it again.
+//! Describes a disagreement between the kernel and the interpreter, with everything needed to reproduce it.
 
 use std::fmt;
 use std::net::IpAddr;

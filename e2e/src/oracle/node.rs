@@ -1,4 +1,4 @@
-//! A node under test: its policies, and what surrounds them.
+//! Describes a node under test: its policies and their context.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;

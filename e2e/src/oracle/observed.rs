@@ -1,4 +1,4 @@
-//! What became of a packet, in the terms that both sides share.
+//! Outcome of a packet, in a form common to the kernel program and the interpreter.
 
 use sluice_datapath::test_run::XdpAction;
 use sluice_interpret::{DecidedBy, Outcome, Stage, Verdict};

@@ -1,4 +1,4 @@
-//! Policies made by hand, each around one part of the semantics.
+//! Fixed test policies, each covering one part of the policy semantics.
 
 mod actions;
 mod link;

@@ -1,4 +1,4 @@
-//! Random packets through random policies, reproducible by a seed and the number of the round.
+//! Runs fuzzing rounds of random packets and policies, each reproducible from a seed and its round number.
 
 use anyhow::Context;
 use rand::SeedableRng;

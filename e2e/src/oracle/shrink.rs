@@ -1,4 +1,4 @@
-//! Fewer policies that still show a disagreement.
+//! Shrinks a failing case to fewer policies that still reproduce the mismatch.
 
 use sluice_policy::Filter;
 

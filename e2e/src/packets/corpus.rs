@@ -1,4 +1,4 @@
-//! The hand-made frames.
+//! Assembles the fixed corpus of named test frames.
 
 use std::collections::BTreeSet;
 

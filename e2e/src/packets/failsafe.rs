@@ -1,4 +1,4 @@
-//! What no rule may cut, and what is almost that.
+//! Test frames that the failsafe must protect from every rule, and near misses.
 
 use std::net::{Ipv4Addr, Ipv6Addr};
 

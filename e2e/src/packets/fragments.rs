@@ -1,4 +1,4 @@
-//! Fragments of both families.
+//! Test frames with IPv4 and IPv6 fragments.
 
 use super::build::{Extension, Ipv4, Ipv6, icmp, ported, tcp, udp};
 use super::corpus::Corpus;

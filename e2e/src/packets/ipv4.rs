@@ -1,4 +1,4 @@
-//! IPv4: options, protocols, addresses.
+//! Test frames for IPv4 options, protocols and addresses.
 
 use std::net::Ipv4Addr;
 

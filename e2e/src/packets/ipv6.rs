@@ -1,4 +1,4 @@
-//! IPv6: extension header chains and addresses.
+//! Test frames for IPv6 extension header chains and addresses.
 
 use std::net::Ipv6Addr;
 

@@ -1,4 +1,4 @@
-//! Ports, TCP flags, ICMP types.
+//! Test frames for ports, TCP flags and ICMP types.
 
 use super::build::{Ipv4, Ipv6, icmp, ported, tcp, tcp_with, udp, udp_with};
 use super::corpus::Corpus;

@@ -1,4 +1,4 @@
-//! Ethernet: tags and protocols that are not IP.
+//! Test frames for VLAN tags and non-IP Ethernet protocols.
 
 use super::build::{Ipv4, Ipv6, ethernet, ethernet_to, patched, tag, tcp, udp};
 use super::corpus::Corpus;

@@ -1,4 +1,4 @@
-//! Frames that end too early, and headers that lie.
+//! Test frames that are truncated or have inconsistent headers.
 
 use super::build::{Extension, Ipv4, Ipv6, ethernet, patched, tag, tcp, tcp_with, udp, udp_of};
 use super::corpus::Corpus;

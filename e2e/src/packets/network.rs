@@ -1,4 +1,4 @@
-//! TTL or hop limit, DSCP and ECN, packet length.
+//! Test frames for TTL or hop limit, DSCP, ECN and packet length.
 
 use super::build::{Extension, Ipv4, Ipv6, udp, udp_of};
 use super::corpus::Corpus;

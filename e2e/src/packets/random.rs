@@ -1,4 +1,6 @@
-//! Random frames: mostly well built, from values that policies ask for and their neighbours; some broken afterwards.
+//! Generates random frames from the values that policies match on and their neighbours.
+//!
+//! Most frames are well formed; some are corrupted after they are built.
 
 use std::net::{Ipv4Addr, Ipv6Addr};
 

@@ -1,4 +1,4 @@
-//! Packets to virtual addresses, and past them.
+//! Test frames that are addressed to VIPs or narrowly miss them.
 
 use super::build::{Extension, Ipv4, Ipv6, icmp, ported, tag, tcp, udp};
 use super::corpus::Corpus;

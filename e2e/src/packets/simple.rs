@@ -1,4 +1,4 @@
-//! Frames of floods and of tests that need nothing special.
+//! Builds simple frames for floods and for tests without special requirements.
 
 use etherparse::PacketBuilder;
 

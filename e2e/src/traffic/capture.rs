@@ -1,4 +1,4 @@
-//! Frames as they arrive at an interface, after its XDP program.
+//! Captures the frames that arrive at an interface, after its XDP program has run.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

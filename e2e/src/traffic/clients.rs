@@ -1,4 +1,6 @@
-//! Clients of a balanced page. Each keeps its source port, and so its backend for as long as that one is up.
+//! HTTP clients of a load-balanced page.
+//!
+//! Each client keeps its source port, and therefore its backend for as long as that backend is up.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};

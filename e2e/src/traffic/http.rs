@@ -1,4 +1,4 @@
-//! The smallest web server and client that a test of real traffic needs.
+//! Minimal HTTP server and client for tests with real traffic.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};

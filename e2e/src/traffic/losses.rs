@@ -1,4 +1,6 @@
-//! What queues say that they dropped: such packets met no verdict.
+//! Reads the drop counters of interface and socket queues.
+//!
+//! A packet that a queue dropped is not counted as a verdict.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Which datagrams of one sender came.
+//! Tracks the sequence numbers received from one sender.
 
 use std::collections::BTreeSet;
 

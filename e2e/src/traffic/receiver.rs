@@ -1,4 +1,4 @@
-//! The socket behind the filter.
+//! Receives and counts test datagrams on a socket behind the filter.
 
 use std::io::IoSliceMut;
 use std::net::{Ipv4Addr, UdpSocket};

@@ -1,4 +1,4 @@
-//! Bursts at a steady rate.
+//! Sends bursts of test datagrams at a steady rate.
 
 use std::net::{Ipv4Addr, UdpSocket};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};

@@ -1,4 +1,4 @@
-//! What an agent says to be admitted, without an agent.
+//! Fake agent that sends the enrollment and sync messages of a real one.
 
 use rcgen::{CertificateParams, KeyPair};
 use sluice_proto::v1::agent_message::Kind;

@@ -1,4 +1,4 @@
-//! CLI users who have a client certificate instead of a token, and impersonation.
+//! Tests impersonation and CLI users who authenticate with a client certificate instead of a token.
 
 use std::time::SystemTime;
 

@@ -1,5 +1,6 @@
-//! The custom resources on a real API server: what it admits, what it refuses and with which words, and what
-//! `kubectl` shows. `sluice-admit` meets the same bad objects in its own tests.
+//! Tests CRD validation, its error messages and `kubectl` output against a real API server.
+//!
+//! The tests of `sluice-admit` use the same invalid objects.
 
 use std::fs;
 use std::path::{Path, PathBuf};

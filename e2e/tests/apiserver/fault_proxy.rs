@@ -1,4 +1,4 @@
-//! The operator's way to the API server: it can be cut, silenced, closed and opened.
+//! Proxy between the operator and the API server that can cut or stall connections, and close and reopen its port.
 
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};

@@ -1,4 +1,4 @@
-//! What keeps objects as they are declared elsewhere – GitOps – must find no difference, whatever the operator writes.
+//! Tests that GitOps tools see no diff against the declared objects, whatever the operator writes.
 
 use std::fs::{read_dir, read_to_string, write};
 use std::net::{SocketAddr, TcpListener};

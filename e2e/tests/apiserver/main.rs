@@ -1,6 +1,9 @@
-//! Who is who, by a real API server: the operator under its own account with the chart's rights and no more, agents
-//! admitted by the tokens of their pods, users who see the drops that their rights let them see, and GitOps, which sees no
-//! difference. Needs root for the API server's namespace.
+//! Tests authentication, RBAC and GitOps compatibility against a real API server.
+//!
+//! The operator runs under its own service account with only the chart's permissions. Agents enroll with their pods' tokens.
+//! Users see only the drops that their permissions allow, and GitOps tools see no diff.
+//!
+//! Needs root for the API server's network namespace.
 #![allow(clippy::unwrap_used, reason = "a panic is how a test fails")]
 
 mod agent;

@@ -1,5 +1,6 @@
-//! What befalls the API server, counted in packets with a wrong verdict and in edits that came to nothing: none. The
-//! operator reaches it by a wire of its own, and has a node with a real agent under traffic.
+//! Tests that API server failures cause no wrong verdict and lose no policy change.
+//!
+//! The operator reaches the API server through its own fault proxy, and manages one node with a real agent under traffic.
 
 use std::collections::BTreeSet;
 use std::io::ErrorKind;

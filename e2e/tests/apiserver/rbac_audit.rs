@@ -1,4 +1,4 @@
-//! The operator's rights, held against what it did: the API server wrote down every request of its account.
+//! Compares the operator's RBAC permissions with its requests in the API server's audit log.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,6 @@
-//! Each line of the operator's roles is taken away in turn: the API server refuses what it was for, and the operator says so.
+//! Tests that each of the operator's RBAC permissions is necessary by removing one at a time.
+//!
+//! The API server must then deny the corresponding request, and the operator must report the denial.
 
 use serde_json::{Value, json};
 use sluice_e2e::harness::client_certificate::ClientCertificate;

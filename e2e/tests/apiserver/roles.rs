@@ -1,4 +1,4 @@
-//! The operator's rights as the chart grants them, line by line: a verb of a resource.
+//! Splits the RBAC roles that the chart grants the operator into single permissions of one verb on one resource.
 
 use std::collections::BTreeSet;
 use std::fmt;

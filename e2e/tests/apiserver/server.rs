@@ -1,4 +1,4 @@
-//! An API server with the accounts and rights of the chart, and an operator under one of them.
+//! Starts an API server with the chart's service accounts and RBAC roles, and an operator under one of those accounts.
 
 use std::net::TcpStream;
 use std::path::Path;

@@ -1,4 +1,4 @@
-//! What is written and told, and what is not: Events of what came about, and no word where nothing has changed.
+//! Tests that the operator emits Events for changes and writes nothing while nothing changes.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

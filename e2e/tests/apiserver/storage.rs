@@ -1,4 +1,4 @@
-//! The chart's check for a default StorageClass, which needs a real API server.
+//! Tests the chart's check for a default StorageClass, which needs a real API server.
 
 use sluice_e2e::harness::cluster::Cluster;
 

@@ -1,4 +1,4 @@
-//! A node that waits for its agent.
+//! Tests the taint on a node that is waiting for its agent.
 
 use serde_json::Value;
 use sluice_e2e::harness::process::eventually;

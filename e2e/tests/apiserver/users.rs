@@ -1,4 +1,4 @@
-//! Users of the CLI, bound to the chart's role for them or to nothing; and agents, who have no rights at all.
+//! Tests the permissions of CLI users with and without the chart's user role, and that agents have none.
 
 use sluice_e2e::harness::process::eventually;
 use sluice_proto::v1::{DropSample, SampleBatch};

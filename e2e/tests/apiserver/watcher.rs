@@ -1,4 +1,4 @@
-//! Who watches drops, as the CLI does: with a token and nothing else.
+//! Client that watches dropped packets as the CLI does, authenticated only by a token.
 
 use sluice_proto::v1::admin_client::AdminClient;
 use sluice_proto::v1::{DropBatch, WatchDropsRequest};

@@ -1,4 +1,4 @@
-//! Disks that run full.
+//! Tests the operator and the agent with a full disk.
 
 use std::net::Ipv4Addr;
 

@@ -1,4 +1,4 @@
-//! What people save.
+//! Tests the error messages for policy files that the operator or an agent rejects.
 
 use std::fs;
 use std::os::unix::fs::symlink;

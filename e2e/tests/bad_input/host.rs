@@ -1,4 +1,4 @@
-//! What a machine lacks.
+//! Tests the error messages for missing host prerequisites, a port in use and a wrong certificate.
 
 use std::fs;
 use std::process::Command;

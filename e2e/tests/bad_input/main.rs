@@ -1,6 +1,8 @@
-//! Whatever is wrong, it is said where, what was found and what to do; what was in force stays. Needs root.
+//! Tests that each error message gives the location, the problem and the fix, and that active policies stay enforced.
 //!
-//! Each message is looked up in docs/troubleshooting.md, so that the page cannot say something else.
+//! Each message is also looked up in `docs/troubleshooting.md`, which keeps that page accurate.
+//!
+//! Needs root.
 #![allow(clippy::unwrap_used, reason = "a test says what failed by failing")]
 
 mod disk;

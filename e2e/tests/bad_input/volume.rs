@@ -1,4 +1,4 @@
-//! The operator's volume is lost.
+//! Tests recovery from the loss of the operator's volume.
 
 use std::fs;
 

@@ -1,4 +1,4 @@
-//! Whose address it is, from the saved file to the node and the status.
+//! Tests VIP ownership, from the saved file through to the node and the status.
 
 use serde_json::Value;
 use sluice_e2e::harness::fleet::{Fleet, Options};

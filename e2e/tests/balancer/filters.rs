@@ -1,4 +1,4 @@
-//! Filters in front of the balancer.
+//! Tests filters in front of the balancer.
 
 use std::time::Duration;
 

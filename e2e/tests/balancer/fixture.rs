@@ -1,4 +1,4 @@
-//! One node that balances, three nodes with a web server each, and clients in the hub between them.
+//! Test fixture with one balancer node, three web server nodes, and clients in the hub between them.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};

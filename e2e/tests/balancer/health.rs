@@ -1,4 +1,4 @@
-//! Backends that come and go.
+//! Tests the balancer as backends fail and recover.
 
 use std::time::{Duration, Instant};
 

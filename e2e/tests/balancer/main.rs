@@ -1,4 +1,6 @@
-//! A balancer with real clients and real web servers, in network namespaces. Needs root.
+//! Tests a balancer with real clients and web servers in network namespaces.
+//!
+//! Needs root.
 #![allow(clippy::unwrap_used, reason = "a test says what failed by failing")]
 
 mod claims;

@@ -1,4 +1,4 @@
-//! `kubectl sluice simulate` with a balancer, by the kernel's program and by the interpreter.
+//! Tests `kubectl sluice simulate` with a balancer, on both the kernel program and the interpreter.
 
 use std::collections::BTreeSet;
 use std::fs::File;

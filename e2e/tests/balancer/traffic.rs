@@ -1,4 +1,4 @@
-//! Whom packets reach, by which way, and in which shares.
+//! Tests which backends receive packets, by which path and in what proportions.
 
 use std::net::Ipv4Addr;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! The tunnel between balancer and backend.
+//! Tests the tunnel between the balancer and a backend.
 
 use std::net::{Ipv4Addr, UdpSocket};
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! What the chart renders, without a cluster.
+//! Tests the Helm chart's rendered output without a cluster.
 #![allow(clippy::unwrap_used, reason = "a panic is how a test fails")]
 
 mod apparmor;

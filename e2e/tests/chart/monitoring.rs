@@ -1,4 +1,6 @@
-//! Alerts and dashboard, held against the table of metrics, which another test holds against the programs.
+//! Checks the alerts and the dashboard against the documented table of metrics.
+//!
+//! Another test checks that table against the programs.
 
 use std::collections::{BTreeMap, BTreeSet};
 

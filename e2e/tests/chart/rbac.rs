@@ -1,4 +1,4 @@
-//! Every right that the chart gives to anybody, held against docs/security.md.
+//! Checks every RBAC permission that the chart grants against `docs/security.md`.
 
 use std::collections::BTreeSet;
 

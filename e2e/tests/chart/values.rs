@@ -1,4 +1,4 @@
-//! Values that people may well set, each with what must come of it.
+//! Tests the chart's rendered output for common Helm values.
 
 use std::path::{Path, PathBuf};
 

@@ -1,4 +1,6 @@
-//! Capture files, written from the formats' specifications and not by the library that reads them.
+//! Writes pcap and pcapng files for tests.
+//!
+//! The writers follow the format specifications and do not use the library that reads the files.
 
 /// Link type of Ethernet.
 pub const ETHERNET: u32 = 1;

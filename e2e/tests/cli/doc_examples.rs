@@ -1,4 +1,4 @@
-//! Pages whose examples are run: what they say comes out does.
+//! Runs the examples in the documentation and checks that they produce the documented output.
 
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;

@@ -1,4 +1,4 @@
-//! `drops`: what the fleet drops, packet by packet.
+//! Tests `kubectl sluice drops`, which shows the packets that the fleet drops one by one.
 
 use std::path::Path;
 use std::time::Instant;

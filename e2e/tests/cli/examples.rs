@@ -1,4 +1,4 @@
-//! Every file in docs/examples must be safe to apply to a cluster as it stands.
+//! Tests that every file in `docs/examples` is safe to apply to a cluster unmodified.
 
 use std::path::{Path, PathBuf};
 

@@ -1,4 +1,4 @@
-//! `explain`: the kernel's own answer, and why.
+//! Tests `kubectl sluice explain`, which shows the kernel's verdict for a packet and the reason for it.
 
 use std::path::Path;
 

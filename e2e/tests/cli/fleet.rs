@@ -1,4 +1,4 @@
-//! The commands that ask an operator, against a fleet of two nodes in namespaces.
+//! Tests the commands that query an operator, against a two-node fleet in network namespaces.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -29,7 +29,7 @@ spec:
 
 const METRICS_PAGE: &str = include_str!("../../../docs/metrics.md");
 
-/// An IPv4 UDP frame of `frames::udp`.
+/// An IPv4 UDP frame of `packets::simple::udp`.
 const FRAME: u64 = 60;
 
 pub struct Cli<'f>(pub &'f Fleet);

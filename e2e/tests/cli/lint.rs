@@ -1,4 +1,4 @@
-//! `lint`: warnings with names, and an exit code for pipelines.
+//! Tests the named warnings of `kubectl sluice lint` and its exit code for CI pipelines.
 
 use crate::run::{Said, cli};
 use crate::simulate::Bench;

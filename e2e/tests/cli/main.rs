@@ -1,4 +1,6 @@
-//! `kubectl sluice` as its users run it. Needs root.
+//! Tests `kubectl sluice` as its users run it.
+//!
+//! Needs root.
 #![allow(clippy::unwrap_used, reason = "a test says what failed by failing")]
 
 mod captures;

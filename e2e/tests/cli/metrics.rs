@@ -1,4 +1,4 @@
-//! A scrape, read as strictly as the OpenMetrics text format (1.0) asks for.
+//! Scrapes metrics and parses them strictly according to the OpenMetrics 1.0 text format.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{Read, Write};

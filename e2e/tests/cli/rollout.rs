@@ -1,5 +1,6 @@
-//! `kubectl sluice rollout`, and what a rollout does on real nodes: a version that one of them cannot have comes no
-//! further and goes back by itself, and packets are dropped as before.
+//! Tests `kubectl sluice rollout` and staged rollouts on real nodes.
+//!
+//! A generation that one node rejects must spread no further and roll back automatically, while packets are dropped as before.
 
 use serde_json::Value;
 use sluice_e2e::harness::fleet::{Fleet, Options};

@@ -1,4 +1,4 @@
-//! Running the command and reading what it says.
+//! Runs the CLI and captures its output.
 
 use std::process::{Command, Output, Stdio};
 

@@ -1,4 +1,4 @@
-//! `simulate`: every format, every stage, the kernel's program and the interpreter.
+//! Tests `kubectl sluice simulate` with every format and stage, on both the kernel program and the interpreter.
 
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};

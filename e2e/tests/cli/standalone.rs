@@ -1,8 +1,8 @@
-//! `standalone`: one process, one machine, no flags that could be left out.
+//! Tests `standalone` mode: one process on one machine, with no optional flags.
 //!
-//! It runs in a network namespace, and in a mount namespace with an empty /var/lib and no bpf file system, so that the
-//! usual places are its own. The test holds the mount namespace: what is pinned there outlives the process, as it does on
-//! a machine.
+//! The process runs in a network namespace, and in a mount namespace with an empty `/var/lib` and no bpf file system, so the
+//! default paths are private to it. The test keeps the mount namespace alive, so pins outlive the process as they do on a real
+//! machine.
 
 use std::fs::File;
 use std::os::fd::AsRawFd;

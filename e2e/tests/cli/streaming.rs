@@ -1,4 +1,4 @@
-//! Captures that are still being written: a line comes with each packet.
+//! Tests that the CLI prints a line for each packet of a capture that is still being written.
 
 use std::io::{BufRead, BufReader, Write};
 use std::process::{Child, ChildStdin, Stdio};

@@ -1,4 +1,4 @@
-//! `test`: packets and what is expected of them.
+//! Tests `kubectl sluice test`, which checks packets against their expected results.
 
 use std::path::Path;
 

@@ -1,4 +1,4 @@
-//! `kubectl sluice why` and `status --watch`: what stands between a policy and a node, named as it comes and goes.
+//! Tests that `kubectl sluice why` and `status --watch` name the problems that keep a policy off a node as they appear and clear.
 
 use std::io::{BufRead, BufReader};
 use std::process::{Child, Stdio};

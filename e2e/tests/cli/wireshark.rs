@@ -1,4 +1,4 @@
-//! What Wireshark makes of a file that the command wrote.
+//! Decodes a capture file written by the CLI with Wireshark.
 
 use std::path::Path;
 use std::process::Command;

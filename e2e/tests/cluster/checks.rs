@@ -1,4 +1,4 @@
-//! What policies do and what is said of them.
+//! Checks that policies take effect on the cluster and are reported correctly.
 
 use std::collections::BTreeMap;
 use std::net::{SocketAddr, TcpStream};

@@ -1,4 +1,4 @@
-//! A policy that costs a node its operator is taken back by the node itself.
+//! Tests that a node rolls back by itself a policy that cuts it off from the operator.
 
 use serde_json::Value;
 use sluice_e2e::harness::cluster::Cluster;

@@ -1,4 +1,4 @@
-//! The default-drop example keeps DNS, Services, NodePorts and scraping working, and drops the rest.
+//! Tests that the default-drop example keeps DNS, Services, NodePorts and scraping working, and drops everything else.
 
 use std::fs;
 use std::io::{Read, Write};

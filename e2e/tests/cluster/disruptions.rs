@@ -1,4 +1,4 @@
-//! What happens to a cluster, and what must not come of it.
+//! Tests that enforcement continues when pods or namespaces are deleted, nodes restart, or the leader or API server is killed.
 
 use std::collections::BTreeMap;
 use std::net::{SocketAddr, TcpStream};

@@ -1,4 +1,4 @@
-//! Commands of docs/operate.md and docs/security.md, run as they stand there.
+//! Runs the commands of `docs/operate.md` and `docs/security.md` verbatim.
 
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;

@@ -1,4 +1,4 @@
-//! From a changed object to the last node that enforces it.
+//! Measures the latency from changing an object until the last node enforces it.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! What Helm brings and what it leaves.
+//! Tests the results of installing and uninstalling the Helm chart.
 
 use std::path::Path;
 use std::process::Command;

@@ -1,5 +1,9 @@
-//! The main job on a real Kubernetes: Helm installs, policies become Ready, frames meet them, and nothing that happens to
-//! releases, agents, operator, nodes or API server lets one packet through that must not pass. Needs root.
+//! Tests Sluice end to end on a real Kubernetes cluster.
+//!
+//! Helm installs the chart, policies become Ready, and frames are filtered. No disruption of releases, agents, the operator,
+//! nodes or the API server may let through a packet that must be dropped.
+//!
+//! Needs root.
 #![allow(clippy::unwrap_used, reason = "a test says what failed by failing")]
 
 mod checks;

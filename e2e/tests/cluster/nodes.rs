@@ -1,4 +1,4 @@
-//! Nodes that are emptied, cut off, lost and new.
+//! Tests nodes that are drained, partitioned, lost and replaced.
 
 use std::time::Instant;
 

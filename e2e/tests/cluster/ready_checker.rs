@@ -1,4 +1,4 @@
-//! Holds what is said of the example against what the nodes do with frames, for as long as somebody is at work on the cluster.
+//! Continuously checks the example's Ready condition against the nodes' actual verdicts while other tests change the cluster.
 
 use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, UdpSocket};

@@ -1,4 +1,4 @@
-//! The operator's volumes are lost for good, and people do what docs/operate.md says.
+//! Tests the procedures in `docs/operate.md` for recovering from the permanent loss of the operator's volumes.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! The cluster forgets all of its objects, or its authority is replaced, and people do what the pages say.
+//! Tests the documented procedures for restoring a cluster that lost all its objects and for replacing the CA.
 
 use sluice_e2e::harness::cluster::Cluster;
 use sluice_e2e::harness::process::eventually;

@@ -1,5 +1,4 @@
-//! A version that comes to one node at a time, and the commands of docs/rollouts.md by which people hold it, take it back and let
-//! it go on.
+//! Tests a node-by-node rollout and the commands in `docs/rollouts.md` that pause, roll back and resume it.
 
 use serde_json::Value;
 use sluice_e2e::harness::cluster::Cluster;

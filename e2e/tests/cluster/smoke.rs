@@ -1,4 +1,6 @@
-//! One Helm install of the current chart with traffic: the cluster test that `make test` runs.
+//! Smoke test that installs the current chart once with Helm and sends traffic.
+//!
+//! This is the cluster test that `make test` runs.
 
 use sluice_e2e::harness::cluster::{Cluster, Release};
 

@@ -1,4 +1,6 @@
-//! From the chart before to this one, and back from one that does not start; nothing that is in force is touched.
+//! Tests a Helm upgrade from the previous chart and a rollback from a release that does not start.
+//!
+//! Neither may disturb the active policies.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Users of the CLI who are no administrators.
+//! Tests the CLI as users who are not administrators.
 
 use std::io::{BufRead, BufReader, Write, copy};
 use std::net::{Shutdown, TcpListener, TcpStream};

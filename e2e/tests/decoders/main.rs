@@ -1,5 +1,7 @@
-//! Everything that is read from the network, given what is nearly right: it says no, at once, and takes no more memory than
-//! what it was given is worth. `make soak` does it longer; `make fuzz-decoders` looks for more by what it covers.
+//! Tests every decoder of network input with slightly corrupted messages.
+//!
+//! A decoder must reject bad input promptly, with memory use proportional to the input size. `make soak` runs this test for
+//! longer, and `make fuzz-decoders` runs coverage-guided fuzzing.
 #![allow(clippy::unwrap_used, reason = "a helper's panic is the test's failure")]
 
 mod mutate;

@@ -1,4 +1,4 @@
-//! From bytes that are right to bytes that are nearly so.
+//! Mutates valid messages into slightly corrupted ones.
 
 use rand::Rng;
 use rand::rngs::StdRng;

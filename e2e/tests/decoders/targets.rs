@@ -1,4 +1,4 @@
-//! What reads from the network, and what it reads when all is well.
+//! Lists the decoders of network input, each with valid example messages.
 
 use std::collections::HashMap;
 use std::io::Write;

@@ -1,4 +1,6 @@
-//! What lint says never matches never does: random filters, held against random packets by the interpreter.
+//! Checks lint warnings against the interpreter, using random filters and random packets.
+//!
+//! A rule that lint reports as never matching must match no packet.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -1,5 +1,6 @@
-//! The kernel program and the interpreter agree on every packet: verdict, stage, what decided, what audit recorded,
-//! and every counter.
+//! Tests that the kernel program and the interpreter agree on every packet.
+//!
+//! The comparison covers the verdict, the stage, the source of the decision, the audit records and every counter.
 
 mod lint;
 mod mutations;

@@ -1,5 +1,8 @@
-//! The differential test notices a single wrong entry, row, bound or parser branch: what it agrees on, it has looked
-//! at. Needs root.
+//! Mutation tests that show that the differential test detects a single wrong entry, rule bitmap, bound or parser branch.
+//!
+//! Agreement in the differential test therefore means that those parts were exercised.
+//!
+//! Needs root.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! The bpf file system goes away under the agent, in a mount namespace where nobody else needs it.
+//! Tests unmounting the bpf file system under a running agent, in a private mount namespace.
 
 use std::path::PathBuf;
 use std::process::Command;

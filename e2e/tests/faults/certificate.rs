@@ -1,4 +1,4 @@
-//! The node's certificate ends while nobody is there who could give it another.
+//! Tests a node whose certificate expires while no operator is available to renew it.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 

@@ -1,4 +1,4 @@
-//! Many edits of one object, and many objects at once.
+//! Tests rapid edits of one object and changes to many objects at once.
 
 use std::fmt::Write;
 use std::io::ErrorKind;

@@ -1,7 +1,7 @@
-//! The agent dies right after each step of putting something in force.
+//! Tests recovery from an agent crash immediately after each step of applying a plan or an address set.
 //!
-//! Steps are spans of `tracing`. The agent here is the real one with one more layer, which kills the process when the
-//! span that a file names is left; production code knows nothing of it.
+//! Each step is a `tracing` span. The test runs the real agent with one extra layer, which kills the process on exit from the
+//! span named in a file. Production code contains no hook for this.
 
 use std::fs;
 use std::os::unix::process::ExitStatusExt;

@@ -1,5 +1,4 @@
-//! What happens to messages between an agent and its operator: a relay of TCP connections in user space, and a program at
-//! tc that loses packets.
+//! Injects network faults between an agent and its operator with a userspace TCP relay and a tc program that drops packets.
 
 use std::io::{Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};

@@ -1,4 +1,4 @@
-//! Three replicas of the operator, each on a host of its own behind the hub of a fleet.
+//! Runs three operator replicas, each on its own host behind the fleet's hub.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;

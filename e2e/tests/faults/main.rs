@@ -1,4 +1,6 @@
-//! What befalls a node, counted in packets with a wrong verdict and in edits that came to nothing: none. Needs root.
+//! Tests that faults on a node cause no wrong verdict and lose no policy change.
+//!
+//! Needs root.
 #![allow(clippy::unwrap_used, reason = "a test says what failed by failing")]
 
 mod bpffs;

@@ -1,4 +1,4 @@
-//! The network between agent and operator: silent, slow, and losing packets.
+//! Tests an unresponsive, slow or lossy network between the agent and the operator.
 
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};

@@ -1,4 +1,4 @@
-//! Objects with versions that a packet can tell apart, and the packets that do.
+//! Provides versioned test objects and probe packets that reveal which version a node enforces.
 
 use std::net::{Ipv4Addr, UdpSocket};
 use std::sync::mpsc::{Receiver, Sender, channel};

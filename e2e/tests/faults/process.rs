@@ -1,4 +1,4 @@
-//! The agent's process and its file: out of memory, and damaged.
+//! Tests an agent that runs out of memory or whose store file is corrupt.
 
 use std::fs;
 use std::net::Ipv4Addr;

@@ -1,4 +1,4 @@
-//! What befalls the hosts of three replicas: no power, a full disk, a thin cable.
+//! Tests three replicas under host failures: power loss, a full disk and a slow link.
 
 use std::net::Ipv4Addr;
 use std::time::{Duration, Instant};

@@ -1,4 +1,4 @@
-//! Another version in the place of the one that ran, and the way back.
+//! Tests upgrading to another release and rolling back.
 
 use std::fs;
 use std::path::PathBuf;

@@ -1,4 +1,6 @@
-//! Actions that packets go on from, on a live node: Count, RateLimit and Mark. Needs root.
+//! Tests the non-terminal actions Count, RateLimit and Mark on a live node.
+//!
+//! Needs root.
 
 use std::time::{Duration, Instant};
 

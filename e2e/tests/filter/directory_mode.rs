@@ -1,4 +1,5 @@
-//! The main job without Kubernetes: a file is saved, a real kernel drops real packets, status and counters say so.
+//! Tests filtering end to end without Kubernetes, from a saved file to dropped packets, status and counters.
+//!
 //! Needs root.
 
 use std::time::Duration;

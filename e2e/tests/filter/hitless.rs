@@ -1,7 +1,9 @@
-//! No packet meets a wrong verdict, whatever happens to agent, operator and policies. Needs root.
+//! Tests that no packet gets a wrong verdict while the agent, the operator and the policies are disrupted or replaced.
 //!
-//! Two hundred thousand numbered datagrams a second, half of which must pass and half must not. The longest time
-//! without a passed one is printed for each event, and beside it the longest time in which none was sent.
+//! The test sends 200,000 numbered datagrams per second, of which half must pass and half must be dropped. For each event it
+//! prints the longest gap between passed datagrams, next to the longest pause in sending.
+//!
+//! Needs root.
 
 use std::net::Ipv4Addr;
 use std::time::{Duration, Instant};

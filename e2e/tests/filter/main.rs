@@ -1,4 +1,6 @@
-//! Tests filters on live nodes in directory mode. Needs root.
+//! Tests filters on live nodes in directory mode.
+//!
+//! Needs root.
 #![allow(clippy::unwrap_used, reason = "a panic is how a test fails")]
 
 mod actions;

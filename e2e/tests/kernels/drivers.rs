@@ -1,4 +1,4 @@
-//! Real frames through virtio, e1000, a bond and a VLAN device.
+//! Tests filtering of real frames on virtio and e1000 NICs, a bond and a VLAN device.
 
 use std::net::UdpSocket;
 

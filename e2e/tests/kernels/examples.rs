@@ -1,4 +1,4 @@
-//! The shipped examples on a virtio uplink, with the agent confined by containerd's default AppArmor profile.
+//! Tests the shipped examples on a virtio uplink, with the agent confined by containerd's default AppArmor profile.
 
 use std::fs;
 use std::path::Path;

@@ -1,4 +1,4 @@
-//! The guest's NICs, which share one switch, and an operator and agent around them.
+//! Sets up the guest's NICs, which share one switch, and runs an operator and an agent on them.
 
 use std::net::UdpSocket;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! The guest's verifier accepts the programs, and they decide as the interpreter does.
+//! Tests that the guest kernel's verifier accepts the programs and that their verdicts match the interpreter's.
 
 use std::process::Command;
 

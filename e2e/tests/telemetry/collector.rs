@@ -1,4 +1,4 @@
-//! An OpenTelemetry collector that keeps what it is sent.
+//! Fake OpenTelemetry collector that stores the spans it receives.
 
 use std::sync::{Arc, Mutex};
 

@@ -1,4 +1,4 @@
-//! The log level of running processes, and what a line of the log has.
+//! Tests changing the log level of running processes, and the contents of log lines.
 
 use std::os::fd::AsRawFd;
 use std::os::unix::process::CommandExt;

@@ -1,4 +1,6 @@
-//! What running operators and agents say of themselves. Needs root.
+//! Tests the logs, traces and health probes of running operators and agents.
+//!
+//! Needs root.
 #![allow(clippy::unwrap_used, reason = "a test says what failed by failing")]
 
 mod collector;

@@ -1,4 +1,4 @@
-//! `/healthz` and `/readyz` of processes as they come and go, and of one whose disk hangs.
+//! Tests `/healthz` and `/readyz` as processes start and stop, and when a disk hangs.
 
 use std::fs::{File, create_dir_all};
 use std::os::unix::process::CommandExt;

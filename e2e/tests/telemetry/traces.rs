@@ -1,4 +1,4 @@
-//! The trace of an edit, over a real operator and a real agent.
+//! Tests the trace of a policy change across a real operator and a real agent.
 
 use sluice_e2e::harness::process::eventually;
 

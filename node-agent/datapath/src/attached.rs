@@ -1,4 +1,4 @@
-//! Which XDP program an interface runs now, whoever attached it, by RTM_GETLINK.
+//! Queries the XDP program attached to an interface with `RTM_GETLINK`, regardless of which process attached it.
 
 use std::fmt;
 use std::io;

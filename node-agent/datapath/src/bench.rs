@@ -1,5 +1,7 @@
-//! What a program costs is measured against an empty one, and on the same frame each time: a wrapper puts the frame
-//! back as it was before it calls the program, which otherwise sees what it made of it the time before.
+//! Measures a program's per-packet cost relative to an empty program.
+//!
+//! Every run uses the same frame. A wrapper restores the frame before it calls the program, which would otherwise see its own
+//! changes from the previous run.
 
 mod assembly;
 mod foreign;

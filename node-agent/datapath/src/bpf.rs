@@ -1,5 +1,7 @@
-//! The raw bpf(2) commands that aya does not offer: compare-and-swap on links, info by file descriptor, freezing,
-//! elements as bytes and in batches. Layouts are those of `union bpf_attr` in `include/uapi/linux/bpf.h`; a kernel accepts a prefix.
+//! Wraps the raw bpf(2) commands that aya does not offer.
+//!
+//! These are compare-and-swap on links, object info by file descriptor, map freezing, and element access as bytes and in batches.
+//! Layouts follow `union bpf_attr` in `include/uapi/linux/bpf.h`; the kernel accepts a prefix of it.
 
 mod info;
 mod link;

@@ -1,4 +1,4 @@
-//! What a packet costs a program on this machine, by the kernel's own clock.
+//! Measures a program's time per packet on this machine, using the kernel's own clock.
 
 use std::io;
 use std::os::fd::BorrowedFd;

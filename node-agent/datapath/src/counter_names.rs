@@ -1,4 +1,4 @@
-//! What each entry, VIP and target of a plan is called in counters.
+//! Names the counters of a plan's entries, VIPs and targets.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};

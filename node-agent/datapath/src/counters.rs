@@ -1,4 +1,4 @@
-//! Counters and statistics, summed over the CPUs.
+//! Reads counters and statistics, summed over all CPUs.
 
 use std::collections::BTreeMap;
 use std::io;

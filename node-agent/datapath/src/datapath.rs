@@ -1,4 +1,4 @@
-//! The data plane of one node.
+//! Manages the data plane of one node: its programs, links, maps and address sets.
 
 mod adopt;
 mod commit;

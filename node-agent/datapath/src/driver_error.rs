@@ -1,4 +1,4 @@
-//! The driver's own reason for rejecting an XDP program.
+//! Retrieves the NIC driver's reason for rejecting an XDP program.
 
 use std::io;
 use std::os::fd::{AsRawFd, BorrowedFd};

@@ -1,4 +1,4 @@
-//! Samples of dropped packets: switching them on for a while, and taking them out of the kernel's ring.
+//! Enables sampling of dropped packets for a limited time and reads the samples from the kernel's ring buffer.
 
 use std::collections::HashMap;
 use std::io;

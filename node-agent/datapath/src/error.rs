@@ -1,4 +1,4 @@
-//! What can go wrong, with the reason that conditions carry and the way out.
+//! Data plane errors, each with its status condition reason and a remediation.
 
 mod load;
 mod mismatch;

@@ -1,7 +1,7 @@
-//! What XDP fails at on this node: exceptions and frames that did not leave, by reason.
+//! Counts this node's XDP exceptions and failed transmissions by reason.
 //!
-//! Raw trace points take CAP_BPF and CAP_PERFMON and no tracefs. A kernel that is locked down may refuse them all the same;
-//! nothing else needs them.
+//! The counters use raw tracepoints, which need `CAP_BPF` and `CAP_PERFMON` but no tracefs. A kernel in lockdown mode may still
+//! reject them; nothing else depends on them.
 
 use std::collections::BTreeMap;
 use std::os::fd::{AsFd, OwnedFd};

@@ -1,5 +1,7 @@
-//! Whose program is in the way. Another Sluice on this node and libxdp's dispatcher are recognised by their pins, which take
-//! no privilege to read, as the names of programs do.
+//! Identifies the owner of a foreign XDP program that occupies an interface.
+//!
+//! Another Sluice installation on this node and libxdp's dispatcher are recognised by their pins. Unlike program names, pins can
+//! be read without extra privileges.
 
 use std::fs;
 use std::os::fd::AsFd;

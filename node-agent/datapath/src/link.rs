@@ -1,4 +1,4 @@
-//! Our program on one interface: a pinned bpf_link, which outlives the agent.
+//! Attaches a program to one interface through a pinned `bpf_link`, which outlives the agent.
 
 use std::fs;
 use std::io;

@@ -1,12 +1,12 @@
-//! A plan becomes a loaded program: constants, maps of the right sizes, their contents.
+//! Loads a plan as a BPF program: sets its constants, sizes its maps and fills them.
 //!
 //! # Expected flow
-//! [`load`] gives a [`Loaded`] that nothing is attached to. Test packets go through it with [`Loaded::run`]; then its
-//! maps are read back and frozen, and its program is attached by a link.
+//! [`load`] returns a [`Loaded`] program that is not attached anywhere. The caller runs test packets through it with
+//! [`Loaded::run`], reads back and freezes its maps, and then attaches it with a link.
 //!
 //! # Guarantees
-//! The table maps belong to this one load. The counters and the maps of [`SHARED`] are pinned in [`LoadSpec::pins`], so they
-//! outlive the program; without a pin directory they are private to this load.
+//! The table maps belong to a single load. The counters and the maps of [`SHARED`] are pinned in [`LoadSpec::pins`], so they
+//! outlive the program. Without a pin directory they are private to the load.
 
 mod constants;
 pub mod direct_tables;

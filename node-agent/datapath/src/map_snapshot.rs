@@ -1,5 +1,6 @@
-//! What one program's kernel memory holds: its constants and every element of its tables. Made once from the plan and
-//! once from what the kernel returns, so that the two can be compared.
+//! Snapshot of a program's constants and table elements, for comparing a plan with the kernel's state.
+//!
+//! One snapshot is built from the plan and another from the data that the kernel returns.
 
 use std::collections::BTreeMap;
 use std::io;

@@ -1,4 +1,6 @@
-//! Interfaces whose driver leaves no room for a mark: their packets pass without it.
+//! Tracks interfaces whose driver leaves no headroom for a packet mark.
+//!
+//! Packets on those interfaces pass unmarked.
 
 use std::collections::BTreeMap;
 use std::os::fd::BorrowedFd;

@@ -1,5 +1,6 @@
-//! The program behind XDP that gives packets their mark, on each interface with rules that mark: a pinned link, so that
-//! marks outlive the agent as everything does.
+//! Attaches the tc program that sets packet marks after XDP, on each interface that has marking rules.
+//!
+//! Its link is pinned, so marking outlives the agent like the rest of the data plane.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;

@@ -1,4 +1,4 @@
-//! What only this node knows and changes in place: its addresses, its control peers, its next hops.
+//! Updates the node-local maps in place: the node's addresses, control peers and next hops.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;

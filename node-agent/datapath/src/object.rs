@@ -1,4 +1,4 @@
-//! The kernel programs, compiled by `build.rs` from `ebpf/`.
+//! Embeds the kernel programs that `build.rs` compiles from `ebpf/`.
 
 use sluice_plan::Hook;
 

@@ -1,4 +1,4 @@
-//! What came of a plan on this node, per interface and per policy.
+//! Results of applying a plan on this node, per interface and per policy.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

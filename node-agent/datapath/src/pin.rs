@@ -1,5 +1,6 @@
-//! Pins: names in the bpf file system that keep objects when this process ends. Anybody with the rights can remove one,
-//! or put another object in its place.
+//! Manages pins, the names in the bpf file system that keep BPF objects alive after this process exits.
+//!
+//! Any sufficiently privileged process can remove a pin or replace its object.
 
 use std::fs;
 use std::io;

@@ -1,4 +1,6 @@
-//! Maps that outlive every program, pinned below the root: counters, statistics, what the node knows of itself.
+//! Manages the maps that outlive every program: counters, statistics and node-local data.
+//!
+//! They are pinned below the root pin directory.
 
 use std::collections::BTreeSet;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};

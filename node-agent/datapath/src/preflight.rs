@@ -1,4 +1,4 @@
-//! What must hold before anything can be loaded: kernel, privileges, the bpf file system.
+//! Checks the prerequisites for loading a program: kernel, capabilities and the bpf file system.
 
 use std::fs;
 use std::path::Path;

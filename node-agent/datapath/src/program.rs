@@ -1,5 +1,6 @@
-//! One loaded program and its tables, reached by descriptors that we hold and by pins: never by id, which would need
-//! `CAP_SYS_ADMIN`.
+//! Handle to one loaded program and its table maps.
+//!
+//! They are accessed by file descriptor and pin, never by id, which would need `CAP_SYS_ADMIN`.
 
 use std::collections::BTreeMap;
 use std::fs;

@@ -1,4 +1,4 @@
-//! How large a program may be.
+//! Enforces size limits on loaded programs.
 
 use crate::error::{Error, Result};
 use crate::load::ProgramFacts;

@@ -1,4 +1,4 @@
-//! The buckets of rate limits.
+//! Resets the token buckets of a rate limit before their region is reused.
 
 use std::os::fd::BorrowedFd;
 

@@ -1,4 +1,4 @@
-//! What the kernel really holds, compared with the plan: the proof behind PROGRAMMED.
+//! Reads the kernel's state back and compares it with the plan, as the evidence for reporting the plan as programmed.
 
 use std::collections::BTreeSet;
 use std::os::fd::{AsFd, BorrowedFd};

@@ -1,5 +1,7 @@
-//! The interfaces by which tunnels leave for backends. A program in the driver hands its frames to another interface's driver,
-//! and most take none while they run no program themselves.
+//! Detects egress interfaces that cannot accept the tunnel frames redirected to backends.
+//!
+//! A native-mode XDP program hands its frames to the other interface's driver. Most drivers accept them only while they run an
+//! XDP program themselves.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;

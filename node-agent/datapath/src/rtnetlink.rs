@@ -1,4 +1,4 @@
-//! Blocking requests to the kernel's routing netlink, with the text that it attaches to an error (extended ack).
+//! Sends blocking rtnetlink requests and returns the kernel's error text (extended ack).
 
 use std::io;
 

@@ -1,4 +1,4 @@
-//! Which of a plan's policies apply on which of this node's interfaces.
+//! Selects the policies of a plan that apply to each of this node's interfaces.
 
 use std::ffi::CString;
 

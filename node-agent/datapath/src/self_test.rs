@@ -1,7 +1,7 @@
-//! Test packets made from the plan itself, sent through the loaded program before it is attached anywhere.
+//! Self-tests a loaded program with packets derived from its plan, before the program is attached.
 //!
-//! For some entries a frame is made that satisfies them; the tables are then evaluated here, in the plain way, and the
-//! kernel has to come to the same verdict by the same entry. Runs count in the staged half of the counters only.
+//! For a sample of the entries, the test builds a matching frame and evaluates the tables in userspace with a naive algorithm.
+//! The kernel must reach the same verdict through the same entry. Test runs count only in the staged half of the counters.
 
 mod classify;
 mod inline;

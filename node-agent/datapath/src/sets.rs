@@ -1,5 +1,7 @@
-//! The address sets of this node in the kernel: each in maps of its own, which are made whole and then put at the set's
-//! place by one update. So a look-up meets a set as it was or as it is, and no program is loaded for it.
+//! Loads this node's address sets into the kernel and replaces them atomically.
+//!
+//! Each set has its own maps, which are filled completely and then installed in the set's slot with one update. A lookup
+//! therefore sees either the old set or the new one, and changing a set loads no program.
 
 mod blocks;
 mod layout;

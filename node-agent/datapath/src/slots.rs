@@ -1,5 +1,7 @@
-//! Counter slots: a rule keeps its slot for life, so its counters survive every swap and restart. So it is with the
-//! regions of rules that limit a rate.
+//! Allocates counter slots and rate limit regions to rules.
+//!
+//! A rule keeps its slot for its whole lifetime, so its counters survive every program swap and agent restart. The same holds for
+//! the region of a rate-limiting rule.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,4 @@
-//! What must survive a restart of the agent for the kernel's side to be trusted again.
+//! Data plane state that the agent persists so that it can trust the kernel's objects after a restart.
 
 use std::hash::{BuildHasher, Hasher, RandomState};
 

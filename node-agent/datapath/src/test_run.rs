@@ -1,5 +1,7 @@
-//! Packets through a loaded program by `BPF_PROG_TEST_RUN`: nothing needs to be attached, and live counters stay
-//! untouched, because a run on interface 1 counts in the staged half of the maps.
+//! Runs test packets through a loaded program with `BPF_PROG_TEST_RUN`.
+//!
+//! The program need not be attached. Live counters are unaffected, because a run on interface 1 counts in the staged half of the
+//! maps.
 
 use std::io;
 use std::net::IpAddr;

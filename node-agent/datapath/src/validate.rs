@@ -1,4 +1,6 @@
-//! The plan's table bytes as elements, and whether they are sound: an agent loads nothing that it has not checked.
+//! Decodes and validates the table bytes of a plan.
+//!
+//! The agent never loads a table that it has not validated.
 
 mod trees;
 

@@ -1,4 +1,4 @@
-//! One rule that names an address set.
+//! Benchmark cases for one rule that references an address set.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 

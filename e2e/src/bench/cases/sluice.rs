@@ -1,4 +1,4 @@
-//! Filters and a balancer, from nothing to ten thousand rules.
+//! Benchmark cases for Sluice's balancer and for filters of zero to ten thousand rules.
 
 use std::net::Ipv4Addr;
 

@@ -1,4 +1,6 @@
-//! xdp-filter of xdp-tools, its own objects, with maps as its own tool fills them.
+//! Benchmark cases for xdp-filter from xdp-tools.
+//!
+//! They use its own object files, with the maps filled as its command-line tool fills them.
 
 use std::path::PathBuf;
 

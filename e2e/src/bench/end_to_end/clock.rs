@@ -1,4 +1,6 @@
-//! What a CPU spends: the measuring thread, interrupts' work in its time, and what the kernel put off to a thread of its own.
+//! Measures the time that one CPU spends on a workload.
+//!
+//! The total covers the measuring thread, interrupt work done during its time, and work that the kernel defers to its own thread.
 
 use std::fs::File;
 use std::os::unix::fs::FileExt;

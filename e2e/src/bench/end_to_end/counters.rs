@@ -1,4 +1,4 @@
-//! How far frames came, as the kernel counts them.
+//! Reads the kernel counters that show how far frames travelled along the receive path.
 
 use std::fs::File;
 use std::ops::Sub;

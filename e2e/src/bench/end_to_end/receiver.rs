@@ -1,4 +1,4 @@
-//! The other end of a cable: a namespace of its own, an address, a socket, and what stands before it.
+//! Sets up the receiving end of the veth pair: a network namespace, an address, a socket and the filter under test.
 
 use std::net::{Ipv4Addr, UdpSocket};
 use std::os::fd::{AsRawFd, BorrowedFd, OwnedFd};

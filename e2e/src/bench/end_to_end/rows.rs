@@ -1,4 +1,4 @@
-//! What frames meet at the other end: nothing, programs in the driver, or the network stack's own filters.
+//! Defines the end-to-end cases: no filter, native XDP programs, or the network stack's own filters.
 
 use std::os::fd::AsFd;
 

@@ -1,4 +1,4 @@
-//! The report as a bar chart.
+//! Renders the benchmark report as an SVG bar chart.
 
 use super::{Report, Spread};
 use crate::bench::cases::Label;

@@ -1,4 +1,4 @@
-//! The report as tables: aligned on a terminal, in Markdown for the documentation.
+//! Renders the benchmark report as aligned terminal tables or as Markdown for the documentation.
 
 use comfy_table::{CellAlignment, ContentArrangement, presets};
 

@@ -1,4 +1,4 @@
-//! The report in the documentation, which carries a run as it came out.
+//! Writes the unedited results of a benchmark run into the documentation.
 
 use std::path::Path;
 

@@ -1,4 +1,4 @@
-//! How something spreads over a fleet.
+//! Distribution of the times at which the agents of a fleet received a change.
 
 use std::time::Duration;
 

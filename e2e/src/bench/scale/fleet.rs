@@ -1,4 +1,4 @@
-//! Thousands of agents in one process.
+//! Runs thousands of fake agents in one process.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};

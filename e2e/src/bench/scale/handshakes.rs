@@ -1,5 +1,7 @@
-//! What no operator can do without: to shake hands with its whole fleet. How long a machine takes for that depends on what
-//! else it does; beside it, the time of a cold start says something.
+//! Serves bare TLS handshakes to the whole fleet, as a baseline for the operator's cold start.
+//!
+//! No operator can avoid these handshakes. Their duration depends on the machine's other load, so the cold start time is
+//! meaningful only in comparison with it.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;

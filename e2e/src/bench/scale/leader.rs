@@ -1,4 +1,4 @@
-//! Three replicas, of which the one that decides is killed.
+//! Measures failover time after the leader of three replicas is killed.
 
 use std::time::{Duration, Instant};
 

@@ -1,4 +1,4 @@
-//! The operator's process, and what it takes of the machine.
+//! Runs the operator process and measures its resource usage.
 
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::path::{Path, PathBuf};

@@ -1,4 +1,4 @@
-//! The policies of a fleet: one for all of its nodes, and some for each of its classes.
+//! Generates the fleet's policies: one for all nodes and several for each node class.
 
 use std::fmt::Write;
 use std::net::Ipv4Addr;

@@ -1,4 +1,4 @@
-//! What came out: a table with the bars, and the curves of an edit.
+//! Reports the scale results as a table with their targets and as propagation curves.
 
 mod chart;
 

@@ -1,4 +1,4 @@
-//! One fleet after the other, each larger than the one before.
+//! Runs the scale benchmark on fleets of increasing size.
 
 use std::time::{Duration, Instant};
 

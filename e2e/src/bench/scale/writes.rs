@@ -1,4 +1,6 @@
-//! What an operator in directory mode writes in place of calls to an API server: status files, each replaced whole.
+//! Counts the status file writes of an operator in directory mode.
+//!
+//! Each write replaces a whole file and stands in for a call to the API server.
 
 use std::path::Path;
 use std::sync::Arc;

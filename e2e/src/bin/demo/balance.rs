@@ -1,4 +1,4 @@
-//! The second act: a virtual address in front of the nodes' web servers, one of which is killed.
+//! Second part of the demo, which balances a VIP across the nodes' web servers and kills one of them.
 
 use std::collections::BTreeSet;
 use std::io::Write;

@@ -1,4 +1,4 @@
-//! The first act: an attack, a policy against it, an edit.
+//! First part of the demo, which floods the nodes, applies a policy against the flood and edits the policy.
 
 use std::collections::BTreeMap;
 use std::io::Write;

@@ -1,4 +1,4 @@
-//! People who read a node's page while it is attacked.
+//! HTTP client that keeps requesting a node's page during the flood.
 
 use std::net::TcpStream;
 use std::sync::Arc;

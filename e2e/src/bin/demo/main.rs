@@ -1,4 +1,6 @@
-//! `make demo`: three edge nodes under attack, then in front of their web servers; at the end all of it is gone.
+//! Entry point of `make demo`, in which three edge nodes filter a flood and then balance traffic to their web servers.
+//!
+//! The demo removes everything that it created when it ends.
 
 mod balance;
 mod flood;

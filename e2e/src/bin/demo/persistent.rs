@@ -1,4 +1,4 @@
-//! The nodes left running to play with, and taken away again.
+//! Starts demo nodes that keep running for experiments, and removes them again.
 
 use std::path::Path;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Ctrl-C ends the demo at its next step, and what it made goes as usual.
+//! Handles Ctrl-C by ending the demo at its next step, with the usual cleanup.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -1,4 +1,4 @@
-//! What both acts play on: a hub, three edge nodes with an agent and a web server each, and the operator.
+//! Builds the demo's topology: a hub, the operator, and three edge nodes with an agent and a web server each.
 
 use std::path::PathBuf;
 use std::time::Duration;

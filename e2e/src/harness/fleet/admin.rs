@@ -1,4 +1,4 @@
-//! The operator's administration over mutual TLS.
+//! Calls the operator's admin API over mutual TLS.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};

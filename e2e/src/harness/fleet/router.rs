@@ -1,4 +1,4 @@
-//! The hub as a router between the edges, and what balancing over veth cables takes.
+//! Configures the hub to route between the edges, and prepares the veth pairs for load balancing.
 
 use anyhow::bail;
 use nix::net::if_::if_nametoindex;

@@ -1,4 +1,4 @@
-//! The link layer's fields.
+//! Generates random matches on link-layer fields.
 
 use rand::Rng;
 use sluice_policy::{MacMatch, Match, NO_VLAN};

@@ -1,4 +1,4 @@
-//! The IP header's fields.
+//! Generates random matches on IP header fields.
 
 use std::ops::RangeInclusive;
 

@@ -1,4 +1,4 @@
-//! Bytes at fixed places.
+//! Generates random payload matches at fixed offsets.
 
 use rand::Rng;
 use sluice_abi::MAX_PATTERNS;

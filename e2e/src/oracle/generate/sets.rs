@@ -1,4 +1,4 @@
-//! Address sets, and rules that name them.
+//! Generates random address sets and rules that reference them.
 
 use ipnet::IpNet;
 use rand::Rng;

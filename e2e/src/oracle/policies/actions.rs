@@ -1,4 +1,4 @@
-//! What rules do, and in which order.
+//! Test policies for rule actions and evaluation order.
 
 use sluice_policy::{
     Action, Filter, FragmentKind, IcmpFamily, LaterFragments, LimitKey, Malformed, Mark, Match, Mode, Rate,

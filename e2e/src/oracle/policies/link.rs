@@ -1,4 +1,4 @@
-//! Rules on the link layer's fields.
+//! Test policies that match on link-layer fields.
 
 use std::ops::RangeInclusive;
 

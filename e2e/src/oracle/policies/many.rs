@@ -1,4 +1,6 @@
-//! More rules than a row has bits, so that trees decide: the same policies as ever before a thousand others.
+//! Combines the test policies with a thousand more rules to exercise the decision-tree classifier.
+//!
+//! The trees are used once there are more rules than a rule bitmap has bits.
 
 use sluice_policy::{Action, Filter, Match, PortRange};
 

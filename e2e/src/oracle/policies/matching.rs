@@ -1,4 +1,4 @@
-//! What rules look at.
+//! Test policies for the match conditions of rules.
 
 use sluice_policy::{
     Action, ExtensionHeader, Filter, FragmentKind, IcmpFamily, IpOption, LaterFragments, Layer, Malformed,

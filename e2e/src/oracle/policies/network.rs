@@ -1,4 +1,4 @@
-//! Rules on the IP header's fields.
+//! Test policies that match on IP header fields.
 
 use sluice_policy::{Action, ExtensionHeader, Filter, FragmentKind, IpOption, Match};
 

@@ -1,4 +1,4 @@
-//! Rules on bytes at fixed places.
+//! Test policies that match payload bytes at fixed offsets.
 
 use sluice_policy::{Action, Filter, FragmentKind, LaterFragments, Layer, Match};
 

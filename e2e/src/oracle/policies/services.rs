@@ -1,4 +1,4 @@
-//! Balancers behind filters, and failsafe in front of them.
+//! Test policies with balancers behind filters and the failsafe in front of both.
 
 use std::net::IpAddr;
 

@@ -1,4 +1,4 @@
-//! Rules that name address sets.
+//! Test policies that reference address sets.
 
 use sluice_interpret::Sets;
 use sluice_policy::{Action, Filter, Mark, Match, PrefixSet};

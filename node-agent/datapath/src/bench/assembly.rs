@@ -1,4 +1,6 @@
-//! The measuring programs, instruction by instruction: a compiler would add to what is subtracted from every measurement.
+//! Builds the benchmark's helper programs from raw BPF instructions.
+//!
+//! They are not compiled, because a compiler would add to the overhead that is subtracted from every measurement.
 
 use std::os::fd::{AsRawFd, BorrowedFd};
 

@@ -1,4 +1,4 @@
-//! Somebody else's program, to be measured beside ours.
+//! Loads third-party XDP programs for comparison benchmarks.
 
 use std::collections::{BTreeMap, HashSet};
 use std::io;

@@ -1,4 +1,4 @@
-//! Real frames on a real wire, as many as the kernel can make on one CPU.
+//! Generates live frames on an interface, as fast as the kernel can on one CPU.
 
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 

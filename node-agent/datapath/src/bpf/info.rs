@@ -1,4 +1,6 @@
-//! `BPF_OBJ_GET_INFO_BY_FD`: what an object is, asked of a descriptor that we hold, which needs no `CAP_SYS_ADMIN`.
+//! Queries links, programs and maps with `BPF_OBJ_GET_INFO_BY_FD`.
+//!
+//! Querying an open file descriptor does not need `CAP_SYS_ADMIN`.
 
 use std::io;
 use std::os::fd::{AsRawFd, BorrowedFd, OwnedFd};

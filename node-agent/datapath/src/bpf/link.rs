@@ -1,5 +1,7 @@
-//! Links: created by interface index (a name may change meanwhile), and those of XDP swapped only from the program we
-//! expect.
+//! Creates, updates and detaches BPF links.
+//!
+//! Links are created by interface index, because the name may change concurrently. An XDP link is updated only if it still runs
+//! the expected program.
 
 use std::ffi::CString;
 use std::io;

@@ -1,4 +1,6 @@
-//! Whole maps as bytes, one element at a time for small changes, and freezing.
+//! Creates, reads, writes and freezes BPF maps as raw bytes.
+//!
+//! Whole maps are transferred in batches, and small changes one element at a time.
 
 use std::io;
 use std::os::fd::{AsRawFd, BorrowedFd, OwnedFd};

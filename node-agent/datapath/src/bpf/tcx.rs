@@ -1,4 +1,4 @@
-//! tcx: the ordered chain of programs at an interface's ingress or egress.
+//! Attaches to and lists tcx chains, the ordered programs at an interface's ingress or egress.
 
 use std::io;
 use std::os::fd::{AsRawFd, BorrowedFd, OwnedFd};

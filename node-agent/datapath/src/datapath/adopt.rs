@@ -1,4 +1,4 @@
-//! Taking over what an earlier process left attached.
+//! Adopts the programs and links that an earlier agent process left attached.
 
 use std::collections::BTreeMap;
 use std::fs;

@@ -1,4 +1,4 @@
-//! Putting a staged plan in force: freeze, read back, swap, and go back where a step fails.
+//! Commits a staged plan: freezes its maps, reads them back, swaps the programs, and rolls back if a step fails.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;

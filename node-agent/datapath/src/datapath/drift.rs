@@ -1,4 +1,4 @@
-//! Noticing what somebody else did to interfaces, links, pins and sets.
+//! Detects external changes (drift) to interfaces, links, pins and address sets.
 
 use std::collections::BTreeSet;
 

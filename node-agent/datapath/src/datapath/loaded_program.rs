@@ -1,4 +1,4 @@
-//! A program that we hold, with the terms that it was loaded on.
+//! Pairs a loaded program with the parameters that it was loaded with.
 
 use std::sync::OnceLock;
 

@@ -1,5 +1,6 @@
-//! Reading address sets again: their maps are frozen and closed to programs, so nobody should be able to alter them, and
-//! this is how it is known.
+//! Periodically re-reads the address sets in the kernel to verify their contents.
+//!
+//! Their maps are frozen and read-only to programs, so they should never change. The audit checks that assumption.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

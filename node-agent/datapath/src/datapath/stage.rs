@@ -1,4 +1,4 @@
-//! Loading a plan beside the one in force.
+//! Stages a plan by loading it alongside the active one.
 
 use std::collections::BTreeSet;
 use std::os::fd::AsFd;

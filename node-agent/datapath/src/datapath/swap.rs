@@ -1,4 +1,4 @@
-//! The links: one atomic update for each interface, and every step back where one fails.
+//! Swaps programs with one atomic link update per interface, and rolls back every update if one fails.
 
 use std::sync::Arc;
 

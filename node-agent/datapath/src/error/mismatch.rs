@@ -1,4 +1,4 @@
-//! The first difference between a plan and what was read back from the kernel.
+//! Describes the first difference between a plan and the state read back from the kernel.
 
 use std::fmt;
 

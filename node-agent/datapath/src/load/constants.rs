@@ -1,4 +1,4 @@
-//! The constants that specialise the program for a plan on an interface.
+//! Computes the constants that specialise the program for one plan on one interface.
 
 use bytemuck::Pod;
 use sluice_abi::{

@@ -1,4 +1,4 @@
-//! The tables that the kernel program addresses, as they are to lie in the kernel.
+//! Lays out the tables that the kernel program addresses directly.
 
 use sluice_abi::{Bit, Bound32, Entry, MAX_BITS, Node, RecordV4, RecordV6, Row, dimension, table};
 use sluice_plan::{FilterTables, NodePlan};

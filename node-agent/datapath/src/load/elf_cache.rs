@@ -1,7 +1,7 @@
-//! The embedded object, parsed once for the process, and the last steps into the kernel.
+//! Parses the embedded ELF object once per process and loads its programs into the kernel.
 //!
-//! aya's own loader parses the kernel's BTF on every load, which takes longer than all the rest and which a program
-//! without CO-RE relocations has no use for; so the object is taken apart by aya-obj and loaded here.
+//! aya's loader parses the kernel's BTF on every load. That takes longer than all other steps together, and a program without
+//! CO-RE relocations does not need it. The object is therefore parsed with aya-obj and loaded here.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};

@@ -1,4 +1,4 @@
-//! Failsafe ports and their sources, to the program's constants and back.
+//! Encodes failsafe ports and their allowed sources as program constants, and decodes them again.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 

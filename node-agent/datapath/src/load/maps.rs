@@ -1,4 +1,4 @@
-//! The program's maps: made in the sizes of the plan and filled, or taken from their pins.
+//! Creates the program's maps, sized and filled from the plan, or opens them from their pins.
 
 use std::collections::BTreeMap;
 use std::io;

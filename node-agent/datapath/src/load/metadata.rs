@@ -1,4 +1,4 @@
-//! Kernels that let no XDP program put anything in front of a frame: some are built without that function.
+//! Supports kernels built without the helper that lets an XDP program put metadata in front of a frame.
 
 use aya_obj::generated::bpf_insn;
 

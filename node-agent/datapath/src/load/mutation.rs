@@ -1,4 +1,4 @@
-//! A program that was broken on purpose, for tests that ask whether anybody would notice.
+//! Patches deliberate faults into the program for mutation tests.
 
 use aya_obj::Object;
 

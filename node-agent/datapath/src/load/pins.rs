@@ -1,4 +1,6 @@
-//! Pins of the maps that programs share. aya takes any map that it finds under a pin's name, so it is compared before.
+//! Names and validates the pins of the maps that programs share.
+//!
+//! aya accepts any map that it finds under a pin's name, so the map's shape is checked first.
 
 use std::path::Path;
 

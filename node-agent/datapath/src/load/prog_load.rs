@@ -1,4 +1,4 @@
-//! Loading and asking a program.
+//! Loads programs and BTF with raw bpf(2) calls, and queries loaded programs.
 
 use std::ffi::CStr;
 use std::io;

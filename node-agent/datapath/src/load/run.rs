@@ -1,4 +1,4 @@
-//! `BPF_PROG_TEST_RUN`: frames through a program that need not be attached.
+//! Wraps `BPF_PROG_TEST_RUN`, which runs frames through a program that need not be attached.
 
 use std::io;
 use std::os::fd::{AsRawFd, BorrowedFd};

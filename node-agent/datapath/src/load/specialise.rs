@@ -1,9 +1,11 @@
-//! A program that a plan's constants are part of.
+//! Specialises the program's bytecode by folding a plan's constants into it.
 //!
-//! The verifier knows the values of `.rodata` and removes the branches that they decide, but the loads and comparisons in
-//! front of them stay, and every packet goes through all of them. So they are folded here, before the kernel sees the
-//! program: numbers are propagated through the registers, branches that they decide are taken, and what nobody reads or
-//! reaches any more is gone. What remains does the same with each packet, and its tag covers the constants too.
+//! The verifier knows the values in `.rodata` and removes the branches that they decide. It keeps the loads and comparisons
+//! before those branches, and every packet would execute them all.
+//!
+//! This pass runs before the kernel sees the program. It propagates constants through registers, resolves constant branches, and
+//! removes unused and unreachable instructions. The result treats every packet the same way as the original, and its program tag
+//! also covers the constants.
 
 mod const_propagation;
 mod dead_code;

@@ -1,4 +1,4 @@
-//! The contents of the table maps, as the plan has them.
+//! Builds the contents of the table maps from a plan.
 
 use std::mem::offset_of;
 use std::os::fd::BorrowedFd;

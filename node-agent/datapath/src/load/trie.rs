@@ -1,5 +1,6 @@
-//! From the intervals of a dimension, which are in order from 0 on, to what the kernel program looks up in one step, or in
-//! three.
+//! Builds the port tables and address tries that the kernel program looks up in one step or in three.
+//!
+//! The input is the intervals of one match field, sorted and starting at 0.
 
 use sluice_abi::{Bound32, trie};
 

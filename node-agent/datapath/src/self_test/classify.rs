@@ -1,4 +1,4 @@
-//! The tables evaluated the plain way: every row looked up, every bit looked at.
+//! Reference classifier that evaluates the tables naively, looking up every rule bitmap and checking every bit.
 
 use std::net::IpAddr;
 

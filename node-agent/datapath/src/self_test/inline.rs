@@ -1,4 +1,4 @@
-//! Entries that are constants of the program: a packet for one, and what they make of a packet.
+//! Builds test packets for inlined rules, which are constants of the program, and evaluates those rules.
 
 use std::net::{IpAddr, Ipv6Addr};
 

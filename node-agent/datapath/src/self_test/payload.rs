@@ -1,4 +1,4 @@
-//! Which patterns of the plan a test packet happens to have.
+//! Evaluates a plan's payload patterns against a test packet.
 
 use sluice_abi::{PATTERNS_OF_GROUP, Pattern, PatternLayer, Row, dimension};
 

@@ -1,4 +1,6 @@
-//! A frame that satisfies an entry, found by looking for a value of each dimension whose row has the entry's bit.
+//! Builds a test frame that matches a given entry.
+//!
+//! For each match field, it searches for a value whose rule bitmap has the entry's bit set.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 

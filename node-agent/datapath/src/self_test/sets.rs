@@ -1,4 +1,4 @@
-//! The sets that an address is in, asked of the sets themselves.
+//! Finds the address sets that contain an address by querying the sets themselves.
 
 use std::net::IpAddr;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! The tables beside the rows, evaluated the plain way.
+//! Evaluates the tables of the decision-tree classifier naively, as a reference for the self-test.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 

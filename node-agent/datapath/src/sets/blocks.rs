@@ -1,4 +1,4 @@
-//! One family of a set in the kernel: a map that nobody can change any more.
+//! Stores one address family of a set in an immutable kernel map.
 
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};

@@ -1,4 +1,6 @@
-//! A family of a set as the kernel looks it up; what lies where is in `ebpf/abi/src/set.rs`.
+//! Builds the kernel's lookup structure for one address family of a set.
+//!
+//! The layout is defined in `ebpf/abi/src/set.rs`.
 
 use ipnet::{Ipv4Net, Ipv6Net};
 use sluice_abi::{BucketV4, BucketV6, SET_BLOCK, SetHead};

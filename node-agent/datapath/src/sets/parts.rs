@@ -1,4 +1,4 @@
-//! Nodes, cells and buckets of a family of a set.
+//! Builds the nodes, cells and buckets of an address set's lookup structure.
 
 use bytemuck::Pod;
 use sluice_abi::{BucketV4, BucketV6, CUT_BUCKET, SET_CELLS, SET_DEPTH, SetNode};

@@ -1,4 +1,6 @@
-//! Whether the tables beside the rows are sound: every child is a node or a leaf that is there, and ways end.
+//! Validates the tables of the decision-tree classifier.
+//!
+//! Every child must be an existing node or leaf, and every path must terminate.
 
 use sluice_abi::{
     Bit, MAX_BITS, MAX_CHILDREN, MAX_DEPTH, MAX_LEAF, MAX_RECORDS, NO_ENTRY, Node, Record, RecordV4,

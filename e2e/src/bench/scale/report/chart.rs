@@ -1,4 +1,4 @@
-//! Propagation of an edit: a curve for each size of the fleet.
+//! Draws the propagation of a policy change, with one curve per fleet size.
 
 use crate::bench::scale::curve::Curve;
 

@@ -1,3 +1,5 @@
+//! Tests the schedule of the address set audit and the repair of altered sets.
+
 use nix::mount::{MsFlags, mount};
 use nix::sched::{CloneFlags, unshare};
 use sluice_plan::{Hash, NodePlan};

@@ -1,4 +1,4 @@
-//! Which registers hold a known number, on every way that leads to an instruction.
+//! Propagates constants by finding the registers that hold a known value on every path to an instruction.
 
 use super::instruction::{BY_REGISTER, Code, Instruction, MAP_VALUE, REGISTERS, class, op};
 

@@ -1,4 +1,4 @@
-//! Takes out what nobody needs, so that what is left lies next to each other.
+//! Removes dead instructions and compacts the remaining code.
 
 use super::instruction::{Code, Instruction};
 

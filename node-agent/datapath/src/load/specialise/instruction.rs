@@ -1,4 +1,4 @@
-//! What an instruction reads, writes and goes on to (RFC 9669).
+//! Decodes the registers that a BPF instruction reads and writes, and its successors (RFC 9669).
 
 use aya_obj::generated::bpf_insn;
 

@@ -1,4 +1,4 @@
-//! Which instructions somebody needs.
+//! Liveness analysis that finds the instructions whose results or side effects are needed.
 
 use super::instruction::{Code, FRAME, Registers, SLOT, class};
 

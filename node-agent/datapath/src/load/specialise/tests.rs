@@ -1,3 +1,5 @@
+//! Tests constant folding and dead code elimination.
+
 use super::instruction::{Instruction, MAP_VALUE, class, op};
 use super::*;
 
