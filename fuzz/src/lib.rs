@@ -1,5 +1,5 @@
 //! What reads from the network, as functions of bytes: each says whether it takes them. The fuzz targets call them, and so
-//! does `e2e/tests/decoders.rs`.
+//! does `e2e/tests/decoders`.
 
 use std::sync::LazyLock;
 use std::time::{Duration, SystemTime};

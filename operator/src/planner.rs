@@ -13,11 +13,11 @@ mod expiry_tests;
 #[cfg(test)]
 mod limit_tests;
 #[cfg(test)]
-mod release_tests;
-#[cfg(test)]
 mod set_tests;
 #[cfg(test)]
 mod tests;
+#[cfg(test)]
+mod version_skew_tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;

@@ -36,13 +36,13 @@ use tonic::service::Routes;
 use crate::admin::auth::Authorizer;
 use crate::admin::force_new_cluster::ForceNewCluster;
 use crate::admin::{AdminService, LeaderProxy};
+use crate::advertise_address::OwnAddress;
 use crate::args::{RunArgs, Source};
 use crate::enroll::join_token::EnrollmentMode;
 use crate::enroll::token_review::ReviewedTokens;
 use crate::fleet_status::FleetStatus;
 use crate::http::{self, Readiness};
 use crate::leader::LeaderLoop;
-use crate::own_address::OwnAddress;
 use crate::publish::StatusSink;
 use crate::publish::taint::Clients;
 

@@ -1,16 +1,16 @@
 //! Integration tests of the agent binary on a real kernel, against the operator's real distribution server.
 
 mod confirm_timeout;
-mod disk;
+mod disk_full;
+mod drift;
 mod expiry;
-mod foreign;
+mod foreign_programs;
 mod marks;
 mod network;
 mod operator;
 mod plans;
 mod sets;
 mod signatures;
-mod tamper;
 
 use std::path::{Path, PathBuf};
 use std::process::Command;

@@ -16,7 +16,7 @@ use crate::missing_agents::MissingAgent;
 use crate::node::{Capabilities, KnownNode};
 use crate::selector_index::SelectorIndex;
 use crate::sets::SetReferenceError;
-use crate::versions::{Assigned, Versions};
+use crate::version_assignment::{Assigned, Versions};
 
 /// Stable while the same policies (by uid) select a node, whatever their contents; of one that rolls out, nodes with the
 /// former version are a class of their own, and so are nodes that are backends.

@@ -13,14 +13,14 @@ use sluice_policy::{Balancer, CLUSTER, Feed, Filter};
 use sluice_sets::{Contents, Resolution};
 
 use crate::class::{self, Rejection, Snapshot};
-use crate::cluster;
+use crate::cluster_addresses;
 use crate::desired::{Desired, NodeObject, Object, ObjectKey, Problem};
 use crate::entry::IndexEntry;
 use crate::missing_agents::missing_agents;
 use crate::node::{KnownNode, Node};
 use crate::sets::{self, Feeds, Sets};
 use crate::state::IndexState;
-use crate::versions::Versions;
+use crate::version_assignment::Versions;
 
 #[derive(Debug, Default)]
 pub struct Index {
@@ -286,8 +286,8 @@ impl Index {
     fn cluster_set(&self, nodes: &[KnownNode]) -> Option<(String, Arc<Contents>)> {
         self.state.entries.values().flat_map(IndexEntry::filters).any(Filter::allows_cluster).then(|| {
             let restored = self.sets.restored_cluster.clone().filter(|_| !self.desired.synced);
-            let addresses =
-                restored.unwrap_or_else(|| cluster::addresses(&self.state.fleet, &self.desired, nodes));
+            let addresses = restored
+                .unwrap_or_else(|| cluster_addresses::addresses(&self.state.fleet, &self.desired, nodes));
             let entries = addresses.len() as u64;
             (CLUSTER.to_owned(), Arc::new(Contents::new(addresses, entries)))
         })
@@ -295,7 +295,7 @@ impl Index {
 
     /// Returns the Kubernetes cluster's node addresses and pod ranges. `None` in directory mode.
     pub fn kubernetes_addresses(&self) -> Option<(Vec<IpNet>, Vec<IpNet>)> {
-        cluster::nodes_and_pods(&self.state.fleet, &self.desired)
+        cluster_addresses::nodes_and_pods(&self.state.fleet, &self.desired)
     }
 
     fn nodes(&self) -> impl Iterator<Item = KnownNode<'_>> {

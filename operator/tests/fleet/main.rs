@@ -2,14 +2,14 @@
 
 mod admin_client;
 mod agent;
-mod authority;
+mod ca_rotation;
 mod diagnose;
 mod expiry;
-mod joins;
+mod failover;
+mod join_tokens;
 mod limits;
 mod lost_store;
 mod operator;
-mod replicas;
 mod revocations;
 mod rollouts;
 mod three_replicas;

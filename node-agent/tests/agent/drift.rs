@@ -11,7 +11,7 @@ use sluice_distribute::AgentEventKind;
 use sluice_plan::Interfaces;
 use sluice_proto::v1::{Drift, VerdictStage};
 
-use crate::foreign::Foreign;
+use crate::foreign_programs::Foreign;
 use crate::network::{CONTROL, Network, Process, WAN, eventually, inside, run};
 use crate::operator::Operator;
 use crate::plans::drops_ping;
