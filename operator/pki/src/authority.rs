@@ -84,7 +84,7 @@ impl CertificateAuthority {
     }
 
     /// Signs the key of a DER request for `node`, good for as long as `valid`; everything else in the request is ignored.
-    /// What `series` is, [`Holder`](crate::Holder) says.
+    /// What `series` is, [`NodeIdentity`](crate::NodeIdentity) says.
     pub fn sign_node(
         &self,
         request: &[u8],

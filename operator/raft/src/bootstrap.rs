@@ -10,7 +10,7 @@ use crate::rpc::{Call, Reply};
 use crate::store::Location;
 use crate::{Identity, OpenError, force_new_cluster, store};
 
-/// Whether DIR has a store; does what [`go_on_alone`](crate::go_on_alone) left to be done to it.
+/// Whether DIR has a store; does what [`force_new_cluster`](crate::force_new_cluster()) left to be done to it.
 ///
 /// To be asked before anybody is told that there is none: others found a cluster by that word, beside the one that this
 /// store is of.

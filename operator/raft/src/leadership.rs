@@ -61,7 +61,7 @@ impl Leadership {
     /// Agrees on `command` only if this replica has decided without a break.
     ///
     /// # Errors
-    /// [`ProposeError::Overtaken`] if another one may have decided meanwhile.
+    /// [`ProposeError::NotLeader`] if another one may have decided meanwhile.
     pub async fn propose(&self, command: Command) -> Result<Applied, ProposeError> {
         match self.raft.write(command.fenced_to(self.term)).await {
             Ok(applied) if applied.void => Err(ProposeError::NotLeader),

@@ -59,7 +59,7 @@ pub(crate) struct Inner {
 
 impl Raft {
     /// Opens DIR, or makes a one-voter cluster in it when it is empty; of several replicas each calls
-    /// [`found_or_join`](crate::found_or_join) before.
+    /// [`bootstrap_or_join`](crate::bootstrap_or_join) before.
     ///
     /// The state of the disk is there when this returns, before there is a leader.
     pub async fn open(dir: &Path, options: Options) -> Result<Raft, OpenError> {
@@ -116,7 +116,7 @@ impl Raft {
     /// Agrees on `command`, on whichever replica it is asked; it is on the disks of most of them when this returns.
     ///
     /// # Errors
-    /// After [`ProposeError::Unreached`] it may be agreed on all the same.
+    /// After [`ProposeError::Unreachable`] it may be agreed on all the same.
     pub async fn propose(&self, command: Command) -> Result<Applied, ProposeError> {
         let deadline = Instant::now() + self.inner.propose_timeout;
         loop {
