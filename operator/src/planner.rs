@@ -246,5 +246,7 @@ fn rings(
             repair_all(previous.get(uid).unwrap_or(&empty), balancer, unhealthy.get(uid).unwrap_or(&none));
         (uid.to_owned(), rings)
     };
-    balancers.into_iter().map(repaired).collect()
+    // Nodes still use the rings of a balancer whose stored version is unreadable.
+    let kept = previous.iter().filter(|(uid, _)| snapshot.unreadable.contains_key(*uid));
+    balancers.into_iter().map(repaired).chain(kept.map(|(uid, rings)| (uid.clone(), rings.clone()))).collect()
 }

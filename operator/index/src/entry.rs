@@ -62,7 +62,7 @@ pub struct IndexEntry {
     /// Why the newest generation is not in force; empty if it is.
     #[serde(rename = "refusals")]
     pub errors: Vec<String>,
-    /// The stored entry, if this release cannot read it. It stays until the object is valid again or deleted.
+    /// The stored entry, if this release cannot read it. It stays until the object has a valid new generation or is deleted.
     #[serde(skip)]
     pub(crate) unreadable: Option<Value>,
 }
@@ -84,6 +84,12 @@ impl IndexEntry {
         let spec = Hash::of(&spec_bytes(object));
         let (uid, generation) = identity(previous.as_ref(), deleted, key, object, spec);
         let previous = match previous {
+            // This release may misread the source's copy too, and would not know that its rollout was aborted.
+            Some(previous)
+                if previous.is_unreadable() && (&previous.uid, previous.generation) == (&uid, generation) =>
+            {
+                return previous;
+            }
             Some(previous) if previous.uid == uid => previous,
             // A recreated object has no valid version to fall back on.
             other => {
@@ -99,6 +105,10 @@ impl IndexEntry {
             Err(errors) => entry.errors = errors,
         }
         entry
+    }
+
+    pub fn is_unreadable(&self) -> bool {
+        self.unreadable.is_some()
     }
 
     fn set_valid(&mut self, policy: Policy) {

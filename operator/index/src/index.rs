@@ -270,7 +270,7 @@ impl Index {
         let balancers = entries.filter_map(balancer).collect();
         let snapshot = class::snapshot(&filters, balancers, &nodes, self.sets.now);
         let sets = self.sets.contents().map(|(name, found)| (name.clone(), found.clone()));
-        let unreadable = self.state.entries.iter().filter(|(_, entry)| entry.unreadable.is_some());
+        let unreadable = self.state.entries.iter().filter(|(_, entry)| entry.is_unreadable());
         Snapshot {
             fleet: self.state.fleet.clone(),
             sets: sets.chain(self.cluster_set(&nodes)).collect(),

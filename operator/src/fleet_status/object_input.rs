@@ -175,7 +175,8 @@ fn feed_info(list: &ListRef, index: &Index) -> Option<FeedInfo> {
 
 fn rejection(entry: &IndexEntry, fleet_plan: &FleetPlan, in_force: Option<i64>) -> Option<(String, String)> {
     let unplanned = fleet_plan.rejections.get(&entry.uid).cloned();
-    let invalid = (!entry.errors.is_empty()).then(|| ("Invalid".to_owned(), entry.errors.join("; ")));
+    let reason = if entry.is_unreadable() { reason::UNKNOWN_SCHEMA } else { reason::INVALID };
+    let invalid = (!entry.errors.is_empty()).then(|| (reason.to_owned(), entry.errors.join("; ")));
     if in_force.is_some() {
         invalid.or(unplanned)
     } else {

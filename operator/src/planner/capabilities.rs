@@ -55,7 +55,7 @@ impl MissingCapability {
     pub fn unreadable(uid: &str, key: &ObjectKey) -> MissingCapability {
         let message = format!(
             "{key}: another release stored this object, and this operator cannot read it; the node keeps its previous plan \
-             until the object is valid again or deleted"
+             until the object is changed or deleted"
         );
         MissingCapability { uid: uid.to_owned(), reason: reason::UNKNOWN_SCHEMA, message }
     }

@@ -356,8 +356,8 @@ fn agents_of_the_version_before_get_the_same_plan_in_their_encoding() {
     operator.save(&[filter("edge", "Xdp", 2)]);
     assert_eq!(operator.planned.classes.len(), 2);
     let [new, old] = ["new", "old"].map(|node| operator.agreed.plan_of(node).expect("a plan").1);
-    assert_eq!((operator.agreed.schema_of(new), operator.agreed.schema_of(old)), (4, 2));
-    let [mut read, written] = [(Schema::V4, new), (Schema::V2, old)]
+    assert_eq!((operator.agreed.schema_of(new), operator.agreed.schema_of(old)), (3, 2));
+    let [mut read, written] = [(Schema::V3, new), (Schema::V2, old)]
         .map(|(schema, plan)| NodePlan::decode(schema, &plan.bytes).expect("a plan"));
     read.schema = Schema::V2;
     assert_eq!(read, written);

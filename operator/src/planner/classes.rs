@@ -215,9 +215,9 @@ impl Planner<'_> {
     }
 }
 
-/// Nodes that read an older schema or fewer sections form a class of their own.
+/// Nodes whose plan is encoded differently form a class of their own.
 fn class_key(key: &str, schema: Schema, omitted: Sections) -> ClassKey {
-    let older = (schema != Schema::NEWEST).then(|| format!("-in-{schema}"));
+    let older = (schema < Schema::V3).then(|| format!("-in-{schema}"));
     let omitted = omitted.iter().map(|section| format!("-no-{section}"));
     ClassKey([key.to_owned()].into_iter().chain(older).chain(omitted).collect())
 }

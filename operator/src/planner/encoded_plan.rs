@@ -20,6 +20,7 @@ impl EncodedPlan {
         plan: &NodePlan,
         successors: impl Iterator<Item = (i64, NodePlan)>,
     ) -> EncodedPlan {
+        let format = format.for_plan(plan);
         let encode = |plan: &NodePlan| {
             let bytes = Bytes::from(plan.encode_for(format));
             Plan { sets: plan.sets.clone(), ..Plan::new(bytes) }

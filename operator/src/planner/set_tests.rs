@@ -54,7 +54,7 @@ fn agree(index: &mut Index) -> FleetPlan {
 /// Names of the sets in the one node's plan, and the prefixes of the named set.
 fn in_plan(fleet_plan: &FleetPlan, name: &str) -> (Vec<String>, Vec<String>) {
     let [bytes] = &fleet_plan.classes.values().collect::<Vec<_>>()[..] else { panic!("one class") };
-    let plan = NodePlan::decode(Schema::NEWEST, bytes).expect("a plan");
+    let plan = NodePlan::decode(Schema::V3, bytes).expect("a plan");
     let contents = fleet_plan.snapshot.sets.get(name).map(|contents| &contents.addresses);
     (plan.sets, contents.into_iter().flat_map(|set| set.iter()).map(|net| net.to_string()).collect())
 }

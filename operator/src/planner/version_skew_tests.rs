@@ -14,7 +14,12 @@ fn a_node_that_lacks_a_section_gets_the_rest_of_the_plan() {
     let release_0_2 = Capabilities { schema: Schema::V3, ..no_sections };
     let mut operator = Operator::with(&[("new", ALL), ("no-sections", no_sections), ("old", release_0_2)]);
     operator.save(&[filter("edge", "Xdp", 1)]);
-    assert_eq!(operator.planned.classes.len(), 2, "an unused section splits no class");
+    assert_eq!(operator.planned.classes.len(), 1, "an unused section splits no class");
+    assert_eq!(
+        operator.plan_of("new").unwrap().schema,
+        Schema::V3,
+        "release 0.2.0 can load it after a rollback"
+    );
 
     let mut fleet = Fleet::default();
     fleet.failsafe.disabled = [Exception::Dhcp].into();
@@ -48,10 +53,14 @@ fn restart_after_later_release(operator: &mut Operator) -> Value {
 }
 
 #[test]
-fn nodes_keep_a_filter_whose_stored_version_is_unreadable_until_it_is_valid_again() {
+fn nodes_keep_a_filter_whose_stored_version_is_unreadable_until_a_new_one_is_valid() {
     let mut operator = Operator::with(&[("a", ALL), ("b", ALL)]);
     operator.save(&[filter("edge", "Xdp", 1), filter("other", "Xdp", 1)]);
     let unreadable = restart_after_later_release(&mut operator);
+
+    // An API server supplies the same generation, and this release ignores the fields that it does not know.
+    operator.save(&[filter("edge", "Xdp", 1), filter("other", "Xdp", 2)]);
+    assert_eq!(operator.has("a"), names(&["edge 1", "other 1"]));
 
     let mut invalid = filter("edge", "Xdp", 1);
     invalid["spec"]["rules"][0]["match"] = json!({"sources": {"cidrs": ["192.0.2.7/24"]}});

@@ -28,6 +28,14 @@ pub struct Format {
 impl Format {
     pub const NEWEST: Format = Format { schema: Schema::NEWEST, sections: Sections::ALL };
 
+    /// Returns the format to encode this plan in. Without sections that is schema 3, so that agents and operators can
+    /// still read their stored plans after a rollback to release 0.2.0.
+    #[must_use]
+    pub fn for_plan(self, plan: &NodePlan) -> Format {
+        let has_sections = self.omits(plan) != plan.sections();
+        Format { schema: if has_sections { self.schema } else { self.schema.min(Schema::V3) }, ..self }
+    }
+
     /// Returns the sections of the plan that this format leaves out.
     pub fn omits(self, plan: &NodePlan) -> Sections {
         plan.sections().filter(|section| self.schema < Schema::V4 || !self.sections.contains(section))

@@ -109,9 +109,10 @@ fn placeholder(key: &ObjectKey, stored: &Value, error: &str) -> IndexEntry {
     IndexEntry {
         uid: stored["uid"].as_str().map_or_else(|| uid_by_name(key), str::to_owned),
         generation: stored["generation"].as_i64().unwrap_or_default(),
+        spec: Deserialize::deserialize(&stored["spec"]).unwrap_or_default(),
         first_seen: stored["since"].as_i64().unwrap_or_default(),
         errors: vec![format!(
-            "this release cannot read the stored copy ({error}): apply the object again, or delete it"
+            "this release cannot read the stored copy ({error}): change its spec, or delete it"
         )],
         unreadable: Some(stored.clone()),
         ..IndexEntry::default()

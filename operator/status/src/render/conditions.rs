@@ -121,7 +121,10 @@ fn claim_refused(why: &str) -> bool {
 /// Whether no node has anything of what is refused and has no earlier generation. What goes over a bound on some nodes may be in
 /// force on others; and one with a rollout, deleted and made anew, leaves nodes the former until its own turn comes.
 fn is_nowhere(input: &StatusInput, why: &str) -> bool {
-    input.rollout().is_none() && (input.hash.is_none() || why == reason::UNKNOWN_SET)
+    // Nodes keep an object whose stored version is unreadable.
+    why != reason::UNKNOWN_SCHEMA
+        && input.rollout().is_none()
+        && (input.hash.is_none() || why == reason::UNKNOWN_SET)
 }
 
 fn enforcing(input: &StatusInput, state: &NodeCounts) -> String {
@@ -281,6 +284,7 @@ mod tests {
         let compiled = Some(sluice_plan::Hash::default());
         assert_eq!(said(reason::UNKNOWN_SET, compiled), "no generation of it is in force");
         assert_eq!(said(reason::INVALID, None), "no generation of it is in force");
+        assert!(said(reason::UNKNOWN_SCHEMA, None).ends_with("nodes keep what they have"));
         assert!(said(reason::INVALID, compiled).ends_with("nodes keep what they have"), "too much for some");
     }
 
