@@ -1,27 +1,28 @@
-use sluice_plan::{Balancers, NodePlan, Schema};
+use sluice_plan::{Balancers, Format, NodePlan, Schema};
 use sluice_policy::Filter;
 
 use crate::error::CompileError;
 use crate::input::ClassInput;
 use crate::{balancers, filters, sets};
 
-/// Compiles what one class of nodes has to enforce.
+/// Compiles the plan of one node class, in the schema in which a current agent receives it.
 ///
 /// # Errors
-/// A bound of the data plane is passed; the error names the object that passes it.
+/// The class exceeds a limit of the data plane. The error names the object that exceeds it.
 pub fn compile(input: &ClassInput) -> Result<NodePlan, CompileError> {
     let (filters, entries) = filters::filters(&input.filters)?;
     let (parts, tables) = balancers::balancers(&input.balancers, entries)?;
     let balancer_nodes = input.balancer_nodes.iter().copied().collect();
     let sets = sets::names(input.filters.iter().copied());
-    Ok(NodePlan {
+    let plan = NodePlan {
         schema: Schema::NEWEST,
         filters,
         balancers: Balancers { parts, tables, balancer_nodes },
         failsafe: input.failsafe.clone(),
         sets: sets.into_iter().map(str::to_owned).collect(),
         confirm_ms: confirm_ms(&input.filters),
-    })
+    };
+    Ok(NodePlan { schema: Format::NEWEST.for_plan(&plan).schema, ..plan })
 }
 
 /// The least that any filter asks for: whatever changes on the node is tried as the most careful of them is.
