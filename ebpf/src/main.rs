@@ -55,11 +55,11 @@ mod parse;
 #[cfg(target_arch = "bpf")]
 mod program;
 #[cfg(target_arch = "bpf")]
-mod sample;
-#[cfg(target_arch = "bpf")]
 mod sets;
 #[cfg(target_arch = "bpf")]
 mod table;
+#[cfg(target_arch = "bpf")]
+mod tap;
 #[cfg(all(target_arch = "bpf", feature = "tc"))]
 mod tc;
 #[cfg(target_arch = "bpf")]

@@ -6,7 +6,7 @@ use sluice_abi::{
     Bit, Bound32, Bound64, Bound128, Bucket, ControlPeer, Counter, DecapPeer, Entry, FAILSAFE_BUCKETS,
     FullAt, LIMIT_BUCKETS, LIMIT_REGIONS, Limit, MAX_NODE_SET, MAX_SLOTS, Mark, NextHop, Node, NodeAddress,
     Pattern, RecordV4, RecordV6, Row, SAMPLE_RING, SET_BLOCK, SET_PLACES, STAGED_OFFSET, STATS, Sample,
-    Target, Trace, Vip, VipKey, table,
+    TapState, Target, Trace, Vip, VipKey, table,
 };
 
 use crate::table::Table;
@@ -90,9 +90,11 @@ pub static STATISTICS: PerCpuArray<u64, SHARED_STATS> = PerCpuArray::new();
 #[btf_map]
 pub static TRACE: Array<Trace, 1> = Array::new();
 
-/// Samples of dropped packets, and what is left of each slot's share.
+/// The packet tap: its ring, its state on each CPU, and the drop stream's token bucket for each slot.
 #[btf_map]
 pub static SAMPLES: RingBuf<Sample, { SAMPLE_RING as usize }> = RingBuf::new();
+#[btf_map]
+pub static TAP: PerCpuArray<TapState, 1> = PerCpuArray::new();
 #[btf_map]
 pub static SAMPLE_TOKENS: Array<FullAt, SHARED_SLOTS> = Array::new();
 

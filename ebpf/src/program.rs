@@ -18,8 +18,8 @@ use crate::failsafe::{failsafe, may_be_failsafe};
 use crate::frame::Context;
 use crate::packet::{EVASIVE, Packet};
 use crate::parse::{parse, plain};
-use crate::sample;
 use crate::sets::{look_up_sets, put_sets};
+use crate::tap::drops;
 use crate::trace::Outcome;
 #[cfg(not(feature = "tc"))]
 use crate::{
@@ -27,6 +27,7 @@ use crate::{
     decap::decapsulate,
     mark,
     packet::SPECIAL,
+    tap::flows,
 };
 
 #[cfg(not(feature = "tc"))]
@@ -37,14 +38,21 @@ pub fn sluice_xdp(context: XdpContext) -> u32 {
     if let Some(verdict) = fast_path(context) {
         return verdict;
     }
+    let is_sampled = flows::is_chosen();
+    if is_sampled {
+        flows::begin_flow_sample(context);
+    }
     let mut place = MaybeUninit::uninit();
     let packet = read(context, &mut place);
     let outcome = evaluate(context, packet);
+    if is_sampled {
+        flows::finish_flow_sample(packet, outcome.origin());
+    }
     if enabled(features::MARKS) && outcome.verdict == XDP_PASS {
         mark::leave(context, packet);
     }
-    if outcome.verdict == XDP_DROP && sample::is_wanted() {
-        sample::sample(context, packet, outcome.origin());
+    if outcome.verdict == XDP_DROP && drops::is_wanted() {
+        drops::sample_drop(context, packet, outcome.origin());
     }
     if packet.staged != 0 {
         outcome.trace(packet);
@@ -52,8 +60,8 @@ pub fn sluice_xdp(context: XdpContext) -> u32 {
     outcome.verdict
 }
 
-/// The verdict of a few rules on a packet that never leaves the registers: what most packets of most programs need.
-/// `None` where more is asked for; nothing has been counted then.
+/// Decides a plain packet by a few inlined rules, entirely in registers. Returns `None`, with nothing counted, if the packet needs
+/// the full pipeline.
 #[inline(always)]
 pub fn fast_path(context: *mut Context) -> Option<u32> {
     const MORE: u64 = features::dimension(ESTABLISHED)
@@ -62,14 +70,20 @@ pub fn fast_path(context: *mut Context) -> Option<u32> {
         | features::BALANCER
         | features::DECAP;
     let few = !enabled(features::ENTRIES) || enabled(features::STRAIGHT);
-    if enabled_any(MORE) || !few || sample::is_wanted() {
+    if enabled_any(MORE) || !few || drops::is_wanted() {
         return None;
     }
     let mut packet = plain(context)?;
     if packet.staged != 0 || (enabled(features::FAILSAFE) && may_be_failsafe(&packet)) {
         return None;
     }
-    count_stat(&packet, Stat::Packets);
+    if !enabled(features::SAMPLING) {
+        count_stat(&packet, Stat::Packets);
+    }
+    #[cfg(not(feature = "tc"))]
+    if enabled(features::SAMPLING) && !flows::count_unless_chosen() {
+        return None;
+    }
     if enabled(features::SETS) {
         put_sets(&mut packet);
     }
@@ -94,7 +108,7 @@ pub fn read(context: *mut Context, place: &mut MaybeUninit<Packet>) -> &mut Pack
     }
     // SAFETY: as above.
     let packet = unsafe { place.assume_init_mut() };
-    count_stat(packet, Stat::Packets);
+    count_stat(packet, if enabled(features::SAMPLING) { Stat::SamplePool } else { Stat::Packets });
     if packet.malformed != 0 {
         count_stat(packet, Stat::Malformed);
     }

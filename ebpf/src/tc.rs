@@ -13,7 +13,7 @@ use crate::frame::{Context, pull};
 use crate::link_header;
 use crate::packet::Packet;
 use crate::program::{evaluate, fast_path, read};
-use crate::sample;
+use crate::tap::drops;
 
 /// `TCX_NEXT`: whatever else is on the interface has its turn.
 const GO_ON: i32 = -1;
@@ -32,8 +32,8 @@ pub fn sluice_tc(context: TcContext) -> i32 {
     let mut place = MaybeUninit::uninit();
     let packet = read(context, &mut place);
     let outcome = evaluate(context, packet);
-    if outcome.verdict == XDP_DROP && sample::is_wanted() {
-        sample::sample(context, packet, outcome.origin());
+    if outcome.verdict == XDP_DROP && drops::is_wanted() {
+        drops::sample_drop(context, packet, outcome.origin());
     }
     if packet.staged != 0 {
         outcome.trace(packet);

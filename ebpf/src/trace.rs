@@ -6,7 +6,7 @@ use sluice_abi::{Mark, NO_TARGET, Stage, Trace};
 use crate::balance;
 use crate::maps::TRACE;
 use crate::packet::Packet;
-use crate::{classify, sample};
+use crate::{classify, tap};
 
 pub struct Outcome {
     pub verdict: u32,
@@ -36,12 +36,12 @@ impl Outcome {
         Outcome { verdict, target, stage: Stage::Balancer, ..self }
     }
 
-    /// Of a drop, for its sample.
+    /// Returns what decided the packet, for its sample.
     #[inline(always)]
     pub fn origin(&self) -> u64 {
-        // What the filters let through and the balancer dropped is the balancer's.
+        // The balancer decides after a rule has passed the packet.
         let entry = if matches!(self.stage, Stage::Balancer) { u16::MAX } else { self.entry };
-        sample::origin(self.stage as u8, entry, self.target)
+        tap::origin(self.stage as u8, self.verdict, entry, self.target)
     }
 
     #[inline(always)]

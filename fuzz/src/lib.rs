@@ -36,6 +36,10 @@ pub fn plan(bytes: &[u8]) -> bool {
     Schema::ALL.into_iter().any(|schema| NodePlan::decode(schema, bytes).is_ok())
 }
 
+pub fn sflow(bytes: &[u8]) -> bool {
+    sluice_sflow::decode(bytes).is_ok()
+}
+
 pub fn manifest(bytes: &[u8]) -> bool {
     Manifest::decode(bytes).is_ok()
 }

@@ -19,6 +19,7 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use crate::http::metrics::MetricsSnapshot;
+use crate::sampler::SamplerStats;
 
 /// The agent as seen from outside.
 #[derive(Clone)]
@@ -30,6 +31,7 @@ pub struct HttpState {
     pub link: watch::Receiver<LinkState>,
     pub received: Arc<AtomicU64>,
     pub sent: Arc<AtomicU64>,
+    pub sampler: watch::Receiver<SamplerStats>,
     /// Of the engine.
     pub watchdog: Watchdog,
 }
@@ -89,6 +91,7 @@ async fn metrics_text(State(view): State<HttpState>) -> impl IntoResponse {
         received: view.received.load(Ordering::Relaxed),
         sent: view.sent.load(Ordering::Relaxed),
         rejected,
+        sampler: *view.sampler.borrow(),
     };
     let content = [(header::CONTENT_TYPE, "application/openmetrics-text; version=1.0.0; charset=utf-8")];
     (content, metrics::text(moment))

@@ -23,6 +23,7 @@ use crate::engine::{Engine, Inputs, Outputs, Started};
 use crate::host::capabilities;
 use crate::http::{self, HttpState};
 use crate::report::drop_samples;
+use crate::sampler::{Sampler, SamplerStats};
 use crate::startup::start;
 use crate::storage::identity_store::DiskIdentityStore;
 use crate::storage::shard_store::DiskShardStore;
@@ -76,6 +77,8 @@ async fn follow(
     }
     parts.spawn(next_hops::maintain(started.datapath.clone(), Netlink::open()?, plan.clone(), paths));
     parts.spawn(drop_samples::follow(started.datapath.clone(), wired.sampling, wired.samples));
+    let sampler = Sampler::new(started.datapath.clone(), Netlink::open()?, wired.flows, wired.sampler_stats);
+    parts.spawn(sampler.run(plan.clone()));
     parts.spawn(async move {
         health_checks::follow(plan, wanted).await;
         Ok(())
@@ -104,6 +107,8 @@ struct Channels {
     health: watch::Sender<Vec<Health>>,
     sampling: watch::Receiver<v1::SampleRequest>,
     samples: mpsc::Sender<v1::SampleBatch>,
+    flows: mpsc::Sender<v1::FlowBatch>,
+    sampler_stats: watch::Sender<SamplerStats>,
 }
 
 fn channels(config: &Config, changes: mpsc::Receiver<Changes>, shards: Arc<DiskShardStore>) -> Channels {
@@ -123,6 +128,8 @@ fn channels(config: &Config, changes: mpsc::Receiver<Changes>, shards: Arc<DiskS
     let (sampling_port, sampling) = watch::channel(v1::SampleRequest::default());
     let (heard_port, last_heartbeat) = watch::channel(Instant::now());
     let (samples, samples_port) = mpsc::channel(SAMPLE_BATCHES);
+    let (flows, flows_port) = mpsc::channel(SAMPLE_BATCHES);
+    let (sampler_stats, sampler) = watch::channel(SamplerStats::default());
     Channels {
         outputs: Outputs { applied, verdicts, telemetry, plan, paths, network: network.clone() },
         inputs: Inputs {
@@ -143,6 +150,7 @@ fn channels(config: &Config, changes: mpsc::Receiver<Changes>, shards: Arc<DiskS
             received: received.clone(),
             sent: sent.clone(),
             watchdog,
+            sampler,
         },
         client: ClientChannels {
             applied: held_port,
@@ -158,10 +166,13 @@ fn channels(config: &Config, changes: mpsc::Receiver<Changes>, shards: Arc<DiskS
             sampling: sampling_port,
             last_heartbeat: heard_port,
             samples: samples_port,
+            flows: flows_port,
         },
         health,
         sampling,
         samples,
+        flows,
+        sampler_stats,
     }
 }
 

@@ -35,7 +35,7 @@ pub struct Target {
 type Read = fn(&[u8]) -> bool;
 
 pub fn targets() -> Vec<Target> {
-    let plain = [plan(), manifest(), shard(), packed_list(), calls(), replies(), snapshot()];
+    let plain = [plan(), sflow(), manifest(), shard(), packed_list(), calls(), replies(), snapshot()];
     plain.into_iter().chain(lists()).chain(messages()).chain(identities()).collect()
 }
 
@@ -47,6 +47,20 @@ fn plan() -> Target {
     let node = |seed| random_node(&mut StdRng::seed_from_u64(seed)).unwrap();
     let encoded = |seed| Schema::ALL.map(|schema| node(seed).plan.encode_as(schema));
     target("plan", (0..8).flat_map(encoded), readers::plan)
+}
+
+fn sflow() -> Target {
+    let examples = ["192.0.2.1", "2001:db8::1"].into_iter().flat_map(|agent| {
+        let mut encoder = sluice_sflow::Encoder::default();
+        for acl in [None, Some("edge/flood")] {
+            let header = sluice_sflow::Header { bytes: &[7; 61], frame_length: 61, acl };
+            let output = sluice_sflow::Output::Local;
+            encoder.flow(&sluice_sflow::FlowSample { sequence: 1, interface: 2, rate: 3, pool: 4, drops: 0, output, header });
+        }
+        encoder.counters(&sluice_sflow::CounterSample::default());
+        encoder.finish(agent.parse().unwrap(), 0)
+    });
+    target("sflow", examples, readers::sflow)
 }
 
 fn set(size: u32) -> AddressSet {

@@ -136,6 +136,8 @@ pub mod features {
     pub const EGRESS: u64 = 1 << 41;
     /// The program is bound to one NIC and asks its driver for the VLAN tag that the NIC stripped.
     pub const VLAN_METADATA: u64 = 1 << 42;
+    /// The flow sampler runs on this interface.
+    pub const SAMPLING: u64 = 1 << 43;
 }
 
 /// A helper number that no kernel has. The loader replaces calls to it with the kfunc `bpf_xdp_metadata_rx_vlan_tag`, whose id

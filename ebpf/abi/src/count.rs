@@ -65,6 +65,8 @@ pub enum Stat {
     SamplesSuppressed = 13,
     /// No number, but where this CPU last counted [`Stat::Unmarked`]: an interface's index.
     UnmarkedAt = 14,
+    /// Packets on sampled interfaces. Their programs count here instead of in [`Stat::Packets`].
+    SamplePool = 15,
 }
 /// Elements of the statistics array; the second half is for test runs.
 pub const STATS: u32 = 16;

@@ -1,43 +1,80 @@
-//! Samples of dropped packets, for those who watch: what becomes of a packet is not known by its counter alone.
+//! The packet tap, which copies packet headers to user space through one ring buffer. It has two users.
 //!
-//! Each counter slot has a bucket of its own, so that a flood that one rule drops does not hide what another one does.
+//! The flow sampler takes one in N packets of every verdict. The drop stream takes dropped packets, and gives each counter slot
+//! its own token bucket, so that a flood on one rule does not hide the drops of another.
 
-/// Whether drops are sampled and how often, one for all programs of a node. Times are those of CLOCK_MONOTONIC in ns.
+/// Settings of the tap, shared by all programs of a node. Times are in nanoseconds of CLOCK_MONOTONIC.
+///
+/// Its size is that of release 0.2.0's pin, and all zeros turns the tap off in both releases.
 #[repr(C)]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[cfg_attr(feature = "user", derive(bytemuck::Pod, bytemuck::Zeroable))]
 pub struct Sampling {
-    /// Nobody listens from here on; 0 where nobody does.
+    /// When the drop stream ends; 0 if it is off.
     pub until: u64,
-    /// Time in which a slot earns a sample.
-    pub interval: u64,
-    /// Time in which an empty bucket becomes full.
-    pub burst: u64,
+    /// The flow sampler takes packets whose [`sampling_hash`] is below this: `u64::MAX / N`, or 0 if it is off. The program halves
+    /// it whenever the ring is full, so a node whose agent has died stops sampling.
+    pub threshold: u64,
+    /// Time in which a slot earns one sample of the drop stream.
+    pub interval: u32,
+    /// Time in which an empty bucket fills.
+    pub burst: u32,
 }
 
-/// Bytes of a packet that a sample holds at most.
+/// Spreads a CPU's packet numbers evenly over 64 bits. It costs less than a random number, and squaring keeps the choice from
+/// following periodic traffic.
+#[inline(always)]
+pub const fn sampling_hash(packet_number: u64) -> u64 {
+    packet_number.wrapping_mul(packet_number).wrapping_mul(0x9e37_79b9_7f4a_7c15)
+}
+
+/// Maximum bytes of a packet in a sample.
 pub const SAMPLE_BYTES: usize = 128;
+
+/// [`Sample::slot`] of a packet that no rule or balancer counted.
+pub const NO_SLOT: u32 = u32::MAX;
 
 /// One element of the ring.
 #[repr(C)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "user", derive(bytemuck::Pod, bytemuck::Zeroable))]
 pub struct Sample {
+    /// Set only in the drop stream.
     pub time: u64,
-    /// Counter slot of the rule, the VIP or the backend that counted the drop.
+    /// Counter slot of the rule, VIP or backend that decided, or [`NO_SLOT`].
     pub slot: u32,
-    /// Index of the interface that the packet came in on.
+    /// Index of the receiving interface.
     pub ingress: u32,
     /// Frame length.
     pub length: u32,
-    /// Bytes of it that are here.
+    /// N of a flow sample; 0 for the drop stream.
+    pub rate: u32,
+    /// Valid bytes in `bytes`.
     pub captured: u32,
     /// A [`Stage`](crate::Stage) as a number.
-    pub stage: u32,
+    pub stage: u16,
     /// An XDP action.
-    pub verdict: u32,
+    pub verdict: u16,
     pub bytes: [u8; SAMPLE_BYTES],
 }
 
-/// The ring's size: about 1,500 samples.
+impl Sample {
+    /// Returns the captured bytes.
+    pub fn header(&self) -> &[u8] {
+        self.bytes.get(..self.captured as usize).unwrap_or(&self.bytes)
+    }
+}
+
+/// The tap's state on one CPU.
+#[repr(C)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[cfg_attr(feature = "user", derive(bytemuck::Pod, bytemuck::Zeroable))]
+pub struct TapState {
+    /// Flow samples that found the ring full.
+    pub lost: u64,
+    /// Holds the header until the verdict is known, because the balancer rewrites the packet.
+    pub sample: Sample,
+}
+
+/// Size of the ring: about 1,500 samples.
 pub const SAMPLE_RING: u32 = 256 << 10;

@@ -40,6 +40,8 @@ pub struct ClientChannels {
     pub last_heartbeat: watch::Sender<Instant>,
     /// For the operator that asked; those of another are not sent.
     pub samples: mpsc::Receiver<v1::SampleBatch>,
+    /// Batches that wait while there is no stream are discarded, because the operator would count them as current.
+    pub flows: mpsc::Receiver<v1::FlowBatch>,
 }
 
 /// Where address sets are kept, on disk. Its calls may block.

@@ -20,7 +20,7 @@ use crate::{
 
 /// A recent kernel with plenty of memory.
 pub const CAPABILITIES: Capabilities =
-    Capabilities { kernel: String::new(), tcx: true, entries: 10_240, set_prefixes: 1 << 22, successors: 0 };
+    Capabilities { kernel: String::new(), tcx: true, entries: 10_240, set_prefixes: 1 << 22, successors: 0, sampling: true };
 
 pub fn config(node: String, operator: String, ca: PathBuf, token: PathBuf) -> Config {
     Config {
@@ -110,6 +110,7 @@ impl IdentityStore for MemoryIdentity {
 /// The real client in front of a [`FakeNode`]. It stops when dropped.
 pub struct FakeAgent {
     pub telemetry: watch::Sender<Telemetry>,
+    pub flows: mpsc::Sender<v1::FlowBatch>,
     pub link: watch::Receiver<LinkState>,
     /// Bytes of the messages from and to the operator.
     pub received: Arc<AtomicU64>,
@@ -130,6 +131,7 @@ impl FakeAgent {
         let (verdicts, telemetry) = (watch::Sender::default(), watch::Sender::default());
         let (link_sender, link) = watch::channel(LinkState::default());
         let (sample_sender, samples) = mpsc::channel(1);
+        let (flow_sender, flows) = mpsc::channel(1);
         let (updates, mut update_receiver) = mpsc::channel(1);
         let (dialling, mut dial_receiver) = mpsc::channel::<Dialling>(1);
         let (received, sent) = (Arc::<AtomicU64>::default(), Arc::<AtomicU64>::default());
@@ -147,6 +149,7 @@ impl FakeAgent {
             network: Arc::default(),
             sampling: watch::Sender::default(),
             samples,
+            flows,
         };
         let mut tasks = JoinSet::new();
         tasks.spawn(async move { _ = crate::run(config, identity, channels).await });
@@ -164,6 +167,6 @@ impl FakeAgent {
                 }
             }
         });
-        FakeAgent { telemetry, link, received, sent, _tasks: tasks }
+        FakeAgent { telemetry, flows: flow_sender, link, received, sent, _tasks: tasks }
     }
 }

@@ -100,6 +100,7 @@ impl<'a> Session<'a> {
         session.channels.verdicts.mark_changed();
         session.channels.telemetry.mark_changed();
         while session.channels.samples.try_recv().is_ok() {}
+        while session.channels.flows.try_recv().is_ok() {}
         let mut client = DistributionClient::new(channel).max_decoding_message_size(LARGEST_MESSAGE);
         let stream = client.sync(ReceiverStream::new(queue)).await.map_err(ClientError::Stream)?;
         session.follow(stream.into_inner()).await
@@ -113,6 +114,7 @@ impl<'a> Session<'a> {
         let mut beat = (Instant::now(), now_ms());
         // Agents that came back together do not beat together.
         let mut part = rand::random::<f32>();
+        let outgoing = self.outgoing.clone();
         loop {
             let next_beat = beat.0 + until_next(self.heartbeat_interval().mul_f32(part), beat.1);
             tokio::select! {
@@ -152,6 +154,12 @@ impl<'a> Session<'a> {
                     }
                 }
                 Some(batch) = self.channels.samples.recv() => self.samples(batch),
+                // A batch waits for room without holding up the loop. Meanwhile the sampler counts what it cannot queue.
+                Some((batch, room)) = next_flows(&mut self.channels.flows, &outgoing) => {
+                    let message = AgentMessage { kind: Some(Out::Flows(batch)) };
+                    self.count_sent(message.encoded_len());
+                    room.send(message);
+                }
                 _ = report.tick(), if self.pending => self.report().await?,
                 () = sleep_until(next_beat) => {
                     (beat, part) = ((Instant::now(), now_ms()), 1.0);
@@ -301,6 +309,15 @@ impl<'a> Session<'a> {
     fn count_sent(&self, bytes: usize) {
         self.channels.sent.fetch_add(bytes as u64, Ordering::Relaxed);
     }
+}
+
+/// Returns the next batch of flow samples once the stream has room for it. Nothing is lost if the call is cancelled.
+async fn next_flows<'a>(
+    flows: &mut mpsc::Receiver<v1::FlowBatch>,
+    outgoing: &'a mpsc::Sender<AgentMessage>,
+) -> Option<(v1::FlowBatch, mpsc::Permit<'a, AgentMessage>)> {
+    let room = outgoing.reserve().await.ok()?;
+    Some((flows.recv().await?, room))
 }
 
 /// Hash of each resource that is enforced now.

@@ -31,8 +31,10 @@ pub struct Counts {
 pub struct Stats([u64; STATS as usize]);
 
 impl Stats {
+    /// [`Stat::Packets`] includes the packets of sampled interfaces.
     pub fn get(&self, stat: Stat) -> u64 {
-        self.0[stat as usize]
+        let pool = if stat == Stat::Packets { self.0[Stat::SamplePool as usize] } else { 0 };
+        self.0[stat as usize] + pool
     }
 }
 
@@ -132,7 +134,7 @@ pub fn read_stat(map: BorrowedFd<'_>, stat: Stat) -> Result<Vec<u64>> {
 }
 
 /// Possible CPUs, as the kernel sizes per-CPU values.
-fn cpus() -> Result<usize> {
+pub fn cpus() -> Result<usize> {
     aya::util::nr_cpus()
         .map_err(|(path, error)| io::Error::other(format!("{path}: {error}")))
         .context(|| "counting CPUs".into())

@@ -20,12 +20,11 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use sluice_abi::{NextHop, Stat};
+use sluice_abi::NextHop;
 use sluice_plan::{ControlEndpoint, Hash, Hook, NodePlan};
 
 use crate::addresses::control_endpoint;
 use crate::counters::{self, Counts, Stats};
-use crate::drops::Dropped;
 use crate::error::{Context, Result};
 use crate::exceptions::Exceptions;
 use crate::excluded::ExcludedFilters;
@@ -40,10 +39,11 @@ use crate::preflight;
 use crate::program::{self, NEXT_HOPS};
 use crate::program_limits::ProgramLimits;
 use crate::readback;
-use crate::select::{AttachPoint, LocalInterface};
+use crate::select::{AttachPoint, LocalInterface, selects};
 use crate::sets::KernelSets;
 use crate::slots::SlotKey;
 use crate::state::State;
+use crate::tap::{Dropped, FlowSamples};
 use exclusion::RejectedFilters;
 use loaded_program::LoadedProgram;
 use set_audit::AuditCursor;
@@ -225,20 +225,44 @@ impl Datapath {
         self.mark_headroom.look(self.pinned.stats.as_fd(), running_xdp(&self.links))
     }
 
-    /// Has drops sampled for so long from now on; not at all ends it.
-    pub fn sample_drops(&mut self, how_long: Duration) -> Result<()> {
-        let statistics = self.sample_statistics()?;
-        self.pinned.drops.listen(how_long, statistics)
+    /// Samples dropped packets for `duration` from now. Zero stops it.
+    pub fn sample_drops(&mut self, duration: Duration) -> Result<()> {
+        let stats = self.stats()?;
+        self.pinned.tap.stream_drops(duration, &self.state.slots, &stats)
     }
 
-    /// The samples since the last time.
+    /// Returns the samples of dropped packets since the previous call.
     pub fn dropped(&mut self) -> Result<Dropped> {
-        let statistics = self.sample_statistics()?;
-        self.pinned.drops.take(&self.state.slots, statistics)
+        let stats = self.stats()?;
+        self.pinned.tap.take_drops(&self.state.slots, &stats)
+    }
+
+    /// Samples one in `rate` packets on the interfaces that an XdpProtection selects. Zero stops it.
+    ///
+    /// The kernel raises the rate whenever its ring is full, so the caller sets it again after each read.
+    pub fn set_sampling_rate(&mut self, rate: u32) -> Result<()> {
+        self.pinned.tap.set_flow_rate(rate)
+    }
+
+    /// Returns the flow samples since the previous call.
+    pub fn flow_samples(&mut self) -> Result<FlowSamples> {
+        let stats = self.stats()?;
+        self.pinned.tap.take_flows(&self.state.slots, &stats)
+    }
+
+    /// Returns the indexes of the interfaces that an XdpProtection selects.
+    pub fn sampled_interfaces(&self) -> BTreeSet<u32> {
+        let parts = || self.current.iter().flat_map(|current| &current.plan.filters.parts);
+        let is_sampled =
+            |interface: &&LocalInterface| parts().any(|part| part.is_sampled() && selects(&part.interfaces, interface));
+        self.interfaces.iter().filter(is_sampled).map(|interface| interface.ifindex).collect()
     }
 
     /// The end of the process. What is in force stays; where no plan ever was, what [`Datapath::open`] made goes again.
-    pub fn leave(self) {
+    pub fn leave(mut self) {
+        if let Err(error) = self.set_sampling_rate(0) {
+            tracing::warn!(%error, "sampling continues until the kernel's ring is full");
+        }
         let used = !self.links.is_empty() || !self.programs.is_empty() || !self.state.is_unused();
         if !used
             && self.current.is_none()
@@ -285,10 +309,6 @@ impl Datapath {
         self.pinned.ensure_pinned()
     }
 
-    fn sample_statistics(&self) -> Result<[u64; 2]> {
-        let stats = self.stats()?;
-        Ok([Stat::SamplesLost, Stat::SamplesSuppressed].map(|stat| stats.get(stat)))
-    }
 
     fn write_next_hops(&self) -> Result<()> {
         let Some(current) = &self.current else { return Ok(()) };

@@ -80,6 +80,8 @@ pub struct LoadSpec {
     /// Binds the program to this interface, so that it can read stripped VLAN tags. The kernel runs such a program only there, in
     /// native mode, and never on test frames.
     pub bound_to: Option<u32>,
+    /// Runs the flow sampler.
+    pub samples: bool,
     /// Directory on bpffs with the pins of [`SHARED`]; they are made if missing. `None`: private maps.
     pub pins: Option<PathBuf>,
 }
@@ -103,6 +105,7 @@ impl LoadSpec {
             limit_seed: 0,
             decap: Vec::new(),
             bound_to: None,
+            samples: false,
             pins: None,
         }
     }

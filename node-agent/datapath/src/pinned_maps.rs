@@ -10,12 +10,12 @@ use sluice_plan::NodePlan;
 
 use crate::bpf::{self, Kind};
 use crate::counters::CounterArrays;
-use crate::drops::Drops;
 use crate::error::{Context, Error, Result};
 use crate::load::{COUNTER_CAPACITIES, LoadError, LoadSpec, Loaded, SHARED, load, pin_of};
 use crate::node_maps::Peers;
 use crate::pin;
 use crate::sets::SetSlots;
+use crate::tap::Tap;
 
 pub struct PinnedMaps {
     pub counters: CounterArrays,
@@ -23,7 +23,7 @@ pub struct PinnedMaps {
     pub node_addresses: OwnedFd,
     pub peers: Peers,
     pub tokens: OwnedFd,
-    pub drops: Drops,
+    pub tap: Tap,
     sets: OwnedFd,
     /// Every map but the counters, by its pin.
     pins: Vec<(PathBuf, OwnedFd)>,
@@ -67,7 +67,7 @@ impl PinnedMaps {
             node_addresses: open("NODE_ADDRS")?,
             peers: Peers { set: open("PEERS")?, ports: open("PEER_PORTS")? },
             tokens: open("TOKENS")?,
-            drops: Drops::open(root)?,
+            tap: Tap::open(root)?,
             sets: open("SETS")?,
             pins: SHARED.into_iter().map(pinned).collect::<Result<_>>()?,
         })

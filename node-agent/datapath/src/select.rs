@@ -77,6 +77,8 @@ pub struct Variant {
     pub decap: bool,
     /// See [`LoadSpec::bound_to`](crate::load::LoadSpec::bound_to).
     pub bound_to: Option<u32>,
+    /// An XdpProtection selects the interface.
+    pub samples: bool,
 }
 
 /// Attach modes that exclude each other on one interface, and the names of the filters that ask for them.
@@ -103,7 +105,8 @@ impl Selection {
 impl Variant {
     /// Returns the variant that runs exactly the filters at these positions of the plan.
     pub fn with_filters(self, plan: &NodePlan, filters: &[usize]) -> Variant {
-        Variant { entries: mask(plan, |position| filters.contains(&position)), ..self }
+        let samples = filters.iter().any(|position| plan.filters.parts[*position].is_sampled());
+        Variant { entries: mask(plan, |position| filters.contains(&position)), samples, ..self }
     }
 }
 

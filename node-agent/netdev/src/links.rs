@@ -9,7 +9,7 @@ use netlink_packet_route::link::{
     XdpAttached,
 };
 
-use crate::{AttachedXdp, NetdevError, Netlink, Nic, XdpMode};
+use crate::{AttachedXdp, NetdevError, Netlink, Nic, Traffic, XdpMode};
 
 impl Netlink {
     /// Every interface with what the route socket alone knows.
@@ -67,6 +67,8 @@ fn counters(nic: &mut Nic, stats: &Stats64) {
     nic.rx_dropped = stats.rx_dropped + stats.rx_missed_errors;
     nic.rx_errors = stats.rx_errors;
     nic.rx_fcs_errors = stats.rx_crc_errors;
+    let Stats64 { rx_packets, rx_bytes, multicast: rx_multicast, tx_packets, tx_bytes, tx_dropped, tx_errors, .. } = *stats;
+    nic.traffic = Traffic { rx_packets, rx_bytes, rx_multicast, tx_packets, tx_bytes, tx_dropped, tx_errors };
 }
 
 /// The mode and the program that take the interface's packets.

@@ -40,6 +40,19 @@ pub struct Nic {
     pub rx_fcs_errors: u64,
     /// Times that the carrier came or went.
     pub link_flaps: u64,
+    pub traffic: Traffic,
+}
+
+/// The driver's totals since the interface was created.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Traffic {
+    pub rx_packets: u64,
+    pub rx_bytes: u64,
+    pub rx_multicast: u64,
+    pub tx_packets: u64,
+    pub tx_bytes: u64,
+    pub tx_dropped: u64,
+    pub tx_errors: u64,
 }
 
 /// Drivers that take no frame from a program of another interface before they run one themselves, and kinds of devices that never

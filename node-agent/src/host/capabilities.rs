@@ -22,6 +22,7 @@ pub fn capabilities(set_prefixes: u64) -> Capabilities {
         entries: MAX_ENTRIES as u32,
         set_prefixes,
         successors: MAX_SUCCESSORS as u32,
+        sampling: true,
     }
 }
 

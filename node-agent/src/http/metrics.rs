@@ -14,6 +14,8 @@ use sluice_client::{AppliedVersion, LinkState, Telemetry};
 use sluice_plan::{NodePlan, PolicyRef};
 use sluice_proto::v1::CounterSample;
 
+use crate::sampler::SamplerStats;
+
 /// Rules of this node with series of their own; the others share `rule="_other"`.
 const RULE_SERIES: usize = 200;
 
@@ -44,6 +46,7 @@ pub struct MetricsSnapshot {
     pub sent: u64,
     /// The operator's last plan is not in force.
     pub rejected: bool,
+    pub sampler: SamplerStats,
 }
 
 pub fn text(moment: MetricsSnapshot) -> String {
@@ -106,6 +109,7 @@ impl Collector for MetricsSnapshot {
         }
         self.encode_rules(&mut encoder)?;
         self.encode_stats(&mut encoder)?;
+        self.encode_sampler(&mut encoder)?;
         self.encode_drift(&mut encoder)?;
         self.encode_nics(&mut encoder)?;
         self.encode_backends(&mut encoder)
@@ -152,6 +156,16 @@ impl MetricsSnapshot {
         let softnet = [("dropped", facts.softnet_dropped), ("time_squeeze", facts.softnet_time_squeeze)];
         let softnet = softnet.into_iter().map(|(name, value)| (Pair("event", name), value));
         counters(encoder, "softnet", "Losses between driver and stack, over all CPUs", softnet)
+    }
+
+    fn encode_sampler(&self, encoder: &mut DescriptorEncoder) -> fmt::Result {
+        let SamplerStats { rate, exported, lost, unsent, collector_errors } = self.sampler;
+        gauge(encoder, "sampling_rate", "The N of 1:N sampling; 0 while nothing is sampled", rate.into())?;
+        let results = [("exported", exported), ("lost", lost), ("unsent", unsent)];
+        let results = results.into_iter().map(|(result, count)| (Pair("result", result), count));
+        counters(encoder, "flow_samples", "Flow samples by result", results)?;
+        let (errors, help) = (ConstCounter::new(collector_errors), "Datagrams that could not be sent to a collector");
+        errors.encode(encoder.encode_descriptor("sflow_errors", help, None, errors.metric_type())?)
     }
 
     fn encode_drift(&self, encoder: &mut DescriptorEncoder) -> fmt::Result {
@@ -261,6 +275,7 @@ mod tests {
             received: 7,
             sent: 8,
             rejected: false,
+            sampler: SamplerStats::default(),
         }
     }
 

@@ -86,6 +86,7 @@ impl Stopped {
             events: sender,
             again: watch::channel(0).1,
             drops: Drops::default(),
+flows: Default::default(),
             limits: Limits::default(),
             clock: SystemTime::now,
         };

@@ -2,7 +2,7 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use sluice_balance::Rings;
-use sluice_plan::Failsafe;
+use sluice_plan::{Failsafe, NodeSampling};
 use sluice_policy::{Balancer, Filter};
 
 /// Everything that the nodes of one class have to enforce, in any order.
@@ -11,6 +11,8 @@ pub struct ClassInput<'a> {
     pub filters: Vec<&'a Filter>,
     pub balancers: Vec<BalancerInput<'a>>,
     pub failsafe: Failsafe,
+    /// Used only if an XdpProtection is among the filters.
+    pub sampling: NodeSampling,
     /// Of nodes with backends, the outer sources that they accept: addresses of every node that balances.
     pub balancer_nodes: BTreeSet<IpAddr>,
 }

@@ -1,4 +1,4 @@
-use sluice_plan::{Balancers, Format, NodePlan, Schema};
+use sluice_plan::{Balancers, FilterPart, Format, NodePlan, NodeSampling, Schema};
 use sluice_policy::Filter;
 
 use crate::error::CompileError;
@@ -14,6 +14,8 @@ pub fn compile(input: &ClassInput) -> Result<NodePlan, CompileError> {
     let (parts, tables) = balancers::balancers(&input.balancers, entries)?;
     let balancer_nodes = input.balancer_nodes.iter().copied().collect();
     let sets = sets::names(input.filters.iter().copied());
+    let is_sampled = filters.parts.iter().any(FilterPart::is_sampled);
+    let sampling = if is_sampled { input.sampling.clone() } else { NodeSampling::default() };
     let plan = NodePlan {
         schema: Schema::NEWEST,
         filters,
@@ -21,6 +23,7 @@ pub fn compile(input: &ClassInput) -> Result<NodePlan, CompileError> {
         failsafe: input.failsafe.clone(),
         sets: sets.into_iter().map(str::to_owned).collect(),
         confirm_ms: confirm_ms(&input.filters),
+        sampling,
     };
     Ok(NodePlan { schema: Format::NEWEST.for_plan(&plan).schema, ..plan })
 }

@@ -20,7 +20,7 @@ use crate::sessions::Sessions;
 use crate::set_deltas::SetDeltaCache;
 use crate::signers::Signers;
 use crate::unauthenticated::{LARGEST_REQUEST, few_calls, few_connections};
-use crate::{AgentEvent, Drops, Limits, Replica, ServeError, TokenCheck, grpc_codec};
+use crate::{AgentEvent, Drops, Flows, Limits, Replica, ServeError, TokenCheck, grpc_codec};
 
 /// Everything that serving agents takes.
 pub struct Distributor {
@@ -36,6 +36,7 @@ pub struct Distributor {
     pub again: watch::Receiver<u64>,
     /// Samples of dropped packets, for those who watch them.
     pub drops: Drops,
+    pub flows: Flows,
     pub limits: Limits,
     pub clock: fn() -> SystemTime,
 }
@@ -91,6 +92,7 @@ impl Distributor {
             events,
             again,
             drops,
+            flows,
             limits,
             clock,
         } = self;
@@ -109,6 +111,7 @@ impl Distributor {
             arrivals: Sessions::default(),
             sessions,
             drops,
+            flows,
             admission,
             drain,
             clock,

@@ -17,7 +17,7 @@ use crate::sessions::Sessions;
 use crate::set_deltas::SetDeltaCache;
 use crate::signers::Signers;
 use crate::stream::AgentMessageStream;
-use crate::{AgentEvent, Drops, Limits, Replica, stream};
+use crate::{AgentEvent, Drops, Flows, Limits, Replica, stream};
 
 /// What all streams share.
 pub struct Shared {
@@ -37,6 +37,7 @@ pub struct Shared {
     pub arrivals: Sessions,
     pub sessions: Sessions,
     pub drops: Drops,
+    pub flows: Flows,
     pub admission: Arc<Semaphore>,
     pub drain: CancellationToken,
     /// Of this machine: what ends by it is over.

@@ -315,6 +315,10 @@ async fn hear(
             shared.drops.publish(node, samples);
             Ok(())
         }
+        Some(Word::Flows(batch)) => {
+            shared.flows.publish(node, batch);
+            Ok(())
+        }
         Some(Word::Hello(_)) => Err(End::Refused(Status::invalid_argument("a stream has one Hello"))),
         Some(Word::Heartbeat(_)) => {
             owed.heartbeat = shared.replica.is_led();

@@ -1,6 +1,6 @@
 //! What whoever decides takes in from the other replicas.
 
-use sluice_distribute::{AgentEvent, Drops};
+use sluice_distribute::{AgentEvent, Drops, Flows};
 use tokio::sync::mpsc;
 
 /// What reaches whoever decides.
@@ -20,4 +20,5 @@ pub struct LeaderInbox {
     pub events: mpsc::Sender<RelayedEvent>,
     /// Where samples of the other replicas' agents are left.
     pub drops: Drops,
+    pub flows: Flows,
 }

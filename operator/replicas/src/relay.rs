@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures::StreamExt;
-use sluice_distribute::{AgentEvent, AgentEventKind, Drops};
+use sluice_distribute::{AgentEvent, AgentEventKind, Drops, Flows};
 use sluice_proto::v1::relayed::Kind;
 use sluice_proto::v1::{Addressee, Ahead, Gone, Relayed};
 use sluice_raft::Raft;
@@ -21,11 +21,12 @@ pub async fn relay(
     lines: &dyn RelayTransport,
     router: &AgentEventRouter,
     drops: &Drops,
+    flows: &Flows,
 ) -> std::convert::Infallible {
     loop {
         let ended = tokio::select! {
             biased;
-            ended = once(raft, lines, router, drops) => ended,
+            ended = once(raft, lines, router, drops, flows) => ended,
             () = raft.leader_changed() => continue,
         };
         if let Err(status) = ended {
@@ -41,6 +42,7 @@ async fn once(
     lines: &dyn RelayTransport,
     router: &AgentEventRouter,
     drops: &Drops,
+    flows: &Flows,
 ) -> Result<(), Status> {
     // It leads and does not decide yet: its own desk will be heard without a relay, and not twice.
     let Some((decides, leader)) = raft.leader().filter(|(leader, _)| leader != raft.identity()) else {
@@ -56,6 +58,7 @@ async fn once(
     let _listening = router.listen(subscriber);
     let (watched, wanted) = watch::channel(BTreeSet::new());
     let mut samples = Watched::new(drops.clone(), wanted);
+    let mut flows = flows.subscribe();
     loop {
         let next = tokio::select! {
             biased;
@@ -71,6 +74,15 @@ async fn once(
                 None => return Ok(()),
             },
             (node, batch) = samples.next() => Relayed { node, session: 0, kind: Some(Kind::Samples(batch)) },
+            received = flows.recv() => match received {
+                Ok(flows) => {
+                    Relayed { node: flows.sender.clone(), session: 0, kind: Some(Kind::Flows(flows.batch.clone())) }
+                }
+                Err(error) => {
+                    tracing::debug!(%error, "flow samples were not relayed to the leader");
+                    continue;
+                }
+            },
         };
         if outgoing.send(next).await.is_err() {
             return Ok(());
@@ -144,7 +156,8 @@ mod tests {
         let router = AgentEventRouter::open(mpsc::channel(1).1, watch::Sender::default());
         let lines = Called(calls);
         let drops = Drops::default();
-        let relayed = relay(&raft, &lines, &router, &drops);
+        let flows = Flows::default();
+        let relayed = relay(&raft, &lines, &router, &drops, &flows);
         assert!(timeout(10 * AGAIN, relayed).await.is_err(), "it goes on");
         assert_eq!(called.try_recv().ok(), None);
         raft.shutdown().await;

@@ -167,6 +167,10 @@ async fn pass_on(replica: u64, open: &LeaderInbox, message: Relayed) -> bool {
             open.drops.publish(&node, samples);
             return true;
         }
+        Some(Kind::Flows(batch)) => {
+            open.flows.publish(&node, batch);
+            return true;
+        }
         // Of a newer version; whom it is for was said before.
         Some(Kind::To(_)) | None => return true,
     };

@@ -37,6 +37,13 @@ pub struct FilterPart {
     pub rules: Vec<String>,
 }
 
+impl FilterPart {
+    /// Whether the agent samples this part's interfaces. An XdpProtection compiles to such a part, which has no rules.
+    pub fn is_sampled(&self) -> bool {
+        self.policy.kind == "XdpProtection"
+    }
+}
+
 /// As in the API; resolved by each agent against its own interfaces, so that one that comes later is covered too.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Interfaces {

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
-use crate::Exception;
+use crate::{Exception, Notifications, SamplingBudget, Sflow};
 
 /// Read from the chart's values or, in directory mode, from `fleet.yaml`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -20,6 +20,17 @@ pub struct Fleet {
     /// release 0.2.0 rejects unknown fields.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub cluster_networks: Vec<IpNet>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub sampling: SamplingBudget,
+    #[serde(skip_serializing_if = "is_default")]
+    pub sflow: Sflow,
+    #[serde(skip_serializing_if = "is_default")]
+    pub notifications: Notifications,
+}
+
+/// Default settings are not stored, because release 0.2.0 rejects unknown fields.
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
 }
 
 impl Fleet {

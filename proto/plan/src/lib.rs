@@ -9,6 +9,7 @@ mod epoch;
 mod exception;
 mod filters;
 mod fleet;
+mod sampling;
 mod schema;
 mod section;
 
@@ -18,6 +19,7 @@ pub use epoch::Epoch;
 pub use exception::Exception;
 pub use filters::{AttachMode, FilterPart, FilterTables, Filters, Hook, Interfaces, LargeTables, PolicyRef};
 pub use fleet::{AddressPool, ControlEndpoint, Failsafe, FailsafeEntry, FeedTarget, Fleet};
+pub use sampling::{NodeSampling, Notifications, SamplingBudget, Sflow, Webhook, WebhookFormat};
 pub use schema::{Format, Schema};
 pub use section::{Part, Section, Sections};
 
@@ -35,4 +37,5 @@ pub struct NodePlan {
     /// Within so many milliseconds the operator must be heard of once this plan is in force, or the one before is put back;
     /// 0 = it stays in any case.
     pub confirm_ms: u32,
+    pub sampling: NodeSampling,
 }

@@ -95,7 +95,7 @@ impl NodePlan {
 
     /// Returns the canonical bytes without the fields and sections that `format` lacks.
     pub fn encode_for(&self, format: Format) -> Vec<u8> {
-        let NodePlan { schema: _, filters, balancers, failsafe, sets, confirm_ms } = self;
+        let NodePlan { schema: _, filters, balancers, failsafe, sets, confirm_ms, sampling: _ } = self;
         let Failsafe { ports, packets_per_second, burst, control_endpoints, disabled: _ } = failsafe;
         let body = (filters, balancers, (ports, packets_per_second, burst, control_endpoints), sets);
         match format.schema {
@@ -116,7 +116,7 @@ impl NodePlan {
         let (filters, balancers, (ports, packets_per_second, burst, control_endpoints), sets) = body;
         let failsafe =
             Failsafe { ports, packets_per_second, burst, control_endpoints, ..Failsafe::default() };
-        let mut plan = NodePlan { schema, filters, balancers, failsafe, sets, confirm_ms };
+        let mut plan = NodePlan { schema, filters, balancers, failsafe, sets, confirm_ms, ..NodePlan::default() };
         plan.decode_sections(&sections)?;
         Ok(plan)
     }

@@ -9,13 +9,15 @@ use std::fmt;
 use strum::VariantArray;
 
 use crate::encoding::{DecodeError, decode, encode};
-use crate::{Exception, NodePlan};
+use crate::{Exception, NodePlan, NodeSampling};
 
 /// One version of one section. A released encoding never changes: a new version is a new variant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, VariantArray)]
 pub enum Section {
     /// [`Failsafe::disabled`](crate::Failsafe::disabled), as a word with one bit for each exception.
     FailsafeExceptions,
+    /// [`NodePlan::sampling`], unless it is the default.
+    Sampling,
 }
 
 impl Section {
@@ -23,6 +25,7 @@ impl Section {
     const fn id(self) -> (&'static str, u32) {
         match self {
             Section::FailsafeExceptions => ("failsafe-exceptions", 1),
+            Section::Sampling => ("sampling", 1),
         }
     }
 
@@ -32,6 +35,7 @@ impl Section {
             Section::FailsafeExceptions => {
                 "the failsafe exceptions that failsafe.disabled turns off still pass before any rule"
             }
+            Section::Sampling => "the fleet's sampling and sflow settings do not apply",
         }
     }
 
@@ -39,6 +43,7 @@ impl Section {
     pub fn affects(self, part: Part) -> bool {
         match self {
             Section::FailsafeExceptions => part == Part::Filter,
+            Section::Sampling => part == Part::Protection,
         }
     }
 
@@ -49,22 +54,25 @@ impl Section {
                 let disabled = &plan.failsafe.disabled;
                 (!disabled.is_empty()).then(|| encode(&Exception::to_bits(disabled)))
             }
+            Section::Sampling => (plan.sampling != NodeSampling::default()).then(|| encode(&plan.sampling)),
         }
     }
 
     fn decode_into(self, plan: &mut NodePlan, bytes: &[u8]) -> Result<(), DecodeError> {
         match self {
             Section::FailsafeExceptions => plan.failsafe.disabled = Exception::from_bits(decode(bytes)?),
+            Section::Sampling => plan.sampling = decode(bytes)?,
         }
         Ok(())
     }
 }
 
-/// The two kinds of policy that a plan contains.
+/// The kinds of policy that a plan contains.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Part {
     Filter,
     Balancer,
+    Protection,
 }
 
 /// `NAME/VERSION`, as agents advertise it.

@@ -184,5 +184,5 @@ fn plan() -> NodePlan {
         disabled: BTreeSet::new(),
     };
     let sets = vec!["bad".into(), "worse".into()];
-    NodePlan { schema: Schema::V2, filters, balancers, failsafe, sets, confirm_ms: 0 }
+    NodePlan { schema: Schema::V2, filters, balancers, failsafe, sets, ..NodePlan::default() }
 }

@@ -169,7 +169,7 @@ impl Datapath {
             }
         }
 
-        self.pinned.drops.gather(&self.state.slots)?;
+        self.pinned.tap.gather(&self.state.slots)?;
         self.pinned.counters.zero(&self.state.slots.retain(owners, &slots))?;
         self.state.regions.retain(limiting, &regions);
         let sets = self.sets.keys().map(|name| sets::key(name)).collect();

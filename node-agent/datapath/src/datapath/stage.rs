@@ -215,6 +215,7 @@ impl Datapath {
             limit_seed: self.state.limit_seed,
             decap: if variant.decap { self.node_maps.decap_peers(plan) } else { Vec::new() },
             bound_to: variant.bound_to,
+            samples: variant.samples,
             pins: Some(self.root.clone()),
         }
     }

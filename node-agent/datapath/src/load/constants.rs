@@ -14,7 +14,7 @@ use super::{COUNTER_CAPACITIES, LoadError, LoadSpec};
 
 /// Features that this node adds to the plan's.
 pub const NODE_FEATURES: u64 =
-    features::FAILSAFE | features::BALANCER | features::DECAP | features::EGRESS | features::VLAN_METADATA;
+    features::FAILSAFE | features::BALANCER | features::DECAP | features::EGRESS | features::VLAN_METADATA | features::SAMPLING;
 
 /// Look-ups that a program omits if no entry of its interface needs them.
 pub const OPTIONAL_FEATURES: u64 = features::DETAILS & !features::PAYLOADS;
@@ -110,6 +110,9 @@ fn features_of(plan: &NodePlan, spec: &LoadSpec, bits: usize, straight: &[Straig
     }
     if spec.bound_to.is_some() {
         found |= features::VLAN_METADATA;
+    }
+    if spec.samples {
+        found |= features::SAMPLING;
     }
     if !spec.decap.is_empty() {
         found |= features::DECAP;

@@ -7,7 +7,7 @@ use std::path::Path;
 use aya::maps::{MapInfo, MapType};
 use sluice_abi::{
     Bucket, ControlPeer, Counter, FAILSAFE_BUCKETS, FullAt, LIMIT_BUCKETS, LIMIT_REGIONS, MAX_NODE_SET,
-    MAX_SLOTS, NodeAddress, SAMPLE_RING, STATS, Sampling, VERDICTS,
+    MAX_SLOTS, NodeAddress, SAMPLE_RING, STATS, Sampling, TapState, VERDICTS,
 };
 
 use super::LoadError;
@@ -24,7 +24,7 @@ pub fn counters_pin(capacity: u32) -> String {
 }
 
 /// The other maps that outlive a program, and the names of their pins.
-pub const SHARED: [(&str, &str); 10] = [
+pub const SHARED: [(&str, &str); 11] = [
     ("STATS", "stats"),
     ("NODE_ADDRS", "node_addrs"),
     ("PEERS", "peers"),
@@ -34,6 +34,7 @@ pub const SHARED: [(&str, &str); 10] = [
     ("SAMPLES", "samples"),
     ("SAMPLE_TOKENS", "sample_tokens"),
     (".data.sampling", "sampling"),
+    ("TAP", "tap"),
     ("SETS", "sets"),
 ];
 
@@ -67,6 +68,7 @@ fn shape(name: &str) -> Shape {
         "SAMPLES" => Shape { kind: RingBuf, key: 0, value: 0, entries: SAMPLE_RING, flags: 0 },
         "SAMPLE_TOKENS" => array(Array, size_of::<FullAt>(), MAX_SLOTS),
         ".data.sampling" => array(Array, size_of::<Sampling>(), 1),
+        "TAP" => array(PerCpuArray, size_of::<TapState>(), 1),
         "SETS" => array(MapType::ArrayOfMaps, size_of::<u32>(), ELEMENTS),
         "NODE_ADDRS" => set(size_of::<NodeAddress>()),
         _ => set(size_of::<ControlPeer>()),

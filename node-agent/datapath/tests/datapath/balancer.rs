@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use sluice_abi::{HopState, NextHop, Stat};
 use sluice_compile::{BalancerInput, ClassInput};
-use sluice_datapath::{Applied, Datapath, Drift, LocalInterface, SlotKey, State, attached};
+use sluice_datapath::{Applied, Datapath, Drift, LocalInterface, SampleVerdict, SlotKey, State, attached};
 use sluice_plan::NodePlan;
 use sluice_policy::{Backend, Balancer, Interfaces, NodeSelector, ObjectRef, VipPort};
 
-use crate::plans::{drop_port, filter};
+use crate::plans::{drop_port, filter, protection};
 use crate::traffic::{Wire, udp_to};
 use crate::world;
 
@@ -45,13 +45,14 @@ fn balancer() -> Balancer {
 fn plan(balances: bool) -> NodePlan {
     let balancer = balancer();
     let filter = filter("edge", &["eth0"], vec![drop_port(7)]);
+    let protection = protection(&["eth0"]);
     let rings = sluice_balance::repair_all(&BTreeMap::new(), &balancer, &BTreeSet::new());
     let input = BalancerInput { balancer: &balancer, balances, rings: &rings, unhealthy: BTreeSet::new() };
     sluice_compile::compile(&ClassInput {
-        filters: if balances { vec![&filter] } else { Vec::new() },
+        filters: if balances { vec![&filter, &protection] } else { Vec::new() },
         balancers: vec![input],
-        failsafe: Default::default(),
         balancer_nodes: [IpAddr::V4(BALANCER_NODE)].into(),
+        ..ClassInput::default()
     })
     .unwrap()
 }
@@ -93,8 +94,12 @@ fn a_balancer_is_read_back_and_follows_its_next_hops_in_place() {
         assert_eq!(sample.bytes, frame);
 
         datapath.set_next_hops([(BACKEND.into(), hop())].into()).unwrap();
+        datapath.set_sampling_rate(1).unwrap();
         wire.send(&frame);
         world::eventually("a transmitted packet", || stat(&datapath, Stat::Transmitted) == 1);
+        let sampled = datapath.flow_samples().unwrap().samples;
+        let forwarded = sampled.iter().find(|sample| sample.verdict == SampleVerdict::Forward).unwrap();
+        assert_eq!(forwarded.bytes, frame, "the sample shows the packet before encapsulation");
         let mut tunnelled = Vec::new();
         world::eventually("the packet's way back", || {
             tunnelled.extend(wire.arrived().into_iter().filter(|seen| seen.len() == frame.len() + 20));

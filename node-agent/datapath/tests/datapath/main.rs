@@ -20,6 +20,7 @@ mod modes;
 mod pins;
 mod plans;
 mod replace;
+mod sampling;
 mod sets;
 mod swap;
 mod tamper;

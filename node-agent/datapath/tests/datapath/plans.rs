@@ -16,6 +16,14 @@ pub fn compile(filters: &[Filter]) -> NodePlan {
     sluice_compile::compile(&input).unwrap()
 }
 
+/// What an XdpProtection compiles to.
+pub fn protection(interfaces: &[&str]) -> Filter {
+    let mut protection = filter("protection", interfaces, Vec::new());
+    protection.object.kind = "XdpProtection".into();
+    protection.default_action = Action::Next;
+    protection
+}
+
 pub fn with_attach(mut plan: NodePlan, attach: AttachMode) -> NodePlan {
     plan.filters.parts.iter_mut().for_each(|part| part.attach = attach);
     plan

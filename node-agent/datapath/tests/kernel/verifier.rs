@@ -73,7 +73,7 @@ fn plan(entries: usize, continues: bool, intervals: u32, used: impl Fn(usize) ->
 }
 
 fn verified(plan: &NodePlan) -> u32 {
-    let spec = LoadSpec { decap: vec![DecapPeer::default()], ..LoadSpec::everything(plan) };
+    let spec = LoadSpec { decap: vec![DecapPeer::default()], samples: true, ..LoadSpec::everything(plan) };
     let loaded = load(plan, &spec).unwrap_or_else(|error| panic!("{error}"));
     let facts = loaded.facts().expect("facts");
     // Far from what an agent refuses, so that other kernels and machines may take more.

@@ -70,6 +70,7 @@ impl Operator {
             events,
             again: asked,
             drops: drops.clone(),
+flows: Default::default(),
             limits,
             clock: SystemTime::now,
         };

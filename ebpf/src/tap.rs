@@ -1,0 +1,85 @@
+//! The packet tap: copies a packet's header and publishes it with its verdict. `flows` and `drops` choose the packets.
+
+pub mod drops;
+#[cfg(not(feature = "tc"))]
+pub mod flows;
+
+use aya_ebpf::bindings::BPF_RB_NO_WAKEUP;
+use sluice_abi::{NO_SLOT, SAMPLE_BYTES, Sample, Sampling, TapState, features};
+
+use crate::barrier::opaque;
+use crate::constants::enabled;
+use crate::frame::{Context, Frame};
+use crate::maps::{ENTRIES, SAMPLES, TAP};
+use crate::packet::Packet;
+#[cfg(not(feature = "tc"))]
+use crate::{
+    balance,
+    maps::{TARGET_SLOTS, VIP_SLOTS},
+};
+#[cfg(not(feature = "tc"))]
+use sluice_abi::NO_TARGET;
+
+/// Shared by all programs of the node. The loader sees an array of one element, the program an address.
+#[unsafe(no_mangle)]
+#[unsafe(link_section = ".data.sampling")]
+static mut SAMPLING: Sampling = Sampling { until: 0, threshold: 0, interval: 0, burst: 0 };
+
+/// Packs what decided a packet into one word, because a global function has few arguments.
+#[inline(always)]
+pub fn origin(stage: u8, verdict: u32, entry: u16, target: u32) -> u64 {
+    stage as u64 | (verdict as u8 as u64) << 8 | (entry as u64) << 16 | (target as u64) << 32
+}
+
+#[inline(always)]
+fn state() -> Option<&'static mut TapState> {
+    // SAFETY: the element is this CPU's own while the program runs.
+    TAP.get_ptr_mut(0).map(|state| unsafe { &mut *state })
+}
+
+/// Copies the first bytes of a frame of `length` bytes.
+#[inline(always)]
+fn copy_header(context: *mut Context, length: u32, sample: &mut Sample) {
+    const { assert!(SAMPLE_BYTES.is_power_of_two()) };
+    // The mask shows the verifier that the length is between 1 and the buffer's size.
+    let captured =
+        (opaque(length.min(SAMPLE_BYTES as u32) as u64 - 1) as u32 & (SAMPLE_BYTES as u32 - 1)) + 1;
+    let is_copied = Frame::new(context).load(0, sample.bytes.as_mut_ptr(), captured);
+    sample.captured = if is_copied { captured } else { 0 };
+    sample.length = length;
+}
+
+/// Completes the sample and puts it into the ring. Returns false if the ring is full. The agent polls, so nobody is woken.
+#[inline(always)]
+fn publish(sample: &mut Sample, packet: &Packet, origin: u64) -> bool {
+    sample.ingress = packet.ingress;
+    sample.stage = origin as u8 as u16;
+    sample.verdict = (origin >> 8) as u8 as u16;
+    SAMPLES.output(&*sample, BPF_RB_NO_WAKEUP as u64).is_ok()
+}
+
+/// Returns the slot that counted the packet, or `NO_SLOT`.
+#[inline(always)]
+fn slot(packet: &Packet, origin: u64) -> u32 {
+    let (entry, target) = ((origin >> 16) as u16, (origin >> 32) as u32);
+    if entry != u16::MAX {
+        ENTRIES.get(entry as u32).slot as u32
+    } else if enabled(features::BALANCER) {
+        slot_of_balancer(packet, target).copied().unwrap_or(NO_SLOT)
+    } else {
+        NO_SLOT
+    }
+}
+
+#[cfg(not(feature = "tc"))]
+#[inline(always)]
+fn slot_of_balancer(packet: &Packet, target: u32) -> Option<&'static u32> {
+    if target != NO_TARGET { TARGET_SLOTS.get(target) } else { VIP_SLOTS.get(balance::vip(packet)?.slot) }
+}
+
+/// The tc program has no balancer.
+#[cfg(feature = "tc")]
+#[inline(always)]
+fn slot_of_balancer(_packet: &Packet, _target: u32) -> Option<&'static u32> {
+    None
+}

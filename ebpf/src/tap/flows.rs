@@ -1,0 +1,64 @@
+//! The flow sampler, which takes one in N packets. It chooses by the CPU's packet counter, so it needs no state of its own.
+
+use core::ptr::read_volatile;
+
+use sluice_abi::{Stat, features, sampling_hash};
+
+use super::{SAMPLING, copy_header, publish, slot, state};
+use crate::constants::enabled;
+use crate::frame::{Context, Frame};
+use crate::maps::STATISTICS;
+use crate::packet::Packet;
+
+#[inline(always)]
+fn threshold() -> u64 {
+    // SAFETY: an aligned word, which user space and other CPUs write.
+    unsafe { read_volatile(&raw const SAMPLING.threshold) }
+}
+
+/// Counts a packet of the fast path. Returns false, without counting, if the packet is to be sampled.
+#[inline(always)]
+pub fn count_unless_chosen() -> bool {
+    let Some(pool) = STATISTICS.get_ptr_mut(Stat::SamplePool as u32) else { return true };
+    // SAFETY: the element is this CPU's own while the program runs.
+    let pool = unsafe { &mut *pool };
+    if sampling_hash(*pool) < threshold() {
+        return false;
+    }
+    *pool += 1;
+    true
+}
+
+/// Whether the packet, which has not been counted yet, is to be sampled.
+#[inline(always)]
+pub fn is_chosen() -> bool {
+    enabled(features::SAMPLING)
+        && STATISTICS.get(Stat::SamplePool as u32).is_some_and(|pool| sampling_hash(*pool) < threshold())
+}
+
+/// Copies the header of a chosen packet before any stage can rewrite it. The result is unused.
+#[unsafe(no_mangle)]
+#[inline(never)]
+pub extern "C" fn begin_flow_sample(context: *mut Context) -> u64 {
+    let Some(state) = state() else { return 0 };
+    let rate = u64::MAX.checked_div(threshold()).unwrap_or(1);
+    state.sample.rate = rate.min(u32::MAX as u64) as u32;
+    copy_header(context, Frame::new(context).length(), &mut state.sample);
+    0
+}
+
+/// Publishes that header with the packet's verdict. The result is unused.
+#[unsafe(no_mangle)]
+#[inline(never)]
+pub extern "C" fn finish_flow_sample(packet: *mut Packet, origin: u64) -> u64 {
+    // SAFETY: the caller's packet, or null in the verifier's eyes.
+    let Some(packet) = (unsafe { packet.as_ref() }).filter(|packet| packet.staged == 0) else { return 0 };
+    let Some(state) = state() else { return 0 };
+    (state.sample.time, state.sample.slot) = (0, slot(packet, origin));
+    if !publish(&mut state.sample, packet, origin) {
+        state.lost += 1;
+        // SAFETY: an aligned word. A lost update costs one more lost sample at most.
+        unsafe { (&raw mut SAMPLING.threshold).write_volatile(threshold() / 2) };
+    }
+    0
+}

@@ -1,0 +1,130 @@
+//! Controls the kernel's packet tap, and hands the samples in its ring to the drop stream and the flow sampler.
+
+mod drops;
+mod flows;
+
+pub use drops::{Dropped, DroppedPacket, SAMPLES_PER_SECOND};
+pub use flows::{FlowSample, FlowSamples, SampleVerdict};
+
+use std::collections::HashMap;
+use std::io;
+use std::os::fd::{AsFd, OwnedFd};
+use std::path::Path;
+use std::time::Duration;
+
+use aya::maps::{Map, MapData, MapError, RingBuf};
+use sluice_abi::{SAMPLE_RING, Sample, Sampling, Stat, TapState};
+
+use crate::bpf::{self, Kind};
+use crate::counters::{self, Stats};
+use crate::error::{Context, Result};
+use crate::load::pin_of;
+use crate::slots::{SlotKey, SlotTable};
+use drops::DropStream;
+
+/// Maximum samples of each user that wait to be taken.
+const MAX_WAITING: usize = 4096;
+/// One read takes at most a full ring, because a flood refills it during the read.
+const MAX_READ: usize = SAMPLE_RING as usize / size_of::<Sample>();
+
+pub struct Tap {
+    ring: RingBuf<MapData>,
+    settings_map: OwnedFd,
+    state_map: OwnedFd,
+    settings: Sampling,
+    drops: DropStream,
+    flows: FlowSamples,
+    /// The kernel's totals of packets and lost flow samples at the last [`Tap::take_flows`].
+    flow_totals: Option<(u64, u64)>,
+}
+
+impl Tap {
+    /// Opens the pins, turns the tap off and discards what an earlier process left in the ring.
+    pub fn open(root: &Path) -> Result<Tap> {
+        let path = root.join(pin_of("SAMPLES"));
+        let open = || RingBuf::try_from(Map::from_map_data(MapData::from_pin(&path)?)?);
+        let ring = open()
+            .map_err(|error: MapError| io::Error::other(error))
+            .context(|| format!("opening the ring {}", path.display()))?;
+        let open = |map| {
+            let path = root.join(pin_of(map));
+            bpf::get(&path, Kind::Map).context(|| format!("opening the pin {}", path.display()))
+        };
+        let mut tap = Tap {
+            ring,
+            settings_map: open(".data.sampling")?,
+            state_map: open("TAP")?,
+            settings: Sampling::default(),
+            drops: DropStream::default(),
+            flows: FlowSamples::default(),
+            flow_totals: None,
+        };
+        tap.write_settings()?;
+        while tap.ring.next().is_some() {}
+        Ok(tap)
+    }
+
+    /// Runs the drop stream for `duration` from now. Zero stops it.
+    pub fn stream_drops(&mut self, duration: Duration, slots: &SlotTable, stats: &Stats) -> Result<()> {
+        if self.settings.until == 0 {
+            self.gather(slots)?;
+            self.drops = DropStream::starting_at(stats);
+        }
+        drops::configure(&mut self.settings, duration)?;
+        self.write_settings()
+    }
+
+    /// Samples one in `rate` packets. Zero stops the sampler.
+    pub fn set_flow_rate(&mut self, rate: u32) -> Result<()> {
+        self.settings.threshold = u64::MAX.checked_div(rate.into()).unwrap_or(0);
+        self.write_settings()
+    }
+
+    /// Empties the ring. It must be called before a slot changes its owner.
+    pub fn gather(&mut self, slots: &SlotTable) -> Result<()> {
+        let next = || self.ring.next().map(|element| bytemuck::try_pod_read_unaligned::<Sample>(&element));
+        let samples: Vec<Sample> = std::iter::from_fn(next).take(MAX_READ).flatten().collect();
+        if samples.is_empty() {
+            return Ok(());
+        }
+        let boot = drops::boot_time()?;
+        let owners: HashMap<u32, &SlotKey> = slots.iter().map(|(key, slot)| (slot, key)).collect();
+        for sample in samples {
+            let owner = owners.get(&sample.slot).copied();
+            if sample.rate == 0 {
+                self.drops.add(&sample, owner, boot, MAX_WAITING);
+            } else {
+                self.flows.add(&sample, owner, MAX_WAITING);
+            }
+        }
+        Ok(())
+    }
+
+    pub fn take_drops(&mut self, slots: &SlotTable, stats: &Stats) -> Result<Dropped> {
+        self.gather(slots)?;
+        Ok(self.drops.take(stats))
+    }
+
+    pub fn take_flows(&mut self, slots: &SlotTable, stats: &Stats) -> Result<FlowSamples> {
+        self.gather(slots)?;
+        let (packets, lost) = (stats.get(Stat::SamplePool), self.lost_in_kernel()?);
+        let (packets_before, lost_before) = self.flow_totals.replace((packets, lost)).unwrap_or((packets, lost));
+        let mut flows = std::mem::take(&mut self.flows);
+        flows.packets = packets.saturating_sub(packets_before);
+        flows.lost += lost.saturating_sub(lost_before);
+        Ok(flows)
+    }
+
+    fn lost_in_kernel(&self) -> Result<u64> {
+        let mut states = vec![0; size_of::<TapState>() * counters::cpus()?];
+        bpf::lookup(self.state_map.as_fd(), &0u32.to_ne_bytes(), &mut states)
+            .context(|| "reading the packet tap's state".into())?;
+        let states = states.chunks_exact(size_of::<TapState>()).map(bytemuck::pod_read_unaligned::<TapState>);
+        Ok(states.map(|state| state.lost).sum())
+    }
+
+    fn write_settings(&self) -> Result<()> {
+        bpf::update(self.settings_map.as_fd(), &0u32.to_ne_bytes(), bytemuck::bytes_of(&self.settings))
+            .context(|| "configuring the packet tap".into())
+    }
+}

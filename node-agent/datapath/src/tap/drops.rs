@@ -1,0 +1,105 @@
+//! The drop stream: rate-limited samples of dropped packets, for a limited time.
+
+use std::io;
+use std::time::{Duration, SystemTime};
+
+use nix::net::if_::if_indextoname;
+use nix::time::{ClockId, clock_gettime};
+use sluice_abi::{Sample, Sampling, Stage, Stat};
+
+use crate::counters::Stats;
+use crate::error::{Context, Result};
+use crate::slots::SlotKey;
+
+/// Samples of one rule per second, which is also its burst.
+pub const SAMPLES_PER_SECOND: u64 = 20;
+
+const SECOND_NS: u32 = 1_000_000_000;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct DroppedPacket {
+    pub time: SystemTime,
+    /// The rule, default action, VIP or backend that counted it.
+    pub owner: SlotKey,
+    pub by_balancer: bool,
+    /// Name of the receiving interface, or its index if it no longer exists.
+    pub interface: String,
+    /// Frame length.
+    pub length: u32,
+    /// The first bytes of the frame.
+    pub bytes: Vec<u8>,
+}
+
+/// The drop stream since the previous read.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Dropped {
+    pub packets: Vec<DroppedPacket>,
+    /// Samples that found a buffer full.
+    pub lost: u64,
+    /// Drops beyond their rule's rate of samples.
+    pub suppressed: u64,
+}
+
+#[derive(Default)]
+pub(super) struct DropStream {
+    waiting: Dropped,
+    /// The kernel's totals of lost and suppressed samples at the previous read.
+    totals: [u64; 2],
+}
+
+impl DropStream {
+    pub fn starting_at(stats: &Stats) -> DropStream {
+        DropStream { waiting: Dropped::default(), totals: totals(stats) }
+    }
+
+    pub fn add(&mut self, sample: &Sample, owner: Option<&SlotKey>, boot: SystemTime, limit: usize) {
+        let Some(owner) = owner.filter(|_| self.waiting.packets.len() < limit) else {
+            self.waiting.lost += 1;
+            return;
+        };
+        self.waiting.packets.push(DroppedPacket {
+            time: boot + Duration::from_nanos(sample.time),
+            owner: owner.clone(),
+            by_balancer: sample.stage == Stage::Balancer as u16,
+            interface: interface_name(sample.ingress),
+            length: sample.length,
+            bytes: sample.header().to_vec(),
+        });
+    }
+
+    pub fn take(&mut self, stats: &Stats) -> Dropped {
+        let before = std::mem::replace(&mut self.totals, totals(stats));
+        let [lost, suppressed] = [0, 1].map(|at| self.totals[at].saturating_sub(before[at]));
+        let waiting = std::mem::take(&mut self.waiting);
+        Dropped { lost: waiting.lost + lost, suppressed, ..waiting }
+    }
+}
+
+/// Makes the stream end after `duration`. Zero turns it off.
+pub(super) fn configure(settings: &mut Sampling, duration: Duration) -> Result<()> {
+    let until = if duration.is_zero() { Duration::ZERO } else { since_boot()? + duration };
+    settings.until = u64::try_from(until.as_nanos()).unwrap_or(u64::MAX);
+    settings.interval = SECOND_NS / SAMPLES_PER_SECOND as u32;
+    settings.burst = SECOND_NS;
+    Ok(())
+}
+
+/// Returns the wall-clock time at which CLOCK_MONOTONIC was zero.
+pub(super) fn boot_time() -> Result<SystemTime> {
+    Ok(SystemTime::now() - since_boot()?)
+}
+
+fn since_boot() -> Result<Duration> {
+    let now = clock_gettime(ClockId::CLOCK_MONOTONIC).map_err(io::Error::from);
+    Ok(now.context(|| "reading the clock".into())?.into())
+}
+
+fn totals(stats: &Stats) -> [u64; 2] {
+    [Stat::SamplesLost, Stat::SamplesSuppressed].map(|stat| stats.get(stat))
+}
+
+/// The calling thread is in the network namespace of the interfaces.
+fn interface_name(index: u32) -> String {
+    let name = if_indextoname(index).ok().and_then(|name| name.into_string().ok());
+    name.unwrap_or_else(|| format!("#{index}"))
+}

@@ -1,0 +1,106 @@
+//! Tests the flow sampler.
+
+use std::time::Duration;
+
+use sluice_abi::{SAMPLE_BYTES, Stat};
+use sluice_datapath::{Datapath, FlowSamples, SampleVerdict};
+use sluice_policy::{Filter, Mode, Rule};
+
+use crate::plans::{compile, drop_port, filter, protection};
+use crate::traffic::{Wire, passes, udp};
+use crate::world;
+
+/// `passes` sends this many frames.
+const MARKERS: u64 = 2;
+
+fn send(interface: &str, frames: impl IntoIterator<Item = Vec<u8>>) {
+    let wire = Wire::on(&format!("x{interface}"));
+    frames.into_iter().for_each(|frame| wire.send(&frame));
+    assert!(passes(interface, &udp(1, b"the last one")));
+}
+
+fn start(datapath: &mut Datapath, rate: u32) {
+    datapath.set_sampling_rate(rate).unwrap();
+    datapath.flow_samples().unwrap();
+}
+
+/// The first filter takes the fast path. An audited rule keeps the second off it.
+fn both_paths() -> [Filter; 2] {
+    let audited = Rule { mode: Mode::Audit, ..drop_port(8) };
+    [vec![drop_port(9)], vec![audited, drop_port(9)]].map(|rules| filter("edge", &["eth0", "eth1"], rules))
+}
+
+#[test]
+fn a_sample_has_the_header_the_verdict_and_the_rule() {
+    world::run(|world| {
+        let interfaces = [world.veth("eth0"), world.veth("eth1")];
+        let mut datapath = world.open();
+        for filter in both_paths() {
+            datapath.apply(&compile(&[filter, protection(&["eth0"])]), &interfaces).unwrap();
+            assert_eq!(datapath.sampled_interfaces(), [interfaces[0].ifindex].into());
+            start(&mut datapath, 1);
+            datapath.sample_drops(Duration::from_secs(60)).unwrap();
+            let (dropped, passed) = (udp(9, &[1; 1000]), udp(7, b"x"));
+            let before = datapath.stats().unwrap().get(Stat::Packets);
+            send("eth0", [dropped.clone(), passed.clone()]);
+            send("eth1", [passed.clone()]);
+
+            let FlowSamples { samples, lost, packets } = datapath.flow_samples().unwrap();
+            assert_eq!((samples.len() as u64, lost, packets), (2 + MARKERS, 0, 2 + MARKERS), "only eth0 is sampled");
+            assert_eq!(datapath.stats().unwrap().get(Stat::Packets) - before, 3 + 2 * MARKERS);
+            let [first, second] = [&samples[0], &samples[1]];
+            assert_eq!((first.verdict, first.owner.as_ref().unwrap().name.as_str()), (SampleVerdict::Drop, "port-9"));
+            assert_eq!((first.length as usize, &first.bytes[..]), (dropped.len(), &dropped[..SAMPLE_BYTES]));
+            assert_eq!((second.verdict, &second.owner, &second.bytes), (SampleVerdict::Pass, &None, &passed));
+            assert_eq!((second.rate, second.ifindex), (1, interfaces[0].ifindex));
+            assert_eq!(datapath.dropped().unwrap().packets.len(), 1, "the drop stream shares the ring");
+            datapath.sample_drops(Duration::ZERO).unwrap();
+        }
+    });
+}
+
+/// The mix repeats every ten packets and the rate is a multiple of that, which would defeat a sampler with a fixed stride.
+#[test]
+fn estimates_of_a_periodic_mix_are_within_three_standard_deviations() {
+    const PACKETS: usize = 20_000;
+    const RATE: u32 = 20;
+    const MIX: [u16; 10] = [9, 9, 9, 9, 9, 9, 7, 7, 7, 5];
+    world::run(|world| {
+        // One CPU numbers all packets, so the outcome is the same in every run.
+        world::stay_on_one_cpu();
+        let interfaces = [world.veth("eth0")];
+        let mut datapath = world.open();
+        for filter in both_paths() {
+            datapath.apply(&compile(&[filter, protection(&["eth0"])]), &interfaces).unwrap();
+            start(&mut datapath, RATE);
+            send("eth0", MIX.iter().cycle().take(PACKETS).map(|port| udp(*port, b"x")));
+            let flows = datapath.flow_samples().unwrap();
+            assert_eq!((flows.lost, flows.packets), (0, PACKETS as u64 + MARKERS));
+            for port in [9u16, 7, 5] {
+                let sent = (MIX.iter().filter(|one| **one == port).count() * PACKETS / MIX.len()) as f64;
+                let of_port = flows.samples.iter().filter(|sample| sample.bytes[36..38] == port.to_be_bytes());
+                let estimate = f64::from(of_port.map(|sample| sample.rate).sum::<u32>());
+                let deviation = (sent * f64::from(RATE - 1)).sqrt();
+                assert!((estimate - sent).abs() <= 3.0 * deviation, "port {port}: {estimate} of {sent}");
+            }
+        }
+    });
+}
+
+#[test]
+fn a_full_ring_counts_lost_samples_and_slows_the_sampler_down() {
+    world::run(|world| {
+        let interfaces = [world.veth("eth0")];
+        let mut datapath = world.open();
+        datapath.apply(&compile(&[protection(&["eth0"])]), &interfaces).unwrap();
+        start(&mut datapath, 1);
+        send("eth0", (0..5_000).map(|_| udp(9, b"x")));
+        let flows = datapath.flow_samples().unwrap();
+        assert!((1_000..2_000).contains(&flows.samples.len()), "{} samples", flows.samples.len());
+        assert!((1..64).contains(&flows.lost), "{} lost", flows.lost);
+
+        start(&mut datapath, 1);
+        send("eth0", []);
+        assert_eq!(datapath.flow_samples().unwrap().samples.len() as u64, MARKERS);
+    });
+}

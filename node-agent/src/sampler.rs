@@ -1,0 +1,162 @@
+//! Reads the kernel's flow samples while the plan has an XdpProtection, and sends them as sFlow to the operator and the collectors.
+
+mod budget;
+mod collectors;
+mod exporter;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use sluice_datapath::FlowSamples;
+use sluice_netdev::Netlink;
+use sluice_plan::{FilterPart, NodePlan};
+use sluice_proto::v1::FlowBatch;
+use tokio::sync::{mpsc, watch};
+use tokio::time::{Instant, MissedTickBehavior, interval};
+
+use crate::datapath_thread::DatapathHandle;
+use budget::Budget;
+use collectors::Collectors;
+use exporter::Exporter;
+
+/// How often the ring is read and the rate adapted.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// A batch is sent when it has this many samples, or after this time. That bounds the messages of a large, quiet fleet.
+const BATCH_SAMPLES: u64 = 32;
+const BATCH_DELAY: Duration = Duration::from_millis(500);
+const COUNTERS_INTERVAL: Duration = Duration::from_secs(20);
+
+/// Totals since the agent started.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct SamplerStats {
+    /// The current N of 1:N; 0 while nothing is sampled.
+    pub rate: u32,
+    pub exported: u64,
+    /// Samples that found the kernel's ring full.
+    pub lost: u64,
+    /// Samples that the operator did not get, because the stream was closed or congested.
+    pub unsent: u64,
+    /// Datagrams that could not be sent to a collector.
+    pub collector_errors: u64,
+}
+
+pub struct Sampler {
+    datapath: DatapathHandle,
+    netlink: Netlink,
+    batches: mpsc::Sender<FlowBatch>,
+    stats: watch::Sender<SamplerStats>,
+    budget: Budget,
+    exporter: Exporter,
+    collectors: Collectors,
+    /// Samples in the exporter, and losses that the operator has not been told about.
+    pending: u64,
+    unreported_losses: u64,
+    sent_at: Instant,
+}
+
+impl Sampler {
+    pub fn new(
+        datapath: DatapathHandle,
+        netlink: Netlink,
+        batches: mpsc::Sender<FlowBatch>,
+        stats: watch::Sender<SamplerStats>,
+    ) -> Sampler {
+        Sampler {
+            datapath,
+            netlink,
+            batches,
+            stats,
+            budget: Budget::default(),
+            exporter: Exporter::new(),
+            collectors: Collectors::default(),
+            pending: 0,
+            unreported_losses: 0,
+            sent_at: Instant::now(),
+        }
+    }
+
+    /// Follows the active plan until its sender is dropped.
+    ///
+    /// # Errors
+    /// The data plane's thread has ended.
+    pub async fn run(mut self, mut plans: watch::Receiver<Arc<NodePlan>>) -> anyhow::Result<()> {
+        let [mut poll, mut counters] = [POLL_INTERVAL, COUNTERS_INTERVAL].map(interval);
+        poll.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        counters.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let (mut is_sampling, mut polled_at) = (false, Instant::now());
+        plans.mark_changed();
+        loop {
+            tokio::select! {
+                changed = plans.changed() => {
+                    let Ok(()) = changed else { return Ok(()) };
+                    let plan = plans.borrow_and_update().clone();
+                    is_sampling = plan.filters.parts.iter().any(FilterPart::is_sampled);
+                    self.budget.set_limit(plan.sampling.samples_per_second);
+                    self.collectors.set_addresses(&plan.sampling.collectors);
+                    self.exporter.set_plan(&plan);
+                    self.set_rate(if is_sampling { self.budget.rate() } else { 0 }).await?;
+                }
+                _ = poll.tick(), if is_sampling => {
+                    let flows = self.read().await?;
+                    let before = std::mem::replace(&mut polled_at, Instant::now());
+                    self.budget.observe(flows.packets, polled_at - before);
+                    self.set_rate(self.budget.rate()).await?;
+                    self.export(flows);
+                }
+                _ = counters.tick(), if is_sampling && !self.collectors.is_empty() => self.export_counters().await?,
+            }
+        }
+    }
+
+    async fn read(&self) -> anyhow::Result<FlowSamples> {
+        let read = self.datapath.call(|datapath| datapath.flow_samples()).await?;
+        Ok(read.inspect_err(|error| tracing::warn!(%error, "cannot read flow samples")).unwrap_or_default())
+    }
+
+    async fn set_rate(&self, rate: u32) -> anyhow::Result<()> {
+        match self.datapath.call(move |datapath| datapath.set_sampling_rate(rate)).await? {
+            Ok(()) => self.stats.send_modify(|stats| stats.rate = rate),
+            Err(error) => tracing::warn!(%error, "cannot set the sampling rate"),
+        }
+        Ok(())
+    }
+
+    fn export(&mut self, FlowSamples { mut samples, lost, .. }: FlowSamples) {
+        self.budget.thin(&mut samples);
+        self.exporter.add_flows(&samples, lost);
+        self.pending += samples.len() as u64;
+        self.unreported_losses += lost;
+        self.stats.send_modify(|stats| {
+            stats.exported += samples.len() as u64;
+            stats.lost += lost;
+        });
+        if self.pending >= BATCH_SAMPLES || self.sent_at.elapsed() >= BATCH_DELAY {
+            self.send();
+        }
+    }
+
+    async fn export_counters(&mut self) -> anyhow::Result<()> {
+        let sampled = self.datapath.call(|datapath| datapath.sampled_interfaces()).await?;
+        match self.netlink.facts_with(&Default::default()).await {
+            Ok(facts) => self.exporter.add_counters(facts.nics.iter().filter(|nic| sampled.contains(&nic.index))),
+            Err(error) => tracing::warn!(%error, "cannot read the interface counters for sFlow"),
+        }
+        Ok(())
+    }
+
+    fn send(&mut self) {
+        self.sent_at = Instant::now();
+        let datagrams = self.exporter.finish(self.collectors.agent_address());
+        if datagrams.is_empty() {
+            return;
+        }
+        let errors = self.collectors.send(&datagrams);
+        let samples = std::mem::take(&mut self.pending);
+        let is_queued = self.batches.try_send(FlowBatch { datagrams, lost: self.unreported_losses }).is_ok();
+        self.unreported_losses = if is_queued { 0 } else { self.unreported_losses + samples };
+        self.stats.send_modify(|stats| {
+            stats.collector_errors += errors;
+            stats.unsent += if is_queued { 0 } else { samples };
+        });
+    }
+}

@@ -1,0 +1,99 @@
+//! Keeps a node near its budget of samples per second.
+
+use std::time::Duration;
+
+use sluice_abi::sampling_hash;
+use sluice_datapath::FlowSample;
+
+/// The estimate of the packet rate rises at once, and falls with this time constant.
+const DECAY_SECONDS: f64 = 1.0;
+/// Samples that a quiet node may send at the start of a flood. They let the operator find a pattern even if the budget is small.
+const BURST: f64 = 2_000.0;
+/// Keeps a batch below the operator's size limit.
+const MAX_PER_POLL: f64 = 512.0;
+
+#[derive(Debug, Default)]
+pub struct Budget {
+    samples_per_second: f64,
+    packets_per_second: f64,
+    /// Samples sent beyond twice the budget, up to the burst.
+    debt: f64,
+    /// Numbers the samples for thinning.
+    seen: u64,
+}
+
+impl Budget {
+    pub fn set_limit(&mut self, samples_per_second: u32) {
+        self.samples_per_second = samples_per_second.max(1).into();
+    }
+
+    /// Records the packets of the last `elapsed`.
+    pub fn observe(&mut self, packets: u64, elapsed: Duration) {
+        let seconds = elapsed.as_secs_f64().max(0.001);
+        let (current, kept) = (packets as f64 / seconds, (-seconds / DECAY_SECONDS).exp());
+        self.packets_per_second = current.max(self.packets_per_second * kept + current * (1.0 - kept));
+        self.debt = (self.debt - 2.0 * self.samples_per_second * seconds).max(0.0);
+    }
+
+    /// Returns the N of 1:N.
+    pub fn rate(&self) -> u32 {
+        ((self.packets_per_second / self.samples_per_second).ceil() as u32).max(1)
+    }
+
+    /// Samples the samples if there are too many, as there are before the rate has adapted. Those that remain get a higher rate, so
+    /// estimates stay unbiased.
+    pub fn thin(&mut self, samples: &mut Vec<FlowSample>) {
+        let allowed = (BURST - self.debt).clamp(1.0, MAX_PER_POLL);
+        let factor = (samples.len() as f64 / allowed).ceil() as u32;
+        if factor > 1 {
+            samples.retain_mut(|sample| {
+                self.seen += 1;
+                sample.rate = sample.rate.saturating_mul(factor);
+                sampling_hash(self.seen) < u64::MAX / u64::from(factor)
+            });
+        }
+        self.debt += samples.len() as f64;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use sluice_datapath::SampleVerdict;
+
+    use super::*;
+
+    const POLL: Duration = Duration::from_millis(50);
+
+    fn budget(limit: u32) -> Budget {
+        let mut budget = Budget::default();
+        budget.set_limit(limit);
+        budget
+    }
+
+    #[test]
+    fn the_rate_rises_in_one_poll_and_falls_within_seconds() {
+        let mut budget = budget(2_000);
+        budget.observe(10, POLL);
+        assert_eq!(budget.rate(), 1);
+        budget.observe(500_000, POLL);
+        assert_eq!(budget.rate(), 5_000);
+        (0..200).for_each(|_| budget.observe(10, POLL));
+        assert_eq!(budget.rate(), 1);
+    }
+
+    #[test]
+    fn thinning_bounds_the_samples_and_keeps_the_estimate() {
+        let sample =
+            FlowSample { ifindex: 2, rate: 3, verdict: SampleVerdict::Pass, owner: None, length: 60, bytes: Vec::new() };
+        let (mut budget, mut sent, mut estimate) = (budget(100), 0, 0);
+        for _ in 0..200 {
+            let mut samples = vec![sample.clone(); 1_500];
+            budget.observe(4_500, POLL);
+            budget.thin(&mut samples);
+            sent += samples.len();
+            estimate += samples.iter().map(|sample| sample.rate).sum::<u32>();
+        }
+        assert!(sent <= 2_000 + 2 * 100 * 10 + 50, "{sent} samples in ten seconds");
+        assert!(estimate.abs_diff(900_000) < 90_000, "{estimate}");
+    }
+}

@@ -1,0 +1,61 @@
+//! Reads the flow samples of a datagram. Its memory use is bounded by the datagram's size.
+
+use crate::sample::{ETHERNET, FCS, FlowSample, Header, Output, VERSION, format};
+use crate::xdr::{DecodeError, Reader};
+
+/// Returns the flow samples that have an Ethernet header. Other samples and records are skipped.
+///
+/// # Errors
+/// The datagram is not sFlow version 5, or is damaged. None of its samples is returned then.
+pub fn decode(datagram: &[u8]) -> Result<Vec<FlowSample<'_>>, DecodeError> {
+    let mut reader = Reader(datagram);
+    let version = reader.word()?;
+    if version != VERSION {
+        return Err(DecodeError::Version(version));
+    }
+    match reader.word()? {
+        0 => {}
+        1 => _ = reader.word()?,
+        2 => _ = reader.words::<4>()?,
+        other => return Err(DecodeError::AddressType(other)),
+    }
+    let [_sub_agent, _sequence, _uptime, count] = reader.words()?;
+    let mut samples = Vec::new();
+    for _ in 0..count {
+        if let (kind @ (format::FLOW | format::EXPANDED_FLOW), body) = reader.tagged()? {
+            samples.extend(flow(body, kind == format::EXPANDED_FLOW)?);
+        }
+    }
+    Ok(samples)
+}
+
+fn flow(mut body: Reader<'_>, is_expanded: bool) -> Result<Option<FlowSample<'_>>, DecodeError> {
+    let (sequence, rate, pool, drops, interface, output) = if is_expanded {
+        let [sequence, _, _, rate, pool, drops, _, input, kind, value] = body.words()?;
+        (sequence, rate, pool, drops, input, Output::from_wire(kind, value))
+    } else {
+        let [sequence, _, rate, pool, drops, input, output] = body.words()?;
+        (sequence, rate, pool, drops, input, Output::from_wire(output >> 30, output & 0x3fff_ffff))
+    };
+    let (mut header, mut acl) = (None, None);
+    for _ in 0..body.word()? {
+        match body.tagged()? {
+            (format::RAW_HEADER, record) => header = raw_header(record)?.or(header),
+            (format::ACL, mut record) => {
+                record.word()?;
+                acl = str::from_utf8(record.opaque()?).ok();
+            }
+            _ => {}
+        }
+    }
+    let sample = |header| FlowSample { sequence, interface, rate, pool, drops, output, header: Header { acl, ..header } };
+    Ok(header.map(sample))
+}
+
+fn raw_header(mut record: Reader<'_>) -> Result<Option<Header<'_>>, DecodeError> {
+    let [protocol, frame_length, stripped] = record.words()?;
+    let bytes = record.opaque()?;
+    // A sender that strips nothing does not count the FCS either.
+    let frame_length = frame_length.saturating_sub(stripped.min(FCS));
+    Ok((protocol == ETHERNET).then_some(Header { bytes, frame_length, acl: None }))
+}

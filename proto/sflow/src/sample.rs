@@ -1,0 +1,117 @@
+//! The samples that Sluice writes or reads, and their numbers on the wire.
+
+pub(crate) const VERSION: u32 = 5;
+/// Ethernet's frame check sequence. sFlow counts it in the frame length, and XDP does not see it.
+pub(crate) const FCS: u32 = 4;
+pub(crate) const ETHERNET: u32 = 1;
+
+/// Sample and record formats of the standard enterprise, 0.
+pub(crate) mod format {
+    pub const FLOW: u32 = 1;
+    pub const COUNTERS: u32 = 2;
+    pub const EXPANDED_FLOW: u32 = 3;
+    pub const DISCARD: u32 = 5;
+
+    pub const RAW_HEADER: u32 = 1;
+    pub const ACL: u32 = 1037;
+
+    pub const INTERFACE_COUNTERS: u32 = 1;
+    pub const PORT_NAME: u32 = 1005;
+}
+
+/// Why a packet was discarded.
+pub mod discard_reason {
+    pub const UNKNOWN: u32 = 256;
+    pub const ACL: u32 = 258;
+    pub const RATE_LIMIT: u32 = 261;
+}
+
+/// The start of a sampled Ethernet frame.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Header<'a> {
+    pub bytes: &'a [u8],
+    /// Length of the whole frame, without the FCS.
+    pub frame_length: u32,
+    /// The rule that decided the packet.
+    pub acl: Option<&'a str>,
+}
+
+/// Where a sampled packet went.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Output {
+    /// To the device's own network stack.
+    Local,
+    /// Out of the interface with this index; 0 if it is unknown or there are several.
+    Interface(u32),
+    /// With a [`discard_reason`].
+    Discarded(u32),
+}
+
+impl Output {
+    const LOCAL: u32 = 0x3fff_ffff;
+
+    /// Returns the format and the value.
+    pub(crate) fn to_wire(self) -> (u32, u32) {
+        match self {
+            Output::Local => (0, Output::LOCAL),
+            Output::Interface(index) => (0, index),
+            Output::Discarded(reason) => (1, reason),
+        }
+    }
+
+    pub(crate) fn from_wire(format: u32, value: u32) -> Output {
+        match (format, value) {
+            (0, Output::LOCAL) => Output::Local,
+            (0, index) => Output::Interface(index),
+            (1, reason) => Output::Discarded(reason),
+            _ => Output::Interface(0),
+        }
+    }
+}
+
+/// One in `rate` packets of an interface.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct FlowSample<'a> {
+    /// Counts the flow samples of this interface.
+    pub sequence: u32,
+    /// Index of the receiving interface.
+    pub interface: u32,
+    pub rate: u32,
+    /// Total of the packets that could have been sampled.
+    pub pool: u32,
+    /// Total of the lost samples.
+    pub drops: u32,
+    pub output: Output,
+    pub header: Header<'a>,
+}
+
+/// A notification of one dropped packet.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct DiscardSample<'a> {
+    pub sequence: u32,
+    pub interface: u32,
+    /// Total of the dropped packets without a notification.
+    pub drops: u32,
+    pub reason: u32,
+    pub header: Header<'a>,
+}
+
+/// The totals of an interface. The 32-bit counters wrap.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct CounterSample<'a> {
+    pub sequence: u32,
+    pub interface: u32,
+    pub name: &'a str,
+    /// In bits per second; 0 if unknown.
+    pub speed: u64,
+    pub is_up: bool,
+    pub in_octets: u64,
+    pub in_unicast: u32,
+    pub in_multicast: u32,
+    pub in_discards: u32,
+    pub in_errors: u32,
+    pub out_octets: u64,
+    pub out_packets: u32,
+    pub out_discards: u32,
+    pub out_errors: u32,
+}
