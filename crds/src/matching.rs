@@ -120,6 +120,9 @@ pub struct Match {
     /// Flags of the TCP header (RFC 9293, RFC 3168). A packet that is not TCP does not match.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tcp_flags: Option<TcpFlagsMatch>,
+    /// The window field of the TCP header, without scaling. Only TCP packets match. It counts as one payload entry.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tcp_window: Option<u16>,
     /// ICMP types and codes (RFC 792, RFC 4443). A packet that is not ICMP of the entry's family does not
     /// match.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -138,6 +141,9 @@ pub struct Match {
     #[schemars(length(max = "MAX_FEW_ENTRIES"))]
     #[x_kube(merge_strategy = ListMerge::Atomic)]
     pub ttl: Vec<TtlRange>,
+    /// The identification field of the IPv4 header. Only IPv4 packets match. It counts as one payload entry.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ip_id: Option<u16>,
     /// Differentiated services code points (RFC 2474): names as IANA has them (EF, AF41, CS0 …), "46", or
     /// "8-15". A packet without an IP header does not match.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -188,6 +194,7 @@ impl Match {
         !self.source_ports.is_empty()
             || !self.destination_ports.is_empty()
             || self.tcp_flags.is_some()
+            || self.tcp_window.is_some()
             || !self.icmp.is_empty()
             || self.payload.iter().any(|pattern| pattern.from.is_l4())
     }

@@ -52,6 +52,8 @@ spec:
       tcpFlags:
         set: [SYN]
         unset: [ACK, RST]
+      tcpWindow: 1024
+      ipId: 54321
   - name: ping
     action: Drop
     match:

@@ -15,7 +15,7 @@ use crate::addresses::prefix_set;
 use crate::error::Validator;
 use crate::macs::macs;
 use crate::payload::payloads;
-use crate::unsatisfiable;
+use crate::{header_words, unsatisfiable};
 
 pub(crate) fn admit(found: &ApiMatch, path: &str, validator: &mut Validator) -> Match {
     let ApiMatch {
@@ -29,9 +29,11 @@ pub(crate) fn admit(found: &ApiMatch, path: &str, validator: &mut Validator) -> 
         source_ports,
         destination_ports,
         tcp_flags,
+        tcp_window,
         icmp,
         length,
         ttl,
+        ip_id,
         dscp,
         ecn,
         fragments,
@@ -46,7 +48,7 @@ pub(crate) fn admit(found: &ApiMatch, path: &str, validator: &mut Validator) -> 
         validator.reject(format!("{path}.vlans"), "no id is named: write outer or inner, or remove vlans");
     }
     validator.at_most(fragments.len(), MAX_ENTRIES, &format!("{path}.fragments"));
-    let admitted = Match {
+    let mut admitted = Match {
         sources: sources.as_ref().map(|set| prefix_set(set, &format!("{path}.sources"), validator)),
         destinations: destinations
             .as_ref()
@@ -70,6 +72,7 @@ pub(crate) fn admit(found: &ApiMatch, path: &str, validator: &mut Validator) -> 
         extension_headers: extension_headers.iter().map(extension_header).collect(),
         payload: payloads(payload, &format!("{path}.payload"), validator),
     };
+    header_words::add(&mut admitted, *tcp_window, *ip_id, path, validator);
     unsatisfiable::refuse(&admitted, path, validator);
     admitted
 }
