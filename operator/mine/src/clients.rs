@@ -1,0 +1,91 @@
+//! Signs that packets come from real clients although the baseline has none like them.
+
+use crate::baseline::Baseline;
+use crate::candidate::Candidate;
+use crate::condition::Conditions;
+use crate::counts;
+use crate::field::{Bytes, Field};
+use crate::packet::{ACK, FIN, Packet, RST, SYN};
+
+/// The leading payload bytes in which a protocol's constants are expected.
+const PROTOCOL_HEADER: u8 = 12;
+/// Segment sizes of common links. TCP stacks open with a multiple of the segment size as their window.
+const SEGMENT_SIZES: [u32; 8] = [1460, 1452, 1440, 1420, 1410, 1400, 1360, 8961];
+/// Opening windows of Windows, BSD and Apple systems, and of Linux on loopback-sized links.
+const FIXED_WINDOWS: [u32; 5] = [8192, 16_384, 65_535, 65_495, 43_690];
+
+/// The family, the protocol and the destination ports, if the candidate names single ones.
+pub(crate) fn service(conditions: &Conditions) -> Conditions {
+    let fields = [Field::Family, Field::Protocol, Field::DestinationPort];
+    fields.into_iter().filter_map(|field| conditions.exact(field)).cloned().collect()
+}
+
+/// True if most packets repeat the contents of another one. Streams number or encrypt their packets.
+pub(crate) fn repeats_contents(members: &[&Packet]) -> bool {
+    let contents = members.iter().map(|packet| {
+        (Field::TcpSequence.read(packet), Field::TcpAcknowledgment.read(packet), packet.payload.bytes())
+    });
+    counts::ranked(contents).len() * 10 <= members.len()
+}
+
+/// True if a few flows carry most packets, as in a download, a call or a tunnel.
+pub(crate) fn is_few_streams(members: &[&Packet]) -> bool {
+    counts::flow_sizes(members).iter().take(8).sum::<usize>() * 2 > members.len()
+}
+
+/// True if flows have several packets each. A flood with forged sources or ports starts a flow with nearly every packet.
+pub(crate) fn has_lasting_flows(members: &[&Packet]) -> bool {
+    counts::flow_sizes(members).len() < (members.len() / 2).min(1000)
+}
+
+/// True if the payloads have the constant bytes that the service's clients send, such as a DNS header.
+pub(crate) fn speaks_protocol(members: &[&Packet], clients: &[&Packet]) -> bool {
+    let clients: Vec<&Packet> = clients.iter().copied().filter(|packet| packet.has_data).collect();
+    let constant = |offset| {
+        let field = Field::Payload(Bytes::at(offset, 1));
+        let (value, count) = counts::majority(&clients, field)?;
+        (value != 0 && counts::share(count, clients.len()) >= 0.8).then_some((field, value))
+    };
+    let constants: Vec<(Field, u32)> = (0..PROTOCOL_HEADER).filter_map(constant).collect();
+    let conforms = |packet: &&&Packet| {
+        let equal = constants.iter().filter(|(field, value)| field.read(packet) == Some(*value)).count();
+        equal > 0 && equal * 3 >= constants.len()
+    };
+    members.iter().filter(conforms).count() * 2 > members.len()
+}
+
+/// True if the TCP packets come with the rest of their connections: requests beside handshakes and acknowledgments, or the
+/// reverse. `others` is an estimate of the number of ordinary packets in the attack sample.
+pub(crate) fn has_connections(
+    candidate: &Candidate,
+    uncovered: &[&Packet],
+    baseline: &Baseline,
+    others: usize,
+) -> bool {
+    let Candidate { conditions, members, .. } = candidate;
+    let is_data = members.iter().filter(|packet| packet.has_data).count() * 2 > members.len();
+    let mut similar = service(conditions);
+    if let Some(ttl) = conditions.get(Field::Ttl) {
+        similar.insert(ttl.clone());
+    }
+    let is_companion = |packet: &Packet| {
+        Field::TcpFlags(SYN | ACK | RST | FIN).read(packet) == Some(ACK.into())
+            && packet.has_data != is_data
+            && similar.holds(packet)
+            && !conditions.holds(packet)
+    };
+    let from_new_clients = uncovered
+        .iter()
+        .filter(|packet| is_companion(packet) && baseline.packets_from(packet.source) == 0)
+        .count();
+    // Sources that the baseline has only once estimate the usual share of new clients (Good-Turing).
+    let is_usual = |packet: &&Packet| is_companion(packet) && baseline.packets_from(packet.source) == 1;
+    let usual = counts::share(baseline.samples.iter().filter(is_usual).count(), baseline.samples.len());
+    from_new_clients as f64 - usual * others as f64 >= (0.05 * members.len() as f64).max(2.0)
+}
+
+/// True if a common operating system opens connections with this window.
+pub(crate) fn is_common_window(window: u32) -> bool {
+    FIXED_WINDOWS.contains(&window)
+        || (window > 0 && SEGMENT_SIZES.iter().any(|size| window.is_multiple_of(*size)))
+}

@@ -1,0 +1,35 @@
+//! Finds packet patterns that are frequent in an attack sample and absent from a baseline. The crate does no I/O.
+//!
+//! [`mine`] repeats these steps until nothing notable is left:
+//!
+//! 1. `seeds` proposes starting points: reflection vectors, abnormal packets, then plain protocols.
+//! 2. `closure` adds the fields that nearly all matching samples share.
+//! 3. `safety` accepts the candidate or names a reason against it.
+//! 4. `refine` splits a refused candidate into narrower ones, and `search` tries the largest first.
+//! 5. The samples that the accepted pattern matches are removed.
+
+mod analysis;
+mod baseline;
+mod candidate;
+mod clients;
+mod closure;
+mod condition;
+mod counts;
+mod evidence;
+mod field;
+mod library;
+mod naming;
+mod packet;
+mod pattern;
+mod refine;
+mod render;
+mod safety;
+mod search;
+mod seeds;
+
+pub use analysis::{Analysis, Options, mine};
+pub use baseline::MIN_BASELINE_SAMPLES;
+pub use evidence::{Evidence, FieldEvidence};
+pub use packet::Packet;
+pub use pattern::Pattern;
+pub use render::FlowSpec;

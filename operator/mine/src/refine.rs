@@ -1,0 +1,109 @@
+//! Splits a refused candidate into narrower ones.
+
+use crate::baseline::Baseline;
+use crate::candidate::Candidate;
+use crate::closure::{HIGH_TTL, length_range};
+use crate::condition::{Condition, MAX_U16, Range, gaps};
+use crate::counts;
+use crate::field::Field;
+use crate::packet::{CONTROL_FLAGS, Fragment, Packet, TCP, UDP};
+
+const SPLIT_FIELDS: [Field; 12] = [
+    Field::Fragment,
+    Field::IpOptions,
+    Field::SourcePort,
+    Field::DestinationPort,
+    Field::TcpFlags(CONTROL_FLAGS),
+    Field::Icmp,
+    Field::Length,
+    Field::IpId,
+    Field::TcpWindow,
+    Field::TcpSequence,
+    Field::TcpAcknowledgment,
+    Field::PAYLOAD_START,
+];
+const VALUES_PER_FIELD: usize = 4;
+/// With fewer baseline packets of a service, the lengths that its clients use are unknown.
+pub(crate) const MIN_SERVICE_SAMPLES: usize = 30;
+/// This many different lengths show that a flood picks them at random.
+const RANDOM_LENGTHS: usize = 32;
+const MAX_LENGTH_RANGES: usize = 4;
+/// A baseline with more destination ports probably uses others too.
+const MAX_EXEMPT_PORTS: usize = 16;
+
+/// Returns conditions that at least `min_support` samples may satisfy. `closed` is the closure of `candidate`.
+pub(crate) fn splits(
+    candidate: &Candidate,
+    closed: &Candidate,
+    baseline: &Baseline,
+    min_support: usize,
+) -> Vec<Condition> {
+    let Candidate { conditions, members, .. } = candidate;
+    let mut found = Vec::new();
+    if conditions.protocol().is_none() {
+        return found;
+    }
+    for field in SPLIT_FIELDS.into_iter().filter(|field| conditions.value(*field).is_none()) {
+        let values = counts::values(members, field).into_iter().take(VALUES_PER_FIELD);
+        let frequent = values.filter(|(_, count)| *count >= min_support);
+        found.extend(frequent.map(|(value, _)| Condition::equal(field, value)));
+    }
+    if conditions.protocol() == Some(TCP) {
+        found.push(Condition::between(Field::Ttl, HIGH_TTL.0, HIGH_TTL.1));
+        return found;
+    }
+    // The TTL is left out because clients at any distance count.
+    let similar =
+        closed.conditions.iter().filter(|condition| !matches!(condition.field, Field::Ttl | Field::Length));
+    let ordinary: Vec<&Packet> = baseline.matching(&similar.cloned().collect()).collect();
+    found.extend(unused_lengths(closed, &ordinary, baseline));
+    found.extend(unused_ports(closed, &ordinary));
+    found
+}
+
+/// Returns the length ranges that the flood uses and that are not close to any ordinary packet.
+fn unused_lengths(candidate: &Candidate, ordinary: &[&Packet], baseline: &Baseline) -> Option<Condition> {
+    let Candidate { conditions, members, seed } = candidate;
+    let is_service = conditions.protocol() == Some(UDP)
+        && conditions.value(Field::Fragment) != Some(Fragment::Later as u32);
+    if ordinary.is_empty() || (is_service && ordinary.len() < MIN_SERVICE_SAMPLES && !baseline.is_diverse()) {
+        return None;
+    }
+    let is_random = counts::values(members, Field::Length).len() >= RANDOM_LENGTHS;
+    let margin = |length: u32| match is_random {
+        true => (length.saturating_sub(8.max(length / 16)), length + 8.max(length / 16)),
+        false => similar_lengths(length),
+    };
+    let mut used: Vec<Range> =
+        counts::values(ordinary, Field::Length).into_iter().map(|(length, _)| margin(length)).collect();
+    if let Some(allowed) = seed.conditions.get(Field::Length) {
+        used.extend(gaps((0, MAX_U16), allowed.ranges.clone()));
+    }
+    let within = |(first, last): Range| {
+        members.iter().filter(|packet| (first..=last).contains(&packet.length.into())).count()
+    };
+    let mut ranges = gaps(length_range(members)?, used);
+    ranges.retain(|range| within(*range) > 0);
+    ranges.sort_by_cached_key(|range| std::cmp::Reverse(within(*range)));
+    ranges.truncate(MAX_LENGTH_RANGES);
+    ranges.sort_unstable();
+    Some(Condition { field: Field::Length, ranges })
+}
+
+/// Returns the lengths that another client of the same kind might send.
+pub(crate) fn similar_lengths(length: u32) -> Range {
+    let margin = 16.max(length / 4);
+    (length.saturating_sub(margin), length + margin)
+}
+
+/// Returns all destination ports except those in use, for a flood to random ports.
+fn unused_ports(candidate: &Candidate, ordinary: &[&Packet]) -> Option<Condition> {
+    let used = counts::values(ordinary, Field::DestinationPort);
+    let targets = counts::values(&candidate.members, Field::DestinationPort);
+    let is_random = targets.len() * 4 >= candidate.members.len();
+    let is_open = candidate.conditions.get(Field::DestinationPort).is_none();
+    (is_open && is_random && (1..=MAX_EXEMPT_PORTS).contains(&used.len())).then(|| Condition {
+        field: Field::DestinationPort,
+        ranges: gaps((0, MAX_U16), used.iter().map(|(port, _)| (*port, *port)).collect()),
+    })
+}

@@ -1,0 +1,12 @@
+//! Writes conditions as an XdpFilter match, a tcpdump expression, a FlowSpec rule or plain text.
+
+mod filter;
+mod flowspec;
+mod tcpdump;
+mod text;
+
+pub(crate) use filter::to_match;
+pub use flowspec::FlowSpec;
+pub(crate) use flowspec::{flowspec, is_in_flowspec};
+pub(crate) use tcpdump::tcpdump;
+pub(crate) use text::describe;

@@ -1,0 +1,192 @@
+//! Decides whether a candidate may become a pattern.
+//!
+//! Absence from the baseline is necessary but not sufficient. New clients bring new addresses, ports, TTLs and windows, so a
+//! candidate must stay absent without the fields that only tell one client from another.
+
+use crate::baseline::Baseline;
+use crate::candidate::{Candidate, Origin};
+use crate::closure::HIGH_TTL;
+use crate::condition::{Condition, Conditions};
+use crate::field::Field;
+use crate::library::ESSENTIAL_PORTS;
+use crate::packet::{ACK, Packet, RST, SYN, TCP, UDP};
+use crate::refine::{MIN_SERVICE_SAMPLES, similar_lengths};
+use crate::{clients, counts};
+
+/// Protocols other than TCP in which one busy flow is normal: UDP, IP in IP, IPv6 in IP, ESP and SCTP.
+const STREAM_PROTOCOLS: [u8; 5] = [UDP, 4, 41, 50, 132];
+/// With fewer sources, a shared value may be the habit of one client.
+const MANY_SOURCES: usize = 8;
+/// The share of the attack sample that a pattern with few sources must match.
+const MIN_SHARE_OF_FEW_SOURCES: f64 = 0.2;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Refusal {
+    ThinBaseline,
+    InBaseline,
+    LikeClients,
+    FewFlows,
+    EssentialReplies,
+    PayloadEntries,
+}
+
+impl Refusal {
+    /// Completes a sentence about the packets that have no pattern.
+    pub fn reason(self) -> &'static str {
+        match self {
+            Refusal::ThinBaseline => {
+                "they are neither a known reflection vector nor abnormal, and the baseline is too small to show that \
+                 clients do not send them"
+            }
+            Refusal::InBaseline => "they look like the baseline, so a rule would also drop ordinary traffic",
+            Refusal::LikeClients => "they differ from the baseline, but only as much as new clients would",
+            Refusal::FewFlows => "they belong to a few lasting flows, which may be ordinary transfers",
+            Refusal::EssentialReplies => "a rule would also drop ordinary DNS or NTP replies",
+            Refusal::PayloadEntries => "a rule would need more payload entries than are allowed",
+        }
+    }
+}
+
+/// The samples that a candidate is judged against.
+pub(crate) struct Samples<'a> {
+    pub baseline: &'a Baseline<'a>,
+    pub uncovered: &'a [&'a Packet],
+    /// The size of the attack sample.
+    pub total: usize,
+    /// The number of attack samples above the usual rate, if known.
+    pub excess: Option<usize>,
+}
+
+pub(crate) fn check(candidate: &Candidate, samples: &Samples) -> Result<(), Refusal> {
+    let Candidate { conditions, members, seed } = candidate;
+    let baseline = samples.baseline;
+    let needs_baseline = matches!(seed.origin, Origin::Frequent | Origin::ReflectorPort);
+    refuse_if(needs_baseline && baseline.is_thin(), Refusal::ThinBaseline)?;
+    refuse_if(baseline.matches(conditions), Refusal::InBaseline)?;
+    let service: Vec<&Packet> = baseline.matching(&clients::service(conditions)).collect();
+    let has_many_sources = counts::sources(members).len() >= MANY_SOURCES;
+    let traits = Traits { candidate, baseline, has_many_sources, service_samples: service.len() };
+    let lasting: Conditions =
+        conditions.iter().filter_map(|condition| traits.generalize(condition)).collect();
+    refuse_if(baseline.matches(&lasting), Refusal::LikeClients)?;
+    if seed.origin == Origin::SideEffect {
+        return Ok(());
+    }
+    let share = counts::share(members.len(), samples.excess.unwrap_or(samples.total));
+    refuse_if(!has_many_sources && share < MIN_SHARE_OF_FEW_SOURCES, Refusal::FewFlows)?;
+    refuse_if(needs_baseline && blocks_essential_replies(conditions), Refusal::EssentialReplies)?;
+    let others =
+        samples.excess.map_or(samples.uncovered.len() - members.len(), |excess| samples.total - excess);
+    let has_connections = || clients::has_connections(candidate, samples.uncovered, baseline, others);
+    match (seed.origin, conditions.protocol()) {
+        // Embedded devices do send a SYN with a single option.
+        (Origin::Abnormal, Some(TCP)) if is_syn(conditions) && has_tcp_options(members) => {
+            refuse_if(has_connections(), Refusal::LikeClients)
+        }
+        (Origin::Frequent, Some(TCP)) => {
+            refuse_if(clients::has_lasting_flows(members) && !is_forged(candidate), Refusal::FewFlows)?;
+            refuse_if(blocks_handshakes(&lasting, &service, baseline), Refusal::LikeClients)?;
+            refuse_if(has_connections() || clients::speaks_protocol(members, &service), Refusal::LikeClients)
+        }
+        (Origin::Frequent | Origin::ReflectorPort, Some(protocol))
+            if STREAM_PROTOCOLS.contains(&protocol) =>
+        {
+            let is_unfamiliar =
+                seed.origin == Origin::Frequent && !service.is_empty() && !baseline.is_diverse();
+            let are_streams =
+                clients::is_few_streams(members) || (is_unfamiliar && clients::has_lasting_flows(members));
+            refuse_if(are_streams && !is_forged(candidate), Refusal::FewFlows)?;
+            refuse_if(
+                seed.origin == Origin::Frequent && clients::speaks_protocol(members, &service),
+                Refusal::LikeClients,
+            )
+        }
+        _ => Ok(()),
+    }
+}
+
+fn refuse_if(is_refused: bool, refusal: Refusal) -> Result<(), Refusal> {
+    if is_refused { Err(refusal) } else { Ok(()) }
+}
+
+/// Facts that decide which conditions describe a flood and which may describe a client.
+struct Traits<'a> {
+    candidate: &'a Candidate<'a>,
+    baseline: &'a Baseline<'a>,
+    has_many_sources: bool,
+    service_samples: usize,
+}
+
+impl Traits<'_> {
+    /// Widens a condition to what similar clients might send. Returns `None` if they might send anything.
+    fn generalize(&self, condition: &Condition) -> Option<Condition> {
+        let Candidate { conditions, members, .. } = self.candidate;
+        let (protocol, is_diverse) = (conditions.protocol(), self.baseline.is_diverse());
+        let is_kept = match condition.field {
+            _ if self.candidate.is_seeded(condition) => true,
+            Field::Ttl => protocol == Some(TCP) && condition.ranges == [HIGH_TTL],
+            Field::SourcePort => self.has_many_sources || !condition.is_exact() || is_diverse,
+            Field::IpId => !condition.contains(0),
+            Field::TcpSequence | Field::TcpAcknowledgment => self.has_many_sources || is_diverse,
+            Field::TcpWindow if is_diverse => true,
+            Field::TcpWindow if is_syn(conditions) => !condition.values().any(clients::is_common_window),
+            Field::TcpWindow => !has_tcp_options(members),
+            Field::Payload(_) => is_diverse || clients::repeats_contents(members),
+            Field::Length if protocol == Some(UDP) && !is_diverse => {
+                if let Some(length) =
+                    condition.value().filter(|_| self.service_samples >= MIN_SERVICE_SAMPLES)
+                {
+                    let (first, last) = similar_lengths(length);
+                    return Some(Condition::between(Field::Length, first, last));
+                }
+                self.service_samples >= MIN_SERVICE_SAMPLES || conditions.get(Field::Fragment).is_some()
+            }
+            _ => true,
+        };
+        is_kept.then(|| condition.clone())
+    }
+}
+
+fn is_syn(conditions: &Conditions) -> bool {
+    conditions.tcp_flags().is_some_and(|(_, set)| set & (SYN | ACK | RST) == SYN)
+}
+
+fn has_tcp_options(members: &[&Packet]) -> bool {
+    members.iter().filter(|packet| Field::TcpDataOffset.read(packet) > Some(0x50)).count() * 2 > members.len()
+}
+
+/// True if the packets repeat a value that an IP stack changes from packet to packet.
+fn is_forged(candidate: &Candidate) -> bool {
+    let has_fixed_id = counts::majority(&candidate.members, Field::IpId)
+        .is_some_and(|(id, count)| id != 0 && counts::share(count, candidate.members.len()) > 0.9);
+    has_fixed_id || clients::repeats_contents(&candidate.members)
+}
+
+/// True if the conditions may match the SYN of a common operating system that the baseline happens to lack.
+fn blocks_handshakes(lasting: &Conditions, service: &[&Packet], baseline: &Baseline) -> bool {
+    let may_be_syn = lasting.tcp_flags().is_none_or(|(mask, set)| SYN & mask == set);
+    let is_odd = |condition: &Condition| match condition.field {
+        Field::Ttl | Field::IpId | Field::TcpSequence | Field::Payload(_) | Field::Extension(_) => true,
+        Field::SourcePort => condition.is_exact(),
+        Field::TcpWindow => !condition.values().any(clients::is_common_window),
+        Field::TcpAcknowledgment => !condition.contains(0),
+        Field::Length => !(48..=100).any(|length| condition.contains(length)),
+        Field::Fragment => !condition.contains(0),
+        _ => false,
+    };
+    let handshakes =
+        service.iter().filter(|packet| Field::TcpFlags(SYN | ACK).read(packet) == Some(SYN.into()));
+    let knows_clients = baseline.is_diverse() && handshakes.count() >= MIN_SERVICE_SAMPLES;
+    may_be_syn && !service.is_empty() && !knows_clients && !lasting.iter().any(is_odd)
+}
+
+/// True if the conditions match DNS or NTP replies to the ports that a host sends its own queries from.
+fn blocks_essential_replies(conditions: &Conditions) -> bool {
+    let Some(sources) = conditions.exact(Field::SourcePort).filter(|_| conditions.protocol() == Some(UDP))
+    else {
+        return false;
+    };
+    let destinations = conditions.exact(Field::DestinationPort);
+    let mut essential = ESSENTIAL_PORTS.into_iter().filter(|port| sources.contains(*port));
+    essential.any(|port| destinations.is_none_or(|ports| ports.contains(port)))
+}
