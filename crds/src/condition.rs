@@ -84,6 +84,7 @@ pub mod reason {
     /// A warning: a node enforces the policy without a plan section that its agent cannot read.
     pub const UNKNOWN_SECTION: &str = "UnknownSection";
     /// Of one node: the object's selector does not select it.
+    pub const SAMPLING_UNSUPPORTED: &str = "SamplingUnsupported";
     pub const NOT_SELECTED: &str = "NotSelected";
     /// Of one node: no agent was ever heard of there.
     pub const NO_AGENT: &str = "NoAgent";

@@ -6,7 +6,7 @@ use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomRe
 use kube::CustomResourceExt;
 use serde_json::{Map, Value, json};
 
-use crate::{Kind, XdpAddressSet, XdpFilter, XdpLoadBalancer, XdpNode};
+use crate::{Kind, XdpAddressSet, XdpFilter, XdpLoadBalancer, XdpMitigation, XdpNode, XdpProtection};
 
 /// The definition of a kind, tidied and with its keys in order, so that equal types give equal bytes.
 pub fn definition(kind: Kind) -> Value {
@@ -14,6 +14,8 @@ pub fn definition(kind: Kind) -> Value {
         Kind::XdpFilter => XdpFilter::crd(),
         Kind::XdpLoadBalancer => XdpLoadBalancer::crd(),
         Kind::XdpAddressSet => XdpAddressSet::crd(),
+        Kind::XdpProtection => XdpProtection::crd(),
+        Kind::XdpMitigation => XdpMitigation::crd(),
         Kind::XdpNode => XdpNode::crd(),
     };
     let mut value = serde_json::to_value(crd).expect("a definition is plain JSON");

@@ -20,6 +20,8 @@ pub enum Kind {
     XdpFilter,
     XdpLoadBalancer,
     XdpAddressSet,
+    XdpProtection,
+    XdpMitigation,
     XdpNode,
 }
 
@@ -37,6 +39,8 @@ impl Kind {
             Kind::XdpFilter => "XdpFilter",
             Kind::XdpLoadBalancer => "XdpLoadBalancer",
             Kind::XdpAddressSet => "XdpAddressSet",
+            Kind::XdpProtection => "XdpProtection",
+            Kind::XdpMitigation => "XdpMitigation",
             Kind::XdpNode => "XdpNode",
         }
     }
@@ -47,6 +51,8 @@ impl Kind {
             Kind::XdpFilter => "xdpfilters",
             Kind::XdpLoadBalancer => "xdploadbalancers",
             Kind::XdpAddressSet => "xdpaddresssets",
+            Kind::XdpProtection => "xdpprotections",
+            Kind::XdpMitigation => "xdpmitigations",
             Kind::XdpNode => "xdpnodes",
         }
     }
@@ -54,23 +60,23 @@ impl Kind {
     pub const fn is_namespaced(self) -> bool {
         match self {
             Kind::XdpLoadBalancer => true,
-            Kind::XdpFilter | Kind::XdpAddressSet | Kind::XdpNode => false,
+            Kind::XdpFilter | Kind::XdpAddressSet | Kind::XdpProtection | Kind::XdpMitigation | Kind::XdpNode => false,
         }
     }
 
     /// Whether users write objects of this kind. The operator creates and deletes the others.
     pub const fn is_declared(self) -> bool {
         match self {
-            Kind::XdpFilter | Kind::XdpLoadBalancer | Kind::XdpAddressSet => true,
-            Kind::XdpNode => false,
+            Kind::XdpFilter | Kind::XdpLoadBalancer | Kind::XdpAddressSet | Kind::XdpProtection => true,
+            Kind::XdpMitigation | Kind::XdpNode => false,
         }
     }
 
     /// Whether deleting such an object changes what happens to packets. The mass-deletion guard counts these separately.
     pub const fn guards_mass_deletion(self) -> bool {
         match self {
-            Kind::XdpFilter | Kind::XdpLoadBalancer => true,
-            Kind::XdpAddressSet | Kind::XdpNode => false,
+            Kind::XdpFilter | Kind::XdpLoadBalancer | Kind::XdpProtection => true,
+            Kind::XdpAddressSet | Kind::XdpMitigation | Kind::XdpNode => false,
         }
     }
 
@@ -78,7 +84,15 @@ impl Kind {
     pub const fn is_referenced_by_filters(self) -> bool {
         match self {
             Kind::XdpAddressSet => true,
-            Kind::XdpFilter | Kind::XdpLoadBalancer | Kind::XdpNode => false,
+            Kind::XdpFilter | Kind::XdpLoadBalancer | Kind::XdpProtection | Kind::XdpMitigation | Kind::XdpNode => false,
+        }
+    }
+
+    /// Whether release 0.2.0 has this kind. An upgraded installation may lack the CRDs and permissions of the others.
+    pub const fn is_in_first_release(self) -> bool {
+        match self {
+            Kind::XdpFilter | Kind::XdpLoadBalancer | Kind::XdpAddressSet | Kind::XdpNode => true,
+            Kind::XdpProtection | Kind::XdpMitigation => false,
         }
     }
 }

@@ -16,7 +16,7 @@ use crate::{Mark, Match, Mode, RateLimit};
 #[x_kube(validation = Rule::new("self.action == 'Mark' || !has(self.mark)")
     .message("mark is of no use to another action: write action: Mark, or remove mark"))]
 #[x_kube(validation = Rule::new(
-    "!has(self.laterFragments) || (has(self.match) && (has(self.match.tcpFlags) \
+    "!has(self.laterFragments) || (has(self.match) && (has(self.match.tcpFlags) || has(self.match.tcpWindow) \
      || (has(self.match.sourcePorts) && self.match.sourcePorts.size() > 0) \
      || (has(self.match.destinationPorts) && self.match.destinationPorts.size() > 0) \
      || (has(self.match.icmp) && self.match.icmp.size() > 0) \

@@ -28,7 +28,7 @@ pub(crate) fn prefix_set(found: &AddressMatch, path: &str, validator: &mut Valid
     set
 }
 
-fn prefixes(found: &[Cidr], path: &str, validator: &mut Validator) -> Vec<IpNet> {
+pub(crate) fn prefixes(found: &[Cidr], path: &str, validator: &mut Validator) -> Vec<IpNet> {
     validator.at_most(found.len(), MAX_ENTRIES, path);
     let parsed = found.iter().enumerate().filter_map(|(index, cidr)| {
         prefix(cidr.as_str()).map_err(|message| validator.reject(format!("{path}[{index}]"), message)).ok()

@@ -6,6 +6,7 @@ use sluice_policy::ObjectRef;
 use crate::address_set::is_name;
 use crate::addresses::prefix;
 use crate::error::{ValidationError, Validator};
+use crate::fleet_sampling;
 
 /// As many as the kernel program compares.
 const MAX_PORTS: usize = 8;
@@ -24,6 +25,7 @@ pub fn admit_fleet(found: Fleet) -> Result<Fleet, Vec<ValidationError>> {
     for (index, target) in found.feed_targets.iter().enumerate() {
         check_feed_target(target, &format!("feedTargets[{index}]"), &mut validator);
     }
+    fleet_sampling::check(&found, &mut validator);
     validator.finish(found)
 }
 

@@ -9,6 +9,7 @@ pub mod cluster;
 pub mod filter;
 pub mod mac;
 pub mod payload;
+pub mod protection;
 pub mod rollout;
 pub mod selection;
 
@@ -21,5 +22,6 @@ pub use filter::{
 };
 pub use mac::MacMatch;
 pub use payload::{Layer, PayloadMatch};
+pub use protection::{Protection, ProtectionMode, Threshold};
 pub use rollout::{Gates, Rollout, Share, Step};
 pub use selection::{AttachMode, Hook, Interfaces, NodeSelector, ObjectRef, Requirement};

@@ -1,0 +1,146 @@
+//! The XdpMitigation kind.
+
+use std::fmt;
+
+use kube::{CustomResource, KubeSchema};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::condition::conditions_schema;
+use crate::{Condition, DroppedSummary, Match, NodeSummary};
+
+/// The annotation that decides a mitigation. Its values are `approved` and `rejected`.
+pub const APPROVAL_ANNOTATION: &str = "sluice.dev/approval";
+
+/// An XdpMitigation describes one flood and the rules against it. The operator writes it.
+#[derive(CustomResource, KubeSchema, Serialize, Deserialize, Clone, Debug, Default, PartialEq)]
+#[kube(
+    group = "sluice.dev",
+    version = "v1alpha1",
+    kind = "XdpMitigation",
+    plural = "xdpmitigations",
+    shortname = "xm",
+    category = "sluice",
+    status = "XdpMitigationStatus",
+    derive = "PartialEq",
+    doc = "An XdpMitigation describes one flood and the rules against it. The operator writes it. To decide it, set the \
+        annotation sluice.dev/approval to approved or rejected.",
+    printcolumn(name = "Target", type_ = "string", json_path = ".status.target"),
+    printcolumn(name = "Vector", type_ = "string", json_path = ".status.vector"),
+    printcolumn(name = "Phase", type_ = "string", json_path = ".status.phase"),
+    printcolumn(name = "Nodes", type_ = "string", json_path = ".status.nodes.summary"),
+    printcolumn(name = "Peak-pps", type_ = "integer", json_path = ".status.peak.packetsPerSecond"),
+    printcolumn(name = "Dropped", type_ = "integer", json_path = ".status.dropped.packets"),
+    printcolumn(name = "Peak-bps", type_ = "integer", json_path = ".status.peak.bitsPerSecond", priority = "1"),
+    printcolumn(name = "Protection", type_ = "string", json_path = ".status.protection", priority = "1"),
+    printcolumn(name = "Started", type_ = "date", json_path = ".status.startedAt"),
+    printcolumn(name = "Ended", type_ = "date", json_path = ".status.endedAt")
+)]
+#[serde(rename_all = "camelCase")]
+pub struct XdpMitigationSpec {}
+
+/// A copy of the operator's own record. The mitigation continues while this copy cannot be written.
+#[derive(KubeSchema, Serialize, Deserialize, Clone, Debug, Default, PartialEq)]
+#[serde(rename_all = "camelCase")]
+pub struct XdpMitigationStatus {
+    /// The name of the XdpProtection that detected the flood.
+    pub protection: String,
+    /// The attacked host or prefix. The rules apply only to it.
+    pub target: String,
+    /// The kinds of flood, such as ntp-amplification; unknown if there is no pattern.
+    pub vector: String,
+    /// Enforced: the nodes drop the flood. AwaitingApproval: they count it. Observed: the protection's mode is Observe.
+    /// Unmitigated: no rule is in place; see the message. Rejected: someone rejected the rules. Expired: the flood is over.
+    pub phase: MitigationPhase,
+    /// Why a part of the flood is not dropped.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub message: Option<String>,
+    /// When the flood was detected (RFC 3339).
+    pub started_at: String,
+    /// When the mitigation ended (RFC 3339).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ended_at: Option<String>,
+    /// The highest rate, estimated from samples.
+    pub peak: TrafficRate,
+    /// The target's rate before the flood.
+    pub usual: TrafficRate,
+    /// The patterns of the flood.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 16))]
+    #[x_kube(merge_strategy = ListMerge::Atomic)]
+    pub rules: Vec<MitigationRule>,
+    /// Packets that the rules dropped on all nodes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub dropped: Option<DroppedSummary>,
+    /// The nodes that have loaded the rules. It is absent while no node should have them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub nodes: Option<NodeSummary>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(schema_with = "conditions_schema")]
+    pub conditions: Vec<Condition>,
+}
+
+#[derive(JsonSchema, Serialize, Deserialize, Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[schemars(inline)]
+pub enum MitigationPhase {
+    AwaitingApproval,
+    Enforced,
+    Observed,
+    #[default]
+    Unmitigated,
+    Rejected,
+    Expired,
+}
+
+impl fmt::Display for MitigationPhase {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Debug::fmt(self, f)
+    }
+}
+
+#[derive(KubeSchema, Serialize, Deserialize, Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[serde(rename_all = "camelCase")]
+pub struct TrafficRate {
+    /// Packets per second, summed over all nodes.
+    pub packets_per_second: u64,
+    /// Bits per second, from the Ethernet header on.
+    pub bits_per_second: u64,
+}
+
+/// One pattern, and the evidence that it is safe to drop. Shares are between 0 and 1.
+#[derive(KubeSchema, Serialize, Deserialize, Clone, Debug, Default, PartialEq)]
+#[serde(rename_all = "camelCase")]
+pub struct MitigationRule {
+    /// The name of the rule's counters.
+    pub name: String,
+    /// The pattern in the syntax of an XdpFilter.
+    #[serde(rename = "match")]
+    pub matches: Match,
+    /// The pattern as a tcpdump expression. It ignores neverDrop.
+    pub tcpdump: String,
+    /// The share of the attack samples that match.
+    pub attack_share: f64,
+    /// The number of baseline samples that the pattern was tested against.
+    pub baseline_samples: u64,
+    /// How many of those matched.
+    pub baseline_matches: u64,
+    /// The upper bound, at 95% confidence, of the share of ordinary packets that match.
+    pub benign_bound: f64,
+    /// Each field of the pattern on its own.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[x_kube(merge_strategy = ListMerge::Atomic)]
+    pub fields: Vec<FieldShare>,
+}
+
+#[derive(KubeSchema, Serialize, Deserialize, Clone, Debug, Default, PartialEq)]
+#[serde(rename_all = "camelCase")]
+pub struct FieldShare {
+    /// The field's name.
+    pub field: String,
+    /// The value or range that the pattern requires.
+    pub value: String,
+    /// The share of the attack samples that have it.
+    pub attack_share: f64,
+    /// The share of the baseline samples that have it.
+    pub baseline_share: f64,
+}

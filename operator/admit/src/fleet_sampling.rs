@@ -1,0 +1,69 @@
+//! Validates `sampling`, `sflow` and `notifications` of the fleet configuration.
+
+use sluice_plan::{Fleet, SamplingBudget, Sflow, Webhook};
+
+use crate::error::Validator;
+use crate::protection::check_range;
+
+/// What an agent reads from the kernel's ring without loss.
+const MAX_NODE_SAMPLES: u32 = 10_000;
+const MAX_FLEET_SAMPLES: u32 = 1_000_000;
+const MAX_COLLECTORS: usize = 4;
+const MAX_SENDERS: usize = 256;
+const MAX_WEBHOOKS: usize = 8;
+
+pub(crate) fn check(fleet: &Fleet, validator: &mut Validator) {
+    let SamplingBudget { max_samples_per_second: node, max_fleet_samples_per_second: all } = fleet.sampling;
+    check_range(node, 1, MAX_NODE_SAMPLES, "sampling.maxSamplesPerSecond", validator);
+    check_range(all, 1, MAX_FLEET_SAMPLES, "sampling.maxFleetSamplesPerSecond", validator);
+    check_sflow(&fleet.sflow, validator);
+    validator.at_most(fleet.notifications.webhooks.len(), MAX_WEBHOOKS, "notifications.webhooks");
+    for (index, webhook) in fleet.notifications.webhooks.iter().enumerate() {
+        check_webhook(webhook, &format!("notifications.webhooks[{index}]"), validator);
+    }
+}
+
+fn check_sflow(Sflow { collectors, listen, senders }: &Sflow, validator: &mut Validator) {
+    validator.at_most(collectors.len(), MAX_COLLECTORS, "sflow.collectors");
+    for (index, address) in collectors.iter().enumerate() {
+        if address.port() == 0 || address.ip().is_unspecified() {
+            let message = format!("{address} cannot receive datagrams: write an address and a port, such as 192.0.2.9:6343");
+            validator.reject(format!("sflow.collectors[{index}]"), message);
+        }
+    }
+    validator.at_most(senders.len(), MAX_SENDERS, "sflow.senders");
+    let message = "the listener would accept nothing: list the prefixes of the switches, or remove listen";
+    validator.require(listen.is_none() || !senders.is_empty(), "sflow.senders", message);
+    let message = "senders has no effect without it: write an address such as 0.0.0.0:6343, or remove senders";
+    validator.require(listen.is_some() || senders.is_empty(), "sflow.listen", message);
+}
+
+fn check_webhook(Webhook { url, url_from_env, format: _ }: &Webhook, path: &str, validator: &mut Validator) {
+    validator.require(url.is_some() != url_from_env.is_some(), path, "write exactly one of url and urlFromEnv");
+    // The message omits the URL, which often contains a secret.
+    let is_http = |text: &String| url::Url::parse(text).is_ok_and(|url| matches!(url.scheme(), "http" | "https"));
+    let message = "is not an HTTP or HTTPS URL: write one such as https://hooks.example/sluice";
+    validator.require(url.as_ref().is_none_or(is_http), &format!("{path}.url"), message);
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::admit_fleet;
+
+    use super::*;
+
+    #[test]
+    fn each_wrong_field_is_named() {
+        let mut fleet = Fleet::default();
+        fleet.sampling.max_samples_per_second = 0;
+        fleet.sflow.collectors.push("192.0.2.9:0".parse().unwrap());
+        fleet.sflow.listen = "0.0.0.0:6343".parse().ok();
+        let secret = Webhook { url: Some("ftp://secret".to_owned()), ..Webhook::default() };
+        fleet.notifications.webhooks = vec![Webhook::default(), secret];
+        let errors = admit_fleet(fleet).unwrap_err();
+        let paths: Vec<&str> = errors.iter().map(|error| error.path.as_str()).collect();
+        let webhooks = ["notifications.webhooks[0]", "notifications.webhooks[1].url"];
+        assert_eq!(paths, [&["sampling.maxSamplesPerSecond", "sflow.collectors[0]", "sflow.senders"][..], &webhooks].concat());
+        assert!(errors.iter().all(|error| !error.message.contains("secret")));
+    }
+}

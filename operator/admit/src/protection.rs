@@ -1,0 +1,83 @@
+//! Validates an XdpProtection.
+
+use std::time::Duration;
+
+use sluice_crds::{
+    Kind, MAX_BASELINE_FACTOR, MAX_MITIGATIONS, NeverDrop, ProtectionMode as ApiMode, Threshold as ApiThreshold,
+    XdpProtection, XdpProtectionSpec,
+};
+use sluice_policy::{ObjectRef, Protection, ProtectionMode, Threshold};
+
+use crate::address_set::set_names;
+use crate::addresses::prefixes;
+use crate::balancer::duration;
+use crate::error::{ValidationError, Validator};
+use crate::filter::check_name;
+use crate::selection;
+
+const DEFAULT_HOLD_DOWN: Duration = Duration::from_secs(60);
+const DEFAULT_MAX_MITIGATIONS: u32 = 16;
+
+/// # Errors
+/// Everything that is wrong with the object.
+pub fn admit_protection(found: &XdpProtection) -> Result<Protection, Vec<ValidationError>> {
+    let object = ObjectRef {
+        kind: Kind::XdpProtection.name().to_owned(),
+        namespace: String::new(),
+        name: found.metadata.name.clone().unwrap_or_default(),
+        uid: found.metadata.uid.clone().unwrap_or_default(),
+        generation: found.metadata.generation.unwrap_or_default(),
+    };
+    let mut validator = Validator::new(object.clone());
+    check_name(&object.name, &mut validator);
+    let XdpProtectionSpec { node_selector, interfaces, targets, mode, threshold, never_drop, hold_down, max_mitigations } =
+        &found.spec;
+    validator.require(
+        targets.as_ref().is_none_or(|targets| !targets.cidrs.is_empty()),
+        "spec.targets",
+        "no prefix is named: write cidrs, or remove targets to protect every destination",
+    );
+    let hold_down = hold_down.as_ref().and_then(|text| duration(text, "spec.holdDown", &mut validator));
+    let hold_down = hold_down.unwrap_or(DEFAULT_HOLD_DOWN);
+    validator.require(hold_down.as_secs() >= 1, "spec.holdDown", "holdDown is too short: write 1s or more");
+    let max_mitigations = max_mitigations.unwrap_or(DEFAULT_MAX_MITIGATIONS);
+    check_range(max_mitigations, 1, MAX_MITIGATIONS, "spec.maxMitigations", &mut validator);
+    let NeverDrop { cidrs, sets } = never_drop.clone().unwrap_or_default();
+    let protection = Protection {
+        object,
+        nodes: selection::nodes(node_selector.as_ref(), "spec.nodeSelector", &mut validator),
+        interfaces: selection::interfaces(interfaces, &mut validator),
+        targets: prefixes(&targets.clone().unwrap_or_default().cidrs, "spec.targets.cidrs", &mut validator),
+        mode: match mode {
+            ApiMode::Auto => ProtectionMode::Auto,
+            ApiMode::Approve => ProtectionMode::Approve,
+            ApiMode::Observe => ProtectionMode::Observe,
+        },
+        threshold: admit_threshold(threshold.unwrap_or_default(), &mut validator),
+        never_drop: prefixes(&cidrs, "spec.neverDrop.cidrs", &mut validator),
+        never_drop_sets: set_names(&sets, "spec.neverDrop.sets", &mut validator),
+        hold_down,
+        max_mitigations,
+    };
+    validator.finish(protection)
+}
+
+fn admit_threshold(found: ApiThreshold, validator: &mut Validator) -> Threshold {
+    let (ApiThreshold { packets_per_second, bits_per_second, baseline_factor }, default) = (found, Threshold::default());
+    for (rate, name) in [(packets_per_second, "packetsPerSecond"), (bits_per_second, "bitsPerSecond")] {
+        validator.require(rate != Some(0), &format!("spec.threshold.{name}"), "0 is out of range: write 1 or more");
+    }
+    let baseline_factor = baseline_factor.unwrap_or(default.baseline_factor);
+    check_range(baseline_factor, 2, MAX_BASELINE_FACTOR, "spec.threshold.baselineFactor", validator);
+    Threshold {
+        packets_per_second: packets_per_second.unwrap_or(default.packets_per_second),
+        bits_per_second: bits_per_second.unwrap_or(default.bits_per_second),
+        baseline_factor,
+    }
+}
+
+pub(crate) fn check_range(value: u32, least: u32, most: u32, path: &str, validator: &mut Validator) {
+    if !(least..=most).contains(&value) {
+        validator.reject(path, format!("{value} is out of range: write a number from {least} to {most}"));
+    }
+}

@@ -1,0 +1,73 @@
+//! Traffic rates, estimated from samples.
+
+use serde::{Deserialize, Serialize};
+
+/// Time constant of a measured rate. A flood at twice the threshold crosses it after about 200 ms.
+const SMOOTHING_SECONDS: f64 = 0.3;
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Rate {
+    pub packets_per_second: f64,
+    pub bits_per_second: f64,
+}
+
+impl Rate {
+    #[must_use]
+    pub fn scaled(self, factor: f64) -> Rate {
+        Rate { packets_per_second: self.packets_per_second * factor, bits_per_second: self.bits_per_second * factor }
+    }
+
+    /// Returns the higher value of each of the two rates.
+    #[must_use]
+    pub fn max(self, other: Rate) -> Rate {
+        Rate {
+            packets_per_second: self.packets_per_second.max(other.packets_per_second),
+            bits_per_second: self.bits_per_second.max(other.bits_per_second),
+        }
+    }
+
+    /// Whether either of the two rates is higher.
+    pub fn exceeds(self, other: Rate) -> bool {
+        self.packets_per_second > other.packets_per_second || self.bits_per_second > other.bits_per_second
+    }
+
+    /// Moves towards `other` by a weight between 0 and 1.
+    pub(crate) fn approach(&mut self, other: Rate, weight: f64) {
+        self.packets_per_second += (other.packets_per_second - self.packets_per_second) * weight;
+        self.bits_per_second += (other.bits_per_second - self.bits_per_second) * weight;
+    }
+}
+
+/// A rate that follows its samples by exponential smoothing.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Meter {
+    pub rate: Rate,
+    /// Packets and bits since the last tick.
+    counted: Rate,
+}
+
+impl Meter {
+    pub fn add(&mut self, packets: u32, length: u32) {
+        self.counted.packets_per_second += f64::from(packets);
+        self.counted.bits_per_second += f64::from(packets) * f64::from(length) * 8.0;
+    }
+
+    pub fn tick(&mut self, interval: Interval) {
+        self.rate.approach(std::mem::take(&mut self.counted).scaled(1.0 / interval.seconds), interval.weight);
+    }
+}
+
+/// The time between two ticks.
+#[derive(Clone, Copy)]
+pub(crate) struct Interval {
+    pub seconds: f64,
+    weight: f64,
+}
+
+impl Interval {
+    pub fn of(milliseconds: i64) -> Interval {
+        let seconds = milliseconds.max(1) as f64 / 1000.0;
+        Interval { seconds, weight: 1.0 - (-seconds / SMOOTHING_SECONDS).exp() }
+    }
+}

@@ -1,0 +1,94 @@
+//! Derives a filter from a mitigation. Nodes and `kubectl sluice mitigations export` get the same rules.
+
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelectorRequirement;
+use sluice_admit::{ValidationError, admit_filter};
+use sluice_crds::{
+    AddressMatch, Cidr, FilterRule, InterfaceSelector, Kind, LabelSelector, Match, MitigationPhase, RuleAction,
+    XdpFilter, XdpFilterSpec,
+};
+use sluice_policy::{Filter, Interfaces, Mode, NodeSelector, Protection, Requirement};
+
+use crate::record::Mitigation;
+
+/// Above every priority that users can write, so that no Pass rule exempts a flood.
+const PRIORITY: i32 = i16::MAX as i32 + 1;
+
+impl Mitigation {
+    /// Returns the name and match of each pattern, restricted to the target.
+    pub(crate) fn matches(&self) -> impl Iterator<Item = (String, Match)> {
+        self.patterns.iter().enumerate().map(|(at, pattern)| {
+            let earlier = self.patterns[..at].iter().filter(|other| other.vector() == pattern.vector()).count();
+            let name = if earlier == 0 { pattern.vector().to_owned() } else { format!("{}-{}", pattern.vector(), earlier + 1) };
+            let target = AddressMatch { cidrs: vec![Cidr(self.target.to_string())], ..AddressMatch::default() };
+            (name, Match { destinations: Some(target), ..pattern.to_match() })
+        })
+    }
+
+    /// Returns a permanent XdpFilter with the same effect, at the highest priority that users can write.
+    pub fn to_xdp_filter(&self, protection: &Protection) -> XdpFilter {
+        let of_family = protection.never_drop.iter().filter(|net| net.addr().is_ipv4() == self.target.addr().is_ipv4());
+        let except: Vec<Cidr> = of_family.map(|net| Cidr(net.to_string())).collect();
+        // `except` cannot name a set, so packets from the sets leave the filter first.
+        let exemption = (!protection.never_drop_sets.is_empty()).then(|| {
+            let sets = protection.never_drop_sets.iter().map(|name| name.as_str().into()).collect();
+            let sources = Some(AddressMatch { sets, ..AddressMatch::default() });
+            rule("never-drop".to_owned(), RuleAction::Next, Match { sources, ..Match::default() })
+        });
+        let drops = self.matches().map(|(name, mut matches)| {
+            if !except.is_empty() {
+                matches.sources.get_or_insert_default().except.clone_from(&except);
+            }
+            rule(name, RuleAction::Drop, matches)
+        });
+        let spec = XdpFilterSpec {
+            node_selector: label_selector(&protection.nodes),
+            interfaces: interface_selector(&protection.interfaces),
+            priority: i16::MAX.into(),
+            rules: exemption.into_iter().chain(drops).collect(),
+            ..XdpFilterSpec::default()
+        };
+        XdpFilter::new(&self.name, spec)
+    }
+
+    /// Returns the filter that nodes load. It only counts while the mitigation awaits approval.
+    ///
+    /// # Errors
+    /// A pattern is not a valid match.
+    pub fn to_filter(&self, protection: &Protection) -> Result<Filter, Vec<ValidationError>> {
+        let mut filter = admit_filter(&self.to_xdp_filter(protection))?;
+        filter.object.kind = Kind::XdpMitigation.name().to_owned();
+        filter.object.uid.clone_from(&self.uid);
+        // The rules change with both objects.
+        filter.object.generation = self.revision + protection.object.generation;
+        let mode = if self.phase == MitigationPhase::Enforced { Mode::Enforce } else { Mode::Audit };
+        Ok(Filter { mode, priority: PRIORITY, expires: Some(self.deadline), ..filter })
+    }
+}
+
+fn rule(name: String, action: RuleAction, matches: Match) -> FilterRule {
+    FilterRule { name, action, rate_limit: None, mark: None, mode: None, later_fragments: None, matches }
+}
+
+fn label_selector(nodes: &NodeSelector) -> Option<LabelSelector> {
+    let expression = |requirement: &Requirement| {
+        let (key, operator, values) = match requirement.clone() {
+            Requirement::In { key, values } => (key, "In", Some(values)),
+            Requirement::NotIn { key, values } => (key, "NotIn", Some(values)),
+            Requirement::Exists { key } => (key, "Exists", None),
+            Requirement::DoesNotExist { key } => (key, "DoesNotExist", None),
+        };
+        LabelSelectorRequirement { key, operator: operator.to_owned(), values }
+    };
+    (*nodes != NodeSelector::default()).then(|| LabelSelector {
+        match_labels: Some(nodes.match_labels.clone()).filter(|labels| !labels.is_empty()),
+        match_expressions: (!nodes.requirements.is_empty()).then(|| nodes.requirements.iter().map(expression).collect()),
+    })
+}
+
+fn interface_selector(Interfaces { names, patterns, default_route }: &Interfaces) -> InterfaceSelector {
+    InterfaceSelector {
+        names: names.iter().map(|name| name.as_str().into()).collect(),
+        patterns: patterns.iter().map(|pattern| pattern.as_str().into()).collect(),
+        default_route: *default_route,
+    }
+}

@@ -1,0 +1,12 @@
+//! The life cycle of mitigations, from a finding to its expiry. The crate does no I/O, and the caller passes the time in Unix
+//! milliseconds.
+//!
+//! The [`Ledger`] holds every [`Mitigation`]. `filter` derives the filter that nodes load, and `status` the object that users see.
+
+mod filter;
+mod ledger;
+mod record;
+mod status;
+
+pub use ledger::{Changes, DecisionError, Ledger, Observation};
+pub use record::Mitigation;

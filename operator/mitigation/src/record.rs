@@ -1,0 +1,125 @@
+//! The record of one mitigation. Its JSON is a stored format.
+
+use std::sync::Arc;
+
+use ipnet::IpNet;
+use serde::{Deserialize, Serialize};
+use sluice_crds::MitigationPhase;
+use sluice_detect::{CapturedPacket, Finding, KnownFlood, Rate};
+use sluice_mine::Pattern;
+use sluice_plan::Hash;
+use sluice_policy::Protection;
+
+/// Characters of the protection's name and of the vector in a mitigation's name, which has at most 63.
+const NAME_PART: usize = 27;
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Mitigation {
+    pub name: String,
+    /// Identifies its filter and counters on the nodes.
+    pub uid: String,
+    pub protection: String,
+    pub protection_uid: String,
+    pub target: IpNet,
+    pub patterns: Vec<Pattern>,
+    /// Why a part of the flood is not dropped.
+    pub message: Option<String>,
+    pub phase: MitigationPhase,
+    pub is_approved: bool,
+    /// Grows with every change of the phase.
+    pub revision: i64,
+    pub started: i64,
+    pub ended: Option<i64>,
+    /// When nodes remove the rules by themselves, unless the leader has renewed it.
+    pub deadline: i64,
+    pub peak: Rate,
+    pub usual: Rate,
+    pub dropped: u64,
+    #[serde(with = "hex_packets")]
+    pub evidence: Arc<[CapturedPacket]>,
+}
+
+impl Mitigation {
+    /// The ledger sets the phase and the deadline.
+    pub(crate) fn new(protection: &Protection, finding: Finding, now: i64) -> Mitigation {
+        let Finding { target, patterns, remainder, rate, usual, evidence } = finding;
+        let identity = format!("{} {target} {now} {patterns:?}", protection.object.uid);
+        let uid = Hash::of(identity.as_bytes()).to_hex()[..32].to_owned();
+        let part = |text: &str| text.chars().take(NAME_PART).collect::<String>().trim_end_matches(['-', '.']).to_owned();
+        let vector = patterns.first().map_or("flood", Pattern::vector);
+        Mitigation {
+            name: format!("{}-{}-{}", part(&protection.object.name), part(vector), &uid[..6]),
+            uid,
+            protection: protection.object.name.clone(),
+            protection_uid: protection.object.uid.clone(),
+            target,
+            patterns,
+            message: remainder,
+            phase: MitigationPhase::Unmitigated,
+            is_approved: false,
+            revision: 0,
+            started: now,
+            ended: None,
+            deadline: now,
+            peak: rate,
+            usual,
+            dropped: 0,
+            evidence: evidence.into(),
+        }
+    }
+
+    pub fn is_active(&self) -> bool {
+        self.ended.is_none()
+    }
+
+    /// Whether nodes should have its filter.
+    pub fn is_on_nodes(&self) -> bool {
+        matches!(self.phase, MitigationPhase::Enforced | MitigationPhase::AwaitingApproval)
+    }
+
+    /// Returns what the detector needs in order to recognize the flood. A rejected flood stays known, so that it is not proposed
+    /// again.
+    pub fn known_flood(&self) -> Option<KnownFlood> {
+        (self.is_active() && !self.patterns.is_empty())
+            .then(|| KnownFlood { name: self.name.clone(), target: self.target, patterns: self.patterns.clone() })
+    }
+
+    /// Returns the distinct vectors, separated by commas.
+    pub fn vector(&self) -> String {
+        let mut vectors: Vec<&str> = Vec::new();
+        for vector in self.patterns.iter().map(Pattern::vector) {
+            if !vectors.contains(&vector) {
+                vectors.push(vector);
+            }
+        }
+        if vectors.is_empty() { "unknown".to_owned() } else { vectors.join(",") }
+    }
+
+    pub fn encode(&self) -> Vec<u8> {
+        serde_json::to_vec(self).expect("a record has string keys only")
+    }
+
+    /// # Errors
+    /// The bytes are not a record of this release.
+    pub fn decode(bytes: &[u8]) -> serde_json::Result<Mitigation> {
+        serde_json::from_slice(bytes)
+    }
+}
+
+/// Stores each packet as its length and its bytes in hexadecimal.
+mod hex_packets {
+    use serde::de::Error;
+    use serde::{Deserializer, Serializer};
+
+    use super::{Arc, CapturedPacket, Deserialize};
+
+    pub fn serialize<S: Serializer>(packets: &[CapturedPacket], serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_seq(packets.iter().map(|packet| (packet.length, hex::encode(&packet.bytes))))
+    }
+
+    pub fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Arc<[CapturedPacket]>, D::Error> {
+        let packet = |(length, text)| Ok(CapturedPacket { length, bytes: hex::decode::<String>(text).map_err(D::Error::custom)? });
+        Vec::deserialize(deserializer)?.into_iter().map(packet).collect()
+    }
+}

@@ -1,0 +1,83 @@
+//! Describes a mitigation for users.
+
+use sluice_crds::{DroppedSummary, FieldShare, MitigationPhase, MitigationRule, TrafficRate, XdpMitigationStatus};
+use sluice_detect::Rate;
+use sluice_mine::{Evidence, FieldEvidence};
+
+use crate::record::Mitigation;
+
+impl Mitigation {
+    /// Returns the status without the parts that nodes report.
+    pub fn status(&self) -> XdpMitigationStatus {
+        let dropped = DroppedSummary { packets: self.dropped, per_second: 0, observed_at: rfc3339(self.ended.unwrap_or(self.started)) };
+        XdpMitigationStatus {
+            protection: self.protection.clone(),
+            target: self.target.to_string(),
+            vector: self.vector(),
+            phase: self.phase,
+            message: self.message.clone(),
+            started_at: rfc3339(self.started),
+            ended_at: self.ended.map(rfc3339),
+            peak: rounded(self.peak),
+            usual: rounded(self.usual),
+            rules: self.rules(),
+            dropped: (self.dropped > 0).then_some(dropped),
+            nodes: None,
+            conditions: Vec::new(),
+        }
+    }
+
+    /// Returns one sentence on the current phase, for Events, logs and chat messages.
+    pub fn summary(&self) -> String {
+        let Mitigation { name, target, dropped, .. } = self;
+        let TrafficRate { packets_per_second, bits_per_second } = rounded(self.peak);
+        let vector = if self.patterns.is_empty() { "flood".to_owned() } else { self.vector() };
+        let flood = format!("{vector} to {target} (peak {packets_per_second} packets/s, {} Mbit/s)", bits_per_second / 1_000_000);
+        match self.phase {
+            MitigationPhase::Enforced => format!("Dropping {flood}"),
+            MitigationPhase::AwaitingApproval => format!("Detected {flood}; to drop it, run: kubectl sluice mitigations approve {name}"),
+            MitigationPhase::Observed => format!("Detected {flood}; it is not dropped, because the mode is Observe"),
+            MitigationPhase::Unmitigated => format!("Cannot drop {flood}: {}", self.message.as_deref().unwrap_or("no pattern is safe")),
+            MitigationPhase::Rejected if self.is_active() => format!("Not dropping {flood}: the mitigation was rejected"),
+            MitigationPhase::Rejected | MitigationPhase::Expired => format!("Ended: {flood}; {dropped} packets were dropped"),
+        }
+    }
+
+    fn rules(&self) -> Vec<MitigationRule> {
+        let field = |FieldEvidence { field, value, attack_share, baseline_share }| FieldShare {
+            field,
+            value,
+            attack_share: share(attack_share),
+            baseline_share: share(baseline_share),
+        };
+        let rules = self.matches().zip(&self.patterns).map(|((name, matches), pattern)| {
+            let Evidence { attack_share, baseline_matches, baseline_samples, benign_bound, fields } = pattern.evidence().clone();
+            MitigationRule {
+                name,
+                matches,
+                tcpdump: format!("dst net {} and ({})", self.target, pattern.tcpdump()),
+                attack_share: share(attack_share),
+                baseline_samples,
+                baseline_matches,
+                benign_bound: share(benign_bound),
+                fields: fields.into_iter().map(field).collect(),
+            }
+        });
+        rules.collect()
+    }
+}
+
+/// Rounds to six decimal places, which survive YAML and the API server unchanged.
+fn share(value: f64) -> f64 {
+    (value * 1e6).round() / 1e6
+}
+
+/// The API server's integers are signed.
+fn rounded(rate: Rate) -> TrafficRate {
+    let whole = |value: f64| (value.round() as i64).unsigned_abs();
+    TrafficRate { packets_per_second: whole(rate.packets_per_second), bits_per_second: whole(rate.bits_per_second) }
+}
+
+fn rfc3339(milliseconds: i64) -> String {
+    jiff::Timestamp::from_millisecond(milliseconds).unwrap_or_default().to_string()
+}

@@ -1,0 +1,67 @@
+//! A validated XdpProtection.
+
+use std::time::Duration;
+
+use ipnet::IpNet;
+use serde::{Deserialize, Serialize};
+
+use crate::filter::{Action, Filter, Malformed, Mode};
+use crate::selection::{AttachMode, Hook, Interfaces, NodeSelector, ObjectRef};
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Protection {
+    pub object: ObjectRef,
+    pub nodes: NodeSelector,
+    pub interfaces: Interfaces,
+    /// Empty means every destination.
+    pub targets: Vec<IpNet>,
+    pub mode: ProtectionMode,
+    pub threshold: Threshold,
+    pub never_drop: Vec<IpNet>,
+    /// Names of address sets.
+    pub never_drop_sets: Vec<String>,
+    pub hold_down: Duration,
+    pub max_mitigations: u32,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ProtectionMode {
+    Auto,
+    Approve,
+    Observe,
+}
+
+/// A flood exceeds one of the two rates, and the usual rate by the factor.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Threshold {
+    pub packets_per_second: u64,
+    pub bits_per_second: u64,
+    pub baseline_factor: u32,
+}
+
+impl Default for Threshold {
+    fn default() -> Threshold {
+        Threshold { packets_per_second: 20_000, bits_per_second: 500_000_000, baseline_factor: 4 }
+    }
+}
+
+impl Protection {
+    /// Returns the filter without rules that attaches the sampling program to the selected interfaces.
+    pub fn sampling_filter(&self) -> Filter {
+        Filter {
+            object: self.object.clone(),
+            nodes: self.nodes.clone(),
+            interfaces: self.interfaces.clone(),
+            attach: AttachMode::Auto,
+            hook: Hook::Xdp,
+            mode: Mode::Enforce,
+            priority: 0,
+            default_action: Action::Next,
+            malformed: Malformed::Pass,
+            allow_established: false,
+            rules: Vec::new(),
+            expires: None,
+            rollout: None,
+        }
+    }
+}
