@@ -1,9 +1,9 @@
 apiVersion: v2
 name: sluice
-description: XDP policies for a whole cluster, from an object to packets dropped in the driver
+description: A Kubernetes operator for XDP packet filters and layer 4 load balancers
 type: application
 version: 0.3.0
 appVersion: 0.3.0
-# What CEL of the CRDs needs; tested with 1.37.
+# The CEL rules of the CRDs need 1.30.
 kubeVersion: ">=1.30.0-0"
 keywords: [xdp, ebpf, firewall, ddos, load-balancer]

@@ -1,155 +1,237 @@
+# Default values of the Sluice chart. README.md lists them in a table.
+
+# Value of the label app.kubernetes.io/name. Empty: sluice. Selectors are immutable, so set it only at the first install.
+nameOverride: ""
+# Replaces the prefix "sluice" in resource names, except in the fixed names that README.md lists.
+fullnameOverride: ""
+# Labels for all pods and all resources except the CRDs.
+commonLabels: {}
+
+# Defaults for the three images. operator.image, agent.image and cli.image override them.
 image:
-  # Images are REGISTRY/sluice-operator, /sluice-agent and /kubectl-sluice.
+  # The images are REGISTRY/sluice-operator, REGISTRY/sluice-agent and REGISTRY/kubectl-sluice.
   registry: localhost
   # Empty: the chart's appVersion.
   tag: ""
   pullPolicy: IfNotPresent
 imagePullSecrets: []
 
-# Where operator and agents listen, for each other, probes and metrics: 0.0.0.0 is every IPv4 address of theirs, "[::]" every IPv6
-# address as well. That is for clusters whose pods have IPv6 addresses, alone or before others; nodes must have IPv6 then.
+# Address that the operator and the agents listen on. 0.0.0.0 covers IPv4; "[::]" covers IPv4 and IPv6, and needs IPv6 on the nodes.
+# Use "[::]" if the primary address of pods is IPv6, or their probes fail.
 listenAddress: 0.0.0.0
 
 crds:
-  # The CRDs are part of the release, so that an upgrade upgrades them.
+  # Install and upgrade the CRDs with the release.
   install: true
-  # They, and with them every policy, outlive `helm uninstall`.
+  # Keep the CRDs, and therefore all policies, after `helm uninstall`.
   keep: true
 
 ca:
-  # Secret with ca.crt and ca.key (an authority that may sign others). Empty: one is made at the first install and kept by
-  # upgrades. Name one where the chart is rendered without the cluster (GitOps), or each rendering makes a new authority.
+  # Secret with the CA certificate (ca.crt) and its key (ca.key). Empty: the first install generates a CA, and upgrades keep it.
+  # Set it if the chart is rendered without cluster access (helm template, Argo CD), or every render generates a new CA.
   existingSecret: ""
-  # Its ca.crt (PEM), where the chart is rendered without the cluster; else Helm reads it from the Secret.
+  # The ca.crt of existingSecret, as PEM. Needed only without cluster access; otherwise Helm reads it from the Secret.
   certificate: ""
 
-# Fleet configuration: what no author of policies may change.
+# Fleet-wide settings that policies cannot override. A change restarts the operator.
 fleet:
+  # Traffic that passes before any rule, so that a filter cannot lock you out.
   failsafe:
-    # Local ports that stay reachable at a node's own addresses (at most 8). protocol: 6 TCP, 17 UDP.
-    # sources: prefixes from which the port is reached, as [10.0.0.0/8]; without it from everywhere (at most 32 in all).
+    # Ports that stay reachable on each node's own addresses, at most 8. protocol is 6 (TCP) or 17 (UDP).
+    # sources restricts a port to some prefixes, such as [10.0.0.0/8]. All ports together can have 32 sources.
     ports:
+    # SSH, the kubelet and the Sluice operator.
     - {port: 22, protocol: 6}
     - {port: 10250, protocol: 6}
     - {port: 9443, protocol: 6}
-    # Of nodes that run the control plane, too: the API server, and etcd for its clients and its other members.
+    # The API server, etcd clients and etcd peers on control plane nodes.
     - {port: 6443, protocol: 6}
     - {port: 2379, protocol: 6}
     - {port: 2380, protocol: 6}
-    # Packets per second of one source above which the rules apply again, and its burst.
+    # Rate limit per source address, and its burst in packets. The filter rules apply to packets above the limit.
     packetsPerSecond: 10000
     burst: 20000
-    # Remote endpoints whose replies are always let in: {address: 192.0.2.1, port: 53}. The API server's are added to them,
-    # but not that of a load balancer by which kubelets reach it: name it here.
+    # Remote endpoints whose replies always pass, such as {address: 192.0.2.1, port: 53}. The API server's endpoints are added
+    # automatically. If kubelets reach the API server through a load balancer, list its address here.
     controlEndpoints: []
-    # Built-in exceptions to turn off, as listed in docs/writing-filters.md.
+    # Built-in exceptions to turn off. See docs/guides/writing-filters.md.
     # disabled: [DHCP, OSPF]
-  # Virtual addresses that XdpLoadBalancers may claim; without a pool no balancer is admitted.
-  # - {name: public, prefixes: [203.0.113.0/24], namespaces: [web]}      (no namespaces: every one)
+  # Virtual IPs that XdpLoadBalancers may use. Without a pool, every XdpLoadBalancer is rejected.
+  # - {name: public, prefixes: [203.0.113.0/24], namespaces: [web]}      (without namespaces: all namespaces)
   addressPools: []
-  # Where feeds of XdpAddressSets may be fetched from although it is inside; elsewhere only public addresses are.
-  # - {prefix: 10.1.0.0/16, ports: [443]}      (no ports: every one)
-  # - {host: lists.example.com}                (a name that a proxy resolves)
+  # Private or internal destinations that XdpAddressSet feeds may be downloaded from. Public addresses are always allowed.
+  # - {prefix: 10.1.0.0/16, ports: [443]}      (without ports: all ports)
+  # - {host: lists.example.com}                (a host name that a proxy resolves)
   feedTargets: []
   # Prefixes that a filter's allowCluster passes in addition to the nodes, their spec.podCIDRs and the API server.
   # List the pod network here if the CNI assigns addresses from pools of its own, as Calico and Cilium do by default.
   # clusterNetworks: [10.244.0.0/16]
 
 addressSets:
-  # Namespaces whose ConfigMaps XdpAddressSets may name; they must exist. The operator may read those of no other.
+  # Namespaces in which the operator may read ConfigMaps for XdpAddressSets. The namespaces must exist.
   configMapNamespaces: []
 
 operator:
-  # 1, or 3, of which any one may be lost: each on a node and a volume of its own. From 1 to 3 is an upgrade; back is not, see
-  # docs/replicas.md.
+  # 1 or 3. Three replicas need three nodes and three volumes, and tolerate the loss of one.
+  # An upgrade can go from 1 to 3, but not back. See docs/operations/high-availability.md.
   replicas: 1
-  # In the node's network the failsafe protects it as it does the node; ports 9443 and metricsPort are then the node's.
+  image:
+    # Image name with its registry. Empty: image.registry followed by /sluice-operator.
+    repository: ""
+    # Empty: image.tag.
+    tag: ""
+    # Pins the image, as sha256:HEX. A digest takes precedence over the tag, so change it at every upgrade.
+    digest: ""
+    # Empty: image.pullPolicy.
+    pullPolicy: ""
+  # Run in the node's network, where the failsafe protects the operator from filters. Ports 9443 and metricsPort must be free there.
   hostNetwork: true
   metricsPort: 9465
+  # Additional command-line arguments.
+  extraArgs: []
   # Additional environment variables, such as a proxy for feeds: [{name: HTTPS_PROXY, value: "http://proxy.example:3128"}]
   extraEnv: []
+  extraVolumes: []
+  extraVolumeMounts: []
   persistence:
-    # Without a volume the agreed state is lost with the pod, and agents refuse the new one until it is recovered.
+    # Without a volume, the operator loses its state with its pod. Agents then reject updates until you run `kubectl sluice recover`.
     enabled: true
     size: 1Gi
-    # Empty: the cluster's default class; the install fails at once if there is none. "-": no class, for a volume created by hand.
+    # Empty: the default StorageClass; the install fails if there is none. "-": no class, for a volume that you create yourself.
     storageClass: ""
   resources:
     requests: {cpu: 100m, memory: 128Mi}
     limits: {memory: 1Gi}
-  # One that is to outlive ordinary pods where memory is short. Empty: none.
+  podAnnotations: {}
+  podLabels: {}
+  # Both are merged over the defaults that README.md lists.
+  podSecurityContext: {}
+  securityContext: {}
+  # Empty: no priority class.
   priorityClassName: system-cluster-critical
-  # Labels of your own are added to these, which say what the images are for; null takes one away.
+  # Your labels are merged with these, which match the platform of the images. Set a label to null to remove it.
   nodeSelector: {kubernetes.io/os: linux, kubernetes.io/arch: amd64}
   tolerations: []
-  # RUST_LOG: a level, or TARGET=LEVEL separated by commas.
+  # With three replicas, the chart adds a pod anti-affinity that puts each on a different node.
+  affinity: {}
+  topologySpreadConstraints: []
+  # RUST_LOG filter: a level, or comma-separated TARGET=LEVEL pairs.
   logLevel: info,openraft=off
 
 agent:
-  # Nodes that run an agent. Policies select among these; one that should have an agent and never had any counts as
-  # unreachable. Labels of your own are added to these.
+  # The fields work as in operator.image. The default repository is image.registry followed by /sluice-agent.
+  image:
+    repository: ""
+    tag: ""
+    digest: ""
+    pullPolicy: ""
+  # Nodes that run an agent. Your labels are merged with these. Policies count a matching node without an agent as unreachable.
   nodeSelector: {kubernetes.io/os: linux, kubernetes.io/arch: amd64}
-  # Everywhere: a node that is protected only when it is healthy is not protected.
+  # Agents tolerate all taints, so that unhealthy nodes stay protected.
   tolerations:
   - operator: Exists
-  # Before ordinary pods of the node, so that they are not started without it. Empty: none.
+  # Prefer nodeSelector to exclude nodes. With a required node affinity or narrower tolerations, the operator cannot tell which
+  # nodes should run an agent: policies ignore nodes that never had one, and the alert SluiceNodesWithoutAgent includes them.
+  affinity: {}
+  # Schedules agents ahead of ordinary pods. Empty: no priority class.
   priorityClassName: system-node-critical
   updateStrategy:
-    # Agents that are replaced at a time, a number or a share of the nodes. What is attached stays meanwhile.
+    # Number or percentage of agents that are replaced at a time. Policies stay enforced while an agent restarts.
     maxUnavailable: 10%
-  # Nodes keep ordinary pods away by the taint sluice.dev/agent-not-ready until their agent has programmed what is meant for
-  # them. Nodes must register with it (registerWithTaints of the kubelet); the operator takes it off, and puts it on again
-  # when a node was lost or has booted. See docs/kubernetes.md.
+  # Keep ordinary pods off a node until its policies are enforced. Nodes must register with the taint sluice.dev/agent-not-ready
+  # (the kubelet's registerWithTaints). The operator removes the taint, and restores it when a node is lost or reboots.
+  # See docs/install/kubernetes.md.
   readinessTaint: false
-  # Where the state and the pins are on the node.
+  # Host directory for the agent's plan and certificate.
   statePath: /var/lib/sluice-agent
+  # Mount point of the BPF file system on the host.
   bpffsPath: /sys/fs/bpf
   metricsPort: 9464
+  # Additional command-line arguments, such as [--report-interval=5s].
+  extraArgs: []
+  extraEnv: []
+  extraVolumes: []
+  extraVolumeMounts: []
   resources:
     requests: {cpu: 50m, memory: 64Mi}
     limits: {memory: 512Mi}
+  podAnnotations: {}
+  podLabels: {}
+  # Both are merged over the defaults that README.md lists. The agent needs uid 0 and the capabilities BPF, NET_ADMIN and PERFMON.
+  podSecurityContext: {}
+  securityContext: {}
+  # RUST_LOG filter, as for the operator.
   logLevel: info
 
+# The pods that run kubectl-sluice: the uninstall Job and `helm test`.
+# They use the operator's hostNetwork, nodeSelector, tolerations and node affinity.
+cli:
+  # The fields work as in operator.image. The default repository is image.registry followed by /kubectl-sluice.
+  image:
+    repository: ""
+    tag: ""
+    digest: ""
+    pullPolicy: ""
+  resources: {}
+  podAnnotations: {}
+  podLabels: {}
+  # Both are merged over the defaults that README.md lists.
+  podSecurityContext: {}
+  securityContext: {}
+
 tracing:
-  # OpenTelemetry collector that traces of edits go to (OTLP over gRPC), as http://collector.observability:4317. Empty: none.
-  # Agents reach it from their nodes' network: see docs/tracing.md.
+  # OTLP/gRPC endpoint for traces of policy changes, such as http://collector.observability:4317. Empty: no tracing.
+  # Agents connect to it from the node's network. See docs/operations/tracing.md.
   endpoint: ""
-  # So many nodes of an edit are traced, about.
+  # Approximate number of nodes that are traced for each change.
   nodes: 100
 
 uninstall:
-  # Before the release goes, every node detaches. If false, nodes go on with what they enforce, and nobody tells them anything else.
+  # Detach Sluice from every node during `helm uninstall`. If false, nodes keep enforcing their last policies.
   detach: true
-  # After so long without another node that detached, the rest is named as not reached.
+  # If no further node detaches for this long, the uninstall lists the remaining nodes and continues.
   timeoutSeconds: 60
 
-# Who may come in, for networks that heed it. Pods in their node's network (agents, and the operator with hostNetwork) are left
-# to the node's firewall by most.
+# Ingress NetworkPolicies for the operator and the agents. Most CNIs do not apply them to pods in the node's network: the agents,
+# and the operator with hostNetwork. Use the node's firewall for those.
 networkPolicy:
   enabled: true
-  # Prefixes of the nodes, as [10.0.0.0/16], from which agents reach the operator. Empty: everywhere, TLS decides.
+  # Node prefixes from which agents may connect to the operator, such as [10.0.0.0/16]. Empty: any address. Mutual TLS always applies.
   agentsFrom: []
-  # Peers (as in a NetworkPolicy) that may scrape metrics. Empty: everybody.
+  # NetworkPolicy peers that may scrape metrics. Empty: any peer.
   # - {namespaceSelector: {matchLabels: {kubernetes.io/metadata.name: monitoring}}}
   metricsFrom: []
 
-# For the Prometheus operator: scrape pods, or Services; one of both. interval: as 30s; empty for Prometheus's own.
-# labels: what its selectors ask for, as {release: prometheus}.
+# Scraping by the Prometheus Operator. Enable either podMonitor or serviceMonitor; they have the same fields.
 podMonitor:
   enabled: false
+  # Durations such as 30s. Empty: the Prometheus defaults.
   interval: ""
+  scrapeTimeout: ""
+  # Labels that your Prometheus selects monitors by, such as {release: prometheus}.
   labels: {}
+  annotations: {}
+  # Relabeling rules for targets, applied before the scrape.
+  relabelings: []
+  # Relabeling rules for samples, applied before ingestion.
+  metricRelabelings: []
 serviceMonitor:
   enabled: false
   interval: ""
+  scrapeTimeout: ""
   labels: {}
+  annotations: {}
+  relabelings: []
+  metricRelabelings: []
 
-# Alerts, as a PrometheusRule.
+# A PrometheusRule with Sluice's alerts.
 prometheusRule:
   enabled: false
   labels: {}
+  annotations: {}
 
-# A Grafana dashboard, as a ConfigMap that Grafana's sidecar finds by these labels.
+# A ConfigMap with a Grafana dashboard. Grafana's sidecar finds it by its labels.
 dashboard:
   enabled: false
   labels: {grafana_dashboard: "1"}
+  annotations: {}

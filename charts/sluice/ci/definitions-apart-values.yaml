@@ -1,3 +1,3 @@
-# CRDs come by another way; pods are scraped.
+# CRDs that are installed separately, and PodMonitors.
 crds: {install: false}
 podMonitor: {enabled: true}

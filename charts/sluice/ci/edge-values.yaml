@@ -1,4 +1,4 @@
-# Some nodes, with paths, addresses and lists of their own.
+# Agents on edge nodes only, with a private registry, custom paths, an address pool and feeds.
 image: {registry: registry.example/sluice, tag: 1.2.3, pullPolicy: Always}
 imagePullSecrets: [{name: registry}]
 agent:

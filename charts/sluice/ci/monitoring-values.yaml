@@ -1,4 +1,4 @@
-# All that the Prometheus operator and Grafana take, and nobody else.
+# ServiceMonitors, alerts, the dashboard and tracing, with restricted ingress.
 serviceMonitor:
   enabled: true
   interval: 15s

@@ -1,2 +1,2 @@
-# Another decides who reaches what.
+# NetworkPolicies are managed outside the chart.
 networkPolicy: {enabled: false}

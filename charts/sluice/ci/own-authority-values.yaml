@@ -1,4 +1,4 @@
-# Rendered without the cluster, as GitOps does: the authority is there before.
+# An existing CA, for rendering without cluster access (GitOps).
 ca:
   existingSecret: own
   certificate: |

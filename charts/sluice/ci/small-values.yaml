@@ -1,4 +1,4 @@
-# One operator without a volume, in the pods' network: to try Sluice.
+# A trial install: one operator in the pod network, without a volume.
 operator:
   hostNetwork: false
   priorityClassName: ""

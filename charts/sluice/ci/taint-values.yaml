@@ -1,4 +1,4 @@
-# Nodes wait for their agent.
+# The readiness taint keeps pods off a node until its policies are enforced.
 operator:
   tolerations:
   - {key: infra, operator: Exists}

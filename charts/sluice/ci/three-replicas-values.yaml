@@ -1,4 +1,4 @@
-# An operator that any one node may take with it.
+# Three operator replicas on control plane nodes.
 operator:
   replicas: 3
   persistence: {size: 4Gi, storageClass: fast}

@@ -1,26 +1,44 @@
-{{- define "sluice.labels" -}}
-app.kubernetes.io/name: sluice
-app.kubernetes.io/instance: {{ .Release.Name }}
-app.kubernetes.io/version: {{ .Chart.AppVersion | quote }}
-app.kubernetes.io/managed-by: {{ .Release.Service }}
-helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version }}
+{{- /* The prefix of resource names. It does not apply to names that the programs look up or store: both workloads and their
+       Services, the agent's ServiceAccount, sluice-ca and the ConfigMap sluice-operator-addresses. */}}
+{{- define "sluice.fullname" -}}
+{{ .Values.fullnameOverride | default "sluice" }}
 {{- end }}
 
 {{- define "sluice.selector" -}}
-app.kubernetes.io/name: sluice
-app.kubernetes.io/instance: {{ .Release.Name }}
+app.kubernetes.io/name: {{ .Values.nameOverride | default "sluice" | quote }}
+app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{- end }}
 
-{{- define "sluice.image" -}}
-{{ printf "%s/%s:%s" .root.Values.image.registry .program (.root.Values.image.tag | default .root.Chart.AppVersion) }}
+{{- define "sluice.labels" -}}
+{{ include "sluice.labelsWith" (list . dict) }}
+{{- end }}
+
+{{- /* The standard labels, commonLabels and further labels; later ones take precedence. Takes a list of the root and the labels. */}}
+{{- define "sluice.labelsWith" -}}
+{{- $root := first . }}
+{{- $common := $root.Values.commonLabels | default dict }}
+{{- include "sluice.checkLabels" $common }}
+{{- $labels := include "sluice.selector" $root | fromYaml }}
+{{- $_ := set $labels "app.kubernetes.io/version" $root.Chart.AppVersion }}
+{{- $_ := set $labels "app.kubernetes.io/managed-by" $root.Release.Service }}
+{{- $_ := set $labels "helm.sh/chart" (printf "%s-%s" $root.Chart.Name $root.Chart.Version | replace "+" "_") }}
+{{- mergeOverwrite $labels $common (last . | default dict) | toYaml }}
+{{- end }}
+
+{{- define "sluice.checkLabels" -}}
+{{- range $label := list "app.kubernetes.io/name" "app.kubernetes.io/instance" "app.kubernetes.io/component" }}
+{{- if hasKey $ $label }}
+{{- fail (printf "the label %s cannot be overridden, because the chart selects pods by it. Remove it from commonLabels and podLabels" $label) }}
+{{- end }}
+{{- end }}
 {{- end }}
 
 {{- define "sluice.caSecret" -}}
 {{ .Values.ca.existingSecret | default "sluice-ca" }}
 {{- end }}
 
-{{- /* crt and key of the authority, as JSON: the one that is there, or a new one. That is made once, because several templates
-       must say the same of it. */}}
+{{- /* The CA's crt and key as JSON, from the existing Secret or newly generated. The result is cached, because all templates must
+       use the same CA. */}}
 {{- define "sluice.authority" -}}
 {{- if not (hasKey . "sluiceAuthority") }}
 {{- $name := include "sluice.caSecret" . }}
@@ -29,9 +47,9 @@ app.kubernetes.io/instance: {{ .Release.Name }}
 {{- $key := get $data "ca.key" | b64dec }}
 {{- if .Values.ca.existingSecret }}
 {{- $crt = .Values.ca.certificate | default $crt }}
-{{- /* Without it no agent would trust the operator, and nothing would say why. */}}
+{{- /* Without the certificate, agents could not verify the operator. */}}
 {{- if not $crt }}
-{{- fail (printf "ca.existingSecret: Helm can read no ca.crt in Secret %s/%s: make the Secret first, or, where the chart is rendered without the cluster, give its ca.crt in ca.certificate" .Release.Namespace $name) }}
+{{- fail (printf "ca.existingSecret: cannot read ca.crt from Secret %s/%s. Create the Secret first. If the chart is rendered without cluster access (helm template, Argo CD), also pass the certificate with --set-file ca.certificate=ca.crt" .Release.Namespace $name) }}
 {{- end }}
 {{- else if not $key }}
 {{- $made := genCAWithKey "sluice-ca" 3650 (genPrivateKey "ed25519") }}
@@ -43,7 +61,7 @@ app.kubernetes.io/instance: {{ .Release.Name }}
 {{- .sluiceAuthority | toJson }}
 {{- end }}
 
-{{- /* Every replica of the operator, the first one first. */}}
+{{- /* The addresses of all operator replicas, in order. */}}
 {{- define "sluice.replicas" -}}
 {{- $replicas := list }}
 {{- range $number := until (int .Values.operator.replicas) }}
@@ -52,18 +70,7 @@ app.kubernetes.io/instance: {{ .Release.Name }}
 {{- join "," $replicas }}
 {{- end }}
 
-{{- /* Of `own` and, where nodes carry it, of the taint that they wait for their agent with. */}}
-{{- define "sluice.tolerations" -}}
-{{- $all := .own }}
-{{- if .root.Values.agent.readinessTaint }}
-{{- $all = append $all (dict "key" "sluice.dev/agent-not-ready" "operator" "Exists") }}
-{{- end }}
-{{- with $all -}}
-tolerations: {{- toYaml . | nindent 0 }}
-{{- end }}
-{{- end }}
-
-{{- /* Labels of the nodes that run an agent. */}}
+{{- /* agent.nodeSelector as KEY=VALUE,KEY=VALUE. */}}
 {{- define "sluice.agentsOn" -}}
 {{- $labels := list }}
 {{- range $key, $value := .Values.agent.nodeSelector }}

@@ -28,7 +28,7 @@
 {{- end }}
 {{- end }}
 {{- if gt (int $missing) 0 }}
-{{- fail (printf "the cluster has no default StorageClass, so the operator would never get its volume. Add --set operator.persistence.storageClass=NAME (classes in this cluster: %s), or --set operator.persistence.storageClass=- if you create the volume by hand, or --set operator.persistence.enabled=false to try Sluice without a volume" (join ", " $names | default "none")) }}
+{{- fail (printf "the cluster has no default StorageClass, so the operator's volume cannot be provisioned. Add --set operator.persistence.storageClass=NAME (classes in this cluster: %s), or --set operator.persistence.storageClass=- if you create the volume by hand, or --set operator.persistence.enabled=false to try Sluice without a volume" (join ", " $names | default "none")) }}
 {{- end }}
 {{- end }}
 {{- end }}

@@ -10,7 +10,7 @@ metadata:
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
-  name: sluice-operator-addresses
+  name: {{ include "sluice.fullname" $ }}-operator-addresses
   namespace: {{ .Release.Namespace }}
   labels: {{- include "sluice.labels" . | nindent 4 }}
 rules:
@@ -23,9 +23,9 @@ rules:
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
 metadata:
-  name: sluice-operator-addresses
+  name: {{ include "sluice.fullname" $ }}-operator-addresses
   namespace: {{ .Release.Namespace }}
   labels: {{- include "sluice.labels" . | nindent 4 }}
-roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: sluice-operator-addresses}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: {{ include "sluice.fullname" $ }}-operator-addresses}
 subjects:
-- {kind: ServiceAccount, name: sluice-operator, namespace: {{ .Release.Namespace }}}
+- {kind: ServiceAccount, name: {{ include "sluice.fullname" $ }}-operator, namespace: {{ .Release.Namespace }}}

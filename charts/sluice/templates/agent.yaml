@@ -1,4 +1,4 @@
-{{- /* Its account may read nothing: the token that the operator reviews is projected, and no other is mounted. */}}
+{{- /* The agent has no RBAC permissions. Its only token is the projected one that the operator reviews. */}}
 apiVersion: v1
 kind: ServiceAccount
 metadata:
@@ -24,9 +24,10 @@ spec:
     rollingUpdate: {maxUnavailable: {{ .Values.agent.updateStrategy.maxUnavailable }}}
   template:
     metadata:
-      labels:
-        {{- include "sluice.labels" . | nindent 8 }}
-        app.kubernetes.io/component: agent
+      labels: {{- include "sluice.podLabels" (dict "root" . "component" "agent" "values" .Values.agent) | nindent 8 }}
+      {{- with .Values.agent.podAnnotations }}
+      annotations: {{- toYaml . | nindent 8 }}
+      {{- end }}
     spec:
       serviceAccountName: sluice-agent
       automountServiceAccountToken: false
@@ -37,14 +38,16 @@ spec:
       priorityClassName: {{ . }}
       {{- end }}
       hostNetwork: true
-      # Names of the cluster from the node's network.
+      # Resolves cluster names from the node's network.
       dnsPolicy: ClusterFirstWithHostNet
-      # Nothing is detached when it ends, so there is little to wait for.
+      # The agent exits quickly, because it leaves its programs attached.
       terminationGracePeriodSeconds: 10
+      {{- with .Values.agent.podSecurityContext }}
+      securityContext: {{- toYaml . | nindent 8 }}
+      {{- end }}
       containers:
       - name: agent
-        image: {{ include "sluice.image" (dict "root" . "program" "sluice-agent") }}
-        imagePullPolicy: {{ .Values.image.pullPolicy }}
+        {{- include "sluice.image" (dict "root" . "program" "sluice-agent" "values" .Values.agent) | nindent 8 }}
         args:
         - --operator=sluice-operator.{{ .Release.Namespace }}.svc:9443
         - --ca=/etc/sluice/ca/ca.crt
@@ -52,6 +55,9 @@ spec:
         - --state=/var/lib/sluice-agent
         - --bpffs=/host/bpffs/sluice
         - "--metrics={{ .Values.listenAddress }}:{{ .Values.agent.metricsPort }}"
+        {{- with .Values.agent.extraArgs }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
         env:
         - name: SLUICE_NODE
           valueFrom: {fieldRef: {fieldPath: spec.nodeName}}
@@ -60,18 +66,13 @@ spec:
         {{- if .Values.tracing.endpoint }}
         - {name: SLUICE_OTLP_ENDPOINT, value: {{ .Values.tracing.endpoint | quote }}}
         {{- end }}
+        {{- with .Values.agent.extraEnv }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
         ports:
         - {name: metrics, containerPort: {{ .Values.agent.metricsPort }}, hostPort: {{ .Values.agent.metricsPort }}}
-        # uid 0, because capabilities do not reach another user through an image; but no more than these three.
         securityContext:
-          runAsUser: 0
-          privileged: false
-          allowPrivilegeEscalation: false
-          readOnlyRootFilesystem: true
-          seccompProfile: {type: RuntimeDefault}
-          capabilities:
-            drop: [ALL]
-            add: [BPF, NET_ADMIN, PERFMON]
+          {{- include "sluice.securityContext" (list (include "sluice.agentContainer" .) .Values.agent.securityContext) | nindent 10 }}
         livenessProbe:
           httpGet: {path: /healthz, port: metrics}
           failureThreshold: 6
@@ -86,6 +87,9 @@ spec:
         - {name: ca, mountPath: /etc/sluice/ca, readOnly: true}
         - {name: addresses, mountPath: /etc/sluice/addresses, readOnly: true}
         - {name: token, mountPath: /var/run/secrets/sluice, readOnly: true}
+        {{- with .Values.agent.extraVolumeMounts }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
       volumes:
       - name: state
         hostPath: {path: {{ .Values.agent.statePath }}, type: DirectoryOrCreate}
@@ -99,6 +103,12 @@ spec:
         projected:
           sources:
           - serviceAccountToken: {path: token, audience: sluice-operator, expirationSeconds: 3600}
+      {{- with .Values.agent.extraVolumes }}
+      {{- toYaml . | nindent 6 }}
+      {{- end }}
+      {{- with .Values.agent.affinity }}
+      affinity: {{- toYaml . | nindent 8 }}
+      {{- end }}
       {{- with .Values.agent.nodeSelector }}
       nodeSelector: {{- toYaml . | nindent 8 }}
       {{- end }}

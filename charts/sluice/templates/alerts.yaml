@@ -2,14 +2,13 @@
 apiVersion: monitoring.coreos.com/v1
 kind: PrometheusRule
 metadata:
-  name: sluice
+  name: {{ include "sluice.fullname" . | quote }}
   namespace: {{ .Release.Namespace }}
-  labels:
-    {{- include "sluice.labels" . | nindent 4 }}
-    {{- with .Values.prometheusRule.labels }}
-    {{- toYaml . | nindent 4 }}
-    {{- end }}
+  labels: {{- include "sluice.labelsWith" (list $ .Values.prometheusRule.labels) | nindent 4 }}
+  {{- with .Values.prometheusRule.annotations }}
+  annotations: {{- toYaml . | nindent 4 }}
+  {{- end }}
 spec:
-  {{- /* Their own templates are Prometheus's. */}}
+  {{- /* Read as a file, so that Helm leaves the Prometheus templates in the annotations alone. */}}
   {{- .Files.Get "files/monitoring/alerts.yaml" | fromYaml | toYaml | nindent 2 }}
 {{- end }}

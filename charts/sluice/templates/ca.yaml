@@ -1,4 +1,4 @@
-{{- /* The authority that agents and the CLI trust the operator by, and that signs the agents' certificates. */}}
+{{- /* The CA that signs the certificates of the operator and the agents. */}}
 {{- $authority := include "sluice.authority" . | fromJson }}
 {{- if not .Values.ca.existingSecret }}
 apiVersion: v1

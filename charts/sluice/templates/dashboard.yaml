@@ -3,13 +3,12 @@
 apiVersion: v1
 kind: ConfigMap
 metadata:
-  name: sluice-dashboard
+  name: {{ include "sluice.fullname" $ }}-dashboard
   namespace: {{ .Release.Namespace }}
-  labels:
-    {{- include "sluice.labels" . | nindent 4 }}
-    {{- with .Values.dashboard.labels }}
-    {{- toYaml . | nindent 4 }}
-    {{- end }}
+  labels: {{- include "sluice.labelsWith" (list $ .Values.dashboard.labels) | nindent 4 }}
+  {{- with .Values.dashboard.annotations }}
+  annotations: {{- toYaml . | nindent 4 }}
+  {{- end }}
 data:
   sluice.json: |
     {{- .Files.Get "files/monitoring/dashboard.json" | nindent 4 }}

@@ -1,6 +1,6 @@
-{{- /* What the Prometheus operator scrapes: pods, or the same behind Services for who selects those. */}}
+{{- /* PodMonitors or ServiceMonitors for the Prometheus Operator. */}}
 {{- if and .Values.podMonitor.enabled .Values.serviceMonitor.enabled }}
-{{- fail "podMonitor.enabled and serviceMonitor.enabled: every series would be scraped twice; set one of them" }}
+{{- fail "podMonitor.enabled and serviceMonitor.enabled are both true, so every metric would be scraped twice. Enable only one of them" }}
 {{- end }}
 {{- $by := dict "PodMonitor" .Values.podMonitor "ServiceMonitor" .Values.serviceMonitor }}
 {{- range $kind, $monitor := $by }}
@@ -10,13 +10,12 @@
 apiVersion: monitoring.coreos.com/v1
 kind: {{ $kind }}
 metadata:
-  name: sluice-{{ $component }}
+  name: {{ include "sluice.fullname" $ }}-{{ $component }}
   namespace: {{ $.Release.Namespace }}
-  labels:
-    {{- include "sluice.labels" $ | nindent 4 }}
-    {{- with $monitor.labels }}
-    {{- toYaml . | nindent 4 }}
-    {{- end }}
+  labels: {{- include "sluice.labelsWith" (list $ $monitor.labels) | nindent 4 }}
+  {{- with $monitor.annotations }}
+  annotations: {{- toYaml . | nindent 4 }}
+  {{- end }}
 spec:
   selector:
     matchLabels:
@@ -24,10 +23,19 @@ spec:
       app.kubernetes.io/component: {{ $component }}
   {{ eq $kind "PodMonitor" | ternary "podMetricsEndpoints" "endpoints" }}:
   - port: metrics
-    # The namespace of a balancer, and not that of the pod that tells of it.
+    # Keeps a policy's namespace label, which the scraped pod's namespace would otherwise replace.
     honorLabels: true
     {{- with $monitor.interval }}
     interval: {{ . }}
+    {{- end }}
+    {{- with $monitor.scrapeTimeout }}
+    scrapeTimeout: {{ . }}
+    {{- end }}
+    {{- with $monitor.relabelings }}
+    relabelings: {{- toYaml . | nindent 4 }}
+    {{- end }}
+    {{- with $monitor.metricRelabelings }}
+    metricRelabelings: {{- toYaml . | nindent 4 }}
     {{- end }}
 {{- end }}
 {{- end }}
@@ -44,7 +52,7 @@ metadata:
     app.kubernetes.io/component: agent
 spec:
   clusterIP: None
-  # One that is not ready is what somebody wants to see.
+  # Agents that are not ready must be scraped too.
   publishNotReadyAddresses: true
   selector:
     {{- include "sluice.selector" . | nindent 4 }}

@@ -1,10 +1,9 @@
 {{- if .Values.networkPolicy.enabled }}
-{{- /* Who may come in. Agents are in their nodes' network, which no selector of pods names: who has no certificate gets
-       no further than the handshake. Pods in a node's network are the node's firewall's business for most networks. */}}
+{{- /* Agents run in the node's network, so a pod selector cannot match them as peers. Mutual TLS authenticates them. */}}
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
-  name: sluice-operator
+  name: {{ include "sluice.fullname" $ }}-operator
   namespace: {{ .Release.Namespace }}
   labels: {{- include "sluice.labels" . | nindent 4 }}
 spec:
@@ -37,7 +36,7 @@ spec:
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
-  name: sluice-agent
+  name: {{ include "sluice.fullname" $ }}-agent
   namespace: {{ .Release.Namespace }}
   labels: {{- include "sluice.labels" . | nindent 4 }}
 spec:

@@ -1,14 +1,14 @@
 apiVersion: v1
 kind: ServiceAccount
 metadata:
-  name: sluice-operator
+  name: {{ include "sluice.fullname" $ }}-operator
   namespace: {{ .Release.Namespace }}
   labels: {{- include "sluice.labels" . | nindent 4 }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
-  name: sluice-operator
+  name: {{ include "sluice.fullname" $ }}-operator
   labels: {{- include "sluice.labels" . | nindent 4 }}
 rules:
 # The policies themselves: read, never written.
@@ -65,16 +65,16 @@ rules:
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding
 metadata:
-  name: sluice-operator
+  name: {{ include "sluice.fullname" $ }}-operator
   labels: {{- include "sluice.labels" . | nindent 4 }}
-roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: sluice-operator}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: {{ include "sluice.fullname" $ }}-operator}
 subjects:
-- {kind: ServiceAccount, name: sluice-operator, namespace: {{ .Release.Namespace }}}
+- {kind: ServiceAccount, name: {{ include "sluice.fullname" $ }}-operator, namespace: {{ .Release.Namespace }}}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
-  name: sluice-operator
+  name: {{ include "sluice.fullname" $ }}-operator
   namespace: default
   labels: {{- include "sluice.labels" . | nindent 4 }}
 rules:
@@ -86,18 +86,18 @@ rules:
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
 metadata:
-  name: sluice-operator
+  name: {{ include "sluice.fullname" $ }}-operator
   namespace: default
   labels: {{- include "sluice.labels" . | nindent 4 }}
-roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: sluice-operator}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: {{ include "sluice.fullname" $ }}-operator}
 subjects:
-- {kind: ServiceAccount, name: sluice-operator, namespace: {{ .Release.Namespace }}}
+- {kind: ServiceAccount, name: {{ include "sluice.fullname" $ }}-operator, namespace: {{ .Release.Namespace }}}
 {{- range .Values.addressSets.configMapNamespaces }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
-  name: sluice-operator-lists
+  name: {{ include "sluice.fullname" $ }}-operator-lists
   namespace: {{ . }}
   labels: {{- include "sluice.labels" $ | nindent 4 }}
 rules:
@@ -109,10 +109,10 @@ rules:
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
 metadata:
-  name: sluice-operator-lists
+  name: {{ include "sluice.fullname" $ }}-operator-lists
   namespace: {{ . }}
   labels: {{- include "sluice.labels" $ | nindent 4 }}
-roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: sluice-operator-lists}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: {{ include "sluice.fullname" $ }}-operator-lists}
 subjects:
-- {kind: ServiceAccount, name: sluice-operator, namespace: {{ $.Release.Namespace }}}
+- {kind: ServiceAccount, name: {{ include "sluice.fullname" $ }}-operator, namespace: {{ $.Release.Namespace }}}
 {{- end }}

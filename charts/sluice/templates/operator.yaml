@@ -1,5 +1,5 @@
 {{- include "sluice.checkStorage" . }}
-{{- /* Headless: agents need the operator's own address, because that is what their failsafe lets answers in from. */}}
+{{- /* Headless, because an agent's failsafe passes replies from the operator's pod address. */}}
 apiVersion: v1
 kind: Service
 metadata:
@@ -10,7 +10,7 @@ metadata:
     app.kubernetes.io/component: operator
 spec:
   clusterIP: None
-  # Before it has read the API it serves what was agreed, and agents find it by this name.
+  # A replica serves the committed plans before it is ready.
   publishNotReadyAddresses: true
   selector:
     {{- include "sluice.selector" . | nindent 4 }}
@@ -29,7 +29,7 @@ metadata:
     app.kubernetes.io/component: operator
 spec:
   replicas: {{ .Values.operator.replicas }}
-  # The first replica waits until all others say that they have no store.
+  # The first replica bootstraps the cluster only after all others report an empty store.
   podManagementPolicy: Parallel
   serviceName: sluice-operator
   selector:
@@ -38,48 +38,39 @@ spec:
       app.kubernetes.io/component: operator
   template:
     metadata:
-      labels:
-        {{- include "sluice.labels" . | nindent 8 }}
-        app.kubernetes.io/component: operator
+      labels: {{- include "sluice.podLabels" (dict "root" . "component" "operator" "values" .Values.operator) | nindent 8 }}
       annotations:
-        # Read at the start only.
+        # The operator reads both only at startup, so a change must restart it.
         checksum/fleet: {{ toYaml .Values.fleet | sha256sum }}
         checksum/ca: {{ (include "sluice.authority" . | fromJson).crt | sha256sum }}
+        {{- with omit (.Values.operator.podAnnotations | default dict) "checksum/fleet" "checksum/ca" }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
     spec:
-      serviceAccountName: sluice-operator
+      serviceAccountName: {{ include "sluice.fullname" $ }}-operator
       {{- with .Values.operator.priorityClassName }}
       priorityClassName: {{ . }}
       {{- end }}
       {{- if .Values.operator.hostNetwork }}
-      # A node's own addresses are behind the failsafe, a pod's are not: a filter that drops everything else on this node
-      # must not keep agents from the operator, or the operator from the API server.
+      # The failsafe protects node addresses but not pod addresses. In the node's network, a default-drop filter cannot cut the
+      # operator off from the agents or the API server.
       hostNetwork: true
       dnsPolicy: ClusterFirstWithHostNet
       {{- end }}
       {{- with .Values.imagePullSecrets }}
       imagePullSecrets: {{- toYaml . | nindent 6 }}
       {{- end }}
-      {{- if gt (int .Values.operator.replicas) 1 }}
-      # A node takes one replica with it.
-      affinity:
-        podAntiAffinity:
-          requiredDuringSchedulingIgnoredDuringExecution:
-          - topologyKey: kubernetes.io/hostname
-            labelSelector:
-              matchLabels:
-                {{- include "sluice.selector" . | nindent 16 }}
-                app.kubernetes.io/component: operator
+      {{- with include "sluice.operatorAffinity" . }}
+      affinity: {{- . | nindent 8 }}
+      {{- end }}
+      {{- with .Values.operator.topologySpreadConstraints }}
+      topologySpreadConstraints: {{- toYaml . | nindent 6 }}
       {{- end }}
       securityContext:
-        runAsNonRoot: true
-        runAsUser: 65532
-        runAsGroup: 65532
-        fsGroup: 65532
-        seccompProfile: {type: RuntimeDefault}
+        {{- include "sluice.securityContext" (list (include "sluice.operatorPod" .) .Values.operator.podSecurityContext) | nindent 8 }}
       containers:
       - name: operator
-        image: {{ include "sluice.image" (dict "root" . "program" "sluice-operator") }}
-        imagePullPolicy: {{ .Values.image.pullPolicy }}
+        {{- include "sluice.image" (dict "root" . "program" "sluice-operator" "values" .Values.operator) | nindent 8 }}
         args:
         - --source=kubernetes
         - --ca-dir=/etc/sluice/ca
@@ -92,11 +83,15 @@ spec:
         {{- end }}
         - --replica=$(SLUICE_POD).sluice-operator.{{ .Release.Namespace }}.svc:9443
         - --replicas={{ include "sluice.replicas" . }}
+        {{- with .Values.operator.extraArgs }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
         env:
-        # In the environment, so that commands which are run in the pod find it too.
+        # A variable rather than a flag, so that commands run with kubectl exec see it too.
         - {name: SLUICE_DATA, value: /data}
-        {{- /* With other tolerations it is not known here which nodes they are. Older operators do not know it, and may be asked to run. */}}
-        {{- if has (dict "operator" "Exists") .Values.agent.tolerations }}
+        {{- /* Only if nodeSelector alone determines the agents' nodes. A variable, because an older operator would reject the flag. */}}
+        {{- $hasNodeAffinity := ((.Values.agent.affinity).nodeAffinity).requiredDuringSchedulingIgnoredDuringExecution }}
+        {{- if and (has (dict "operator" "Exists") .Values.agent.tolerations) (not $hasNodeAffinity) }}
         - {name: SLUICE_AGENTS_ON, value: {{ include "sluice.agentsOn" . | quote }}}
         {{- end }}
         - name: SLUICE_POD
@@ -116,13 +111,11 @@ spec:
         - {name: agents, containerPort: 9443}
         - {name: metrics, containerPort: {{ .Values.operator.metricsPort }}}
         securityContext:
-          allowPrivilegeEscalation: false
-          readOnlyRootFilesystem: true
-          capabilities: {drop: [ALL]}
+          {{- include "sluice.securityContext" (list (include "sluice.restrictedContainer" .) .Values.operator.securityContext) | nindent 10 }}
         livenessProbe:
           httpGet: {path: /healthz, port: metrics}
           failureThreshold: 6
-        # Ready once the API was read and it has all that the others have: until then it serves what was agreed before.
+        # Ready once the replica has read the API and caught up with the leader.
         readinessProbe:
           httpGet: {path: /readyz, port: metrics}
           periodSeconds: 2
@@ -132,16 +125,22 @@ spec:
         - {name: ca, mountPath: /etc/sluice/ca, readOnly: true}
         - {name: fleet, mountPath: /etc/sluice/fleet, readOnly: true}
         - {name: addresses, mountPath: /etc/sluice/addresses, readOnly: true}
+        {{- with .Values.operator.extraVolumeMounts }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
       volumes:
       - name: ca
         secret: {secretName: {{ include "sluice.caSecret" . }}}
       - name: fleet
-        configMap: {name: sluice-fleet}
+        configMap: {name: {{ include "sluice.fullname" $ }}-fleet}
       - name: addresses
         configMap: {name: sluice-operator-addresses, optional: true}
       {{- if not .Values.operator.persistence.enabled }}
       - name: data
         emptyDir: {}
+      {{- end }}
+      {{- with .Values.operator.extraVolumes }}
+      {{- toYaml . | nindent 6 }}
       {{- end }}
       {{- with .Values.operator.nodeSelector }}
       nodeSelector: {{- toYaml . | nindent 8 }}
@@ -165,11 +164,11 @@ spec:
   {{- end }}
 {{- if gt (int .Values.operator.replicas) 1 }}
 ---
-# Two of three can decide, one cannot.
+# A quorum needs two of the three replicas.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
-  name: sluice-operator
+  name: {{ include "sluice.fullname" $ }}-operator
   namespace: {{ .Release.Namespace }}
   labels: {{- include "sluice.labels" . | nindent 4 }}
 spec:

@@ -1,11 +1,11 @@
-{{- /* For users of the CLI; bound to nobody here. */}}
+{{- /* Roles for CLI users. The chart binds them only during `helm test`. */}}
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
-  name: sluice-view
+  name: {{ include "sluice.fullname" $ }}-view
   labels:
     {{- include "sluice.labels" . | nindent 4 }}
-    # Whoever has the cluster's own roles "view", "edit" or "admin" has this one too.
+    # Adds these permissions to the built-in roles view, edit and admin.
     rbac.authorization.k8s.io/aggregate-to-view: "true"
 rules:
 # The operator shows its caller what this lets the caller list.
@@ -16,20 +16,20 @@ rules:
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
-  name: sluice-cli
+  name: {{ include "sluice.fullname" $ }}-cli
   namespace: {{ .Release.Namespace }}
   labels: {{- include "sluice.labels" . | nindent 4 }}
 rules:
-# Whom to trust as the operator.
+# The CA certificate that verifies the operator.
 - apiGroups: [""]
   resources: [configmaps]
   resourceNames: [sluice-ca]
   verbs: [get]
-# Where it runs.
+# Finds the operator's pods.
 - apiGroups: [""]
   resources: [pods]
   verbs: [list]
-# The way there, and to no other pod.
+# Port-forwarding to the operator's pods only.
 - apiGroups: [""]
   resources: [pods/portforward]
   resourceNames:

@@ -149,7 +149,8 @@ pub fn the_chart_is_admitted(server: &Server) {
         let values = file.display().to_string();
         let render =
             ["template", "sluice", &chart, "--namespace", ELSEWHERE, "--kube-version=1.37.0", "-f", &values];
-        let rendered = server.cluster.helm(&render).unwrap();
+        // The pod of `helm test` is admitted only if its ServiceAccount exists, and a dry run creates none.
+        let rendered = server.cluster.helm(&[&render[..], &["--skip-tests"]].concat()).unwrap();
         // The definitions are there already, and large.
         let admitted = |document: &&str| {
             !document.contains(FOREIGN) && !document.contains("kind: CustomResourceDefinition")

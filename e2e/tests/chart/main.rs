@@ -2,8 +2,10 @@
 #![allow(clippy::unwrap_used, reason = "a panic is how a test fails")]
 
 mod apparmor;
+mod customization;
 mod monitoring;
 mod rbac;
+mod release;
 mod values;
 
 use std::path::Path;

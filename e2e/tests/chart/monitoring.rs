@@ -120,3 +120,38 @@ fn a_series_is_scraped_once() {
         format!("{:#}", render(&["podMonitor.enabled=true", "serviceMonitor.enabled=true"]).unwrap_err());
     assert!(error.contains("podMonitor.enabled and serviceMonitor.enabled"), "{error}");
 }
+
+fn panels() -> Vec<Value> {
+    let json = include_str!("../../../charts/sluice/files/monitoring/dashboard.json");
+    let dashboard: Value = serde_json::from_str(json).unwrap();
+    dashboard["panels"].as_array().unwrap().clone()
+}
+
+/// Metrics that have no series until a policy exists, a packet matches or something fails.
+const OFTEN_ABSENT: [&str; 5] = [
+    "sluice_policy_",
+    "sluice_rule_",
+    "sluice_agent_rule_",
+    "sluice_agent_data_plane_",
+    "sluice_xdp_exceptions_",
+];
+
+#[test]
+fn no_panel_is_empty_on_a_healthy_fleet() {
+    for panel in panels() {
+        for target in panel["targets"].as_array().into_iter().flatten() {
+            let expression = target["expr"].as_str().unwrap();
+            let may_be_empty =
+                expression.contains("==") || OFTEN_ABSENT.iter().any(|prefix| expression.contains(*prefix));
+            assert!(!may_be_empty || expression.contains("vector(0)"), "{}: {expression}", panel["title"]);
+        }
+    }
+}
+
+/// Grafana's default thresholds turn every value from 80 upwards red, such as a node count.
+#[test]
+fn stat_panels_set_their_own_thresholds() {
+    for panel in panels().iter().filter(|panel| panel["type"] == "stat") {
+        assert!(panel["fieldConfig"]["defaults"]["thresholds"]["steps"].is_array(), "{}", panel["title"]);
+    }
+}

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use crate::{KUBERNETES, chart, find, helm, parse};
 
-const SETS: [&str; 8] = [
+const SETS: [&str; 9] = [
     "small",
     "three-replicas",
     "own-authority",
@@ -15,6 +15,7 @@ const SETS: [&str; 8] = [
     "monitoring",
     "definitions-apart",
     "edge",
+    "customized",
 ];
 
 fn file(set: &str) -> PathBuf {
@@ -22,7 +23,7 @@ fn file(set: &str) -> PathBuf {
 }
 
 /// Linted, and all that it renders.
-fn rendered(set: &str) -> Vec<Value> {
+pub fn rendered(set: &str) -> Vec<Value> {
     let values = file(set).display().to_string();
     helm(&["lint", "--strict", "--quiet", &chart(), KUBERNETES, "-f", &values]).unwrap();
     let yaml =
@@ -35,7 +36,7 @@ fn has(objects: &[Value], kind: &str) -> usize {
 }
 
 /// Where an object has what.
-fn holds(objects: &[Value], kind: &str, name: &str, expected: &[(&str, Value)]) {
+pub fn holds(objects: &[Value], kind: &str, name: &str, expected: &[(&str, Value)]) {
     let object = find(objects, kind, name);
     for (pointer, value) in expected {
         assert_eq!(object.pointer(pointer), Some(value), "{kind} {name} {pointer}");
@@ -49,7 +50,7 @@ fn nodes_with(label: &str, value: &str) -> Value {
 
 const POD: &str = "/spec/template/spec";
 
-fn pod(path: &str) -> String {
+pub fn pod(path: &str) -> String {
     format!("{POD}/{path}")
 }
 

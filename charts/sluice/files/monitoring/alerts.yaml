@@ -1,4 +1,4 @@
-# Alerts of Sluice: what a person must look at. Every series is one of docs/metrics.md, which a test sees to.
+# Prometheus alerts for Sluice. A test checks that every metric used here is listed in docs/reference/metrics.md.
 groups:
 - name: sluice-operator
   rules:
@@ -7,45 +7,51 @@ groups:
     for: 1m
     labels: {severity: critical}
     annotations:
-      summary: No replica of the operator decides
-      description: Nodes go on enforcing what they have; no edit reaches them and status stands still. See "kubectl sluice replicas".
+      summary: The Sluice operator has no leader
+      description: >-
+        Nodes keep enforcing their current policies, but changes are not applied and statuses are not updated. Check the operator pods
+        and run "kubectl sluice replicas".
   - alert: SluiceReplicaMissing
     expr: count(sluice_raft_leads) < max(sluice_raft_voters)
     for: 5m
     labels: {severity: warning}
     annotations:
-      summary: A replica of the operator is not there
-      description: One more, and nothing can be decided. See "kubectl sluice replicas".
+      summary: A Sluice operator replica is down
+      description: >-
+        If another replica fails, the operator loses its quorum. Run "kubectl sluice replicas" to find the replica, then check its pod.
   - alert: SluiceReplicaBehind
     expr: scalar(max(sluice_raft_applied_index)) - sluice_raft_applied_index > 1000
     for: 5m
     labels: {severity: warning}
     annotations:
-      summary: Replica {{ $labels.pod }} of the operator is {{ $value }} log entries behind
-      description: Its agents are served older plans than others. Its log says what holds it up, its disk most likely.
+      summary: Operator replica {{ $labels.pod }} is {{ $value }} log entries behind
+      description: Agents connected to this replica receive updates late. Check the replica's log and the latency of its disk.
   - alert: SluiceNodesNotReached
     expr: sum(sluice_nodes) - sum(sluice_agents_connected) > 0
     for: 5m
     labels: {severity: warning}
     annotations:
-      summary: '{{ $value }} nodes have no agent that answers'
-      description: They enforce what they had, unless they are off. See "kubectl sluice nodes".
+      summary: '{{ $value }} nodes have no connected agent'
+      description: >-
+        These nodes keep enforcing their last policies but receive no updates. Run "kubectl sluice nodes" to find them, then check the
+        nodes and their agent pods.
   - alert: SluiceNodesWithoutAgent
     expr: sum(sluice_nodes_without_agent) > 0
     for: 10m
     labels: {severity: warning}
     annotations:
-      summary: '{{ $value }} nodes never had an agent'
+      summary: '{{ $value }} nodes have never run an agent'
       description: >-
-        Nothing is enforced there. "kubectl sluice nodes" names them; see why their agents' pods do not run. Where none is to run, leave
-        the nodes out by agent.nodeSelector; where agent.tolerations does that, silence this alert.
+        No policy is enforced on these nodes. Run "kubectl sluice nodes" to find them, then check their agent pods. If they should not
+        run an agent, exclude them with the Helm value agent.nodeSelector. If agent.tolerations or agent.affinity excludes them, silence
+        this alert.
   - alert: SluicePolicyRejected
     expr: sum by (kind, namespace, policy) (sluice_policy_nodes{state="rejected"}) > 0
     for: 1m
     labels: {severity: critical}
     annotations:
-      summary: '{{ $value }} nodes refuse {{ $labels.kind }} {{ $labels.namespace }}/{{ $labels.policy }}'
-      description: Its version before is in force there. Its status and "kubectl sluice status" say why.
+      summary: '{{ $value }} nodes rejected {{ $labels.kind }} {{ $labels.namespace }}/{{ $labels.policy }}'
+      description: These nodes keep the previous version of the policy, if there is one. Run "kubectl sluice status" to see the reason.
   - alert: SluicePolicyNotInForce
     expr: >-
       sum by (kind, namespace, policy) (sluice_policy_nodes{state="desired"})
@@ -54,15 +60,18 @@ groups:
     for: 10m
     labels: {severity: warning}
     annotations:
-      summary: '{{ $labels.kind }} {{ $labels.namespace }}/{{ $labels.policy }} is missing on {{ $value }} nodes'
-      description: They are not reached, refuse it, or a rollout stands still. Its status says which.
+      summary: '{{ $labels.kind }} {{ $labels.namespace }}/{{ $labels.policy }} is not programmed on {{ $value }} nodes'
+      description: >-
+        The nodes are unreachable, they rejected the policy, or its rollout has stopped. Run "kubectl sluice status" to see the cause.
   - alert: SluiceObjectNotInForce
     expr: sum(sluice_source_problems) > 0
     for: 5m
     labels: {severity: warning}
     annotations:
-      summary: '{{ $value }} objects or files are not in force as they are written'
-      description: The last good version of each is, if there was one. "kubectl sluice status" names them.
+      summary: '{{ $value }} objects or files could not be applied'
+      description: >-
+        The last valid version of each stays active, if there is one. Run "kubectl sluice status" to see the errors, then correct the
+        objects.
 - name: sluice-agent
   rules:
   - alert: SluiceAgentWithoutOperator
@@ -70,61 +79,71 @@ groups:
     for: 5m
     labels: {severity: warning}
     annotations:
-      summary: The agent at {{ $labels.instance }} reaches no operator
-      description: It enforces what it has and hears of no edit. Its log says what it meets at port 9443.
+      summary: The agent at {{ $labels.instance }} cannot connect to the operator
+      description: >-
+        The node keeps enforcing its last policies but receives no updates. Check the agent's log, and that the node can reach the
+        operator on port 9443.
   - alert: SluicePlanRejected
     expr: sluice_agent_plan_rejected == 1
     for: 5m
     labels: {severity: critical}
     annotations:
-      summary: The agent at {{ $labels.instance }} refuses its newest plan
-      description: The plan before is in force. "kubectl sluice nodes" says why.
+      summary: The agent at {{ $labels.instance }} rejected its latest plan
+      description: The node keeps enforcing its previous plan. Run "kubectl sluice nodes" to see the reason.
   - alert: SluiceMeddledWith
     expr: increase(sluice_agent_drift_total{what!~"interface_.*"}[10m]) > 0
     labels: {severity: warning}
     annotations:
-      summary: Somebody at {{ $labels.instance }} changes what is Sluice's ({{ $labels.what }})
-      description: It is put back within a second. The agent's log and the Events of its XdpNode say where.
+      summary: Another process changed Sluice's programs or maps at {{ $labels.instance }} ({{ $labels.what }})
+      description: >-
+        The agent normally repairs such a change within a second. Check the agent's log and the Events of its XdpNode to see what
+        changed, then stop the process that changes it.
   - alert: SluiceProgramAborted
     expr: rate(sluice_xdp_exceptions_total{reason="aborted"}[5m]) > 0
     for: 1m
     labels: {severity: critical}
     annotations:
-      summary: An XDP program at {{ $labels.instance }} ends with errors, and its packets are lost
-      description: Sluice's own never does; look for another's with "bpftool net".
+      summary: An XDP program at {{ $labels.instance }} is aborting and dropping packets
+      description: Sluice's program never returns XDP_ABORTED. Run "bpftool net" on the node to find other XDP programs.
   - alert: SluiceFramesNotSent
     expr: >-
       sum by (instance) (rate(sluice_xdp_exceptions_total{reason=~"(tx|redirect|transmit|forward).*"}[5m])) > 1
     for: 5m
     labels: {severity: warning}
     annotations:
-      summary: '{{ $value }} frames a second do not leave {{ $labels.instance }}'
-      description: A driver cannot transmit what a balancer sends. docs/metrics.md has what each reason means.
+      summary: XDP fails to transmit {{ $value }} frames per second at {{ $labels.instance }}
+      description: >-
+        The NIC driver cannot transmit load-balanced packets. Look up the reason label of sluice_xdp_exceptions_total in
+        docs/reference/metrics.md.
   - alert: SluiceNoBackend
     expr: rate(sluice_agent_data_plane_total{stat="no_backend"}[5m]) > 0
     for: 2m
     labels: {severity: critical}
     annotations:
-      summary: Packets for a balanced address find no backend at {{ $labels.instance }}
-      description: All backends of a port are unhealthy or gone. "kubectl get xdploadbalancers" shows which.
+      summary: Packets for a virtual IP have no backend at {{ $labels.instance }}
+      description: >-
+        All backends of a port are unhealthy or were removed. Run "kubectl get xdploadbalancers --all-namespaces" to find the load
+        balancer, then check its backends.
   - alert: SluiceBackendsUnhealthy
     expr: sluice_agent_backends_healthy < sluice_agent_backends_checked / 2
     for: 5m
     labels: {severity: warning}
     annotations:
-      summary: Most backends do not answer the checks of {{ $labels.instance }}
-      description: Either they are down or the way from this node to them is.
+      summary: More than half of the backends fail the health checks from {{ $labels.instance }}
+      description: The backends are down, or this node cannot reach them. Check the backends and the routes from the node.
   - alert: SluiceFailsafeLimited
     expr: rate(sluice_agent_data_plane_total{stat="failsafe_limited"}[5m]) > 0
     for: 5m
     labels: {severity: warning}
     annotations:
-      summary: A source sends more to the failsafe ports of {{ $labels.instance }} than failsafe lets through
-      description: The rules judge what is above it. If it is meant, raise fleet.failsafe.packetsPerSecond.
+      summary: A source exceeds the failsafe rate limit at {{ $labels.instance }}
+      description: >-
+        The filter rules apply to packets above the limit and may drop them. If the traffic is legitimate, raise the Helm value
+        fleet.failsafe.packetsPerSecond.
   - alert: SluiceInterfaceErrors
     expr: rate(sluice_agent_nic_rx_fcs_errors_total[15m]) > 0
     for: 15m
     labels: {severity: warning}
     annotations:
-      summary: Frames arrive damaged at {{ $labels.interface }} of {{ $labels.instance }}
-      description: A cable, a plug or a card is bad.
+      summary: Interface {{ $labels.interface }} at {{ $labels.instance }} receives corrupt frames
+      description: Frames arrive with checksum (FCS) errors. Check the cable, the transceiver and the NIC.
