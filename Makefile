@@ -88,13 +88,13 @@ soak: build ## what takes too long for every test: 200 replacements of 10,000 ru
 bench: ## what a packet costs in empty programs, and an edit in milliseconds, for docs/ (BENCH='-o json' for a machine)
 	./setup.sh bench
 	cargo build --release
-	cargo run -q --release --bin bench -- $(or $(BENCH),--write docs)
+	cargo run -q --release --bin bench -- $(or $(BENCH),--write docs/performance)
 
 bench-scale: ## what 5,000 agents cost an operator, for docs/ (SCALE='--agents 500 --json' for less)
 	./setup.sh build
 	cargo build --release
 	# Agents keep their memory, as each would on a machine of its own; the operator's process is not told.
-	ulimit -n 20000 && _RJEM_MALLOC_CONF=dirty_decay_ms:10000 cargo run -q --release --bin bench-scale -- $(or $(SCALE),--write docs)
+	ulimit -n 20000 && _RJEM_MALLOC_CONF=dirty_decay_ms:10000 cargo run -q --release --bin bench-scale -- $(or $(SCALE),--write docs/performance)
 
 image: ## images of operator, agent and cli in TARGET/images, without a container engine
 	./setup.sh build

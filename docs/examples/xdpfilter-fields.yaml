@@ -38,7 +38,7 @@ spec:
     action: Drop
     mode: Audit
     match:
-      # Most NICs strip VLAN tags, and the filter is rejected there until that is turned off: see docs/filters.md.
+      # Most NICs strip VLAN tags, and the filter is rejected there until that is turned off: see docs/reference/match-fields.md.
       # vlans: {outer: ["100-199"], inner: [none]}
       destinationMacs: ["02:00:5e:00:00:00/ff:ff:ff:00:00:00"]
   - name: ntp-monlist

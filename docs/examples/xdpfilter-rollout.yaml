@@ -1,4 +1,4 @@
-# Rolls a filter out in waves, and rolls it back if a gate fails: see docs/rollouts.md.
+# Rolls a filter out in waves, and rolls it back if a gate fails: see docs/guides/rollouts.md.
 apiVersion: sluice.dev/v1alpha1
 kind: XdpFilter
 metadata:

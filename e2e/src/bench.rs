@@ -1,7 +1,7 @@
 //! Benchmarks per-packet cost and policy update latency in a way that tolerates the noise of a shared machine.
 //!
 //! Per-packet cost is a ratio to the cost of an empty program. The two run alternately, in intervals short enough that both see
-//! the same machine load. `docs/benchmarks.md` has the method and the results.
+//! the same machine load. `docs/performance/benchmarks.md` has the method and the results.
 
 use std::io;
 

@@ -1,6 +1,6 @@
 //! Tests that the benchmarks measure what they claim to measure.
 //!
-//! No test asserts on a timing; the results belong in `docs/benchmarks.md`.
+//! No test asserts on a timing; the results belong in `docs/performance/benchmarks.md`.
 
 use sluice_datapath::test_run::XdpAction;
 use sluice_e2e::bench::{cases, end_to_end};

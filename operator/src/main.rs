@@ -8,7 +8,7 @@ use sluice_telemetry::{Service, Telemetry, give};
 use tikv_jemallocator::Jemalloc;
 use tokio_util::sync::CancellationToken;
 
-/// Thousands of connections come at once and stay: see docs/scaling.md for what each takes.
+/// Thousands of connections come at once and stay: see docs/performance/scaling.md for what each takes.
 #[global_allocator]
 static ALLOCATOR: Jemalloc = Jemalloc;
 

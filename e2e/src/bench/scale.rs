@@ -2,7 +2,7 @@
 //!
 //! The real operator binary runs in its own process, and only its memory and CPU use are reported. The agents run in this process
 //! and use the real agent client, each with its own certificate, TLS connection and stream. A stub that always reports success
-//! replaces the kernel. `docs/scaling.md` interprets the results.
+//! replaces the kernel. `docs/performance/scaling.md` interprets the results.
 
 mod agent;
 mod curve;

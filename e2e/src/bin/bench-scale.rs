@@ -1,4 +1,4 @@
-//! Command that benchmarks the operator with thousands of agents; see `docs/scaling.md`.
+//! Command that benchmarks the operator with thousands of agents; see `docs/performance/scaling.md`.
 
 use std::path::PathBuf;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Command that benchmarks per-packet cost and policy update latency; see `docs/benchmarks.md`.
+//! Command that benchmarks per-packet cost and policy update latency; see `docs/performance/benchmarks.md`.
 //!
 //! Needs root.
 

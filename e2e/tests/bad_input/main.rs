@@ -1,6 +1,6 @@
 //! Tests that each error message gives the location, the problem and the fix, and that active policies stay enforced.
 //!
-//! Each message is also looked up in `docs/troubleshooting.md`, which keeps that page accurate.
+//! Each message is also looked up in `docs/operations/troubleshooting.md`, which keeps that page accurate.
 //!
 //! Needs root.
 #![allow(clippy::unwrap_used, reason = "a test says what failed by failing")]
@@ -52,7 +52,7 @@ fn wait_message(fleet: &Fleet, policy: &str, wanted: &str) -> String {
 
 /// The page has a row for the message; `…` in it stands for anything.
 fn assert_documented(message: &str) {
-    let page = include_str!("../../../docs/troubleshooting.md");
+    let page = include_str!("../../../docs/operations/troubleshooting.md");
     let rows = page.lines().filter_map(|line| line.strip_prefix("| `")?.split_once("` |"));
     for (pattern, _) in rows {
         let mut rest = message;
@@ -67,5 +67,5 @@ fn assert_documented(message: &str) {
             return;
         }
     }
-    panic!("not in docs/troubleshooting.md: {message}");
+    panic!("not in docs/operations/troubleshooting.md: {message}");
 }

@@ -8,10 +8,10 @@ use sluice_e2e::harness::process::program;
 
 use crate::run::quiet;
 
-const WRITING_FILTERS: &str = include_str!("../../../docs/writing-filters.md");
-const LIMITS: &str = include_str!("../../../docs/limits.md");
-const ROLLOUTS: &str = include_str!("../../../docs/rollouts.md");
-const ADDRESS_SETS: &str = include_str!("../../../docs/address-sets.md");
+const WRITING_FILTERS: &str = include_str!("../../../docs/guides/writing-filters.md");
+const LIMITS: &str = include_str!("../../../docs/reference/limits.md");
+const ROLLOUTS: &str = include_str!("../../../docs/guides/rollouts.md");
+const ADDRESS_SETS: &str = include_str!("../../../docs/guides/address-sets.md");
 
 /// A fenced block: the language and the file that it is saved as, and its lines.
 struct Block<'p> {
@@ -79,7 +79,7 @@ fn limits_says_the_bounds_that_are_checked() {
     ];
     let rows = rows.map(|(what, bound)| format!("\n| {what} | {} |\n", grouped(bound)));
     for row in rows.iter().chain(&of_a_kernel) {
-        assert!(LIMITS.contains(row.as_str()), "docs/limits.md has no {row}");
+        assert!(LIMITS.contains(row.as_str()), "docs/reference/limits.md has no {row}");
     }
 }
 

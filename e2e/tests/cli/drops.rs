@@ -89,7 +89,7 @@ fn in_tcpdump(capture: &Path, packets: usize) {
     assert_eq!(lines, packets, "{read}");
 }
 
-/// By the display filter that docs/drops.md names.
+/// By the display filter that docs/guides/inspecting-drops.md names.
 fn in_wireshark(capture: &Path, packets: usize) {
     let shown = wireshark::packets(capture, "frame.comment contains \"flood\"");
     assert_eq!(shown.len(), packets);

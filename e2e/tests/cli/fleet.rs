@@ -27,7 +27,7 @@ spec:
   - {name: quiet, action: Drop, match: {protocols: [TCP], destinationPorts: [\"1\"]}}
 ";
 
-const METRICS_PAGE: &str = include_str!("../../../docs/metrics.md");
+const METRICS_PAGE: &str = include_str!("../../../docs/reference/metrics.md");
 
 /// An IPv4 UDP frame of `packets::simple::udp`.
 const FRAME: u64 = 60;
@@ -163,7 +163,7 @@ fn metrics_agree_with_counters(fleet: &Fleet) {
     let table = METRICS_PAGE.lines().filter_map(|line| line.strip_prefix("| `sluice_")?.split_once('`'));
     let table: BTreeSet<String> = table.map(|(name, _)| format!("sluice_{name}")).collect();
     let announced = metrics::families(&operator).union(&metrics::families(&agent)).cloned().collect();
-    assert_eq!(table, announced, "docs/metrics.md has all that is there, and nothing else");
+    assert_eq!(table, announced, "docs/reference/metrics.md has all that is there, and nothing else");
     for (unit, size) in [("packets", 1), ("bytes", FRAME)] {
         let expected = [("flood", "drop", 507), ("watched", "audited", 30), ("quiet", "drop", 0)]
             .map(|(rule, verdict, packets)| (labels(rule, verdict), (packets * size) as f64));

@@ -1,4 +1,4 @@
-//! Runs the commands of `docs/operate.md` and `docs/security.md` verbatim.
+//! Runs the commands of `docs/operations/upgrade-backup-restore.md` and `docs/operations/security.md` verbatim.
 
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
@@ -8,8 +8,8 @@ use sluice_e2e::harness::cluster::{Cluster, output};
 use sluice_e2e::harness::process::program;
 use tempfile::TempDir;
 
-pub const OPERATE: &str = include_str!("../../../docs/operate.md");
-pub const SECURITY: &str = include_str!("../../../docs/security.md");
+pub const OPERATE: &str = include_str!("../../../docs/operations/upgrade-backup-restore.md");
+pub const SECURITY: &str = include_str!("../../../docs/operations/security.md");
 
 /// The terminal of who follows a page: kubectl with its plugin, Helm, the charts, and files that one command leaves to the next.
 pub struct Terminal<'c> {

@@ -94,7 +94,7 @@ fn rights(cluster: &Cluster) -> String {
 
 const OF_THE_CHART: &str = "--selector=app.kubernetes.io/name=sluice";
 
-/// As docs/kubernetes.md says it.
+/// As docs/install/kubernetes.md says it.
 fn make_authority(cluster: &Cluster, directory: &Path) {
     let [key, certificate] = ["ca.key", "ca.crt"].map(|name| directory.join(name).display().to_string());
     let request = ["req", "-x509", "-newkey", "ed25519", "-nodes", "-days", "3650", "-subj", "/CN=sluice-ca"];
@@ -261,7 +261,7 @@ fn nothing_else_is_left(cluster: &Cluster) {
     what_is_left_goes_without_an_operator(cluster);
 }
 
-/// By the commands of docs/kubernetes.md, with an object still there: no finalizer waits for somebody who is gone.
+/// By the commands of docs/install/kubernetes.md, with an object still there: no finalizer waits for somebody who is gone.
 fn what_is_left_goes_without_an_operator(cluster: &Cluster) {
     let crds = ["xdpfilters", "xdploadbalancers", "xdpaddresssets", "xdpnodes"]
         .map(|kind| format!("{kind}.sluice.dev"));

@@ -46,7 +46,7 @@ pub fn partitioned(cluster: &Cluster, viewer: &User, floods: &mut Floods) {
     floods.judge_from_now(node);
 }
 
-/// What a node registers with, as docs/kubernetes.md has it: it waits for its agent.
+/// What a node registers with, as docs/install/kubernetes.md has it: it waits for its agent.
 const FLAGS: &str =
     "--register-with-taints=sluice.dev/agent-not-ready=:NoSchedule\n--node-labels=role=edge\n";
 

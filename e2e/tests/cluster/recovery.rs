@@ -1,4 +1,4 @@
-//! Tests the procedures in `docs/operate.md` for recovering from the permanent loss of the operator's volumes.
+//! Tests the recovery from lost operator volumes, as `docs/operations/upgrade-backup-restore.md` describes it.
 
 use std::time::Duration;
 

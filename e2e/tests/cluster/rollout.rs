@@ -1,4 +1,4 @@
-//! Tests a node-by-node rollout and the commands in `docs/rollouts.md` that pause, roll back and resume it.
+//! Tests a node-by-node rollout and the commands in `docs/guides/rollouts.md` that pause, roll back and resume it.
 
 use serde_json::Value;
 use sluice_e2e::harness::cluster::Cluster;

@@ -270,7 +270,7 @@ mod tests {
 
     #[test]
     fn what_a_user_can_mend_is_in_the_documentation() {
-        let page = include_str!("../../../docs/troubleshooting.md");
+        let page = include_str!("../../../docs/operations/troubleshooting.md");
         for reason in [
             reason::INTERFACE_MISSING,
             reason::NO_ETHERNET,

@@ -1,4 +1,4 @@
-//! Tests CA rotation as described in docs/security.md.
+//! Tests CA rotation as described in docs/operations/security.md.
 
 use std::time::SystemTime;
 

@@ -23,7 +23,7 @@ impl Report {
         self.words().iter().for_each(|line| println!("{line}"));
     }
 
-    /// The part of docs/benchmarks.md that is not written by hand.
+    /// The part of docs/performance/benchmarks.md that is not written by hand.
     pub fn markdown(&self) -> String {
         let mut text = format!("Linux {}, {}. {}\n", self.kernel, self.machine, self.circumstances());
         self.tables().iter().for_each(|table| text += &format!("\n{}", table.markdown()));

@@ -153,7 +153,7 @@ impl Report {
         println!("{}\n{}\n\n{}", self.heading(), self.bars().aligned(), self.growth().aligned());
     }
 
-    /// The part of docs/benchmarks.md that is not written by hand.
+    /// The part of docs/performance/benchmarks.md that is not written by hand.
     pub fn markdown(&self) -> String {
         format!("{}\n\n{}\n{}", self.heading(), self.bars().markdown(), self.growth().markdown())
     }
