@@ -5,6 +5,7 @@
 
 TARGET_DIR := $(or $(CARGO_TARGET_DIR),target)
 ARCH := $(shell uname -m)-unknown-linux-gnu
+PYTHON := $(or $(SLUICE_CACHE),$(or $(XDG_CACHE_HOME),$(HOME)/.cache)/sluice)/tools/python/bin/python
 # For suites whose tests own the machine in turn.
 ALONE := --test-threads=1 --nocapture
 # The previous release, 0.2.0. Its chart and stores are in e2e/fixtures.
@@ -21,13 +22,13 @@ build: ## build every program (debug)
 	./setup.sh build
 	cargo build
 
-demo: build ## three edge nodes: an attack, policies, an edit, a balancer, a dead server; then all of it gone
+demo: build ## run a flood, a filter and a load balancer on three nodes in network namespaces, then clean up
 	cargo run -q --bin demo
 
-demo-up: build ## the same nodes, left running to play with
+demo-up: build ## start the demo's nodes and leave them running
 	cargo run -q --bin demo -- up
 
-demo-down: build ## take them away
+demo-down: build ## remove the demo's nodes
 	cargo run -q --bin demo -- down
 
 build-tests: ## build every program and test
@@ -53,7 +54,7 @@ test-upgrade: build-tests ## upgrade from the programs of the previous release a
 	$(WITH_FORMER) cargo test --workspace --test cluster -- $(ALONE)
 	$(WITH_FORMER) cargo test --workspace --test faults -- upgrade:: $(ALONE)
 
-verify: ## format, lints, licences and advisories, generated files current, docs build
+verify: ## check formatting, lints, licences, advisories, generated files, links and rustdoc
 	./setup.sh build verify
 	cargo fmt --all --check
 	e2e/scripts/lint-scripts.sh
@@ -61,23 +62,26 @@ verify: ## format, lints, licences and advisories, generated files current, docs
 	cargo deny --log-level error check licenses bans sources
 	e2e/scripts/advisories.sh
 	e2e/scripts/generated.sh
+	e2e/scripts/check-links.py
 	RUSTDOCFLAGS="-D warnings" cargo doc --workspace --no-deps
 
-fix: ## what of verify can be mended by a machine
+fix: ## apply the automatic formatting and clippy fixes
 	cargo fmt --all
 	cargo clippy --workspace --all-targets --fix --allow-dirty --allow-staged
 
-generate: ## make the generated files again
+generate: ## regenerate the CRDs and their reference page
+	./setup.sh generate
 	cargo run -q -p sluice-crds --bin crdgen
+	$(PYTHON) e2e/scripts/crd-reference.py crds/generated docs/reference/crds.md
 
 fuzz: build ## random packets through kernel and interpreter until they disagree (PACKETS=10000000)
 	cargo run -q --bin fuzz -- --number $(or $(PACKETS),10000000)
 
-fuzz-decoders: ## every decoder of what comes from the network, by coverage, from the examples of its test (SECONDS=60 for each)
+fuzz-decoders: ## fuzz every decoder of network input with libFuzzer (SECONDS=60 for each)
 	./setup.sh build fuzz
 	fuzz/run.sh $(or $(SECONDS),60)
 
-soak: build ## what takes too long for every test: 200 replacements of 10,000 rules, 1,000,000 random verdicts, 100,000 damaged messages for each decoder, 1,000 seeds of failing operators, 10 minutes of steady state, an upgrade from a former version and back, another authority for a cluster
+soak: build ## run the longest tests (docs/development/soak-tests.md)
 	SLUICE_REPLACEMENTS=200 cargo test --workspace --test datapath -- replace:: --nocapture
 	SLUICE_SEEDS=$(or $(SEEDS),1000) cargo test --workspace --lib simulation:: -- --nocapture
 	SLUICE_MUTATIONS=$(or $(MUTATIONS),100000) cargo test --workspace --test decoders -- $(ALONE)
@@ -85,18 +89,18 @@ soak: build ## what takes too long for every test: 200 replacements of 10,000 ru
 	SLUICE_AUTHORITY=1 $(MAKE) test-upgrade
 	$(MAKE) fuzz PACKETS=1000000
 
-bench: ## what a packet costs in empty programs, and an edit in milliseconds, for docs/ (BENCH='-o json' for a machine)
+bench: ## measure per-packet cost and update latency, and update the docs (BENCH='-o json' prints JSON instead)
 	./setup.sh bench
 	cargo build --release
 	cargo run -q --release --bin bench -- $(or $(BENCH),--write docs/performance)
 
-bench-scale: ## what 5,000 agents cost an operator, for docs/ (SCALE='--agents 500 --json' for less)
+bench-scale: ## measure the operator with 5,000 agents, and update the docs (SCALE='--agents 500 --json' for a smaller run)
 	./setup.sh build
 	cargo build --release
 	# Agents keep their memory, as each would on a machine of its own; the operator's process is not told.
 	ulimit -n 20000 && _RJEM_MALLOC_CONF=dirty_decay_ms:10000 cargo run -q --release --bin bench-scale -- $(or $(SCALE),--write docs/performance)
 
-image: ## images of operator, agent and cli in TARGET/images, without a container engine
+image: ## build the operator, agent and CLI images in TARGET/images, without a container engine
 	./setup.sh build
 	RUSTFLAGS="-C target-feature=+crt-static" cargo build --release --target $(ARCH)
 	e2e/cluster/images.py $(TARGET_DIR)/$(ARCH)/release $(TARGET_DIR)/images

@@ -1,11 +1,12 @@
 #!/usr/bin/env bash
 # Everything that building and testing Sluice needs on a Debian 12 machine with rustup.
 #
-#   ./setup.sh [build|test|verify|kernels|bench|fuzz]…      default: the first three
+#   ./setup.sh [build|test|verify|generate|kernels|bench|fuzz]…      default: the first three
 #
 #     build    Rust for the kernel side (a compiler with the sources of core, LLVM, bpf-linker), network tools
 #     test     build, cargo-nextest, tshark, and a real Kubernetes with runc and CNI plugins
-#     verify   cargo-deny, shellcheck, ruff, mypy
+#     verify   generate, cargo-deny and shellcheck
+#     generate Python tools: PyYAML, ruff, mypy
 #     kernels  build, and qemu and AppArmor's tools for guests with Debian's kernels
 #     bench    build, and what Sluice is measured beside: xdp-filter, nft, iptables
 #     fuzz     build, and a C++ compiler, for libFuzzer
@@ -16,7 +17,7 @@ set -euo pipefail
 ROOT=$(dirname "$(readlink -f "$0")")
 CACHE=${SLUICE_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/sluice}
 RUST_MIN=1.95 GO_MIN=1.26.6 BPF_LINKER=0.13.0 CARGO_DENY=0.19.0 NEXTEST=0.9.132
-PYTHON_LINTERS=(ruff==0.16.9 mypy==2.3.0)
+PYTHON_TOOLS=(ruff==0.16.9 mypy==2.3.0 PyYAML==6.0.3 types-PyYAML==6.0.12.20261223)
 LLVM=(llvm-22-dev libpolly-22-dev libzstd-dev zlib1g-dev)
 # Debian's second Rust brings the sources of core, which rustup's stable cannot be relied on to have.
 KERNEL_RUST=(rustc-web cargo-web rust-web-src "${LLVM[@]}")
@@ -163,20 +164,21 @@ setup_test() {
   }
 }
 
-python_linters() {
+setup_generate() {
   local venv=$CACHE/tools/python
-  [ "$(cat "$venv/versions" 2>/dev/null)" != "${PYTHON_LINTERS[*]}" ] || return 0
-  step "${PYTHON_LINTERS[*]}"
+  [ "$(cat "$venv/versions" 2>/dev/null)" != "${PYTHON_TOOLS[*]}" ] || return 0
+  if on_debian; then packages "Python tools" python3-venv; else commands python3; fi
+  step "${PYTHON_TOOLS[*]}"
   quietly python3 -m venv --clear "$venv"
-  quietly "$venv/bin/pip" install "${PYTHON_LINTERS[@]}"
-  echo "${PYTHON_LINTERS[*]}" >"$venv/versions"
+  quietly "$venv/bin/pip" install "${PYTHON_TOOLS[@]}"
+  echo "${PYTHON_TOOLS[*]}" >"$venv/versions"
 }
 
 setup_verify() {
   rust
   cargo_tool deny $CARGO_DENY
-  if on_debian; then packages "checking scripts" shellcheck python3-venv; else commands shellcheck python3; fi
-  python_linters
+  if on_debian; then packages "checking scripts" shellcheck; else commands shellcheck; fi
+  setup_generate
 }
 
 setup_kernels() {
@@ -202,8 +204,8 @@ main() {
   [ $# -gt 0 ] || parts=(test verify)
   for part in "${parts[@]}"; do
     case $part in
-      build | test | verify | kernels | bench | fuzz) ;;
-      *) sed -n '2,14s/^# \{0,1\}//p' "$0" >&2; exit 2 ;;
+      build | test | verify | generate | kernels | bench | fuzz) ;;
+      *) sed -n '2,15s/^# \{0,1\}//p' "$0" >&2; exit 2 ;;
     esac
   done
   mkdir -p "$CACHE"
