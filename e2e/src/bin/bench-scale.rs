@@ -37,7 +37,7 @@ struct Arguments {
     /// JSON instead of a table.
     #[arg(long)]
     json: bool,
-    /// A directory whose benchmarks.md and scale.svg are to carry what came out.
+    /// A directory whose scaling.md and scale.svg are to carry what came out.
     #[arg(long)]
     write: Option<PathBuf>,
 }

@@ -40,7 +40,7 @@ impl Report {
         format!(
             "<svg xmlns=\"http://www.w3.org/2000/svg\" viewBox=\"0 0 {width} {height}\" \
              font-family=\"sans-serif\" font-size=\"13\">\n\
-             <title>What a packet costs</title>\n\
+             <title>Cost per packet</title>\n\
              <rect width=\"100%\" height=\"100%\" fill=\"white\"/>\n{drawing}</svg>\n"
         )
     }
@@ -108,7 +108,7 @@ impl Bar<'_> {
 
     fn remark(&self) -> String {
         let kept = |most: f64| if self.times.median > most { "missed: " } else { "" };
-        let bar = self.most.map(|most| format!("{}bar {:.2}", kept(most), most));
+        let bar = self.most.map(|most| format!("{}target {:.2}", kept(most), most));
         let others = self.label.references.iter().map(|other| format!("◆ {} {}", other.name, other.times));
         let remarks: Vec<String> = bar.into_iter().chain(others).map(|remark| escape(&remark)).collect();
         format!("<tspan dx=\"8\" fill=\"{QUIET}\" font-size=\"11\">{}</tspan>", remarks.join(" · "))
@@ -130,7 +130,7 @@ fn legend(y: f64) -> String {
         box_of(NAMES + 90.0, OTHERS),
         text(NAMES + 120.0, "others, in the same rounds"),
         tick(NAMES + 320.0, middle),
-        text(NAMES + 328.0, "bar: not to be exceeded"),
+        text(NAMES + 328.0, "target (upper bound)"),
         diamond(NAMES + 500.0, middle),
         text(NAMES + 510.0, "others, measured elsewhere"),
     ]

@@ -33,7 +33,7 @@ impl Report {
 
     fn circumstances(&self) -> String {
         let Report { load, rounds, .. } = self;
-        let quiet = if *load < QUIET { "" } else { ", so others used the machine meanwhile" };
+        let quiet = if *load < QUIET { "" } else { ", so the machine was shared" };
         let against_itself = |same: &Spread| format!("{:.3} to {:.3} against itself", same.least, same.most);
         let programs = format!(
             "Load {load:.1} at the start{quiet}. Programs: {} of {} processes, {rounds} rounds each; the empty program takes \
@@ -45,7 +45,7 @@ impl Report {
         );
         let Some(wire) = &self.wire else { return programs };
         format!(
-            "{programs} End to end: {} of {} processes; the empty program's frame takes {:.0} ns and is {}; {} cells lost \
+            "{programs} End to end: {} of {} processes; the empty program's frame takes {:.0} ns and is {}; {} samples lost \
              frames.",
             wire.processes,
             self.started,
@@ -72,7 +72,14 @@ impl Report {
             ]
         };
         Table {
-            heads: vec!["packet", "× empty", "spread", "bar", "without wrapper", "others, elsewhere"],
+            heads: vec![
+                "packet",
+                "× empty",
+                "spread",
+                "target",
+                "without wrapper",
+                "peers, measured separately",
+            ],
             rows: self.packets.iter().map(row).collect(),
         }
     }
@@ -87,7 +94,7 @@ impl Report {
             ]
         };
         Table {
-            heads: vec!["program", "instructions", "machine code", "walked by the verifier"],
+            heads: vec!["program", "instructions", "machine code", "verified instructions"],
             rows: self.programs.iter().map(row).collect(),
         }
     }
@@ -96,7 +103,7 @@ impl Report {
     fn words(&self) -> Vec<String> {
         let edits = self.edits.iter().map(|edits| {
             format!(
-                "Edit to last of {} nodes programmed: median {:.0} ms of {} edits ({:.0} to {:.0}; with a new feature {:.0}), bar 150.",
+                "Edit to last of {} nodes programmed: median {:.0} ms of {} edits ({:.0} to {:.0}; with a new feature {:.0}), target 150.",
                 edits.nodes,
                 edits.median_ms,
                 edits.edits,
@@ -123,7 +130,14 @@ fn end_to_end(cables: &Cables) -> Table {
         ]
     };
     Table {
-        heads: vec!["end to end", "× empty drop", "× empty pass", "spread", "bar", "others, elsewhere"],
+        heads: vec![
+            "end to end",
+            "× empty drop",
+            "× empty pass",
+            "spread",
+            "target",
+            "peers, measured separately",
+        ],
         rows: cables.rows.iter().map(row).collect(),
     }
 }

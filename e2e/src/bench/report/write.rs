@@ -15,7 +15,7 @@ const MARKS: (&str, &str) =
 impl Report {
     /// Writes the chart, and the page's measured part anew.
     pub fn write(&self, documentation: &Path) -> anyhow::Result<()> {
-        let measured = format!("![What a packet costs]({CHART})\n\n{}", self.markdown());
+        let measured = format!("![Cost per packet]({CHART})\n\n{}", self.markdown());
         replace_measured(&documentation.join(PAGE), MARKS, &measured)?;
         Ok(std::fs::write(documentation.join(CHART), self.svg())?)
     }

@@ -9,7 +9,7 @@ use serde::Serialize;
 use super::curve::Curve;
 use crate::bench::report::{Table, machine, replace_measured};
 
-const PAGE: &str = "benchmarks.md";
+const PAGE: &str = "scaling.md";
 const CHART: &str = "scale.svg";
 const MARKS: (&str, &str) =
     ("<!-- scale: from here on written by `make bench-scale` -->\n", "<!-- scale: to here -->\n");
@@ -102,12 +102,12 @@ impl Report {
         let mut rows = self.stages.last().map(Stage::rows).unwrap_or_default();
         rows.extend(self.full.iter().flat_map(Full::rows));
         rows.extend(self.handshakes.map(|seconds| {
-            let figure = "for comparison: the same agents' TLS handshakes alone, with nobody behind the port";
+            let figure = "baseline: the agents' TLS handshakes alone";
             Row::new(figure, format!("{seconds:.2} s"), "", true)
         }));
         rows.extend(self.leader.map(|(first, last)| {
             Row::new(
-                "leader killed → next committed decision on its first agent / on all",
+                "leader killed → next edit on the first agent / on all",
                 format!("{first:.2} s / {last:.2} s"),
                 "< 4 s",
                 first < 4.0,
@@ -121,7 +121,10 @@ impl Report {
             let bar = if row.kept { row.bar.to_owned() } else { format!("{} missed", row.bar) };
             vec![row.figure, row.found, bar]
         };
-        Table { heads: vec!["figure", "found", "bar"], rows: self.rows().into_iter().map(row).collect() }
+        Table {
+            heads: vec!["measurement", "result", "target"],
+            rows: self.rows().into_iter().map(row).collect(),
+        }
     }
 
     fn growth(&self) -> Table {
@@ -153,13 +156,13 @@ impl Report {
         println!("{}\n{}\n\n{}", self.heading(), self.bars().aligned(), self.growth().aligned());
     }
 
-    /// The part of docs/performance/benchmarks.md that is not written by hand.
+    /// The part of docs/performance/scaling.md that is not written by hand.
     pub fn markdown(&self) -> String {
         format!("{}\n\n{}\n{}", self.heading(), self.bars().markdown(), self.growth().markdown())
     }
 
     pub fn write(&self, documentation: &Path) -> anyhow::Result<()> {
-        let measured = format!("![How an edit spreads]({CHART})\n\n{}", self.markdown());
+        let measured = format!("![Edit propagation]({CHART})\n\n{}", self.markdown());
         replace_measured(&documentation.join(PAGE), MARKS, &measured)?;
         Ok(std::fs::write(documentation.join(CHART), chart::draw(&self.stages))?)
     }
@@ -173,34 +176,27 @@ impl Stage {
         let (edit, restart, (to, from)) = (&self.edit, &self.restart, self.reconnect_bytes);
         vec![
             Row::new(
-                format!(
-                    "{agents} agents with certificates: cold start, all programmed, p99; the operator's CPU for it"
-                ),
+                format!("{agents} agents with certificates: cold start, all programmed, p99; operator CPU"),
                 format!("{}; {:.2} s", seconds(&self.cold), self.cold_cpu),
                 "≤ 5 s",
                 within(&self.cold, 5.0),
             ),
             Row::new(
-                format!("the same without certificates: {agents} join"),
+                format!("without certificates: {agents} join"),
                 seconds(&self.join),
                 "≤ 5 s",
                 within(&self.join, 5.0),
             ),
             Row::new(
-                "one edit → 99 % / 100 % programmed; payload to each",
+                "one edit → 99 % / 100 % programmed; bytes per agent",
                 format!("{:.2} s / {:.2} s; {} B", edit.until(0.99), edit.last(), self.edit_bytes),
                 "≤ 1 s / ≤ 2 s",
                 within(edit, 1.0) && edit.last() <= 2.0,
             ),
-            Row::new(
-                "the operator dies and starts: p99 of its agents, from its start",
-                seconds(restart),
-                "",
-                true,
-            ),
+            Row::new("operator restart: p99 of agents, from its start", seconds(restart), "", true),
             Row::new(
                 format!(
-                    "{agents} reconnect, nothing changed: p99; payload to and from each, at most; plans encoded"
+                    "{agents} reconnect, nothing changed: p99; maximum bytes to and from an agent; plans encoded"
                 ),
                 format!("{}; {} B, {} B; {}", seconds(&self.reconnect), to, from, self.replanned),
                 "< 200 B; 0",
@@ -239,7 +235,7 @@ impl Full {
         let (policies, prefixes) = (self.policies, self.set_prefixes);
         vec![
             Row::new(
-                format!("operator memory with {policies} policies; at most until then"),
+                format!("operator memory with {policies} policies; peak"),
                 format!("{:.0} MiB; {:.0} MiB", self.rss_mib, self.peak_mib),
                 "< 300 MiB",
                 self.rss_mib < 300.0,
@@ -251,9 +247,7 @@ impl Full {
                 true,
             ),
             Row::new(
-                format!(
-                    "one prefix added to {prefixes}: bytes per agent; to 99 %; the operator's CPU for it"
-                ),
+                format!("one prefix added to {prefixes}: bytes per agent; to 99 %; operator CPU"),
                 format!(
                     "{:.1} KiB; {:.2} s; {:.2} s",
                     self.set_bytes as f64 / 1024.0,

@@ -46,7 +46,7 @@ pub fn draw(stages: &[Stage]) -> String {
     let (width, height) = (LEFT + WIDTH + ROOM, TOP + HEIGHT + ROOM);
     format!(
         "<svg xmlns=\"http://www.w3.org/2000/svg\" viewBox=\"0 0 {width} {height}\" font-family=\"sans-serif\" \
-         font-size=\"13\">\n<title>How an edit spreads</title>\n<rect width=\"100%\" height=\"100%\" \
+         font-size=\"13\">\n<title>Edit propagation</title>\n<rect width=\"100%\" height=\"100%\" \
          fill=\"white\"/>\n{drawing}</svg>\n"
     )
 }
@@ -73,7 +73,7 @@ fn axes(longest: f64, x: impl Fn(f64) -> f64, y: impl Fn(f64) -> f64) -> String 
     }
     text + &format!(
         "<text x=\"{LEFT}\" y=\"24\" font-weight=\"bold\">agents that enforce an edit, by the time since it was saved; \
-         arrows: bars</text>\n"
+         arrows: targets</text>\n"
     )
 }
 
