@@ -56,7 +56,7 @@ def bounds(schema: Schema) -> Iterator[str]:
     for low_key, high_key, unit in BOUNDS:
         low, high = (f"{schema[key]:,.0f}" if key in schema else None for key in (low_key, high_key))
         if low and high:
-            yield f"{low}–{high}{unit}"
+            yield f"{low} to {high}{unit}"
         elif high:
             yield f"≤{high}{unit}"
         elif low and low != "0":

@@ -32,7 +32,7 @@ const AFTER: u64 = 2_000;
 const PORT: u16 = 20_000;
 const VERSIONS: u16 = 10;
 const UNANSWERED: Duration = Duration::from_millis(200);
-/// How long a watch may be dead before the operator knows, as docs/operations/upgrade-backup-restore.md says.
+/// How long a watch may be dead before the operator knows, as docs/operations/high-availability.md says.
 const UNNOTICED: Duration = Duration::from_secs(35);
 
 #[test]

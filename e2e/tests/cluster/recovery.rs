@@ -68,7 +68,7 @@ fn id(replicas: &str, replica: usize) -> String {
 pub fn of_one_replica(cluster: &Cluster, terminal: &Terminal<'_>, floods: &Floods) {
     let before = all_are_there(cluster, terminal);
     let node = lose_disk(cluster, 1);
-    terminal.follow(OPERATE, "### The volume of one replica of three");
+    terminal.follow(OPERATE, "### One volume of three");
     provide(cluster, &[node]);
     // Under a new id; the others may not know yet that the former is gone.
     let joined = || Ok((id(&all_are_there(cluster, terminal), 1) != id(&before, 1)).then_some(()));
@@ -80,7 +80,7 @@ pub fn of_one_replica(cluster: &Cluster, terminal: &Terminal<'_>, floods: &Flood
 pub fn of_most_replicas(cluster: &Cluster, terminal: &Terminal<'_>, floods: &Floods) {
     let nodes = [0, 1].map(|replica| lose_disk(cluster, replica));
     let port = close_another_port(cluster);
-    let [recover, rest @ ..] = &commands(OPERATE, "### The volumes of most replicas")[..] else { panic!() };
+    let [recover, rest @ ..] = &commands(OPERATE, "### Two volumes of three")[..] else { panic!() };
     // Which names the others have, it says.
     let refused = format!("{:#}", terminal.run(recover).unwrap_err());
     let named = refused.split_once("the others are ").and_then(|(_, rest)| rest.split_once(": name each"));

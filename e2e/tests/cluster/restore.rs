@@ -66,7 +66,7 @@ const STEPS: [&str; 3] = [
 
 /// Beside nodes that trust the former one.
 pub fn authority(cluster: &Cluster, terminal: &Terminal<'_>, floods: &Floods) {
-    let commands = here(commands(SECURITY, "### Another authority"));
+    let commands = here(commands(SECURITY, "### Rotate the CA"));
     let run = |command: &str| terminal.run(command).unwrap();
     let first = commands.iter().position(|command| command.starts_with(STEPS[0])).unwrap();
     commands[..first].iter().for_each(|command| _ = run(command));
