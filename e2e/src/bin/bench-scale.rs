@@ -1,4 +1,4 @@
-//! Command that benchmarks the operator with thousands of agents; see `docs/scaling.md`.
+//! Command that benchmarks the operator with thousands of agents; see `docs/performance/scaling.md`.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -37,7 +37,7 @@ struct Arguments {
     /// JSON instead of a table.
     #[arg(long)]
     json: bool,
-    /// A directory whose benchmarks.md and scale.svg are to carry what came out.
+    /// A directory whose scaling.md and scale.svg are to carry what came out.
     #[arg(long)]
     write: Option<PathBuf>,
 }

@@ -8,10 +8,10 @@ use sluice_e2e::harness::process::program;
 
 use crate::run::quiet;
 
-const WRITING_FILTERS: &str = include_str!("../../../docs/writing-filters.md");
-const LIMITS: &str = include_str!("../../../docs/limits.md");
-const ROLLOUTS: &str = include_str!("../../../docs/rollouts.md");
-const ADDRESS_SETS: &str = include_str!("../../../docs/address-sets.md");
+const WRITING_FILTERS: &str = include_str!("../../../docs/guides/writing-filters.md");
+const LIMITS: &str = include_str!("../../../docs/reference/limits.md");
+const ROLLOUTS: &str = include_str!("../../../docs/guides/rollouts.md");
+const ADDRESS_SETS: &str = include_str!("../../../docs/guides/address-sets.md");
 
 /// A fenced block: the language and the file that it is saved as, and its lines.
 struct Block<'p> {
@@ -41,45 +41,42 @@ fn rollouts_says_what_comes_out() {
 fn limits_says_the_bounds_that_are_checked() {
     let program = sluice_datapath::ProgramLimits::default();
     let of_a_kernel = [
-        format!("walks for a program | {} |", grouped(program.verified_instructions.into())),
-        format!("machine code of a program | {} bytes |", grouped(program.jited_bytes.into())),
+        format!("Verified instructions per program | {} |", grouped(program.verified_instructions.into())),
+        format!("Machine code per program | {} bytes |", grouped(program.jited_bytes.into())),
     ];
     let rows = [
-        ("rules of a filter", sluice_crds::MAX_RULES as u64),
-        ("prefixes, ports, protocols or ICMP types in a list of a rule", sluice_crds::MAX_ENTRIES as u64),
-        (
-            "Ethernet addresses, EtherTypes, lengths, TTLs or DSCPs in a list of a rule",
-            sluice_crds::MAX_FEW_ENTRIES as u64,
-        ),
-        ("patterns of payload of a rule", sluice_crds::MAX_PAYLOADS as u64),
-        ("packets per second of a rule's rate", sluice_crds::MAX_PACKETS_PER_SECOND),
-        ("bytes per second of a rule's rate", sluice_crds::MAX_BYTES_PER_SECOND),
-        ("address sets that a side of a rule, or a set, names", sluice_crds::MAX_SET_NAMES as u64),
-        ("steps of a rollout", sluice_crds::MAX_STEPS as u64),
-        ("addresses of a load balancer", sluice_crds::MAX_ADDRESSES as u64),
-        ("ports of a load balancer", sluice_crds::MAX_PORTS as u64),
-        ("backends of a load balancer", sluice_crds::MAX_BACKENDS as u64),
-        ("`entries` of an address set", sluice_crds::MAX_SET_ENTRIES as u64),
-        ("ConfigMaps of an address set", sluice_crds::MAX_SET_CONFIG_MAPS as u64),
-        ("files of an address set", sluice_crds::MAX_SET_FILES as u64),
-        ("feeds of an address set", sluice_crds::MAX_SET_FEEDS as u64),
-        ("bytes of a feed", sluice_crds::MAX_FEED_BYTES),
-        ("`except` of an address set", sluice_crds::MAX_SET_EXCEPT as u64),
-        ("prefixes of an address set", sluice_address_set::MAX_PREFIXES as u64),
-        ("filters", sluice_compile::MAX_FILTERS as u64),
-        ("moments at which filters end, that it keeps at a time", sluice_proto::MAX_SUCCESSORS as u64),
-        ("rules and default actions", sluice_abi::MAX_ENTRIES as u64),
-        ("rules that packets go on from", sluice_compile::MAX_CONTINUING_RULES as u64),
-        ("ranges of Ethernet addresses", sluice_compile::MAX_MAC_RANGES as u64),
-        ("different patterns of payload", sluice_abi::MAX_PATTERNS as u64),
-        ("address sets", sluice_abi::MAX_SETS as u64),
-        ("load balancers", sluice_abi::MAX_BALANCERS as u64),
-        ("ring slots", sluice_compile::MAX_RING_SLOTS as u64),
-        ("counters", sluice_abi::MAX_SLOTS.into()),
+        ("Rules per filter", sluice_crds::MAX_RULES as u64),
+        ("Prefixes, ports, protocols or ICMP types per list", sluice_crds::MAX_ENTRIES as u64),
+        ("MAC addresses, EtherTypes, lengths, TTLs or DSCPs per list", sluice_crds::MAX_FEW_ENTRIES as u64),
+        ("Payload patterns per rule", sluice_crds::MAX_PAYLOADS as u64),
+        ("Rate limit in packets per second", sluice_crds::MAX_PACKETS_PER_SECOND),
+        ("Rate limit in bytes per second", sluice_crds::MAX_BYTES_PER_SECOND),
+        ("Names per `sets` list", sluice_crds::MAX_SET_NAMES as u64),
+        ("Rollout steps", sluice_crds::MAX_STEPS as u64),
+        ("Addresses per load balancer", sluice_crds::MAX_ADDRESSES as u64),
+        ("Ports per load balancer", sluice_crds::MAX_PORTS as u64),
+        ("Backends per load balancer", sluice_crds::MAX_BACKENDS as u64),
+        ("`entries` per address set", sluice_crds::MAX_SET_ENTRIES as u64),
+        ("ConfigMaps per address set", sluice_crds::MAX_SET_CONFIG_MAPS as u64),
+        ("Files per address set", sluice_crds::MAX_SET_FILES as u64),
+        ("Feeds per address set", sluice_crds::MAX_SET_FEEDS as u64),
+        ("Bytes per feed", sluice_crds::MAX_FEED_BYTES),
+        ("`except` prefixes per address set", sluice_crds::MAX_SET_EXCEPT as u64),
+        ("Prefixes per address set", sluice_address_set::MAX_PREFIXES as u64),
+        ("Filters", sluice_compile::MAX_FILTERS as u64),
+        ("Upcoming expiry times stored", sluice_proto::MAX_SUCCESSORS as u64),
+        ("Rules and default actions", sluice_abi::MAX_ENTRIES as u64),
+        ("Count, RateLimit, Mark and Audit rules", sluice_compile::MAX_CONTINUING_RULES as u64),
+        ("MAC address ranges", sluice_compile::MAX_MAC_RANGES as u64),
+        ("Distinct payload patterns", sluice_abi::MAX_PATTERNS as u64),
+        ("Address sets", sluice_abi::MAX_SETS as u64),
+        ("Load balancers", sluice_abi::MAX_BALANCERS as u64),
+        ("Ring slots", sluice_compile::MAX_RING_SLOTS as u64),
+        ("Counters", sluice_abi::MAX_SLOTS.into()),
     ];
     let rows = rows.map(|(what, bound)| format!("\n| {what} | {} |\n", grouped(bound)));
     for row in rows.iter().chain(&of_a_kernel) {
-        assert!(LIMITS.contains(row.as_str()), "docs/limits.md has no {row}");
+        assert!(LIMITS.contains(row.as_str()), "docs/reference/limits.md has no {row}");
     }
 }
 
