@@ -4,7 +4,7 @@
 #   ./setup.sh [build|test|verify|generate|kernels|bench|fuzz]…      default: the first three
 #
 #     build    Rust for the kernel side (a compiler with the sources of core, LLVM, bpf-linker), network tools
-#     test     build, cargo-nextest, tshark, and a real Kubernetes with runc and CNI plugins
+#     test     build, cargo-nextest, tshark, sFlow collectors, and a real Kubernetes with runc and CNI plugins
 #     verify   generate, cargo-deny and shellcheck
 #     generate Python tools: PyYAML, ruff, mypy
 #     kernels  build, and qemu and AppArmor's tools for guests with Debian's kernels
@@ -51,7 +51,8 @@ Install by hand:
   build    Rust >= $RUST_MIN with its sources (rustup component add rust-src), a C compiler,
            cargo install bpf-linker@$BPF_LINKER (its LLVM must not be older than that of rustc),
            ip, bpftool, ethtool, tcpdump
-  test     Go >= $GO_MIN, runc, the CNI plugins in /usr/lib/cni, socat, openssl, python3, iptables, nft, xdp-loader, tshark
+  test     Go >= $GO_MIN, runc, the CNI plugins in /usr/lib/cni, socat, openssl, python3, iptables, nft, xdp-loader, tshark,
+           sfcapd, nfdump, sfacctd
   verify   shellcheck, python3 with venv
   kernels  Debian 12 only: it boots Debian's kernel packages
 TEXT
@@ -149,13 +150,23 @@ cargo_tool() {
   fi
 }
 
+# The tests start these programs themselves, so the services that come with a new package are turned off.
+sflow_collectors() {
+  local services=()
+  installed nfdump || services+=(nfdump)
+  installed pmacct || services+=(nfacctd pmacctd sfacctd uacctd)
+  packages "sFlow collectors" nfdump nfdump-sflow pmacct
+  if [ ${#services[@]} -gt 0 ] && [ -d /run/systemd/system ]; then quietly systemctl disable --now "${services[@]}"; fi
+}
+
 setup_test() {
   setup_build
   cargo_tool nextest $NEXTEST
   if on_debian; then
     packages "a real Kubernetes" "${TEST_PACKAGES[@]}"
+    sflow_collectors
   else
-    commands runc socat openssl python3 iptables nft ping xdp-loader tshark
+    commands runc socat openssl python3 iptables nft ping xdp-loader tshark sfcapd nfdump sfacctd
   fi
   go_toolchain
   "$ROOT/e2e/cluster/binaries.sh" --there || {

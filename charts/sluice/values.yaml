@@ -54,7 +54,7 @@ fleet:
     # Remote endpoints whose replies always pass, such as {address: 192.0.2.1, port: 53}. The API server's endpoints are added
     # automatically. If kubelets reach the API server through a load balancer, list its address here.
     controlEndpoints: []
-    # Built-in exceptions to turn off. See docs/guides/writing-filters.md.
+    # Built-in exceptions to turn off. See docs/reference/failsafe.md.
     # disabled: [DHCP, OSPF]
   # Virtual IPs that XdpLoadBalancers may use. Without a pool, every XdpLoadBalancer is rejected.
   # - {name: public, prefixes: [203.0.113.0/24], namespaces: [web]}      (without namespaces: all namespaces)

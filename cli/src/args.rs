@@ -2,6 +2,7 @@
 
 mod drops;
 mod log_level;
+mod mitigations;
 mod offline;
 mod rollout;
 mod why;
@@ -16,6 +17,7 @@ use sluice_telemetry::TelemetryArgs;
 
 pub use drops::{Drops, DropsOutput};
 pub use log_level::{LogLevel, Target};
+pub use mitigations::{Export, MitigationCommand, Mitigations};
 pub use offline::{
     Compile, Explain, Hook, LineOutput, Lint, NodeArgs, PolicyFiles, Simulate, Test, TestOutput,
 };
@@ -27,6 +29,7 @@ const HELP: &str = "Examples:
   kubectl sluice why edge-1 edge
   kubectl sluice get counters edge -o json
   kubectl sluice drops --policy edge
+  kubectl sluice mitigations
   kubectl sluice lint -f policies/
   kubectl sluice explain -f edge.yaml 'ip src=192.0.2.1 / tcp dport=443'
   kubectl sluice simulate -f edge.yaml --pcap attack.pcapng
@@ -93,6 +96,9 @@ pub enum Command {
         #[command(subcommand)]
         what: Rollout,
     },
+    /// Lists detected floods, explains their rules, and approves, rejects or exports them
+    #[command(visible_alias = "mitigation")]
+    Mitigations(Mitigations),
     /// Shows dropped packets as they come, and what dropped them
     Drops(Drops),
     /// Shows what policies become: tables, sizes, hash

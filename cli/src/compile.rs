@@ -79,7 +79,7 @@ pub fn plan(policies: &Policies) -> anyhow::Result<NodePlan> {
         filters: policies.filters.iter().collect(),
         balancers: balancers.collect(),
         failsafe: policies.fleet.failsafe.clone(),
-        balancer_nodes: Default::default(),
+        ..Default::default()
     })?)
 }
 

@@ -11,6 +11,7 @@ mod explain;
 mod join;
 mod lint;
 mod log_level;
+mod mitigations;
 mod nodes;
 mod output;
 mod packet;
@@ -65,6 +66,7 @@ fn run(cli: Cli) -> anyhow::Result<ExitCode> {
             Command::Replicas(args) => replicas::run(&cli.connection, args.output).await,
             Command::Get { what: Get::Counters(args) } => counters::run(&cli.connection, &args).await,
             Command::Rollout { what } => rollout::run(&cli.connection, &what).await,
+            Command::Mitigations(args) => mitigations::run(&cli.connection, &args).await,
             Command::Drops(args) => drops::run(&cli.connection, &args).await,
             Command::Detach(args) => detach::run(&cli.connection, &args).await,
             Command::ConfirmDeletion => status::confirm_deletion(&cli.connection).await,

@@ -10,7 +10,7 @@ use anyhow::{Context, bail};
 use sluice_address_set::AddressSet;
 use sluice_index::{IndexEntry, Object, ObjectKey, Policy, check_sets};
 use sluice_plan::Fleet;
-use sluice_policy::{Balancer, CLUSTER, Filter, ListRef};
+use sluice_policy::{Balancer, CLUSTER, Filter, ListRef, Protection};
 use sluice_sets::ListState;
 use sluice_source::directory::{Directory, FLEET_FILE, Lists, parse_documents, parse_fleet};
 
@@ -24,6 +24,8 @@ pub struct Policies {
     pub balancers: Vec<Balancer>,
     /// Contents of the address sets, by name.
     pub sets: BTreeMap<String, AddressSet>,
+    /// These are validated, and decide no packet until a flood is detected.
+    pub protections: Vec<Protection>,
     pub fleet: Fleet,
 }
 
@@ -50,6 +52,7 @@ pub fn read(args: &PolicyFiles) -> anyhow::Result<Policies> {
                 Some(Policy::Filter(filter)) => policies.filters.push(filter),
                 Some(Policy::Balancer(balancer)) => policies.balancers.push(balancer),
                 Some(Policy::Set(definition)) => sets.add(definition, &lists),
+                Some(Policy::Protection(protection)) => policies.protections.push(protection),
                 None => {}
             }
         }
@@ -72,7 +75,11 @@ pub fn read(args: &PolicyFiles) -> anyhow::Result<Policies> {
     if !problems.is_empty() {
         bail!("{}", problems.join("\n"));
     }
-    if policies.filters.is_empty() && policies.balancers.is_empty() && policies.sets.is_empty() {
+    if policies.filters.is_empty()
+        && policies.balancers.is_empty()
+        && policies.sets.is_empty()
+        && policies.protections.is_empty()
+    {
         let files: Vec<String> = args.files.iter().map(|file| file.display().to_string()).collect();
         bail!(
             "{}: no policy in it: write XdpFilter or XdpLoadBalancer objects, or name another file",

@@ -37,6 +37,8 @@ fn print_tables(found: &ListPoliciesResponse, wide: bool) -> anyhow::Result<()> 
             Kind::XdpFilter => (filter_heads(wide), filter_cells),
             Kind::XdpLoadBalancer => (balancer_heads(wide), balancer_cells),
             Kind::XdpAddressSet => (set_heads(wide), set_cells),
+            Kind::XdpProtection => (protection_heads(wide), protection_cells),
+            Kind::XdpMitigation => (mitigation_heads(wide), filter_cells),
             Kind::XdpNode => continue,
         };
         let mut policies = found.policies.iter().filter(|policy| policy.kind == kind.name()).peekable();
@@ -85,6 +87,30 @@ fn filter_heads(wide: bool) -> Vec<Head> {
 
 fn balancer_heads(wide: bool) -> Vec<Head> {
     heads("BALANCER", &[Head::Text("BACKENDS")], wide)
+}
+
+fn mitigation_heads(wide: bool) -> Vec<Head> {
+    heads("MITIGATION", &[Head::Text("MODE"), Head::Number("RULES")], wide)
+}
+
+fn protection_heads(wide: bool) -> Vec<Head> {
+    let mut heads = vec![Head::Text("PROTECTION"), Head::Text("MODE"), Head::Number("MITIGATIONS")];
+    heads.extend([Head::Text("NODES"), Head::Text("READY"), Head::Text("REASON")]);
+    heads.extend(wide.then_some(Head::Text("GENERATION")));
+    heads
+}
+
+fn protection_cells(mut cells: Vec<Cell>, policy: &PolicyStatus, wide: bool) -> Vec<Cell> {
+    let nodes = Cell::new(format!("{}/{}", policy.programmed, policy.desired));
+    cells.extend([
+        Cell::new(&policy.mode),
+        Cell::new(policy.active_mitigations),
+        nodes,
+        ready(policy),
+        Cell::new(&policy.reason),
+    ]);
+    cells.extend(wide.then(|| Cell::new(policy.generation)));
+    cells
 }
 
 fn set_heads(wide: bool) -> Vec<Head> {
@@ -209,7 +235,7 @@ fn structured_policy(policy: &PolicyStatus) -> Value {
             "ready": policy.ready, "reason": policy.reason, "message": policy.message,
         });
     }
-    json!({
+    let mut value = json!({
         "kind": policy.kind, "namespace": policy.namespace, "name": policy.name, "uid": policy.uid,
         "generation": policy.generation, "hash": policy.hash, "mode": policy.mode, "rules": policy.rules,
         "nodes": {
@@ -220,7 +246,11 @@ fn structured_policy(policy: &PolicyStatus) -> Value {
         "backends": {"healthy": policy.backends_healthy, "total": policy.backends_total},
         "ready": policy.ready, "reason": policy.reason, "message": policy.message,
         "warnings": policy.warnings,
-    })
+    });
+    if policy.kind == Kind::XdpProtection.name() {
+        value["activeMitigations"] = policy.active_mitigations.into();
+    }
+    value
 }
 
 #[cfg(test)]

@@ -60,7 +60,11 @@ impl Kind {
     pub const fn is_namespaced(self) -> bool {
         match self {
             Kind::XdpLoadBalancer => true,
-            Kind::XdpFilter | Kind::XdpAddressSet | Kind::XdpProtection | Kind::XdpMitigation | Kind::XdpNode => false,
+            Kind::XdpFilter
+            | Kind::XdpAddressSet
+            | Kind::XdpProtection
+            | Kind::XdpMitigation
+            | Kind::XdpNode => false,
         }
     }
 
@@ -84,7 +88,11 @@ impl Kind {
     pub const fn is_referenced_by_filters(self) -> bool {
         match self {
             Kind::XdpAddressSet => true,
-            Kind::XdpFilter | Kind::XdpLoadBalancer | Kind::XdpProtection | Kind::XdpMitigation | Kind::XdpNode => false,
+            Kind::XdpFilter
+            | Kind::XdpLoadBalancer
+            | Kind::XdpProtection
+            | Kind::XdpMitigation
+            | Kind::XdpNode => false,
         }
     }
 

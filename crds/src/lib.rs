@@ -77,7 +77,10 @@ pub use matching::{
     AddressMatch, ExtensionHeader, FragmentKind, IcmpFamily, IcmpMatch, IpOption, MAX_ENTRIES,
     MAX_FEW_ENTRIES, Match, TcpFlag, TcpFlagsMatch,
 };
-pub use mitigation::{APPROVAL_ANNOTATION, FieldShare, MitigationPhase, MitigationRule, TrafficRate, XdpMitigation, XdpMitigationSpec, XdpMitigationStatus};
+pub use mitigation::{
+    APPROVAL_ANNOTATION, FieldShare, MitigationPhase, MitigationRule, TrafficRate, XdpMitigation,
+    XdpMitigationSpec, XdpMitigationStatus,
+};
 pub use network::{DscpRange, EcnRange, LengthRange, TtlRange};
 pub use node::{
     ForeignProgram, MAX_NICS, Nic, NicQueues, Softnet, XdpMode, XdpNode, XdpNodeSpec, XdpNodeStatus,
@@ -86,7 +89,10 @@ pub use node_summary::{FailingNode, InterfaceSummary, MAX_FAILING_NODES, NodeSum
 pub use numbers::{NumberText, Numbers};
 pub use payload::{HexBytes, MAX_PAYLOADS, PayloadLayer, PayloadMatch};
 pub use ports::PortRange;
-pub use protection::{MAX_BASELINE_FACTOR, MAX_MITIGATIONS, NeverDrop, ProtectionMode, Targets, Threshold, XdpProtection, XdpProtectionSpec, XdpProtectionStatus};
+pub use protection::{
+    MAX_BASELINE_FACTOR, MAX_MITIGATIONS, NeverDrop, ProtectionMode, Targets, Threshold, XdpProtection,
+    XdpProtectionSpec, XdpProtectionStatus,
+};
 pub use protocol::{Protocol, protocol_name, protocol_names, protocol_number};
 pub use rate_limit::{
     LimitKey, MAX_BURST_SECONDS, MAX_BYTES_PER_SECOND, MAX_PACKETS_PER_SECOND, MIN_BYTES_BURST,

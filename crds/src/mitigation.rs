@@ -31,7 +31,12 @@ pub const APPROVAL_ANNOTATION: &str = "sluice.dev/approval";
     printcolumn(name = "Nodes", type_ = "string", json_path = ".status.nodes.summary"),
     printcolumn(name = "Peak-pps", type_ = "integer", json_path = ".status.peak.packetsPerSecond"),
     printcolumn(name = "Dropped", type_ = "integer", json_path = ".status.dropped.packets"),
-    printcolumn(name = "Peak-bps", type_ = "integer", json_path = ".status.peak.bitsPerSecond", priority = "1"),
+    printcolumn(
+        name = "Peak-bps",
+        type_ = "integer",
+        json_path = ".status.peak.bitsPerSecond",
+        priority = "1"
+    ),
     printcolumn(name = "Protection", type_ = "string", json_path = ".status.protection", priority = "1"),
     printcolumn(name = "Started", type_ = "date", json_path = ".status.startedAt"),
     printcolumn(name = "Ended", type_ = "date", json_path = ".status.endedAt")

@@ -7,8 +7,8 @@ use serde::{Deserialize, Serialize};
 use crate::condition::conditions_schema;
 use crate::selector::node_selector_schema;
 use crate::{
-    Cidr, Condition, Duration, FilterWarning, InterfaceSelector, InterfaceSummary, LabelSelector, MAX_ENTRIES,
-    MAX_SET_NAMES, MAX_WARNINGS, NodeSummary, SetName,
+    Cidr, Condition, Duration, FilterWarning, InterfaceSelector, InterfaceSummary, LabelSelector,
+    MAX_ENTRIES, MAX_SET_NAMES, MAX_WARNINGS, NodeSummary, SetName,
 };
 
 /// Upper limit of `maxMitigations`. Each mitigation takes one of a node's 64 filters.

@@ -4,4 +4,5 @@ pub mod bench;
 pub mod harness;
 pub mod oracle;
 pub mod packets;
+pub mod protection;
 pub mod traffic;

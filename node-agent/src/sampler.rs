@@ -138,7 +138,9 @@ impl Sampler {
     async fn export_counters(&mut self) -> anyhow::Result<()> {
         let sampled = self.datapath.call(|datapath| datapath.sampled_interfaces()).await?;
         match self.netlink.facts_with(&Default::default()).await {
-            Ok(facts) => self.exporter.add_counters(facts.nics.iter().filter(|nic| sampled.contains(&nic.index))),
+            Ok(facts) => {
+                self.exporter.add_counters(facts.nics.iter().filter(|nic| sampled.contains(&nic.index)))
+            }
             Err(error) => tracing::warn!(%error, "cannot read the interface counters for sFlow"),
         }
         Ok(())

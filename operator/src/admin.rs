@@ -6,6 +6,7 @@ pub mod auth;
 mod drop_watch;
 pub mod force_new_cluster;
 mod leader_proxy;
+mod mitigations;
 mod responses;
 mod revoke;
 mod visibility;
@@ -36,6 +37,7 @@ use crate::admin::auth::{Authorizer, Caller, Principal};
 use crate::admin::drop_watch::{DropStream, DropWatch};
 use crate::admin::force_new_cluster::ForceNewCluster;
 use crate::enroll::join_token;
+use crate::reconciler::mitigations::Decision;
 use crate::revisions::{self, Revision};
 
 use crate::admin::visibility::Visibility;
@@ -53,6 +55,7 @@ pub struct AdminService {
     pub confirm_deletion: mpsc::Sender<()>,
     /// Questions to whoever decides.
     pub diagnose: mpsc::Sender<DiagnoseRequest>,
+    pub decide: mpsc::Sender<Decision>,
     pub raft: Raft,
     pub force_new_cluster: ForceNewCluster,
     pub drops: Drops,
@@ -74,10 +77,13 @@ impl AdminService {
         Ok((fleet_status, principal, visibility))
     }
 
-    /// Only for who may delete every policy: what is decided may be about any of them.
+    /// Requires permission to delete every policy, because a command may affect any of them. Roles that were written for release
+    /// 0.2.0 suffice until an object of a newer kind exists.
     async fn authorize_write<T>(&self, request: &Request<T>) -> Result<(), Status> {
         let principal = self.authorizer.recognise(&self.caller(request)).await?;
-        for kind in Kind::declared() {
+        let fleet_status = self.fleet_status.borrow().clone();
+        let exists = |kind: Kind| fleet_status.objects.keys().any(|key| key.kind == kind);
+        for kind in Kind::declared().filter(|kind| kind.is_in_first_release() || exists(*kind)) {
             principal.require("delete", kind).await?;
         }
         Ok(())
@@ -108,7 +114,10 @@ impl Admin for AdminService {
         let (fleet_status, _, visibility) = self.authorize_read(&request).await?;
         let name = &request.get_ref().name;
         let named = |key: &ObjectKey| name.is_empty() || key.name == *name;
-        let chosen = fleet_status.objects.iter().filter(|(key, _)| visibility.allows(key) && named(key));
+        let chosen = fleet_status
+            .objects
+            .iter()
+            .filter(|(key, (input, _))| visibility.allows(key) && named(key) && !input.is_record_only());
         let policies = chosen.map(|(key, (input, state))| responses::policy(key, input, state)).collect();
         // They quote files and objects of any kind and namespace.
         let problems = fleet_status
@@ -201,6 +210,28 @@ impl Admin for AdminService {
             Ok(Err(_)) => Err(stopping()),
             Err(_) => Err(Status::unavailable("the operator agrees on plans just now: try again")),
         }
+    }
+
+    async fn list_mitigations(
+        &self,
+        request: Request<ListRequest>,
+    ) -> Result<Response<v1::ListMitigationsResponse>, Status> {
+        self.authorizer.recognise(&self.caller(&request)).await?.require("list", Kind::XdpMitigation).await?;
+        let fleet_status = self.fleet_status.borrow().clone();
+        mitigations::list(&fleet_status, &request.get_ref().name).map(Response::new)
+    }
+
+    async fn decide_mitigation(
+        &self,
+        request: Request<v1::DecideMitigationRequest>,
+    ) -> Result<Response<v1::DecideMitigationResponse>, Status> {
+        // The same permission as for the approval annotation.
+        self.authorizer
+            .recognise(&self.caller(&request))
+            .await?
+            .require("patch", Kind::XdpMitigation)
+            .await?;
+        mitigations::decide(&self.decide, request.into_inner(), ANSWER).await.map(Response::new)
     }
 
     async fn version(&self, request: Request<ListRequest>) -> Result<Response<VersionResponse>, Status> {

@@ -11,8 +11,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use sluice_crds::Kind;
 use sluice_index::{Index, ObjectKey, Problem};
 use sluice_plan::{Epoch, Hash};
+use sluice_policy::Protection;
 use sluice_rollout::NodeObservation;
 use sluice_status::{Counters, Detail, NodeCounts, NodeRegistry, NodeState, StatusInput, count_nodes};
 use tokio::sync::watch;
@@ -25,6 +27,9 @@ use crate::fleet_status::counters::CounterName;
 use crate::fleet_status::expected::ExpectedState;
 use crate::fleet_status::object_input::InputBuilder;
 use crate::planner::FleetPlan;
+use crate::protection::counters::ProtectionCounters;
+
+pub use object_input::ProtectionState;
 
 /// A replica that has just come to decide, or decides on after a moment without a quorum, knows everything by then.
 pub const LEADERSHIP_TIMEOUT: Duration = Duration::from_secs(5);
@@ -61,6 +66,9 @@ pub struct FleetStatus {
     pub unhealthy: Unhealthy,
     /// Whose outcome is shown here, until it is written down.
     pub changes: Vec<Arc<ChangeTrace>>,
+    /// The last valid version of each protection, by uid.
+    pub protections: BTreeMap<String, Protection>,
+    pub protection_counters: Arc<ProtectionCounters>,
 }
 
 impl FleetStatus {
@@ -98,6 +106,7 @@ pub struct StatusSources<'a> {
     pub registry: &'a NodeRegistry,
     /// Nodes whose epoch is ahead of this store.
     pub ahead: &'a BTreeMap<String, Epoch>,
+    pub protection: ProtectionState<'a>,
 }
 
 /// Builds the fleet status. `seen` holds the nodes' progress for each filter that is rolling out, by uid.
@@ -107,10 +116,10 @@ pub fn build(
     epoch: Epoch,
     at: Timestamps,
 ) -> FleetStatus {
-    let StatusSources { index, fleet_plan, expected, registry, ahead } = *sources;
+    let StatusSources { index, fleet_plan, expected, registry, ahead, protection } = *sources;
     let now = at.monotonic;
     let votes = HealthVotes::count(&fleet_plan.snapshot, &fleet_plan.rings, registry, now);
-    let inputs = InputBuilder::new(index, fleet_plan, expected, &votes);
+    let inputs = InputBuilder::new(index, fleet_plan, expected, &votes, protection);
     let others_turn = index.others_turn(seen, now);
     let (mut objects, mut counter_names) = (BTreeMap::new(), BTreeMap::new());
     for (key, entry) in &index.state().entries {
@@ -122,6 +131,13 @@ pub fn build(
         }
         counter_names.insert(key.clone(), counters);
         objects.insert(key.clone(), (input, state));
+    }
+    for record in protection.records {
+        let (input, counters) = inputs.build_mitigation(record, epoch, at.wall);
+        let (key, state) =
+            (ObjectKey::new(Kind::XdpMitigation, "", &record.name), count_nodes(&input, registry, now));
+        counter_names.insert(key.clone(), counters);
+        objects.insert(key, (input, state));
     }
     FleetStatus {
         is_leader: true,
@@ -148,6 +164,8 @@ pub fn build(
         counter_names,
         unhealthy: votes.unhealthy,
         changes: Vec::new(),
+        protections: index.protections().map(|one| (one.object.uid.clone(), one.clone())).collect(),
+        protection_counters: protection.counters.clone(),
     }
 }
 
@@ -172,7 +190,6 @@ pub fn lost((node, epoch): (&String, &Epoch)) -> Problem {
 mod tests {
     use std::time::Instant;
 
-    use sluice_crds::Kind;
     use sluice_status::{Expected, Total};
 
     use super::*;

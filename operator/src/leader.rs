@@ -10,7 +10,7 @@ use std::convert::Infallible;
 use std::pin::pin;
 use std::sync::Arc;
 
-use sluice_distribute::Drops;
+use sluice_distribute::{Drops, Flows};
 use sluice_index::Desired;
 use sluice_pki::CertificateAuthority;
 use sluice_raft::{Leadership, ProposeError, Raft};
@@ -21,6 +21,7 @@ use tokio::sync::{mpsc, watch};
 use crate::change_trace::ChangeTracker;
 use crate::leader::relist::RelistBarrier;
 use crate::publish::{Publisher, StatusSink};
+use crate::reconciler::mitigations::Decision;
 use crate::reconciler::{Inputs, Reconciler};
 
 use crate::fleet_status::FleetStatus;
@@ -35,11 +36,13 @@ pub struct LeaderLoop {
     pub relay_transport: Arc<dyn RelayTransport>,
     pub router: AgentEventRouter,
     pub drops: Drops,
+    pub flows: Flows,
     pub desired: watch::Receiver<Arc<Desired>>,
     /// Has the source list its objects anew.
     pub relist: watch::Sender<u64>,
     pub confirm_deletion: mpsc::Receiver<()>,
     pub diagnose_requests: mpsc::Receiver<DiagnoseRequest>,
+    pub decisions: mpsc::Receiver<Decision>,
     /// Beats while this replica decides.
     pub pulse: Watchdog,
     /// Of an edit, about.
@@ -63,7 +66,7 @@ impl LeaderLoop {
             let leadership = tokio::select! {
                 biased;
                 leadership = self.raft.lead() => leadership?,
-                never = relay(&self.raft, &*self.relay_transport, &self.router, &self.drops) => match never {},
+                never = relay(&self.raft, &*self.relay_transport, &self.router, &self.drops, &self.flows) => match never {},
             };
             tracing::info!(term = leadership.term(), "this replica decides");
             let outcome = self.lead(&leadership).await;
@@ -119,7 +122,11 @@ impl LeaderLoop {
         let (own, mut said) = mpsc::channel(1);
         let unheard = self.router.leaderless_for();
         let _listening = self.router.listen(own);
-        self.inbox.send_replace(Some(LeaderInbox { events: hear.clone(), drops: self.drops.clone() }));
+        self.inbox.send_replace(Some(LeaderInbox {
+            events: hear.clone(),
+            drops: self.drops.clone(),
+            flows: self.flows.clone(),
+        }));
         let edits = ChangeTracker::new(self.traced_nodes);
         let reconciler = Reconciler::new(
             leadership.clone(),
@@ -130,8 +137,15 @@ impl LeaderLoop {
         );
         let (fresh, mut desired) = RelistBarrier::request(self.desired.clone(), &self.relist);
         let (confirm_deletion, diagnose_requests) = (&mut self.confirm_deletion, &mut self.diagnose_requests);
-        let inputs =
-            Inputs { desired: &mut desired, known_nodes, agents: heard, confirm_deletion, diagnose_requests };
+        let inputs = Inputs {
+            desired: &mut desired,
+            known_nodes,
+            agents: heard,
+            confirm_deletion,
+            diagnose_requests,
+            decisions: &mut self.decisions,
+            flows: self.flows.clone(),
+        };
         let own = async {
             while let Some(event) = said.recv().await {
                 if hear.send(RelayedEvent::Agent { replica: 0, event }).await.is_err() {

@@ -13,6 +13,9 @@ mod expiry_tests;
 #[cfg(test)]
 mod limit_tests;
 #[cfg(test)]
+mod mitigation_tests;
+mod mitigations;
+#[cfg(test)]
 mod set_tests;
 #[cfg(test)]
 mod tests;
@@ -23,9 +26,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use sluice_balance::{Rings, repair_all};
-use sluice_crds::reason;
+use sluice_crds::{Kind, reason};
 use sluice_index::{Class, Rejection, Snapshot};
-use sluice_plan::{Hash, Sections};
+use sluice_plan::{Hash, NodeSampling, Sections};
 use sluice_policy::{Balancer, Filter, ObjectRef};
 use sluice_raft::{Bytes, ClassKey, ClassPlan, Command, Schemas, State, Successors, shard_key};
 use sluice_sets::Contents;
@@ -59,6 +62,8 @@ pub struct FleetPlan {
     pub omitted: BTreeMap<ClassKey, Sections>,
     /// By node, why its plan is not its class's.
     pub degraded: BTreeMap<String, DegradedPlan>,
+    /// Mitigations that a class has no room for: (reason, message) by class and uid.
+    pub unfit: BTreeMap<(String, String), (String, String)>,
 }
 
 impl FleetPlan {
@@ -174,7 +179,9 @@ pub fn plan(
 ) -> FleetPlan {
     let rings = rings(&snapshot, &rings_of(committed), unhealthy);
     let fleet_plan = FleetPlan { rejections: rejections(&snapshot), ..FleetPlan::default() };
-    let mut planner = Planner { snapshot: &snapshot, committed, unhealthy, rings: &rings, fleet_plan };
+    let sampling = sampling(&snapshot);
+    let mut planner =
+        Planner { snapshot: &snapshot, committed, unhealthy, rings: &rings, sampling, fleet_plan };
     for (key, class) in &snapshot.classes {
         planner.class(key, class);
     }
@@ -182,6 +189,13 @@ pub fn plan(
     let fleet_plan = FleetPlan { snapshot, rings, ..fleet_plan };
     let set_hashes = set_hashes(&fleet_plan, committed);
     FleetPlan { set_hashes, ..fleet_plan }
+}
+
+/// Divides the fleet's budget of samples among the nodes that sample.
+fn sampling(snapshot: &Snapshot) -> NodeSampling {
+    let nodes = snapshot.nodes_with(|filter| filter.object.kind == Kind::XdpProtection.name()).count();
+    let samples_per_second = snapshot.fleet.sampling.per_node(nodes);
+    NodeSampling { samples_per_second, collectors: snapshot.fleet.sflow.collectors.clone() }
 }
 
 fn set_hashes(fleet_plan: &FleetPlan, committed: &State) -> BTreeMap<String, Hash> {

@@ -157,17 +157,16 @@ impl Publisher {
         unwritten.into_iter().filter(|said| !self.cache.is_throttled(said)).collect()
     }
 
-    /// The object's uid; `None` if it is an XdpNode that somebody deleted. A policy is gone when its source says so.
+    /// Returns the object's uid, or `None` if someone deleted an object that the operator creates.
     async fn write(&self, said: &StatusUpdate) -> anyhow::Result<Option<String>> {
-        let is_node = said.key.kind == Kind::XdpNode;
-        let known = self.cache.uid(&said.key).map(str::to_owned);
-        let made = match known {
-            None if is_node => self.writer.create_node(&said.key.name).await?,
+        let is_ours = !said.key.kind.is_declared();
+        let made = match self.cache.uid(&said.key).map(str::to_owned) {
+            None if is_ours => self.writer.create(&said.key, said.owner.as_ref()).await?,
             known => known.unwrap_or_default(),
         };
         let is_there = self.writer.write(&said.key, &said.uid, &said.status).await?;
         let uid = if said.uid.is_empty() { made } else { said.uid.clone() };
-        Ok((is_there || !is_node).then_some(uid))
+        Ok((is_there || !is_ours).then_some(uid))
     }
 
     fn wrote(&mut self, said: StatusUpdate, uid: String) {

@@ -11,6 +11,7 @@ mod feeds;
 pub(crate) mod index_store;
 mod known_nodes;
 pub mod lint_cache;
+pub mod mitigations;
 #[cfg(test)]
 mod tests;
 
@@ -19,6 +20,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
+use sluice_distribute::Flows;
 use sluice_feed::FeedStates;
 use sluice_index::{Desired, Index};
 use sluice_plan::{Epoch, encode};
@@ -40,6 +42,7 @@ use crate::planner::{self, FleetPlan};
 use crate::reconciler::agent_sessions::AgentSessions;
 use crate::reconciler::feeds::FeedManager;
 use crate::reconciler::lint_cache::LintCache;
+use crate::reconciler::mitigations::{Decision, Mitigations};
 use crate::revisions;
 
 use agent_events::is_join;
@@ -92,6 +95,7 @@ pub struct Reconciler {
     /// Nodes that had an agent, though this store may never have heard of them.
     known_nodes: KnownNodes,
     feeds: FeedManager,
+    mitigations: Mitigations,
     watchdog: Watchdog,
     changes: ChangeTracker,
 }
@@ -105,6 +109,8 @@ pub struct Inputs<'a> {
     /// Confirmations that a mass deletion was meant.
     pub confirm_deletion: &'a mut mpsc::Receiver<()>,
     pub diagnose_requests: &'a mut mpsc::Receiver<DiagnoseRequest>,
+    pub decisions: &'a mut mpsc::Receiver<Decision>,
+    pub flows: Flows,
 }
 
 impl Reconciler {
@@ -123,7 +129,8 @@ impl Reconciler {
             registry.await_reconnect(name, leaderless_for, monotonic_ms());
         }
         backend_health::restore(&mut registry, &committed);
-        let index = Index::restore(state).with_contents(feeds::contents(&committed));
+        let mut index = Index::restore(state).with_contents(feeds::contents(&committed));
+        let mitigations = Mitigations::restore(&committed, &mut index);
         let known_nodes = KnownNodes::new(!index.state().nodes.is_empty(), monotonic_ms());
         let (fleet_plan, mut lints) =
             (FleetPlan::committed(index.snapshot(), &committed), LintCache::default());
@@ -150,6 +157,7 @@ impl Reconciler {
             has_planned: false,
             known_nodes,
             feeds: FeedManager::default(),
+            mitigations,
             watchdog,
             changes,
         }
@@ -162,6 +170,8 @@ impl Reconciler {
     pub async fn run(mut self, mut inputs: Inputs<'_>) -> Result<Infallible, ProposeError> {
         self.index.set_time(now());
         let mut fed = self.feeds.open(&self.leadership.raft().state().borrow());
+        let mut monitor = self.mitigations.start(&inputs.flows);
+        self.mitigations.watch(&self.index, &self.fleet_plan.snapshot);
         self.take_desired(inputs.desired, &fed);
         let mut plan_at = self.synced.then(Instant::now);
         self.publish_status();
@@ -186,6 +196,10 @@ impl Reconciler {
                     self.await_known_nodes(&nodes)
                 }
                 Some(()) = inputs.confirm_deletion.recv(), if self.synced => self.index.confirm_mass_deletion(),
+                Some(event) = monitor.recv() => {
+                    self.mitigations.on_event(event, &self.index, &self.fleet_status.borrow())
+                }
+                Some(decision) = inputs.decisions.recv(), if self.synced => self.mitigations.decide(decision),
                 Some(question) = inputs.diagnose_requests.recv() => {
                     self.diagnose(question);
                     false
@@ -229,7 +243,8 @@ impl Reconciler {
         self.existing = desired.nodes.as_ref().map(|nodes| nodes.keys().cloned().collect());
         let forgot = self.forget_deleted_nodes();
         let before = versions(&self.index);
-        let changed = self.index.update(desired) || forgot;
+        let decided = self.mitigations.apply_approvals(&desired.approvals);
+        let changed = self.index.update(desired) || forgot || decided;
         if is_first {
             self.note_all_overdue();
         }
@@ -254,7 +269,9 @@ impl Reconciler {
                 self.index.assume_previous();
             }
         }
+        let mitigations = self.mitigations.prepare(&mut self.index);
         let snapshot = self.index.snapshot();
+        self.mitigations.watch(&self.index, &snapshot);
         let compiling = self.changes.step("compile");
         self.unhealthy =
             HealthVotes::count(&snapshot, &self.fleet_plan.rings, &self.registry, monotonic_ms()).unhealthy;
@@ -272,6 +289,7 @@ impl Reconciler {
         if !self.fleet_plan.successors.is_empty() || committed.blobs.contains_key(Successors::KEY) {
             blobs.extend([self.fleet_plan.successors.entry()]);
         }
+        blobs.extend(mitigations);
         blobs.extend(self.changes.blob(&self.fleet_plan, &committed));
         let command = Command::PutFleet {
             classes,
@@ -284,6 +302,7 @@ impl Reconciler {
         drop(committing);
         self.has_planned = true;
         self.changes.committed(applied.epoch);
+        self.mitigations.committed(&self.leadership, &self.index).await?;
         let outdated = revisions::outdated(&self.index, &self.leadership.raft().state().borrow());
         for key in outdated {
             self.leadership.propose(Command::RemoveBlob { key }).await?;
@@ -306,7 +325,7 @@ impl Reconciler {
 
     fn sources(&self) -> StatusSources<'_> {
         let Reconciler { index, fleet_plan, expected, registry, ahead, .. } = self;
-        StatusSources { index, fleet_plan, expected, registry, ahead }
+        StatusSources { index, fleet_plan, expected, registry, ahead, protection: self.mitigations.state() }
     }
 
     fn next_publish(&self, is_news: bool) -> Instant {

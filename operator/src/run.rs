@@ -10,7 +10,7 @@ use std::time::{Duration, SystemTime};
 use anyhow::Context;
 use kube::Client;
 use rustls::ServerConfig;
-use sluice_distribute::{Distributor, Drops, LARGEST_REQUEST};
+use sluice_distribute::{Distributor, Drops, Flows, LARGEST_REQUEST};
 use sluice_index::Desired;
 use sluice_pki::{
     CertificateAuthority, Credentials, Directory, NodeName, Tokens, accept, listen, server_tls,
@@ -204,7 +204,8 @@ async fn serve(
     let (diagnose, diagnose_requests) = mpsc::channel(1);
     let (intake_sender, inbox) = watch::channel(None);
     let cluster_id = raft.identity().cluster_id.clone();
-    let drops = Drops::default();
+    let (decide, decisions) = mpsc::channel(1);
+    let (drops, flows) = (Drops::default(), Flows::default());
     let Endpoints { listener, tls, channels, peers: _ } = endpoints;
     let restart = stop.child_token();
     let (join, tokens, limits) = parts.enrollment.parts(raft);
@@ -214,6 +215,7 @@ async fn serve(
         cluster_id: cluster_id.clone(),
         confirm_deletion: confirm_sender,
         diagnose,
+        decide,
         raft: raft.clone(),
         force_new_cluster: ForceNewCluster { dir: dir.to_owned(), restart: restart.clone() },
         drops: drops.clone(),
@@ -230,6 +232,7 @@ async fn serve(
         events: event_sender,
         again,
         drops: drops.clone(),
+        flows: flows.clone(),
         limits,
         clock: SystemTime::now,
     };
@@ -241,10 +244,12 @@ async fn serve(
         relay_transport: Arc::new(channels),
         router: AgentEventRouter::open(said, again_sender),
         drops,
+        flows,
         desired: parts.desired,
         relist: parts.relist,
         confirm_deletion,
         diagnose_requests,
+        decisions,
         pulse: watchdog,
         traced_nodes,
         inbox: intake_sender,

@@ -68,6 +68,7 @@ fn hello() -> Hello {
         capabilities: Some(Capabilities {
             kernel: "6.8".into(),
             tcx: true,
+            sampling: false,
             entries: 10_240,
             set_prefixes: 1 << 22,
             successors: 0,

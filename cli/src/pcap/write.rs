@@ -57,13 +57,8 @@ impl Writer {
     }
 
     pub fn write(&mut self, interface: u32, frame: &Frame, decision: &Decision) -> anyhow::Result<()> {
-        let block = EnhancedPacketBlock {
-            interface_id: interface,
-            timestamp: frame.time,
-            original_len: frame.bytes.len() as u32,
-            data: (&frame.bytes[..frame.captured]).into(),
-            options: vec![EnhancedPacketOption::Comment(decision.words().into())],
-        };
+        let block =
+            packet_block(interface, frame, vec![EnhancedPacketOption::Comment(decision.words().into())]);
         let mut body = Vec::new();
         block.write_to::<LittleEndian, _>(&mut body)?;
         // The library knows no verdicts: this one goes in front of the end of the options.
@@ -80,6 +75,12 @@ impl Writer {
         Ok(())
     }
 
+    /// Writes a packet without a verdict.
+    pub fn write_plain(&mut self, interface: u32, frame: &Frame) -> anyhow::Result<()> {
+        let block = packet_block(interface, frame, Vec::new()).into_block();
+        self.out.write_block(&block).map(drop).map_err(|error| failed(&self.path, error))
+    }
+
     pub fn flush(&mut self) -> anyhow::Result<()> {
         self.out.get_mut().flush().with_context(|| self.path.display().to_string())
     }
@@ -87,6 +88,15 @@ impl Writer {
     pub fn finish(self) -> anyhow::Result<()> {
         self.out.into_inner().flush().with_context(|| self.path.display().to_string())
     }
+}
+
+fn packet_block<'a>(
+    interface_id: u32,
+    frame: &'a Frame,
+    options: Vec<EnhancedPacketOption<'a>>,
+) -> EnhancedPacketBlock<'a> {
+    let (original_len, data) = (frame.bytes.len() as u32, (&frame.bytes[..frame.captured]).into());
+    EnhancedPacketBlock { interface_id, timestamp: frame.time, original_len, data, options }
 }
 
 /// An option: its code and length, the kind of verdict and enum xdp_action, filled up to four bytes.

@@ -1,5 +1,9 @@
 //! Builds frames for tests, byte by byte, so that every length and number can also be set to a wrong value.
 
+pub mod clients;
+pub mod floods;
+mod random;
+
 use std::net::{Ipv4Addr, Ipv6Addr};
 
 /// Default source addresses.

@@ -19,6 +19,7 @@ use tonic::transport::Channel;
 
 use crate::harness::netns::{End, Netns, connect};
 use crate::harness::process::{Process, eventually, program, run, tail};
+use crate::traffic::http;
 
 const OPERATOR_PORT: u16 = 9443;
 /// Long enough for a debug build in an emulated guest.
@@ -232,6 +233,13 @@ impl Fleet {
         self.ask(async |mut operator| {
             Ok(operator.list_counters(ListRequest::default()).await?.into_inner().nodes)
         })
+    }
+
+    /// Returns a series of the operator, or 0 if it is absent.
+    pub fn metric(&self, series: &str) -> anyhow::Result<u64> {
+        let scrape = || http::ask(std::net::TcpStream::connect("127.0.0.1:9090")?, "/metrics");
+        let text = self.hub.spawn(scrape).join().ok().context("the scrape panicked")??;
+        Ok(text.lines().find_map(|line| line.strip_prefix(series)?.trim().parse().ok()).unwrap_or(0))
     }
 
     /// Waits until the policy is Ready on `nodes` nodes with a hash other than `not`; its status then.

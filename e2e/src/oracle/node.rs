@@ -118,6 +118,7 @@ fn plan(world: &NodeContext, failsafe: sluice_plan::Failsafe) -> anyhow::Result<
         .collect();
     let balancers = world.services.iter().zip(&rings).zip(unhealthy);
     let input = ClassInput {
+        sampling: Default::default(),
         filters: world.filters.iter().collect(),
         balancers: balancers
             .map(|((service, rings), unhealthy)| BalancerInput {

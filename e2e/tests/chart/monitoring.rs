@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use crate::{find, render};
 
-const PAGE: &str = include_str!("../../../docs/metrics.md");
+const PAGE: &str = include_str!("../../../docs/reference/metrics.md");
 
 /// What the table says: labels by name. Prometheus adds where it found a series.
 fn documented() -> BTreeMap<String, BTreeSet<String>> {
@@ -64,8 +64,9 @@ fn uses_what_is_there(place: &str, expression: &str) {
     let used = series(expression);
     assert!(!used.is_empty(), "{place}: {expression}");
     for (name, labels) in used {
-        let known =
-            table.get(&name).unwrap_or_else(|| panic!("{place}: {name} is no metric of docs/metrics.md"));
+        let known = table
+            .get(&name)
+            .unwrap_or_else(|| panic!("{place}: {name} is no metric of docs/reference/metrics.md"));
         let asked = labels.union(&groups(expression)).cloned().collect::<BTreeSet<_>>();
         let odd: Vec<_> =
             asked.difference(known).filter(|label| !OF_THE_SCRAPE.contains(&label.as_str())).collect();

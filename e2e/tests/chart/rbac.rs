@@ -1,4 +1,4 @@
-//! Checks every RBAC permission that the chart grants against `docs/security.md`.
+//! Checks every RBAC permission that the chart grants against `docs/operations/security.md`.
 
 use std::collections::BTreeSet;
 
@@ -15,7 +15,7 @@ const OPTIONS: [&str; 3] = [
 
 #[test]
 fn each_right_has_its_reason_and_none_is_a_wildcard() {
-    let page = include_str!("../../../docs/security.md");
+    let page = include_str!("../../../docs/operations/security.md");
     let (mut said, mut reasons) = (BTreeSet::new(), 0);
     for row in page.lines().filter(|row| row.starts_with("| sluice-")) {
         let cells: Vec<&str> = row.trim_matches('|').split('|').map(str::trim).collect();
@@ -32,7 +32,7 @@ fn each_right_has_its_reason_and_none_is_a_wildcard() {
         (granted.difference(&said).collect(), said.difference(&granted).collect());
     assert!(
         unsaid.is_empty() && gone.is_empty(),
-        "docs/security.md lacks {unsaid:?}, and has {gone:?} too many"
+        "docs/operations/security.md lacks {unsaid:?}, and has {gone:?} too many"
     );
     assert!(reasons > 50, "{reasons}");
 }

@@ -55,7 +55,15 @@ fn sflow() -> Target {
         for acl in [None, Some("edge/flood")] {
             let header = sluice_sflow::Header { bytes: &[7; 61], frame_length: 61, acl };
             let output = sluice_sflow::Output::Local;
-            encoder.flow(&sluice_sflow::FlowSample { sequence: 1, interface: 2, rate: 3, pool: 4, drops: 0, output, header });
+            encoder.flow(&sluice_sflow::FlowSample {
+                sequence: 1,
+                interface: 2,
+                rate: 3,
+                pool: 4,
+                drops: 0,
+                output,
+                header,
+            });
         }
         encoder.counters(&sluice_sflow::CounterSample::default());
         encoder.finish(agent.parse().unwrap(), 0)

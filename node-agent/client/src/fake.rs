@@ -19,8 +19,14 @@ use crate::{
 };
 
 /// A recent kernel with plenty of memory.
-pub const CAPABILITIES: Capabilities =
-    Capabilities { kernel: String::new(), tcx: true, entries: 10_240, set_prefixes: 1 << 22, successors: 0, sampling: true };
+pub const CAPABILITIES: Capabilities = Capabilities {
+    kernel: String::new(),
+    tcx: true,
+    entries: 10_240,
+    set_prefixes: 1 << 22,
+    successors: 0,
+    sampling: true,
+};
 
 pub fn config(node: String, operator: String, ca: PathBuf, token: PathBuf) -> Config {
     Config {

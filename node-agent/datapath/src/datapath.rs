@@ -253,8 +253,9 @@ impl Datapath {
     /// Returns the indexes of the interfaces that an XdpProtection selects.
     pub fn sampled_interfaces(&self) -> BTreeSet<u32> {
         let parts = || self.current.iter().flat_map(|current| &current.plan.filters.parts);
-        let is_sampled =
-            |interface: &&LocalInterface| parts().any(|part| part.is_sampled() && selects(&part.interfaces, interface));
+        let is_sampled = |interface: &&LocalInterface| {
+            parts().any(|part| part.is_sampled() && selects(&part.interfaces, interface))
+        };
         self.interfaces.iter().filter(is_sampled).map(|interface| interface.ifindex).collect()
     }
 
@@ -308,7 +309,6 @@ impl Datapath {
         make_dirs(&self.root)?;
         self.pinned.ensure_pinned()
     }
-
 
     fn write_next_hops(&self) -> Result<()> {
         let Some(current) = &self.current else { return Ok(()) };

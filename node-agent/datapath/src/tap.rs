@@ -108,7 +108,8 @@ impl Tap {
     pub fn take_flows(&mut self, slots: &SlotTable, stats: &Stats) -> Result<FlowSamples> {
         self.gather(slots)?;
         let (packets, lost) = (stats.get(Stat::SamplePool), self.lost_in_kernel()?);
-        let (packets_before, lost_before) = self.flow_totals.replace((packets, lost)).unwrap_or((packets, lost));
+        let (packets_before, lost_before) =
+            self.flow_totals.replace((packets, lost)).unwrap_or((packets, lost));
         let mut flows = std::mem::take(&mut self.flows);
         flows.packets = packets.saturating_sub(packets_before);
         flows.lost += lost.saturating_sub(lost_before);

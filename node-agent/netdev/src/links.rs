@@ -67,7 +67,16 @@ fn counters(nic: &mut Nic, stats: &Stats64) {
     nic.rx_dropped = stats.rx_dropped + stats.rx_missed_errors;
     nic.rx_errors = stats.rx_errors;
     nic.rx_fcs_errors = stats.rx_crc_errors;
-    let Stats64 { rx_packets, rx_bytes, multicast: rx_multicast, tx_packets, tx_bytes, tx_dropped, tx_errors, .. } = *stats;
+    let Stats64 {
+        rx_packets,
+        rx_bytes,
+        multicast: rx_multicast,
+        tx_packets,
+        tx_bytes,
+        tx_dropped,
+        tx_errors,
+        ..
+    } = *stats;
     nic.traffic = Traffic { rx_packets, rx_bytes, rx_multicast, tx_packets, tx_bytes, tx_dropped, tx_errors };
 }
 

@@ -164,7 +164,8 @@ impl MetricsSnapshot {
         let results = [("exported", exported), ("lost", lost), ("unsent", unsent)];
         let results = results.into_iter().map(|(result, count)| (Pair("result", result), count));
         counters(encoder, "flow_samples", "Flow samples by result", results)?;
-        let (errors, help) = (ConstCounter::new(collector_errors), "Datagrams that could not be sent to a collector");
+        let (errors, help) =
+            (ConstCounter::new(collector_errors), "Datagrams that could not be sent to a collector");
         errors.encode(encoder.encode_descriptor("sflow_errors", help, None, errors.metric_type())?)
     }
 

@@ -83,8 +83,14 @@ mod tests {
 
     #[test]
     fn thinning_bounds_the_samples_and_keeps_the_estimate() {
-        let sample =
-            FlowSample { ifindex: 2, rate: 3, verdict: SampleVerdict::Pass, owner: None, length: 60, bytes: Vec::new() };
+        let sample = FlowSample {
+            ifindex: 2,
+            rate: 3,
+            verdict: SampleVerdict::Pass,
+            owner: None,
+            length: 60,
+            bytes: Vec::new(),
+        };
         let (mut budget, mut sent, mut estimate) = (budget(100), 0, 0);
         for _ in 0..200 {
             let mut samples = vec![sample.clone(); 1_500];

@@ -16,7 +16,8 @@ struct Collector {
 impl Collectors {
     pub fn set_addresses(&mut self, addresses: &[SocketAddr]) {
         if !self.0.iter().map(|collector| &collector.address).eq(addresses) {
-            let collector = |&address| Collector { address, socket: connect(address).ok(), has_warned: false };
+            let collector =
+                |&address| Collector { address, socket: connect(address).ok(), has_warned: false };
             self.0 = addresses.iter().map(collector).collect();
         }
     }
@@ -52,14 +53,17 @@ impl Collector {
         let socket = self.socket.take().map_or_else(|| connect(self.address), Ok)?;
         let sent = socket.send(datagram);
         // After any other error the node may have a new address or route.
-        let is_passing = |error: &io::Error| matches!(error.kind(), io::ErrorKind::ConnectionRefused | io::ErrorKind::WouldBlock);
+        let is_passing = |error: &io::Error| {
+            matches!(error.kind(), io::ErrorKind::ConnectionRefused | io::ErrorKind::WouldBlock)
+        };
         self.socket = sent.as_ref().err().is_none_or(is_passing).then_some(socket);
         sent.map(drop)
     }
 }
 
 fn connect(address: SocketAddr) -> io::Result<UdpSocket> {
-    let any: IpAddr = if address.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
+    let any: IpAddr =
+        if address.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
     let socket = UdpSocket::bind((any, 0))?;
     socket.set_nonblocking(true)?;
     socket.connect(address)?;

@@ -77,7 +77,9 @@ impl Exporter {
 
     fn add_flow(&mut self, sample: &FlowSample) {
         let FlowSample { ifindex: interface, rate, .. } = *sample;
-        let name = |owner: &SlotKey| format!("{}/{}", self.policies.get(&owner.policy).unwrap_or(&owner.policy), owner.name);
+        let name = |owner: &SlotKey| {
+            format!("{}/{}", self.policies.get(&owner.policy).unwrap_or(&owner.policy), owner.name)
+        };
         let acl = sample.owner.as_ref().map(name);
         let header = Header { bytes: &sample.bytes, frame_length: sample.length, acl: acl.as_deref() };
         let output = self.output(sample);
@@ -85,7 +87,15 @@ impl Exporter {
         let lost = std::mem::take(&mut self.unassigned_losses);
         let (sequence, drops) = (add(&mut totals.flows, 1), add(&mut totals.lost, lost));
         let pool = add(&mut totals.pool, rate.wrapping_mul(lost.wrapping_add(1)));
-        self.encoder.flow(&sluice_sflow::FlowSample { sequence, interface, rate, pool, drops, output, header });
+        self.encoder.flow(&sluice_sflow::FlowSample {
+            sequence,
+            interface,
+            rate,
+            pool,
+            drops,
+            output,
+            header,
+        });
 
         let Output::Discarded(reason) = output else { return };
         let is_reported = self.discards.1 < DISCARDS_PER_SECOND;
@@ -102,8 +112,12 @@ impl Exporter {
             (SampleVerdict::Pass, _) => Output::Local,
             // The program does not record which interface the balancer chose.
             (SampleVerdict::Forward, _) => Output::Interface(0),
-            (SampleVerdict::Drop, Some(rule)) if self.rate_limits.contains(rule) => Output::Discarded(discard_reason::RATE_LIMIT),
-            (SampleVerdict::Drop, Some(rule)) if self.filters.contains(&rule.policy) => Output::Discarded(discard_reason::ACL),
+            (SampleVerdict::Drop, Some(rule)) if self.rate_limits.contains(rule) => {
+                Output::Discarded(discard_reason::RATE_LIMIT)
+            }
+            (SampleVerdict::Drop, Some(rule)) if self.filters.contains(&rule.policy) => {
+                Output::Discarded(discard_reason::ACL)
+            }
             (SampleVerdict::Drop, _) => Output::Discarded(discard_reason::UNKNOWN),
         }
     }

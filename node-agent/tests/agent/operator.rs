@@ -86,7 +86,7 @@ impl Stopped {
             events: sender,
             again: watch::channel(0).1,
             drops: Drops::default(),
-flows: Default::default(),
+            flows: Default::default(),
             limits: Limits::default(),
             clock: SystemTime::now,
         };

@@ -27,21 +27,29 @@ fn check_sflow(Sflow { collectors, listen, senders }: &Sflow, validator: &mut Va
     validator.at_most(collectors.len(), MAX_COLLECTORS, "sflow.collectors");
     for (index, address) in collectors.iter().enumerate() {
         if address.port() == 0 || address.ip().is_unspecified() {
-            let message = format!("{address} cannot receive datagrams: write an address and a port, such as 192.0.2.9:6343");
+            let message = format!(
+                "{address} cannot receive datagrams: write an address and a port, such as 192.0.2.9:6343"
+            );
             validator.reject(format!("sflow.collectors[{index}]"), message);
         }
     }
     validator.at_most(senders.len(), MAX_SENDERS, "sflow.senders");
     let message = "the listener would accept nothing: list the prefixes of the switches, or remove listen";
     validator.require(listen.is_none() || !senders.is_empty(), "sflow.senders", message);
-    let message = "senders has no effect without it: write an address such as 0.0.0.0:6343, or remove senders";
+    let message =
+        "senders has no effect without it: write an address such as 0.0.0.0:6343, or remove senders";
     validator.require(listen.is_some() || senders.is_empty(), "sflow.listen", message);
 }
 
 fn check_webhook(Webhook { url, url_from_env, format: _ }: &Webhook, path: &str, validator: &mut Validator) {
-    validator.require(url.is_some() != url_from_env.is_some(), path, "write exactly one of url and urlFromEnv");
+    validator.require(
+        url.is_some() != url_from_env.is_some(),
+        path,
+        "write exactly one of url and urlFromEnv",
+    );
     // The message omits the URL, which often contains a secret.
-    let is_http = |text: &String| url::Url::parse(text).is_ok_and(|url| matches!(url.scheme(), "http" | "https"));
+    let is_http =
+        |text: &String| url::Url::parse(text).is_ok_and(|url| matches!(url.scheme(), "http" | "https"));
     let message = "is not an HTTP or HTTPS URL: write one such as https://hooks.example/sluice";
     validator.require(url.as_ref().is_none_or(is_http), &format!("{path}.url"), message);
 }
@@ -63,7 +71,11 @@ mod tests {
         let errors = admit_fleet(fleet).unwrap_err();
         let paths: Vec<&str> = errors.iter().map(|error| error.path.as_str()).collect();
         let webhooks = ["notifications.webhooks[0]", "notifications.webhooks[1].url"];
-        assert_eq!(paths, [&["sampling.maxSamplesPerSecond", "sflow.collectors[0]", "sflow.senders"][..], &webhooks].concat());
+        assert_eq!(
+            paths,
+            [&["sampling.maxSamplesPerSecond", "sflow.collectors[0]", "sflow.senders"][..], &webhooks]
+                .concat()
+        );
         assert!(errors.iter().all(|error| !error.message.contains("secret")));
     }
 }

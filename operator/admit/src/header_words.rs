@@ -65,7 +65,8 @@ mod tests {
         let both = Match { protocols: vec![6, 17], ..Match::default() };
         let found = added(both, Some(1024), Some(54321)).unwrap();
         assert_eq!((found.protocols, found.ether_types), (vec![6], vec![0x0800]));
-        let entries: Vec<_> = found.payload.into_iter().map(|one| (one.from, one.offset, one.value)).collect();
+        let entries: Vec<_> =
+            found.payload.into_iter().map(|one| (one.from, one.offset, one.value)).collect();
         assert_eq!(entries, [(Layer::L4, 14, vec![4, 0]), (Layer::L3, 4, vec![0xd4, 0x31])]);
     }
 

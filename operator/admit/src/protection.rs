@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use sluice_crds::{
-    Kind, MAX_BASELINE_FACTOR, MAX_MITIGATIONS, NeverDrop, ProtectionMode as ApiMode, Threshold as ApiThreshold,
-    XdpProtection, XdpProtectionSpec,
+    Kind, MAX_BASELINE_FACTOR, MAX_MITIGATIONS, NeverDrop, ProtectionMode as ApiMode,
+    Threshold as ApiThreshold, XdpProtection, XdpProtectionSpec,
 };
 use sluice_policy::{ObjectRef, Protection, ProtectionMode, Threshold};
 
@@ -30,8 +30,16 @@ pub fn admit_protection(found: &XdpProtection) -> Result<Protection, Vec<Validat
     };
     let mut validator = Validator::new(object.clone());
     check_name(&object.name, &mut validator);
-    let XdpProtectionSpec { node_selector, interfaces, targets, mode, threshold, never_drop, hold_down, max_mitigations } =
-        &found.spec;
+    let XdpProtectionSpec {
+        node_selector,
+        interfaces,
+        targets,
+        mode,
+        threshold,
+        never_drop,
+        hold_down,
+        max_mitigations,
+    } = &found.spec;
     validator.require(
         targets.as_ref().is_none_or(|targets| !targets.cidrs.is_empty()),
         "spec.targets",
@@ -63,9 +71,14 @@ pub fn admit_protection(found: &XdpProtection) -> Result<Protection, Vec<Validat
 }
 
 fn admit_threshold(found: ApiThreshold, validator: &mut Validator) -> Threshold {
-    let (ApiThreshold { packets_per_second, bits_per_second, baseline_factor }, default) = (found, Threshold::default());
+    let (ApiThreshold { packets_per_second, bits_per_second, baseline_factor }, default) =
+        (found, Threshold::default());
     for (rate, name) in [(packets_per_second, "packetsPerSecond"), (bits_per_second, "bitsPerSecond")] {
-        validator.require(rate != Some(0), &format!("spec.threshold.{name}"), "0 is out of range: write 1 or more");
+        validator.require(
+            rate != Some(0),
+            &format!("spec.threshold.{name}"),
+            "0 is out of range: write 1 or more",
+        );
     }
     let baseline_factor = baseline_factor.unwrap_or(default.baseline_factor);
     check_range(baseline_factor, 2, MAX_BASELINE_FACTOR, "spec.threshold.baselineFactor", validator);

@@ -29,7 +29,13 @@ fn refusals(file: &Path) -> Vec<String> {
             Ok(set) => admit_address_set(&set).err().map(lines).unwrap_or_default(),
             Err(error) => vec![error.to_string()],
         },
-        Kind::XdpNode => Vec::new(),
+        Kind::XdpProtection => match serde_json::from_value::<sluice_crds::XdpProtection>(value) {
+            Ok(protection) => {
+                sluice_admit::admit_protection(&protection).err().map(lines).unwrap_or_default()
+            }
+            Err(error) => vec![error.to_string()],
+        },
+        Kind::XdpMitigation | Kind::XdpNode => Vec::new(),
     }
 }
 

@@ -43,7 +43,13 @@ impl Baseline {
     }
 
     /// Ends the quarantine of the samples that are old enough. `is_ordinary` gets each with the time of its arrival.
-    pub fn tick(&mut self, now: i64, interval: Interval, random: &mut SmallRng, is_ordinary: impl Fn(i64, &Packet) -> bool) {
+    pub fn tick(
+        &mut self,
+        now: i64,
+        interval: Interval,
+        random: &mut SmallRng,
+        is_ordinary: impl Fn(i64, &Packet) -> bool,
+    ) {
         while let Some((at, packet)) = self.quarantine.pop_front_if(|(at, _)| now - *at >= QUARANTINE_MS) {
             if !is_ordinary(at, &packet) {
                 continue;
@@ -55,11 +61,14 @@ impl Baseline {
             }
         }
         let offered = std::mem::take(&mut self.offered).max(1) as f64;
-        self.admission = if self.samples.len() < CAPACITY { 1.0 } else { TURNOVER * interval.seconds / offered };
+        self.admission =
+            if self.samples.len() < CAPACITY { 1.0 } else { TURNOVER * interval.seconds / offered };
     }
 
     pub fn for_mining(&self, target: &IpNet, random: &mut SmallRng) -> Vec<Packet> {
-        let of = |is_own| self.samples.iter().filter(move |packet| target.contains(&packet.destination()) == is_own);
+        let of = |is_own| {
+            self.samples.iter().filter(move |packet| target.contains(&packet.destination()) == is_own)
+        };
         let others = of(false).count().min(FOR_MINING - OWN_FOR_MINING);
         let mut chosen = of(true).choose_multiple(random, FOR_MINING - others);
         chosen.extend(of(false).choose_multiple(random, FOR_MINING - chosen.len()));

@@ -10,6 +10,7 @@ use rand::rngs::SmallRng;
 use sluice_address_set::AddressSet;
 use sluice_mine::{Packet, Pattern};
 use sluice_policy::Threshold;
+use sluice_sets::Contents;
 
 use crate::baseline::{Baseline, QUARANTINE_MS};
 use crate::rate::{Interval, Meter, Rate};
@@ -38,7 +39,7 @@ pub struct Settings {
     pub targets: Vec<IpNet>,
     pub threshold: Threshold,
     /// Sources that are never described by a pattern.
-    pub never_drop: Vec<Arc<AddressSet>>,
+    pub never_drop: Vec<Arc<Contents>>,
     /// The cluster's own addresses. Their traffic is part of the baseline, and never a flood.
     pub cluster: Arc<AddressSet>,
     pub known: Vec<KnownFlood>,
@@ -54,7 +55,8 @@ pub struct KnownFlood {
 
 impl KnownFlood {
     fn matches(&self, packet: &Packet) -> bool {
-        self.target.contains(&packet.destination()) && self.patterns.iter().any(|pattern| pattern.matches(packet))
+        self.target.contains(&packet.destination())
+            && self.patterns.iter().any(|pattern| pattern.matches(packet))
     }
 
     fn overlaps(&self, net: &IpNet) -> bool {
@@ -168,7 +170,11 @@ impl Detector {
 
     /// Returns the current rate of each known flood, by name.
     pub fn known_rates(&self) -> impl Iterator<Item = (&str, Rate)> {
-        self.settings.known.iter().zip(&self.known_rates).map(|(flood, meter)| (flood.name.as_str(), meter.rate))
+        self.settings
+            .known
+            .iter()
+            .zip(&self.known_rates)
+            .map(|(flood, meter)| (flood.name.as_str(), meter.rate))
     }
 
     pub fn baseline_samples(&self) -> usize {
@@ -184,14 +190,19 @@ impl Detector {
     fn due(&self, now: i64) -> Vec<IpNet> {
         let mut groups = BTreeMap::<IpNet, Vec<(&IpNet, &Target)>>::new();
         for (net, target) in self.targets.anomalies() {
-            groups.entry(prefix_of(&self.settings.targets, net.addr()).unwrap_or(*net)).or_default().push((net, target));
+            groups
+                .entry(prefix_of(&self.settings.targets, net.addr()).unwrap_or(*net))
+                .or_default()
+                .push((net, target));
         }
         let packets = |(_, target): &(&IpNet, &Target)| target.rate().packets_per_second;
         let mut chosen = Vec::new();
         for group in groups.into_values() {
             let (hosts, prefix): (Vec<_>, Vec<_>) = group.into_iter().partition(|(net, _)| is_host(net));
             let of_hosts: f64 = hosts.iter().map(packets).sum();
-            let is_carpet = prefix.first().is_some_and(|prefix| hosts.len() >= CARPET_HOSTS || of_hosts < packets(prefix) / 2.0);
+            let is_carpet = prefix
+                .first()
+                .is_some_and(|prefix| hosts.len() >= CARPET_HOSTS || of_hosts < packets(prefix) / 2.0);
             chosen.extend(if is_carpet { prefix } else { hosts });
         }
         chosen.retain(|(_, target)| target.not_before <= now);
@@ -204,11 +215,15 @@ impl Detector {
         let floor = self.floor();
         let target = self.targets.get_mut(&net)?;
         let since = target.since?;
-        let is_wanted = |sample: &RecentSample| net.contains(&sample.destination) && target.is_affected(sample.protocol);
+        let is_wanted =
+            |sample: &RecentSample| net.contains(&sample.destination) && target.is_affected(sample.protocol);
         // The flood began before its rate crossed the limit.
         let drawn = self.recent.draw(since - 200, &mut self.random, is_wanted).into_iter();
-        let parsed = drawn.filter_map(|captured| Some((Packet::parse(&captured.bytes, captured.length)?, captured)));
-        let attack: Vec<_> = parsed.filter(|(packet, _)| !self.settings.known.iter().any(|flood| flood.matches(packet))).collect();
+        let parsed =
+            drawn.filter_map(|captured| Some((Packet::parse(&captured.bytes, captured.length)?, captured)));
+        let attack: Vec<_> = parsed
+            .filter(|(packet, _)| !self.settings.known.iter().any(|flood| flood.matches(packet)))
+            .collect();
         let lasted = now - since;
         let has_enough = attack.len() >= if lasted < 1_000 { ENOUGH_SAMPLES } else { MIN_SAMPLES };
         // The first retries come quickly. An anomaly that persists has no pattern, and is analysed less often.

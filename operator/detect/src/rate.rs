@@ -15,7 +15,10 @@ pub struct Rate {
 impl Rate {
     #[must_use]
     pub fn scaled(self, factor: f64) -> Rate {
-        Rate { packets_per_second: self.packets_per_second * factor, bits_per_second: self.bits_per_second * factor }
+        Rate {
+            packets_per_second: self.packets_per_second * factor,
+            bits_per_second: self.bits_per_second * factor,
+        }
     }
 
     /// Returns the higher value of each of the two rates.

@@ -30,7 +30,14 @@ pub(crate) struct RecentSample {
 }
 
 impl RecentSample {
-    pub fn new(at: i64, destination: IpAddr, protocol: u8, rate: u32, length: u32, header: &[u8]) -> RecentSample {
+    pub fn new(
+        at: i64,
+        destination: IpAddr,
+        protocol: u8,
+        rate: u32,
+        length: u32,
+        header: &[u8],
+    ) -> RecentSample {
         let (captured, mut bytes) = (header.len().min(HEADER_BYTES), [0; HEADER_BYTES]);
         bytes[..captured].copy_from_slice(&header[..captured]);
         RecentSample { at, destination, protocol, rate, length, captured: captured as u8, bytes }
@@ -57,9 +64,15 @@ impl Recent {
     ///
     /// Nodes sample at different rates, and a quiet node samples everything. Samples with a lower rate than the bulk of the
     /// traffic are therefore thinned, so that shares in the result are shares of packets.
-    pub fn draw(&self, start: i64, random: &mut SmallRng, is_wanted: impl Fn(&RecentSample) -> bool) -> Vec<CapturedPacket> {
+    pub fn draw(
+        &self,
+        start: i64,
+        random: &mut SmallRng,
+        is_wanted: impl Fn(&RecentSample) -> bool,
+    ) -> Vec<CapturedPacket> {
         let newest = self.0.iter().rev().take_while(|sample| sample.at >= start);
-        let candidates: Vec<&RecentSample> = newest.filter(|sample| is_wanted(sample)).take(CANDIDATES).collect();
+        let candidates: Vec<&RecentSample> =
+            newest.filter(|sample| is_wanted(sample)).take(CANDIDATES).collect();
         let typical = typical_rate(candidates.iter().map(|sample| sample.rate).collect());
         let kept = candidates.into_iter().filter(|sample| random.random_range(0..typical) < sample.rate);
         kept.take(FOR_MINING).map(RecentSample::to_captured).collect()

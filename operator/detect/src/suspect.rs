@@ -4,8 +4,8 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use ipnet::IpNet;
-use sluice_address_set::AddressSet;
 use sluice_mine::{Options, Packet, Pattern, mine};
+use sluice_sets::Contents;
 
 use crate::rate::Rate;
 
@@ -32,7 +32,7 @@ pub struct Suspect {
     pub(crate) excess_share: f64,
     pub(crate) attack: Vec<(Packet, CapturedPacket)>,
     pub(crate) baseline: Vec<Packet>,
-    pub(crate) never_drop: Vec<Arc<AddressSet>>,
+    pub(crate) never_drop: Vec<Arc<Contents>>,
     /// Whether the anomaly is worth reporting even without a pattern.
     pub(crate) is_notable: bool,
 }
@@ -53,26 +53,38 @@ pub struct Finding {
 impl Suspect {
     /// Returns `None` if there is no safe pattern and the anomaly is too short or too small to report.
     pub fn analyse(self) -> Option<Finding> {
-        let is_exempt = |packet: &Packet| self.never_drop.iter().any(|set| set.contains(packet.source()));
-        let droppable: Vec<Packet> =
-            self.attack.iter().map(|(packet, _)| packet).filter(|packet| !is_exempt(packet)).cloned().collect();
+        let is_exempt =
+            |packet: &Packet| self.never_drop.iter().any(|set| set.addresses.contains(packet.source()));
+        let droppable: Vec<Packet> = self
+            .attack
+            .iter()
+            .map(|(packet, _)| packet)
+            .filter(|packet| !is_exempt(packet))
+            .cloned()
+            .collect();
         // Exempt sources may be the whole excess. The other samples are then ordinary traffic.
         let droppable_share = droppable.len() as f64 / self.attack.len() as f64;
         let excess = self.excess_share - (1.0 - droppable_share);
-        let (patterns, remainder) = if droppable_share < 0.5 && excess < droppable_share / 2.0 {
+        let (patterns, remainder) = if droppable_share < 0.5 && excess <= droppable_share / 2.0 {
             (Vec::new(), Some("the flood comes from neverDrop addresses".to_owned()))
         } else {
             let excess_share = Some(excess.max(0.0) / droppable_share);
-            let options = Options { excess_share, max_payload_entries: Some(MAX_PAYLOAD_ENTRIES), ..Options::default() };
+            let options = Options {
+                excess_share,
+                max_payload_entries: Some(MAX_PAYLOAD_ENTRIES),
+                ..Options::default()
+            };
             let analysis = mine(&droppable, &self.baseline, &options);
             (analysis.patterns, analysis.remainder)
         };
         if patterns.is_empty() && !self.is_notable {
             return None;
         }
-        let is_flood = |packet: &Packet| patterns.is_empty() || patterns.iter().any(|pattern| pattern.matches(packet));
+        let is_flood =
+            |packet: &Packet| patterns.is_empty() || patterns.iter().any(|pattern| pattern.matches(packet));
         let flood: Vec<_> = self.attack.iter().filter(|(packet, _)| is_flood(packet)).collect();
-        let target = main_host(flood.iter().map(|(packet, _)| packet.destination()).collect()).map_or(self.target, IpNet::from);
+        let target = main_host(flood.iter().map(|(packet, _)| packet.destination()).collect())
+            .map_or(self.target, IpNet::from);
         let spread = flood.iter().step_by(flood.len().div_ceil(EVIDENCE).max(1));
         let evidence = spread.map(|(_, captured)| captured.clone()).collect();
         Some(Finding { target, patterns, remainder, rate: self.rate, usual: self.usual, evidence })

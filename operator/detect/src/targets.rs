@@ -57,7 +57,8 @@ pub(crate) struct Limits {
 impl Targets {
     /// A new target is ignored while the table is full. The next tick makes room.
     pub fn add(&mut self, net: IpNet, protocol: u8, packets: u32, length: u32) {
-        let target = if self.0.len() < CAPACITY { Some(self.0.entry(net).or_default()) } else { self.0.get_mut(&net) };
+        let target =
+            if self.0.len() < CAPACITY { Some(self.0.entry(net).or_default()) } else { self.0.get_mut(&net) };
         if let Some(target) = target {
             target.meters[class(protocol)].add(packets, length);
             target.meters[ALL].add(packets, length);
@@ -98,13 +99,15 @@ impl Targets {
     /// Takes the current rates as the usual ones.
     pub fn accept_as_usual(&mut self) {
         for target in self.0.values_mut() {
-            (target.usual, target.since, target.tainted_at) = (target.meters.map(|meter| meter.rate), None, None);
+            (target.usual, target.since, target.tainted_at) =
+                (target.meters.map(|meter| meter.rate), None, None);
         }
     }
 
     /// Restarts the measurement of the targets that overlap `net`, because a part of their traffic now counts elsewhere.
     pub fn restart(&mut self, net: &IpNet) {
-        for (_, target) in self.0.iter_mut().filter(|(other, _)| other.contains(net) || net.contains(*other)) {
+        for (_, target) in self.0.iter_mut().filter(|(other, _)| other.contains(net) || net.contains(*other))
+        {
             for (meter, usual) in target.meters.iter_mut().zip(target.usual) {
                 *meter = Meter::default();
                 meter.rate = usual;
@@ -152,7 +155,10 @@ impl Target {
             self.tainted_at = Some(now);
         } else if limits.may_learn {
             let weight = (interval.seconds / limits.age.min(USUAL_SECONDS)).min(1.0);
-            self.usual.iter_mut().zip(&self.meters).for_each(|(usual, meter)| usual.approach(meter.rate, weight));
+            self.usual
+                .iter_mut()
+                .zip(&self.meters)
+                .for_each(|(usual, meter)| usual.approach(meter.rate, weight));
         }
     }
 }

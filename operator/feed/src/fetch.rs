@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
-use http_body_util::Empty;
+use http_body_util::Full;
 use hyper::body::Incoming;
 use hyper::header::{
     ACCEPT_ENCODING, CONNECTION, CONTENT_LENGTH, ETAG, HOST, HeaderMap, HeaderName, IF_MODIFIED_SINCE,
@@ -128,7 +128,7 @@ impl Fetcher {
             if !matches!(url.scheme(), "http" | "https") {
                 return Err(FetchError::Url(url.to_string()));
             }
-            let response = self.ask(&url, known, targets).await?;
+            let response = self.send(&url, known, targets, |request| request).await?;
             match response.status() {
                 StatusCode::OK => {
                     let validators = validators(response.headers());
@@ -155,22 +155,24 @@ impl Fetcher {
         Err(FetchError::Redirects)
     }
 
-    async fn ask(
+    /// Sends one request, which `adapt` makes from a GET.
+    pub(crate) async fn send(
         &self,
         url: &Url,
         known: &Validators,
         targets: &Targets,
+        adapt: impl FnOnce(Request<Full<Bytes>>) -> Request<Full<Bytes>>,
     ) -> Result<Response<Incoming>, FetchError> {
         let proxy = self.proxies.select(url)?;
         let Connection { stream, forwarded_by } = connect(url, proxy, targets, &self.tls).await?;
         let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
         // The task ends with the response, or when the request is dropped.
         tokio::spawn(connection);
-        Ok(sender.send_request(request(url, known, forwarded_by)?).await?)
+        Ok(sender.send_request(adapt(request(url, known, forwarded_by)?)).await?)
     }
 }
 
-fn request(url: &Url, known: &Validators, proxy: Option<Proxy>) -> Result<Request<Empty<Bytes>>, FetchError> {
+fn request(url: &Url, known: &Validators, proxy: Option<Proxy>) -> Result<Request<Full<Bytes>>, FetchError> {
     let target = match proxy {
         Some(_) => format!("http://{}", &url[Position::BeforeHost..Position::AfterQuery]),
         None => url[Position::BeforePath..Position::AfterQuery].to_owned(),
@@ -188,7 +190,7 @@ fn request(url: &Url, known: &Validators, proxy: Option<Proxy>) -> Result<Reques
     if let Some(authorization) = proxy.and_then(|proxy| proxy.authorization) {
         request = request.header(PROXY_AUTHORIZATION, authorization);
     }
-    request.body(Empty::new()).map_err(|_| FetchError::Url(url.to_string()))
+    request.body(Full::default()).map_err(|_| FetchError::Url(url.to_string()))
 }
 
 fn next(url: &Url, response: &Response<Incoming>) -> Result<Url, FetchError> {

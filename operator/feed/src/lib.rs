@@ -10,6 +10,7 @@ mod cache;
 mod connect;
 mod fetch;
 mod poller;
+mod post;
 mod proxy;
 mod retry;
 mod ssrf;

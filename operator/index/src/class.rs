@@ -57,6 +57,15 @@ pub struct Snapshot {
     pub missing_agents: BTreeMap<String, Arc<[MissingAgent]>>,
 }
 
+impl Snapshot {
+    /// Returns the nodes that have a filter for which `is_wanted` holds.
+    pub fn nodes_with(&self, is_wanted: impl Fn(&Filter) -> bool) -> impl Iterator<Item = &String> {
+        let classes =
+            self.classes.values().filter(move |class| class.filters.iter().any(|filter| is_wanted(filter)));
+        classes.flat_map(|class| &class.nodes)
+    }
+}
+
 /// Why other objects keep a sound version from being in force.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Rejection {

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
-use sluice_crds::{Kind, XdpAddressSet, XdpFilter, XdpLoadBalancer};
+use sluice_crds::{Kind, XdpAddressSet, XdpFilter, XdpLoadBalancer, XdpProtection};
 use sluice_plan::{Fleet, Hash, encode};
 use sluice_policy::ListRef;
 use sluice_sets::ListState;
@@ -24,6 +24,8 @@ pub struct Desired {
     pub partial: bool,
     /// What address sets draw from, but for feeds.
     pub lists: BTreeMap<ListRef, ListState>,
+    /// The approval annotations of XdpMitigations, by name. True approves and false rejects.
+    pub approvals: BTreeMap<String, bool>,
     /// What could not be read; the objects concerned are those of the last good reading.
     pub problems: Vec<Problem>,
     /// `None` if it could not be read since this process started.
@@ -81,6 +83,7 @@ pub enum Object {
     Filter(XdpFilter),
     Balancer(XdpLoadBalancer),
     Set(XdpAddressSet),
+    Protection(XdpProtection),
 }
 
 /// Kind, namespace (empty for cluster-scoped kinds) and name.

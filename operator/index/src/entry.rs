@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use sluice_admit::Claim;
 use sluice_plan::Hash;
-use sluice_policy::{Balancer, Filter, ObjectRef, SetDefinition};
+use sluice_policy::{Balancer, Filter, ObjectRef, Protection, SetDefinition};
 use sluice_rollout::ANNOTATION;
 
 use crate::desired::{Object, ObjectKey};
@@ -17,6 +17,7 @@ pub enum Policy {
     Filter(Filter),
     Balancer(Balancer),
     Set(SetDefinition),
+    Protection(Protection),
 }
 
 impl Policy {
@@ -25,6 +26,7 @@ impl Policy {
             Policy::Filter(filter) => &filter.object,
             Policy::Balancer(balancer) => &balancer.object,
             Policy::Set(set) => &set.object,
+            Policy::Protection(protection) => &protection.object,
         }
     }
 }
@@ -121,11 +123,19 @@ impl IndexEntry {
         self.errors.clear();
     }
 
+    /// Returns the last valid version, if it is a protection.
+    pub fn protection(&self) -> Option<&Protection> {
+        match &self.last_valid {
+            Some(Policy::Protection(protection)) => Some(protection),
+            _ => None,
+        }
+    }
+
     /// The versions of a filter that may be in force somewhere.
     pub(crate) fn filters(&self) -> impl Iterator<Item = &Filter> {
         let good = self.last_valid.as_ref().and_then(|good| match good {
             Policy::Filter(filter) => Some(filter),
-            Policy::Balancer(_) | Policy::Set(_) => None,
+            Policy::Balancer(_) | Policy::Set(_) | Policy::Protection(_) => None,
         });
         [good, self.active_filter(), self.previous()].into_iter().flatten()
     }
@@ -150,7 +160,7 @@ impl IndexEntry {
     pub(crate) fn claim(&self) -> Option<Claim<'_>> {
         match &self.last_valid {
             Some(Policy::Balancer(newest)) => Some(Claim { newest, active: self.active_balancer.as_ref() }),
-            Some(Policy::Filter(_) | Policy::Set(_)) | None => None,
+            Some(Policy::Filter(_) | Policy::Set(_) | Policy::Protection(_)) | None => None,
         }
     }
 
@@ -202,6 +212,12 @@ fn admitted(object: &Object, uid: &str, generation: i64) -> Result<Policy, Vec<S
             set.metadata.generation = Some(generation);
             sluice_admit::admit_address_set(&set).map(Policy::Set).map_err(lines)
         }
+        Object::Protection(protection) => {
+            let mut protection = protection.clone();
+            protection.metadata.uid = Some(uid.to_owned());
+            protection.metadata.generation = Some(generation);
+            sluice_admit::admit_protection(&protection).map(Policy::Protection).map_err(lines)
+        }
     }
 }
 
@@ -235,6 +251,7 @@ fn metadata(object: &Object) -> &ObjectMeta {
         Object::Filter(filter) => &filter.metadata,
         Object::Balancer(balancer) => &balancer.metadata,
         Object::Set(set) => &set.metadata,
+        Object::Protection(protection) => &protection.metadata,
     }
 }
 
@@ -243,6 +260,7 @@ fn spec_bytes(object: &Object) -> Vec<u8> {
         Object::Filter(filter) => serde_json::to_vec(&filter.spec),
         Object::Balancer(balancer) => serde_json::to_vec(&balancer.spec),
         Object::Set(set) => serde_json::to_vec(&set.spec),
+        Object::Protection(protection) => serde_json::to_vec(&protection.spec),
     }
     .expect("API types have string keys only, so they always serialise")
 }

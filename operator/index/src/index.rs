@@ -1,5 +1,6 @@
 //! The `Index` type, which tracks objects, nodes and address sets as the desired state and the fleet change.
 
+mod protections;
 mod rollouts;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -27,6 +28,8 @@ pub struct Index {
     desired: Arc<Desired>,
     state: IndexState,
     sets: Sets,
+    /// The filters of mitigations, the oldest first. They have no source object and are not part of the stored index.
+    mitigations: Vec<Arc<Filter>>,
 }
 
 impl Index {
@@ -236,7 +239,7 @@ impl Index {
             if let Some(balancer) = balancers.get(entry.uid.as_str()) {
                 entry.active_balancer = Some((*balancer).clone());
             }
-            if let Some(filter) = filters.get(entry.uid.as_str()) {
+            if let Some(filter) = filters.get(entry.uid.as_str()).filter(|_| entry.protection().is_none()) {
                 entry.set_active_filter(filter);
             }
         }
@@ -264,7 +267,12 @@ impl Index {
             }
             Versions::of(entry, usable)
         };
-        let filters: Vec<Versions> = entries.clone().filter_map(versions).collect();
+        let filters: Vec<Versions> =
+            entries.clone().filter_map(versions).chain(self.derived_filters()).collect();
+        for protection in self.protections() {
+            let error = sets::check_never_drop(protection, &self.sets, &known);
+            rejected.extend(error.map(|error| (protection.object.uid.clone(), Rejection::Set(error))));
+        }
         let balancer =
             |entry: &IndexEntry| grants.granted.get(entry.uid.as_str()).map(|one| Arc::new((*one).clone()));
         let balancers = entries.filter_map(balancer).collect();

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use sluice_address_set::AddressSet;
 use sluice_crds::{Kind, nearest};
-use sluice_policy::{CLUSTER, Feed, Filter, ListRef, Rule, SetDefinition};
+use sluice_policy::{CLUSTER, Feed, Filter, ListRef, Protection, Rule, SetDefinition};
 use sluice_sets::{Contents, ListState, Resolution, resolve};
 
 use crate::desired::ObjectKey;
@@ -141,7 +141,25 @@ pub(crate) fn usable<'a>(
 
 /// The first set of a filter that cannot be used. `known` are the sets that are there, and whether each has contents.
 pub fn check_sets(filter: &Filter, known: &BTreeMap<&str, bool>) -> Option<SetReferenceError> {
-    named(filter).find_map(|(path, name)| {
+    first_unusable(named(filter), known)
+}
+
+/// Returns the first `neverDrop` set that has no contents. A deleted set keeps its contents while a protection names it.
+pub(crate) fn check_never_drop(
+    protection: &Protection,
+    sets: &Sets,
+    known: &BTreeMap<&str, bool>,
+) -> Option<SetReferenceError> {
+    let names = protection.never_drop_sets.iter().enumerate();
+    let missing = names.filter(|(_, name)| sets.contents().all(|(known, _)| known != *name));
+    first_unusable(missing.map(|(index, name)| (format!("spec.neverDrop.sets[{index}]"), name)), known)
+}
+
+fn first_unusable<'a>(
+    mut named: impl Iterator<Item = (String, &'a String)>,
+    known: &BTreeMap<&str, bool>,
+) -> Option<SetReferenceError> {
+    named.find_map(|(path, name)| {
         let problem = match known.get(name.as_str()) {
             Some(true) => return None,
             Some(false) => {
@@ -170,7 +188,7 @@ fn named(filter: &Filter) -> impl Iterator<Item = (String, &String)> {
     })
 }
 
-/// Names of the sets that filters in force use.
+/// Returns the names of the sets that active filters and protections use.
 pub(crate) fn in_use(entry: &BTreeMap<ObjectKey, IndexEntry>) -> BTreeSet<String> {
     let versions = entry.values().flat_map(|entry| {
         let newest = match &entry.last_valid {
@@ -179,7 +197,8 @@ pub(crate) fn in_use(entry: &BTreeMap<ObjectKey, IndexEntry>) -> BTreeSet<String
         };
         newest.into_iter().chain(entry.active_filter()).chain(entry.previous())
     });
-    versions.flat_map(Filter::sets).cloned().collect()
+    let protections = entry.values().filter_map(IndexEntry::protection);
+    versions.flat_map(Filter::sets).chain(protections.flat_map(|one| &one.never_drop_sets)).cloned().collect()
 }
 
 /// Rules of a filter with sets that the source no longer has.

@@ -24,7 +24,7 @@ const DELETED: usize = 1_000;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, remote = "Self")]
 pub struct IndexState {
-    /// Stored as a list of pairs under `held`.
+    /// Stored as a list of pairs under `held` and `newer`.
     #[serde(skip)]
     pub entries: BTreeMap<ObjectKey, IndexEntry>,
     pub nodes: BTreeMap<String, Node>,
@@ -59,13 +59,20 @@ struct Foreign {
 impl IndexState {
     /// Returns the JSON that [`IndexState::decode`] reads.
     pub fn encode(&self) -> Vec<u8> {
-        let entries = self.entries.iter().map(|(key, entry)| match &entry.unreadable {
-            Some(stored) => Item::Unreadable(key, stored),
-            None => Item::Known(key, entry),
-        });
+        let entries = |of_first_release: bool| {
+            let entries = self
+                .entries
+                .iter()
+                .filter(move |(key, _)| key.kind.is_in_first_release() == of_first_release);
+            entries.map(|(key, entry)| match &entry.unreadable {
+                Some(stored) => Item::Unreadable(key, stored),
+                None => Item::Known(key, entry),
+            })
+        };
         let deleted = self.deleted.iter().map(|(key, generation)| Item::Known(key, generation));
         let stored = Stored {
-            held: entries.chain(self.foreign.entries.iter().map(Item::Foreign)).collect(),
+            held: entries(true).chain(self.foreign.entries.iter().map(Item::Foreign)).collect(),
+            newer: entries(false).collect(),
             deleted: deleted.chain(self.foreign.deleted.iter().map(Item::Foreign)).collect(),
             rest: self,
         };
@@ -102,6 +109,9 @@ impl IndexState {
 #[derive(Serialize)]
 struct Stored<'a> {
     held: Vec<Item<'a, IndexEntry>>,
+    /// Release 0.2.0 ignores this field, but would discard the whole index for an unknown kind in `held`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    newer: Vec<Item<'a, IndexEntry>>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     deleted: Vec<Item<'a, i64>>,
     #[serde(flatten, serialize_with = "IndexState::serialize")]

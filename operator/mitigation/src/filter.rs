@@ -3,8 +3,8 @@
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelectorRequirement;
 use sluice_admit::{ValidationError, admit_filter};
 use sluice_crds::{
-    AddressMatch, Cidr, FilterRule, InterfaceSelector, Kind, LabelSelector, Match, MitigationPhase, RuleAction,
-    XdpFilter, XdpFilterSpec,
+    AddressMatch, Cidr, FilterRule, InterfaceSelector, Kind, LabelSelector, Match, MitigationPhase,
+    RuleAction, XdpFilter, XdpFilterSpec,
 };
 use sluice_policy::{Filter, Interfaces, Mode, NodeSelector, Protection, Requirement};
 
@@ -17,16 +17,23 @@ impl Mitigation {
     /// Returns the name and match of each pattern, restricted to the target.
     pub(crate) fn matches(&self) -> impl Iterator<Item = (String, Match)> {
         self.patterns.iter().enumerate().map(|(at, pattern)| {
-            let earlier = self.patterns[..at].iter().filter(|other| other.vector() == pattern.vector()).count();
-            let name = if earlier == 0 { pattern.vector().to_owned() } else { format!("{}-{}", pattern.vector(), earlier + 1) };
-            let target = AddressMatch { cidrs: vec![Cidr(self.target.to_string())], ..AddressMatch::default() };
+            let earlier =
+                self.patterns[..at].iter().filter(|other| other.vector() == pattern.vector()).count();
+            let name = if earlier == 0 {
+                pattern.vector().to_owned()
+            } else {
+                format!("{}-{}", pattern.vector(), earlier + 1)
+            };
+            let target =
+                AddressMatch { cidrs: vec![Cidr(self.target.to_string())], ..AddressMatch::default() };
             (name, Match { destinations: Some(target), ..pattern.to_match() })
         })
     }
 
     /// Returns a permanent XdpFilter with the same effect, at the highest priority that users can write.
     pub fn to_xdp_filter(&self, protection: &Protection) -> XdpFilter {
-        let of_family = protection.never_drop.iter().filter(|net| net.addr().is_ipv4() == self.target.addr().is_ipv4());
+        let of_family =
+            protection.never_drop.iter().filter(|net| net.addr().is_ipv4() == self.target.addr().is_ipv4());
         let except: Vec<Cidr> = of_family.map(|net| Cidr(net.to_string())).collect();
         // `except` cannot name a set, so packets from the sets leave the filter first.
         let exemption = (!protection.never_drop_sets.is_empty()).then(|| {
@@ -81,7 +88,8 @@ fn label_selector(nodes: &NodeSelector) -> Option<LabelSelector> {
     };
     (*nodes != NodeSelector::default()).then(|| LabelSelector {
         match_labels: Some(nodes.match_labels.clone()).filter(|labels| !labels.is_empty()),
-        match_expressions: (!nodes.requirements.is_empty()).then(|| nodes.requirements.iter().map(expression).collect()),
+        match_expressions: (!nodes.requirements.is_empty())
+            .then(|| nodes.requirements.iter().map(expression).collect()),
     })
 }
 

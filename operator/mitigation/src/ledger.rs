@@ -87,8 +87,12 @@ impl Ledger {
     /// Starts a mitigation, unless an active one already describes the finding.
     pub fn add(&mut self, protection: &Protection, mut finding: Finding, now: i64) {
         let uid = &protection.object.uid;
-        let covering = self.active(|record| record.protection_uid == *uid && record.target.contains(&finding.target));
-        let known: Vec<_> = covering.iter().flat_map(|at| self.records[*at].patterns.iter().map(|one| one.to_match())).collect();
+        let covering =
+            self.active(|record| record.protection_uid == *uid && record.target.contains(&finding.target));
+        let known: Vec<_> = covering
+            .iter()
+            .flat_map(|at| self.records[*at].patterns.iter().map(|one| one.to_match()))
+            .collect();
         if !finding.patterns.is_empty() {
             finding.patterns.retain(|pattern| !known.contains(&pattern.to_match()));
             if finding.patterns.is_empty() {
@@ -96,12 +100,15 @@ impl Ledger {
             }
             if !self.make_room(protection, now) {
                 let limit = protection.max_mitigations;
-                finding.remainder = Some(format!("the protection already has {limit} mitigations: raise spec.maxMitigations"));
+                finding.remainder = Some(format!(
+                    "the protection already has {limit} mitigations: raise spec.maxMitigations"
+                ));
                 finding.patterns.clear();
             }
         }
         if finding.patterns.is_empty() {
-            let unmitigated = self.active(|record| record.protection_uid == *uid && record.patterns.is_empty());
+            let unmitigated =
+                self.active(|record| record.protection_uid == *uid && record.patterns.is_empty());
             if let Some(&at) = unmitigated.iter().find(|at| covering.contains(at)) {
                 return self.update(at, Observation { rate: finding.rate, dropped: 0 }, true, now);
             }
@@ -152,7 +159,8 @@ impl Ledger {
             let record = self.records[at].clone();
             let is_wanted = |protection: &&&Protection| {
                 let least = if record.patterns.is_empty() { MIN_UNMITIGATED_MS } else { 0 };
-                let is_target = protection.targets.is_empty() || protection.targets.iter().any(|net| net.contains(&record.target));
+                let is_target = protection.targets.is_empty()
+                    || protection.targets.iter().any(|net| net.contains(&record.target));
                 is_target && self.idle_for(at, now) < hold_down(protection).max(least)
             };
             let Some(protection) = find(&record.protection_uid).filter(is_wanted) else {
@@ -167,7 +175,8 @@ impl Ledger {
                 self.set_phase(at, phase);
             }
         }
-        let mut excess = self.records.iter().filter(|record| !record.is_active()).count().saturating_sub(HISTORY);
+        let mut excess =
+            self.records.iter().filter(|record| !record.is_active()).count().saturating_sub(HISTORY);
         self.records.retain(|record| {
             let is_forgotten = record.ended.is_some_and(|ended| {
                 excess > 0 || now - ended > HISTORY_MS || find(&record.protection_uid).is_none()
@@ -182,7 +191,9 @@ impl Ledger {
 
     /// Returns the positions of the active records that satisfy `is_wanted`.
     fn active(&self, is_wanted: impl Fn(&Mitigation) -> bool) -> Vec<usize> {
-        (0..self.records.len()).filter(|at| self.records[*at].is_active() && is_wanted(&self.records[*at])).collect()
+        (0..self.records.len())
+            .filter(|at| self.records[*at].is_active() && is_wanted(&self.records[*at]))
+            .collect()
     }
 
     fn idle_for(&self, at: usize, now: i64) -> i64 {
@@ -200,7 +211,8 @@ impl Ledger {
 
     /// Returns whether the protection can have another mitigation with rules.
     fn make_room(&mut self, protection: &Protection, now: i64) -> bool {
-        let with_rules = self.active(|record| record.protection_uid == protection.object.uid && !record.patterns.is_empty());
+        let with_rules = self
+            .active(|record| record.protection_uid == protection.object.uid && !record.patterns.is_empty());
         if with_rules.len() < protection.max_mitigations as usize {
             return true;
         }

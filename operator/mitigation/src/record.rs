@@ -46,7 +46,9 @@ impl Mitigation {
         let Finding { target, patterns, remainder, rate, usual, evidence } = finding;
         let identity = format!("{} {target} {now} {patterns:?}", protection.object.uid);
         let uid = Hash::of(identity.as_bytes()).to_hex()[..32].to_owned();
-        let part = |text: &str| text.chars().take(NAME_PART).collect::<String>().trim_end_matches(['-', '.']).to_owned();
+        let part = |text: &str| {
+            text.chars().take(NAME_PART).collect::<String>().trim_end_matches(['-', '.']).to_owned()
+        };
         let vector = patterns.first().map_or("flood", Pattern::vector);
         Mitigation {
             name: format!("{}-{}-{}", part(&protection.object.name), part(vector), &uid[..6]),
@@ -81,8 +83,11 @@ impl Mitigation {
     /// Returns what the detector needs in order to recognize the flood. A rejected flood stays known, so that it is not proposed
     /// again.
     pub fn known_flood(&self) -> Option<KnownFlood> {
-        (self.is_active() && !self.patterns.is_empty())
-            .then(|| KnownFlood { name: self.name.clone(), target: self.target, patterns: self.patterns.clone() })
+        (self.is_active() && !self.patterns.is_empty()).then(|| KnownFlood {
+            name: self.name.clone(),
+            target: self.target,
+            patterns: self.patterns.clone(),
+        })
     }
 
     /// Returns the distinct vectors, separated by commas.
@@ -118,8 +123,12 @@ mod hex_packets {
         serializer.collect_seq(packets.iter().map(|packet| (packet.length, hex::encode(&packet.bytes))))
     }
 
-    pub fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Arc<[CapturedPacket]>, D::Error> {
-        let packet = |(length, text)| Ok(CapturedPacket { length, bytes: hex::decode::<String>(text).map_err(D::Error::custom)? });
+    pub fn deserialize<'de, D: Deserializer<'de>>(
+        deserializer: D,
+    ) -> Result<Arc<[CapturedPacket]>, D::Error> {
+        let packet = |(length, text)| {
+            Ok(CapturedPacket { length, bytes: hex::decode::<String>(text).map_err(D::Error::custom)? })
+        };
         Vec::deserialize(deserializer)?.into_iter().map(packet).collect()
     }
 }

@@ -1,6 +1,8 @@
 //! Describes a mitigation for users.
 
-use sluice_crds::{DroppedSummary, FieldShare, MitigationPhase, MitigationRule, TrafficRate, XdpMitigationStatus};
+use sluice_crds::{
+    DroppedSummary, FieldShare, MitigationPhase, MitigationRule, TrafficRate, XdpMitigationStatus,
+};
 use sluice_detect::Rate;
 use sluice_mine::{Evidence, FieldEvidence};
 
@@ -9,7 +11,11 @@ use crate::record::Mitigation;
 impl Mitigation {
     /// Returns the status without the parts that nodes report.
     pub fn status(&self) -> XdpMitigationStatus {
-        let dropped = DroppedSummary { packets: self.dropped, per_second: 0, observed_at: rfc3339(self.ended.unwrap_or(self.started)) };
+        let dropped = DroppedSummary {
+            packets: self.dropped,
+            per_second: 0,
+            observed_at: rfc3339(self.ended.unwrap_or(self.started)),
+        };
         XdpMitigationStatus {
             protection: self.protection.clone(),
             target: self.target.to_string(),
@@ -32,14 +38,27 @@ impl Mitigation {
         let Mitigation { name, target, dropped, .. } = self;
         let TrafficRate { packets_per_second, bits_per_second } = rounded(self.peak);
         let vector = if self.patterns.is_empty() { "flood".to_owned() } else { self.vector() };
-        let flood = format!("{vector} to {target} (peak {packets_per_second} packets/s, {} Mbit/s)", bits_per_second / 1_000_000);
+        let flood = format!(
+            "{vector} to {target} (peak {packets_per_second} packets/s, {} Mbit/s)",
+            bits_per_second / 1_000_000
+        );
         match self.phase {
             MitigationPhase::Enforced => format!("Dropping {flood}"),
-            MitigationPhase::AwaitingApproval => format!("Detected {flood}; to drop it, run: kubectl sluice mitigations approve {name}"),
-            MitigationPhase::Observed => format!("Detected {flood}; it is not dropped, because the mode is Observe"),
-            MitigationPhase::Unmitigated => format!("Cannot drop {flood}: {}", self.message.as_deref().unwrap_or("no pattern is safe")),
-            MitigationPhase::Rejected if self.is_active() => format!("Not dropping {flood}: the mitigation was rejected"),
-            MitigationPhase::Rejected | MitigationPhase::Expired => format!("Ended: {flood}; {dropped} packets were dropped"),
+            MitigationPhase::AwaitingApproval => {
+                format!("Detected {flood}; to drop it, run: kubectl sluice mitigations approve {name}")
+            }
+            MitigationPhase::Observed => {
+                format!("Detected {flood}; it is not dropped, because the mode is Observe")
+            }
+            MitigationPhase::Unmitigated => {
+                format!("Cannot drop {flood}: {}", self.message.as_deref().unwrap_or("no pattern is safe"))
+            }
+            MitigationPhase::Rejected if self.is_active() => {
+                format!("Not dropping {flood}: the mitigation was rejected")
+            }
+            MitigationPhase::Rejected | MitigationPhase::Expired => {
+                format!("Ended: {flood}; {dropped} packets were dropped")
+            }
         }
     }
 
@@ -51,7 +70,8 @@ impl Mitigation {
             baseline_share: share(baseline_share),
         };
         let rules = self.matches().zip(&self.patterns).map(|((name, matches), pattern)| {
-            let Evidence { attack_share, baseline_matches, baseline_samples, benign_bound, fields } = pattern.evidence().clone();
+            let Evidence { attack_share, baseline_matches, baseline_samples, benign_bound, fields } =
+                pattern.evidence().clone();
             MitigationRule {
                 name,
                 matches,
@@ -75,7 +95,10 @@ fn share(value: f64) -> f64 {
 /// The API server's integers are signed.
 fn rounded(rate: Rate) -> TrafficRate {
     let whole = |value: f64| (value.round() as i64).unsigned_abs();
-    TrafficRate { packets_per_second: whole(rate.packets_per_second), bits_per_second: whole(rate.bits_per_second) }
+    TrafficRate {
+        packets_per_second: whole(rate.packets_per_second),
+        bits_per_second: whole(rate.bits_per_second),
+    }
 }
 
 fn rfc3339(milliseconds: i64) -> String {

@@ -25,6 +25,7 @@ use crate::debounce::debounce;
 use reflector::{Listed, reflect, reflect_anew};
 pub use reflector::{events, never};
 
+mod approvals;
 mod client;
 mod config_maps;
 mod nodes;
@@ -39,12 +40,14 @@ const API_SERVER: &str = "kubernetes.io/service-name=kubernetes";
 /// Endpoints, Services and pods may be hidden from this account; everything else goes on without them.
 const EXTRAS: Duration = Duration::from_secs(5);
 
+use approvals::Approvals;
 use nodes::Node;
 use objects::{ObjectStore, Seen};
 
 struct Stores {
     /// One for each kind that users write.
     objects: Vec<Box<dyn ObjectStore>>,
+    approvals: Approvals,
     nodes: Store<Node>,
     /// Of the API server.
     endpoints: Store<EndpointSlice>,
@@ -77,6 +80,7 @@ pub fn watch_cluster(
     listed.push(nodes_listed);
     let stores = Stores {
         objects,
+        approvals: Approvals::watch(client.clone(), changed.clone()),
         nodes,
         listed,
         endpoints: reflect(
@@ -179,6 +183,7 @@ impl Stores {
         for store in &self.objects {
             store.read(seen, &mut next, &mut desired);
         }
+        self.approvals.read(&mut desired);
         desired.nodes =
             Some(self.nodes.state().iter().map(|node| (node.name_any(), given.node(node))).collect());
         *seen = next;
@@ -218,7 +223,7 @@ fn is_read<E>(ready: impl Future<Output = Result<(), E>>) -> bool {
 fn lists(desired: &Desired, config_maps: &mut ConfigMaps) -> BTreeMap<ListRef, ListState> {
     let sets = desired.objects.values().filter_map(|object| match object.as_ref() {
         Object::Set(set) => Some(&set.spec),
-        Object::Filter(_) | Object::Balancer(_) => None,
+        Object::Filter(_) | Object::Balancer(_) | Object::Protection(_) => None,
     });
     let (mut wanted, mut files) = (BTreeSet::<ConfigMapList>::new(), BTreeMap::new());
     for set in sets {

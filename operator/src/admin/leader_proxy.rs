@@ -5,9 +5,10 @@ use sluice_proto::MAX_ANSWER_BYTES;
 use sluice_proto::v1::admin_client::AdminClient;
 use sluice_proto::v1::admin_server::Admin;
 use sluice_proto::v1::{
-    JoinRequest, JoinResponse, ListCountersResponse, ListNodesResponse, ListPoliciesResponse,
-    ListReplicasResponse, ListRequest, ListRevisionsResponse, RecoverRequest, RecoverResponse, RevokeRequest,
-    RevokeResponse, VersionResponse, WatchDropsRequest, WhyRequest, WhyResponse,
+    DecideMitigationRequest, DecideMitigationResponse, JoinRequest, JoinResponse, ListCountersResponse,
+    ListMitigationsResponse, ListNodesResponse, ListPoliciesResponse, ListReplicasResponse, ListRequest,
+    ListRevisionsResponse, RecoverRequest, RecoverResponse, RevokeRequest, RevokeResponse, VersionResponse,
+    WatchDropsRequest, WhyRequest, WhyResponse,
 };
 use sluice_replicas::Channels;
 use tonic::metadata::MetadataValue;
@@ -118,6 +119,26 @@ impl Admin for LeaderProxy {
         match self.route(&mut request).await? {
             Target::Local => self.local.why(request).await,
             Target::Leader(mut leader) => leader.why(request).await,
+        }
+    }
+
+    async fn list_mitigations(
+        &self,
+        mut request: Request<ListRequest>,
+    ) -> Result<Response<ListMitigationsResponse>, Status> {
+        match self.route(&mut request).await? {
+            Target::Local => self.local.list_mitigations(request).await,
+            Target::Leader(mut leader) => leader.list_mitigations(request).await,
+        }
+    }
+
+    async fn decide_mitigation(
+        &self,
+        mut request: Request<DecideMitigationRequest>,
+    ) -> Result<Response<DecideMitigationResponse>, Status> {
+        match self.route(&mut request).await? {
+            Target::Local => self.local.decide_mitigation(request).await,
+            Target::Leader(mut leader) => leader.decide_mitigation(request).await,
         }
     }
 

@@ -1,6 +1,6 @@
 //! Converts the fleet status into the admin API's protobuf responses.
 
-use sluice_crds::RolloutStatus;
+use sluice_crds::{MitigationPhase, RolloutStatus};
 use sluice_index::ObjectKey;
 use sluice_policy::Mode;
 use sluice_proto::v1::{self, FailingNode, NamedCounter, PolicyStatus, SetStatus, WhyRequest, WhyResponse};
@@ -136,6 +136,15 @@ pub fn policy(key: &ObjectKey, input: &StatusInput, state: &NodeCounts) -> Polic
             PolicyStatus { backends_healthy, backends_total, ..common }
         }
         Detail::Set(info) => PolicyStatus { set: Some(set(info, state)), ..common },
+        Detail::Protection(info) => PolicyStatus {
+            mode: info.mode.map(|mode| format!("{mode:?}")).unwrap_or_default(),
+            active_mitigations: info.active_mitigations,
+            ..common
+        },
+        Detail::Mitigation(record) => {
+            let mode = if record.phase == MitigationPhase::Enforced { Mode::Enforce } else { Mode::Audit };
+            PolicyStatus { mode: mode_name(mode).to_owned(), rules: record.patterns.len() as u32, ..common }
+        }
     }
 }
 

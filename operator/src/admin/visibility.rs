@@ -24,7 +24,7 @@ impl Visibility {
     /// The caller may see nothing, so an empty list would mislead; or the access review failed.
     pub async fn of(principal: &Principal, fleet_status: &FleetStatus) -> Result<Visibility, Status> {
         let mut visible = BTreeMap::new();
-        for kind in Kind::declared() {
+        for kind in listed_kinds() {
             visible.extend(namespaces(principal, kind, fleet_status).await?.map(|allowed| (kind, allowed)));
         }
         if visible.is_empty() { Err(denied(principal)) } else { Ok(Visibility(visible)) }
@@ -51,8 +51,13 @@ impl Visibility {
 
     #[cfg(test)]
     pub fn all() -> Visibility {
-        Visibility(Kind::declared().map(|kind| (kind, Namespaces::All)).collect())
+        Visibility(listed_kinds().map(|kind| (kind, Namespaces::All)).collect())
     }
+}
+
+/// Returns the kinds that appear among the policies.
+fn listed_kinds() -> impl Iterator<Item = Kind> {
+    Kind::declared().chain([Kind::XdpMitigation])
 }
 
 /// Asks cluster-wide first, then for each namespace that has an object of this kind.
@@ -76,7 +81,8 @@ async fn namespaces(
 
 fn denied(principal: &Principal) -> Status {
     let resources = |namespaced: bool| {
-        let kinds = Kind::declared().filter(|kind| kind.is_namespaced() == namespaced);
+        let kinds =
+            Kind::declared().filter(|kind| kind.is_in_first_release() && kind.is_namespaced() == namespaced);
         kinds.map(|kind| format!("{}.{GROUP}", kind.plural())).collect::<Vec<_>>().join(" nor ")
     };
     Status::permission_denied(format!(

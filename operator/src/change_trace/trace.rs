@@ -57,7 +57,9 @@ impl ChangeTrace {
     /// Whether nodes of the class are to have its object.
     pub fn is_in(&self, class: &Class) -> bool {
         match self.key.kind {
-            Kind::XdpFilter => class.filters.iter().any(|filter| filter.object.uid == self.uid),
+            Kind::XdpFilter | Kind::XdpProtection | Kind::XdpMitigation => {
+                class.filters.iter().any(|filter| filter.object.uid == self.uid)
+            }
             Kind::XdpLoadBalancer => class.balancers.iter().any(|one| one.balancer.object.uid == self.uid),
             Kind::XdpAddressSet => {
                 class.filters.iter().flat_map(|filter| filter.sets()).any(|set| *set == self.key.name)
@@ -118,6 +120,7 @@ fn edited_at(object: &Object) -> Option<SystemTime> {
         Object::Filter(filter) => &filter.metadata,
         Object::Balancer(balancer) => &balancer.metadata,
         Object::Set(set) => &set.metadata,
+        Object::Protection(protection) => &protection.metadata,
     };
     let of_spec = metadata.managed_fields.iter().flatten().filter(|entry| entry.subresource.is_none());
     let last = of_spec.filter_map(|entry| entry.time.as_ref()).map(|time| time.0).max()?;

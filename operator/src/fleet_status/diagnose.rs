@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use sluice_crds::reason;
+use sluice_crds::{Kind, reason};
 use sluice_index::{IndexEntry, ObjectKey, Policy};
 use sluice_rollout::NodeObservation;
 use sluice_status::diagnose;
@@ -36,7 +36,11 @@ impl StatusSources<'_> {
         if node.is_none() && self.index.labels(name).is_none() && !self.ahead.contains_key(name) {
             return None;
         }
-        let (entry, (input, _)) = (self.index.state().entries.get(key)?, fleet_status.objects.get(key)?);
+        let (input, _) = fleet_status.objects.get(key)?;
+        // A mitigation selects the nodes of its protection.
+        let owner =
+            input.mitigation().map(|record| ObjectKey::new(Kind::XdpProtection, "", &record.protection));
+        let entry = self.index.state().entries.get(owner.as_ref().unwrap_or(key))?;
         let why = match self.ahead.get(name) {
             Some(epoch) => {
                 let (reason, lost) = (reason::EPOCH_AHEAD.to_owned(), lost((&name.to_owned(), epoch)));
@@ -68,6 +72,7 @@ fn selector(entry: &IndexEntry) -> Option<&sluice_policy::NodeSelector> {
     match entry.last_valid.as_ref()? {
         Policy::Filter(filter) => Some(&filter.nodes),
         Policy::Balancer(balancer) => Some(&balancer.nodes),
+        Policy::Protection(protection) => Some(&protection.nodes),
         Policy::Set(_) => None,
     }
 }

@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use sluice_crds::Kind;
 use sluice_lint::Warning;
 use sluice_plan::{Hash, Part};
 use sluice_status::Expected;
@@ -46,7 +47,7 @@ impl ExpectedState {
 
 fn policies(fleet_plan: &FleetPlan) -> BTreeMap<String, Arc<[Expected]>> {
     let mut policies: BTreeMap<&str, Vec<Expected>> = BTreeMap::new();
-    for class in fleet_plan.snapshot.classes.values() {
+    for (key, class) in &fleet_plan.snapshot.classes {
         let member = |node: &String| {
             // A node without any plan yet has nothing that it could confirm.
             let plan = fleet_plan.hash_of(node).unwrap_or_default();
@@ -58,19 +59,23 @@ fn policies(fleet_plan: &FleetPlan) -> BTreeMap<String, Arc<[Expected]>> {
             )
         };
         let members: Vec<_> = class.nodes.iter().map(member).collect();
-        let filters = class.filters.iter().map(|filter| (&filter.object, Part::Filter));
+        let filters = class.filters.iter().map(|filter| {
+            let is_protection = filter.object.kind == Kind::XdpProtection.name();
+            (&filter.object, if is_protection { Part::Protection } else { Part::Filter })
+        });
         let balancers = class.balancers.iter().filter(|chosen| chosen.balances);
         let balancers = balancers.map(|chosen| (&chosen.balancer.object, Part::Balancer));
         for (object, part) in filters.chain(balancers) {
             let withheld = |degraded: &DegradedPlan| match part {
-                Part::Filter => degraded.of_filter(&object.uid),
+                Part::Filter | Part::Protection => degraded.of_filter(&object.uid),
                 Part::Balancer => degraded.of_balancer(&object.uid),
             };
+            let unfit = fleet_plan.unfit.get(&(key.clone(), object.uid.clone()));
             let nodes = members.iter().map(|(node, plan, degraded, omitted)| Expected {
                 node: node.clone(),
                 plan: *plan,
                 generation: Some(object.generation),
-                withheld: degraded.and_then(withheld).map(Box::new),
+                withheld: unfit.cloned().or_else(|| degraded.and_then(withheld)).map(Box::new),
                 omitted: omitted.filter(|section| section.affects(part)),
             });
             policies.entry(&object.uid).or_default().extend(nodes);

@@ -1,25 +1,40 @@
 //! Collects the status input of each object from the index and the fleet plan.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use sluice_compile::{balancer_hash, filter_hash};
 use sluice_crds::{BackendHealth, Kind, reason};
 use sluice_index::{Index, IndexEntry, ObjectKey, Policy, Snapshot};
+use sluice_mitigation::Mitigation;
 use sluice_plan::Epoch;
 use sluice_policy::{Balancer, Filter, ListRef};
 use sluice_sets::Unresolved;
-use sluice_status::{BackendInfo, BalancerInfo, Detail, FeedInfo, FilterInfo, SetInfo, SetSize, StatusInput};
+use sluice_status::{
+    BackendInfo, BalancerInfo, Detail, FeedInfo, FilterInfo, ProtectionInfo, SetInfo, SetSize, StatusInput,
+};
 
 use super::backend_health::{HealthVotes, unserved};
 use super::counters::{self, CounterName};
 use super::expected::ExpectedState;
 use crate::planner::FleetPlan;
+use crate::protection::counters::ProtectionCounters;
+
+/// What the reconciler knows about protections beside the index.
+#[derive(Clone, Copy)]
+pub struct ProtectionState<'a> {
+    pub records: &'a [Arc<Mitigation>],
+    /// By protection uid.
+    pub baseline_samples: &'a BTreeMap<String, u64>,
+    pub counters: &'a Arc<ProtectionCounters>,
+}
 
 pub struct InputBuilder<'a> {
     index: &'a Index,
     fleet_plan: &'a FleetPlan,
     expected: &'a ExpectedState,
     votes: &'a HealthVotes,
+    protection: ProtectionState<'a>,
     /// The versions that the plans contain, by uid.
     filters: BTreeMap<&'a str, &'a Filter>,
     balancers: BTreeMap<&'a str, &'a Balancer>,
@@ -31,11 +46,12 @@ impl<'a> InputBuilder<'a> {
         fleet_plan: &'a FleetPlan,
         expected: &'a ExpectedState,
         votes: &'a HealthVotes,
+        protection: ProtectionState<'a>,
     ) -> InputBuilder<'a> {
         let Snapshot { balancers, filters, .. } = &fleet_plan.snapshot;
         let filters = filters.iter().map(|one| (one.object.uid.as_str(), one.as_ref())).collect();
         let balancers = balancers.iter().map(|one| (one.object.uid.as_str(), one.as_ref())).collect();
-        InputBuilder { index, fleet_plan, expected, votes, filters, balancers }
+        InputBuilder { index, fleet_plan, expected, votes, protection, filters, balancers }
     }
 
     /// Returns the object's input, without its rollout, and the names of its counters. `wall` is in Unix milliseconds.
@@ -46,21 +62,7 @@ impl<'a> InputBuilder<'a> {
         epoch: Epoch,
         wall: i64,
     ) -> Option<(StatusInput, Vec<CounterName>)> {
-        let mut input = StatusInput {
-            uid: entry.uid.clone(),
-            generation: entry.generation,
-            incarnation: epoch.incarnation,
-            nodes: self.expected.policy(&entry.uid),
-            missing_agents: self
-                .fleet_plan
-                .snapshot
-                .missing_agents
-                .get(&entry.uid)
-                .cloned()
-                .unwrap_or_default(),
-            at: wall,
-            ..StatusInput::default()
-        };
+        let mut input = self.common(&entry.uid, entry.generation, epoch, wall);
         let counters = match key.kind {
             Kind::XdpFilter => self.add_filter(&mut input, entry),
             Kind::XdpLoadBalancer => self.add_balancer(&mut input, entry),
@@ -68,7 +70,11 @@ impl<'a> InputBuilder<'a> {
                 self.add_set(&mut input, &key.name, entry);
                 Vec::new()
             }
-            Kind::XdpNode => return None,
+            Kind::XdpProtection => {
+                self.add_protection(&mut input, entry);
+                Vec::new()
+            }
+            Kind::XdpMitigation | Kind::XdpNode => return None,
         };
         if let Some(gone) = self.index.state().mass_deletion.filter(|_| self.index.has_vanished(key)) {
             let message =
@@ -76,6 +82,49 @@ impl<'a> InputBuilder<'a> {
             input.rejection.get_or_insert((reason::MASS_DELETION.to_owned(), message));
         }
         Some((input, counters))
+    }
+
+    /// Like [`InputBuilder::build`], for a mitigation.
+    pub fn build_mitigation(
+        &self,
+        record: &Arc<Mitigation>,
+        epoch: Epoch,
+        wall: i64,
+    ) -> (StatusInput, Vec<CounterName>) {
+        let filter = self.filters.get(record.uid.as_str()).copied();
+        let generation = filter.map_or(0, |filter| filter.object.generation);
+        let input = StatusInput {
+            hash: filter.map(filter_hash),
+            detail: Detail::Mitigation(record.clone()),
+            ..self.common(&record.uid, generation, epoch, wall)
+        };
+        (input, filter.map(counters::of_filter).unwrap_or_default())
+    }
+
+    fn common(&self, uid: &str, generation: i64, epoch: Epoch, wall: i64) -> StatusInput {
+        StatusInput {
+            uid: uid.to_owned(),
+            generation,
+            incarnation: epoch.incarnation,
+            nodes: self.expected.policy(uid),
+            missing_agents: self.fleet_plan.snapshot.missing_agents.get(uid).cloned().unwrap_or_default(),
+            at: wall,
+            ..StatusInput::default()
+        }
+    }
+
+    fn add_protection(&self, input: &mut StatusInput, entry: &IndexEntry) {
+        let active = entry.protection();
+        input.hash = active.map(|protection| filter_hash(&protection.sampling_filter()));
+        input.active_generation =
+            active.map(|one| one.object.generation).filter(|active| *active != entry.generation);
+        input.rejection = rejection(entry, self.fleet_plan, input.active_generation);
+        let records = self.protection.records.iter().filter(|record| record.protection_uid == entry.uid);
+        input.detail = Detail::Protection(ProtectionInfo {
+            mode: active.map(|protection| protection.mode),
+            active_mitigations: records.filter(|record| record.is_active()).count() as u32,
+            baseline_samples: self.protection.baseline_samples.get(&entry.uid).copied().unwrap_or_default(),
+        });
     }
 
     fn add_filter(&self, input: &mut StatusInput, entry: &IndexEntry) -> Vec<CounterName> {

@@ -1,5 +1,7 @@
 //! Renders the operator's Prometheus metrics from the fleet status at each scrape.
 
+mod protection;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -98,6 +100,7 @@ impl Collector for Snapshot {
         )?;
         encode_objects(fleet_status, &mut encoder)?;
         encode_rollouts(fleet_status, &mut encoder)?;
+        protection::encode(fleet_status, &mut encoder)?;
         encode_rules(fleet_status, &mut encoder)
     }
 }
@@ -122,7 +125,7 @@ fn encode_objects(
     let kind = ConstGauge::new(0i64).metric_type();
     let mut family =
         encoder.encode_descriptor("policy_nodes", "Nodes of each policy by state", None, kind)?;
-    for (key, (_, state)) in &fleet_status.objects {
+    for (key, (_, state)) in fleet_status.objects.iter().filter(|(_, (input, _))| !input.is_record_only()) {
         let counts = [
             ("desired", state.desired),
             ("programmed", state.programmed),

@@ -85,6 +85,10 @@ pub(super) fn object(value: &Value) -> (ObjectKey, Arc<Object>) {
             let found = serde_json::from_value(value.clone()).map(Object::Balancer);
             (Kind::XdpLoadBalancer, found.expect("a balancer"))
         }
+        Some("XdpProtection") => (
+            Kind::XdpProtection,
+            serde_json::from_value(value.clone()).map(Object::Protection).expect("a protection"),
+        ),
         _ => (Kind::XdpAddressSet, serde_json::from_value(value.clone()).map(Object::Set).expect("a set")),
     };
     let namespace = value["metadata"]["namespace"].as_str().unwrap_or_default();

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use sluice_compile::{BalancerInput, ClassInput, CompileError, compile};
 use sluice_crds::Kind;
 use sluice_index::{Capabilities, Class, Snapshot};
-use sluice_plan::{Balancers, Format, Hash, NodePlan, Schema, Sections};
+use sluice_plan::{Balancers, Format, Hash, NodePlan, NodeSampling, Schema, Sections};
 use sluice_raft::{ClassKey, State};
 
 use super::capabilities::{DegradedPlan, MissingCapability, missing_capability, weight};
@@ -23,13 +23,24 @@ pub struct Planner<'a> {
     pub committed: &'a State,
     pub unhealthy: &'a BTreeMap<String, BTreeSet<IpAddr>>,
     pub rings: &'a AllRings,
+    pub sampling: NodeSampling,
     pub fleet_plan: FleetPlan,
+}
+
+/// The part of a class that some nodes can load.
+#[derive(Default)]
+pub(super) struct Reduced {
+    plan: Option<(Class, NodePlan)>,
+    pub missing: Vec<MissingCapability>,
+    /// The policies that do not compile for any node, by uid, each with a reason and a message.
+    invalid: Vec<(String, (String, String))>,
 }
 
 impl Planner<'_> {
     /// Compiles once for the class, and once more for each kind of node that cannot take all of it; encodes once for each
     /// encoding that some node of it needs.
     pub fn class(&mut self, key: &str, class: &Class) {
+        let class = &*self.fit_mitigations(key, class);
         let all = self.compile(class);
         let mut kinds = BTreeMap::<Capabilities, Vec<&String>>::new();
         for node in self.keep_unreadable(class, all.as_ref().ok()) {
@@ -73,7 +84,8 @@ impl Planner<'_> {
     /// What no node or such nodes cannot take is left out where no earlier version of it can be in force; a node where one
     /// may be keeps all filters of its last good plan.
     fn plan_degraded(&mut self, key: &str, class: &Class, capabilities: &Capabilities, nodes: &[&String]) {
-        let (less, lacks) = self.without(class, capabilities);
+        let Reduced { plan: less, missing: lacks, invalid } = self.reduce(class, capabilities);
+        self.fleet_plan.rejections.extend(invalid);
         let left_out: Vec<&str> = lacks.iter().map(|missing| missing.uid.as_str()).collect();
         let key = format!("{key}-without-{}", Hash::of(left_out.join(" ").as_bytes()).short());
         let encoded = less.as_ref().map(|(class, plan)| self.encode(class, plan, capabilities.format()));
@@ -102,30 +114,28 @@ impl Planner<'_> {
         }
     }
 
-    /// As much of a class as such nodes can take, its plan, and what is left out of it. What does not compile is refused for
-    /// every node.
-    fn without(
-        &mut self,
-        class: &Class,
-        capabilities: &Capabilities,
-    ) -> (Option<(Class, NodePlan)>, Vec<MissingCapability>) {
-        let (mut class, mut lacks) = (class.clone(), Vec::new());
+    /// Removes policies from a class until nodes with these capabilities can load it.
+    pub(super) fn reduce(&self, class: &Class, capabilities: &Capabilities) -> Reduced {
+        let (mut class, mut reduced) = (class.clone(), Reduced::default());
         loop {
             let compiled = self.compile(&class);
             let missing = match self.first_missing(&class, &compiled, capabilities) {
-                (plan, None) => return (plan.map(|plan| (class.clone(), plan.clone())), lacks),
+                (plan, None) => {
+                    return Reduced { plan: plan.map(|plan| (class.clone(), plan.clone())), ..reduced };
+                }
                 (_, Some(missing)) => missing,
             };
             if compiled.is_err() {
-                let words = (missing.reason.to_owned(), missing.message.clone());
-                self.fleet_plan.rejections.insert(missing.uid.clone(), words);
+                reduced
+                    .invalid
+                    .push((missing.uid.clone(), (missing.reason.to_owned(), missing.message.clone())));
             }
             let others = class.filters.len() + class.balancers.len();
             class.filters.retain(|filter| filter.object.uid != missing.uid);
             class.balancers.retain(|chosen| chosen.balancer.object.uid != missing.uid);
-            lacks.push(missing);
+            reduced.missing.push(missing);
             if class.filters.len() + class.balancers.len() == others {
-                return (None, lacks);
+                return reduced;
             }
         }
     }
@@ -206,12 +216,15 @@ impl Planner<'_> {
         EncodedPlan::new(format, plan, next.map_while(|(at, rest)| Some((at, self.compile(&rest).ok()?))))
     }
 
-    fn capabilities(&self, node: &str) -> Capabilities {
+    pub(super) fn capabilities(&self, node: &str) -> Capabilities {
         self.snapshot.capabilities.get(node).copied().unwrap_or_default()
     }
 
     fn compile(&self, class: &Class) -> Result<NodePlan, CompileError> {
-        compile(&input(self.snapshot, class, self.rings, self.unhealthy))
+        compile(&ClassInput {
+            sampling: self.sampling.clone(),
+            ..input(self.snapshot, class, self.rings, self.unhealthy)
+        })
     }
 }
 
@@ -245,5 +258,6 @@ fn input<'a>(
         balancers: class.balancers.iter().map(balancer).collect(),
         failsafe: snapshot.fleet.failsafe.clone(),
         balancer_nodes: nodes.flatten().copied().collect(),
+        ..ClassInput::default()
     }
 }

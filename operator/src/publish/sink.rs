@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use serde_json::Value;
-use sluice_crds::Kind;
 use sluice_index::ObjectKey;
 use sluice_status::Event;
 use sluice_status::writer::ExistingStatus;
@@ -39,21 +38,23 @@ impl StatusSink {
         Ok(true)
     }
 
-    /// Its uid; files have none.
-    pub async fn create_node(&self, name: &str) -> anyhow::Result<String> {
+    /// Creates an object of a kind that the operator writes. Returns its uid, which is empty for a file.
+    pub async fn create(
+        &self,
+        key: &ObjectKey,
+        owner: Option<&(ObjectKey, String)>,
+    ) -> anyhow::Result<String> {
         match self {
-            StatusSink::Kubernetes(writer) => Ok(writer.create_node(name).await?),
+            StatusSink::Kubernetes(writer) => Ok(writer.create(key, owner).await?),
             _ => Ok(String::new()),
         }
     }
 
-    /// A policy's status went with the policy.
+    /// Removes a status file, or an object that the operator created.
     pub async fn remove(&self, key: &ObjectKey) -> anyhow::Result<()> {
         match self {
             StatusSink::Directory(writer) => Ok(writer.remove(key)?),
-            StatusSink::Kubernetes(writer) if key.kind == Kind::XdpNode => {
-                Ok(writer.delete_node(&key.name).await?)
-            }
+            StatusSink::Kubernetes(writer) if !key.kind.is_declared() => Ok(writer.delete(key).await?),
             _ => Ok(()),
         }
     }

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use sluice_crds::Kind;
 use sluice_index::{Index, Snapshot};
 use sluice_lint::{Cluster, LintContext, Reason, Warning, cluster_warning, lint};
 use sluice_plan::Failsafe;
@@ -36,7 +37,11 @@ struct LintInputs {
 
 impl LintCache {
     pub fn of(&mut self, index: &Index, snapshot: &Snapshot) -> BTreeMap<String, Vec<Warning>> {
-        let mut filters: Vec<&Filter> = snapshot.filters.iter().map(AsRef::as_ref).collect();
+        let is_derived = |filter: &&Filter| {
+            [Kind::XdpProtection, Kind::XdpMitigation].map(Kind::name).contains(&&*filter.object.kind)
+        };
+        let mut filters: Vec<&Filter> =
+            snapshot.filters.iter().map(AsRef::as_ref).filter(|filter| !is_derived(filter)).collect();
         filters.sort_by_key(|filter| (Reverse(filter.priority), &filter.object.name));
         let failsafe = &snapshot.fleet.failsafe;
         let node_addresses: Arc<[IpAddr]> = snapshot.node_addresses.iter().copied().collect();

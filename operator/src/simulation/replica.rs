@@ -97,7 +97,7 @@ fn put_together(
     let (events, said) = mpsc::channel(64);
     let (again_sender, again) = watch::channel(0);
     let (intake_sender, inbox) = watch::channel(None);
-    let drops = Drops::default();
+    let (drops, flows) = (Drops::default(), sluice_distribute::Flows::default());
     let distributor = Distributor {
         state: raft.state(),
         cluster_id: raft.identity().cluster_id.clone(),
@@ -107,6 +107,7 @@ fn put_together(
         events,
         again,
         drops: drops.clone(),
+        flows: flows.clone(),
         limits: Limits::default(),
         clock: SystemTime::now,
     };
@@ -123,6 +124,8 @@ fn put_together(
         relay_transport: Arc::new(SimulatedTransport),
         router: AgentEventRouter::open(said, again_sender),
         drops,
+        flows,
+        decisions: mpsc::channel(1).1,
         desired: world.desired[index].subscribe(),
         relist,
         confirm_deletion: mpsc::channel(1).1,

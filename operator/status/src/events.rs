@@ -41,11 +41,30 @@ impl<'a> EventBuilder<'a> {
     pub fn of_change(mut self, before: Option<&Value>, now: &Value) -> Vec<Event> {
         let nothing = Value::Null;
         let before = before.unwrap_or(&nothing);
+        if self.object.kind == Kind::XdpMitigation {
+            return self.of_mitigation(before, now);
+        }
         self.of_conditions(before, now);
         if self.object.kind == Kind::XdpNode {
             self.of_foreign_programs(before, now);
         } else {
             self.of_rollout(&before["rollout"], &now["rollout"]);
+        }
+        self.made
+    }
+
+    /// Reports each new phase, and nodes that cannot load the rules.
+    fn of_mitigation(mut self, before: &Value, now: &Value) -> Vec<Event> {
+        let text = |field: &str| now[field].as_str().unwrap_or_default();
+        let phase = text("phase");
+        if before["phase"] != phase {
+            let (vector, target, peak) = (text("vector"), text("target"), &now["peak"]["packetsPerSecond"]);
+            let flood = format!("{vector} to {target}, peak {peak} packets/s");
+            let note = now["message"].as_str().map_or(flood.clone(), |message| format!("{flood}; {message}"));
+            self.add(!["Expired", "Rejected"].contains(&phase), phase, "Mitigate", note);
+        }
+        if Condition::of(now, condition_type::STALLED).status == "True" {
+            self.of_conditions(before, now);
         }
         self.made
     }

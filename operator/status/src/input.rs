@@ -8,7 +8,9 @@ use std::sync::Arc;
 
 use sluice_index::MissingAgent;
 use sluice_lint::Warning;
+use sluice_mitigation::Mitigation;
 use sluice_plan::{Hash, Sections};
+use sluice_policy::ProtectionMode;
 
 pub use address_set::{FeedInfo, SetInfo, SetSize};
 pub use balancer::{BackendInfo, BalancerInfo};
@@ -41,6 +43,17 @@ pub enum Detail {
     Filter(FilterInfo),
     Balancer(BalancerInfo),
     Set(SetInfo),
+    Protection(ProtectionInfo),
+    Mitigation(Arc<Mitigation>),
+}
+
+#[derive(Clone, Debug, Default)]
+pub struct ProtectionInfo {
+    /// `None` if no generation was ever valid.
+    pub mode: Option<ProtectionMode>,
+    pub active_mitigations: u32,
+    /// Samples of ordinary traffic that the leader's detector has.
+    pub baseline_samples: u64,
 }
 
 impl Default for Detail {
@@ -67,15 +80,27 @@ impl StatusInput {
     pub fn filter(&self) -> Option<&FilterInfo> {
         match &self.detail {
             Detail::Filter(filter) => Some(filter),
-            Detail::Balancer(_) | Detail::Set(_) => None,
+            Detail::Balancer(_) | Detail::Set(_) | Detail::Protection(_) | Detail::Mitigation(_) => None,
         }
     }
 
     pub fn balancer(&self) -> Option<&BalancerInfo> {
         match &self.detail {
             Detail::Balancer(balancer) => Some(balancer),
-            Detail::Filter(_) | Detail::Set(_) => None,
+            Detail::Filter(_) | Detail::Set(_) | Detail::Protection(_) | Detail::Mitigation(_) => None,
         }
+    }
+
+    pub fn mitigation(&self) -> Option<&Arc<Mitigation>> {
+        match &self.detail {
+            Detail::Mitigation(mitigation) => Some(mitigation),
+            Detail::Filter(_) | Detail::Balancer(_) | Detail::Set(_) | Detail::Protection(_) => None,
+        }
+    }
+
+    /// Whether it is a mitigation that no node should have. Lists of policies leave these out.
+    pub fn is_record_only(&self) -> bool {
+        self.mitigation().is_some_and(|mitigation| !mitigation.is_on_nodes())
     }
 
     pub fn rollout(&self) -> Option<&RolloutInfo> {

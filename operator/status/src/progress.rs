@@ -255,7 +255,18 @@ pub(crate) fn node_progress(
 ) -> NodeProgress {
     match &input.detail {
         Detail::Set(set) => set_on_node(node.sets.get(&set.name), expected, node, now),
-        Detail::Filter(_) | Detail::Balancer(_) => on_node(input, expected, node, now),
+        Detail::Protection(_)
+            if node.greeted && !node.capabilities.as_ref().is_some_and(|can| can.sampling) =>
+        {
+            let message = format!(
+                "its agent (version {}) cannot sample, so floods to this node go undetected: upgrade the agent",
+                node.version
+            );
+            NodeProgress::Rejected(reason::SAMPLING_UNSUPPORTED.to_owned(), message)
+        }
+        Detail::Filter(_) | Detail::Balancer(_) | Detail::Protection(_) | Detail::Mitigation(_) => {
+            on_node(input, expected, node, now)
+        }
     }
 }
 

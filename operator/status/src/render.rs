@@ -5,6 +5,7 @@ mod balancer;
 mod conditions;
 pub(crate) mod filter;
 pub(crate) mod node;
+mod protection;
 pub(crate) mod uninstalled;
 
 use serde_json::Value;
@@ -32,6 +33,12 @@ pub fn object_status(
             serde_json::to_value(balancer::balancer_status(input, balancer, state, previous, now))
         }
         Detail::Set(set) => serde_json::to_value(address_set::set_status(input, set, state, previous, now)),
+        Detail::Protection(info) => {
+            serde_json::to_value(protection::protection_status(input, info, state, previous, now))
+        }
+        Detail::Mitigation(record) => {
+            serde_json::to_value(protection::mitigation_status(input, record, state, previous, now))
+        }
     }
     .expect("a status has string keys only")
 }
@@ -40,7 +47,9 @@ pub fn object_status(
 pub fn object_conditions(input: &StatusInput, state: &NodeCounts, now: jiff::Timestamp) -> Vec<Condition> {
     let conditions = Conditions::new(&[], input.generation, now);
     match &input.detail {
-        Detail::Filter(_) | Detail::Balancer(_) => conditions.of_policy(input, state),
+        Detail::Filter(_) | Detail::Balancer(_) | Detail::Protection(_) | Detail::Mitigation(_) => {
+            conditions.of_policy(input, state)
+        }
         Detail::Set(set) => conditions.of_set(input, set, state),
     }
 }

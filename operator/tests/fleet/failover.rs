@@ -15,8 +15,14 @@ use crate::agent::Agent;
 use crate::operator::{PATIENCE, filter};
 use crate::three_replicas::Trio;
 
-const CAPABILITIES: Capabilities =
-    Capabilities { kernel: String::new(), tcx: true, entries: 10_240, set_prefixes: 1 << 22, successors: 0 };
+const CAPABILITIES: Capabilities = Capabilities {
+    sampling: true,
+    kernel: String::new(),
+    tcx: true,
+    entries: 10_240,
+    set_prefixes: 1 << 22,
+    successors: 0,
+};
 
 async fn has(agent: &mut Agent, generation: i64) {
     let wanted = vec![("edge".to_owned(), generation)];

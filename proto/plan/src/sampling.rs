@@ -40,7 +40,11 @@ impl SamplingBudget {
     /// Returns the budget of each of `nodes`. A share is rounded down to a power of two, so that few joins change the plans.
     pub fn per_node(&self, nodes: usize) -> u32 {
         let share = self.max_fleet_samples_per_second / u32::try_from(nodes.max(1)).unwrap_or(u32::MAX);
-        if share >= self.max_samples_per_second { self.max_samples_per_second } else { 1 << share.max(1).ilog2() }
+        if share >= self.max_samples_per_second {
+            self.max_samples_per_second
+        } else {
+            1 << share.max(1).ilog2()
+        }
     }
 }
 
@@ -89,7 +93,10 @@ mod tests {
     #[test]
     fn the_nodes_together_stay_within_the_fleet_budget() {
         let budget = SamplingBudget::default();
-        assert_eq!([0, 1, 50, 51, 5_000].map(|nodes| budget.per_node(nodes)), [2_000, 2_000, 2_000, 1_024, 16]);
+        assert_eq!(
+            [0, 1, 50, 51, 5_000].map(|nodes| budget.per_node(nodes)),
+            [2_000, 2_000, 2_000, 1_024, 16]
+        );
         assert!((1..=100_000).all(|nodes| budget.per_node(nodes) as usize * nodes <= 100_000));
     }
 }

@@ -116,7 +116,8 @@ impl NodePlan {
         let (filters, balancers, (ports, packets_per_second, burst, control_endpoints), sets) = body;
         let failsafe =
             Failsafe { ports, packets_per_second, burst, control_endpoints, ..Failsafe::default() };
-        let mut plan = NodePlan { schema, filters, balancers, failsafe, sets, confirm_ms, ..NodePlan::default() };
+        let mut plan =
+            NodePlan { schema, filters, balancers, failsafe, sets, confirm_ms, ..NodePlan::default() };
         plan.decode_sections(&sections)?;
         Ok(plan)
     }

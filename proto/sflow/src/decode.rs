@@ -48,7 +48,15 @@ fn flow(mut body: Reader<'_>, is_expanded: bool) -> Result<Option<FlowSample<'_>
             _ => {}
         }
     }
-    let sample = |header| FlowSample { sequence, interface, rate, pool, drops, output, header: Header { acl, ..header } };
+    let sample = |header| FlowSample {
+        sequence,
+        interface,
+        rate,
+        pool,
+        drops,
+        output,
+        header: Header { acl, ..header },
+    };
     Ok(header.map(sample))
 }
 

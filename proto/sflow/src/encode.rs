@@ -72,7 +72,8 @@ impl Encoder {
 
     /// Returns the datagrams of all samples since the previous call.
     pub fn finish(&mut self, agent: IpAddr, uptime_ms: u32) -> Vec<Vec<u8>> {
-        let bodies = [&mut self.flows, &mut self.discards, &mut self.counters].map(|kind| std::mem::take(&mut kind.0));
+        let bodies =
+            [&mut self.flows, &mut self.discards, &mut self.counters].map(|kind| std::mem::take(&mut kind.0));
         let datagram = |(count, samples): (u32, Vec<u8>)| {
             self.sequence = self.sequence.wrapping_add(1);
             let mut out = Writer::default();
@@ -110,7 +111,14 @@ fn interface_counters(out: &mut Writer, sample: &CounterSample) {
     // The duplex mode is unknown. The two status bits are "administratively up" and "operational".
     out.words(&[0, if sample.is_up { 3 } else { 0 }]);
     out.hyper(sample.in_octets);
-    out.words(&[sample.in_unicast, sample.in_multicast, UNKNOWN, sample.in_discards, sample.in_errors, UNKNOWN]);
+    out.words(&[
+        sample.in_unicast,
+        sample.in_multicast,
+        UNKNOWN,
+        sample.in_discards,
+        sample.in_errors,
+        UNKNOWN,
+    ]);
     out.hyper(sample.out_octets);
     out.words(&[sample.out_packets, UNKNOWN, UNKNOWN, sample.out_discards, sample.out_errors, 0]);
 }

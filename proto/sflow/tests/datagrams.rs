@@ -28,7 +28,13 @@ fn samples_survive_a_round_trip_in_datagrams_of_bounded_size() {
         let (mut encoder, samples) = (Encoder::default(), (0..300).map(sample).collect::<Vec<_>>());
         for flow in &samples {
             encoder.flow(flow);
-            encoder.discard(&DiscardSample { sequence: 1, interface: 7, drops: 0, reason: 258, header: flow.header });
+            encoder.discard(&DiscardSample {
+                sequence: 1,
+                interface: 7,
+                drops: 0,
+                reason: 258,
+                header: flow.header,
+            });
             encoder.counters(&CounterSample { name: "eth0", ..CounterSample::default() });
         }
         let datagrams = encoder.finish(agent.parse().unwrap(), 5);
@@ -43,10 +49,12 @@ fn samples_survive_a_round_trip_in_datagrams_of_bounded_size() {
 fn a_switch_may_send_expanded_samples_and_vendor_records() {
     let records = [&[2, 9 << 12 | 1, 4, 0xdead][..], &[1, 20, 1, 64, 4, 3, 0x0102_0300]].concat();
     let body = [&[11, 0, 1 << 25, 4096, 5, 0, 0, 1 << 25, 2, 3][..], &records].concat();
-    let datagram = words(&[&[5, 1, 0xc000_0201, 0, 1, 0, 2, 4, 4, 0, 3, 4 * body.len() as u32][..], &body].concat());
+    let datagram =
+        words(&[&[5, 1, 0xc000_0201, 0, 1, 0, 2, 4, 4, 0, 3, 4 * body.len() as u32][..], &body].concat());
     let header = Header { bytes: &[1, 2, 3], frame_length: 60, acl: None };
     let output = Output::Interface(0);
-    let expected = FlowSample { sequence: 11, interface: 1 << 25, rate: 4096, pool: 5, drops: 0, output, header };
+    let expected =
+        FlowSample { sequence: 11, interface: 1 << 25, rate: 4096, pool: 5, drops: 0, output, header };
     assert_eq!(decode(&datagram), Ok(vec![expected]));
 }
 

@@ -157,7 +157,7 @@ impl Agent {
         let (link_port, link) = watch::channel(LinkState::default());
         let (heard_port, heard) = watch::channel(tokio::time::Instant::now());
         let channels = ClientChannels {
-flows: mpsc::channel(1).1,
+            flows: mpsc::channel(1).1,
             applied: held_port,
             verdicts: verdicts_port,
             telemetry: telemetry_port,

@@ -13,8 +13,12 @@ use super::tables::{ENTRY, LIMITS, SETS, TARGETS, array};
 use super::{COUNTER_CAPACITIES, LoadError, LoadSpec};
 
 /// Features that this node adds to the plan's.
-pub const NODE_FEATURES: u64 =
-    features::FAILSAFE | features::BALANCER | features::DECAP | features::EGRESS | features::VLAN_METADATA | features::SAMPLING;
+pub const NODE_FEATURES: u64 = features::FAILSAFE
+    | features::BALANCER
+    | features::DECAP
+    | features::EGRESS
+    | features::VLAN_METADATA
+    | features::SAMPLING;
 
 /// Look-ups that a program omits if no entry of its interface needs them.
 pub const OPTIONAL_FEATURES: u64 = features::DETAILS & !features::PAYLOADS;

@@ -46,10 +46,17 @@ fn a_sample_has_the_header_the_verdict_and_the_rule() {
             send("eth1", [passed.clone()]);
 
             let FlowSamples { samples, lost, packets } = datapath.flow_samples().unwrap();
-            assert_eq!((samples.len() as u64, lost, packets), (2 + MARKERS, 0, 2 + MARKERS), "only eth0 is sampled");
+            assert_eq!(
+                (samples.len() as u64, lost, packets),
+                (2 + MARKERS, 0, 2 + MARKERS),
+                "only eth0 is sampled"
+            );
             assert_eq!(datapath.stats().unwrap().get(Stat::Packets) - before, 3 + 2 * MARKERS);
             let [first, second] = [&samples[0], &samples[1]];
-            assert_eq!((first.verdict, first.owner.as_ref().unwrap().name.as_str()), (SampleVerdict::Drop, "port-9"));
+            assert_eq!(
+                (first.verdict, first.owner.as_ref().unwrap().name.as_str()),
+                (SampleVerdict::Drop, "port-9")
+            );
             assert_eq!((first.length as usize, &first.bytes[..]), (dropped.len(), &dropped[..SAMPLE_BYTES]));
             assert_eq!((second.verdict, &second.owner, &second.bytes), (SampleVerdict::Pass, &None, &passed));
             assert_eq!((second.rate, second.ifindex), (1, interfaces[0].ifindex));
@@ -78,7 +85,8 @@ fn estimates_of_a_periodic_mix_are_within_three_standard_deviations() {
             assert_eq!((flows.lost, flows.packets), (0, PACKETS as u64 + MARKERS));
             for port in [9u16, 7, 5] {
                 let sent = (MIX.iter().filter(|one| **one == port).count() * PACKETS / MIX.len()) as f64;
-                let of_port = flows.samples.iter().filter(|sample| sample.bytes[36..38] == port.to_be_bytes());
+                let of_port =
+                    flows.samples.iter().filter(|sample| sample.bytes[36..38] == port.to_be_bytes());
                 let estimate = f64::from(of_port.map(|sample| sample.rate).sum::<u32>());
                 let deviation = (sent * f64::from(RATE - 1)).sqrt();
                 assert!((estimate - sent).abs() <= 3.0 * deviation, "port {port}: {estimate} of {sent}");

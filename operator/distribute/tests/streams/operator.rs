@@ -70,7 +70,7 @@ impl Operator {
             events,
             again: asked,
             drops: drops.clone(),
-flows: Default::default(),
+            flows: Default::default(),
             limits,
             clock: SystemTime::now,
         };

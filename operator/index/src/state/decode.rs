@@ -16,7 +16,8 @@ impl IndexState {
         let mut problems = Vec::new();
         let mut fields: Map<String, Value> = serde_json::from_slice(bytes)
             .unwrap_or_else(|_| Map::from_iter([("unreadable".to_owned(), json!(hex::encode(bytes)))]));
-        let (entries, deleted) = (take_list(&mut fields, "held"), take_list(&mut fields, "deleted"));
+        let entries = [take_list(&mut fields, "held"), take_list(&mut fields, "newer")].concat();
+        let deleted = take_list(&mut fields, "deleted");
         if let Some(Value::Object(nodes)) = fields.get_mut("nodes") {
             nodes.values_mut().for_each(reset_if_unreadable);
         }

@@ -5,7 +5,9 @@ use std::path::Path;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
-use sluice_crds::{API_VERSION, Kind, XdpAddressSet, XdpFilter, XdpLoadBalancer, nearest, unknown_fields};
+use sluice_crds::{
+    API_VERSION, Kind, XdpAddressSet, XdpFilter, XdpLoadBalancer, XdpProtection, nearest, unknown_fields,
+};
 use sluice_index::{Object, ObjectKey, Problem};
 use sluice_plan::Fleet;
 
@@ -105,7 +107,10 @@ fn parse_document(file: &Path, line: u64, text: &str) -> Result<Option<Document>
             Object::Balancer(balancer)
         }
         Kind::XdpAddressSet => Object::Set(from_value::<XdpAddressSet>(value).map_err(typed)?),
-        Kind::XdpNode => return Err(place(format!("{key}: XdpNode is written by the operator: remove it"))),
+        Kind::XdpProtection => Object::Protection(from_value::<XdpProtection>(value).map_err(typed)?),
+        Kind::XdpMitigation | Kind::XdpNode => {
+            return Err(place(format!("{key}: {kind} is written by the operator: remove it")));
+        }
     };
     Ok(Some(Document { key, object }))
 }

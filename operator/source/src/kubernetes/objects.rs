@@ -16,7 +16,7 @@ use sluice_index::{Desired, Object, ObjectKey, Problem};
 use tokio::sync::{mpsc, watch};
 
 use super::client::short_watches;
-use super::reflector::{Listed, reflect_anew};
+use super::reflector::{Listed, reflect_anew, reflect_if_defined};
 
 /// Converted objects with their resource versions, so that an unchanged object keeps its `Arc`.
 #[derive(Default)]
@@ -44,7 +44,8 @@ pub fn watch(
         Kind::XdpFilter => Some(start(kind, Object::Filter, client, changed, relist)),
         Kind::XdpLoadBalancer => Some(start(kind, Object::Balancer, client, changed, relist)),
         Kind::XdpAddressSet => Some(start(kind, Object::Set, client, changed, relist)),
-        Kind::XdpNode => None,
+        Kind::XdpProtection => Some(start(kind, Object::Protection, client, changed, relist)),
+        Kind::XdpMitigation | Kind::XdpNode => None,
     }
 }
 
@@ -58,7 +59,11 @@ fn start<K>(
 where
     K: Resource<DynamicType = ()> + Clone + Debug + DeserializeOwned + Send + Sync + 'static,
 {
-    let (store, listed) = reflect_anew(Api::all(client), short_watches(), changed, relist);
+    let (store, listed) = if kind.is_in_first_release() {
+        reflect_anew(Api::all(client), short_watches(), changed, relist)
+    } else {
+        reflect_if_defined(Api::all(client), changed, relist)
+    };
     (Box::new(TypedStore { kind, wrap, store }), listed)
 }
 

@@ -53,6 +53,39 @@ pub fn reflect_anew<K: Followed + 'static>(
     changed: mpsc::Sender<()>,
     asked: watch::Receiver<u64>,
 ) -> (Store<K>, Arc<Listed>) {
+    reflect_from(move || watcher(api.clone(), config.clone()), changed, asked)
+}
+
+/// Like [`reflect_anew`], but a kind whose CRD is not installed has no objects. CRDs may be upgraded after the operator.
+pub fn reflect_if_defined<K: Followed + 'static>(
+    api: Api<K>,
+    changed: mpsc::Sender<()>,
+    asked: watch::Receiver<u64>,
+) -> (Store<K>, Arc<Listed>) {
+    reflect_from(move || watcher(api.clone(), short_watches()).flat_map(empty_if_undefined), changed, asked)
+}
+
+/// Turns "not found" into the end of an empty list, followed by a pause before the watcher lists again.
+fn empty_if_undefined<K>(
+    event: Result<Event<K>, watcher::Error>,
+) -> impl Stream<Item = Result<Event<K>, watcher::Error>> {
+    let (event, pause) = match event {
+        Err(watcher::Error::InitialListFailed(kube::Error::Api(status))) if status.code == 404 => {
+            (Ok(Event::InitDone), Some(LATER))
+        }
+        other => (other, None),
+    };
+    stream::iter([event]).chain(stream::iter(pause).then(sleep).filter_map(|()| std::future::ready(None)))
+}
+
+fn reflect_from<
+    K: Followed + 'static,
+    S: Stream<Item = Result<Event<K>, watcher::Error>> + Send + 'static,
+>(
+    watch: impl Fn() -> S + Send + 'static,
+    changed: mpsc::Sender<()>,
+    asked: watch::Receiver<u64>,
+) -> (Store<K>, Arc<Listed>) {
     let (store, writer) = reflector::store();
     let (listed, mut begun) = (Arc::<Listed>::default(), 0);
     let (note, request) = (listed.clone(), asked.clone());
@@ -69,7 +102,7 @@ pub fn reflect_anew<K: Followed + 'static>(
         }
         true
     };
-    let stream = events(move || watcher(api.clone(), config.clone()), asked);
+    let stream = events(watch, asked);
     let stream = stream.inspect_err(move |_| _ = errors.fetch_add(1, Ordering::Relaxed));
     tokio::spawn(drive(stream.reflect(writer), take, changed));
     (store, listed)

@@ -131,6 +131,8 @@ fn enforcing(input: &StatusInput, state: &NodeCounts) -> String {
     let NodeCounts { programmed, desired, .. } = state;
     match input.detail {
         Detail::Set(_) => format!("{programmed} of {desired} nodes hold its present addresses"),
+        Detail::Protection(_) => format!("{programmed} of {desired} nodes sample their traffic"),
+        Detail::Mitigation(_) => format!("{programmed} of {desired} nodes have loaded its rules"),
         Detail::Filter(_) | Detail::Balancer(_) => {
             format!("{programmed} of {desired} nodes enforce generation {}", input.generation)
         }

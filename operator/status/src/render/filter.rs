@@ -61,7 +61,7 @@ fn phase(phase: &Phase) -> RolloutPhase {
 }
 
 /// What nodes say comes first: nothing else tells it. The last place is for the number of those that have none.
-fn warnings(found: &[Warning], notes: &BTreeMap<String, NodeNote>) -> Vec<FilterWarning> {
+pub(super) fn warnings(found: &[Warning], notes: &BTreeMap<String, NodeNote>) -> Vec<FilterWarning> {
     let room = MAX_WARNINGS.saturating_sub(notes.len());
     let shown = if found.len() > room { room.saturating_sub(1) } else { found.len() };
     let warning = |rule: Option<String>, reason: String, message: &str| FilterWarning {

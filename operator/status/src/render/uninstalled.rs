@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Deserialize;
 use serde_json::{Value, json};
-use sluice_crds::{Condition, Kind, condition_type, reason};
+use sluice_crds::{Condition, Kind, MitigationPhase, condition_type, reason};
 use sluice_index::ObjectKey;
 
 use crate::render::conditions::Conditions;
@@ -30,6 +30,8 @@ pub fn uninstalled(
     let update = |(key, ExistingStatus { uid, status }): (ObjectKey, ExistingStatus)| {
         let status = if is_node(&key) {
             node_status(status, !remaining.contains(&key.name), now)
+        } else if key.kind == Kind::XdpMitigation {
+            mitigation_status(status, now)
         } else {
             policy_status(&status, &message, now)
         };
@@ -51,6 +53,16 @@ fn policy_message(remaining: &BTreeSet<String>) -> String {
         "Sluice was uninstalled; only nodes that could not be detached may still enforce this object: {}{more}",
         named.join(", ")
     )
+}
+
+/// Ends a mitigation that was still active, and keeps its record.
+fn mitigation_status(mut status: Value, now: jiff::Timestamp) -> Value {
+    if let Some(fields) = status.as_object_mut().filter(|fields| !fields.contains_key("endedAt")) {
+        fields.retain(|name, _| name != "nodes" && name != "conditions");
+        fields.insert("phase".to_owned(), json!(MitigationPhase::Expired));
+        fields.insert("endedAt".to_owned(), json!(now.to_string()));
+    }
+    status
 }
 
 /// Drops counts, hashes and rollout progress, which described a running fleet.

@@ -35,7 +35,7 @@ fn without_timestamps(status: &Value) -> Value {
 
 fn without_counters(mut status: Value) -> Value {
     let Some(fields) = status.as_object_mut() else { return status };
-    for counter in ["dropped", "oversizePackets", "softnet", "lastFetch"] {
+    for counter in ["dropped", "peak", "oversizePackets", "softnet", "lastFetch"] {
         fields.remove(counter);
     }
     let lists = [("nics", is_counter_of_nic as fn(&str) -> bool), ("feeds", |name| name == "lastFetch")];

@@ -54,7 +54,13 @@ impl KubernetesWriter {
             let api = self.api(&ObjectKey::new(kind, "", ""));
             let mut page = ListParams::default().limit(PAGE);
             loop {
-                let list = timeout(CALL, api.list(&page)).await??;
+                let list = match timeout(CALL, api.list(&page)).await? {
+                    // The CRDs may be upgraded after the operator.
+                    Err(kube::Error::Api(status)) if status.code == 404 && !kind.is_in_first_release() => {
+                        break;
+                    }
+                    list => list?,
+                };
                 for object in list.items {
                     let key =
                         ObjectKey::new(kind, &object.namespace().unwrap_or_default(), &object.name_any());
@@ -138,19 +144,25 @@ impl KubernetesWriter {
         is_there(timeout(CALL, api.patch_status(&key.name, &parameters, &patch)).await?.map(drop))
     }
 
-    /// XdpNode objects are the operator's own: made when an agent first reports. Its uid.
-    pub async fn create_node(&self, name: &str) -> Result<String, WriteError> {
-        let key = ObjectKey::new(Kind::XdpNode, "", name);
-        let body =
-            json!({"apiVersion": API_VERSION, "kind": key.kind, "metadata": {"name": name}, "spec": {}});
+    /// Creates an object of a kind that the operator writes, and returns its uid. `owner` is a cluster-scoped object and its uid.
+    pub async fn create(
+        &self,
+        key: &ObjectKey,
+        owner: Option<&(ObjectKey, String)>,
+    ) -> Result<String, WriteError> {
+        let mut metadata = json!({"name": key.name});
+        if let Some((owner, uid)) = owner {
+            metadata["ownerReferences"] =
+                json!([{"apiVersion": API_VERSION, "kind": owner.kind, "name": owner.name, "uid": uid}]);
+        }
+        let body = json!({"apiVersion": API_VERSION, "kind": key.kind, "metadata": metadata, "spec": {}});
         let parameters = PatchParams::apply(FIELD_MANAGER).force();
-        let made = timeout(CALL, self.api(&key).patch(name, &parameters, &Patch::Apply(&body))).await??;
+        let made = timeout(CALL, self.api(key).patch(&key.name, &parameters, &Patch::Apply(&body))).await??;
         Ok(made.uid().unwrap_or_default())
     }
 
-    pub async fn delete_node(&self, name: &str) -> Result<(), WriteError> {
-        let key = ObjectKey::new(Kind::XdpNode, "", name);
-        is_there(timeout(CALL, self.api(&key).delete(name, &DeleteParams::default())).await?.map(drop))?;
+    pub async fn delete(&self, key: &ObjectKey) -> Result<(), WriteError> {
+        is_there(timeout(CALL, self.api(key).delete(&key.name, &DeleteParams::default())).await?.map(drop))?;
         Ok(())
     }
 

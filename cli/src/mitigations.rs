@@ -1,0 +1,138 @@
+//! `kubectl sluice mitigations`.
+
+mod describe;
+mod export;
+
+use std::process::ExitCode;
+
+use anyhow::Context;
+use comfy_table::Cell;
+use serde_json::json;
+use sluice_crds::{MitigationPhase, XdpMitigation, XdpMitigationStatus};
+use sluice_proto::v1::{DecideMitigationRequest, ListRequest, Mitigation};
+
+use crate::args::{Connection, MitigationCommand, Mitigations, Output};
+use crate::connect::{answer, connect};
+use crate::output::{Head, Tone, print_line, print_structured, print_table, short, table, toned, wide_table};
+
+pub async fn run(connection: &Connection, args: &Mitigations) -> anyhow::Result<ExitCode> {
+    let is_structured = matches!(args.output, Output::Json | Output::Yaml);
+    match args.command.as_ref().unwrap_or(&MitigationCommand::List) {
+        MitigationCommand::List => {
+            let mut objects =
+                fetch(connection, "").await?.iter().map(parse).collect::<anyhow::Result<Vec<_>>>()?;
+            objects.retain(|object| !args.active || status(object).ended_at.is_none());
+            if is_structured {
+                print_structured(
+                    &json!({"apiVersion": "v1", "kind": "List", "items": objects}),
+                    args.output,
+                )?;
+            } else {
+                print_list(&objects, args.output == Output::Wide)?;
+            }
+        }
+        MitigationCommand::Describe(named) => {
+            let object = parse(&fetch_one(connection, &named.mitigation).await?)?;
+            if is_structured {
+                print_structured(&object, args.output)?;
+            } else {
+                describe::print(&named.mitigation, &status(&object))?;
+            }
+        }
+        MitigationCommand::Approve(named) => decide(connection, &named.mitigation, true, args.output).await?,
+        MitigationCommand::Reject(named) => decide(connection, &named.mitigation, false, args.output).await?,
+        MitigationCommand::Export(export) => {
+            export::run(&fetch_one(connection, &export.mitigation).await?, export, args.output)?;
+        }
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+async fn fetch(connection: &Connection, name: &str) -> anyhow::Result<Vec<Mitigation>> {
+    let request = ListRequest { name: name.to_owned() };
+    Ok(answer(connect(connection).await?.list_mitigations(request).await)?.mitigations)
+}
+
+async fn fetch_one(connection: &Connection, name: &str) -> anyhow::Result<Mitigation> {
+    anyhow::ensure!(!name.is_empty(), "the name is empty: `kubectl sluice mitigations` lists the names");
+    fetch(connection, name).await?.pop().with_context(|| format!("there is no mitigation {name}"))
+}
+
+async fn decide(connection: &Connection, name: &str, approve: bool, output: Output) -> anyhow::Result<()> {
+    let request = DecideMitigationRequest { name: name.to_owned(), approve };
+    let phase = answer(connect(connection).await?.decide_mitigation(request).await)?.phase;
+    match output {
+        Output::Json | Output::Yaml => print_structured(&json!({"name": name, "phase": phase}), output),
+        Output::Table | Output::Wide => Ok(print_line(format_args!("{name}: {phase}"))?),
+    }
+}
+
+fn parse(mitigation: &Mitigation) -> anyhow::Result<XdpMitigation> {
+    serde_json::from_str(&mitigation.object)
+        .context("cannot read the operator's answer: upgrade kubectl-sluice")
+}
+
+fn status(object: &XdpMitigation) -> XdpMitigationStatus {
+    object.status.clone().unwrap_or_default()
+}
+
+fn print_list(objects: &[XdpMitigation], wide: bool) -> anyhow::Result<()> {
+    if objects.is_empty() {
+        return Ok(print_line("No mitigations.")?);
+    }
+    let mut heads = ["MITIGATION", "TARGET", "VECTOR", "PHASE", "NODES"].map(Head::Text).to_vec();
+    heads.extend([Head::Number("PEAK PPS"), Head::Number("DROPPED"), Head::Text("AGE")]);
+    if wide {
+        heads.extend([
+            Head::Number("PEAK BPS"),
+            Head::Text("PROTECTION"),
+            Head::Text("STARTED"),
+            Head::Text("ENDED"),
+        ]);
+    }
+    let mut rows = (if wide { wide_table } else { table })(&heads);
+    for object in objects {
+        let status = status(object);
+        let mut cells = vec![
+            Cell::new(object.metadata.name.as_deref().unwrap_or_default()),
+            Cell::new(&status.target),
+            Cell::new(&status.vector),
+            phase_cell(status.phase),
+            Cell::new(status.nodes.as_ref().map_or("-", |nodes| &nodes.summary)),
+            Cell::new(short(status.peak.packets_per_second as f64)),
+            Cell::new(short(status.dropped.as_ref().map_or(0, |dropped| dropped.packets) as f64)),
+            Cell::new(age(&status.started_at)),
+        ];
+        if wide {
+            let (bits, ended) = (
+                short(status.peak.bits_per_second as f64),
+                status.ended_at.unwrap_or_else(|| "-".to_owned()),
+            );
+            cells.extend([bits, status.protection, status.started_at, ended].map(Cell::new));
+        }
+        rows.add_row(cells);
+    }
+    Ok(print_table(&rows)?)
+}
+
+fn phase_cell(phase: MitigationPhase) -> Cell {
+    match phase {
+        MitigationPhase::Enforced => toned(phase.to_string(), Tone::Good),
+        MitigationPhase::Unmitigated => toned(phase.to_string(), Tone::Bad),
+        MitigationPhase::AwaitingApproval | MitigationPhase::Observed => {
+            toned(phase.to_string(), Tone::Doubtful)
+        }
+        MitigationPhase::Rejected | MitigationPhase::Expired => Cell::new(phase),
+    }
+}
+
+/// Formats the time since an RFC 3339 timestamp as kubectl does: 90s, 5m, 3h, 2d.
+fn age(since: &str) -> String {
+    let Ok(since) = since.parse::<jiff::Timestamp>() else { return "-".to_owned() };
+    match jiff::Timestamp::now().duration_since(since).as_secs().max(0) {
+        seconds @ ..120 => format!("{seconds}s"),
+        seconds @ ..7_200 => format!("{}m", seconds / 60),
+        seconds @ ..172_800 => format!("{}h", seconds / 3_600),
+        seconds => format!("{}d", seconds / 86_400),
+    }
+}

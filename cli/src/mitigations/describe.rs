@@ -1,0 +1,83 @@
+//! Explains one mitigation: what is dropped, and why that is safe.
+
+use sluice_crds::{MitigationPhase, MitigationRule, TrafficRate, XdpMitigationStatus};
+
+use crate::output::{Head, print_line, short, wide_table};
+
+pub fn print(name: &str, status: &XdpMitigationStatus) -> anyhow::Result<()> {
+    let rate = |rate: TrafficRate| {
+        format!(
+            "{} packets/s, {} bit/s",
+            short(rate.packets_per_second as f64),
+            short(rate.bits_per_second as f64)
+        )
+    };
+    let lines = [
+        ("Name", Some(name.to_owned())),
+        ("Protection", Some(status.protection.clone())),
+        ("Target", Some(status.target.clone())),
+        ("Vector", Some(status.vector.clone())),
+        ("Phase", Some(status.phase.to_string())),
+        ("Message", status.message.clone()),
+        ("Started", Some(status.started_at.clone())),
+        ("Ended", status.ended_at.clone()),
+        ("Peak", Some(rate(status.peak))),
+        ("Usual", Some(rate(status.usual))),
+        ("Nodes", status.nodes.as_ref().map(|nodes| nodes.summary.clone())),
+        ("Dropped", status.dropped.as_ref().map(|dropped| format!("{} packets", dropped.packets))),
+    ];
+    for (label, value) in lines.into_iter().filter_map(|(label, value)| Some((format!("{label}:"), value?))) {
+        print_line(format_args!("{label:12}{value}"))?;
+    }
+    for failing in status.nodes.iter().flat_map(|nodes| &nodes.failing) {
+        print_line(format_args!("  {}: {}: {}", failing.node, failing.reason, failing.message))?;
+    }
+    status.rules.iter().try_for_each(print_rule)?;
+    if status.phase == MitigationPhase::AwaitingApproval {
+        print_line(format_args!(
+            "\nThe rules only count. To drop the flood: kubectl sluice mitigations approve {name}"
+        ))?;
+    }
+    Ok(())
+}
+
+fn print_rule(rule: &MitigationRule) -> anyhow::Result<()> {
+    let MitigationRule {
+        name,
+        tcpdump,
+        attack_share,
+        baseline_samples,
+        baseline_matches,
+        benign_bound,
+        fields,
+        ..
+    } = rule;
+    let percent = |share: f64| format!("{:.1}%", share * 100.0);
+    print_line(format_args!("\nRule {name} matches {} of the attack samples.", percent(*attack_share)))?;
+    if *baseline_samples == 0 {
+        print_line("There was no baseline to test it against.")?;
+    } else {
+        print_line(format_args!(
+            "It matches {baseline_matches} of {baseline_samples} baseline samples, so at most {:.3}% of such traffic (95% confidence).",
+            benign_bound * 100.0
+        ))?;
+    }
+    let mut rows = wide_table(&[
+        Head::Text("FIELD"),
+        Head::Text("VALUE"),
+        Head::Number("ATTACK"),
+        Head::Number("BASELINE"),
+    ]);
+    for field in fields {
+        rows.add_row([
+            field.field.clone(),
+            field.value.clone(),
+            percent(field.attack_share),
+            percent(field.baseline_share),
+        ]);
+    }
+    for line in rows.lines() {
+        print_line(format_args!("  {}", line.trim_end()))?;
+    }
+    Ok(print_line(format_args!("  tcpdump '{tcpdump}'"))?)
+}

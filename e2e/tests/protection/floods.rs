@@ -1,0 +1,91 @@
+//! Every flood is dropped on three nodes, and no surge of clients is.
+
+use std::time::Instant;
+
+use sluice_crds::MitigationPhase;
+use sluice_e2e::protection::clients::{self, Clients};
+use sluice_e2e::protection::flood::Flooding;
+use sluice_e2e::protection::{FLOODS, REQUEST_RATE, SERVER, Site, protection};
+use sluice_frames::floods::Flood;
+use sluice_frames::{checksum, patched};
+
+use crate::{SECOND, assert_mitigated, site};
+
+/// Mitigations must come before this Pass rule.
+const ALLOW_LIST: &str = "{apiVersion: sluice.dev/v1alpha1, kind: XdpFilter, metadata: {name: allow}, spec: {interfaces: \
+    {defaultRoute: true}, priority: 32767, rules: [{name: served, action: Pass, match: {destinationPorts: ['80', '9000']}}]}}";
+
+#[test]
+fn every_flood_is_dropped_while_clients_get_answers() {
+    let files = [("protection.yaml", &*protection(&["holdDown: 1s"])), ("allow.yaml", ALLOW_LIST)];
+    let Some((site, _directory)) = site("pf", 3, &files) else { return };
+    for (name, flood, target) in FLOODS {
+        assert_mitigated(&site, &mut Flooding::of(&site.fleet, flood, target).unwrap(), name);
+        site.wait_until_all_ended().unwrap();
+    }
+    for flood in [Flood::Ssdp, Flood::Syn, Flood::RandomUdp] {
+        assert_mitigated(
+            &site,
+            &mut Flooding::of(&site.fleet, flood, SERVER).unwrap(),
+            "a flood that changes",
+        );
+    }
+}
+
+fn assert_no_rules(site: &Site, since: Instant) {
+    let mitigations = site.mitigations().unwrap();
+    assert!(mitigations.iter().all(|(_, status)| status.rules.is_empty()), "{mitigations:#?}");
+    assert_eq!(site.clients.since(since).failures, [""; 0]);
+}
+
+/// Gives an IPv4 frame one of the clients' addresses.
+fn from_a_client(frame: Vec<u8>) -> Vec<u8> {
+    let frame = patched(frame, 24, &[0, 0, 198, 18]);
+    let sum = checksum(&frame[14..34]);
+    patched(frame, 24, &sum)
+}
+
+#[test]
+fn a_flash_crowd_and_a_flood_that_imitates_clients_get_no_rule() {
+    let Some((site, _directory)) = site("pc", 3, &[("protection.yaml", &protection(&["holdDown: 1s"]))])
+    else {
+        return;
+    };
+    let started = Instant::now();
+    let crowd = Clients::start(&site.fleet, 10 * REQUEST_RATE);
+    let (_, reported) = site.wait_for(|_| true).unwrap();
+    assert_eq!(reported.phase, MitigationPhase::Unmitigated, "{reported:#?}");
+    std::thread::sleep(2 * SECOND);
+    assert_eq!(crowd.since(started).failures, [""; 0]);
+    drop(crowd);
+    assert_no_rules(&site, started);
+    site.wait_until_all_ended().unwrap();
+
+    // DNS queries and echo requests as the real clients send them.
+    let imitation =
+        |number: u64| sluice_frames::clients::frame(number << 3 | 6 | number & 1, 1 << 20, SERVER);
+    let mut flooding = Flooding::start(&site.fleet, imitation).unwrap();
+    site.wait_for(|status| status.ended_at.is_none()).unwrap();
+    flooding.share_dropped_during(2 * SECOND);
+    assert_eq!(site.clients.since(started).failures, [""; 0], "{:#?}", site.mitigations());
+}
+
+#[test]
+fn a_flood_that_spoofs_never_drop_addresses_is_dropped_only_from_the_others() {
+    let never_drop = format!("neverDrop: {{cidrs: [{}]}}", clients::NETWORK);
+    let Some((site, _directory)) = site("pn", 3, &[("protection.yaml", &protection(&[&never_drop]))]) else {
+        return;
+    };
+    let started = Instant::now();
+    let spoofing =
+        Flooding::start(&site.fleet, |number| from_a_client(Flood::Ntp.frame(number, SERVER))).unwrap();
+    let (_, reported) = site.wait_for(|_| true).unwrap();
+    assert_eq!(reported.message.as_deref(), Some("the flood comes from neverDrop addresses"));
+    assert_no_rules(&site, started);
+    drop(spoofing);
+
+    assert_mitigated(&site, &mut Flooding::of(&site.fleet, Flood::Ntp, SERVER).unwrap(), "NTP");
+    let mut spoofing =
+        Flooding::start(&site.fleet, |number| from_a_client(Flood::Ntp.frame(number, SERVER))).unwrap();
+    assert_eq!(spoofing.share_dropped_during(SECOND), 0.0);
+}

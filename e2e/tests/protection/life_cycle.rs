@@ -1,0 +1,157 @@
+//! Follows one mitigation through the CLI and a webhook, and through an operator that restarts or stays away.
+
+use std::io::{BufRead, BufReader, Read, Write};
+use std::net::TcpListener;
+use std::process::Command;
+use std::sync::mpsc;
+
+use serde_json::Value;
+use sluice_crds::MitigationPhase;
+use sluice_e2e::harness::cluster::output;
+use sluice_e2e::harness::process::{eventually, program};
+use sluice_e2e::protection::flood::Flooding;
+use sluice_e2e::protection::{PATIENCE, SERVER, Site, protection};
+use sluice_frames::floods::Flood;
+
+use crate::{SECOND, assert_mitigated, site};
+
+/// Nothing listens on the second port. The third webhook's address is not among the feedTargets.
+const FLEET: &str = "feedTargets: [{prefix: 127.0.0.1/32, ports: [8080, 8081]}]
+notifications:
+  webhooks: [{url: 'http://127.0.0.1:8080/hook'}, {url: 'http://127.0.0.1:8081/secret'}, {url: 'http://127.0.0.1:8082/secret', format: Slack}]
+";
+
+fn cli(site: &Site, line: &str) -> anyhow::Result<String> {
+    let mut command = site.fleet.hub.command(program("kubectl-sluice")?);
+    output(command.args(line.split(' ')).arg("--data").arg(site.fleet.data()))
+}
+
+/// Returns the bodies of the POSTs to port 8080 of the hub.
+fn webhook(site: &Site) -> mpsc::Receiver<Value> {
+    let listener = site.fleet.hub.spawn(|| TcpListener::bind("127.0.0.1:8080")).join().unwrap().unwrap();
+    let (sender, bodies) = mpsc::channel();
+    std::thread::spawn(move || {
+        for stream in listener.incoming() {
+            let mut reader = BufReader::new(stream.unwrap());
+            let head: Vec<String> =
+                (&mut reader).lines().map(Result::unwrap).take_while(|line| !line.is_empty()).collect();
+            assert_eq!(head[0], "POST /hook HTTP/1.1");
+            let mut body =
+                vec![
+                    0;
+                    head.iter().find_map(|line| line.strip_prefix("content-length: ")?.parse().ok()).unwrap()
+                ];
+            reader.read_exact(&mut body).unwrap();
+            reader.get_mut().write_all(b"HTTP/1.1 204 No Content\r\n\r\n").unwrap();
+            _ = sender.send(serde_json::from_slice(&body).unwrap());
+        }
+    });
+    bodies
+}
+
+#[test]
+fn a_flood_is_detected_approved_explained_dropped_and_forgotten() {
+    let files =
+        [("protection.yaml", &*protection(&["mode: Approve", "holdDown: 2s"])), ("fleet.yaml", FLEET)];
+    let Some((site, directory)) = site("pl", 1, &files) else { return };
+    let messages = webhook(&site);
+    assert_eq!(cli(&site, "mitigations").unwrap().trim(), "No mitigations.");
+
+    let mut flooding = Flooding::of(&site.fleet, Flood::Ntp, SERVER).unwrap();
+    let (name, status) =
+        site.wait_for(|status| status.nodes.as_ref().is_some_and(|nodes| nodes.programmed == 1)).unwrap();
+    assert_eq!(
+        (status.phase, &*status.target, &*status.vector),
+        (MitigationPhase::AwaitingApproval, "203.0.113.10/32", "ntp-amplification")
+    );
+    assert_eq!(flooding.share_dropped_during(SECOND / 2), 0.0);
+    let described = cli(&site, &format!("mitigations describe {name}")).unwrap();
+    println!("{described}");
+    for expected in ["It matches 0 of", "sourcePort", "123", &format!("mitigations approve {name}")] {
+        assert!(described.contains(expected), "{expected}: {described}");
+    }
+
+    assert_eq!(
+        cli(&site, &format!("mitigations approve {name}")).unwrap().trim(),
+        format!("{name}: Enforced")
+    );
+    assert_mitigated(&site, &mut flooding, "NTP");
+    site.wait_for(|status| status.dropped.is_some()).unwrap();
+    for line in
+        ["mitigations -o wide", "status", "get counters", "drops --for 1s", &format!("why edge-1 {name}")]
+    {
+        let printed = cli(&site, line).unwrap();
+        println!("{}", printed.lines().take(8).collect::<Vec<_>>().join("\n"));
+        assert!(printed.contains(&name), "{line}: {printed}");
+    }
+    assert_eq!(site.fleet.metric("sluice_mitigations{protection=\"edge\",phase=\"Enforced\"}").unwrap(), 1);
+
+    // The exported filter and the tcpdump expression both match all of the evidence.
+    let [filter, evidence] =
+        ["filter.yaml", "evidence.pcapng"].map(|file| directory.path().join(file).display().to_string());
+    std::fs::write(&filter, cli(&site, &format!("mitigations export {name} --name no-ntp")).unwrap())
+        .unwrap();
+    cli(&site, &format!("mitigations export {name} --evidence {evidence}")).unwrap();
+    let matched = output(Command::new("tcpdump").args(["-qnr", &evidence, &status.rules[0].tcpdump]))
+        .unwrap()
+        .lines()
+        .count();
+    let simulated =
+        cli(&site, &format!("simulate --interpret -f {filter} --pcap {evidence} -o json")).unwrap();
+    assert!(
+        matched > 30 && simulated.matches(r#""verdict":"Drop""#).count() == matched,
+        "{matched}: {simulated}"
+    );
+
+    drop(flooding);
+    site.wait_for(|status| status.phase == MitigationPhase::Expired && status.dropped.is_some()).unwrap();
+    assert!(!cli(&site, "status").unwrap().contains(&name));
+    let error = cli(&site, &format!("mitigations approve {name}")).unwrap_err().to_string();
+    assert!(error.contains("has the phase Expired"), "{error}");
+    let events = [(); 3].map(|()| messages.recv_timeout(PATIENCE).unwrap());
+    assert_eq!(
+        events.each_ref().map(|event| event["event"].as_str().unwrap()),
+        ["started", "changed", "ended"]
+    );
+    assert_eq!(events[2]["name"], name);
+    assert!(site.fleet.metric("sluice_webhook_messages_total{result=\"failed\"}").unwrap() >= 3);
+    let log = site.fleet.operator.as_ref().unwrap().log();
+    assert!(log.contains("webhooks[2] was not notified") && !log.contains("secret"), "{log}");
+}
+
+#[test]
+fn a_mitigation_survives_a_restart_and_expires_on_the_node_without_an_operator() {
+    let Some((mut site, _directory)) = site("pr", 1, &[("protection.yaml", &protection(&["holdDown: 5s"]))])
+    else {
+        return;
+    };
+    let mut flooding = Flooding::of(&site.fleet, Flood::Syn, SERVER).unwrap();
+    let dropped_since = assert_mitigated(&site, &mut flooding, "SYN").dropped_since;
+    let (name, _) = site.wait_for(|_| true).unwrap();
+
+    site.fleet.operator = None;
+    site.fleet.start_operator().unwrap();
+    // Longer than the deadline that the first operator set.
+    std::thread::sleep(22 * SECOND);
+    assert!(flooding.share_dropped(dropped_since) >= 0.95);
+    let mitigations = site.mitigations().unwrap();
+    assert!(
+        matches!(&mitigations[..], [(same, status)] if *same == name && status.phase == MitigationPhase::Enforced),
+        "{mitigations:#?}"
+    );
+
+    site.fleet.operator = None;
+    assert!(flooding.share_dropped_during(5 * SECOND) >= 0.95);
+    eventually(PATIENCE, || Ok((flooding.share_dropped_during(SECOND) == 0.0).then_some(()))).unwrap();
+}
+
+#[test]
+fn a_rejected_mitigation_leaves_the_nodes_and_is_not_proposed_again() {
+    let Some((site, _directory)) = site("pj", 1, &[("protection.yaml", &protection(&[]))]) else { return };
+    let mut flooding = Flooding::of(&site.fleet, Flood::Ssdp, SERVER).unwrap();
+    assert_mitigated(&site, &mut flooding, "SSDP");
+    let (name, _) = site.wait_for(|_| true).unwrap();
+    cli(&site, &format!("mitigations reject {name}")).unwrap();
+    eventually(PATIENCE, || Ok((flooding.share_dropped_during(3 * SECOND) == 0.0).then_some(()))).unwrap();
+    assert_eq!(site.mitigations().unwrap().len(), 1);
+}

@@ -1,0 +1,44 @@
+//! Tests DDoS protection on live nodes in directory mode, with real clients and generated floods.
+//!
+//! Needs root.
+#![allow(clippy::unwrap_used, reason = "a panic is how a test fails")]
+
+mod collectors;
+mod floods;
+mod life_cycle;
+
+use std::time::Duration;
+
+use sluice_e2e::harness::fleet::Options;
+use sluice_e2e::harness::process::eventually;
+use sluice_e2e::protection::flood::{Flooding, Outcome};
+use sluice_e2e::protection::{PATIENCE, Site};
+use tempfile::TempDir;
+
+const SECOND: Duration = Duration::from_secs(1);
+
+fn is_skipped() -> bool {
+    std::env::var_os("SLUICE_SKIP_PRIVILEGED").is_some_and(|value| value == "1")
+}
+
+/// Returns `None` if privileged tests are skipped.
+fn site(prefix: &str, edges: usize, files: &[(&str, &str)]) -> Option<(Site, TempDir)> {
+    (!is_skipped()).then(|| {
+        let directory = tempfile::tempdir().unwrap();
+        (Site::start(Options::unique(prefix, edges, directory.path()), files).unwrap(), directory)
+    })
+}
+
+/// Waits until every edge drops the flood, and checks the flood and the clients for one more second.
+fn assert_mitigated(site: &Site, flooding: &mut Flooding, name: &str) -> Outcome {
+    let describe = || format!("{:#?}{}", site.mitigations(), site.fleet.log_tails());
+    eventually(PATIENCE / 3, || Ok(flooding.outcome()))
+        .unwrap_or_else(|_| panic!("{name} is not dropped: {}", describe()));
+    std::thread::sleep(SECOND);
+    let outcome = flooding.outcome().unwrap();
+    let requests = site.clients.since(outcome.dropped_since);
+    println!("{name}: {outcome:?}, {} requests", requests.sent);
+    assert!(outcome.share_dropped >= 0.95, "{name}: {outcome:?}: {}", describe());
+    assert!(requests.sent > 0 && requests.failures.is_empty(), "{name}: {requests:?}: {}", describe());
+    outcome
+}

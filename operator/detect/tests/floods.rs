@@ -1,0 +1,197 @@
+//! Runs the detector in simulated time against generated clients and floods.
+#![allow(clippy::unwrap_used, reason = "a panic is how a test fails")]
+
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use ipnet::IpNet;
+use sluice_address_set::AddressSet;
+use sluice_detect::{Detector, Finding, KnownFlood, Sample, Settings};
+use sluice_frames::clients;
+use sluice_frames::floods::Flood;
+use sluice_mine::Packet;
+use sluice_sets::Contents;
+
+const SERVER: &str = "203.0.113.10";
+const SERVER6: &str = "2001:db8:100::10";
+const TICK_MS: i64 = 100;
+/// Clients send 8,000 packets per second, sampled at this rate.
+const RATE: u32 = 20;
+const CLIENT_SAMPLES: u64 = 40;
+const CLIENTS: u32 = 2_000;
+
+struct World {
+    detector: Detector,
+    settings: Settings,
+    server: IpAddr,
+    now: i64,
+    number: u64,
+    /// Each with the time at which it was made.
+    findings: Vec<(i64, Finding)>,
+}
+
+impl World {
+    fn new(server: &str, settings: Settings) -> World {
+        let detector = Detector::new(settings.clone(), 0);
+        World { detector, settings, server: server.parse().unwrap(), now: 0, number: 0, findings: Vec::new() }
+    }
+
+    fn with_baseline(server: &str, settings: Settings) -> World {
+        let mut world = World::new(server, settings);
+        world.run(20_000, 0, |_, _| unreachable!());
+        world
+    }
+
+    /// Runs the clients, and `extra` more samples in each tick. Findings become known floods, as the operator makes them.
+    fn run(&mut self, milliseconds: i64, extra: u64, frame: impl Fn(u64, IpAddr) -> Vec<u8>) {
+        for _ in 0..milliseconds / TICK_MS {
+            for at in 0..CLIENT_SAMPLES + extra {
+                self.number += 1;
+                let (number, is_client) =
+                    (self.number, at * CLIENT_SAMPLES % (CLIENT_SAMPLES + extra) < CLIENT_SAMPLES);
+                let frame = if is_client {
+                    clients::frame(scattered(number), CLIENTS, self.server)
+                } else {
+                    frame(scattered(number), self.server)
+                };
+                let header = &frame[..frame.len().min(128)];
+                self.detector.observe(
+                    &Sample { header, length: frame.len() as u32, rate: RATE, is_dropped: false },
+                    self.now,
+                );
+            }
+            self.now += TICK_MS;
+            for finding in self.detector.tick(self.now).into_iter().filter_map(|suspect| suspect.analyse()) {
+                if !finding.patterns.is_empty() {
+                    let (name, target, patterns) =
+                        (self.now.to_string(), finding.target, finding.patterns.clone());
+                    self.settings.known.push(KnownFlood { name, target, patterns });
+                    self.detector.configure(self.settings.clone());
+                }
+                self.findings.push((self.now, finding));
+            }
+        }
+    }
+
+    /// Returns the share of 3,000 unseen frames that the known floods match.
+    fn dropped(&self, frame: impl Fn(u64, IpAddr) -> Vec<u8>) -> f64 {
+        let is_dropped = |number: &u64| {
+            let frame = frame(*number, self.server);
+            let packet = Packet::parse(&frame, frame.len() as u32).unwrap();
+            let mut known =
+                self.settings.known.iter().filter(|flood| flood.target.contains(&packet.destination()));
+            known.any(|flood| flood.patterns.iter().any(|pattern| pattern.matches(&packet)))
+        };
+        (1 << 50..(1 << 50) + 3_000).filter(is_dropped).count() as f64 / 3_000.0
+    }
+
+    fn clients_dropped(&self) -> f64 {
+        self.dropped(|number, server| clients::frame(number, 1 << 20, server))
+    }
+}
+
+/// A sampler sees packets of unrelated flows.
+fn scattered(number: u64) -> u64 {
+    number.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 20
+}
+
+fn net(text: &str) -> IpNet {
+    text.parse().unwrap()
+}
+
+#[test]
+fn each_flood_is_described_within_half_a_second_and_no_client_matches() {
+    use Flood::*;
+    let v4 = [Ntp, DnsFragments, Ssdp, Memcached, Syn, Ack, Gre, RandomUdp, Carpet, ThreeAtOnce]
+        .map(|flood| (flood, SERVER));
+    for (flood, server) in v4.into_iter().chain([(Ntp, SERVER6), (Syn, SERVER6)]) {
+        let mut world = World::with_baseline(server, Settings::default());
+        world.run(500, 500, |number, server| flood.frame(number, server));
+        let target = if flood == Carpet { net("203.0.113.0/24") } else { world.server.into() };
+        let found = &world.findings;
+        assert!(
+            !found.is_empty() && found.iter().all(|(_, finding)| finding.target == target),
+            "{flood:?}: {}",
+            found.len()
+        );
+        let dropped = world.dropped(|number, server| flood.frame(number, server));
+        assert!(dropped >= 0.95, "{flood:?} to {server}: {dropped}: {:?}", found[0].1.remainder);
+        assert_eq!(world.clients_dropped(), 0.0, "{flood:?} to {server}");
+    }
+}
+
+#[test]
+fn a_known_flood_is_measured_and_a_new_vector_is_found_beside_it() {
+    let mut world = World::with_baseline(SERVER, Settings::default());
+    world.run(10_000, 500, |number, server| Flood::Ntp.frame(number, server));
+    assert_eq!(world.findings.len(), 1);
+    let (_, rate) = world.detector.known_rates().next().unwrap();
+    assert!((95_000.0..105_000.0).contains(&rate.packets_per_second), "{rate:?}");
+    world.run(500, 500, |number, server| Flood::Syn.frame(number, server));
+    assert!(world.dropped(|number, server| Flood::Syn.frame(number, server)) >= 0.95);
+}
+
+#[test]
+fn a_reflection_flood_that_is_older_than_the_detector_is_found() {
+    let mut world = World::new(SERVER, Settings::default());
+    world.run(10_000, 500, |number, server| Flood::Memcached.frame(number, server));
+    assert!(world.dropped(|number, server| Flood::Memcached.frame(number, server)) >= 0.95);
+    assert_eq!((world.findings.len(), world.clients_dropped()), (1, 0.0));
+}
+
+#[test]
+fn traffic_that_is_above_the_threshold_from_the_start_is_usual() {
+    let mut world = World::new(SERVER, Settings::default());
+    world.run(20_000, 360, |number, server| clients::frame(number, CLIENTS, server));
+    assert_eq!(world.findings.len(), 0);
+}
+
+#[test]
+fn a_tenfold_flash_crowd_is_reported_without_a_pattern() {
+    let mut world = World::with_baseline(SERVER, Settings::default());
+    world.run(6_000, 9 * CLIENT_SAMPLES, |number, server| clients::frame(number, 1 << 20, server));
+    assert!(world.settings.known.is_empty(), "{:?}", world.settings.known);
+    assert!(
+        world.findings.first().is_some_and(|(at, _)| *at >= 22_000),
+        "a short burst is not worth an alert"
+    );
+}
+
+#[test]
+fn never_drop_sources_get_no_pattern_and_cluster_sources_no_finding() {
+    let sources = AddressSet::collect([net("100.64.0.0/10")]);
+    let never_drop = vec![Arc::new(Contents::new(sources.clone(), 1))];
+    let mut world = World::with_baseline(SERVER, Settings { never_drop, ..Settings::default() });
+    world.run(3_000, 500, |number, server| Flood::Ntp.frame(number, server));
+    assert!(world.settings.known.is_empty());
+    assert_eq!(world.findings[0].1.remainder.as_deref(), Some("the flood comes from neverDrop addresses"));
+
+    let mut world =
+        World::with_baseline(SERVER, Settings { cluster: Arc::new(sources), ..Settings::default() });
+    world.run(3_000, 500, |number, server| Flood::Gre.frame(number, server));
+    assert_eq!(world.findings.len(), 0);
+}
+
+#[test]
+fn only_targets_are_protected() {
+    let mut world = World::with_baseline(
+        SERVER,
+        Settings { targets: vec![net("203.0.113.64/26")], ..Settings::default() },
+    );
+    world.run(3_000, 2_000, |number, server| Flood::Carpet.frame(number, server));
+    let targets: Vec<IpNet> = world.findings.iter().map(|(_, finding)| finding.target).collect();
+    assert_eq!(targets, [net("203.0.113.64/26")]);
+}
+
+#[test]
+fn a_quiet_hour_produces_no_finding() {
+    let mut world = World::new(SERVER, Settings::default());
+    for minute in 0..60 {
+        // The load drifts between one and two times the usual, with a little of what a flood would send.
+        world.run(60_000, minute % 40, |number, server| match number % 50 {
+            0 => Flood::Ntp.frame(number, server),
+            _ => clients::frame(number, CLIENTS, server),
+        });
+    }
+    assert_eq!(world.findings.len(), 0);
+}

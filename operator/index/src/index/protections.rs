@@ -1,0 +1,33 @@
+//! Adds the filters that are derived from protections and their mitigations.
+
+use std::sync::Arc;
+
+use sluice_address_set::AddressSet;
+use sluice_policy::{Filter, Protection};
+
+use super::Index;
+use crate::cluster_addresses;
+use crate::entry::IndexEntry;
+use crate::version_assignment::Versions;
+
+impl Index {
+    /// Returns the last valid version of each protection.
+    pub fn protections(&self) -> impl Iterator<Item = &Protection> {
+        self.state.entries.values().filter_map(IndexEntry::protection)
+    }
+
+    /// Replaces the filters of mitigations. They bypass rollouts and the mass-deletion guard.
+    pub fn set_mitigations(&mut self, filters: Vec<Arc<Filter>>) {
+        self.mitigations = filters;
+    }
+
+    /// Returns the addresses of the nodes, the pods and the control plane.
+    pub fn cluster_addresses(&self) -> AddressSet {
+        cluster_addresses::addresses(&self.state.fleet, &self.desired, &self.nodes().collect::<Vec<_>>())
+    }
+
+    pub(super) fn derived_filters(&self) -> impl Iterator<Item = Versions<'_>> {
+        let sampling = self.protections().map(|protection| Arc::new(protection.sampling_filter()));
+        sampling.chain(self.mitigations.iter().cloned()).map(Versions::One)
+    }
+}

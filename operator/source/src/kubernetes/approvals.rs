@@ -1,0 +1,39 @@
+//! Reads the approval annotations of XdpMitigations.
+
+use kube::core::DeserializeGuard;
+use kube::runtime::reflector::Store;
+use kube::{Api, Client, ResourceExt};
+use sluice_crds::{APPROVAL_ANNOTATION, Kind, XdpMitigation};
+use sluice_index::{Desired, Problem};
+use tokio::sync::mpsc;
+
+use super::reflector::{never, reflect_if_defined};
+
+pub struct Approvals(Store<DeserializeGuard<XdpMitigation>>);
+
+impl Approvals {
+    pub fn watch(client: Client, changed: mpsc::Sender<()>) -> Approvals {
+        Approvals(reflect_if_defined(Api::all(client), changed, never()).0)
+    }
+
+    pub fn read(&self, desired: &mut Desired) {
+        let mut mitigations = self.0.state();
+        // The store has no order, and a reordered list of problems would look like a change.
+        mitigations.sort_by_key(|mitigation| mitigation.name_any());
+        for mitigation in mitigations {
+            let name = mitigation.name_any();
+            match mitigation.annotations().get(APPROVAL_ANNOTATION).map(String::as_str) {
+                None => {}
+                Some(value @ ("approved" | "rejected")) => {
+                    _ = desired.approvals.insert(name, value == "approved")
+                }
+                Some(other) => desired.problems.push(Problem {
+                    place: format!("{}/{name}", Kind::XdpMitigation),
+                    message: format!(
+                        "the annotation {APPROVAL_ANNOTATION} is {other:?}: write approved or rejected"
+                    ),
+                }),
+            }
+        }
+    }
+}

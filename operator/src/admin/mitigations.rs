@@ -1,0 +1,62 @@
+//! Lists and decides mitigations for the admin API.
+
+use std::time::Duration;
+
+use serde_json::json;
+use sluice_crds::{API_VERSION, Kind};
+use sluice_mitigation::DecisionError;
+use sluice_proto::v1::{
+    self, DecideMitigationRequest, DecideMitigationResponse, EvidencePacket, ListMitigationsResponse,
+};
+use sluice_status::object_status;
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::timeout;
+use tonic::Status;
+
+use crate::fleet_status::FleetStatus;
+use crate::reconciler::mitigations::Decision;
+
+/// An empty name lists all mitigations, without their filters and evidence.
+pub fn list(fleet_status: &FleetStatus, name: &str) -> Result<ListMitigationsResponse, Status> {
+    let all = fleet_status
+        .objects
+        .values()
+        .filter_map(|(input, counts)| Some((input.mitigation()?, input, counts)));
+    let mut chosen: Vec<_> = all.filter(|(record, ..)| name.is_empty() || record.name == name).collect();
+    if chosen.is_empty() && !name.is_empty() {
+        return Err(Status::not_found(DecisionError::NotFound(name.to_owned()).to_string()));
+    }
+    chosen.sort_by_key(|(record, ..)| record.started);
+    let mitigations = chosen.into_iter().map(|(record, input, counts)| {
+        let status = object_status(input, counts, &[], jiff::Timestamp::now());
+        let object = json!({"apiVersion": API_VERSION, "kind": Kind::XdpMitigation, "metadata": {"name": record.name}, "spec": {}, "status": status});
+        let mut mitigation = v1::Mitigation { object: object.to_string(), ..v1::Mitigation::default() };
+        if !name.is_empty() {
+            let protection = fleet_status.protections.get(&record.protection_uid).filter(|_| !record.patterns.is_empty());
+            mitigation.filter = protection.map(|protection| json!(record.to_xdp_filter(protection)).to_string()).unwrap_or_default();
+            let packets = record.evidence.iter();
+            let packets = packets.map(|packet| EvidencePacket { at: record.started, length: packet.length, packet: packet.bytes.clone() });
+            mitigation.evidence = packets.collect();
+        }
+        mitigation
+    });
+    Ok(ListMitigationsResponse { mitigations: mitigations.collect() })
+}
+
+pub async fn decide(
+    reconciler: &mpsc::Sender<Decision>,
+    DecideMitigationRequest { name, approve }: DecideMitigationRequest,
+    within: Duration,
+) -> Result<DecideMitigationResponse, Status> {
+    let (reply, answer) = oneshot::channel();
+    let decided = async {
+        reconciler.send(Decision { name, approve, reply }).await.ok()?;
+        answer.await.ok()
+    };
+    match timeout(within, decided).await.ok().flatten() {
+        Some(Ok(phase)) => Ok(DecideMitigationResponse { phase: phase.to_string() }),
+        Some(Err(error @ DecisionError::NotFound(_))) => Err(Status::not_found(error.to_string())),
+        Some(Err(error)) => Err(Status::failed_precondition(error.to_string())),
+        None => Err(Status::unavailable("the leader has not confirmed the decision: try again")),
+    }
+}

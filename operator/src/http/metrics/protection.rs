@@ -1,0 +1,101 @@
+//! Metrics of sampling, mitigations and webhooks.
+
+use std::fmt;
+
+use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
+use prometheus_client::metrics::MetricType;
+use prometheus_client::metrics::counter::ConstCounter;
+use prometheus_client::metrics::gauge::ConstGauge;
+use sluice_crds::MitigationPhase;
+use sluice_status::Detail;
+
+use crate::fleet_status::FleetStatus;
+use crate::protection::counters::Counter;
+
+const ACTIVE_PHASES: [MitigationPhase; 5] = [
+    MitigationPhase::Enforced,
+    MitigationPhase::AwaitingApproval,
+    MitigationPhase::Observed,
+    MitigationPhase::Unmitigated,
+    MitigationPhase::Rejected,
+];
+
+pub fn encode(fleet_status: &FleetStatus, encoder: &mut DescriptorEncoder) -> fmt::Result {
+    let totals = &fleet_status.protection_counters;
+    let samples = [
+        ("received", &totals.samples_received),
+        ("lost", &totals.samples_lost),
+        ("rejected", &totals.samples_rejected),
+    ];
+    counters(
+        encoder,
+        "flow_samples",
+        "Flow samples of all nodes and switches by result",
+        "result",
+        &samples,
+    )?;
+    let discarded = [
+        ("invalid", &totals.datagrams_invalid),
+        ("unlisted_sender", &totals.datagrams_unlisted),
+        ("overload", &totals.batches_skipped),
+    ];
+    counters(
+        encoder,
+        "sflow_discarded",
+        "sFlow datagrams, or batches of them, that were not read",
+        "reason",
+        &discarded,
+    )?;
+    let webhooks = [("sent", &totals.webhooks_sent), ("failed", &totals.webhooks_failed)];
+    counters(encoder, "webhook_messages", "Webhook messages by result", "result", &webhooks)?;
+    encode_protections(fleet_status, encoder)
+}
+
+fn encode_protections(fleet_status: &FleetStatus, encoder: &mut DescriptorEncoder) -> fmt::Result {
+    let protections = fleet_status.objects.iter().filter_map(|(key, (input, _))| match &input.detail {
+        Detail::Protection(info) => Some((key.name.as_str(), info)),
+        _ => None,
+    });
+    let help = "Samples of ordinary traffic that patterns are tested against";
+    let mut family =
+        encoder.encode_descriptor("protection_baseline_samples", help, None, MetricType::Gauge)?;
+    for (name, info) in protections.clone() {
+        ConstGauge::new(info.baseline_samples as i64)
+            .encode(family.encode_family(&[("protection", name)])?)?;
+    }
+    let active = || {
+        fleet_status
+            .objects
+            .values()
+            .filter_map(|(input, _)| input.mitigation())
+            .filter(|record| record.is_active())
+    };
+    let mut family = encoder.encode_descriptor(
+        "mitigations",
+        "Mitigations that have not ended, by phase",
+        None,
+        MetricType::Gauge,
+    )?;
+    for ((name, _), phase) in
+        protections.flat_map(|protection| ACTIVE_PHASES.map(|phase| (protection, phase)))
+    {
+        let count = active().filter(|record| record.protection == name && record.phase == phase).count();
+        let phase = phase.to_string();
+        ConstGauge::new(count as i64)
+            .encode(family.encode_family(&[("protection", name), ("phase", &phase)])?)?;
+    }
+    Ok(())
+}
+
+fn counters(
+    encoder: &mut DescriptorEncoder,
+    name: &str,
+    help: &str,
+    label: &str,
+    values: &[(&str, &Counter)],
+) -> fmt::Result {
+    let mut family = encoder.encode_descriptor(name, help, None, MetricType::Counter)?;
+    values.iter().try_for_each(|(value, counter)| {
+        ConstCounter::new(counter.get()).encode(family.encode_family(&[(label, *value)])?)
+    })
+}

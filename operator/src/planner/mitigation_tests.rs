@@ -1,0 +1,86 @@
+//! Tests of planning for protections and mitigations.
+
+use std::sync::Arc;
+
+use serde_json::{Value, json};
+use sluice_crds::{Kind, reason};
+use sluice_index::{IndexEntry, IndexState, Policy};
+use sluice_plan::Schema;
+use sluice_policy::Filter;
+
+use super::capability_tests::{ALL, Operator, filter, names, object, set};
+use crate::fleet_status::expected::ExpectedState;
+
+fn protection(never_drop: Value) -> Value {
+    json!({
+        "apiVersion": "sluice.dev/v1alpha1", "kind": "XdpProtection", "metadata": {"name": "guard"},
+        "spec": {"interfaces": {"names": ["eth0"]}, "neverDrop": never_drop},
+    })
+}
+
+/// A filter with `count` distinct payload entries.
+fn with_payloads(name: &str, first: u16, count: u16) -> Value {
+    let mut filter = filter(name, "Xdp", count);
+    for (at, rule) in (first..).zip(filter["spec"]["rules"].as_array_mut().expect("rules")) {
+        rule["match"]["payload"] = json!([{"from": "Payload", "offset": at, "value": "0x01"}]);
+    }
+    filter
+}
+
+fn mitigation(value: &Value) -> Arc<Filter> {
+    let (key, object) = object(value);
+    let Some(Policy::Filter(mut filter)) = IndexEntry::admit(None, 0, &key, &object).last_valid else {
+        panic!("invalid")
+    };
+    (filter.object.kind, filter.priority) = (Kind::XdpMitigation.name().to_owned(), 40_000);
+    Arc::new(filter)
+}
+
+#[test]
+fn a_mitigation_without_room_is_left_out_and_displaces_nothing() {
+    let mut operator = Operator::with(&[("edge", ALL)]);
+    operator.save(&[with_payloads("users", 0, 30), protection(json!({}))]);
+    let [large, small] =
+        [with_payloads("large", 100, 3), with_payloads("small", 200, 2)].map(|one| mitigation(&one));
+    operator.index.set_mitigations(vec![large.clone(), small]);
+    operator.plan();
+    assert_eq!(operator.has("edge"), names(&["small 1", "guard 1", "users 1"]));
+    assert!(operator.planned.rejections.is_empty() && operator.planned.degraded.is_empty());
+    let expected = ExpectedState::of(&operator.planned, Default::default()).policy(&large.object.uid);
+    assert!(expected[0].withheld.as_ref().is_some_and(|why| why.1.contains("no room")), "{expected:?}");
+}
+
+#[test]
+fn a_protection_keeps_its_never_drop_set_and_reports_a_missing_one() {
+    let mut operator = Operator::with(&[("edge", ALL)]);
+    let guard = protection(json!({"sets": ["partners"]}));
+    operator.save(std::slice::from_ref(&guard));
+    assert_eq!(
+        operator.planned.rejections.values().next().map(|why| why.0.as_str()),
+        Some(reason::UNKNOWN_SET)
+    );
+    operator.save(&[guard.clone(), set("partners", 1, 0)]);
+    operator.save(&[guard]);
+    assert!(
+        operator.planned.rejections.is_empty() && operator.planned.snapshot.sets.contains_key("partners")
+    );
+}
+
+#[test]
+fn a_protection_leaves_plans_and_the_index_readable_by_the_first_release() {
+    let mut operator = Operator::with(&[("edge", ALL)]);
+    operator.save(&[filter("users", "Xdp", 1), protection(json!({}))]);
+    assert_eq!(operator.plan_of("edge").map(|plan| plan.schema), Some(Schema::V3));
+    let bytes = operator.index.state().encode();
+    let stored: Value = serde_json::from_slice(&bytes).expect("JSON");
+    assert!(!stored["held"].to_string().contains("Protection"), "{stored}");
+    assert_eq!(IndexState::decode(&bytes), (operator.index.state().clone(), Vec::new()));
+}
+
+#[test]
+fn a_large_fleet_shares_the_sampling_budget() {
+    let nodes: Vec<String> = (0..5_000).map(|number| format!("node-{number}")).collect();
+    let mut operator = Operator::with(&nodes.iter().map(|node| (node.as_str(), ALL)).collect::<Vec<_>>());
+    operator.save(&[protection(json!({}))]);
+    assert_eq!(operator.plan_of("node-7").map(|plan| plan.sampling.samples_per_second), Some(16));
+}

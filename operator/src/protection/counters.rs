@@ -1,0 +1,32 @@
+//! Totals of the protection tasks since this replica became the leader.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+
+#[derive(Debug, Default)]
+pub struct ProtectionCounters {
+    pub samples_received: Counter,
+    /// As the agents report them.
+    pub samples_lost: Counter,
+    /// Beyond their sender's limit, or with an impossible sampling rate or length.
+    pub samples_rejected: Counter,
+    pub datagrams_invalid: Counter,
+    /// From an address that `sflow.senders` does not list.
+    pub datagrams_unlisted: Counter,
+    /// Batches that the detector was too slow to read.
+    pub batches_skipped: Counter,
+    pub webhooks_sent: Counter,
+    pub webhooks_failed: Counter,
+}
+
+#[derive(Debug, Default)]
+pub struct Counter(AtomicU64);
+
+impl Counter {
+    pub fn add(&self, amount: u64) {
+        self.0.fetch_add(amount, Ordering::Relaxed);
+    }
+
+    pub fn get(&self) -> u64 {
+        self.0.load(Ordering::Relaxed)
+    }
+}

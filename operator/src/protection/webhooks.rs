@@ -1,0 +1,129 @@
+//! Posts the transitions of mitigations to the fleet's webhooks. A slow or failing webhook delays nothing but its own messages.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde_json::{Value, json};
+use sluice_feed::{FetchError, Fetcher, Targets};
+use sluice_mitigation::Mitigation;
+use sluice_plan::{Webhook, WebhookFormat};
+use tokio::sync::mpsc;
+use tokio::task::JoinSet;
+use tokio::time::sleep;
+use url::Url;
+
+use super::counters::ProtectionCounters;
+
+/// Messages that can wait for one webhook.
+const QUEUE: usize = 64;
+const TIMEOUT: Duration = Duration::from_secs(5);
+/// The pauses before the second and third attempts.
+const RETRIES: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(4)];
+
+type Message = (Arc<Mitigation>, Arc<Targets>);
+
+pub struct Webhooks {
+    queues: Vec<(Webhook, mpsc::Sender<Message>)>,
+    tasks: JoinSet<()>,
+    counters: Arc<ProtectionCounters>,
+}
+
+impl Webhooks {
+    pub fn new(counters: Arc<ProtectionCounters>) -> Webhooks {
+        Webhooks { queues: Vec::new(), tasks: JoinSet::new(), counters }
+    }
+
+    /// Queues one message for each of `webhooks`. `targets` are the addresses that they may have.
+    pub fn announce(&mut self, webhooks: &[Webhook], record: &Arc<Mitigation>, targets: &Arc<Targets>) {
+        while self.tasks.try_join_next().is_some() {}
+        if !self.queues.iter().map(|(webhook, _)| webhook).eq(webhooks) {
+            // The previous tasks end when they have emptied their queues.
+            self.queues.clear();
+            for (index, webhook) in webhooks.iter().enumerate() {
+                let (sender, receiver) = mpsc::channel(QUEUE);
+                self.tasks.spawn(deliver(index, webhook.clone(), receiver, self.counters.clone()));
+                self.queues.push((webhook.clone(), sender));
+            }
+        }
+        let is_full =
+            |(_, queue): &&(_, mpsc::Sender<_>)| queue.try_send((record.clone(), targets.clone())).is_err();
+        self.counters.webhooks_failed.add(self.queues.iter().filter(is_full).count() as u64);
+    }
+}
+
+/// Logs name the webhook by its position, because its URL is often a secret.
+async fn deliver(
+    index: usize,
+    webhook: Webhook,
+    mut queue: mpsc::Receiver<Message>,
+    counters: Arc<ProtectionCounters>,
+) {
+    let fetcher = Fetcher::default();
+    while let Some((record, targets)) = queue.recv().await {
+        match post(&fetcher, &webhook, &record, &targets).await {
+            Ok(()) => counters.webhooks_sent.add(1),
+            Err(error) => {
+                counters.webhooks_failed.add(1);
+                tracing::warn!(
+                    mitigation = record.name,
+                    "notifications.webhooks[{index}] was not notified: {error}"
+                );
+            }
+        }
+    }
+}
+
+async fn post(
+    fetcher: &Fetcher,
+    webhook: &Webhook,
+    record: &Mitigation,
+    targets: &Targets,
+) -> Result<(), String> {
+    let (url, body) = (url_of(webhook)?, body(webhook.format, record).to_string());
+    let mut pauses = RETRIES.into_iter();
+    loop {
+        let Err(error) = fetcher.post_json(&url, body.clone().into(), TIMEOUT, targets).await else {
+            return Ok(());
+        };
+        match (error, pauses.next()) {
+            (FetchError::Url(_), _) => return Err("its URL is not valid".to_owned()),
+            (FetchError::Forbidden { address, kind, .. }, _) => {
+                return Err(format!(
+                    "{address} is {kind}: to allow it, list it in feedTargets of the fleet configuration"
+                ));
+            }
+            (FetchError::Timeout(_), None) => return Err(format!("it did not answer within {TIMEOUT:?}")),
+            (error, None) => return Err(error.to_string()),
+            (_, Some(pause)) => sleep(pause).await,
+        }
+    }
+}
+
+fn url_of(webhook: &Webhook) -> Result<Url, String> {
+    let text = match &webhook.url_from_env {
+        Some(name) => {
+            std::env::var(name).map_err(|_| format!("the operator has no environment variable {name}"))?
+        }
+        None => webhook.url.clone().unwrap_or_default(),
+    };
+    let url = Url::parse(text.trim()).ok().filter(|url| matches!(url.scheme(), "http" | "https"));
+    url.ok_or_else(|| "its URL is not an HTTP or HTTPS URL".to_owned())
+}
+
+fn body(format: WebhookFormat, record: &Mitigation) -> Value {
+    let event = match record.ended {
+        Some(_) => "ended",
+        None if record.revision == 1 => "started",
+        None => "changed",
+    };
+    match format {
+        WebhookFormat::Json => {
+            json!({"event": event, "name": record.name, "text": record.summary(), "status": record.status()})
+        }
+        WebhookFormat::Slack => {
+            // Slack reads these three characters as markup.
+            let text = format!("Sluice, protection {}: {}", record.protection, record.summary());
+            json!({"text": text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;")})
+        }
+    }
+}

@@ -1,0 +1,213 @@
+//! Connects the ledger of mitigations to the monitor, the index, the raft store and the webhooks.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use sluice_address_set::AddressSet;
+use sluice_crds::{Kind, MitigationPhase};
+use sluice_detect::{Rate, Settings};
+use sluice_distribute::Flows;
+use sluice_feed::Targets;
+use sluice_index::{Index, ObjectKey, Snapshot};
+use sluice_mitigation::{Changes, DecisionError, Ledger, Mitigation, Observation};
+use sluice_plan::Sflow;
+use sluice_policy::Protection;
+use sluice_raft::{Bytes, Command, Leadership, ProposeError, State};
+use sluice_sets::Contents;
+use tokio::sync::{mpsc, oneshot, watch};
+use tokio::task::JoinSet;
+
+use crate::clock::now;
+use crate::fleet_status::{FleetStatus, ProtectionState};
+use crate::protection::counters::ProtectionCounters;
+use crate::protection::monitor::{self, MonitorEvent, Watched, WatchedProtection};
+use crate::protection::webhooks::Webhooks;
+use crate::protection::{store, switches};
+
+/// Events that can wait for the reconciler.
+const EVENT_QUEUE: usize = 64;
+
+/// A request to approve or reject a mitigation. The reply follows the commit.
+pub struct Decision {
+    pub name: String,
+    pub approve: bool,
+    pub reply: DecisionReply,
+}
+
+type DecisionReply = oneshot::Sender<Result<MitigationPhase, DecisionError>>;
+
+pub struct Mitigations {
+    ledger: Ledger,
+    watched: watch::Sender<Watched>,
+    sflow: watch::Sender<Sflow>,
+    webhooks: Webhooks,
+    counters: Arc<ProtectionCounters>,
+    baseline_samples: BTreeMap<String, u64>,
+    /// What the plan that is being committed contains.
+    committing: Changes,
+    replies: Vec<(DecisionReply, MitigationPhase)>,
+    tasks: JoinSet<()>,
+}
+
+impl Mitigations {
+    pub fn restore(committed: &State, index: &mut Index) -> Mitigations {
+        let counters = Arc::<ProtectionCounters>::default();
+        let mitigations = Mitigations {
+            ledger: Ledger::restore(store::read(committed), now()),
+            watched: watch::Sender::default(),
+            sflow: watch::Sender::default(),
+            webhooks: Webhooks::new(counters.clone()),
+            counters,
+            baseline_samples: BTreeMap::new(),
+            committing: Changes::default(),
+            replies: Vec::new(),
+            tasks: JoinSet::new(),
+        };
+        mitigations.update_index(index);
+        mitigations
+    }
+
+    /// Starts the monitor and the sFlow listener, which end with this value.
+    pub fn start(&mut self, flows: &Flows) -> mpsc::Receiver<MonitorEvent> {
+        let (events, receiver) = mpsc::channel(EVENT_QUEUE);
+        self.tasks.spawn(monitor::run(
+            flows.clone(),
+            self.watched.subscribe(),
+            events,
+            self.counters.clone(),
+        ));
+        self.tasks.spawn(switches::run(self.sflow.subscribe(), flows.clone(), self.counters.clone()));
+        receiver
+    }
+
+    pub fn state(&self) -> ProtectionState<'_> {
+        ProtectionState {
+            records: self.ledger.records(),
+            baseline_samples: &self.baseline_samples,
+            counters: &self.counters,
+        }
+    }
+
+    /// Returns true if there is something to commit.
+    pub fn on_event(&mut self, event: MonitorEvent, index: &Index, status: &FleetStatus) -> bool {
+        let protections: Vec<&Protection> = index.protections().collect();
+        let find = |uid: &str| protections.iter().find(|protection| protection.object.uid == uid);
+        match event {
+            MonitorEvent::Found { protection_uid, finding } => {
+                if let Some(protection) = find(&protection_uid) {
+                    self.ledger.add(protection, finding, now());
+                }
+            }
+            MonitorEvent::Report(report) => {
+                let active: Vec<_> =
+                    self.ledger.records().iter().filter(|record| record.is_active()).cloned().collect();
+                for (record, protection) in
+                    active.iter().filter_map(|record| Some((record, find(&record.protection_uid)?)))
+                {
+                    let sampled = report.rates.get(&record.name).copied().unwrap_or_default();
+                    self.ledger.observe(
+                        protection,
+                        &record.name,
+                        observation(record, sampled, status),
+                        now(),
+                    );
+                }
+                self.baseline_samples = report.baseline_samples;
+                self.ledger.advance(&protections, now());
+            }
+        }
+        self.ledger.has_changes()
+    }
+
+    /// Returns true if there is something to commit.
+    pub fn decide(&mut self, Decision { name, approve, reply }: Decision) -> bool {
+        match self.ledger.decide(&name, approve) {
+            Ok(phase) => self.replies.push((reply, phase)),
+            Err(error) => _ = reply.send(Err(error)),
+        }
+        !self.replies.is_empty()
+    }
+
+    /// Applies the approval annotations. Returns true if there is something to commit.
+    pub fn apply_approvals(&mut self, approvals: &BTreeMap<String, bool>) -> bool {
+        // An annotation stays on its object after it has had its effect, so errors are expected.
+        approvals.iter().for_each(|(name, approve)| _ = self.ledger.decide(name, *approve));
+        self.ledger.has_changes()
+    }
+
+    /// Puts the current filters into the index, and returns the records to commit with the plans.
+    pub fn prepare(&mut self, index: &mut Index) -> Vec<(String, Bytes)> {
+        self.ledger.advance(&index.protections().collect::<Vec<_>>(), now());
+        self.update_index(index);
+        self.committing = self.ledger.take_changes();
+        let changed =
+            self.ledger.records().iter().filter(|record| self.committing.names.contains(&record.name));
+        changed.map(|record| store::entry(record)).collect()
+    }
+
+    /// Tells the monitor and the listener what to watch.
+    pub fn watch(&self, index: &Index, snapshot: &Snapshot) {
+        self.sflow.send_if_modified(|sflow| std::mem::replace(sflow, snapshot.fleet.sflow.clone()) != *sflow);
+        let mut cluster = None;
+        let watched = index.protections().map(|protection| {
+            let uid = &protection.object.uid;
+            let prefixes =
+                Arc::new(Contents::new(AddressSet::collect(protection.never_drop.iter().copied()), 0));
+            let sets = protection.never_drop_sets.iter().filter_map(|name| snapshot.sets.get(name)).cloned();
+            let records = self.ledger.records().iter().filter(|record| record.protection_uid == *uid);
+            let settings = Settings {
+                targets: protection.targets.clone(),
+                threshold: protection.threshold,
+                never_drop: sets.chain([prefixes]).collect(),
+                cluster: Arc::clone(cluster.get_or_insert_with(|| Arc::new(index.cluster_addresses()))),
+                known: records.filter_map(|record| record.known_flood()).collect(),
+            };
+            let nodes = snapshot.nodes_with(|filter| filter.object.uid == *uid).cloned().collect();
+            (uid.clone(), Arc::new(WatchedProtection { settings, nodes }))
+        });
+        self.watched.send_replace(watched.collect());
+    }
+
+    /// Announces what was committed, and removes forgotten records from the store.
+    ///
+    /// # Errors
+    /// The store failed, or this replica is no longer the leader.
+    pub async fn committed(&mut self, leadership: &Leadership, index: &Index) -> Result<(), ProposeError> {
+        let Changes { mut names, transitions } = std::mem::take(&mut self.committing);
+        self.replies.drain(..).for_each(|(reply, phase)| _ = reply.send(Ok(phase)));
+        let fleet = &index.state().fleet;
+        for record in transitions {
+            tracing::warn!(mitigation = record.name, phase = %record.phase, "{}", record.summary());
+            let targets =
+                Arc::new(Targets { allowed: fleet.feed_targets.clone(), own: index.own_addresses() });
+            self.webhooks.announce(&fleet.notifications.webhooks, &record, &targets);
+        }
+        self.ledger.records().iter().for_each(|record| _ = names.remove(&record.name));
+        for name in names {
+            leadership.propose(Command::RemoveBlob { key: store::key(&name) }).await?;
+        }
+        Ok(())
+    }
+
+    fn update_index(&self, index: &mut Index) {
+        let filter = |record: &Arc<Mitigation>| {
+            let protection =
+                index.protections().find(|protection| protection.object.uid == record.protection_uid)?;
+            let log =
+                |errors: &_| tracing::error!(mitigation = record.name, ?errors, "a mined rule is not valid");
+            record.to_filter(protection).inspect_err(log).ok().map(Arc::new)
+        };
+        let filters =
+            self.ledger.records().iter().filter(|record| record.is_on_nodes()).filter_map(filter).collect();
+        index.set_mitigations(filters);
+    }
+}
+
+/// Counters stand in for samples that do not arrive, such as those of an agent that cannot sample.
+fn observation(record: &Mitigation, sampled: Rate, status: &FleetStatus) -> Observation {
+    let counts =
+        status.objects.get(&ObjectKey::new(Kind::XdpMitigation, "", &record.name)).map(|(_, counts)| counts);
+    let (dropped, packets_per_second) =
+        counts.map(|counts| (counts.dropped_packets, counts.dropped_per_second)).unwrap_or_default();
+    Observation { rate: sampled.max(Rate { packets_per_second, ..Rate::default() }), dropped }
+}

@@ -1,0 +1,49 @@
+//! Renders the statuses of an XdpProtection and its XdpMitigations.
+
+use sluice_crds::{Condition, DroppedSummary, XdpMitigationStatus, XdpProtectionStatus};
+use sluice_mitigation::Mitigation;
+
+use super::conditions::Conditions;
+use super::filter::warnings;
+use super::{interface_summary, node_summary};
+use crate::input::{ProtectionInfo, StatusInput};
+use crate::progress::NodeCounts;
+
+pub fn protection_status(
+    input: &StatusInput,
+    info: &ProtectionInfo,
+    state: &NodeCounts,
+    previous: &[Condition],
+    now: jiff::Timestamp,
+) -> XdpProtectionStatus {
+    XdpProtectionStatus {
+        observed_generation: Some(input.generation),
+        conditions: Conditions::new(previous, input.generation, now).of_policy(input, state),
+        nodes: Some(node_summary(state)),
+        interfaces: interface_summary(state),
+        active_mitigations: Some(info.active_mitigations),
+        warnings: warnings(&[], &state.notes),
+    }
+}
+
+pub fn mitigation_status(
+    input: &StatusInput,
+    record: &Mitigation,
+    state: &NodeCounts,
+    previous: &[Condition],
+    now: jiff::Timestamp,
+) -> XdpMitigationStatus {
+    let status = record.status();
+    if !record.is_on_nodes() {
+        return status;
+    }
+    let packets = state.dropped_packets.max(record.dropped);
+    let per_second = state.dropped_per_second.round() as u64;
+    XdpMitigationStatus {
+        dropped: (packets > 0).then(|| DroppedSummary { packets, per_second, observed_at: now.to_string() }),
+        nodes: Some(node_summary(state)),
+        // The object has an empty spec, so its own generation is always 1.
+        conditions: Conditions::new(previous, 1, now).of_nodes(input, state),
+        ..status
+    }
+}
