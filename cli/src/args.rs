@@ -3,6 +3,7 @@
 mod drops;
 mod log_level;
 mod offline;
+mod pattern;
 mod rollout;
 mod why;
 
@@ -19,6 +20,7 @@ pub use log_level::{LogLevel, Target};
 pub use offline::{
     Compile, Explain, Hook, LineOutput, Lint, NodeArgs, PolicyFiles, Simulate, Test, TestOutput,
 };
+pub use pattern::{Pattern, PatternOutput};
 pub use rollout::{History, Rollout, RolloutStatus};
 pub use why::{PolicyName, Why};
 
@@ -105,6 +107,8 @@ pub enum Command {
     Test(Test),
     /// Runs a capture through policies, packet by packet, before they touch a node
     Simulate(Simulate),
+    /// Finds rules that drop the flood in a capture and spare ordinary traffic
+    Pattern(Pattern),
     /// Runs operator and agent in one process on this machine: no cluster, no certificates to make
     Standalone(Standalone),
     /// Has every node of the cluster detach, and names those that could not be reached
@@ -319,6 +323,7 @@ impl Cli {
             Command::Lint(args) => args.policies.files.iter().collect(),
             Command::Explain(args) => args.policies.files.iter().chain(&args.pcap).collect(),
             Command::Simulate(args) => args.policies.files.iter().chain([&args.pcap]).collect(),
+            Command::Pattern(args) => args.baseline.iter().chain([&args.attack]).collect(),
             Command::Test(args) => args.policies.files.iter().chain(&args.tests).collect::<Vec<_>>(),
             _ => return Ok(self),
         };

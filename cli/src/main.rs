@@ -14,6 +14,7 @@ mod log_level;
 mod nodes;
 mod output;
 mod packet;
+mod pattern;
 mod pcap;
 mod policies;
 mod recover;
@@ -53,6 +54,7 @@ fn run(cli: Cli) -> anyhow::Result<ExitCode> {
         Command::Explain(args) => return explain::run(&args).map(|()| ExitCode::SUCCESS),
         Command::Test(args) => return test::run(&args),
         Command::Simulate(args) => return simulate::run(&args).map(|()| ExitCode::SUCCESS),
+        Command::Pattern(args) => return pattern::run(&args).map(|()| ExitCode::SUCCESS),
         Command::Standalone(args) => return standalone::run(&args).map(|()| ExitCode::SUCCESS),
         _ => {}
     }
@@ -78,6 +80,7 @@ fn run(cli: Cli) -> anyhow::Result<ExitCode> {
             | Command::Explain(_)
             | Command::Test(_)
             | Command::Simulate(_)
+            | Command::Pattern(_)
             | Command::Standalone(_) => unreachable!("handled before the runtime was made"),
         }
     })

@@ -1,0 +1,67 @@
+//! The default output: each pattern with the evidence for it.
+
+use sluice_mine::Evidence;
+
+use super::report::{Found, Report, Size};
+use crate::output::{Head, print_line, table};
+
+pub fn print(report: &Report) -> anyhow::Result<()> {
+    print_line(format_args!("Attack:    {}\nBaseline:  {}", size(&report.attack), size(&report.baseline)))?;
+    for found in &report.patterns {
+        print_pattern(found)?;
+    }
+    match report.patterns.is_empty() {
+        true => print_line("\nNo pattern is safe to drop.")?,
+        false => print_line(format_args!(
+            "\nThe patterns match {} of the attack capture. Add -o yaml to get an XdpFilter.",
+            percent(report.covered)
+        ))?,
+    }
+    if let Some(remainder) = &report.remainder {
+        print_line(format_args!("{remainder}."))?;
+    }
+    for note in &report.notes {
+        print_line(format_args!("Note: {note}."))?;
+    }
+    Ok(())
+}
+
+fn print_pattern(found: &Found) -> anyhow::Result<()> {
+    let evidence = &found.evidence;
+    print_line(format_args!("\n{}: {} of the attack capture", found.name, percent(evidence.attack_share)))?;
+    let mut fields =
+        table(&[Head::Text("FIELD"), Head::Text("VALUE"), Head::Number("ATTACK"), Head::Number("BASELINE")]);
+    for field in &evidence.fields {
+        let baseline =
+            if evidence.baseline_samples == 0 { "-".to_owned() } else { percent(field.baseline_share) };
+        fields.add_row([field.field.clone(), field.value.clone(), percent(field.attack_share), baseline]);
+    }
+    for line in fields.lines() {
+        print_line(format_args!("  {}", line.trim_end()))?;
+    }
+    print_line(format_args!("  Match:    {}", serde_json::to_string(&found.matches)?))?;
+    Ok(print_line(format_args!("  Benign:   {}", benign(evidence)))?)
+}
+
+fn benign(evidence: &Evidence) -> String {
+    match evidence.baseline_samples {
+        0 => "unknown without a baseline".to_owned(),
+        samples => format!(
+            "{} of {samples} baseline packets match, so at most {:.3}% of similar traffic does (95% confidence)",
+            evidence.baseline_matches,
+            evidence.benign_bound * 100.0
+        ),
+    }
+}
+
+fn size(size: &Size) -> String {
+    match size.sampled < size.packets {
+        true => format!("{} IP packets, of which {} were sampled", size.packets, size.sampled),
+        false => format!("{} IP packets", size.packets),
+    }
+}
+
+/// Never rounds a share above zero down to zero.
+fn percent(share: f64) -> String {
+    if share > 0.0 && share < 0.001 { "<0.1%".to_owned() } else { format!("{:.1}%", share * 100.0) }
+}
