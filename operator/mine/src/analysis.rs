@@ -95,6 +95,12 @@ fn next_candidate<'a>(
         specific
             .extend(accepted.iter().flat_map(|one| seeds.side_effects(&one.conditions, one.has_fragments)));
     }
-    search::best(specific, samples, budget)
-        .or_else(|_| search::best(families.iter().flat_map(Seeds::frequent).collect(), samples, budget))
+    search::best(specific, samples, budget).or_else(|refusal| {
+        // Once the excess is covered, the rest is ordinary traffic.
+        let covered = samples.total - samples.uncovered.len();
+        if samples.excess.is_some_and(|excess| covered * 100 >= excess * 98) {
+            return Err(refusal);
+        }
+        search::best(families.iter().flat_map(Seeds::frequent).collect(), samples, budget)
+    })
 }

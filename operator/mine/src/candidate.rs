@@ -44,10 +44,16 @@ impl<'a> Candidate<'a> {
         Candidate { seed: Rc::new(seed), conditions, members }
     }
 
-    /// Returns the candidate with one more condition, which must not be wider than one that it replaces.
+    /// Adds a condition, which must not be wider than one that it replaces.
+    pub fn narrow(&mut self, condition: Condition) {
+        self.members.retain(|packet| condition.holds(packet));
+        self.conditions.insert(condition);
+    }
+
     pub fn narrowed(&self, condition: Condition) -> Candidate<'a> {
-        let members = self.members.iter().copied().filter(|packet| condition.holds(packet)).collect();
-        Candidate { seed: Rc::clone(&self.seed), conditions: self.conditions.with(condition), members }
+        let mut narrower = self.clone();
+        narrower.narrow(condition);
+        narrower
     }
 
     /// True if the condition is one of the seed's, and was not learned from the sample.

@@ -54,6 +54,24 @@ pub(crate) fn speaks_protocol(members: &[&Packet], clients: &[&Packet]) -> bool 
     members.iter().filter(conforms).count() * 2 > members.len()
 }
 
+/// True if no client's payload starts with the same two bytes. A counter or a timestamp differs only in later bytes.
+pub(crate) fn has_foreign_start(members: &[&Packet], clients: &[&Packet]) -> bool {
+    let field = Field::Payload(Bytes::at(0, 2));
+    let start = counts::majority(members, field).map(|(value, _)| value);
+    clients.iter().all(|packet| field.read(packet) != start)
+}
+
+/// True if the packets are replies from a port whose ordinary replies have the same protocol, and no destination port sets
+/// them apart.
+pub(crate) fn are_usual_replies(candidate: &Candidate, baseline: &Baseline) -> bool {
+    let Candidate { conditions, members, .. } = candidate;
+    let ports = conditions.exact(Field::SourcePort).filter(|_| conditions.exact(Field::DestinationPort).is_none());
+    ports.is_some_and(|ports| {
+        let replies: Vec<&Packet> = baseline.matching(&service(conditions).with(ports.clone())).collect();
+        speaks_protocol(members, &replies)
+    })
+}
+
 /// True if the TCP packets come with the rest of their connections: requests beside handshakes and acknowledgments, or the
 /// reverse. `others` is an estimate of the number of ordinary packets in the attack sample.
 pub(crate) fn has_connections(
@@ -72,7 +90,7 @@ pub(crate) fn has_connections(
         Field::TcpFlags(SYN | ACK | RST | FIN).read(packet) == Some(ACK.into())
             && packet.has_data != is_data
             && similar.holds(packet)
-            && !conditions.holds(packet)
+            
     };
     let from_new_clients = uncovered
         .iter()

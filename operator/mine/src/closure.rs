@@ -11,6 +11,8 @@ use crate::packet::{CONTROL_FLAGS, EXTENSIONS, Fragment, Packet, TCP, UDP};
 const SAMPLES_PER_EXCEPTION: usize = 100;
 /// With fewer samples, equal lengths or TTLs may be chance.
 const MIN_SAMPLES: usize = 20;
+/// A lower limit on the length up to this one excludes too few packets to be worth a condition.
+const SHORT_PACKET: u32 = 48;
 const MAX_LISTED_PORTS: usize = 4;
 /// A pattern stops taking optional `payload` entries once it has this many.
 const MAX_ENTRIES_PER_PATTERN: usize = 2;
@@ -32,11 +34,14 @@ pub(crate) fn close<'a>(
     if origin == Origin::Amplified && !has_neighbours {
         return closed;
     }
-    for condition in header_conditions(candidate) {
-        closed = closed.narrowed(condition);
+    if let Some(protocol) = shared(&closed.members, Field::Protocol) {
+        closed.narrow(protocol);
     }
-    let is_transport = matches!(candidate.conditions.protocol(), Some(TCP | UDP));
-    let has_protocol = candidate.conditions.protocol().is_some();
+    for condition in header_conditions(&closed) {
+        closed.narrow(condition);
+    }
+    let is_transport = matches!(closed.conditions.protocol(), Some(TCP | UDP));
+    let has_protocol = closed.conditions.protocol().is_some();
     if origin == Origin::SideEffect || !has_protocol || !(has_neighbours || is_transport) {
         return closed;
     }
@@ -47,7 +52,7 @@ pub(crate) fn close<'a>(
         });
         let has_room = closed.conditions.payload_entries().count() < MAX_ENTRIES_PER_PATTERN;
         if !has_field && has_room && fits(&closed.conditions.with(condition.clone())) {
-            closed = closed.narrowed(condition);
+            closed.narrow(condition);
         }
     }
     closed
@@ -79,9 +84,8 @@ fn header_conditions(candidate: &Candidate) -> Vec<Condition> {
     match shared(members, Field::Length).filter(|_| is_enough && !is_fragment) {
         Some(length) => found.push(length),
         None if conditions.get(Field::Length).is_none() && conditions.get(Field::Icmp).is_none() => {
-            found.extend(
-                length_range(members).map(|(first, last)| Condition::between(Field::Length, first, last)),
-            );
+            let range = length_range(members).filter(|range| range.0 > SHORT_PACKET || range.1 < MAX_U16);
+            found.extend(range.map(|(first, last)| Condition::between(Field::Length, first, last)));
         }
         None => {}
     }
@@ -140,8 +144,8 @@ fn is_nearly_all(count: usize, total: usize) -> bool {
 /// Returns the lengths of the samples, widened by a quarter for those that the sample missed.
 pub(crate) fn length_range(members: &[&Packet]) -> Option<Range> {
     let (shortest, longest) = counts::span(members, Field::Length)?;
-    let margin = longest - shortest;
-    let first = shortest.saturating_sub((shortest / 4).max(margin / 20));
+    let spacing = (longest - shortest) / members.len() as u32;
+    let first = shortest.saturating_sub((shortest / 4).max(2 * spacing));
     Some((first, if longest >= 1200 { MAX_U16 } else { longest + longest / 4 }))
 }
 

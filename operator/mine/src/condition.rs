@@ -34,6 +34,12 @@ impl Condition {
         Condition { field, ranges }
     }
 
+    /// Joins adjacent ranges.
+    pub fn merged(self) -> Condition {
+        let whole = (0, MAX_U16);
+        Condition { field: self.field, ranges: gaps(whole, gaps(whole, self.ranges)) }
+    }
+
     pub fn holds(&self, packet: &Packet) -> bool {
         self.field.read(packet).is_some_and(|value| self.contains(value))
     }

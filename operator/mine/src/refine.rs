@@ -27,7 +27,8 @@ const VALUES_PER_FIELD: usize = 4;
 pub(crate) const MIN_SERVICE_SAMPLES: usize = 30;
 /// This many different lengths show that a flood picks them at random.
 const RANDOM_LENGTHS: usize = 32;
-const MAX_LENGTH_RANGES: usize = 4;
+const COMMON_LENGTH_SAMPLES: usize = 5;
+const MAX_LENGTH_RANGES: usize = 6;
 /// A baseline with more destination ports probably uses others too.
 const MAX_EXEMPT_PORTS: usize = 16;
 
@@ -40,42 +41,46 @@ pub(crate) fn splits(
 ) -> Vec<Condition> {
     let Candidate { conditions, members, .. } = candidate;
     let mut found = Vec::new();
-    if conditions.protocol().is_none() {
-        return found;
-    }
-    for field in SPLIT_FIELDS.into_iter().filter(|field| conditions.value(*field).is_none()) {
+    let fields = if conditions.protocol().is_some() { &SPLIT_FIELDS[..] } else { &[Field::Protocol] };
+    for field in fields.iter().copied().filter(|field| conditions.value(*field).is_none()) {
         let values = counts::values(members, field).into_iter().take(VALUES_PER_FIELD);
         let frequent = values.filter(|(_, count)| *count >= min_support);
         found.extend(frequent.map(|(value, _)| Condition::equal(field, value)));
     }
     if conditions.protocol() == Some(TCP) {
         found.push(Condition::between(Field::Ttl, HIGH_TTL.0, HIGH_TTL.1));
+    }
+    if matches!(conditions.protocol(), None | Some(TCP)) {
         return found;
     }
     // The TTL is left out because clients at any distance count.
     let similar =
         closed.conditions.iter().filter(|condition| !matches!(condition.field, Field::Ttl | Field::Length));
     let ordinary: Vec<&Packet> = baseline.matching(&similar.cloned().collect()).collect();
-    found.extend(unused_lengths(closed, &ordinary, baseline));
+    found.extend(unused_lengths(closed, &ordinary));
     found.extend(unused_ports(closed, &ordinary));
     found
 }
 
 /// Returns the length ranges that the flood uses and that are not close to any ordinary packet.
-fn unused_lengths(candidate: &Candidate, ordinary: &[&Packet], baseline: &Baseline) -> Option<Condition> {
+fn unused_lengths(candidate: &Candidate, ordinary: &[&Packet]) -> Option<Condition> {
     let Candidate { conditions, members, seed } = candidate;
     let is_service = conditions.protocol() == Some(UDP)
         && conditions.value(Field::Fragment) != Some(Fragment::Later as u32);
-    if ordinary.is_empty() || (is_service && ordinary.len() < MIN_SERVICE_SAMPLES && !baseline.is_diverse()) {
+    if ordinary.is_empty() || (is_service && ordinary.len() < MIN_SERVICE_SAMPLES ) {
         return None;
     }
     let is_random = counts::values(members, Field::Length).len() >= RANDOM_LENGTHS;
-    let margin = |length: u32| match is_random {
-        true => (length.saturating_sub(8.max(length / 16)), length + 8.max(length / 16)),
-        false => similar_lengths(length),
+    let lengths = counts::values(ordinary, Field::Length);
+    // If the baseline has no rare length, it probably has all that the clients use.
+    let is_complete = lengths.iter().all(|(_, count)| *count >= COMMON_LENGTH_SAMPLES);
+    let margin = |length: u32| match (is_random, is_complete) {
+        (true, true) => (length.saturating_sub(2), length + 2),
+        (true, false) => (length.saturating_sub(8.max(length / 16)), length + 8.max(length / 16)),
+        (false, _) => similar_lengths(length),
     };
     let mut used: Vec<Range> =
-        counts::values(ordinary, Field::Length).into_iter().map(|(length, _)| margin(length)).collect();
+        lengths.iter().map(|(length, _)| margin(*length)).collect();
     if let Some(allowed) = seed.conditions.get(Field::Length) {
         used.extend(gaps((0, MAX_U16), allowed.ranges.clone()));
     }
@@ -87,7 +92,9 @@ fn unused_lengths(candidate: &Candidate, ordinary: &[&Packet], baseline: &Baseli
     ranges.sort_by_cached_key(|range| std::cmp::Reverse(within(*range)));
     ranges.truncate(MAX_LENGTH_RANGES);
     ranges.sort_unstable();
-    Some(Condition { field: Field::Length, ranges })
+    // Small gaps between many ordinary lengths are chance, and other clients will fill them.
+    let is_most = ranges.iter().map(|range| within(*range)).sum::<usize>() * 3 >= members.len() * 2;
+    is_most.then_some(Condition { field: Field::Length, ranges })
 }
 
 /// Returns the lengths that another client of the same kind might send.

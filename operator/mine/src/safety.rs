@@ -65,7 +65,7 @@ pub(crate) fn check(candidate: &Candidate, samples: &Samples) -> Result<(), Refu
     refuse_if(baseline.matches(conditions), Refusal::InBaseline)?;
     let service: Vec<&Packet> = baseline.matching(&clients::service(conditions)).collect();
     let has_many_sources = counts::sources(members).len() >= MANY_SOURCES;
-    let traits = Traits { candidate, baseline, has_many_sources, service_samples: service.len() };
+    let traits = Traits { candidate, baseline, has_many_sources, service: &service };
     let lasting: Conditions =
         conditions.iter().filter_map(|condition| traits.generalize(condition)).collect();
     refuse_if(baseline.matches(&lasting), Refusal::LikeClients)?;
@@ -97,7 +97,7 @@ pub(crate) fn check(candidate: &Candidate, samples: &Samples) -> Result<(), Refu
                 clients::is_few_streams(members) || (is_unfamiliar && clients::has_lasting_flows(members));
             refuse_if(are_streams && !is_forged(candidate), Refusal::FewFlows)?;
             refuse_if(
-                seed.origin == Origin::Frequent && clients::speaks_protocol(members, &service),
+                seed.origin == Origin::Frequent && (clients::speaks_protocol(members, &service) || clients::are_usual_replies(candidate, baseline)),
                 Refusal::LikeClients,
             )
         }
@@ -114,7 +114,8 @@ struct Traits<'a> {
     candidate: &'a Candidate<'a>,
     baseline: &'a Baseline<'a>,
     has_many_sources: bool,
-    service_samples: usize,
+    /// The baseline packets to the same protocol and ports.
+    service: &'a [&'a Packet],
 }
 
 impl Traits<'_> {
@@ -131,15 +132,15 @@ impl Traits<'_> {
             Field::TcpWindow if is_diverse => true,
             Field::TcpWindow if is_syn(conditions) => !condition.values().any(clients::is_common_window),
             Field::TcpWindow => !has_tcp_options(members),
-            Field::Payload(_) => is_diverse || clients::repeats_contents(members),
+            Field::Payload(_) => clients::repeats_contents(members) || (is_diverse && clients::has_foreign_start(members, self.service)),
             Field::Length if protocol == Some(UDP) && !is_diverse => {
-                if let Some(length) =
-                    condition.value().filter(|_| self.service_samples >= MIN_SERVICE_SAMPLES)
+                let knows_lengths = self.service.len() >= MIN_SERVICE_SAMPLES;
+if let Some(length) = condition.value().filter(|_| knows_lengths)
                 {
                     let (first, last) = similar_lengths(length);
                     return Some(Condition::between(Field::Length, first, last));
                 }
-                self.service_samples >= MIN_SERVICE_SAMPLES || conditions.get(Field::Fragment).is_some()
+                knows_lengths || conditions.get(Field::Fragment).is_some()
             }
             _ => true,
         };

@@ -15,7 +15,7 @@ const COMMON_PROTOCOLS: [u8; 15] = [1, 2, 4, 6, 17, 41, 47, 50, 51, 58, 89, 103,
 /// A tunnel has few peers, so GRE from this many sources is abnormal.
 const MANY_PEERS: usize = 32;
 /// This many uncommon protocols in one sample show that the protocol number is random.
-const MANY_PROTOCOLS: usize = 12;
+const MANY_PROTOCOLS: usize = 5;
 
 /// Creates seeds for the packets of one address family.
 pub(crate) struct Seeds<'a> {
@@ -118,7 +118,7 @@ impl<'a> Seeds<'a> {
             (unused, per_seed) = ((0..=255).filter(is_unused).collect(), sluice_crds::MAX_ENTRIES);
         }
         let lists =
-            unused.chunks(per_seed).map(|numbers| Condition::one_of(Field::Protocol, numbers.to_vec()));
+            unused.chunks(per_seed).map(|numbers| Condition::one_of(Field::Protocol, numbers.to_vec()).merged());
         let mut seeds: Vec<Seed> = lists.map(seed).collect();
         let gre: Vec<&Packet> =
             self.packets.iter().copied().filter(|packet| packet.protocol == GRE).collect();

@@ -10,8 +10,8 @@ pub(crate) fn describe(condition: &Condition) -> String {
     let value = condition.value().unwrap_or_default();
     let list = |items: Vec<String>| items.join(", ");
     match condition.field {
-        Field::Protocol if condition.ranges.len() > 4 => {
-            format!("one of {} unused numbers", condition.ranges.len())
+        Field::Protocol if condition.values().count() > 4 => {
+            format!("one of {} unused numbers", condition.values().count())
         }
         Field::Protocol => list(condition.values().map(protocol).collect()),
         Field::Extension(number) => protocol(number.into()),
