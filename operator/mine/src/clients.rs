@@ -65,7 +65,8 @@ pub(crate) fn has_foreign_start(members: &[&Packet], clients: &[&Packet]) -> boo
 /// them apart.
 pub(crate) fn are_usual_replies(candidate: &Candidate, baseline: &Baseline) -> bool {
     let Candidate { conditions, members, .. } = candidate;
-    let ports = conditions.exact(Field::SourcePort).filter(|_| conditions.exact(Field::DestinationPort).is_none());
+    let ports =
+        conditions.exact(Field::SourcePort).filter(|_| conditions.exact(Field::DestinationPort).is_none());
     ports.is_some_and(|ports| {
         let replies: Vec<&Packet> = baseline.matching(&service(conditions).with(ports.clone())).collect();
         speaks_protocol(members, &replies)
@@ -90,7 +91,6 @@ pub(crate) fn has_connections(
         Field::TcpFlags(SYN | ACK | RST | FIN).read(packet) == Some(ACK.into())
             && packet.has_data != is_data
             && similar.holds(packet)
-            
     };
     let from_new_clients = uncovered
         .iter()

@@ -37,14 +37,20 @@ pub(crate) fn close<'a>(
     if let Some(protocol) = shared(&closed.members, Field::Protocol) {
         closed.narrow(protocol);
     }
-    for condition in header_conditions(&closed) {
-        closed.narrow(condition);
+    header_conditions(&closed).into_iter().for_each(|condition| closed.narrow(condition));
+    let wants_bytes = match closed.conditions.protocol() {
+        Some(TCP | UDP) => true,
+        protocol => protocol.is_some() && has_neighbours,
+    };
+    if wants_bytes && origin != Origin::SideEffect {
+        add_bytes(&mut closed, fits);
     }
-    let is_transport = matches!(closed.conditions.protocol(), Some(TCP | UDP));
-    let has_protocol = closed.conditions.protocol().is_some();
-    if origin == Origin::SideEffect || !has_protocol || !(has_neighbours || is_transport) {
-        return closed;
-    }
+    // Ranges come last, because the ordinary packets that the other fields remove would widen them.
+    range_conditions(&closed).into_iter().for_each(|condition| closed.narrow(condition));
+    closed
+}
+
+fn add_bytes(closed: &mut Candidate, fits: impl Fn(&Conditions) -> bool) {
     for condition in byte_conditions(&closed.members) {
         let has_field = closed.conditions.iter().any(|old| match (old.field, condition.field) {
             (Field::Payload(_), Field::Payload(_)) => true,
@@ -55,7 +61,6 @@ pub(crate) fn close<'a>(
             closed.narrow(condition);
         }
     }
-    closed
 }
 
 /// The seed's protocol and source port.
@@ -72,7 +77,7 @@ fn header_conditions(candidate: &Candidate) -> Vec<Condition> {
         found.extend(EXTENSIONS.into_iter().find_map(|number| shared(members, Field::Extension(number))));
     }
     let fragment = shared(members, Field::Fragment).filter(|kind| !kind.contains(Fragment::None as u32));
-    let is_fragment = fragment.is_some();
+
     found.extend(fragment);
     // Transport fields are valid in a match only together with their protocol.
     if conditions.protocol().is_some() {
@@ -80,20 +85,24 @@ fn header_conditions(candidate: &Candidate) -> Vec<Condition> {
         found.extend(shared(members, Field::Icmp).filter(|_| seed.origin != Origin::SideEffect));
         found.extend(ports(candidate));
     }
-    let is_enough = members.len() >= MIN_SAMPLES;
-    match shared(members, Field::Length).filter(|_| is_enough && !is_fragment) {
-        Some(length) => found.push(length),
-        None if conditions.get(Field::Length).is_none() && conditions.get(Field::Icmp).is_none() => {
-            let range = length_range(members).filter(|range| range.0 > SHORT_PACKET || range.1 < MAX_U16);
-            found.extend(range.map(|(first, last)| Condition::between(Field::Length, first, last)));
-        }
-        None => {}
-    }
-    // The TTL describes the path of a sender. Reflectors come and go, and each has its own path.
-    if is_enough && matches!(seed.origin, Origin::Frequent | Origin::Abnormal) && !is_fragment {
-        found.extend(ttl(members));
-    }
     found
+}
+
+fn range_conditions(candidate: &Candidate) -> Vec<Condition> {
+    let Candidate { conditions, members, seed } = candidate;
+    let is_fragment =
+        conditions.get(Field::Fragment).is_some_and(|kind| !kind.contains(Fragment::None as u32));
+    let is_stable = members.len() >= MIN_SAMPLES && !is_fragment;
+    let is_open = conditions.get(Field::Length).is_none()
+        && (seed.origin != Origin::SideEffect || conditions.get(Field::Icmp).is_none());
+    let length = shared(members, Field::Length).filter(|_| is_stable).or_else(|| {
+        let (first, last) = length_range(members).filter(|_| is_open)?;
+        (first > SHORT_PACKET || last < MAX_U16).then(|| Condition::between(Field::Length, first, last))
+    });
+    // The TTL describes the path of a sender. UDP reflectors come and go, and each has its own path.
+    let is_direct = matches!(seed.origin, Origin::Frequent | Origin::Abnormal);
+    let wants_ttl = (is_direct && is_stable) || conditions.protocol() == Some(TCP);
+    length.into_iter().chain(ttl(members).filter(|_| wants_ttl)).collect()
 }
 
 fn ports(candidate: &Candidate) -> Vec<Condition> {

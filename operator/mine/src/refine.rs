@@ -31,6 +31,7 @@ const COMMON_LENGTH_SAMPLES: usize = 5;
 const MAX_LENGTH_RANGES: usize = 6;
 /// A baseline with more destination ports probably uses others too.
 const MAX_EXEMPT_PORTS: usize = 16;
+const FIRST_EPHEMERAL_PORT: u32 = 32_768;
 
 /// Returns conditions that at least `min_support` samples may satisfy. `closed` is the closure of `candidate`.
 pub(crate) fn splits(
@@ -67,7 +68,7 @@ fn unused_lengths(candidate: &Candidate, ordinary: &[&Packet]) -> Option<Conditi
     let Candidate { conditions, members, seed } = candidate;
     let is_service = conditions.protocol() == Some(UDP)
         && conditions.value(Field::Fragment) != Some(Fragment::Later as u32);
-    if ordinary.is_empty() || (is_service && ordinary.len() < MIN_SERVICE_SAMPLES ) {
+    if ordinary.is_empty() || (is_service && ordinary.len() < MIN_SERVICE_SAMPLES) {
         return None;
     }
     let is_random = counts::values(members, Field::Length).len() >= RANDOM_LENGTHS;
@@ -79,8 +80,7 @@ fn unused_lengths(candidate: &Candidate, ordinary: &[&Packet]) -> Option<Conditi
         (true, false) => (length.saturating_sub(8.max(length / 16)), length + 8.max(length / 16)),
         (false, _) => similar_lengths(length),
     };
-    let mut used: Vec<Range> =
-        lengths.iter().map(|(length, _)| margin(*length)).collect();
+    let mut used: Vec<Range> = lengths.iter().map(|(length, _)| margin(*length)).collect();
     if let Some(allowed) = seed.conditions.get(Field::Length) {
         used.extend(gaps((0, MAX_U16), allowed.ranges.clone()));
     }
@@ -109,7 +109,15 @@ fn unused_ports(candidate: &Candidate, ordinary: &[&Packet]) -> Option<Condition
     let targets = counts::values(&candidate.members, Field::DestinationPort);
     let is_random = targets.len() * 4 >= candidate.members.len();
     let is_open = candidate.conditions.get(Field::DestinationPort).is_none();
-    (is_open && is_random && (1..=MAX_EXEMPT_PORTS).contains(&used.len())).then(|| Condition {
+    // A port that has one peer and is in the ephemeral range belongs to a connection, and the next one gets another port.
+    let is_service = |port: u32| {
+        let to_port =
+            ordinary.iter().copied().filter(|packet| Field::DestinationPort.read(packet) == Some(port));
+        port < FIRST_EPHEMERAL_PORT || counts::sources(&to_port.collect::<Vec<_>>()).len() > 1
+    };
+    let are_services =
+        (1..=MAX_EXEMPT_PORTS).contains(&used.len()) && used.iter().all(|(port, _)| is_service(*port));
+    (is_open && is_random && are_services).then(|| Condition {
         field: Field::DestinationPort,
         ranges: gaps((0, MAX_U16), used.iter().map(|(port, _)| (*port, *port)).collect()),
     })

@@ -17,8 +17,8 @@ use crate::{clients, counts};
 const STREAM_PROTOCOLS: [u8; 5] = [UDP, 4, 41, 50, 132];
 /// With fewer sources, a shared value may be the habit of one client.
 const MANY_SOURCES: usize = 8;
-/// The share of the attack sample that a pattern with few sources must match.
-const MIN_SHARE_OF_FEW_SOURCES: f64 = 0.2;
+/// The share of the flood that a pattern with weak evidence, such as few sources, must match.
+const LARGE_SHARE: f64 = 0.2;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Refusal {
@@ -65,15 +65,16 @@ pub(crate) fn check(candidate: &Candidate, samples: &Samples) -> Result<(), Refu
     refuse_if(baseline.matches(conditions), Refusal::InBaseline)?;
     let service: Vec<&Packet> = baseline.matching(&clients::service(conditions)).collect();
     let has_many_sources = counts::sources(members).len() >= MANY_SOURCES;
-    let traits = Traits { candidate, baseline, has_many_sources, service: &service };
+    let share = counts::share(members.len(), samples.excess.unwrap_or(samples.total));
+    let traits = Traits { candidate, baseline, share, has_many_sources, service: &service };
     let lasting: Conditions =
         conditions.iter().filter_map(|condition| traits.generalize(condition)).collect();
     refuse_if(baseline.matches(&lasting), Refusal::LikeClients)?;
     if seed.origin == Origin::SideEffect {
         return Ok(());
     }
-    let share = counts::share(members.len(), samples.excess.unwrap_or(samples.total));
-    refuse_if(!has_many_sources && share < MIN_SHARE_OF_FEW_SOURCES, Refusal::FewFlows)?;
+
+    refuse_if(!has_many_sources && share < LARGE_SHARE, Refusal::FewFlows)?;
     refuse_if(needs_baseline && blocks_essential_replies(conditions), Refusal::EssentialReplies)?;
     let others =
         samples.excess.map_or(samples.uncovered.len() - members.len(), |excess| samples.total - excess);
@@ -97,7 +98,9 @@ pub(crate) fn check(candidate: &Candidate, samples: &Samples) -> Result<(), Refu
                 clients::is_few_streams(members) || (is_unfamiliar && clients::has_lasting_flows(members));
             refuse_if(are_streams && !is_forged(candidate), Refusal::FewFlows)?;
             refuse_if(
-                seed.origin == Origin::Frequent && (clients::speaks_protocol(members, &service) || clients::are_usual_replies(candidate, baseline)),
+                seed.origin == Origin::Frequent
+                    && (clients::speaks_protocol(members, &service)
+                        || clients::are_usual_replies(candidate, baseline)),
                 Refusal::LikeClients,
             )
         }
@@ -113,6 +116,8 @@ fn refuse_if(is_refused: bool, refusal: Refusal) -> Result<(), Refusal> {
 struct Traits<'a> {
     candidate: &'a Candidate<'a>,
     baseline: &'a Baseline<'a>,
+    /// The share of the flood that the candidate matches.
+    share: f64,
     has_many_sources: bool,
     /// The baseline packets to the same protocol and ports.
     service: &'a [&'a Packet],
@@ -129,14 +134,21 @@ impl Traits<'_> {
             Field::SourcePort => self.has_many_sources || !condition.is_exact() || is_diverse,
             Field::IpId => !condition.contains(0),
             Field::TcpSequence | Field::TcpAcknowledgment => self.has_many_sources || is_diverse,
-            Field::TcpWindow if is_diverse => true,
+            // The window of a common system is worth the risk only for a large part of the flood.
+            Field::TcpWindow if is_diverse => {
+                self.share >= LARGE_SHARE || !condition.values().any(clients::is_common_window)
+            }
             Field::TcpWindow if is_syn(conditions) => !condition.values().any(clients::is_common_window),
             Field::TcpWindow => !has_tcp_options(members),
-            Field::Payload(_) => clients::repeats_contents(members) || (is_diverse && clients::has_foreign_start(members, self.service)),
+            Field::Payload(_) => {
+                clients::repeats_contents(members)
+                    || (is_diverse
+                        && (conditions.get(Field::Icmp).is_some()
+                            || clients::has_foreign_start(members, self.service)))
+            }
             Field::Length if protocol == Some(UDP) && !is_diverse => {
                 let knows_lengths = self.service.len() >= MIN_SERVICE_SAMPLES;
-if let Some(length) = condition.value().filter(|_| knows_lengths)
-                {
+                if let Some(length) = condition.value().filter(|_| knows_lengths) {
                     let (first, last) = similar_lengths(length);
                     return Some(Condition::between(Field::Length, first, last));
                 }

@@ -56,7 +56,8 @@ impl<'a> Seeds<'a> {
         }
         let Some(ports) = accepted.exact(Field::SourcePort) else { return seeds };
         let (icmp, quoted_port) = if self.is_ipv6 { (ICMPV6, 42) } else { (ICMP, 22) };
-        for port in ports.values() {
+        // Errors that quote TCP are left out, because the host's own connections to web servers cause the same ones.
+        for port in ports.values().filter(|_| number == UDP) {
             let quote = Condition::equal(Field::Payload(Bytes::at(quoted_port, 2)), port);
             let conditions = [protocol(icmp), self.icmp_errors(), quote];
             seeds.push(self.seed(Origin::SideEffect, Some("reflector-icmp-errors"), conditions));
@@ -117,8 +118,9 @@ impl<'a> Seeds<'a> {
         if unused.len() >= MANY_PROTOCOLS {
             (unused, per_seed) = ((0..=255).filter(is_unused).collect(), sluice_crds::MAX_ENTRIES);
         }
-        let lists =
-            unused.chunks(per_seed).map(|numbers| Condition::one_of(Field::Protocol, numbers.to_vec()).merged());
+        let lists = unused
+            .chunks(per_seed)
+            .map(|numbers| Condition::one_of(Field::Protocol, numbers.to_vec()).merged());
         let mut seeds: Vec<Seed> = lists.map(seed).collect();
         let gre: Vec<&Packet> =
             self.packets.iter().copied().filter(|packet| packet.protocol == GRE).collect();
