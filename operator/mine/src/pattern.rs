@@ -76,9 +76,7 @@ impl Pattern {
 
     /// True if the FlowSpec rule, which may lack some conditions, matches the packet.
     pub fn flowspec_matches(&self, packet: &Packet) -> bool {
-        let mut expressed =
-            self.conditions.iter().filter(|condition| render::is_in_flowspec(condition.field));
-        expressed.all(|condition| condition.holds(packet)) && is_from(&self.sources, packet)
+        render::flowspec_holds(&self.conditions, packet) && is_from(&self.sources, packet)
     }
 
     /// Returns the name of the attack vector, such as `ntp-amplification`. It is a valid DNS label. Several patterns of one

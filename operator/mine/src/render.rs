@@ -7,6 +7,6 @@ mod text;
 
 pub(crate) use filter::to_match;
 pub use flowspec::FlowSpec;
-pub(crate) use flowspec::{flowspec, is_in_flowspec};
+pub(crate) use flowspec::{flowspec, flowspec_holds};
 pub(crate) use tcpdump::tcpdump;
 pub(crate) use text::describe;

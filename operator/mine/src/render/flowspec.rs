@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::text;
 use crate::condition::{Condition, Conditions, MAX_U16};
 use crate::field::Field;
+use crate::packet::Packet;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FlowSpec {
@@ -19,7 +20,24 @@ pub struct FlowSpec {
     pub omitted: Vec<String>,
 }
 
-pub(crate) fn is_in_flowspec(field: Field) -> bool {
+/// True if the packet satisfies the conditions as far as FlowSpec expresses them.
+pub(crate) fn flowspec_holds(conditions: &Conditions, packet: &Packet) -> bool {
+    conditions.iter().filter(|condition| is_in_flowspec(condition.field)).all(|condition| {
+        match condition.field {
+            Field::Icmp if condition.value().is_none() => {
+                Field::Icmp.read(packet).is_some_and(|kind| icmp_types(condition).contains(&(kind >> 8)))
+            }
+            _ => condition.holds(packet),
+        }
+    })
+}
+
+/// FlowSpec cannot pair several types with different codes, so such a rule lists only the types.
+fn icmp_types(condition: &Condition) -> BTreeSet<u32> {
+    condition.ranges.iter().map(|(first, _)| first >> 8).collect()
+}
+
+fn is_in_flowspec(field: Field) -> bool {
     !field.uses_payload_entry() && !matches!(field, Field::Ttl | Field::IpOptions | Field::Extension(_))
 }
 
@@ -66,10 +84,7 @@ fn component(condition: &Condition, is_ipv6: bool) -> Option<String> {
         Field::Icmp if condition.value().is_some() => {
             format!("icmp-type ={}; icmp-code ={};", value >> 8, value & 0xff)
         }
-        Field::Icmp => {
-            let types: BTreeSet<u32> = condition.ranges.iter().map(|(first, _)| first >> 8).collect();
-            numeric("icmp-type", &Condition::one_of(Field::Icmp, types))
-        }
+        Field::Icmp => numeric("icmp-type", &Condition::one_of(Field::Icmp, icmp_types(condition))),
         _ => return None,
     })
 }

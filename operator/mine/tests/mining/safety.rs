@@ -6,7 +6,7 @@ use sluice_frames::udp_carrying;
 use sluice_mine::{Options, Pattern, mine};
 
 use crate::clients::{APPLE, Clients, DNS, ECHO, EMBEDDED, FEW, HTTP, LINUX, MANY, WINDOWS};
-use crate::floods::FLOODS;
+use crate::floods::{FLOODS, Flood};
 use crate::frames::{Frame, Sender, noise, sample, segment};
 
 /// Returns the patterns for a surge beside a tenth as much ordinary traffic.
@@ -133,6 +133,22 @@ fn a_flood_that_is_also_in_the_baseline_gets_no_pattern() {
         let analysis = mine(&sample(&flood.frames(random, 500, false)), &baseline, &Options::default());
         assert_eq!(analysis.patterns, [], "{}", flood.name);
     }
+}
+
+#[test]
+fn resets_that_clients_also_send_are_not_dropped_with_a_reflection() {
+    let random = &mut StdRng::seed_from_u64(0);
+    let flood = sample(&Flood::named("SYN-ACK reflection").frames(random, 1000, false));
+    let server = Sender { host: 7, ttl: 50, is_ipv6: false };
+    let reset = |port| {
+        let header = segment(random, (port, 40_000), 0x14, 5, 0);
+        server.frame(random, 6, &header)
+    };
+    let resets = [80, 443].map(reset);
+    let baseline = sample(&[FEW.frames(random, 1000), resets.to_vec()].concat());
+    let found = mine(&flood, &baseline, &Options::default()).patterns;
+    assert_eq!(found[0].vector(), "syn-ack-reflection");
+    assert!(found.iter().all(|pattern| sample(&resets).iter().all(|reset| !pattern.matches(reset))));
 }
 
 #[test]
