@@ -149,6 +149,7 @@ fn bad_input_is_an_error_that_names_the_problem() {
         ("--attack missing.pcap", 1, "missing.pcap"),
         ("--attack arp.pcap", 1, "arp.pcap: the capture has no IPv4 or IPv6 packets"),
         ("--attack attack.pcap -o yaml --interface a/b", 1, "check --name and --interface"),
+        ("--attack attack.pcap --name My_Filter", 2, "use lowercase letters"),
         ("--attack - --baseline -", 2, "standard input"),
     ] {
         let run = captures.run(&format!("pattern {flags}"));

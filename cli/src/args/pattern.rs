@@ -27,7 +27,7 @@ pub struct Pattern {
     #[arg(short, long, value_enum, default_value_t)]
     pub output: PatternOutput,
     /// Name of the XdpFilter of `-o yaml` [default: ddos- and the first vector's name]
-    #[arg(long)]
+    #[arg(long, value_parser = object_name)]
     pub name: Option<String>,
     /// Interface that the XdpFilter of `-o yaml` applies to; may be repeated [default: every uplink]
     #[arg(long = "interface", value_name = "NAME")]
@@ -47,4 +47,15 @@ pub enum PatternOutput {
     Flowspec,
     /// All formats and the evidence
     Json,
+}
+
+fn object_name(text: &str) -> Result<String, String> {
+    let is_label = |label: &str| {
+        label.bytes().all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-')
+            && !(label.is_empty() || label.starts_with('-') || label.ends_with('-'))
+    };
+    match text.split('.').all(is_label) {
+        true => Ok(text.to_owned()),
+        false => Err("use lowercase letters, digits and hyphens, as in ddos-ntp".to_owned()),
+    }
 }
