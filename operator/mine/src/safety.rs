@@ -97,8 +97,12 @@ pub(crate) fn check(candidate: &Candidate, samples: &Samples) -> Result<(), Refu
             let are_streams =
                 clients::is_few_streams(members) || (is_unfamiliar && clients::has_lasting_flows(members));
             refuse_if(are_streams && !is_forged(candidate), Refusal::FewFlows)?;
+            // A fixed IP id that no client uses identifies a generator even if its requests are well-formed.
+            let has_own_id =
+                lasting.get(Field::IpId).is_some_and(|id| !service.iter().any(|packet| id.holds(packet)));
             refuse_if(
                 seed.origin == Origin::Frequent
+                    && !has_own_id
                     && (clients::speaks_protocol(members, &service)
                         || clients::are_usual_replies(candidate, baseline)),
                 Refusal::LikeClients,

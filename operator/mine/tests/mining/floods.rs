@@ -86,6 +86,12 @@ pub static FLOODS: &[Flood] = &[
     learned("random UDP to echo", "udp-flood", |random, from| udp(random, from, ECHO, 0..1400)),
     learned("random UDP to DNS", "udp-flood", |random, from| udp(random, from, DNS, 0..1400)),
     learned("UDP of one size to echo", "udp-flood", |random, from| udp(random, from, ECHO, 512..513)),
+    learned("DNS queries from a generator", "udp-flood", |random, from| {
+        let query = [&noise(random, 2)[..], &[1, 0, 0, 1, 0, 0, 0, 0, 0, 0], &noise(random, 17)].concat();
+        let datagram = udp_carrying(random.random(), DNS, &query);
+        // Every frame of the builder has the same IP id.
+        Ipv4 { source: from.host.into(), ..Ipv4::default() }.frame(17, &datagram)
+    }),
     learned("UDP to an unused port", "udp-flood", |random, from| udp(random, from, 9, 0..1400)),
     learned("UDP to random ports", "udp-flood", |random, from| {
         let port = random.random();
