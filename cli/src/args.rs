@@ -4,6 +4,7 @@ mod drops;
 mod log_level;
 mod mitigations;
 mod offline;
+mod pattern;
 mod rollout;
 mod why;
 
@@ -21,6 +22,7 @@ pub use mitigations::{Export, MitigationCommand, Mitigations};
 pub use offline::{
     Compile, Explain, Hook, LineOutput, Lint, NodeArgs, PolicyFiles, Simulate, Test, TestOutput,
 };
+pub use pattern::{Pattern, PatternOutput};
 pub use rollout::{History, Rollout, RolloutStatus};
 pub use why::{PolicyName, Why};
 
@@ -111,6 +113,8 @@ pub enum Command {
     Test(Test),
     /// Runs a capture through policies, packet by packet, before they touch a node
     Simulate(Simulate),
+    /// Finds rules that drop the flood in a capture and spare ordinary traffic
+    Pattern(Pattern),
     /// Runs operator and agent in one process on this machine: no cluster, no certificates to make
     Standalone(Standalone),
     /// Has every node of the cluster detach, and names those that could not be reached
@@ -325,6 +329,7 @@ impl Cli {
             Command::Lint(args) => args.policies.files.iter().collect(),
             Command::Explain(args) => args.policies.files.iter().chain(&args.pcap).collect(),
             Command::Simulate(args) => args.policies.files.iter().chain([&args.pcap]).collect(),
+            Command::Pattern(args) => args.baseline.iter().chain([&args.attack]).collect(),
             Command::Test(args) => args.policies.files.iter().chain(&args.tests).collect::<Vec<_>>(),
             _ => return Ok(self),
         };

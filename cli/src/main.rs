@@ -15,6 +15,7 @@ mod mitigations;
 mod nodes;
 mod output;
 mod packet;
+mod pattern;
 mod pcap;
 mod policies;
 mod recover;
@@ -54,6 +55,7 @@ fn run(cli: Cli) -> anyhow::Result<ExitCode> {
         Command::Explain(args) => return explain::run(&args).map(|()| ExitCode::SUCCESS),
         Command::Test(args) => return test::run(&args),
         Command::Simulate(args) => return simulate::run(&args).map(|()| ExitCode::SUCCESS),
+        Command::Pattern(args) => return pattern::run(&args).map(|()| ExitCode::SUCCESS),
         Command::Standalone(args) => return standalone::run(&args).map(|()| ExitCode::SUCCESS),
         _ => {}
     }
@@ -80,6 +82,7 @@ fn run(cli: Cli) -> anyhow::Result<ExitCode> {
             | Command::Explain(_)
             | Command::Test(_)
             | Command::Simulate(_)
+            | Command::Pattern(_)
             | Command::Standalone(_) => unreachable!("handled before the runtime was made"),
         }
     })

@@ -11,6 +11,8 @@ use crate::packet::{CONTROL_FLAGS, EXTENSIONS, Fragment, Packet, TCP, UDP};
 const SAMPLES_PER_EXCEPTION: usize = 100;
 /// With fewer samples, equal lengths or TTLs may be chance.
 const MIN_SAMPLES: usize = 20;
+/// A lower limit on the length up to this one excludes too few packets to be worth a condition.
+const SHORT_PACKET: u32 = 48;
 const MAX_LISTED_PORTS: usize = 4;
 /// A pattern stops taking optional `payload` entries once it has this many.
 const MAX_ENTRIES_PER_PATTERN: usize = 2;
@@ -32,14 +34,23 @@ pub(crate) fn close<'a>(
     if origin == Origin::Amplified && !has_neighbours {
         return closed;
     }
-    for condition in header_conditions(candidate) {
-        closed = closed.narrowed(condition);
+    if let Some(protocol) = shared(&closed.members, Field::Protocol) {
+        closed.narrow(protocol);
     }
-    let is_transport = matches!(candidate.conditions.protocol(), Some(TCP | UDP));
-    let has_protocol = candidate.conditions.protocol().is_some();
-    if origin == Origin::SideEffect || !has_protocol || !(has_neighbours || is_transport) {
-        return closed;
+    header_conditions(&closed).into_iter().for_each(|condition| closed.narrow(condition));
+    let wants_bytes = match closed.conditions.protocol() {
+        Some(TCP | UDP) => true,
+        protocol => protocol.is_some() && has_neighbours,
+    };
+    if wants_bytes && origin != Origin::SideEffect {
+        add_bytes(&mut closed, fits);
     }
+    // Ranges come last, because the ordinary packets that the other fields remove would widen them.
+    range_conditions(&closed).into_iter().for_each(|condition| closed.narrow(condition));
+    closed
+}
+
+fn add_bytes(closed: &mut Candidate, fits: impl Fn(&Conditions) -> bool) {
     for condition in byte_conditions(&closed.members) {
         let has_field = closed.conditions.iter().any(|old| match (old.field, condition.field) {
             (Field::Payload(_), Field::Payload(_)) => true,
@@ -47,10 +58,9 @@ pub(crate) fn close<'a>(
         });
         let has_room = closed.conditions.payload_entries().count() < MAX_ENTRIES_PER_PATTERN;
         if !has_field && has_room && fits(&closed.conditions.with(condition.clone())) {
-            closed = closed.narrowed(condition);
+            closed.narrow(condition);
         }
     }
-    closed
 }
 
 /// The seed's protocol and source port.
@@ -67,7 +77,7 @@ fn header_conditions(candidate: &Candidate) -> Vec<Condition> {
         found.extend(EXTENSIONS.into_iter().find_map(|number| shared(members, Field::Extension(number))));
     }
     let fragment = shared(members, Field::Fragment).filter(|kind| !kind.contains(Fragment::None as u32));
-    let is_fragment = fragment.is_some();
+
     found.extend(fragment);
     // Transport fields are valid in a match only together with their protocol.
     if conditions.protocol().is_some() {
@@ -75,21 +85,24 @@ fn header_conditions(candidate: &Candidate) -> Vec<Condition> {
         found.extend(shared(members, Field::Icmp).filter(|_| seed.origin != Origin::SideEffect));
         found.extend(ports(candidate));
     }
-    let is_enough = members.len() >= MIN_SAMPLES;
-    match shared(members, Field::Length).filter(|_| is_enough && !is_fragment) {
-        Some(length) => found.push(length),
-        None if conditions.get(Field::Length).is_none() && conditions.get(Field::Icmp).is_none() => {
-            found.extend(
-                length_range(members).map(|(first, last)| Condition::between(Field::Length, first, last)),
-            );
-        }
-        None => {}
-    }
-    // The TTL describes the path of a sender. Reflectors come and go, and each has its own path.
-    if is_enough && matches!(seed.origin, Origin::Frequent | Origin::Abnormal) && !is_fragment {
-        found.extend(ttl(members));
-    }
     found
+}
+
+fn range_conditions(candidate: &Candidate) -> Vec<Condition> {
+    let Candidate { conditions, members, seed } = candidate;
+    let is_fragment =
+        conditions.get(Field::Fragment).is_some_and(|kind| !kind.contains(Fragment::None as u32));
+    let is_stable = members.len() >= MIN_SAMPLES && !is_fragment;
+    let is_open = conditions.get(Field::Length).is_none()
+        && (seed.origin != Origin::SideEffect || conditions.get(Field::Icmp).is_none());
+    let length = shared(members, Field::Length).filter(|_| is_stable).or_else(|| {
+        let (first, last) = length_range(members).filter(|_| is_open)?;
+        (first > SHORT_PACKET || last < MAX_U16).then(|| Condition::between(Field::Length, first, last))
+    });
+    // The TTL describes the path of a sender. UDP reflectors come and go, and each has its own path.
+    let is_direct = matches!(seed.origin, Origin::Frequent | Origin::Abnormal);
+    let wants_ttl = (is_direct && is_stable) || conditions.protocol() == Some(TCP);
+    length.into_iter().chain(ttl(members).filter(|_| wants_ttl)).collect()
 }
 
 fn ports(candidate: &Candidate) -> Vec<Condition> {
@@ -140,8 +153,8 @@ fn is_nearly_all(count: usize, total: usize) -> bool {
 /// Returns the lengths of the samples, widened by a quarter for those that the sample missed.
 pub(crate) fn length_range(members: &[&Packet]) -> Option<Range> {
     let (shortest, longest) = counts::span(members, Field::Length)?;
-    let margin = longest - shortest;
-    let first = shortest.saturating_sub((shortest / 4).max(margin / 20));
+    let spacing = (longest - shortest) / members.len() as u32;
+    let first = shortest.saturating_sub((shortest / 4).max(2 * spacing));
     Some((first, if longest >= 1200 { MAX_U16 } else { longest + longest / 4 }))
 }
 
