@@ -585,6 +585,14 @@ spec:
                           maxItems: 64
                           type: array
                           x-kubernetes-list-type: atomic
+                        ipId:
+                          description: >-
+                            The identification field of the IPv4 header. Only IPv4 packets match. It counts
+                            as one payload entry.
+                          maximum: 65535.0
+                          minimum: 0.0
+                          nullable: true
+                          type: integer
                         ipOptions:
                           description: "IPv4 options of which the packet has one: RecordRoute, Timestamp, Security, LSRR and SSRR (loose and strict source route), StreamId, RouterAlert, Other for any but these and padding. Any: a header longer than 20 bytes, whatever is in it. A packet without an IPv4 header does not match."
                           items:
@@ -798,6 +806,14 @@ spec:
                               > 0)
                           - message: "a flag cannot be both set and unset: remove it from one of them"
                             rule: "!has(self.set) || !has(self.unset) || !self.set.exists(f, f in self.unset)"
+                        tcpWindow:
+                          description: >-
+                            The window field of the TCP header, without scaling. Only TCP packets match. It
+                            counts as one payload entry.
+                          maximum: 65535.0
+                          minimum: 0.0
+                          nullable: true
+                          type: integer
                         ttl:
                           description: "TTL of IPv4 or hop limit of IPv6: \"1\", \"0-1\", or \"65-\". A packet without an IP header does not match."
                           items:
@@ -960,7 +976,7 @@ spec:
                   - message: "mark is of no use to another action: write action: Mark, or remove mark"
                     rule: self.action == 'Mark' || !has(self.mark)
                   - message: "laterFragments changes nothing in a rule without ports, tcpFlags, icmp or payload from L4 on: remove it"
-                    rule: "!has(self.laterFragments) || (has(self.match) && (has(self.match.tcpFlags) || (has(self.match.sourcePorts) && self.match.sourcePorts.size() > 0) || (has(self.match.destinationPorts) && self.match.destinationPorts.size() > 0) || (has(self.match.icmp) && self.match.icmp.size() > 0) || (has(self.match.payload) && self.match.payload.exists(p, p.from in ['L4', 'Payload']))))"
+                    rule: "!has(self.laterFragments) || (has(self.match) && (has(self.match.tcpFlags) || has(self.match.tcpWindow) || (has(self.match.sourcePorts) && self.match.sourcePorts.size() > 0) || (has(self.match.destinationPorts) && self.match.destinationPorts.size() > 0) || (has(self.match.icmp) && self.match.icmp.size() > 0) || (has(self.match.payload) && self.match.payload.exists(p, p.from in ['L4', 'Payload']))))"
                 maxItems: 1000
                 type: array
                 x-kubernetes-list-type: atomic
