@@ -1,0 +1,43 @@
+//! Packets as a capture stores them, and as Ethernet frames.
+
+use std::time::Duration;
+
+/// The longest IP packet with an Ethernet header and two VLAN tags.
+const MAX_FRAME: usize = (1 << 16) + 22;
+
+/// A packet with the header of its link type.
+pub(crate) struct Packet {
+    pub link_type: u16,
+    pub data: Vec<u8>,
+    /// The length before the snap length cut it.
+    pub length: u32,
+    pub time: Duration,
+}
+
+/// An Ethernet frame.
+pub struct Frame {
+    /// Has the frame's original length. Bytes that were not captured are zero.
+    pub bytes: Vec<u8>,
+    pub captured: usize,
+    /// Since 1970.
+    pub time: Duration,
+}
+
+impl Frame {
+    /// Wraps a frame that was built and not captured.
+    pub fn whole(bytes: Vec<u8>) -> Frame {
+        Frame { captured: bytes.len(), bytes, time: Duration::ZERO }
+    }
+
+    /// Pads `data` to the `original` length, so that length matches and byte rates stay correct.
+    pub fn new(data: &[u8], original: u32, time: Duration) -> Frame {
+        let mut bytes = data.to_vec();
+        bytes.resize(bytes.len().max((original as usize).min(MAX_FRAME)), 0);
+        Frame { bytes, captured: data.len(), time }
+    }
+
+    /// Whether any of the first `end` bytes were not captured.
+    pub fn is_cut(&self, end: usize) -> bool {
+        self.captured < self.bytes.len().min(end)
+    }
+}
