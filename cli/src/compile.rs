@@ -58,7 +58,12 @@ fn print(report: &Report) -> std::io::Result<()> {
     let mut rows =
         table(&[Head::Text("POLICY"), Head::Text("KIND"), Head::Number("RULES"), Head::Text("HASH")]);
     for policy in &report.policies {
-        rows.add_row([&policy.name, &policy.kind, &policy.rules.to_string(), &policy.hash]);
+        rows.add_row([
+            &*sluice_crds::printable(&policy.name),
+            &policy.kind,
+            &policy.rules.to_string(),
+            &policy.hash,
+        ]);
     }
     print_table(&rows)?;
     print_line("")?;

@@ -4,6 +4,7 @@ mod decision;
 mod interpreted;
 mod kernel;
 
+use sluice_crds::printable;
 use sluice_policy::{Filter, Interfaces};
 
 use crate::args::{Hook, NodeArgs, PolicyFiles};
@@ -20,11 +21,17 @@ const INTERFACE: &str = "simulated";
 pub fn read_for(files: &PolicyFiles, place: &NodeArgs) -> anyhow::Result<Policies> {
     let mut policies = policies::read(files)?;
     narrow(&mut policies, place);
-    if policies.filters.is_empty() && policies.balancers.is_empty() {
-        eprintln!("note: no policy selects {}: every packet meets the failsafe alone", words(place));
-    }
+    note_if_unselected(&policies, place);
     note_connections(&policies);
     Ok(policies)
+}
+
+/// Points out a place that no policy selects, which is often a mistyped interface name. Call it after [`narrow`].
+pub fn note_if_unselected(policies: &Policies, place: &NodeArgs) {
+    if policies.filters.is_empty() && policies.balancers.is_empty() {
+        let place = words(place);
+        eprintln!("note: no policy selects {}: every packet meets the failsafe alone", printable(&place));
+    }
 }
 
 /// Says which parts of the policies depend on a live node or cluster, and therefore pass less here.

@@ -4,6 +4,7 @@ mod format;
 mod line;
 
 use anyhow::{Context, anyhow};
+use sluice_crds::printable;
 use sluice_interpret::packet::Packet;
 
 use crate::args::{Explain, LineOutput};
@@ -21,24 +22,12 @@ pub fn run(args: &Explain) -> anyhow::Result<()> {
         return explain(&interpreter, args.output, 1, &Frame::whole(frame));
     }
     let path = args.pcap.as_ref().expect("clap asks for a description or a capture");
-    let wanted = args.packet.map(u64::from);
     let mut frames = pcap::open(path)?;
-    for number in 1u64.. {
-        let place = || format!("{}: packet {number}", path.display());
-        let Some(frame) = frames.next_frame().with_context(place)? else {
-            return match wanted {
-                Some(wanted) => {
-                    Err(anyhow!("{} has {} packets, and no packet {wanted}", path.display(), number - 1))
-                }
-                None => Ok(()),
-            };
-        };
-        if wanted.is_none_or(|wanted| wanted == number) {
-            explain(&interpreter, args.output, number, &frame)?;
-        }
-        if wanted == Some(number) {
-            break;
-        }
+    if let Some(wanted) = args.packet.map(u64::from) {
+        return explain(&interpreter, args.output, wanted, &frames.find(wanted)?);
+    }
+    while let Some((number, frame)) = frames.next_numbered().with_context(|| path.display().to_string())? {
+        explain(&interpreter, args.output, number, &frame)?;
     }
     Ok(())
 }
@@ -61,7 +50,7 @@ fn print(number: u64, packet: &Packet, explanation: &Explanation) -> std::io::Re
     }
     print_line(format::packet(packet))?;
     for considered in &explanation.considered {
-        let (filter, rule) = (&considered.filter.object.name, &considered.rule.name);
+        let (filter, rule) = (printable(&considered.filter.object.name), &considered.rule.name);
         print_line(format_args!("\n{filter}: {rule} {}", format::result(considered, packet)))?;
         for checked in &considered.checked {
             let (answer, tone) = if checked.fits { ("yes", Tone::Good) } else { ("no", Tone::Bad) };
@@ -78,5 +67,5 @@ fn print(number: u64, packet: &Packet, explanation: &Explanation) -> std::io::Re
         .kept
         .map(|kept| format!(": {} is failsafe traffic", format::kept(kept)))
         .unwrap_or_default();
-    print_line(format_args!("\n{style}{}{style:#}{kept}", explanation.decision.words()))
+    print_line(format_args!("\n{style}{}{style:#}{kept}", printable(&explanation.decision.words())))
 }

@@ -1,9 +1,12 @@
 //! `kubectl sluice lint`: what is valid and yet hardly meant.
 
+mod limits;
+
 use std::process::ExitCode;
 
 use serde::Serialize;
-use sluice_lint::{Cluster, cluster_warning};
+use sluice_crds::printable;
+use sluice_lint::{Cluster, Warning, cluster_warning};
 
 use crate::args::{Lint, Output};
 use crate::output::{Head, print_line, print_structured, print_table, table, wide_table};
@@ -32,14 +35,12 @@ pub fn run(args: &Lint) -> anyhow::Result<ExitCode> {
         if !args.no_kubernetes {
             warnings.extend(cluster_warning(filter, &sluice_lint::before(filter, &filters), &cluster));
         }
-        warnings.into_iter().map(|warning| Line {
-            policy: filter.object.name.clone(),
-            rule: warning.rule,
-            reason: warning.reason.as_str(),
-            message: warning.message,
-        })
+        warnings.into_iter().map(|warning| (filter.object.name.clone(), warning))
     });
-    let report = Report { warnings: lines.collect() };
+    let lines = lines.chain(policies.warnings.iter().cloned()).chain(limits::warnings(&policies));
+    let line =
+        |(policy, Warning { rule, reason, message })| Line { policy, rule, reason: reason.as_str(), message };
+    let report = Report { warnings: lines.map(line).collect() };
     match args.output {
         Output::Json | Output::Yaml => print_structured(&report, args.output)?,
         Output::Table | Output::Wide => print(&report, args.output)?,
@@ -54,7 +55,9 @@ fn print(report: &Report, output: Output) -> std::io::Result<()> {
     let heads = [Head::Text("POLICY"), Head::Text("RULE"), Head::Text("REASON"), Head::Text("MESSAGE")];
     let mut rows = if output == Output::Wide { wide_table(&heads) } else { table(&heads) };
     for line in &report.warnings {
-        rows.add_row([&line.policy, line.rule.as_deref().unwrap_or("-"), line.reason, &line.message]);
+        rows.add_row(
+            [&line.policy, line.rule.as_deref().unwrap_or("-"), line.reason, &line.message].map(printable),
+        );
     }
     print_table(&rows)
 }

@@ -4,6 +4,7 @@ use std::io::{self, IsTerminal, Write};
 
 use comfy_table::{Cell, CellAlignment, Color, ContentArrangement, Table, presets};
 use serde::Serialize;
+use sluice_crds::printable;
 
 use crate::args::Output;
 
@@ -77,14 +78,32 @@ fn colours() -> bool {
 pub fn print_table(table: &Table) -> io::Result<()> {
     let mut out = io::stdout().lock();
     for line in table.lines() {
-        writeln!(out, "{}", line.trim_end())?;
+        writeln!(out, "{}", for_terminal(line.trim_end(), colours()))?;
     }
     Ok(())
 }
 
 /// A line on standard output. Not `println!`, which panics when the reader has gone.
 pub fn print_line(line: impl std::fmt::Display) -> io::Result<()> {
-    writeln!(io::stdout().lock(), "{line}")
+    writeln!(io::stdout().lock(), "{}", for_terminal(&line.to_string(), colours()))
+}
+
+/// Escapes control characters from names and messages. Keeps line breaks and tabs, and colour codes if they are in use.
+fn for_terminal(text: &str, keeps_colours: bool) -> String {
+    let is_colour = |rest: &str| {
+        let code = rest.strip_prefix("\u{1b}[");
+        code.is_some_and(|code| {
+            code.trim_start_matches(|char| matches!(char, '0'..='9' | ';')).starts_with('m')
+        })
+    };
+    let mut shown = String::with_capacity(text.len());
+    for (at, char) in text.char_indices() {
+        match matches!(char, '\n' | '\t') || keeps_colours && is_colour(&text[at..]) {
+            true => shown.push(char),
+            false => shown.push_str(&printable(&text[at..at + char.len_utf8()])),
+        }
+    }
+    shown
 }
 
 /// JSON or YAML; the table is the caller's.
@@ -98,7 +117,7 @@ pub fn print_structured<T: Serialize>(value: &T, output: Output) -> anyhow::Resu
 
 /// One object on one line.
 pub fn print_json_line<T: Serialize>(value: &T) -> io::Result<()> {
-    print_line(serde_json::to_string(value)?)
+    writeln!(io::stdout().lock(), "{}", serde_json::to_string(value)?)
 }
 
 pub fn is_closed_pipe(error: &anyhow::Error) -> bool {
@@ -127,6 +146,13 @@ mod tests {
         assert_eq!(lines[1], "bad-nets                       7");
         rows.set_width(24);
         assert!(rows.lines().all(|line| line.chars().count() <= 24), "{rows}");
+    }
+
+    #[test]
+    fn terminal_output_keeps_only_colour_codes() {
+        let text = "\u{1b}[31ma\u{1b}[2J\r\n";
+        assert_eq!(for_terminal(text, true), "\u{1b}[31ma\\u{1b}[2J\\r\n");
+        assert_eq!(for_terminal(text, false), "\\u{1b}[31ma\\u{1b}[2J\\r\n");
     }
 
     #[test]

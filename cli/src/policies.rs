@@ -1,21 +1,24 @@
 //! Policies from files, without an operator.
 
 mod sets;
+mod text;
 
 use std::collections::BTreeMap;
-use std::io::Read;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use anyhow::{Context, bail};
 use sluice_address_set::AddressSet;
-use sluice_index::{IndexEntry, Object, ObjectKey, Policy, check_sets};
+use sluice_crds::printable;
+use sluice_index::{IndexEntry, ObjectKey, Policy, check_sets};
+use sluice_lint::{Warning, empty_field_warnings};
 use sluice_plan::Fleet;
 use sluice_policy::{Balancer, CLUSTER, Filter, ListRef};
 use sluice_sets::ListState;
-use sluice_source::directory::{Directory, FLEET_FILE, Lists, parse_documents, parse_fleet};
+use sluice_source::directory::{Directory, Document, FLEET_FILE, Lists, parse_documents, parse_fleet};
 
 use crate::args::PolicyFiles;
 use sets::SetFiles;
+pub use text::read_text;
 
 /// What was read; all of it passed the checks that an API server and the operator make.
 #[derive(Clone, Debug, Default)]
@@ -25,6 +28,8 @@ pub struct Policies {
     /// Contents of the address sets, by name.
     pub sets: BTreeMap<String, AddressSet>,
     pub fleet: Fleet,
+    /// Warnings that the validated policies above cannot yield, each with the name of its object.
+    pub warnings: Vec<(String, Warning)>,
 }
 
 /// # Errors
@@ -36,7 +41,7 @@ pub fn read(args: &PolicyFiles) -> anyhow::Result<Policies> {
     let mut sets = SetFiles::default();
     for file in &args.files {
         let Found { objects, lists } = objects(file, &mut policies.fleet, &mut problems)?;
-        for (key, object) in objects {
+        for Document { key, object, origin } in objects {
             if let Some(first) = seen.insert(key.clone(), file) {
                 problems.push(format!(
                     "{}: {key} is in {} already: one name is one object, so rename or remove one of them",
@@ -44,9 +49,14 @@ pub fn read(args: &PolicyFiles) -> anyhow::Result<Policies> {
                     first.display()
                 ));
             }
-            let held = IndexEntry::admit(None, 0, &key, &object);
-            problems.extend(held.errors.iter().map(|refusal| format!("{}: {refusal}", file.display())));
-            match held.last_valid {
+            let entry = IndexEntry::admit(None, 0, &key, &object);
+            problems.extend(
+                entry.errors.iter().map(|error| format!("{}: {error}", origin.place(path(error, &key)))),
+            );
+            let empty_fields = object.filter_spec().map(empty_field_warnings).unwrap_or_default();
+            let warnings = empty_fields.into_iter().chain(entry.last_valid.iter().flat_map(name_warnings));
+            policies.warnings.extend(warnings.map(|warning| (key.name.clone(), warning)));
+            match entry.last_valid {
                 Some(Policy::Filter(filter)) => policies.filters.push(filter),
                 Some(Policy::Balancer(balancer)) => policies.balancers.push(balancer),
                 Some(Policy::Set(definition)) => sets.add(definition, &lists),
@@ -55,8 +65,8 @@ pub fn read(args: &PolicyFiles) -> anyhow::Result<Policies> {
         }
     }
     if let Some(file) = &args.fleet {
-        let text = std::fs::read_to_string(file).with_context(|| file.display().to_string())?;
-        match parse_fleet(file, &text) {
+        let (name, text) = read_text(file)?;
+        match parse_fleet(&name, &text) {
             Ok(fleet) => policies.fleet = fleet,
             Err(found) => problems.extend(found.iter().map(ToString::to_string)),
         }
@@ -70,7 +80,7 @@ pub fn read(args: &PolicyFiles) -> anyhow::Result<Policies> {
     let refused = policies.filters.iter().filter_map(|filter| Some((filter, check_sets(filter, &known)?)));
     problems.extend(refused.map(|(filter, refused)| format!("XdpFilter/{}: {refused}", filter.object.name)));
     if !problems.is_empty() {
-        bail!("{}", problems.join("\n"));
+        bail!("{}", problems.iter().map(|problem| printable(problem)).collect::<Vec<_>>().join("\n"));
     }
     if policies.filters.is_empty() && policies.balancers.is_empty() && policies.sets.is_empty() {
         let files: Vec<String> = args.files.iter().map(|file| file.display().to_string()).collect();
@@ -82,31 +92,51 @@ pub fn read(args: &PolicyFiles) -> anyhow::Result<Policies> {
     Ok(policies)
 }
 
+/// Extracts the field path from a validation error, which reads `Kind/name: path: message`.
+fn path<'a>(error: &'a str, key: &ObjectKey) -> &'a str {
+    let rest = error.strip_prefix(&format!("{key}: ")).unwrap_or_default();
+    rest.split(": ").next().unwrap_or_default()
+}
+
+/// Checks the names of other kinds than filters, whose own lint includes these checks.
+fn name_warnings(policy: &Policy) -> Vec<Warning> {
+    let mut warnings = match policy {
+        Policy::Filter(_) => return Vec::new(),
+        Policy::Balancer(balancer) => sluice_lint::interface_name_warnings(&balancer.interfaces),
+        _ => Vec::new(),
+    };
+    warnings.extend(sluice_lint::object_name_warning(policy.object()));
+    warnings
+}
+
 #[derive(Default)]
 struct Found {
-    objects: Vec<(ObjectKey, Object)>,
+    objects: Vec<Document>,
     /// What the sets among them draw from.
     lists: BTreeMap<ListRef, ListState>,
 }
 
 fn objects(file: &Path, fleet: &mut Fleet, problems: &mut Vec<String>) -> anyhow::Result<Found> {
     if file.is_dir() {
-        let desired = Directory::new(file).read().with_context(|| file.display().to_string())?;
+        let mut directory = Directory::new(file);
+        let desired = directory.read().with_context(|| file.display().to_string())?;
+        directory.skipped_files().iter().for_each(|note| eprintln!("note: {note}"));
         problems.extend(desired.problems.iter().map(ToString::to_string));
         // One without it says nothing of the fleet: that of another directory stands.
         if file.join(FLEET_FILE).exists() {
             *fleet = desired.fleet.unwrap_or_default();
         }
-        let objects = desired.objects.into_iter().map(|(key, object)| (key, (*object).clone()));
+        let objects = directory.origins().into_iter().filter_map(|(key, origin)| {
+            let object = desired.objects.get(key)?.as_ref().clone();
+            Some(Document { key: key.clone(), object, origin: origin.clone() })
+        });
         return Ok(Found { objects: objects.collect(), lists: desired.lists });
     }
-    let (name, text) = text(file)?;
+    let (name, text) = read_text(file)?;
     match parse_documents(&name, &text) {
-        Ok(documents) => {
-            let objects: Vec<_> =
-                documents.into_iter().map(|document| (document.key, document.object)).collect();
+        Ok(objects) => {
             let folder = name.parent().unwrap_or(Path::new(""));
-            let lists = Lists::default().read(folder, objects.iter().map(|(_, object)| object));
+            let lists = Lists::default().read(folder, objects.iter().map(|document| &document.object));
             Ok(Found { objects, lists })
         }
         Err(found) => {
@@ -114,15 +144,6 @@ fn objects(file: &Path, fleet: &mut Fleet, problems: &mut Vec<String>) -> anyhow
             Ok(Found::default())
         }
     }
-}
-
-fn text(file: &Path) -> anyhow::Result<(PathBuf, String)> {
-    if file == Path::new("-") {
-        let mut text = String::new();
-        std::io::stdin().read_to_string(&mut text).context("standard input")?;
-        return Ok((PathBuf::from("<stdin>"), text));
-    }
-    Ok((file.to_owned(), std::fs::read_to_string(file).with_context(|| file.display().to_string())?))
 }
 
 #[cfg(test)]

@@ -51,8 +51,7 @@ fn run_packets(
     mut writer: Option<&mut Writer>,
 ) -> anyhow::Result<()> {
     let mut clock = Clock::default();
-    for number in 1u64.. {
-        let Some(frame) = frames.next_frame().with_context(|| format!("packet {number}"))? else { break };
+    while let Some((number, frame)) = frames.next_numbered()? {
         let decision = judge.decide(&frame, clock.since_first(frame.time))?;
         printer.print(number, &decision)?;
         if let Some(writer) = &mut writer {

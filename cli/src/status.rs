@@ -179,10 +179,8 @@ fn fetched(set: &SetStatus) -> Option<String> {
 }
 
 fn name(policy: &PolicyStatus) -> String {
-    if policy.namespace.is_empty() {
-        return policy.name.clone();
-    }
-    format!("{}/{}", policy.namespace, policy.name)
+    let slash = if policy.namespace.is_empty() { "" } else { "/" };
+    sluice_crds::printable(&format!("{}{slash}{}", policy.namespace, policy.name)).into_owned()
 }
 
 fn structured(found: &ListPoliciesResponse) -> Value {

@@ -9,6 +9,7 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use anyhow::{Context, anyhow};
+use sluice_crds::printable;
 
 use crate::args::{NodeArgs, Test, TestOutput};
 use crate::evaluate::{self, Interpreter};
@@ -37,7 +38,8 @@ pub fn run(args: &Test) -> anyhow::Result<ExitCode> {
 }
 
 fn try_one(places: &mut Places, path: &Path, case: Case) -> anyhow::Result<Tried> {
-    let frame = frame(path, &case).with_context(|| format!("{}: test \"{}\"", path.display(), case.name))?;
+    let frame = frame(path, &case)
+        .with_context(|| format!("{}: test \"{}\"", path.display(), printable(&case.name)))?;
     let decision = places.at(&case.place()).decide(&frame);
     let found = Found::of(&decision);
     let differences = case.expect.differences(&found);
@@ -53,21 +55,12 @@ fn try_one(places: &mut Places, path: &Path, case: Case) -> anyhow::Result<Tried
 /// A capture stands beside the file of tests unless its path is absolute.
 fn frame(path: &Path, case: &Case) -> anyhow::Result<Vec<u8>> {
     if let Some(description) = &case.packet {
-        return packet::frame(description).map_err(|error| anyhow!("packet: {error}"));
+        return packet::frame(description)
+            .map_err(|error| anyhow!("packet: {}", printable(&error.to_string())));
     }
     let pcap = case.pcap.as_ref().context("has no packet: write packet, or pcap with file and packet")?;
     let capture = path.parent().unwrap_or(Path::new("")).join(&pcap.file);
-    let mut frames = pcap::open(&capture)?;
-    for number in 1..=pcap.packet.get() {
-        let frame = frames.next_frame().with_context(|| format!("{}: packet {number}", capture.display()))?;
-        let frame = frame.ok_or_else(|| {
-            anyhow!("{} has {} packets, and no packet {}", capture.display(), number - 1, pcap.packet)
-        })?;
-        if number == pcap.packet.get() {
-            return Ok(frame.bytes);
-        }
-    }
-    unreachable!("the last number of the range is the packet's own")
+    Ok(pcap::open(&capture)?.find(pcap.packet.get())?.bytes)
 }
 
 /// The policies as each place has them, which many tests share.
@@ -81,6 +74,7 @@ impl Places {
         self.interpreters.entry(place.clone()).or_insert_with(|| {
             let mut policies = self.policies.clone();
             evaluate::narrow(&mut policies, place);
+            evaluate::note_if_unselected(&policies, place);
             Interpreter::new(&policies, place)
         })
     }

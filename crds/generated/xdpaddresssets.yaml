@@ -62,7 +62,9 @@ spec:
               being compiled or loaded anew.
             properties:
               configMaps:
-                description: "ConfigMaps whose values are plain lists: a prefix or an address on each line, # and ; begin comments. Without a cluster there are none."
+                description: >-
+                  ConfigMaps whose values are address lists, in any form that a feed of format
+                  Plain may have. Without a cluster there are none.
                 items:
                   description: A list in a ConfigMap.
                   properties:
@@ -93,18 +95,31 @@ spec:
                 maxItems: 16
                 type: array
                 x-kubernetes-list-type: atomic
+              countries:
+                description: >-
+                  Countries whose records are taken from RIR delegation files, as NL. If set,
+                  every file, ConfigMap and feed of this set must be a delegation file.
+                items:
+                  maxLength: 32
+                  type: string
+                  x-kubernetes-validations:
+                  - messageExpression: "'\"' + self + '\" is not a country code: write two letters, as NL'"
+                    rule: self.matches('^[A-Za-z]{2}$')
+                maxItems: 256
+                type: array
+                x-kubernetes-list-type: atomic
               entries:
                 description: Prefixes of the object itself.
                 items:
                   description: A prefix of a set.
                   properties:
                     cidr:
-                      description: "An IPv4 or IPv6 prefix without host bits: 192.0.2.0/24, 192.0.2.7/32 or 2001:db8::/32."
+                      description: "An IPv4 or IPv6 prefix without host bits: 192.0.2.0/24 or 2001:db8::/32, or one address."
                       maxLength: 43
                       type: string
                       x-kubernetes-validations:
                       - messageExpression: "'\"' + self + '\" is not a prefix: write an address and a length, as 192.0.2.0/24'"
-                        rule: isCIDR(self)
+                        rule: isCIDR(self) || isIP(self)
                       - messageExpression: "'\"%s\" has host bits set: write %s'.format([self, string(cidr(self).masked())])"
                         rule: "!isCIDR(self) || cidr(self).masked() == cidr(self)"
                     comment:
@@ -124,13 +139,17 @@ spec:
                 type: array
                 x-kubernetes-list-type: atomic
               except:
-                description: Prefixes that are taken out again, wherever they came from.
+                description: >-
+                  Prefixes, addresses and names of other sets. Their addresses are left out,
+                  wherever they came from.
                 items:
-                  maxLength: 43
+                  maxLength: 63
                   type: string
                   x-kubernetes-validations:
-                  - messageExpression: "'\"' + self + '\" is not a prefix: write an address and a length, as 192.0.2.0/24'"
-                    rule: isCIDR(self)
+                  - messageExpression: "'\"' + self + '\" is not a prefix: write an address and a length, as 192.0.2.0/24, or the name of a set'"
+                    rule: >-
+                      isCIDR(self) || isIP(self) || (self.matches('^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$')
+                      && self.matches('[a-z]'))
                   - messageExpression: "'\"%s\" has host bits set: write %s'.format([self, string(cidr(self).masked())])"
                     rule: "!isCIDR(self) || cidr(self).masked() == cidr(self)"
                 maxItems: 256
@@ -144,7 +163,7 @@ spec:
                     guard, leaves the last good reading in force.
                   properties:
                     format:
-                      description: "Plain: a prefix or an address on each line, # and ; begin comments. SpamhausJson: a JSON object on each line, with the prefix as cidr, as Spamhaus publishes its DROP lists. Default: Plain."
+                      description: "Plain: addresses, prefixes or ranges, one on each line or in CSV, JSON, ipset save output or an RIR delegation file. SpamhausJson: JSON lines that must end with the metadata line of Spamhaus's DROP lists. Default: Plain."
                       enum:
                       - Plain
                       - SpamhausJson
@@ -221,8 +240,8 @@ spec:
                 x-kubernetes-list-type: map
               files:
                 description: >-
-                  Files that are plain lists, named from the folder of the object's own file on.
-                  In a cluster there are none.
+                  Files that are address lists, named from the folder of the object's own file
+                  on. In a cluster there are none.
                 items:
                   maxLength: 255
                   type: string

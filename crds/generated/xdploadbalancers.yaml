@@ -304,6 +304,10 @@ spec:
                       enum:
                       - TCP
                       - UDP
+                      - tcp
+                      - udp
+                      - Tcp
+                      - Udp
                       type: string
                   required:
                   - name
@@ -318,7 +322,7 @@ spec:
                 x-kubernetes-list-type: map
                 x-kubernetes-validations:
                 - message: "two ports have the same protocol and number: remove one of the two"
-                  rule: "self.transformMapEntry(i, p, {(p.protocol == 'UDP' ? 65536 + p.port : p.port): i}).size() == self.size()"
+                  rule: "self.transformMapEntry(i, p, {(p.protocol in ['UDP', 'udp', 'Udp'] ? 65536 + p.port : p.port): i}).size() == self.size()"
             required:
             - addresses
             - backends

@@ -2,7 +2,7 @@ use kube::{CustomResource, KubeSchema};
 use serde::{Deserialize, Serialize};
 
 use crate::text::text_type;
-use crate::{Cidr, Feed, XdpAddressSetStatus};
+use crate::{Cidr, Feed, PrefixOrSet, XdpAddressSetStatus};
 
 /// How many entries a set may have in its object; lists and feeds may have more.
 pub const MAX_SET_ENTRIES: usize = 5000;
@@ -16,6 +16,8 @@ pub const MAX_SET_FEEDS: usize = 8;
 pub const MAX_SET_NAMES: usize = 16;
 /// How many prefixes a set may leave out.
 pub const MAX_SET_EXCEPT: usize = 256;
+/// How many countries a set may choose.
+pub const MAX_SET_COUNTRIES: usize = 256;
 
 /// An XdpAddressSet is a named set of IPv4 and IPv6 prefixes, up to two million, that the rules of filters match
 /// addresses against. It changes without any filter being compiled or loaded anew.
@@ -59,13 +61,13 @@ pub struct XdpAddressSetSpec {
     #[schemars(length(max = "MAX_SET_ENTRIES"))]
     #[x_kube(merge_strategy = ListMerge::Atomic)]
     pub entries: Vec<SetEntry>,
-    /// ConfigMaps whose values are plain lists: a prefix or an address on each line, # and ; begin comments. Without a
+    /// ConfigMaps whose values are address lists, in any form that a feed of format Plain may have. Without a
     /// cluster there are none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = "MAX_SET_CONFIG_MAPS"))]
     #[x_kube(merge_strategy = ListMerge::Atomic)]
     pub config_maps: Vec<ConfigMapList>,
-    /// Files that are plain lists, named from the folder of the object's own file on. In a cluster there are none.
+    /// Files that are address lists, named from the folder of the object's own file on. In a cluster there are none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = "MAX_SET_FILES"))]
     #[x_kube(merge_strategy = ListMerge::Set)]
@@ -80,18 +82,24 @@ pub struct XdpAddressSetSpec {
     #[schemars(length(max = "MAX_SET_NAMES"))]
     #[x_kube(merge_strategy = ListMerge::Set)]
     pub sets: Vec<SetName>,
-    /// Prefixes that are taken out again, wherever they came from.
+    /// Prefixes, addresses and names of other sets. Their addresses are left out, wherever they came from.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = "MAX_SET_EXCEPT"))]
     #[x_kube(merge_strategy = ListMerge::Atomic)]
-    pub except: Vec<Cidr>,
+    pub except: Vec<PrefixOrSet>,
+    /// Countries whose records are taken from RIR delegation files, as NL. If set, every file, ConfigMap and feed of this
+    /// set must be a delegation file.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = "MAX_SET_COUNTRIES"))]
+    #[x_kube(merge_strategy = ListMerge::Atomic)]
+    pub countries: Vec<CountryCode>,
 }
 
 /// A prefix of a set.
 #[derive(KubeSchema, Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq)]
 #[serde(rename_all = "camelCase")]
 pub struct SetEntry {
-    /// An IPv4 or IPv6 prefix without host bits: 192.0.2.0/24, 192.0.2.7/32 or 2001:db8::/32.
+    /// An IPv4 or IPv6 prefix without host bits: 192.0.2.0/24 or 2001:db8::/32, or one address.
     pub cidr: Cidr,
     /// Why it is there; for people.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -147,4 +155,16 @@ text_type! {
 text_type! {
     /// A moment as RFC 3339 writes it.
     PointInTime, { "type": "string", "format": "date-time" }
+}
+
+text_type! {
+    /// A two-letter country code (ISO 3166), in any case.
+    CountryCode, {
+        "type": "string",
+        "maxLength": 32,
+        "x-kubernetes-validations": [{
+            "rule": "self.matches('^[A-Za-z]{2}$')",
+            "messageExpression": "'\"' + self + '\" is not a country code: write two letters, as NL'"
+        }]
+    }
 }

@@ -4,14 +4,32 @@
 use crate::text::text_type;
 
 text_type! {
-    /// An IPv4 or IPv6 prefix, `192.0.2.0/24` or `2001:db8::/32`, with no host bits set.
+    /// An IPv4 or IPv6 prefix, `192.0.2.0/24` or `2001:db8::/32`, with no host bits set. A bare address is a /32 or /128.
     Cidr, {
         "type": "string",
         "maxLength": 43,
         "x-kubernetes-validations": [{
-            "rule": "isCIDR(self)",
+            "rule": "isCIDR(self) || isIP(self)",
             "messageExpression": "'\"' + self + '\" is not a prefix: write an address and a length, as \
                 192.0.2.0/24'"
+        }, {
+            "rule": "!isCIDR(self) || cidr(self).masked() == cidr(self)",
+            "messageExpression": "'\"%s\" has host bits set: write %s'.format([self, \
+                string(cidr(self).masked())])"
+        }]
+    }
+}
+
+text_type! {
+    /// A prefix, an address, or the name of an XdpAddressSet.
+    PrefixOrSet, {
+        "type": "string",
+        "maxLength": 63,
+        "x-kubernetes-validations": [{
+            "rule": "isCIDR(self) || isIP(self) \
+                || (self.matches('^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$') && self.matches('[a-z]'))",
+            "messageExpression": "'\"' + self + '\" is not a prefix: write an address and a length, as \
+                192.0.2.0/24, or the name of a set'"
         }, {
             "rule": "!isCIDR(self) || cidr(self).masked() == cidr(self)",
             "messageExpression": "'\"%s\" has host bits set: write %s'.format([self, \

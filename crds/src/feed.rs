@@ -16,8 +16,8 @@ pub struct Feed {
     /// Where it is, of http or https. Loopback, private and link-local addresses and those of the cluster
     /// itself are refused, behind redirects too, unless feedTargets of the fleet configuration names them.
     pub url: FeedUrl,
-    /// Plain: a prefix or an address on each line, # and ; begin comments. SpamhausJson: a JSON object on each line,
-    /// with the prefix as cidr, as Spamhaus publishes its DROP lists. Default: Plain.
+    /// Plain: addresses, prefixes or ranges, one on each line or in CSV, JSON, ipset save output or an RIR delegation
+    /// file. SpamhausJson: JSON lines that must end with the metadata line of Spamhaus's DROP lists. Default: Plain.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub format: Option<FeedFormat>,
     /// How often it is fetched, 10s to 168h. Default: 1h.

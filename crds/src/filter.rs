@@ -97,6 +97,7 @@ pub struct XdpFilterSpec {
     #[x_kube(merge_strategy = ListMerge::Atomic)]
     #[x_kube(validation = Rule::new("self.transformMapEntry(i, r, {r.name: i}).size() == self.size()")
         .message("rule names must be unique: rename one of the two"))]
+    #[serde(deserialize_with = "crate::empty_fields::deserialize_rules")]
     pub rules: Vec<FilterRule>,
     /// When the filter ends by itself (RFC 3339, 2027-01-31T00:00:00Z): from then on it is in force nowhere, although the
     /// object stays. Default: never.
@@ -106,6 +107,13 @@ pub struct XdpFilterSpec {
     /// Default: to all nodes at once.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rollout: Option<Rollout>,
+}
+
+impl XdpFilterSpec {
+    /// Returns the rule name and the field path of each match field that is written but empty.
+    pub fn empty_fields(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.rules.iter().flat_map(|rule| rule.empty_fields.iter().map(|field| (&*rule.name, &**field)))
+    }
 }
 
 /// How a program is attached to an interface.
@@ -232,7 +240,8 @@ pub struct FilterWarning {
     #[schemars(length(max = 63))]
     pub rule: Option<String>,
     /// One word for programs: Shadowed, MatchesEverything, NeverMatches, ShadowedByFailsafe,
-    /// OverlappingRateLimits, BurstTooSmall, AllowListIncomplete, ClusterTrafficDropped, SetGone, of nodes MarkNotPossible, GenericFallback;
+    /// OverlappingRateLimits, BurstTooSmall, AllowListIncomplete, ClusterTrafficDropped, SetGone, EmptyField, PatternInNames,
+    /// InvalidName, of nodes MarkNotPossible, GenericFallback;
     /// More stands for those that have no room here.
     #[schemars(length(max = 63))]
     pub reason: String,

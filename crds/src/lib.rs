@@ -20,6 +20,7 @@ mod balancer_status;
 mod cidr;
 mod condition;
 mod duration;
+mod empty_fields;
 mod feed;
 mod filter;
 mod generate;
@@ -37,6 +38,7 @@ mod node_summary;
 mod numbers;
 mod payload;
 mod ports;
+mod printable;
 mod protocol;
 mod rate_limit;
 mod rollout;
@@ -46,13 +48,14 @@ mod text;
 mod unknown;
 
 pub use address_set::{
-    ConfigMapList, ListFile, MAX_SET_CONFIG_MAPS, MAX_SET_ENTRIES, MAX_SET_EXCEPT, MAX_SET_FEEDS,
-    MAX_SET_FILES, MAX_SET_NAMES, PointInTime, SetEntry, SetName, XdpAddressSet, XdpAddressSetSpec,
+    ConfigMapList, CountryCode, ListFile, MAX_SET_CONFIG_MAPS, MAX_SET_COUNTRIES, MAX_SET_ENTRIES,
+    MAX_SET_EXCEPT, MAX_SET_FEEDS, MAX_SET_FILES, MAX_SET_NAMES, PointInTime, SetEntry, SetName,
+    XdpAddressSet, XdpAddressSetSpec,
 };
 pub use address_set_status::{FeedStatus, XdpAddressSetStatus};
 pub use backends::{Backends, MAX_BACKENDS, StaticBackend};
 pub use balancer_status::{BackendHealth, BackendStatus, PortStatus, XdpLoadBalancerStatus};
-pub use cidr::{Cidr, IpAddress};
+pub use cidr::{Cidr, IpAddress, PrefixOrSet};
 pub use condition::{Condition, MAX_CONDITIONS, condition_type, reason};
 pub use duration::Duration;
 pub use feed::{Feed, FeedFormat, FeedInterval, FeedUrl, Growth, MAX_FEED_BYTES, Percent};
@@ -83,6 +86,7 @@ pub use node_summary::{FailingNode, InterfaceSummary, MAX_FAILING_NODES, NodeSum
 pub use numbers::{NumberText, Numbers};
 pub use payload::{HexBytes, MAX_PAYLOADS, PayloadLayer, PayloadMatch};
 pub use ports::PortRange;
+pub use printable::printable;
 pub use protocol::{Protocol, protocol_name, protocol_names, protocol_number};
 pub use rate_limit::{
     LimitKey, MAX_BURST_SECONDS, MAX_BYTES_PER_SECOND, MAX_PACKETS_PER_SECOND, MIN_BYTES_BURST,
@@ -93,4 +97,4 @@ pub use rollout::{
 };
 pub use rule::{FilterRule, LaterFragments, RuleAction};
 pub use selector::LabelSelector;
-pub use unknown::{UnknownField, nearest, unknown_fields, unknown_fields_of};
+pub use unknown::{UnknownField, nearest, object_schema, unknown_fields, unknown_fields_of};

@@ -63,7 +63,7 @@ pub struct XdpLoadBalancerSpec {
     #[schemars(length(min = 1, max = "MAX_PORTS"))]
     #[x_kube(merge_strategy = ListMerge::Map(vec!["name".into()]))]
     #[x_kube(validation = Rule::new(
-        "self.transformMapEntry(i, p, {(p.protocol == 'UDP' ? 65536 + p.port : p.port): i}).size() == \
+        "self.transformMapEntry(i, p, {(p.protocol in ['UDP', 'udp', 'Udp'] ? 65536 + p.port : p.port): i}).size() == \
             self.size()",
     ).message("two ports have the same protocol and number: remove one of the two"))]
     pub ports: Vec<ServicePort>,
@@ -100,12 +100,28 @@ pub struct ServicePort {
 }
 
 /// The protocol of a balanced port.
-#[derive(JsonSchema, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[serde(rename_all = "UPPERCASE")]
-#[schemars(inline)]
 pub enum ServiceProtocol {
+    #[serde(alias = "tcp", alias = "Tcp")]
     Tcp,
+    #[serde(alias = "udp", alias = "Udp")]
     Udp,
+}
+
+/// The derived schema would omit the aliases.
+impl JsonSchema for ServiceProtocol {
+    fn schema_name() -> std::borrow::Cow<'static, str> {
+        "ServiceProtocol".into()
+    }
+
+    fn inline_schema() -> bool {
+        true
+    }
+
+    fn json_schema(_: &mut schemars::SchemaGenerator) -> schemars::Schema {
+        schemars::json_schema!({"type": "string", "enum": ["TCP", "UDP", "tcp", "udp", "Tcp", "Udp"]})
+    }
 }
 
 /// How packets reach a backend.

@@ -2,6 +2,7 @@ use kube::KubeSchema;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::protocol::lists_any_protocol;
 use crate::{
     Cidr, DscpRange, EcnRange, EtherType, LengthRange, MAX_PAYLOADS, MAX_SET_NAMES, MacAddress, PayloadMatch,
     PortRange, Protocol, SetName, TtlRange, VlanMatch,
@@ -17,21 +18,20 @@ pub const MAX_FEW_ENTRIES: usize = 16;
 /// field every packet matches.
 #[derive(KubeSchema, Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq)]
 #[serde(rename_all = "camelCase")]
-#[x_kube(validation = Rule::new(
+#[x_kube(validation = Rule::new(format!(
     "!((has(self.sourcePorts) && self.sourcePorts.size() > 0) || (has(self.destinationPorts) && \
         self.destinationPorts.size() > 0)) \
      || !has(self.protocols) || self.protocols.size() == 0 \
-     || self.protocols.exists(p, p in ['TCP', 'UDP', 'UDPLite', 'SCTP', 'DCCP', '6', '17', '33', '132', '136'])",
-).message("ports beside protocols that have none never match: add TCP, UDP, UDPLite, SCTP or DCCP to \
+     || {}", lists_any_protocol(&[6, 17, 33, 132, 136]),
+)).message("ports beside protocols that have none never match: add TCP, UDP, UDPLite, SCTP or DCCP to \
     protocols, or remove the ports"))]
-#[x_kube(validation = Rule::new(
-    "!has(self.tcpFlags) || !has(self.protocols) || self.protocols.size() == 0 || self.protocols.exists(p, \
-        p in ['TCP', '6'])",
-).message("tcpFlags beside protocols without TCP never match: add TCP to protocols, or remove tcpFlags"))]
-#[x_kube(validation = Rule::new(
+#[x_kube(validation = Rule::new(format!(
+    "!has(self.tcpFlags) || !has(self.protocols) || self.protocols.size() == 0 || {}", lists_any_protocol(&[6]),
+)).message("tcpFlags beside protocols without TCP never match: add TCP to protocols, or remove tcpFlags"))]
+#[x_kube(validation = Rule::new(format!(
     "!has(self.icmp) || self.icmp.size() == 0 || !has(self.protocols) || self.protocols.size() == 0 \
-     || self.protocols.exists(p, p in ['ICMP', 'IPv6-ICMP', '1', '58'])",
-).message("icmp beside protocols without ICMP never matches: add ICMP or IPv6-ICMP to protocols, or remove \
+     || {}", lists_any_protocol(&[1, 58]),
+)).message("icmp beside protocols without ICMP never matches: add ICMP or IPv6-ICMP to protocols, or remove \
     icmp"))]
 #[x_kube(validation = Rule::new(
     "!has(self.icmp) || self.icmp.size() == 0 || !(has(self.tcpFlags) || (has(self.sourcePorts) && \
@@ -100,13 +100,13 @@ pub struct Match {
     #[x_kube(merge_strategy = ListMerge::Atomic)]
     pub ether_types: Vec<EtherType>,
     /// The protocol above IP, behind every IPv6 extension header: names as IANA has them (TCP, UDP, ICMP,
-    /// IPv6-ICMP, GRE, ESP, SCTP …) or numbers from "0" to "255". IP in IP (RFC 2003) is IPv4; the name IPIP
+    /// IPv6-ICMP, GRE, ESP, SCTP …) or numbers from 0 to 255. IP in IP (RFC 2003) is IPv4; the name IPIP
     /// is number 94.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = "MAX_ENTRIES"))]
     #[x_kube(merge_strategy = ListMerge::Atomic)]
     pub protocols: Vec<Protocol>,
-    /// Source ports of TCP, UDP, UDP-Lite, SCTP and DCCP: "53", or "8000-8100" with both ends included. Any
+    /// Source ports of TCP, UDP, UDP-Lite, SCTP and DCCP: 53, or "8000-8100" with both ends included. Any
     /// other protocol does not match, nor does a later fragment, which carries no ports (see laterFragments).
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = "MAX_ENTRIES"))]

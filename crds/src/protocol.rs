@@ -1,21 +1,21 @@
 //! IP protocols by name. The table is IANA's "Assigned Internet Protocol Numbers", keywords as written there.
 
+use std::collections::BTreeSet;
+
 use crate::text::text_type;
 
 text_type! {
-    /// The protocol above IP and its extension headers: a name as IANA has it, or a number from `"0"` to
-    /// `"255"`.
+    /// The protocol above IP and its extension headers: an IANA name in upper or lower case, or a number from 0 to 255.
     Protocol, {
-        "type": "string",
-        "minLength": 1,
+        "x-kubernetes-int-or-string": true,
         "maxLength": 24,
         "x-kubernetes-validations": [{
             "rule": known_protocol_rule(),
-            "messageExpression": "'\"' + self + '\" is not an IP protocol: write a name as IANA has it \
-                (TCP, UDP, ICMP, IPv6-ICMP, \
-                GRE, ESP, SCTP) or a number from \"0\" to \"255\"'"
+            "messageExpression": "'\"%s\" is not an IP protocol: write a name as IANA has it \
+                (TCP, UDP, ICMP, IPv6-ICMP, GRE, ESP, SCTP) or a number from \"0\" to \"255\"'.format([self])"
         }]
-    }
+    },
+    serde(deserialize_with = "crate::text::number_or_text")
 }
 
 impl Protocol {
@@ -30,7 +30,7 @@ pub fn protocol_number(text: &str) -> Option<u8> {
     if text.starts_with(|c: char| c.is_ascii_digit()) && text.bytes().all(|b| b.is_ascii_digit()) {
         return text.parse().ok().filter(|_| text == "0" || !text.starts_with('0'));
     }
-    NAMES.iter().find(|(_, name)| *name == text).map(|(number, _)| *number)
+    NAMES.iter().find(|(_, name)| name.eq_ignore_ascii_case(text)).map(|(number, _)| *number)
 }
 
 /// The name that IANA gives a protocol number.
@@ -43,10 +43,27 @@ pub fn protocol_names() -> impl Iterator<Item = &'static str> {
     NAMES.iter().map(|(_, name)| *name)
 }
 
-/// A map, not a list: CEL charges one unit for a look-up in a map and one per entry for a list.
+/// Uses a map, because CEL charges one unit for a look-up in a map and one per entry for a list.
 fn known_protocol_rule() -> String {
-    let names: Vec<String> = protocol_names().map(|name| format!("'{name}': 0")).collect();
-    format!("self.matches('^(0|[1-9][0-9]{{0,2}})$') ? int(self) <= 255 : self in {{{}}}", names.join(", "))
+    let texts: Vec<String> = (0..=u8::MAX).flat_map(spellings).map(|text| format!("'{text}': 0")).collect();
+    format!("type(self) in [int] ? self >= 0 && self <= 255 : self in {{{}}}", texts.join(", "))
+}
+
+/// Returns a CEL expression that is true if `protocols` has one of these protocols.
+pub(crate) fn lists_any_protocol(numbers: &[u8]) -> String {
+    let texts = numbers.iter().copied().flat_map(spellings).map(|text| format!("'{text}'"));
+    let all: Vec<String> =
+        texts.chain(numbers.iter().map(u8::to_string)).map(|one| format!("dyn({one})")).collect();
+    format!("[{}].exists(p, p in self.protocols)", all.join(", "))
+}
+
+/// Lists the usual spellings, because CEL cannot afford to change the case of a value that may also be a number.
+fn spellings(number: u8) -> BTreeSet<String> {
+    let cases = protocol_name(number).into_iter().flat_map(|name| {
+        let capitalised = name[..1].to_uppercase() + &name[1..].to_lowercase();
+        [name.to_owned(), name.to_lowercase(), name.to_uppercase(), capitalised]
+    });
+    cases.chain([number.to_string()]).collect()
 }
 
 #[rustfmt::skip]

@@ -1,3 +1,8 @@
+#![allow(
+    dead_code,
+    reason = "KubeSchema derives from a private copy of the struct, which never reads a skipped field"
+)]
+
 use kube::KubeSchema;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -50,6 +55,9 @@ pub struct FilterRule {
     /// What a packet must be like; without any field every packet matches.
     #[serde(rename = "match", default, skip_serializing_if = "Match::is_empty")]
     pub matches: Match,
+    /// Paths below `match` that are written but empty. Deserializing a filter fills this in; it is not part of the API.
+    #[serde(skip)]
+    pub empty_fields: Vec<String>,
 }
 
 impl FilterRule {

@@ -8,12 +8,19 @@ use sluice_crds::{Duration, Kind, definition, nearest, protocol_name, protocol_n
 
 #[test]
 fn protocols_have_names_and_numbers() {
-    for (text, number) in
-        [("TCP", 6), ("ICMP", 1), ("IPv6-ICMP", 58), ("UDPLite", 136), ("IPv4", 4), ("0", 0), ("255", 255)]
-    {
+    for (text, number) in [
+        ("TCP", 6),
+        ("tCp", 6),
+        ("ICMP", 1),
+        ("IPv6-ICMP", 58),
+        ("UDPLite", 136),
+        ("IPv4", 4),
+        ("0", 0),
+        ("255", 255),
+    ] {
         assert_eq!(protocol_number(text), Some(number), "{text}");
     }
-    for text in ["tcp", "256", "006", "-1", "", " 6", "6 ", "+6", "ICMPv6"] {
+    for text in ["tpc", "256", "006", "-1", "", " 6", "6 ", "+6", "ICMPv6"] {
         assert_eq!(protocol_number(text), None, "{text:?}");
     }
     assert_eq!(protocol_name(47), Some("GRE"));

@@ -57,6 +57,20 @@ pub fn spamhaus_list(bytes: &[u8]) -> bool {
     sluice_sets::read_list(bytes, ListFormat::SpamhausJson).is_ok()
 }
 
+pub fn capture(bytes: &[u8]) -> bool {
+    let Ok(mut reader) = sluice_capture::Reader::new(bytes) else { return false };
+    std::iter::from_fn(|| reader.next_frame().transpose()).all(|frame| frame.is_ok())
+}
+
+/// A file of objects, or the fleet configuration.
+pub fn policy_file(bytes: &[u8]) -> bool {
+    use sluice_source::directory::{parse_documents, parse_fleet};
+
+    let (file, bytes) = (std::path::Path::new("a.yaml"), sluice_sets::to_utf8(bytes));
+    let text = String::from_utf8_lossy(&bytes);
+    parse_documents(file, &text).is_ok() | parse_fleet(file, &text).is_ok()
+}
+
 /// As a feed sends it, within its bound.
 pub fn packed_list(bytes: &[u8]) -> bool {
     sluice_feed::unpack(bytes, UNPACKED).is_ok()

@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::io::{self, Write};
 
+use sluice_crds::printable;
+
 use crate::args::LineOutput;
 use crate::output::{Tone, print_json_line, style};
 use crate::policies::Policies;
@@ -74,6 +76,7 @@ impl Printer {
 
     fn line(&self, packet: &str, cells: [&str; 6], tone: Option<Tone>) -> io::Result<()> {
         let [verdict, stage, policy, rule, mode, note] = cells;
+        let (policy, note) = (printable(policy), printable(note));
         let (policies, rules) = self.widths;
         let style = style(tone);
         let line = format!(

@@ -1,18 +1,20 @@
 //! A file of tests.
 
 use std::collections::BTreeMap;
-use std::io::Read;
 use std::net::IpAddr;
 use std::num::NonZeroU64;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
-use anyhow::{Context, bail};
+use anyhow::{anyhow, ensure};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use sluice_crds::{UnknownField, unknown_fields_of};
+use sluice_crds::{printable, unknown_fields_of};
+use sluice_source::yaml::YamlFile;
 
 use crate::args::{Hook, NodeArgs};
 use crate::evaluate::Decision;
+use crate::policies::read_text;
 
 /// What a file of tests holds.
 #[derive(Debug, Deserialize, JsonSchema)]
@@ -97,45 +99,29 @@ pub struct Difference {
 /// # Errors
 /// Everything that is wrong with the file.
 pub fn read(path: &Path) -> anyhow::Result<Vec<Case>> {
-    let text = text(path)?;
-    let name = || path.display().to_string();
-    let value: serde_json::Value = serde_saphyr::from_str(&text).with_context(name)?;
-    let schema = schemars::schema_for!(Tests);
-    let unknown = unknown_fields_of(&value, schema.as_value());
-    if !unknown.is_empty() {
-        let lines: Vec<String> =
-            unknown.iter().map(|field| format!("{}: {}", path.display(), words(field))).collect();
-        bail!("{}", lines.join("\n"));
-    }
-    // Again from the text, as its errors carry line and column.
-    let tests: Tests = serde_saphyr::from_str(&text).with_context(name)?;
-    let problems: Vec<String> =
-        tests.tests.iter().enumerate().flat_map(|(index, case)| case.problems(index)).collect();
-    if !problems.is_empty() {
-        let lines: Vec<String> =
-            problems.iter().map(|problem| format!("{}: {problem}", path.display())).collect();
-        bail!("{}", lines.join("\n"));
-    }
-    if tests.tests.is_empty() {
-        bail!("{}: no tests in it", path.display());
-    }
-    Ok(tests.tests)
+    let (name, text) = read_text(path)?;
+    let file = YamlFile::new(&name, &text);
+    let value: serde_json::Value = file.parse().map_err(|problem| anyhow!("{problem}"))?;
+    let unknown = unknown_fields_of(&value, schemars::schema_for!(Tests).as_value());
+    reject(
+        &file,
+        unknown.iter().map(|field| (field.path.clone(), format!("no such field: {}", field.advice()))),
+    )?;
+    // Parsing the text again gives type errors a line and a column.
+    let Tests { tests } = file.parse().map_err(|problem| anyhow!("{problem}"))?;
+    reject(&file, tests.iter().enumerate().flat_map(|(index, case)| case.problems(index)))?;
+    ensure!(!tests.is_empty(), "{}: no tests in it", name.display());
+    Ok(tests)
 }
 
-fn words(UnknownField { path, nearest }: &UnknownField) -> String {
-    match nearest {
-        Some(near) => format!("{path}: no such field: did you mean {near}?"),
-        None => format!("{path}: no such field: remove it"),
-    }
-}
-
-fn text(path: &Path) -> anyhow::Result<String> {
-    if path != Path::new("-") {
-        return std::fs::read_to_string(path).with_context(|| path.display().to_string());
-    }
-    let mut text = String::new();
-    std::io::stdin().read_to_string(&mut text).context("standard input")?;
-    Ok(text)
+/// Fails if there are problems, each of which is a field path and a message.
+fn reject(file: &Arc<YamlFile>, problems: impl Iterator<Item = (String, String)>) -> anyhow::Result<()> {
+    let line = |(path, message): (String, String)| {
+        printable(&format!("{}: {path}: {message}", file.place(&path))).into_owned()
+    };
+    let lines: Vec<String> = problems.map(line).collect();
+    ensure!(lines.is_empty(), "{}", lines.join("\n"));
+    Ok(())
 }
 
 const VERDICTS: [&str; 3] = ["Pass", "Drop", "Tx"];
@@ -152,11 +138,11 @@ impl Case {
         }
     }
 
-    fn problems(&self, index: usize) -> Vec<String> {
+    fn problems(&self, index: usize) -> Vec<(String, String)> {
         let Expect { verdict, policy, rule, stage, mode } = &self.expect;
         let mut problems = Vec::new();
         let mut refuse =
-            |path: &str, message: String| problems.push(format!("tests[{index}]{path}: {message}"));
+            |path: &str, message: String| problems.push((format!("tests[{index}]{path}"), message));
         if self.packet.is_some() == self.pcap.is_some() {
             refuse("", "has to have one packet: write either packet or pcap".to_owned());
         }

@@ -2,6 +2,8 @@
 
 use std::fmt::Write;
 
+use sluice_crds::printable;
+
 use super::report::Report;
 
 pub fn document(report: &Report) -> String {
@@ -22,16 +24,15 @@ pub fn document(report: &Report) -> String {
     text + "</testsuite>\n</testsuites>"
 }
 
-/// Without control characters, which XML 1.0 does not have.
+/// XML 1.0 cannot represent most control characters, U+FFFE or U+FFFF, so they become backslash escapes.
 fn escaped(text: &str) -> String {
     let mut escaped = String::with_capacity(text.len());
-    for char in text.chars() {
+    for char in printable(text).chars() {
         match char {
             '&' => escaped.push_str("&amp;"),
             '<' => escaped.push_str("&lt;"),
             '>' => escaped.push_str("&gt;"),
             '"' => escaped.push_str("&quot;"),
-            char if char.is_control() => escaped.push(' '),
             char => escaped.push(char),
         }
     }
@@ -44,6 +45,6 @@ mod tests {
 
     #[test]
     fn names_are_escaped() {
-        assert_eq!(escaped("a<b> & \"c\"\u{7}"), "a&lt;b&gt; &amp; &quot;c&quot; ");
+        assert_eq!(escaped("a<b> & \"c\"\u{7}\u{ffff}"), r"a&lt;b&gt; &amp; &quot;c&quot;\u{7}\u{ffff}");
     }
 }

@@ -1,6 +1,7 @@
 //! What came of the tests.
 
 use serde::Serialize;
+use sluice_crds::printable;
 
 use super::file::{Difference, Found};
 use crate::output::{Tone, print_line, style};
@@ -29,9 +30,9 @@ impl Report {
         for test in &self.tests {
             let (answer, tone) = if test.passed { ("ok", Tone::Good) } else { ("FAILED", Tone::Bad) };
             let style = style(Some(tone));
-            print_line(format_args!("{style}{answer:<6}{style:#}  {}", test.name))?;
+            print_line(format_args!("{style}{answer:<6}{style:#}  {}", printable(&test.name)))?;
             if !test.passed {
-                print_line(format_args!("        {}", test.why()))?;
+                print_line(format_args!("        {}", printable(&test.why())))?;
             }
         }
         let (all, failed) = (self.tests.len(), self.failed());

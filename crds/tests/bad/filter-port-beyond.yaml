@@ -1,4 +1,4 @@
-# expect: "65536" is beyond the last port: write at most 65535
+# expect: Invalid value: "65536": spec.rules[0].match.destinationPorts[0] in body should match
 apiVersion: sluice.dev/v1alpha1
 kind: XdpFilter
 metadata:

@@ -1,4 +1,4 @@
-# expect: spec.rules[0].match.destinationPorts[0]: Invalid value: "integer"
+# expect: "70000" is beyond the last port: write at most 65535
 apiVersion: sluice.dev/v1alpha1
 kind: XdpFilter
 metadata:
@@ -10,4 +10,4 @@ spec:
   - name: a
     action: Drop
     match:
-      destinationPorts: [80]
+      destinationPorts: [70000]

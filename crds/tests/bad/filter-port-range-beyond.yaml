@@ -1,4 +1,4 @@
-# expect: "8000-70000" is beyond the last port: write at most 65535
+# expect: Invalid value: "8000-70000": spec.rules[0].match.sourcePorts[0] in body should match
 apiVersion: sluice.dev/v1alpha1
 kind: XdpFilter
 metadata:

@@ -1,4 +1,4 @@
-# expect: "tcp" is not an IP protocol: write a name as IANA has it
+# expect: "tpc" is not an IP protocol: write a name as IANA has it
 apiVersion: sluice.dev/v1alpha1
 kind: XdpFilter
 metadata:
@@ -10,4 +10,4 @@ spec:
   - name: a
     action: Drop
     match:
-      protocols: [tcp]
+      protocols: [tpc]

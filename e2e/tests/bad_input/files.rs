@@ -28,15 +28,15 @@ fn a_file_that_is_not_taken_is_named_with_place_and_way_out() {
     for (item, wanted) in [
         (
             "unknown field, the nearest",
-            "field.yaml:1: XdpFilter/field: unknown field spec.ruls: did you mean rules?",
+            "field.yaml:6: XdpFilter/field: unknown field spec.ruls: did you mean rules?",
         ),
-        ("unknown kind", "kind.yaml:1: kind is \"XdpFiler\": did you mean XdpFilter?"),
+        ("unknown kind", "kind.yaml:2: kind is \"XdpFiler\": did you mean XdpFilter?"),
         ("10 MB file", "large.yaml: the file has 10 MiB, more than the 4 MiB allowed: split it"),
         ("cyclic link", "cycle.yaml: a symbolic link that leads back to itself: point it at a file"),
         ("two of one name", "twice-b.yaml: XdpFilter/twice is already in "),
         (
             "fleet configuration",
-            "fleet.yaml:1:12: unknown field `rate`, expected one of ports, packetsPerSecond",
+            "fleet.yaml:1:12: unknown field failsafe.rate: write one of ports, packetsPerSecond",
         ),
     ] {
         let line = text.lines().find(|line| line.contains(wanted));

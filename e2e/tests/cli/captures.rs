@@ -4,8 +4,8 @@
 
 /// Link type of Ethernet.
 pub const ETHERNET: u32 = 1;
-/// What `tcpdump -i any` writes.
-pub const LINUX_COOKED: u32 = 113;
+/// Link type of IEEE 802.11, which Sluice does not read.
+pub const WIRELESS: u32 = 105;
 
 #[derive(Clone, Copy, Debug)]
 pub struct Format {

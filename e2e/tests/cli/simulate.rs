@@ -10,7 +10,7 @@ use sluice_e2e::harness::process::program;
 use sluice_e2e::packets::place::{CLIENT4, NODE4, VIP4};
 use sluice_e2e::packets::{Generator, Ipv4, Ipv6, corpus, ethernet, tcp, udp};
 
-use crate::captures::{Format, LINUX_COOKED};
+use crate::captures::{Format, WIRELESS};
 use crate::run::{Said, cli, quiet};
 use crate::wireshark;
 
@@ -216,11 +216,9 @@ fn what_is_no_whole_capture_of_ethernet_is_said() {
         said.fails(1, &["capture: packet 12: the capture ends in the middle of what begins at byte"]);
         assert_eq!(said.out.lines().count(), frames().len() - 1, "what came before holds");
     }
-    let cooked = Format { link: LINUX_COOKED, ..Format::default() };
-    for bytes in [cooked.pcap(&frames()), cooked.pcapng(&frames())] {
-        bench
-            .simulate(&bench.capture(&bytes), &flags)
-            .fails(1, &["LINUX_SLL", "capture on an Ethernet interface"]);
+    let wireless = Format { link: WIRELESS, ..Format::default() };
+    for bytes in [wireless.pcap(&frames()), wireless.pcapng(&frames())] {
+        bench.simulate(&bench.capture(&bytes), &flags).fails(1, &["skipped 12 packets of link type 105"]);
     }
     bench.simulate(&bench.capture(b""), &flags).fails(1, &["it is empty"]);
     bench.simulate(&bench.capture(b"kind: XdpFilter\n# no capture at all"), &flags).fails(1, &["tcpdump -w"]);

@@ -36,7 +36,7 @@ type Read = fn(&[u8]) -> bool;
 
 pub fn targets() -> Vec<Target> {
     let plain = [plan(), manifest(), shard(), packed_list(), calls(), replies(), snapshot()];
-    plain.into_iter().chain(lists()).chain(messages()).chain(identities()).collect()
+    plain.into_iter().chain(lists()).chain(files()).chain(messages()).chain(identities()).collect()
 }
 
 fn target(name: &'static str, examples: impl IntoIterator<Item = Vec<u8>>, read: Read) -> Target {
@@ -77,9 +77,39 @@ fn shard() -> Target {
 fn lists() -> [Target; 2] {
     let plain = "# of today\n192.0.2.0/24 ; a net\n2001:db8::/32\n198.51.100.7\n";
     let json = "{\"cidr\":\"192.0.2.0/24\",\"sblid\":\"SBL1\",\"rir\":\"x\"}\n{\"type\":\"metadata\",\"records\":1}\n";
+    let forms = [
+        plain,
+        json,
+        "Blocked\nstart;end;note\n192.0.2.1;192.0.2.9;\"a\nb\"\n",
+        "192.0.2.0 255.255.255.0\r\n192.0.2.7\t10\r\n2001:db8::1 - 2001:db8::9 x\r\n",
+        "{\"prefixes\":[{\"ip_prefix\":\"192.0.2.0/24\"},{\"network\":\"10.0.0.0\",\"mask\":8}]}",
+        "create bad hash:net\nadd bad 192.0.2.0/24 timeout 9\n",
+        "2|arin|1|2|0|0|0\narin|US|ipv4|192.0.2.0|96|0|assigned\narin|CA|ipv6|2001:db8::|32|0|allocated\n",
+    ];
+    let utf16 = plain.encode_utf16().flat_map(u16::to_le_bytes).collect();
     [
-        target("plain_list", [plain.into()], readers::plain_list),
+        target("plain_list", forms.map(Vec::from).into_iter().chain([utf16]), readers::plain_list),
         target("spamhaus_list", [json.into()], readers::spamhaus_list),
+    ]
+}
+
+fn files() -> [Target; 2] {
+    let words = |words: &[u32]| words.iter().flat_map(|word| word.to_le_bytes()).collect::<Vec<u8>>();
+    let cooked = [0x0100_0000, 0x0002_0600, 0x0700_0000, 0x0008_0000, 0x45];
+    let pcap = [&[0xa1b2_c3d4, 0x4_0002, 0, 0, 65535, 113, 7, 0, 20, 3000][..], &cooked].concat();
+    let section = [0x0a0d_0d0a, 28, 0x1a2b_3c4d, 1, 0, 0, 28];
+    let interface = [1, 28, 113, 0, 0x1_0009, 9, 28];
+    let packet = |kind| [&[kind, 52, 0, 0, 7, 20, 20][..], &cooked, &[52]].concat();
+    let pcapng = [&section[..], &interface, &packet(6), &packet(2)].concat();
+    let policies = [
+        "kind: List\napiVersion: v1\nitems:\n- apiVersion: sluice.dev/v1alpha1\n  kind: XdpFilter\n  metadata: {name: a}\n  \
+         spec:\n    interfaces: {names: &n [eth0], patterns: *n}\n    rules:\n    - {name: r, action: Drop, match: {ttl: [1]}}\n\
+         --- # next\napiVersion: v1\nkind: Namespace\n",
+        "failsafe:\n  ports: [{port: 22, protocol: tcp, sources: [192.0.2.7]}]\n",
+    ];
+    [
+        target("capture", [words(&pcap), words(&pcapng)], readers::capture),
+        target("policy_file", policies.map(Vec::from), readers::policy_file),
     ]
 }
 

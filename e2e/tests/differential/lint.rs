@@ -124,6 +124,10 @@ fn silent(filter: &Filter, warnings: &[Warning]) -> BTreeSet<String> {
             | Reason::BurstTooSmall
             | Reason::AllowListIncomplete
             | Reason::ClusterTrafficDropped
+            | Reason::EmptyField
+            | Reason::PatternInNames
+            | Reason::InvalidName
+            | Reason::ExceedsLimit
             | Reason::SetGone => {}
         }
     }

@@ -4,10 +4,12 @@ use std::collections::BTreeSet;
 use std::str::FromStr;
 use std::time::Duration;
 
+use ipnet::IpNet;
 use sluice_crds::{
-    ConfigMapList, Feed as ApiFeed, FeedFormat, FeedInterval, FeedUrl, Growth, Kind, ListFile,
-    MAX_FEED_BYTES, MAX_SET_CONFIG_MAPS, MAX_SET_ENTRIES, MAX_SET_EXCEPT, MAX_SET_FEEDS, MAX_SET_FILES,
-    MAX_SET_NAMES, Percent, SetEntry as ApiEntry, SetName, XdpAddressSet, XdpAddressSetSpec,
+    ConfigMapList, CountryCode, Feed as ApiFeed, FeedFormat, FeedInterval, FeedUrl, Growth, Kind, ListFile,
+    MAX_FEED_BYTES, MAX_SET_CONFIG_MAPS, MAX_SET_COUNTRIES, MAX_SET_ENTRIES, MAX_SET_EXCEPT, MAX_SET_FEEDS,
+    MAX_SET_FILES, MAX_SET_NAMES, Percent, PrefixOrSet, SetEntry as ApiEntry, SetName, XdpAddressSet,
+    XdpAddressSetSpec,
 };
 use sluice_policy::{Feed, ListFormat, ListRef, MaxGrowth, ObjectRef, SetDefinition, SetEntry};
 
@@ -30,7 +32,7 @@ pub fn admit_address_set(found: &XdpAddressSet) -> Result<SetDefinition, Vec<Val
     let mut validator = Validator::new(object.clone());
     check_name(&object.name, &mut validator);
     // Without `..`: a new field does not compile until it is looked at.
-    let XdpAddressSetSpec { entries, config_maps, files, feeds, sets, except } = &found.spec;
+    let XdpAddressSetSpec { entries, config_maps, files, feeds, sets, except, countries } = &found.spec;
     validator.at_most(entries.len(), MAX_SET_ENTRIES, "spec.entries");
     validator.at_most(config_maps.len(), MAX_SET_CONFIG_MAPS, "spec.configMaps");
     validator.at_most(files.len(), MAX_SET_FILES, "spec.files");
@@ -39,6 +41,7 @@ pub fn admit_address_set(found: &XdpAddressSet) -> Result<SetDefinition, Vec<Val
     unique(files.iter().map(ListFile::as_str), "spec.files", &mut validator);
     unique(feeds.iter().map(|feed| feed.url.as_str()), "spec.feeds", &mut validator);
     unique(sets.iter().map(SetName::as_str), "spec.sets", &mut validator);
+    let countries = country_codes(countries, &mut validator);
     let mut lists = Vec::new();
     for (index, wanted) in config_maps.iter().enumerate() {
         lists.push(config_map(wanted, &format!("spec.configMaps[{index}]"), &mut validator));
@@ -47,13 +50,10 @@ pub fn admit_address_set(found: &XdpAddressSet) -> Result<SetDefinition, Vec<Val
         lists.extend(file(wanted, &format!("spec.files[{index}]"), &mut validator));
     }
     for (index, wanted) in feeds.iter().enumerate() {
-        lists.push(ListRef::Feed(feed(wanted, &format!("spec.feeds[{index}]"), &mut validator)));
+        let feed = feed(wanted, &format!("spec.feeds[{index}]"), &mut validator);
+        lists.push(ListRef::Feed(Feed { countries: countries.clone(), ..feed }));
     }
-    let except = except.iter().enumerate().filter_map(|(index, cidr)| {
-        let refuse = |message| validator.reject(format!("spec.except[{index}]"), message);
-        prefix(cidr.as_str()).map_err(refuse).ok()
-    });
-    let except = except.collect();
+    let (except, except_sets) = exceptions(except, &mut validator);
     let entries = entries.iter().enumerate();
     let definition = SetDefinition {
         object,
@@ -61,8 +61,35 @@ pub fn admit_address_set(found: &XdpAddressSet) -> Result<SetDefinition, Vec<Val
         lists,
         sets: set_names(sets, "spec.sets", &mut validator),
         except,
+        except_sets,
+        countries,
     };
     validator.finish(definition)
+}
+
+/// Separates prefixes from set names. A name needs a letter, so that a mistyped address is not taken for one.
+fn exceptions(found: &[PrefixOrSet], validator: &mut Validator) -> (Vec<IpNet>, Vec<String>) {
+    let (mut prefixes, mut sets) = (Vec::new(), Vec::new());
+    for (index, text) in found.iter().map(PrefixOrSet::as_str).enumerate() {
+        match prefix(text) {
+            Ok(net) => prefixes.push(net),
+            Err(_) if is_name(text, 63) && text.contains(char::is_alphabetic) => sets.push(text.to_owned()),
+            Err(message) => validator.reject(format!("spec.except[{index}]"), message),
+        }
+    }
+    (prefixes, sets)
+}
+
+fn country_codes(found: &[CountryCode], validator: &mut Validator) -> Vec<String> {
+    validator.at_most(found.len(), MAX_SET_COUNTRIES, "spec.countries");
+    for (index, code) in found.iter().map(CountryCode::as_str).enumerate() {
+        if code.len() != 2 || !code.bytes().all(|byte| byte.is_ascii_alphabetic()) {
+            let message = format!("\"{code}\" is not a country code: write two letters, as NL");
+            validator.reject(format!("spec.countries[{index}]"), message);
+        }
+    }
+    let codes: BTreeSet<String> = found.iter().map(|code| code.as_str().to_ascii_uppercase()).collect();
+    codes.into_iter().collect()
 }
 
 /// Also those of a rule.
@@ -165,6 +192,7 @@ fn feed(found: &ApiFeed, path: &str, validator: &mut Validator) -> Feed {
             .as_ref()
             .and_then(|found| growth(found, &format!("{path}.maxGrowth"), validator))
             .unwrap_or_default(),
+        countries: Vec::new(),
     }
 }
 

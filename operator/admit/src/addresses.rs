@@ -36,14 +36,14 @@ fn prefixes(found: &[Cidr], path: &str, validator: &mut Validator) -> Vec<IpNet>
     parsed.collect()
 }
 
-/// The error says what to write.
+/// Parses a prefix, or a bare address as a /32 or /128. The error says what to write.
 pub(crate) fn prefix(text: &str) -> Result<IpNet, String> {
     let form = format!("\"{text}\" is not a prefix: write an address and a length, as 192.0.2.0/24");
     // Parts apart: both parsers refuse leading zeros, which some tools read as octal.
     let parts = text.split_once('/').filter(|(_, length)| *length == "0" || !length.starts_with(['0', '+']));
     let parsed = parts.and_then(|(address, length)| Some((address.parse().ok()?, length.parse().ok()?)));
-    let net =
-        parsed.and_then(|(address, length)| IpNet::new(address, length).ok()).ok_or_else(|| form.clone())?;
+    let net = parsed.and_then(|(address, length)| IpNet::new(address, length).ok());
+    let net = net.or_else(|| text.parse::<IpAddr>().ok().map(IpNet::from)).ok_or_else(|| form.clone())?;
     // The API server's CEL library does not take IPv4 written as IPv6 either.
     if let IpAddr::V6(address) = net.addr()
         && address.to_ipv4_mapped().is_some()

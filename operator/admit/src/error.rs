@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use sluice_crds::printable;
 use sluice_policy::ObjectRef;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -17,7 +18,8 @@ impl fmt::Display for ValidationError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let ObjectRef { kind, namespace, name, .. } = &self.object;
         let slash = if namespace.is_empty() { "" } else { "/" };
-        write!(f, "{kind}/{namespace}{slash}{name}: {}: {}", self.path, self.message)
+        let text = format!("{kind}/{namespace}{slash}{name}: {}: {}", self.path, self.message);
+        f.write_str(&printable(&text))
     }
 }
 

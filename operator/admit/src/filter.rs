@@ -113,7 +113,8 @@ fn check_unique(rules: &[FilterRule], validator: &mut Validator) {
 
 fn rule(found: &FilterRule, index: usize, validator: &mut Validator) -> Rule {
     let path = format!("spec.rules[{index}]");
-    let FilterRule { name, action, rate_limit, mark, mode, later_fragments, matches } = found;
+    let FilterRule { name, action, rate_limit, mark, mode, later_fragments, matches, empty_fields: _ } =
+        found;
     validator.label(name, &format!("{path}.name"));
     if later_fragments.is_some() && !matches.has_l4_fields() {
         let message = "laterFragments changes nothing in a rule without ports, tcpFlags, icmp or payload from L4 on: \

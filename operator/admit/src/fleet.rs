@@ -13,7 +13,7 @@ const MAX_SOURCES: usize = 32;
 
 /// # Errors
 /// Everything that is wrong with it.
-pub fn admit_fleet(found: Fleet) -> Result<Fleet, Vec<ValidationError>> {
+pub fn admit_fleet(mut found: Fleet) -> Result<Fleet, Vec<ValidationError>> {
     let object =
         ObjectRef { kind: "Fleet".to_owned(), name: "configuration".to_owned(), ..ObjectRef::default() };
     let mut validator = Validator::new(object);
@@ -23,6 +23,13 @@ pub fn admit_fleet(found: Fleet) -> Result<Fleet, Vec<ValidationError>> {
     }
     for (index, target) in found.feed_targets.iter().enumerate() {
         check_feed_target(target, &format!("feedTargets[{index}]"), &mut validator);
+    }
+    // The users of these fields, including release 0.2.0 after a rollback, expect a length.
+    let pools = found.address_pools.iter_mut().flat_map(|pool| &mut pool.prefixes);
+    for text in pools.chain(found.feed_targets.iter_mut().map(|target| &mut target.prefix)) {
+        if let Ok(address) = text.parse::<std::net::IpAddr>() {
+            *text = ipnet::IpNet::from(address).to_string();
+        }
     }
     validator.finish(found)
 }

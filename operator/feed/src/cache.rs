@@ -34,7 +34,8 @@ impl CachedFeed {
             ListFormat::Plain => "plain",
             ListFormat::SpamhausJson => "spamhaus",
         };
-        Hash::of(format!("{format} {}", feed.url).as_bytes()).to_hex()[..32].to_owned()
+        let countries: String = feed.countries.iter().map(|country| format!(" {country}")).collect();
+        Hash::of(format!("{format} {}{countries}", feed.url).as_bytes()).to_hex()[..32].to_owned()
     }
 
     /// `set` is the hash of the addresses' manifest.
@@ -64,7 +65,7 @@ impl FromIterator<(String, FeedState)> for FeedCache {
 /// What was kept, with its addresses.
 pub fn read_kept(kept: CachedFeed, addresses: AddressSet) -> FeedState {
     let CachedFeed { entries, normalised, fetched, validators, set: _ } = kept;
-    let list = AddressList { addresses, entries, normalised };
+    let list = AddressList { addresses, entries, normalised, ..AddressList::default() };
     FeedState {
         state: ListState { good: Some(Arc::new(list)), fault: None, fetched },
         validators,

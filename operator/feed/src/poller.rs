@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use sluice_policy::Feed;
-use sluice_sets::{AddressList, ListState, check_reading, read_list};
+use sluice_sets::{AddressList, ListState, check_reading, read_download};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
@@ -75,7 +75,7 @@ pub async fn fetch_once(
     let reading = fetched.map_err(|error| error.to_string()).and_then(|fetched| match fetched {
         Fetched::Unchanged => Ok(None),
         Fetched::New { bytes, validators } => {
-            let list = read_list(&bytes, feed.format).map_err(|fault| fault.to_string())?;
+            let list = read_download(&bytes, feed)?;
             check_reading(&list, last.map(AsRef::as_ref), feed)?;
             Ok(Some((list, validators)))
         }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
-use sluice_crds::{Kind, XdpAddressSet, XdpFilter, XdpLoadBalancer};
+use sluice_crds::{Kind, XdpAddressSet, XdpFilter, XdpFilterSpec, XdpLoadBalancer, printable};
 use sluice_plan::{Fleet, Hash, encode};
 use sluice_policy::ListRef;
 use sluice_sets::ListState;
@@ -55,6 +55,12 @@ impl Desired {
         Desired { synced, fleet, nodes, listed, partial: true, endpoints_unread: true, ..Desired::default() }
     }
 
+    /// Returns the empty match fields of all filters. They cause warnings but do not change a filter's generation.
+    pub(crate) fn empty_fields(&self) -> impl Iterator<Item = (&ObjectKey, (&str, &str))> {
+        let specs = self.objects.iter().filter_map(|(key, object)| Some((key, object.filter_spec()?)));
+        specs.flat_map(|(key, spec)| spec.empty_fields().map(move |field| (key, field)))
+    }
+
     /// Over the cluster's nodes and their labels.
     pub(crate) fn labels(&self) -> Option<Hash> {
         let labels: Vec<_> = self.nodes.as_ref()?.iter().map(|(name, node)| (name, &node.labels)).collect();
@@ -81,6 +87,12 @@ pub enum Object {
     Filter(XdpFilter),
     Balancer(XdpLoadBalancer),
     Set(XdpAddressSet),
+}
+
+impl Object {
+    pub fn filter_spec(&self) -> Option<&XdpFilterSpec> {
+        if let Object::Filter(filter) = self { Some(&filter.spec) } else { None }
+    }
 }
 
 /// Kind, namespace (empty for cluster-scoped kinds) and name.
@@ -117,6 +129,6 @@ pub struct Problem {
 
 impl fmt::Display for Problem {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}: {}", self.place, self.message)
+        write!(f, "{}: {}", printable(&self.place), printable(&self.message))
     }
 }

@@ -133,6 +133,7 @@ impl Index {
         let changed = sets_changed
             || before != self.state
             || nodes_changed
+            || !self.desired.empty_fields().eq(desired.empty_fields())
             || self.desired.problems != desired.problems;
         self.desired = desired;
         changed
@@ -199,6 +200,13 @@ impl Index {
     /// What became of each set, by name.
     pub fn sets(&self) -> &BTreeMap<String, Resolution> {
         &self.sets.resolved
+    }
+
+    /// Returns the spec of a filter as the source has it, unless the filter is an earlier generation.
+    pub fn source_spec(&self, filter: &Filter) -> Option<&sluice_crds::XdpFilterSpec> {
+        let key = ObjectKey::new(sluice_crds::Kind::XdpFilter, "", &filter.object.name);
+        let is_newest = self.state.entries.get(&key)?.generation == filter.object.generation;
+        self.desired.objects.get(&key)?.filter_spec().filter(|_| is_newest)
     }
 
     /// Rules of a filter, each with a set that the source no longer has.

@@ -7,8 +7,10 @@
 
 mod allow_list;
 mod cluster;
+mod empty_fields;
 mod failsafe;
 mod match_space;
+mod names;
 mod ranges;
 mod rates;
 mod shadow;
@@ -22,6 +24,8 @@ use sluice_plan::Failsafe;
 use sluice_policy::{Filter, Hook};
 
 pub use cluster::{Cluster, cluster_warning};
+pub use empty_fields::empty_field_warnings;
+pub use names::{interface_name_warnings, object_name_warning};
 pub use warning::{Reason, Warning};
 
 /// What a filter's warnings depend on beside the filter itself.
@@ -55,6 +59,8 @@ pub fn lint(filter: &Filter, around: &LintContext) -> Vec<Warning> {
             around.before.iter().copied().filter(|other| other.hook == filter.hook).collect();
         warnings.extend(allow_list::warning(filter, &before));
     }
+    warnings.extend(interface_name_warnings(&filter.interfaces));
+    warnings.extend(object_name_warning(&filter.object));
     warnings
 }
 

@@ -30,6 +30,14 @@ pub enum Reason {
     ClusterTrafficDropped,
     /// An address set of the rule was deleted; its last contents stay in force.
     SetGone,
+    /// A match field is written but empty, so it restricts nothing.
+    EmptyField,
+    /// An interface name contains a wildcard.
+    PatternInNames,
+    /// An API server would refuse the object's name.
+    InvalidName,
+    /// The policies of one node exceed a limit of the compiler.
+    ExceedsLimit,
 }
 
 impl Reason {
@@ -45,6 +53,10 @@ impl Reason {
             Reason::AllowListIncomplete => "AllowListIncomplete",
             Reason::ClusterTrafficDropped => "ClusterTrafficDropped",
             Reason::SetGone => "SetGone",
+            Reason::EmptyField => "EmptyField",
+            Reason::PatternInNames => "PatternInNames",
+            Reason::InvalidName => "InvalidName",
+            Reason::ExceedsLimit => "ExceedsLimit",
         }
     }
 }

@@ -17,6 +17,19 @@ pub struct SetDefinition {
     /// Names of other sets.
     pub sets: Vec<String>,
     pub except: Vec<IpNet>,
+    /// Names of sets whose addresses are left out.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub except_sets: Vec<String>,
+    /// Country codes that select records of RIR delegation files, sorted and in upper case.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub countries: Vec<String>,
+}
+
+impl SetDefinition {
+    /// Returns the names of all sets that this one depends on.
+    pub fn named_sets(&self) -> impl Iterator<Item = &String> {
+        self.sets.iter().chain(&self.except_sets)
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -58,6 +71,9 @@ pub struct Feed {
     /// Absent from indexes that release 0.2.0 stored.
     #[serde(default)]
     pub max_growth: MaxGrowth,
+    /// A copy of [`SetDefinition::countries`].
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub countries: Vec<String>,
 }
 
 /// Limits the increase in covered addresses from one download of a feed to the next.
@@ -80,7 +96,7 @@ impl Default for MaxGrowth {
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum ListFormat {
-    /// A prefix or an address on each line; `#` and `;` begin comments.
+    /// Any form that the reader recognises from the contents.
     #[default]
     Plain,
     /// A JSON object with `cidr` on each line, and one of the type `metadata`.

@@ -24,6 +24,8 @@ pub(crate) struct Parts {
     pub lists: Vec<Arc<AddressList>>,
     pub sets: Vec<Arc<Contents>>,
     pub except: Vec<IpNet>,
+    pub except_sets: Vec<Arc<Contents>>,
+    pub countries: Vec<String>,
 }
 
 impl Contents {
@@ -49,34 +51,40 @@ impl Contents {
 }
 
 impl Parts {
-    /// Lists and sets by identity: they are read and made anew only where something changed.
+    /// Compares lists and sets by identity, because they are rebuilt only when they change.
     pub fn same(&self, other: &Parts) -> bool {
-        let lists = self.lists.len() == other.lists.len()
-            && self.lists.iter().zip(&other.lists).all(|(one, two)| Arc::ptr_eq(one, two));
-        let sets = self.sets.len() == other.sets.len()
-            && self.sets.iter().zip(&other.sets).all(|(one, two)| Arc::ptr_eq(one, two));
-        lists && sets && self.entries == other.entries && self.except == other.except
+        let Parts { entries, lists, sets, except, except_sets, countries } = self;
+        (entries, except, countries) == (&other.entries, &other.except, &other.countries)
+            && identical(lists, &other.lists)
+            && identical(sets, &other.sets)
+            && identical(except_sets, &other.except_sets)
     }
 
-    pub fn count(&self) -> u64 {
-        let lists = self.lists.iter().map(|list| list.entries);
-        let sets = self.sets.iter().map(|set| set.entries);
-        self.entries.len() as u64 + lists.chain(sets).sum::<u64>()
+    /// Returns the addresses, and the number of entries before any are collapsed.
+    pub fn combine(&self) -> (AddressSet, u64) {
+        let select = |list: &Arc<AddressList>| match list.by_country.is_empty() {
+            true => list.clone(),
+            false => Arc::new(list.select(&self.countries)),
+        };
+        let lists: Vec<Arc<AddressList>> = self.lists.iter().map(select).collect();
+        let counts = lists.iter().map(|list| list.entries).chain(self.sets.iter().map(|set| set.entries));
+        let entries = self.entries.len() as u64 + counts.sum::<u64>();
+        let all = match (&self.entries[..], &lists[..], &self.sets[..]) {
+            ([], [list], []) => list.addresses.clone(),
+            _ => {
+                let listed = lists.iter().flat_map(|list| list.addresses.iter());
+                AddressSet::collect(self.entries.iter().copied().chain(listed).chain(prefixes(&self.sets)))
+            }
+        };
+        let except = AddressSet::collect(self.except.iter().copied().chain(prefixes(&self.except_sets)));
+        (if except.is_empty() { all } else { all.without(&except) }, entries)
     }
+}
 
-    pub fn addresses(&self) -> AddressSet {
-        if let Parts { entries, lists, sets, except } = self
-            && let ([], [list], [], []) = (&entries[..], &lists[..], &sets[..], &except[..])
-        {
-            return list.addresses.clone();
-        }
-        let lists = self.lists.iter().flat_map(|list| list.addresses.iter());
-        let sets = self.sets.iter().flat_map(|set| set.addresses.iter());
-        let all = AddressSet::collect(self.entries.iter().copied().chain(lists).chain(sets));
-        if self.except.is_empty() {
-            all
-        } else {
-            all.without(&AddressSet::collect(self.except.iter().copied()))
-        }
-    }
+fn identical<T>(one: &[Arc<T>], other: &[Arc<T>]) -> bool {
+    one.len() == other.len() && one.iter().zip(other).all(|(one, other)| Arc::ptr_eq(one, other))
+}
+
+fn prefixes(sets: &[Arc<Contents>]) -> impl Iterator<Item = IpNet> {
+    sets.iter().flat_map(|set| set.addresses.iter())
 }

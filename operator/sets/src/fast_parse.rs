@@ -45,7 +45,10 @@ mod tests {
 
     #[test]
     fn a_line_says_the_same_with_a_comment_which_only_the_general_way_reads() {
-        let read = |line: String| read_list(line.as_bytes(), ListFormat::Plain);
+        let read = |line: String| {
+            // The first entry of a list always takes the general way.
+            read_list(format!("10.0.0.1\n{line}").as_bytes(), ListFormat::Plain).ok()
+        };
         let mut quick = 0;
         for (first, last) in NUMBERS.iter().flat_map(|first| NUMBERS.map(|last| (first, last))) {
             for line in ENDS.map(|end| format!("{first}.0.2.{last}{end}")) {

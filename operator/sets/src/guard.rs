@@ -103,6 +103,7 @@ mod tests {
             min_entries: 10,
             max_shrink: 50,
             max_growth: MaxGrowth::default(),
+            countries: Vec::new(),
         }
     }
 
@@ -110,7 +111,7 @@ mod tests {
         let list = |prefixes: &str| AddressList {
             addresses: prefixes.split(' ').map(|text| text.parse().expect("a prefix")).collect(),
             entries: 100,
-            normalised: 0,
+            ..AddressList::default()
         };
         check_reading(&list(new), Some(&list(last)), &Feed { max_growth, ..feed() })
     }

@@ -7,8 +7,8 @@ use sluice_address_set::{AddressSet, MAX_PREFIXES};
 use sluice_crds::nearest;
 use sluice_policy::{ListRef, SetDefinition};
 
+use crate::address_list::ListState;
 use crate::contents::{Contents, Parts};
-use crate::list::ListState;
 
 /// What became of a set.
 #[derive(Clone, Debug, Default)]
@@ -91,7 +91,7 @@ impl Work<'_> {
             return;
         }
         self.path.push(name.to_owned());
-        definition.sets.iter().for_each(|inner| self.visit(inner));
+        definition.named_sets().for_each(|inner| self.visit(inner));
         self.path.pop();
         let resolution = self.make(name, definition);
         self.done.insert(name.to_owned(), resolution);
@@ -111,6 +111,7 @@ impl Work<'_> {
         let mut parts = Parts {
             entries: live.map(|entry| entry.prefix).collect(),
             except: definition.except.clone(),
+            countries: definition.countries.clone(),
             ..Parts::default()
         };
         let gathered = self.gather(name, definition, &mut parts, &mut made.faults);
@@ -143,18 +144,30 @@ impl Work<'_> {
                 list: wanted.to_string(),
                 why: state.fault.clone().unwrap_or_else(|| "has not been read yet".to_owned()),
             };
-            parts.lists.push(state.good.clone().ok_or_else(unread)?);
-        }
-        for wanted in &definition.sets {
-            if !self.definitions.contains_key(wanted.as_str()) {
-                let near = nearest(wanted, self.definitions.keys().copied()).map(str::to_owned);
-                return Err(Unresolved::UnknownSet(wanted.clone(), near));
+            let list = state.good.clone().ok_or_else(unread)?;
+            // A feed is filtered when it is downloaded, so that its guards see only the chosen countries.
+            if !matches!(wanted, ListRef::Feed(_)) {
+                let mismatch = |why| Unresolved::UnreadList { list: wanted.to_string(), why };
+                list.check_countries(&definition.countries).map_err(mismatch)?;
             }
-            let known = self.done.get(wanted).or_else(|| self.before.get(wanted));
-            let contents = known.and_then(|known| known.contents.clone());
-            parts.sets.push(contents.ok_or_else(|| Unresolved::WithoutContents(wanted.clone()))?);
+            parts.lists.push(list);
         }
+        let contents =
+            |names: &[String]| names.iter().map(|name| self.contents(name)).collect::<Result<_, _>>();
+        parts.sets = contents(&definition.sets)?;
+        parts.except_sets = contents(&definition.except_sets)?;
         Ok(())
+    }
+
+    fn contents(&self, name: &str) -> Result<Arc<Contents>, Unresolved> {
+        if !self.definitions.contains_key(name) {
+            let near = nearest(name, self.definitions.keys().copied()).map(str::to_owned);
+            return Err(Unresolved::UnknownSet(name.to_owned(), near));
+        }
+        let known = self.done.get(name).or_else(|| self.before.get(name));
+        known
+            .and_then(|known| known.contents.clone())
+            .ok_or_else(|| Unresolved::WithoutContents(name.to_owned()))
     }
 
     /// The way from a set back to itself.
@@ -163,7 +176,8 @@ impl Work<'_> {
         let mut ways = vec![vec![name.to_owned()]];
         while let Some(way) = ways.pop() {
             let last = way.last().expect("a way begins with a set");
-            for inner in self.definitions.get(last.as_str()).into_iter().flat_map(|found| &found.sets) {
+            for inner in self.definitions.get(last.as_str()).into_iter().flat_map(|found| found.named_sets())
+            {
                 let longer = [way.clone(), vec![inner.clone()]].concat();
                 if inner == name {
                     return Some(longer);
@@ -184,7 +198,7 @@ fn remake(old: &Resolution, parts: Parts) -> Result<(Arc<Contents>, Parts), Unre
     {
         return Ok((contents.clone(), parts));
     }
-    let (addresses, entries) = (parts.addresses(), parts.count());
+    let (addresses, entries) = parts.combine();
     if addresses.len() > MAX_PREFIXES {
         return Err(Unresolved::TooLarge { found: addresses.len() });
     }

@@ -144,3 +144,27 @@ fn contents_are_made_anew_only_when_a_part_changed() {
     assert!(!Arc::ptr_eq(&contents(&read, "outer"), &contents(&changed, "outer")));
     assert_ne!(contents(&read, "outer").shards().0, contents(&changed, "outer").shards().0);
 }
+
+#[test]
+fn excepted_set_is_left_out_and_followed() {
+    let outer = SetDefinition { except_sets: vec!["office".to_owned()], ..set(&["192.0.2.0/24"], &[], &[]) };
+    let mut all = All::new();
+    for (office, rest) in [("192.0.2.0/25", "192.0.2.128/25"), ("192.0.2.128/25", "192.0.2.0/25")] {
+        all = resolved(&[("all", &outer), ("office", &set(&[office], &[], &[]))], &BTreeMap::new(), &all, 0);
+        assert_eq!(prefixes(&all, "all"), [rest]);
+    }
+    let cyclic =
+        resolved(&[("all", &outer), ("office", &set(&[], &["all"], &[]))], &BTreeMap::new(), &all, 0);
+    assert!(matches!(cyclic["all"].unresolved, Some(Unresolved::Cycle(_))));
+}
+
+#[test]
+fn changing_the_countries_changes_the_contents() {
+    let text = "arin|US|ipv4|192.0.2.0|256|0|assigned\narin|CA|ipv4|198.51.100.0|256|0|assigned\n";
+    let (files, mut all) = ([("rir.txt", good(text))].into(), All::new());
+    for (country, expected) in [("US", "192.0.2.0/24"), ("CA", "198.51.100.0/24")] {
+        let definition = SetDefinition { countries: vec![country.to_owned()], ..of_file("rir.txt") };
+        all = resolved(&[("geo", &definition)], &files, &all, 0);
+        assert_eq!(prefixes(&all, "geo"), [expected]);
+    }
+}

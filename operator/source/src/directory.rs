@@ -9,9 +9,12 @@ mod lists;
 mod parse;
 mod partial_writes;
 mod scan;
+mod schema;
+mod skipped;
 mod watch;
 
+pub use file::{MAX_FILE_BYTES, read_limited};
 pub use lists::Lists;
-pub use parse::{Document, MAX_FILE_BYTES, parse_documents, parse_fleet};
+pub use parse::{Document, parse_documents, parse_fleet};
 pub use scan::{Directory, FLEET_FILE};
 pub use watch::{WatchError, watch};

@@ -186,6 +186,7 @@ mod tests {
         let feed = |min_entries| Feed {
             url: "https://feeds.example/drop.txt".to_owned(),
             format: ListFormat::Plain,
+            countries: Vec::new(),
             interval: Duration::from_secs(60),
             timeout: Duration::from_secs(1),
             max_bytes: 1,

@@ -64,7 +64,8 @@ impl LintCache {
         }
         for filter in filters {
             let gone = index.deleted_sets(filter).into_iter().map(set_gone);
-            all.entry(filter.object.uid.clone()).or_default().extend(gone);
+            let empty = index.source_spec(filter).map(sluice_lint::empty_field_warnings).unwrap_or_default();
+            all.entry(filter.object.uid.clone()).or_default().extend(gone.chain(empty));
         }
         all
     }
@@ -159,6 +160,25 @@ mod tests {
         save(&mut index, &[]);
         index.confirm_mass_deletion();
         assert!(lints.of(&index, &index.snapshot()).is_empty(), "nothing is kept of what is gone");
+    }
+
+    #[test]
+    fn empty_field_is_reported_until_it_is_removed() {
+        let (mut index, mut lints) = (Index::default(), LintCache::default());
+        for (matches, expected) in [
+            (json!({"protocols": ["GRE"], "ttl": []}), &[Reason::EmptyField][..]),
+            (json!({"protocols": ["GRE"]}), &[]),
+        ] {
+            save(
+                &mut index,
+                &[filter("edge", json!({}), json!([{"name": "r", "action": "Drop", "match": matches}]))],
+            );
+            let warnings = lints.of(&index, &index.snapshot());
+            assert_eq!(
+                warnings.values().flatten().map(|warning| warning.reason).collect::<Vec<_>>(),
+                expected
+            );
+        }
     }
 
     #[test]

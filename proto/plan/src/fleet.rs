@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
-use crate::Exception;
+use crate::{Exception, fleet_text};
 
 /// Read from the chart's values or, in directory mode, from `fleet.yaml`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -18,7 +18,7 @@ pub struct Fleet {
     pub feed_targets: Vec<FeedTarget>,
     /// Prefixes that `allowCluster` passes in addition to those that the operator finds. An empty list is not stored, because
     /// release 0.2.0 rejects unknown fields.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[serde(skip_serializing_if = "Vec::is_empty", deserialize_with = "fleet_text::prefixes")]
     pub cluster_networks: Vec<IpNet>,
 }
 
@@ -56,8 +56,10 @@ pub struct Failsafe {
     /// Local ports that stay reachable at a node's own addresses that are no VIP (at most 8).
     pub ports: Vec<FailsafeEntry>,
     /// Packets per second of one source above which the rules apply again.
+    #[serde(deserialize_with = "fleet_text::whole_number")]
     pub packets_per_second: u32,
     /// Packets that a quiet source may send at once.
+    #[serde(deserialize_with = "fleet_text::whole_number")]
     pub burst: u32,
     /// Remote endpoints whose replies (this address, this source port, ACK set) are always let in.
     pub control_endpoints: Vec<ControlEndpoint>,
@@ -70,10 +72,11 @@ pub struct Failsafe {
 #[serde(deny_unknown_fields)]
 pub struct FailsafeEntry {
     pub port: u16,
-    /// 6 TCP, 17 UDP.
+    /// 6 (TCP) or 17 (UDP). A file may give the name.
+    #[serde(deserialize_with = "fleet_text::protocol")]
     pub protocol: u8,
     /// Who reaches the port: an empty list is everybody (at most 32 prefixes over all ports).
-    #[serde(default)]
+    #[serde(default, deserialize_with = "fleet_text::prefixes")]
     pub sources: Vec<IpNet>,
 }
 

@@ -9,6 +9,7 @@ mod epoch;
 mod exception;
 mod filters;
 mod fleet;
+mod fleet_text;
 mod schema;
 mod section;
 

@@ -25,6 +25,7 @@ fn feed(server: &Server, path: &str) -> Feed {
     Feed {
         url: format!("http://{}{path}", server.address),
         format: ListFormat::Plain,
+        countries: Vec::new(),
         interval: Duration::from_millis(50),
         timeout: Duration::from_secs(10),
         max_bytes: 10_000,

@@ -1,12 +1,16 @@
-//! One file.
+//! Reads one file within a size limit, and detects changes to it.
 
 use std::fs;
-use std::io;
+use std::io::{self, Read};
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::time::SystemTime;
 
 use sluice_index::Problem;
+use sluice_sets::to_utf8;
+
+/// The size limit of a YAML file. An API server accepts 1.5 MB for each object.
+pub const MAX_FILE_BYTES: u64 = 4 << 20;
 
 /// Of a reading: another means read again.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -43,7 +47,37 @@ pub fn read_bytes(file: &Path, limit: u64) -> Result<Vec<u8>, Problem> {
 pub fn read_text(file: &Path, limit: u64) -> Result<String, Problem> {
     let problem = |message: String| Problem { place: file.display().to_string(), message };
     let bytes = read_bytes(file, limit)?;
-    String::from_utf8(bytes).map_err(|error| problem(format!("not UTF-8 text: {error}: save it as UTF-8")))
+    decode(&bytes).map_err(problem)
+}
+
+/// Reads YAML text from a stream, and stops as soon as it exceeds [`MAX_FILE_BYTES`].
+///
+/// # Errors
+/// The input cannot be read, is too large or is not text.
+pub fn read_limited(input: impl Read) -> Result<String, String> {
+    let mut bytes = Vec::new();
+    input
+        .take(MAX_FILE_BYTES + 1)
+        .read_to_end(&mut bytes)
+        .map_err(|error| format!("cannot be read: {error}"))?;
+    if bytes.len() as u64 > MAX_FILE_BYTES {
+        return Err(format!("the input has more than the {} MiB allowed: split it", MAX_FILE_BYTES >> 20));
+    }
+    decode(&bytes)
+}
+
+/// Accepts the encodings of YAML, and bytes of other encodings in comments.
+fn decode(bytes: &[u8]) -> Result<String, String> {
+    let bytes = to_utf8(bytes);
+    for (index, line) in bytes.split(|byte| *byte == b'\n').enumerate() {
+        let Some(first) = line.utf8_chunks().next().filter(|chunk| !chunk.invalid().is_empty()) else {
+            continue;
+        };
+        if !first.valid().trim_start().starts_with('#') && !first.valid().contains(" #") {
+            return Err(format!("line {} is not UTF-8 text: save the file as UTF-8", index + 1));
+        }
+    }
+    Ok(String::from_utf8_lossy(&bytes).into_owned())
 }
 
 fn read_failure(file: &Path, error: &io::Error) -> String {

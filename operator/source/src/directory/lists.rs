@@ -7,7 +7,7 @@ use std::sync::Arc;
 use sluice_crds::{ConfigMapList, MAX_FEED_BYTES, XdpAddressSet};
 use sluice_index::{Object, Problem};
 use sluice_policy::{ListFormat, ListRef};
-use sluice_sets::{AddressList, ListState, read_list};
+use sluice_sets::{AddressList, ListState, is_blank, read_list};
 
 use super::file::{Stamp, read_bytes};
 use super::partial_writes::PartialWrites;
@@ -91,8 +91,8 @@ fn read(file: &Path, known: &mut Option<Stamp>, state: &mut ListState) {
 
 fn read_file(file: &Path) -> Result<AddressList, String> {
     let bytes = read_bytes(file, MAX_FEED_BYTES).map_err(|problem| problem.message)?;
-    // A full disk, a crash or a writer that failed leaves such files.
-    if bytes.is_empty() {
+    // A full disk, a crash or a failed download leaves such a file.
+    if is_blank(&bytes) {
         return Err("the file is empty: if no address is meant, write a comment, as # none".to_owned());
     }
     read_list(&bytes, ListFormat::Plain).map_err(|fault| fault.to_string())
@@ -138,7 +138,7 @@ mod tests {
         let place = tempfile::tempdir().expect("a directory");
         let (mut lists, objects) = (Lists::default(), [naming(&["a.txt"])]);
         for (text, entries, is_sound) in
-            [("192.0.2.7\n", 1, true), ("", 1, false), ("# none\n", 0, true), ("", 0, false)]
+            [("192.0.2.7\n", 1, true), ("\n", 1, false), ("# none\n", 0, true), ("", 0, false)]
         {
             fs::write(place.path().join("a.txt"), text).expect("written");
             let states = lists.read(place.path(), objects.iter());

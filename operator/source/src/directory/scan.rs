@@ -9,10 +9,12 @@ use std::sync::Arc;
 use sluice_index::{Desired, Object, ObjectKey, Problem};
 use sluice_plan::Fleet;
 
-use super::file::{Stamp, read_text};
+use super::file::{MAX_FILE_BYTES, Stamp, read_text};
 use super::lists::Lists;
-use super::parse::{Document, MAX_FILE_BYTES, parse_documents, parse_fleet};
+use super::parse::{Document, parse_documents, parse_fleet};
 use super::partial_writes::PartialWrites;
+use super::skipped::{EXTENSIONS, SkippedFiles, is_hidden};
+use crate::yaml::Origin;
 
 /// Of a directory, what is no policy but the fleet configuration.
 pub const FLEET_FILE: &str = "fleet.yaml";
@@ -23,6 +25,7 @@ pub struct Directory {
     path: PathBuf,
     files: BTreeMap<PathBuf, FileState>,
     lists: Lists,
+    skipped: SkippedFiles,
     /// `None` while it was never read.
     fleet: Option<Fleet>,
     /// Set by the first reading: files that break or come later hold nothing that was in force before.
@@ -33,7 +36,7 @@ pub struct Directory {
 struct FileState {
     /// Modification time, length and inode of the reading; another means read again.
     stamp: Option<Stamp>,
-    good: Vec<(ObjectKey, Arc<Object>)>,
+    good: Vec<(ObjectKey, Arc<Object>, Origin)>,
     /// It was broken when this process started, so what it holds in force is not known.
     unread: bool,
     problems: Vec<Problem>,
@@ -45,6 +48,7 @@ impl Directory {
             path: path.into(),
             files: BTreeMap::new(),
             lists: Lists::default(),
+            skipped: SkippedFiles::default(),
             fleet: None,
             started: false,
         }
@@ -82,6 +86,38 @@ impl Directory {
         Ok(Desired { synced: true, objects, lists, partial, problems, fleet, listed, ..Desired::default() })
     }
 
+    /// Like [`Directory::read`], and also reports skipped files and blocked deletions, for the operator's status.
+    pub(super) fn read_for_status(&mut self) -> io::Result<Desired> {
+        let mut desired = self.read()?;
+        let blocks_deletions = |(file, _): (&PathBuf, _)| {
+            Problem {
+            place: file.display().to_string(),
+            message: "has been unreadable since the operator started and may hold any object, so all deletions wait: \
+                      correct or remove the file"
+                .to_owned(),
+        }
+        };
+        desired.problems.extend(self.files.iter().filter(|(_, state)| state.unread).map(blocks_deletions));
+        desired.problems.extend(self.skipped_files());
+        Ok(desired)
+    }
+
+    /// Names the files that hold policies but are not read.
+    pub fn skipped_files(&mut self) -> Vec<Problem> {
+        self.skipped.refresh(&self.path);
+        self.skipped.notes(&self.path)
+    }
+
+    /// Returns the position of each object that was read. Of two objects with one name, the first is in force.
+    pub fn origins(&self) -> BTreeMap<&ObjectKey, &Origin> {
+        self.files
+            .values()
+            .flat_map(|state| &state.good)
+            .rev()
+            .map(|(key, _, origin)| (key, origin))
+            .collect()
+    }
+
     /// For whoever follows the directory to note which lists are being written.
     pub(super) fn unfinished(&self) -> PartialWrites {
         self.lists.unfinished.clone()
@@ -108,7 +144,7 @@ impl Directory {
         let mut owners: BTreeMap<&ObjectKey, &Path> = BTreeMap::new();
         let (mut objects, mut problems) = (BTreeMap::new(), Vec::new());
         for (file, state) in &self.files {
-            for (key, object) in &state.good {
+            for (key, object, _) in &state.good {
                 if let Some(owner) = owners.get(key) {
                     let message =
                         format!("{key} is already in {}: rename or remove one of them", owner.display());
@@ -135,8 +171,8 @@ impl FileState {
             .and_then(|text| parse_documents(file, &text));
         match parsed {
             Ok(documents) => {
-                self.good =
-                    documents.into_iter().map(|Document { key, object }| (key, Arc::new(object))).collect();
+                let shared = |Document { key, object, origin }| (key, Arc::new(object), origin);
+                self.good = documents.into_iter().map(shared).collect();
                 self.problems.clear();
                 self.unread = false;
             }
@@ -154,9 +190,8 @@ fn policy_files(path: &Path) -> io::Result<Vec<PathBuf>> {
     let mut files = Vec::new();
     for entry in fs::read_dir(path)? {
         let file = entry?.path();
-        let hidden = file.file_name().is_none_or(|name| name.to_string_lossy().starts_with('.'));
-        let extension = file.extension().and_then(|extension| extension.to_str());
-        if !hidden && matches!(extension, Some("yaml" | "yml" | "json")) && !file.is_dir() {
+        let extension = file.extension().and_then(|extension| extension.to_str()).unwrap_or_default();
+        if !is_hidden(&file) && EXTENSIONS.contains(&extension) && !file.is_dir() {
             files.push(file);
         }
     }
@@ -202,7 +237,8 @@ mod tests {
         let (old, new) = (place.path().join("old.yaml"), place.path().join("new.yaml"));
         fs::write(&old, "kind: [broken").expect("written");
         let mut directory = Directory::new(place.path());
-        assert!(directory.read().expect("listed").partial);
+        let blocked = directory.read_for_status().expect("listed");
+        assert!(blocked.partial && blocked.problems[1].message.contains("all deletions wait"));
         fs::write(&old, filter("edge")).expect("written");
         assert!(!directory.read().expect("listed").partial);
         fs::write(&old, "kind: [broken").expect("written");

@@ -44,7 +44,7 @@ pub async fn watch(path: &Path) -> Result<watch::Receiver<Arc<Desired>>, WatchEr
     watcher
         .watch(path, RecursiveMode::NonRecursive)
         .map_err(|source| WatchError::Watch { path: shown.clone(), source })?;
-    let first = directory.read().map_err(|source| WatchError::Read { path: shown, source })?;
+    let first = directory.read_for_status().map_err(|source| WatchError::Read { path: shown, source })?;
     let (sender, receiver) = watch::channel(Arc::new(first));
     let followed = Followed { directory, watcher, folders: BTreeSet::new() };
     tokio::spawn(followed.follow(events, sender));
@@ -98,7 +98,7 @@ impl Followed {
 }
 
 fn publish(directory: &mut Directory, sender: &watch::Sender<Arc<Desired>>) {
-    match directory.read() {
+    match directory.read_for_status() {
         Ok(desired) => sender.send_if_modified(|current| {
             let changed = **current != desired;
             if changed {

@@ -11,8 +11,8 @@ use kube::api::Api;
 use kube::runtime::watcher as watch_objects;
 use kube::runtime::watcher::{self, Event};
 use sluice_crds::ConfigMapList;
-use sluice_policy::{ListFormat, ListRef};
-use sluice_sets::{ListState, read_list};
+use sluice_policy::ListRef;
+use sluice_sets::{AddressList, ListState, is_blank, read_complete_list};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 
@@ -102,33 +102,37 @@ impl Found {
     }
 }
 
-/// A fault leaves the last good reading as it is.
+/// A fault keeps the last good list.
 fn read(found: &Found, wanted: &ConfigMapList, state: &mut ListState) {
     match list(found, wanted.key.as_deref()) {
-        Ok(mut bytes) => {
-            // It came whole, and so did its last line.
-            bytes.push(b'\n');
-            match read_list(&bytes, ListFormat::Plain) {
-                Ok(list) => *state = ListState { good: Some(Arc::new(list)), ..ListState::default() },
-                Err(fault) => state.fault = Some(fault.to_string()),
-            }
-        }
+        Ok(list) => *state = ListState { good: Some(Arc::new(list)), ..ListState::default() },
         Err(fault) => state.fault = Some(fault),
     }
 }
 
-fn list(found: &Found, key: Option<&str>) -> Result<Vec<u8>, String> {
+/// Reads one key, or each key on its own, since they may have different forms.
+fn list(found: &Found, key: Option<&str>) -> Result<AddressList, String> {
     let data = match found {
         Found::Unread => return Err("has not been read yet".to_owned()),
         Found::Unreadable(why) => return Err(why.clone()),
         Found::Absent => return Err("there is no such ConfigMap: make it, or remove its name".to_owned()),
         Found::Data(data) => data,
     };
-    let Some(key) = key else {
-        return Ok(data.values().cloned().collect::<Vec<_>>().join(&b'\n'));
+    let values: Vec<_> = data.iter().filter(|(name, _)| key.is_none_or(|key| key == *name)).collect();
+    if key.is_some() && values.is_empty() {
+        let keys: Vec<&str> = data.keys().map(String::as_str).collect();
+        return Err(format!("has no key of that name: write one of {}", keys.join(", ")));
+    }
+    // A failed download leaves such a value.
+    if !values.is_empty() && values.iter().all(|(_, bytes)| is_blank(bytes)) {
+        return Err("the list is empty: if no address is meant, write a comment, as # none".to_owned());
+    }
+    let read = |(name, bytes): (&String, &Vec<u8>)| {
+        let place = if key.is_none() && data.len() > 1 { format!("key {name}: ") } else { String::new() };
+        read_complete_list(bytes).map_err(|error| format!("{place}{error}"))
     };
-    let keys = || data.keys().map(String::as_str).collect::<Vec<_>>().join(", ");
-    data.get(key).cloned().ok_or_else(|| format!("has no key of that name: write one of {}", keys()))
+    let lists: Vec<AddressList> = values.into_iter().map(read).collect::<Result<_, _>>()?;
+    Ok(AddressList::union(lists.iter()))
 }
 
 fn follow(
@@ -217,6 +221,7 @@ mod tests {
         for (found, key, says) in [
             (found(&[("a", "192.0.2.0/24")]), Some("b"), "write one of a"),
             (found(&[("b", "no list")]), Some("b"), "line 1: \"no list\""),
+            (found(&[("b", "\n")]), Some("b"), "the list is empty"),
             (Found::Absent, None, "there is no such ConfigMap"),
             (Found::Unread, None, "not been read yet"),
         ] {

@@ -85,5 +85,6 @@ impl DirectoryWriter {
 fn file_name(key: &ObjectKey) -> String {
     let parts = [key.kind.name().to_lowercase(), key.namespace.clone(), key.name.clone()];
     let parts: Vec<String> = parts.into_iter().filter(|part| !part.is_empty()).collect();
-    format!("{}.yaml", parts.join("-"))
+    // A name from a file may contain anything, including a path.
+    format!("{}.yaml", parts.join("-").replace('/', "%2F").replace('\0', "%00"))
 }

@@ -1,0 +1,35 @@
+//! Warns about filters that exceed a limit of the compiler on some node.
+
+use sluice_compile::{ClassInput, compile};
+use sluice_lint::{Reason, Warning};
+use sluice_policy::{Filter, NodeSelector};
+
+use crate::policies::Policies;
+
+/// Compiles each group of filters that certainly share a node: those with one selector, and those without any. Returns the
+/// name of the filter that passes the limit, and the warning.
+pub fn warnings(policies: &Policies) -> Vec<(String, Warning)> {
+    let (mut selectors, mut found) = (Vec::new(), Vec::new());
+    for filter in &policies.filters {
+        if !selectors.contains(&&filter.nodes) {
+            selectors.push(&filter.nodes);
+        }
+    }
+    for selector in selectors {
+        let shares_node =
+            |filter: &&Filter| filter.nodes == *selector || filter.nodes == NodeSelector::default();
+        let input = ClassInput {
+            filters: policies.filters.iter().filter(shares_node).collect(),
+            balancers: Vec::new(),
+            failsafe: policies.fleet.failsafe.clone(),
+            balancer_nodes: Default::default(),
+        };
+        let Err(error) = compile(&input) else { continue };
+        let warning = Warning { rule: None, reason: Reason::ExceedsLimit, message: error.to_string() };
+        let named = (error.object().name.clone(), warning);
+        if !found.contains(&named) {
+            found.push(named);
+        }
+    }
+    found
+}

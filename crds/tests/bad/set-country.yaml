@@ -1,0 +1,7 @@
+# expect: "NLD" is not a country code: write two letters, as NL
+apiVersion: sluice.dev/v1alpha1
+kind: XdpAddressSet
+metadata:
+  name: set-country
+spec:
+  countries: [NLD]

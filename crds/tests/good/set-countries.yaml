@@ -1,0 +1,8 @@
+apiVersion: sluice.dev/v1alpha1
+kind: XdpAddressSet
+metadata:
+  name: set-countries
+spec:
+  feeds: [{url: "https://rir.example/delegated-latest"}]
+  countries: [NL, be]
+  except: [set-minimal, 192.0.2.7]

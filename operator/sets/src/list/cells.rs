@@ -1,0 +1,132 @@
+//! Splits a line into cells.
+//!
+//! A CSV library does not fit here: `;` is both a delimiter and a comment sign, and one list may mix delimiters.
+
+use std::borrow::Cow;
+
+use super::entry::Entry;
+use crate::text::is_space;
+
+const DELIMITERS: [char; 4] = ['\t', ',', ';', '|'];
+/// Cells beyond this number are ignored, which limits the work for one very long line.
+const MAX_CELLS: usize = 256;
+
+pub struct Row<'a> {
+    /// Without quotes and surrounding white space.
+    pub cells: Vec<Cow<'a, str>>,
+    pub separator: Separator,
+    /// The last cell begins with a quote that a later line closes.
+    pub continues: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Separator {
+    Spaces,
+    Delimiter(char),
+    /// A semicolon next to a space, which usually begins a comment.
+    Comment,
+}
+
+impl<'a> Row<'a> {
+    /// Uses the `known` delimiter of the table if the line has it, and otherwise the line's first delimiter.
+    pub fn split(line: &'a str, known: Option<char>) -> Row<'a> {
+        if let Some(delimiter) = known.filter(|delimiter| line.contains(*delimiter)) {
+            return Row::delimited(line, delimiter).or_words();
+        }
+        let first_end = line.strip_prefix('"').and_then(closing_quote).map_or(0, |end| end + 2);
+        let content = line[first_end..].split('#').next().unwrap_or_default();
+        let Some((at, delimiter)) = content.char_indices().find(|(_, char)| DELIMITERS.contains(char)) else {
+            return Row::delimited(line, ',').or_words();
+        };
+        let is_spaced = content[..at].ends_with(is_space) || content[at + 1..].starts_with(is_space);
+        let mut row = Row::delimited(line, delimiter);
+        if delimiter == ';' && is_spaced {
+            row.separator = Separator::Comment;
+        }
+        row.or_words()
+    }
+
+    fn delimited(line: &'a str, delimiter: char) -> Row<'a> {
+        let mut row = Row { cells: Vec::new(), separator: Separator::Delimiter(delimiter), continues: false };
+        let mut rest = line;
+        while row.cells.len() < MAX_CELLS {
+            rest = rest.trim_start_matches(' ');
+            let quoted = rest.strip_prefix('"').map(|inner| (inner, closing_quote(inner)));
+            let searched_from = match quoted {
+                Some((_, Some(end))) => end + 2,
+                Some((_, None)) => rest.len(),
+                None => 0,
+            };
+            row.continues = matches!(quoted, Some((_, None)));
+            // A `#` inside a later cell, as in a URL, is text.
+            let ends_cell = |(at, char): &(usize, char)| {
+                let starts_word = || *at == 0 || rest[..*at].ends_with(is_space);
+                *at >= searched_from
+                    && (*char == delimiter || *char == '#' && (row.cells.is_empty() || starts_word()))
+            };
+            let end = rest.char_indices().find(ends_cell);
+            row.cells.push(unquoted(&rest[..end.map_or(rest.len(), |(at, _)| at)]).into());
+            match end {
+                Some((at, char)) if char == delimiter => rest = &rest[at + 1..],
+                _ => break,
+            }
+        }
+        row
+    }
+
+    /// Splits the first cell at spaces instead if it is an entry followed by other words.
+    fn or_words(self) -> Row<'a> {
+        let first = &self.cells[0];
+        let mut words: Vec<&str> =
+            first.split(is_space).filter(|word| !word.is_empty()).take(MAX_CELLS).collect();
+        if words.len() < 2 || Entry::parse(first).is_some() {
+            return self;
+        }
+        let (entry, used) = leading_entry(&words);
+        if !entry.contains(['.', ':'])
+            || !entry.starts_with(|char: char| char.is_ascii_hexdigit() || char == ':')
+        {
+            return self;
+        }
+        words.drain(..used);
+        let cells = [entry].into_iter().chain(words.into_iter().map(str::to_owned)).map(Cow::Owned).collect();
+        Row { cells, separator: Separator::Spaces, continues: false }
+    }
+}
+
+/// Joins the words of an entry such as `192.0.2.1 - 192.0.2.9`. Returns the entry's text and its number of words.
+fn leading_entry(words: &[&str]) -> (String, usize) {
+    let is_address = |word: &str| word.parse::<std::net::IpAddr>().is_ok();
+    match *words {
+        [first, "-" | "\u{2013}" | "to", last, ..] if is_address(first) && is_address(last) => {
+            (format!("{first}-{last}"), 3)
+        }
+        [address, "/" | "mask" | "netmask", length, ..] if is_address(address) => {
+            (format!("{address}/{length}"), 3)
+        }
+        [address, length, ..]
+            if is_address(address) && length.starts_with('/') && !length.starts_with("//") =>
+        {
+            (format!("{address}{length}"), 2)
+        }
+        _ => (words[0].to_owned(), 1),
+    }
+}
+
+/// Finds the quote that ends a quoted cell. Two quotes in a row stand for one inside the cell.
+pub fn closing_quote(text: &str) -> Option<usize> {
+    let mut from = 0;
+    loop {
+        let at = from + text[from..].find('"')?;
+        if !text[at + 1..].starts_with('"') {
+            return Some(at);
+        }
+        from = at + 2;
+    }
+}
+
+fn unquoted(cell: &str) -> &str {
+    let cell = cell.trim_matches(is_space);
+    let inside = |quote| cell.strip_prefix(quote)?.strip_suffix(quote);
+    inside('"').or_else(|| inside('\'')).unwrap_or(cell).trim_matches(is_space)
+}

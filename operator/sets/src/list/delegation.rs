@@ -1,0 +1,68 @@
+//! Reads the delegation files of the regional internet registries, whose records are
+//! `registry|country|type|start|value|date|status`.
+
+use std::collections::BTreeMap;
+use std::net::Ipv4Addr;
+
+use super::collector::Collector;
+use super::entry::{Entry, Range};
+use super::error::ListError;
+use super::lines::{self, Line};
+use crate::address_list::AddressList;
+
+const REGISTRIES: [&str; 7] = ["afrinic", "apnic", "arin", "iana", "lacnic", "ripencc", "nro"];
+
+/// Whether this is a record, or the version line, which has the registry in its second field.
+pub fn is_line(line: &str) -> bool {
+    line.matches('|').count() >= 5 && line.split('|').take(2).any(|field| REGISTRIES.contains(&field))
+}
+
+pub fn read(text: &[u8]) -> Result<AddressList, ListError> {
+    let mut countries: BTreeMap<String, Collector> = BTreeMap::new();
+    let (mut announced, mut found) = (None, 0);
+    for Line { number, text, .. } in lines::with_content(text) {
+        let fields: Vec<&str> = text.splitn(8, '|').collect();
+        let invalid = || {
+            let problem = "is not a delegation record: write registry|country|type|start|value|date|status";
+            ListError::at(number, &text, problem)
+        };
+        match fields[..] {
+            [_, registry, _, records, ..] if REGISTRIES.contains(&registry) => {
+                announced = Some((number, records.parse::<u64>().map_err(|_| invalid())?));
+            }
+            [_, _, _, _, _, "summary", ..] => {}
+            [_, _, "asn", _, _, _, _, ..]
+            | [_, _, _, _, _, _, "available" | "reserved" | "ianapool" | "ietf", ..] => {
+                found += 1;
+            }
+            [_, country, family, start, value, _, "allocated" | "assigned", ..] if is_country(country) => {
+                found += 1;
+                let entry = entry(family, start, value).ok_or_else(invalid)?;
+                countries.entry(country.to_owned()).or_default().add(entry);
+            }
+            _ => return Err(invalid()),
+        }
+    }
+    if let Some((line, named)) = announced.filter(|(_, named)| found < *named) {
+        return Err(ListError::NotWhole { line, named, found });
+    }
+    let by_country = countries.into_iter().map(|(country, collector)| Ok((country, collector.finish()?)));
+    Ok(AddressList { by_country: by_country.collect::<Result<_, ListError>>()?, ..AddressList::default() })
+}
+
+fn is_country(code: &str) -> bool {
+    matches!(code.len(), 0 | 2) && code.bytes().all(|byte| byte.is_ascii_uppercase())
+}
+
+/// `value` is a number of addresses for IPv4, not always a power of two, and a prefix length for IPv6.
+fn entry(family: &str, start: &str, value: &str) -> Option<Entry> {
+    match family {
+        "ipv4" => {
+            let first: Ipv4Addr = start.parse().ok()?;
+            let last = first.to_bits().checked_add(value.parse::<u32>().ok()?.checked_sub(1)?)?;
+            Range::new(first.into(), Ipv4Addr::from_bits(last).into()).map(Entry::Range)
+        }
+        "ipv6" => format!("{start}/{value}").parse().ok().map(|net| Entry::Prefix(ipnet::IpNet::V6(net))),
+        _ => None,
+    }
+}

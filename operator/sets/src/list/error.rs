@@ -1,0 +1,46 @@
+//! The reasons why a list is rejected.
+
+use sluice_crds::printable;
+
+/// The most characters of a line that a message quotes.
+const MAX_QUOTED: usize = 64;
+
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum ListError {
+    #[error(
+        "line {line}: \"{found}\" is no prefix and no address: write 192.0.2.0/24, 192.0.2.7 or 2001:db8::/32"
+    )]
+    NoPrefix { line: usize, found: String },
+    /// A line with a known cause. `problem` continues the sentence and ends with the fix.
+    #[error("line {line}: \"{found}\" {problem}")]
+    Line { line: usize, found: String, problem: String },
+    #[error("line {line}: {problem}")]
+    Json { line: usize, problem: String },
+    #[error("line {line} names {named} records and {found} are there: the list is not whole")]
+    NotWhole { line: usize, named: u64, found: u64 },
+    #[error(
+        "the closing metadata line is missing, so the download was cut short: wait for the next one, or set format \
+         Plain if the list is not from Spamhaus"
+    )]
+    NoClosingLine,
+    #[error("\"{found}\" may be cut short: if the list is whole, end its last line with a line break")]
+    CutShort { found: String },
+    #[error("is compressed or a spreadsheet: unpack it, or save it as CSV")]
+    Compressed,
+    #[error("its ranges need more than {limit} prefixes: split the list")]
+    TooManyRanges { limit: usize },
+}
+
+impl ListError {
+    pub(super) fn no_prefix(line: usize, found: &str) -> ListError {
+        ListError::NoPrefix { line, found: quote(found) }
+    }
+
+    pub(super) fn at(line: usize, found: &str, problem: impl Into<String>) -> ListError {
+        ListError::Line { line, found: quote(found), problem: problem.into() }
+    }
+}
+
+pub(super) fn quote(text: &str) -> String {
+    printable(&text.chars().take(MAX_QUOTED).collect::<String>()).into_owned()
+}

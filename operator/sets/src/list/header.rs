@@ -1,0 +1,81 @@
+//! Recognises the column names of a table.
+
+use super::cells::{Row, Separator};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Column {
+    /// Addresses, prefixes or ranges.
+    Address,
+    /// The first address of a range.
+    Start,
+    /// The last address of a range.
+    End,
+    /// A prefix length or a netmask.
+    Length,
+    Other,
+}
+
+pub struct Header {
+    columns: Vec<Column>,
+    pub delimiter: Option<char>,
+}
+
+impl Header {
+    /// Returns `None` for a row with an address or a host name, which is more likely a broken entry than a header.
+    pub fn parse(row: &Row) -> Option<Header> {
+        let is_data = |cell: &str| cell.trim_end_matches('.').contains('.') || cell.matches(':').count() > 1;
+        if row.cells.iter().any(|cell| is_data(cell)) {
+            return None;
+        }
+        let delimiter = match row.separator {
+            Separator::Delimiter(delimiter) if row.cells.len() > 1 => Some(delimiter),
+            _ => None,
+        };
+        let header = Header { columns: row.cells.iter().map(|cell| column(cell)).collect(), delimiter };
+        (header.names_addresses() || header.columns.len() > 1).then_some(header)
+    }
+
+    pub fn names_addresses(&self) -> bool {
+        self.columns.iter().any(|column| *column != Column::Other)
+    }
+
+    pub fn width(&self) -> usize {
+        self.columns.len()
+    }
+
+    pub fn column(&self, index: usize) -> Column {
+        self.columns.get(index).copied().unwrap_or(Column::Other)
+    }
+
+    /// Finds the column with this meaning, other than the column of the entries themselves.
+    pub fn find(&self, wanted: Column, entries: usize) -> Option<usize> {
+        (0..self.columns.len()).find(|index| *index != entries && self.columns[*index] == wanted)
+    }
+}
+
+fn column(name: &str) -> Column {
+    let letters = name.chars().filter(char::is_ascii_alphabetic).collect::<String>().to_ascii_lowercase();
+    let mut rest = letters.as_str();
+    // Longer words come first, so that "address" is not taken for "addr".
+    let address_words =
+        ["addresses", "address", "addr", "network", "subnet", "range", "host", "ipv", "ips", "ip"];
+    let without = |text| {
+        let stripped = |word| str::strip_prefix(text, word).or_else(|| str::strip_suffix(text, word));
+        address_words.into_iter().find_map(stripped)
+    };
+    while let Some(shorter) = without(rest) {
+        rest = shorter;
+    }
+    let mentions_address = rest.len() < letters.len();
+    match rest {
+        "start" | "first" | "from" | "begin" | "low" | "min" => Column::Start,
+        "end" | "last" | "to" | "stop" | "high" | "max" | "broadcast" => Column::End,
+        "mask" | "netmask" | "prefix" | "cidr" | "length" | "len" | "bits" | "prefixlength" | "prefixlen"
+        | "masklength" | "masklen" | "maskbits" => Column::Length,
+        "net" | "netblock" | "block" | "source" | "src" | "dst" | "indicator" | "prefixes" | "cidrs" => {
+            Column::Address
+        }
+        "" | "s" | "destination" | "client" | "remote" if mentions_address => Column::Address,
+        _ => Column::Other,
+    }
+}

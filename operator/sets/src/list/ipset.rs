@@ -1,0 +1,47 @@
+//! Reads the output of `ipset save`.
+
+use super::collector::Collector;
+use super::entry::Entry;
+use super::error::{ListError, quote};
+use super::lines::{self, Line};
+use crate::address_list::AddressList;
+
+pub fn is_command(line: &str) -> bool {
+    matches!(line.split_whitespace().next(), Some("create" | "flush" | "add" | "-N" | "-A"))
+        && line.contains(' ')
+}
+
+pub fn read(text: &[u8]) -> Result<AddressList, ListError> {
+    let mut collector = Collector::default();
+    // An ipset holds one family, so a list may consist of one set for IPv4 and one for IPv6.
+    let mut set_names: [Option<String>; 2] = [None, None];
+    for Line { number, text, .. } in lines::with_content(text) {
+        let error = |problem: &str| Err(ListError::at(number, &text, problem));
+        // Options follow the entry, and the last of them may be a quoted comment.
+        let words: Vec<&str> = text.split('"').next().unwrap_or_default().split_whitespace().collect();
+        let (name, member, options) = match words[..] {
+            ["create" | "flush" | "-N", _, ..] | ["COMMIT"] => continue,
+            ["add" | "-A", name, member, ref options @ ..] => (name, member, options),
+            _ => return error("is not a line of ipset save: write create or add lines only"),
+        };
+        if member.contains(',') {
+            return error(
+                "has a port, an interface or a second address: use an ipset of type hash:ip or hash:net",
+            );
+        }
+        if options.contains(&"nomatch") {
+            return error("is an exception: remove the line and write the prefix in spec.except");
+        }
+        let entry = Entry::require(number, member)?;
+        let is_v6 = member.contains(':');
+        let first_name = set_names[usize::from(is_v6)].get_or_insert_with(|| name.to_owned());
+        if first_name != name {
+            let first = quote(first_name);
+            return error(&format!(
+                "belongs to another ipset than {first}: save one set with ipset save {first}"
+            ));
+        }
+        collector.add(entry);
+    }
+    collector.finish()
+}

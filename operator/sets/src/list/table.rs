@@ -1,0 +1,167 @@
+//! Reads a list with one entry on each line, with optional further columns and a header.
+
+use super::cells::{Row, Separator, closing_quote};
+use super::collector::Collector;
+use super::columns::Columns;
+use super::entry::{Entry, rejection};
+use super::error::ListError;
+use super::header::{Column, Header};
+use super::lines::{self, Line};
+use crate::address_list::AddressList;
+use crate::fast_parse::plain_v4;
+
+/// The most lines of titles and column names before the first entry.
+const MAX_PREAMBLE: usize = 6;
+
+pub fn read(text: &[u8]) -> Result<AddressList, ListError> {
+    let mut table = Table::default();
+    for (number, bytes) in lines::numbered(text) {
+        match plain_v4(bytes).filter(|_| table.column == Some(0) && table.unfinished.is_none()) {
+            Some(net) => table.collector.add_prefix(net.into()),
+            None => table.read_line(Line::new(number, bytes))?,
+        }
+    }
+    check_last_line(text)?;
+    if let Some(line) = table.unfinished {
+        return Err(ListError::at(line.number, &line.text, "has an open quote: close it"));
+    }
+    if let Some(Line { number, text, .. }) = table.preamble.first() {
+        let problem = "is a header without entries: if no address is meant, write a comment, as # none";
+        let is_header = table.preamble.len() == 1 && table.has_named_columns();
+        return Err(if is_header { ListError::at(*number, text, problem) } else { rejection(*number, text) });
+    }
+    if table.column.is_none() {
+        check_first_column(text)?;
+    }
+    table.columns.finish()?;
+    table.collector.finish()
+}
+
+#[derive(Default)]
+struct Table<'a> {
+    collector: Collector,
+    columns: Columns,
+    /// The column of the entries, which the first row with an entry decides.
+    column: Option<usize>,
+    /// The lines before the first entry. They are an error unless the last of them is a header.
+    preamble: Vec<Line<'a>>,
+    /// A row whose quoted cell continues on the next line.
+    unfinished: Option<Line<'a>>,
+}
+
+impl<'a> Table<'a> {
+    fn has_named_columns(&self) -> bool {
+        self.columns.header.as_ref().is_some_and(Header::names_addresses)
+    }
+
+    fn read_line(&mut self, mut line: Line<'a>) -> Result<(), ListError> {
+        if let Some(mut start) = self.unfinished.take() {
+            start.text.to_mut().extend([" ", &line.text]);
+            if closing_quote(&line.text).is_none() {
+                self.unfinished = Some(start);
+                return Ok(());
+            }
+            line = start;
+        }
+        let header = self.columns.header.as_ref();
+        let delimiter = header.and_then(|header| header.delimiter);
+        // If the entries are in a later column, `;192.0.2.7` is a row with an empty first cell, and so is a leading tab.
+        let is_later_column = self.column.map_or(header.is_some(), |column| column > 0);
+        if !(line.has_content() || is_later_column && delimiter == Some(';') && is_semicolon_row(&line)) {
+            return Ok(());
+        }
+        let mut row = Row::split(&line.text, delimiter);
+        if is_later_column {
+            row.cells.splice(..0, std::iter::repeat_n("".into(), line.leading_tabs));
+        }
+        let may_be_comment = matches!(row.separator, Separator::Comment | Separator::Delimiter(';'));
+        if row.continues && (header.is_some() || !may_be_comment) {
+            self.unfinished = Some(line);
+            return Ok(());
+        }
+        if row.cells.iter().all(|cell| cell.is_empty()) {
+            return Ok(());
+        }
+        if self.column.is_none() {
+            self.column = self.find_column(&line, &row)?;
+        }
+        match self.column {
+            Some(column) => self.collector.add(self.columns.entry(&line, &row, column)?),
+            None => self.preamble.push(line),
+        }
+        Ok(())
+    }
+
+    /// Returns `None` for a title or a header.
+    fn find_column(&mut self, line: &Line, row: &Row) -> Result<Option<usize>, ListError> {
+        let first = self.preamble.first().unwrap_or(line);
+        let header = self.columns.header.as_ref();
+        let Some(column) = entry_column(row, header) else {
+            if self.has_named_columns()
+                || header.is_some() && row.cells.iter().any(|cell| looks_like_entry(cell))
+            {
+                return Err(rejection(line.number, &line.text));
+            }
+            if self.preamble.len() == MAX_PREAMBLE || row.cells.iter().any(|cell| looks_like_entry(cell)) {
+                return Err(rejection(first.number, &first.text));
+            }
+            self.columns.header = Header::parse(row);
+            return Ok(None);
+        };
+        // Without a known column name, only the number of columns shows that the previous line was a header.
+        let fits = |header: &Header| header.names_addresses() || header.width() == row.cells.len();
+        if !self.preamble.is_empty() && !header.is_some_and(fits) {
+            return Err(rejection(first.number, &first.text));
+        }
+        self.preamble.clear();
+        Ok(Some(column))
+    }
+}
+
+fn is_semicolon_row(line: &Line) -> bool {
+    line.text.starts_with(';') && !line.text.starts_with("; ")
+}
+
+/// Prefers a column that the header names. Words in a sentence never count, so an error page is not taken for a list.
+fn entry_column(row: &Row, header: Option<&Header>) -> Option<usize> {
+    let entries = (0..row.cells.len()).filter(|index| Entry::parse(&row.cells[*index]).is_some());
+    let rank = |index: &usize| match header.map(|header| header.column(*index)) {
+        Some(Column::Address | Column::Start | Column::Length) => 0,
+        Some(Column::Other) | None => 1,
+        Some(Column::End) => 2,
+    };
+    let is_table = matches!(row.separator, Separator::Delimiter(_)) || header.is_some();
+    let follows_broken_entry = header.is_none() && looks_like_entry(&row.cells[0]);
+    entries.min_by_key(rank).filter(|column| *column == 0 || is_table && !follows_broken_entry)
+}
+
+fn looks_like_entry(cell: &str) -> bool {
+    cell.matches('.').count() >= 3 && cell.starts_with(char::is_numeric)
+}
+
+/// Rejects a last line without a line break if another digit would change its prefix: `/2` may be the start of `/24`.
+fn check_last_line(text: &[u8]) -> Result<(), ListError> {
+    let last = String::from_utf8_lossy(text.rsplit(|byte| *byte == b'\n').next().unwrap_or_default());
+    let cell = last.rsplit([' ', '\t', ',', ';', '|']).next().unwrap_or_default();
+    let is_comment = last.contains('#') || last.contains("; ") || last.starts_with(';');
+    match cell.parse::<ipnet::IpNet>() {
+        Ok(net) if !is_comment && (1..=net.max_prefix_len() / 10).contains(&net.prefix_len()) => {
+            Err(ListError::CutShort { found: cell.to_owned() })
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Rejects a list without entries if it looks like a spreadsheet whose first column is empty.
+fn check_first_column(text: &[u8]) -> Result<(), ListError> {
+    for (number, bytes) in lines::numbered(text) {
+        let Line { text, .. } = Line::new(number, bytes);
+        let is_entry = |cell: &str| Entry::parse(cell.trim_matches('"')).is_some();
+        if text.starts_with(';') && text.split(';').any(is_entry) {
+            let problem = "begins with ; and is therefore a comment, like every other line: remove the empty first \
+                           column, or begin comments with #";
+            return Err(ListError::at(number, &text, problem));
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,78 @@
+//! JSON lists, `ipset save` and RIR delegation files.
+
+use sluice_policy::ListFormat;
+use sluice_sets::read_list;
+
+use crate::{assert_read, assert_rejected, shown};
+
+const BOTH: &str = "192.0.2.0/24 2001:db8::/32";
+
+#[test]
+fn json_forms_are_read() {
+    let aws = r#"{"syncToken": "1", "prefixes": [{"ip_prefix": "192.0.2.0/24", "region": "x"}],
+                  "ipv6_prefixes": [{"ipv6_prefix": "2001:db8::/32"}]}"#;
+    let google =
+        r#"{"prefixes": [{"ipv4Prefix": "192.0.2.0/24", "scope": "x"}, {"ipv6Prefix": "2001:db8::/32"}]}"#;
+    assert_read(&[
+        (aws, BOTH),
+        (google, BOTH),
+        ("# today\n{\"cidr\":\"192.0.2.0/24\",\"sblid\":\"SBL1\"}\n{\"network\":\"2001:db8::/32\"}\n", BOTH),
+        (r#"["192.0.2.0/24", "2001:db8::/32"]"#, BOTH),
+        (r#"{"ip": "192.0.2.7", "network": "192.0.0.0/8"}"#, "192.0.2.7/32"),
+        (r#"{"network": "192.0.2.0", "prefix_length": 24}"#, "192.0.2.0/24"),
+    ]);
+}
+
+#[test]
+fn broken_json_is_rejected() {
+    assert_rejected(&[
+        ("{\"prefixes\": [{\"ip_prefix\": \"192.0.2.0/24\"}", "cut short"),
+        ("{\"cidr\":\"192.0.2.0/24\"}\n{\"cidr\":\"192.0", "line 2: the JSON ends"),
+        ("{\"cidr\":\"192.0.2.0/24\"}\n{\"cidr\":\"x\"}\n", "line 2: \"x\" is no prefix"),
+        ("{\"error\": \"too many requests\"}", "has no address"),
+        ("{\"cidr\" 1}", "invalid JSON"),
+    ]);
+}
+
+#[test]
+fn spamhaus_list_needs_its_closing_line() {
+    let records =
+        "{\"cidr\":\"192.0.2.0/24\",\"sblid\":\"SBL1\"}\n{\"cidr\":\"2001:db8::/32\",\"sblid\":\"SBL2\"}\n";
+    let read = |end: &str| {
+        let list = read_list(format!("{records}{end}").as_bytes(), ListFormat::SpamhausJson);
+        list.map_or_else(|error| error.to_string(), |list| shown(&list))
+    };
+    assert_eq!(read("{\"type\":\"metadata\",\"records\":2}\n"), BOTH);
+    assert!(
+        read("{\"type\":\"metadata\",\"records\":3}\n").contains("line 3 names 3 records and 2 are there")
+    );
+    assert!(read("").contains("closing metadata line is missing"));
+}
+
+#[test]
+fn ipset_save_is_read() {
+    let text = "create bad hash:net family inet\nadd bad 192.0.2.0/24 timeout 60 comment \"a nomatch b\"\n\
+                create bad6 hash:net family inet6\nadd bad6 2001:db8::/32\n";
+    assert_read(&[(text, BOTH)]);
+    assert_rejected(&[
+        ("add bad 192.0.2.7\nadd good 192.0.2.8\n", "another ipset than bad"),
+        ("add bad 192.0.2.7 nomatch\n", "spec.except"),
+        ("add bad 192.0.2.7,tcp:22\n", "hash:ip"),
+        ("add bad 192.0.2.7\ndel bad 192.0.2.7\n", "line 2:"),
+    ]);
+}
+
+#[test]
+fn delegation_file_is_filtered_by_country() {
+    let text = "2|ripencc|1|5|19830705|20260101|+0100\nripencc|*|ipv4|*|3|summary\n\
+                ripencc|NL|asn|64500|1|20100101|allocated\nripencc|NL|ipv4|10.0.0.0|768|20100101|allocated|id\n\
+                ripencc|BE|ipv4|192.0.2.0|256|20100101|assigned\nripencc||ipv4|198.51.100.0|256||available\n\
+                ripencc|NL|ipv6|2001:db8::|32|20100101|allocated\n";
+    let list = read_list(text.as_bytes(), ListFormat::Plain).expect("a list");
+    assert_eq!(shown(&list.select(&["NL".to_owned()])), "10.0.0.0/23 10.0.2.0/24 2001:db8::/32");
+    assert!(list.check_countries(&[]).expect_err("no choice").contains("spec.countries"));
+    let cut = &text[..text.rfind("ripencc").expect("a last line")];
+    assert_rejected(&[(cut, "names 5 records and 4 are there")]);
+    let plain = read_list(b"192.0.2.7\n", ListFormat::Plain).expect("a list");
+    assert!(plain.check_countries(&["NL".to_owned()]).is_err());
+}

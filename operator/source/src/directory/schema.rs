@@ -1,0 +1,168 @@
+//! Uses a kind's schema to accept the spellings that people and templates write, and to explain values of the wrong type.
+
+use serde_json::Value;
+
+/// The most characters of a value that a message quotes.
+const MAX_QUOTED: usize = 64;
+/// Larger numbers lose digits in floating-point notation.
+const MAX_EXACT_FLOAT: f64 = (1u64 << 53) as f64;
+
+/// Rewrites values whose meaning is clear although their type differs from the schema's. `field` is the value's key.
+pub fn normalize(value: &mut Value, schema: &Value, field: &str) {
+    match value {
+        Value::Object(fields) => {
+            fields.iter_mut().for_each(|(name, value)| normalize(value, &schema["properties"][name], name));
+        }
+        Value::Array(items) => {
+            let schema = &schema["items"];
+            for item in items {
+                normalize(item, schema, field);
+                if type_of(schema) == Some("string") {
+                    item_as_text(item, field);
+                }
+            }
+        }
+        // Helm writes a million as 1e+06.
+        Value::Number(number) if schema["type"] == "integer" && number.is_f64() => {
+            let whole =
+                number.as_f64().filter(|float| float.fract() == 0.0 && float.abs() <= MAX_EXACT_FLOAT);
+            if let Some(whole) = whole {
+                *value = Value::from(whole as i64);
+            }
+        }
+        Value::String(text) if field == "protocol" && schema["enum"].is_array() => {
+            text.make_ascii_uppercase()
+        }
+        _ => {}
+    }
+}
+
+fn item_as_text(item: &mut Value, field: &str) {
+    match (field, &*item) {
+        // EtherTypes are hexadecimal, and the number no longer shows whether it was written 8100 or 0x8100.
+        ("etherTypes", _) => {}
+        // YAML 1.1 reads Norway's code as false.
+        ("countries", Value::Bool(false)) => *item = "NO".into(),
+        (_, Value::Number(number)) if !number.is_f64() => *item = number.to_string().into(),
+        _ => {}
+    }
+}
+
+/// A value that does not fit its schema.
+pub struct Mismatch {
+    pub path: String,
+    pub message: String,
+}
+
+/// Finds wrong types, unknown choices and missing fields. Other limits are left to validation, which explains them better.
+pub fn mismatches(value: &Value, schema: &Value, path: &str, found: &mut Vec<Mismatch>) {
+    if !fits(value, schema) {
+        let message = format!("{}: write {}", describe(value), advice(value, schema, path));
+        return found.push(Mismatch { path: path.to_owned(), message });
+    }
+    let child = |name: &str| if path.is_empty() { name.to_owned() } else { format!("{path}.{name}") };
+    if let Value::Object(fields) = value {
+        for name in texts(&schema["required"]).filter(|name| !fields.contains_key(*name)) {
+            let wanted = advice(&Value::Null, &schema["properties"][name], name);
+            found.push(Mismatch { path: child(name), message: format!("is missing: write {wanted}") });
+        }
+        for (name, value) in fields {
+            let schema = schema["properties"].get(name).unwrap_or(&schema["additionalProperties"]);
+            mismatches(value, schema, &child(name), found);
+        }
+    }
+    for (index, item) in value.as_array().into_iter().flatten().enumerate() {
+        mismatches(item, &schema["items"], &format!("{path}[{index}]"), found);
+    }
+}
+
+/// A value that may be a number or text counts as text, because `normalize` converts the numbers.
+fn type_of(schema: &Value) -> Option<&str> {
+    if schema["x-kubernetes-int-or-string"] == true { Some("string") } else { schema["type"].as_str() }
+}
+
+fn texts(list: &Value) -> impl Iterator<Item = &str> {
+    list.as_array().into_iter().flatten().filter_map(Value::as_str)
+}
+
+fn fits(value: &Value, schema: &Value) -> bool {
+    match (type_of(schema), value) {
+        (None, _) => true,
+        (_, Value::Null) => schema["nullable"] == true,
+        (Some("string"), Value::String(_)) => schema["enum"].as_array().is_none_or(|all| all.contains(value)),
+        (Some("integer"), Value::Number(number)) => {
+            let (least, most) = bounds(schema);
+            number.as_i128().is_some_and(|number| (least..=most).contains(&number))
+        }
+        (Some(wanted), _) => match value {
+            Value::Number(_) => wanted == "number",
+            Value::Bool(_) => wanted == "boolean",
+            Value::Array(_) => wanted == "array",
+            Value::Object(_) => wanted == "object",
+            Value::String(_) | Value::Null => false,
+        },
+    }
+}
+
+fn bounds(schema: &Value) -> (i128, i128) {
+    let (least, most): (i128, i128) = match schema["format"].as_str() {
+        Some("int32") => (i32::MIN.into(), i32::MAX.into()),
+        Some("uint32") => (0, u32::MAX.into()),
+        _ => (i64::MIN.into(), i64::MAX.into()),
+    };
+    let bound = |name: &str| schema[name].as_f64().map(|bound| bound as i128);
+    (bound("minimum").unwrap_or(least), bound("maximum").unwrap_or(most))
+}
+
+fn describe(value: &Value) -> String {
+    match value {
+        Value::Null => "is empty".to_owned(),
+        Value::Bool(value) => format!("found {value}"),
+        Value::Number(number) => format!("found the number {number}"),
+        Value::String(text) => format!("found \"{}\"", text.chars().take(MAX_QUOTED).collect::<String>()),
+        Value::Array(_) => "found a list".to_owned(),
+        Value::Object(_) => "found a mapping".to_owned(),
+    }
+}
+
+fn advice(value: &Value, schema: &Value, path: &str) -> String {
+    let field = path.rsplit('.').next().unwrap_or_default();
+    match type_of(schema).unwrap_or_default() {
+        "string" if schema["enum"].is_array() => {
+            format!("one of {}", texts(&schema["enum"]).collect::<Vec<_>>().join(", "))
+        }
+        "string" if schema["type"].is_null() => "a whole number, or text in quotes".to_owned(),
+        "string" if value.is_number() || value.is_boolean() => "the value in quotes".to_owned(),
+        "string" => "a single value".to_owned(),
+        "integer" => {
+            let quotes = if value.is_string() { ", without quotes or leading zeros" } else { "" };
+            match bounds(schema) {
+                (least, most) if most < i64::MAX.into() => {
+                    format!("a whole number from {least} to {most}{quotes}")
+                }
+                _ => format!("a whole number{quotes}"),
+            }
+        }
+        "number" => "a number".to_owned(),
+        "boolean" => "true or false, without quotes".to_owned(),
+        "array" => format!("{field}: [...], or one item on each line after a -"),
+        _ => mapping_advice(schema, field),
+    }
+}
+
+/// Shows the likeliest key, and lists the others.
+fn mapping_advice(schema: &Value, field: &str) -> String {
+    let Some(properties) = schema["properties"].as_object() else {
+        return "a mapping, as {key: value}".to_owned();
+    };
+    let names: Vec<&str> = properties.keys().map(String::as_str).collect();
+    let usual = ["cidrs", "names", "static", "matchLabels", "outer", "set"];
+    let likeliest = texts(&schema["required"]).chain(usual).find(|name| names.contains(name));
+    let example = match likeliest {
+        Some(name) if properties[name]["type"] == "array" => format!("{{{name}: [...]}}"),
+        Some(name) => format!("{{{name}: ...}}"),
+        None => "{...}".to_owned(),
+    };
+    let example = if field.ends_with(']') { example } else { format!("{field}: {example}") };
+    format!("{example}; its fields are {}", names.join(", "))
+}

@@ -1,0 +1,105 @@
+//! Finds policy files that the directory source does not read, so that they are not ignored silently.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use sluice_index::Problem;
+
+use super::file::{MAX_FILE_BYTES, Stamp, read_text};
+
+pub const EXTENSIONS: [&str; 3] = ["yaml", "yml", "json"];
+/// Limits the search, which runs at every change. It also ends a cycle of symbolic links.
+const MAX_ENTRIES: usize = 2000;
+const MAX_DEPTH: usize = 6;
+
+/// Remembers which files hold policies, so that unchanged files are not read again.
+#[derive(Debug, Default)]
+pub struct SkippedFiles(BTreeMap<PathBuf, (Option<Stamp>, bool)>);
+
+impl SkippedFiles {
+    pub fn refresh(&mut self, directory: &Path) {
+        let mut known = std::mem::take(&mut self.0);
+        for file in candidates(directory) {
+            let stamp = Stamp::of(&file);
+            let has_policy = match known.remove(&file) {
+                Some((old, has_policy)) if old == stamp => has_policy,
+                _ => has_policy(&file),
+            };
+            self.0.insert(file, (stamp, has_policy));
+        }
+    }
+
+    pub fn notes(&self, directory: &Path) -> Vec<Problem> {
+        let note = |file: &PathBuf| {
+            let message = match file.parent() == Some(directory) {
+                true => "is not read, because its extension is not in lower case: rename it",
+                false => "is not read, because it is in a subfolder: move it to the policy directory itself",
+            };
+            Problem { place: file.display().to_string(), message: message.to_owned() }
+        };
+        self.0.iter().filter(|(_, (_, has_policy))| *has_policy).map(|(file, _)| note(file)).collect()
+    }
+}
+
+/// The operator's own status files have no `spec`, and may lie in a subfolder.
+fn has_policy(file: &Path) -> bool {
+    let is_policy =
+        |text: String| text.contains("sluice.dev/") && (text.contains("spec:") || text.contains("\"spec\""));
+    read_text(file, MAX_FILE_BYTES).is_ok_and(is_policy)
+}
+
+pub fn is_hidden(path: &Path) -> bool {
+    path.file_name().is_none_or(|name| name.as_encoded_bytes().starts_with(b"."))
+}
+
+fn candidates(directory: &Path) -> Vec<PathBuf> {
+    let (mut files, mut folders) = (Vec::new(), VecDeque::from([(directory.to_owned(), 0)]));
+    let mut visited = 0;
+    while let Some((folder, depth)) = folders.pop_front().filter(|_| visited < MAX_ENTRIES) {
+        let paths = fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.path());
+        for path in paths.filter(|path| !is_hidden(path)) {
+            visited += usize::from(depth > 0);
+            let extension = path.extension().and_then(|extension| extension.to_str()).unwrap_or_default();
+            let is_read = depth == 0 && EXTENSIONS.contains(&extension);
+            if is_read || visited > MAX_ENTRIES {
+                continue;
+            }
+            if EXTENSIONS.contains(&&*extension.to_ascii_lowercase()) {
+                files.push(path);
+            } else if depth < MAX_DEPTH && path.is_dir() {
+                folders.push_back((path, depth + 1));
+            }
+        }
+    }
+    files
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn policies_in_subfolders_and_with_upper_case_extensions_are_named() {
+        let place = tempfile::tempdir().expect("a directory");
+        let policy = "apiVersion: sluice.dev/v1alpha1\nspec: {}\n";
+        let status = "apiVersion: sluice.dev/v1alpha1\nstatus: {}\n";
+        for (name, text) in [
+            ("read.yaml", policy),
+            ("MORE.YAML", policy),
+            ("team/a/core.yml", policy),
+            ("..data/read.yaml", policy),
+            ("status/edge.yaml", status),
+        ] {
+            let file = place.path().join(name);
+            fs::create_dir_all(file.parent().expect("a folder")).expect("created");
+            fs::write(file, text).expect("written");
+        }
+        let mut skipped = SkippedFiles::default();
+        skipped.refresh(place.path());
+        let notes: Vec<String> = skipped.notes(place.path()).iter().map(ToString::to_string).collect();
+        assert_eq!(notes.len(), 2, "{notes:?}");
+        assert!(notes[0].contains("MORE.YAML: is not read, because its extension"), "{notes:?}");
+        assert!(notes[1].contains("core.yml: is not read, because it is in a subfolder"), "{notes:?}");
+    }
+}
