@@ -1,7 +1,7 @@
 # Thin names for commands that can be run by hand just as well.
 # CARGO_TARGET_DIR, SLUICE_CACHE (see setup.sh) and the usual cargo variables are respected.
 .DEFAULT_GOAL := help
-.PHONY: help setup build demo demo-up demo-down build-tests test test-full test-kernels test-upgrade verify fix generate fuzz fuzz-decoders soak bench bench-scale image clean
+.PHONY: help setup build demo demo-up demo-down build-tests test test-full test-kernels test-upgrade verify fix generate fuzz fuzz-decoders soak bench bench-protection bench-scale image clean
 
 TARGET_DIR := $(or $(CARGO_TARGET_DIR),target)
 ARCH := $(shell uname -m)-unknown-linux-gnu
@@ -22,7 +22,7 @@ build: ## build every program (debug)
 	./setup.sh build
 	cargo build
 
-demo: build ## run a flood, a filter and a load balancer on three nodes in network namespaces, then clean up
+demo: build ## show DDoS protection, a filter and a load balancer on three nodes in network namespaces, then clean up
 	cargo run -q --bin demo
 
 demo-up: build ## start the demo's nodes and leave them running
@@ -89,7 +89,12 @@ soak: build ## run the longest tests (docs/development/soak-tests.md)
 	SLUICE_AUTHORITY=1 $(MAKE) test-upgrade
 	$(MAKE) fuzz PACKETS=1000000
 
-bench: ## measure per-packet cost and update latency, and update the docs (BENCH='-o json' prints JSON instead)
+bench-protection: ## measure how soon floods are dropped, and the detector, and update the docs (PROTECTION=--json)
+	./setup.sh build
+	cargo build --release
+	cargo run -q --release --bin bench-protection -- $(or $(PROTECTION),--write docs/performance)
+
+bench: $(if $(BENCH),,bench-protection) ## also measure per-packet cost and update latency, and update the docs (BENCH='-o json' prints JSON instead)
 	./setup.sh bench
 	cargo build --release
 	cargo run -q --release --bin bench -- $(or $(BENCH),--write docs/performance)

@@ -6,8 +6,10 @@
 use std::io;
 
 pub mod cases;
+pub mod detector;
 pub mod edits;
 pub mod end_to_end;
+pub mod floods;
 mod frames;
 pub mod programs;
 pub mod report;

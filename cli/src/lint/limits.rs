@@ -23,6 +23,7 @@ pub fn warnings(policies: &Policies) -> Vec<(String, Warning)> {
             balancers: Vec::new(),
             failsafe: policies.fleet.failsafe.clone(),
             balancer_nodes: Default::default(),
+            sampling: Default::default(),
         };
         let Err(error) = compile(&input) else { continue };
         let warning = Warning { rule: None, reason: Reason::ExceedsLimit, message: error.to_string() };

@@ -2,16 +2,19 @@
 //!
 //! The verdict confirms that the intended code path was measured.
 
+mod protection;
 mod sets;
 mod sluice;
 mod xdp_filter;
 
+use std::cell::RefCell;
 use std::os::fd::AsFd;
+use std::rc::Rc;
 
 use anyhow::Context;
 use serde::{Deserialize, Serialize};
 use sluice_abi::{HopState, NextHop};
-use sluice_datapath::bench::{Flows, Foreign, Repeatable};
+use sluice_datapath::bench::{Flows, Foreign, Repeatable, Sampler};
 use sluice_datapath::load::{LoadSpec, Loaded, load};
 use sluice_datapath::test_run::XdpAction;
 use sluice_plan::Hook;
@@ -32,6 +35,8 @@ pub struct Row {
     /// The empty program in the same wrapper.
     pub empty: Repeatable,
     pub expected: XdpAction,
+    /// Present if the program samples packets.
+    pub sampler: Option<Rc<RefCell<Sampler>>>,
 }
 
 /// What a reader is told of a row beside its cost.
@@ -70,6 +75,8 @@ struct Subject {
 enum Program {
     /// What an interface of this node would be given.
     Plan(Box<Node>),
+    /// The same on an interface that samples one in this many packets.
+    Sampled(Box<Node>, u32),
     Foreign(Foreign),
     /// The empty program, for what the wrapper costs.
     Empty,
@@ -95,6 +102,7 @@ pub fn all(ingress: u32) -> anyhow::Result<All> {
     let mut all = All { rows: Vec::new(), facts: Vec::new(), missing: Vec::new() };
     let mut subjects = vec![wrapper()];
     subjects.extend(sluice::subjects()?);
+    subjects.extend(protection::subjects()?);
     subjects.extend(sets::subjects()?);
     match Objects::find() {
         Some(objects) => subjects.extend(xdp_filter::subjects(&objects)?),
@@ -126,10 +134,19 @@ impl Subject {
 
     fn load(self, ingress: u32, all: &mut All) -> anyhow::Result<()> {
         let Subject { name, program, packets } = self;
-        let ours = matches!(program, Program::Plan(_));
+        let ours = matches!(program, Program::Plan(_) | Program::Sampled(..));
+        let mut sampler = None;
         let program = match program {
             Program::Plan(node) => {
                 let loaded = loaded(&node, ingress)?;
+                all.facts.push(Facts::of(&name, &loaded.facts()?));
+                loaded.program_fd().try_clone_to_owned()?
+            }
+            Program::Sampled(node, rate) => {
+                let loaded =
+                    load(&node.plan, &LoadSpec { samples: true, ..LoadSpec::everything(&node.plan) })?;
+                loaded.set_surroundings(&node.plan, &node.world.node_addresses)?;
+                sampler = Some(Rc::new(RefCell::new(Sampler::start(&loaded, rate)?)));
                 all.facts.push(Facts::of(&name, &loaded.facts()?));
                 loaded.program_fd().try_clone_to_owned()?
             }
@@ -146,6 +163,7 @@ impl Subject {
                 empty: Repeatable::wrapped_empty(&frame, &flows)?,
                 frame,
                 expected,
+                sampler: sampler.clone(),
             });
         }
         Ok(())

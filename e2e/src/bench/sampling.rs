@@ -99,7 +99,13 @@ impl Bench {
     }
 
     fn row(&self, row: &Row) -> anyhow::Result<f64> {
-        self.cell(&row.program, row, row.expected)
+        let Some(sampler) = &row.sampler else { return self.cell(&row.program, row, row.expected) };
+        // A full ring would lower the sampling rate, and with it the cost.
+        let packets = sampler.borrow().max_packets();
+        let spent = self.time(&row.program, &row.frame, packets, row.expected)? - self.call;
+        let estimate = sampler.borrow_mut().drain();
+        ensure!(estimate >= u64::from(packets) / 2, "the samples stand for {estimate} of {packets} packets");
+        Ok(spent / f64::from(packets))
     }
 
     fn cell(&self, program: &Repeatable, row: &Row, expected: XdpAction) -> anyhow::Result<f64> {

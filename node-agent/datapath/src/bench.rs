@@ -6,6 +6,7 @@
 mod assembly;
 mod foreign;
 mod live;
+mod sampler;
 
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 
@@ -22,6 +23,7 @@ use crate::test_run::{RunError, XdpAction};
 
 pub use foreign::Foreign;
 pub use live::{FrameAction, Generator, attach, pass};
+pub use sampler::Sampler;
 
 /// Bytes of a frame that a wrapper restores; a program under test may change no others.
 pub const RESTORED: usize = 64;

@@ -73,7 +73,16 @@ impl Mitigation {
 }
 
 fn rule(name: String, action: RuleAction, matches: Match) -> FilterRule {
-    FilterRule { name, action, rate_limit: None, mark: None, mode: None, later_fragments: None, matches }
+    FilterRule {
+        name,
+        action,
+        rate_limit: None,
+        mark: None,
+        mode: None,
+        later_fragments: None,
+        matches,
+        empty_fields: Default::default(),
+    }
 }
 
 fn label_selector(nodes: &NodeSelector) -> Option<LabelSelector> {

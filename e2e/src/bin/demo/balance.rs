@@ -1,4 +1,4 @@
-//! Second part of the demo, which balances a VIP across the nodes' web servers and kills one of them.
+//! Last part of the demo, which balances a VIP across the nodes' web servers and kills one of them.
 
 use std::collections::BTreeSet;
 use std::io::Write;

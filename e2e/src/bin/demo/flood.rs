@@ -1,4 +1,4 @@
-//! First part of the demo, which floods the nodes, applies a policy against the flood and edits the policy.
+//! Second part of the demo, which floods the nodes, applies a policy against the flood and edits the policy.
 
 use std::collections::BTreeMap;
 use std::io::Write;

@@ -1,4 +1,4 @@
-//! Entry point of `make demo`, in which three edge nodes filter a flood and then balance traffic to their web servers.
+//! Entry point of `make demo`, in which three edge nodes mitigate a flood, apply a filter and balance traffic.
 //!
 //! The demo removes everything that it created when it ends.
 
@@ -6,6 +6,7 @@ mod balance;
 mod flood;
 mod http_client;
 mod persistent;
+mod protection;
 mod stop;
 mod topology;
 
@@ -46,6 +47,8 @@ fn main() -> anyhow::Result<()> {
 
 fn demo() -> anyhow::Result<()> {
     let stop = Arc::new(Stop::on_ctrl_c()?);
+    Topology::ensure_down()?;
+    protection::act(&stop)?;
     let mut stage = Topology::build()?;
     let played = flood::act(&stage, &stop).and_then(|()| balance::act(&mut stage, &stop));
     step("everything is taken away");

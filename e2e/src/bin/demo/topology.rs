@@ -37,10 +37,15 @@ pub fn step(text: &str) {
 }
 
 impl Topology {
-    pub fn build() -> anyhow::Result<Topology> {
+    pub fn ensure_down() -> anyhow::Result<()> {
         if pids_file().exists() {
             bail!("the nodes are up already: take them away with `make demo-down`");
         }
+        Ok(())
+    }
+
+    pub fn build() -> anyhow::Result<Topology> {
+        Topology::ensure_down()?;
         let _ = std::fs::remove_dir_all(directory());
         step("three edge nodes, a hub, cables between them");
         let options = Options { prefix: PREFIX.to_owned(), edges: EDGES, directory: directory() };

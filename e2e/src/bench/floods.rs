@@ -1,0 +1,92 @@
+//! Measures how soon three live nodes drop each flood, how much of it they drop, and what the clients lose.
+
+use std::net::IpAddr;
+use std::time::{Duration, Instant};
+
+use anyhow::Context;
+use serde::Serialize;
+use sluice_frames::floods::Flood;
+
+use super::median;
+use super::report::Table;
+use crate::harness::fleet::Options;
+use crate::harness::process::eventually;
+use crate::protection::flood::Flooding;
+use crate::protection::{FLOODS, PATIENCE, SERVER, Site, protection};
+
+/// How long a flood and the clients are checked once every node drops the flood.
+const OBSERVED: Duration = Duration::from_secs(4);
+/// The changing flood keeps each of these for ten seconds.
+const PHASES: [(&str, Flood); 3] =
+    [("SSDP", Flood::Ssdp), ("SYN", Flood::Syn), ("random UDP", Flood::RandomUdp)];
+const PHASE: Duration = Duration::from_secs(10);
+
+#[derive(Debug, Serialize)]
+pub struct FloodFigures {
+    pub flood: String,
+    /// From the start of the flood until every node drops it.
+    pub seconds: f64,
+    pub share_dropped: f64,
+    pub requests: usize,
+    pub requests_lost: usize,
+}
+
+pub fn measure() -> anyhow::Result<Vec<FloodFigures>> {
+    let directory = tempfile::tempdir()?;
+    let files = [("protection.yaml", &*protection(&["holdDown: 1s"]))];
+    let site = Site::start(Options::unique("bf", 3, directory.path()), &files)?;
+    let mut figures = Vec::new();
+    for (name, flood, target) in FLOODS {
+        figures.push(one(&site, name, flood, target, |_| OBSERVED)?);
+        site.wait_until_all_ended()?;
+    }
+    for (name, flood) in PHASES {
+        let rest = |elapsed| PHASE.saturating_sub(elapsed);
+        figures.push(one(&site, &format!("changing every 10 s: {name}"), flood, SERVER, rest)?);
+    }
+    Ok(figures)
+}
+
+/// `rest` returns how long the flood continues, given how long it has run when every node drops it.
+fn one(
+    site: &Site,
+    name: &str,
+    flood: Flood,
+    target: IpAddr,
+    rest: impl Fn(Duration) -> Duration,
+) -> anyhow::Result<FloodFigures> {
+    eprintln!("flood: {name}");
+    let started = Instant::now();
+    let mut flooding = Flooding::of(&site.fleet, flood, target)?;
+    let outcome =
+        eventually(PATIENCE, || Ok(flooding.outcome())).with_context(|| format!("{name} is not dropped"))?;
+    std::thread::sleep(rest(started.elapsed()));
+    let requests = site.clients.since(outcome.dropped_since);
+    Ok(FloodFigures {
+        flood: name.to_owned(),
+        seconds: outcome.took.as_secs_f64(),
+        share_dropped: flooding.share_dropped(outcome.dropped_since),
+        requests: requests.sent,
+        requests_lost: requests.failures.len(),
+    })
+}
+
+pub fn table(floods: &[FloodFigures]) -> Table {
+    let row = |figures: &FloodFigures| {
+        vec![
+            figures.flood.clone(),
+            format!("{:.2}", figures.seconds),
+            format!("{:.1} %", figures.share_dropped * 100.0),
+            format!("{} of {}", figures.requests_lost, figures.requests),
+        ]
+    };
+    let summary = FloodFigures {
+        flood: "median, and total requests".to_owned(),
+        seconds: median(floods.iter().map(|figures| figures.seconds)),
+        share_dropped: median(floods.iter().map(|figures| figures.share_dropped)),
+        requests: floods.iter().map(|figures| figures.requests).sum(),
+        requests_lost: floods.iter().map(|figures| figures.requests_lost).sum(),
+    };
+    let heads = vec!["flood", "seconds until every node drops it", "dropped from then on", "requests lost"];
+    Table { heads, rows: floods.iter().chain([&summary]).map(row).collect() }
+}

@@ -1,0 +1,57 @@
+//! First part of the demo, in which Sluice detects a flood, drops it and removes its rule afterwards.
+
+use std::time::{Duration, Instant};
+
+use sluice_e2e::harness::cluster::output;
+use sluice_e2e::harness::fleet::Options;
+use sluice_e2e::harness::process::{eventually, program};
+use sluice_e2e::protection::flood::Flooding;
+use sluice_e2e::protection::{FLOOD_RATE, PATIENCE, REQUEST_RATE, SERVER, Site, protection};
+use sluice_frames::floods::Flood;
+
+use crate::stop::Stop;
+use crate::topology::{EDGES, step};
+
+const SECOND: Duration = Duration::from_secs(1);
+
+pub fn act(stop: &Stop) -> anyhow::Result<()> {
+    let (directory, policy) = (tempfile::tempdir()?, protection(&["holdDown: 3s"]));
+    step(&format!(
+        "{EDGES} nodes answer {REQUEST_RATE} HTTP, DNS and UDP requests per second, under one policy"
+    ));
+    print_indented(&policy);
+    let site = Site::start(Options::unique("dp", EDGES, directory.path()), &[("protection.yaml", &policy)])?;
+    stop.pause(SECOND)?;
+
+    step(&format!("an NTP reflection flood of {FLOOD_RATE} packets per second starts"));
+    let started = Instant::now();
+    let mut flooding = Flooding::of(&site.fleet, Flood::Ntp, SERVER)?;
+    let outcome = eventually(PATIENCE, || Ok(flooding.outcome()))?;
+    println!("    every node drops it after {} ms", outcome.took.as_millis());
+    for _ in 0..3 {
+        let second = Instant::now();
+        stop.pause(SECOND)?;
+        let (dropped, requests) = (flooding.share_dropped(second) * 100.0, site.clients.since(started));
+        let (sent, failed) = (requests.sent, requests.failures.len());
+        println!("    {dropped:.1} % of the flood dropped; {failed} of {sent} requests failed");
+    }
+    let (name, _) = site.wait_for(|_| true)?;
+    run_cli(&site, &["mitigations", "describe", &name])?;
+
+    step("the flood ends, and the rule expires");
+    drop(flooding);
+    site.wait_until_all_ended()?;
+    run_cli(&site, &["mitigations"])?;
+    stop.pause(SECOND)
+}
+
+fn run_cli(site: &Site, arguments: &[&str]) -> anyhow::Result<()> {
+    step(&format!("kubectl sluice {}", arguments.join(" ")));
+    let mut command = site.fleet.hub.command(program("kubectl-sluice")?);
+    print_indented(&output(command.args(arguments).arg("--data").arg(site.fleet.data()))?);
+    Ok(())
+}
+
+fn print_indented(text: &str) {
+    text.lines().for_each(|line| println!("    {line}"));
+}
