@@ -59,13 +59,28 @@ fleet:
   # Virtual IPs that XdpLoadBalancers may use. Without a pool, every XdpLoadBalancer is rejected.
   # - {name: public, prefixes: [203.0.113.0/24], namespaces: [web]}      (without namespaces: all namespaces)
   addressPools: []
-  # Private or internal destinations that XdpAddressSet feeds may be downloaded from. Public addresses are always allowed.
+  # Private or internal destinations that XdpAddressSet feeds and webhooks may use. Public addresses are always allowed.
   # - {prefix: 10.1.0.0/16, ports: [443]}      (without ports: all ports)
   # - {host: lists.example.com}                (a host name that a proxy resolves)
   feedTargets: []
   # Prefixes that a filter's allowCluster passes in addition to the nodes, their spec.podCIDRs and the API server.
   # List the pod network here if the CNI assigns addresses from pools of its own, as Calico and Cilium do by default.
   # clusterNetworks: [10.244.0.0/16]
+  # Limits on the flow samples that XdpProtections take, for one node and for all nodes together. These are the defaults.
+  # sampling: {maxSamplesPerSecond: 2000, maxFleetSamplesPerSecond: 100000}
+  # sflow:
+  #   # Agents also send their samples to these sFlow collectors, at most 4. Use IP addresses, not host names.
+  #   collectors: ["192.0.2.9:6343"]
+  #   # The operator receives sFlow from switches at this UDP address, from these prefixes only. Set both or neither.
+  #   # Only the leader listens, so switches must send to every replica. Filters on the replicas' nodes must pass the port.
+  #   listen: 0.0.0.0:6343
+  #   senders: [192.0.2.0/28]
+  # notifications:
+  #   # Each webhook receives a POST when a mitigation starts, changes its phase or ends. format is Json (the default) or Slack.
+  #   # url is stored in a ConfigMap. For a secret URL, use urlFromEnv and set that variable in operator.extraEnv.
+  #   webhooks:
+  #   - {url: "https://hooks.example/sluice"}
+  #   - {urlFromEnv: SLACK_WEBHOOK, format: Slack}
 
 addressSets:
   # Namespaces in which the operator may read ConfigMaps for XdpAddressSets. The namespaces must exist.
@@ -90,6 +105,7 @@ operator:
   # Additional command-line arguments.
   extraArgs: []
   # Additional environment variables, such as a proxy for feeds: [{name: HTTPS_PROXY, value: "http://proxy.example:3128"}]
+  # A webhook's URL can come from a Secret: [{name: SLACK_WEBHOOK, valueFrom: {secretKeyRef: {name: slack, key: url}}}]
   extraEnv: []
   extraVolumes: []
   extraVolumeMounts: []

@@ -78,3 +78,8 @@ app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{- end }}
 {{- join "," $labels }}
 {{- end }}
+
+{{- /* The UDP port of the operator's sFlow listener. Empty if there is no listener. */}}
+{{- define "sluice.sflowPort" -}}
+{{- (.Values.fleet.sflow).listen | default "" | regexFind "[0-9]+$" }}
+{{- end }}

@@ -32,6 +32,14 @@ spec:
     {{- with .Values.networkPolicy.metricsFrom }}
     from: {{- toYaml . | nindent 4 }}
     {{- end }}
+  {{- if include "sluice.sflowPort" . }}
+  # Switches and routers that send sFlow.
+  - ports: [{port: sflow, protocol: UDP}]
+    from:
+    {{- range .Values.fleet.sflow.senders }}
+    - ipBlock: {cidr: {{ quote . }}}
+    {{- end }}
+  {{- end }}
 ---
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy

@@ -13,17 +13,21 @@ metadata:
 rules:
 # The policies themselves: read, never written.
 - apiGroups: [sluice.dev]
-  resources: [xdpfilters, xdploadbalancers, xdpaddresssets]
+  resources: [xdpfilters, xdploadbalancers, xdpaddresssets, xdpprotections]
   verbs: [list, watch]
 # Their status, by server-side apply.
 - apiGroups: [sluice.dev]
-  resources: [xdpfilters/status, xdploadbalancers/status, xdpaddresssets/status, xdpnodes/status]
+  resources: [xdpfilters/status, xdploadbalancers/status, xdpaddresssets/status, xdpprotections/status, xdpmitigations/status, xdpnodes/status]
   verbs: [patch]
 # An XdpNode is made when a node's agent first reports (apply needs create too), and goes with the node. A replica that
 # comes to decide reads what is written of all nodes, and writes what is true no more.
 - apiGroups: [sluice.dev]
   resources: [xdpnodes]
   verbs: [list, create, patch, delete]
+# The operator creates an XdpMitigation for each flood by server-side apply, and watches it for the approval annotation.
+- apiGroups: [sluice.dev]
+  resources: [xdpmitigations]
+  verbs: [list, watch, create, patch, delete]
 # Events: what came about on nodes and with policies. A series is patched.
 - apiGroups: [events.k8s.io]
   resources: [events]

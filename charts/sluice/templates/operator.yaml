@@ -110,6 +110,9 @@ spec:
         ports:
         - {name: agents, containerPort: 9443}
         - {name: metrics, containerPort: {{ .Values.operator.metricsPort }}}
+        {{- with include "sluice.sflowPort" . }}
+        - {name: sflow, containerPort: {{ . }}, protocol: UDP}
+        {{- end }}
         securityContext:
           {{- include "sluice.securityContext" (list (include "sluice.restrictedContainer" .) .Values.operator.securityContext) | nindent 10 }}
         livenessProbe:

@@ -10,7 +10,7 @@ metadata:
 rules:
 # The operator shows its caller what this lets the caller list.
 - apiGroups: [sluice.dev]
-  resources: [xdpfilters, xdploadbalancers, xdpaddresssets, xdpnodes]
+  resources: [xdpfilters, xdploadbalancers, xdpaddresssets, xdpprotections, xdpmitigations, xdpnodes]
   verbs: [get, list, watch]
 ---
 apiVersion: rbac.authorization.k8s.io/v1

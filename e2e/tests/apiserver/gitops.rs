@@ -12,9 +12,9 @@ use sluice_status::writer::kubernetes::KubernetesWriter;
 use tempfile::TempDir;
 
 use crate::server::Server;
-use crate::{BALANCER, FILTER, PATIENCE, SET};
+use crate::{BALANCER, FILTER, PATIENCE, PROTECTION, SET};
 
-const KINDS: &str = "xdpfilters,xdploadbalancers,xdpaddresssets";
+const KINDS: &str = "xdpfilters,xdploadbalancers,xdpaddresssets,xdpprotections";
 
 fn repository() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
@@ -22,7 +22,7 @@ fn repository() -> PathBuf {
 
 /// kstatus takes an object without a status for one that needs none.
 pub fn what_no_operator_has_seen_is_not_healthy(server: &Server) {
-    for yaml in [FILTER, BALANCER, SET] {
+    for yaml in [FILTER, BALANCER, SET, PROTECTION] {
         let said = server.cluster.apply(yaml).unwrap();
         let object = said.trim().strip_suffix(" created").unwrap();
         assert_eq!(server.cluster.health(object).unwrap(), "InProgress", "{object}");
@@ -79,7 +79,7 @@ pub fn status_is_no_difference(server: &Server) {
     let objects = objects(server);
     let kinds: std::collections::BTreeSet<String> =
         objects.iter().map(|object| text(&object["kind"])).collect();
-    assert_eq!(kinds.len(), 3, "{kinds:?}");
+    assert_eq!(kinds.len(), Kind::declared().count(), "{kinds:?}");
     objects.iter().for_each(only_status_is_the_operators);
 }
 

@@ -11,6 +11,7 @@ mod certificates;
 mod crds;
 mod fault_proxy;
 mod gitops;
+mod mitigations;
 mod outages;
 mod rbac_audit;
 mod rbac_minimal;
@@ -18,6 +19,7 @@ mod roles;
 mod server;
 mod status_writes;
 mod storage;
+mod switch;
 mod taint;
 mod users;
 mod watcher;
@@ -79,6 +81,7 @@ fn the_operator_and_its_agents_are_who_the_api_server_says() {
     drop(stream);
     a_lost_node_waits_for_its_agent(&server, &operator, &agent);
     status_writes::a_node_that_never_had_its_agent_is_not_ready(&server);
+    mitigations::a_mitigation_is_deleted_with_its_protection(&server, &operator);
     status_is_no_difference(&server);
     the_chart_is_admitted(&server);
     each_right_is_used(&server);
@@ -92,7 +95,17 @@ const AUDIENCE: &str = "sluice-operator";
 fn the_operator_reads_and_writes_with_its_own_rights(server: &Server) {
     server.cluster.apply(FILTER).unwrap();
     server.wait_for_condition("xdpfilter/nowhere", "NoNodes");
+    server.cluster.apply(PROTECTION).unwrap();
+    server.wait_for_condition("xdpprotection/idle", "NoNodes");
 }
+
+/// No sample has one of these targets.
+const PROTECTION: &str = "
+apiVersion: sluice.dev/v1alpha1
+kind: XdpProtection
+metadata: {name: idle}
+spec: {nodeSelector: {matchLabels: {role: none}}, interfaces: {names: [eth0]}, targets: {cidrs: [198.18.0.0/24]}}
+";
 
 const FILTER: &str = "
 apiVersion: sluice.dev/v1alpha1
@@ -182,6 +195,7 @@ fn its_account_may_do_nothing_else(server: &Server) {
         ("create", "xdpfilters.sluice.dev"),
         ("patch", "xdpfilters.sluice.dev"),
         ("delete", "xdploadbalancers.sluice.dev"),
+        ("patch", "xdpprotections.sluice.dev"),
         ("list", "secrets"),
         ("get", "configmaps"),
         ("get", "pods"),

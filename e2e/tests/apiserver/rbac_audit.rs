@@ -13,13 +13,15 @@ use crate::server::{NAMESPACE, Server};
 type Rights = BTreeSet<String>;
 
 /// Asked for by an apply that makes the object, and not written down as a request of its own.
-pub const WITH_APPLY: &str = "create sluice.dev/xdpnodes";
+pub const WITH_APPLY: [&str; 2] = ["create sluice.dev/xdpmitigations", "create sluice.dev/xdpnodes"];
 
 /// Every verb of every line of its roles was used, and nothing else was asked for. What was refused is what the test has it
 /// try.
 pub fn each_right_is_used(server: &Server) {
     let mut granted: Rights = Roles::read(server).lines().iter().map(ToString::to_string).collect();
-    assert!(granted.remove(WITH_APPLY));
+    for right in WITH_APPLY {
+        assert!(granted.remove(right), "{right}");
+    }
     assert!(granted.len() > 20 && granted.contains("patch sluice.dev/xdpfilters/status"), "{granted:?}");
     let all_used = || {
         let used = requests(server).into_iter().filter(|(_, refused)| !refused).map(|(right, _)| right);

@@ -9,17 +9,19 @@ use sluice_proto::v1::{Drift, Report};
 
 use crate::agent::{Agent, Stream};
 use crate::certificates::list_nodes;
+use crate::mitigations::{NO_NODE, mitigation_of};
 use crate::rbac_audit::{WITH_APPLY, refused};
 use crate::roles::{Line, Roles};
 use crate::server::{NAMESPACE, Operator, Server};
 use crate::status_writes::wait_for;
+use crate::switch::Switch;
 use crate::watcher::Watcher;
 use crate::{AUDIENCE, PATIENCE, taint};
 
 pub fn each_line_is_missed(server: &Server, operator: Operator) {
     let mut roles = Roles::read(server);
     let (read, done): (Vec<Line>, Vec<Line>) = roles.lines().into_iter().partition(is_read_at_the_start);
-    assert!(read.len() == 15 && done.len() == 15, "a line that is new: have what it is for be done here");
+    assert!(read.len() == 19 && done.len() == 20, "a line that is new: have what it is for be done here");
     each_is_missed_at_work(&mut roles, &done, server, &operator);
     drop(operator);
     for line in read {
@@ -61,8 +63,8 @@ fn wait_until_said(line: &Line, mut said: impl FnMut() -> String) {
 }
 
 fn wait_until_refused(server: &Server, line: &Line) {
-    let request = if line.to_string() == WITH_APPLY {
-        "patch sluice.dev/xdpnodes".to_owned()
+    let request = if WITH_APPLY.contains(&line.to_string().as_str()) {
+        format!("patch sluice.dev/{}", line.resource)
     } else {
         line.to_string()
     };
@@ -99,6 +101,15 @@ impl World<'_> {
                 make(server, "XdpLoadBalancer", "unwritten", BALANCER)
             }
             "patch sluice.dev/xdpaddresssets/status" => make(server, "XdpAddressSet", "unwritten", SET),
+            "patch sluice.dev/xdpprotections/status" => make(server, "XdpProtection", "idle-too", PROTECTION),
+            "create sluice.dev/xdpmitigations" => return self.flood(line, "unmade", 11),
+            "patch sluice.dev/xdpmitigations" => return self.flood(line, "unapplied", 12),
+            "patch sluice.dev/xdpmitigations/status" => return self.flood(line, "unwritten", 13),
+            "delete sluice.dev/xdpmitigations" => {
+                // The operator creates it now that it has that permission again.
+                mitigation_of(server, self.operator, "unmade");
+                server.kubectl(&["delete", "xdpprotection", "unmade"]);
+            }
             "create sluice.dev/xdpnodes" => drop(join(server, self.agent, "unmade")),
             "patch sluice.dev/xdpnodes" => drop(join(server, self.agent, "unapplied")),
             "patch sluice.dev/xdpnodes/status" => drop(join(server, self.agent, "unwritten")),
@@ -132,6 +143,13 @@ impl World<'_> {
         wait_until_said(line, || self.operator.log());
     }
 
+    /// Floods a new protection until the operator reports that it lacks the permission.
+    fn flood(&self, line: &Line, name: &str, subnet: u8) {
+        let switch = Switch::protected(self.server, self.operator, name, subnet, NO_NODE);
+        switch.flood();
+        wait_until_said(line, || self.operator.log());
+    }
+
     fn meddle(&mut self, count: u64) {
         let (what, place) = ("program_detached".into(), "eth0".into());
         let drift = Drift { what, place, repaired: true, count, age_ms: 0 };
@@ -152,6 +170,8 @@ impl World<'_> {
 }
 
 const FILTER: &str = "nodeSelector: {matchLabels: {role: none}}, interfaces: {names: [eth0]}";
+const PROTECTION: &str = "nodeSelector: {matchLabels: {role: none}}, interfaces: {names: [eth0]}, \
+                          targets: {cidrs: [198.18.0.0/24]}";
 const SET: &str = "entries: [{cidr: 203.0.113.0/24}]";
 const BALANCER: &str = "nodeSelector: {matchLabels: {role: none}}, interfaces: {names: [eth0]}, addresses: [203.0.113.8], \
                         ports: [{name: http, protocol: TCP, port: 80}], backends: {static: [{address: 192.0.2.11}]}";

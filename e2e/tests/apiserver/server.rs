@@ -1,6 +1,6 @@
 //! Starts an API server with the chart's service accounts and RBAC roles, and an operator under one of those accounts.
 
-use std::net::TcpStream;
+use std::net::{SocketAddr, TcpStream, UdpSocket};
 use std::path::Path;
 use std::process::Command;
 
@@ -21,10 +21,12 @@ pub const LISTS: &str = "lists";
 pub struct Server {
     pub cluster: Cluster,
     pub directory: TempDir,
+    /// Where the operator receives sFlow.
+    pub sflow: SocketAddr,
 }
 
 pub struct Operator {
-    address: String,
+    pub address: String,
     metrics: String,
     pub ca: String,
     process: Process,
@@ -49,6 +51,12 @@ impl Operator {
             Ok(metrics.lines().any(|found| found == line).then_some(()))
         };
         eventually(PATIENCE, counts).unwrap_or_else(|error| panic!("{line}: {error:#}\n{}", self.log()));
+    }
+
+    /// Returns the value of a series, if the operator exports it.
+    pub fn metric(&self, series: &str) -> Option<u64> {
+        let metrics = ask(TcpStream::connect(&self.metrics).ok()?, "/metrics").ok()?;
+        metrics.lines().find_map(|line| line.strip_prefix(series)?.trim().parse().ok())
     }
 
     pub fn log(&self) -> String {
@@ -96,7 +104,9 @@ spec: {serviceAccountName: other, nodeName: node-b, containers: [{name: agent, i
 impl Server {
     /// With a name that no other has.
     pub fn start(name: &str) -> Server {
-        let server = Server { cluster: Cluster::api(name).unwrap(), directory: TempDir::new().unwrap() };
+        let (cluster, directory) = (Cluster::api(name).unwrap(), TempDir::new().unwrap());
+        let sflow = UdpSocket::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+        let server = Server { cluster, directory, sflow };
         server.kubectl(&["create", "namespace", NAMESPACE]);
         server.kubectl(&["create", "namespace", LISTS]);
         let chart = concat!(env!("CARGO_MANIFEST_DIR"), "/../charts/sluice");
@@ -121,7 +131,8 @@ impl Server {
         let kubeconfig = self.cluster.kubeconfig_of("operator", &token, self.directory.path()).unwrap();
         let data = self.directory.path().join("data");
         let fleet = self.directory.path().join("fleet.yaml");
-        std::fs::write(&fleet, format!("addressPools: {POOLS}")).unwrap();
+        let sflow = format!("sflow: {{listen: '{}', senders: [127.0.0.1/32]}}", self.sflow);
+        std::fs::write(&fleet, format!("addressPools: {POOLS}\n{sflow}\n")).unwrap();
         let [address, metrics] = [free_address(), free_address()];
         let mut command = Command::new(program("sluice-operator").unwrap());
         command.env("KUBECONFIG", &kubeconfig);

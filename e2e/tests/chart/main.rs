@@ -90,18 +90,22 @@ fn agents_have_three_capabilities_and_no_account_to_read_with() {
     assert!(!accounts.contains(&"sluice-agent"), "{accounts:?}");
 }
 
-/// No wildcard, and nothing that is written but status, XdpNodes, events and reviews.
+/// No wildcard, and nothing that is written but status, XdpNodes, XdpMitigations, events and reviews.
 #[test]
 fn the_operator_may_do_what_it_does_and_no_more() {
     let mut expected = vec![
         "xdpfilters: list watch",
         "xdploadbalancers: list watch",
         "xdpaddresssets: list watch",
+        "xdpprotections: list watch",
         "xdpfilters/status: patch",
         "xdploadbalancers/status: patch",
         "xdpaddresssets/status: patch",
+        "xdpprotections/status: patch",
+        "xdpmitigations/status: patch",
         "xdpnodes/status: patch",
         "xdpnodes: list create patch delete",
+        "xdpmitigations: list watch create patch delete",
         "events: create patch",
         "nodes: list watch",
         "services: list watch",
@@ -115,11 +119,11 @@ fn the_operator_may_do_what_it_does_and_no_more() {
         role["rules"].as_array().unwrap().iter().find(|rule| rule["resources"][0] == "configmaps");
     assert_eq!(config_maps.unwrap()["resourceNames"], json!(["extension-apiserver-authentication"]));
     // Where there are addresses to claim.
-    expected.insert(11, "pods: list watch");
+    expected.insert(15, "pods: list watch");
     let pool = r#"fleet.addressPools=[{"name": "public", "prefixes": ["203.0.113.0/24"]}]"#;
     assert_eq!(operator_rules(&[pool]), expected);
     // Where nodes wait for their agent.
-    expected.insert(10, "nodes: patch");
+    expected.insert(14, "nodes: patch");
     assert_eq!(operator_rules(&[pool, "agent.readinessTaint=true"]), expected);
 }
 
@@ -171,8 +175,8 @@ fn definitions_are_part_of_the_release_and_outlive_it() {
             .filter(|definition| definition["metadata"]["annotations"]["helm.sh/resource-policy"] == "keep");
         (definitions.len(), kept.count())
     };
-    assert_eq!(keep(&render(&[]).unwrap()), (4, 4));
-    assert_eq!(keep(&render(&["crds.keep=false"]).unwrap()), (4, 0));
+    assert_eq!(keep(&render(&[]).unwrap()), (6, 6));
+    assert_eq!(keep(&render(&["crds.keep=false"]).unwrap()), (6, 0));
     assert_eq!(keep(&render(&["crds.install=false"]).unwrap()), (0, 0));
 }
 

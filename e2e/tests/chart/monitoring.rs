@@ -91,7 +91,8 @@ fn alerts_ask_for_series_that_are_there() {
         let name = alert["alert"].as_str().unwrap();
         assert!(name.starts_with("Sluice") && names.insert(name), "{name}");
         uses_what_is_there(name, alert["expr"].as_str().unwrap());
-        assert!(["critical", "warning"].contains(&alert["labels"]["severity"].as_str().unwrap()), "{name}");
+        let severity = alert["labels"]["severity"].as_str().unwrap();
+        assert!(["critical", "warning", "info"].contains(&severity), "{name}");
         for annotation in ["summary", "description"] {
             assert!(alert["annotations"][annotation].is_string(), "{name}: what it means, and the way out");
         }
@@ -129,7 +130,9 @@ fn panels() -> Vec<Value> {
 }
 
 /// Metrics that have no series until a policy exists, a packet matches or something fails.
-const OFTEN_ABSENT: [&str; 5] = [
+const OFTEN_ABSENT: [&str; 7] = [
+    "sluice_mitigations",
+    "sluice_protection_",
     "sluice_policy_",
     "sluice_rule_",
     "sluice_agent_rule_",

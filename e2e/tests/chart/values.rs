@@ -4,9 +4,9 @@ use std::path::{Path, PathBuf};
 
 use serde_json::{Value, json};
 
-use crate::{KUBERNETES, chart, find, helm, parse};
+use crate::{KUBERNETES, chart, find, helm, parse, render};
 
-const SETS: [&str; 9] = [
+const SETS: [&str; 10] = [
     "small",
     "three-replicas",
     "own-authority",
@@ -16,6 +16,7 @@ const SETS: [&str; 9] = [
     "definitions-apart",
     "edge",
     "customized",
+    "protection",
 ];
 
 fn file(set: &str) -> PathBuf {
@@ -241,4 +242,37 @@ fn edge() {
     let fleet: sluice_plan::Fleet = serde_saphyr::from_str(fleet).unwrap();
     assert_eq!(fleet.address_pools[0].name, "public");
     assert_eq!(find(&objects, "Role", "sluice-operator-lists")["metadata"]["namespace"], "lists");
+}
+
+#[test]
+fn protection() {
+    let objects = rendered("protection");
+    let fleet = find(&objects, "ConfigMap", "sluice-fleet")["data"]["fleet.yaml"].as_str().unwrap();
+    let fleet: sluice_plan::Fleet = serde_saphyr::from_str(fleet).unwrap();
+    assert_eq!(fleet.sampling.max_fleet_samples_per_second, 1_000_000);
+    assert_eq!(fleet.sflow.collectors.len(), 2);
+    assert_eq!(fleet.notifications.webhooks[0].url_from_env.as_deref(), Some("SLACK_WEBHOOK"));
+    assert!(sluice_admit::admit_fleet(fleet).is_ok());
+    let port = json!({"name": "sflow", "containerPort": 6343, "protocol": "UDP"});
+    holds(&objects, "StatefulSet", "sluice-operator", &[(pod("containers/0/ports/2").as_str(), port)]);
+    let rule = json!({
+        "ports": [{"port": "sflow", "protocol": "UDP"}],
+        "from": [{"ipBlock": {"cidr": "192.0.2.0/28"}}, {"ipBlock": {"cidr": "2001:db8:1::/64"}}]
+    });
+    holds(&objects, "NetworkPolicy", "sluice-operator", &[("/spec/ingress/3", rule)]);
+}
+
+#[test]
+fn invalid_protection_values_are_rejected() {
+    for (setting, field) in [
+        // A NetworkPolicy rule without peers would admit every address.
+        (r#"fleet.sflow={"listen": "0.0.0.0:6343"}"#, "senders"),
+        (r#"fleet.sflow={"listen": "0.0.0.0:6343", "senders": []}"#, "senders"),
+        (r#"fleet.sflow.collectors=["collector.example:6343"]"#, "collectors"),
+        (r#"fleet.notifications.webhooks=[{"format": "Slack"}]"#, "webhooks"),
+        ("fleet.sampling.maxSamplesPerSecond=0", "maxSamplesPerSecond"),
+    ] {
+        let error = format!("{:#}", render(&[setting]).unwrap_err());
+        assert!(error.contains("specifications of the schema") && error.contains(field), "{error}");
+    }
 }

@@ -243,11 +243,14 @@ fn is_clean(cluster: &Cluster, node: &str) -> bool {
     left.is_err() && !is_attached(cluster, node)
 }
 
+/// In the order in which kubectl lists them.
+const CRDS: [&str; 6] =
+    ["xdpaddresssets", "xdpfilters", "xdploadbalancers", "xdpmitigations", "xdpnodes", "xdpprotections"];
+
 fn nothing_else_is_left(cluster: &Cluster) {
     let crds = cluster.kubectl(&["get", "crd", "-o", "name"]).unwrap();
-    let ours = ["xdpaddresssets", "xdpfilters", "xdploadbalancers", "xdpnodes"];
     let kept = crds.lines().filter_map(|name| name.rsplit('/').next()?.strip_suffix(".sluice.dev"));
-    assert!(kept.eq(ours), "{crds}");
+    assert!(kept.eq(CRDS), "{crds}");
     let kinds = "all,configmap,secret,serviceaccount,role,rolebinding,pvc";
     let left = eventually(PATIENCE, || {
         let left = cluster.kubectl(&["get", kinds, "-n", NAMESPACE, "-o", "name"])?;
@@ -263,8 +266,7 @@ fn nothing_else_is_left(cluster: &Cluster) {
 
 /// By the commands of docs/install/kubernetes.md, with an object still there: no finalizer waits for somebody who is gone.
 fn what_is_left_goes_without_an_operator(cluster: &Cluster) {
-    let crds = ["xdpfilters", "xdploadbalancers", "xdpaddresssets", "xdpnodes"]
-        .map(|kind| format!("{kind}.sluice.dev"));
+    let crds = CRDS.map(|kind| format!("{kind}.sluice.dev"));
     let crds: Vec<&str> = crds.iter().map(String::as_str).collect();
     cluster.kubectl(&[&["delete", "crd", "--timeout=20s"], &crds[..]].concat()).unwrap();
     let claims = ["delete", "pvc", "--selector=app.kubernetes.io/component=operator", "-n", NAMESPACE];

@@ -147,3 +147,49 @@ groups:
     annotations:
       summary: Interface {{ $labels.interface }} at {{ $labels.instance }} receives corrupt frames
       description: Frames arrive with checksum (FCS) errors. Check the cable, the transceiver and the NIC.
+- name: sluice-protection
+  rules:
+  - alert: SluiceFloodMitigated
+    expr: sum by (protection) (sluice_mitigations{phase="Enforced"}) > 0
+    labels: {severity: info}
+    annotations:
+      summary: XdpProtection {{ $labels.protection }} enforces {{ $value }} mitigations
+      description: >-
+        Nodes drop a flood, and each mitigation ends by itself after its flood does. Run "kubectl sluice mitigations" to list them. If
+        one drops legitimate traffic, annotate its XdpMitigation with sluice.dev/approval=rejected.
+  - alert: SluiceMitigationAwaitingApproval
+    expr: sum by (protection) (sluice_mitigations{phase="AwaitingApproval"}) > 0
+    labels: {severity: critical}
+    annotations:
+      summary: '{{ $value }} mitigations of XdpProtection {{ $labels.protection }} await approval'
+      description: >-
+        The flood passes until you approve. Run "kubectl sluice mitigations" to find the mitigation and review its rules, then annotate
+        its XdpMitigation with sluice.dev/approval=approved or sluice.dev/approval=rejected.
+  - alert: SluiceFloodUnmitigated
+    expr: sum by (protection) (sluice_mitigations{phase="Unmitigated"}) > 0
+    for: 1m
+    labels: {severity: warning}
+    annotations:
+      summary: XdpProtection {{ $labels.protection }} has no safe rule for {{ $value }} floods
+      description: >-
+        The traffic passes. It may look like ordinary clients, or the protection may have reached spec.maxMitigations. Run
+        "kubectl describe xdpmitigations" to see the reason. If it is an attack, write an XdpFilter or a rate limit for it.
+  - alert: SluiceSamplesLost
+    expr: >-
+      sum(rate(sluice_flow_samples_total{result=~"lost|rejected"}[5m])) / sum(rate(sluice_flow_samples_total[5m])) > 0.1
+      or sum(rate(sluice_sflow_discarded_total{reason="overload"}[5m])) > 0
+    for: 10m
+    labels: {severity: warning}
+    annotations:
+      summary: Flow samples do not reach Sluice's flood detector
+      description: >-
+        The detector underestimates traffic and may miss a flood. Check the CPU use of the agents and the operator, or lower the limits
+        in the Helm value fleet.sampling. If samples are rejected, check the sampling rate of the switches that send sFlow.
+  - alert: SluiceWebhookFailing
+    expr: sum(increase(sluice_webhook_messages_total{result="failed"}[15m])) > 0
+    labels: {severity: warning}
+    annotations:
+      summary: Sluice could not notify a webhook of a mitigation
+      description: >-
+        Mitigations still work, but the message is lost. Search the leader's log for "was not notified" to see the reason. A webhook at
+        a private address must be listed in the Helm value fleet.feedTargets.
