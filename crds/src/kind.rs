@@ -96,7 +96,7 @@ impl Kind {
         }
     }
 
-    /// Whether release 0.2.0 has this kind. An upgraded installation may lack the CRDs and permissions of the others.
+    /// Whether release 0.2.0 has this kind. An upgraded installation may lack the CRDs of the others.
     pub const fn is_in_first_release(self) -> bool {
         match self {
             Kind::XdpFilter | Kind::XdpLoadBalancer | Kind::XdpAddressSet | Kind::XdpNode => true,

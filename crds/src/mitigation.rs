@@ -49,21 +49,27 @@ pub struct XdpMitigationSpec {}
 #[serde(rename_all = "camelCase")]
 pub struct XdpMitigationStatus {
     /// The name of the XdpProtection that detected the flood.
+    #[schemars(length(max = 253))]
     pub protection: String,
     /// The attacked host or prefix. The rules apply only to it.
+    #[schemars(length(max = 64))]
     pub target: String,
     /// The kinds of flood, such as ntp-amplification; unknown if there is no pattern.
+    #[schemars(length(max = 1024))]
     pub vector: String,
     /// Enforced: the nodes drop the flood. AwaitingApproval: they count it. Observed: the protection's mode is Observe.
     /// Unmitigated: no rule is in place; see the message. Rejected: someone rejected the rules. Expired: the flood is over.
     pub phase: MitigationPhase,
     /// Why a part of the flood is not dropped.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 4096))]
     pub message: Option<String>,
     /// When the flood was detected (RFC 3339).
+    #[schemars(length(max = 64))]
     pub started_at: String,
     /// When the mitigation ended (RFC 3339).
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 64))]
     pub ended_at: Option<String>,
     /// The highest rate, estimated from samples.
     pub peak: TrafficRate,
@@ -117,23 +123,28 @@ pub struct TrafficRate {
 #[serde(rename_all = "camelCase")]
 pub struct MitigationRule {
     /// The name of the rule's counters.
+    #[schemars(length(max = 63))]
     pub name: String,
     /// The pattern in the syntax of an XdpFilter.
     #[serde(rename = "match")]
     pub matches: Match,
     /// The pattern as a tcpdump expression. It ignores neverDrop.
+    #[schemars(length(max = 16384))]
     pub tcpdump: String,
     /// The share of the attack samples that match.
+    #[schemars(schema_with = "share_schema")]
     pub attack_share: f64,
     /// The number of baseline samples that the pattern was tested against.
     pub baseline_samples: u64,
     /// How many of those matched.
     pub baseline_matches: u64,
     /// The upper bound, at 95% confidence, of the share of ordinary packets that match.
+    #[schemars(schema_with = "share_schema")]
     pub benign_bound: f64,
     /// Each field of the pattern on its own.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[x_kube(merge_strategy = ListMerge::Atomic)]
+    #[schemars(length(max = 64))]
     pub fields: Vec<FieldShare>,
 }
 
@@ -141,11 +152,20 @@ pub struct MitigationRule {
 #[serde(rename_all = "camelCase")]
 pub struct FieldShare {
     /// The field's name.
+    #[schemars(length(max = 64))]
     pub field: String,
     /// The value or range that the pattern requires.
+    #[schemars(length(max = 4096))]
     pub value: String,
     /// The share of the attack samples that have it.
+    #[schemars(schema_with = "share_schema")]
     pub attack_share: f64,
     /// The share of the baseline samples that have it.
+    #[schemars(schema_with = "share_schema")]
     pub baseline_share: f64,
+}
+
+/// Omits the format `double`, about which some API servers warn.
+fn share_schema(_: &mut schemars::SchemaGenerator) -> schemars::Schema {
+    schemars::json_schema!({"type": "number"})
 }

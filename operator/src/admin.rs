@@ -216,9 +216,13 @@ impl Admin for AdminService {
         &self,
         request: Request<ListRequest>,
     ) -> Result<Response<v1::ListMitigationsResponse>, Status> {
-        self.authorizer.recognise(&self.caller(&request)).await?.require("list", Kind::XdpMitigation).await?;
+        let (principal, name) =
+            (self.authorizer.recognise(&self.caller(&request)).await?, &request.get_ref().name);
+        principal.require("list", Kind::XdpMitigation).await?;
+        // Evidence can contain the payloads of real clients.
+        let with_evidence = !name.is_empty() && principal.may("patch", Kind::XdpMitigation, None).await?;
         let fleet_status = self.fleet_status.borrow().clone();
-        mitigations::list(&fleet_status, &request.get_ref().name).map(Response::new)
+        mitigations::list(&fleet_status, name, with_evidence).map(Response::new)
     }
 
     async fn decide_mitigation(

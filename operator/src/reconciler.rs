@@ -196,7 +196,8 @@ impl Reconciler {
                     self.await_known_nodes(&nodes)
                 }
                 Some(()) = inputs.confirm_deletion.recv(), if self.synced => self.index.confirm_mass_deletion(),
-                Some(event) = monitor.recv() => {
+                // Until the source is read, nothing is committed, so a finding would be reported without a plan.
+                Some(event) = monitor.recv(), if self.synced => {
                     self.mitigations.on_event(event, &self.index, &self.fleet_status.borrow())
                 }
                 Some(decision) = inputs.decisions.recv(), if self.synced => self.mitigations.decide(decision),

@@ -24,6 +24,10 @@ pub fn run(mitigation: &Mitigation, args: &Export, output: Output) -> anyhow::Re
 }
 
 fn write_evidence(mitigation: &Mitigation, name: &str, path: &Path) -> anyhow::Result<()> {
+    ensure!(
+        !mitigation.evidence.is_empty(),
+        "the operator sent no evidence for {name}: you need permission to patch xdpmitigations.sluice.dev"
+    );
     let mut writer = Writer::create(path)?;
     let interface = writer.interface("", &format!("samples of XdpMitigation {name}"))?;
     for packet in &mitigation.evidence {

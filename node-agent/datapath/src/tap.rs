@@ -117,9 +117,9 @@ impl Tap {
     }
 
     fn lost_in_kernel(&self) -> Result<u64> {
-        let mut states = vec![0; size_of::<TapState>() * counters::cpus()?];
-        bpf::lookup(self.state_map.as_fd(), &0u32.to_ne_bytes(), &mut states)
-            .context(|| "reading the packet tap's state".into())?;
+        let states = bpf::per_cpu_elements(self.state_map.as_fd(), 0, 1, counters::cpus()?)
+            .context(|| "reading the packet tap's state".into())?
+            .concat();
         let states = states.chunks_exact(size_of::<TapState>()).map(bytemuck::pod_read_unaligned::<TapState>);
         Ok(states.map(|state| state.lost).sum())
     }

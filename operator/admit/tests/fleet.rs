@@ -26,11 +26,18 @@ fn pools_of_both_families_are_good() {
 }
 
 #[test]
+fn a_bare_address_in_a_pool_gets_a_length() {
+    let fleet = serde_saphyr::from_str("addressPools: [{name: public, prefixes: [203.0.113.7]}]")
+        .expect("valid YAML");
+    assert_eq!(admit_fleet(fleet).expect("a valid pool").address_pools[0].prefixes, ["203.0.113.7/32"]);
+}
+
+#[test]
 fn a_pool_says_which_prefix_to_write() {
     let pool = |prefix: &str| refused(&format!("addressPools: [{{name: public, prefixes: [\"{prefix}\"]}}]"));
     let host_bits = "addressPools[0].prefixes[0]: \"203.0.113.7/24\" has host bits set: write 203.0.113.0/24";
     assert_eq!(pool("203.0.113.7/24"), [host_bits]);
-    for wrong in ["203.0.113.7", "203.0.113.0/33", "::ffff:203.0.113.0/120", "public"] {
+    for wrong in ["203.0.113.0/33", "::ffff:203.0.113.0/120", "public"] {
         let [said] = &pool(wrong)[..] else { panic!("{wrong}") };
         assert!(
             said.starts_with("addressPools[0].prefixes[0]: ") && said.contains("as 192.0.2.0/24"),

@@ -28,6 +28,10 @@ const FLOOR_UNDER_ATTACK: f64 = 0.25;
 /// An anomaly is analysed once it has this many samples. After a second, the smaller number is enough.
 const ENOUGH_SAMPLES: usize = 300;
 const MIN_SAMPLES: usize = 50;
+/// With this many, an anomaly is reported but not mined.
+const MIN_SAMPLES_TO_REPORT: usize = 10;
+/// A target under attack adds to the baseline while its other traffic is below this multiple of the usual rate.
+const ORDINARY_UNDER_ATTACK: f64 = 2.0;
 /// An anomaly without a pattern is reported after this time.
 const NOTABLE_MS: i64 = 2_000;
 /// Bounds the work of one tick.
@@ -43,6 +47,16 @@ pub struct Settings {
     /// The cluster's own addresses. Their traffic is part of the baseline, and never a flood.
     pub cluster: Arc<AddressSet>,
     pub known: Vec<KnownFlood>,
+}
+
+impl Settings {
+    /// Returns the position of the known flood whose rules would drop the packet.
+    fn flood_of(&self, packet: &Packet) -> Option<usize> {
+        let (flood, source) = (self.known.iter().position(|flood| flood.matches(packet))?, packet.source());
+        let is_exempt =
+            self.cluster.contains(source) || self.never_drop.iter().any(|set| set.addresses.contains(source));
+        (!is_exempt).then_some(flood)
+    }
 }
 
 /// A flood that already has patterns. Its packets count neither towards anomalies nor towards the baseline.
@@ -123,7 +137,7 @@ impl Detector {
         let (destination, protocol) = (packet.destination(), packet.protocol());
         let Some(prefix) = prefix_of(&self.settings.targets, destination) else { return };
         self.first_sample.get_or_insert(now);
-        if let Some(known) = self.settings.known.iter().position(|flood| flood.matches(&packet)) {
+        if let Some(known) = self.settings.flood_of(&packet) {
             self.known_rates[known].add(rate, length);
             return;
         }
@@ -162,7 +176,11 @@ impl Detector {
             let host = IpNet::from(packet.destination());
             let mut nets = prefix_of(&settings.targets, host.addr()).into_iter().chain([host]);
             let is_tainted = |net| self.targets.get(&net).is_some_and(|target| target.tainted_at >= Some(at));
-            !is_attacked(&host) && !nets.any(is_tainted)
+            // What a mitigation misses of its flood can stay below the threshold.
+            let is_raised =
+                |target: &Target| target.rate().exceeds(target.usual().scaled(ORDINARY_UNDER_ATTACK));
+            let has_remainder = is_attacked(&host) && self.targets.get(&host).is_none_or(is_raised);
+            !has_remainder && !nets.any(is_tainted)
         });
         self.recent.expire(now);
         self.due(now).into_iter().filter_map(|net| self.suspect(net, now)).collect()
@@ -221,14 +239,13 @@ impl Detector {
         let drawn = self.recent.draw(since - 200, &mut self.random, is_wanted).into_iter();
         let parsed =
             drawn.filter_map(|captured| Some((Packet::parse(&captured.bytes, captured.length)?, captured)));
-        let attack: Vec<_> = parsed
-            .filter(|(packet, _)| !self.settings.known.iter().any(|flood| flood.matches(packet)))
-            .collect();
+        let attack: Vec<_> = parsed.filter(|(packet, _)| self.settings.flood_of(packet).is_none()).collect();
         let lasted = now - since;
         let has_enough = attack.len() >= if lasted < 1_000 { ENOUGH_SAMPLES } else { MIN_SAMPLES };
         // The first retries come quickly. An anomaly that persists has no pattern, and is analysed less often.
         target.not_before = now + (lasted / 4).clamp(if has_enough { 300 } else { 0 }, 500);
-        has_enough.then(|| Suspect {
+        let is_notable = self.is_warm && lasted >= NOTABLE_MS && target.rate().exceeds(floor);
+        (has_enough || is_notable && attack.len() >= MIN_SAMPLES_TO_REPORT).then(|| Suspect {
             target: net,
             rate: target.rate(),
             usual: target.usual(),
@@ -236,7 +253,9 @@ impl Detector {
             attack,
             baseline: self.baseline.for_mining(&net, &mut self.random),
             never_drop: self.settings.never_drop.clone(),
-            is_notable: self.is_warm && lasted >= NOTABLE_MS && target.rate().exceeds(floor),
+            is_notable,
+            has_enough_samples: has_enough,
+            cold_floor: (!self.is_warm).then_some(floor),
         })
     }
 }

@@ -35,6 +35,10 @@ pub struct Suspect {
     pub(crate) never_drop: Vec<Arc<Contents>>,
     /// Whether the anomaly is worth reporting even without a pattern.
     pub(crate) is_notable: bool,
+    pub(crate) has_enough_samples: bool,
+    /// The threshold, while the usual rate is unknown. Any busy target then looks abnormal, so the packets that match the patterns
+    /// must be most of its traffic and exceed the threshold on their own.
+    pub(crate) cold_floor: Option<Rate>,
 }
 
 /// A flood.
@@ -67,6 +71,11 @@ impl Suspect {
         let excess = self.excess_share - (1.0 - droppable_share);
         let (patterns, remainder) = if droppable_share < 0.5 && excess <= droppable_share / 2.0 {
             (Vec::new(), Some("the flood comes from neverDrop addresses".to_owned()))
+        } else if !self.has_enough_samples {
+            (
+                Vec::new(),
+                Some("too few samples: raise the sampling budget in the fleet configuration".to_owned()),
+            )
         } else {
             let excess_share = Some(excess.max(0.0) / droppable_share);
             let options = Options {
@@ -83,6 +92,10 @@ impl Suspect {
         let is_flood =
             |packet: &Packet| patterns.is_empty() || patterns.iter().any(|pattern| pattern.matches(packet));
         let flood: Vec<_> = self.attack.iter().filter(|(packet, _)| is_flood(packet)).collect();
+        let share = flood.len() as f64 / self.attack.len() as f64;
+        if self.cold_floor.is_some_and(|floor| share < 0.5 || !self.rate.scaled(share).exceeds(floor)) {
+            return None;
+        }
         let target = main_host(flood.iter().map(|(packet, _)| packet.destination()).collect())
             .map_or(self.target, IpNet::from);
         let spread = flood.iter().step_by(flood.len().div_ceil(EVIDENCE).max(1));

@@ -147,6 +147,50 @@ fn traffic_that_is_above_the_threshold_from_the_start_is_usual() {
 }
 
 #[test]
+fn a_new_detector_takes_a_few_large_replies_to_a_busy_host_for_ordinary_traffic() {
+    let mut world = World::new(SERVER, Settings::default());
+    world.run(10_000, 360, |number, server| match number % 20 {
+        0 => Flood::Memcached.frame(number, server),
+        _ => clients::frame(number, CLIENTS, server),
+    });
+    assert_eq!(world.findings.len(), 0);
+}
+
+#[test]
+fn the_baseline_grows_during_a_mitigation() {
+    let mut world = World::new(SERVER, Settings::default());
+    world.run(20_000, 500, |number, server| Flood::Memcached.frame(number, server));
+    assert_eq!(world.settings.known.len(), 1);
+    assert!(world.detector.baseline_samples() > 2_000, "{}", world.detector.baseline_samples());
+}
+
+#[test]
+fn exempt_sources_do_not_keep_a_mitigation_alive() {
+    let mut world = World::with_baseline(SERVER, Settings::default());
+    let ntp = |number, server| Flood::Ntp.frame(number, server);
+    world.run(1_000, 500, ntp);
+    world.settings.never_drop = vec![Arc::new(Contents::new(AddressSet::collect([net("100.64.0.0/10")]), 1))];
+    world.detector.configure(world.settings.clone());
+    world.run(5_000, 500, ntp);
+    assert!(world.detector.known_rates().all(|(_, rate)| rate.packets_per_second < 10.0));
+    let (_, last) = world.findings.last().unwrap();
+    assert_eq!(last.remainder.as_deref(), Some("the flood comes from neverDrop addresses"));
+}
+
+#[test]
+fn a_flood_with_too_few_samples_is_reported() {
+    let mut detector = Detector::new(Settings::default(), 0);
+    let finding = (0..100).find_map(|tick| {
+        let frame = Flood::Ntp.frame(tick as u64, SERVER.parse().unwrap());
+        let rate = if tick < 50 { 1 } else { 10_000 };
+        detector
+            .observe(&Sample { header: &frame[..128], length: 500, rate, is_dropped: false }, tick * TICK_MS);
+        detector.tick((tick + 1) * TICK_MS).pop()?.analyse()
+    });
+    assert!(finding.unwrap().remainder.unwrap().starts_with("too few samples"));
+}
+
+#[test]
 fn a_tenfold_flash_crowd_is_reported_without_a_pattern() {
     let mut world = World::with_baseline(SERVER, Settings::default());
     world.run(6_000, 9 * CLIENT_SAMPLES, |number, server| clients::frame(number, 1 << 20, server));

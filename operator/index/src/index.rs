@@ -297,10 +297,11 @@ impl Index {
         }
     }
 
-    /// Returns the built-in set if some filter uses it. Until the source has been read, the committed contents stay: without the
+    /// Returns the built-in set if a mitigation or a filter uses it. Until the source has been read, the committed contents stay: without the
     /// Node objects the set would lose its pod ranges.
     fn cluster_set(&self, nodes: &[KnownNode]) -> Option<(String, Arc<Contents>)> {
-        self.state.entries.values().flat_map(IndexEntry::filters).any(Filter::allows_cluster).then(|| {
+        let mut filters = self.state.entries.values().flat_map(IndexEntry::filters);
+        (!self.mitigations.is_empty() || filters.any(Filter::allows_cluster)).then(|| {
             let restored = self.sets.restored_cluster.clone().filter(|_| !self.desired.synced);
             let addresses = restored
                 .unwrap_or_else(|| cluster_addresses::addresses(&self.state.fleet, &self.desired, nodes));

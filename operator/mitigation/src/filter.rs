@@ -6,7 +6,7 @@ use sluice_crds::{
     AddressMatch, Cidr, FilterRule, InterfaceSelector, Kind, LabelSelector, Match, MitigationPhase,
     RuleAction, XdpFilter, XdpFilterSpec,
 };
-use sluice_policy::{Filter, Interfaces, Mode, NodeSelector, Protection, Requirement};
+use sluice_policy::{Action, Filter, Interfaces, Mode, NodeSelector, Protection, Requirement, Rule};
 
 use crate::record::Mitigation;
 
@@ -30,7 +30,7 @@ impl Mitigation {
         })
     }
 
-    /// Returns a permanent XdpFilter with the same effect, at the highest priority that users can write.
+    /// Returns a permanent XdpFilter with the same patterns and `neverDrop`, at the highest priority that users can write.
     pub fn to_xdp_filter(&self, protection: &Protection) -> XdpFilter {
         let of_family =
             protection.never_drop.iter().filter(|net| net.addr().is_ipv4() == self.target.addr().is_ipv4());
@@ -57,12 +57,13 @@ impl Mitigation {
         XdpFilter::new(&self.name, spec)
     }
 
-    /// Returns the filter that nodes load. It only counts while the mitigation awaits approval.
+    /// Returns the filter that nodes load. It spares the cluster's own addresses, and only counts while the mitigation awaits approval.
     ///
     /// # Errors
     /// A pattern is not a valid match.
     pub fn to_filter(&self, protection: &Protection) -> Result<Filter, Vec<ValidationError>> {
         let mut filter = admit_filter(&self.to_xdp_filter(protection))?;
+        filter.rules.insert(0, Rule { action: Action::Next, ..Rule::allow_cluster(filter.hook) });
         filter.object.kind = Kind::XdpMitigation.name().to_owned();
         filter.object.uid.clone_from(&self.uid);
         // The rules change with both objects.

@@ -95,12 +95,13 @@ fn modes_and_decisions_set_the_phase() {
 }
 
 #[test]
-fn the_filter_precedes_every_user_filter_and_spares_never_drop() {
+fn the_filter_precedes_every_user_filter_and_spares_the_cluster_and_never_drop() {
     let protection =
         protection(json!({"neverDrop": {"cidrs": ["192.0.2.0/24", "2001:db8::/32"], "sets": ["partners"]}}));
     let filter = started(&protection).0.records()[0].to_filter(&protection).unwrap();
     assert!(filter.priority > i16::MAX.into() && filter.default_action == Action::Next);
-    let [exempt, drop] = &filter.rules[..] else { panic!("{filter:?}") };
+    let [cluster, exempt, drop] = &filter.rules[..] else { panic!("{filter:?}") };
+    assert!(filter.allows_cluster() && cluster.action == Action::Next);
     assert_eq!(
         (exempt.action, &exempt.matches.sources.as_ref().unwrap().sets[..]),
         (Action::Next, &["partners".to_owned()][..])

@@ -16,8 +16,12 @@ use tonic::Status;
 use crate::fleet_status::FleetStatus;
 use crate::reconciler::mitigations::Decision;
 
-/// An empty name lists all mitigations, without their filters and evidence.
-pub fn list(fleet_status: &FleetStatus, name: &str) -> Result<ListMitigationsResponse, Status> {
+/// An empty name lists all mitigations, without their filters.
+pub fn list(
+    fleet_status: &FleetStatus,
+    name: &str,
+    with_evidence: bool,
+) -> Result<ListMitigationsResponse, Status> {
     let all = fleet_status
         .objects
         .values()
@@ -34,6 +38,8 @@ pub fn list(fleet_status: &FleetStatus, name: &str) -> Result<ListMitigationsRes
         if !name.is_empty() {
             let protection = fleet_status.protections.get(&record.protection_uid).filter(|_| !record.patterns.is_empty());
             mitigation.filter = protection.map(|protection| json!(record.to_xdp_filter(protection)).to_string()).unwrap_or_default();
+        }
+        if with_evidence {
             let packets = record.evidence.iter();
             let packets = packets.map(|packet| EvidencePacket { at: record.started, length: packet.length, packet: packet.bytes.clone() });
             mitigation.evidence = packets.collect();

@@ -43,6 +43,19 @@ fn schema_4_appends_the_sections_that_have_contents() {
 }
 
 #[test]
+fn the_sampling_section_has_fixed_bytes() {
+    let collectors = vec!["192.0.2.1:6343".parse().unwrap()];
+    let with = NodePlan {
+        schema: Schema::V4,
+        sampling: sluice_plan::NodeSampling { samples_per_second: 16, collectors },
+        ..plan()
+    };
+    let section = [&[1, 8][..], b"sampling", &[1, 9, 16, 1, 0, 192, 0, 2, 1, 199, 49]].concat();
+    assert_eq!(with.encode(), [plan().encode_as(Schema::V3), section].concat());
+    assert_eq!(NodePlan::decode(Schema::V4, &with.encode()).unwrap(), with);
+}
+
+#[test]
 fn a_reader_without_a_section_gets_the_rest() {
     let full = with_disabled_exceptions();
     assert_eq!(Format::NEWEST.omits(&full), Sections::NONE);
@@ -55,7 +68,7 @@ fn a_reader_without_a_section_gets_the_rest() {
             NodePlan { schema, ..plan() }
         );
     }
-    let advertised = ["failsafe-exceptions/2", "sampling/1"].map(str::to_owned);
+    let advertised = ["failsafe-exceptions/2", "future/1"].map(str::to_owned);
     assert_eq!(Sections::from_ids(&advertised), Sections::NONE);
     assert_eq!(Sections::from_ids(&Sections::ALL.ids()), Sections::ALL);
 }
@@ -67,7 +80,7 @@ fn unknown_repeated_and_empty_sections_are_rejected() {
         NodePlan::decode(Schema::V4, &bytes).unwrap_err().to_string()
     };
     let known = "failsafe-exceptions";
-    assert!(error(&[("sampling", 1, &[1])]).contains("section \"sampling\" in version 1"));
+    assert!(error(&[("future", 1, &[1])]).contains("section \"future\" in version 1"));
     assert!(error(&[(known, 2, &[1])]).contains("in version 2"));
     assert!(error(&[(known, 1, &[1]), (known, 1, &[1])]).contains("repeated"));
     assert!(error(&[(known, 1, &[0])]).contains("empty"));

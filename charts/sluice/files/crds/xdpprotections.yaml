@@ -123,7 +123,7 @@ spec:
                       type: string
                       x-kubernetes-validations:
                       - messageExpression: "'\"' + self + '\" is not a prefix: write an address and a length, as 192.0.2.0/24'"
-                        rule: isCIDR(self)
+                        rule: isCIDR(self) || isIP(self)
                       - messageExpression: "'\"%s\" has host bits set: write %s'.format([self, string(cidr(self).masked())])"
                         rule: "!isCIDR(self) || cidr(self).masked() == cidr(self)"
                     maxItems: 64
@@ -203,7 +203,7 @@ spec:
                       type: string
                       x-kubernetes-validations:
                       - messageExpression: "'\"' + self + '\" is not a prefix: write an address and a length, as 192.0.2.0/24'"
-                        rule: isCIDR(self)
+                        rule: isCIDR(self) || isIP(self)
                       - messageExpression: "'\"%s\" has host bits set: write %s'.format([self, string(cidr(self).masked())])"
                         rule: "!isCIDR(self) || cidr(self).masked() == cidr(self)"
                     maxItems: 64
@@ -396,7 +396,7 @@ spec:
                       maxLength: 1024
                       type: string
                     reason:
-                      description: "One word for programs: Shadowed, MatchesEverything, NeverMatches, ShadowedByFailsafe, OverlappingRateLimits, BurstTooSmall, AllowListIncomplete, ClusterTrafficDropped, SetGone, of nodes MarkNotPossible, GenericFallback; More stands for those that have no room here."
+                      description: "One word for programs: Shadowed, MatchesEverything, NeverMatches, ShadowedByFailsafe, OverlappingRateLimits, BurstTooSmall, AllowListIncomplete, ClusterTrafficDropped, SetGone, EmptyField, PatternInNames, InvalidName, of nodes MarkNotPossible, GenericFallback; More stands for those that have no room here."
                       maxLength: 63
                       type: string
                     rule:
