@@ -67,7 +67,7 @@ fn a_flood_is_detected_approved_explained_dropped_and_forgotten() {
     assert_eq!(flooding.share_dropped_during(SECOND / 2), 0.0);
     let described = cli(&site, &format!("mitigations describe {name}")).unwrap();
     println!("{described}");
-    for expected in ["It matches 0 of", "sourcePort", "123", &format!("mitigations approve {name}")] {
+    for expected in ["It matches 0 of", "source port", "123", &format!("mitigations approve {name}")] {
         assert!(described.contains(expected), "{expected}: {described}");
     }
 

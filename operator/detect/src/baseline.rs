@@ -42,6 +42,11 @@ impl Baseline {
         }
     }
 
+    /// Discards the target's samples that are still in quarantine.
+    pub fn discard_recent(&mut self, target: &IpNet) {
+        self.quarantine.retain(|(_, packet)| !target.contains(&packet.destination()));
+    }
+
     /// Ends the quarantine of the samples that are old enough. `is_ordinary` gets each with the time of its arrival.
     pub fn tick(
         &mut self,

@@ -125,6 +125,8 @@ impl Detector {
             let before = self.settings.known.iter().position(|old| old.name == flood.name);
             if before.is_none() {
                 self.targets.restart(&flood.target);
+                // No tick has marked the samples that arrived while the flood was analysed.
+                self.baseline.discard_recent(&flood.target);
             }
             rates.push(before.map(|at| self.known_rates[at]).unwrap_or_default());
         }

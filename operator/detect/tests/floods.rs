@@ -165,6 +165,30 @@ fn the_baseline_grows_during_a_mitigation() {
 }
 
 #[test]
+fn samples_that_arrive_during_the_analysis_do_not_enter_the_baseline() {
+    let mut world = World::with_baseline(SERVER, Settings::default());
+    let ntp = |number, server| Flood::Ntp.frame(number, server);
+    let send = |world: &mut World, now| {
+        for frame in (0..500).map(|number| ntp(scattered(number), world.server)) {
+            let sample =
+                Sample { header: &frame[..128], length: frame.len() as u32, rate: RATE, is_dropped: false };
+            world.detector.observe(&sample, now);
+        }
+    };
+    send(&mut world, 20_000);
+    let Finding { target, patterns, .. } = world.detector.tick(20_100).pop().unwrap().analyse().unwrap();
+    send(&mut world, 20_150);
+    let known = vec![KnownFlood { name: "first".to_owned(), target, patterns }];
+    world.detector.configure(Settings { known, ..Settings::default() });
+    world.now = 20_150;
+    world.run(5_000, 0, ntp);
+
+    world.detector.configure(Settings::default());
+    world.run(500, 500, ntp);
+    assert!(world.dropped(ntp) >= 0.95, "the same flood gets no pattern when it returns");
+}
+
+#[test]
 fn exempt_sources_do_not_keep_a_mitigation_alive() {
     let mut world = World::with_baseline(SERVER, Settings::default());
     let ntp = |number, server| Flood::Ntp.frame(number, server);

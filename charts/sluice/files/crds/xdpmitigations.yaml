@@ -140,10 +140,12 @@ spec:
                 type: object
               endedAt:
                 description: When the mitigation ended (RFC 3339).
+                maxLength: 64
                 nullable: true
                 type: string
               message:
                 description: Why a part of the flood is not dropped.
+                maxLength: 4096
                 nullable: true
                 type: string
               nodes:
@@ -238,6 +240,7 @@ spec:
                 type: string
               protection:
                 description: The name of the XdpProtection that detected the flood.
+                maxLength: 253
                 type: string
               rules:
                 description: The patterns of the flood.
@@ -248,7 +251,6 @@ spec:
                   properties:
                     attackShare:
                       description: The share of the attack samples that match.
-                      format: double
                       type: number
                     baselineMatches:
                       description: How many of those matched.
@@ -260,7 +262,6 @@ spec:
                       type: integer
                     benignBound:
                       description: The upper bound, at 95% confidence, of the share of ordinary packets that match.
-                      format: double
                       type: number
                     fields:
                       description: Each field of the pattern on its own.
@@ -268,17 +269,17 @@ spec:
                         properties:
                           attackShare:
                             description: The share of the attack samples that have it.
-                            format: double
                             type: number
                           baselineShare:
                             description: The share of the baseline samples that have it.
-                            format: double
                             type: number
                           field:
                             description: The field's name.
+                            maxLength: 64
                             type: string
                           value:
                             description: The value or range that the pattern requires.
+                            maxLength: 4096
                             type: string
                         required:
                         - attackShare
@@ -286,6 +287,7 @@ spec:
                         - field
                         - value
                         type: object
+                      maxItems: 64
                       type: array
                       x-kubernetes-list-type: atomic
                     match:
@@ -774,9 +776,11 @@ spec:
                         rule: "[[!has(self.sources) || has(self.sources.sets) || !has(self.sources.cidrs) || self.sources.cidrs.size() == 0 || self.sources.cidrs.exists(c, !c.contains(':')), !has(self.destinations) || has(self.destinations.sets) || !has(self.destinations.cidrs) || self.destinations.cidrs.size() == 0 || self.destinations.cidrs.exists(c, !c.contains(':')), !has(self.etherTypes) || self.etherTypes.size() == 0 || self.etherTypes.exists(t, t.lowerAscii() in ['ipv4', '0x0800']), !has(self.icmp) || self.icmp.size() == 0 || self.icmp.exists(i, !has(i.family) || i.family == 'IPv4'), !has(self.extensionHeaders) || self.extensionHeaders.size() == 0], [!has(self.sources) || has(self.sources.sets) || !has(self.sources.cidrs) || self.sources.cidrs.size() == 0 || self.sources.cidrs.exists(c, c.contains(':')), !has(self.destinations) || has(self.destinations.sets) || !has(self.destinations.cidrs) || self.destinations.cidrs.size() == 0 || self.destinations.cidrs.exists(c, c.contains(':')), !has(self.etherTypes) || self.etherTypes.size() == 0 || self.etherTypes.exists(t, t.lowerAscii() in ['ipv6', '0x86dd']), !has(self.icmp) || self.icmp.size() == 0 || self.icmp.exists(i, has(i.family) && i.family == 'IPv6'), !has(self.ipOptions) || self.ipOptions.size() == 0] ].exists(family, family.all(takes, takes)) || !(has(self.sources) || has(self.destinations) || has(self.icmp) || has(self.ipOptions) || has(self.extensionHeaders))"
                     name:
                       description: The name of the rule's counters.
+                      maxLength: 63
                       type: string
                     tcpdump:
                       description: The pattern as a tcpdump expression. It ignores neverDrop.
+                      maxLength: 16384
                       type: string
                   required:
                   - attackShare
@@ -792,9 +796,11 @@ spec:
                 x-kubernetes-list-type: atomic
               startedAt:
                 description: When the flood was detected (RFC 3339).
+                maxLength: 64
                 type: string
               target:
                 description: The attacked host or prefix. The rules apply only to it.
+                maxLength: 64
                 type: string
               usual:
                 description: The target's rate before the flood.
@@ -813,6 +819,7 @@ spec:
                 type: object
               vector:
                 description: The kinds of flood, such as ntp-amplification; unknown if there is no pattern.
+                maxLength: 1024
                 type: string
             required:
             - peak
