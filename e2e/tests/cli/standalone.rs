@@ -15,7 +15,9 @@ use nix::sys::signal::Signal;
 use sluice_e2e::harness::netns::{End, Netns, connect, mac};
 use sluice_e2e::harness::process::{Process, eventually, program};
 use sluice_e2e::packets::simple;
+use sluice_e2e::protection::{FLOOD_RATE, SERVER, protection};
 use sluice_e2e::traffic::frame_sender::Sender;
+use sluice_frames::floods::Flood;
 
 use crate::fleet::lone_netns;
 use crate::run::{Said, quiet};
@@ -222,4 +224,26 @@ fn what_standalone_cannot_start_with_is_said() {
     taken.fails(1, &["operator: --listen 127.0.0.1:9443: another process has this port"]);
     assert!(directory.path().join("state/join-token").metadata().unwrap().permissions().mode() & 0o077 == 0);
     assert!(!pins.0.exists(), "what was never used is not left behind");
+}
+
+#[test]
+fn a_flood_is_mitigated() {
+    let mut machine = Machine::new();
+    let policy = protection(&[]).replace("defaultRoute: true", "names: [eth0]");
+    std::fs::write(machine.policies().join("protection.yaml"), policy).unwrap();
+    machine.start();
+    machine.ready("");
+    let _flood = Sender::start(&machine.wire, "eth0", FLOOD_RATE, 30 * FLOOD_RATE, |number, buffer| {
+        let frame = Flood::Ntp.frame(number, SERVER);
+        buffer[..frame.len()].copy_from_slice(&frame);
+        frame.len()
+    });
+    machine.until("the flood is dropped", |machine| {
+        let counters = machine.run("get counters").out;
+        counters.lines().any(|line| match line.split_whitespace().collect::<Vec<_>>()[..] {
+            [_, _, "ntp-amplification", "drop", packets, _] => packets != "0",
+            _ => false,
+        })
+    });
+    assert!(machine.run("mitigations").well().contains("Enforced"));
 }

@@ -9,6 +9,7 @@ mod churn;
 mod crash_points;
 mod fault_proxy;
 mod hosts;
+mod mitigations;
 mod network;
 mod probes;
 mod process;
