@@ -169,7 +169,7 @@ fn a_set_follows_its_config_map(server: &Server) {
     entries(2);
     write("192.0.2.0/25\n192.0.2.128/25\n198.51.100.7");
     assert_eq!(entries(4)["status"]["prefixes"], 3, "two neighbours are one prefix");
-    write("192.0.2.0/24\n198.51.100.1-198.51.100.9");
+    write("192.0.2.0/24\n198.51.100.9-198.51.100.1");
     assert_eq!(error("line 2")["status"]["entries"], 4, "the last good reading stays");
     write("192.0.2.0/24");
     entries(2);

@@ -76,7 +76,7 @@ fn an_address_is_given_once_from_a_pool_and_never_from_a_node() {
     let problems = fleet.data().join("status/problems.txt");
     let said = eventually(PATIENCE, || Ok(std::fs::read_to_string(&problems).ok())).unwrap();
     assert!(
-        said.contains("fleet.yaml: addressPools[0].prefixes[0]: ") && said.contains("write 203.0.113.0/24"),
+        said.contains("fleet.yaml:1: addressPools[0].prefixes[0]: ") && said.contains("write 203.0.113.0/24"),
         "{said}"
     );
     fleet.wait_ready("also", 1, "", PATIENCE).unwrap();

@@ -3,6 +3,7 @@
 use std::process::Command;
 
 use sluice_abi::{dimension, features};
+use sluice_datapath::load::{LoadSpec, load};
 use sluice_e2e::harness::cluster::output;
 use sluice_e2e::harness::process::program;
 use sluice_e2e::oracle::{Node, compare, hand_made, hand_made_among_many, one_of_each};
@@ -54,6 +55,11 @@ fn kernel_and_interpreter_agree_on_every_field() {
     for (name, node) in nodes {
         let tally = compare(&node, &node.plan, &packets).unwrap_or_else(|error| panic!("{name}: {error:#}"));
         println!("{name}: {} verdicts agree", tally.verdicts);
+        if node.world.hook == Hook::Xdp {
+            let sampling = LoadSpec { samples: true, ..LoadSpec::everything(&node.plan) };
+            load(&node.plan, &sampling)
+                .unwrap_or_else(|error| panic!("{name} with the flow sampler: {error}"));
+        }
     }
 }
 
