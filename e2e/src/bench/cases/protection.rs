@@ -1,13 +1,14 @@
 //! Benchmark cases for flow sampling and for a mitigation.
 
 use anyhow::anyhow;
+use sluice_address_set::AddressSet;
 use sluice_crds::{AddressMatch, Cidr, Match, XdpFilter};
 use sluice_datapath::bench::Flows;
 use sluice_datapath::test_run::XdpAction;
 use sluice_frames::clients;
 use sluice_frames::floods::Flood;
 use sluice_mine::{Options, mine};
-use sluice_policy::Filter;
+use sluice_policy::{Action, CLUSTER, Filter, Rule};
 
 use super::sluice::{miss, one_port, port};
 use super::{Packet, Program, Subject};
@@ -24,6 +25,7 @@ pub fn subjects() -> anyhow::Result<Vec<Subject>> {
         program: Program::Sampled(Box::new(node), RATE),
         packets: vec![packet],
     };
+    let cluster = AddressSet::collect(["10.80.0.0/16".parse::<ipnet::IpNet>()?]);
     let flood = Packet::new("hit", Flood::Ntp.frame(0, SERVER), Flows::One, XdpAction::Drop);
     Ok(vec![
         sampled(
@@ -33,7 +35,7 @@ pub fn subjects() -> anyhow::Result<Vec<Subject>> {
         ),
         sampled(
             "NTP mitigation",
-            Node::new(vec![mitigation()?], vec![])?,
+            Node::with_sets(vec![mitigation()?], vec![], [(CLUSTER.to_owned(), cluster)].into())?,
             flood.at_most_rows(1.3, "1 rule, hit"),
         ),
     ])
@@ -53,5 +55,7 @@ fn mitigation() -> anyhow::Result<Filter> {
     });
     let spec = serde_json::json!({"interfaces": {"names": ["eth0"]}, "rules": rules.collect::<Vec<_>>()});
     let filter = sluice_admit::admit_filter(&XdpFilter::new("mitigation", serde_json::from_value(spec)?));
-    Ok(Filter { expires: Some(DEADLINE), ..filter.map_err(|errors| anyhow!("{errors:?}"))? })
+    let mut filter = filter.map_err(|errors| anyhow!("{errors:?}"))?;
+    filter.rules.insert(0, Rule { action: Action::Next, ..Rule::allow_cluster(filter.hook) });
+    Ok(Filter { expires: Some(DEADLINE), ..filter })
 }

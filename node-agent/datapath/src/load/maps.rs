@@ -14,7 +14,7 @@ use super::tables::{SETS, Table};
 use super::{LoadError, SHARED, counters_pin, pin_of};
 use crate::{bpf, sets};
 
-/// A page: tests take no samples.
+/// Size of the private ring of a program without the flow sampler, which nothing reads.
 const SMALLEST_RING: u32 = 4096;
 
 pub fn create(
@@ -49,7 +49,7 @@ pub fn create(
                 if name == "SAMPLE_TOKENS" {
                     definition.set_max_entries(config.slots);
                 }
-                if name == "SAMPLES" {
+                if name == "SAMPLES" && config.features & sluice_abi::features::SAMPLING == 0 {
                     definition.set_max_entries(SMALLEST_RING);
                 }
                 if name == "TOKENS" {
