@@ -109,9 +109,16 @@ impl Site {
         })
     }
 
+    /// Waits until every mitigation has ended and the nodes have removed its rules.
     pub fn wait_until_all_ended(&self) -> anyhow::Result<()> {
-        let all_ended =
-            || Ok(self.mitigations()?.iter().all(|(_, status)| status.ended_at.is_some()).then_some(()));
+        let all_ended = || {
+            let (mitigations, nodes) = (self.mitigations()?, self.fleet.counters()?);
+            let is_gone = |(name, status): &(String, XdpMitigationStatus)| {
+                let mut counters = nodes.iter().flat_map(|node| &node.counters);
+                status.ended_at.is_some() && counters.all(|counter| counter.policy != *name)
+            };
+            Ok(mitigations.iter().all(is_gone).then_some(()))
+        };
         eventually(PATIENCE, all_ended).context("a mitigation does not end")
     }
 }
