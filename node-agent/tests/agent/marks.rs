@@ -1,10 +1,12 @@
 //! Tests the warning for a driver that lacks the headroom for packet marks.
 
 use std::path::Path;
+use std::time::Duration;
 
 use sluice_abi::Stat;
 use sluice_distribute::AgentEventKind;
 use sluice_proto::v1::{Note, VerdictStage};
+use tokio::time::timeout;
 
 use crate::network::{Network, run};
 use crate::operator::Operator;
@@ -26,8 +28,16 @@ fn a_driver_without_room_for_marks_is_told_with_its_interface_until_none_is_aske
 
         // What the program does where the driver refuses.
         write(&node.bpffs.join("stats"), Stat::UnmarkedAt, wan.ifindex.into());
-        write(&node.bpffs.join("stats"), Stat::Unmarked, 1);
-        let note = operator.hears(noted).await;
+        // The count keeps rising, as under traffic. The agent ignores packets that are counted while it reapplies its plan.
+        let mut packets = 0;
+        let note = loop {
+            packets += 1;
+            assert!(packets <= 60, "the agent reports no note");
+            write(&node.bpffs.join("stats"), Stat::Unmarked, packets);
+            if let Ok(note) = timeout(Duration::from_secs(1), operator.hears(noted)).await {
+                break note;
+            }
+        };
         assert_eq!(note.reason, "MarkNotPossible");
         assert!(note.detail.starts_with("interface wan: packets pass without their mark"), "{}", note.detail);
 
