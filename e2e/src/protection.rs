@@ -51,6 +51,8 @@ pub struct Site {
     pub clients: Clients,
     _servers: Vec<Servers>,
     pub fleet: Fleet,
+    /// The hashes of the nodes' plans without any mitigation.
+    quiet_plans: Vec<String>,
 }
 
 /// Returns the protection with `more` lines of its spec.
@@ -73,8 +75,10 @@ impl Site {
             fleet.edges.iter().map(|edge| Servers::start(&edge.netns)).collect::<anyhow::Result<_>>()?;
         fleet.start()?;
         fleet.wait_ready(PROTECTION, fleet.edges.len() as u32, "", PATIENCE)?;
-        let site = Site { clients: Clients::start(&fleet, REQUEST_RATE), _servers: servers, fleet };
+        let clients = Clients::start(&fleet, REQUEST_RATE);
+        let mut site = Site { clients, _servers: servers, fleet, quiet_plans: Vec::new() };
         site.wait_for_baseline()?;
+        site.quiet_plans = site.plans()?;
         Ok(site)
     }
 
@@ -112,13 +116,17 @@ impl Site {
     /// Waits until every mitigation has ended and the nodes have removed its rules.
     pub fn wait_until_all_ended(&self) -> anyhow::Result<()> {
         let all_ended = || {
-            let (mitigations, nodes) = (self.mitigations()?, self.fleet.counters()?);
-            let is_gone = |(name, status): &(String, XdpMitigationStatus)| {
-                let mut counters = nodes.iter().flat_map(|node| &node.counters);
-                status.ended_at.is_some() && counters.all(|counter| counter.policy != *name)
-            };
-            Ok(mitigations.iter().all(is_gone).then_some(()))
+            let have_ended = self.mitigations()?.iter().all(|(_, status)| status.ended_at.is_some());
+            Ok((have_ended && self.plans()? == self.quiet_plans).then_some(()))
         };
         eventually(PATIENCE, all_ended).context("a mitigation does not end")
+    }
+
+    /// Returns the hash of each node's plan.
+    fn plans(&self) -> anyhow::Result<Vec<String>> {
+        self.fleet.ask(async |mut operator| {
+            let nodes = operator.list_nodes(ListRequest::default()).await?.into_inner().nodes;
+            Ok(nodes.into_iter().map(|node| node.plan_hash).collect())
+        })
     }
 }
