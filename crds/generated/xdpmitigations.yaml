@@ -78,7 +78,7 @@ spec:
                       format: date-time
                       type: string
                     message:
-                      description: A sentence for people, with the way out.
+                      description: A human-readable explanation, with the fix.
                       maxLength: 32768
                       type: string
                     observedGeneration:
@@ -168,7 +168,7 @@ spec:
                       description: A node that does not enforce this generation, and why.
                       properties:
                         message:
-                          description: What was found, and the way out.
+                          description: The problem and its fix.
                           maxLength: 1024
                           type: string
                         node:

@@ -66,7 +66,7 @@ spec:
                       format: date-time
                       type: string
                     message:
-                      description: A sentence for people, with the way out.
+                      description: A human-readable explanation, with the fix.
                       maxLength: 32768
                       type: string
                     observedGeneration:

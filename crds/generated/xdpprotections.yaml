@@ -259,7 +259,7 @@ spec:
                       format: date-time
                       type: string
                     message:
-                      description: A sentence for people, with the way out.
+                      description: A human-readable explanation, with the fix.
                       maxLength: 32768
                       type: string
                     observedGeneration:
@@ -334,7 +334,7 @@ spec:
                       description: A node that does not enforce this generation, and why.
                       properties:
                         message:
-                          description: What was found, and the way out.
+                          description: The problem and its fix.
                           maxLength: 1024
                           type: string
                         node:
@@ -387,9 +387,9 @@ spec:
                 nullable: true
                 type: integer
               warnings:
-                description: What the nodes report, such as generic XDP mode.
+                description: Warnings from the nodes, such as a fallback to generic XDP mode.
                 items:
-                  description: One thing that is hardly meant.
+                  description: A warning about a probable mistake.
                   properties:
                     message:
                       description: What it is, and what to do.

@@ -131,7 +131,7 @@ pub(crate) fn conditions_schema(_: &mut SchemaGenerator) -> Schema {
                 },
                 "message": {
                     "type": "string", "maxLength": 32768,
-                    "description": "A sentence for people, with the way out."
+                    "description": "A human-readable explanation, with the fix."
                 }
             }
         }

@@ -231,7 +231,7 @@ pub struct XdpFilterStatus {
     pub warnings: Vec<FilterWarning>,
 }
 
-/// One thing that is hardly meant.
+/// A warning about a probable mistake.
 #[derive(KubeSchema, Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq)]
 #[serde(rename_all = "camelCase")]
 pub struct FilterWarning {

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::condition::conditions_schema;
 use crate::{Condition, DroppedSummary, Match, NodeSummary};
 
-/// The annotation that decides a mitigation. Its values are `approved` and `rejected`.
+/// The annotation that approves or rejects a mitigation. Its values are `approved` and `rejected`.
 pub const APPROVAL_ANNOTATION: &str = "sluice.dev/approval";
 
 /// An XdpMitigation describes one flood and the rules against it. The operator writes it.

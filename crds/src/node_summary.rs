@@ -48,7 +48,7 @@ pub struct FailingNode {
     /// One word for programs, `VlanTagsStripped`.
     #[schemars(length(max = 63))]
     pub reason: String,
-    /// What was found, and the way out.
+    /// The problem and its fix.
     #[schemars(length(max = 1024))]
     pub message: String,
 }

@@ -145,7 +145,7 @@ pub struct XdpProtectionStatus {
     /// The XdpMitigations of this protection that have not ended.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub active_mitigations: Option<u32>,
-    /// What the nodes report, such as generic XDP mode.
+    /// Warnings from the nodes, such as a fallback to generic XDP mode.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = "MAX_WARNINGS"))]
     #[x_kube(merge_strategy = ListMerge::Atomic)]

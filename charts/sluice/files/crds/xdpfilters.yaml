@@ -1002,7 +1002,7 @@ spec:
                       format: date-time
                       type: string
                     message:
-                      description: A sentence for people, with the way out.
+                      description: A human-readable explanation, with the fix.
                       maxLength: 32768
                       type: string
                     observedGeneration:
@@ -1111,7 +1111,7 @@ spec:
                       description: A node that does not enforce this generation, and why.
                       properties:
                         message:
-                          description: What was found, and the way out.
+                          description: The problem and its fix.
                           maxLength: 1024
                           type: string
                         node:
@@ -1208,7 +1208,7 @@ spec:
               warnings:
                 description: "What is valid in this generation and yet hardly meant: rules that can never match, an allow-list that forgets the node itself, drops that failsafe traffic does not heed, a set that was deleted. `kubectl sluice lint -f` says the same of a file. Before it what nodes say that enforce it: marks that do not reach their packets."
                 items:
-                  description: One thing that is hardly meant.
+                  description: A warning about a probable mistake.
                   properties:
                     message:
                       description: What it is, and what to do.
