@@ -10,7 +10,7 @@ pub mod detector;
 pub mod edits;
 pub mod end_to_end;
 pub mod floods;
-mod frames;
+pub mod frames;
 pub mod programs;
 pub mod report;
 mod sampling;

@@ -17,8 +17,8 @@ mod shrink;
 
 pub use applied::AppliedPlans;
 pub use compare::{Tally, compare, compare_patched, compare_split};
-pub use generate::random_node;
-pub use kernel::Kernel;
+pub use generate::{as_mitigation, random_node, random_small_node};
+pub use kernel::{Kernel, interface as live_interface};
 pub use mismatch::Mismatch;
 pub use node::Node;
 pub use observed::Observed;

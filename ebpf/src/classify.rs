@@ -1,7 +1,7 @@
 //! First match over the flattened entries of all filters: one row of bits per dimension, their AND, the lowest bit.
 
 mod bitmaps;
-pub mod inline;
+mod inline;
 pub mod limit;
 mod non_terminal;
 mod search;

@@ -1,4 +1,6 @@
-//! The stages in order, and the entry program of XDP; that of tcx is in `tc.rs`.
+//! The stages in order, and the XDP entry point. `tc.rs` has the one for tcx.
+//!
+//! The agent generates a fast path and puts it in front of the XDP entry point (`node-agent/datapath/src/load/fast_path.rs`).
 
 use core::mem::MaybeUninit;
 
@@ -7,10 +9,8 @@ use aya_ebpf::bindings::xdp_action::{XDP_DROP, XDP_PASS};
 use aya_ebpf::{macros::xdp, programs::XdpContext};
 use sluice_abi::{Stage, Stat, dimension::ESTABLISHED, features};
 
-use crate::classify::{
-    self, classify, classify_among_few, classify_among_many, classify_by_words, inline, limit,
-};
-use crate::constants::{enabled, enabled_any};
+use crate::classify::{self, classify, classify_among_few, classify_among_many, classify_by_words, limit};
+use crate::constants::enabled;
 use crate::count::count_stat;
 use crate::established::look_up_connection;
 use crate::extended::look_up;
@@ -18,8 +18,7 @@ use crate::failsafe::{failsafe, may_be_failsafe};
 use crate::frame::Context;
 use crate::packet::{EVASIVE, Packet};
 use crate::parse::{parse, plain};
-use crate::sets::{look_up_sets, put_sets};
-use crate::tap::drops;
+use crate::sets::look_up_sets;
 use crate::trace::Outcome;
 #[cfg(not(feature = "tc"))]
 use crate::{
@@ -27,7 +26,7 @@ use crate::{
     decap::decapsulate,
     mark,
     packet::SPECIAL,
-    tap::flows,
+    tap::{drops, flows},
 };
 
 #[cfg(not(feature = "tc"))]
@@ -35,9 +34,6 @@ use crate::{
 #[inline(always)]
 pub fn sluice_xdp(context: XdpContext) -> u32 {
     let context = context.ctx;
-    if let Some(verdict) = fast_path(context) {
-        return verdict;
-    }
     let is_sampled = flows::is_chosen();
     if is_sampled {
         flows::begin_flow_sample(context);
@@ -58,37 +54,6 @@ pub fn sluice_xdp(context: XdpContext) -> u32 {
         outcome.trace(packet);
     }
     outcome.verdict
-}
-
-/// Decides a plain packet by a few inlined rules, entirely in registers. Returns `None`, with nothing counted, if the packet needs
-/// the full pipeline.
-#[inline(always)]
-pub fn fast_path(context: *mut Context) -> Option<u32> {
-    const MORE: u64 = features::dimension(ESTABLISHED)
-        | features::LIMITS
-        | features::MARKS
-        | features::BALANCER
-        | features::DECAP;
-    let few = !enabled(features::ENTRIES) || enabled(features::STRAIGHT);
-    if enabled_any(MORE) || !few || drops::is_wanted() {
-        return None;
-    }
-    let mut packet = plain(context)?;
-    if packet.staged != 0 || (enabled(features::FAILSAFE) && may_be_failsafe(&packet)) {
-        return None;
-    }
-    if !enabled(features::SAMPLING) {
-        count_stat(&packet, Stat::Packets);
-    }
-    #[cfg(not(feature = "tc"))]
-    if enabled(features::SAMPLING) && !flows::count_unless_chosen() {
-        return None;
-    }
-    if enabled(features::SETS) {
-        put_sets(&mut packet);
-    }
-    let drops = enabled(features::ENTRIES) && classify::drops(inline::decide(&packet));
-    Some(if drops { XDP_DROP } else { XDP_PASS })
 }
 
 #[inline(always)]

@@ -13,7 +13,7 @@ use crate::packet::Packet;
 use address::{Address, V4, V6};
 use blocks::Blocks;
 
-/// Leaves them in the packet.
+/// Records in the packet which sets contain its source and its destination.
 #[unsafe(no_mangle)]
 #[inline(never)]
 pub extern "C" fn look_up_sets(packet: *mut Packet) -> u32 {
@@ -23,14 +23,9 @@ pub extern "C" fn look_up_sets(packet: *mut Packet) -> u32 {
     if !enabled(features::SETS) {
         return 0;
     }
-    put_sets(packet);
-    1
-}
-
-#[inline(always)]
-pub fn put_sets(packet: &mut Packet) {
     packet.source_sets = sets_of::<SOURCE_SETS>(packet.family, packet.source);
     packet.destination_sets = sets_of::<DESTINATION_SETS>(packet.family, packet.destination);
+    1
 }
 
 /// Looks in those sets only that some entry asks for.
@@ -54,7 +49,8 @@ fn sets_of<const DIMENSION: usize>(family: u32, [high, low]: [u64; 2]) -> u32 {
     found
 }
 
-/// Global functions, which the verifier checks once and not for each set; 1 if the address is in the set, else 0.
+/// Returns 1 if the address is in the set, else 0. The verifier checks a global function once for all sets. The fast path calls
+/// this function and the next by name.
 #[unsafe(no_mangle)]
 #[inline(never)]
 extern "C" fn is_in_v4(place: u32, address: u32) -> u32 {

@@ -12,7 +12,7 @@ use crate::constants::enabled;
 use crate::frame::{Context, pull};
 use crate::link_header;
 use crate::packet::Packet;
-use crate::program::{evaluate, fast_path, read};
+use crate::program::{evaluate, read};
 use crate::tap::drops;
 
 /// `TCX_NEXT`: whatever else is on the interface has its turn.
@@ -26,9 +26,6 @@ pub fn sluice_tc(context: TcContext) -> i32 {
         link_header::restore(context);
     }
     pull(context);
-    if let Some(verdict) = fast_path(context) {
-        return if verdict == XDP_DROP { TC_ACT_SHOT } else { GO_ON };
-    }
     let mut place = MaybeUninit::uninit();
     let packet = read(context, &mut place);
     let outcome = evaluate(context, packet);

@@ -8,6 +8,7 @@ mod sets;
 use ipnet::{Ipv4Net, Ipv6Net};
 use rand::Rng;
 use sluice_compile::MAX_CONTINUING_RULES;
+use sluice_crds::Kind;
 use sluice_interpret::{Service, Sets};
 use sluice_policy::{
     Action, Backend, Balancer, Filter, FragmentKind, Hook, IcmpFamily, IcmpMatch, LaterFragments, LimitKey,
@@ -50,6 +51,37 @@ pub fn random_node(rng: &mut impl Rng) -> anyhow::Result<Node> {
     } else {
         Node::with_sets(filters, services, sets)
     }
+}
+
+/// Returns a node whose rules use every field, and are few enough for the fast path. Some nodes begin with a mitigation, for which
+/// the fast path handles only a part of the rules.
+pub fn random_small_node(rng: &mut impl Rng) -> anyhow::Result<Node> {
+    let (sets, patterns) = (sets::random(rng), Patterns::random(rng));
+    let mut make = |name: &str, number: usize, mut continuing: usize| {
+        let rules = (0..number).map(|index| {
+            let mut rule = random_rule(rng, index, &patterns, &sets, &mut continuing);
+            // Plans with rate limits get no live runs.
+            rule.action =
+                if matches!(rule.action, Action::RateLimit(_)) { Action::Count } else { rule.action };
+            rule
+        });
+        // A rule for all packets would hide the rules after it.
+        let rules = rules.filter(|rule| rule.matches != Match::default()).collect();
+        Filter { interfaces: on(HERE), ..filter(name, Action::Next, rules) }
+    };
+    let (first, few, many) = (make("first", 6, 0), make("few", 10, 2), make("many", 120, 2));
+    let filters = match rng.random_range(0..4) {
+        0 => vec![as_mitigation(first), many],
+        1 => vec![as_mitigation(first), Filter { allow_established: true, ..few }],
+        _ => vec![first, Filter { priority: -1, default_action: default_action(rng), ..few }],
+    };
+    Node::with_sets(filters, Vec::new(), sets)
+}
+
+/// Gives a filter the kind and the priority of a mitigation.
+pub fn as_mitigation(mut filter: Filter) -> Filter {
+    filter.object.kind = Kind::XdpMitigation.name().to_owned();
+    Filter { priority: i32::MAX, ..filter }
 }
 
 /// A filter that needs no tables: packets are decided by constants of the program, most of them at once.

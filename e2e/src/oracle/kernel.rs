@@ -5,9 +5,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
-use sluice_abi::{
-    Counted as AbiCounted, Counter, NO_TARGET, Stage as AbiStage, Stat, Trace, dimension, features,
-};
+use sluice_abi::{Counted as AbiCounted, Counter, NO_TARGET, Stage as AbiStage, Stat, Trace, features};
 use sluice_datapath::load::{Layout, LoadError, LoadSpec, Loaded, Patch, load_patched};
 use sluice_datapath::test_run::XdpAction;
 use sluice_datapath::{CounterNames, SlotKey, mask};
@@ -162,13 +160,9 @@ impl Kernel {
     }
 }
 
-/// What becomes of a packet depends on it alone: it takes from no rate, asks for no socket, and leaves no mark behind.
+/// Whether a live run has the verdict of a staged one. Rate limits and tunnels have separate state for the two.
 fn is_stateless(loaded: &Loaded) -> bool {
-    let stateful = features::LIMITS
-        | features::MARKS
-        | features::BALANCER
-        | features::DECAP
-        | features::dimension(dimension::ESTABLISHED);
+    let stateful = features::LIMITS | features::BALANCER | features::DECAP;
     loaded.hook() == sluice_plan::Hook::Xdp && loaded.config().features & stateful == 0
 }
 

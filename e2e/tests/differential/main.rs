@@ -2,6 +2,7 @@
 //!
 //! The comparison covers the verdict, the stage, the source of the decision, the audit records and every counter.
 
+mod fast_path;
 mod lint;
 mod mutations;
 

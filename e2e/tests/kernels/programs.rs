@@ -2,13 +2,15 @@
 
 use std::process::Command;
 
+use rand::SeedableRng;
+use rand::rngs::StdRng;
 use sluice_abi::{dimension, features};
 use sluice_datapath::load::{LoadSpec, load};
 use sluice_e2e::harness::cluster::output;
 use sluice_e2e::harness::process::program;
-use sluice_e2e::oracle::{Node, compare, hand_made, hand_made_among_many, one_of_each};
+use sluice_e2e::oracle::{Node, compare, hand_made, hand_made_among_many, one_of_each, random_small_node};
 use sluice_e2e::packets::{Ipv4, corpus, tcp};
-use sluice_policy::{Filter, Hook};
+use sluice_policy::{Action, CLUSTER, Filter, Hook, Rule};
 
 /// Bits for the parts of a program that `features` does not name.
 const TC: u64 = 1 << 62;
@@ -60,6 +62,33 @@ fn kernel_and_interpreter_agree_on_every_field() {
             load(&node.plan, &sampling)
                 .unwrap_or_else(|error| panic!("{name} with the flow sampler: {error}"));
         }
+    }
+}
+
+/// Each node begins with the exemption that mitigations have, which has its own generated code.
+#[test]
+#[ignore = "runs in a guest: make test-kernels"]
+fn generated_code_loads_and_agrees() {
+    let nodes = (0..).map(|seed| {
+        let mut world = random_small_node(&mut StdRng::seed_from_u64(seed)).unwrap().world;
+        world.filters[0].rules.insert(0, Rule { action: Action::Next, ..Rule::allow_cluster(Hook::Xdp) });
+        world.sets.insert(
+            CLUSTER.to_owned(),
+            ["10.80.0.0/16".parse::<ipnet::IpNet>().unwrap()].into_iter().collect(),
+        );
+        (seed, Node::with_sets(world.filters, Vec::new(), world.sets).unwrap())
+    });
+    let has_fast_path = |(_, node): &(u64, Node)| {
+        load(&node.plan, &LoadSpec { samples: true, ..LoadSpec::everything(&node.plan) })
+            .unwrap()
+            .has_fast_path()
+    };
+    let nodes: Vec<_> = nodes.take(12).filter(has_fast_path).take(4).collect();
+    assert_eq!(nodes.len(), 4);
+    for (seed, node) in nodes {
+        let tally =
+            compare(&node, &node.plan, &corpus()).unwrap_or_else(|error| panic!("seed {seed}: {error:#}"));
+        assert!(tally.live > 0);
     }
 }
 

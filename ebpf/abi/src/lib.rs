@@ -45,7 +45,9 @@ pub use large::{
 pub use limit::{COST_DIGITS, FullAt, LIMIT_BUCKETS, LIMIT_REGIONS, Limit, LimitKey, UNITS_PER_NS};
 pub use mark::{MARK_TAG, Mark, MarkMetadata};
 pub use payload::{MAX_PATTERNS, PATTERN_BYTES, PATTERNS_OF_GROUP, Pattern, PatternLayer};
-pub use sample::{NO_SLOT, SAMPLE_BYTES, SAMPLE_RING, Sample, Sampling, TapState, sampling_hash};
+pub use sample::{
+    NO_SLOT, SAMPLE_BYTES, SAMPLE_RING, SAMPLING_MULTIPLIER, Sample, Sampling, TapState, sampling_hash,
+};
 pub use set::{
     BucketV4, BucketV6, CUT_BUCKET, MAX_SETS, SET_BLOCK, SET_CELLS, SET_DEPTH, SET_PLACES, SET_SEARCH_STEPS,
     SetHead, SetNode, set_place,

@@ -25,8 +25,11 @@ pub struct Sampling {
 /// following periodic traffic.
 #[inline(always)]
 pub const fn sampling_hash(packet_number: u64) -> u64 {
-    packet_number.wrapping_mul(packet_number).wrapping_mul(0x9e37_79b9_7f4a_7c15)
+    packet_number.wrapping_mul(packet_number).wrapping_mul(SAMPLING_MULTIPLIER)
 }
+
+/// 2^64 divided by the golden ratio.
+pub const SAMPLING_MULTIPLIER: u64 = 0x9e37_79b9_7f4a_7c15;
 
 /// Maximum bytes of a packet in a sample.
 pub const SAMPLE_BYTES: usize = 128;

@@ -24,7 +24,7 @@ pub extern "C" fn classify_among_few(packet: *mut Packet) -> u64 {
 }
 
 #[inline(always)]
-pub fn decide(packet: &Packet) -> u64 {
+fn decide(packet: &Packet) -> u64 {
     macro_rules! first_of {
         ($($index:literal)*) => { $(
             let entry = straight::<$index>();

@@ -21,8 +21,8 @@ pub trait Address: Copy {
     /// Bounds below the bucket, and how many are in it.
     fn head(bucket: *const Self::Bucket) -> (u32, u32);
 
-    /// How many of the bucket's places hold a bound that it is not below. All of them are compared, which takes no branch
-    /// that the processor could guess wrong: it goes on with the packets behind while the bucket is on its way.
+    /// Counts the bucket's bounds that are at or below the address. There is no branch to mispredict, so the CPU can work on the
+    /// next packets while it waits for the bucket.
     fn up_to(self, bucket: *const Self::Bucket) -> u32;
 
     /// [`Address::is_not_below`] of a bound in the blocks from `first` on.
@@ -55,12 +55,16 @@ impl Address for V4 {
         starts_at_or_below(bound as u64, self.0 as u64)
     }
 
+    /// Every third bound selects a pair, so six comparisons stand for fourteen.
     #[inline(always)]
     fn up_to(self, bucket: *const BucketV4) -> u32 {
-        // SAFETY: the bucket is in a block.
-        let bounds = unsafe { &(*bucket).bounds };
-        let above = |bound: &u32| opaque((self.0 as u64).wrapping_sub(*bound as u64)) >> 63;
-        bounds.len() as u32 - flag(bounds.iter().map(above).sum())
+        // SAFETY: the bucket is in a block, and no index below exceeds 13.
+        let above = |at: u64| unsafe {
+            let bound = *(&raw const (*bucket).bounds).cast::<u32>().add(at as usize);
+            opaque((self.0 as u64).wrapping_sub(bound as u64)) >> 63
+        };
+        let pair = 3 * opaque(4 - (above(2) + above(5) + above(8) + above(11)));
+        flag(pair + 2 - above(pair) - above(pair + 1))
     }
 
     #[inline(always)]

@@ -16,19 +16,6 @@ fn threshold() -> u64 {
     unsafe { read_volatile(&raw const SAMPLING.threshold) }
 }
 
-/// Counts a packet of the fast path. Returns false, without counting, if the packet is to be sampled.
-#[inline(always)]
-pub fn count_unless_chosen() -> bool {
-    let Some(pool) = STATISTICS.get_ptr_mut(Stat::SamplePool as u32) else { return true };
-    // SAFETY: the element is this CPU's own while the program runs.
-    let pool = unsafe { &mut *pool };
-    if sampling_hash(*pool) < threshold() {
-        return false;
-    }
-    *pool += 1;
-    true
-}
-
 /// Whether the packet, which has not been counted yet, is to be sampled.
 #[inline(always)]
 pub fn is_chosen() -> bool {

@@ -8,10 +8,13 @@
 //! The table maps belong to a single load. The counters and the maps of [`SHARED`] are pinned in [`LoadSpec::pins`], so they
 //! outlive the program. Without a pin directory they are private to the load.
 
+mod assembler;
 mod constants;
 pub mod direct_tables;
 mod elf_cache;
 pub(crate) mod failsafe;
+mod fast_path;
+mod instruction;
 mod maps;
 mod metadata;
 mod mutation;
@@ -44,6 +47,7 @@ pub(crate) use constants::{NODE_FEATURES, OPTIONAL_FEATURES, config_of, matches_
 pub(crate) use direct_tables::{DirectTable, addressed, element_size as addressed_element};
 pub(crate) use elf_cache::btf as prepared_btf;
 pub(crate) use elf_cache::{TracePrograms, load_mark_program, load_one, load_trace_programs};
+use fast_path::FastPath;
 pub(crate) use maps::{array as new_array, new as new_map, program_array as new_program_array};
 pub use mutation::Patch;
 pub use pins::SHARED;
@@ -117,6 +121,8 @@ pub struct Loaded {
     program: OwnedFd,
     maps: BTreeMap<String, MapData>,
     config: Config,
+    fingerprint: Hash,
+    has_fast_path: bool,
     hook: Hook,
 }
 
@@ -139,8 +145,21 @@ pub fn load_patched(plan: &NodePlan, spec: &LoadSpec, patches: &[Patch]) -> Resu
     mutation::apply(&mut object, patches)?;
     let btf = elf_cache::btf(spec.hook)?;
     let maps = maps::create(&object, &config, &tables, spec.pins.as_deref(), btf)?;
-    let program = elf_cache::load_program(spec, &mut object, &maps, btf)?;
-    Ok(Loaded { program, maps, config, hook: spec.hook })
+    let fast_path = FastPath::new(plan, spec, &config);
+    let program = elf_cache::load_program(spec, &mut object, &maps, btf, fast_path.as_ref())?;
+    let (fingerprint, has_fast_path) = (fingerprint(&config, fast_path.as_ref()), fast_path.is_some());
+    Ok(Loaded { program, maps, config, fingerprint, has_fast_path, hook: spec.hook })
+}
+
+/// Returns the [`Loaded::fingerprint`] that a load would have, without loading.
+pub(crate) fn fingerprint_of(plan: &NodePlan, spec: &LoadSpec, config: &Config) -> Hash {
+    fingerprint(config, FastPath::new(plan, spec, config).as_ref())
+}
+
+fn fingerprint(config: &Config, fast_path: Option<&FastPath>) -> Hash {
+    Hash::of(
+        &[bytemuck::bytes_of(config), &fast_path.map(FastPath::unlinked_code).unwrap_or_default()].concat(),
+    )
 }
 
 impl Loaded {
@@ -161,6 +180,16 @@ impl Loaded {
     /// The constants that the program was specialised by.
     pub fn config(&self) -> &Config {
         &self.config
+    }
+
+    /// A hash of the constants and the generated code. With the object file, they determine the program's instructions.
+    pub fn fingerprint(&self) -> Hash {
+        self.fingerprint
+    }
+
+    /// Whether generated code decides common packets before the compiled program runs.
+    pub fn has_fast_path(&self) -> bool {
+        self.has_fast_path
     }
 
     /// Every map by its name in the object (`ROWS`, `.rodata`, …).

@@ -3,7 +3,6 @@
 use std::hash::{BuildHasher, Hasher, RandomState};
 
 use serde::{Deserialize, Serialize};
-use sluice_abi::Config;
 use sluice_plan::{Hash, Hook};
 
 use crate::object::object;
@@ -30,7 +29,7 @@ pub struct State {
 pub struct ProgramIdentity {
     /// Hash of the object file that it came from.
     pub object: Hash,
-    /// Hash of the constants that it was specialised by.
+    /// Hash of its constants and its generated code.
     pub constants: Hash,
     /// The kernel's hash over its instructions.
     pub tag: [u8; 8],
@@ -50,9 +49,9 @@ impl State {
         State { limit_seed: 0, ..self.clone() } == State::default()
     }
 
-    /// The tag that a pinned program with these constants must have; `None` if none was recorded, or by another build.
-    pub(crate) fn trusted_tag(&self, hook: Hook, constants: &Config) -> Option<[u8; 8]> {
-        let wanted = ProgramIdentity::of(hook, constants, [0; 8]);
+    /// Returns the tag that a pinned program with this fingerprint must have. Returns `None` unless this build recorded one.
+    pub(crate) fn trusted_tag(&self, hook: Hook, fingerprint: Hash) -> Option<[u8; 8]> {
+        let wanted = ProgramIdentity::of(hook, fingerprint, [0; 8]);
         let known =
             self.programs.iter().find(|known| ProgramIdentity { tag: wanted.tag, ..**known } == wanted);
         known.map(|program| program.tag)
@@ -60,9 +59,8 @@ impl State {
 }
 
 impl ProgramIdentity {
-    pub(crate) fn of(hook: Hook, constants: &Config, tag: [u8; 8]) -> ProgramIdentity {
-        let constants = Hash::of(bytemuck::bytes_of(constants));
-        ProgramIdentity { object: object_hash(hook), constants, tag }
+    pub(crate) fn of(hook: Hook, fingerprint: Hash, tag: [u8; 8]) -> ProgramIdentity {
+        ProgramIdentity { object: object_hash(hook), constants: fingerprint, tag }
     }
 }
 

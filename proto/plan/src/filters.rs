@@ -42,6 +42,11 @@ impl FilterPart {
     pub fn is_sampled(&self) -> bool {
         self.policy.kind == "XdpProtection"
     }
+
+    /// Whether the operator made this filter to stop a flood.
+    pub fn is_mitigation(&self) -> bool {
+        self.policy.kind == "XdpMitigation"
+    }
 }
 
 /// As in the API; resolved by each agent against its own interfaces, so that one that comes later is covered too.

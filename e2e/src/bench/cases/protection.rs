@@ -12,7 +12,7 @@ use sluice_policy::{Action, CLUSTER, Filter, Rule};
 
 use super::sluice::{miss, one_port, port};
 use super::{Packet, Program, Subject};
-use crate::oracle::Node;
+use crate::oracle::{Node, as_mitigation};
 use crate::protection::SERVER;
 
 const RATE: u32 = 1000;
@@ -57,5 +57,5 @@ fn mitigation() -> anyhow::Result<Filter> {
     let filter = sluice_admit::admit_filter(&XdpFilter::new("mitigation", serde_json::from_value(spec)?));
     let mut filter = filter.map_err(|errors| anyhow!("{errors:?}"))?;
     filter.rules.insert(0, Rule { action: Action::Next, ..Rule::allow_cluster(filter.hook) });
-    Ok(Filter { expires: Some(DEADLINE), ..filter })
+    Ok(Filter { expires: Some(DEADLINE), ..as_mitigation(filter) })
 }

@@ -46,8 +46,10 @@ pub fn subjects() -> anyhow::Result<Vec<Subject>> {
         packet_v6("random hit", members_v6(&mut rng, &v6), XdpAction::Drop).at_most(30.0),
         packet_v6("random source, no match", strangers_v6(&mut rng, &v6), XdpAction::Pass).at_most(8.0),
     ];
-    let ten_thousand_packets =
-        [hit.at_most(6.0).reference("xdp-filter", 7.9), miss.at_most(5.0).reference("xdp-filter", 9.5)];
+    let ten_thousand_packets = [
+        hit.at_most_rows(0.7, "xdp-filter, 10,000 addresses, random hit"),
+        miss.at_most_rows(0.7, "xdp-filter, 10,000 addresses, random miss"),
+    ];
     Ok(vec![
         subject("a set of 10,000 addresses", ten_thousand, ten_thousand_packets)?,
         subject(

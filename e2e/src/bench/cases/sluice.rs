@@ -22,8 +22,8 @@ pub fn subjects() -> anyhow::Result<Vec<Subject>> {
             "1 rule, UDP port",
             one_port(port(0))?,
             vec![
-                hit("hit", 0).at_most(2.4).reference("xdp-filter, ports only", 2.4),
-                miss().at_most(2.4).reference("xdp-filter, ports only", 2.4),
+                hit("hit", 0).at_most_rows(1.0, "xdp-filter, UDP port, hit"),
+                miss().at_most_rows(1.0, "xdp-filter, UDP port, no match"),
             ],
         ),
         Subject::new(
@@ -31,8 +31,7 @@ pub fn subjects() -> anyhow::Result<Vec<Subject>> {
             alone(vec![rule("one", Action::Drop, address)])?,
             vec![
                 hit("hit", 0)
-                    .at_most(3.2)
-                    .reference("xdp-filter", 4.5)
+                    .at_most_rows(0.8, "xdp-filter, 1 address, hit")
                     .reference("ingress-node-firewall", 4.7),
                 miss(),
             ],

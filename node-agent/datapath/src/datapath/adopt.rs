@@ -12,7 +12,7 @@ use super::loaded_program::{LoadParams, LoadedProgram};
 use super::stage::Allocations;
 use crate::counter_names::CounterNames;
 use crate::error::{Context, Result};
-use crate::load::config_of;
+use crate::load::{config_of, fingerprint_of};
 use crate::outcome::Applied;
 use crate::program::Program;
 use crate::select::{LocalInterface, Variant, select};
@@ -52,8 +52,9 @@ impl Datapath {
             let allocations = Allocations { slots, regions, set_places };
             let spec = self.spec(plan, &names, &allocations, &variant);
             let config = config_of(plan, &spec)?;
-            let Some(tag) = self.state.trusted_tag(spec.hook, &config) else { continue };
-            let params = LoadParams { plan: hash, spec, config, tag };
+            let fingerprint = fingerprint_of(plan, &spec, &config);
+            let Some(tag) = self.state.trusted_tag(spec.hook, fingerprint) else { continue };
+            let params = LoadParams { plan: hash, spec, config, fingerprint, tag };
             self.recognise_one(plan, params, &interface);
         }
         Ok(())

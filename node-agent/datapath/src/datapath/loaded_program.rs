@@ -27,13 +27,14 @@ pub struct LoadParams {
     pub plan: Hash,
     pub spec: LoadSpec,
     pub config: Config,
+    pub fingerprint: Hash,
     /// As the kernel gave it when the program was loaded.
     pub tag: [u8; 8],
 }
 
 impl LoadParams {
     pub fn identity(&self) -> ProgramIdentity {
-        ProgramIdentity::of(self.spec.hook, &self.config, self.tag)
+        ProgramIdentity::of(self.spec.hook, self.fingerprint, self.tag)
     }
 
     /// Reads every element of `program` back and compares; [`Error::ReadBackMismatch`] names the first that differs.

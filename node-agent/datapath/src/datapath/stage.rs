@@ -182,7 +182,13 @@ impl Datapath {
         let dir = self.root.join("programs").join(self.next_dir.to_string());
         self.next_dir += 1;
         let program = Program::pin(&loaded, &dir)?;
-        let params = LoadParams { plan: *hash, spec, config: *loaded.config(), tag: program.tag() };
+        let params = LoadParams {
+            plan: *hash,
+            spec,
+            config: *loaded.config(),
+            fingerprint: loaded.fingerprint(),
+            tag: program.tag(),
+        };
         self.node_maps.write_next_hops(program.map(NEXT_HOPS), plan)?;
         drop(loading);
         let _testing = tracing::info_span!("self-test", interface).entered();

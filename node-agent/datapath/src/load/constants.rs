@@ -167,7 +167,7 @@ fn unasked(tables: &FilterTables, mask: &[u64; WORDS], straight: &[Straight]) ->
     unasked.map(|(index, ..)| index).chain(fields).map(features::dimension).sum()
 }
 
-fn element<T: Pod>(bytes: &[u8], index: usize) -> Option<T> {
+pub fn element<T: Pod>(bytes: &[u8], index: usize) -> Option<T> {
     bytes.chunks_exact(size_of::<T>()).nth(index).map(bytemuck::pod_read_unaligned)
 }
 

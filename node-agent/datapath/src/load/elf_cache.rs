@@ -12,6 +12,7 @@ use aya_obj::Object;
 use sluice_abi::{Config, table};
 use sluice_plan::Hook;
 
+use super::fast_path::FastPath;
 use super::prog_load::ProgramKind;
 use super::specialise::{Constants, specialise};
 use super::{LoadError, LoadSpec, maps, metadata, prog_load, vlan_metadata};
@@ -81,11 +82,13 @@ pub fn btf(hook: Hook) -> Result<BorrowedFd<'static>, LoadError> {
     Ok(btf.get_or_init(|| fd).as_fd())
 }
 
+/// Links the program to its maps, specialises it, adds the fast path and loads it.
 pub fn load_program(
     spec: &LoadSpec,
     object: &mut Object,
     maps: &BTreeMap<String, MapData>,
     btf: BorrowedFd<'_>,
+    fast_path: Option<&FastPath>,
 ) -> Result<OwnedFd, LoadError> {
     let text = object.functions.keys().map(|(section, _)| *section).collect();
     // The map definitions are looked up by section, so they must be the object's own.
@@ -105,6 +108,9 @@ pub fn load_program(
         specialise(function, &Constants { map, bytes: definition.data() });
         if spec.bound_to.is_some() {
             vlan_metadata::link(&mut function.instructions);
+        }
+        if let Some(fast_path) = fast_path {
+            fast_path.prepend(function, maps, object.btf.as_ref())?;
         }
     }
     let kind = match spec.hook {

@@ -9,13 +9,12 @@
 
 mod const_propagation;
 mod dead_code;
-mod instruction;
 mod liveness;
 
 use aya_obj::Function;
 
+use super::instruction::Code;
 pub use const_propagation::Constants;
-use instruction::Code;
 
 /// For a program whose maps and calls are relocated.
 pub fn specialise(program: &mut Function, constants: &Constants) {

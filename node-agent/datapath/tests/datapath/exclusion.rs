@@ -99,8 +99,9 @@ fn too_small_for(plan: &NodePlan, world: &world::World, eth: &[LocalInterface]) 
 fn a_new_filter_that_cannot_be_loaded_is_named_and_left_out() {
     world::run(|world| {
         let eth = [world.veth("eth0")];
-        let plan = compile(&[dropping("a", 7), dropping_also("b", 8, routing_header()), dropping("c", 9)]);
-        let mut datapath = too_small_for(&plan, world, &eth);
+        let filters = [dropping("a", 7), dropping_also("b", 8, routing_header()), dropping("c", 9)];
+        let plan = compile(&filters);
+        let mut datapath = too_small_for(&compile(&filters[..2]), world, &eth);
         let applied = datapath.apply(&plan, &eth).unwrap();
         let [problem] = problems(&applied, "b") else { panic!("{applied:?}") };
         assert_eq!(problem.reason, reason::PROGRAM_TOO_LARGE);

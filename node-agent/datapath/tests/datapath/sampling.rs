@@ -24,9 +24,9 @@ fn start(datapath: &mut Datapath, rate: u32) {
     datapath.flow_samples().unwrap();
 }
 
-/// The first filter takes the fast path. An audited rule keeps the second off it.
+/// The first filter takes the fast path. An audited rule for all packets keeps the second off it.
 fn both_paths() -> [Filter; 2] {
-    let audited = Rule { mode: Mode::Audit, ..drop_port(8) };
+    let audited = Rule { mode: Mode::Audit, matches: Default::default(), ..drop_port(8) };
     [vec![drop_port(9)], vec![audited, drop_port(9)]].map(|rules| filter("edge", &["eth0", "eth1"], rules))
 }
 

@@ -1,6 +1,6 @@
 //! Propagates constants by finding the registers that hold a known value on every path to an instruction.
 
-use super::instruction::{BY_REGISTER, Code, Instruction, MAP_VALUE, REGISTERS, class, op};
+use crate::load::instruction::{BY_REGISTER, Code, Instruction, MAP_VALUE, REGISTERS, class, op};
 
 /// The bytes of a map that nobody can change, and the descriptor that instructions name it by.
 pub struct Constants<'a> {

@@ -1,6 +1,6 @@
 //! Removes dead instructions and compacts the remaining code.
 
-use super::instruction::{Code, Instruction};
+use crate::load::instruction::{Code, Instruction};
 
 pub struct Compacted {
     pub instructions: Vec<Instruction>,

@@ -1,6 +1,6 @@
 //! Liveness analysis that finds the instructions whose results or side effects are needed.
 
-use super::instruction::{Code, FRAME, Registers, SLOT, class};
+use crate::load::instruction::{Code, FRAME, Registers, SLOT, class};
 
 /// Those that are reached, and have an effect or a result that is read by one that is needed.
 pub fn needed(code: &Code, reached: &[bool]) -> Vec<bool> {

@@ -1,7 +1,7 @@
 //! Tests constant folding and dead code elimination.
 
-use super::instruction::{Instruction, MAP_VALUE, class, op};
 use super::*;
+use crate::load::instruction::{Instruction, MAP_VALUE, class, op};
 
 const MAP: i32 = 7;
 /// A number of 32 bits, one of 64, and a short one.

@@ -55,16 +55,16 @@ pub mod op {
 /// The operand is a register.
 pub const BY_REGISTER: u8 = 0x08;
 const MODE: u8 = 0xe0;
-const MODE_MEM: u8 = 0x60;
+pub const MODE_MEM: u8 = 0x60;
 const MODE_ATOMIC: u8 = 0xc0;
 const SIZE: u8 = 0x18;
 /// 64 bits at once, in two slots.
-const LDDW: u8 = 0x18;
+pub const LDDW: u8 = 0x18;
 /// What the number of a [`LDDW`] means.
 pub const MAP_VALUE: u8 = 2;
 const FUNCTION: u8 = 4;
 /// What the number of a call means.
-const LOCAL: u8 = 1;
+pub const LOCAL: u8 = 1;
 const FETCH: i32 = 1;
 
 /// Registers, as bits.
@@ -105,6 +105,11 @@ impl Instruction {
     /// A jump to the next instruction.
     pub const NOTHING: Instruction =
         Instruction { code: class::JMP | op::JA, dst: 0, src: 0, off: 0, imm: 0 };
+
+    pub fn to_bytes(self) -> [u8; 8] {
+        let ([o0, o1], [i0, i1, i2, i3]) = (self.off.to_le_bytes(), self.imm.to_le_bytes());
+        [self.code, self.src << 4 | self.dst, o0, o1, i0, i1, i2, i3]
+    }
 
     pub fn class(self) -> u8 {
         self.code & 7

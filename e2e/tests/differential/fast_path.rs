@@ -1,0 +1,106 @@
+//! Tests the generated fast path. Only live runs take it, and the oracle compares their verdicts and counters too.
+
+use std::net::IpAddr;
+
+use ipnet::IpNet;
+use rand::rngs::StdRng;
+use rand::{Rng, SeedableRng};
+use sluice_datapath::load::{LoadSpec, load};
+use sluice_datapath::test_run::XdpAction;
+use sluice_e2e::bench::frames::udp;
+use sluice_e2e::oracle::{
+    Node, Tally, as_mitigation, balancer_alone, compare, live_interface, ports_alone, random_small_node,
+};
+use sluice_e2e::packets::{Generator, Named, corpus};
+use sluice_policy::{Action, CLUSTER, Hook, Rule};
+
+use crate::skipped;
+
+/// `SLUICE_SEEDS` overrides it.
+const SEEDS: u64 = 24;
+
+fn has_fast_path(node: &Node) -> bool {
+    load(&node.plan, &LoadSpec::everything(&node.plan)).expect("the plan loads").has_fast_path()
+}
+
+#[test]
+fn generated_code_agrees_with_the_interpreter() {
+    if skipped() {
+        return;
+    }
+    let seeds = std::env::var("SLUICE_SEEDS").map_or(SEEDS, |text| text.parse().expect("a number"));
+    let (mut tally, mut generated) = (Tally::default(), 0);
+    for seed in 0..seeds {
+        let node = random_small_node(&mut StdRng::seed_from_u64(seed)).expect("the policies compile");
+        generated += u64::from(has_fast_path(&node));
+        let mut generator = Generator::new(StdRng::seed_from_u64(seed));
+        let random =
+            (0..600).map(|number| Named { name: format!("random {number}"), frame: generator.frame() });
+        let packets: Vec<Named> = corpus().into_iter().chain(random).collect();
+        tally.add(
+            &compare(&node, &node.plan, &packets).unwrap_or_else(|error| panic!("seed {seed}: {error:#}")),
+        );
+    }
+    println!("{generated} of {seeds} nodes: {tally:?}");
+    assert!(
+        generated >= seeds / 2 && tally.live >= 500 * seeds && tally.by_rule >= 50 * seeds,
+        "{generated}: {tally:?}"
+    );
+}
+
+/// The fast path must not pass a packet that the balancer would forward.
+#[test]
+fn a_balancer_has_a_fast_path_only_for_a_mitigation() {
+    if skipped() {
+        return;
+    }
+    let balancer = balancer_alone().expect("the policies compile");
+    // The rules alternate between Drop and Pass, and the second covers a port of the VIP.
+    let mut filters = ports_alone().expect("the policies compile").world.filters;
+    filters[0].rules.truncate(4);
+    filters[0].default_action = Action::Next;
+    assert!(!has_fast_path(&balancer.with_filters(filters.clone()).expect("the policies compile")));
+    let node = balancer
+        .with_filters(filters.into_iter().map(as_mitigation).collect())
+        .expect("the policies compile");
+    let loaded = load(&node.plan, &LoadSpec::everything(&node.plan)).expect("the plan loads");
+    assert!(loaded.has_fast_path());
+    let (ingress, mut forwarded) = (live_interface().expect("an interface"), 0);
+    for Named { name, frame } in corpus() {
+        let Ok(staged) = loaded.run(&frame) else { continue };
+        let live = loaded.repeat(&frame, 1, ingress).expect("the frame runs");
+        // A live packet has no next hop here, so the balancer may drop it.
+        assert_eq!(live == XdpAction::Pass, staged.verdict == XdpAction::Pass, "{name}: {live:?}");
+        forwarded += u32::from(staged.verdict == XdpAction::Tx);
+    }
+    assert!(forwarded > 0);
+}
+
+/// Rules that defer have their own code for ruling out members. A wrong miss would drop a packet from an exempt source.
+#[test]
+fn exempt_sources_are_found_in_sets_of_every_size() {
+    if skipped() {
+        return;
+    }
+    let mut rng = StdRng::seed_from_u64(1);
+    for size in [0, 1, 5, 40, 3_000, 20_000] {
+        // Every other address is crowded into one /16. The set of 5 and larger ones include the last address.
+        let mut addresses: Vec<u32> =
+            (0..size).map(|number| rng.random::<u32>() >> (number % 2 * 16)).collect();
+        addresses.extend((size >= 5).then_some(u32::MAX));
+        let set = addresses.iter().map(|bits| IpNet::from(IpAddr::from(bits.to_be_bytes()))).collect();
+        let mut filters = ports_alone().expect("the policies compile").world.filters;
+        let exempt = Rule { action: Action::Next, ..Rule::allow_cluster(Hook::Xdp) };
+        filters[0].rules = vec![exempt];
+        let node =
+            Node::with_sets(filters, Vec::new(), [(CLUSTER.to_owned(), set)].into()).expect("it compiles");
+        assert!(has_fast_path(&node));
+        let tried = addresses.iter().rev().take(300).chain(&[0, u32::MAX]);
+        let sources =
+            tried.flat_map(|bits| [bits.wrapping_sub(1), *bits, bits.wrapping_add(1), bits ^ 0x00f0_0000]);
+        let packet = |bits: u32| Named { name: format!("from {bits:#x}"), frame: udp(bits.to_be_bytes(), 7) };
+        let packets: Vec<Named> = sources.map(packet).collect();
+        let tally = compare(&node, &node.plan, &packets).unwrap_or_else(|error| panic!("{size}: {error:#}"));
+        assert_eq!(tally.live, packets.len() as u64);
+    }
+}

@@ -1,0 +1,203 @@
+//! Assembles BPF instructions with symbolic jump targets (RFC 9669).
+
+use std::os::fd::RawFd;
+
+use super::instruction::{BY_REGISTER, FRAME, Instruction, LDDW, LOCAL, MAP_VALUE, MODE_MEM, class, op};
+
+/// Marks the constant of a wide load as a map's file descriptor.
+const MAP_FD: u8 = 1;
+/// Makes a byte swap convert from big-endian.
+const BIG_ENDIAN: u8 = 0x08;
+const MAP_LOOKUP_ELEM: i32 = 1;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Label(usize);
+
+#[derive(Clone, Copy, Debug)]
+pub enum Operand {
+    Register(u8),
+    /// Comparisons with a constant look at the low 32 bits of the register.
+    Constant(u32),
+}
+
+#[derive(Clone, Copy, Debug)]
+pub enum Relation {
+    Equal,
+    NotEqual,
+    Below,
+    AtMost,
+    Above,
+    AtLeast,
+}
+
+/// An unsigned comparison of a register with an operand.
+#[derive(Clone, Copy, Debug)]
+pub struct Condition(pub u8, pub Relation, pub Operand);
+
+impl std::ops::Not for Condition {
+    type Output = Condition;
+
+    fn not(self) -> Condition {
+        let opposite = match self.1 {
+            Relation::Equal => Relation::NotEqual,
+            Relation::NotEqual => Relation::Equal,
+            Relation::Below => Relation::AtLeast,
+            Relation::AtLeast => Relation::Below,
+            Relation::Above => Relation::AtMost,
+            Relation::AtMost => Relation::Above,
+        };
+        Condition(self.0, opposite, self.2)
+    }
+}
+
+/// Builds code that will stand directly in front of an existing program.
+#[derive(Default)]
+pub struct Assembler {
+    code: Vec<Instruction>,
+    /// The position of each label, once it is bound.
+    labels: Vec<Option<usize>>,
+    jumps: Vec<(usize, Label)>,
+    /// Each call with the position of its function in the existing program.
+    calls: Vec<(usize, usize)>,
+}
+
+impl Assembler {
+    pub fn label(&mut self) -> Label {
+        self.labels.push(None);
+        Label(self.labels.len() - 1)
+    }
+
+    /// Makes the label name the next instruction.
+    pub fn bind(&mut self, label: Label) {
+        self.labels[label.0] = Some(self.code.len());
+    }
+
+    /// Computes `register = register OPERATION operand` in 64 bits. A constant must be below 2^31.
+    pub fn compute(&mut self, operation: u8, register: u8, operand: Operand) {
+        self.with_operand(class::ALU64 | operation, register, operand);
+    }
+
+    /// Like [`Assembler::compute`], in 32 bits and with any constant.
+    pub fn compute32(&mut self, operation: u8, register: u8, operand: Operand) {
+        self.with_operand(class::ALU | operation, register, operand);
+    }
+
+    /// Computes `register = base + offset`.
+    pub fn address(&mut self, register: u8, base: u8, offset: i32) {
+        self.compute(op::MOV, register, Operand::Register(base));
+        self.push(class::ALU64 | op::ADD, register, 0, 0, offset);
+    }
+
+    pub fn load(&mut self, bytes: usize, register: u8, base: u8, offset: i16) {
+        self.push(class::LDX | MODE_MEM | size(bytes), register, base, offset, 0);
+    }
+
+    /// Loads a number in network byte order.
+    pub fn load_big_endian(&mut self, bytes: usize, register: u8, base: u8, offset: i16) {
+        self.load(bytes, register, base, offset);
+        if bytes > 1 {
+            self.push(class::ALU | op::END | BIG_ENDIAN, register, 0, 0, 8 * bytes as i32);
+        }
+    }
+
+    pub fn store(&mut self, bytes: usize, base: u8, offset: i16, operand: Operand) {
+        let mode = MODE_MEM | size(bytes);
+        match operand {
+            Operand::Register(register) => self.push(class::STX | mode, base, register, offset, 0),
+            Operand::Constant(value) => self.push(class::ST | mode, base, 0, offset, value.cast_signed()),
+        }
+    }
+
+    pub fn load_constant(&mut self, register: u8, value: u64) {
+        self.wide(register, 0, value as i32, (value >> 32) as i32);
+    }
+
+    pub fn load_map(&mut self, register: u8, map: RawFd) {
+        self.wide(register, MAP_FD, map, 0);
+    }
+
+    /// Loads the address of the value of an array with one element.
+    pub fn load_map_value(&mut self, register: u8, map: RawFd) {
+        self.wide(register, MAP_VALUE, map, 0);
+    }
+
+    pub fn jump(&mut self, target: Label) {
+        self.jumps.push((self.code.len(), target));
+        self.push(class::JMP | op::JA, 0, 0, 0, 0);
+    }
+
+    pub fn jump_if(&mut self, Condition(register, relation, operand): Condition, target: Label) {
+        let operation = match relation {
+            Relation::Equal => op::JEQ,
+            Relation::NotEqual => op::JNE,
+            Relation::Below => op::JLT,
+            Relation::AtMost => op::JLE,
+            Relation::Above => op::JGT,
+            Relation::AtLeast => op::JGE,
+        };
+        let width = if matches!(operand, Operand::Constant(_)) { class::JMP32 } else { class::JMP };
+        self.jumps.push((self.code.len(), target));
+        self.with_operand(width | operation, register, operand);
+    }
+
+    /// Tests all 64 bits, as the verifier requires for a pointer.
+    pub fn jump_if_zero(&mut self, register: u8, is_zero: bool, target: Label) {
+        self.jumps.push((self.code.len(), target));
+        self.push(class::JMP | if is_zero { op::JEQ } else { op::JNE }, register, 0, 0, 0);
+    }
+
+    /// Looks up the key at this stack offset in the map in register 1. Leaves the value's address in register 0.
+    pub fn look_up(&mut self, key: i16, missing: Label) {
+        self.address(2, FRAME, key.into());
+        self.push(class::JMP | op::CALL, 0, 0, 0, MAP_LOOKUP_ELEM);
+        self.jump_if_zero(0, true, missing);
+    }
+
+    /// Calls the function at this position of the existing program.
+    pub fn call_function(&mut self, position: usize) {
+        self.calls.push((self.code.len(), position));
+        self.push(class::JMP | op::CALL, 0, LOCAL, 0, 0);
+    }
+
+    pub fn exit(&mut self, result: u32) {
+        self.compute32(op::MOV, 0, Operand::Constant(result));
+        self.push(class::JMP | op::EXIT, 0, 0, 0, 0);
+    }
+
+    /// Resolves jumps and calls. Returns `None` if a label is unbound or too far away.
+    pub fn finish(mut self) -> Option<Vec<Instruction>> {
+        for (at, label) in self.jumps {
+            self.code[at].off = i16::try_from(self.labels[label.0]?.checked_signed_diff(at + 1)?).ok()?;
+        }
+        for (at, position) in self.calls {
+            self.code[at].imm = i32::try_from(self.code.len() + position - at - 1).ok()?;
+        }
+        Some(self.code)
+    }
+
+    fn with_operand(&mut self, code: u8, register: u8, operand: Operand) {
+        match operand {
+            Operand::Register(other) => self.push(code | BY_REGISTER, register, other, 0, 0),
+            Operand::Constant(value) => self.push(code, register, 0, 0, value.cast_signed()),
+        }
+    }
+
+    fn wide(&mut self, register: u8, meaning: u8, low: i32, high: i32) {
+        self.push(LDDW, register, meaning, 0, low);
+        self.push(0, 0, 0, 0, high);
+    }
+
+    fn push(&mut self, code: u8, dst: u8, src: u8, off: i16, imm: i32) {
+        self.code.push(Instruction { code, dst, src, off, imm });
+    }
+}
+
+/// Returns the size bits of a load or store of 1, 2, 4 or 8 bytes.
+fn size(bytes: usize) -> u8 {
+    match bytes {
+        1 => 0x10,
+        2 => 0x08,
+        4 => 0x00,
+        _ => 0x18,
+    }
+}
