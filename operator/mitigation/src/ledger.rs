@@ -37,7 +37,7 @@ pub struct Ledger {
 pub struct Changes {
     /// Names of the records that changed or were removed.
     pub names: BTreeSet<String>,
-    /// Each record as it was after it started, changed its phase or ended.
+    /// Each record as it was after it started, changed its phase, failed to load or ended.
     pub transitions: Vec<Arc<Mitigation>>,
 }
 
@@ -131,6 +131,18 @@ impl Ledger {
         };
         for at in self.active(|record| record.name == name) {
             self.update(at, seen, seen.rate.exceeds(floor.scaled(CONTINUES)), now);
+        }
+    }
+
+    /// Records whether nodes have rejected an enforced mitigation. A new failure is announced, because the flood still passes there.
+    pub fn set_load_failure(&mut self, name: &str, failure: Option<String>) {
+        for at in self.active(|record| record.name == name && record.phase == MitigationPhase::Enforced) {
+            if self.records[at].load_failure == failure {
+                continue;
+            }
+            if std::mem::replace(&mut self.edit(at).load_failure, failure.clone()).is_none() {
+                self.changes.transitions.push(self.records[at].clone());
+            }
         }
     }
 
@@ -239,6 +251,7 @@ impl Ledger {
     fn set_phase(&mut self, at: usize, phase: MitigationPhase) {
         let record = self.edit(at);
         (record.phase, record.revision) = (phase, record.revision + 1);
+        record.load_failure = None;
         self.changes.transitions.push(self.records[at].clone());
     }
 

@@ -25,6 +25,9 @@ pub struct Mitigation {
     pub patterns: Vec<Pattern>,
     /// Why a part of the flood is not dropped.
     pub message: Option<String>,
+    /// Says how many nodes could not load the rules, and why.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub load_failure: Option<String>,
     pub phase: MitigationPhase,
     pub is_approved: bool,
     /// Grows with every change of the phase.
@@ -58,6 +61,7 @@ impl Mitigation {
             target,
             patterns,
             message: remainder,
+            load_failure: None,
             phase: MitigationPhase::Unmitigated,
             is_approved: false,
             revision: 0,

@@ -21,7 +21,7 @@ impl Mitigation {
             target: self.target.to_string(),
             vector: self.vector(),
             phase: self.phase,
-            message: self.message.clone(),
+            message: self.load_failure.clone().or_else(|| self.message.clone()),
             started_at: rfc3339(self.started),
             ended_at: self.ended.map(rfc3339),
             peak: rounded(self.peak),
@@ -43,7 +43,10 @@ impl Mitigation {
             bits_per_second / 1_000_000
         );
         match self.phase {
-            MitigationPhase::Enforced => format!("Dropping {flood}"),
+            MitigationPhase::Enforced => match &self.load_failure {
+                Some(failure) => format!("Cannot drop {flood} everywhere: {failure}"),
+                None => format!("Dropping {flood}"),
+            },
             MitigationPhase::AwaitingApproval => {
                 format!("Detected {flood}; to drop it, run: kubectl sluice mitigations approve {name}")
             }

@@ -72,6 +72,27 @@ fn a_mitigation_is_renewed_while_its_flood_lasts_and_ends_after_the_hold_down() 
 }
 
 #[test]
+fn a_mitigation_that_nodes_reject_says_so_and_is_announced_once() {
+    let (mut ledger, name) = started(&protection(json!({})));
+    ledger.take_changes();
+    for failure in ["1 of 3 nodes", "1 of 3 nodes", "2 of 3 nodes"] {
+        ledger.set_load_failure(&name, Some(failure.to_owned()));
+    }
+    let announced: Vec<String> =
+        ledger.take_changes().transitions.iter().map(|record| record.summary()).collect();
+    assert!(
+        matches!(&announced[..], [one] if one.starts_with("Cannot drop") && one.ends_with("1 of 3 nodes")),
+        "{announced:?}"
+    );
+    assert_eq!(ledger.records()[0].status().message.as_deref(), Some("2 of 3 nodes"));
+    assert_eq!(ledger.records()[0].revision, 1, "the nodes' filter stays the same");
+    ledger.set_load_failure(&name, None);
+    assert!(
+        ledger.records()[0].summary().starts_with("Dropping") && ledger.take_changes().transitions.is_empty()
+    );
+}
+
+#[test]
 fn modes_and_decisions_set_the_phase() {
     let [approve, observe] = ["Approve", "Observe"].map(|mode| protection(json!({"mode": mode})));
     let (mut ledger, name) = started(&observe);

@@ -47,7 +47,10 @@ fn a_mitigation_without_room_is_left_out_and_displaces_nothing() {
     assert_eq!(operator.has("edge"), names(&["small 1", "guard 1", "users 1"]));
     assert!(operator.planned.rejections.is_empty() && operator.planned.degraded.is_empty());
     let expected = ExpectedState::of(&operator.planned, Default::default()).policy(&large.object.uid);
-    assert!(expected[0].withheld.as_ref().is_some_and(|why| why.1.contains("no room")), "{expected:?}");
+    assert!(
+        expected[0].withheld.as_ref().is_some_and(|why| why.1.contains("cannot be added")),
+        "{expected:?}"
+    );
 }
 
 #[test]

@@ -32,8 +32,7 @@ impl Planner<'_> {
                 |missing: &MissingCapability| without_any.iter().all(|known| known.uid != missing.uid);
             if let Some(missing) = self.left_out(&fitted, &kinds).into_iter().find(is_new) {
                 fitted.filters.pop();
-                let message =
-                    format!("the node has no room for it beside its other policies ({})", missing.message);
+                let message = format!("it cannot be added to the node's other policies: {}", missing.message);
                 self.fleet_plan.unfit.insert((key.to_owned(), uid), (missing.reason.to_owned(), message));
             }
         }

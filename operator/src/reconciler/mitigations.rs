@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use sluice_address_set::AddressSet;
-use sluice_crds::{Kind, MitigationPhase};
+use sluice_crds::{Kind, MitigationPhase, reason};
 use sluice_detect::{Rate, Settings};
 use sluice_distribute::Flows;
 use sluice_feed::Targets;
@@ -14,6 +14,7 @@ use sluice_plan::Sflow;
 use sluice_policy::Protection;
 use sluice_raft::{Bytes, Command, Leadership, ProposeError, State};
 use sluice_sets::Contents;
+use sluice_status::NodeCounts;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 
@@ -105,12 +106,10 @@ impl Mitigations {
                     active.iter().filter_map(|record| Some((record, find(&record.protection_uid)?)))
                 {
                     let sampled = report.rates.get(&record.name).copied().unwrap_or_default();
-                    self.ledger.observe(
-                        protection,
-                        &record.name,
-                        observation(record, sampled, status),
-                        now(),
-                    );
+                    let key = ObjectKey::new(Kind::XdpMitigation, "", &record.name);
+                    let counts = status.objects.get(&key).map(|(_, counts)| counts);
+                    self.ledger.observe(protection, &record.name, observation(sampled, counts), now());
+                    self.ledger.set_load_failure(&record.name, counts.and_then(load_failure));
                 }
                 self.baseline_samples = report.baseline_samples;
                 self.ledger.advance(&protections, now());
@@ -204,10 +203,16 @@ impl Mitigations {
 }
 
 /// Counters stand in for samples that do not arrive, such as those of an agent that cannot sample.
-fn observation(record: &Mitigation, sampled: Rate, status: &FleetStatus) -> Observation {
-    let counts =
-        status.objects.get(&ObjectKey::new(Kind::XdpMitigation, "", &record.name)).map(|(_, counts)| counts);
+fn observation(sampled: Rate, counts: Option<&NodeCounts>) -> Observation {
     let (dropped, packets_per_second) =
         counts.map(|counts| (counts.dropped_packets, counts.dropped_per_second)).unwrap_or_default();
     Observation { rate: sampled.max(Rate { packets_per_second, ..Rate::default() }), dropped }
+}
+
+/// Describes the nodes that have rejected a mitigation's filter. Nodes that are slow or unreachable have their own alerts.
+fn load_failure(counts: &NodeCounts) -> Option<String> {
+    let NodeCounts { rejected, desired, failing, .. } = counts;
+    let example = failing.iter().find(|(_, why, _)| why != reason::UNREACHABLE);
+    let example = example.map(|(node, _, detail)| format!(" ({node}: {detail})")).unwrap_or_default();
+    (*rejected > 0).then(|| format!("{rejected} of {desired} nodes could not load the rules{example}"))
 }
