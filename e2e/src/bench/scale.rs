@@ -13,6 +13,7 @@ mod operator;
 mod policies;
 pub mod report;
 mod run;
+pub mod samples;
 mod writes;
 
 pub use run::{Options, measure};

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 use clap::Parser;
 use sluice_e2e::bench::report::{machine, replace_measured};
-use sluice_e2e::bench::{detector, floods};
+use sluice_e2e::bench::{detector, floods, scale};
 
 const MARKS: (&str, &str) =
     ("<!-- measured: from here on written by `make bench-protection` -->\n", "<!-- measured: to here -->\n");
@@ -16,6 +16,9 @@ struct Arguments {
     /// Print JSON instead of tables.
     #[arg(long)]
     json: bool,
+    /// Simulated agents that send samples. Each needs an open file in this process and in the operator.
+    #[arg(long, default_value_t = 5_000)]
+    agents: usize,
     /// Write the results into protection.md in this directory.
     #[arg(long)]
     write: Option<PathBuf>,
@@ -26,7 +29,10 @@ fn main() -> anyhow::Result<()> {
     eprintln!("detector");
     let detector = detector::measure()?;
     let floods = floods::measure()?;
-    let tables = [floods::table(&floods), detector.table()];
+    eprintln!("sample traffic of {} agents", arguments.agents);
+    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().max_blocking_threads(2).build()?;
+    let traffic = runtime.block_on(scale::samples::measure(arguments.agents))?;
+    let tables = [floods::table(&floods), detector.table(), traffic.table()];
     let kernel = nix::sys::utsname::uname()?.release().to_string_lossy().into_owned();
     let build = if cfg!(debug_assertions) { "debug" } else { "release" };
     let conditions = format!("Linux {kernel}, {}, {build} build.", machine());
@@ -35,7 +41,7 @@ fn main() -> anyhow::Result<()> {
         replace_measured(&directory.join("protection.md"), MARKS, &format!("{conditions}\n{measured}"))?;
     }
     if arguments.json {
-        let report = serde_json::json!({"conditions": conditions, "floods": floods, "detector": detector});
+        let report = serde_json::json!({"conditions": conditions, "floods": floods, "detector": detector, "traffic": traffic});
         println!("{report:#}");
     } else {
         println!("{conditions}");

@@ -2,15 +2,16 @@
 
 use std::collections::{HashMap, HashSet};
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
 use bytes::Bytes;
 use sluice_client::fake::{self, FakeAgent, FakeNode, MemoryIdentity};
 use sluice_client::{LinkState, ShardStore, Update};
-use sluice_plan::{Hash, PolicyRef, Schema};
-use tokio::sync::watch;
+use sluice_plan::{Hash, NodePlan, PolicyRef, Schema};
+use sluice_proto::v1::FlowBatch;
+use tokio::sync::{mpsc, watch};
 
 /// What an agent enforces, and since when.
 #[derive(Clone, Debug)]
@@ -37,6 +38,7 @@ pub struct Common {
     shards: Mutex<HashSet<Hash>>,
     /// Shards that are asked for count as there already.
     stocked: std::sync::atomic::AtomicBool,
+    samples_per_second: AtomicU32,
 }
 
 impl Common {
@@ -45,8 +47,17 @@ impl Common {
         self.stocked.store(stocked, Ordering::Relaxed);
     }
 
+    /// Returns a node's sampling budget in the newest plan.
+    pub fn samples_per_second(&self) -> u32 {
+        self.samples_per_second.load(Ordering::Relaxed)
+    }
+
     fn policies(&self, hash: Hash, schema: Schema, plan: &[u8]) -> Arc<Vec<PolicyRef>> {
-        let decoded = || fake::policies_of(schema, plan);
+        let decoded = || {
+            let budget = NodePlan::decode(schema, plan).map_or(0, |plan| plan.sampling.samples_per_second);
+            self.samples_per_second.store(budget, Ordering::Relaxed);
+            fake::policies_of(schema, plan)
+        };
         locked(&self.plans).entry(hash).or_insert_with(decoded).clone()
     }
 }
@@ -117,6 +128,10 @@ impl Agent {
         };
         let agent = FakeAgent::start(config, node.vault, shards, stored, on_update);
         Agent { seen, received: agent.received.clone(), sent: agent.sent.clone(), agent }
+    }
+
+    pub fn flows(&self) -> &mpsc::Sender<FlowBatch> {
+        &self.agent.flows
     }
 
     /// Waits for the handshake.

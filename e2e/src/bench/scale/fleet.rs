@@ -10,6 +10,7 @@ use anyhow::Context;
 use sluice_client::fake::{FakeNode, MemoryIdentity};
 use sluice_pki::{Directory, NodeName};
 use sluice_plan::Hash;
+use sluice_proto::v1::FlowBatch;
 use tokio::time::timeout;
 
 use super::agent::{Agent, Common, Node, Seen};
@@ -134,6 +135,11 @@ impl Fleet {
     /// By agent, the bytes that it sent.
     pub fn sent(&self) -> Vec<u64> {
         self.agents.iter().map(|agent| agent.sent.load(Ordering::Relaxed)).collect()
+    }
+
+    /// Drops the batch if the agent's stream is congested, as a real agent does.
+    pub fn send_flows(&self, agent: usize, batch: FlowBatch) {
+        _ = self.agents[agent].flows().try_send(batch);
     }
 
     fn token(&self, index: usize) -> PathBuf {

@@ -101,6 +101,12 @@ impl Operator {
         self.ask("/metrics").is_ok_and(|text| text.lines().any(|line| line == "sluice_raft_leads 1"))
     }
 
+    /// Returns the value of a series, given with its labels.
+    pub fn metric(&self, series: &str) -> anyhow::Result<Option<f64>> {
+        let text = self.ask("/metrics")?;
+        Ok(text.lines().find_map(|line| line.strip_prefix(series)?.trim().parse().ok()))
+    }
+
     fn ask(&self, path: &str) -> anyhow::Result<String> {
         http::ask(TcpStream::connect(self.metrics)?, path)
     }

@@ -8,6 +8,7 @@ use ipnet::Ipv4Net;
 
 /// The policy for all.
 pub const ALL: &str = "all";
+pub const PROTECTION: &str = "guard";
 /// The address set that it may ask for, and the file of its prefixes.
 pub const SET: &str = "listed";
 const LIST: &str = "listed.txt";
@@ -35,6 +36,15 @@ impl Policies {
             self.save(&format!("class-{class}.yaml"), &text.join("---\n"))?;
         }
         Ok(())
+    }
+
+    /// Adds a protection for all nodes.
+    pub fn protect(&self) -> anyhow::Result<()> {
+        let head = "apiVersion: sluice.dev/v1alpha1\nkind: XdpProtection";
+        self.save(
+            "guard.yaml",
+            &format!("{head}\nmetadata: {{name: {PROTECTION}}}\nspec: {{interfaces: {{names: [eth0]}}}}\n"),
+        )
     }
 
     /// Another version of the policy for all.
