@@ -24,29 +24,13 @@ fn every_row_gets_its_verdict_ours_and_those_of_others() {
     assert_eq!(all.missing, [""; 0]);
 }
 
-/// Verdicts are counted by the kernel.
+/// A measurement fails unless the kernel's counters confirm every verdict.
 #[test]
-fn frames_over_a_cable_meet_what_stands_at_its_end() {
+fn every_end_to_end_row_is_measured() {
     if skips_privileged() {
         return;
     }
-    assert_eq!(end_to_end::check_verdicts(REPEATED).unwrap(), [""; 0]);
-}
-
-/// The bench leaves these rows out where the kernel makes no frames, and says so.
-#[test]
-fn a_cable_is_measured_or_the_kernel_refuses_to_make_frames() {
-    if skips_privileged() {
-        return;
-    }
-    let found = match (end_to_end::refusal().unwrap(), end_to_end::one_process(1)) {
-        (None, found) => found.unwrap(),
-        (Some(refusal), found) => {
-            println!("NOT MEASURED: {refusal}");
-            assert!(refusal.contains(&found.unwrap_err().to_string()), "{refusal}");
-            return;
-        }
-    };
+    let found = end_to_end::one_process(1).unwrap();
     let costs = |row: &end_to_end::Ratio| row.drops.is_finite() && row.passes.is_none_or(f64::is_finite);
     assert!(found.rows.iter().all(costs), "{found:?}");
     assert!(found.rows.iter().any(|row| row.passes.is_some()), "{found:?}");

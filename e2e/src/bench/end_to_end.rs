@@ -4,8 +4,7 @@ mod clock;
 mod counters;
 mod receiver;
 mod rows;
-
-use std::io::ErrorKind;
+mod sender;
 
 use anyhow::ensure;
 use serde::{Deserialize, Serialize};
@@ -16,15 +15,16 @@ use super::{SAME, median, uninterrupted};
 use crate::harness::anonymous_netns;
 use clock::Clock;
 use rows::{Family, Row, Rows};
+use sender::LOOPBACK;
+pub use sender::Source;
 
-/// Where frames that go nowhere come from.
-const LOOPBACK: u32 = 1;
 /// Others that want the CPU may keep a queue from being emptied in time; a cell that lost frames is measured again.
 const ATTEMPTS: usize = 5;
 
 /// What one process found, as medians over its rounds.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Wire {
+    pub source: Source,
     /// The empty program in the driver against itself.
     pub same: f64,
     /// Nanoseconds of a frame that the empty program drops, as a hint only.
@@ -44,35 +44,12 @@ pub struct Ratio {
     pub passes: Option<f64>,
 }
 
-/// Why nothing can be measured here: hardened kernels make no frames for anybody.
-pub fn refusal() -> anyhow::Result<Option<String>> {
-    let idle = Generator::new(&rows::frame(rows::DROPPED), FrameAction::Dropped)?;
-    match idle.run(1, LOOPBACK) {
-        Ok(()) => Ok(None),
-        Err(error) if error.kind() == ErrorKind::PermissionDenied => Ok(Some(format!(
-            "frames over a cable: this kernel makes none (BPF_PROG_TEST_RUN with live frames: {error})"
-        ))),
-        Err(error) => Err(error.into()),
-    }
-}
-
-/// Sends `frames` by a packet socket to all that is measured: the verdicts without the times, on any kernel. Returns what
-/// is missing.
-pub fn check_verdicts(frames: u32) -> anyhow::Result<Vec<String>> {
-    anonymous_netns::leave()?;
-    let Rows { drop, pass, rows, missing } = rows::all()?;
-    for row in rows.iter().chain([&drop, &pass]) {
-        row.check_verdict(frames)?;
-        row.receiver.check_driver()?;
-    }
-    Ok(missing)
-}
-
-/// In network namespaces of its own, on the CPU that it happens to run on.
+/// Measures every row and checks its verdicts. Moves the thread into a new network namespace and pins it to its CPU.
 pub fn one_process(rounds: usize) -> anyhow::Result<Wire> {
     anonymous_netns::leave()?;
-    let Rows { drop, pass, rows, missing } = rows::all()?;
-    let bench = Bench::new()?;
+    let source = Source::best(&rows::frame(rows::DROPPED))?;
+    let Rows { drop, pass, rows, missing } = rows::all(source)?;
+    let bench = Bench::new(source)?;
     let (mut same, mut alone, mut lossy) = (Vec::new(), Vec::new(), 0);
     let mut found = vec![(Vec::new(), Vec::new()); rows.len()];
     for _ in 0..rounds {
@@ -102,26 +79,31 @@ pub fn one_process(rounds: usize) -> anyhow::Result<Wire> {
         passes: (row.family == Family::Passes).then(|| median(passes)),
     };
     let rows = rows.into_iter().zip(found).map(ratio).collect();
-    Ok(Wire { same: median(same), drop_ns: median(alone), rows, lossy, missing })
+    Ok(Wire { source, same: median(same), drop_ns: median(alone), rows, lossy, missing })
 }
 
 struct Bench {
     clock: Clock,
+    source: Source,
     /// Makes frames that go nowhere.
     idle: Generator,
 }
 
 impl Bench {
-    fn new() -> anyhow::Result<Bench> {
+    fn new(source: Source) -> anyhow::Result<Bench> {
         Ok(Bench {
             clock: Clock::pinned()?,
+            source,
             idle: Generator::new(&rows::frame(rows::DROPPED), FrameAction::Dropped)?,
         })
     }
 
-    /// Nanoseconds of CPU for a frame that is made and no more.
+    /// Returns the nanoseconds of CPU that making a frame takes. A packet socket's share cannot be measured apart, so it counts as 0.
     fn made(&self, family: Family) -> anyhow::Result<f64> {
-        let (runs, frames) = family.shape();
+        if self.source == Source::PacketSocket {
+            return Ok(0.0);
+        }
+        let (runs, frames) = family.shape(self.source);
         let run = |_| Ok(self.idle.run(frames, LOOPBACK)?);
         uninterrupted(|| run(0))?;
         uninterrupted(|| self.clock.per_frame(runs * frames, || (0..runs).try_for_each(run)))
@@ -140,17 +122,17 @@ impl Bench {
 
     /// `None` if frames were lost.
     fn attempt(&self, row: &Row) -> anyhow::Result<Option<f64>> {
-        let (runs, frames) = row.family.shape();
+        let (runs, frames) = row.family.shape(self.source);
         let total = u64::from(runs * frames);
         row.receiver.forget()?;
         // What ran before has left its own in the caches, and pages by the thousand.
         let before = row.receiver.counts()?.device;
-        (0..runs).try_for_each(|_| row.run().map(drop))?;
+        (0..runs).try_for_each(|_| row.run(frames).map(drop))?;
         row.receiver.settle(before + total)?;
         let (before, mut read) = (row.receiver.counts()?, 0);
         let cost = self.clock.per_frame(runs * frames, || {
             for _ in 0..runs {
-                read += row.run()?;
+                read += row.run(frames)?;
             }
             row.receiver.settle(before.device + total)
         })?;

@@ -12,7 +12,7 @@ use serde::Serialize;
 
 use super::cases::{Bar, Label};
 use super::edits::Edits;
-use super::end_to_end::{self, Wire};
+use super::end_to_end::{self, Source, Wire};
 use super::median;
 use super::programs::Facts;
 use super::sampling::{Ratio, Rounds};
@@ -31,7 +31,6 @@ pub struct Report {
     pub same: Spread,
     pub empty_ns: f64,
     pub packets: Vec<Row>,
-    /// `None` where the kernel makes no frames.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub wire: Option<Cables>,
     pub programs: Vec<Facts>,
@@ -58,6 +57,7 @@ pub struct Row {
 /// End to end.
 #[derive(Debug, Serialize)]
 pub struct Cables {
+    pub source: Source,
     pub processes: usize,
     pub same: Spread,
     pub drop_ns: f64,
@@ -161,6 +161,7 @@ fn cables(even: &[Wire]) -> Cables {
         }
     };
     Cables {
+        source: even[0].source,
         processes: even.len(),
         same: Spread::of(even.iter().map(|one| one.same)),
         drop_ns: median(even.iter().map(|one| one.drop_ns)),

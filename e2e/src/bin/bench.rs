@@ -73,10 +73,8 @@ fn main() -> anyhow::Result<()> {
     run_statistics_are_off()?;
     let load = load()?;
     let packets = measure(&arguments, Part::Packets)?;
-    let refusal = end_to_end::refusal()?;
-    let wire = if refusal.is_none() { measure(&arguments, Part::Wire)? } else { Vec::new() };
+    let wire = measure(&arguments, Part::Wire)?;
     let mut report = report::gather(packets, wire, arguments.rounds, load, arguments.uneven)?;
-    report.missing.extend(refusal);
     if arguments.edits > 0 {
         eprintln!("{} edits", arguments.edits);
         report.edits = Some(edits::measure(arguments.edits)?);

@@ -2,16 +2,14 @@
 
 use std::os::fd::AsFd;
 
-use sluice_datapath::bench::{FrameAction, Generator, Repeatable, pass};
-
-use anyhow::{Context, ensure};
+use sluice_datapath::bench::{Repeatable, pass};
 
 use super::counters::Counts;
 use super::receiver::Receiver;
+use super::sender::{Sender, Source};
 use crate::bench::cases::{self, Bar, Label, Objects, Reference};
 use crate::bench::frames::udp;
 use crate::harness::process::run;
-use crate::traffic::frame_sender;
 
 /// UDP ports: of frames that are dropped, and of the socket.
 pub const DROPPED: u16 = 1000;
@@ -26,7 +24,7 @@ pub struct Row {
     pub label: Label,
     pub family: Family,
     pub verdict: Verdict,
-    pub generator: Generator,
+    pub sender: Sender,
     pub receiver: Receiver,
 }
 
@@ -38,11 +36,12 @@ pub enum Family {
 }
 
 impl Family {
-    /// Runs of the generator in a cell, and frames of a run. A socket has to be read before it is full.
-    pub fn shape(self) -> (u32, u32) {
-        match self {
-            Family::Drops => (2, 50_000),
-            Family::Passes => (8, 1_000),
+    /// Returns the runs in one sample, and the frames in one run. A UDP socket has to be read before it is full.
+    pub fn shape(self, source: Source) -> (u32, u32) {
+        match (self, source) {
+            (Family::Drops, Source::LiveFrames) => (2, 50_000),
+            (Family::Drops, Source::PacketSocket) => (2, 2_000),
+            (Family::Passes, _) => (8, 1_000),
         }
     }
 }
@@ -77,7 +76,9 @@ pub struct Rows {
     pub missing: Vec<String>,
 }
 
-pub fn all() -> anyhow::Result<Rows> {
+pub fn all(source: Source) -> anyhow::Result<Rows> {
+    let row = |name: &str, ours, verdict, receiver| row(source, name, ours, verdict, receiver);
+    let dropped = |name: &str, ours, receiver| row(name, ours, Verdict::BeforeTheStack, receiver);
     let mut cables = (0..).map(|number| Receiver::new(&format!("cable{number}")));
     let mut cable = || cables.next().expect("it does not end");
     let empty = Repeatable::empty()?;
@@ -99,7 +100,7 @@ pub fn all() -> anyhow::Result<Rows> {
         None => missing.push(cases::MISSING.to_owned()),
     }
     for make in [nft_ingress, nft_prerouting, iptables] {
-        match make(cable()?) {
+        match make(source, cable()?) {
             Ok(row) => all.push(row),
             Err(error) => missing.push(format!("{error:#}")),
         }
@@ -118,15 +119,16 @@ pub fn all() -> anyhow::Result<Rows> {
     Ok(Rows { drop, pass: empty_pass, rows: all, missing })
 }
 
-fn nft_ingress(receiver: Receiver) -> anyhow::Result<Row> {
+fn nft_ingress(source: Source, receiver: Receiver) -> anyhow::Result<Row> {
     let chain = "type filter hook ingress device eth0 priority 0;";
-    let row = row("nft, netdev ingress", false, Verdict::BeforeTheStack, nft(receiver, "netdev", chain)?)?;
+    let row =
+        row(source, "nft, netdev ingress", false, Verdict::BeforeTheStack, nft(receiver, "netdev", chain)?)?;
     Ok(row)
 }
 
-fn nft_prerouting(receiver: Receiver) -> anyhow::Result<Row> {
+fn nft_prerouting(source: Source, receiver: Receiver) -> anyhow::Result<Row> {
     let chain = "type filter hook prerouting priority raw;";
-    let row = row("nft, prerouting", false, Verdict::InTheStack, nft(receiver, "ip", chain)?)?;
+    let row = row(source, "nft, prerouting", false, Verdict::InTheStack, nft(receiver, "ip", chain)?)?;
     Ok(row.reference("nft", 4.5))
 }
 
@@ -139,49 +141,32 @@ fn nft(receiver: Receiver, family: &str, chain: &str) -> anyhow::Result<Receiver
     receiver.with_tool("nft", &[&commands])
 }
 
-fn iptables(receiver: Receiver) -> anyhow::Result<Row> {
+fn iptables(source: Source, receiver: Receiver) -> anyhow::Result<Row> {
     let version = run("iptables", &["-V"])?;
     let kind = version.split(['(', ')']).nth(1).unwrap_or("legacy");
     let rule = ["-t", "raw", "-A", "PREROUTING", "-p", "udp", "--dport", &DROPPED.to_string(), "-j", "DROP"];
     let receiver = receiver.with_tool("iptables", &rule)?;
-    let row = row(&format!("iptables ({kind}), raw PREROUTING"), false, Verdict::InTheStack, receiver)?;
+    let row =
+        row(source, &format!("iptables ({kind}), raw PREROUTING"), false, Verdict::InTheStack, receiver)?;
     Ok(row.reference("iptables", 4.7))
 }
 
-fn dropped(name: &str, ours: bool, receiver: Receiver) -> anyhow::Result<Row> {
-    row(name, ours, Verdict::BeforeTheStack, receiver)
-}
-
-fn row(name: &str, ours: bool, verdict: Verdict, receiver: Receiver) -> anyhow::Result<Row> {
+fn row(source: Source, name: &str, ours: bool, verdict: Verdict, receiver: Receiver) -> anyhow::Result<Row> {
     let passes = verdict == Verdict::AtTheSocket;
     Ok(Row {
         label: Label { name: name.to_owned(), ours, bar: None, references: Vec::new() },
         family: if passes { Family::Passes } else { Family::Drops },
         verdict,
-        generator: Generator::new(&frame(if passes { PASSED } else { DROPPED }), FrameAction::Sent)?,
+        sender: Sender::new(source, frame(if passes { PASSED } else { DROPPED }), &receiver)?,
         receiver,
     })
 }
 
 impl Row {
-    /// One run of the generator; how many datagrams were read.
-    pub fn run(&self) -> anyhow::Result<u64> {
-        let (_, frames) = self.family.shape();
-        self.generator.run(frames, self.receiver.egress)?;
+    /// Sends frames, and returns how many datagrams the receiver read.
+    pub fn run(&self, frames: u32) -> anyhow::Result<u64> {
+        self.sender.send(frames)?;
         self.receiver.read(if self.family == Family::Passes { frames } else { 0 })
-    }
-
-    /// Sends as many frames by a packet socket, and compares what was counted.
-    pub fn check_verdict(&self, frames: u32) -> anyhow::Result<()> {
-        let frame = frame(if self.family == Family::Passes { PASSED } else { DROPPED });
-        let (before, mut wire) = (self.receiver.counts()?, frame_sender::open(&self.receiver.cable)?);
-        for _ in 0..frames {
-            wire.send_to(&frame, None).context("the cable cannot send")??;
-        }
-        self.receiver.settle(before.device + u64::from(frames))?;
-        let (counts, expected) = (self.receiver.counts()? - before, self.verdict.counts(frames.into()));
-        ensure!(counts == expected, "{}: {counts:?}, expected {expected:?}", self.label.name);
-        Ok(())
     }
 
     fn reference(mut self, name: &str, times: f64) -> Row {

@@ -4,6 +4,7 @@ use comfy_table::{CellAlignment, ContentArrangement, presets};
 
 use super::{CableRow, Cables, Report, Row, Spread};
 use crate::bench::cases::Label;
+use crate::bench::end_to_end::Source;
 
 /// A load average below which nobody else counts.
 const QUIET: f64 = 1.5;
@@ -44,8 +45,12 @@ impl Report {
             against_itself(&self.same)
         );
         let Some(wire) = &self.wire else { return programs };
+        let source = match wire.source {
+            Source::LiveFrames => "live frames",
+            Source::PacketSocket => "a packet socket, whose cost is included",
+        };
         format!(
-            "{programs} End to end: {} of {} processes; the empty program's frame takes {:.0} ns and is {}; {} samples lost \
+            "{programs} End to end, with {source}: {} of {} processes; the empty program's frame takes {:.0} ns and is {}; {} samples lost \
              frames.",
             wire.processes,
             self.started,
