@@ -51,11 +51,11 @@ fn a_version_goes_out_in_waves_and_back_by_itself() {
     fleet.write_policy("edge.yaml", &edge(5354, "nothere0", "resume@1", "1h")).unwrap();
     let is_back = |found: &Value| {
         let message = of_edge(found)["message"].as_str().unwrap();
-        of_edge(found)["phase"] == "RolledBack" && message.ends_with("save another version")
+        of_edge(found)["phase"] == "RolledBack" && message.ends_with("apply a new generation")
     };
     let back = cli.until(status, is_back);
     let message = of_edge(&back)["message"].as_str().unwrap();
-    assert!(message.starts_with("maxRejects did not hold: 1 of 1 nodes refuse it: edge-"), "{message}");
+    assert!(message.starts_with("maxRejects failed: 1 of 1 nodes refuse it: edge-"), "{message}");
     assert!(message.contains("InterfaceMissing"), "{message}");
     cli.run("rollout status edge --wait 1s").fails(1, &[]);
     for index in 0..3 {

@@ -27,7 +27,7 @@ pub fn comes_back_by_itself(cluster: &Cluster, node: &str) {
     // For the node's refusal or for its silence, whichever is first. That it is back only the node can bring about.
     let told = |object: &Value| {
         let rollout = &object["status"]["rollout"];
-        let is_back = !rollout["message"].to_string().contains("nodes have the version before again");
+        let is_back = !rollout["message"].to_string().contains("nodes have rolled back");
         !is_ready(object) && rollout["phase"] == "RolledBack" && is_back
     };
     cluster.wait_for("xdpfilter", "cut", PATIENCE, told).unwrap();

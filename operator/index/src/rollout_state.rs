@@ -74,6 +74,7 @@ impl RolloutState {
             rollout: &self.rollout,
             policy,
             is_new: self.previous.is_none(),
+            is_deletion: self.target.is_none(),
             command,
             others_turn: false,
         }

@@ -329,3 +329,31 @@ fn each_version_ends_at_its_own_moment() {
     world.index.set_time(3000);
     assert_eq!(world.counts(), [(3, 7)].into(), "a later moment brings it back");
 }
+
+#[test]
+fn the_summary_of_a_staged_deletion_describes_a_removal() {
+    let mut world = World::new();
+    world.save([filter(1, 1)]);
+    world.spread();
+    world.save([]);
+    let snapshot = world.index.snapshot();
+    let message = |state: NodePhase| {
+        let observe = |name| NodeObservation {
+            name,
+            canary: false,
+            state: state.clone(),
+            packets: None,
+            ns_per_packet: None,
+        };
+        let seen: Vec<_> = snapshot.rolling[UID].keys().map(String::as_str).map(observe).collect();
+        let entry = world.index.state().entries.values().next().expect("the deleted filter");
+        let mut rollout = entry.rollout.clone().expect("its rollout");
+        if state != NodePhase::Programmed {
+            rollout.progress.phase = Phase::Halted(sluice_rollout::Gate::Rejects);
+        }
+        rollout.summary(UID, &seen, false, world.now).message
+    };
+    assert_eq!(message(NodePhase::Programmed), "removed from 3 of 3 nodes");
+    let halted = message(NodePhase::Rejected("TooLarge: no".to_owned()));
+    assert!(halted.ends_with("kubectl sluice confirm-deletion") && !halted.contains("promote"), "{halted}");
+}

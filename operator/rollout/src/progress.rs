@@ -16,6 +16,8 @@ pub struct RolloutContext<'a> {
     pub policy: &'a str,
     /// There was no version before.
     pub is_new: bool,
+    /// The object was deleted, and the waves remove the filter.
+    pub is_deletion: bool,
     /// Of this very version.
     pub command: Option<RolloutCommand>,
     /// Nodes have yet to say what they make of other versions. One that comes again waits for that.

@@ -1,6 +1,6 @@
-//! What is said of a rollout.
+//! Summarizes a rollout for the status.
 
-use crate::gates::{Failure, named};
+use crate::gates::{Failure, Gate, named};
 use crate::progress::{Phase, Progress, RolloutContext};
 use crate::{NodeObservation, NodePhase};
 
@@ -18,7 +18,7 @@ pub struct RolloutSummary {
 }
 
 impl RolloutContext<'_> {
-    /// `progress` is what was made of these nodes' words by now.
+    /// Summarizes `progress`, which must already reflect these observations.
     pub fn summary(&self, progress: &Progress, nodes: &[NodeObservation], now: i64) -> RolloutSummary {
         let reached: Vec<&NodeObservation> = self.reached(progress, nodes).collect();
         let has = reached.iter().filter(|node| node.state == NodePhase::Programmed).count();
@@ -26,22 +26,19 @@ impl RolloutContext<'_> {
         let until = self.holds_until(progress).filter(|until| *until > now);
         let message = match &progress.phase {
             Phase::Advancing | Phase::Holding { .. } => {
-                self.on_its_way(progress, nodes, (&reached, has), until.is_some())
+                self.describe_wave(progress, nodes, (&reached, has), until.is_some())
             }
             Phase::Paused => "paused by annotation: resume, promote or abort it".to_owned(),
-            Phase::Halted(gate) => {
-                let found = match self.failure(progress, nodes) {
-                    Some(failure) => format!("does not hold: {}", failure.found),
-                    None => "did not hold, and not all nodes of the wave have answered since".to_owned(),
-                };
-                format!("{gate} {found}; promote or abort it, or save another version")
-            }
+            Phase::Halted(gate) => self.describe_halt(*gate, progress, nodes),
             Phase::RolledBack(None) => {
-                format!("taken back by annotation: promote it, or save another version{}", going_back(nodes))
+                format!(
+                    "rolled back by annotation: promote it, or apply a new generation{}",
+                    going_back(nodes)
+                )
             }
             Phase::RolledBack(Some(Failure { gate, found })) => {
                 let back = going_back(nodes);
-                format!("{gate} did not hold: {found}; promote it, or save another version{back}")
+                format!("{gate} failed: {found}; promote it, or apply a new generation{back}")
             }
             Phase::Done => String::new(),
         };
@@ -54,53 +51,74 @@ impl RolloutContext<'_> {
         }
     }
 
-    /// `has` of the nodes that the wave `reached` have it. It `is_watched` as long as its wave holds.
-    fn on_its_way(
+    fn describe_halt(&self, gate: Gate, progress: &Progress, nodes: &[NodeObservation]) -> String {
+        let found = match self.failure(progress, nodes) {
+            Some(failure) => failure.found,
+            None => "some nodes of the wave have not reported since".to_owned(),
+        };
+        // A deleted object cannot be annotated or edited.
+        let fix = if self.is_deletion {
+            "to delete it from all nodes now, run kubectl sluice confirm-deletion"
+        } else {
+            "promote or abort it, or apply a new generation"
+        };
+        format!("{gate} failed: {found}; {fix}")
+    }
+
+    /// Describes the current wave. `has` of the `reached` nodes have confirmed the change.
+    fn describe_wave(
         &self,
         progress: &Progress,
         nodes: &[NodeObservation],
         (reached, has): (&[&NodeObservation], usize),
-        is_watched: bool,
+        is_holding: bool,
     ) -> String {
         if progress.waits() {
-            return "nodes refused it together with other new versions, and it begins again once they have answered to \
-                    those"
+            return "nodes rejected it together with other changes; it is retried after the nodes report on those"
                 .to_owned();
         }
         let all = reached.len();
-        let is_held_up = || self.gives_way(progress) && self.is_complete(progress, nodes);
-        let said = match progress.phase {
-            Phase::Holding { .. } if is_watched => {
-                format!("all {all} nodes of the wave have it and are watched")
-            }
-            Phase::Holding { .. } if is_held_up() => {
-                format!(
-                    "all {all} nodes of the wave have it, and the next waits for answers to other new versions"
-                )
-            }
-            _ => format!("{has} of the wave's {all} nodes have it"),
+        let mut count = if self.is_deletion {
+            format!("removed from {has} of {all} nodes")
+        } else {
+            format!("{has} of {all} nodes updated")
         };
-        let silent = if is_watched { None } else { self.waits(reached, nodes.len()) };
-        let said = [Some(said), silent, self.blind(progress, nodes)];
-        said.into_iter().flatten().collect::<Vec<_>>().join("; ")
-    }
-
-    fn waits(&self, reached: &[&NodeObservation], all: usize) -> Option<String> {
-        let silent: Vec<String> = reached
-            .iter()
-            .filter(|node| matches!(node.state, NodePhase::Unreachable(_)))
-            .map(|node| node.name.to_owned())
-            .collect();
-        (silent.len() > self.may_be_silent(reached.len(), all))
-            .then(|| format!("waits for silent nodes: {}", named(&silent)))
+        // A wave can complete without these nodes, within maxUnreachable and maxRejects.
+        let unreachable = names(reached, |state| matches!(state, NodePhase::Unreachable(_)));
+        let rejecting = names(reached, |state| {
+            matches!(state, NodePhase::Rejected(_) | NodePhase::RejectedWithOthers(_))
+        });
+        for (label, nodes) in [("unreachable", &unreachable), ("rejected by", &rejecting)] {
+            if !nodes.is_empty() {
+                count.push_str(&format!(" ({label}: {})", named(nodes)));
+            }
+        }
+        let is_yielding = || self.gives_way(progress) && self.is_complete(progress, nodes);
+        let state = match progress.phase {
+            _ if is_holding => Some("holding"),
+            Phase::Holding { .. } if is_yielding() => {
+                Some("the next wave waits for nodes to report on other changes")
+            }
+            _ if unreachable.len() > self.may_be_silent(all, nodes.len()) => {
+                Some("waiting for unreachable nodes")
+            }
+            _ => None,
+        };
+        // The state comes last, because the status appends the end of the hold.
+        let parts = [Some(count), self.blind(progress, nodes), state.map(str::to_owned)];
+        parts.into_iter().flatten().collect::<Vec<_>>().join("; ")
     }
 }
 
-/// As long as not all of them have the version before again.
+fn names(nodes: &[&NodeObservation], is_wanted: fn(&NodePhase) -> bool) -> Vec<String> {
+    nodes.iter().filter(|node| is_wanted(&node.state)).map(|node| node.name.to_owned()).collect()
+}
+
+/// Describes the progress of a rollback. Empty once all nodes have the previous generation.
 fn going_back(nodes: &[NodeObservation]) -> String {
     let back = nodes.iter().filter(|node| node.state == NodePhase::Programmed).count();
     if back == nodes.len() {
         return String::new();
     }
-    format!("; {back} of {} nodes have the version before again", nodes.len())
+    format!("; {back} of {} nodes have rolled back", nodes.len())
 }

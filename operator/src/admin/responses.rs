@@ -132,7 +132,7 @@ pub fn policy(key: &ObjectKey, input: &StatusInput, state: &NodeCounts) -> Polic
             ..common
         },
         Detail::Balancer(balancer) => {
-            let (backends_healthy, backends_total) = balancer.backend_counts();
+            let (backends_healthy, backends_total) = balancer.backend_counts(state);
             PolicyStatus { backends_healthy, backends_total, ..common }
         }
         Detail::Set(info) => PolicyStatus { set: Some(set(info, state)), ..common },

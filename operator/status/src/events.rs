@@ -20,7 +20,7 @@ pub struct Event {
     pub warning: bool,
     /// One word for programs.
     pub reason: String,
-    /// Tells notices of one reason apart: those of an object that share both are one series.
+    /// Distinguishes Events of one reason. An object's Events with the same reason, action and note form a series.
     pub action: String,
     pub note: String,
 }
@@ -81,17 +81,15 @@ impl<'a> EventBuilder<'a> {
         self.made
     }
 
+    /// Reports a new cause of Stalled, and changes of Ready.
     fn of_conditions(&mut self, before: &Value, now: &Value) {
         let ready = Condition::of(now, condition_type::READY);
         let ready_before = Condition::of(before, condition_type::READY);
         let stalled = Condition::of(now, condition_type::STALLED);
         if stalled.status == "True" {
-            let worst = worst(now, &stalled);
-            let stalled_before = Condition::of(before, condition_type::STALLED);
-            let other_worst =
-                stalled.reason == reason::REJECTED && worst != self::worst(before, &stalled_before);
-            if stalled.reason != stalled_before.reason || other_worst {
-                self.add(stalled.reason != reason::PAUSED, stalled.reason, worst, ready.message.to_owned());
+            if Cause::of(now) != Cause::of(before) {
+                let action = worst(now, &stalled);
+                self.add(stalled.reason != reason::PAUSED, stalled.reason, action, ready.message.to_owned());
             }
         } else if ready.status == "True"
             && (ready_before.status != "True"
@@ -108,7 +106,7 @@ impl<'a> EventBuilder<'a> {
         self.object.kind == Kind::XdpNode || of_policies.contains(&ready.reason)
     }
 
-    /// Waves as they begin, and the end; what went wrong is a condition.
+    /// Reports the start of each wave and the end of the rollout. Failures are reported as conditions.
     fn of_rollout(&mut self, before: &Value, now: &Value) {
         let word = |rollout: &Value, field: &str| rollout[field].as_str().unwrap_or_default().to_owned();
         let (phase, wave) = (word(now, "phase"), word(now, "wave"));
@@ -117,8 +115,13 @@ impl<'a> EventBuilder<'a> {
         if goes_on(&phase) && is_new {
             self.add(false, reason::ROLLING_OUT, &format!("wave {wave}"), word(now, "message"));
         } else if phase == "Done" && goes_on(&word(before, "phase")) {
-            let nodes = &now["total"];
-            self.add(false, "RolledOut", "Done", format!("the version is on all {nodes} nodes"));
+            let (updated, total) = (&now["updated"], &now["total"]);
+            self.add(
+                false,
+                "RolledOut",
+                "Done",
+                format!("rollout finished: {updated} of {total} nodes updated"),
+            );
         }
     }
 
@@ -165,6 +168,32 @@ impl Condition<'_> {
         };
         let word = |field: &str| found[field].as_str().unwrap_or_default();
         Condition { status: word("status"), reason: word("reason"), message: word("message") }
+    }
+}
+
+/// Identifies why an object is Stalled. It leaves out node counts and rates, which change while the cause stays the same.
+#[derive(PartialEq)]
+struct Cause<'a> {
+    reason: &'a str,
+    generation: Option<i64>,
+    detail: &'a str,
+}
+
+impl Cause<'_> {
+    fn of(status: &Value) -> Cause<'_> {
+        let stalled = Condition::of(status, condition_type::STALLED);
+        let accepted = Condition::of(status, condition_type::ACCEPTED);
+        let detail = match stalled.reason {
+            _ if accepted.status == "False" => accepted.message,
+            reason::REJECTED => worst(status, &stalled),
+            // The message names the gate or the annotation before its first colon.
+            reason::ROLLED_BACK | reason::HALTED => {
+                let message = status["rollout"]["message"].as_str().unwrap_or_default();
+                message.split(':').next().unwrap_or_default()
+            }
+            _ => "",
+        };
+        Cause { reason: stalled.reason, generation: status["observedGeneration"].as_i64(), detail }
     }
 }
 

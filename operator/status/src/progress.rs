@@ -36,6 +36,8 @@ pub struct NodeCounts {
     pub interfaces_desired: u32,
     /// Where this generation is in force, by the word of a node that answers.
     pub interfaces_ready: u32,
+    /// Nodes whose last report has some generation of the object on at least one interface.
+    pub running: u32,
     /// (node, reason, message), at most ten.
     pub failing: Vec<(String, String, String)>,
     /// What nodes that enforce it say of it, by reason.
@@ -166,10 +168,11 @@ impl NodeCounts {
         }
     }
 
-    /// What a node said of an older generation is how many there are, and of none that it is ready.
+    /// Counts the node's interfaces, and the node if it runs the object. An older generation's interfaces are not ready.
     fn count_interfaces(&mut self, input: &StatusInput, node: &NodeState, now: i64) {
         let Some(known) = node.policies.get(&input.uid) else { return };
         let ready = u32::try_from(known.interfaces.len()).unwrap_or(u32::MAX);
+        self.running += u32::from(ready > 0 || known.stage() == VerdictStage::Programmed);
         // An agent of the version before does not say how many there are.
         self.interfaces_desired += known.selected_interfaces.max(ready);
         if known.generation == input.generation && !node.is_unreachable(now) {

@@ -125,9 +125,9 @@ async fn a_version_that_a_node_refuses_goes_back_by_itself() {
     let canary = having(&agents, "other", 2);
     operator.save("edge.yaml", &filter("edge", "TCP", "", HELD));
     let said = operator.ready("xdpfilter-edge", "RolledBack").await;
-    assert!(said.contains("maxRejects did not hold: 1 of 1 nodes refuse it: "), "{said}");
+    assert!(said.contains("maxRejects failed: 1 of 1 nodes refuse it: "), "{said}");
     assert!(
-        said.contains("ProgramTooLarge: as the test wants it; promote it, or save another version"),
+        said.contains("ProgramTooLarge: as the test wants it; promote it, or apply a new generation"),
         "{said}"
     );
     spread(&mut agents, "edge", 1, 5).await;
@@ -162,7 +162,7 @@ async fn a_version_is_not_taken_back_for_what_another_did_to_the_plan() {
     futures::future::select_all(refusals).await;
     operator.save("edge.yaml", &filter("edge", "SCTP", "", halts));
     spread(&mut agents, "other", 2, 4).await;
-    operator.ready("xdpfilter-other", "all 4 nodes of the wave have it").await;
+    operator.ready("xdpfilter-other", "4 of 4 nodes updated; holding").await;
     operator.end().await;
 }
 
@@ -187,7 +187,7 @@ async fn of_two_that_begin_together_the_sound_one_stays() {
         save("TCP", "");
         operator.ready(&format!("xdpfilter-{bad}"), "RolledBack").await;
         spread(&mut agents, good, 2, 5).await;
-        operator.ready(&format!("xdpfilter-{good}"), "all 5 nodes of the wave have it").await;
+        operator.ready(&format!("xdpfilter-{good}"), "5 of 5 nodes updated; holding").await;
         assert_eq!(having(&agents, bad, 1).len(), 5);
         operator.end().await;
     }
@@ -235,7 +235,7 @@ async fn annotations_pause_resume_abort_and_promote() {
     save("TCP", "abort@2");
     spread(&mut agents, "edge", 1, 5).await;
     operator
-        .ready("xdpfilter-edge", "RolledBack 0 of 5 nodes enforce generation 2; taken back by annotation")
+        .ready("xdpfilter-edge", "RolledBack 0 of 5 nodes enforce generation 2; rolled back by annotation")
         .await;
     save("TCP", "promote@2");
     spread(&mut agents, "edge", 2, 5).await;
@@ -270,7 +270,7 @@ async fn a_deletion_goes_in_waves_and_a_policy_that_comes_back_is_whole_again() 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_version_that_drops_too_much_goes_back() {
     let counted = |sent: u64, has_it: bool| counted("edge", sent, sent / if has_it { 4 } else { 10 });
-    let found = "maxDropRatio did not hold: it drops 25.0 % of all packets, the version before 10.0 %";
+    let found = "maxDropRatio failed: it drops 25.0 % of all packets, the version before 10.0 %";
     goes_back("maxDropRatio", counted, found).await;
 }
 
@@ -282,7 +282,7 @@ async fn a_version_with_which_balancers_lose_packets_goes_back() {
         let stats = stats.map(|(name, packets)| (name.to_owned(), packets)).into();
         Telemetry { stats, ..Telemetry::default() }
     };
-    let found = "maxBalancerErrorRatio did not hold: with it 20.0 % of the packets to virtual addresses reach no backend, \
+    let found = "maxBalancerErrorRatio failed: with it 20.0 % of the packets to virtual addresses reach no backend, \
                  with the version before 0.0 %";
     goes_back("maxBalancerErrorRatio", counted, found).await;
 }
@@ -342,11 +342,11 @@ async fn another_replica_goes_on_where_the_one_that_decided_was() {
     spread(&mut agents, "edge", 2, 1).await;
     let first = having(&agents, "edge", 2);
     let dies = trio.deciding().await;
-    trio.says(dies, "wave 1/2: all 1 nodes of the wave have it").await;
+    trio.says(dies, "wave 1/2: 1 of 1 nodes updated; holding").await;
 
     trio.kill(dies).await;
     let stays = (dies + 1) % 3;
-    trio.says(stays, "wave 1/2: all 1 nodes of the wave have it").await;
+    trio.says(stays, "wave 1/2: 1 of 1 nodes updated; holding").await;
     assert_eq!(having(&agents, "edge", 2), first, "no wave is decided twice");
     assert_eq!(having(&agents, "edge", 1).len(), 2);
     trio.save(&filter("edge", "TCP", "", &rollout("100ms")));

@@ -142,6 +142,7 @@ impl Fleet {
             rollout: settings,
             policy,
             is_new: *is_new,
+            is_deletion: false,
             command: *order,
             others_turn: *others_turn,
         }

@@ -55,7 +55,7 @@ fn a_version_with_which_balancers_lose_packets_goes_back() {
         assert_eq!(judged(is_new, packets(1_000.0, 25.0), packets(1_000.0, 20.0)).0, holds, "0.5 % more");
         let (phase, words) = judged(is_new, packets(1_000.0, 40.0), packets(1_000.0, 20.0));
         assert!(matches!(phase, Phase::RolledBack(_)), "{phase:?}");
-        let found = "maxBalancerErrorRatio did not hold: with it 4.0 % of the packets to virtual addresses reach no \
+        let found = "maxBalancerErrorRatio failed: with it 4.0 % of the packets to virtual addresses reach no \
                      backend, with the version before 2.0 %, and 1.0 % more is allowed";
         assert!(words.starts_with(found), "{words}");
     }
@@ -90,8 +90,7 @@ fn a_version_that_makes_packets_dear_goes_back() {
     fleet.step(2_000);
     assert!(matches!(fleet.phase(), Phase::RolledBack(_)), "{:?}", fleet.phase());
     let words = fleet.standing().message;
-    let found =
-        format!("maxNsPerPacket did not hold: a packet takes more than 500 ns on 1 nodes: {first}: 501 ns");
+    let found = format!("maxNsPerPacket failed: a packet takes more than 500 ns on 1 nodes: {first}: 501 ns");
     assert!(words.starts_with(&found), "{words}");
 }
 

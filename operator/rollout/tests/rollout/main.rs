@@ -77,7 +77,7 @@ fn a_hold_does_not_end_before_all_nodes_were_heard() {
     fleet.says(&first, NodePhase::Pending);
     fleet.step(60_000);
     assert_eq!((fleet.phase(), fleet.updated()), (Phase::Holding { since: 0 }, 2));
-    assert_eq!(fleet.standing().message, "1 of the wave's 2 nodes have it");
+    assert_eq!(fleet.standing().message, "1 of 2 nodes updated");
     assert_eq!(fleet.standing().until, None, "that was before");
     fleet.all_have_it();
     fleet.step(60_001);
@@ -135,12 +135,12 @@ fn a_version_that_is_refused_goes_back() {
     let found = format!("1 of 2 nodes refuse it: {first}: NoDriver: no");
     assert_eq!(fleet.phase(), Phase::RolledBack(Some(Failure { gate: Gate::Rejects, found })));
     assert_eq!(fleet.updated(), 0);
-    assert!(fleet.standing().message.ends_with("; 0 of 10 nodes have the version before again"));
+    assert!(fleet.standing().message.ends_with("; 0 of 10 nodes have rolled back"));
     fleet.all_have_it();
     fleet.step(100_000);
     assert_eq!(fleet.updated(), 0, "it is not tried again");
-    assert!(fleet.standing().message.ends_with("save another version"), "{}", fleet.standing().message);
-    assert!(fleet.standing().message.starts_with("maxRejects did not hold: 1 of 2 nodes refuse it"));
+    assert!(fleet.standing().message.ends_with("apply a new generation"), "{}", fleet.standing().message);
+    assert!(fleet.standing().message.starts_with("maxRejects failed: 1 of 2 nodes refuse it"));
 }
 
 #[test]
@@ -183,7 +183,12 @@ fn a_node_that_falls_silent_after_the_change_takes_it_back_and_one_before_stops_
         fleet.step(6_000);
         assert!(format!("{:?}", fleet.phase()).starts_with(phase), "{last:?}: {:?}", fleet.phase());
         if last.is_none() {
-            assert!(fleet.standing().message.ends_with(&format!("waits for silent nodes: {first}")));
+            assert!(
+                fleet
+                    .standing()
+                    .message
+                    .ends_with(&format!("(unreachable: {first}); waiting for unreachable nodes"))
+            );
         }
     }
     let one = Rollout { max_unreachable: Share::Count(1), ..rollout(&[("20%", 0)]) };
@@ -226,4 +231,24 @@ fn progress_of_the_version_before_is_read() {
         assert!(fields.remove(later).is_some(), "{later}");
     }
     assert_eq!(serde_json::from_value::<Progress>(words).expect("it knew no more"), now);
+}
+
+#[test]
+fn a_holding_wave_counts_only_nodes_that_confirmed_the_version() {
+    let gates = Gates { max_rejects: 1, ..Gates::default() };
+    let mut fleet =
+        Fleet::new(10, Rollout { gates, max_unreachable: Share::Count(1), ..rollout(&[("4", 30)]) });
+    let wave = fleet.reached();
+    fleet.all_have_it();
+    fleet.says(&wave[0], NodePhase::Unreachable(None));
+    fleet.says(&wave[1], NodePhase::Rejected("TooLarge: no".to_owned()));
+    fleet.step(1_000);
+    assert_eq!(fleet.phase(), Phase::Holding { since: 1_000 });
+    let expected = format!("3 of 4 nodes updated (unreachable: {}); holding", wave[0]);
+    let with_rejection =
+        format!("2 of 4 nodes updated (unreachable: {}) (rejected by: {}); holding", wave[0], wave[1]);
+    assert_eq!(fleet.standing().message, with_rejection);
+    fleet.all_have_it();
+    fleet.says(&wave[0], NodePhase::Unreachable(None));
+    assert_eq!(fleet.standing().message, expected);
 }

@@ -24,7 +24,7 @@ fn what_was_refused_with_others_comes_again_alone_and_once() {
         let said = fleet.standing().message;
         assert!(said.ends_with(words), "{said}");
     };
-    says(&fleet, "it begins again once they have answered to those");
+    says(&fleet, "it is retried after the nodes report on those");
     assert_eq!((0..10).filter_map(|index| fleet.wave_of(&format!("node-{index}"))).min(), Some((1, 3)));
     fleet.others_turn = false;
     fleet.step(3_000);
@@ -33,7 +33,7 @@ fn what_was_refused_with_others_comes_again_alone_and_once() {
     fleet.others_turn = true;
     fleet.step(3_100);
     assert_eq!(fleet.updated(), 2, "it waits before each wave");
-    says(&fleet, "the next waits for answers to other new versions");
+    says(&fleet, "the next wave waits for nodes to report on other changes");
     fleet.others_turn = false;
     fleet.step(3_200);
     assert_eq!(fleet.updated(), 5);

@@ -111,3 +111,28 @@ fn drift_is_told_with_place_and_outcome() {
     );
     assert_eq!(EventBuilder::new(&key, "uid").of_drift(&node, |_| 3), []);
 }
+
+#[test]
+fn a_new_cause_with_the_same_reason_gets_its_own_event() {
+    let stalled = |reason: &str, generation: i64, rollout: &str| {
+        let mut status = status(&[("Ready", "False", reason), ("Stalled", "True", reason)]);
+        status["observedGeneration"] = generation.into();
+        status["rollout"] = json!({"message": rollout});
+        status
+    };
+    let count = |before: &Value, now: &Value| reasons(Kind::XdpFilter, Some(before), now).len();
+    let rolled_back = stalled("RolledBack", 2, "maxRejects failed: 1 of 2 nodes");
+    assert_eq!(count(&rolled_back, &stalled("RolledBack", 3, "maxRejects failed: 1 of 2 nodes")), 1);
+    assert_eq!(count(&rolled_back, &stalled("RolledBack", 2, "aborted by annotation")), 1);
+    let halted = stalled("Halted", 2, "maxRejects failed: 1 of 2 nodes");
+    assert_eq!(count(&halted, &stalled("Halted", 2, "maxDropRatio failed: 30.0 %")), 1);
+    assert_eq!(count(&halted, &stalled("Halted", 2, "maxRejects failed: 2 of 2 nodes")), 0);
+    assert_eq!(count(&stalled("Invalid", 2, ""), &stalled("Invalid", 3, "")), 1);
+}
+
+#[test]
+fn a_finished_rollout_counts_only_updated_nodes() {
+    let at = |phase: &str| json!({"rollout": {"phase": phase, "wave": "2/2", "updated": 8, "total": 9}});
+    let events = EventBuilder::new(&key(Kind::XdpFilter), "uid").of_change(Some(&at("Holding")), &at("Done"));
+    assert_eq!(events[0].note, "rollout finished: 8 of 9 nodes updated");
+}

@@ -4,6 +4,8 @@ use std::net::IpAddr;
 
 use sluice_crds::BackendHealth;
 
+use crate::progress::NodeCounts;
+
 #[derive(Clone, Debug, Default)]
 pub struct BalancerInfo {
     /// Names of its ports, which all share the backends.
@@ -24,10 +26,25 @@ pub struct BackendInfo {
 }
 
 impl BalancerInfo {
-    /// Returns the number of backends that are not known to be unhealthy, and the number of all backends.
-    pub fn backend_counts(&self) -> (u32, u32) {
+    /// Returns the backends as the status shows them. Their health is unknown if no node runs the balancer.
+    pub fn shown_backends(&self, state: &NodeCounts) -> Vec<BackendInfo> {
+        let unused = |backend: &BackendInfo| BackendInfo {
+            address: backend.address,
+            health: BackendHealth::Unknown,
+            message: "no node runs this load balancer: see status.conditions".to_owned(),
+        };
+        if runs_nowhere(state) { self.backends.iter().map(unused).collect() } else { self.backends.clone() }
+    }
+
+    /// Returns the number of backends in use that are not known to be unhealthy, and the number of all backends.
+    pub fn backend_counts(&self, state: &NodeCounts) -> (u32, u32) {
         let healthy = self.backends.iter().filter(|backend| backend.health != BackendHealth::Unhealthy);
         let count = |count: usize| u32::try_from(count).unwrap_or(u32::MAX);
-        (count(healthy.count()), count(self.backends.len()))
+        (if runs_nowhere(state) { 0 } else { count(healthy.count()) }, count(self.backends.len()))
     }
+}
+
+/// Whether the balancer is assigned to no node, or all of its nodes rejected it and run no earlier generation.
+fn runs_nowhere(state: &NodeCounts) -> bool {
+    state.rejected == state.desired && state.running == 0
 }

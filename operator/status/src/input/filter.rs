@@ -41,11 +41,17 @@ impl RolloutInfo {
         Some((reason, self.message()))
     }
 
+    /// Whether the object was deleted, so that the waves remove the filter.
+    pub(crate) fn is_deletion(&self) -> bool {
+        self.generation.is_none()
+    }
+
     pub fn wave(&self) -> String {
         let (wave, waves) = self.summary.wave;
         format!("{wave}/{waves}")
     }
 
+    /// Describes the rollout's state. The first part marks a deletion, and the last reports an invalid annotation.
     pub fn message(&self) -> String {
         let RolloutSummary { phase, message, until, .. } = &self.summary;
         let mut said = match phase {
@@ -55,7 +61,8 @@ impl RolloutInfo {
         if let Some(until) = until.and_then(|until| jiff::Timestamp::from_millisecond(until).ok()) {
             said.push_str(&format!(" until {until:.0}"));
         }
-        let parts = [Some(said).filter(|said| !said.is_empty()), self.command_error.clone()];
+        let deletion = self.is_deletion().then(|| "deletion in progress".to_owned());
+        let parts = [deletion, Some(said).filter(|said| !said.is_empty()), self.command_error.clone()];
         parts.into_iter().flatten().collect::<Vec<_>>().join("; ")
     }
 }

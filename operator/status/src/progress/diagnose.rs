@@ -137,13 +137,19 @@ fn older_meant(asked: &DiagnoseInput, expected: &Expected) -> Option<Finding> {
     if older { rolling_out(asked) } else { None }
 }
 
-/// The node is to have the newest version: its agent's words say whether it has.
+/// Diagnoses a node that is assigned the newest generation, from its agent's report.
 fn on_the_node(asked: &DiagnoseInput, expected: &Expected, node: &NodeState) -> Finding {
     let input = asked.input;
     match node_progress(input, expected, node, asked.now) {
         NodeProgress::Programmed => {
             let held = input.rejection.as_ref().map(|(_, message)| format!("; {message}"));
-            let message = "read back from its kernel".to_owned() + &held.unwrap_or_default();
+            let deleted = input.rollout().is_some_and(RolloutInfo::is_deletion);
+            let deleted = if deleted {
+                "; the object was deleted, and a later wave removes it from this node"
+            } else {
+                ""
+            };
+            let message = format!("read back from its kernel{deleted}{}", held.unwrap_or_default());
             (true, ReportedBy::Agent, reason::PROGRAMMED.to_owned(), message)
         }
         NodeProgress::Rejected(why, message) if expected.withheld.is_some() => {

@@ -515,3 +515,28 @@ fn a_node_that_lacks_a_plan_section_is_programmed_with_a_warning() {
         "{message}"
     );
 }
+
+#[test]
+fn a_balancer_that_no_node_runs_has_no_healthy_backends() {
+    let backend = crate::BackendInfo {
+        address: [192, 0, 2, 1].into(),
+        health: sluice_crds::BackendHealth::Healthy,
+        message: String::new(),
+    };
+    let info = BalancerInfo { ports: vec!["http".to_owned()], backends: vec![backend], ..Default::default() };
+    let health = |nodes: &[&str], registry: &NodeRegistry| {
+        let input = StatusInput { detail: Detail::Balancer(info.clone()), ..placed(nodes) };
+        let state = count_nodes(&input, registry, JOINING_MS);
+        let status = crate::object_status(&input, &state, &[], jiff::Timestamp::UNIX_EPOCH);
+        serde_json::json!([status["healthy"], status["ports"][0]["healthy"], status["backends"][0]["health"]])
+    };
+    let (idle, running) =
+        (serde_json::json!(["0/1", 0, "Unknown"]), serde_json::json!(["1/1", 1, "Healthy"]));
+    let mut registry = book(&["a", "b"]);
+    assert_eq!(health(&[], &registry), idle, "the operator rejected it, or it selects no node");
+    say(&mut registry, "a", VerdictStage::Programmed, 2, VerdictStage::Rejected);
+    assert_eq!(health(&["a"], &registry), idle, "its only node rejected it");
+    say(&mut registry, "b", VerdictStage::Programmed, 1, VerdictStage::Programmed);
+    say(&mut registry, "b", VerdictStage::Rejected, 2, VerdictStage::Rejected);
+    assert_eq!(health(&["b"], &registry), running, "the node still runs the previous generation");
+}

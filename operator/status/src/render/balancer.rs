@@ -14,7 +14,7 @@ pub fn balancer_status(
     previous: &[Condition],
     now: jiff::Timestamp,
 ) -> XdpLoadBalancerStatus {
-    let (healthy, total) = balancer.backend_counts();
+    let (healthy, total) = balancer.backend_counts(state);
     XdpLoadBalancerStatus {
         observed_generation: Some(input.generation),
         conditions: Conditions::new(previous, input.generation, now).of_policy(input, state),
@@ -23,7 +23,7 @@ pub fn balancer_status(
         nodes: Some(node_summary(state)),
         interfaces: interface_summary(state),
         ports: balancer.ports.iter().map(|name| PortStatus { name: name.clone(), healthy, total }).collect(),
-        backends: balancer.backends.iter().map(backend_status).collect(),
+        backends: balancer.shown_backends(state).iter().map(backend_status).collect(),
         oversize_packets: (state.oversize > 0).then_some(state.oversize),
     }
 }

@@ -146,6 +146,11 @@ fn readiness(input: &StatusInput, state: &NodeCounts) -> (bool, &'static str, St
         .first()
         .map(|(node, why, detail)| format!("; {node}: {why}: {detail}"))
         .unwrap_or_default();
+    // This precedes NoNodes, because no node is assigned the filter during the last wave of its deletion.
+    let deletion = input.rollout().filter(|rollout| rollout.is_deletion());
+    if let Some((why, message)) = deletion.and_then(RolloutInfo::abnormal) {
+        return (false, why, message);
+    }
     if let Some(end) = input.expired_at().filter(|_| state.desired == 0) {
         return ended(end, state);
     }

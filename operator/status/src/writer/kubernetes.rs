@@ -1,7 +1,8 @@
 //! Writes status subresources to the Kubernetes API by server-side apply, under a single field manager.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
 
 use k8s_openapi::api::core::v1::ObjectReference;
 use kube::api::{Api, DeleteParams, DynamicObject, GroupVersionKind, ListParams, Patch, PatchParams};
@@ -26,11 +27,14 @@ const CALL: Duration = Duration::from_secs(5);
 const CONTROLLER: &str = "sluice.dev/operator";
 /// Objects that are listed at once.
 const PAGE: u32 = 500;
+/// A `Recorder` ends a series after this long without an Event.
+const SERIES_TTL: Duration = Duration::from_secs(6 * 60);
 
 #[derive(Clone)]
 pub struct KubernetesWriter {
     client: Client,
-    recorder: Recorder,
+    /// One recorder for each recent note, with the time of its last use.
+    recorders: Arc<Mutex<BTreeMap<String, (Recorder, Instant)>>>,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -43,8 +47,7 @@ pub enum WriteError {
 
 impl KubernetesWriter {
     pub fn new(client: Client) -> KubernetesWriter {
-        let recorder = Recorder::new(client.clone(), Reporter::from(CONTROLLER));
-        KubernetesWriter { client, recorder }
+        KubernetesWriter { client, recorders: Arc::default() }
     }
 
     /// Every status that the API server holds.
@@ -77,7 +80,7 @@ impl KubernetesWriter {
         Ok(all)
     }
 
-    /// As an Event; like ones within some minutes are one series.
+    /// Creates an Event, or adds to the series of a recent Event with the same reason, action and note.
     pub async fn emit(&self, notice: &Event) -> Result<(), WriteError> {
         let Event { object, uid, warning, reason, action, note } = notice;
         let regarding = ObjectReference {
@@ -95,7 +98,17 @@ impl KubernetesWriter {
             action: action.clone(),
             secondary: None,
         };
-        Ok(timeout(CALL, self.recorder.publish(&event, &regarding)).await??)
+        Ok(timeout(CALL, self.recorder(note).publish(&event, &regarding)).await??)
+    }
+
+    /// Returns the recorder for a note. A shared recorder would group Events by reason and action alone, and keep the first note.
+    fn recorder(&self, note: &str) -> Recorder {
+        let mut recorders = self.recorders.lock().unwrap_or_else(PoisonError::into_inner);
+        recorders.retain(|_, (_, used)| used.elapsed() < SERIES_TTL);
+        let create = || (Recorder::new(self.client.clone(), Reporter::from(CONTROLLER)), Instant::now());
+        let (recorder, used) = recorders.entry(note.to_owned()).or_insert_with(create);
+        *used = Instant::now();
+        recorder.clone()
     }
 
     /// False if the object is gone, which is no error. What definitions of an earlier version do not know is left out: they may
@@ -193,6 +206,9 @@ fn undeclared(message: &str) -> Option<String> {
     // Those of an item of a list are named by the item's keys.
     (!path.contains('[')).then(|| format!("/{}", path.replace('.', "/")))
 }
+
+#[cfg(test)]
+mod event_tests;
 
 #[cfg(test)]
 mod tests {

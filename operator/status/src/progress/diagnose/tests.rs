@@ -194,3 +194,24 @@ fn the_agents_refusals_are_its_own_and_what_is_not_sent_is_the_operators() {
     let fresh = self::book();
     says_why(&asked(&withheld, &fresh, 0), ReportedBy::Operator, "HookRefused", &["not sent: needs tcx"]);
 }
+
+#[test]
+fn a_staged_deletion_is_reported_as_a_deletion() {
+    let mut book = book();
+    says(&mut book, VerdictStage::Programmed, VerdictStage::Programmed, 2, 100);
+    let rollout = rolling(Phase::Advancing).map(|rollout| RolloutInfo { generation: None, ..rollout });
+    let detail = Detail::Filter(FilterInfo { rollout, ..FilterInfo::default() });
+    let input = StatusInput { detail, ..placed(Some(2)) };
+    let found = diagnose(&asked(&input, &book, 400));
+    assert!(found.programmed && found.message.contains("deleted"), "{found:?}");
+    // No node is assigned the filter during the last wave.
+    for desired in [3, 0] {
+        let state = crate::NodeCounts { desired, programmed: desired, ..Default::default() };
+        let conditions = crate::object_conditions(&input, &state, jiff::Timestamp::UNIX_EPOCH);
+        let ready = conditions.iter().find(|condition| condition.type_ == "Ready").expect("Ready");
+        assert_eq!(
+            (&*ready.reason, &*ready.message),
+            ("RollingOut", "deletion in progress; wave 1/3: words")
+        );
+    }
+}
