@@ -36,11 +36,12 @@ const HELP: &str = "Examples:
   kubectl sluice explain -f edge.yaml 'ip src=192.0.2.1 / tcp dport=443'
   kubectl sluice simulate -f edge.yaml --pcap attack.pcapng
   kubectl sluice standalone --policies policies/
-  kubectl sluice status --data /var/lib/sluice-operator        (an operator without a cluster)
+  kubectl sluice status --data /var/lib/sluice-operator        (directory mode, without Kubernetes)
 
-Exit codes: 0 done, 1 failed (lint: or a warning; test: or a test), 2 wrong usage. `COMMAND --help` has examples of each command.";
+Exit codes: 0 success, 1 failure (including lint warnings and failed tests), 2 usage error.
+Run `kubectl sluice COMMAND --help` for examples of each command.";
 
-/// See and try XDP policies.
+/// Inspect, test and operate Sluice's XDP policies.
 #[derive(Debug, Parser)]
 #[command(name = "kubectl-sluice", bin_name = "kubectl sluice", version, after_help = HELP)]
 pub struct Cli {
@@ -50,27 +51,27 @@ pub struct Cli {
     pub command: Command,
 }
 
-/// How to reach the operator. Without any of these: an operator without a cluster that keeps its data on this machine
-/// in the usual place, or else the cluster of the kubeconfig, by port-forward.
+/// Selects the operator. By default, the CLI uses a local operator in directory mode if there is one. Otherwise it
+/// port-forwards to the operator in the kubeconfig's cluster.
 #[derive(Clone, Debug, Default, Args)]
 #[command(next_help_heading = "Connection")]
 pub struct Connection {
-    /// Data directory of an operator without a cluster, on this machine
+    /// Directory mode: data directory of a local operator
     #[arg(long, env = "SLUICE_DATA", global = true, value_name = "DIR")]
     pub data: Option<PathBuf>,
-    /// Address of an operator without a cluster; elsewhere than on this machine with --pki [default: 127.0.0.1:9443]
+    /// Directory mode: operator address; a remote operator also needs --pki [default: 127.0.0.1:9443]
     #[arg(long, env = "SLUICE_OPERATOR", global = true, value_name = "HOST:PORT", value_parser = host_port)]
     pub operator: Option<String>,
-    /// Directory with ca.crt, admin.crt and admin.key, copied from the operator's DATA/pki
+    /// Directory mode: directory with ca.crt, admin.crt and admin.key, copied from the operator's DATA/pki
     #[arg(long, env = "SLUICE_PKI", global = true, value_name = "DIR")]
     pub pki: Option<PathBuf>,
-    /// Cluster: another kubeconfig than KUBECONFIG or ~/.kube/config
+    /// Path to the kubeconfig file [default: KUBECONFIG or ~/.kube/config]
     #[arg(long, global = true, value_name = "FILE")]
     pub kubeconfig: Option<PathBuf>,
-    /// Cluster: another context than the kubeconfig's current one
+    /// Name of the kubeconfig context to use [default: the current context]
     #[arg(long, global = true)]
     pub context: Option<String>,
-    /// Cluster: namespace that Sluice is installed in
+    /// Namespace that Sluice is installed in
     #[arg(short, long, visible_alias = "sluice-namespace", env = "SLUICE_NAMESPACE", global = true,
           default_value = DEFAULT_NAMESPACE)]
     pub namespace: String,
@@ -80,64 +81,64 @@ pub const DEFAULT_NAMESPACE: &str = "sluice-system";
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Policies: mode, rules, nodes programmed/desired, drops, condition
+    /// List policies with their mode, rules, programmed nodes, drops and readiness
     Status(Status),
-    /// Why a policy is, or is not, in force on a node
+    /// Explain why a policy is or is not enforced on a node
     Why(Why),
-    /// Nodes: agent, kernel, cards, XDP modes
+    /// List nodes with their agent, kernel, NICs and XDP modes
     Nodes(Nodes),
-    /// The operator's own replicas: which decides, who has not caught up
+    /// List operator replicas with their raft role and replication lag
     Replicas(Replicas),
-    /// Raw values
+    /// Print raw data, such as counters
     Get {
         #[command(subcommand)]
         what: Get,
     },
-    /// New versions on their way to the nodes: look, hold up, hurry, take back
+    /// Show, pause, resume, promote or undo a rollout
     Rollout {
         #[command(subcommand)]
         what: Rollout,
     },
-    /// Lists detected floods, explains their rules, and approves, rejects or exports them
+    /// List, describe, approve, reject or export DDoS mitigations
     #[command(visible_alias = "mitigation")]
     Mitigations(Mitigations),
-    /// Shows dropped packets as they come, and what dropped them
+    /// Stream dropped packets with the rule that dropped them
     Drops(Drops),
-    /// Shows what policies become: tables, sizes, hash
+    /// Compile policies offline and show their tables, sizes and hash
     Compile(Compile),
-    /// Warns of rules that can never match, and of allow-lists that forget the node itself
+    /// Check policies for likely mistakes, such as unreachable rules and incomplete allow-lists
     Lint(Lint),
-    /// Says which rules a packet meets, which of their fields fit, and what becomes of it
+    /// Trace a packet through the rules and show its verdict
     Explain(Explain),
-    /// Checks what becomes of described packets against what a file expects
+    /// Run policy tests that compare packet verdicts with expected results
     Test(Test),
-    /// Runs a capture through policies, packet by packet, before they touch a node
+    /// Replay a packet capture through policies without applying them
     Simulate(Simulate),
-    /// Finds rules that drop the flood in a capture and spare ordinary traffic
+    /// Find rules that drop the flood in a capture and spare ordinary traffic
     Pattern(Pattern),
-    /// Runs operator and agent in one process on this machine: no cluster, no certificates to make
+    /// Run the operator and an agent in one process on this machine, without Kubernetes
     Standalone(Standalone),
-    /// Has every node of the cluster detach, and names those that could not be reached
+    /// Remove Sluice's programs from every node of the cluster
     Detach(Detach),
-    /// Lets go of objects that vanished together and are held in force (reason MassDeletion), or that go wave by wave
+    /// Confirm a blocked mass deletion (reason MassDeletion), or finish staged deletions at once
     #[command(after_help = "Example:\n  kubectl sluice status\n  kubectl sluice confirm-deletion")]
     ConfirmDeletion,
-    /// Has an operator whose store was lost go on above the epochs that nodes still enforce
+    /// Recover an operator that lost its data or its quorum
     Recover(Recover),
-    /// Prints a token with which a node's agent joins an operator without a cluster, once
+    /// Create a single-use join token for an agent in directory mode
     Join(Join),
-    /// Refuses the certificates that a node has: its key was stolen, or it is to join anew
+    /// Revoke a node's certificates, for example after its key was stolen
     Revoke(Revoke),
-    /// Shows what an operator or an agent logs, or changes it for a while
+    /// Show or temporarily change the log level of the operator or an agent
     LogLevel(LogLevel),
-    /// Versions of this command and of the operator
+    /// Print the versions of the CLI and the operator
     #[command(after_help = "Example:\n  kubectl sluice version")]
     Version,
 }
 
 #[derive(Debug, Subcommand)]
 pub enum Get {
-    /// Packets and bytes of every rule on every node
+    /// Print the packet and byte counters of every rule on every node
     Counters(Counters),
 }
 
@@ -153,15 +154,15 @@ pub enum Output {
 const STATUS_HELP: &str = "Examples:
   kubectl sluice status
   kubectl sluice status --watch                   (until Ctrl-C)
-  kubectl sluice status -o wide                   (with drops in all, generation and hash)
+  kubectl sluice status -o wide                   (adds total drops, generation and hash)
   kubectl sluice status -o json | jq -r '.policies[] | select(.ready != \"True\") | .message'
 
-READY is True when every selected node has read exactly this policy back from its kernel.";
+READY is True when the selected nodes have read the current generation back from their kernels.";
 
 #[derive(Clone, Debug, Args)]
 #[command(after_help = STATUS_HELP)]
 pub struct Status {
-    /// Go on, and show them again whenever something changes
+    /// Keep running, and print the status again after each change
     #[arg(short, long)]
     pub watch: bool,
     #[arg(short, long, value_enum, default_value_t)]
@@ -170,10 +171,10 @@ pub struct Status {
 
 const NODES_HELP: &str = "Examples:
   kubectl sluice nodes
-  kubectl sluice nodes -o wide                    (with epoch, plan, MTU, speed, queues, drops of the card)
+  kubectl sluice nodes -o wide                    (adds epoch, plan, MTU, speed, queues and NIC drops)
   kubectl sluice nodes -o json | jq '.nodes[].nics[] | {name, driver, xdpMode, xdpFeatures}'
 
-XDP is native (in the driver), generic (behind it, slower), - (nothing attached) or another's program.";
+XDP is native (in the driver), generic (in the network stack, slower), - (nothing attached) or foreign program.";
 
 #[derive(Clone, Debug, Args)]
 #[command(after_help = NODES_HELP)]
@@ -186,8 +187,8 @@ const REPLICAS_HELP: &str = "Examples:
   kubectl sluice replicas
   kubectl sluice replicas -o json | jq '.replicas[] | select(.silent).address'
 
-STATE is decides, follows, catches up (it has no vote yet) or silent (what was sent to it last did not arrive). BEHIND are the log
-entries that a replica is not known to have.";
+STATE is decides (the leader), follows (a follower), catches up (a learner without a vote) or silent (unreachable).
+BEHIND is the number of raft log entries that the replica has not acknowledged.";
 
 #[derive(Clone, Debug, Args)]
 #[command(after_help = REPLICAS_HELP)]
@@ -201,10 +202,19 @@ const COUNTERS_HELP: &str = "Examples:
   kubectl sluice get counters web/shop
   kubectl sluice get counters edge -o json | jq '.nodes[].counters[] | select(.verdict == \"drop\")'
 
-A rule's counter lives as long as its policy and name do, through edits and restarts. Besides rules there are _default
-(the default action), _malformed, _established (allowEstablished), and VIP:PORT/PROTOCOL>BACKEND of balancers. Verdicts:
-pass, drop, next, audited (Audit kept the rule from acting), continue (the packet went on with the next rule), and at
-VIP:PORT/PROTOCOL oversize: too long for the tunnel to a backend, which counts a drop.";
+A rule's counter survives edits and restarts while the policy and the rule name exist.
+
+Other counters:
+  _default                   the default action
+  _malformed                 malformed packets
+  _established               allowEstablished
+  _cluster                   allowCluster
+  VIP:PORT/PROTOCOL>BACKEND  a load balancer's backend
+
+Verdicts besides pass, drop and next:
+  audited   Audit mode kept the rule from acting
+  continue  evaluation continued with the next rule
+  oversize  the packet was too large for the tunnel; the backend's counter also counts it as a drop";
 
 #[derive(Clone, Debug, Args)]
 #[command(after_help = COUNTERS_HELP)]
@@ -218,21 +228,20 @@ pub struct Counters {
 const DETACH_HELP: &str = "Example:
   kubectl sluice detach --all --timeout 2m
 
-The agents are replaced by pods that take Sluice's programs, pins and state off their nodes. `helm uninstall` runs this
-first. On a node that is named as not reached, run `rm -r /sys/fs/bpf/sluice /var/lib/sluice-agent` once it is back and
-its pods are gone.
-Exit code 1 if a node was not reached, unless --ignore-unreached says otherwise.";
+The command replaces the agents with pods that remove Sluice's programs, pins and state. `helm uninstall` runs it for you.
+If a node is unreachable, run `rm -r /sys/fs/bpf/sluice /var/lib/sluice-agent` on it after its Sluice pods have stopped.
+The exit code is 1 if a node was unreachable, unless you pass --ignore-unreached.";
 
 #[derive(Clone, Debug, Args)]
 #[command(after_help = DETACH_HELP)]
 pub struct Detach {
-    /// Really all nodes: nothing is filtered or balanced any more
+    /// Confirm that all nodes stop filtering and load balancing
     #[arg(long, required = true)]
     pub all: bool,
-    /// How long to wait while no node comes further, as 60s or 2m
+    /// Give up if no node makes progress for this long, such as 60s or 2m
     #[arg(long, default_value = "60s", value_parser = wait)]
     pub timeout: Duration,
-    /// Exit code 0 although a node was not reached
+    /// Exit with 0 even if a node is unreachable
     #[arg(long)]
     pub ignore_unreached: bool,
     /// Then delete the operator's StatefulSet and record the result in every object's status, as `helm uninstall` does
@@ -242,19 +251,19 @@ pub struct Detach {
 
 const RECOVER_HELP: &str = "Examples:
   kubectl sluice recover
-  kubectl sluice recover --lost op-2:9443,op-3:9443       (two of three are lost with their disks: the third goes on)
+  kubectl sluice recover --lost op-2:9443,op-3:9443       (restore quorum from the last of three replicas)
 
-Nodes that enforce what the operator does not know go on doing so and are named by `kubectl sluice status`. After this
-they take its plans again. If the lost volume may come back, restore it instead.";
+After the operator loses its data, nodes keep their last plan and reject updates. `kubectl sluice status` lists them.
+This command makes them accept updates again. If you can restore the lost volume, do that instead.";
 
 #[derive(Clone, Debug, Args)]
 #[command(after_help = RECOVER_HELP)]
 pub struct Recover {
-    /// Highest incarnation of the lost store; default: the highest that those nodes report
+    /// Highest incarnation of the lost store [default: the highest that the nodes report]
     #[arg(long)]
     pub seen_incarnation: Option<std::num::NonZeroU64>,
-    /// All other replicas, as the operator's --replicas has them: lost for good, disks and all. One that only was cut off
-    /// and comes back goes on beside this one
+    /// All other replicas, as listed in the operator's --replicas. They must be permanently lost, with their disks: one that
+    /// returns causes a split brain
     #[arg(long, value_name = "HOST:PORT", value_delimiter = ',', conflicts_with = "seen_incarnation")]
     pub lost: Vec<String>,
 }
@@ -262,9 +271,9 @@ pub struct Recover {
 #[derive(Clone, Debug, Args)]
 #[command(after_help = "Example:\n  kubectl sluice join edge-1 > edge-1.token")]
 pub struct Join {
-    /// The node's name, as its agent is given it with --node
+    /// Node name, as passed to the agent's --node
     pub node: String,
-    /// How long it is good, in minutes
+    /// Lifetime of the token in minutes
     #[arg(long = "valid-for", value_name = "MINUTES", default_value_t = 15, value_parser = clap::value_parser!(u32).range(1..=1440))]
     pub valid_minutes: u32,
 }
@@ -274,46 +283,45 @@ pub struct Join {
     after_help = "Examples:\n  kubectl sluice revoke edge-1\n  kubectl sluice revoke deleted-7 --force"
 )]
 pub struct Revoke {
-    /// The node's name, as `kubectl sluice nodes` has it
+    /// Node name, as shown by `kubectl sluice nodes`
     pub node: String,
-    /// Also if the operator knows no such node, as one that was deleted
+    /// Revoke even if the operator does not know the node, for example because it was deleted
     #[arg(long)]
     pub force: bool,
 }
 
 const STANDALONE_HELP: &str = "Examples:
   kubectl sluice standalone --policies policies/ --label role=edge
-  kubectl sluice status                           (in another terminal: finds it without flags)
-  kubectl sluice standalone --detach              (takes everything off again)
+  kubectl sluice status                           (in another terminal; needs no flags)
+  kubectl sluice standalone --detach              (removes all programs)
 
-Mounts the bpf file system if it is missing. Policies stay in force when this ends, and are in force again at once when
-it starts; only --detach takes them off.";
+The command mounts the BPF file system if necessary. Policies stay enforced after it exits, until you run --detach.";
 
 #[derive(Clone, Debug, Args)]
 #[command(after_help = STANDALONE_HELP)]
 pub struct Standalone {
-    /// Directory of policy files, watched; fleet.yaml in it is the fleet configuration
+    /// Directory of policy files to watch; its fleet.yaml is the fleet configuration
     #[arg(long, value_name = "DIR", required_unless_present = "detach")]
     pub policies: Option<PathBuf>,
-    /// Take everything off this machine's interfaces, forget the plan, and end
+    /// Detach all programs from this machine's interfaces, delete the stored plan, and exit
     #[arg(long, conflicts_with = "policies")]
     pub detach: bool,
-    /// KEY=VALUE that node selectors match; may be repeated
+    /// Node label for node selectors, as KEY=VALUE; may be repeated
     #[arg(long = "label", value_name = "KEY=VALUE", value_parser = label)]
     pub labels: Vec<(String, String)>,
-    /// Where plans, counters and certificates are kept
+    /// Directory for plans, counters and certificates
     #[arg(long, value_name = "DIR", default_value = "/var/lib/sluice")]
     pub state: PathBuf,
-    /// Pins on the BPF file system
+    /// Directory on the BPF file system for pinned programs and maps
     #[arg(long, value_name = "DIR", default_value = "/sys/fs/bpf/sluice")]
     pub bpffs: PathBuf,
-    /// Address for the CLI
+    /// Listen address for the CLI
     #[arg(long, value_name = "ADDRESS:PORT", default_value = "127.0.0.1:9443")]
     pub listen: SocketAddr,
-    /// Address for /metrics, /healthz and /readyz
+    /// Listen address for /metrics, /healthz and /readyz
     #[arg(long, value_name = "ADDRESS:PORT", default_value = "127.0.0.1:9090")]
     pub metrics: SocketAddr,
-    /// Name of this node [default: the host's]
+    /// Name of this node [default: the host name]
     #[arg(long)]
     pub node: Option<String>,
     #[command(flatten)]
@@ -334,7 +342,7 @@ impl Cli {
             _ => return Ok(self),
         };
         if files.into_iter().filter(|file| file.as_os_str() == "-").count() > 1 {
-            let message = "standard input (`-`) can be read once only: write the other one to a file\n";
+            let message = "standard input (`-`) can be read only once: write the other one to a file\n";
             return Err(Cli::command().error(clap::error::ErrorKind::ArgumentConflict, message));
         }
         Ok(self)
@@ -344,7 +352,7 @@ impl Cli {
 fn host_port(text: &str) -> Result<String, String> {
     match text.rsplit_once(':') {
         Some((host, port)) if !host.is_empty() && port.parse::<u16>().is_ok() => Ok(text.to_owned()),
-        _ => Err(format!("`{text}` is no address: write HOST:PORT, as in 192.0.2.1:9443")),
+        _ => Err(format!("`{text}` is not an address: write HOST:PORT, as in 192.0.2.1:9443")),
     }
 }
 

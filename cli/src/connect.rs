@@ -69,8 +69,8 @@ pub async fn connect(connection: &Connection) -> anyhow::Result<Operator> {
             directory::connect(connection.operator.as_deref(), &pki, data.as_deref()).await
         }
         OperatorLocation::Stranger { address } => bail!(
-            "--operator (or SLUICE_OPERATOR) is {address}: give --pki, a directory with ca.crt, admin.crt and admin.key of \
-             that operator's DATA/pki"
+            "--operator (or SLUICE_OPERATOR) is {address}, but --pki is missing: pass a directory with ca.crt, \
+             admin.crt and admin.key from that operator's DATA/pki"
         ),
     }
 }
@@ -98,13 +98,15 @@ pub fn refusal(status: &Status) -> anyhow::Error {
         std::error::Error::source(status).is_some_and(|source| source.is::<tonic::transport::Error>());
     match status.code() {
         _ if transport => anyhow!(
-            "the operator closed the connection: it does not know this client's certificate, or it is just ending"
+            "the operator closed the connection: it does not trust this client's certificate, or it is shutting down"
         ),
-        Code::Unauthenticated => anyhow!("the operator does not know you: {}", status.message()),
+        Code::Unauthenticated => anyhow!("authentication failed: {}", status.message()),
         Code::Unimplemented => {
-            anyhow!("the operator is older than this command and cannot do that: `kubectl sluice version`")
+            anyhow!(
+                "the operator is older than this CLI and does not support the command: see `kubectl sluice version`"
+            )
         }
-        _ => anyhow!("the operator says: {}", status.message()),
+        _ => anyhow!("error from the operator: {}", status.message()),
     }
 }
 
@@ -187,8 +189,10 @@ mod tests {
         let said = |status| answer::<()>(Err(status)).expect_err("a refusal").to_string();
         assert_eq!(
             said(Status::permission_denied("jane may not list")),
-            "the operator says: jane may not list"
+            "error from the operator: jane may not list"
         );
-        assert!(said(Status::unauthenticated("give a token")).ends_with("know you: give a token"));
+        assert!(
+            said(Status::unauthenticated("give a token")).ends_with("authentication failed: give a token")
+        );
     }
 }

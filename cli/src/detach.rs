@@ -32,8 +32,8 @@ const SAYING: Duration = Duration::from_secs(15);
 pub async fn run(connection: &Connection, args: &Detach) -> anyhow::Result<ExitCode> {
     if names_directory(connection) {
         bail!(
-            "--data, --operator or --pki (or a variable for one of them) is of an operator without a cluster: there run \
-             `sluice-agent detach` on each node"
+            "--data, --operator or --pki (or its environment variable) selects directory mode, where this command \
+             does not work: run `sluice-agent detach` on each node"
         );
     }
     let client = cluster_client(connection).await?;
@@ -66,9 +66,9 @@ pub async fn run(connection: &Connection, args: &Detach) -> anyhow::Result<ExitC
         print_line("every node has detached")?;
         return Ok(ExitCode::SUCCESS);
     };
-    print_line(format_args!("not reached, and still enforcing what they had: {unreached}"))?;
+    print_line(format_args!("unreachable nodes that still enforce their last plan: {unreached}"))?;
     print_line(
-        "on each of them, once it is back and its pods are gone: rm -r /sys/fs/bpf/sluice /var/lib/sluice-agent",
+        "run this on each of them after its Sluice pods have stopped: rm -r /sys/fs/bpf/sluice /var/lib/sluice-agent",
     )?;
     Ok(if args.ignore_unreached { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
@@ -82,7 +82,7 @@ async fn replace_agents(sets: &Api<DaemonSet>) -> anyhow::Result<bool> {
     remove(sets, DETACH).await?;
     sets.create(&PostParams::default(), &detaching(agents)?)
         .await
-        .context("making DaemonSet sluice-detach")?;
+        .context("creating DaemonSet sluice-detach")?;
     remove(sets, AGENT).await?;
     Ok(true)
 }
@@ -166,7 +166,9 @@ async fn wait(
         let placed = wanted.is_some_and(|wanted| wanted > 0) || begun.elapsed() > PLACING;
         if (all && placed) || moved.elapsed() > timeout {
             return match wanted {
-                None if nodes.is_empty() => bail!("the cluster does nothing about DaemonSet {DETACH}"),
+                None if nodes.is_empty() => bail!(
+                    "the DaemonSet controller has not processed DaemonSet {DETACH}: check kube-controller-manager"
+                ),
                 wanted => Ok(wanted.unwrap_or_default()),
             };
         }
@@ -204,7 +206,7 @@ async fn wait_for_status(client: &Client) -> anyhow::Result<()> {
             return Ok(());
         }
         if begun.elapsed() > SAYING {
-            println!("the operator does not say so: the status of policies is as before");
+            println!("the operator has not reported the detached nodes, so policy statuses may be stale");
             return Ok(());
         }
         sleep(POLL).await;

@@ -91,7 +91,7 @@ impl Watch<'_> {
                     true => return Ok(()),
                     false => continue,
                 },
-                Ok(None) => anyhow!("the operator ended the stream"),
+                Ok(None) => anyhow!("the operator closed the stream"),
                 // Who may look no more is not let in again.
                 Err(status) if status.code() == Code::PermissionDenied => return Err(refusal(&status)),
                 Err(status) => refusal(&status),
@@ -155,7 +155,7 @@ impl Watch<'_> {
         }
         for (node, number) in &self.suppressed {
             eprintln!(
-                "{node}: {number} more packets were dropped by rules that had their 20 samples a second"
+                "{node}: {number} more packets were dropped but not sampled (limit: 20 samples per second per rule)"
             );
         }
         if self.seen == 0 && self.args.output == DropsOutput::Text {

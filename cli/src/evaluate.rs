@@ -30,16 +30,14 @@ pub fn read_for(files: &PolicyFiles, place: &NodeArgs) -> anyhow::Result<Policie
 pub fn note_if_unselected(policies: &Policies, place: &NodeArgs) {
     if policies.filters.is_empty() && policies.balancers.is_empty() {
         let place = words(place);
-        eprintln!("note: no policy selects {}: every packet meets the failsafe alone", printable(&place));
+        eprintln!("note: no policy selects {}: only the failsafe applies", printable(&place));
     }
 }
 
 /// Says which parts of the policies depend on a live node or cluster, and therefore pass less here.
 pub fn note_connections(policies: &Policies) {
     if policies.filters.iter().any(|filter| filter.allow_established) {
-        eprintln!(
-            "note: no packet here is of a connection that the node has: allowEstablished lets none pass"
-        );
+        eprintln!("note: the node's connections are not simulated: allowEstablished passes no packets");
     }
     if policies.filters.iter().any(Filter::allows_cluster) {
         eprintln!(

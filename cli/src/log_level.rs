@@ -22,10 +22,16 @@ pub async fn run(connection: &Connection, args: &LogLevel) -> anyhow::Result<Exi
     }
     match (&args.target, data_directory(connection)) {
         (Target::Node(name), _) => {
-            bail!("without a cluster an agent is told on its own node: `sluice-agent log-level` on {name}")
+            bail!(
+                "in directory mode, an agent's log level can be changed only on its node: run `sluice-agent \
+                 log-level` on {name}"
+            )
         }
         (Target::Operator, None) => {
-            bail!("the operator is told on its own machine: `sluice-operator log-level --data DIR` there")
+            bail!(
+                "the operator's log level can be changed only on its machine: run `sluice-operator log-level --data \
+                 DIR` there"
+            )
         }
         (Target::Operator, Some(data)) => print_line(give(&args.level, &data).await?)?,
     }
@@ -71,12 +77,12 @@ async fn exec(
     let streams = AttachParams::default().container(component).stdout(true).stderr(true);
     let running = pods.exec(pod, words(component, level), &streams).await;
     let mut running = running.with_context(|| {
-        format!("you need the right to exec in pods of {namespace}, or nothing runs in this one")
+        format!("you need the RBAC permission for pods/exec in {namespace}, or the pod is not running")
     })?;
     let (mut out, mut err) = (String::new(), String::new());
     let (mut stdout, mut stderr) =
-        running.stdout().zip(running.stderr()).context("no output of the command")?;
-    let ended = running.take_status().context("no end of the command")?;
+        running.stdout().zip(running.stderr()).context("the command returned no output stream")?;
+    let ended = running.take_status().context("the command returned no exit status")?;
     let read = async {
         tokio::try_join!(stdout.read_to_string(&mut out), stderr.read_to_string(&mut err)).map(|_| ())
     };

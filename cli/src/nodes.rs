@@ -86,7 +86,7 @@ fn number(number: u64) -> Cell {
 fn nic_cells(nic: &Nic, wide: bool) -> Vec<Cell> {
     let xdp = match &nic.foreign {
         Some(foreign) => {
-            let name = if foreign.name.is_empty() { "another's program" } else { &foreign.name };
+            let name = if foreign.name.is_empty() { "foreign program" } else { &foreign.name };
             toned(format!("{name} (id {}, {})", foreign.id, foreign.mode), Tone::Doubtful)
         }
         None if nic.xdp_mode.is_empty() => Cell::new("-"),

@@ -47,7 +47,7 @@ pub fn frame(description: &str) -> Result<Vec<u8>, String> {
     for (index, layer) in layers.into_iter().enumerate().rev() {
         let name = layer.name.clone();
         if name == "eth" && index > 0 {
-            return Err("eth stands first, and once: remove the other one".to_owned());
+            return Err("eth must be the first layer and appear once: remove the other one".to_owned());
         }
         behind = build(layer, behind).map_err(|error| format!("{name}: {error}"))?;
     }
@@ -82,7 +82,7 @@ impl Behind {
     fn protocol(&self) -> Result<u8, String> {
         match self.protocol {
             Some(number) => Ok(number),
-            None if self.ether_type.is_some() => Err(format!("{} cannot stand behind it", self.name)),
+            None if self.ether_type.is_some() => Err(format!("{} cannot follow it", self.name)),
             // Reserved for experiments (RFC 3692).
             None => Ok(253),
         }
@@ -92,7 +92,7 @@ impl Behind {
         match self.ether_type {
             Some(number) => Ok(number),
             None if self.protocol.is_some() => {
-                Err(format!("{} stands behind ip or ip6: write one in between", self.name))
+                Err(format!("{} must follow ip or ip6: insert one of them", self.name))
             }
             // Reserved for experiments (IEEE 802, local experimental).
             None => Ok(0x88b5),

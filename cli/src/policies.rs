@@ -46,7 +46,7 @@ pub fn read(args: &PolicyFiles) -> anyhow::Result<Policies> {
         for Document { key, object, origin } in objects {
             if let Some(first) = seen.insert(key.clone(), file) {
                 problems.push(format!(
-                    "{}: {key} is in {} already: one name is one object, so rename or remove one of them",
+                    "{}: {key} is already in {}: rename or remove one of them",
                     file.display(),
                     first.display()
                 ));
@@ -92,7 +92,7 @@ pub fn read(args: &PolicyFiles) -> anyhow::Result<Policies> {
     {
         let files: Vec<String> = args.files.iter().map(|file| file.display().to_string()).collect();
         bail!(
-            "{}: no policy in it: write XdpFilter or XdpLoadBalancer objects, or name another file",
+            "{}: no policies found: add XdpFilter or XdpLoadBalancer objects, or pass another file",
             files.join(", ")
         );
     }

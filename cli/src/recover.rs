@@ -22,11 +22,11 @@ pub async fn run(connection: &Connection, args: &Recover) -> anyhow::Result<Exit
     };
     match recovered.epoch {
         Some(epoch) => print_line(format_args!(
-            "recovered: epochs go on from {}; what was revoked in the lost store has to be revoked again",
+            "recovered: epochs continue from {}; revocations were lost with the store, so repeat them",
             Epoch::from(epoch)
         ))?,
         None => print_line(format_args!(
-            "the replica starts anew and goes on alone; start {} with empty data directories to join it",
+            "the replica restarts as a single-member cluster; start {} with empty data directories to join it",
             args.lost.join(" and ")
         ))?,
     }
@@ -46,7 +46,7 @@ async fn tell_who_is_left(
         }
     }
     if let Some(error) = unreached.first() {
-        bail!("no replica that answers has its store, but not all answer: {error:#}: try again")
+        bail!("no reachable replica has its store, and some replicas are unreachable: {error:#}: try again")
     }
-    bail!("no replica has its store: none is left that could go on")
+    bail!("no replica has its store, so there is none to recover from")
 }

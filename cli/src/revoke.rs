@@ -14,14 +14,16 @@ pub async fn run(connection: &Connection, args: &Revoke) -> anyhow::Result<ExitC
         connect(connection).await?.revoke(RevokeRequest { node: node.clone(), force: args.force }).await,
     )?;
     print_line(format_args!(
-        "{node}: every certificate that it has is refused from now on; what it enforces stays in force"
+        "{node}: all of its certificates are revoked; it keeps enforcing its last plan"
     ))?;
     match revoked.joins_by_token {
         true => print_line(format_args!(
-            "if it was silent, no status or rollout waits for it any more; to let it in again: kubectl sluice join {node}"
+            "if it was unreachable, statuses and rollouts no longer wait for it; to let it rejoin: kubectl sluice \
+             join {node}"
         ))?,
         false => print_line(format_args!(
-            "its agent's pod may get a new one by its own token; to keep the node out, delete it: kubectl delete node {node}"
+            "its agent can get a new certificate with its ServiceAccount token; to keep the node out, delete it: \
+             kubectl delete node {node}"
         ))?,
     }
     Ok(ExitCode::SUCCESS)

@@ -54,9 +54,9 @@ fn with_rollout(name: &str, filter: Option<PolicyStatus>) -> anyhow::Result<(Pol
     match filter.rollout.clone() {
         Some(rollout) => Ok((filter, rollout)),
         None if is_refused(&filter) => {
-            bail!("the newest version of XdpFilter {name} is refused: {}", filter.message)
+            bail!("the latest generation of XdpFilter {name} is rejected: {}", filter.message)
         }
-        None => bail!("XdpFilter {name} has no spec.rollout: its versions come to all nodes at once"),
+        None => bail!("XdpFilter {name} has no spec.rollout: changes apply to all nodes at once"),
     }
 }
 
@@ -129,7 +129,7 @@ fn print(filters: &[(PolicyStatus, RolloutStatus)]) -> anyhow::Result<()> {
     for (PolicyStatus { name, generation, message, .. }, _) in
         filters.iter().filter(|(filter, _)| is_refused(filter))
     {
-        print_line(format_args!("\n{name}: generation {generation} is refused: {message}"))?;
+        print_line(format_args!("\n{name}: generation {generation} is rejected: {message}"))?;
     }
     Ok(())
 }

@@ -26,7 +26,7 @@ pub fn run(args: &Simulate) -> anyhow::Result<()> {
     let judge = Judge::new(&policies, args)?;
     let mut writer = args.write.as_deref().map(Writer::create).transpose()?;
     if let Some(writer) = &mut writer {
-        writer.interface("", "as kubectl sluice simulate judged it")?;
+        writer.interface("", "verdicts of kubectl sluice simulate")?;
     }
     let mut printer = Printer::new(args.output, &policies);
     let outcome = run_packets(&mut frames, &judge, &mut printer, writer.as_mut());

@@ -55,7 +55,7 @@ async fn serve(args: &Standalone, policies: &Path) -> anyhow::Result<()> {
     let agent = sluice_agent::run(agent_config(args, node.clone(), &data, token), stop.clone());
     parts.spawn(async move { agent.await.context("agent") });
     print_line(format_args!(
-        "node {node} enforces {}; look at it with: kubectl sluice status{}",
+        "node {node} enforces {}; check it with: kubectl sluice status{}",
         policies.display(),
         flag("--data", &data, &Path::new(STATE).join("operator"))
     ))?;
@@ -67,7 +67,7 @@ async fn serve(args: &Standalone, policies: &Path) -> anyhow::Result<()> {
     }
     telemetry.end();
     print_line(format_args!(
-        "policies stay in force; to take them off: kubectl sluice standalone --detach{}{}",
+        "policies stay enforced; to remove them: kubectl sluice standalone --detach{}{}",
         flag("--state", &args.state, Path::new(STATE)),
         flag("--bpffs", &args.bpffs, Path::new(BPFFS))
     ))?;
@@ -143,6 +143,7 @@ fn stop_on_signal() -> std::io::Result<CancellationToken> {
 }
 
 fn host_name() -> anyhow::Result<String> {
-    let name = fs::read_to_string("/proc/sys/kernel/hostname").context("this machine's name: give --node")?;
+    let name =
+        fs::read_to_string("/proc/sys/kernel/hostname").context("cannot read the host name: pass --node")?;
     Ok(name.trim().to_lowercase())
 }

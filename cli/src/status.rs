@@ -64,14 +64,14 @@ fn print_tables(found: &ListPoliciesResponse, wide: bool) -> anyhow::Result<()> 
     }
     for policy in &found.policies {
         if let Some(error) = policy.set.as_ref().map(|set| &set.error).filter(|error| !error.is_empty()) {
-            print_line(format_args!("\n{}: the last good reading is in force of {error}", name(policy)))?;
+            print_line(format_args!("\n{}: using the last valid version of {error}", name(policy)))?;
         }
         for warning in &policy.warnings {
             print_line(format_args!("\n{}: warning: {warning}", name(policy)))?;
         }
     }
     for problem in &found.problems {
-        print_line(format_args!("\nnot in force: {problem}"))?;
+        print_line(format_args!("\nnot applied: {problem}"))?;
     }
     Ok(())
 }
@@ -257,9 +257,9 @@ mod tests {
 
     #[test]
     fn nodes_that_fail_for_one_reason_are_told_apart() {
-        let silent = "its agent does not answer";
+        let silent = "its agent is not responding";
         let message =
-            format!("1 of 4 nodes enforce generation 2, 3 do not answer; old-edge: Unreachable: {silent}");
+            format!("1 of 4 nodes enforce generation 2, 3 unreachable; old-edge: Unreachable: {silent}");
         let is_named = |node: &str| {
             let (reason, silent) = ("Unreachable".to_owned(), silent.to_owned());
             is_named(&FailingNode { node: node.to_owned(), reason, message: silent }, &message)

@@ -16,7 +16,7 @@ pub async fn run(connection: &Connection) -> anyhow::Result<ExitCode> {
         Ok(operator) => {
             print_line(format_args!("operator  {} (cluster {})", operator.version, operator.cluster_id))?;
         }
-        Err(error) => print_line(format_args!("operator  not reached: {error:#}"))?,
+        Err(error) => print_line(format_args!("operator  unreachable: {error:#}"))?,
     }
     Ok(ExitCode::SUCCESS)
 }

@@ -24,7 +24,7 @@ pub async fn run(connection: &Connection, args: &Why) -> anyhow::Result<ExitCode
 
 fn print(why: &WhyResponse) -> anyhow::Result<()> {
     let (tone, is) =
-        if why.programmed { (Tone::Good, "is in force") } else { (Tone::Bad, "is not in force") };
+        if why.programmed { (Tone::Good, "is enforced") } else { (Tone::Bad, "is not enforced") };
     let style = style(Some(tone));
     print_line(format_args!("{} {style}{is}{style:#} on {}: {}", name(why), why.node, why.reason))?;
     print_line(format_args!("  {:<10}  {}", why.said_by, why.message))?;
@@ -54,7 +54,7 @@ fn generation(why: &WhyResponse) -> String {
     match why.enforced {
         0 => why.generation.to_string(),
         enforced if enforced == why.generation => format!("{enforced}{since}"),
-        enforced => format!("{}; in force is {enforced}{since}", why.generation),
+        enforced => format!("{}; the node enforces {enforced}{since}", why.generation),
     }
 }
 

@@ -43,23 +43,23 @@ spec:
     schema:
       openAPIV3Schema:
         description: >-
-          An XdpLoadBalancer spreads the connections to virtual addresses over backends,
-          in the driver of selected interfaces.
+          An XdpLoadBalancer distributes connections to virtual IPs across backends, in
+          the NIC driver of the selected interfaces.
         properties:
           spec:
             description: >-
-              An XdpLoadBalancer spreads the connections to virtual addresses over backends,
-              in the driver of selected interfaces.
+              An XdpLoadBalancer distributes connections to virtual IPs across backends, in
+              the NIC driver of the selected interfaces.
             properties:
               addresses:
                 description: >-
-                  The virtual addresses (VIPs), IPv4 and IPv6, from a pool that is granted to
-                  this namespace.
+                  The IPv4 and IPv6 virtual IPs (VIPs). They must be in an address pool of this
+                  namespace.
                 items:
                   maxLength: 39
                   type: string
                   x-kubernetes-validations:
-                  - messageExpression: "'\"' + self + '\" is not an IP address: write one as 203.0.113.10 or 2001:db8::10'"
+                  - messageExpression: "'\"' + self + '\" is not an IP address: write one such as 203.0.113.10 or 2001:db8::10'"
                     rule: isIP(self)
                   - messageExpression: "'\"%s\" is not in canonical form: write %s'.format([self, string(ip(self))])"
                     rule: "!isIP(self) || ip.isCanonical(self)"
@@ -78,23 +78,23 @@ spec:
                   static:
                     description: Backends by address.
                     items:
-                      description: A server behind the virtual addresses.
+                      description: A server behind the virtual IPs.
                       properties:
                         address:
                           description: >-
-                            The server's own address, to which encapsulated packets are sent; of the same
-                            family as a virtual address.
+                            The server's own address, which receives the encapsulated packets. It must have
+                            the IP family of a virtual IP.
                           maxLength: 39
                           type: string
                           x-kubernetes-validations:
-                          - messageExpression: "'\"' + self + '\" is not an IP address: write one as 203.0.113.10 or 2001:db8::10'"
+                          - messageExpression: "'\"' + self + '\" is not an IP address: write one such as 203.0.113.10 or 2001:db8::10'"
                             rule: isIP(self)
                           - messageExpression: "'\"%s\" is not in canonical form: write %s'.format([self, string(ip(self))])"
                             rule: "!isIP(self) || ip.isCanonical(self)"
                           - messageExpression: "'\"' + self + '\" is a loopback, link-local, multicast or unspecified address: write a unicast address'"
                             rule: "!isIP(self) || ip(self).isGlobalUnicast()"
                         weight:
-                          description: "Its share of the ring slots relative to the other backends, 0 to 256. 0: no new slot, and those it has move away. Default: 1."
+                          description: "The backend's relative share of the ring slots, 0 to 256. With 0, its slots move to other backends. Default: 1."
                           maximum: 256.0
                           minimum: 0.0
                           nullable: true
@@ -116,7 +116,7 @@ spec:
                 properties:
                   mode:
                     default: IPIP
-                    description: "IPIP: the packet is wrapped into a second IP header of its own family (RFC 2003, RFC 2473) and the answer goes straight to the client. Default: IPIP."
+                    description: "IPIP encapsulates the packet in an IP header of the same family (RFC 2003, RFC 2473). Backends reply directly to the client. Default: IPIP."
                     enum:
                     - IPIP
                     type: string
@@ -124,7 +124,7 @@ spec:
               hashing:
                 default:
                   slots: 65536
-                description: How connections are spread.
+                description: How connections are distributed.
                 properties:
                   slots:
                     default: 65536
@@ -137,35 +137,33 @@ spec:
                       rule: self in [256, 512, 1024, 2048, 4096, 8192, 16384, 32768, 65536, 131072]
                 type: object
               healthCheck:
-                description: "How backends are tried. Default: no check, every backend counts as healthy."
+                description: "The backend health check. Default: none, so every backend counts as healthy."
                 nullable: true
                 properties:
                   fall:
                     default: 3
-                    description: "So many failures in a row make a healthy backend unhealthy, 1 to 32. Default: 3."
+                    description: "Consecutive failures that make a backend unhealthy, 1 to 32. Default: 3."
                     maximum: 32.0
                     minimum: 1.0
                     type: integer
                   interval:
                     default: 2s
-                    description: "From the start of one check to the start of the next, 50ms to 1h. Default: 2s."
+                    description: "The time between the starts of two checks, 50ms to 1h. Default: 2s."
                     maxLength: 16
                     type: string
                     x-kubernetes-validations:
-                    - messageExpression: "'\"' + self + '\" is not a length of time: write \"2s\", \"500ms\" or \"1m30s\"'"
+                    - messageExpression: "'\"' + self + '\" is not a duration: write \"2s\", \"500ms\" or \"1m30s\"'"
                       rule: self.matches('^([0-9]{1,5}(ms|s|m|h)){1,3}$')
                     - messageExpression: "'\"' + self + '\" is out of range: write a time from 50ms to 1h'"
                       rule: "!self.matches('^([0-9]{1,5}(ms|s|m|h)){1,3}$') || (duration(self) >= duration('50ms') && duration(self) <= duration('1h'))"
                   rise:
                     default: 2
-                    description: "So many passes in a row make an unhealthy backend healthy, 1 to 32. Default: 2."
+                    description: "Consecutive successes that make a backend healthy, 1 to 32. Default: 2."
                     maximum: 32.0
                     minimum: 1.0
                     type: integer
                   tcp:
-                    description: >-
-                      A connection is opened and closed again; the check passes when the backend
-                      accepts it.
+                    description: A TCP check, which passes if the backend accepts a connection.
                     properties:
                       port:
                         description: The port of the backend, 1 to 65535.
@@ -177,11 +175,11 @@ spec:
                     type: object
                   timeout:
                     default: 1s
-                    description: "How long an answer may take, at most interval. Default: 1s."
+                    description: "The time limit for one check, at most interval. Default: 1s."
                     maxLength: 16
                     type: string
                     x-kubernetes-validations:
-                    - messageExpression: "'\"' + self + '\" is not a length of time: write \"2s\", \"500ms\" or \"1m30s\"'"
+                    - messageExpression: "'\"' + self + '\" is not a duration: write \"2s\", \"500ms\" or \"1m30s\"'"
                       rule: self.matches('^([0-9]{1,5}(ms|s|m|h)){1,3}$')
                     - messageExpression: "'\"' + self + '\" is out of range: write a time from 50ms to 1h'"
                       rule: "!self.matches('^([0-9]{1,5}(ms|s|m|h)){1,3}$') || (duration(self) >= duration('50ms') && duration(self) <= duration('1h'))"
@@ -192,9 +190,7 @@ spec:
                 - message: "timeout is longer than interval, so checks would overlap: lower timeout or raise interval"
                   rule: "!(self.interval.matches('^([0-9]{1,5}(ms|s|m|h)){1,3}$') && self.timeout.matches('^([0-9]{1,5}(ms|s|m|h)){1,3}$')) || duration(self.timeout) <= duration(self.interval)"
               interfaces:
-                description: >-
-                  The interfaces of a selected node on which packets to the virtual addresses
-                  arrive.
+                description: The interfaces on which packets to the VIPs arrive.
                 properties:
                   defaultRoute:
                     default: false
@@ -209,7 +205,7 @@ spec:
                       minLength: 1
                       type: string
                       x-kubernetes-validations:
-                      - messageExpression: "'\"' + self + '\" cannot be an interface: write a name as ip link shows it, without blanks, / and :'"
+                      - messageExpression: "'\"' + self + '\" is not a valid interface name: write a name as ip link shows it, without spaces, / and :'"
                         rule: self.matches('^[^/:\\s]*$') && self != '.' && self != '..'
                     maxItems: 64
                     type: array
@@ -221,7 +217,7 @@ spec:
                       minLength: 1
                       type: string
                       x-kubernetes-validations:
-                      - messageExpression: "'\"' + self + '\" can match no interface: write a shell pattern as eth* or ens[0-9], without blanks, / and :'"
+                      - messageExpression: "'\"' + self + '\" is not a valid interface pattern: write a glob such as eth* or ens[0-9], without spaces, / and :'"
                         rule: self.matches('^[^/:\\s]*$')
                     maxItems: 64
                     type: array
@@ -233,11 +229,11 @@ spec:
                     (has(self.names) && self.names.size() > 0) || (has(self.patterns) &&
                     self.patterns.size() > 0) || self.defaultRoute
               nodeSelector:
-                description: "The nodes this applies to, by their labels; all requirements must hold. Default: every node."
+                description: "Selects nodes by label. All requirements must match. Default: every node."
                 nullable: true
                 properties:
                   matchExpressions:
-                    description: Requirements on labels, all of which must hold.
+                    description: Label requirements, all of which must match.
                     items:
                       properties:
                         key:
@@ -277,25 +273,25 @@ spec:
                     additionalProperties:
                       maxLength: 63
                       type: string
-                    description: Labels that a node must carry with exactly these values.
+                    description: Labels that a node must have, with exactly these values.
                     maxProperties: 16
                     type: object
                 type: object
               ports:
-                description: >-
-                  The ports that are balanced on every address; packets to other ports of it go
-                  on to the node.
+                description: The ports to balance on every VIP. Packets to other ports pass to the node.
                 items:
-                  description: A port of the virtual addresses.
+                  description: A port of the VIPs.
                   properties:
                     name:
-                      description: "The port's name, unique in its balancer: the key of its counters. Lower-case letters, digits and -."
+                      description: >-
+                        The port's name, which identifies its counters and must be unique in the load
+                        balancer. Lower-case letters, digits and -.
                       maxLength: 63
                       minLength: 1
                       pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                       type: string
                     port:
-                      description: The number, 1 to 65535; the backend serves the same one.
+                      description: The port number, 1 to 65535. Backends serve the same port.
                       maximum: 65535.0
                       minimum: 1.0
                       type: integer
@@ -330,34 +326,36 @@ spec:
             - ports
             type: object
             x-kubernetes-validations:
-            - message: "addresses and backends differ in their families, IPv4 and IPv6, and a packet is forwarded within its own: add the missing address or backend, or remove the other side's"
+            - message: "addresses and backends must have the same IP families: add the missing IPv4 or IPv6 address or backend, or remove the unmatched one"
               rule: "!has(self.backends.static) || [true, false].all(v6, self.addresses.exists(a, a.contains(':') == v6) == self.backends.static.exists(b, b.address.contains(':') == v6))"
-            - message: "a virtual address is its own backend: write the server's own address"
+            - message: "a virtual IP cannot be its own backend: write the server's own address"
               rule: "!has(self.backends.static) || !self.backends.static.exists(b, b.address in self.addresses)"
           status:
             default:
               observedGeneration: -1
-            description: What the operator knows of the balancer.
+            description: The observed state of the load balancer.
             nullable: true
             properties:
               backends:
-                description: The agreed health of each backend.
+                description: The health of each backend, combined from all nodes' checks.
                 items:
-                  description: The agreed health of a backend.
+                  description: The health of a backend.
                   properties:
                     address:
                       description: The backend's address in spec.
                       maxLength: 39
                       type: string
                     health:
-                      description: Healthy, Unhealthy, or Unknown before the first result.
+                      description: >-
+                        Healthy or Unhealthy. Unknown before the first check, or if no node runs the
+                        load balancer.
                       enum:
                       - Healthy
                       - Unhealthy
                       - Unknown
                       type: string
                     message:
-                      description: What a check found when the backend went down.
+                      description: Why the backend is not healthy.
                       maxLength: 256
                       nullable: true
                       type: string
@@ -372,12 +370,12 @@ spec:
                 x-kubernetes-list-type: map
               conditions:
                 description: >-
-                  Accepted, Programmed and Ready; Reconciling and Stalled while abnormal. Each
-                  carries the generation it speaks of.
+                  Accepted, Programmed and Ready. Reconciling and Stalled appear only while they
+                  are true.
                 items:
                   properties:
                     lastTransitionTime:
-                      description: When status changed last.
+                      description: When the status last changed.
                       format: date-time
                       type: string
                     message:
@@ -385,18 +383,18 @@ spec:
                       maxLength: 32768
                       type: string
                     observedGeneration:
-                      description: The metadata.generation that this condition speaks of.
+                      description: The metadata.generation that this condition describes.
                       format: int64
                       minimum: 0.0
                       type: integer
                     reason:
-                      description: One word for programs.
+                      description: A machine-readable reason in CamelCase.
                       maxLength: 1024
                       minLength: 1
                       pattern: ^[A-Za-z]([A-Za-z0-9_,:]*[A-Za-z0-9_])?$
                       type: string
                     status:
-                      description: "Whether it holds: True, False or Unknown."
+                      description: True, False or Unknown.
                       enum:
                       - "True"
                       - "False"
@@ -419,32 +417,28 @@ spec:
                 - type
                 x-kubernetes-list-type: map
               hash:
-                description: >-
-                  The hash of what this generation compiles to, which nodes read back from their
-                  kernel.
+                description: The hash of the compiled generation, which nodes read back from their kernel.
                 maxLength: 128
                 nullable: true
                 type: string
               healthy:
-                description: Healthy over all backends, as `3/4`.
+                description: >-
+                  Healthy and total backends, such as `3/4`. No backend counts as healthy if no
+                  node runs the load balancer.
                 maxLength: 32
                 nullable: true
                 type: string
               interfaces:
-                description: >-
-                  How many interfaces of these nodes it selects, and on how many this generation
-                  is in force.
+                description: The number of selected interfaces, and of those that enforce this generation.
                 nullable: true
                 properties:
                   desired:
-                    description: >-
-                      Interfaces that it selects on those nodes, and those that it names and that are
-                      missing there.
+                    description: Selected interfaces, including named ones that are missing.
                     minimum: 0.0
                     type: integer
                   ready:
                     description: >-
-                      Interfaces where a node that answers has read this generation back from its
+                      Interfaces on reachable nodes that have read this generation back from the
                       kernel.
                     minimum: 0.0
                     type: integer
@@ -453,15 +447,15 @@ spec:
                 - ready
                 type: object
               nodes:
-                description: How far this generation has come on the selected nodes.
+                description: Progress of this generation on the selected nodes.
                 nullable: true
                 properties:
                   accepted:
-                    description: Nodes whose agent has taken this generation, programmed or not.
+                    description: Nodes that have neither rejected this generation nor become unreachable.
                     minimum: 0.0
                     type: integer
                   desired:
-                    description: Nodes that the selector matches and whose agent has been heard.
+                    description: Selected nodes that run, or should run, an agent.
                     minimum: 0.0
                     type: integer
                   failing:
@@ -478,7 +472,7 @@ spec:
                           maxLength: 253
                           type: string
                         reason:
-                          description: One word for programs, `VlanTagsStripped`.
+                          description: A machine-readable reason, such as `VlanTagsStripped`.
                           maxLength: 63
                           type: string
                       required:
@@ -496,15 +490,15 @@ spec:
                     minimum: 0.0
                     type: integer
                   rejected:
-                    description: Nodes that refused this generation; they go on with the last good one.
+                    description: Nodes that rejected this generation. They keep the last valid one.
                     minimum: 0.0
                     type: integer
                   summary:
-                    description: Programmed over desired, as `3/3`.
+                    description: Programmed and desired nodes, such as `3/3`.
                     maxLength: 32
                     type: string
                   unreachable:
-                    description: Nodes that have fallen silent; their kernel goes on with what it enforces.
+                    description: Nodes whose agent is not responding. They keep enforcing their last plan.
                     minimum: 0.0
                     type: integer
                 required:
@@ -517,13 +511,15 @@ spec:
                 type: object
               observedGeneration:
                 description: >-
-                  The metadata.generation that this status speaks of; -1 until an operator has
+                  The metadata.generation that this status describes; -1 until the operator has
                   seen the object.
                 format: int64
                 nullable: true
                 type: integer
               oversizePackets:
-                description: "Packets, on all nodes together, that were too large once encapsulated and so were dropped: raise the MTU on the way to the backends."
+                description: >-
+                  Packets on all nodes that were dropped because they were too large after
+                  encapsulation. Raise the MTU on the path to the backends.
                 minimum: 0.0
                 nullable: true
                 type: integer
@@ -560,7 +556,7 @@ spec:
         title: XdpLoadBalancer
         type: object
         x-kubernetes-validations:
-        - message: "the name is longer than 63 characters, which counters and metrics carry: shorten it"
+        - message: "the name is longer than 63 characters, the limit for counters and metrics: shorten it"
           rule: self.metadata.name.size() <= 63
     served: true
     storage: true

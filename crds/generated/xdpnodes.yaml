@@ -39,15 +39,19 @@ spec:
     name: v1alpha1
     schema:
       openAPIV3Schema:
-        description: "An XdpNode holds what a node's agent found: kernel, network cards, drivers, XDP modes, what is broken. The operator writes it."
+        description: >-
+          An XdpNode reports a node's kernel, NICs, drivers, XDP modes and problems, such
+          as its agent sees them. The operator writes it.
         properties:
           spec:
-            description: "An XdpNode holds what a node's agent found: kernel, network cards, drivers, XDP modes, what is broken. The operator writes it."
+            description: >-
+              An XdpNode reports a node's kernel, NICs, drivers, XDP modes and problems, as
+              its agent sees them. The operator writes it.
             type: object
           status:
             description: >-
-              What the node's agent found. Written on change only; it holds no plan, hash or
-              epoch.
+              The node's state as reported by its agent. It is written only on change, and
+              has no plan, hash or epoch.
             nullable: true
             properties:
               agentVersion:
@@ -57,12 +61,12 @@ spec:
                 type: string
               conditions:
                 description: >-
-                  Accepted, Programmed and Ready; Reconciling and Stalled while abnormal. Each
-                  carries the generation it speaks of.
+                  Accepted, Programmed and Ready. Reconciling and Stalled appear only while they
+                  are true.
                 items:
                   properties:
                     lastTransitionTime:
-                      description: When status changed last.
+                      description: When the status last changed.
                       format: date-time
                       type: string
                     message:
@@ -70,18 +74,18 @@ spec:
                       maxLength: 32768
                       type: string
                     observedGeneration:
-                      description: The metadata.generation that this condition speaks of.
+                      description: The metadata.generation that this condition describes.
                       format: int64
                       minimum: 0.0
                       type: integer
                     reason:
-                      description: One word for programs.
+                      description: A machine-readable reason in CamelCase.
                       maxLength: 1024
                       minLength: 1
                       pattern: ^[A-Za-z]([A-Za-z0-9_,:]*[A-Za-z0-9_])?$
                       type: string
                     status:
-                      description: "Whether it holds: True, False or Unknown."
+                      description: True, False or Unknown.
                       enum:
                       - "True"
                       - "False"
@@ -109,7 +113,7 @@ spec:
                 nullable: true
                 type: string
               nics:
-                description: The node's network interfaces that could carry a program.
+                description: The network interfaces that a program can be attached to.
                 items:
                   description: A network interface.
                   properties:
@@ -119,7 +123,7 @@ spec:
                       nullable: true
                       type: string
                     foreignProgram:
-                      description: Another's XDP program on this interface, which is never displaced.
+                      description: Another tool's XDP program on this interface. Sluice never replaces it.
                       nullable: true
                       properties:
                         id:
@@ -134,7 +138,7 @@ spec:
                           - Offload
                           type: string
                         name:
-                          description: Its name, where the kernel lets the agent read it.
+                          description: The program's name, if the agent can read it.
                           maxLength: 64
                           nullable: true
                           type: string
@@ -143,14 +147,12 @@ spec:
                       - mode
                       type: object
                     linkFlaps:
-                      description: How often the link has gone down since the agent saw the interface first.
+                      description: How often the link has gone down since the agent first saw the interface.
                       minimum: 0.0
                       nullable: true
                       type: integer
                     lro:
-                      description: >-
-                        True where the hardware merges received packets, which XDP must not see (large
-                        receive offload).
+                      description: True if large receive offload is on, which is incompatible with XDP.
                       nullable: true
                       type: boolean
                     mtu:
@@ -189,22 +191,24 @@ spec:
                       nullable: true
                       type: integer
                     rxFcsErrors:
-                      description: "Frames with a wrong checksum since boot: a bad cable, plug or card."
+                      description: >-
+                        Frames with a checksum (FCS) error since boot. They indicate a faulty cable,
+                        transceiver or NIC.
                       minimum: 0.0
                       nullable: true
                       type: integer
                     speedMbps:
-                      description: The link's speed in Mbit/s; absent where the driver does not know.
+                      description: The link speed in Mbit/s. Absent if the driver does not report it.
                       minimum: 0.0
                       nullable: true
                       type: integer
                     vlanStripping:
-                      description: True where the hardware takes VLAN tags off before XDP sees the frame.
+                      description: True if the NIC strips VLAN tags before XDP sees the frame.
                       nullable: true
                       type: boolean
                     xdpFeatures:
                       description: >-
-                        What the driver offers, in the words of the kernel's netdev family (basic,
+                        The driver's XDP features, as the kernel's netdev family names them (basic,
                         redirect, ndo-xmit, rx-sg …).
                       items:
                         maxLength: 32
@@ -213,7 +217,7 @@ spec:
                       type: array
                       x-kubernetes-list-type: atomic
                     xdpMode:
-                      description: How Sluice's program is attached; absent where there is none.
+                      description: How Sluice's program is attached. Absent if it is not attached.
                       enum:
                       - Native
                       - Generic
@@ -229,8 +233,8 @@ spec:
                 x-kubernetes-list-type: map
               softnet:
                 description: >-
-                  What the kernel's receive path loses behind the driver (/proc/net/softnet_stat,
-                  over all CPUs).
+                  Losses in the kernel's receive path after the driver (/proc/net/softnet_stat,
+                  summed over all CPUs).
                 nullable: true
                 properties:
                   dropped:

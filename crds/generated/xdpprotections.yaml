@@ -53,7 +53,7 @@ spec:
                 nullable: true
                 type: string
                 x-kubernetes-validations:
-                - messageExpression: "'\"' + self + '\" is not a length of time: write \"2s\", \"500ms\" or \"1m30s\"'"
+                - messageExpression: "'\"' + self + '\" is not a duration: write \"2s\", \"500ms\" or \"1m30s\"'"
                   rule: self.matches('^([0-9]{1,5}(ms|s|m|h)){1,3}$')
                 - messageExpression: "'\"' + self + '\" is out of range: write a time from 50ms to 1h'"
                   rule: "!self.matches('^([0-9]{1,5}(ms|s|m|h)){1,3}$') || (duration(self) >= duration('50ms') && duration(self) <= duration('1h'))"
@@ -75,7 +75,7 @@ spec:
                       minLength: 1
                       type: string
                       x-kubernetes-validations:
-                      - messageExpression: "'\"' + self + '\" cannot be an interface: write a name as ip link shows it, without blanks, / and :'"
+                      - messageExpression: "'\"' + self + '\" is not a valid interface name: write a name as ip link shows it, without spaces, / and :'"
                         rule: self.matches('^[^/:\\s]*$') && self != '.' && self != '..'
                     maxItems: 64
                     type: array
@@ -87,7 +87,7 @@ spec:
                       minLength: 1
                       type: string
                       x-kubernetes-validations:
-                      - messageExpression: "'\"' + self + '\" can match no interface: write a shell pattern as eth* or ens[0-9], without blanks, / and :'"
+                      - messageExpression: "'\"' + self + '\" is not a valid interface pattern: write a glob such as eth* or ens[0-9], without spaces, / and :'"
                         rule: self.matches('^[^/:\\s]*$')
                     maxItems: 64
                     type: array
@@ -122,7 +122,7 @@ spec:
                       maxLength: 43
                       type: string
                       x-kubernetes-validations:
-                      - messageExpression: "'\"' + self + '\" is not a prefix: write an address and a length, as 192.0.2.0/24'"
+                      - messageExpression: "'\"' + self + '\" is not a prefix: write an address and a length, such as 192.0.2.0/24'"
                         rule: isCIDR(self) || isIP(self)
                       - messageExpression: "'\"%s\" has host bits set: write %s'.format([self, string(cidr(self).masked())])"
                         rule: "!isCIDR(self) || cidr(self).masked() == cidr(self)"
@@ -137,18 +137,18 @@ spec:
                       maxLength: 63
                       type: string
                       x-kubernetes-validations:
-                      - messageExpression: "'\"' + self + '\" cannot be an XdpAddressSet: write a name of lower-case letters, digits, - and .'"
+                      - messageExpression: "'\"' + self + '\" is not a valid XdpAddressSet name: use lower-case letters, digits, - and .'"
                         rule: self.matches('^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$')
                     maxItems: 16
                     type: array
                     x-kubernetes-list-type: atomic
                 type: object
               nodeSelector:
-                description: "The nodes this applies to, by their labels; all requirements must hold. Default: every node."
+                description: "Selects nodes by label. All requirements must match. Default: every node."
                 nullable: true
                 properties:
                   matchExpressions:
-                    description: Requirements on labels, all of which must hold.
+                    description: Label requirements, all of which must match.
                     items:
                       properties:
                         key:
@@ -188,7 +188,7 @@ spec:
                     additionalProperties:
                       maxLength: 63
                       type: string
-                    description: Labels that a node must carry with exactly these values.
+                    description: Labels that a node must have, with exactly these values.
                     maxProperties: 16
                     type: object
                 type: object
@@ -202,7 +202,7 @@ spec:
                       maxLength: 43
                       type: string
                       x-kubernetes-validations:
-                      - messageExpression: "'\"' + self + '\" is not a prefix: write an address and a length, as 192.0.2.0/24'"
+                      - messageExpression: "'\"' + self + '\" is not a prefix: write an address and a length, such as 192.0.2.0/24'"
                         rule: isCIDR(self) || isIP(self)
                       - messageExpression: "'\"%s\" has host bits set: write %s'.format([self, string(cidr(self).masked())])"
                         rule: "!isCIDR(self) || cidr(self).masked() == cidr(self)"
@@ -250,12 +250,12 @@ spec:
                 type: integer
               conditions:
                 description: >-
-                  Accepted, Programmed and Ready; Reconciling and Stalled while abnormal. Each
-                  carries the generation it speaks of.
+                  Accepted, Programmed and Ready. Reconciling and Stalled appear only while they
+                  are true.
                 items:
                   properties:
                     lastTransitionTime:
-                      description: When status changed last.
+                      description: When the status last changed.
                       format: date-time
                       type: string
                     message:
@@ -263,18 +263,18 @@ spec:
                       maxLength: 32768
                       type: string
                     observedGeneration:
-                      description: The metadata.generation that this condition speaks of.
+                      description: The metadata.generation that this condition describes.
                       format: int64
                       minimum: 0.0
                       type: integer
                     reason:
-                      description: One word for programs.
+                      description: A machine-readable reason in CamelCase.
                       maxLength: 1024
                       minLength: 1
                       pattern: ^[A-Za-z]([A-Za-z0-9_,:]*[A-Za-z0-9_])?$
                       type: string
                     status:
-                      description: "Whether it holds: True, False or Unknown."
+                      description: True, False or Unknown.
                       enum:
                       - "True"
                       - "False"
@@ -301,14 +301,12 @@ spec:
                 nullable: true
                 properties:
                   desired:
-                    description: >-
-                      Interfaces that it selects on those nodes, and those that it names and that are
-                      missing there.
+                    description: Selected interfaces, including named ones that are missing.
                     minimum: 0.0
                     type: integer
                   ready:
                     description: >-
-                      Interfaces where a node that answers has read this generation back from its
+                      Interfaces on reachable nodes that have read this generation back from the
                       kernel.
                     minimum: 0.0
                     type: integer
@@ -321,11 +319,11 @@ spec:
                 nullable: true
                 properties:
                   accepted:
-                    description: Nodes whose agent has taken this generation, programmed or not.
+                    description: Nodes that have neither rejected this generation nor become unreachable.
                     minimum: 0.0
                     type: integer
                   desired:
-                    description: Nodes that the selector matches and whose agent has been heard.
+                    description: Selected nodes that run, or should run, an agent.
                     minimum: 0.0
                     type: integer
                   failing:
@@ -342,7 +340,7 @@ spec:
                           maxLength: 253
                           type: string
                         reason:
-                          description: One word for programs, `VlanTagsStripped`.
+                          description: A machine-readable reason, such as `VlanTagsStripped`.
                           maxLength: 63
                           type: string
                       required:
@@ -360,15 +358,15 @@ spec:
                     minimum: 0.0
                     type: integer
                   rejected:
-                    description: Nodes that refused this generation; they go on with the last good one.
+                    description: Nodes that rejected this generation. They keep the last valid one.
                     minimum: 0.0
                     type: integer
                   summary:
-                    description: Programmed over desired, as `3/3`.
+                    description: Programmed and desired nodes, such as `3/3`.
                     maxLength: 32
                     type: string
                   unreachable:
-                    description: Nodes that have fallen silent; their kernel goes on with what it enforces.
+                    description: Nodes whose agent is not responding. They keep enforcing their last plan.
                     minimum: 0.0
                     type: integer
                 required:
@@ -392,15 +390,15 @@ spec:
                   description: A warning about a probable mistake.
                   properties:
                     message:
-                      description: What it is, and what to do.
+                      description: The problem and its fix.
                       maxLength: 1024
                       type: string
                     reason:
-                      description: "One word for programs: Shadowed, MatchesEverything, NeverMatches, ShadowedByFailsafe, OverlappingRateLimits, BurstTooSmall, AllowListIncomplete, ClusterTrafficDropped, SetGone, EmptyField, PatternInNames, InvalidName, of nodes MarkNotPossible, GenericFallback; More stands for those that have no room here."
+                      description: "A machine-readable reason: Shadowed, MatchesEverything, NeverMatches, ShadowedByFailsafe, OverlappingRateLimits, BurstTooSmall, AllowListIncomplete, ClusterTrafficDropped, SetGone, EmptyField, PatternInNames or InvalidName. Nodes report MarkNotPossible and GenericFallback. More counts omitted warnings."
                       maxLength: 63
                       type: string
                     rule:
-                      description: The rule; absent where it is about the filter as a whole.
+                      description: The rule's name. Absent if the warning concerns the whole filter.
                       maxLength: 63
                       nullable: true
                       type: string

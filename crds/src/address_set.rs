@@ -19,8 +19,8 @@ pub const MAX_SET_EXCEPT: usize = 256;
 /// How many countries a set may choose.
 pub const MAX_SET_COUNTRIES: usize = 256;
 
-/// An XdpAddressSet is a named set of IPv4 and IPv6 prefixes, up to two million, that the rules of filters match
-/// addresses against. It changes without any filter being compiled or loaded anew.
+/// An XdpAddressSet is a named set of up to two million IPv4 and IPv6 prefixes for filter rules to match. Changing it does not
+/// recompile or reload any filter.
 #[derive(CustomResource, KubeSchema, Serialize, Deserialize, Clone, Debug, Default, PartialEq)]
 #[kube(
     group = "sluice.dev",
@@ -31,8 +31,8 @@ pub const MAX_SET_COUNTRIES: usize = 256;
     category = "sluice",
     status = "XdpAddressSetStatus",
     derive = "PartialEq",
-    doc = "An XdpAddressSet is a named set of IPv4 and IPv6 prefixes, up to two million, that the rules of filters \
-        match addresses against. It changes without any filter being compiled or loaded anew.",
+    doc = "An XdpAddressSet is a named set of up to two million IPv4 and IPv6 prefixes for filter rules to match. \
+         Changing it does not recompile or reload any filter.",
     printcolumn(name = "Entries", type_ = "integer", json_path = ".status.entries"),
     printcolumn(name = "Prefixes", type_ = "integer", json_path = ".status.prefixes"),
     printcolumn(name = "Nodes", type_ = "string", json_path = ".status.nodes.summary"),
@@ -52,43 +52,42 @@ pub const MAX_SET_COUNTRIES: usize = 256;
     printcolumn(name = "Hash", type_ = "string", json_path = ".status.hash", priority = "1"),
     printcolumn(name = "Age", type_ = "date", json_path = ".metadata.creationTimestamp"),
     validation = Rule::new("self.metadata.name.size() <= 63")
-        .message("the name is longer than 63 characters, which plans and metrics carry: shorten it")
+        .message("the name is longer than 63 characters, the limit for plans and metrics: shorten it")
 )]
 #[serde(rename_all = "camelCase")]
 pub struct XdpAddressSetSpec {
-    /// Prefixes of the object itself.
+    /// Inline prefixes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = "MAX_SET_ENTRIES"))]
     #[x_kube(merge_strategy = ListMerge::Atomic)]
     pub entries: Vec<SetEntry>,
-    /// ConfigMaps whose values are address lists, in any form that a feed of format Plain may have. Without a
-    /// cluster there are none.
+    /// ConfigMaps that contain address lists, in any form of the feed format Plain. Not available in directory mode.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = "MAX_SET_CONFIG_MAPS"))]
     #[x_kube(merge_strategy = ListMerge::Atomic)]
     pub config_maps: Vec<ConfigMapList>,
-    /// Files that are address lists, named from the folder of the object's own file on. In a cluster there are none.
+    /// Address list files, relative to the directory of this object's file. Available only in directory mode.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = "MAX_SET_FILES"))]
     #[x_kube(merge_strategy = ListMerge::Set)]
     pub files: Vec<ListFile>,
-    /// Lists that are fetched over HTTP or HTTPS again and again.
+    /// Lists that the operator downloads periodically over HTTP or HTTPS.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = "MAX_SET_FEEDS"))]
     #[x_kube(merge_strategy = ListMerge::Map(vec!["url".into()]))]
     pub feeds: Vec<Feed>,
-    /// Other sets, whose addresses are in this one too.
+    /// Other sets to include.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = "MAX_SET_NAMES"))]
     #[x_kube(merge_strategy = ListMerge::Set)]
     pub sets: Vec<SetName>,
-    /// Prefixes, addresses and names of other sets. Their addresses are left out, wherever they came from.
+    /// Prefixes, addresses and names of other sets to exclude from all sources.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = "MAX_SET_EXCEPT"))]
     #[x_kube(merge_strategy = ListMerge::Atomic)]
     pub except: Vec<PrefixOrSet>,
-    /// Countries whose records are taken from RIR delegation files, as NL. If set, every file, ConfigMap and feed of this
-    /// set must be a delegation file.
+    /// Countries to take from RIR delegation files, such as NL. If set, every file, ConfigMap and feed of this set must be a
+    /// delegation file.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = "MAX_SET_COUNTRIES"))]
     #[x_kube(merge_strategy = ListMerge::Atomic)]
@@ -101,11 +100,11 @@ pub struct XdpAddressSetSpec {
 pub struct SetEntry {
     /// An IPv4 or IPv6 prefix without host bits: 192.0.2.0/24 or 2001:db8::/32, or one address.
     pub cidr: Cidr,
-    /// Why it is there; for people.
+    /// A free-form note.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 128))]
     pub comment: Option<String>,
-    /// When it leaves the set by itself (RFC 3339, 2027-01-31T00:00:00Z). Default: never.
+    /// When the entry expires (RFC 3339, 2027-01-31T00:00:00Z). Default: never.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expires_at: Option<PointInTime>,
 }
@@ -114,13 +113,13 @@ pub struct SetEntry {
 #[derive(KubeSchema, Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 #[serde(rename_all = "camelCase")]
 pub struct ConfigMapList {
-    /// The ConfigMap's namespace, one of those that the chart's addressSets.configMapNamespaces names.
+    /// The ConfigMap's namespace. It must be listed in the Helm value addressSets.configMapNamespaces.
     #[schemars(length(min = 1, max = 63), regex(pattern = r"^[a-z0-9]([-a-z0-9]*[a-z0-9])?$"))]
     pub namespace: String,
     /// The ConfigMap's name.
     #[schemars(length(min = 1, max = 253), regex(pattern = r"^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$"))]
     pub name: String,
-    /// The key of its data. Default: all keys together.
+    /// The key in the ConfigMap's data. Default: all keys.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub key: Option<String>,
@@ -133,27 +132,26 @@ text_type! {
         "maxLength": 63,
         "x-kubernetes-validations": [{
             "rule": "self.matches('^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$')",
-            "messageExpression": "'\"' + self + '\" cannot be an XdpAddressSet: write a name of lower-case letters, \
-                digits, - and .'"
+            "messageExpression": "'\"' + self + '\" is not a valid XdpAddressSet name: use lower-case letters, digits, - and .'"
         }]
     }
 }
 
 text_type! {
-    /// A file below the folder of the object's own file.
+    /// A path relative to the directory of this object's file.
     ListFile, {
         "type": "string",
         "maxLength": 255,
         "x-kubernetes-validations": [{
             "rule": "self != '' && !self.startsWith('/') && !self.matches('(^|/)[.][.](/|$)')",
-            "messageExpression": "'\"' + self + '\" is not below the folder of this file: write a path from there on, \
-                as lists/scanners.txt'"
+            "messageExpression": "'\"' + self + '\" is outside the directory of this file: write a relative path, \
+                 such as lists/scanners.txt'"
         }]
     }
 }
 
 text_type! {
-    /// A moment as RFC 3339 writes it.
+    /// An RFC 3339 timestamp.
     PointInTime, { "type": "string", "format": "date-time" }
 }
 
@@ -164,7 +162,7 @@ text_type! {
         "maxLength": 32,
         "x-kubernetes-validations": [{
             "rule": "self.matches('^[A-Za-z]{2}$')",
-            "messageExpression": "'\"' + self + '\" is not a country code: write two letters, as NL'"
+            "messageExpression": "'\"' + self + '\" is not a country code: write two letters, such as NL'"
         }]
     }
 }

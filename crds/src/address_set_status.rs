@@ -4,11 +4,11 @@ use serde::{Deserialize, Serialize};
 use crate::condition::conditions_schema;
 use crate::{Condition, MAX_SET_FEEDS, NodeSummary};
 
-/// What the operator knows of the set.
+/// The observed state of the set.
 #[derive(KubeSchema, Serialize, Deserialize, Clone, Debug, Default, PartialEq)]
 #[serde(rename_all = "camelCase")]
 pub struct XdpAddressSetStatus {
-    /// The metadata.generation that this status speaks of; -1 until an operator has seen the object.
+    /// The metadata.generation that this status describes; -1 until the operator has seen the object.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub observed_generation: Option<i64>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -18,48 +18,48 @@ pub struct XdpAddressSetStatus {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 128))]
     pub hash: Option<String>,
-    /// Entries of all of its lists together, those of other sets included, before anything is collapsed.
+    /// Total entries in all lists and included sets, before merging.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub entries: Option<u64>,
-    /// Prefixes that are left once overlaps and neighbours are one.
+    /// Prefixes after overlapping and adjacent ones are merged.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub prefixes: Option<u32>,
-    /// Bytes that it takes in the kernel of the node where it takes most.
+    /// The set's kernel memory in bytes, on the node where it is largest.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub kernel_bytes: Option<u64>,
-    /// How far its present addresses have come on the nodes whose filters use it.
+    /// Progress of the current contents on the nodes whose filters use the set.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub nodes: Option<NodeSummary>,
-    /// When a feed was fetched last (RFC 3339); of several, the one that it is longest ago of.
+    /// When a feed was last fetched (RFC 3339). With several feeds, the oldest such time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 64))]
     pub last_fetch: Option<String>,
-    /// What is wrong with a list or feed, with its line where it has one. The last good reading of it is in force.
+    /// The error in a list or feed, with its line number if known. The list's last valid version stays active.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 1024))]
     pub error: Option<String>,
-    /// Its feeds.
+    /// The status of each feed.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = "MAX_SET_FEEDS"))]
     #[x_kube(merge_strategy = ListMerge::Map(vec!["url".into()]))]
     pub feeds: Vec<FeedStatus>,
 }
 
-/// What is known of a feed.
+/// The status of a feed.
 #[derive(KubeSchema, Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq)]
 #[serde(rename_all = "camelCase")]
 pub struct FeedStatus {
-    /// The feed's address in spec.
+    /// The feed's URL in spec.
     #[schemars(length(max = 1024))]
     pub url: String,
-    /// Entries of its last good reading.
+    /// Entries in the last valid download.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub entries: Option<u64>,
-    /// When it was fetched last, or found unchanged (RFC 3339).
+    /// When the feed was last fetched or found unchanged (RFC 3339).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 64))]
     pub last_fetch: Option<String>,
-    /// Why the newest reading is not in force.
+    /// Why the latest download is not used.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 1024))]
     pub error: Option<String>,

@@ -5,28 +5,28 @@ use serde::{Deserialize, Serialize};
 use crate::condition::conditions_schema;
 use crate::{Condition, InterfaceSummary, MAX_BACKENDS, MAX_PORTS, NodeSummary};
 
-/// What the operator knows of the balancer.
+/// The observed state of the load balancer.
 #[derive(KubeSchema, Serialize, Deserialize, Clone, Debug, Default, PartialEq)]
 #[serde(rename_all = "camelCase")]
 pub struct XdpLoadBalancerStatus {
-    /// The metadata.generation that this status speaks of; -1 until an operator has seen the object.
+    /// The metadata.generation that this status describes; -1 until the operator has seen the object.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub observed_generation: Option<i64>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(schema_with = "conditions_schema")]
     pub conditions: Vec<Condition>,
-    /// The hash of what this generation compiles to, which nodes read back from their kernel.
+    /// The hash of the compiled generation, which nodes read back from their kernel.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 128))]
     pub hash: Option<String>,
-    /// Healthy over all backends, as `3/4`.
+    /// Healthy and total backends, such as `3/4`. No backend counts as healthy if no node runs the load balancer.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 32))]
     pub healthy: Option<String>,
-    /// How far this generation has come on the selected nodes.
+    /// Progress of this generation on the selected nodes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub nodes: Option<NodeSummary>,
-    /// How many interfaces of these nodes it selects, and on how many this generation is in force.
+    /// The number of selected interfaces, and of those that enforce this generation.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub interfaces: Option<InterfaceSummary>,
     /// Backends per port.
@@ -34,13 +34,13 @@ pub struct XdpLoadBalancerStatus {
     #[schemars(length(max = "MAX_PORTS"))]
     #[x_kube(merge_strategy = ListMerge::Map(vec!["name".into()]))]
     pub ports: Vec<PortStatus>,
-    /// The agreed health of each backend.
+    /// The health of each backend, combined from all nodes' checks.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = "MAX_BACKENDS"))]
     #[x_kube(merge_strategy = ListMerge::Map(vec!["address".into()]))]
     pub backends: Vec<BackendStatus>,
-    /// Packets, on all nodes together, that were too large once encapsulated and so were dropped: raise the
-    /// MTU on the way to the backends.
+    /// Packets on all nodes that were dropped because they were too large after encapsulation. Raise the MTU on the path to the
+    /// backends.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub oversize_packets: Option<u64>,
 }
@@ -58,22 +58,22 @@ pub struct PortStatus {
     pub total: u32,
 }
 
-/// The agreed health of a backend.
+/// The health of a backend.
 #[derive(KubeSchema, Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq)]
 #[serde(rename_all = "camelCase")]
 pub struct BackendStatus {
     /// The backend's address in spec.
     #[schemars(length(max = 39))]
     pub address: String,
-    /// Healthy, Unhealthy, or Unknown before the first result.
+    /// Healthy or Unhealthy. Unknown before the first check, or if no node runs the load balancer.
     pub health: BackendHealth,
-    /// What a check found when the backend went down.
+    /// Why the backend is not healthy.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 256))]
     pub message: Option<String>,
 }
 
-/// What checks say of a backend.
+/// The result of a backend's health checks.
 #[derive(
     JsonSchema, Serialize, Deserialize, Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash,
 )]

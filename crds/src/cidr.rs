@@ -10,8 +10,7 @@ text_type! {
         "maxLength": 43,
         "x-kubernetes-validations": [{
             "rule": "isCIDR(self) || isIP(self)",
-            "messageExpression": "'\"' + self + '\" is not a prefix: write an address and a length, as \
-                192.0.2.0/24'"
+            "messageExpression": "'\"' + self + '\" is not a prefix: write an address and a length, such as 192.0.2.0/24'"
         }, {
             "rule": "!isCIDR(self) || cidr(self).masked() == cidr(self)",
             "messageExpression": "'\"%s\" has host bits set: write %s'.format([self, \
@@ -28,8 +27,8 @@ text_type! {
         "x-kubernetes-validations": [{
             "rule": "isCIDR(self) || isIP(self) \
                 || (self.matches('^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$') && self.matches('[a-z]'))",
-            "messageExpression": "'\"' + self + '\" is not a prefix: write an address and a length, as \
-                192.0.2.0/24, or the name of a set'"
+            "messageExpression": "'\"' + self + '\" is not a prefix: write an address and a length, such as \
+                 192.0.2.0/24, or the name of a set'"
         }, {
             "rule": "!isCIDR(self) || cidr(self).masked() == cidr(self)",
             "messageExpression": "'\"%s\" has host bits set: write %s'.format([self, \
@@ -39,14 +38,13 @@ text_type! {
 }
 
 text_type! {
-    /// An IPv4 or IPv6 address in its canonical form (RFC 5952), so that equal addresses are equal texts.
+    /// An IPv4 or IPv6 address in canonical form (RFC 5952).
     IpAddress, {
         "type": "string",
         "maxLength": 39,
         "x-kubernetes-validations": [{
             "rule": "isIP(self)",
-            "messageExpression": "'\"' + self + '\" is not an IP address: write one as 203.0.113.10 or \
-                2001:db8::10'"
+            "messageExpression": "'\"' + self + '\" is not an IP address: write one such as 203.0.113.10 or 2001:db8::10'"
         }, {
             "rule": "!isIP(self) || ip.isCanonical(self)",
             "messageExpression": "'\"%s\" is not in canonical form: write %s'.format([self, \

@@ -98,9 +98,7 @@ pub mod reason {
 pub(crate) fn conditions_schema(_: &mut SchemaGenerator) -> Schema {
     json_schema!({
         "type": "array",
-        "description": "Accepted, Programmed and Ready; Reconciling and Stalled while abnormal. Each \
-            carries the \
-            generation it speaks of.",
+        "description": "Accepted, Programmed and Ready. Reconciling and Stalled appear only while they are true.",
         "maxItems": MAX_CONDITIONS,
         "x-kubernetes-list-type": "map",
         "x-kubernetes-list-map-keys": ["type"],
@@ -114,20 +112,20 @@ pub(crate) fn conditions_schema(_: &mut SchemaGenerator) -> Schema {
                 },
                 "status": {
                     "type": "string", "enum": ["True", "False", "Unknown"],
-                    "description": "Whether it holds: True, False or Unknown."
+                    "description": "True, False or Unknown."
                 },
                 "observedGeneration": {
                     "type": "integer", "format": "int64", "minimum": 0,
-                    "description": "The metadata.generation that this condition speaks of."
+                    "description": "The metadata.generation that this condition describes."
                 },
                 "lastTransitionTime": {
                     "type": "string", "format": "date-time",
-                    "description": "When status changed last."
+                    "description": "When the status last changed."
                 },
                 "reason": {
                     "type": "string", "minLength": 1, "maxLength": 1024,
                     "pattern": "^[A-Za-z]([A-Za-z0-9_,:]*[A-Za-z0-9_])?$",
-                    "description": "One word for programs."
+                    "description": "A machine-readable reason in CamelCase."
                 },
                 "message": {
                     "type": "string", "maxLength": 32768,

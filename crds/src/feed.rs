@@ -8,34 +8,33 @@ use crate::text::text_type;
 /// As much as a feed may be allowed to have.
 pub const MAX_FEED_BYTES: u64 = 256 << 20;
 
-/// A list that is fetched over HTTP or HTTPS. What cannot be read, or fails a guard, leaves the last good reading in
-/// force.
+/// A list that is downloaded over HTTP or HTTPS. If a download is invalid or fails a guard, the last valid version stays
+/// active.
 #[derive(KubeSchema, Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq)]
 #[serde(rename_all = "camelCase")]
 pub struct Feed {
-    /// Where it is, of http or https. Loopback, private and link-local addresses and those of the cluster
-    /// itself are refused, behind redirects too, unless feedTargets of the fleet configuration names them.
+    /// The HTTP or HTTPS URL. Loopback, private, link-local and cluster addresses are blocked, also after redirects, unless the
+    /// fleet's feedTargets lists them.
     pub url: FeedUrl,
     /// Plain: addresses, prefixes or ranges, one on each line or in CSV, JSON, ipset save output or an RIR delegation
     /// file. SpamhausJson: JSON lines that must end with the metadata line of Spamhaus's DROP lists. Default: Plain.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub format: Option<FeedFormat>,
-    /// How often it is fetched, 10s to 168h. Default: 1h.
+    /// The time between downloads, 10s to 168h. Default: 1h.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub interval: Option<FeedInterval>,
-    /// How long a fetch may take in all. Default: 30s.
+    /// The time limit for one download. Default: 30s.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub timeout: Option<Duration>,
-    /// As many bytes as it may have, unpacked too. Default: 33554432 (32 MiB).
+    /// The size limit in bytes, before and after decompression. Default: 33554432 (32 MiB).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = "MAX_FEED_BYTES"))]
     pub max_bytes: Option<u64>,
-    /// With fewer entries than this a reading is taken for broken. Default: 1.
+    /// Rejects a download with fewer entries. Default: 1.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 0, max = 10_000_000))]
     pub min_entries: Option<u32>,
-    /// With so many entries less than the last good reading, in percent of that, a reading is taken for broken.
-    /// Default: 50%.
+    /// Rejects a download that lost more than this percentage of the last valid version's entries. Default: 50%.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max_shrink: Option<Percent>,
     /// Holds back a download that covers this many percent more addresses than the last good one, in either address
@@ -44,7 +43,7 @@ pub struct Feed {
     pub max_growth: Option<Growth>,
 }
 
-/// How a feed is written.
+/// The format of a feed.
 #[derive(
     JsonSchema, Serialize, Deserialize, Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash,
 )]
@@ -64,29 +63,28 @@ impl Feed {
 }
 
 text_type! {
-    /// Where a feed is.
+    /// The URL of a feed.
     FeedUrl, {
         "type": "string",
         "maxLength": 1024,
         "x-kubernetes-validations": [{
             "rule": "isURL(self) && url(self).getScheme() in ['http', 'https'] && url(self).getHostname() != ''",
-            "messageExpression": "'\"' + self + '\" is not where a feed can be: write an address as \
-                https://feeds.example/drop.txt'"
+            "messageExpression": "'\"' + self + '\" is not an HTTP or HTTPS URL: write one such as https://feeds.example/drop.txt'"
         }, {
             "rule": "!self.matches('^[A-Za-z]+://[^/?#]*@')",
-            "message": "credentials do not belong into an object that many may read: remove what stands before the @"
+            "message": "the URL contains credentials, which any reader of the object could see: remove the part before the @"
         }]
     }
 }
 
 text_type! {
-    /// How often, as `Duration`, from seconds to a week.
+    /// A duration from 10s to 168h.
     FeedInterval, {
         "type": "string",
         "maxLength": 16,
         "x-kubernetes-validations": [{
             "rule": "self.matches('^([0-9]{1,5}(s|m|h)){1,3}$')",
-            "messageExpression": "'\"' + self + '\" is not a length of time: write \"30m\", \"1h\" or \"24h\"'"
+            "messageExpression": "'\"' + self + '\" is not a duration: write \"30m\", \"1h\" or \"24h\"'"
         }, {
             "rule": "!self.matches('^([0-9]{1,5}(s|m|h)){1,3}$') \
                 || (duration(self) >= duration('10s') && duration(self) <= duration('168h'))",
@@ -96,13 +94,13 @@ text_type! {
 }
 
 text_type! {
-    /// Hundredths, `50%`.
+    /// A percentage, such as `50%`.
     Percent, {
         "type": "string",
         "maxLength": 4,
         "x-kubernetes-validations": [{
             "rule": "self.matches('^(100|[1-9]?[0-9])%$')",
-            "messageExpression": "'\"' + self + '\" is not a share: write 0% to 100%'"
+            "messageExpression": "'\"' + self + '\" is not a percentage: write 0% to 100%'"
         }]
     }
 }

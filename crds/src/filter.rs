@@ -15,8 +15,8 @@ pub const MAX_RULES: usize = 1000;
 /// How many warnings a status carries.
 pub const MAX_WARNINGS: usize = 16;
 
-/// An XdpFilter is an ordered list of rules that packets meet in the driver of selected interfaces, before
-/// the node's network stack.
+/// An XdpFilter is an ordered list of packet filtering rules. By default it runs in the NIC driver of the selected interfaces,
+/// before the node's network stack.
 #[derive(CustomResource, KubeSchema, Serialize, Deserialize, Clone, Debug, Default, PartialEq)]
 #[kube(
     group = "sluice.dev",
@@ -27,8 +27,8 @@ pub const MAX_WARNINGS: usize = 16;
     category = "sluice",
     status = "XdpFilterStatus",
     derive = "PartialEq",
-    doc = "An XdpFilter is an ordered list of rules that packets meet in the driver of selected interfaces, \
-        before the node's network stack.",
+    doc = "An XdpFilter is an ordered list of packet filtering rules. By default it runs in the NIC driver of the \
+         selected interfaces, before the node's network stack.",
     printcolumn(name = "Mode", type_ = "string", json_path = ".spec.mode"),
     printcolumn(name = "Rules", type_ = "integer", json_path = ".status.rules"),
     printcolumn(name = "Nodes", type_ = "string", json_path = ".status.nodes.summary"),
@@ -46,10 +46,10 @@ pub const MAX_WARNINGS: usize = 16;
     printcolumn(name = "Hash", type_ = "string", json_path = ".status.hash", priority = "1"),
     printcolumn(name = "Age", type_ = "date", json_path = ".metadata.creationTimestamp"),
     validation = Rule::new("self.metadata.name.size() <= 63")
-        .message("the name is longer than 63 characters, which counters and metrics carry: shorten it"),
+        .message("the name is longer than 63 characters, the limit for counters and metrics: shorten it"),
     validation = Rule::new("!has(self.spec.attach) || self.spec.attach.hook != 'TcEgress' || \
             !has(self.spec.allowEstablished) || !self.spec.allowEstablished")
-        .message("allowEstablished is about packets that come in: remove it, or write another hook")
+        .message("allowEstablished applies only to incoming packets: remove it, or use another hook")
 )]
 #[serde(rename_all = "camelCase")]
 pub struct XdpFilterSpec {
@@ -61,29 +61,27 @@ pub struct XdpFilterSpec {
     /// How the program is attached.
     #[serde(default)]
     pub attach: Attach,
-    /// Filters on one interface run highest priority first, equal ones by name. Default: 0.
+    /// Filters on one interface run in order of descending priority, then by name. Default: 0.
     #[serde(default)]
     #[schemars(range(min = -32768, max = 32767))]
     pub priority: i32,
-    /// Enforce, or Audit: nothing is decided, what would have been dropped is counted. Default: Enforce.
+    /// Enforce applies the verdicts. Audit only counts the packets that would be dropped. Default: Enforce.
     #[serde(default)]
     pub mode: Mode,
-    /// What happens to a packet that no rule decided. Next: the next filter, and after the last one the load
-    /// balancer and the stack. Pass: ends the filters. Drop: the packet ends here, whatever it is; only
-    /// failsafe traffic (ARP, neighbour discovery, the node's own control connections) has passed before.
-    /// Default: Next.
+    /// The action for a packet that no rule decided. Next: continue with the next filter, then the load balancer and the
+    /// network stack. Pass: skip the remaining filters. Drop: drop everything except failsafe traffic, such as ARP, neighbour
+    /// discovery and the node's control connections. Default: Next.
     #[serde(default)]
     pub default_action: DefaultAction,
-    /// What happens to a packet with a broken or truncated header (runts, bad lengths) that no rule decided;
-    /// the fields of its intact layers are matched first. Counted in either case. Default: Pass.
+    /// The action for a packet with an invalid or truncated header that no rule decided. Rules first match its intact layers.
+    /// The packet is counted in either case. Default: Pass.
     #[serde(default)]
     pub malformed: MalformedAction,
-    /// Whether replies to the node's own connections pass before any rule is asked; `_established` counts them. A reply
-    /// is a TCP segment, but for one that begins a connection, or a UDP datagram, for which the interface's network
-    /// namespace has a socket that is connected to where it comes from, or an ICMP error about a packet that such a
-    /// socket has sent. Sockets that listen, or are connected to nobody, open nothing. Not covered: later fragments,
-    /// other protocols, connections of pods and of those that the node forwards or translates addresses for, sockets
-    /// bound to another interface. Not with hook TcEgress. Default: false.
+    /// Passes replies to the node's own connections before any rule, and counts them as `_established`. A reply is a TCP
+    /// segment (except an initial SYN) or UDP datagram for a connected socket in the interface's network namespace, or an ICMP
+    /// error about a packet from such a socket. It does not cover listening or unconnected sockets, later fragments, other
+    /// protocols, pod, forwarded or NAT connections, or sockets bound to another interface. Not allowed with hook TcEgress.
+    /// Default: false.
     #[serde(default)]
     pub allow_established: bool,
     /// Passes the cluster's own traffic before any rule of this filter: packets from its nodes, its pod ranges and the
@@ -91,7 +89,7 @@ pub struct XdpFilterSpec {
     /// fleet's clusterNetworks. The counter `_cluster` counts the packets. Default: false.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub allow_cluster: bool,
-    /// The rules in the order in which they are tried; the first match decides.
+    /// The rules in evaluation order. The first match decides.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = "MAX_RULES"))]
     #[x_kube(merge_strategy = ListMerge::Atomic)]
@@ -99,12 +97,12 @@ pub struct XdpFilterSpec {
         .message("rule names must be unique: rename one of the two"))]
     #[serde(deserialize_with = "crate::empty_fields::deserialize_rules")]
     pub rules: Vec<FilterRule>,
-    /// When the filter ends by itself (RFC 3339, 2027-01-31T00:00:00Z): from then on it is in force nowhere, although the
-    /// object stays. Default: never.
+    /// When the filter expires (RFC 3339, 2027-01-31T00:00:00Z). Nodes then stop enforcing it, but the object remains. Default:
+    /// never.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expires_at: Option<PointInTime>,
-    /// How a new version comes to the nodes, wave by wave, and what takes it back. A deletion goes the same way.
-    /// Default: to all nodes at once.
+    /// Staged rollout: the waves in which a new generation is applied, and the gates that trigger a rollback. Deletions are
+    /// staged too. Default: all nodes at once.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rollout: Option<Rollout>,
 }
@@ -120,21 +118,19 @@ impl XdpFilterSpec {
 #[derive(KubeSchema, Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq)]
 #[serde(rename_all = "camelCase")]
 #[x_kube(validation = Rule::new("self.hook == 'Xdp' || self.mode == 'Auto'")
-    .message("mode says how XDP is attached, and hook is another: remove mode, or write hook: Xdp"))]
+    .message("mode applies only to hook Xdp: remove mode, or write hook: Xdp"))]
 pub struct Attach {
-    /// Native: in the driver, or the node rejects the filter. Generic: in the network stack, slower, with any
-    /// driver. Auto: Native, and Generic where the driver has no native XDP, which status then says. Default:
-    /// Auto.
+    /// Native runs in the driver; a node without driver support rejects the filter. Generic runs in the network stack, works
+    /// with any driver and is slower. Auto falls back from Native to Generic, and reports that in the status. Default: Auto.
     #[serde(default)]
     pub mode: AttachMode,
-    /// Where packets meet the filter. Xdp: as they come in, in the driver. TcIngress: as they come in, behind XDP, in
-    /// the network stack; with any driver, and slower. TcEgress: as they go out. The last two need tcx (Linux
-    /// 6.6); filters of one hook do not see what those of another decide. Default: Xdp.
+    /// Where the filter runs. Xdp: on ingress, in the driver. TcIngress: on ingress after XDP, with any driver, and slower.
+    /// TcEgress: on egress. The tc hooks need tcx (Linux 6.6). Filters at different hooks decide independently. Default: Xdp.
     #[serde(default)]
     pub hook: Hook,
 }
 
-/// Where in the kernel packets meet a filter.
+/// The kernel hook at which a filter runs.
 #[derive(
     JsonSchema, Serialize, Deserialize, Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash,
 )]
@@ -192,39 +188,37 @@ pub enum MalformedAction {
     Drop,
 }
 
-/// What the operator knows of the filter.
+/// The observed state of the filter.
 #[derive(KubeSchema, Serialize, Deserialize, Clone, Debug, Default, PartialEq)]
 #[serde(rename_all = "camelCase")]
 pub struct XdpFilterStatus {
-    /// The metadata.generation that this status speaks of; -1 until an operator has seen the object.
+    /// The metadata.generation that this status describes; -1 until the operator has seen the object.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub observed_generation: Option<i64>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(schema_with = "conditions_schema")]
     pub conditions: Vec<Condition>,
-    /// The hash of what this generation compiles to, which nodes read back from their kernel.
+    /// The hash of the compiled generation, which nodes read back from their kernel.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 128))]
     pub hash: Option<String>,
-    /// How many rules this generation has.
+    /// The number of rules in this generation.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rules: Option<u32>,
-    /// How far this generation has come on the selected nodes.
+    /// Progress of this generation on the selected nodes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub nodes: Option<NodeSummary>,
-    /// How many interfaces of these nodes it selects, and on how many this generation is in force.
+    /// The number of selected interfaces, and of those that enforce this generation.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub interfaces: Option<InterfaceSummary>,
-    /// How far the newest version has come, of a filter with a rollout.
+    /// Progress of the staged rollout, if the filter has one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rollout: Option<RolloutStatus>,
-    /// A coarse summary of what was dropped; metrics and `kubectl sluice get counters` have the exact
-    /// counters.
+    /// An approximate summary of drops. Metrics and `kubectl sluice get counters` have the exact counters.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub dropped: Option<DroppedSummary>,
-    /// What is valid in this generation and yet hardly meant: rules that can never match, an allow-list that
-    /// forgets the node itself, drops that failsafe traffic does not heed, a set that was deleted. `kubectl sluice lint
-    /// -f` says the same of a file. Before it what nodes say that enforce it: marks that do not reach their packets.
+    /// Probable mistakes in this valid generation, such as unreachable rules, an incomplete allow-list, drops that the failsafe
+    /// overrides, or a deleted set. `kubectl sluice lint -f` checks a file in the same way. Warnings from nodes come first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = "MAX_WARNINGS"))]
     #[x_kube(merge_strategy = ListMerge::Atomic)]
@@ -235,17 +229,16 @@ pub struct XdpFilterStatus {
 #[derive(KubeSchema, Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq)]
 #[serde(rename_all = "camelCase")]
 pub struct FilterWarning {
-    /// The rule; absent where it is about the filter as a whole.
+    /// The rule's name. Absent if the warning concerns the whole filter.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 63))]
     pub rule: Option<String>,
-    /// One word for programs: Shadowed, MatchesEverything, NeverMatches, ShadowedByFailsafe,
-    /// OverlappingRateLimits, BurstTooSmall, AllowListIncomplete, ClusterTrafficDropped, SetGone, EmptyField, PatternInNames,
-    /// InvalidName, of nodes MarkNotPossible, GenericFallback;
-    /// More stands for those that have no room here.
+    /// A machine-readable reason: Shadowed, MatchesEverything, NeverMatches, ShadowedByFailsafe, OverlappingRateLimits,
+    /// BurstTooSmall, AllowListIncomplete, ClusterTrafficDropped, SetGone, EmptyField, PatternInNames or InvalidName. Nodes
+    /// report MarkNotPossible and GenericFallback. More counts omitted warnings.
     #[schemars(length(max = 63))]
     pub reason: String,
-    /// What it is, and what to do.
+    /// The problem and its fix.
     #[schemars(length(max = 1024))]
     pub message: String,
 }
@@ -254,11 +247,11 @@ pub struct FilterWarning {
 #[derive(KubeSchema, Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq)]
 #[serde(rename_all = "camelCase")]
 pub struct DroppedSummary {
-    /// Packets dropped since the filter was made; under Audit those that would have been.
+    /// Packets dropped since the filter was created. In Audit mode, packets that would have been dropped.
     pub packets: u64,
-    /// Packets a second over the last interval, rounded.
+    /// Packets per second over the last interval, rounded.
     pub per_second: u64,
-    /// When the numbers were taken (RFC 3339).
+    /// When the counters were read (RFC 3339).
     #[schemars(length(max = 64))]
     pub observed_at: String,
 }

@@ -3,7 +3,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::Duration;
 
-/// How backends are tried: from every selected node, each backend at each interval.
+/// The health check. Every selected node checks each backend at each interval.
 #[derive(KubeSchema, Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq)]
 #[serde(rename_all = "camelCase")]
 #[x_kube(validation = Rule::new(
@@ -12,19 +12,19 @@ use crate::Duration;
      || duration(self.timeout) <= duration(self.interval)",
 ).message("timeout is longer than interval, so checks would overlap: lower timeout or raise interval"))]
 pub struct HealthCheck {
-    /// A connection is opened and closed again; the check passes when the backend accepts it.
+    /// A TCP check, which passes if the backend accepts a connection.
     pub tcp: TcpProbe,
-    /// From the start of one check to the start of the next, 50ms to 1h. Default: 2s.
+    /// The time between the starts of two checks, 50ms to 1h. Default: 2s.
     #[serde(default = "default_interval")]
     pub interval: Duration,
-    /// How long an answer may take, at most interval. Default: 1s.
+    /// The time limit for one check, at most interval. Default: 1s.
     #[serde(default = "default_timeout")]
     pub timeout: Duration,
-    /// So many passes in a row make an unhealthy backend healthy, 1 to 32. Default: 2.
+    /// Consecutive successes that make a backend healthy, 1 to 32. Default: 2.
     #[serde(default = "default_rise")]
     #[schemars(range(min = 1, max = 32))]
     pub rise: u32,
-    /// So many failures in a row make a healthy backend unhealthy, 1 to 32. Default: 3.
+    /// Consecutive failures that make a backend unhealthy, 1 to 32. Default: 3.
     #[serde(default = "default_fall")]
     #[schemars(range(min = 1, max = 32))]
     pub fall: u32,

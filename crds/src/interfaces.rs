@@ -11,8 +11,8 @@ text_type! {
         "maxLength": 127,
         "x-kubernetes-validations": [{
             "rule": "self.matches('^[^/:\\\\s]*$') && self != '.' && self != '..'",
-            "messageExpression": "'\"' + self + '\" cannot be an interface: write a name as ip link shows \
-                it, without blanks, / and :'"
+            "messageExpression": "'\"' + self + '\" is not a valid interface name: write a name as ip link shows it, \
+                 without spaces, / and :'"
         }]
     }
 }
@@ -25,13 +25,13 @@ text_type! {
         "maxLength": 63,
         "x-kubernetes-validations": [{
             "rule": "self.matches('^[^/:\\\\s]*$')",
-            "messageExpression": "'\"' + self + '\" can match no interface: write a shell pattern as eth* \
-                or ens[0-9], without blanks, / and :'"
+            "messageExpression": "'\"' + self + '\" is not a valid interface pattern: write a glob such as eth* or \
+                 ens[0-9], without spaces, / and :'"
         }]
     }
 }
 
-/// Which interfaces of a selected node are meant; an interface that any part names is.
+/// Selects interfaces on a node. An interface is selected if any field matches it.
 #[derive(KubeSchema, Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq)]
 #[serde(rename_all = "camelCase")]
 #[x_kube(validation = Rule::new(

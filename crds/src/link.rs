@@ -10,24 +10,24 @@ use crate::text::text_type;
 /// What [`VlanRange`] gives for `none`: no tag, as a number behind the last id.
 pub const NO_VLAN: u16 = 4096;
 
-/// VLAN ids of the two outermost tags (IEEE 802.1Q; TPIDs 0x8100, 0x88a8 and 0x9100).
+/// VLAN IDs of the two outermost tags (IEEE 802.1Q; TPIDs 0x8100, 0x88a8 and 0x9100).
 #[derive(KubeSchema, Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq)]
 #[serde(rename_all = "camelCase")]
 #[x_kube(validation = Rule::new(
     "(has(self.outer) && self.outer.size() > 0) || (has(self.inner) && self.inner.size() > 0)",
-).message("no id is named: write outer or inner, or remove vlans"))]
+).message("no VLAN ID is set: write outer or inner, or remove vlans"))]
 #[x_kube(validation = Rule::new(
     "!has(self.outer) || self.outer.size() == 0 || self.outer.exists(id, id != 'none') || !has(self.inner) \
      || self.inner.size() == 0 || self.inner.exists(id, id == 'none')",
 ).message("a packet without an outer tag has no inner one: add ids to outer, or none to inner"))]
 pub struct VlanMatch {
-    /// The id of the outer or only tag: "10", "20-29" with both ends included, "0" for a priority tag, or
-    /// none for a packet without a tag. A packet that ends within the tag does not match.
+    /// IDs of the outer or only tag: "10", the inclusive range "20-29", "0" for a priority tag, or none for untagged packets. A
+    /// packet with a truncated tag does not match.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = "MAX_FEW_ENTRIES"))]
     #[x_kube(merge_strategy = ListMerge::Atomic)]
     pub outer: Vec<VlanRange>,
-    /// The id of the second tag, as outer; none for a packet with one tag or without.
+    /// IDs of the second tag, in the same syntax as outer. none matches packets with fewer than two tags.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = "MAX_FEW_ENTRIES"))]
     #[x_kube(merge_strategy = ListMerge::Atomic)]
@@ -35,7 +35,7 @@ pub struct VlanMatch {
 }
 
 number_type! {
-    /// A VLAN id, `"10"`, a range with both ends included, `"20-29"`, or `none`.
+    /// A VLAN ID, `"10"`, an inclusive range, `"20-29"`, or `none`.
     VlanRange, Numbers {
         noun: "a VLAN id", last: 4095, names: &[("none", NO_VLAN)], open: false, examples: "\"10\", \"20-29\" or none"
     }
@@ -53,8 +53,7 @@ text_type! {
                 or a name (IPv4, IPv6, ARP, LLDP, MPLS, PPPoESession)'"
         }, {
             "rule": "!self.matches('^0x0[0-5]')",
-            "messageExpression": "'\"' + self + '\" is the length of an 802.3 frame and no EtherType: write at least \
-                \"0x0600\"'"
+            "messageExpression": "'\"' + self + '\" is an 802.3 frame length, not an EtherType: write at least \"0x0600\"'"
         }]
     }
 }
@@ -74,7 +73,7 @@ impl EtherType {
                  LLDP, MPLS, PPPoESession)"
             )),
             Some(..0x0600) => Err(format!(
-                "\"{text}\" is the length of an 802.3 frame and no EtherType: write at least \"0x0600\""
+                "\"{text}\" is an 802.3 frame length, not an EtherType: write at least \"0x0600\""
             )),
             Some(number) => Ok(number),
         }

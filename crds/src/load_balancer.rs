@@ -10,8 +10,7 @@ pub const MAX_ADDRESSES: usize = 8;
 /// How many ports a balancer may have.
 pub const MAX_PORTS: usize = 16;
 
-/// An XdpLoadBalancer spreads the connections to virtual addresses over backends, in the driver of selected
-/// interfaces.
+/// An XdpLoadBalancer distributes connections to virtual IPs across backends, in the NIC driver of the selected interfaces.
 #[derive(CustomResource, KubeSchema, Serialize, Deserialize, Clone, Debug, Default, PartialEq)]
 #[kube(
     group = "sluice.dev",
@@ -23,8 +22,8 @@ pub const MAX_PORTS: usize = 16;
     category = "sluice",
     status = "XdpLoadBalancerStatus",
     derive = "PartialEq",
-    doc = "An XdpLoadBalancer spreads the connections to virtual addresses over backends, in the driver of \
-        selected interfaces.",
+    doc = "An XdpLoadBalancer distributes connections to virtual IPs across backends, in the NIC driver of the \
+         selected interfaces.",
     printcolumn(name = "Addresses", type_ = "string", json_path = ".spec.addresses[*]"),
     printcolumn(name = "Healthy", type_ = "string", json_path = ".status.healthy"),
     printcolumn(name = "Nodes", type_ = "string", json_path = ".status.nodes.summary"),
@@ -42,24 +41,23 @@ pub const MAX_PORTS: usize = 16;
     printcolumn(name = "Hash", type_ = "string", json_path = ".status.hash", priority = "1"),
     printcolumn(name = "Age", type_ = "date", json_path = ".metadata.creationTimestamp"),
     validation = Rule::new("self.metadata.name.size() <= 63")
-        .message("the name is longer than 63 characters, which counters and metrics carry: shorten it")
+        .message("the name is longer than 63 characters, the limit for counters and metrics: shorten it")
 )]
 #[serde(rename_all = "camelCase")]
 #[x_kube(validation = Rule::new(
     "!has(self.backends.static) || [true, false].all(v6, self.addresses.exists(a, a.contains(':') == v6) \
      == self.backends.static.exists(b, b.address.contains(':') == v6))",
-).message("addresses and backends differ in their families, IPv4 and IPv6, and a packet is forwarded within \
-    its own: \
-    add the missing address or backend, or remove the other side's"))]
+).message("addresses and backends must have the same IP families: add the missing IPv4 or IPv6 address or backend, or \
+     remove the unmatched one"))]
 #[x_kube(validation = Rule::new(
     "!has(self.backends.static) || !self.backends.static.exists(b, b.address in self.addresses)",
-).message("a virtual address is its own backend: write the server's own address"))]
+).message("a virtual IP cannot be its own backend: write the server's own address"))]
 pub struct XdpLoadBalancerSpec {
-    /// The virtual addresses (VIPs), IPv4 and IPv6, from a pool that is granted to this namespace.
+    /// The IPv4 and IPv6 virtual IPs (VIPs). They must be in an address pool of this namespace.
     #[schemars(length(min = 1, max = "MAX_ADDRESSES"))]
     #[x_kube(merge_strategy = ListMerge::Set)]
     pub addresses: Vec<IpAddress>,
-    /// The ports that are balanced on every address; packets to other ports of it go on to the node.
+    /// The ports to balance on every VIP. Packets to other ports pass to the node.
     #[schemars(length(min = 1, max = "MAX_PORTS"))]
     #[x_kube(merge_strategy = ListMerge::Map(vec!["name".into()]))]
     #[x_kube(validation = Rule::new(
@@ -70,31 +68,32 @@ pub struct XdpLoadBalancerSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "node_selector_schema")]
     pub node_selector: Option<LabelSelector>,
-    /// The interfaces of a selected node on which packets to the virtual addresses arrive.
+    /// The interfaces on which packets to the VIPs arrive.
     pub interfaces: InterfaceSelector,
     /// Where the backends come from.
     pub backends: Backends,
     /// How packets reach a backend.
     #[serde(default)]
     pub forwarding: Forwarding,
-    /// How connections are spread.
+    /// How connections are distributed.
     #[serde(default)]
     pub hashing: Hashing,
-    /// How backends are tried. Default: no check, every backend counts as healthy.
+    /// The backend health check. Default: none, so every backend counts as healthy.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub health_check: Option<HealthCheck>,
 }
 
-/// A port of the virtual addresses.
+/// A port of the VIPs.
 #[derive(KubeSchema, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 #[serde(rename_all = "camelCase")]
 pub struct ServicePort {
-    /// The port's name, unique in its balancer: the key of its counters. Lower-case letters, digits and -.
+    /// The port's name, which identifies its counters and must be unique in the load balancer. Lower-case letters, digits and
+    /// -.
     #[schemars(length(min = 1, max = 63), regex(pattern = r"^[a-z0-9]([-a-z0-9]*[a-z0-9])?$"))]
     pub name: String,
     /// TCP or UDP.
     pub protocol: ServiceProtocol,
-    /// The number, 1 to 65535; the backend serves the same one.
+    /// The port number, 1 to 65535. Backends serve the same port.
     #[schemars(range(min = 1, max = 65535))]
     pub port: u16,
 }
@@ -128,8 +127,8 @@ impl JsonSchema for ServiceProtocol {
 #[derive(KubeSchema, Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq)]
 #[serde(rename_all = "camelCase")]
 pub struct Forwarding {
-    /// IPIP: the packet is wrapped into a second IP header of its own family (RFC 2003, RFC 2473) and the
-    /// answer goes straight to the client. Default: IPIP.
+    /// IPIP encapsulates the packet in an IP header of the same family (RFC 2003, RFC 2473). Backends reply directly to the
+    /// client. Default: IPIP.
     #[serde(default)]
     pub mode: ForwardingMode,
 }

@@ -1,9 +1,8 @@
 use crate::text::text_type;
 
 text_type! {
-    /// An Ethernet address, `"02:00:00:00:00:01"`, or with a mask all addresses that agree in its bits,
-    /// `"02:00:5e:00:00:00/ff:ff:ff:00:00:00"`. Which masks are looked up, and that no bit is set outside the mask, is
-    /// checked by the operator: CEL has no bits.
+    /// A MAC address, `"02:00:00:00:00:01"`, optionally with a mask, `"02:00:5e:00:00:00/ff:ff:ff:00:00:00"`. The operator
+    /// validates the mask, because CEL has no bit operations.
     MacAddress, {
         "type": "string",
         "maxLength": 35,

@@ -14,8 +14,7 @@ pub const MAX_ENTRIES: usize = 64;
 /// rule had every list full.
 pub const MAX_FEW_ENTRIES: usize = 16;
 
-/// What a packet must be like. All fields given must match; a list inside a field is "any of". Without any
-/// field every packet matches.
+/// The match conditions. All fields must match, and a list matches if any entry does. An empty match selects every packet.
 #[derive(KubeSchema, Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq)]
 #[serde(rename_all = "camelCase")]
 #[x_kube(validation = Rule::new(format!(
@@ -23,21 +22,20 @@ pub const MAX_FEW_ENTRIES: usize = 16;
         self.destinationPorts.size() > 0)) \
      || !has(self.protocols) || self.protocols.size() == 0 \
      || {}", lists_any_protocol(&[6, 17, 33, 132, 136]),
-)).message("ports beside protocols that have none never match: add TCP, UDP, UDPLite, SCTP or DCCP to \
-    protocols, or remove the ports"))]
+)).message("ports never match, because none of the protocols has ports: add TCP, UDP, UDPLite, SCTP or DCCP to \
+     protocols, or remove the ports"))]
 #[x_kube(validation = Rule::new(format!(
     "!has(self.tcpFlags) || !has(self.protocols) || self.protocols.size() == 0 || {}", lists_any_protocol(&[6]),
-)).message("tcpFlags beside protocols without TCP never match: add TCP to protocols, or remove tcpFlags"))]
+)).message("tcpFlags never match without the protocol TCP: add TCP to protocols, or remove tcpFlags"))]
 #[x_kube(validation = Rule::new(format!(
     "!has(self.icmp) || self.icmp.size() == 0 || !has(self.protocols) || self.protocols.size() == 0 \
      || {}", lists_any_protocol(&[1, 58]),
-)).message("icmp beside protocols without ICMP never matches: add ICMP or IPv6-ICMP to protocols, or remove \
-    icmp"))]
+)).message("icmp never matches without an ICMP protocol: add ICMP or IPv6-ICMP to protocols, or remove icmp"))]
 #[x_kube(validation = Rule::new(
     "!has(self.icmp) || self.icmp.size() == 0 || !(has(self.tcpFlags) || (has(self.sourcePorts) && \
         self.sourcePorts.size() > 0) \
      || (has(self.destinationPorts) && self.destinationPorts.size() > 0))",
-).message("icmp beside ports or tcpFlags never matches: write two rules"))]
+).message("icmp combined with ports or tcpFlags never matches: write two rules"))]
 #[x_kube(validation = Rule::new(
     "!has(self.etherTypes) || self.etherTypes.size() == 0 \
      || self.etherTypes.exists(t, t.lowerAscii() in ['ipv4', 'ipv6', '0x0800', '0x86dd']) \
@@ -47,8 +45,8 @@ pub const MAX_FEW_ENTRIES: usize = 16;
         self.?ttl.orValue([]).size(), self.?dscp.orValue([]).size(), self.?ecn.orValue([]).size(), \
         self.?ipOptions.orValue([]).size(), self.?extensionHeaders.orValue([]).size()] \
         .exists(size, size > 0) || (has(self.payload) && self.payload.exists(p, p.from in ['L4', 'Payload'])))",
-).message("etherTypes without IPv4 and IPv6 beside fields of IP packets never match: add IPv4 or IPv6 to \
-    etherTypes, or remove the others"))]
+).message("IP fields never match, because etherTypes has neither IPv4 nor IPv6: add IPv4 or IPv6 to etherTypes, or \
+     remove the IP fields"))]
 #[x_kube(validation = Rule::new(
     "[[!has(self.sources) || has(self.sources.sets) || !has(self.sources.cidrs) || self.sources.cidrs.size() == 0 \
         || self.sources.cidrs.exists(c, !c.contains(':')), \
@@ -72,47 +70,45 @@ pub const MAX_FEW_ENTRIES: usize = 16;
 ).message("the fields are of different address families and never match the same packet: write one rule for IPv4 \
     and one for IPv6"))]
 pub struct Match {
-    /// Where the packet comes from. A packet without an IP header does not match.
+    /// Source addresses. Only IP packets match.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sources: Option<AddressMatch>,
-    /// Where the packet goes to. A packet without an IP header does not match.
+    /// Destination addresses. Only IP packets match.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub destinations: Option<AddressMatch>,
-    /// Ethernet addresses that the frame comes from: "02:00:00:00:00:01", or with a mask the bits that count,
-    /// "02:00:5e:00:00:00/ff:ff:ff:00:00:00", none of them set outside the mask. At most ten bits may be free above
-    /// the lowest one that counts.
+    /// Source MAC addresses: "02:00:00:00:00:01", or with a mask, "02:00:5e:00:00:00/ff:ff:ff:00:00:00". The address must have
+    /// no bits outside the mask. The mask can have at most ten zero bits above its lowest one bit.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = "MAX_FEW_ENTRIES"))]
     #[x_kube(merge_strategy = ListMerge::Atomic)]
     pub source_macs: Vec<MacAddress>,
-    /// Ethernet addresses that the frame goes to, as sourceMacs.
+    /// Destination MAC addresses, in the same syntax as sourceMacs.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = "MAX_FEW_ENTRIES"))]
     #[x_kube(merge_strategy = ListMerge::Atomic)]
     pub destination_macs: Vec<MacAddress>,
-    /// VLAN ids of the outer and the inner tag.
+    /// VLAN IDs of the outer and the inner tag.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub vlans: Option<VlanMatch>,
-    /// The EtherType behind up to two VLAN tags: "0x0806", four hexadecimal digits, or a name (IPv4, IPv6, ARP,
-    /// RARP, LLDP, MPLS, PPPoESession …). A frame of IEEE 802.3 with a length instead does not match.
+    /// The EtherType after up to two VLAN tags: four hexadecimal digits, "0x0806", or a name (IPv4, IPv6, ARP, RARP, LLDP,
+    /// MPLS, PPPoESession …). IEEE 802.3 frames with a length field do not match.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = "MAX_FEW_ENTRIES"))]
     #[x_kube(merge_strategy = ListMerge::Atomic)]
     pub ether_types: Vec<EtherType>,
-    /// The protocol above IP, behind every IPv6 extension header: names as IANA has them (TCP, UDP, ICMP,
-    /// IPv6-ICMP, GRE, ESP, SCTP …) or numbers from 0 to 255. IP in IP (RFC 2003) is IPv4; the name IPIP
-    /// is number 94.
+    /// The IP protocol after any IPv6 extension headers: IANA names (TCP, UDP, ICMP, IPv6-ICMP, GRE, ESP, SCTP …) or numbers
+    /// from 0 to 255. IP in IP (RFC 2003) is IPv4; the name IPIP is number 94.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = "MAX_ENTRIES"))]
     #[x_kube(merge_strategy = ListMerge::Atomic)]
     pub protocols: Vec<Protocol>,
-    /// Source ports of TCP, UDP, UDP-Lite, SCTP and DCCP: 53, or "8000-8100" with both ends included. Any
-    /// other protocol does not match, nor does a later fragment, which carries no ports (see laterFragments).
+    /// Source ports of TCP, UDP, UDP-Lite, SCTP and DCCP: 53, or the inclusive range "8000-8100". Other protocols do not match.
+    /// Later fragments have no ports (see laterFragments).
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = "MAX_ENTRIES"))]
     #[x_kube(merge_strategy = ListMerge::Atomic)]
     pub source_ports: Vec<PortRange>,
-    /// Destination ports, as sourcePorts.
+    /// Destination ports, in the same syntax as sourcePorts.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = "MAX_ENTRIES"))]
     #[x_kube(merge_strategy = ListMerge::Atomic)]
@@ -129,9 +125,8 @@ pub struct Match {
     #[schemars(length(max = "MAX_ENTRIES"))]
     #[x_kube(merge_strategy = ListMerge::Atomic)]
     pub icmp: Vec<IcmpMatch>,
-    /// Length of the IP packet in bytes, its header included, as that header says it: "64", "0-63" with both
-    /// ends included, or "1501-" without an end. A packet without an IP header does not match; that of an IPv6
-    /// jumbogram is what the frame holds of it.
+    /// The IP packet's length in bytes according to its header, including that header: "64", the inclusive range "0-63", or the
+    /// open range "1501-". Only IP packets match. An IPv6 jumbogram's length is taken from the frame.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = "MAX_FEW_ENTRIES"))]
     #[x_kube(merge_strategy = ListMerge::Atomic)]
@@ -144,8 +139,7 @@ pub struct Match {
     /// The identification field of the IPv4 header. Only IPv4 packets match. It counts as one payload entry.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ip_id: Option<u16>,
-    /// Differentiated services code points (RFC 2474): names as IANA has them (EF, AF41, CS0 …), "46", or
-    /// "8-15". A packet without an IP header does not match.
+    /// Differentiated services code points (RFC 2474): IANA names (EF, AF41, CS0 …), "46" or "8-15". Only IP packets match.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = "MAX_FEW_ENTRIES"))]
     #[x_kube(merge_strategy = ListMerge::Atomic)]
@@ -156,27 +150,27 @@ pub struct Match {
     #[schemars(length(max = "MAX_FEW_ENTRIES"))]
     #[x_kube(merge_strategy = ListMerge::Atomic)]
     pub ecn: Vec<EcnRange>,
-    /// What kind of fragment the packet is. None: not a fragment. First: at offset 0 with more to come.
-    /// Later: at a higher offset. Tiny: a first fragment without its whole TCP, UDP or ICMP header, or a
-    /// later one at offset 1 (RFC 1858), each also First or Later. Any: every fragment.
+    /// Fragment types. None: not a fragment. First: offset 0 with more fragments. Later: any higher offset. Tiny: a first
+    /// fragment with an incomplete TCP, UDP or ICMP header, or a later one at offset 1 (RFC 1858); it also counts as First or
+    /// Later. Any: every fragment.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 5))]
     #[x_kube(merge_strategy = ListMerge::Atomic)]
     pub fragments: Vec<FragmentKind>,
-    /// IPv4 options of which the packet has one: RecordRoute, Timestamp, Security, LSRR and SSRR (loose and
-    /// strict source route), StreamId, RouterAlert, Other for any but these and padding. Any: a header longer
-    /// than 20 bytes, whatever is in it. A packet without an IPv4 header does not match.
+    /// IPv4 options, any of which must be present: RecordRoute, Timestamp, Security, LSRR and SSRR (loose and strict source
+    /// route), StreamId or RouterAlert. Other: any other option except padding. Any: any header longer than 20 bytes. Only IPv4
+    /// packets match.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 9))]
     #[x_kube(merge_strategy = ListMerge::Atomic)]
     pub ip_options: Vec<IpOption>,
-    /// IPv6 extension headers of which the packet has one, wherever in its chain. Any: all of those named here.
-    /// A packet without an IPv6 header does not match.
+    /// IPv6 extension headers, any of which must be in the header chain. Any stands for all the listed types. Only IPv6 packets
+    /// match.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 9))]
     #[x_kube(merge_strategy = ListMerge::Atomic)]
     pub extension_headers: Vec<ExtensionHeader>,
-    /// Bytes at fixed places of the packet, all of which must be there.
+    /// Byte patterns at fixed offsets. All of them must match.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = "MAX_PAYLOADS"))]
     #[x_kube(merge_strategy = ListMerge::Atomic)]
@@ -200,39 +194,38 @@ impl Match {
     }
 }
 
-/// Addresses: in any of cidrs or of sets, and in none of except.
+/// An address matches if it is in cidrs or sets, and not in except.
 #[derive(KubeSchema, Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq)]
 #[serde(rename_all = "camelCase")]
 #[x_kube(validation = Rule::new(
     "(has(self.cidrs) && self.cidrs.size() > 0) || (has(self.sets) && self.sets.size() > 0) \
      || (has(self.except) && self.except.size() > 0)",
-).message("no prefix is named: write cidrs, sets or except, or remove the field"))]
+).message("no prefix is set: write cidrs, sets or except, or remove the field"))]
 pub struct AddressMatch {
-    /// IPv4 and IPv6 prefixes, 192.0.2.0/24 or 2001:db8::/32, without host bits; one of them, or of sets,
-    /// must hold the address. The families are kept apart: 0.0.0.0/0 holds no IPv6 address. Default, without sets: any
-    /// address of either family.
+    /// IPv4 and IPv6 prefixes without host bits, such as 192.0.2.0/24 or 2001:db8::/32. 0.0.0.0/0 matches no IPv6 address.
+    /// Default, if sets is also empty: any address.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = "MAX_ENTRIES"))]
     #[x_kube(merge_strategy = ListMerge::Atomic)]
     pub cidrs: Vec<Cidr>,
-    /// Names of XdpAddressSets, whose addresses match like those of cidrs.
+    /// Names of XdpAddressSets whose addresses also match.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = "MAX_SET_NAMES"))]
     #[x_kube(merge_strategy = ListMerge::Atomic)]
     pub sets: Vec<SetName>,
-    /// Prefixes that are taken out again: an address in one of them does not match.
+    /// Prefixes to exclude.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = "MAX_ENTRIES"))]
     #[x_kube(merge_strategy = ListMerge::Atomic)]
     pub except: Vec<Cidr>,
 }
 
-/// Flags that must be set and flags that must not; the others do not matter.
+/// Flags that must be set or clear. Other flags are ignored.
 #[derive(KubeSchema, Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq)]
 #[serde(rename_all = "camelCase")]
 #[x_kube(validation = Rule::new(
     "(has(self.set) && self.set.size() > 0) || (has(self.unset) && self.unset.size() > 0)",
-).message("no flag is named: write set or unset, or remove tcpFlags"))]
+).message("no flag is listed: write set or unset, or remove tcpFlags"))]
 #[x_kube(validation = Rule::new(
     "!has(self.set) || !has(self.unset) || !self.set.exists(f, f in self.unset)",
 ).message("a flag cannot be both set and unset: remove it from one of them"))]
@@ -242,7 +235,7 @@ pub struct TcpFlagsMatch {
     #[schemars(length(max = 8))]
     #[x_kube(merge_strategy = ListMerge::Atomic)]
     pub set: Vec<TcpFlag>,
-    /// Flags of which none may be set.
+    /// Flags that must all be clear.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 8))]
     #[x_kube(merge_strategy = ListMerge::Atomic)]
@@ -268,12 +261,12 @@ pub enum TcpFlag {
 #[derive(KubeSchema, Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq)]
 #[serde(rename_all = "camelCase")]
 #[x_kube(validation = Rule::new("!has(self.code) || has(self.type)")
-    .message("a code means nothing without its type: add type"))]
+    .message("code requires type: add type"))]
 pub struct IcmpMatch {
     /// IPv4 for ICMP (protocol 1), IPv6 for ICMPv6 (protocol 58). Default: IPv4.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub family: Option<IcmpFamily>,
-    /// The message's type, 0 to 255: 8 is IPv4's echo request, 128 IPv6's. Default: any type.
+    /// The ICMP type, 0 to 255. An echo request is 8 in IPv4 and 128 in IPv6. Default: any type.
     #[serde(rename = "type", default, skip_serializing_if = "Option::is_none")]
     pub icmp_type: Option<u8>,
     /// The message's code, 0 to 255. Default: any code.
@@ -327,7 +320,7 @@ pub enum IpOption {
     Other,
 }
 
-/// An IPv6 extension header that is stepped over on the way to the upper layer.
+/// An IPv6 extension header that the parser skips to reach the upper layer.
 #[derive(JsonSchema, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[schemars(inline)]
 pub enum ExtensionHeader {

@@ -15,7 +15,7 @@ number_type! {
 }
 
 number_type! {
-    /// A differentiated services code point: a name as IANA has it, `"46"`, or a range, `"8-15"`.
+    /// A differentiated services code point: an IANA name, `"46"`, or a range, `"8-15"`.
     DscpRange, Numbers {
         noun: "a code point", last: 63, names: &DSCP, open: false, examples: "\"46\", \"8-15\" or a name (EF, AF41, CS0)"
     }

@@ -8,8 +8,7 @@ use crate::condition::conditions_schema;
 /// How many network cards a status lists.
 pub const MAX_NICS: usize = 256;
 
-/// An XdpNode holds what a node's agent found: kernel, network cards, drivers, XDP modes, what is broken. The
-/// operator writes it.
+/// An XdpNode reports a node's kernel, NICs, drivers, XDP modes and problems, as its agent sees them. The operator writes it.
 #[derive(CustomResource, KubeSchema, Serialize, Deserialize, Clone, Debug, Default, PartialEq)]
 #[kube(
     group = "sluice.dev",
@@ -20,8 +19,8 @@ pub const MAX_NICS: usize = 256;
     category = "sluice",
     status = "XdpNodeStatus",
     derive = "PartialEq",
-    doc = "An XdpNode holds what a node's agent found: kernel, network cards, drivers, XDP modes, what is \
-        broken. The operator writes it.",
+    doc = "An XdpNode reports a node's kernel, NICs, drivers, XDP modes and problems, such as its agent sees them. \
+         The operator writes it.",
     printcolumn(name = "Kernel", type_ = "string", json_path = ".status.kernel"),
     printcolumn(name = "Agent", type_ = "string", json_path = ".status.agentVersion"),
     printcolumn(
@@ -41,7 +40,7 @@ pub const MAX_NICS: usize = 256;
 #[serde(rename_all = "camelCase")]
 pub struct XdpNodeSpec {}
 
-/// What the node's agent found. Written on change only; it holds no plan, hash or epoch.
+/// The node's state as reported by its agent. It is written only on change, and has no plan, hash or epoch.
 #[derive(KubeSchema, Serialize, Deserialize, Clone, Debug, Default, PartialEq)]
 #[serde(rename_all = "camelCase")]
 pub struct XdpNodeStatus {
@@ -56,12 +55,12 @@ pub struct XdpNodeStatus {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 128))]
     pub agent_version: Option<String>,
-    /// The node's network interfaces that could carry a program.
+    /// The network interfaces that a program can be attached to.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = "MAX_NICS"))]
     #[x_kube(merge_strategy = ListMerge::Map(vec!["name".into()]))]
     pub nics: Vec<Nic>,
-    /// What the kernel's receive path loses behind the driver (/proc/net/softnet_stat, over all CPUs).
+    /// Losses in the kernel's receive path after the driver (/proc/net/softnet_stat, summed over all CPUs).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub softnet: Option<Softnet>,
 }
@@ -77,7 +76,7 @@ pub struct Nic {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 64))]
     pub driver: Option<String>,
-    /// The link's speed in Mbit/s; absent where the driver does not know.
+    /// The link speed in Mbit/s. Absent if the driver does not report it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub speed_mbps: Option<u32>,
     /// The largest layer-3 packet in bytes.
@@ -86,19 +85,18 @@ pub struct Nic {
     /// The hardware queues in use (ethtool channels).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub queues: Option<NicQueues>,
-    /// How Sluice's program is attached; absent where there is none.
+    /// How Sluice's program is attached. Absent if it is not attached.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub xdp_mode: Option<XdpMode>,
-    /// What the driver offers, in the words of the kernel's netdev family (basic, redirect, ndo-xmit, rx-sg
-    /// …).
+    /// The driver's XDP features, as the kernel's netdev family names them (basic, redirect, ndo-xmit, rx-sg …).
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 32), inner(length(max = 32)))]
     #[x_kube(merge_strategy = ListMerge::Atomic)]
     pub xdp_features: Vec<String>,
-    /// True where the hardware takes VLAN tags off before XDP sees the frame.
+    /// True if the NIC strips VLAN tags before XDP sees the frame.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub vlan_stripping: Option<bool>,
-    /// True where the hardware merges received packets, which XDP must not see (large receive offload).
+    /// True if large receive offload is on, which is incompatible with XDP.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lro: Option<bool>,
     /// Packets that the interface dropped on receive since boot.
@@ -107,13 +105,13 @@ pub struct Nic {
     /// Receive errors since boot.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rx_errors: Option<u64>,
-    /// Frames with a wrong checksum since boot: a bad cable, plug or card.
+    /// Frames with a checksum (FCS) error since boot. They indicate a faulty cable, transceiver or NIC.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rx_fcs_errors: Option<u64>,
-    /// How often the link has gone down since the agent saw the interface first.
+    /// How often the link has gone down since the agent first saw the interface.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub link_flaps: Option<u64>,
-    /// Another's XDP program on this interface, which is never displaced.
+    /// Another tool's XDP program on this interface. Sluice never replaces it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub foreign_program: Option<ForeignProgram>,
 }
@@ -145,13 +143,13 @@ pub struct ForeignProgram {
     pub id: u32,
     /// How it is attached.
     pub mode: XdpMode,
-    /// Its name, where the kernel lets the agent read it.
+    /// The program's name, if the agent can read it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 64))]
     pub name: Option<String>,
 }
 
-/// Losses behind the driver since boot.
+/// Losses after the driver since boot.
 #[derive(KubeSchema, Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq)]
 #[serde(rename_all = "camelCase")]
 pub struct Softnet {

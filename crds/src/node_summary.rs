@@ -4,21 +4,21 @@ use serde::{Deserialize, Serialize};
 /// How many failing nodes a status names.
 pub const MAX_FAILING_NODES: usize = 10;
 
-/// How far this generation has come on the selected nodes.
+/// Progress of this generation on the selected nodes.
 #[derive(KubeSchema, Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq)]
 #[serde(rename_all = "camelCase")]
 pub struct NodeSummary {
-    /// Nodes that the selector matches and whose agent has been heard.
+    /// Selected nodes that run, or should run, an agent.
     pub desired: u32,
-    /// Nodes whose agent has taken this generation, programmed or not.
+    /// Nodes that have neither rejected this generation nor become unreachable.
     pub accepted: u32,
     /// Nodes that have read this generation back from their kernel and whose heartbeat is fresh.
     pub programmed: u32,
-    /// Nodes that refused this generation; they go on with the last good one.
+    /// Nodes that rejected this generation. They keep the last valid one.
     pub rejected: u32,
-    /// Nodes that have fallen silent; their kernel goes on with what it enforces.
+    /// Nodes whose agent is not responding. They keep enforcing their last plan.
     pub unreachable: u32,
-    /// Programmed over desired, as `3/3`.
+    /// Programmed and desired nodes, such as `3/3`.
     #[schemars(length(max = 32))]
     pub summary: String,
     /// The first nodes, by name, that rejected this generation or are unreachable.
@@ -28,13 +28,13 @@ pub struct NodeSummary {
     pub failing: Vec<FailingNode>,
 }
 
-/// How far this generation has come on the interfaces of the selected nodes.
+/// Progress of this generation on the interfaces of the selected nodes.
 #[derive(KubeSchema, Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq)]
 #[serde(rename_all = "camelCase")]
 pub struct InterfaceSummary {
-    /// Interfaces that it selects on those nodes, and those that it names and that are missing there.
+    /// Selected interfaces, including named ones that are missing.
     pub desired: u32,
-    /// Interfaces where a node that answers has read this generation back from its kernel.
+    /// Interfaces on reachable nodes that have read this generation back from the kernel.
     pub ready: u32,
 }
 
@@ -45,7 +45,7 @@ pub struct FailingNode {
     /// The node's name.
     #[schemars(length(max = 253))]
     pub node: String,
-    /// One word for programs, `VlanTagsStripped`.
+    /// A machine-readable reason, such as `VlanTagsStripped`.
     #[schemars(length(max = 63))]
     pub reason: String,
     /// The problem and its fix.

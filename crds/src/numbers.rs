@@ -53,12 +53,12 @@ impl Numbers {
         };
         let is_open = text.ends_with('-');
         if first > last && !is_open {
-            return Err(format!("\"{text}\" runs backwards: write {last}-{first}"));
+            return Err(format!("\"{text}\" is a reversed range: write {last}-{first}"));
         }
         let within = |number| u16::try_from(number).ok().filter(|number| *number <= self.last);
         match (within(first), within(last)) {
             (Some(first), Some(last)) => Ok(first..=last),
-            _ => Err(format!("\"{text}\" is beyond the last {}: write at most {}", self.bare(), self.last)),
+            _ => Err(format!("\"{text}\" exceeds the highest {}: write at most {}", self.bare(), self.last)),
         }
     }
 
@@ -99,12 +99,12 @@ impl Numbers {
             "messageExpression": format!("'\"' + self + '\" is not {noun} or a range: write {examples}'"),
         }, {
             "rule": format!("!{is_number} || ({closed} ? {first} <= {second} : true)"),
-            "messageExpression": "'\"%s\" runs backwards: write %s-%s'.format([self, \
-                self.substring(self.indexOf('-') + 1), self.substring(0, self.indexOf('-'))])",
+            "messageExpression": "'\"%s\" is a reversed range: write %s-%s'.format([self, \
+                 self.substring(self.indexOf('-') + 1), self.substring(0, self.indexOf('-'))])",
         }, {
             "rule": format!("!{is_number} || ({beyond})"),
             "messageExpression":
-                format!("'\"' + self + '\" is beyond the last {}: write at most {last}'", self.bare()),
+                format!("'\"' + self + '\" exceeds the highest {}: write at most {last}'", self.bare()),
         }])
     }
 
@@ -165,7 +165,7 @@ mod tests {
             ("+53", "is not a port"),
             ("1-2-3", "is not a port"),
             ("000053", "is not a port"),
-            ("2-1", "runs backwards: write 1-2"),
+            ("2-1", "is a reversed range: write 1-2"),
             ("65536", "write at most 65535"),
             ("1-99999", "write at most 65535"),
         ] {

@@ -11,23 +11,23 @@ pub const MAX_PAYLOADS: usize = 8;
 
 const MAX_OFFSET: u16 = 1_500;
 
-/// Bytes that a packet has at a place; the bits that mask has, of them, are value.
+/// Matches if the packet's bytes at the offset, ANDed with mask, equal value.
 #[derive(KubeSchema, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 #[serde(rename_all = "camelCase")]
 #[x_kube(validation = Rule::new("!has(self.mask) || self.mask.size() == self.value.size()")
-    .message("mask and value are not of the same length: write as many bytes of mask as of value, or remove mask"))]
+    .message("mask and value differ in length: give both the same number of bytes, or remove mask"))]
 pub struct PayloadMatch {
-    /// Where offset counts from. L2: the frame. L3: behind the VLAN tags. L4: behind the IP header and its extension
-    /// headers. Payload: behind a whole header of TCP, UDP, UDP-Lite, SCTP, DCCP, ICMP or IPv6-ICMP (8 bytes); of other
-    /// protocols the same as L4. A packet without it does not match, nor, from L4 on, does a later fragment (see
+    /// The origin of offset. L2: the start of the frame. L3: after the VLAN tags. L4: after the IP header and its extension
+    /// headers. Payload: after a complete TCP, UDP, UDP-Lite, SCTP, DCCP, ICMP or IPv6-ICMP (8 bytes) header, and the same as
+    /// L4 for other protocols. A packet without that layer does not match. Later fragments have no L4 or Payload (see
     /// laterFragments).
     pub from: PayloadLayer,
-    /// The first byte, 0 to 1500. Bytes behind the end of the packet (of the frame for L2) match nothing.
+    /// The offset of the first byte, 0 to 1500. Bytes past the end of the packet (of the frame, for L2) never match.
     #[schemars(range(max = "MAX_OFFSET"))]
     pub offset: u16,
     /// 1 to 16 bytes in hexadecimal digits, "0x1700".
     pub value: HexBytes,
-    /// As many bytes, the bits that count, none of them set in value outside. Default: all of them.
+    /// The bits to compare. It must be as long as value and cover all of its bits. Default: all bits.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mask: Option<HexBytes>,
 }
@@ -60,8 +60,8 @@ text_type! {
         "maxLength": 34,
         "x-kubernetes-validations": [{
             "rule": "self.matches('^0x([0-9a-fA-F]{2}){1,16}$')",
-            "messageExpression": "'\"' + self + '\" are no bytes: write 0x and 1 to 16 pairs of hexadecimal digits, as \
-                \"0x1700\"'"
+            "messageExpression": "'\"' + self + '\" is not a byte string: write 0x and 1 to 16 pairs of hexadecimal \
+                 digits, such as \"0x1700\"'"
         }]
     }
 }
@@ -81,7 +81,7 @@ impl HexBytes {
         let bytes: Option<Vec<u8>> = pairs.map(byte).collect();
         bytes.filter(|bytes| !bytes.is_empty()).ok_or_else(|| {
             format!(
-                "\"{text}\" are no bytes: write 0x and 1 to 16 pairs of hexadecimal digits, as \"0x1700\""
+                "\"{text}\" is not a byte string: write 0x and 1 to 16 pairs of hexadecimal digits, such as \"0x1700\""
             )
         })
     }

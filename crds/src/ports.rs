@@ -43,13 +43,13 @@ fn rules() -> Value {
     json!([{
         "rule": format!("{is_number} ? self >= 0 && self <= {last} : self >= '0' && self < ':'"),
         "messageExpression": format!(
-            "{is_number} && self > 0 ? '\"%s\" is beyond the last port: write at most {last}'.format([self]) \
-             : '\"%s\" is not {noun} or a range: write {examples}'.format([self])"
+            "{is_number} && self > 0 ? '\"%s\" exceeds the highest port: write at most {last}'.format([self]) : \
+             '\"%s\" is not {noun} or a range: write {examples}'.format([self])"
         ),
     }, {
         "rule": format!("{is_number} || {}", ascends()),
-        "messageExpression": "'\"%s\" runs backwards: write %s-%s'.format([self, \
-            self.substring(self.indexOf('-') + 1), self.substring(0, self.indexOf('-'))])",
+        "messageExpression": "'\"%s\" is a reversed range: write %s-%s'.format([self, \
+             self.substring(self.indexOf('-') + 1), self.substring(0, self.indexOf('-'))])",
     }])
 }
 

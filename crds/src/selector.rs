@@ -5,15 +5,13 @@ use schemars::{Schema, SchemaGenerator, json_schema};
 pub use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 
 pub(crate) fn node_selector_schema(_: &mut SchemaGenerator) -> Schema {
-    selector_schema(
-        "The nodes this applies to, by their labels; all requirements must hold. Default: every node.",
-    )
+    selector_schema("Selects nodes by label. All requirements must match. Default: every node.")
 }
 
 pub(crate) fn canary_schema(_: &mut SchemaGenerator) -> Schema {
     selector_schema(
-        "Of the selected nodes, those that get a new version before all others, by their labels; they are a wave of \
-         their own, which holds as long as the first step. Default: no such wave.",
+        "Selects the canary nodes by label. They form the first wave, which holds as long as the first step. Default: \
+         no canary wave.",
     )
 }
 
@@ -28,11 +26,11 @@ fn selector_schema(description: &str) -> Schema {
         "properties": {
             "matchLabels": {
                 "type": "object", "maxProperties": 16, "additionalProperties": value,
-                "description": "Labels that a node must carry with exactly these values."
+                "description": "Labels that a node must have, with exactly these values."
             },
             "matchExpressions": {
                 "type": "array", "maxItems": 16, "x-kubernetes-list-type": "atomic",
-                "description": "Requirements on labels, all of which must hold.",
+                "description": "Label requirements, all of which must match.",
                 "items": {
                     "type": "object", "required": ["key", "operator"],
                     "properties": {

@@ -14,15 +14,15 @@ const EXAMPLES: &str = "Examples:
   sluice-agent log-level debug --for 5m
   sluice-agent detach --bpffs /sys/fs/bpf/sluice
 
-Plans stay in force when the agent ends; `sluice-agent detach` takes them off the interfaces.";
+Policies stay enforced after the agent exits. Run `sluice-agent detach` to remove them.";
 
 const LEVEL_EXAMPLES: &str = "Examples:
-  sluice-agent log-level                          (what is logged now)
+  sluice-agent log-level                          (show the current level)
   sluice-agent log-level debug                    (for 15 minutes)
   sluice-agent log-level info,sluice_client=trace --for 90s
   sluice-agent log-level --reset
 
-Only root, and who runs the agent, may do so.";
+Run this as root or as the agent's user.";
 
 /// Enforces the plans of a Sluice operator on this node's network interfaces.
 #[derive(Debug, Parser)]
@@ -38,9 +38,9 @@ pub struct Cli {
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Takes everything that Sluice attached off this node's interfaces, and forgets the plan
+    /// Detach all Sluice programs from this node's interfaces, and delete the stored plan
     Detach(DetachArgs),
-    /// Shows what the agent that runs here logs, or changes it for a while
+    /// Show or temporarily change the log level of the local agent
     #[command(after_help = LEVEL_EXAMPLES)]
     LogLevel {
         #[command(flatten)]
@@ -55,30 +55,30 @@ pub struct RunArgs {
     /// This node's name, as in its join token
     #[arg(long, env = "SLUICE_NODE", default_value = "")]
     pub node: String,
-    /// HOST:PORT of the operator; of several replicas all with commas between, or a name with all their addresses
+    /// Operator address as HOST:PORT; for several replicas, a comma-separated list or a DNS name that resolves to all
     #[arg(long, env = "SLUICE_OPERATOR", default_value = "")]
     pub operator: String,
     /// Directory with a file per operator replica, each holding IP:PORT; used while DNS does not resolve --operator
     #[arg(long, env = "SLUICE_OPERATOR_ADDRESSES", value_name = "DIR")]
     pub operator_addresses: Option<PathBuf>,
-    /// PEM certificates of the operator's authority
+    /// PEM file with the operator's CA certificates
     #[arg(long, env = "SLUICE_CA", default_value = "/etc/sluice/ca.crt")]
     pub ca: PathBuf,
-    /// Join token, exchanged for a client certificate at the first start
+    /// File with the join token, which the agent exchanges for a client certificate at its first start
     #[arg(long, env = "SLUICE_TOKEN_FILE", default_value = "/var/run/secrets/sluice/token")]
     pub token_file: PathBuf,
     #[command(flatten)]
     pub dirs: StateDirs,
-    /// KEY=VALUE that node selectors match (directory mode); may be repeated
+    /// Node label for node selectors in directory mode, as KEY=VALUE; may be repeated
     #[arg(long = "label", env = "SLUICE_LABELS", value_delimiter = ',', value_parser = label)]
     pub labels: Vec<(String, String)>,
-    /// Address for /metrics, /healthz and /readyz (plain HTTP)
+    /// Listen address for /metrics, /healthz and /readyz (plain HTTP)
     #[arg(long, env = "SLUICE_METRICS", default_value = "0.0.0.0:9464")]
     pub metrics: SocketAddr,
-    /// Most prefixes of all address sets together, IPv6 ones counted six times [default: by the memory that it may use]
+    /// Limit on the prefixes of all address sets; an IPv6 prefix counts as six [default: derived from the memory limit]
     #[arg(long, env = "SLUICE_SET_PREFIXES")]
     pub set_prefixes: Option<u64>,
-    /// How often counters are reported, as 1s or 500ms
+    /// Interval between counter reports, such as 1s or 500ms
     #[arg(long, env = "SLUICE_REPORT_INTERVAL", default_value = "1s", value_parser = duration)]
     pub report_interval: Duration,
 }
@@ -88,7 +88,7 @@ pub struct StateDirs {
     /// Directory for the confirmed plan and the certificate
     #[arg(long, env = "SLUICE_STATE", default_value = "/var/lib/sluice-agent")]
     pub state: PathBuf,
-    /// Directory on a bpf file system for what outlives the agent
+    /// Directory on a BPF file system for pinned programs and maps
     #[arg(long, env = "SLUICE_BPFFS", default_value = "/sys/fs/bpf/sluice")]
     pub bpffs: PathBuf,
 }
@@ -97,13 +97,13 @@ pub struct StateDirs {
 pub struct DetachArgs {
     #[command(flatten)]
     pub dirs: StateDirs,
-    /// How long to wait for an agent that still runs, as 30s
+    /// How long to wait for a running agent to exit, such as 30s
     #[arg(long, default_value = "0s", value_parser = wait)]
     pub wait: Duration,
-    /// Also remove what is in the state directory, the node's certificate with it
+    /// Also empty the state directory, including the node's certificate
     #[arg(long)]
     pub forget: bool,
-    /// Afterwards do nothing until told to end (for a pod that is done when it runs)
+    /// Keep running after detaching, until terminated (for a DaemonSet pod)
     #[arg(long)]
     pub stay: bool,
 }
@@ -112,7 +112,10 @@ impl TryFrom<RunArgs> for Config {
     type Error = anyhow::Error;
 
     fn try_from(args: RunArgs) -> anyhow::Result<Config> {
-        anyhow::ensure!(!args.node.is_empty(), "--node is missing: the name that the join token is for");
+        anyhow::ensure!(
+            !args.node.is_empty(),
+            "--node is missing: pass the node name that the join token was issued for"
+        );
         anyhow::ensure!(!args.operator.is_empty(), "--operator is missing: HOST:PORT, as in 192.0.2.1:9443");
         let StateDirs { state, bpffs } = args.dirs;
         Ok(Config {
@@ -135,7 +138,7 @@ impl TryFrom<RunArgs> for Config {
 pub fn label(text: &str) -> Result<(String, String), String> {
     match text.split_once('=') {
         Some((key, value)) if !key.is_empty() => Ok((key.to_owned(), value.to_owned())),
-        _ => Err(format!("`{text}` is no label: write KEY=VALUE, as in role=edge")),
+        _ => Err(format!("`{text}` is not a label: write KEY=VALUE, as in role=edge")),
     }
 }
 
@@ -144,12 +147,12 @@ pub fn wait(text: &str) -> Result<Duration, String> {
     let parsed = text.parse::<jiff::SignedDuration>().ok();
     parsed
         .and_then(|duration| Duration::try_from(duration).ok())
-        .ok_or_else(|| format!("`{text}` is no time to wait: write 60s or 2m"))
+        .ok_or_else(|| format!("`{text}` is not a duration: write 60s or 2m"))
 }
 
 fn duration(text: &str) -> Result<Duration, String> {
     let long_enough = wait(text).ok().filter(|duration| *duration >= Duration::from_millis(100));
-    long_enough.ok_or_else(|| format!("`{text}` is no interval of 100ms or more: write 1s or 500ms"))
+    long_enough.ok_or_else(|| format!("`{text}` is not an interval of 100ms or more: write 1s or 500ms"))
 }
 
 #[cfg(test)]

@@ -33,7 +33,7 @@ impl DatapathHandle {
         };
         let thread =
             std::thread::Builder::new().name("datapath".into()).spawn(body).context("starting a thread")?;
-        result.await.context("the data plane's thread ended")??;
+        result.await.context("the datapath thread has stopped")??;
         Ok((DatapathHandle { work }, thread))
     }
 
@@ -45,7 +45,7 @@ impl DatapathHandle {
     ) -> anyhow::Result<R> {
         let (answer, result) = oneshot::channel();
         let work: Work = Box::new(move |datapath| _ = answer.send(work(datapath)));
-        self.work.send(work).ok().context("the data plane's thread ended")?;
-        result.await.context("the data plane's thread ended")
+        self.work.send(work).ok().context("the datapath thread has stopped")?;
+        result.await.context("the datapath thread has stopped")
     }
 }

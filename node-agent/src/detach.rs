@@ -42,7 +42,7 @@ pub async fn detach(args: DetachArgs) -> anyhow::Result<()> {
             let path = entry?.path();
             std::fs::remove_file(&path).with_context(|| format!("removing {}", path.display()))?;
         }
-        println!("forgotten: all in {}", state.display());
+        println!("removed all state in {}", state.display());
     }
     Ok(())
 }
@@ -69,7 +69,7 @@ async fn detach_programs(netlink: &Netlink, bpffs: &Path) -> anyhow::Result<()> 
     let detach = move || Datapath::open(bpffs, State::default())?.detach_all();
     let detached = tokio::task::spawn_blocking(detach).await??;
     for index in &detached {
-        let name = names.get(index).map_or("an interface that is gone", |link| link.name.as_str());
+        let name = names.get(index).map_or("a deleted interface", |link| link.name.as_str());
         println!("detached from {name} (index {index})");
     }
     if detached.is_empty() {

@@ -150,7 +150,7 @@ impl Engine {
                 Some(dialling) = inputs.dialling.recv() => self.allow_operators(dialling).await?,
                 Some(update) = inputs.updates.recv() => self.update(update).await?,
                 changes = inputs.changes.recv() => {
-                    self.on_host_event(changes.context("the watch on the interfaces ended")?).await?;
+                    self.on_host_event(changes.context("the interface watch has stopped")?).await?;
                 }
                 Ok(()) = inputs.last_heartbeat.changed() => {
                     let at = *inputs.last_heartbeat.borrow_and_update();
@@ -178,12 +178,12 @@ impl Engine {
         if self.operators != dialling.endpoints {
             self.operators.clone_from(&dialling.endpoints);
             if let Err(error) = self.store.put(OPERATORS, &self.operators) {
-                tracing::warn!(%error, "the operator's addresses could not be kept");
+                tracing::warn!(%error, "cannot store the operator's addresses");
             }
         }
         let peers = endpoints(&self.operators);
         if let Err(error) = self.datapath.call(move |datapath| datapath.set_control_peers(peers)).await? {
-            tracing::error!(%error, "the operator's answers may be dropped by a policy");
+            tracing::error!(%error, "cannot add the operator to the failsafe; a policy may drop its replies");
         }
         // Nobody waits any more if the client gave up.
         _ = dialling.allowed.send(());
@@ -205,7 +205,7 @@ impl Engine {
                 unmarked
             }
             Err(error) => {
-                tracing::warn!(%error, "counters could not be read");
+                tracing::warn!(%error, "cannot read the counters");
                 false
             }
         };
@@ -223,7 +223,7 @@ impl Engine {
         self.facts_are_stale = read.is_err();
         match read {
             Ok(facts) => self.take_facts(facts),
-            Err(error) => tracing::warn!(%error, "facts could not be read"),
+            Err(error) => tracing::warn!(%error, "cannot read the node's kernel and NIC information"),
         }
         self.publish_facts();
     }

@@ -52,7 +52,7 @@ async fn healthz(State(view): State<HttpState>) -> impl IntoResponse {
     match view.watchdog.missed() {
         None => (StatusCode::OK, "ok\n".to_owned()),
         Some(silent) => {
-            let words = format!("the engine has done nothing for {} s\n", silent.as_secs());
+            let words = format!("the engine has been stalled for {} s\n", silent.as_secs());
             (StatusCode::SERVICE_UNAVAILABLE, words)
         }
     }
@@ -74,9 +74,9 @@ fn ready(held: &AppliedVersion, verdicts: &Verdicts, link: &LinkState) -> Result
     }
     let refused = verdicts.resources.iter().find(|plan| plan.stage() == VerdictStage::Rejected);
     Err(match (refused, link) {
-        (Some(plan), _) => format!("no plan is in force: {}: {}", plan.reason, plan.detail),
-        (None, LinkState::Connected(_)) => "connected; no plan has come yet".to_owned(),
-        (None, LinkState::Waiting(reason)) => format!("no plan, and no operator: {reason}"),
+        (Some(plan), _) => format!("no plan is active: {}: {}", plan.reason, plan.detail),
+        (None, LinkState::Connected(_)) => "connected; waiting for the first plan".to_owned(),
+        (None, LinkState::Waiting(reason)) => format!("no plan, and no connection to the operator: {reason}"),
         (None, LinkState::Connecting) => "no plan; connecting to the operator".to_owned(),
     })
 }
@@ -124,9 +124,9 @@ mod tests {
             // A newer plan that is refused takes nothing from the node.
             (&plan, &refused, &connected, Ok("ok")),
             (&plan, &nothing, &waiting, Ok("enforcing")),
-            (&none, &nothing, &connected, Err("no plan has come yet")),
+            (&none, &nothing, &connected, Err("waiting for the first plan")),
             (&none, &refused, &connected, Err("VerifierRefused")),
-            (&none, &nothing, &waiting, Err("no operator: refused")),
+            (&none, &nothing, &waiting, Err("no connection to the operator: refused")),
             (&none, &nothing, &LinkState::Connecting, Err("connecting")),
         ] {
             let said = ready(held, verdicts, link);

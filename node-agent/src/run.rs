@@ -48,10 +48,7 @@ pub async fn run(config: Config, stop: CancellationToken) -> anyhow::Result<()> 
     let _store = started.store.clone();
     let ended = follow(config, started, listener, stop).await;
     // The last callers are gone; what the data plane was doing is brought to its end.
-    tokio::task::spawn_blocking(move || thread.join())
-        .await?
-        .ok()
-        .context("the data plane's thread panicked")?;
+    tokio::task::spawn_blocking(move || thread.join()).await?.ok().context("the datapath thread panicked")?;
     ended
 }
 
@@ -92,10 +89,10 @@ async fn follow(
     parts.spawn(async move { Ok(sluice_client::run(client, vault, wired.client).await?) });
     let ended = tokio::select! {
         ended = engine.run(wired.inputs, stop.clone()) => ended,
-        Some(part) = parts.join_next() => part.context("a part of the agent panicked").flatten(),
+        Some(part) = parts.join_next() => part.context("an agent task panicked").flatten(),
     };
     parts.shutdown().await;
-    tracing::info!("the agent ends; what is in force stays in force");
+    tracing::info!("the agent is shutting down; policies stay enforced");
     ended
 }
 
@@ -197,5 +194,5 @@ async fn listen(address: Option<SocketAddr>) -> anyhow::Result<Option<TcpListene
     let listener = TcpListener::bind(address).await;
     listener
         .map(Some)
-        .with_context(|| format!("listening on {address} (give another address with --metrics)"))
+        .with_context(|| format!("listening on {address} (choose another address with --metrics)"))
 }

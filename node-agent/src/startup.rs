@@ -37,7 +37,7 @@ pub async fn start(config: &Config) -> anyhow::Result<(Started, JoinHandle<()>)>
         let (epoch, hash, took_ms) =
             (restored.provenance.epoch, restored.schedule.current().hash, begun.elapsed().as_millis() as u64);
         match &restored.outcome {
-            Ok(_) => tracing::info!(%epoch, %hash, took_ms, "the confirmed plan is in force"),
+            Ok(_) => tracing::info!(%epoch, %hash, took_ms, "restored the stored plan"),
             Err(problem) => tracing::error!(%epoch, %hash, reason = problem.reason, "{}", problem.detail),
         }
     }
@@ -83,7 +83,7 @@ async fn restore(
             update.put(&SUCCESSORS, &successors)
         });
         if let Err(error) = kept {
-            tracing::warn!(%error, "counter slots could not be kept");
+            tracing::warn!(%error, "cannot store the counter slots");
         }
         Ok(applied)
     };

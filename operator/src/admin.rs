@@ -171,8 +171,9 @@ impl Admin for AdminService {
         let watching =
             DropWatch::new(self.fleet_status.clone(), principal, visibility, request.into_inner()).await?;
         let watcher = self.drops.watch(watching.node());
-        let watcher =
-            watcher.ok_or_else(|| Status::resource_exhausted("too many watch drops: try again later"))?;
+        let watcher = watcher.ok_or_else(|| {
+            Status::resource_exhausted("too many clients are watching drops: try again later")
+        })?;
         Ok(Response::new(watching.stream(watcher)))
     }
 
@@ -185,7 +186,7 @@ impl Admin for AdminService {
         let (input, _) =
             fleet_status.objects.get(&key).filter(|_| visibility.allows(&key)).ok_or_else(|| {
                 Status::not_found(format!(
-                    "there is no {key}, or you may not see it: `kubectl sluice status`"
+                    "there is no {key}, or you lack permission to see it: see `kubectl sluice status`"
                 ))
             })?;
         let found = revisions::of(&self.raft.state().borrow(), &input.uid);
@@ -202,13 +203,13 @@ impl Admin for AdminService {
         let (reply, answered) = oneshot::channel();
         let question = DiagnoseRequest { key: key.clone(), node: request.node.clone(), reply };
         let stopping =
-            || Status::unavailable("the operator is stopping, or another replica decides now: try again");
+            || Status::unavailable("the operator is stopping, or the leader has changed: try again");
         self.diagnose.send(question).await.map_err(|_| stopping())?;
         match timeout(ANSWER, answered).await {
             Ok(Ok(Some(answer))) => Ok(Response::new(responses::why(key, request.node, answer))),
             Ok(Ok(None)) => Err(responses::no_node(&request.node)),
             Ok(Err(_)) => Err(stopping()),
-            Err(_) => Err(Status::unavailable("the operator agrees on plans just now: try again")),
+            Err(_) => Err(Status::unavailable("the operator is committing plans: try again")),
         }
     }
 
@@ -281,17 +282,21 @@ impl Admin for AdminService {
             given => Some(given),
         };
         let seen = seen.ok_or_else(|| {
-            Status::failed_precondition("no node enforces an epoch that this operator does not know, or none that a store can have had")
+            Status::failed_precondition(
+                "nothing to recover: no node enforces a valid epoch that is ahead of this operator",
+            )
         })?;
         let applied = self.raft.raise(seen).await.map_err(|error| Status::unavailable(error.to_string()))?;
-        tracing::warn!(epoch = %applied.epoch, "recovered: epochs are above those of the lost store");
+        tracing::warn!(epoch = %applied.epoch, "recovered: new epochs are higher than those of the lost store");
         Ok(Response::new(RecoverResponse { epoch: Some(applied.epoch.into()) }))
     }
 
     async fn join(&self, request: Request<JoinRequest>) -> Result<Response<JoinResponse>, Status> {
         self.authorize_write(&request).await?;
         let tokens = self.join.as_ref().ok_or_else(|| {
-            Status::failed_precondition("in a cluster agents join with their ServiceAccount's token")
+            Status::failed_precondition(
+                "join tokens are not needed in a cluster: agents enroll with their ServiceAccount token",
+            )
         })?;
         join_token::token(tokens, request.get_ref(), SystemTime::now()).map(Response::new)
     }

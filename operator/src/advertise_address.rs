@@ -56,7 +56,7 @@ impl OwnAddress {
         let parameters =
             PatchParams { field_manager: Some("sluice-operator".to_owned()), ..PatchParams::default() };
         let patched = timeout(CALL_TIMEOUT, self.maps.patch(CONFIG_MAP, &parameters, &patch)).await;
-        patched.context("the API server does not answer")??;
+        patched.context("the API server is not responding")??;
         Ok(())
     }
 }

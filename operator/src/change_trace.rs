@@ -61,10 +61,10 @@ impl ChangeTracker {
                 continue;
             }
             for refusal in &entry.errors {
-                tracing::warn!(object = %key, generation = entry.generation, "refused: {refusal}");
+                tracing::warn!(object = %key, generation = entry.generation, "rejected: {refusal}");
             }
             if let Some(older) = self.in_progress.remove(key) {
-                older.end(Some("a newer version took its place"));
+                older.end(Some("superseded by a newer generation"));
             }
             self.unplanned.retain(|older| older.key != *key);
             let has_room = self.in_progress.len() + self.settled.len() < MAX_TRACED;
@@ -91,7 +91,7 @@ impl ChangeTracker {
     pub fn committed(&mut self, epoch: Epoch) {
         for edit in self.unplanned.drain(..).filter(|edit| !edit.rejected) {
             let ChangeTrace { key, generation, .. } = &*edit;
-            tracing::info!(object = %key, generation, %epoch, "agreed on");
+            tracing::info!(object = %key, generation, %epoch, "committed");
         }
     }
 
@@ -129,7 +129,7 @@ impl ChangeTracker {
     ) -> Vec<Arc<ChangeTrace>> {
         let all = self.in_progress.values().chain(&self.settled);
         for late in all.filter(|edit| edit.started.elapsed() > LONGEST) {
-            late.end(Some("not on all nodes, or not written down, after ten minutes"));
+            late.end(Some("not programmed on all nodes, or status not written, after ten minutes"));
         }
         let is_known = |edit: &ChangeTrace| {
             let shown = objects.get(&edit.key).filter(|(input, _)| input.generation == edit.generation);

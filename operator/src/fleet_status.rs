@@ -172,7 +172,7 @@ pub fn build(
 /// Those of the source. Objects that vanished have no status that anybody reads.
 fn problems(index: &Index) -> impl Iterator<Item = Problem> {
     let blocked = index.state().mass_deletion.map(|gone| Problem {
-        place: format!("the deletion of {gone} objects that vanished at once"),
+        place: format!("the deletion of {gone} objects that disappeared at once"),
         message: "waits for `kubectl sluice confirm-deletion`".to_owned(),
     });
     index.problems().iter().cloned().chain(blocked)
@@ -180,7 +180,7 @@ fn problems(index: &Index) -> impl Iterator<Item = Problem> {
 
 pub fn lost((node, epoch): (&String, &Epoch)) -> Problem {
     let message = format!(
-        "enforces epoch {epoch}, which this operator's store never agreed on: its volume was lost or is an older copy; \
+        "enforces epoch {epoch}, which this operator never committed: its volume was lost or is an older copy; \
          restore it, or run `kubectl sluice recover`"
     );
     Problem { place: format!("node {node}"), message }

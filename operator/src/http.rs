@@ -45,14 +45,14 @@ impl Readiness {
 
     /// What is missing.
     fn check(&self) -> Result<(), &'static str> {
-        let raft = self.raft.get().ok_or("the store waits for the other replicas")?;
+        let raft = self.raft.get().ok_or("the store is waiting for the other replicas")?;
         if !raft.votes() || !self.caught_up.load(Ordering::Relaxed) {
-            return Err("this replica has no vote, or has not caught up with the others");
+            return Err("this replica is not a voter, or has not caught up with the leader");
         }
         if !raft.is_led() {
-            return Err("no replica decides: most of them are not reached");
+            return Err("there is no leader: a majority of replicas is unreachable");
         }
-        self.desired.borrow().synced.then_some(()).ok_or("the source is not read yet")
+        self.desired.borrow().synced.then_some(()).ok_or("the source has not been read yet")
     }
 }
 
@@ -81,7 +81,7 @@ async fn healthz(State(shared): State<Shared>) -> impl IntoResponse {
     match shared.readiness.pulse.missed() {
         None => (StatusCode::OK, "ok\n".to_owned()),
         Some(silent) => {
-            let words = format!("what decides has done nothing for {} s\n", silent.as_secs());
+            let words = format!("the reconciler has been stalled for {} s\n", silent.as_secs());
             (StatusCode::SERVICE_UNAVAILABLE, words)
         }
     }

@@ -68,7 +68,7 @@ impl LeaderLoop {
                 leadership = self.raft.lead() => leadership?,
                 never = relay(&self.raft, &*self.relay_transport, &self.router, &self.drops, &self.flows) => match never {},
             };
-            tracing::info!(term = leadership.term(), "this replica decides");
+            tracing::info!(term = leadership.term(), "this replica became the leader");
             let outcome = self.lead(&leadership).await;
             self.pulse.rest();
             self.inbox.send_replace(None);
@@ -80,7 +80,7 @@ impl LeaderLoop {
             {
                 return Err(error);
             }
-            tracing::info!(term = leadership.term(), "this replica decides no more");
+            tracing::info!(term = leadership.term(), "this replica is no longer the leader");
         }
     }
 
@@ -108,7 +108,7 @@ impl LeaderLoop {
             fleet_status.send_replace(shown);
             tracing::info!(
                 term = leadership.term(),
-                "this replica decides on: a quorum was out of reach for a moment"
+                "this replica is still the leader after a brief loss of quorum"
             );
         }
     }

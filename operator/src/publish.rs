@@ -114,7 +114,7 @@ impl Publisher {
         let found = loop {
             match self.writer.existing().await {
                 Ok(found) => break found,
-                Err(error) => tracing::warn!(%error, "statuses cannot be read; tried again"),
+                Err(error) => tracing::warn!(%error, "cannot read the statuses; retrying"),
             }
             sleep(Duration::from_secs(1)).await;
         };
@@ -145,7 +145,7 @@ impl Publisher {
                 // The next round makes it anew.
                 Ok(None) => self.cache.remove(&said.key),
                 Err(error) => {
-                    tracing::warn!(object = %said.key, %error, "status not written; tried again");
+                    tracing::warn!(object = %said.key, %error, "cannot write a status; retrying");
                     // It may be the API server that is away, for all of them.
                     return;
                 }
@@ -219,7 +219,7 @@ impl Publisher {
                     self.settled.remove(&key.name);
                     self.reported_drift.remove(&key.name);
                 }
-                Err(error) => tracing::warn!(object = %key, %error, "status not removed; tried again"),
+                Err(error) => tracing::warn!(object = %key, %error, "cannot remove a status; retrying"),
             }
         }
     }
@@ -251,13 +251,13 @@ impl Publisher {
     async fn emit_events(&mut self) {
         while let Some(notice) = self.events.next(Instant::now().into_std()) {
             if let Err(error) = self.writer.emit(&notice).await {
-                tracing::warn!(object = %notice.object, reason = notice.reason, %error, "an event is lost");
+                tracing::warn!(object = %notice.object, reason = notice.reason, %error, "cannot write an Event");
                 return;
             }
         }
         let left_out = self.events.take_dropped();
         if left_out > 0 {
-            tracing::info!(left_out, "more events than anybody would read; statuses say how things are");
+            tracing::info!(left_out, "Events were dropped by the rate limit; statuses are still current");
         }
     }
 
@@ -267,7 +267,7 @@ impl Publisher {
             return;
         }
         for problem in problems.iter().filter(|problem| !self.problems.contains(problem)) {
-            tracing::warn!(%problem, "not in force; the last good version is");
+            tracing::warn!(%problem, "not applied; the last valid version stays active");
         }
         self.writer.write_problems(&problems);
         self.problems = problems;

@@ -313,7 +313,7 @@ impl Reconciler {
         // Lint runs after the commit, so that nodes do not wait for it.
         let warnings = self.lints.of(&self.index, &self.fleet_plan.snapshot);
         self.expected = ExpectedState::of(&self.fleet_plan, warnings);
-        tracing::info!(epoch = %applied.epoch, classes = self.fleet_plan.classes.len(), "plans agreed");
+        tracing::info!(epoch = %applied.epoch, classes = self.fleet_plan.classes.len(), "plans committed");
         Ok(self.publish_status())
     }
 

@@ -155,7 +155,7 @@ async fn open_endpoints(args: &RunArgs, parts: &ModeParts) -> anyhow::Result<End
 fn peers(args: &RunArgs, channels: &Channels) -> anyhow::Result<Option<Peers>> {
     let Some(own) = args.replica.clone() else { return Ok(None) };
     if !args.replicas.contains(&own) {
-        anyhow::bail!("--replica {own} is none of --replicas {}", args.replicas.join(","));
+        anyhow::bail!("--replica {own} is not one of --replicas {}", args.replicas.join(","));
     }
     Ok(Some(Peers { own, all: args.replicas.clone(), transport: Arc::new(channels.clone()) }))
 }
@@ -265,14 +265,14 @@ async fn serve(
         distributed = distributor.serve(listener, tls, routes, restart.clone()) => distributed?,
     }
     if restart.is_cancelled() && !stop.is_cancelled() {
-        anyhow::bail!("this replica is to go on without the others: start it again");
+        anyhow::bail!("this replica is forcing a new cluster: start it again");
     }
     Ok(())
 }
 
 async fn directory_parts(path: &Path, args: &RunArgs) -> anyhow::Result<ModeParts> {
     if args.readiness_taint {
-        anyhow::bail!("--readiness-taint: a directory has no nodes; it goes with --source kubernetes alone");
+        anyhow::bail!("--readiness-taint works only with --source kubernetes");
     }
     std::fs::create_dir_all(&args.data).with_context(|| format!("--data {}", args.data.display()))?;
     let pki = match &args.ca_dir {
@@ -335,7 +335,7 @@ fn fleet(args: &RunArgs) -> anyhow::Result<Fleet> {
 
 fn bind(address: std::net::SocketAddr, flag: &str) -> anyhow::Result<TcpListener> {
     listen(address).with_context(|| {
-        format!("{flag} {address}: another process has this port, or the address is not this host's")
+        format!("{flag} {address}: the port is in use, or the address does not belong to this host")
     })
 }
 

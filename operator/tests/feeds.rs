@@ -127,7 +127,7 @@ async fn a_restart_without_the_network_has_the_last_good_reading() {
 
     let operator = Operator::start(place.path());
     let forbidden = |status: &Value| {
-        status["error"].as_str().is_some_and(|error| error.contains("name it in feedTargets"))
+        status["error"].as_str().is_some_and(|error| error.contains("list it in feedTargets"))
     };
     let said = status(place.path(), forbidden).await;
     assert_eq!((&said["entries"], &said["conditions"][0]["reason"]), (&Value::Null, &"UnreadList".into()));

@@ -5,15 +5,14 @@ use std::io;
 /// An offset is the start of the record that could not be read. In a gzipped capture it counts uncompressed bytes.
 #[derive(Debug, thiserror::Error)]
 pub enum CaptureError {
-    #[error("no capture: it is empty")]
+    #[error("the capture is empty")]
     Empty,
-    #[error("neither pcap nor pcapng: write it with tcpdump -w")]
+    #[error("not a pcap or pcapng file: create one with tcpdump -w")]
     UnknownFormat,
     #[error("is compressed with {0}: unpack it, or compress it with gzip")]
     Compressed(&'static str),
     #[error(
-        "the capture ends in the middle of what begins at byte {offset}: it was cut off, is damaged, or is still \
-         being written"
+        "the capture ends inside the record at byte {offset}: it is truncated, damaged or still being written"
     )]
     Truncated { offset: u64 },
     #[error("the capture is damaged at byte {offset}: {problem}")]

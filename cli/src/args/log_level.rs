@@ -11,13 +11,13 @@ const LEVEL_HELP: &str = "Examples:
   kubectl sluice log-level node/edge-1 info,sluice_client=trace --for 90s
   kubectl sluice log-level operator --reset
 
-In a cluster this runs the command of the same name in the pods, for which you need the right to exec there. Without one it is
-for the operator on this machine; for an agent there is `sluice-agent log-level` on its node.";
+In a cluster, you need the RBAC permission for pods/exec in Sluice's namespace.
+In directory mode, the command reaches only the local operator. For an agent, run `sluice-agent log-level` on its node.";
 
 #[derive(Clone, Debug, Args)]
 #[command(after_help = LEVEL_HELP)]
 pub struct LogLevel {
-    /// operator (each of its replicas), or node/NAME for the agent of a node
+    /// `operator` for all operator replicas, or node/NAME for a node's agent
     pub target: Target,
     #[command(flatten)]
     pub level: LevelArgs,
@@ -36,7 +36,7 @@ impl FromStr for Target {
         match text.split_once('/') {
             None if text == "operator" => Ok(Target::Operator),
             Some(("node", name)) if !name.is_empty() => Ok(Target::Node(name.to_owned())),
-            _ => Err(format!("`{text}` logs nothing: write operator, or node/NAME")),
+            _ => Err(format!("`{text}` is not a component: write operator, or node/NAME")),
         }
     }
 }

@@ -9,21 +9,21 @@ use super::Output;
 
 #[derive(Debug, Subcommand)]
 pub enum Rollout {
-    /// How far the newest versions have come
+    /// Show the progress of rollouts
     Status(RolloutStatus),
-    /// Lets a version go no further
+    /// Pause a rollout at its current wave
     #[command(after_help = "Example:\n  kubectl sluice rollout pause edge")]
     Pause(Order),
-    /// Ends a pause
+    /// Resume a paused rollout
     #[command(after_help = "Example:\n  kubectl sluice rollout resume edge")]
     Resume(Order),
-    /// Brings a version to all nodes at once, whatever its gates say; also one that was taken back
+    /// Apply the latest generation to all nodes at once, ignoring gates and any rollback
     #[command(after_help = "Example:\n  kubectl sluice rollout promote edge")]
     Promote(Order),
-    /// Brings back the version before, also when all nodes have the newest
+    /// Roll back to the previous generation, even after the rollout has finished
     #[command(after_help = "Example:\n  kubectl sluice rollout undo edge")]
     Undo(Order),
-    /// The last ten versions, or what one of them changed
+    /// List the last ten generations, or show the diff of one
     History(History),
 }
 
@@ -31,15 +31,14 @@ const STATUS_HELP: &str = "Examples:
   kubectl sluice rollout status
   kubectl sluice rollout status edge --wait 30m
 
-Exit code with --wait: 0 once all nodes have the newest version, 1 if it is refused, taken back, halted, paused, or not through
-by then.";
+Exit code with --wait: 0 when the rollout has finished; 1 if it is rejected, rolled back, halted or paused, or on timeout.";
 
 #[derive(Clone, Debug, Args)]
 #[command(after_help = STATUS_HELP)]
 pub struct RolloutStatus {
     /// Only this XdpFilter
     pub filter: Option<String>,
-    /// Wait until all nodes have its newest version, as 30m
+    /// Wait up to this long for the rollout to finish, such as 30m
     #[arg(long, value_name = "TIME", value_parser = wait, requires = "filter")]
     pub wait: Option<Duration>,
     #[arg(short, long, value_enum, default_value_t)]
@@ -48,21 +47,21 @@ pub struct RolloutStatus {
 
 #[derive(Clone, Debug, Args)]
 pub struct Order {
-    /// The XdpFilter
+    /// Name of the XdpFilter
     pub filter: String,
 }
 
 const HISTORY_HELP: &str = "Examples:
   kubectl sluice rollout history edge
-  kubectl sluice rollout history edge --revision 7   (what it changed)
-  kubectl sluice rollout history edge -o yaml        (all of them, whole)";
+  kubectl sluice rollout history edge --revision 7   (show its diff)
+  kubectl sluice rollout history edge -o yaml        (print every generation in full)";
 
 #[derive(Clone, Debug, Args)]
 #[command(after_help = HISTORY_HELP)]
 pub struct History {
-    /// The XdpFilter
+    /// Name of the XdpFilter
     pub filter: String,
-    /// Show how this generation differs from the one before it
+    /// Show the diff between this generation and the previous one
     #[arg(long, value_name = "GENERATION")]
     pub revision: Option<i64>,
     #[arg(short, long, value_enum, default_value_t)]

@@ -13,14 +13,14 @@ const WHY_HELP: &str = "Examples:
   kubectl sluice why edge-1 XdpLoadBalancer/web/shop
   kubectl sluice why edge-1 edge -o json | jq -r .reason
 
-What the operator and the node's agent know of the two: not selected (by which label), refused, waiting for its wave, not
-reached, in the way of something on the node, or in force, since when and with which epoch.
-Exit code 0 if the newest version is in force there, else 1.";
+For an enforced policy, the output shows the epoch and the time it was applied. Otherwise it gives the reason, such as
+a label mismatch, a rejection, a later rollout wave or an unreachable agent.
+The exit code is 0 if the node enforces the latest generation, and 1 otherwise.";
 
 #[derive(Clone, Debug, Args)]
 #[command(after_help = WHY_HELP)]
 pub struct Why {
-    /// The node
+    /// Name of the node
     pub node: String,
     /// NAME, NAMESPACE/NAME, KIND/NAME or KIND/NAMESPACE/NAME of a policy or address set
     pub policy: PolicyName,
@@ -77,7 +77,7 @@ impl FromStr for PolicyName {
             _ => None,
         };
         found.filter(|_| parts.iter().all(|part| !part.is_empty())).ok_or_else(|| {
-            format!("`{text}` is no policy: write edge, web/shop, XdpFilter/edge or XdpLoadBalancer/web/shop")
+            format!("`{text}` is not a policy name: write edge, web/shop, XdpFilter/edge or XdpLoadBalancer/web/shop")
         })
     }
 }

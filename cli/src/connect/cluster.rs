@@ -37,8 +37,8 @@ async fn api_server(connection: &Connection) -> anyhow::Result<ApiServer> {
     };
     let missing = |error| {
         anyhow!(
-            "no cluster, and no operator on this machine: give --kubeconfig, or --data or --pki of an operator without \
-             a cluster ({error})"
+            "found no cluster and no local operator: pass --kubeconfig, or --data or --pki for directory mode \
+             ({error})"
         )
     };
     match kubeconfig {

@@ -41,13 +41,15 @@ fn no_answer(error: &Error, address: &str, pki: &Path) -> anyhow::Error {
     if causes.any(untrusted) {
         let ca = pki.join("ca.crt");
         return anyhow!(
-            "what listens at {address} is not the operator that {} is of: is --operator right, and --data or --pki? \
-             ({})",
+            "the server at {address} does not match the certificates in {}: check --operator, and --data or --pki ({})",
             ca.display(),
             root(error)
         );
     }
-    anyhow!("no operator at {address}: is it running, and is --operator right? ({})", root(error))
+    anyhow!(
+        "no operator at {address}: check that it is running and that --operator is correct ({})",
+        root(error)
+    )
 }
 
 fn root(error: &Error) -> String {
@@ -59,9 +61,9 @@ fn read(pki: &Path, name: &str) -> anyhow::Result<String> {
     std::fs::read_to_string(&file).map_err(|error| {
         let way_out = match error.kind() {
             ErrorKind::PermissionDenied => {
-                "run this as root, or copy ca.crt, admin.crt and admin.key to a directory of yours and give it as --pki"
+                "run this as root, or copy ca.crt, admin.crt and admin.key to your own directory and pass it as --pki"
             }
-            _ => "give the operator's data directory with --data",
+            _ => "pass the operator's data directory with --data",
         };
         anyhow!("{}: {error}: {way_out}", file.display())
     })

@@ -32,7 +32,7 @@ impl Outage {
     pub fn say(&mut self, error: &anyhow::Error) {
         let words = format!("{error:#}");
         if words != self.0 {
-            eprintln!("{words}; trying again");
+            eprintln!("{words}; retrying");
             self.0 = words;
         }
     }

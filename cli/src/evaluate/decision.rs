@@ -114,15 +114,15 @@ impl Decision {
         };
         let is_audit = self.mode == Some("Audit");
         let by = match (*stage, &self.rule) {
-            (_, Some(rule)) if is_audit => format!("rule {rule} of {policy} would drop it, but for Audit"),
-            (_, None) if is_audit => format!("{policy} would drop it, but for Audit"),
+            (_, Some(rule)) if is_audit => format!("rule {rule} of {policy} would drop it (Audit mode)"),
+            (_, None) if is_audit => format!("{policy} would drop it (Audit mode)"),
             (_, Some(rule)) => format!("rule {rule} of {policy}"),
-            ("Default", None) if policy.is_empty() => "nothing decided".to_owned(),
+            ("Default", None) if policy.is_empty() => "no rule matched".to_owned(),
             ("Default", None) => format!("the default action of {policy}"),
             ("Malformed", None) if policy.is_empty() && *verdict == "Drop" => {
-                "before every rule: headers that hide from them".to_owned()
+                "before every rule: headers that would evade the rules".to_owned()
             }
-            ("Malformed", None) if policy.is_empty() => "nothing decided; a header is broken".to_owned(),
+            ("Malformed", None) if policy.is_empty() => "no rule matched; a header is malformed".to_owned(),
             ("Malformed", None) => format!("the malformed setting of {policy}"),
             ("Established", None) => format!("allowEstablished of {policy}"),
             ("LoadBalancer", None) => format!("load balancer {policy}"),
@@ -138,7 +138,7 @@ impl Decision {
             let rule = rule.as_deref().unwrap_or("its default");
             format!("{policy} would drop it by {rule}")
         });
-        let guess = self.guess.then(|| "a guess: headers cut".to_owned());
+        let guess = self.guess.then(|| "a guess: headers truncated".to_owned());
         [backend, would_drop, guess].into_iter().flatten().collect::<Vec<_>>().join("; ")
     }
 }

@@ -33,7 +33,7 @@ impl Kernel {
         loaded
             .set_surroundings(&plan, &place.node_address)
             .context("addresses and next hops of the simulated node")?;
-        loaded.put_sets(&plan, &policies.sets).context("putting the address sets into the kernel")?;
+        loaded.put_sets(&plan, &policies.sets).context("loading the address sets into the kernel")?;
         Ok(Kernel { plan, loaded })
     }
 
@@ -107,9 +107,9 @@ fn refused(error: LoadError) -> anyhow::Error {
     };
     if anyhow::Chain::new(&error).any(denied) {
         return anyhow!(
-            "no privilege to load the program: run this as root (or with CAP_BPF, CAP_NET_ADMIN and CAP_PERFMON), or \
-             add --interpret, which needs none"
+            "no permission to load the eBPF program: run this as root (or with CAP_BPF, CAP_NET_ADMIN and \
+             CAP_PERFMON), or add --interpret, which needs no privileges"
         );
     }
-    anyhow::Error::new(error).context("the kernel does not take the program (--interpret works without it)")
+    anyhow::Error::new(error).context("the kernel rejected the eBPF program (--interpret does not need it)")
 }

@@ -143,8 +143,8 @@ pub fn result(considered: &Considered, packet: &Packet) -> String {
     let action = if drops_later && packet.is_later_fragment() { "Drop" } else { action(rule) };
     let note = match rule.action {
         _ if mode(considered) == "Audit" => " (Audit: only counted)",
-        Action::RateLimit(_) if action != "Drop" => " (within the rate: goes on)",
-        Action::Count | Action::Mark(_) if action != "Drop" => " (goes on)",
+        Action::RateLimit(_) if action != "Drop" => " (within the rate: continues)",
+        Action::Count | Action::Mark(_) if action != "Drop" => " (continues)",
         _ => "",
     };
     format!("matches: {action}{note}")
@@ -194,7 +194,7 @@ pub fn packet(packet: &Packet) -> String {
     let mut line = match (packet.ip, packet.ether_type) {
         (Some(ip), _) => format!("{} -> {}", ip.source, ip.destination),
         (None, Some(number)) => format!("EtherType {number:#06x}"),
-        (None, None) => "no whole Ethernet header".to_owned(),
+        (None, None) => "truncated Ethernet header".to_owned(),
     };
     if let Some(number) = packet.protocol {
         line += &format!(", {}", protocol(number));

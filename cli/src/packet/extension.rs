@@ -28,7 +28,7 @@ fn eights(layer: &mut Layer) -> Result<Vec<u8>, String> {
     let mut data = layer.bytes("data")?;
     let length = (data.len() + 2).next_multiple_of(8);
     data.resize(length - 2, 0);
-    let eights = u8::try_from(length / 8 - 1).map_err(|_| "data: at most 2046 bytes fit in: write fewer")?;
+    let eights = u8::try_from(length / 8 - 1).map_err(|_| "data is longer than 2046 bytes: shorten it")?;
     Ok([&[eights][..], &data].concat())
 }
 

@@ -18,7 +18,7 @@ pub fn v4(layer: &mut Layer, behind: &Behind) -> Result<Behind, String> {
     let mut options = layer.bytes("options")?;
     options.resize(options.len().next_multiple_of(4), 0);
     let options =
-        Ipv4Options::try_from(&options[..]).map_err(|_| "options: at most 40 bytes fit in: write fewer")?;
+        Ipv4Options::try_from(&options[..]).map_err(|_| "options is longer than 40 bytes: shorten it")?;
     let length = 20 + options.len();
     let (class, offset) = (class(layer, "tos")?, layer.number("offset", 0u16)?);
     let flags = layer.take("flags", fragment_flags)?.unwrap_or_default();
@@ -88,7 +88,10 @@ fn fragment_flags(text: &str) -> Result<(bool, bool), String> {
 /// Bytes, of which fragments count eights.
 pub fn fragment_offset(bytes: u16) -> Result<IpFragOffset, String> {
     if !bytes.is_multiple_of(8) {
-        return Err(format!("offset={bytes} counts bytes and is no multiple of 8: write {}", bytes / 8 * 8));
+        return Err(format!(
+            "offset={bytes} is in bytes and must be a multiple of 8: write {}",
+            bytes / 8 * 8
+        ));
     }
     Ok(IpFragOffset::try_new(bytes / 8).expect("thirteen bits are left"))
 }

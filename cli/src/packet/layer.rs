@@ -102,13 +102,13 @@ pub fn integer(text: &str) -> Result<u64, String> {
         Some(digits) => u64::from_str_radix(digits, 16),
         None => text.parse(),
     };
-    parsed.map_err(|_: ParseIntError| "is no number: write one as 53 or 0x35".to_owned())
+    parsed.map_err(|_: ParseIntError| "is not a number: write one such as 53 or 0x35".to_owned())
 }
 
 pub fn hex(text: &str) -> Result<Vec<u8>, String> {
     let digits: Vec<u32> = text.chars().filter_map(|digit| digit.to_digit(16)).collect();
     if digits.len() != text.chars().count() || !digits.len().is_multiple_of(2) {
-        return Err("is not made of bytes: write two hexadecimal digits for each, as 0d0a".to_owned());
+        return Err("is not a byte string: write two hexadecimal digits per byte, such as 0d0a".to_owned());
     }
     Ok(digits.chunks_exact(2).map(|pair| (pair[0] << 4 | pair[1]) as u8).collect())
 }
@@ -120,13 +120,15 @@ pub fn mac(text: &str) -> Result<[u8; 6], String> {
         .try_into()
         .ok()
         .filter(|_| whole)
-        .ok_or_else(|| "is no MAC address: write one as 02:00:00:00:00:01".to_owned())
+        .ok_or_else(|| "is not a MAC address: write one such as 02:00:00:00:00:01".to_owned())
 }
 
 pub fn ipv4(text: &str) -> Result<Ipv4Addr, String> {
-    text.parse().map_err(|_| "is no IPv4 address: write one as 192.0.2.1 (IPv6 stands in ip6)".to_owned())
+    text.parse()
+        .map_err(|_| "is not an IPv4 address: write one such as 192.0.2.1 (use ip6 for IPv6)".to_owned())
 }
 
 pub fn ipv6(text: &str) -> Result<Ipv6Addr, String> {
-    text.parse().map_err(|_| "is no IPv6 address: write one as 2001:db8::1 (IPv4 stands in ip)".to_owned())
+    text.parse()
+        .map_err(|_| "is not an IPv6 address: write one such as 2001:db8::1 (use ip for IPv4)".to_owned())
 }

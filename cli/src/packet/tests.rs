@@ -65,25 +65,25 @@ fn lengths_and_checksums_fit_unless_they_are_given() {
 #[test]
 fn a_mistake_is_named_with_what_to_write() {
     for (description, says) in [
-        ("", "no packet: write one as `ip src=192.0.2.1"),
+        ("", "the packet is empty: write one such as `ip src=192.0.2.1"),
         ("ip / / tcp", "an empty layer"),
         ("ip / tcpp", "tcpp: no such layer: \"tcpp\": did you mean tcp?"),
         ("ip / zzz", "no such layer: \"zzz\": write eth, vlan"),
         ("ip / tcp dports=2", "tcp: no such field: \"dports\": did you mean dport?"),
         ("ip / tcp dport", "\"dport\" has no value: write dport=VALUE"),
         ("ip / tcp dport=1 dport=2", "dport is given twice"),
-        ("ip / tcp dport=http", "tcp: dport=\"http\" is no number: write one as 53"),
+        ("ip / tcp dport=http", "tcp: dport=\"http\" is not a number: write one such as 53"),
         ("ip / tcp dport=65536", "at most 65535"),
         ("ip / tcp flags=X", "has no such flag"),
-        ("ip src=2001:db8::1", "ip: src=\"2001:db8::1\" is no IPv4 address"),
-        ("ip offset=9", "no multiple of 8: write 8"),
+        ("ip src=2001:db8::1", "ip: src=\"2001:db8::1\" is not an IPv4 address"),
+        ("ip offset=9", "must be a multiple of 8: write 8"),
         ("vlan id=4096", "at most 4095"),
-        ("eth src=02:00", "is no MAC address"),
-        ("tcp dport=1", "eth: tcp stands behind ip or ip6: write one in between"),
-        ("ip / arp", "ip: arp cannot stand behind it"),
+        ("eth src=02:00", "is not a MAC address"),
+        ("tcp dport=1", "eth: tcp must follow ip or ip6: insert one of them"),
+        ("ip / arp", "ip: arp cannot follow it"),
         ("ip / payload 0", "two hexadecimal digits"),
         ("payload 00 / ip", "write payload last"),
-        ("ip / eth", "eth stands first"),
+        ("ip / eth", "eth must be the first layer"),
     ] {
         let error = frame(description).expect_err(description);
         assert!(error.contains(says), "{description}: {error}");

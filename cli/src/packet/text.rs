@@ -4,7 +4,9 @@ use super::layer::Layer;
 
 pub fn layers(description: &str) -> Result<Vec<Layer>, String> {
     if description.trim().is_empty() {
-        return Err("no packet: write one as `ip src=192.0.2.1 / tcp dport=443 flags=S`".to_owned());
+        return Err(
+            "the packet is empty: write one such as `ip src=192.0.2.1 / tcp dport=443 flags=S`".to_owned()
+        );
     }
     description.split('/').map(layer).collect()
 }

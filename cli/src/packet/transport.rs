@@ -27,7 +27,7 @@ pub fn tcp(layer: &mut Layer, behind: &Behind) -> Result<Behind, String> {
     header.acknowledgment_number = layer.number("ack", 0)?;
     let mut options = layer.bytes("options")?;
     options.resize(options.len().next_multiple_of(4), 0);
-    header.set_options_raw(&options).map_err(|_| "options: at most 40 bytes fit in: write fewer")?;
+    header.set_options_raw(&options).map_err(|_| "options is longer than 40 bytes: shorten it")?;
     let mut bytes = header.to_bytes().to_vec();
     bytes[12] = layer.number("doff", bytes[12] >> 4)? << 4;
     bytes[13] = layer.take("flags", tcp_flags)?.unwrap_or(0b10);
@@ -91,7 +91,7 @@ pub fn esp(layer: &mut Layer, behind: &Behind) -> Result<Behind, String> {
 /// The last layer: bytes as they are, or as many zeros.
 pub fn payload(layer: &mut Layer, behind: &Behind) -> Result<Behind, String> {
     if !behind.name.is_empty() {
-        return Err(format!("{} stands behind it: write payload last", behind.name));
+        return Err(format!("{} follows it: write payload last", behind.name));
     }
     let digits = layer.bare();
     let mut bytes = hex(&digits).map_err(|error| format!("\"{digits}\" {error}"))?;

@@ -43,7 +43,7 @@ impl SetFiles {
     ) -> anyhow::Result<BTreeMap<String, AddressSet>> {
         let fetched = if fetch { self.fetch(fleet)? } else { BTreeMap::new() };
         let unfetched = || ListState {
-            fault: Some("is a feed, and nothing is fetched without --fetch".to_owned()),
+            fault: Some("is a feed: pass --fetch to download it".to_owned()),
             ..ListState::default()
         };
         let list = |definition: &SetDefinition, wanted: &ListRef| match wanted {

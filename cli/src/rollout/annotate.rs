@@ -21,8 +21,8 @@ pub async fn give(connection: &Connection, name: &str, command: RolloutCommand) 
     let command = TargetedCommand { command, generation: generation(&filter, &rollout) };
     if !is_cluster(connection) {
         bail!(
-            "without a cluster the file decides: write `annotations: {{{ANNOTATION}: {command}}}` under metadata of XdpFilter \
-             {name}"
+            "in directory mode, edit the file instead: write `annotations: {{{ANNOTATION}: {command}}}` under \
+             metadata of XdpFilter {name}"
         );
     }
     let filters: Api<XdpFilter> = Api::all(cluster_client(connection).await?);

@@ -25,7 +25,8 @@ pub async fn run(connection: &Connection, args: &History) -> anyhow::Result<Exit
     let request = ListRequest { name: args.filter.clone() };
     let found = answer(operator.list_revisions(request).await)?.revisions;
     let version = |revision: sluice_proto::v1::Revision| {
-        let spec = serde_json::from_str(&revision.spec).context("the operator's answer is no JSON")?;
+        let spec =
+            serde_json::from_str(&revision.spec).context("the operator's response is not valid JSON")?;
         let at = jiff::Timestamp::from_millisecond(revision.at).unwrap_or_default();
         Ok(Version { generation: revision.generation, at: format!("{at:.0}"), spec })
     };
@@ -68,7 +69,7 @@ fn changed(before: &str, after: &str) -> String {
 fn print_changes(versions: &[Version], generation: i64) -> anyhow::Result<()> {
     let Some(index) = versions.iter().position(|version| version.generation == generation) else {
         let known: Vec<String> = versions.iter().map(|version| version.generation.to_string()).collect();
-        bail!("generation {generation} is not kept: those are {}", known.join(", "));
+        bail!("generation {generation} is not in the history, which has {}", known.join(", "));
     };
     let after = yaml(&versions[index].spec)?;
     let Some(before) = index.checked_sub(1).map(|index| &versions[index]) else {

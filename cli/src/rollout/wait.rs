@@ -48,7 +48,7 @@ pub async fn until_through(
                 };
                 if now >= end {
                     if course == Course::Unread {
-                        bail!("the operator has not read the newest version of XdpFilter {name} yet");
+                        bail!("the operator has not read the latest generation of XdpFilter {name} yet");
                     }
                     return with_rollout(name, filter);
                 }
@@ -71,7 +71,7 @@ pub async fn until_read(
         match course(saved.as_ref(), filter.as_ref()) {
             Course::Unread if Instant::now() < until => sleep(POLL).await,
             Course::Unread => {
-                bail!("the operator has not read the newest version of XdpFilter {name} yet: try again")
+                bail!("the operator has not read the latest generation of XdpFilter {name} yet: try again")
             }
             _ => return with_rollout(name, filter),
         }

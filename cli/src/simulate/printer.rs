@@ -66,7 +66,7 @@ impl Printer {
         }
         if self.guesses > 0 {
             eprintln!(
-                "note: {} packets were cut inside their headers, so their verdicts are guesses: capture more of each \
+                "note: {} packets have truncated headers, so their verdicts are guesses: capture whole packets \
                  (tcpdump -s 0)",
                 self.guesses
             );

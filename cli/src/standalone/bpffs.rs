@@ -21,13 +21,14 @@ pub fn ensure(pins: &Path) -> anyhow::Result<Option<PathBuf>> {
     let is_empty = fs::read_dir(at).with_context(|| at.display().to_string())?.next().is_none();
     ensure!(
         is_empty,
-        "--bpffs {}: {} is neither empty nor a bpf file system: run `mount -t bpf bpf /sys/fs/bpf` and give a path below",
+        "--bpffs {}: {} is neither empty nor a bpf file system: run `mount -t bpf bpf /sys/fs/bpf` and pass a path \
+         below it",
         pins.display(),
         at.display()
     );
     let flags = MsFlags::MS_NOSUID | MsFlags::MS_NODEV | MsFlags::MS_NOEXEC;
     mount(Some("bpf"), at, Some("bpf"), flags, Some("mode=0700"))
-        .with_context(|| format!("mount a bpf file system at {}: root is needed", at.display()))?;
+        .with_context(|| format!("mounting a bpf file system at {} needs root", at.display()))?;
     Ok(Some(at.to_owned()))
 }
 

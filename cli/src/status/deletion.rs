@@ -27,13 +27,14 @@ fn said(seen: Option<&[PolicyStatus]>) -> String {
     let leaving: Vec<&str> = leaving.map(|policy| policy.name.as_str()).collect();
     let mut parts = Vec::new();
     if held {
-        parts.push("what vanished from the source is taken off the nodes".to_owned());
+        parts
+            .push("the objects that disappeared from the source are being removed from the nodes".to_owned());
     }
     if !leaving.is_empty() {
-        parts.push(format!("what went wave by wave is taken off all nodes at once: {}", leaving.join(", ")));
+        parts.push(format!("staged deletions now apply to all nodes at once: {}", leaving.join(", ")));
     }
     if parts.is_empty() {
-        return "nothing is held: no deletion waits for a confirmation".to_owned();
+        return "no deletion is waiting for confirmation".to_owned();
     }
     format!("confirmed: {}", parts.join("; "))
 }
@@ -54,11 +55,12 @@ mod tests {
         };
         let (stays, held) = (policy("a", "RollingOut", false), policy("b", MASS_DELETION, false));
         let leaves = policy("c", "RollingOut", true);
-        assert!(said(Some(std::slice::from_ref(&stays))).starts_with("nothing is held"));
-        let vanished = "confirmed: what vanished from the source is taken off the nodes";
+        assert!(said(Some(std::slice::from_ref(&stays))).starts_with("no deletion is waiting"));
+        let vanished =
+            "confirmed: the objects that disappeared from the source are being removed from the nodes";
         assert_eq!(said(Some(&[stays.clone(), held.clone()])), vanished);
         assert_eq!(said(None), vanished, "nobody could look");
-        let left = "what went wave by wave is taken off all nodes at once: c";
+        let left = "staged deletions now apply to all nodes at once: c";
         assert_eq!(said(Some(&[stays, leaves.clone()])), format!("confirmed: {left}"));
         assert_eq!(said(Some(&[held, leaves])), format!("{vanished}; {left}"));
     }

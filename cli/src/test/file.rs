@@ -110,7 +110,7 @@ pub fn read(path: &Path) -> anyhow::Result<Vec<Case>> {
     // Parsing the text again gives type errors a line and a column.
     let Tests { tests } = file.parse().map_err(|problem| anyhow!("{problem}"))?;
     reject(&file, tests.iter().enumerate().flat_map(|(index, case)| case.problems(index)))?;
-    ensure!(!tests.is_empty(), "{}: no tests in it", name.display());
+    ensure!(!tests.is_empty(), "{}: no tests found", name.display());
     Ok(tests)
 }
 
@@ -144,17 +144,17 @@ impl Case {
         let mut refuse =
             |path: &str, message: String| problems.push((format!("tests[{index}]{path}"), message));
         if self.packet.is_some() == self.pcap.is_some() {
-            refuse("", "has to have one packet: write either packet or pcap".to_owned());
+            refuse("", "must have exactly one packet: write either packet or pcap".to_owned());
         }
         if [verdict, policy, rule, stage, mode].iter().all(|field| field.is_none()) {
-            refuse(".expect", "expects nothing: write verdict, policy, rule, stage or mode".to_owned());
+            refuse(".expect", "has no expectations: write verdict, policy, rule, stage or mode".to_owned());
         }
         for (name, value, known) in
             [("verdict", verdict, &VERDICTS[..]), ("stage", stage, &STAGES), ("mode", mode, &MODES)]
         {
             if let Some(value) = value.as_deref().filter(|value| !known.contains(value)) {
                 let path = format!(".expect.{name}");
-                refuse(&path, format!("\"{value}\" is none: write {}", known.join(", ")));
+                refuse(&path, format!("\"{value}\" is not a valid value: write {}", known.join(", ")));
             }
         }
         problems

@@ -36,7 +36,7 @@ impl Report {
             }
         }
         let (all, failed) = (self.tests.len(), self.failed());
-        print_line(format_args!("\n{} of {all} tests hold, {failed} failed", all - failed))
+        print_line(format_args!("\n{} of {all} tests passed, {failed} failed", all - failed))
     }
 }
 

@@ -1,4 +1,4 @@
-# expect: "203.0.113.10/32" is not an IP address: write one as
+# expect: "203.0.113.10/32" is not an IP address: write one such as
 apiVersion: sluice.dev/v1alpha1
 kind: XdpLoadBalancer
 metadata:

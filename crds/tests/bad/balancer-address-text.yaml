@@ -1,4 +1,4 @@
-# expect: "www" is not an IP address: write one as 203.0.113.10 or 2001:db8::10
+# expect: "www" is not an IP address: write one such as 203.0.113.10 or 2001:db8::10
 apiVersion: sluice.dev/v1alpha1
 kind: XdpLoadBalancer
 metadata:

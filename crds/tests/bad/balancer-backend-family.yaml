@@ -1,4 +1,4 @@
-# expect: addresses and backends differ in their families, IPv4 and IPv6
+# expect: addresses and backends must have the same IP families
 apiVersion: sluice.dev/v1alpha1
 kind: XdpLoadBalancer
 metadata:

@@ -1,4 +1,4 @@
-# expect: a virtual address is its own backend: write the server's own address
+# expect: a virtual IP cannot be its own backend: write the server's own address
 apiVersion: sluice.dev/v1alpha1
 kind: XdpLoadBalancer
 metadata:

@@ -1,4 +1,4 @@
-# expect: "2 seconds" is not a length of time: write "2s", "500ms" or "1m30s"
+# expect: "2 seconds" is not a duration: write "2s", "500ms" or "1m30s"
 apiVersion: sluice.dev/v1alpha1
 kind: XdpLoadBalancer
 metadata:

@@ -1,4 +1,4 @@
-# expect: allowEstablished is about packets that come in: remove it, or write another hook
+# expect: allowEstablished applies only to incoming packets: remove it, or use another hook
 apiVersion: sluice.dev/v1alpha1
 kind: XdpFilter
 metadata:

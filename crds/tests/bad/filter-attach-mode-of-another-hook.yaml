@@ -1,4 +1,4 @@
-# expect: mode says how XDP is attached, and hook is another: remove mode, or write hook: Xdp
+# expect: mode applies only to hook Xdp: remove mode, or write hook: Xdp
 apiVersion: sluice.dev/v1alpha1
 kind: XdpFilter
 metadata:

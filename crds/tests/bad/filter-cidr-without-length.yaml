@@ -1,4 +1,4 @@
-# expect: "192.0.2.1/" is not a prefix: write an address and a length, as 192.0.2.0/24
+# expect: "192.0.2.1/" is not a prefix: write an address and a length, such as 192.0.2.0/24
 apiVersion: sluice.dev/v1alpha1
 kind: XdpFilter
 metadata:

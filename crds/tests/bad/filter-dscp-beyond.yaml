@@ -1,4 +1,4 @@
-# expect: "64" is beyond the last code point: write at most 63
+# expect: "64" exceeds the highest code point: write at most 63
 apiVersion: sluice.dev/v1alpha1
 kind: XdpFilter
 metadata:

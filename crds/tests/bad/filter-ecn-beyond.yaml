@@ -1,4 +1,4 @@
-# expect: "4" is beyond the last ECN code point: write at most 3
+# expect: "4" exceeds the highest ECN code point: write at most 3
 apiVersion: sluice.dev/v1alpha1
 kind: XdpFilter
 metadata:

@@ -1,4 +1,4 @@
-# expect: no prefix is named: write cidrs, sets or except, or remove the field
+# expect: no prefix is set: write cidrs, sets or except, or remove the field
 apiVersion: sluice.dev/v1alpha1
 kind: XdpFilter
 metadata:

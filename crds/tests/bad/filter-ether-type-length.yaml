@@ -1,4 +1,4 @@
-# expect: "0x05dc" is the length of an 802.3 frame and no EtherType: write at least "0x0600"
+# expect: "0x05dc" is an 802.3 frame length, not an EtherType: write at least "0x0600"
 apiVersion: sluice.dev/v1alpha1
 kind: XdpFilter
 metadata:

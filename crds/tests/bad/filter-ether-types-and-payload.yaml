@@ -1,4 +1,4 @@
-# expect: etherTypes without IPv4 and IPv6 beside fields of IP packets never match: add IPv4 or IPv6 to etherTypes, or remove the others
+# expect: IP fields never match, because etherTypes has neither IPv4 nor IPv6: add IPv4 or IPv6 to etherTypes, or remove the IP fields
 apiVersion: sluice.dev/v1alpha1
 kind: XdpFilter
 metadata:

@@ -1,4 +1,4 @@
-# expect: etherTypes without IPv4 and IPv6 beside fields of IP packets never match
+# expect: IP fields never match, because etherTypes has neither IPv4 nor IPv6
 apiVersion: sluice.dev/v1alpha1
 kind: XdpFilter
 metadata:

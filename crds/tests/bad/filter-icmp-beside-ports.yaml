@@ -1,4 +1,4 @@
-# expect: icmp beside ports or tcpFlags never matches: write two rules
+# expect: icmp combined with ports or tcpFlags never matches: write two rules
 apiVersion: sluice.dev/v1alpha1
 kind: XdpFilter
 metadata:

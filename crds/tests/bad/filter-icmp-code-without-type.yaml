@@ -1,4 +1,4 @@
-# expect: a code means nothing without its type: add type
+# expect: code requires type: add type
 apiVersion: sluice.dev/v1alpha1
 kind: XdpFilter
 metadata:

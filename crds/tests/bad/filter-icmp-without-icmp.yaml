@@ -1,4 +1,4 @@
-# expect: icmp beside protocols without ICMP never matches: add ICMP or IPv6-ICMP to protocols, or remove icmp
+# expect: icmp never matches without an ICMP protocol: add ICMP or IPv6-ICMP to protocols, or remove icmp
 apiVersion: sluice.dev/v1alpha1
 kind: XdpFilter
 metadata:

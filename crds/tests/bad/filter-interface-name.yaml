@@ -1,4 +1,4 @@
-# expect: "eth0/1" cannot be an interface: write a name as ip link shows it
+# expect: "eth0/1" is not a valid interface name: write a name as ip link shows it
 apiVersion: sluice.dev/v1alpha1
 kind: XdpFilter
 metadata:

@@ -1,4 +1,4 @@
-# expect: "eth 0" can match no interface: write a shell pattern as eth*
+# expect: "eth 0" is not a valid interface pattern: write a glob such as eth*
 apiVersion: sluice.dev/v1alpha1
 kind: XdpFilter
 metadata:

@@ -1,4 +1,4 @@
-# expect: "65536-" is beyond the last length: write at most 65535
+# expect: "65536-" exceeds the highest length: write at most 65535
 apiVersion: sluice.dev/v1alpha1
 kind: XdpFilter
 metadata:

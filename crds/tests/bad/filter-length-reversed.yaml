@@ -1,4 +1,4 @@
-# expect: "1500-64" runs backwards: write 64-1500
+# expect: "1500-64" is a reversed range: write 64-1500
 apiVersion: sluice.dev/v1alpha1
 kind: XdpFilter
 metadata:

@@ -1,4 +1,4 @@
-# expect: value has bits that mask leaves alone: write a mask that covers it
+# expect: value has bits outside mask: write a mask that covers it
 apiVersion: sluice.dev/v1alpha1
 kind: XdpFilter
 metadata:

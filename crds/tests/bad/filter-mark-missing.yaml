@@ -1,4 +1,4 @@
-# expect: action Mark needs to know the mark: add mark with value
+# expect: action Mark requires a mark: add mark with value
 apiVersion: sluice.dev/v1alpha1
 kind: XdpFilter
 metadata:

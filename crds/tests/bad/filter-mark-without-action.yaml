@@ -1,4 +1,4 @@
-# expect: mark is of no use to another action: write action: Mark, or remove mark
+# expect: mark applies only to action Mark: write action: Mark, or remove mark
 apiVersion: sluice.dev/v1alpha1
 kind: XdpFilter
 metadata:

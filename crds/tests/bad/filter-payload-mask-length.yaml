@@ -1,4 +1,4 @@
-# expect: mask and value are not of the same length: write as many bytes of mask as of value, or remove mask
+# expect: mask and value differ in length: give both the same number of bytes, or remove mask
 apiVersion: sluice.dev/v1alpha1
 kind: XdpFilter
 metadata:

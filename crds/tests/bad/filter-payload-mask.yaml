@@ -1,4 +1,4 @@
-# expect: "0xfz" are no bytes: write 0x and 1 to 16 pairs
+# expect: "0xfz" is not a byte string: write 0x and 1 to 16 pairs
 apiVersion: sluice.dev/v1alpha1
 kind: XdpFilter
 metadata:

@@ -1,4 +1,4 @@
-# expect: "1700" are no bytes: write 0x and 1 to 16 pairs of hexadecimal digits, as "0x1700"
+# expect: "1700" is not a byte string: write 0x and 1 to 16 pairs of hexadecimal digits, such as "0x1700"
 apiVersion: sluice.dev/v1alpha1
 kind: XdpFilter
 metadata:

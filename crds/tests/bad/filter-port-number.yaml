@@ -1,4 +1,4 @@
-# expect: "70000" is beyond the last port: write at most 65535
+# expect: "70000" exceeds the highest port: write at most 65535
 apiVersion: sluice.dev/v1alpha1
 kind: XdpFilter
 metadata:

@@ -1,4 +1,4 @@
-# expect: "8100-8000" runs backwards: write 8000-8100
+# expect: "8100-8000" is a reversed range: write 8000-8100
 apiVersion: sluice.dev/v1alpha1
 kind: XdpFilter
 metadata:

@@ -1,4 +1,4 @@
-# expect: ports beside protocols that have none never match: add TCP, UDP, UDPLite, SCTP or DCCP
+# expect: ports never match, because none of the protocols has ports: add TCP, UDP, UDPLite, SCTP or DCCP
 apiVersion: sluice.dev/v1alpha1
 kind: XdpFilter
 metadata:

@@ -1,4 +1,4 @@
-# expect: "tpc" is not an IP protocol: write a name as IANA has it
+# expect: "tpc" is not an IP protocol: write an IANA name
 apiVersion: sluice.dev/v1alpha1
 kind: XdpFilter
 metadata:

@@ -1,4 +1,4 @@
-# expect: "256" is not an IP protocol: write a name as IANA has it (TCP, UDP, ICMP, IPv6-ICMP, GRE, ESP, SCTP) or a number
+# expect: "256" is not an IP protocol: write an IANA name (TCP, UDP, ICMP, IPv6-ICMP, GRE, ESP, SCTP) or a number
 apiVersion: sluice.dev/v1alpha1
 kind: XdpFilter
 metadata:

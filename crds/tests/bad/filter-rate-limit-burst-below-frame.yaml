@@ -1,4 +1,4 @@
-# expect: burst in bytes is less than a frame has, which would then never pass: write at least 1518
+# expect: burst is smaller than a full-size frame, which would never pass: write at least 1518
 apiVersion: sluice.dev/v1alpha1
 kind: XdpFilter
 metadata:

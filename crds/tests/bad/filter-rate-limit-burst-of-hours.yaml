@@ -1,4 +1,4 @@
-# expect: burst is more than comes in an hour: write at most 3600 times packetsPerSecond
+# expect: burst exceeds one hour of traffic: write at most 3600 times packetsPerSecond
 apiVersion: sluice.dev/v1alpha1
 kind: XdpFilter
 metadata:

@@ -1,4 +1,4 @@
-# expect: action RateLimit needs to know the rate: add rateLimit with packetsPerSecond or bytesPerSecond, and burst
+# expect: action RateLimit requires a rate: add rateLimit with packetsPerSecond or bytesPerSecond, and burst
 apiVersion: sluice.dev/v1alpha1
 kind: XdpFilter
 metadata:

@@ -1,4 +1,4 @@
-# expect: prefix is of no use here: write per: SourcePrefix, or remove prefix
+# expect: prefix applies only to SourcePrefix: write per: SourcePrefix, or remove prefix
 apiVersion: sluice.dev/v1alpha1
 kind: XdpFilter
 metadata:

@@ -1,4 +1,4 @@
-# expect: a rate counts one thing: write either packetsPerSecond or bytesPerSecond
+# expect: exactly one rate is required: write either packetsPerSecond or bytesPerSecond
 apiVersion: sluice.dev/v1alpha1
 kind: XdpFilter
 metadata:

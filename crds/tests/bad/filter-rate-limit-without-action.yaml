@@ -1,4 +1,4 @@
-# expect: rateLimit is of no use to another action: write action: RateLimit, or remove rateLimit
+# expect: rateLimit applies only to action RateLimit: write action: RateLimit, or remove rateLimit
 apiVersion: sluice.dev/v1alpha1
 kind: XdpFilter
 metadata:

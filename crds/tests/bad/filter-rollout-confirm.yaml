@@ -1,4 +1,4 @@
-# expect: confirmTimeout is shorter than a few of the operator's heartbeats: write 10s or more
+# expect: confirmTimeout is too short to span several heartbeats: write 10s or more
 apiVersion: sluice.dev/v1alpha1
 kind: XdpFilter
 metadata:

@@ -1,4 +1,4 @@
-# expect: "5%" is no ratio: write a number from 0 to 1, as 0.05
+# expect: "5%" is not a ratio: write a number from 0 to 1, such as 0.05
 apiVersion: sluice.dev/v1alpha1
 kind: XdpFilter
 metadata:

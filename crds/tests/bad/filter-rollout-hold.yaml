@@ -1,4 +1,4 @@
-# expect: "a while" is not a length of time: write "30s", "10m" or "24h"
+# expect: "a while" is not a duration: write "30s", "10m" or "24h"
 apiVersion: sluice.dev/v1alpha1
 kind: XdpFilter
 metadata:

@@ -1,4 +1,4 @@
-# expect: "101%" is no part of the nodes: write a number as 3 or a share as 10%
+# expect: "101%" is not a node count: write a number such as 3 or a percentage such as 10%
 apiVersion: sluice.dev/v1alpha1
 kind: XdpFilter
 metadata:

@@ -1,4 +1,4 @@
-# expect: a step has no more nodes than the one before: nodes counts those of earlier steps too, so write more
+# expect: each step needs more nodes than the previous one, because nodes is cumulative: increase it
 apiVersion: sluice.dev/v1alpha1
 kind: XdpFilter
 metadata:

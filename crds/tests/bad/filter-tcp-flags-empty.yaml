@@ -1,4 +1,4 @@
-# expect: no flag is named: write set or unset, or remove tcpFlags
+# expect: no flag is listed: write set or unset, or remove tcpFlags
 apiVersion: sluice.dev/v1alpha1
 kind: XdpFilter
 metadata:

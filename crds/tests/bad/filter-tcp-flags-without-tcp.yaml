@@ -1,4 +1,4 @@
-# expect: tcpFlags beside protocols without TCP never match: add TCP to protocols, or remove tcpFlags
+# expect: tcpFlags never match without the protocol TCP: add TCP to protocols, or remove tcpFlags
 apiVersion: sluice.dev/v1alpha1
 kind: XdpFilter
 metadata:

@@ -1,4 +1,4 @@
-# expect: "0-256" is beyond the last TTL: write at most 255
+# expect: "0-256" exceeds the highest TTL: write at most 255
 apiVersion: sluice.dev/v1alpha1
 kind: XdpFilter
 metadata:

@@ -1,4 +1,4 @@
-# expect: "9-3" runs backwards: write 3-9
+# expect: "9-3" is a reversed range: write 3-9
 apiVersion: sluice.dev/v1alpha1
 kind: XdpFilter
 metadata:

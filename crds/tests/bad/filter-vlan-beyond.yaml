@@ -1,4 +1,4 @@
-# expect: "4096" is beyond the last VLAN id: write at most 4095
+# expect: "4096" exceeds the highest VLAN id: write at most 4095
 apiVersion: sluice.dev/v1alpha1
 kind: XdpFilter
 metadata:

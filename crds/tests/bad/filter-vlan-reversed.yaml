@@ -1,4 +1,4 @@
-# expect: "29-20" runs backwards: write 20-29
+# expect: "29-20" is a reversed range: write 20-29
 apiVersion: sluice.dev/v1alpha1
 kind: XdpFilter
 metadata:

@@ -1,4 +1,4 @@
-# expect: no id is named: write outer or inner, or remove vlans
+# expect: no VLAN ID is set: write outer or inner, or remove vlans
 apiVersion: sluice.dev/v1alpha1
 kind: XdpFilter
 metadata:

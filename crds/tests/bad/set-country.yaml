@@ -1,4 +1,4 @@
-# expect: "NLD" is not a country code: write two letters, as NL
+# expect: "NLD" is not a country code: write two letters, such as NL
 apiVersion: sluice.dev/v1alpha1
 kind: XdpAddressSet
 metadata:

@@ -1,4 +1,4 @@
-# expect: credentials do not belong into an object that many may read: remove what stands before the @
+# expect: the URL contains credentials, which any reader of the object could see: remove the part before the @
 apiVersion: sluice.dev/v1alpha1
 kind: XdpAddressSet
 metadata:

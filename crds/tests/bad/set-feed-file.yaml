@@ -1,4 +1,4 @@
-# expect: "file:///etc/passwd" is not where a feed can be: write an address as https://
+# expect: "file:///etc/passwd" is not an HTTP or HTTPS URL: write one such as https://
 apiVersion: sluice.dev/v1alpha1
 kind: XdpAddressSet
 metadata:

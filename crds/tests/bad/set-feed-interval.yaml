@@ -1,4 +1,4 @@
-# expect: "soon" is not a length of time: write "30m", "1h" or "24h"
+# expect: "soon" is not a duration: write "30m", "1h" or "24h"
 apiVersion: sluice.dev/v1alpha1
 kind: XdpAddressSet
 metadata:

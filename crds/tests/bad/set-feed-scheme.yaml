@@ -1,4 +1,4 @@
-# expect: "ftp://feeds.example/drop.txt" is not where a feed can be: write an address as https://
+# expect: "ftp://feeds.example/drop.txt" is not an HTTP or HTTPS URL: write one such as https://
 apiVersion: sluice.dev/v1alpha1
 kind: XdpAddressSet
 metadata:

@@ -1,4 +1,4 @@
-# expect: "101%" is not a share: write 0% to 100%
+# expect: "101%" is not a percentage: write 0% to 100%
 apiVersion: sluice.dev/v1alpha1
 kind: XdpAddressSet
 metadata:

@@ -1,4 +1,4 @@
-# expect: "lists/../../hosts" is not below the folder of this file: write a path from there on
+# expect: "lists/../../hosts" is outside the directory of this file: write a relative path
 apiVersion: sluice.dev/v1alpha1
 kind: XdpAddressSet
 metadata:

@@ -1,4 +1,4 @@
-# expect: the name is longer than 63 characters, which plans and metrics carry: shorten it
+# expect: the name is longer than 63 characters, the limit for plans and metrics: shorten it
 apiVersion: sluice.dev/v1alpha1
 kind: XdpAddressSet
 metadata:

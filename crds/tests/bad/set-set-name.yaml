@@ -1,4 +1,4 @@
-# expect: "Scanners" cannot be an XdpAddressSet: write a name of lower-case letters, digits, - and .
+# expect: "Scanners" is not a valid XdpAddressSet name: use lower-case letters, digits, - and .
 apiVersion: sluice.dev/v1alpha1
 kind: XdpAddressSet
 metadata:

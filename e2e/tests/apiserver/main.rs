@@ -177,7 +177,7 @@ fn a_set_follows_its_config_map(server: &Server) {
     assert_eq!(error("there is no such ConfigMap")["status"]["entries"], 2);
     // Of another namespace: refused by the API server, and said so.
     server.cluster.apply(&SET.replace("namespace: lists", "namespace: default")).unwrap();
-    error("name its namespace in addressSets.configMapNamespaces");
+    error("add its namespace to the Helm value addressSets.configMapNamespaces");
     server.kubectl(&["delete", "xdpaddressset", "strangers"]);
 }
 
@@ -223,13 +223,13 @@ fn refusals(server: &Server, agent: &Agent<'_>) -> Admitted {
         assert_eq!(status.code(), Code::Unauthenticated, "{status}");
         assert!(status.message().contains(words), "{status}");
     };
-    refused("no token at all", "the API server refuses the token");
+    refused("no token at all", "the API server rejected the token");
     // Every pod has one of these, with the API server's own audience.
-    refused(&server.token_of_pod("agent-b", &[]), "the API server refuses the token");
-    refused(&server.token_of_pod("agent-b", &["another"]), "the API server refuses the token");
+    refused(&server.token_of_pod("agent-b", &[]), "the API server rejected the token");
+    refused(&server.token_of_pod("agent-b", &["another"]), "the API server rejected the token");
     refused(&server.token_of_pod("other", &[AUDIENCE]), "sluice-system:other is not");
     // Of the agents' account, but of no pod: it says nothing of a node.
-    refused(&server.token("sluice-agent", &[AUDIENCE]), "bound to no node");
+    refused(&server.token("sluice-agent", &[AUDIENCE]), "not bound to a node");
 
     // A certificate is for one node, whatever its owner says of itself.
     let identity = agent.enroll(&server.token_of_pod("agent-b", &[AUDIENCE])).unwrap();

@@ -163,7 +163,7 @@ impl World<'_> {
         let says = |set: &Value| {
             set["status"]["error"]
                 .as_str()
-                .is_some_and(|error| error.contains("the operator may not read it"))
+                .is_some_and(|error| error.contains("RBAC does not allow the operator to read it"))
         };
         self.server.cluster.wait_for("xdpaddressset", name, PATIENCE, says).unwrap();
     }

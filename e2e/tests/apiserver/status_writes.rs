@@ -30,7 +30,7 @@ pub fn what_came_about_is_told(server: &Server, agent: &Agent<'_>, identity: &Ad
         agent.report(&mut stream, Report { drift: vec![drift], ..Report::default() });
         let (kind, note, times) = wait_for(server, "node-b", "DriftRepaired", count);
         assert_eq!((kind.as_str(), times), ("Warning", count));
-        assert!(note.starts_with("somebody took Sluice's program off interface eth0"), "{note}");
+        assert!(note.starts_with("another process detached Sluice's program from interface eth0"), "{note}");
     }
     drop(stream);
     server.wait_for_condition("xdpnode/node-b", "Unreachable");

@@ -56,7 +56,7 @@ pub fn drops_are_shown_to_who_may_list_their_policies(
          nor, in any namespace that has some, xdploadbalancers.sluice.dev",
     );
     let stranger = Watcher::with_token(operator, "no token at all").map(drop).expect_err("a stranger");
-    assert_refused(&stranger, Code::Unauthenticated, "the API server does not know this token");
+    assert_refused(&stranger, Code::Unauthenticated, "the API server rejected this token");
 
     // The API server may hear of a new binding a moment late.
     let admitted = |user: &str| {

@@ -32,7 +32,7 @@ fn a_file_that_is_not_taken_is_named_with_place_and_way_out() {
         ),
         ("unknown kind", "kind.yaml:2: kind is \"XdpFiler\": did you mean XdpFilter?"),
         ("10 MB file", "large.yaml: the file has 10 MiB, more than the 4 MiB allowed: split it"),
-        ("cyclic link", "cycle.yaml: a symbolic link that leads back to itself: point it at a file"),
+        ("cyclic link", "cycle.yaml: a symbolic link loop: point it at a file"),
         ("two of one name", "twice-b.yaml: XdpFilter/twice is already in "),
         (
             "fleet configuration",

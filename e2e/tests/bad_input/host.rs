@@ -50,14 +50,14 @@ fn a_port_in_use_is_named_with_its_flag() {
     second.arg("--source").arg(format!("dir:{}", fleet.policies().display()));
     second.arg("--data").arg(directory.path().join("second")).args(["--listen", "0.0.0.0:9443"]);
     let said = last_words(second);
-    assert!(said.contains("--listen 0.0.0.0:9443: another process has this port"), "{said}");
+    assert!(said.contains("--listen 0.0.0.0:9443: the port is in use"), "{said}");
     assert_documented(&said);
 
     let metrics = || Ok(run("ss", &["-HltN", fleet.edges[0].netns.name()])?.contains(":9500").then_some(()));
     eventually(PATIENCE, metrics).unwrap();
     let said = last_words(fleet.agent_command(0, &[]).unwrap());
     assert!(said.contains("listening on 127.0.0.1:9500"), "{said}");
-    assert!(said.contains("give another address with --metrics"), "{said}");
+    assert!(said.contains("choose another address with --metrics"), "{said}");
     assert_documented(&said);
 }
 
@@ -82,8 +82,7 @@ fn a_wrong_certificate_is_named_and_the_agent_goes_on() {
     assert!(said.contains("10.80.1.1:9443"), "{said}");
     assert!(said.contains("copy ca.crt from this operator"), "{said}");
     assert_documented(&said);
-    let kept =
-        agent.log().lines().find(|line| line.contains("plan on disk is not loaded")).map(str::to_owned);
+    let kept = agent.log().lines().find(|line| line.contains("ignoring the stored plan")).map(str::to_owned);
     assert_documented(&kept.unwrap_or_else(|| panic!("it believes the other's plan: {}", agent.log())));
     assert!(fleet.is_attached(0).unwrap(), "what was in force stays");
     drop(agent);
@@ -95,7 +94,7 @@ fn a_wrong_certificate_is_named_and_the_agent_goes_on() {
     fleet.start_agent(0).unwrap();
     let agent = fleet.edges[0].agent.as_ref().unwrap();
     let said = eventually(PATIENCE, || {
-        Ok(agent.log().lines().find(|line| line.contains("join token is not")).map(str::to_owned))
+        Ok(agent.log().lines().find(|line| line.contains("join token was not issued")).map(str::to_owned))
     });
     assert_documented(&said.unwrap_or_else(|error| panic!("{error:#}: {}", agent.log())));
 }

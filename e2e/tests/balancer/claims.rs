@@ -67,7 +67,7 @@ fn an_address_is_given_once_from_a_pool_and_never_from_a_node() {
     // An edit that may not be leaves in force what is.
     fleet.write_policy("conflict.yaml", &balancer("shop", "also", "10.80.1.2")).unwrap();
     let said = wait(&fleet, "shop-also", "AddressInUse");
-    assert!(said.ends_with("; generation 1 stays in force"), "{said}");
+    assert!(said.ends_with("; generation 1 stays active"), "{said}");
     fleet.write_policy("conflict.yaml", &balancer("shop", "also", "203.0.113.10")).unwrap();
     fleet.wait_ready("also", 1, "", PATIENCE).unwrap();
 

@@ -53,7 +53,10 @@ pub fn are_seen_one_by_one(fleet: &Fleet, directory: &Path) {
     let first = seen.iter().filter(|drop| drop["node"] == "edge-1").count();
     let bound = A_SECOND * (begun.elapsed().as_secs() as usize + 2);
     assert!((A_SECOND..=bound).contains(&first), "{first} samples, at most {bound}");
-    assert!(log.contains("more packets were dropped by rules that had their 20 samples a second"), "{log}");
+    assert!(
+        log.contains("more packets were dropped but not sampled (limit: 20 samples per second per rule)"),
+        "{log}"
+    );
     in_tcpdump(&capture, seen.len());
     in_wireshark(&capture, seen.len());
 
@@ -66,7 +69,7 @@ pub fn go_on_with_the_next_operator(fleet: &mut Fleet, directory: &Path) {
     let drops = Process::start("lasting-drops", directory, command).unwrap();
     until_it_says(fleet, &drops, "flood (Filter)", 0);
     fleet.operator.as_mut().unwrap().kill().unwrap();
-    let noticed = eventually(PATIENCE, || Ok(drops.log().contains("; trying again").then_some(())));
+    let noticed = eventually(PATIENCE, || Ok(drops.log().contains("; retrying").then_some(())));
     noticed.unwrap_or_else(|error| panic!("{error}: {}", drops.log()));
     fleet.start_operator().unwrap();
     until_it_says(fleet, &drops, "flood (Filter)", 0);

@@ -93,10 +93,10 @@ Pass: rule web of edge
     let kept = explain(&bench, &["arp"]).well();
     assert!(kept.ends_with("Pass: before every rule: ARP is failsafe traffic\n"), "{kept}");
     let hidden = explain(&bench, &["vlan / vlan / vlan / ip / udp"]).well();
-    assert!(hidden.ends_with("Drop: before every rule: headers that hide from them\n"), "{hidden}");
+    assert!(hidden.ends_with("Drop: before every rule: headers that would evade the rules\n"), "{hidden}");
     let audited = explain(&bench, &["ip / udp dport=19"]).well();
     assert!(audited.contains("edge: chargen matches: Drop (Audit: only counted)"), "{audited}");
-    assert!(audited.ends_with("Pass: rule chargen of edge would drop it, but for Audit\n"), "{audited}");
+    assert!(audited.ends_with("Pass: rule chargen of edge would drop it (Audit mode)\n"), "{audited}");
 }
 
 #[test]

@@ -110,9 +110,9 @@ fn a_network_engineer_sees_what_the_fleet_does() {
 
     fleet.operator.as_mut().unwrap().stop(PATIENCE).unwrap();
     let cli = Cli(&fleet);
-    cli.run("status").fails(1, &["no operator at 127.0.0.1:9443: is it running"]);
+    cli.run("status").fails(1, &["no operator at 127.0.0.1:9443: check that it is running"]);
     cli.run("get counters -o json").fails(1, &["Connection refused"]);
-    assert!(cli.run("version").well().contains("operator  not reached: no operator at"));
+    assert!(cli.run("version").well().contains("operator  unreachable: no operator at"));
 }
 
 fn counters_agree_with_what_was_sent(fleet: &Fleet) {
@@ -272,7 +272,7 @@ fn status_and_nodes(fleet: &Fleet) {
 /// Four of five objects vanish at once.
 fn a_deletion_waits_for_its_confirmation(fleet: &Fleet) {
     let cli = Cli(fleet);
-    assert!(cli.run("confirm-deletion").well().starts_with("nothing is held"));
+    assert!(cli.run("confirm-deletion").well().starts_with("no deletion is waiting"));
     let more = |name: &str| EDGE.replace("name: edge}", &format!("name: {name}}}")).replace("eth0", "spare0");
     fleet.write_policy("more.yaml", &["a", "b", "c", "d"].map(more).join("---\n")).unwrap();
     let count = |status: &Value| status["policies"].as_array().unwrap().len();
@@ -280,7 +280,7 @@ fn a_deletion_waits_for_its_confirmation(fleet: &Fleet) {
     std::fs::remove_file(fleet.policies().join("more.yaml")).unwrap();
     let held = cli.until("status -o json", |status| status["policies"][0]["reason"] == "MassDeletion");
     assert_eq!(count(&held), 5);
-    assert!(cli.run("status").well().contains("vanished from the source at once"));
+    assert!(cli.run("status").well().contains("disappeared from the source at once"));
     assert!(cli.run("confirm-deletion").well().starts_with("confirmed"));
     cli.until("status -o json", |status| count(status) == 1 && status["policies"][0]["ready"] == "True");
 }
@@ -308,14 +308,14 @@ fn certificates_and_addresses(fleet: &Fleet, directory: &Path) {
         .unwrap();
     assert!(made.status.success());
     cli.with_pki("status", &foreign)
-        .fails(1, &["what listens at 127.0.0.1:9443 is not the operator", "--pki"]);
+        .fails(1, &["the server at 127.0.0.1:9443 does not match the certificates", "--pki"]);
 
     std::fs::create_dir(&mixed).unwrap();
     let copy = |from: &Path, name: &str| std::fs::copy(from.join(name), mixed.join(name)).unwrap();
     copy(&own, "ca.crt");
     copy(&foreign, "admin.crt");
     copy(&foreign, "admin.key");
-    cli.with_pki("status", &mixed).fails(1, &["does not know this client's certificate"]);
+    cli.with_pki("status", &mixed).fails(1, &["does not trust this client's certificate"]);
     copy(&own, "admin.crt");
     cli.with_pki("status", &mixed).fails(1, &["admin.crt and admin.key: copy both from the operator"]);
     std::fs::remove_file(mixed.join("admin.key")).unwrap();
@@ -364,7 +364,7 @@ fn compile_is_deterministic_and_says_what_becomes_of_policies() {
     let text = compile(&[&edge], &[]).well();
     assert!(text.starts_with(&format!("plan {}: ", other["hash"].as_str().unwrap())), "{text}");
     compile(&[&directory.path().join("none.yaml")], &[]).fails(1, &["none.yaml: No such file"]);
-    compile(&[&file("empty.yaml", "# nothing\n")], &[]).fails(1, &["empty.yaml: no policy in it"]);
+    compile(&[&file("empty.yaml", "# nothing\n")], &[]).fails(1, &["empty.yaml: no policies found"]);
 }
 
 /// Kept out of the others' way.

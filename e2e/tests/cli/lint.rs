@@ -50,7 +50,7 @@ fn each_warning_names_its_rules_and_the_exit_code_says_whether_there_is_one() {
             "closed null ClusterTrafficDropped"
         ]
     );
-    assert!(said.out.contains("decided before by net"), "{said:?}");
+    assert!(said.out.contains("shadowed by net"), "{said:?}");
     assert!(!lint(&bench, SHADOWED, &["--no-kubernetes"]).out.contains("ClusterTrafficDropped"));
     let table = lint(&bench, SHADOWED, &["-o", "wide"]).out;
     assert!(table.starts_with("POLICY  RULE  REASON"), "{table}");

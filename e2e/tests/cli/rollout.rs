@@ -55,7 +55,7 @@ fn a_version_goes_out_in_waves_and_back_by_itself() {
     };
     let back = cli.until(status, is_back);
     let message = of_edge(&back)["message"].as_str().unwrap();
-    assert!(message.starts_with("maxRejects failed: 1 of 1 nodes refuse it: edge-"), "{message}");
+    assert!(message.starts_with("maxRejects failed: 1 of 1 nodes rejected it: edge-"), "{message}");
     assert!(message.contains("InterfaceMissing"), "{message}");
     cli.run("rollout status edge --wait 1s").fails(1, &[]);
     for index in 0..3 {
@@ -96,6 +96,6 @@ fn a_version_goes_out_in_waves_and_back_by_itself() {
         "{changes}"
     );
     cli.run("rollout history edge --revision 9")
-        .fails(1, &["generation 9 is not kept: those are 1, 2, 3, 4"]);
+        .fails(1, &["generation 9 is not in the history, which has 1, 2, 3, 4"]);
     cli.run("rollout history nobody").fails(1, &["there is no XdpFilter nobody"]);
 }

@@ -196,11 +196,7 @@ fn a_short_snap_length_is_no_matter_until_it_cuts_headers() {
         {
             let said = bench.simulate(&bench.capture(&bytes), &["-o", "json", "--interpret"]);
             assert_eq!(said.out.matches(r#""guess":true"#).count(), guesses, "{snap}: {said:?}");
-            assert_eq!(
-                said.err.contains("2 packets were cut inside their headers"),
-                guesses == 2,
-                "{said:?}"
-            );
+            assert_eq!(said.err.contains("2 packets have truncated headers"), guesses == 2, "{said:?}");
             said.well();
         }
     }
@@ -213,14 +209,14 @@ fn what_is_no_whole_capture_of_ethernet_is_said() {
     let (pcap, pcapng) = (Format::default().pcap(&frames()), Format::default().pcapng(&frames()));
     for whole in [pcap, pcapng] {
         let said = bench.simulate(&bench.capture(&whole[..whole.len() - 5]), &flags);
-        said.fails(1, &["capture: packet 12: the capture ends in the middle of what begins at byte"]);
+        said.fails(1, &["capture: packet 12: the capture ends inside the record at byte"]);
         assert_eq!(said.out.lines().count(), frames().len() - 1, "what came before holds");
     }
     let wireless = Format { link: WIRELESS, ..Format::default() };
     for bytes in [wireless.pcap(&frames()), wireless.pcapng(&frames())] {
         bench.simulate(&bench.capture(&bytes), &flags).fails(1, &["skipped 12 packets of link type 105"]);
     }
-    bench.simulate(&bench.capture(b""), &flags).fails(1, &["it is empty"]);
+    bench.simulate(&bench.capture(b""), &flags).fails(1, &["the capture is empty"]);
     bench.simulate(&bench.capture(b"kind: XdpFilter\n# no capture at all"), &flags).fails(1, &["tcpdump -w"]);
     bench.simulate(Path::new("/nonexistent.pcap"), &flags).fails(1, &["/nonexistent.pcap: No such file"]);
     let empty = bench.simulate(&bench.capture(&Format::default().pcap(&[])), &["--interpret"]).well();
@@ -236,7 +232,7 @@ fn a_damaged_capture_is_an_error_with_its_offset() {
     // The captured length of the fourth packet: far more than the file has.
     pcap[begin + 8..begin + 12].copy_from_slice(&u32::MAX.to_le_bytes());
     let said = bench.simulate(&bench.capture(&pcap), &["-o", "json", "--interpret"]);
-    said.fails(1, &[&format!("packet 4: the capture ends in the middle of what begins at byte {begin}:")]);
+    said.fails(1, &[&format!("packet 4: the capture ends inside the record at byte {begin}:")]);
     assert_eq!(said.out.lines().count(), 3, "what came before holds");
 
     let begin = format.pcapng(&frames()[..2]).len();
@@ -291,7 +287,7 @@ fn without_privilege_the_interpreter_is_named() {
         command.args(["simulate", "-f"]).arg(bench.policies()).arg("--pcap").arg(&capture);
         Said::of(command.args(flags).stdin(Stdio::null()))
     };
-    simulate(&[]).fails(1, &["no privilege to load the program", "add --interpret"]);
+    simulate(&[]).fails(1, &["no permission to load the eBPF program", "add --interpret"]);
     assert!(simulate(&["--interpret"]).well().contains("bad-nets"));
 }
 

@@ -67,9 +67,7 @@ impl Machine {
         command.args(["standalone", "--label", "role=edge", "--node", "alone", "--policies"]);
         command.arg(self.policies());
         self.process = Some(Process::start("standalone", self.directory.path(), command).unwrap());
-        self.until("it says so", |machine| {
-            machine.log().contains("look at it with: kubectl sluice status\n")
-        });
+        self.until("it says so", |machine| machine.log().contains("check it with: kubectl sluice status\n"));
         if self.mounts.is_none() {
             let mounts = format!("/proc/{}/ns/mnt", self.process.as_ref().unwrap().pid());
             self.mounts = Some(File::open(mounts).unwrap());
@@ -170,12 +168,12 @@ fn one_machine_needs_no_flags_and_keeps_its_policies() {
     machine.counted(500);
     machine.run("standalone --detach").fails(1, &["the agent must be stopped first"]);
 
-    // Ctrl-C: policies stay in force, and how to take them off is said.
+    // Ctrl-C: policies stay in force, and how to remove them is said.
     let process = machine.process.as_mut().unwrap();
     process.signal(Signal::SIGINT).unwrap();
     assert!(process.wait(PATIENCE).unwrap().success(), "{}", machine.log());
     assert!(
-        machine.log().ends_with("to take them off: kubectl sluice standalone --detach\n"),
+        machine.log().ends_with("to remove them: kubectl sluice standalone --detach\n"),
         "{}",
         machine.log()
     );
@@ -221,7 +219,7 @@ fn what_standalone_cannot_start_with_is_said() {
     let policies = policies.to_str().unwrap();
     let _taken = machine.spawn(|| std::net::TcpListener::bind("127.0.0.1:9443").unwrap()).join().unwrap();
     let taken = run(&["--policies", policies]);
-    taken.fails(1, &["operator: --listen 127.0.0.1:9443: another process has this port"]);
+    taken.fails(1, &["operator: --listen 127.0.0.1:9443: the port is in use"]);
     assert!(directory.path().join("state/join-token").metadata().unwrap().permissions().mode() & 0o077 == 0);
     assert!(!pins.0.exists(), "what was never used is not left behind");
 }

@@ -42,7 +42,7 @@ fn what_is_expected_holds_or_is_held_against_what_was_found() {
     let bench = with_capture();
     let said = test(&bench, TESTS, &[]).well();
     assert_eq!(said.lines().next(), Some("ok      the web server is open"));
-    assert!(said.ends_with("3 of 3 tests hold, 0 failed\n"), "{said}");
+    assert!(said.ends_with("3 of 3 tests passed, 0 failed\n"), "{said}");
 
     let wrong = TESTS
         .replace("rule: bad-nets", "rule: web, stage: Default")
@@ -86,14 +86,14 @@ fn a_file_that_says_something_else_is_refused_with_what_to_write() {
         (
             "stage: Failsafe",
             "stage: failsafe",
-            "tests[2].expect.stage: \"failsafe\" is none: write Failsafe, Filter",
+            "tests[2].expect.stage: \"failsafe\" is not a valid value: write Failsafe, Filter",
         ),
-        ("expect: {verdict: Pass, stage: Failsafe}", "expect: {}", "tests[2].expect: expects nothing"),
+        ("expect: {verdict: Pass, stage: Failsafe}", "expect: {}", "tests[2].expect: has no expectations"),
         ("  nodeLabels", "  pcap: {file: capture, packet: 1}\n  nodeLabels", "write either packet or pcap"),
         (
             "tcp dport=22",
             "tcp dport=ssh",
-            "test \"SSH to the node is kept\": packet: tcp: dport=\"ssh\" is no number",
+            "test \"SSH to the node is kept\": packet: tcp: dport=\"ssh\" is not a number",
         ),
         ("[198.51.100.1]", "[node]", "tests.yaml"),
     ] {
@@ -101,7 +101,7 @@ fn a_file_that_says_something_else_is_refused_with_what_to_write() {
         assert_ne!(text, TESTS, "{from}");
         test(&bench, &text, &[]).fails(1, &[says]);
     }
-    test(&bench, "tests: []", &[]).fails(1, &["no tests in it"]);
+    test(&bench, "tests: []", &[]).fails(1, &["no tests found"]);
     let mut command = cli();
     command.args(["test", "-f"]).arg(bench.policies()).arg(Path::new("/nonexistent.yaml"));
     Said::of(&mut command).fails(1, &["/nonexistent.yaml: No such file"]);

@@ -62,10 +62,10 @@ fn what_stands_between_a_policy_and_a_node_is_named() {
     assert_eq!(found["interfaces"][0]["name"], "eth0");
     let cli = Cli(&fleet);
     let text = cli.run("why edge-1 XdpFilter/one").well();
-    assert!(text.starts_with("XdpFilter/one is in force on edge-1: Programmed\n"), "{text}");
+    assert!(text.starts_with("XdpFilter/one is enforced on edge-1: Programmed\n"), "{text}");
     assert!(text.contains("eth0 (native)"), "{text}");
 
-    has(&says(&fleet, "edge-2", "one", "NotSelected"), "operator", "it asks for zone=a, the node has zone=b");
+    has(&says(&fleet, "edge-2", "one", "NotSelected"), "operator", "it requires zone=a, the node has zone=b");
     cli.run("why edge-9 one").fails(1, &["there is no node edge-9", "kubectl sluice nodes"]);
     cli.run("why edge-1 nobody").fails(1, &["no policy is named nobody", "kubectl sluice status"]);
 
@@ -100,13 +100,13 @@ fn what_stands_between_a_policy_and_a_node_is_named() {
     let [waiting] = waits.iter().filter(|found| found["programmed"] == false).collect::<Vec<_>>()[..] else {
         panic!("{waits:#?}")
     };
-    has(waiting, "operator", "this node's turn is in wave 2/2; now wave 1/2: ");
+    has(waiting, "operator", "this node is in wave 2/2; currently wave 1/2: ");
 
     fleet.write_policy("one.yaml", &filter("one", "a", "eth0", "")).unwrap();
     says(&fleet, "edge-1", "one", "Programmed");
     while !seen("Programmed") {}
     fleet.edges[0].agent.as_mut().unwrap().stop(PATIENCE).unwrap();
-    has(&says(&fleet, "edge-1", "one", "Unreachable"), "operator", "no word from its agent for ");
+    has(&says(&fleet, "edge-1", "one", "Unreachable"), "operator", "its agent has not responded for ");
 }
 
 /// A `status --watch`, which ends with it.

@@ -87,7 +87,7 @@ pub fn nobody_is_locked_out(cluster: &Cluster) {
             .unwrap_or_else(|_| panic!("the kubelet of {node} does not reach the API server"));
     }
     // The API server reaches every kubelet.
-    assert!(cluster.log_tails().contains("plan in force"), "{}", cluster.log_tails());
+    assert!(cluster.log_tails().contains("plan applied"), "{}", cluster.log_tails());
     cluster.kubectl(&["delete", "xdpfilter/closed"]).unwrap();
     for node in NODES {
         let open = eventually(PATIENCE, || Ok(connects(cluster, node).then_some(())));

@@ -36,7 +36,7 @@ pub fn comes_back_by_itself(cluster: &Cluster, node: &str) {
     let agent = ["get", "pods", "-n", NAMESPACE, "-l=app.kubernetes.io/component=agent", &pod, "-o=name"];
     let agent = cluster.kubectl(&agent).unwrap();
     let log = cluster.kubectl(&["logs", "-n", NAMESPACE, agent.trim()]).unwrap();
-    assert_eq!(log.matches("the one before is put back").count(), 1, "{log}");
+    assert_eq!(log.matches("rolling back to the previous plan").count(), 1, "{log}");
     // The next plan is taken again.
     cluster.kubectl(&["delete", "xdpfilter", "cut"]).unwrap();
     ready_everywhere(cluster);

@@ -57,8 +57,8 @@ fn reach_every_node(cluster: &Cluster, filter: &str, path: &str, value: impl Fn(
                 && status["nodes"]["summary"] == "3/3"
         };
         cluster.wait_for("xdpfilter", filter, PATIENCE, ready).unwrap();
-        agreed.push(first_words(cluster, "operator", "plans agreed", from)[0]);
-        let agents = first_words(cluster, "agent", "plan in force", from);
+        agreed.push(first_words(cluster, "operator", "plans committed", from)[0]);
+        let agents = first_words(cluster, "agent", "plan applied", from);
         assert_eq!(agents.len(), NODES.len(), "{}", cluster.log_tails());
         enforced.extend(agents.into_iter().max());
     }

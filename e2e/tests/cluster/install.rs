@@ -175,7 +175,10 @@ pub fn uninstall_with_a_node_lost(cluster: &Cluster) {
     let begun = Instant::now();
     let said = cluster.helm(&["uninstall", "sluice", "--namespace", NAMESPACE, "--wait"]).unwrap();
     assert!(begun.elapsed() < BOUND, "{:?}", begun.elapsed());
-    assert!(said.contains(&format!("not reached, and still enforcing what they had: {LOST}")), "{said}");
+    assert!(
+        said.contains(&format!("unreachable nodes that still enforce their last plan: {LOST}")),
+        "{said}"
+    );
     for node in NODES.into_iter().filter(|node| *node != LOST) {
         assert!(said.contains(&format!("{node}: detached")), "{said}");
         assert!(is_clean(cluster, node), "{node}");

@@ -83,7 +83,8 @@ pub fn of_most_replicas(cluster: &Cluster, terminal: &Terminal<'_>, floods: &Flo
     let [recover, rest @ ..] = &commands(OPERATE, "### Two volumes of three")[..] else { panic!() };
     // Which names the others have, it says.
     let refused = format!("{:#}", terminal.run(recover).unwrap_err());
-    let named = refused.split_once("the others are ").and_then(|(_, rest)| rest.split_once(": name each"));
+    let named =
+        refused.split_once("the other replicas are ").and_then(|(_, rest)| rest.split_once(": list exactly"));
     let (names, _) = named.unwrap_or_else(|| panic!("{refused}"));
     nobody_knows_of(cluster, port);
     floods.flow();

@@ -110,7 +110,7 @@ impl User {
 
     pub fn is_told_why(&self) {
         let why = self.sluice(&["why", "node-a", "edge"]).unwrap();
-        assert!(why.starts_with("XdpFilter/edge is in force on node-a: Programmed"), "{why}");
+        assert!(why.starts_with("XdpFilter/edge is enforced on node-a: Programmed"), "{why}");
     }
 
     pub fn changes_levels(&self) {
@@ -127,7 +127,7 @@ impl User {
 
     pub fn may_change_no_level(&self) {
         let refused = self.sluice(&["log-level", "operator", "debug"]).unwrap_err().to_string();
-        assert!(refused.contains("you need the right to exec in pods of sluice-system"), "{refused}");
+        assert!(refused.contains("you need the RBAC permission for pods/exec in sluice-system"), "{refused}");
     }
 
     /// While the example's filter drops packets.

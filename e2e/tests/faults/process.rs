@@ -109,7 +109,7 @@ fn an_agent_whose_file_is_damaged_says_so_and_asks_for_its_plan_without_it() {
     let status = agent.wait(PATIENCE).unwrap();
     assert_eq!(status.code(), Some(1), "{}", agent.log());
     let said = tail(&agent.log(), 1);
-    assert!(said.contains("is damaged") && said.contains("kubectl sluice join"), "{said}");
+    assert!(said.contains("is corrupt") && said.contains("kubectl sluice join"), "{said}");
     flow(&traffic);
     probes.assert_newest(0);
 

@@ -142,7 +142,7 @@ fn a_filter_ends_at_its_moment_without_the_operator() {
     eventually(PATIENCE, || Ok((!is_attached(&fleet)).then_some(()))).unwrap();
     assert!(jiff::Timestamp::now() >= end, "not before its moment");
     let applied =
-        |fleet: &Fleet| fleet.edges[0].agent.as_ref().unwrap().log().matches("plan in force").count();
+        |fleet: &Fleet| fleet.edges[0].agent.as_ref().unwrap().log().matches("plan applied").count();
     eventually(PATIENCE, || Ok((applied(&fleet) == 3).then_some(()))).unwrap();
 
     // The operator comes to the same by itself, and has nothing to send.

@@ -117,7 +117,7 @@ fn no_verdict_is_wrong_while_agent_and_operator_come_and_go() {
     drain(fleet.operator.as_mut().unwrap());
     passed(&traffic, "operator SIGTERM");
     let log = fleet.edges[0].agent.as_ref().unwrap().log();
-    assert!(log.contains("the operator restarts"), "the agent was told");
+    assert!(log.contains("the operator is restarting"), "the agent was told");
     fleet.start_operator().unwrap();
     fleet.wait_ready("edge", 1, "", PATIENCE).unwrap();
     assert_eq!(fleet.epoch().unwrap(), before, "what was agreed is on disk");

@@ -35,7 +35,7 @@ fn agents_and_operator_resume_from_the_stores_of_release_0_2_0() {
     }
     let statuses = fleet.statuses().unwrap();
     let status = |name: &str| statuses.iter().find(|status| status.name == name).unwrap();
-    assert!(status("edge").message.ends_with("generation 1 stays in force"), "{:?}", status("edge"));
+    assert!(status("edge").message.ends_with("generation 1 stays active"), "{:?}", status("edge"));
     let rollout = status("staged").rollout.as_ref().unwrap();
     assert_eq!((&*rollout.phase, rollout.generation, rollout.updated, rollout.total), ("Paused", 2, 1, 2));
     assert_eq!(status("published").set.as_ref().unwrap().prefixes, 1);

@@ -45,7 +45,7 @@ fn probes_say_what_is_in_force_and_what_is_missing() {
     fleet.operator.as_mut().unwrap().stop(PATIENCE).unwrap();
     fleet.start_agent(0).unwrap();
     answers(&fleet.edges[0].netns, AGENT, "/healthz", 200, "ok");
-    answers(&fleet.edges[0].netns, AGENT, "/readyz", 503, "no plan, and no operator: ");
+    answers(&fleet.edges[0].netns, AGENT, "/readyz", 503, "no plan, and no connection to the operator: ");
 
     fleet.start_operator().unwrap();
     fleet.wait_ready("edge", 1, "", PATIENCE).unwrap();
@@ -118,7 +118,7 @@ fn an_operator_whose_disk_hangs_says_that_it_does_not_go_on() {
     disk.hang();
     fleet.write_policy("edge.yaml", &filter(5354)).unwrap();
     let late = LONGEST_TURN + PATIENCE;
-    answers_within(late, &fleet.hub, OPERATOR, "/healthz", 503, "what decides has done nothing for 6");
+    answers_within(late, &fleet.hub, OPERATOR, "/healthz", 503, "the reconciler has been stalled for 6");
     answers(&fleet.edges[0].netns, AGENT, "/healthz", 200, "ok");
     answers(&fleet.edges[0].netns, AGENT, "/readyz", 200, "");
     disk.go_on();

@@ -68,13 +68,13 @@ impl CertManager {
         };
         match fresh {
             Ok(identity) => {
-                tracing::info!("the operator certified this node");
+                tracing::info!("received a client certificate from the operator");
                 self.store.save(&identity);
                 self.identity = Some(identity);
                 (self.renew_at, self.request) = (None, None);
             }
             Err(error) if valid && !refused => {
-                tracing::warn!(%error, "the certificate could not be renewed yet");
+                tracing::warn!(%error, "cannot renew the certificate; retrying");
                 self.renew_at = Some(now + RENEW_AGAIN);
             }
             Err(error) => return Err(error),
@@ -90,7 +90,7 @@ impl CertManager {
             // Clocks are set, and machines sleep.
             sleep(left.clamp(least_wait(life), RENEW_AGAIN)).await;
             if let Err(error) = self.ensure_certificate(config, endpoints).await {
-                tracing::warn!(%error, "the certificate is over and there is no new one yet");
+                tracing::warn!(%error, "the certificate has expired and is not renewed yet");
                 self.renew_at = Some(SystemTime::now() + RENEW_AGAIN);
             }
         }

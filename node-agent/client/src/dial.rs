@@ -116,7 +116,7 @@ async fn connect(
     // the host fell silent.
     let left = config.intervals.dead_peer.saturating_sub(PROBE).max(PROBE);
     if let Err(error) = socket.try_iter().try_for_each(|socket| socket?.set_tcp_user_timeout(Some(left))) {
-        tracing::debug!(%error, "the loss of this operator's host will be noticed a second later");
+        tracing::debug!(%error, "cannot set the socket's timeout; detecting an operator host failure will take longer");
     }
     Ok(channel)
 }
@@ -151,7 +151,7 @@ mod tests {
     async fn an_address_without_a_port_is_named() {
         for bad in ["operator", "operator:", ":9443", "operator:https"] {
             let error = resolve(bad).await.expect_err("no HOST:PORT");
-            assert_eq!(error.to_string(), format!("operator address `{bad}` is no HOST:PORT"));
+            assert_eq!(error.to_string(), format!("operator address `{bad}` is not in the form HOST:PORT"));
         }
         assert_eq!(
             resolve("[::1]:9443").await.expect("an address"),

@@ -42,7 +42,7 @@ fn named_by(token: &str) -> Option<&str> {
 }
 
 fn of_another(found: &str, config: &Config) -> ClientError {
-    ClientError::Certificate(format!("the token is node `{found}`'s, and this is `{}`", config.node))
+    ClientError::Certificate(format!("the token is for node `{found}`, but this node is `{}`", config.node))
 }
 
 /// Has the key certified for a token; for the certificate that the channel shows if that is empty.

@@ -6,25 +6,25 @@ use std::path::PathBuf;
 
 #[derive(Debug, thiserror::Error)]
 pub enum ClientError {
-    #[error("{}: {source}; --ca and --token-file name files that the agent can read", path.display())]
+    #[error("{}: {source}; check that the agent can read the files of --ca and --token-file", path.display())]
     File { path: PathBuf, source: io::Error },
-    #[error("{}: {source}; --ca names the operator's ca.crt", path.display())]
+    #[error("{}: {source}; set --ca to the operator's ca.crt", path.display())]
     Authority { path: PathBuf, source: sluice_seal::Unreadable },
-    #[error("operator address `{0}` is no HOST:PORT")]
+    #[error("operator address `{0}` is not in the form HOST:PORT")]
     Address(String),
     #[error("cannot resolve `{host}`: {source}")]
     Resolve { host: String, source: io::Error },
     #[error("cannot connect to {endpoint}: {}", explain(&chain(source)))]
     Connect { endpoint: String, source: tonic::transport::Error },
-    #[error("the operator refuses the certificate request: {}", .0.message())]
+    #[error("the operator rejected the certificate request: {}", .0.message())]
     Enroll(#[source] tonic::Status),
-    #[error("the certificate does not fit: {0}")]
+    #[error("the certificate is not usable: {0}")]
     Certificate(String),
-    #[error("the stream broke: {}", .0.message())]
+    #[error("the stream failed: {}", .0.message())]
     Stream(#[source] tonic::Status),
     #[error("the operator closed the stream")]
     Closed,
-    #[error("the data plane's part of the agent ended")]
+    #[error("the agent's engine has stopped")]
     Ended,
 }
 
@@ -63,7 +63,7 @@ fn explain(cause: &str) -> String {
     if UNTIMELY.iter().any(|words| cause.contains(words)) {
         format!("{cause}: compare this node's clock with the operator's")
     } else if cause.contains("invalid peer certificate") {
-        format!("{cause}: the file given with --ca is of another authority; copy ca.crt from this operator")
+        format!("{cause}: the --ca file belongs to another CA; copy ca.crt from this operator")
     } else {
         cause.to_owned()
     }

@@ -149,7 +149,7 @@ impl Client {
                 self.known = [published, previous].concat();
             }
             Err(error) if self.known.is_empty() && endpoints.is_empty() => return Err(error),
-            Err(error) => tracing::warn!(%error, "going on with the addresses known from before"),
+            Err(error) => tracing::warn!(%error, "using the last known operator addresses"),
         }
         let more: Vec<_> = self.known.iter().filter(|known| !endpoints.contains(known)).copied().collect();
         endpoints.extend(more);
@@ -162,13 +162,13 @@ impl Client {
         let dialling = Dialling { endpoints: endpoints.to_vec(), allowed };
         self.channels.dialling.send(dialling).await.map_err(|_| ClientError::Ended)?;
         if timeout(ALLOW, answer).await.is_err() {
-            tracing::warn!("the data plane is slow to let the operator in; dialling all the same");
+            tracing::warn!("the failsafe does not list the operator's address yet; connecting anyway");
         }
         Ok(())
     }
 
     fn on_go_away(&mut self, go_away: GoAway) -> Duration {
-        tracing::info!(reason = go_away.reason, "the operator asks to reconnect");
+        tracing::info!(reason = go_away.reason, "the operator requested a reconnect");
         self.channels.link.send_replace(LinkState::Waiting(go_away.reason));
         self.redirects = go_away.others;
         let least = Duration::from_millis(go_away.retry_after_ms.into());

@@ -211,7 +211,7 @@ impl<'a> Session<'a> {
 
     /// What is held under this key cannot be found, so no change of it leads anywhere.
     async fn ask_for_all_of(&self, key: &str) -> Result<(), ClientError> {
-        tracing::warn!(key, "what is enforced is not on disk: asking for the whole");
+        tracing::warn!(key, "the active plan is not on disk; requesting a full update");
         let mut resources = have(self.channels);
         // Of nothing that is known there. Without the key the operator would not have it removed.
         resources.insert(key.to_owned(), Hash::default().0.to_vec());
@@ -261,7 +261,7 @@ impl<'a> Session<'a> {
                 Ok(())
             }
             Err(refusal) => {
-                tracing::warn!(reason = refusal.reason(), "update refused: {refusal}");
+                tracing::warn!(reason = refusal.reason(), "update rejected: {refusal}");
                 let applied = self.channels.applied.borrow().clone();
                 self.send(Out::Verdicts(refusal.verdicts(&update, &applied))).await
             }

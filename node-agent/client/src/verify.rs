@@ -35,32 +35,33 @@ pub struct Update {
 /// Why an update is not taken.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum UpdateError {
-    #[error("the update names no epoch")]
+    #[error("the update has no epoch")]
     NoEpoch,
-    #[error("this update is not the operator's: {0}")]
+    #[error("signature verification failed: {0}")]
     Signature(SignatureError),
-    #[error("epoch {offered} is older than {held}, which is enforced")]
+    #[error("epoch {offered} is older than the active epoch {held}")]
     StaleEpoch { offered: Epoch, held: Epoch },
     #[error(
-        "epoch {offered} is of store `{from}`, but {held} of store `{of}` is enforced: run `kubectl sluice recover`"
+        "epoch {offered} is from store `{from}`, but the active epoch {held} is from store `{of}`: run `kubectl \
+         sluice recover`"
     )]
     OtherStore { offered: Epoch, from: String, held: Epoch, of: String },
-    #[error("resource `{key}` does not have the hash that it is sent with")]
+    #[error("resource `{key}` does not match its hash")]
     Altered { key: String },
-    #[error("the update does not lead to the fleet hash that it names")]
+    #[error("the update does not match its fleet hash")]
     FleetHash,
     #[error(
-        "the plan is in encoding {found}, this agent reads {}: update the older of agent and operator",
+        "the plan has encoding {found}, but this agent reads {}: upgrade the older of agent and operator",
         Schema::ALL.map(|schema| schema.to_string()).join(", ")
     )]
     Schema { found: u32 },
     #[error("address set `{key}`: {problem}")]
     Set { key: String, problem: CorruptShard },
-    #[error("`{key}` is sent as a change of what is not here")]
+    #[error("`{key}` is a delta against a version that this node does not have")]
     Unfollowed { key: String },
-    #[error("shard {0} does not have the hash that it is sent with")]
+    #[error("shard {0} does not match its hash")]
     AlteredShard(Hash),
-    #[error("the address sets' shards cannot be kept: {0}")]
+    #[error("cannot store the address set shards: {0}")]
     NotPersisted(String),
 }
 

@@ -11,7 +11,7 @@ pub(crate) async fn probe(check: &Check) -> Result<(), String> {
         Ok(Ok(_)) => Ok(()),
         Ok(Err(error)) => Err(format!("connect to {}: {error}", check.target)),
         Err(_) => {
-            Err(format!("connect to {}: no answer within {}", check.target, milliseconds(check.timeout)))
+            Err(format!("connect to {}: timed out after {}", check.target, milliseconds(check.timeout)))
         }
     }
 }

@@ -31,7 +31,7 @@ pub async fn watch(mut wanted: watch::Receiver<BTreeSet<Check>>, found: watch::S
             }
             Some((check, health)) = results.recv() => {
                 let (healthy, detail) = (health.healthy, health.detail.as_str());
-                tracing::info!(backend = %check.target, healthy, detail, "health of a backend changed");
+                tracing::info!(backend = %check.target, healthy, detail, "backend health changed");
                 // A result that was on its way when its check ended has nowhere to go.
                 if let Some(running) = running.get_mut(&check) {
                     running.health = Some(health);

@@ -97,7 +97,7 @@ async fn follow(
             Ok(now) => now,
             Err(error) => {
                 // An interface that went away in the middle of a dump; the next tick sees the whole.
-                tracing::debug!(%error, "interfaces could not be read");
+                tracing::debug!(%error, "cannot read the interfaces");
                 continue;
             }
         };

@@ -69,7 +69,7 @@ impl Engine {
         let unknown = update.set.iter().map(|(key, ..)| key).find(|key| !known(key));
         let offered = update.set.iter().find(|(key, ..)| key == PLAN_KEY).map(|(_, hash, _)| *hash);
         if let Some(unknown) = unknown {
-            let detail = format!("resource `{unknown}` is of a later version of Sluice: update the agent");
+            let detail = format!("resource `{unknown}` needs a newer release of Sluice: upgrade the agent");
             self.reject(epoch, Hash::default(), &manifests, Problem::new("UnknownResource", detail));
         } else {
             match self.applied.schedule.after(&update) {
@@ -151,7 +151,7 @@ impl Engine {
             Ok((applied, is_kept)) => {
                 self.store_is_stale = !is_kept;
                 let (took_ms, loaded) = (applied.took.as_millis() as u64, applied.loaded);
-                tracing::info!(%epoch, %hash, took_ms, loaded, "plan in force");
+                tracing::info!(%epoch, %hash, took_ms, loaded, "plan applied");
                 // Other address sets and backends may come all the time, and a trial has to end.
                 let is_tried = matches!(confirmation, Some(Confirmation::Pending { .. }));
                 if is_tried && policies_of(&self.applied.plan) != policies_of(&plan) {
@@ -249,14 +249,14 @@ impl ApplyJob {
         let Err(error) = kept else { return Ok((applied, true)) };
         if matches!(self.confirmation, Some(Confirmation::RolledBack { .. })) {
             // The disk has the trial, which takes the plan back once more after a restart.
-            tracing::warn!(%error, "that the plan was taken back could not be kept");
+            tracing::warn!(%error, "cannot record the rollback on disk");
             return Ok((applied, false));
         }
         // With no plan to go back to, this one stays in force: an empty one would open what an earlier agent left filtered.
         if let Some(former) = &self.previous {
             datapath.offer_sets(sets_before);
             if let Err(error) = datapath.apply(former, &self.interfaces) {
-                tracing::error!(%error, "the former plan could not be put back");
+                tracing::error!(%error, "cannot restore the previous plan");
             }
         }
         Err(Problem::new(STATE_NOT_KEPT, error.to_string()))

@@ -118,7 +118,7 @@ impl Engine {
             (Some(Confirmation::Pending { former, .. }), Some(undone)) => {
                 tracing::error!(
                     epoch = %undone.plan.epoch, hash = %undone.plan.hash,
-                    "the operator is not heard of since this plan came into force: the one before is put back"
+                    "lost contact with the operator after applying this plan; rolling back to the previous plan"
                 );
                 let confirmation =
                     Confirmation::RolledBack { until: now() + patience, undone: undone.clone() };
@@ -130,7 +130,7 @@ impl Engine {
             (Some(Confirmation::RolledBack { undone, .. }), _) => {
                 tracing::warn!(
                     epoch = %undone.plan.epoch, hash = %undone.plan.hash,
-                    "the operator is not heard of without this plan either: it comes into force again"
+                    "the operator is still unreachable after the rollback; applying the plan again"
                 );
                 self.switch_to(Some(&undone), &undone, None).await?;
             }
@@ -192,7 +192,7 @@ impl Engine {
         if !self.store_is_stale
             && let Err(error) = self.store.update(|update| persist(confirmation.as_ref(), update))
         {
-            tracing::warn!(%error, "whether the plan is confirmed could not be kept");
+            tracing::warn!(%error, "cannot store the plan's confirmation state");
         }
         self.confirmation = confirmation;
     }

@@ -18,7 +18,7 @@ impl Engine {
         let reread =
             self.datapath.call(|datapath| datapath.recheck_sets(RECHECK_SETS, Instant::now().into_std()));
         if let Err(error) = reread.await? {
-            tracing::error!(%error, "an address set cannot be read again");
+            tracing::error!(%error, "cannot read back an address set");
         }
         let found = self.drift().await?;
         let news = !found.is_empty() && found != self.unrepaired_drift;
@@ -116,7 +116,7 @@ impl Engine {
     }
 
     fn count_drift(&self, what: &str, place: &str, repaired: bool) {
-        tracing::warn!(what, place, repaired, "not as it was left");
+        tracing::warn!(what, place, repaired, "drift detected");
         self.outputs.telemetry.send_modify(|telemetry| {
             let before = telemetry.drift.get(what).map_or(0, |drifted| drifted.count);
             let drifted =

@@ -29,7 +29,7 @@ impl Engine {
         if turns == self.applied.schedule.switches() {
             return Ok(());
         }
-        tracing::info!(%hash, "a part of the plan has ended: its successor comes into force");
+        tracing::info!(%hash, "a filter has expired; switching to the next plan");
         let wanted = DesiredPlan::of(schedule, self.applied.manifests.clone());
         self.apply(provenance, wanted, self.confirmation.clone()).await?;
         if self.applied.schedule.switches() != turns {

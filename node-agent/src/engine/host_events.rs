@@ -96,13 +96,13 @@ impl Engine {
             if applied.loaded > 0
                 && let Err(error) = store.put(DATAPATH, datapath.state())
             {
-                tracing::warn!(%error, "counter slots could not be kept");
+                tracing::warn!(%error, "cannot store the counter slots");
             }
             Ok(applied)
         });
         let outcome = outcome.await?;
         if let Err(problem) = &outcome {
-            tracing::error!(reason = problem.reason, "the plan is not in force: {}", problem.detail);
+            tracing::error!(reason = problem.reason, "cannot apply the plan: {}", problem.detail);
         }
         self.applied.recheck(outcome);
         self.note_drift().await
@@ -118,7 +118,7 @@ impl Engine {
         self.find_drift().await?;
         if let Err(error) = self.datapath.call(move |datapath| datapath.set_node_addresses(addresses)).await?
         {
-            tracing::error!(%error, "the data plane does not know this node's addresses");
+            tracing::error!(%error, "cannot write this node's addresses to the datapath");
         }
         Ok(true)
     }

@@ -133,7 +133,7 @@ impl Confirmation {
         match self.other_mut().map_or(Ok(()), |bundle| bundle.verify_signature(config, successors)) {
             Ok(()) => Some(self),
             Err(reason) => {
-                tracing::error!("the plan to go back to is not kept: {reason}");
+                tracing::error!("cannot store the plan to roll back to: {reason}");
                 None
             }
         }
@@ -166,8 +166,8 @@ impl PlanBundle {
 pub fn not_confirmed() -> Problem {
     Problem {
         reason: NOT_CONFIRMED.into(),
-        detail: "the operator was not heard of in time once it was in force (rollout.confirmTimeout), so the node went \
-                 back to the plan before and then heard of it: save another version"
+        detail: "the agent lost contact with the operator for longer than rollout.confirmTimeout, and regained it \
+             after rolling back: check whether the filter drops agent traffic, then apply a new generation"
             .into(),
     }
 }

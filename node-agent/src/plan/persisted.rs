@@ -37,7 +37,7 @@ pub fn read(config: &Config, store: &Store) -> sluice_store::Result<Option<Persi
     match verify_signature(config, &provenance, &stored, &successors, &manifests) {
         Ok(schedule) => Ok(Some(PersistedPlan { provenance, schedule, manifests })),
         Err(reason) => {
-            tracing::error!(%epoch, "the plan on disk is not loaded, the operator is asked for it: {reason}");
+            tracing::error!(%epoch, "ignoring the stored plan and requesting it from the operator: {reason}");
             Ok(None)
         }
     }
@@ -59,7 +59,7 @@ pub fn verify_signature(
     let ca = ca.map_err(|error| format!("--ca {}: {error}", config.ca.display()))?;
     let trust =
         TrustAnchors::from_pem(&ca).map_err(|error| format!("--ca {}: {error}", config.ca.display()))?;
-    let mut reason = "it is another version's".to_owned();
+    let mut reason = "another release wrote it".to_owned();
     for successors in [successors, &StoredSuccessors::default()] {
         let fleet_hash = signed_hash(stored, successors, manifests);
         for plan in stored.plans() {

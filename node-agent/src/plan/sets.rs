@@ -50,8 +50,8 @@ pub fn check_capacity(plan: &NodePlan, manifests: &Manifests, limit: u64) -> Res
         return Ok(());
     }
     let detail = format!(
-        "the plan's address sets have {total} prefixes (IPv6 ones counted six times), and this node takes {limit}: \
-         shorten lists, or give its agent more memory"
+        "the plan's address sets have {total} prefixes (an IPv6 prefix counts as six), but this node's limit is \
+         {limit}: shorten the lists, or give the agent more memory"
     );
     Err(Problem::new(sluice_datapath::reason::TOO_MANY_PREFIXES, detail))
 }

@@ -64,7 +64,7 @@ async fn switch(kernel: &DatapathHandle, how_long: Duration) -> anyhow::Result<O
     match kernel.call(move |datapath| datapath.sample_drops(how_long)).await? {
         Ok(()) => Ok((!how_long.is_zero()).then_some(until)),
         Err(error) => {
-            tracing::warn!(%error, "dropped packets cannot be sampled");
+            tracing::warn!(%error, "cannot sample dropped packets");
             Ok(None)
         }
     }
@@ -74,7 +74,7 @@ async fn take(kernel: &DatapathHandle) -> anyhow::Result<Option<SampleBatch>> {
     match kernel.call(|datapath| datapath.dropped()).await? {
         Ok(dropped) => Ok((dropped != Dropped::default()).then(|| batch(dropped))),
         Err(error) => {
-            tracing::warn!(%error, "samples of dropped packets could not be read");
+            tracing::warn!(%error, "cannot read the samples of dropped packets");
             Ok(None)
         }
     }

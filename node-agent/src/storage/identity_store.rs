@@ -10,8 +10,10 @@ pub struct DiskIdentityStore(pub Arc<Store>);
 
 impl IdentityStore for DiskIdentityStore {
     fn load(&self) -> Option<Identity> {
-        let kept =
-            self.0.get(IDENTITY).inspect_err(|error| tracing::warn!(%error, "no certificate from the store"));
+        let kept = self
+            .0
+            .get(IDENTITY)
+            .inspect_err(|error| tracing::warn!(%error, "cannot read the stored certificate"));
         let kept = kept.ok().flatten()?;
         Some(Identity { certificate: kept.certificate, private_key: kept.private_key })
     }
@@ -26,7 +28,7 @@ impl IdentityStore for DiskIdentityStore {
             not_after: not_after.unwrap_or(Duration::ZERO).as_secs().try_into().unwrap_or(i64::MAX),
         };
         if let Err(error) = self.0.put(IDENTITY, &kept) {
-            tracing::warn!(%error, "the certificate could not be kept");
+            tracing::warn!(%error, "cannot store the certificate");
         }
     }
 }

@@ -24,7 +24,7 @@ impl DiskShardStore {
         let awaited = self.lock();
         let kept = awaited.union(&used).copied().collect();
         if let Err(error) = self.store.retain_shards(&kept) {
-            tracing::warn!(%error, "shards of former address sets stay on disk");
+            tracing::warn!(%error, "cannot delete unused address set shards from disk");
         }
     }
 

@@ -7,18 +7,16 @@ pub type Result<T, E = Error> = std::result::Result<T, E>;
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    #[error("no space for {}: free some on that file system; what the kernel enforces now goes on, but a restart \
-             would bring back the state written last", path.display())]
+    #[error("no space for {}: free some on that file system; the active plan stays enforced, but a restart would \
+         restore the last stored state", path.display())]
     DiskFull { path: PathBuf },
-    #[error("{} is damaged ({detail}): move it away (`mv {0} {0}.bad`) and start the agent again; it asks the \
-             operator for its plan (outside a cluster with a new join token of `kubectl sluice join NODE`), and counters \
-             begin at 0", path.display())]
+    #[error("{} is corrupt ({detail}): move it away (`mv {0} {0}.bad`) and restart the agent; counters restart at 0, \
+         and in directory mode the agent needs a new token from `kubectl sluice join NODE`", path.display())]
     Corrupt { path: PathBuf, detail: String },
     #[error("{} is in use by another agent: stop that one, or give this one its own --state directory",
             path.display())]
     InUse { path: PathBuf },
-    #[error("{} was written by another version (file format {version}): start that version once, or move the file \
-             away", path.display())]
+    #[error("{} was written by another release (file format {version}): start that release once, or move the file away", path.display())]
     OtherVersion { path: PathBuf, version: u8 },
     #[error("{}: {source}; the state directory must be writable for the agent", path.display())]
     Io { path: PathBuf, source: io::Error },

@@ -94,7 +94,7 @@ fn a_trial_outlives_the_agent_and_what_was_not_the_cause_comes_again() {
     assert!(!network.answers(WAN), "on trial it is in force");
     wait_answers(&network, true);
     wait_answers(&network, false);
-    assert!(node.log().contains("it comes into force again"), "{}", node.log());
+    assert!(node.log().contains("applying the plan again"), "{}", node.log());
 }
 
 #[test]

@@ -102,7 +102,7 @@ fn a_plan_on_trial_is_undone_without_room() {
     });
     let _agent = node.start();
     eventually("the plan on disk taken back, too", || {
-        node.log().matches("the one before is put back").count() == 2
+        node.log().matches("rolling back to the previous plan").count() == 2
     });
     wait_answers(&network, true);
 }

@@ -60,20 +60,20 @@ fn a_filter_ends_without_an_operator_and_what_the_operator_plans_then_is_there_a
         let stopped = operator.stop().await;
         eventually("the end", || network.answers(WAN));
         assert!(is_over(moment) && !is_over(moment + 1_500), "at its moment");
-        assert_eq!(log_counts(&node, "plan in force"), 2);
+        assert_eq!(log_counts(&node, "plan applied"), 2);
 
         // With the operator's own plan the node is told of the epoch alone.
         let mut operator = stopped.start().await;
         operator.plan(2, &nothing());
         let verdict = operator.verdict(2).await;
         assert_eq!((verdict.stage(), &verdict.hash[..]), (VerdictStage::Programmed, &nothing().hash().0[..]));
-        assert_eq!(log_counts(&node, "plan in force"), 2, "{}", node.log());
+        assert_eq!(log_counts(&node, "plan applied"), 2, "{}", node.log());
         operator.stop().await;
         moment
     });
     // From disk, by the operator's later word.
     let _agent = node.start();
-    eventually("the start", || log_counts(&node, "the confirmed plan is in force") == 1);
+    eventually("the start", || log_counts(&node, "restored the stored plan") == 1);
     assert!(network.answers(WAN) && is_over(moment));
 }
 
@@ -91,14 +91,14 @@ fn a_filter_ends_after_a_restart_and_while_the_agent_was_down() {
         (operator.stop().await, first, second)
     });
     let agent = node.start();
-    eventually("the first end", || log_counts(&node, "plan in force") == 2);
+    eventually("the first end", || log_counts(&node, "plan applied") == 2);
     assert!(is_over(first) && !is_over(second) && !network.answers(WAN), "one of two filters ended");
     assert!(agent.signal(Signal::SIGKILL).code().is_none());
     wait_until(second);
     assert!(!network.answers(WAN), "nobody is there to end it");
     let agent = node.start();
     eventually("the second end", || network.answers(WAN));
-    assert_eq!(log_counts(&node, "is not loaded"), 0, "{}", node.log());
+    assert_eq!(log_counts(&node, "ignoring the stored plan"), 0, "{}", node.log());
 
     // An operator that was away as long finds that it has all of it.
     drop(agent);
@@ -110,7 +110,7 @@ fn a_filter_ends_after_a_restart_and_while_the_agent_was_down() {
         assert_eq!(Hash::from_slice(&back.fleet_hash), Some(fleet_hash([(PLAN, nothing().hash())])));
         let verdict = operator.verdict(1).await;
         assert_eq!((verdict.stage(), &verdict.hash[..]), (VerdictStage::Programmed, &nothing().hash().0[..]));
-        assert_eq!(log_counts(&node, "plan in force"), 2, "{}", node.log());
+        assert_eq!(log_counts(&node, "plan applied"), 2, "{}", node.log());
         operator.stop().await;
     });
 }
@@ -152,10 +152,10 @@ fn a_plan_that_is_put_back_has_come_to_its_successor_meanwhile() {
         network.unplug("eth0");
         assert!(agent.signal(Signal::SIGKILL).code().is_none());
         let _agent = node.start();
-        eventually("the end on trial", || log_counts(&node, "its successor comes into force") == 1);
+        eventually("the end on trial", || log_counts(&node, "switching to the next plan") == 1);
         assert!(!network.answers(WAN) && is_over(moment), "still on trial");
         eventually("the plan before, without what has ended", || network.answers(WAN));
-        assert_eq!(log_counts(&node, "the one before is put back"), 1, "{}", node.log());
+        assert_eq!(log_counts(&node, "rolling back to the previous plan"), 1, "{}", node.log());
         network.plug("eth0", CONTROL);
         let back = operator.hears(|kind| match kind {
             sluice_distribute::AgentEventKind::Verdicts(verdicts) if verdicts.resources.len() > 2 => {

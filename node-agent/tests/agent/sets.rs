@@ -82,11 +82,11 @@ fn sets_that_are_more_than_the_agent_takes_are_refused_before_they_are_made() {
         let refused = verdicts.iter().find(|one| one.stage() == VerdictStage::Rejected).expect("a refusal");
         assert_eq!((refused.stage(), refused.reason.as_str()), (VerdictStage::Rejected, "TooManyPrefixes"));
         assert!(
-            refused.detail.contains("have 7 prefixes (IPv6 ones counted six times)"),
+            refused.detail.contains("have 7 prefixes (an IPv6 prefix counts as six)"),
             "{}",
             refused.detail
         );
-        assert!(refused.detail.contains("this node takes 6: shorten lists"), "{}", refused.detail);
+        assert!(refused.detail.contains("this node's limit is 6: shorten the lists"), "{}", refused.detail);
         assert!(network.edge_answers(), "the former set is in force");
         operator.stop().await;
     });

@@ -19,7 +19,7 @@ fn a_plan_on_disk_that_was_altered_is_not_loaded_and_the_operators_is() {
     let other = StoredPlan::new(epoch, &drops_ping(7, "wan"));
     store().put(PLAN, &other).expect("written");
     let agent = without_pins(&network, &node);
-    eventually("its words", || node.log().contains("its signature is of another node, epoch or plan"));
+    eventually("its words", || node.log().contains("its signature is for another node, epoch or plan"));
     assert!(!attached(&network));
     drop(agent);
 
@@ -43,7 +43,9 @@ fn a_plan_of_a_version_that_signed_nothing_is_asked_for_again_while_it_stays_in_
     store.remove(SEAL).expect("written");
     drop(store);
     let _agent = node.start();
-    eventually("its words", || node.log().contains("it is not signed: update the operator first"));
+    eventually("its words", || {
+        node.log().contains("it is not signed: upgrade the operator before its agents")
+    });
     assert!(attached(&network) && !network.edge_answers(), "an update of the agent leaves no gap");
 }
 

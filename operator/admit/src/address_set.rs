@@ -84,7 +84,7 @@ fn country_codes(found: &[CountryCode], validator: &mut Validator) -> Vec<String
     validator.at_most(found.len(), MAX_SET_COUNTRIES, "spec.countries");
     for (index, code) in found.iter().map(CountryCode::as_str).enumerate() {
         if code.len() != 2 || !code.bytes().all(|byte| byte.is_ascii_alphabetic()) {
-            let message = format!("\"{code}\" is not a country code: write two letters, as NL");
+            let message = format!("\"{code}\" is not a country code: write two letters, such as NL");
             validator.reject(format!("spec.countries[{index}]"), message);
         }
     }
@@ -98,7 +98,7 @@ pub(crate) fn set_names(found: &[SetName], path: &str, validator: &mut Validator
     for (index, name) in found.iter().enumerate() {
         if !is_name(name.as_str(), 63) {
             let message = format!(
-                "\"{name}\" cannot be an XdpAddressSet: write a name of lower-case letters, digits, - and ."
+                "\"{name}\" is not a valid XdpAddressSet name: use lower-case letters, digits, - and ."
             );
             validator.reject(format!("{path}[{index}]"), message);
         }
@@ -121,7 +121,7 @@ fn unique<'a>(found: impl Iterator<Item = &'a str>, path: &str, validator: &mut 
         if !seen.insert(text) {
             validator.reject(
                 format!("{path}[{index}]"),
-                format!("\"{text}\" is there twice: remove one of the two"),
+                format!("\"{text}\" is a duplicate: remove one of the two"),
             );
         }
     }
@@ -144,11 +144,11 @@ fn config_map(found: &ConfigMapList, path: &str, validator: &mut Validator) -> L
     validator.label(&namespace, &format!("{path}.namespace"));
     if !is_name(&name, 253) {
         let message =
-            format!("\"{name}\" cannot be a ConfigMap: write a name of lower-case letters, digits, - and .");
+            format!("\"{name}\" is not a valid ConfigMap name: use lower-case letters, digits, - and .");
         validator.reject(format!("{path}.name"), message);
     }
     if key.as_ref().is_some_and(|key| key.is_empty() || key.len() > 253) {
-        validator.reject(format!("{path}.key"), "cannot be a key of a ConfigMap: write 1 to 253 characters");
+        validator.reject(format!("{path}.key"), "is not a valid ConfigMap key: write 1 to 253 characters");
     }
     ListRef::ConfigMap { namespace, name, key }
 }
@@ -158,7 +158,7 @@ fn file(found: &ListFile, path: &str, validator: &mut Validator) -> Option<ListR
     let outside = text.starts_with('/') || text.split('/').any(|part| part == "..");
     if text.is_empty() || text.len() > 255 || outside {
         let message = format!(
-            "\"{text}\" is not below the folder of this file: write a path from there on, as lists/scanners.txt"
+            "\"{text}\" is outside the directory of this file: write a relative path, such as lists/scanners.txt"
         );
         validator.reject(path, message);
         return None;
@@ -199,20 +199,19 @@ fn feed(found: &ApiFeed, path: &str, validator: &mut Validator) -> Feed {
 fn check_url(found: &FeedUrl, path: &str, validator: &mut Validator) {
     let text = found.as_str();
     let message = || {
-        format!("\"{text}\" is not where a feed can be: write an address as https://feeds.example/drop.txt")
+        format!("\"{text}\" is not an HTTP or HTTPS URL: write one such as https://feeds.example/drop.txt")
     };
     let Ok(url) = url::Url::parse(text) else { return validator.reject(path, message()) };
     let web = matches!(url.scheme(), "http" | "https") && url.has_host();
     validator.require(web && text.len() <= 1024, path, &message());
     let bare = url.username().is_empty() && url.password().is_none();
-    let message =
-        "credentials do not belong into an object that many may read: remove what stands before the @";
+    let message = "the URL contains credentials, which any reader of the object could see: remove the part before the @";
     validator.require(bare, path, message);
 }
 
 fn feed_interval(found: &FeedInterval, path: &str, validator: &mut Validator) -> Duration {
     let Some(parsed) = found.to_std().filter(|_| !found.as_str().contains("ms")) else {
-        let message = format!("\"{found}\" is not a length of time: write \"30m\", \"1h\" or \"24h\"");
+        let message = format!("\"{found}\" is not a duration: write \"30m\", \"1h\" or \"24h\"");
         validator.reject(path, message);
         return Duration::ZERO;
     };
@@ -225,7 +224,7 @@ fn feed_interval(found: &FeedInterval, path: &str, validator: &mut Validator) ->
 fn percent(found: &Percent, path: &str, validator: &mut Validator) -> u8 {
     let parsed = parse_percent(found.as_str()).filter(|number| *number <= 100);
     if parsed.is_none() {
-        validator.reject(path, format!("\"{found}\" is not a share: write 0% to 100%"));
+        validator.reject(path, format!("\"{found}\" is not a percentage: write 0% to 100%"));
     }
     parsed.unwrap_or_default()
 }

@@ -12,7 +12,7 @@ use crate::error::Validator;
 pub(crate) fn prefix_set(found: &AddressMatch, path: &str, validator: &mut Validator) -> PrefixSet {
     let AddressMatch { cidrs, sets, except } = found;
     if cidrs.is_empty() && sets.is_empty() && except.is_empty() {
-        validator.reject(path, "no prefix is named: write cidrs, sets or except, or remove the field");
+        validator.reject(path, "no prefix is set: write cidrs, sets or except, or remove the field");
     }
     let sets = set_names(sets, &format!("{path}.sets"), validator);
     let mut set = PrefixSet { sets, ..PrefixSet::default() };
@@ -38,7 +38,7 @@ pub(crate) fn prefixes(found: &[Cidr], path: &str, validator: &mut Validator) ->
 
 /// Parses a prefix, or a bare address as a /32 or /128. The error says what to write.
 pub(crate) fn prefix(text: &str) -> Result<IpNet, String> {
-    let form = format!("\"{text}\" is not a prefix: write an address and a length, as 192.0.2.0/24");
+    let form = format!("\"{text}\" is not a prefix: write an address and a length, such as 192.0.2.0/24");
     // Parts apart: both parsers refuse leading zeros, which some tools read as octal.
     let parts = text.split_once('/').filter(|(_, length)| *length == "0" || !length.starts_with(['0', '+']));
     let parsed = parts.and_then(|(address, length)| Some((address.parse().ok()?, length.parse().ok()?)));
@@ -60,7 +60,8 @@ pub(crate) fn prefix(text: &str) -> Result<IpNet, String> {
 pub(crate) fn unicast(found: &IpAddress, path: &str, validator: &mut Validator) -> Option<IpAddr> {
     let text = found.as_str();
     let Ok(address) = text.parse::<IpAddr>() else {
-        let message = format!("\"{text}\" is not an IP address: write one as 203.0.113.10 or 2001:db8::10");
+        let message =
+            format!("\"{text}\" is not an IP address: write one such as 203.0.113.10 or 2001:db8::10");
         validator.reject(path, message);
         return None;
     };

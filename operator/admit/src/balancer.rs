@@ -52,7 +52,7 @@ pub fn admit_balancer(found: &XdpLoadBalancer) -> Result<Balancer, Vec<Validatio
         let slots = hashing.slots;
         validator.reject(
             "spec.hashing.slots",
-            format!("{slots} is no power of two from 256 to 131072: write 65536"),
+            format!("{slots} is not a power of two from 256 to 131072: write 65536"),
         );
     }
     let backends = admit_backends(backends, &vips, &mut validator);
@@ -74,7 +74,7 @@ fn refuse_repeated<T: Ord + Copy>(values: &[T], path: &str, what: &str, validato
     let mut seen = BTreeSet::new();
     for (index, value) in values.iter().enumerate() {
         if !seen.insert(*value) {
-            validator.reject(format!("{path}[{index}]"), format!("this {what} is there twice: remove one"));
+            validator.reject(format!("{path}[{index}]"), format!("duplicate {what}: remove one"));
         }
     }
 }
@@ -91,7 +91,7 @@ fn admit_ports(found: &[ServicePort], validator: &mut Validator) -> Vec<VipPort>
         validator.require(
             port.port > 0,
             &format!("spec.ports[{index}].port"),
-            "0 is no port: write 1 to 65535",
+            "0 is not a valid port: write 1 to 65535",
         );
         let protocol = match port.protocol {
             ServiceProtocol::Tcp => 6,
@@ -118,7 +118,7 @@ fn admit_backends(found: &[StaticBackend], vips: &[IpAddr], validator: &mut Vali
         };
         if vips.contains(&address) {
             let message =
-                format!("{address}: a virtual address is its own backend: write the server's own address");
+                format!("{address}: a virtual IP cannot be its own backend: write the server's own address");
             validator.reject(format!("{path}[{index}].address"), message);
         }
         backends.push(Backend { address, weight });
@@ -128,8 +128,8 @@ fn admit_backends(found: &[StaticBackend], vips: &[IpAddr], validator: &mut Vali
     for v6 in [true, false] {
         let has = |all: &[IpAddr]| all.iter().any(|address| address.is_ipv6() == v6);
         if !vips.is_empty() && !addresses.is_empty() && has(vips) != has(&addresses) {
-            let message = "addresses and backends differ in their families, IPv4 and IPv6, and a packet is forwarded \
-                 within its own: add the missing address or backend, or remove the other side's";
+            let message = "addresses and backends must have the same IP families: add the missing IPv4 or IPv6 \
+                 address or backend, or remove the unmatched one";
             validator.reject("spec", message);
             break;
         }
@@ -139,7 +139,11 @@ fn admit_backends(found: &[StaticBackend], vips: &[IpAddr], validator: &mut Vali
 
 fn admit_check(found: &ApiCheck, validator: &mut Validator) -> Option<HealthCheck> {
     let path = "spec.healthCheck";
-    validator.require(found.tcp.port > 0, "spec.healthCheck.tcp.port", "0 is no port: write 1 to 65535");
+    validator.require(
+        found.tcp.port > 0,
+        "spec.healthCheck.tcp.port",
+        "0 is not a valid port: write 1 to 65535",
+    );
     for (value, name) in [(found.rise, "rise"), (found.fall, "fall")] {
         if !(1..=32).contains(&value) {
             validator.reject(format!("{path}.{name}"), format!("{value} is out of range: write 1 to 32"));
@@ -155,10 +159,7 @@ fn admit_check(found: &ApiCheck, validator: &mut Validator) -> Option<HealthChec
 pub(crate) fn duration(found: &ApiDuration, path: &str, validator: &mut Validator) -> Option<Duration> {
     let text = found.as_str();
     let Some(length) = found.to_std() else {
-        validator.reject(
-            path,
-            format!("\"{text}\" is not a length of time: write \"2s\", \"500ms\" or \"1m30s\""),
-        );
+        validator.reject(path, format!("\"{text}\" is not a duration: write \"2s\", \"500ms\" or \"1m30s\""));
         return None;
     };
     if length < Duration::from_millis(50) || length > Duration::from_secs(3600) {

@@ -59,8 +59,9 @@ impl Validator {
         let inner = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';
         let ends = !name.starts_with('-') && !name.ends_with('-');
         if name.is_empty() || name.len() > 63 || !ends || !name.bytes().all(inner) {
-            let message =
-                format!("\"{name}\" is no name: write 1 to 63 lower-case letters, digits and inner hyphens");
+            let message = format!(
+                "\"{name}\" is not a valid name: write 1 to 63 lower-case letters, digits and inner hyphens"
+            );
             self.reject(path, message);
         }
     }

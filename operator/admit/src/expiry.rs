@@ -13,7 +13,7 @@ pub(crate) fn moment(found: Option<&PointInTime>, path: &str, validator: &mut Va
         Err(_) if is_never(at.as_str()) => None,
         Err(_) => {
             let message =
-                format!("\"{at}\" is no moment: write one as RFC 3339 has it, 2027-01-31T00:00:00Z");
+                format!("\"{at}\" is not an RFC 3339 timestamp: write one such as 2027-01-31T00:00:00Z");
             validator.reject(path, message);
             None
         }

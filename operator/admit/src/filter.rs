@@ -51,12 +51,12 @@ pub fn admit_filter(found: &XdpFilter) -> Result<Filter, Vec<ValidationError>> {
     validator.require(
         attach.hook == ApiHook::Xdp || attach.mode == ApiAttach::Auto,
         "spec.attach",
-        "mode says how XDP is attached, and hook is another: remove mode, or write hook: Xdp",
+        "mode applies only to hook Xdp: remove mode, or write hook: Xdp",
     );
     validator.require(
         attach.hook != ApiHook::TcEgress || !allow_established,
         "spec",
-        "allowEstablished is about packets that come in: remove it, or write another hook",
+        "allowEstablished applies only to incoming packets: remove it, or use another hook",
     );
     validator.at_most(rules.len(), MAX_RULES, "spec.rules");
     check_unique(rules, &mut validator);
@@ -97,7 +97,7 @@ pub fn admit_filter(found: &XdpFilter) -> Result<Filter, Vec<ValidationError>> {
 }
 
 pub(crate) fn check_name(name: &str, validator: &mut Validator) {
-    let message = "the name is longer than 63 characters, which counters and metrics carry: shorten it";
+    let message = "the name is longer than 63 characters, the limit for counters and metrics: shorten it";
     validator.require(name.len() <= 63, "metadata.name", message);
 }
 
@@ -117,8 +117,8 @@ fn rule(found: &FilterRule, index: usize, validator: &mut Validator) -> Rule {
         found;
     validator.label(name, &format!("{path}.name"));
     if later_fragments.is_some() && !matches.has_l4_fields() {
-        let message = "laterFragments changes nothing in a rule without ports, tcpFlags, icmp or payload from L4 on: \
-             remove it";
+        let message = "laterFragments has no effect in a rule without ports, tcpFlags, icmp or a payload match from \
+             L4 or Payload: remove it";
         validator.reject(format!("{path}.laterFragments"), message);
     }
     Rule {
@@ -143,11 +143,11 @@ fn admit_action(
 ) -> Action {
     if rate_limit.is_some() && action != RuleAction::RateLimit {
         let message =
-            "rateLimit is of no use to another action: write action: RateLimit, or remove rateLimit";
+            "rateLimit applies only to action RateLimit: write action: RateLimit, or remove rateLimit";
         validator.reject(path, message);
     }
     if mark.is_some() && action != RuleAction::Mark {
-        validator.reject(path, "mark is of no use to another action: write action: Mark, or remove mark");
+        validator.reject(path, "mark applies only to action Mark: write action: Mark, or remove mark");
     }
     let mut missing = |message| {
         validator.reject(path, message);
@@ -161,13 +161,12 @@ fn admit_action(
         RuleAction::RateLimit => match rate_limit {
             Some(rate) => Action::RateLimit(limit::admit(rate, &format!("{path}.rateLimit"), validator)),
             None => missing(
-                "action RateLimit needs to know the rate: add rateLimit with packetsPerSecond or bytesPerSecond, and \
-                 burst",
+                "action RateLimit requires a rate: add rateLimit with packetsPerSecond or bytesPerSecond, and burst",
             ),
         },
         RuleAction::Mark => match mark {
             Some(mark) => Action::Mark(admit_mark(mark, &format!("{path}.mark"), validator)),
-            None => missing("action Mark needs to know the mark: add mark with value"),
+            None => missing("action Mark requires a mark: add mark with value"),
         },
     }
 }
@@ -178,12 +177,12 @@ fn admit_mark(found: &ApiMark, path: &str, validator: &mut Validator) -> Mark {
     validator.require(
         mask != 0,
         path,
-        "mask has no bits, so nothing is marked: write the bits to decide, or remove mask",
+        "mask is 0, so nothing is marked: write the bits to change, or remove mask",
     );
     if value & !mask != 0 {
         let wanted = value | mask;
         let message = format!(
-            "value {value} has bits that mask {mask} leaves alone: write mask {wanted}, or value {}",
+            "value {value} has bits outside mask {mask}: write mask {wanted}, or value {}",
             value & mask
         );
         validator.reject(path, message);

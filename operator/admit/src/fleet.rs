@@ -46,7 +46,11 @@ fn check_feed_target(found: &FeedTarget, path: &str, validator: &mut Validator) 
     } else if let Err(message) = prefix(text) {
         validator.reject(format!("{path}.prefix"), message);
     }
-    validator.require(!ports.contains(&0), &format!("{path}.ports"), "0 is no port: write 1 to 65535");
+    validator.require(
+        !ports.contains(&0),
+        &format!("{path}.ports"),
+        "0 is not a valid port: write 1 to 65535",
+    );
 }
 
 fn check_failsafe(found: &Failsafe, validator: &mut Validator) {
@@ -57,7 +61,7 @@ fn check_failsafe(found: &Failsafe, validator: &mut Validator) {
     validator.require(sources <= MAX_SOURCES, "failsafe.ports[*].sources", &message);
     for (index, entry) in ports.iter().enumerate() {
         let path = format!("failsafe.ports[{index}]");
-        validator.require(entry.port > 0, &format!("{path}.port"), "0 is no port: write 1 to 65535");
+        validator.require(entry.port > 0, &format!("{path}.port"), "0 is not a valid port: write 1 to 65535");
         if !matches!(entry.protocol, 6 | 17) {
             let message = format!("{} has no ports: write 6 (TCP) or 17 (UDP)", entry.protocol);
             validator.reject(format!("{path}.protocol"), message);
@@ -69,19 +73,19 @@ fn check_failsafe(found: &Failsafe, validator: &mut Validator) {
         }
     }
     for (rate, name) in [(*packets_per_second, "packetsPerSecond"), (*burst, "burst")] {
-        let message = "0 lets nobody in: write at least 1; for no failsafe ports write ports: []";
+        let message = "0 blocks all failsafe traffic: write at least 1, or write ports: [] to disable the failsafe ports";
         validator.require(rate > 0, &format!("failsafe.{name}"), message);
     }
     for (index, endpoint) in control_endpoints.iter().enumerate() {
         let path = format!("failsafe.controlEndpoints[{index}].port");
-        validator.require(endpoint.port > 0, &path, "0 is no port: write 1 to 65535");
+        validator.require(endpoint.port > 0, &path, "0 is not a valid port: write 1 to 65535");
     }
 }
 
 fn check_pool(found: &AddressPool, path: &str, validator: &mut Validator) {
     let AddressPool { name, prefixes, namespaces } = found;
     validator.label(name, &format!("{path}.name"));
-    let message = "is empty: write at least one prefix, as 203.0.113.0/24";
+    let message = "is empty: write at least one prefix, such as 203.0.113.0/24";
     validator.require(!prefixes.is_empty(), &format!("{path}.prefixes"), message);
     for (index, text) in prefixes.iter().enumerate() {
         if let Err(message) = prefix(text) {

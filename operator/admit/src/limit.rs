@@ -20,13 +20,14 @@ pub(crate) fn admit(found: &ApiLimit, path: &str, validator: &mut Validator) -> 
         (None, Some(bytes)) => {
             in_range(bytes, 1, MAX_BYTES_PER_SECOND, &format!("{path}.bytesPerSecond"), validator);
             if *burst < MIN_BYTES_BURST {
-                let message = "burst in bytes is less than a frame has, which would then never pass: write at least 1518";
+                let message =
+                    "burst is smaller than a full-size frame, which would never pass: write at least 1518";
                 validator.reject(path, message);
             }
             (Rate::BytesPerSecond(bytes), bytes)
         }
         _ => {
-            let message = "a rate counts one thing: write either packetsPerSecond or bytesPerSecond";
+            let message = "exactly one rate is required: write either packetsPerSecond or bytesPerSecond";
             validator.reject(path, message);
             (Rate::PacketsPerSecond(1), 1)
         }
@@ -44,7 +45,8 @@ fn in_range(found: u64, least: u64, most: u64, path: &str, validator: &mut Valid
 
 fn key(per: ApiKey, prefix: Option<&PrefixLengths>, path: &str, validator: &mut Validator) -> LimitKey {
     if prefix.is_some() && per != ApiKey::SourcePrefix {
-        validator.reject(path, "prefix is of no use here: write per: SourcePrefix, or remove prefix");
+        validator
+            .reject(path, "prefix applies only to SourcePrefix: write per: SourcePrefix, or remove prefix");
     }
     let length = |found: Option<u8>, default, most, name, validator: &mut Validator| {
         let length = found.unwrap_or(default);

@@ -34,8 +34,8 @@ fn mac(text: &MacAddress) -> Result<MacMatch, String> {
     }
     if found.ranges() > MacMatch::MOST_RANGES {
         return Err(format!(
-            "\"{text}\" stands for {} separate ranges of addresses, and at most {} are looked up: set more of the mask's \
-             upper bits, or match with payload from L2",
+            "\"{text}\" expands to {} address ranges, but the limit is {}: set more of the mask's upper bits, or \
+             match with payload from L2",
             found.ranges(),
             MacMatch::MOST_RANGES
         ));
@@ -70,8 +70,8 @@ mod tests {
             ("02:00:00:00:00:01/ff", "is not an Ethernet address"),
             ("02:00:5e:00:00:01/ff:ff:ff:00:00:00", "write 02:00:5e:00:00:00/ff:ff:ff:00:00:00"),
             ("00:00:00:00:00:00/00:00:00:00:00:00", "matches every address"),
-            ("00:00:00:00:00:01/ff:ff:ff:ff:f0:01", "2048 separate ranges of addresses, and at most 1024"),
-            ("00:00:00:00:00:01/00:00:00:00:00:01", "140737488355328 separate ranges"),
+            ("00:00:00:00:00:01/ff:ff:ff:ff:f0:01", "2048 address ranges, but the limit is 1024"),
+            ("00:00:00:00:00:01/00:00:00:00:00:01", "140737488355328 address ranges"),
         ] {
             let said = mac(&MacAddress::from(text)).expect_err(text);
             assert!(said.contains(part), "{said}");

@@ -45,7 +45,7 @@ pub(crate) fn admit(found: &ApiMatch, path: &str, validator: &mut Validator) -> 
     validator.at_most(extension_headers.len(), MAX_ENTRIES, &format!("{path}.extensionHeaders"));
     let VlanMatch { outer, inner } = vlans.clone().unwrap_or_default();
     if vlans.is_some() && outer.is_empty() && inner.is_empty() {
-        validator.reject(format!("{path}.vlans"), "no id is named: write outer or inner, or remove vlans");
+        validator.reject(format!("{path}.vlans"), "no VLAN ID is set: write outer or inner, or remove vlans");
     }
     validator.at_most(fragments.len(), MAX_ENTRIES, &format!("{path}.fragments"));
     let mut admitted = Match {
@@ -95,8 +95,7 @@ fn numbers(found: &[Protocol], path: &str, validator: &mut Validator) -> Vec<u8>
                 let text = protocol.as_str();
                 let hint = match nearest(text, protocol_names()) {
                     Some(near) => format!("did you mean {near}?"),
-                    None => "write a name as IANA has it (TCP, UDP, ICMP, IPv6-ICMP, GRE, ESP, SCTP) or a number from \
-                         \"0\" to \"255\""
+                    None => "write an IANA name (TCP, UDP, ICMP, IPv6-ICMP, GRE, ESP, SCTP) or a number from \"0\" to \"255\""
                         .to_owned(),
                 };
                 validator
@@ -130,7 +129,7 @@ fn masks(found: &TcpFlagsMatch, path: &str, validator: &mut Validator) -> TcpFla
     let mask = |flags: &[TcpFlag]| flags.iter().fold(0, |mask, flag| mask | flag_bit(*flag));
     let flags = TcpFlags { set: mask(&found.set), unset: mask(&found.unset) };
     if flags == TcpFlags::default() {
-        validator.reject(path, "no flag is named: write set or unset, or remove tcpFlags");
+        validator.reject(path, "no flag is listed: write set or unset, or remove tcpFlags");
     }
     if flags.set & flags.unset != 0 {
         validator.reject(path, "a flag cannot be both set and unset: remove it from one of them");
@@ -155,7 +154,7 @@ fn icmp_matches(found: &[ApiIcmp], path: &str, validator: &mut Validator) -> Vec
     validator.at_most(found.len(), MAX_ENTRIES, path);
     for (index, one) in found.iter().enumerate() {
         if one.icmp_type.is_none() && one.code.is_some() {
-            validator.reject(format!("{path}[{index}]"), "a code means nothing without its type: add type");
+            validator.reject(format!("{path}[{index}]"), "code requires type: add type");
         }
     }
     let admitted = found.iter().map(|one| IcmpMatch {

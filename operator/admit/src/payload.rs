@@ -28,14 +28,14 @@ fn payload(found: &ApiPayload, path: &str, validator: &mut Validator) -> Option<
     };
     let (value, mask) = (value?, mask?);
     if mask.len() != value.len() {
-        let message = "mask and value are not of the same length: write as many bytes of mask as of value, or remove mask";
+        let message = "mask and value differ in length: give both the same number of bytes, or remove mask";
         validator.reject(path, message);
         return None;
     }
     if mask.iter().all(|byte| *byte == 0) {
         validator.reject(
             format!("{path}.mask"),
-            "no bit of it counts: write the bits that do, or remove the entry",
+            "is all zeros, so it matches everything: set the bits to compare, or remove the entry",
         );
     }
     let within: Vec<u8> = value.iter().zip(&mask).map(|(value, mask)| value & mask).collect();
@@ -88,20 +88,25 @@ mod tests {
     fn what_does_not_fit_is_refused_with_what_to_write() {
         let long = format!("0x{}", "00".repeat(17));
         for (value, mask, offset, expected) in [
-            ("1700", None, 0, "match.payload[0].value: \"1700\" are no bytes: write 0x and 1 to 16 pairs"),
-            ("0x170", None, 0, "match.payload[0].value: \"0x170\" are no bytes"),
-            ("0x", None, 0, "match.payload[0].value: \"0x\" are no bytes"),
-            ("0x+1", None, 0, "are no bytes"),
-            (&long, None, 0, "are no bytes"),
-            ("0x17", Some("0xfg"), 0, "match.payload[0].mask: \"0xfg\" are no bytes"),
-            ("0x1700", Some("0xff"), 0, "match.payload[0]: mask and value are not of the same length"),
+            (
+                "1700",
+                None,
+                0,
+                "match.payload[0].value: \"1700\" is not a byte string: write 0x and 1 to 16 pairs",
+            ),
+            ("0x170", None, 0, "match.payload[0].value: \"0x170\" is not a byte string"),
+            ("0x", None, 0, "match.payload[0].value: \"0x\" is not a byte string"),
+            ("0x+1", None, 0, "is not a byte string"),
+            (&long, None, 0, "is not a byte string"),
+            ("0x17", Some("0xfg"), 0, "match.payload[0].mask: \"0xfg\" is not a byte string"),
+            ("0x1700", Some("0xff"), 0, "match.payload[0]: mask and value differ in length"),
             (
                 "0x1723",
                 Some("0xff0f"),
                 0,
                 "match.payload[0].value: \"0x1723\" has bits outside its mask: write \"0x1703\"",
             ),
-            ("0x00", Some("0x00"), 0, "match.payload[0].mask: no bit of it counts"),
+            ("0x00", Some("0x00"), 0, "match.payload[0].mask: is all zeros"),
             (
                 "0x17",
                 None,

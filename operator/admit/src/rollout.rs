@@ -24,8 +24,8 @@ pub(crate) fn admit(found: &ApiRollout, path: &str, validator: &mut Validator) -
     let steps: Vec<Step> =
         steps.iter().enumerate().map(|(index, found)| step(found, &at(index), validator)).collect();
     for (index, pair) in steps.windows(2).enumerate() {
-        let message = "a step has no more nodes than the one before: nodes counts those of earlier steps too, so write \
-                       more";
+        let message =
+            "each step needs more nodes than the previous one, because nodes is cumulative: increase it";
         validator.require(grows(pair[0].nodes, pair[1].nodes), &at(index + 1), message);
     }
     let silent = max_unreachable.clone().unwrap_or_else(|| ApiRollout::DEFAULT_MAX_UNREACHABLE.into());
@@ -45,7 +45,7 @@ pub(crate) fn admit(found: &ApiRollout, path: &str, validator: &mut Validator) -
 
 fn admit_confirm(found: &ApiDuration, path: &str, validator: &mut Validator) -> Option<Duration> {
     let timeout = duration(found, path, validator)?;
-    let message = "confirmTimeout is shorter than a few of the operator's heartbeats: write 10s or more";
+    let message = "confirmTimeout is too short to span several heartbeats: write 10s or more";
     validator.require(timeout >= MIN_CONFIRM, path, message);
     Some(timeout)
 }
@@ -99,7 +99,8 @@ fn share(found: &NodeShare, path: &str, validator: &mut Validator) -> Share {
         None => number(text, 99_999).map(Share::Count),
     };
     parsed.unwrap_or_else(|| {
-        let message = format!("\"{text}\" is no part of the nodes: write a number as 3 or a share as 10%");
+        let message =
+            format!("\"{text}\" is not a node count: write a number such as 3 or a percentage such as 10%");
         validator.reject(path, message);
         Share::Percent(100)
     })
@@ -118,14 +119,15 @@ fn ratio(found: &Ratio, path: &str, validator: &mut Validator) -> u32 {
         _ => None,
     };
     parsed.filter(|millionths| *millionths <= 1_000_000).unwrap_or_else(|| {
-        validator.reject(path, format!("\"{text}\" is no ratio: write a number from 0 to 1, as 0.05"));
+        validator
+            .reject(path, format!("\"{text}\" is not a ratio: write a number from 0 to 1, such as 0.05"));
         0
     })
 }
 
 fn admit_hold(found: &Hold, path: &str, validator: &mut Validator) -> Duration {
     let Some(length) = found.to_std() else {
-        let message = format!("\"{found}\" is not a length of time: write \"30s\", \"10m\" or \"24h\"");
+        let message = format!("\"{found}\" is not a duration: write \"30s\", \"10m\" or \"24h\"");
         validator.reject(path, message);
         return Duration::ZERO;
     };

@@ -24,7 +24,8 @@ pub(crate) fn nodes(found: Option<&LabelSelector>, path: &str, validator: &mut V
             "Exists" => Some(Requirement::Exists { key }),
             "DoesNotExist" => Some(Requirement::DoesNotExist { key }),
             other => {
-                let message = format!("\"{other}\" is no operator: write In, NotIn, Exists or DoesNotExist");
+                let message =
+                    format!("\"{other}\" is not a valid operator: write In, NotIn, Exists or DoesNotExist");
                 validator.reject(format!("{path}.operator"), message);
                 None
             }
@@ -46,20 +47,20 @@ pub(crate) fn interfaces(found: &InterfaceSelector, validator: &mut Validator) -
         let name = name.as_str();
         // The limit of alternative names, ALTIFNAMSIZ, without the terminating zero.
         if name.is_empty() || name.len() > 127 || name == "." || name == ".." || has_strange(name) {
-            let way_out = "write a name as ip link shows it, at most 127 characters, without blanks, / and :";
+            let way_out = "write a name as ip link shows it, at most 127 characters, without spaces, / and :";
             validator.reject(
                 format!("{path}.names[{index}]"),
-                format!("\"{name}\" cannot be an interface: {way_out}"),
+                format!("\"{name}\" is not a valid interface name: {way_out}"),
             );
         }
     }
     for (index, pattern) in found.patterns.iter().enumerate() {
         let pattern = pattern.as_str();
         if pattern.is_empty() || pattern.len() > 63 || has_strange(pattern) {
-            let way_out = "write a shell pattern as eth* or ens[0-9], without blanks, / and :";
+            let way_out = "write a glob such as eth* or ens[0-9], without spaces, / and :";
             validator.reject(
                 format!("{path}.patterns[{index}]"),
-                format!("\"{pattern}\" can match no interface: {way_out}"),
+                format!("\"{pattern}\" is not a valid interface pattern: {way_out}"),
             );
         }
     }

@@ -23,23 +23,23 @@ fn protocols(wanted: &Match, path: &str, validator: &mut Validator) {
     let ports = !wanted.source_ports.is_empty() || !wanted.destination_ports.is_empty();
     let (flags, icmp) = (wanted.tcp_flags.is_some(), !wanted.icmp.is_empty());
     if ports && restricted && !any_of(&PORTED) {
-        let message = "ports beside protocols that have none never match: add TCP, UDP, UDPLite, SCTP or DCCP to \
-             protocols, or remove the ports";
+        let message = "ports never match, because none of the protocols has ports: add TCP, UDP, UDPLite, SCTP or \
+             DCCP to protocols, or remove the ports";
         validator.reject(path, message);
     }
     if flags && restricted && !any_of(&[6]) {
         validator.reject(
             path,
-            "tcpFlags beside protocols without TCP never match: add TCP to protocols, or remove tcpFlags",
+            "tcpFlags never match without the protocol TCP: add TCP to protocols, or remove tcpFlags",
         );
     }
     if icmp && restricted && !any_of(&ICMP) {
-        let message = "icmp beside protocols without ICMP never matches: add ICMP or IPv6-ICMP to protocols, or remove \
-             icmp";
+        let message =
+            "icmp never matches without an ICMP protocol: add ICMP or IPv6-ICMP to protocols, or remove icmp";
         validator.reject(path, message);
     }
     if icmp && (ports || flags) {
-        validator.reject(path, "icmp beside ports or tcpFlags never matches: write two rules");
+        validator.reject(path, "icmp combined with ports or tcpFlags never matches: write two rules");
     }
 }
 
@@ -71,8 +71,8 @@ fn families(wanted: &Match, path: &str, validator: &mut Validator) {
     }
     let ether_types = &wanted.ether_types;
     let message = if !ether_types.is_empty() && !ether_types.contains(&IPV4) && !ether_types.contains(&IPV6) {
-        "etherTypes without IPv4 and IPv6 beside fields of IP packets never match: add IPv4 or IPv6 to etherTypes, \
-             or remove the others"
+        "IP fields never match, because etherTypes has neither IPv4 nor IPv6: add IPv4 or IPv6 to etherTypes, or \
+         remove the IP fields"
     } else {
         "the fields are of different address families and never match the same packet: write one rule for IPv4 and \
              one for IPv6"

@@ -14,7 +14,8 @@ pub enum ClaimError {
     #[error("{address}: claimed by the older {winner}: use another address, or remove it there")]
     Conflict { address: IpAddr, winner: String },
     #[error(
-        "{address}: in no address pool that is granted to namespace {namespace}: ask who keeps the fleet configuration"
+        "{address}: not in an address pool of namespace {namespace}: ask an administrator to add it to addressPools \
+         in the fleet configuration"
     )]
     NotGranted { address: IpAddr, namespace: String },
     #[error("{address}: belongs to {owner}: use another address")]

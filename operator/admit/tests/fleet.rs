@@ -56,15 +56,15 @@ fn a_pool_without_name_prefixes_or_with_a_namespace_that_cannot_be_is_refused() 
 #[test]
 fn what_would_shut_a_node_off_is_refused() {
     let said = refused("failsafe: {packetsPerSecond: 0, burst: 0}");
-    assert!(said[0].starts_with("failsafe.packetsPerSecond: 0 lets nobody in"), "{said:?}");
-    assert!(said[1].starts_with("failsafe.burst: 0 lets nobody in"), "{said:?}");
+    assert!(said[0].starts_with("failsafe.packetsPerSecond: 0 blocks all failsafe traffic"), "{said:?}");
+    assert!(said[1].starts_with("failsafe.burst: 0 blocks all failsafe traffic"), "{said:?}");
     let nine: Vec<String> = (1..10).map(|port| format!("{{port: {port}, protocol: 6}}")).collect();
     let said = refused(&format!("failsafe: {{ports: [{}]}}", nine.join(", ")));
     assert_eq!(said, ["failsafe.ports: has 9 entries: write at most 8"]);
     let said = refused("failsafe: {ports: [{port: 0, protocol: 132}]}");
     assert!(said[1].contains("132 has no ports: write 6 (TCP) or 17 (UDP)"), "{said:?}");
     let said = refused("failsafe: {controlEndpoints: [{address: 192.0.2.1, port: 0}]}");
-    assert_eq!(said, ["failsafe.controlEndpoints[0].port: 0 is no port: write 1 to 65535"]);
+    assert_eq!(said, ["failsafe.controlEndpoints[0].port: 0 is not a valid port: write 1 to 65535"]);
 }
 
 #[test]

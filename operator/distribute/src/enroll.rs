@@ -54,11 +54,14 @@ impl Enroller {
                     admits(&self.state.borrow(), &holder)?;
                     NodeName::parse(&holder.node).map_err(|error| denied(&error))
                 }
-                _ => Err(denied(&"give a join token, or renew with the node's client certificate")),
+                _ => Err(denied(
+                    &"no credentials: send a join token, or renew with the node's client certificate",
+                )),
             };
         }
         let turn = timeout(self.turn, self.admission.acquire()).await.ok().and_then(Result::ok);
-        let _permit = turn.ok_or_else(|| Status::resource_exhausted("many nodes join now"))?;
+        let _permit =
+            turn.ok_or_else(|| Status::resource_exhausted("too many nodes are enrolling; retry later"))?;
         self.tokens.node_of(token, &request.get_ref().csr).await.map_err(|refused| match refused {
             TokenRefused::Denied(_) => denied(&refused),
             TokenRefused::Unavailable(_) => Status::unavailable(refused.to_string()),
@@ -71,7 +74,7 @@ impl Enrollment for Enroller {
     async fn enroll(&self, request: Request<EnrollRequest>) -> Result<Response<EnrollResponse>, Status> {
         let node = self.name(&request).await.inspect_err(|status| {
             let claimed = sluice_pki::node_claimed_by(&request.get_ref().token).unwrap_or("?");
-            tracing::warn!(claimed, peer = ?request.remote_addr(), reason = status.message(), "enrollment refused");
+            tracing::warn!(claimed, peer = ?request.remote_addr(), reason = status.message(), "enrollment rejected");
         })?;
         let (csr, series) = (&request.get_ref().csr, self.state.borrow().series(node.as_str()));
         let signed = self.authority.sign_node(csr, &node, series, (self.clock)(), self.valid);

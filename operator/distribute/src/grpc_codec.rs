@@ -72,10 +72,10 @@ fn next(come: &mut BytesMut) -> Result<Option<AgentMessage>, Status> {
     let Some((&[compressed, length @ ..], rest)) = come.split_first_chunk::<HEAD>() else { return Ok(None) };
     let length = u32::from_be_bytes(length) as usize;
     if compressed != 0 {
-        return Err(Status::unimplemented("compressed messages are not read"));
+        return Err(Status::unimplemented("compressed messages are not supported"));
     }
     if length > MOST {
-        return Err(Status::out_of_range(format!("a message of {length} bytes: at most {MOST} are read")));
+        return Err(Status::out_of_range(format!("the message has {length} bytes, but the limit is {MOST}")));
     }
     if rest.len() < length {
         return Ok(None);
@@ -84,7 +84,7 @@ fn next(come: &mut BytesMut) -> Result<Option<AgentMessage>, Status> {
     if come.is_empty() {
         *come = BytesMut::new();
     }
-    message.map(Some).map_err(|error| Status::invalid_argument(format!("not a message: {error}")))
+    message.map(Some).map_err(|error| Status::invalid_argument(format!("invalid message: {error}")))
 }
 
 /// Whatever comes after the first status is not sent.

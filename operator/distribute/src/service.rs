@@ -57,8 +57,8 @@ pub fn admits(state: &State, NodeIdentity { node, series }: &NodeIdentity) -> Re
         return Ok(());
     }
     let reason = format!(
-        "the certificates that {node} had were revoked: its agent needs a token again, without a cluster a new one by \
-         `kubectl sluice join {node}`"
+        "the certificates of {node} were revoked: its agent must enroll again, in directory mode with a new token \
+         from `kubectl sluice join {node}`"
     );
     Err(Status::unauthenticated(reason))
 }
@@ -87,11 +87,13 @@ impl Streams {
             Ok(Some(Peer::Node(holder))) => holder,
             Ok(Some(Peer::Admin(name))) => {
                 return Err(Status::permission_denied(format!(
-                    "{name:?} is an administrator, streams are for nodes"
+                    "{name:?} is an administrator, but only nodes can open streams"
                 )));
             }
             Ok(Some(Peer::Operator(_))) => {
-                return Err(Status::permission_denied("this is another operator, streams are for nodes"));
+                return Err(Status::permission_denied(
+                    "the caller is an operator, but only nodes can open streams",
+                ));
             }
             Ok(None) => {
                 return Err(Status::unauthenticated("no client certificate: enroll with a join token first"));

@@ -19,9 +19,7 @@ impl Signers {
         }
         let signer = Signer::decode(stored).map(Arc::new);
         if signer.is_none() {
-            tracing::error!(
-                "the key that signs plans cannot be read: nothing is sent to agents until it is replaced"
-            );
+            tracing::error!("cannot read the plan signing key: agents get no updates until it is replaced");
         }
         *last = Some((stored.clone(), signer.clone()));
         signer

@@ -23,7 +23,7 @@ use crate::{AgentEvent, AgentEventKind, fence};
 
 type Outgoing = mpsc::Sender<Answer>;
 
-const NEWER: &str = "a newer stream of this node took over";
+const NEWER: &str = "replaced by a newer stream from this node";
 
 /// Why a stream ends.
 enum End {
@@ -76,14 +76,14 @@ pub async fn run(
     let last = match end {
         End::Gone => return,
         End::Away(reason) => {
-            tracing::debug!(node, reason, "stream moved on");
+            tracing::debug!(node, reason, "stream redirected");
             let retry_after_ms = shared.limits.retry_after_ms();
             let others = shared.replica.others();
             let go_away = GoAway { reason: reason.into(), retry_after_ms, others };
             message(Kind::GoAway(go_away))
         }
         End::Refused(status) => {
-            tracing::warn!(node, reason = status.message(), "stream refused");
+            tracing::warn!(node, reason = status.message(), "stream rejected");
             Box::new(Err(status))
         }
     };
@@ -133,8 +133,8 @@ async fn greet(
         }
         let ours = shared.state.borrow().epoch;
         let refused = Status::failed_precondition(format!(
-            "the node enforces epoch {epoch} of cluster {:?}, this store is at {ours} of {:?}: its volume was lost or \
-             is an old copy; restore it, or run `kubectl sluice recover`",
+            "the node enforces epoch {epoch} of cluster {:?}, but this store is at {ours} of {:?}: its volume was \
+             lost or is an old copy; restore it, or run `kubectl sluice recover`",
             hello.cluster_id, shared.cluster_id
         ));
         tell(AgentEventKind::Ahead { epoch, hello: Box::new(hello) }).await?;
@@ -153,8 +153,8 @@ async fn arrive(
 ) -> Result<(OwnedSemaphorePermit, Hello), End> {
     let turn = timeout(shared.limits.turn, shared.admission.clone().acquire_owned());
     let permit = tokio::select! {
-        turn = turn => turn.ok().and_then(Result::ok).ok_or(End::Away("many agents connect now"))?,
-        () = shared.drain.cancelled() => return Err(End::Away("the operator restarts")),
+        turn = turn => turn.ok().and_then(Result::ok).ok_or(End::Away("too many agents are connecting; retry later"))?,
+        () = shared.drain.cancelled() => return Err(End::Away("the operator is restarting")),
     };
     Ok((permit, hello(shared, node, incoming).await?))
 }
@@ -178,7 +178,7 @@ async fn caught_up(shared: &Shared, hello: &Hello) -> Result<(), fence::EpochAhe
 /// The first message, which must be for the certificate's node.
 async fn hello(shared: &Shared, node: &str, incoming: &mut impl Incoming) -> Result<Hello, End> {
     let first = timeout(shared.limits.hello, incoming.try_next()).await;
-    let first = first.map_err(|_| End::Refused(Status::deadline_exceeded("no Hello came")))?;
+    let first = first.map_err(|_| End::Refused(Status::deadline_exceeded("timed out waiting for Hello")))?;
     let Some(message) = first.map_err(End::Refused)? else { return Err(End::Gone) };
     let Some(Word::Hello(hello)) = message.kind else {
         return Err(End::Refused(Status::invalid_argument("the first message must be Hello")));
@@ -224,7 +224,7 @@ async fn follow(
         }
         tokio::select! {
             biased;
-            () = &mut drain => return Err(End::Away("the operator restarts")),
+            () = &mut drain => return Err(End::Away("the operator is restarting")),
             () = session.superseded.cancelled() => return Err(End::Away(NEWER)),
             said = incoming.try_next() => {
                 // What it takes to hear is not kept while nothing is said.
@@ -257,9 +257,9 @@ async fn follow(
                     room.send(message(next));
                 }
             }
-            changed = state.changed() => changed.map_err(|_| End::Away("the operator ends"))?,
+            changed = state.changed() => changed.map_err(|_| End::Away("the operator is shutting down"))?,
             () = sleep_until(answer_due), if sync.waits_for_answer() => {
-                return Err(End::Away("no answer to the last message came"));
+                return Err(End::Away("timed out waiting for the agent's acknowledgement"));
             }
             request = asking.due() => match outgoing.try_reserve() {
                 Ok(room) => {
@@ -268,7 +268,7 @@ async fn follow(
                 }
                 Err(_) => asking.postpone(),
             },
-            () = &mut age => return Err(End::Away("the stream is old")),
+            () = &mut age => return Err(End::Away("the stream reached its maximum age")),
         }
     }
 }
@@ -319,7 +319,7 @@ async fn hear(
             shared.flows.publish(node, batch);
             Ok(())
         }
-        Some(Word::Hello(_)) => Err(End::Refused(Status::invalid_argument("a stream has one Hello"))),
+        Some(Word::Hello(_)) => Err(End::Refused(Status::invalid_argument("duplicate Hello on one stream"))),
         Some(Word::Heartbeat(_)) => {
             owed.heartbeat = shared.replica.is_led();
             Ok(())
@@ -332,7 +332,7 @@ async fn hear(
 /// A slow reader of events slows the streams down instead of growing a queue.
 async fn tell(shared: &Shared, node: &str, session: u64, kind: AgentEventKind) -> Result<(), End> {
     let event = AgentEvent { node: node.to_owned(), session, kind };
-    shared.events.send(event).await.map_err(|_| End::Away("the operator ends"))
+    shared.events.send(event).await.map_err(|_| End::Away("the operator is shutting down"))
 }
 
 fn message(kind: Kind) -> Answer {

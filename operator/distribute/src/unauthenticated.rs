@@ -36,7 +36,7 @@ async fn call(places: Arc<Semaphore>, patience: Duration, request: Request, next
         return next.run(request).await;
     }
     let Ok(_place) = places.try_acquire() else {
-        return Status::resource_exhausted("many call without a certificate now").into_http();
+        return Status::resource_exhausted("too many unauthenticated requests; retry later").into_http();
     };
     next.run(request.map(|body| until(body, Instant::now() + patience))).await
 }
@@ -45,7 +45,7 @@ fn until(body: Body, deadline: Instant) -> Body {
     Body::from_stream(stream::try_unfold(body.into_data_stream(), move |mut rest| async move {
         let next = timeout_at(deadline, rest.try_next()).await;
         let next =
-            next.map_err(|_| axum::Error::new(Status::deadline_exceeded("the request did not come whole")))?;
+            next.map_err(|_| axum::Error::new(Status::deadline_exceeded("the request is incomplete")))?;
         next.map(|bytes| bytes.zip(Some(rest)))
     }))
 }

@@ -253,7 +253,7 @@ async fn the_newest_stream_of_a_node_takes_over() {
     let first = operator.event().await;
     let mut new = Stream::open(&operator, Some(&identity), hello("edge-1")).await.unwrap();
     assert_eq!(brief(&new.update().await), "1 one");
-    assert!(old.go_away().await.reason.contains("took over"));
+    assert!(old.go_away().await.reason.contains("replaced by a newer stream"));
     let (mut connected, mut disconnected) = (0, 0);
     for _ in 0..2 {
         let event = operator.event().await;
@@ -273,9 +273,13 @@ async fn streams_end_by_drain_age_silence_and_admission() {
     let short = Duration::from_millis(50);
     let limits = Limits { age: short, ..Limits::default() };
     for (limits, confirm, reason) in [
-        (Limits::default(), true, "the operator restarts"),
-        (limits, true, "the stream is old"),
-        (Limits { verdict: short, ..Limits::default() }, false, "no answer"),
+        (Limits::default(), true, "the operator is restarting"),
+        (limits, true, "the stream reached its maximum age"),
+        (
+            Limits { verdict: short, ..Limits::default() },
+            false,
+            "timed out waiting for the agent's acknowledgement",
+        ),
     ] {
         let (_push, mut operator) = start(state(1, "one"), limits).await;
         let mut agent = Stream::fresh(&operator, "edge-1").await;
@@ -284,7 +288,7 @@ async fn streams_end_by_drain_age_silence_and_admission() {
             agent.confirm(&update, "one").await;
         }
         assert!(is_connected(&operator.event().await.kind));
-        if reason.contains("restarts") {
+        if reason.contains("is restarting") {
             operator.drain.cancel();
         }
         let told = agent.go_away().await;

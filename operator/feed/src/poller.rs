@@ -140,7 +140,7 @@ impl Follower {
             return;
         }
         if let Some(fault) = &known.state.fault {
-            tracing::warn!(url = feed.url, fault, "feed not taken; its last good reading stays in force");
+            tracing::warn!(url = feed.url, fault, "feed update failed; keeping its last valid version");
         }
         sender.send_modify(|all| {
             Arc::make_mut(all).insert(feed, known);

@@ -58,12 +58,12 @@ fn forbidden_v4(address: Ipv4Addr) -> Option<&'static str> {
         (10, ..) | (172, 16..=31, _) | (192, 168, _) => "a private address",
         (100, 64..=127, _) => "a private address (RFC 6598)",
         (169, 254, _) => "a link-local address",
-        (0, ..) => "no address of a host",
+        (0, ..) => "not a host address",
         (168, 63, 129) => "a cloud's metadata address",
         (192, 0, 0) | (192, 0, 2) | (198, 18..=19, _) | (198, 51, 100) | (203, 0, 113) => {
-            "an address for special purposes"
+            "a special-purpose address"
         }
-        (192, 88, 99) => "an address for special purposes",
+        (192, 88, 99) => "a special-purpose address",
         (224..=239, ..) => "a multicast address",
         (240.., ..) => "a reserved address",
         _ => return None,
@@ -78,12 +78,12 @@ fn forbidden_v6(address: Ipv6Addr) -> Option<&'static str> {
     let segments = address.segments();
     let kind = match segments {
         _ if address.is_loopback() => "a loopback address",
-        _ if address.is_unspecified() => "no address of a host",
+        _ if address.is_unspecified() => "not a host address",
         [0xfe80..=0xfebf, ..] => "a link-local address",
         [0xfc00..=0xfdff, ..] | [0xfec0..=0xfeff, ..] => "a private address",
         [0xff00..=0xffff, ..] => "a multicast address",
-        [0x2001, 0x0000..=0x01ff, ..] | [0x2001, 0x0db8, ..] => "an address for special purposes",
-        [0x3fff, 0x0000..=0x0fff, ..] => "an address for special purposes",
+        [0x2001, 0x0000..=0x01ff, ..] | [0x2001, 0x0db8, ..] => "a special-purpose address",
+        [0x3fff, 0x0000..=0x0fff, ..] => "a special-purpose address",
         [0x2000..=0x3fff, ..] => return None,
         _ => "a reserved address",
     };
@@ -135,8 +135,8 @@ mod tests {
             ("64:ff9b::a9fe:1", "link-local"),
             ("fe80::1", "link-local"),
             ("168.63.129.16", "metadata"),
-            ("0.0.0.0", "no address"),
-            ("::", "no address"),
+            ("0.0.0.0", "not a host address"),
+            ("::", "not a host address"),
             ("224.0.0.1", "multicast"),
             ("ff02::1", "multicast"),
             ("255.255.255.255", "reserved"),

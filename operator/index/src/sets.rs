@@ -163,12 +163,12 @@ fn first_unusable<'a>(
         let problem = match known.get(name.as_str()) {
             Some(true) => return None,
             Some(false) => {
-                format!("the XdpAddressSet \"{name}\" has no contents yet: its own status says why")
+                format!("the XdpAddressSet \"{name}\" has no contents yet: see its status")
             }
             None => {
                 let hint = match nearest(name, known.keys().copied()) {
                     Some(near) => format!("did you mean {near}?"),
-                    None => "make an XdpAddressSet of that name, or remove it here".to_owned(),
+                    None => "create an XdpAddressSet with that name, or remove the reference".to_owned(),
                 };
                 format!("there is no XdpAddressSet \"{name}\": {hint}")
             }

@@ -28,8 +28,8 @@ pub(crate) fn warning(filter: &Filter, before: &[&Filter]) -> Option<Warning> {
         .collect();
     let message = || {
         format!(
-            "defaultAction Drop, and no rule passes {}: add rules that do, or take the filter off interfaces that the \
-             node itself uses",
+            "defaultAction is Drop, and no rule passes {}: add rules that do, or remove the filter from interfaces \
+             that the node itself uses",
             missing.join("; ")
         )
     };

@@ -19,7 +19,7 @@ pub fn object_name_warning(object: &ObjectRef) -> Option<Warning> {
         return None;
     };
     let message = format!(
-        "an API server would refuse metadata.{field} \"{}\": write lower-case letters, {allowed}, with a letter or \
+        "an API server would reject metadata.{field} \"{}\": write lower-case letters, {allowed}, with a letter or \
          digit at each end",
         printable(found)
     );

@@ -42,8 +42,8 @@ fn stalling(hook: Hook, rule: &Rule, limit: RateLimit) -> Option<Warning> {
     let protocols = &rule.matches.protocols;
     let merging = protocols.is_empty() || MERGING.iter().any(|merging| protocols.contains(merging));
     let message = format!(
-        "never lets through what the network stack has merged of several segments, up to {MERGED} bytes, so that \
-         connections stall: write a burst of at least {MERGED}, better of several times that"
+        "always drops packets that the network stack has merged (up to {MERGED} bytes), so connections stall: write a \
+         burst of at least {MERGED}, preferably several times that"
     );
     (hook != Hook::Xdp && merging && limit.burst < MERGED).then(|| Warning {
         rule: Some(rule.name.clone()),
@@ -61,13 +61,14 @@ fn overlap(before: &Limiting, rule: Limiting, deciding: &[Deciding]) -> Option<W
     let per = key(limit.per);
     let message = if covers(certain, reach) && is_within(&tighter, &limit) {
         format!(
-            "never drops: {} before it lets no more through per {per} than this rate: lower it, or remove the rule",
+            "never drops: the earlier {} already limits each {per} to this rate or less: lower the rate, or remove \
+             the rule",
             first.name
         )
     } else {
         format!(
-            "limits packets that {} limits too, both per {per}: the lower rate holds for what both match; tell their \
-             matches apart, or give them different keys",
+            "limits packets that {} also limits, both per {per}, so the lower rate applies to them: make the matches \
+             disjoint, or use different keys",
             first.name
         )
     };

@@ -20,15 +20,13 @@ pub(crate) fn warnings(filter: &Filter, reaches: &[MatchSpace], certain: &[Match
     let mut deciding: Vec<Deciding> = Vec::new();
     for (index, (rule, reach)) in filter.rules.iter().zip(reaches).enumerate() {
         if is_nothing(reach) {
-            let message = "no packet has all that it asks for: make two rules of it, or remove it";
+            let message = "never matches: no packet can meet all of its conditions: split it into two rules, or remove it";
             warnings.push(about(rule, Reason::NeverMatches, message.to_owned()));
             continue;
         }
         if let Some(by) = shadowing(reach, &deciding) {
-            let message = format!(
-                "never matches: what it matches is decided before by {}: move it up, or remove it",
-                names(&by)
-            );
+            let message =
+                format!("never matches: it is shadowed by {}: move it up, or remove it", names(&by));
             warnings.push(about(rule, Reason::Shadowed, message));
             continue;
         }
@@ -38,7 +36,7 @@ pub(crate) fn warnings(filter: &Filter, reaches: &[MatchSpace], certain: &[Match
         let behind: Vec<&str> = filter.rules[index + 1..].iter().map(|rule| rule.name.as_str()).collect();
         if certain[index] == everything() && !behind.is_empty() {
             let message = format!(
-                "matches every packet, so no rule behind it ever does ({}): move it to the end, or remove them",
+                "matches every packet, so later rules are unreachable ({}): move it to the end, or remove them",
                 names(&behind)
             );
             warnings.push(about(rule, Reason::MatchesEverything, message));

@@ -33,7 +33,7 @@ fn shadowed(rules: &str) -> Vec<String> {
     said(rules, Reason::Shadowed)
         .into_iter()
         .map(|(rule, message)| {
-            let by = message.split("before by ").nth(1).unwrap().split(':').next().unwrap();
+            let by = message.split("shadowed by ").nth(1).unwrap().split(':').next().unwrap();
             format!("{rule} by {by}")
         })
         .collect()
@@ -281,15 +281,15 @@ fn packets_that_are_limited_twice_are_told() {
     let some = "sources: {sets: [some]}";
     let drop_some = format!("\n- {{name: no-some, action: Drop, match: {{{some}}}}}");
     for (rules, expected) in [
-        (limit("a", udp, slow) + &limit("b", dns, fast), Some("never drops: a ")),
+        (limit("a", udp, slow) + &limit("b", dns, fast), Some("never drops: the earlier a ")),
         (
             limit("a", udp, fast) + &limit("b", dns, slow),
-            Some("limits packets that a limits too, both per source"),
+            Some("limits packets that a also limits, both per source"),
         ),
-        (limit("a", dns, slow) + &limit("b", udp, fast), Some("limits packets that a limits too")),
-        (limit("a", udp, slow) + &limit("b", dns, bytes), Some("limits packets that a limits too")),
-        (limit("a", some, slow) + &limit("b", udp, fast), Some("limits packets that a limits too")),
-        (limit("a", udp, slow) + &drop_some + &limit("b", dns, fast), Some("never drops: a ")),
+        (limit("a", dns, slow) + &limit("b", udp, fast), Some("limits packets that a also limits")),
+        (limit("a", udp, slow) + &limit("b", dns, bytes), Some("limits packets that a also limits")),
+        (limit("a", some, slow) + &limit("b", udp, fast), Some("limits packets that a also limits")),
+        (limit("a", udp, slow) + &drop_some + &limit("b", dns, fast), Some("never drops: the earlier a ")),
         // Each source and all of them, other packets, and packets that are decided in between.
         (limit("a", udp, slow) + &limit("b", dns, of_all), None),
         (limit("a", udp, slow) + &limit("b", "protocols: [TCP]", slow), None),

@@ -68,7 +68,7 @@ impl CertificateAuthority {
             .map_err(|error| unreadable("certificate", error.to_string()))?;
         let parsed = pem.parse_x509().map_err(|error| unreadable("certificate", error.to_string()))?;
         if !parsed.is_ca() {
-            return Err(unreadable("certificate", "it may not sign others (CA:FALSE)".to_owned()));
+            return Err(unreadable("certificate", "it is not a CA certificate (CA:FALSE)".to_owned()));
         }
         if parsed.public_key().subject_public_key.data.as_ref() != key.der_bytes() {
             return Err(PkiError::KeyMismatch);
@@ -112,7 +112,7 @@ impl CertificateAuthority {
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::CodeSigning];
         let certificate = params.signed_by(&key, &self.issuer).map_err(refused)?;
         let signer = Signer::new(key.serialize_der(), certificate.der().to_vec());
-        signer.ok_or_else(|| PkiError::Request("the new key does not fit its certificate".into()))
+        signer.ok_or_else(|| PkiError::Request("the new key does not match its certificate".into()))
     }
 
     /// Believes what this authority certifies, and none of the others that `ca.crt` may name behind it.

@@ -56,7 +56,7 @@ fn authority(dir: &Path, now: SystemTime) -> Result<CertificateAuthority, PkiErr
         (Some(certificate), Some(key)) => CertificateAuthority::from_pem(&certificate, &key)
             .map_err(|error| PkiError::Damaged { path: cert_path, reason: error.to_string() }),
         (Some(_), None) => {
-            Err(PkiError::Damaged { path: key_path, reason: "ca.crt is there, its key is not".into() })
+            Err(PkiError::Damaged { path: key_path, reason: "ca.crt exists, but its key is missing".into() })
         }
         (None, Some(key)) => {
             let authority = CertificateAuthority::of_key(&key, now)

@@ -5,7 +5,8 @@ pub enum PkiError {
     #[error("{path}: {source}")]
     Io { path: PathBuf, source: std::io::Error },
     #[error(
-        "{path}: {reason}; restore the file, or remove the whole pki directory to make a new authority (every agent must then join again)"
+        "{path}: {reason}; restore the file, or remove the whole pki directory to create a new CA (every agent must \
+         then join again)"
     )]
     Damaged { path: PathBuf, reason: String },
     #[error(
@@ -14,16 +15,16 @@ pub enum PkiError {
     NodeName { found: String },
     #[error("server name {found:?} is neither a DNS name nor an IP address")]
     ServerName { found: String },
-    #[error("the certificate request is refused: {0}")]
+    #[error("invalid certificate request: {0}")]
     Request(String),
-    #[error("the authority's {part} does not parse: {reason}")]
+    #[error("cannot parse the CA's {part}: {reason}")]
     Authority { part: &'static str, reason: String },
-    #[error("the authority's key does not belong to its certificate; give the pair that was made together")]
+    #[error("the CA's key does not match its certificate; use a matching pair")]
     KeyMismatch,
-    #[error("the certificate has no identity of this fleet: {0}")]
+    #[error("the certificate has no valid Sluice identity: {0}")]
     Peer(String),
-    #[error("the join token is not one of this operator's: print the node's with `kubectl sluice join NODE`")]
+    #[error("the join token was not issued by this operator: create one with `kubectl sluice join NODE`")]
     Token,
-    #[error("the join token of {node} is over: print a new one with `kubectl sluice join {node}`")]
+    #[error("the join token of {node} has expired: create a new one with `kubectl sluice join {node}`")]
     TokenOver { node: String },
 }

@@ -37,7 +37,7 @@ impl Peer {
         let chain = request.peer_certs().unwrap_or_default();
         let Some(leaf) = chain.first().map(|leaf| parse(leaf)).transpose()? else { return Ok(None) };
         if leaf.validity().not_after.timestamp() < ASN1Time::now().timestamp() {
-            return Err(unreadable("it has ended"));
+            return Err(unreadable("it has expired"));
         }
         Peer::named_by(&leaf).map(Some)
     }
@@ -61,12 +61,13 @@ impl Peer {
             Peer::NODE => {
                 let series = subject.iter_organizational_unit().next().map_or(Ok("0"), |unit| unit.as_str());
                 let series = series.ok().and_then(|series| series.parse().ok());
-                let series = series.ok_or_else(|| unreadable("the organizational unit is no series"))?;
+                let series =
+                    series.ok_or_else(|| unreadable("the organizational unit is not a series number"))?;
                 Ok(Peer::Node(NodeIdentity { node: name, series }))
             }
             Peer::ADMIN => Ok(Peer::Admin(name)),
             Peer::OPERATOR => Ok(Peer::Operator(name)),
-            other => Err(unreadable(&format!("organization {other:?} is no role"))),
+            other => Err(unreadable(&format!("organization {other:?} is not a known role"))),
         }
     }
 }

@@ -130,7 +130,7 @@ async fn accept_all(
             continue;
         }
         if let Err(error) = attend(&stream) {
-            tracing::debug!(%error, "a connection that broke at once");
+            tracing::debug!(%error, "the connection closed immediately");
             continue;
         }
         let (acceptor, ready) = (acceptor.clone(), ready.clone());

@@ -117,7 +117,10 @@ fn a_lost_or_foreign_key_is_named_with_its_file() {
     let key = data.path().join("pki/ca.key");
     fs::write(&key, CertificateAuthority::generate(now()).unwrap().1.key).unwrap();
     let refused = Directory::open(data.path(), now()).map(|_| ()).unwrap_err().to_string();
-    assert!(refused.contains("pki/ca.crt") && refused.contains("does not belong"), "{refused}");
+    assert!(
+        refused.contains("pki/ca.crt") && refused.contains("does not match its certificate"),
+        "{refused}"
+    );
     fs::remove_file(&key).unwrap();
     let refused = Directory::open(data.path(), now()).map(|_| ()).unwrap_err().to_string();
     assert!(refused.contains("pki/ca.key"), "{refused}");

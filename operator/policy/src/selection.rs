@@ -39,7 +39,7 @@ impl NodeSelector {
             && self.requirements.iter().all(|requirement| requirement.matches(labels))
     }
 
-    /// The first thing that it asks for and the labels do not have, in words; none if it matches.
+    /// The first thing that it requires and the labels do not have, in words; none if it matches.
     pub fn mismatch(&self, labels: &BTreeMap<String, String>) -> Option<String> {
         let has = |key: &str| match labels.get(key) {
             Some(value) => format!("the node has {key}={value}"),
@@ -47,18 +47,18 @@ impl NodeSelector {
         };
         let label = self.match_labels.iter().find(|(key, value)| labels.get(*key) != Some(*value));
         if let Some((key, value)) = label {
-            return Some(format!("it asks for {key}={value}, {}", has(key)));
+            return Some(format!("it requires {key}={value}, {}", has(key)));
         }
         let requirement = self.requirements.iter().find(|requirement| !requirement.matches(labels))?;
         Some(match requirement {
             Requirement::In { key, values } => {
-                format!("it asks for {key} in ({}), {}", values.join(", "), has(key))
+                format!("it requires {key} in ({}), {}", values.join(", "), has(key))
             }
             Requirement::NotIn { key, values } => {
-                format!("it asks for {key} not in ({}), {}", values.join(", "), has(key))
+                format!("it requires {key} not in ({}), {}", values.join(", "), has(key))
             }
-            Requirement::Exists { key } => format!("it asks for a label {key}, and {}", has(key)),
-            Requirement::DoesNotExist { key } => format!("it asks for no label {key}, and {}", has(key)),
+            Requirement::Exists { key } => format!("it requires a label {key}, and {}", has(key)),
+            Requirement::DoesNotExist { key } => format!("it excludes the label {key}, and {}", has(key)),
         })
     }
 }
@@ -120,24 +120,24 @@ mod tests {
         for (selector, says) in [
             (NodeSelector::default(), None),
             (label("role", "edge"), None),
-            (label("role", "core"), Some("it asks for role=core, the node has role=edge")),
-            (label("rack", "7"), Some("it asks for rack=7, the node has no label rack")),
+            (label("role", "core"), Some("it requires role=core, the node has role=edge")),
+            (label("rack", "7"), Some("it requires rack=7, the node has no label rack")),
             (asks(Requirement::In { key: key(), values: values(&["a", "b"]) }), None),
             (
                 asks(Requirement::In { key: key(), values: values(&["b", "c"]) }),
-                Some("it asks for zone in (b, c), the node has zone=a"),
+                Some("it requires zone in (b, c), the node has zone=a"),
             ),
             (
                 asks(Requirement::NotIn { key: key(), values: values(&["a"]) }),
-                Some("it asks for zone not in (a), the node has zone=a"),
+                Some("it requires zone not in (a), the node has zone=a"),
             ),
             (
                 asks(Requirement::Exists { key: "rack".to_owned() }),
-                Some("it asks for a label rack, and the node has no label rack"),
+                Some("it requires a label rack, and the node has no label rack"),
             ),
             (
                 asks(Requirement::DoesNotExist { key: key() }),
-                Some("it asks for no label zone, and the node has zone=a"),
+                Some("it excludes the label zone, and the node has zone=a"),
             ),
         ] {
             assert_eq!(selector.mismatch(&labels).as_deref(), says);

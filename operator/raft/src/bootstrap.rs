@@ -33,7 +33,7 @@ pub async fn bootstrap_or_join(dir: &Path, peers: &Peers) -> Result<(), OpenErro
         return Ok(());
     }
     let identity = identity(peers).await;
-    tracing::info!(%identity, "this replica's store is made");
+    tracing::info!(%identity, "created this replica's store");
     store::make(&Location::Directory(dir), &identity)?;
     identity.write(dir)
 }

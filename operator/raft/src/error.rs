@@ -8,23 +8,23 @@ pub enum OpenError {
     #[error("{path}: in use by another operator; stop that one or give this one its own directory")]
     InUse { path: PathBuf },
     #[error(
-        "{path}: cannot be read as a store: {reason}; where other replicas of its cluster run, remove its directory and join \
-         them again; or else restore it from a backup, or move it away and run `recover`"
+        "{path}: cannot read the store: {reason}; if other replicas are running, remove this directory to rejoin \
+         them; otherwise restore a backup, or move it away and run `recover`"
     )]
     Damaged { path: PathBuf, reason: String },
-    #[error("{path}: {reason}: run the version that wrote it, or a later one")]
+    #[error("{path}: {reason}: run the release that wrote it, or a later one")]
     Later { path: PathBuf, reason: String },
     #[error(
-        "{dir}: identity.json of cluster {cluster_id} is there, its log is not; where other replicas of that cluster run, remove \
-         the directory and join them again; or else restore raft.redb from a backup, or run `recover`, which numbers a new \
-         store above the lost one"
+        "{dir}: identity.json of cluster {cluster_id} exists, but its raft log is missing; if other replicas are \
+         running, remove the directory to rejoin them; otherwise restore raft.redb from a backup, or run \
+         `recover` to create a new store with higher epochs"
     )]
     LogLost { dir: PathBuf, cluster_id: String },
     #[error(
-        "{dir}: identity.json names {found}, the log belongs to {expected}; put back the file that belongs to it"
+        "{dir}: identity.json is for {found}, but the raft log belongs to {expected}; restore the matching file"
     )]
     ForeignIdentity { dir: PathBuf, found: String, expected: String },
-    #[error("consensus does not start: {0}")]
+    #[error("cannot start raft: {0}")]
     Start(String),
 }
 
@@ -32,22 +32,23 @@ pub enum OpenError {
 #[derive(Debug, thiserror::Error)]
 pub enum ProposeError {
     #[error(
-        "the command has {found} bytes, at most {limit} can be agreed at once; select fewer nodes per class or split the policy"
+        "the raft command has {found} bytes, but the limit is {limit}; select fewer nodes per class or split the \
+         policy"
     )]
     TooLarge { found: usize, limit: usize },
-    #[error("no leader within {0:?}: are most replicas running, and can they reach each other?")]
+    #[error("no leader within {0:?}: check that a majority of replicas is running and can reach each other")]
     NoLeader(std::time::Duration),
     /// It is reached there, if anybody leads.
-    #[error("another replica leads")]
+    #[error("another replica is the leader")]
     Elsewhere(Option<String>),
-    #[error("another replica may have decided meanwhile")]
+    #[error("leadership was lost before the commit")]
     NotLeader,
     /// The command may be agreed on all the same.
-    #[error("the leader at {leader} gave no answer: {reason}")]
+    #[error("the leader at {leader} did not respond: {reason}")]
     Unreachable { leader: String, reason: String },
     #[error(
-        "the store stopped: {0}; agents go on enforcing what they have: mend the cause (is the disk full?) and start \
-         the operator again"
+        "the store stopped: {0}; agents keep enforcing their last plan: fix the cause, such as a full disk, and \
+         restart the operator"
     )]
     Stopped(String),
 }

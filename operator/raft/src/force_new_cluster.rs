@@ -17,13 +17,15 @@ use crate::{Identity, OpenError, Raft};
 /// Why a replica does not go on alone.
 #[derive(Debug, thiserror::Error)]
 pub enum ForceNewClusterError {
-    #[error("this replica has no others that could be lost")]
+    #[error("this replica has no peers that could be lost")]
     NoOthers,
-    #[error("{0} leads: most replicas are there, and one that lost its disk joins them by itself")]
+    #[error(
+        "{0} is the leader, so the cluster has a quorum; a replica that lost its disk rejoins automatically"
+    )]
     Led(String),
-    #[error("the others are {}: name each of them as lost, and nobody else", .others.join(","))]
+    #[error("the other replicas are {}: list exactly these as lost", .others.join(","))]
     OtherNames { others: Vec<String> },
-    #[error("{address} is there with its store ({identity}): with it, this replica has its majority")]
+    #[error("{address} is reachable and has its store ({identity}), so this replica still has a quorum")]
     There { address: String, identity: Identity },
 }
 
@@ -71,7 +73,7 @@ pub(crate) fn finish(dir: &Path, own: &str) -> Result<(), OpenError> {
     identity.write(dir)?;
     let removed = fs::remove_file(&path).and_then(|()| sync_parent(&path));
     removed.map_err(|source| OpenError::Io { path, source })?;
-    tracing::warn!(%former, %identity, "this replica goes on without the others; they join it with empty directories");
+    tracing::warn!(%former, %identity, "forced a new single-member cluster; other replicas can join it with empty data directories");
     Ok(())
 }
 

@@ -141,7 +141,7 @@ pub fn leads(metrics: &RaftMetrics<u64, BasicNode>) -> bool {
 }
 
 fn ended() -> ProposeError {
-    ProposeError::Stopped("consensus ended".to_owned())
+    ProposeError::Stopped("raft has stopped".to_owned())
 }
 
 /// Shorter than what a follower waits before it votes for another, see `config`.

@@ -34,7 +34,7 @@ pub async fn run(raft: Raft, cluster_id: String, peers: Peers, mut joins: mpsc::
             _ = ticks.tick() => {
                 let metrics = raft.metrics().borrow().clone();
                 if let Some(change) = next_change(&metrics, &peers.own, &peers.all) {
-                    tracing::info!(?change, "the membership changes");
+                    tracing::info!(?change, "changing the raft membership");
                     within(raft.change_membership(change, false)).await;
                 }
             }
@@ -51,7 +51,7 @@ async fn admit(raft: &Raft, cluster_id: &str, address: String) -> Reply {
     if within(raft.add_learner(node_id, learner, false)).await.is_none() {
         return Reply::Elsewhere(leader(raft));
     }
-    tracing::info!(node_id, address, "a replica joins");
+    tracing::info!(node_id, address, "a replica is joining");
     Reply::Joined(Identity { cluster_id: cluster_id.to_owned(), node_id })
 }
 
@@ -135,11 +135,13 @@ async fn within<T, E: std::fmt::Display>(change: impl Future<Output = Result<T, 
     match timeout(LONGEST, change).await {
         Ok(Ok(done)) => Some(done),
         Ok(Err(error)) => {
-            tracing::debug!(%error, "the membership stays");
+            tracing::debug!(%error, "cannot change the raft membership");
             None
         }
         Err(_) => {
-            tracing::warn!("a change of the membership is not agreed on: are most replicas reachable?");
+            tracing::warn!(
+                "the membership change was not committed: check that a majority of replicas is reachable"
+            );
             None
         }
     }

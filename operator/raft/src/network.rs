@@ -62,7 +62,7 @@ impl Member {
     fn call(&self, call: Call, within: Duration) -> impl Future<Output = Result<Reply, String>> + use<> {
         let (peers, address, to) = (self.peers.clone(), self.address.clone(), self.to.clone());
         async move {
-            let peers = peers.ok_or("this replica was started without the addresses of others")?;
+            let peers = peers.ok_or("this replica was started without --replicas")?;
             let reply = peers.ask(&address, Some(to.clone()), call, within).await;
             match reply.map_err(|error| error.to_string())? {
                 Reply::Is(found) => Err(format!("{address} is {found}, not {to}")),
@@ -88,10 +88,10 @@ impl Client {
         let changed = self.silent.set(to.node_id, failed.is_some());
         match failed {
             Some(reason) if changed => {
-                tracing::warn!(replica = %to, address, reason, "a replica is not reached");
+                tracing::warn!(replica = %to, address, reason, "a replica is unreachable");
             }
             None if changed => {
-                tracing::info!(replica = %to, address, "a replica is reached again");
+                tracing::info!(replica = %to, address, "a replica is reachable again");
             }
             _ => {}
         }
@@ -173,7 +173,7 @@ fn unreachable(answer: Result<Reply, String>) -> Unreachable {
 }
 
 fn reason(answer: Result<Reply, String>) -> String {
-    answer.map_or_else(|reason| reason, |reply| format!("{reply:?} is no answer to this"))
+    answer.map_or_else(|reason| reason, |reply| format!("unexpected reply {reply:?}"))
 }
 
 /// Of one call, however slow the link is.

@@ -48,7 +48,7 @@ impl Peers {
     ) -> Result<Reply, Unreachable> {
         let answer = self.transport.call(address, encode(&Request { to, call }));
         let answer = timeout(within, answer).await;
-        let answer = answer.map_err(|_| Unreachable(format!("no answer within {within:?}")))?;
+        let answer = answer.map_err(|_| Unreachable(format!("timed out after {within:?}")))?;
         decode(&answer?).map_err(Unreachable)
     }
 

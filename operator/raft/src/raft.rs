@@ -164,7 +164,7 @@ impl Raft {
             Reply::Proposed(applied) => Ok(Some(applied)),
             Reply::Elsewhere(_) | Reply::Empty | Reply::Is(_) => Ok(None),
             Reply::Refused(reason) => Err(unreached(reason)),
-            reply => Err(unreached(format!("{reply:?} is no answer to this"))),
+            reply => Err(unreached(format!("unexpected reply {reply:?}"))),
         }
     }
 
@@ -264,7 +264,7 @@ impl Raft {
     /// Ends the replica; the directory can be opened again when this returns.
     pub async fn shutdown(&self) {
         if let Err(error) = self.inner.raft.shutdown().await {
-            tracing::error!(%error, "consensus did not end cleanly");
+            tracing::error!(%error, "raft did not shut down cleanly");
         }
         let stop = self.inner.stop.lock().unwrap_or_else(std::sync::PoisonError::into_inner).take();
         if let Some(stop) = stop {
@@ -288,7 +288,7 @@ impl Raft {
         let found = timeout_at(deadline, metrics.wait_for(|metrics| metrics.current_leader.is_some())).await;
         match found.map(|found| found.map(drop)) {
             Ok(Ok(())) => Ok(()),
-            Ok(Err(_)) => Err(ProposeError::Stopped("consensus ended".to_owned())),
+            Ok(Err(_)) => Err(ProposeError::Stopped("raft has stopped".to_owned())),
             Err(_) => Err(nobody()),
         }
     }
@@ -302,7 +302,7 @@ impl Raft {
         if self.inner.log.bytes() > LOG_BYTES
             && let Err(error) = self.inner.raft.trigger().snapshot().await
         {
-            tracing::warn!(%error, "the log grows: no snapshot can be made");
+            tracing::warn!(%error, "cannot create a snapshot; the raft log keeps growing");
         }
     }
 }

@@ -68,7 +68,9 @@ pub fn encode(message: &impl Serialize) -> Bytes {
 pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
     match bytes.split_first() {
         Some((&LAYOUT, message)) => postcard::from_bytes(message).map_err(|error| error.to_string()),
-        Some((layout, _)) => Err(format!("layout {layout} is not {LAYOUT}: run one version on all replicas")),
+        Some((layout, _)) => Err(format!(
+            "message layout {layout} differs from {LAYOUT}: run the same release on all replicas"
+        )),
         None => Err("no message".to_owned()),
     }
 }

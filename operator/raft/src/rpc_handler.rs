@@ -70,7 +70,7 @@ impl Raft {
             Some(joins) if joins.send((address, reply)).await.is_ok() => {
                 answer.await.unwrap_or(Reply::Elsewhere(None))
             }
-            _ => Reply::Refused("this replica was started without the addresses of others".to_owned()),
+            _ => Reply::Refused("this replica was started without --replicas".to_owned()),
         }
     }
 }

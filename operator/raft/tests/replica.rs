@@ -108,7 +108,7 @@ async fn who_finds_a_damaged_store_is_told_of_other_replicas_first() {
     let refused = Raft::open(dir.path(), options()).await.map(|_| ()).unwrap_err();
     assert!(matches!(refused, OpenError::Damaged { .. }), "{refused}");
     let words = refused.to_string();
-    let [join, restore, recover] = ["join them again", "restore", "recover"].map(|way| words.find(way));
+    let [join, restore, recover] = ["to rejoin them", "restore", "recover"].map(|way| words.find(way));
     assert!(join.is_some() && join < restore && restore < recover, "{words}");
 }
 

@@ -97,7 +97,7 @@ impl Addresses {
         let text: String = last.iter().map(|(name, address)| format!("{name} {address}\n")).collect();
         let new = self.file.with_extension("new");
         if let Err(error) = write(&new, text).and_then(|()| rename(new, &*self.file)) {
-            tracing::warn!(file = %self.file.display(), %error, "where replicas are could not be kept");
+            tracing::warn!(file = %self.file.display(), %error, "cannot store the replicas' addresses");
         }
     }
 }

@@ -30,7 +30,7 @@ pub async fn relay(
             () = raft.leader_changed() => continue,
         };
         if let Err(status) = ended {
-            tracing::debug!(reason = status.message(), "the relay to the deciding replica ended");
+            tracing::debug!(reason = status.message(), "the relay to the leader has closed");
         }
         sleep(AGAIN).await;
     }
@@ -53,7 +53,7 @@ async fn once(
     let first = Relayed { kind: Some(Kind::To(to)), ..Relayed::default() };
     outgoing.try_send(first).expect("an empty queue has room");
     let mut orders = lines.relay(&leader, queue).await?;
-    tracing::info!(leader, "what agents say goes to the replica that decides");
+    tracing::info!(leader, "relaying agent reports to the leader");
     let (subscriber, mut heard) = mpsc::channel(1);
     let _listening = router.listen(subscriber);
     let (watched, wanted) = watch::channel(BTreeSet::new());

@@ -46,7 +46,7 @@ impl ReplicationService {
         let mut inbox = self.inbox.clone();
         let open = inbox.borrow_and_update().clone();
         let Some((RaftHandler::Replica(raft), open)) = open.map(|open| (&self.handler, open)) else {
-            return Err(Status::failed_precondition("this replica does not decide"));
+            return Err(Status::failed_precondition("this replica is not the leader"));
         };
         let own = raft.identity().clone();
         let replica = self.relays.fetch_add(1, Ordering::Relaxed) + 1;

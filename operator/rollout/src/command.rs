@@ -43,8 +43,8 @@ impl FromStr for TargetedCommand {
         });
         parsed.ok_or_else(|| {
             format!(
-                "annotation {ANNOTATION} is \"{text}\": write pause, resume, promote or abort and the generation that \
-                 is meant, as pause@3"
+                "annotation {ANNOTATION} is \"{text}\": write pause, resume, promote or abort followed by the \
+                 generation, such as pause@3"
             )
         })
     }

@@ -76,7 +76,7 @@ impl RolloutContext<'_> {
             .collect();
         let count = refusing.len();
         (count > self.rollout.gates.max_rejects as usize)
-            .then(|| format!("{count} of {} nodes refuse it: {}", reached.len(), named(&refusing)))
+            .then(|| format!("{count} of {} nodes rejected it: {}", reached.len(), named(&refusing)))
     }
 
     /// Whether another version may be why nodes refuse this one. It is given the benefit of the doubt once.
@@ -93,7 +93,7 @@ impl RolloutContext<'_> {
         let count = silent.len();
         (count > self.may_be_silent(reached.len(), all)).then(|| {
             format!(
-                "{count} of {} nodes fell silent after they were sent it: {}",
+                "{count} of {} nodes became unreachable after it was sent: {}",
                 reached.len(),
                 named(&silent)
             )
@@ -108,11 +108,12 @@ impl RolloutContext<'_> {
             let (version, before, bound) = (percent(version), percent(before), percent(bound));
             match what {
                 Compared::Drops => format!(
-                    "it drops {version} of all packets, the version before {before}, and {bound} more is allowed"
+                    "it drops {version} of all packets, the previous generation {before}, and the allowed increase is \
+                     {bound}"
                 ),
                 Compared::BalancerErrors => format!(
-                    "with it {version} of the packets to virtual addresses reach no backend, with the version before \
-                     {before}, and {bound} more is allowed"
+                    "{version} of the packets to virtual IPs reach no backend, with the previous generation {before}, \
+                     and the allowed increase is {bound}"
                 ),
             }
         })
@@ -141,19 +142,17 @@ impl RolloutContext<'_> {
         let says_nothing = |what: Compared| {
             self.bound(what)?;
             let whose = if self.share(what, progress, nodes).is_none() {
-                "the nodes that have it"
+                "the updated nodes"
             } else if self.share_before(what, progress, nodes).is_none() {
-                "the nodes that have the version before"
+                "the nodes with the previous generation"
             } else {
                 return None;
             };
             let (gate, packets) = match what {
-                Compared::Drops => (Gate::DropRatio, "packets a second"),
-                Compared::BalancerErrors => {
-                    (Gate::BalancerErrorRatio, "packets a second to virtual addresses")
-                }
+                Compared::Drops => (Gate::DropRatio, "packets per second"),
+                Compared::BalancerErrors => (Gate::BalancerErrorRatio, "packets per second to virtual IPs"),
             };
-            Some(format!("{gate} says nothing: fewer than 100 {packets} reach {whose}"))
+            Some(format!("{gate} is not evaluated: fewer than 100 {packets} reach {whose}"))
         };
         let measures_nothing = || {
             self.rollout.gates.max_ns_per_packet?;
@@ -162,7 +161,7 @@ impl RolloutContext<'_> {
             has_it.peek()?;
             let blind = has_it.all(|node| node.ns_per_packet.is_none());
             blind.then(|| {
-                format!("{} says nothing: no node that has it measures its packets", Gate::NsPerPacket)
+                format!("{} is not evaluated: no updated node reports its time per packet", Gate::NsPerPacket)
             })
         };
         says_nothing(Compared::Drops)

@@ -17,7 +17,7 @@ const IPV6_BASELINE: f64 = (1u64 << 40) as f64;
 pub fn check_reading(new: &AddressList, last: Option<&AddressList>, feed: &Feed) -> Result<(), String> {
     if new.entries < feed.min_entries {
         return Err(format!(
-            "has {} entries, fewer than minEntries {}: if that is right, write a smaller minEntries",
+            "has {} entries, fewer than minEntries {}: if that is right, lower minEntries",
             new.entries, feed.min_entries
         ));
     }
@@ -34,8 +34,8 @@ fn check_shrinkage(new: u64, last: u64, max_shrink: u8) -> Result<(), String> {
     let shrunk = ((last - new) * 100).div_ceil(last);
     if shrunk > u64::from(max_shrink) {
         return Err(format!(
-            "has {new} entries where the last good reading has {last}, {shrunk}% less and more than maxShrink \
-             {max_shrink}%: if that is right, write a larger maxShrink"
+            "has {new} entries, but the last valid version has {last}; {shrunk}% fewer exceeds maxShrink \
+             {max_shrink}%: if that is right, raise maxShrink"
         ));
     }
     Ok(())
@@ -55,8 +55,8 @@ fn check_growth(new: &AddressSet, last: &AddressSet, limit: MaxGrowth) -> Result
         false => "Unlimited".to_owned(),
     };
     Err(format!(
-        "covers {new:.0} {unit} where the last good reading covers {last:.0}, which exceeds maxGrowth {limit}%: if that \
-         is right, set maxGrowth to {needed} until the list is accepted"
+        "covers {new:.0} {unit} where the last valid version covers {last:.0}, which exceeds maxGrowth {limit}%: if \
+         that is right, set maxGrowth to {needed} until the list is accepted"
     ))
 }
 
@@ -168,7 +168,7 @@ mod tests {
             assert_eq!(checked(new, last), Ok(()), "{new} after {last:?}");
         }
         let said = checked(49, Some(100)).expect_err("shrunk");
-        assert!(said.contains("51% less and more than maxShrink 50%"), "{said}");
+        assert!(said.contains("51% fewer exceeds maxShrink 50%"), "{said}");
         assert!(checked(10, Some(21)).is_err());
     }
 }

@@ -40,21 +40,21 @@ impl Resolution {
 /// Why a set cannot be made.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Unresolved {
-    #[error("names the set \"{0}\", and there is none of that name{hint}", hint = near(.1.as_deref()))]
+    #[error("refers to the set \"{0}\", which does not exist{hint}", hint = near(.1.as_deref()))]
     UnknownSet(String, Option<String>),
-    #[error("names the set \"{0}\", which has no contents yet: see its own status")]
+    #[error("refers to the set \"{0}\", which has no contents yet: see its status")]
     WithoutContents(String),
-    #[error("is made of itself: {}: remove one of these from its sets", .0.join(" -> "))]
+    #[error("includes itself: {}: remove one of these references", .0.join(" -> "))]
     Cycle(Vec<String>),
     #[error("{list}: {why}")]
     UnreadList { list: String, why: String },
-    #[error("has {found} prefixes once collapsed, and a set has at most {MAX_PREFIXES}: split it")]
+    #[error("has {found} prefixes after merging, but the limit is {MAX_PREFIXES}: split it")]
     TooLarge { found: usize },
 }
 
 fn near(name: Option<&str>) -> String {
     name.map(|name| format!(": did you mean {name}?"))
-        .unwrap_or_else(|| ": make it, or remove the name".to_owned())
+        .unwrap_or_else(|| ": create it, or remove the reference".to_owned())
 }
 
 /// Resolves every definition, by name. `before` is what the last call gave, or what is in force otherwise: contents that

@@ -76,7 +76,7 @@ fn a_circle_is_named_and_everybody_in_it_keeps_what_it_has() {
     assert_eq!(prefixes(&all, "b"), ["192.0.2.0/24"], "of the version before");
     assert!(all["c"].contents.is_none(), "it never had any");
     let said = all["a"].unresolved.as_ref().expect("refused").to_string();
-    assert!(said.starts_with("is made of itself: a -> b -> c -> a: remove"), "{said}");
+    assert!(said.starts_with("includes itself: a -> b -> c -> a: remove"), "{said}");
     let own = set(&[], &["own"], &[]);
     let all = resolved(&[("own", &own)], &BTreeMap::new(), &All::new(), 0);
     assert_eq!(all["own"].unresolved, Some(Unresolved::Cycle(vec!["own".to_owned(), "own".to_owned()])));
@@ -87,7 +87,7 @@ fn an_unknown_set_is_refused_with_the_nearest_name() {
     let (scanners, user) = (set(&[], &[], &[]), set(&["192.0.2.0/24"], &["scaners"], &[]));
     let all = resolved(&[("scanners", &scanners), ("user", &user)], &BTreeMap::new(), &All::new(), 0);
     let said = all["user"].unresolved.as_ref().expect("refused").to_string();
-    assert_eq!(said, "names the set \"scaners\", and there is none of that name: did you mean scanners?");
+    assert_eq!(said, "refers to the set \"scaners\", which does not exist: did you mean scanners?");
     assert!(all["user"].contents.is_none(), "half a set is none");
 }
 

@@ -161,14 +161,12 @@ impl Stores {
         for (read, what) in [(services.is_ok(), "Services"), (pods.is_ok(), "pods")] {
             if !read {
                 tracing::warn!(
-                    "{what} cannot be read yet: no new balancer is kept from taking their addresses"
+                    "cannot read {what} yet: new load balancers are not checked against their addresses"
                 );
             }
         }
         if endpoints.is_err() {
-            tracing::warn!(
-                "where the API server is cannot be read: answers are let in from where it was known to be"
-            );
+            tracing::warn!("cannot read the API server's endpoints: the failsafe keeps the last known ones");
         }
     }
 
@@ -228,7 +226,8 @@ fn lists(desired: &Desired, config_maps: &mut ConfigMaps) -> BTreeMap<ListRef, L
     let (mut wanted, mut files) = (BTreeSet::<ConfigMapList>::new(), BTreeMap::new());
     for set in sets {
         wanted.extend(set.config_maps.iter().cloned());
-        let fault = "a cluster has no files: put its list into a ConfigMap and name that in configMaps";
+        let fault =
+            "files are not available in a cluster: put the list into a ConfigMap and add it to configMaps";
         let state = ListState { fault: Some(fault.to_owned()), ..ListState::default() };
         files.extend(set.files.iter().map(|file| (ListRef::File(file.as_str().to_owned()), state.clone())));
     }

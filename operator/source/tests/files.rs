@@ -163,7 +163,7 @@ fn fleet_takes_protocol_names_bare_addresses_and_exponents() {
 #[test]
 fn fleet_errors_name_the_line_the_field_and_the_fix() {
     for (text, expected) in [
-        ("# a\nfailsafe:\n  burst: 0\n", "fleet.yaml:3: failsafe.burst: 0 lets nobody in"),
+        ("# a\nfailsafe:\n  burst: 0\n", "fleet.yaml:3: failsafe.burst: 0 blocks all failsafe traffic"),
         ("addressPool: []\n", "fleet.yaml:1:1: unknown field addressPool: did you mean addressPools?"),
         ("failsafe: {rate: much}\n", "fleet.yaml:1:12: unknown field failsafe.rate: write one of ports, "),
         (

@@ -71,7 +71,9 @@ impl Authorizer {
             return Ok(Principal::Administrator);
         }
         let Authorizer::AccessReview { client, authority } = self else {
-            return Err(Status::unauthenticated("give the administrator's certificate (DATA/pki/admin.crt)"));
+            return Err(Status::unauthenticated(
+                "authenticate with the administrator's certificate (DATA/pki/admin.crt)",
+            ));
         };
         let mut user = authenticate(client, authority, caller).await?;
         if let Some(target) = &caller.impersonate {
@@ -137,7 +139,7 @@ impl fmt::Display for Principal {
         match self {
             Principal::Administrator => f.write_str("the administrator"),
             Principal::User { user, .. } => {
-                f.write_str(user.username.as_deref().unwrap_or("a nameless user"))
+                f.write_str(user.username.as_deref().unwrap_or("an unnamed user"))
             }
         }
     }
@@ -150,7 +152,7 @@ async fn review_token(client: &Client, token: &str) -> Result<UserInfo, Status> 
     let status = answer.status.unwrap_or_default();
     match (status.authenticated, status.user) {
         (Some(true), Some(user)) => Ok(user),
-        _ => Err(Status::unauthenticated(format!("the API server does not know this token; {BEHIND_PROXY}"))),
+        _ => Err(Status::unauthenticated(format!("the API server rejected this token; {BEHIND_PROXY}"))),
     }
 }
 
@@ -178,9 +180,11 @@ where
     K: Clone + std::fmt::Debug + serde::Serialize + serde::de::DeserializeOwned,
 {
     match timeout(CALL, api.create(&PostParams::default(), object)).await {
-        Ok(answer) => {
-            answer.map_err(|error| Status::unavailable(format!("the API server refuses to review: {error}")))
+        Ok(answer) => answer.map_err(|error| {
+            Status::unavailable(format!("the API server rejected the access review: {error}"))
+        }),
+        Err(_) => {
+            Err(Status::unavailable("the API server is not responding, so requests cannot be authorized"))
         }
-        Err(_) => Err(Status::unavailable("the API server does not answer: nobody can be let in now")),
     }
 }

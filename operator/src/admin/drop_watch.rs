@@ -70,7 +70,7 @@ impl DropWatch {
             let (batch, missed) = tokio::select! {
                 found = watcher.next() => found,
                 () = &mut self.deposed => {
-                    return Err(Status::unavailable("this replica decides no more"));
+                    return Err(Status::unavailable("this replica is no longer the leader"));
                 }
                 () = sleep_until(self.review) => {
                     let fleet_status = self.fleet_status.borrow().clone();

@@ -23,7 +23,7 @@ impl ForceNewCluster {
     pub async fn run(&self, raft: &Raft, lost: &[String]) -> Result<(), Status> {
         raft.stands_alone(lost).await.map_err(|error| Status::failed_precondition(error.to_string()))?;
         force_new_cluster(&self.dir, raft.identity()).map_err(|error| Status::internal(error.to_string()))?;
-        tracing::warn!(lost = lost.join(", "), "this replica starts anew, to go on without the others");
+        tracing::warn!(lost = lost.join(", "), "restarting this replica to force a new cluster");
         self.restart.cancel();
         Ok(())
     }

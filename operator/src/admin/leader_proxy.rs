@@ -36,7 +36,11 @@ enum Target {
 impl LeaderProxy {
     /// Who answers; the request is made ready for that.
     async fn route<T>(&self, request: &mut Request<T>) -> Result<Target, Status> {
-        let nobody = || Status::unavailable("no replica decides now: are most of them running? Try again");
+        let nobody = || {
+            Status::unavailable(
+                "there is no leader: check that a majority of replicas is running, then try again",
+            )
+        };
         if self.local.raft.is_leader() {
             let knows = wait_for_leadership(&mut self.local.fleet_status.clone()).await;
             return if knows { Ok(Target::Local) } else { Err(nobody()) };

@@ -30,10 +30,10 @@ pub fn requested_object(
     match (matching.next(), matching.next()) {
         (Some(key), None) => Ok(key.clone()),
         (Some(one), Some(other)) => {
-            Err(Status::failed_precondition(format!("{policy} may be {one} or {other}: write it as that")))
+            Err(Status::failed_precondition(format!("{policy} is ambiguous: write {one} or {other}")))
         }
         (None, _) => Err(Status::not_found(format!(
-            "no policy is named {policy}, or you may not see it: `kubectl sluice status` lists them"
+            "no policy is named {policy}, or you lack permission to see it: `kubectl sluice status` lists them"
         ))),
     }
 }
@@ -181,6 +181,6 @@ fn set(info: &SetInfo, state: &NodeCounts) -> SetStatus {
 /// Nothing is known of it.
 pub fn no_node(node: &str) -> Status {
     Status::not_found(format!(
-        "there is no node {node}: `kubectl sluice nodes` lists those that agents run on"
+        "there is no node {node}: `kubectl sluice nodes` lists the nodes that have an agent"
     ))
 }

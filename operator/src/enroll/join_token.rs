@@ -49,11 +49,11 @@ pub fn token(tokens: &Tokens, request: &JoinRequest, now: SystemTime) -> Result<
         seconds => Duration::from_secs(seconds.into()),
     };
     if valid > LONGEST {
-        return Err(Status::invalid_argument("a join token is good for a day at most"));
+        return Err(Status::invalid_argument("a join token can be valid for at most one day"));
     }
     let until = now + valid;
     let token = tokens.token(&node, until);
-    tracing::info!(%node, valid_seconds = valid.as_secs(), "join token made");
+    tracing::info!(%node, valid_seconds = valid.as_secs(), "join token created");
     Ok(JoinResponse { token, until: i64::try_from(unix(until)).unwrap_or(i64::MAX) })
 }
 
@@ -72,7 +72,7 @@ impl TokenCheck for SingleUseTokens {
         let JoinTokenClaims { node, number, until } = self.tokens.check(token, now).map_err(denied)?;
         // A certificate of a series that was revoked meanwhile, elsewhere, would be refused, and the token be gone.
         let caught_up = timeout(CATCH_UP, self.raft.caught_up()).await;
-        caught_up.map_err(|_| TokenRefused::Unavailable("no replica decides now".to_owned()))?;
+        caught_up.map_err(|_| TokenRefused::Unavailable("there is no leader".to_owned()))?;
         let series = || self.raft.state().borrow().series(node.as_str());
         // After a revocation the same request is another: its key is what was revoked.
         let before = series();
@@ -84,7 +84,7 @@ impl TokenCheck for SingleUseTokens {
         let command = Command::TakeToken { number, by, until: unix(until), now: unix(now) };
         match self.raft.propose(command).await {
             Ok(applied) if applied.void || series() != before => Err(TokenRefused::Denied(format!(
-                "the join token of {node} was used before: print a new one with `kubectl sluice join {node}`"
+                "the join token of {node} was already used: create a new one with `kubectl sluice join {node}`"
             ))),
             Ok(_) => Ok(node),
             Err(error) => Err(TokenRefused::Unavailable(error.to_string())),

@@ -28,7 +28,10 @@ impl ReviewedTokens {
     fn node(&self, status: TokenReviewStatus) -> Result<NodeName, TokenRefused> {
         let denied = |reason: String| Err(TokenRefused::Denied(reason));
         if status.authenticated != Some(true) {
-            return denied(format!("the API server refuses the token: {}", status.error.unwrap_or_default()));
+            return denied(format!(
+                "the API server rejected the token: {}",
+                status.error.unwrap_or_default()
+            ));
         }
         if !status.audiences.unwrap_or_default().iter().any(|audience| audience == AUDIENCE) {
             return denied(format!("the token is not for audience {AUDIENCE}"));
@@ -40,7 +43,10 @@ impl ReviewedTokens {
         let extra = user.extra.unwrap_or_default();
         // Only a token that is bound to a pod or a node says which node it is for.
         let Some(node) = extra.get(NODE_NAME).and_then(|names| names.first()) else {
-            return denied("the token is bound to no node: project it into the agent's pod".to_owned());
+            return denied(
+                "the token is not bound to a node: use a projected ServiceAccount token in the agent's pod"
+                    .to_owned(),
+            );
         };
         NodeName::parse(node).map_err(|error| TokenRefused::Denied(error.to_string()))
     }
@@ -60,7 +66,7 @@ impl TokenCheck for ReviewedTokens {
             Ok(Err(error)) => {
                 Err(TokenRefused::Unavailable(format!("the API server cannot review tokens: {error}")))
             }
-            Err(_) => Err(TokenRefused::Unavailable("the API server does not answer".to_owned())),
+            Err(_) => Err(TokenRefused::Unavailable("the API server is not responding".to_owned())),
         }
     }
 }

@@ -77,8 +77,10 @@ impl<'a> InputBuilder<'a> {
             Kind::XdpMitigation | Kind::XdpNode => return None,
         };
         if let Some(gone) = self.index.state().mass_deletion.filter(|_| self.index.has_vanished(key)) {
-            let message =
-                format!("{gone} objects vanished from the source at once; all stay in force until confirmed");
+            let message = format!(
+                "{gone} objects disappeared from the source at once; all stay enforced until you run `kubectl \
+                     sluice confirm-deletion`"
+            );
             input.rejection.get_or_insert((reason::MASS_DELETION.to_owned(), message));
         }
         Some((input, counters))

@@ -31,7 +31,7 @@ pub async fn rotate(leadership: &Leadership, authority: &CertificateAuthority) -
             sleep(due.duration_since(now).unwrap_or_default().min(CHECK_INTERVAL)).await;
             continue;
         }
-        let signer = authority.issue_signer(cluster_id, now).context("the key of plans")?;
+        let signer = authority.issue_signer(cluster_id, now).context("the plan signing key")?;
         let certificate = signer.id();
         leadership
             .propose(Command::PutBlob { key: SIGNER.to_owned(), bytes: signer.encode().into() })

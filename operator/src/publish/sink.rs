@@ -75,7 +75,7 @@ impl StatusSink {
         if let StatusSink::Directory(writer) = self
             && let Err(error) = writer.write_problems(problems)
         {
-            tracing::warn!(%error, "the list of problems is not written");
+            tracing::warn!(%error, "cannot write the list of problems");
         }
     }
 
@@ -84,7 +84,7 @@ impl StatusSink {
         if let StatusSink::Directory(writer) = self
             && let Err(error) = writer.clear()
         {
-            tracing::error!(%error, "statuses that are not true any more cannot be removed");
+            tracing::error!(%error, "cannot remove stale statuses");
         }
     }
 }

@@ -81,7 +81,7 @@ pub async fn reconcile(clients: Clients, fleet_status: watch::Receiver<Arc<Fleet
     loop {
         tokio::select! {
             event = watched.next() => if let Some(Err(error)) = event {
-                tracing::warn!(%error, "nodes cannot be watched; their taints stay as they are");
+                tracing::warn!(%error, "cannot watch nodes; their taints stay unchanged");
             },
             _ = rounds.tick() => {
                 let shown = fleet_status.borrow().clone();
@@ -92,7 +92,7 @@ pub async fn reconcile(clients: Clients, fleet_status: watch::Receiver<Arc<Fleet
                         // Somebody else wrote the node meanwhile; its watch tells.
                         Err(error) if is_conflict(&error) => {}
                         Err(error) => {
-                            tracing::warn!(node = name, error = format!("{error:#}"), "taint not set; tried again");
+                            tracing::warn!(node = name, error = format!("{error:#}"), "cannot set the taint; retrying");
                             // It may be the API server that is away, for all of them.
                             break;
                         }
@@ -136,7 +136,7 @@ async fn set(api: &Api<Node>, node: &Node, tainted: bool) -> anyhow::Result<()> 
     let (name, patch) = (node.name_any(), Patch::Merge(&patch));
     timeout(CALL, api.patch(&name, &parameters, &patch))
         .await
-        .context("the API server does not answer")??;
+        .context("the API server is not responding")??;
     Ok(())
 }
 

@@ -142,7 +142,7 @@ impl Reconciler {
             AgentEventKind::Ahead { epoch, hello } => {
                 tracing::error!(
                     node = name, %epoch, cluster = hello.cluster_id,
-                    "this node enforces an epoch that this store never agreed on: the volume was lost or is an older \
+                    "this node enforces an epoch that this store never committed: the volume was lost or is an older \
                      copy; restore it, or run `kubectl sluice recover`"
                 );
                 self.registry.ahead(&name, lost((&name, &epoch)).message, now);

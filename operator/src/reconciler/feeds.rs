@@ -163,7 +163,7 @@ pub fn stored_feeds(committed: &State) -> BTreeMap<String, FeedState> {
 fn addresses(committed: &State, manifest: &[u8]) -> Option<AddressSet> {
     let read = Manifest::decode(manifest)
         .and_then(|manifest| AddressSet::from_shards(&manifest, |hash| committed.shard(hash)));
-    read.inspect_err(|error| tracing::error!(%error, "a stored set of addresses is damaged")).ok()
+    read.inspect_err(|error| tracing::error!(%error, "a stored address set is corrupt")).ok()
 }
 
 #[cfg(test)]

@@ -112,7 +112,7 @@ fn is_aimed(filter: &Filter) -> bool {
 
 fn set_gone((rule, set): (&str, &str)) -> Warning {
     let message = format!(
-        "uses the set {set}, which was deleted: its last contents stay in force; make it again, or remove it from the rule"
+        "uses the set {set}, which was deleted: its last contents stay active; recreate it, or remove it from the rule"
     );
     Warning { rule: Some(rule.to_owned()), reason: Reason::SetGone, message }
 }

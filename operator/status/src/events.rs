@@ -137,8 +137,8 @@ impl<'a> EventBuilder<'a> {
             let mode = foreign["mode"].as_str().unwrap_or_default();
             let called = foreign["name"].as_str().unwrap_or("name not readable");
             let note = format!(
-                "interface {name} runs another's XDP program (id {id}, mode {mode}, {called}): it is not displaced, and \
-                 policies of hook Xdp that select the interface are not in force there"
+                "interface {name} has a foreign XDP program (id {id}, mode {mode}, {called}), so policies with hook \
+                 Xdp are not enforced on it: remove the program, or exclude the interface"
             );
             self.add(true, "ForeignProgram", &format!("{name} {id}"), note);
         }
@@ -205,26 +205,30 @@ fn worst<'a>(status: &'a Value, stalled: &Condition<'a>) -> &'a str {
 fn words(what: &str, drift: &DriftOnNode, times: u64) -> String {
     let place = &drift.place;
     let deed = match what {
-        "program_detached" => format!("somebody took Sluice's program off interface {place}"),
-        "program_replaced" => format!("somebody put another program into Sluice's link on interface {place}"),
+        "program_detached" => format!("another process detached Sluice's program from interface {place}"),
+        "program_replaced" => {
+            format!("another process replaced the program in Sluice's link on interface {place}")
+        }
         "program_displaced" => {
             format!("another program ran before Sluice's at a tc hook of interface {place}")
         }
-        "pin_removed" if place.is_empty() => "somebody removed a pin of Sluice's".to_owned(),
-        "pin_removed" => format!("somebody removed the pin of Sluice's link on interface {place}"),
-        "marks_detached" => format!("somebody took the program that hands on marks off interface {place}"),
-        "set_replaced" => format!("somebody put another map in the place of address set {place}"),
-        "set_altered" => format!("address set {place} did not hold what was written to it"),
-        "interface_gone" => format!("interface {place} went, and Sluice's program with it"),
-        "interface_renamed" => format!("an interface with Sluice's program is called {place} now"),
-        "interface_down" => format!("interface {place} was taken down, with Sluice's program on it"),
+        "pin_removed" if place.is_empty() => "another process removed one of Sluice's pins".to_owned(),
+        "pin_removed" => format!("another process removed the pin of Sluice's link on interface {place}"),
+        "marks_detached" => {
+            format!("another process detached the packet marking program from interface {place}")
+        }
+        "set_replaced" => format!("another process replaced the map of address set {place}"),
+        "set_altered" => format!("the contents of address set {place} were modified in the kernel"),
+        "interface_gone" => format!("interface {place} was removed, together with Sluice's program"),
+        "interface_renamed" => format!("an interface with Sluice's program was renamed to {place}"),
+        "interface_down" => format!("interface {place} went down with Sluice's program attached"),
         other => format!("{other} {place}"),
     };
-    let often = if times > 1 { format!(", the last of {times} such findings") } else { String::new() };
+    let often = if times > 1 { format!(" ({times} times)") } else { String::new() };
     let end = if drift.repaired {
-        "what policies ask for is in force"
+        "the node enforces its policies as specified"
     } else {
-        "it could not be put back: see what the policies' status says of this node"
+        "the agent could not repair it: see this node's entry in the policy status"
     };
     format!("{deed}{often}; {end}")
 }

@@ -18,8 +18,8 @@ use crate::nodes::node::{JOINING_MS, NodeState, RATE_MS, SetOnNode};
 use crate::nodes::registry::NodeRegistry;
 
 /// Of a node that is meant to run an agent.
-const NO_AGENT_MESSAGE: &str = "no agent was ever heard of there, so nothing is enforced; where none is to run, say so in the \
-                           chart's agent.nodeSelector";
+const NO_AGENT_MESSAGE: &str = "no agent has ever connected from this node, so nothing is enforced on it; if it \
+     should not run an agent, exclude it with the Helm value agent.nodeSelector";
 /// Failing nodes that a status names.
 const MAX_NAMED_NODES: usize = 10;
 
@@ -79,7 +79,7 @@ pub(crate) enum NodeProgress {
 impl NodeProgress {
     /// Of a balancer in its newest version: that is not all of it where the node gets no newer plan.
     fn with_former_backends(self) -> NodeProgress {
-        let stays = "backends that go down are not taken out there until this is mended";
+        let stays = "unhealthy backends are not removed on this node until this is fixed";
         match self {
             NodeProgress::Rejected(reason, message) => {
                 NodeProgress::Rejected(reason, format!("{stays}: {message}"))
@@ -228,7 +228,8 @@ fn unreachable(node: &NodeState, now: i64) -> Option<NodeProgress> {
     }
     // Since when is said by its XdpNode: words that count on would be written again and again.
     let words = || {
-        "its agent does not answer; the node keeps enforcing its last plan unless it was detached".to_owned()
+        "its agent is not responding; the node keeps enforcing its last plan unless it was detached"
+            .to_owned()
     };
     node.is_unreachable(now).then(|| NodeProgress::Unreachable(words()))
 }
@@ -311,8 +312,8 @@ pub(crate) fn pending(node: &NodeState) -> NodeProgress {
     NodeProgress::Rejected(
         reason::UNKNOWN_SCHEMA.to_owned(),
         format!(
-            "its agent (version {}) reads plans in encoding {}, this operator writes {writes}: update the older of the \
-             two; what the node enforces stays in force",
+            "its agent (version {}) reads plans in encoding {}, this operator writes {writes}: upgrade the older of \
+             the two; the node keeps enforcing its last plan",
             node.version,
             reads.join(", ")
         ),

@@ -80,13 +80,13 @@ async fn a_rollout_that_waits_and_a_deletion_that_is_held_are_told() {
     let (waiting, _, _) = futures::future::select_all(first.map(Box::pin)).await;
     operator.save("edge.yaml", &ordered(2, "pause@2"));
     let told = why(&operator, &waiting.node, "edge", "Paused").await;
-    says(&told, "operator", 1, "generation 1 is in force there");
+    says(&told, "operator", 1, "the node enforces generation 1");
 
     operator.remove("others.yaml");
     let until = Instant::now() + PATIENCE;
     loop {
         let held = why(&operator, "c", "two", "Programmed").await;
-        if held.message.contains("vanished from the source at once") {
+        if held.message.contains("disappeared from the source at once") {
             break says(&held, "agent", 1, "3 objects");
         }
         assert!(Instant::now() < until, "{held:?}");

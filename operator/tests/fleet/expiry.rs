@@ -24,7 +24,10 @@ async fn a_filter_ends_by_the_operators_clock() {
     has(&mut agent, &[("edge", 1)]).await;
     assert!(SystemTime::now() >= soon, "not before its moment");
     let said = operator.ready("xdpfilter-brief", "Expired").await;
-    assert!(said.starts_with("True Expired it ended at ") && said.ends_with("no node enforces it"), "{said}");
+    assert!(
+        said.starts_with("True Expired it expired at ") && said.ends_with("no node enforces it"),
+        "{said}"
+    );
     operator.ready("xdpfilter-edge", "True Programmed 1 of 1").await;
 
     // A later moment brings it back, and an operator that starts after it finds it ended.
@@ -33,7 +36,7 @@ async fn a_filter_ends_by_the_operators_clock() {
     has(&mut agent, &[("brief", 2), ("edge", 1)]).await;
     drop(agent);
     let operator = operator.restart().await;
-    operator.ready("xdpfilter-brief", "it ended at").await;
+    operator.ready("xdpfilter-brief", "it expired at").await;
     let mut agent = operator.agent("a", NEW);
     has(&mut agent, &[("edge", 1)]).await;
     operator.ready("xdpfilter-brief", "True Expired").await;

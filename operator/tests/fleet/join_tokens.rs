@@ -13,7 +13,8 @@ async fn a_token_lets_its_node_in_once_also_over_a_restart() {
     let token = join(&operator, "edge-1", 0).await.expect("a token");
     let other = join(&operator, "edge-2", 60).await.expect("a token");
     assert_eq!(enroll(&operator, &token).await.expect("let in").node, "edge-1");
-    let used = "the join token of edge-1 was used before: print a new one with `kubectl sluice join edge-1`";
+    let used =
+        "the join token of edge-1 was already used: create a new one with `kubectl sluice join edge-1`";
     let refused = |status: Status| (status.code(), status.message().to_owned());
     let again = enroll(&operator, &token).await.map_err(refused).expect_err("used");
     assert_eq!(again, (Code::Unauthenticated, used.to_owned()), "another key");
@@ -38,7 +39,7 @@ async fn an_answer_that_was_lost_can_be_asked_for_again_until_the_node_is_revoke
     let _known = operator.port().sync(&identity, "edge-1").await.expect("admitted");
     operator.port().revoke("edge-1").await.expect("agreed on");
     let refused = operator.port().enroll(&token, request).await.map(drop).expect_err("its key is revoked");
-    assert!(refused.message().contains("was used before"), "{refused}");
+    assert!(refused.message().contains("was already used"), "{refused}");
     operator.end().await;
 }
 

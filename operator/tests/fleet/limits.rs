@@ -29,10 +29,10 @@ async fn a_kernel_without_tcx_is_not_sent_what_needs_it() {
     operator.ready("xdpfilter-edge", "2 of 2 nodes enforce generation 1").await;
 
     operator.save("edge.yaml", &filter("edge", "TcEgress", "{protocols: [UDP]}"));
-    let said = operator.ready("xdpfilter-edge", "refuse").await;
+    let said = operator.ready("xdpfilter-edge", "rejected it").await;
     assert_eq!(
         said,
-        "False Rejected 1 of 2 nodes enforce generation 2, 1 refuse it; old: HookRefused: XdpFilter/edge: attach.hook \
+        "False Rejected 1 of 2 nodes enforce generation 2, 1 rejected it; old: HookRefused: XdpFilter/edge: attach.hook \
          TcEgress needs tcx, which Linux has from 6.6 on and this node's kernel has not: use hook Xdp, or select other nodes"
     );
     has(&mut new, &[("edge", 2)]).await;
@@ -57,12 +57,12 @@ async fn a_set_that_outgrows_a_node_is_not_sent_there() {
     operator.save("bad.yaml", &set("192.0.2.0/24 2001:db8::/32"));
     let _large = operator.agent("large", NEW);
     let _small = operator.agent("small", Capabilities { set_prefixes: 7, ..NEW });
-    operator.ready("xdpaddressset-bad", "2 of 2 nodes hold its present addresses").await;
+    operator.ready("xdpaddressset-bad", "2 of 2 nodes have its current addresses").await;
 
     operator.save("bad.yaml", &set("192.0.2.0/24 198.51.100.0/24 2001:db8::/32"));
-    let said = operator.ready("xdpaddressset-bad", "refuse").await;
+    let said = operator.ready("xdpaddressset-bad", "rejected it").await;
     assert!(
-        said.contains("1 of 2 nodes hold its present addresses, 1 refuse it; small: TooManyPrefixes"),
+        said.contains("1 of 2 nodes have its current addresses, 1 rejected it; small: TooManyPrefixes"),
         "{said}"
     );
     assert!(said.contains("brings the node to 8 prefixes") && said.contains("it takes 7: shorten"), "{said}");

@@ -23,13 +23,13 @@ async fn a_revoked_node_keeps_what_it_has_and_joins_again_by_a_new_token() {
         (Code::NotFound, true)
     );
     assert!(operator.port().revoke("edge-1").await.expect("agreed on"), "a token is its way back");
-    is_told(&mut one, "was used before").await;
+    is_told(&mut one, "was already used").await;
     assert!(!two.link.has_changed().expect("it runs"), "{:?}", two.link.borrow());
 
     let operator = operator.restart().await;
     operator.save("edge.yaml", &filter(2));
     has(&mut two, &[("edge", 2)]).await;
-    is_told(&mut one, "was used before").await;
+    is_told(&mut one, "was already used").await;
     has(&mut one, &[("edge", 1)]).await;
     operator.new_token("edge-1");
     has(&mut one, &[("edge", 2)]).await;
@@ -114,7 +114,7 @@ async fn is_refused(trio: &Trio, index: usize, stolen: &tonic::transport::Identi
 }
 
 fn is_revoked(status: &Status) {
-    let says = status.message().contains("the certificates that edge-1 had were revoked");
+    let says = status.message().contains("the certificates of edge-1 were revoked");
     assert!(status.code() == Code::Unauthenticated && says, "{status}");
 }
 

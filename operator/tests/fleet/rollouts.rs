@@ -88,9 +88,11 @@ async fn a_version_goes_out_in_waves_and_a_new_operator_goes_on() {
     operator.save("edge.yaml", &filter("edge", "TCP", "", &waves("1h", "1h")));
     spread(&mut agents, "edge", 2, 2).await;
     let first = having(&agents, "edge", 2);
-    let said = operator.ready("xdpfilter-edge", "wave 1/3: all 2 nodes").await;
+    let said = operator.ready("xdpfilter-edge", "wave 1/3: 2 of 2 nodes updated; holding").await;
     assert!(
-        said.starts_with("False RollingOut 2 of 5 nodes enforce generation 2; wave 1/3: all 2 nodes"),
+        said.starts_with(
+            "False RollingOut 2 of 5 nodes enforce generation 2; wave 1/3: 2 of 2 nodes updated; holding"
+        ),
         "{said}"
     );
     operator.save("edge.yaml", &filter("edge", "TCP", "", &waves("100ms", "1h")));
@@ -125,7 +127,7 @@ async fn a_version_that_a_node_refuses_goes_back_by_itself() {
     let canary = having(&agents, "other", 2);
     operator.save("edge.yaml", &filter("edge", "TCP", "", HELD));
     let said = operator.ready("xdpfilter-edge", "RolledBack").await;
-    assert!(said.contains("maxRejects failed: 1 of 1 nodes refuse it: "), "{said}");
+    assert!(said.contains("maxRejects failed: 1 of 1 nodes rejected it: "), "{said}");
     assert!(
         said.contains("ProgramTooLarge: as the test wants it; promote it, or apply a new generation"),
         "{said}"
@@ -270,7 +272,7 @@ async fn a_deletion_goes_in_waves_and_a_policy_that_comes_back_is_whole_again() 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_version_that_drops_too_much_goes_back() {
     let counted = |sent: u64, has_it: bool| counted("edge", sent, sent / if has_it { 4 } else { 10 });
-    let found = "maxDropRatio failed: it drops 25.0 % of all packets, the version before 10.0 %";
+    let found = "maxDropRatio failed: it drops 25.0 % of all packets, the previous generation 10.0 %";
     goes_back("maxDropRatio", counted, found).await;
 }
 
@@ -282,8 +284,8 @@ async fn a_version_with_which_balancers_lose_packets_goes_back() {
         let stats = stats.map(|(name, packets)| (name.to_owned(), packets)).into();
         Telemetry { stats, ..Telemetry::default() }
     };
-    let found = "maxBalancerErrorRatio failed: with it 20.0 % of the packets to virtual addresses reach no backend, \
-                 with the version before 0.0 %";
+    let found = "maxBalancerErrorRatio failed: 20.0 % of the packets to virtual IPs reach no backend, with \
+         the previous generation 0.0 %";
     goes_back("maxBalancerErrorRatio", counted, found).await;
 }
 
@@ -297,7 +299,7 @@ async fn goes_back(gate: &str, counted: impl Fn(u64, bool) -> Telemetry, found: 
     completed(operator.port(), "edge").await;
     operator.save("edge.yaml", &filter("edge", "TCP", "", &rollout));
     spread(&mut agents, "edge", 2, 1).await;
-    operator.ready("xdpfilter-edge", &format!("{gate} says nothing")).await;
+    operator.ready("xdpfilter-edge", &format!("{gate} is not evaluated")).await;
     let canary = having(&agents, "edge", 2)[0];
     let counting = async {
         for sent in 1_u64.. {

@@ -38,15 +38,17 @@ pub struct Unreadable(String);
 /// Why a statement is not believed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SignatureError {
-    #[error("it is not signed: update the operator first, its agents after it")]
+    #[error("it is not signed: upgrade the operator before its agents")]
     Unsigned,
-    #[error("its signer has {0}: copy ca.crt from this operator, or see who else answers at its address")]
+    #[error(
+        "its signer has {0}: copy ca.crt from this operator, or check which server answers at its address"
+    )]
     Foreign(&'static str),
     #[error(
-        "its signer's certificate is not good at this time: compare this node's clock with the operator's"
+        "its signer's certificate is expired or not valid yet: compare this node's clock with the operator's"
     )]
     Expired,
-    #[error("its signature is of another node, epoch or plan: it was altered, or meant for another node")]
+    #[error("its signature is for another node, epoch or plan: it was altered, or meant for another node")]
     Altered,
 }
 
@@ -103,10 +105,9 @@ impl TrustAnchors {
         if let Some(Issued { facts, .. }) = last.as_ref().filter(|issued| issued.certificate == certificate) {
             return Ok(facts.clone());
         }
-        let facts =
-            Facts::read(certificate).ok_or(SignatureError::Foreign("no certificate of an Ed25519 key"))?;
+        let facts = Facts::read(certificate).ok_or(SignatureError::Foreign("no Ed25519 certificate"))?;
         if !self.authorities.iter().any(|authority| is_issued(certificate, authority)) {
-            return Err(SignatureError::Foreign("another authority's certificate"));
+            return Err(SignatureError::Foreign("a certificate from another CA"));
         }
         *last = Some(Issued { certificate: certificate.to_vec(), facts: facts.clone() });
         Ok(facts)
@@ -117,10 +118,10 @@ impl TrustAnchors {
         let facts = self.issued(certificate)?;
         // A node's or an administrator's key must not sign for the operator, nor one store's for another.
         if facts.role != ROLE || !facts.is_for_signing {
-            return Err(SignatureError::Foreign("a certificate for something else"));
+            return Err(SignatureError::Foreign("a certificate for another purpose"));
         }
         if facts.cluster_id != cluster_id {
-            return Err(SignatureError::Foreign("another store's certificate"));
+            return Err(SignatureError::Foreign("a certificate from another store"));
         }
         Ok(facts)
     }

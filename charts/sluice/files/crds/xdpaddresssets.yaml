@@ -51,25 +51,23 @@ spec:
     schema:
       openAPIV3Schema:
         description: >-
-          An XdpAddressSet is a named set of IPv4 and IPv6 prefixes, up to two million,
-          that the rules of filters match addresses against. It changes without any filter
-          being compiled or loaded anew.
+          An XdpAddressSet is a named set of up to two million IPv4 and IPv6 prefixes for
+          filter rules to match. Changing it does not recompile or reload any filter.
         properties:
           spec:
             description: >-
-              An XdpAddressSet is a named set of IPv4 and IPv6 prefixes, up to two million,
-              that the rules of filters match addresses against. It changes without any filter
-              being compiled or loaded anew.
+              An XdpAddressSet is a named set of up to two million IPv4 and IPv6 prefixes for
+              filter rules to match. Changing it does not recompile or reload any filter.
             properties:
               configMaps:
                 description: >-
-                  ConfigMaps whose values are address lists, in any form that a feed of format
-                  Plain may have. Without a cluster there are none.
+                  ConfigMaps that contain address lists, in any form of the feed format Plain.
+                  Not available in directory mode.
                 items:
                   description: A list in a ConfigMap.
                   properties:
                     key:
-                      description: "The key of its data. Default: all keys together."
+                      description: "The key in the ConfigMap's data. Default: all keys."
                       maxLength: 253
                       minLength: 1
                       nullable: true
@@ -82,8 +80,8 @@ spec:
                       type: string
                     namespace:
                       description: >-
-                        The ConfigMap's namespace, one of those that the chart's
-                        addressSets.configMapNamespaces names.
+                        The ConfigMap's namespace. It must be listed in the Helm value
+                        addressSets.configMapNamespaces.
                       maxLength: 63
                       minLength: 1
                       pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
@@ -97,19 +95,19 @@ spec:
                 x-kubernetes-list-type: atomic
               countries:
                 description: >-
-                  Countries whose records are taken from RIR delegation files, as NL. If set,
-                  every file, ConfigMap and feed of this set must be a delegation file.
+                  Countries to take from RIR delegation files, such as NL. If set, every file,
+                  ConfigMap and feed of this set must be a delegation file.
                 items:
                   maxLength: 32
                   type: string
                   x-kubernetes-validations:
-                  - messageExpression: "'\"' + self + '\" is not a country code: write two letters, as NL'"
+                  - messageExpression: "'\"' + self + '\" is not a country code: write two letters, such as NL'"
                     rule: self.matches('^[A-Za-z]{2}$')
                 maxItems: 256
                 type: array
                 x-kubernetes-list-type: atomic
               entries:
-                description: Prefixes of the object itself.
+                description: Inline prefixes.
                 items:
                   description: A prefix of a set.
                   properties:
@@ -118,17 +116,17 @@ spec:
                       maxLength: 43
                       type: string
                       x-kubernetes-validations:
-                      - messageExpression: "'\"' + self + '\" is not a prefix: write an address and a length, as 192.0.2.0/24'"
+                      - messageExpression: "'\"' + self + '\" is not a prefix: write an address and a length, such as 192.0.2.0/24'"
                         rule: isCIDR(self) || isIP(self)
                       - messageExpression: "'\"%s\" has host bits set: write %s'.format([self, string(cidr(self).masked())])"
                         rule: "!isCIDR(self) || cidr(self).masked() == cidr(self)"
                     comment:
-                      description: Why it is there; for people.
+                      description: A free-form note.
                       maxLength: 128
                       nullable: true
                       type: string
                     expiresAt:
-                      description: "When it leaves the set by itself (RFC 3339, 2027-01-31T00:00:00Z). Default: never."
+                      description: "When the entry expires (RFC 3339, 2027-01-31T00:00:00Z). Default: never."
                       format: date-time
                       nullable: true
                       type: string
@@ -139,14 +137,12 @@ spec:
                 type: array
                 x-kubernetes-list-type: atomic
               except:
-                description: >-
-                  Prefixes, addresses and names of other sets. Their addresses are left out,
-                  wherever they came from.
+                description: Prefixes, addresses and names of other sets to exclude from all sources.
                 items:
                   maxLength: 63
                   type: string
                   x-kubernetes-validations:
-                  - messageExpression: "'\"' + self + '\" is not a prefix: write an address and a length, as 192.0.2.0/24, or the name of a set'"
+                  - messageExpression: "'\"' + self + '\" is not a prefix: write an address and a length, such as 192.0.2.0/24, or the name of a set'"
                     rule: >-
                       isCIDR(self) || isIP(self) || (self.matches('^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$')
                       && self.matches('[a-z]'))
@@ -156,11 +152,11 @@ spec:
                 type: array
                 x-kubernetes-list-type: atomic
               feeds:
-                description: Lists that are fetched over HTTP or HTTPS again and again.
+                description: Lists that the operator downloads periodically over HTTP or HTTPS.
                 items:
                   description: >-
-                    A list that is fetched over HTTP or HTTPS. What cannot be read, or fails a
-                    guard, leaves the last good reading in force.
+                    A list that is downloaded over HTTP or HTTPS. If a download is invalid or fails
+                    a guard, the last valid version stays active.
                   properties:
                     format:
                       description: "Plain: addresses, prefixes or ranges, one on each line or in CSV, JSON, ipset save output or an RIR delegation file. SpamhausJson: JSON lines that must end with the metadata line of Spamhaus's DROP lists. Default: Plain."
@@ -169,17 +165,17 @@ spec:
                       - SpamhausJson
                       type: string
                     interval:
-                      description: "How often it is fetched, 10s to 168h. Default: 1h."
+                      description: "The time between downloads, 10s to 168h. Default: 1h."
                       maxLength: 16
                       nullable: true
                       type: string
                       x-kubernetes-validations:
-                      - messageExpression: "'\"' + self + '\" is not a length of time: write \"30m\", \"1h\" or \"24h\"'"
+                      - messageExpression: "'\"' + self + '\" is not a duration: write \"30m\", \"1h\" or \"24h\"'"
                         rule: self.matches('^([0-9]{1,5}(s|m|h)){1,3}$')
                       - messageExpression: "'\"' + self + '\" is out of range: write a time from 10s to 168h'"
                         rule: "!self.matches('^([0-9]{1,5}(s|m|h)){1,3}$') || (duration(self) >= duration('10s') && duration(self) <= duration('168h'))"
                     maxBytes:
-                      description: "As many bytes as it may have, unpacked too. Default: 33554432 (32 MiB)."
+                      description: "The size limit in bytes, before and after decompression. Default: 33554432 (32 MiB)."
                       maximum: 268435456.0
                       minimum: 1.0
                       nullable: true
@@ -193,42 +189,41 @@ spec:
                       - messageExpression: "'\"' + self + '\" is not a growth limit: write 0% to 999999%, or Unlimited'"
                         rule: self.matches('^((0|[1-9][0-9]{0,5})%|Unlimited)$')
                     maxShrink:
-                      description: "With so many entries less than the last good reading, in percent of that, a reading is taken for broken. Default: 50%."
+                      description: "Rejects a download that lost more than this percentage of the last valid version's entries. Default: 50%."
                       maxLength: 4
                       nullable: true
                       type: string
                       x-kubernetes-validations:
-                      - messageExpression: "'\"' + self + '\" is not a share: write 0% to 100%'"
+                      - messageExpression: "'\"' + self + '\" is not a percentage: write 0% to 100%'"
                         rule: self.matches('^(100|[1-9]?[0-9])%$')
                     minEntries:
-                      description: "With fewer entries than this a reading is taken for broken. Default: 1."
+                      description: "Rejects a download with fewer entries. Default: 1."
                       maximum: 10000000.0
                       minimum: 0.0
                       nullable: true
                       type: integer
                     timeout:
-                      description: "How long a fetch may take in all. Default: 30s."
+                      description: "The time limit for one download. Default: 30s."
                       maxLength: 16
                       nullable: true
                       type: string
                       x-kubernetes-validations:
-                      - messageExpression: "'\"' + self + '\" is not a length of time: write \"2s\", \"500ms\" or \"1m30s\"'"
+                      - messageExpression: "'\"' + self + '\" is not a duration: write \"2s\", \"500ms\" or \"1m30s\"'"
                         rule: self.matches('^([0-9]{1,5}(ms|s|m|h)){1,3}$')
                       - messageExpression: "'\"' + self + '\" is out of range: write a time from 50ms to 1h'"
                         rule: "!self.matches('^([0-9]{1,5}(ms|s|m|h)){1,3}$') || (duration(self) >= duration('50ms') && duration(self) <= duration('1h'))"
                     url:
                       description: >-
-                        Where it is, of http or https. Loopback, private and link-local addresses and
-                        those of the cluster itself are refused, behind redirects too, unless feedTargets
-                        of the fleet configuration names them.
+                        The HTTP or HTTPS URL. Loopback, private, link-local and cluster addresses are
+                        blocked, also after redirects, unless the fleet's feedTargets lists them.
                       maxLength: 1024
                       type: string
                       x-kubernetes-validations:
-                      - messageExpression: "'\"' + self + '\" is not where a feed can be: write an address as https://feeds.example/drop.txt'"
+                      - messageExpression: "'\"' + self + '\" is not an HTTP or HTTPS URL: write one such as https://feeds.example/drop.txt'"
                         rule: >-
                           isURL(self) && url(self).getScheme() in ['http', 'https'] &&
                           url(self).getHostname() != ''
-                      - message: "credentials do not belong into an object that many may read: remove what stands before the @"
+                      - message: "the URL contains credentials, which any reader of the object could see: remove the part before the @"
                         rule: "!self.matches('^[A-Za-z]+://[^/?#]*@')"
                   required:
                   - url
@@ -240,24 +235,24 @@ spec:
                 x-kubernetes-list-type: map
               files:
                 description: >-
-                  Files that are address lists, named from the folder of the object's own file
-                  on. In a cluster there are none.
+                  Address list files, relative to the directory of this object's file. Available
+                  only in directory mode.
                 items:
                   maxLength: 255
                   type: string
                   x-kubernetes-validations:
-                  - messageExpression: "'\"' + self + '\" is not below the folder of this file: write a path from there on, as lists/scanners.txt'"
+                  - messageExpression: "'\"' + self + '\" is outside the directory of this file: write a relative path, such as lists/scanners.txt'"
                     rule: self != '' && !self.startsWith('/') && !self.matches('(^|/)[.][.](/|$)')
                 maxItems: 16
                 type: array
                 x-kubernetes-list-type: set
               sets:
-                description: Other sets, whose addresses are in this one too.
+                description: Other sets to include.
                 items:
                   maxLength: 63
                   type: string
                   x-kubernetes-validations:
-                  - messageExpression: "'\"' + self + '\" cannot be an XdpAddressSet: write a name of lower-case letters, digits, - and .'"
+                  - messageExpression: "'\"' + self + '\" is not a valid XdpAddressSet name: use lower-case letters, digits, - and .'"
                     rule: self.matches('^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$')
                 maxItems: 16
                 type: array
@@ -266,17 +261,17 @@ spec:
           status:
             default:
               observedGeneration: -1
-            description: What the operator knows of the set.
+            description: The observed state of the set.
             nullable: true
             properties:
               conditions:
                 description: >-
-                  Accepted, Programmed and Ready; Reconciling and Stalled while abnormal. Each
-                  carries the generation it speaks of.
+                  Accepted, Programmed and Ready. Reconciling and Stalled appear only while they
+                  are true.
                 items:
                   properties:
                     lastTransitionTime:
-                      description: When status changed last.
+                      description: When the status last changed.
                       format: date-time
                       type: string
                     message:
@@ -284,18 +279,18 @@ spec:
                       maxLength: 32768
                       type: string
                     observedGeneration:
-                      description: The metadata.generation that this condition speaks of.
+                      description: The metadata.generation that this condition describes.
                       format: int64
                       minimum: 0.0
                       type: integer
                     reason:
-                      description: One word for programs.
+                      description: A machine-readable reason in CamelCase.
                       maxLength: 1024
                       minLength: 1
                       pattern: ^[A-Za-z]([A-Za-z0-9_,:]*[A-Za-z0-9_])?$
                       type: string
                     status:
-                      description: "Whether it holds: True, False or Unknown."
+                      description: True, False or Unknown.
                       enum:
                       - "True"
                       - "False"
@@ -318,41 +313,39 @@ spec:
                 - type
                 x-kubernetes-list-type: map
               entries:
-                description: >-
-                  Entries of all of its lists together, those of other sets included, before
-                  anything is collapsed.
+                description: Total entries in all lists and included sets, before merging.
                 minimum: 0.0
                 nullable: true
                 type: integer
               error:
                 description: >-
-                  What is wrong with a list or feed, with its line where it has one. The last
-                  good reading of it is in force.
+                  The error in a list or feed, with its line number if known. The list's last
+                  valid version stays active.
                 maxLength: 1024
                 nullable: true
                 type: string
               feeds:
-                description: Its feeds.
+                description: The status of each feed.
                 items:
-                  description: What is known of a feed.
+                  description: The status of a feed.
                   properties:
                     entries:
-                      description: Entries of its last good reading.
+                      description: Entries in the last valid download.
                       minimum: 0.0
                       nullable: true
                       type: integer
                     error:
-                      description: Why the newest reading is not in force.
+                      description: Why the latest download is not used.
                       maxLength: 1024
                       nullable: true
                       type: string
                     lastFetch:
-                      description: When it was fetched last, or found unchanged (RFC 3339).
+                      description: When the feed was last fetched or found unchanged (RFC 3339).
                       maxLength: 64
                       nullable: true
                       type: string
                     url:
-                      description: The feed's address in spec.
+                      description: The feed's URL in spec.
                       maxLength: 1024
                       type: string
                   required:
@@ -369,27 +362,27 @@ spec:
                 nullable: true
                 type: string
               kernelBytes:
-                description: Bytes that it takes in the kernel of the node where it takes most.
+                description: The set's kernel memory in bytes, on the node where it is largest.
                 minimum: 0.0
                 nullable: true
                 type: integer
               lastFetch:
                 description: >-
-                  When a feed was fetched last (RFC 3339); of several, the one that it is longest
-                  ago of.
+                  When a feed was last fetched (RFC 3339). With several feeds, the oldest such
+                  time.
                 maxLength: 64
                 nullable: true
                 type: string
               nodes:
-                description: How far its present addresses have come on the nodes whose filters use it.
+                description: Progress of the current contents on the nodes whose filters use the set.
                 nullable: true
                 properties:
                   accepted:
-                    description: Nodes whose agent has taken this generation, programmed or not.
+                    description: Nodes that have neither rejected this generation nor become unreachable.
                     minimum: 0.0
                     type: integer
                   desired:
-                    description: Nodes that the selector matches and whose agent has been heard.
+                    description: Selected nodes that run, or should run, an agent.
                     minimum: 0.0
                     type: integer
                   failing:
@@ -406,7 +399,7 @@ spec:
                           maxLength: 253
                           type: string
                         reason:
-                          description: One word for programs, `VlanTagsStripped`.
+                          description: A machine-readable reason, such as `VlanTagsStripped`.
                           maxLength: 63
                           type: string
                       required:
@@ -424,15 +417,15 @@ spec:
                     minimum: 0.0
                     type: integer
                   rejected:
-                    description: Nodes that refused this generation; they go on with the last good one.
+                    description: Nodes that rejected this generation. They keep the last valid one.
                     minimum: 0.0
                     type: integer
                   summary:
-                    description: Programmed over desired, as `3/3`.
+                    description: Programmed and desired nodes, such as `3/3`.
                     maxLength: 32
                     type: string
                   unreachable:
-                    description: Nodes that have fallen silent; their kernel goes on with what it enforces.
+                    description: Nodes whose agent is not responding. They keep enforcing their last plan.
                     minimum: 0.0
                     type: integer
                 required:
@@ -445,13 +438,13 @@ spec:
                 type: object
               observedGeneration:
                 description: >-
-                  The metadata.generation that this status speaks of; -1 until an operator has
+                  The metadata.generation that this status describes; -1 until the operator has
                   seen the object.
                 format: int64
                 nullable: true
                 type: integer
               prefixes:
-                description: Prefixes that are left once overlaps and neighbours are one.
+                description: Prefixes after overlapping and adjacent ones are merged.
                 minimum: 0.0
                 nullable: true
                 type: integer
@@ -461,7 +454,7 @@ spec:
         title: XdpAddressSet
         type: object
         x-kubernetes-validations:
-        - message: "the name is longer than 63 characters, which plans and metrics carry: shorten it"
+        - message: "the name is longer than 63 characters, the limit for plans and metrics: shorten it"
           rule: self.metadata.name.size() <= 63
     served: true
     storage: true

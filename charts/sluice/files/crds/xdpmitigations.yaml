@@ -69,12 +69,12 @@ spec:
             properties:
               conditions:
                 description: >-
-                  Accepted, Programmed and Ready; Reconciling and Stalled while abnormal. Each
-                  carries the generation it speaks of.
+                  Accepted, Programmed and Ready. Reconciling and Stalled appear only while they
+                  are true.
                 items:
                   properties:
                     lastTransitionTime:
-                      description: When status changed last.
+                      description: When the status last changed.
                       format: date-time
                       type: string
                     message:
@@ -82,18 +82,18 @@ spec:
                       maxLength: 32768
                       type: string
                     observedGeneration:
-                      description: The metadata.generation that this condition speaks of.
+                      description: The metadata.generation that this condition describes.
                       format: int64
                       minimum: 0.0
                       type: integer
                     reason:
-                      description: One word for programs.
+                      description: A machine-readable reason in CamelCase.
                       maxLength: 1024
                       minLength: 1
                       pattern: ^[A-Za-z]([A-Za-z0-9_,:]*[A-Za-z0-9_])?$
                       type: string
                     status:
-                      description: "Whether it holds: True, False or Unknown."
+                      description: True, False or Unknown.
                       enum:
                       - "True"
                       - "False"
@@ -120,17 +120,17 @@ spec:
                 nullable: true
                 properties:
                   observedAt:
-                    description: When the numbers were taken (RFC 3339).
+                    description: When the counters were read (RFC 3339).
                     maxLength: 64
                     type: string
                   packets:
                     description: >-
-                      Packets dropped since the filter was made; under Audit those that would have
-                      been.
+                      Packets dropped since the filter was created. In Audit mode, packets that would
+                      have been dropped.
                     minimum: 0.0
                     type: integer
                   perSecond:
-                    description: Packets a second over the last interval, rounded.
+                    description: Packets per second over the last interval, rounded.
                     minimum: 0.0
                     type: integer
                 required:
@@ -155,11 +155,11 @@ spec:
                 nullable: true
                 properties:
                   accepted:
-                    description: Nodes whose agent has taken this generation, programmed or not.
+                    description: Nodes that have neither rejected this generation nor become unreachable.
                     minimum: 0.0
                     type: integer
                   desired:
-                    description: Nodes that the selector matches and whose agent has been heard.
+                    description: Selected nodes that run, or should run, an agent.
                     minimum: 0.0
                     type: integer
                   failing:
@@ -176,7 +176,7 @@ spec:
                           maxLength: 253
                           type: string
                         reason:
-                          description: One word for programs, `VlanTagsStripped`.
+                          description: A machine-readable reason, such as `VlanTagsStripped`.
                           maxLength: 63
                           type: string
                       required:
@@ -194,15 +194,15 @@ spec:
                     minimum: 0.0
                     type: integer
                   rejected:
-                    description: Nodes that refused this generation; they go on with the last good one.
+                    description: Nodes that rejected this generation. They keep the last valid one.
                     minimum: 0.0
                     type: integer
                   summary:
-                    description: Programmed over desired, as `3/3`.
+                    description: Programmed and desired nodes, such as `3/3`.
                     maxLength: 32
                     type: string
                   unreachable:
-                    description: Nodes that have fallen silent; their kernel goes on with what it enforces.
+                    description: Nodes whose agent is not responding. They keep enforcing their last plan.
                     minimum: 0.0
                     type: integer
                 required:
@@ -294,7 +294,7 @@ spec:
                       description: The pattern in the syntax of an XdpFilter.
                       properties:
                         destinationMacs:
-                          description: Ethernet addresses that the frame goes to, as sourceMacs.
+                          description: Destination MAC addresses, in the same syntax as sourceMacs.
                           items:
                             maxLength: 35
                             type: string
@@ -306,31 +306,31 @@ spec:
                           type: array
                           x-kubernetes-list-type: atomic
                         destinationPorts:
-                          description: Destination ports, as sourcePorts.
+                          description: Destination ports, in the same syntax as sourcePorts.
                           items:
                             maxLength: 11
                             pattern: >-
                               ^([0-5]?[0-9]{1,4}|6[0-4][0-9]{3}|65[0-4][0-9]{2}|655[0-2][0-9]|6553[0-5])(-([0-5]?[0-9]{1,4}|6[0-4][0-9]{3}|65[0-4][0-9]{2}|655[0-2][0-9]|6553[0-5]))?$
                             x-kubernetes-int-or-string: true
                             x-kubernetes-validations:
-                            - messageExpression: "type(self) in [int] && self > 0 ? '\"%s\" is beyond the last port: write at most 65535'.format([self]) : '\"%s\" is not a port or a range: write \"53\" or \"8000-8100\"'.format([self])"
+                            - messageExpression: "type(self) in [int] && self > 0 ? '\"%s\" exceeds the highest port: write at most 65535'.format([self]) : '\"%s\" is not a port or a range: write \"53\" or \"8000-8100\"'.format([self])"
                               rule: "type(self) in [int] ? self >= 0 && self <= 65535 : self >= '0' && self < ':'"
-                            - messageExpression: "'\"%s\" runs backwards: write %s-%s'.format([self, self.substring(self.indexOf('-') + 1), self.substring(0, self.indexOf('-'))])"
+                            - messageExpression: "'\"%s\" is a reversed range: write %s-%s'.format([self, self.substring(self.indexOf('-') + 1), self.substring(0, self.indexOf('-'))])"
                               rule: "type(self) in [int] || self < '1' || self >= ':' || (size(self) <= 2 ? true : self.charAt(1) == '-' ? size(self) > 3 || size(self) == 3 && int(self.charAt(0)) <= int(self.charAt(2)) : size(self) <= 3 ? true : self.charAt(2) == '-' ? size(self) > 5 || size(self) == 5 && (int(self.charAt(0)) * 10 + int(self.charAt(1))) <= (int(self.charAt(3)) * 10 + int(self.charAt(4))) : size(self) <= 4 ? true : self.charAt(3) == '-' ? size(self) > 7 || size(self) == 7 && ((int(self.charAt(0)) * 10 + int(self.charAt(1))) * 10 + int(self.charAt(2))) <= ((int(self.charAt(4)) * 10 + int(self.charAt(5))) * 10 + int(self.charAt(6))) : size(self) <= 5 ? true : self.charAt(4) == '-' ? size(self) > 9 || size(self) == 9 && (((int(self.charAt(0)) * 10 + int(self.charAt(1))) * 10 + int(self.charAt(2))) * 10 + int(self.charAt(3))) <= (((int(self.charAt(5)) * 10 + int(self.charAt(6))) * 10 + int(self.charAt(7))) * 10 + int(self.charAt(8))) : size(self) <= 6 ? true : self.charAt(5) == '-' ? size(self) > 11 || size(self) == 11 && ((((int(self.charAt(0)) * 10 + int(self.charAt(1))) * 10 + int(self.charAt(2))) * 10 + int(self.charAt(3))) * 10 + int(self.charAt(4))) <= ((((int(self.charAt(6)) * 10 + int(self.charAt(7))) * 10 + int(self.charAt(8))) * 10 + int(self.charAt(9))) * 10 + int(self.charAt(10))) : true)"
                           maxItems: 64
                           type: array
                           x-kubernetes-list-type: atomic
                         destinations:
-                          description: Where the packet goes to. A packet without an IP header does not match.
+                          description: Destination addresses. Only IP packets match.
                           nullable: true
                           properties:
                             cidrs:
-                              description: "IPv4 and IPv6 prefixes, 192.0.2.0/24 or 2001:db8::/32, without host bits; one of them, or of sets, must hold the address. The families are kept apart: 0.0.0.0/0 holds no IPv6 address. Default, without sets: any address of either family."
+                              description: "IPv4 and IPv6 prefixes without host bits, such as 192.0.2.0/24 or 2001:db8::/32. 0.0.0.0/0 matches no IPv6 address. Default, if sets is also empty: any address."
                               items:
                                 maxLength: 43
                                 type: string
                                 x-kubernetes-validations:
-                                - messageExpression: "'\"' + self + '\" is not a prefix: write an address and a length, as 192.0.2.0/24'"
+                                - messageExpression: "'\"' + self + '\" is not a prefix: write an address and a length, such as 192.0.2.0/24'"
                                   rule: isCIDR(self) || isIP(self)
                                 - messageExpression: "'\"%s\" has host bits set: write %s'.format([self, string(cidr(self).masked())])"
                                   rule: "!isCIDR(self) || cidr(self).masked() == cidr(self)"
@@ -338,12 +338,12 @@ spec:
                               type: array
                               x-kubernetes-list-type: atomic
                             except:
-                              description: "Prefixes that are taken out again: an address in one of them does not match."
+                              description: Prefixes to exclude.
                               items:
                                 maxLength: 43
                                 type: string
                                 x-kubernetes-validations:
-                                - messageExpression: "'\"' + self + '\" is not a prefix: write an address and a length, as 192.0.2.0/24'"
+                                - messageExpression: "'\"' + self + '\" is not a prefix: write an address and a length, such as 192.0.2.0/24'"
                                   rule: isCIDR(self) || isIP(self)
                                 - messageExpression: "'\"%s\" has host bits set: write %s'.format([self, string(cidr(self).masked())])"
                                   rule: "!isCIDR(self) || cidr(self).masked() == cidr(self)"
@@ -351,33 +351,33 @@ spec:
                               type: array
                               x-kubernetes-list-type: atomic
                             sets:
-                              description: Names of XdpAddressSets, whose addresses match like those of cidrs.
+                              description: Names of XdpAddressSets whose addresses also match.
                               items:
                                 maxLength: 63
                                 type: string
                                 x-kubernetes-validations:
-                                - messageExpression: "'\"' + self + '\" cannot be an XdpAddressSet: write a name of lower-case letters, digits, - and .'"
+                                - messageExpression: "'\"' + self + '\" is not a valid XdpAddressSet name: use lower-case letters, digits, - and .'"
                                   rule: self.matches('^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$')
                               maxItems: 16
                               type: array
                               x-kubernetes-list-type: atomic
                           type: object
                           x-kubernetes-validations:
-                          - message: "no prefix is named: write cidrs, sets or except, or remove the field"
+                          - message: "no prefix is set: write cidrs, sets or except, or remove the field"
                             rule: >-
                               (has(self.cidrs) && self.cidrs.size() > 0) || (has(self.sets) &&
                               self.sets.size() > 0) || (has(self.except) && self.except.size() > 0)
                         dscp:
-                          description: "Differentiated services code points (RFC 2474): names as IANA has them (EF, AF41, CS0 …), \"46\", or \"8-15\". A packet without an IP header does not match."
+                          description: "Differentiated services code points (RFC 2474): IANA names (EF, AF41, CS0 …), \"46\" or \"8-15\". Only IP packets match."
                           items:
                             maxLength: 11
                             type: string
                             x-kubernetes-validations:
                             - messageExpression: "'\"' + self + '\" is not a code point or a range: write \"46\", \"8-15\" or a name (EF, AF41, CS0)'"
                               rule: "self in {'CS0': 0, 'LE': 0, 'CS1': 0, 'AF11': 0, 'AF12': 0, 'AF13': 0, 'CS2': 0, 'AF21': 0, 'AF22': 0, 'AF23': 0, 'CS3': 0, 'AF31': 0, 'AF32': 0, 'AF33': 0, 'CS4': 0, 'AF41': 0, 'AF42': 0, 'AF43': 0, 'CS5': 0, 'VOICE-ADMIT': 0, 'NQB': 0, 'EF': 0, 'CS6': 0, 'CS7': 0} || self.matches('^[0-9]{1,2}(-[0-9]{1,2})?$')"
-                            - messageExpression: "'\"%s\" runs backwards: write %s-%s'.format([self, self.substring(self.indexOf('-') + 1), self.substring(0, self.indexOf('-'))])"
+                            - messageExpression: "'\"%s\" is a reversed range: write %s-%s'.format([self, self.substring(self.indexOf('-') + 1), self.substring(0, self.indexOf('-'))])"
                               rule: "!self.matches('^[0-9]{1,2}(-[0-9]{1,2})?$') || (self.contains('-') ? int(self.substring(0, self.indexOf('-'))) <= int(self.substring(self.indexOf('-') + 1)) : true)"
-                            - messageExpression: "'\"' + self + '\" is beyond the last code point: write at most 63'"
+                            - messageExpression: "'\"' + self + '\" exceeds the highest code point: write at most 63'"
                               rule: "!self.matches('^[0-9]{1,2}(-[0-9]{1,2})?$') || (self.contains('-') ? int(self.substring(self.indexOf('-') + 1)) <= 63 && int(self.substring(0, self.indexOf('-'))) <= 63 : int(self) <= 63)"
                           maxItems: 16
                           type: array
@@ -390,15 +390,15 @@ spec:
                             x-kubernetes-validations:
                             - messageExpression: "'\"' + self + '\" is not an ECN code point or a range: write Not-ECT, ECT(1), ECT(0), CE, \"0\" or \"1-3\"'"
                               rule: "self in {'Not-ECT': 0, 'ECT(1)': 0, 'ECT(0)': 0, 'CE': 0} || self.matches('^[0-9]{1,1}(-[0-9]{1,1})?$')"
-                            - messageExpression: "'\"%s\" runs backwards: write %s-%s'.format([self, self.substring(self.indexOf('-') + 1), self.substring(0, self.indexOf('-'))])"
+                            - messageExpression: "'\"%s\" is a reversed range: write %s-%s'.format([self, self.substring(self.indexOf('-') + 1), self.substring(0, self.indexOf('-'))])"
                               rule: "!self.matches('^[0-9]{1,1}(-[0-9]{1,1})?$') || (self.contains('-') ? int(self.substring(0, self.indexOf('-'))) <= int(self.substring(self.indexOf('-') + 1)) : true)"
-                            - messageExpression: "'\"' + self + '\" is beyond the last ECN code point: write at most 3'"
+                            - messageExpression: "'\"' + self + '\" exceeds the highest ECN code point: write at most 3'"
                               rule: "!self.matches('^[0-9]{1,1}(-[0-9]{1,1})?$') || (self.contains('-') ? int(self.substring(self.indexOf('-') + 1)) <= 3 && int(self.substring(0, self.indexOf('-'))) <= 3 : int(self) <= 3)"
                           maxItems: 16
                           type: array
                           x-kubernetes-list-type: atomic
                         etherTypes:
-                          description: "The EtherType behind up to two VLAN tags: \"0x0806\", four hexadecimal digits, or a name (IPv4, IPv6, ARP, RARP, LLDP, MPLS, PPPoESession …). A frame of IEEE 802.3 with a length instead does not match."
+                          description: "The EtherType after up to two VLAN tags: four hexadecimal digits, \"0x0806\", or a name (IPv4, IPv6, ARP, RARP, LLDP, MPLS, PPPoESession …). IEEE 802.3 frames with a length field do not match."
                           items:
                             maxLength: 24
                             minLength: 1
@@ -406,15 +406,17 @@ spec:
                             x-kubernetes-validations:
                             - messageExpression: "'\"' + self + '\" is not an EtherType: write \"0x0806\", four hexadecimal digits, or a name (IPv4, IPv6, ARP, LLDP, MPLS, PPPoESession)'"
                               rule: "self in {'IPv4': 0, 'ARP': 0, 'RARP': 0, 'IPX': 0, 'IPv6': 0, 'FlowControl': 0, 'SlowProtocols': 0, 'MPLS': 0, 'MPLSMulticast': 0, 'PPPoEDiscovery': 0, 'PPPoESession': 0, 'EAPOL': 0, 'LLDP': 0, 'MACsec': 0, 'PTP': 0, 'CFM': 0, 'FCoE': 0, 'RoCE': 0} || self.matches('^0x[0-9a-fA-F]{4}$')"
-                            - messageExpression: "'\"' + self + '\" is the length of an 802.3 frame and no EtherType: write at least \"0x0600\"'"
+                            - messageExpression: "'\"' + self + '\" is an 802.3 frame length, not an EtherType: write at least \"0x0600\"'"
                               rule: "!self.matches('^0x0[0-5]')"
                           maxItems: 16
                           type: array
                           x-kubernetes-list-type: atomic
                         extensionHeaders:
-                          description: "IPv6 extension headers of which the packet has one, wherever in its chain. Any: all of those named here. A packet without an IPv6 header does not match."
+                          description: >-
+                            IPv6 extension headers, any of which must be in the header chain. Any stands
+                            for all the listed types. Only IPv6 packets match.
                           items:
-                            description: An IPv6 extension header that is stepped over on the way to the upper layer.
+                            description: An IPv6 extension header that the parser skips to reach the upper layer.
                             enum:
                             - Any
                             - HopByHop
@@ -430,7 +432,7 @@ spec:
                           type: array
                           x-kubernetes-list-type: atomic
                         fragments:
-                          description: "What kind of fragment the packet is. None: not a fragment. First: at offset 0 with more to come. Later: at a higher offset. Tiny: a first fragment without its whole TCP, UDP or ICMP header, or a later one at offset 1 (RFC 1858), each also First or Later. Any: every fragment."
+                          description: "Fragment types. None: not a fragment. First: offset 0 with more fragments. Later: any higher offset. Tiny: a first fragment with an incomplete TCP, UDP or ICMP header, or a later one at offset 1 (RFC 1858); it also counts as First or Later. Any: every fragment."
                           items:
                             description: What kind of fragment a packet is.
                             enum:
@@ -463,14 +465,14 @@ spec:
                                 - IPv6
                                 type: string
                               type:
-                                description: "The message's type, 0 to 255: 8 is IPv4's echo request, 128 IPv6's. Default: any type."
+                                description: "The ICMP type, 0 to 255. An echo request is 8 in IPv4 and 128 in IPv6. Default: any type."
                                 maximum: 255.0
                                 minimum: 0.0
                                 nullable: true
                                 type: integer
                             type: object
                             x-kubernetes-validations:
-                            - message: "a code means nothing without its type: add type"
+                            - message: "code requires type: add type"
                               rule: "!has(self.code) || has(self.type)"
                           maxItems: 64
                           type: array
@@ -484,7 +486,7 @@ spec:
                           nullable: true
                           type: integer
                         ipOptions:
-                          description: "IPv4 options of which the packet has one: RecordRoute, Timestamp, Security, LSRR and SSRR (loose and strict source route), StreamId, RouterAlert, Other for any but these and padding. Any: a header longer than 20 bytes, whatever is in it. A packet without an IPv4 header does not match."
+                          description: "IPv4 options, any of which must be present: RecordRoute, Timestamp, Security, LSRR and SSRR (loose and strict source route), StreamId or RouterAlert. Other: any other option except padding. Any: any header longer than 20 bytes. Only IPv4 packets match."
                           items:
                             description: An option of an IPv4 header (IANA, Internet Protocol Version 4 Parameters).
                             enum:
@@ -502,27 +504,27 @@ spec:
                           type: array
                           x-kubernetes-list-type: atomic
                         length:
-                          description: "Length of the IP packet in bytes, its header included, as that header says it: \"64\", \"0-63\" with both ends included, or \"1501-\" without an end. A packet without an IP header does not match; that of an IPv6 jumbogram is what the frame holds of it."
+                          description: "The IP packet's length in bytes according to its header, including that header: \"64\", the inclusive range \"0-63\", or the open range \"1501-\". Only IP packets match. An IPv6 jumbogram's length is taken from the frame."
                           items:
                             maxLength: 11
                             type: string
                             x-kubernetes-validations:
                             - messageExpression: "'\"' + self + '\" is not a length or a range: write \"64\", \"0-63\" or \"1501-\"'"
                               rule: self.matches('^[0-9]{1,5}(-([0-9]{1,5})?)?$')
-                            - messageExpression: "'\"%s\" runs backwards: write %s-%s'.format([self, self.substring(self.indexOf('-') + 1), self.substring(0, self.indexOf('-'))])"
+                            - messageExpression: "'\"%s\" is a reversed range: write %s-%s'.format([self, self.substring(self.indexOf('-') + 1), self.substring(0, self.indexOf('-'))])"
                               rule: "!self.matches('^[0-9]{1,5}(-([0-9]{1,5})?)?$') || (self.contains('-') && !self.endsWith('-') ? int(self.substring(0, self.indexOf('-'))) <= int(self.substring(self.indexOf('-') + 1)) : true)"
-                            - messageExpression: "'\"' + self + '\" is beyond the last length: write at most 65535'"
+                            - messageExpression: "'\"' + self + '\" exceeds the highest length: write at most 65535'"
                               rule: "!self.matches('^[0-9]{1,5}(-([0-9]{1,5})?)?$') || (self.endsWith('-') ? int(self.substring(0, self.indexOf('-'))) <= 65535 : self.contains('-') ? int(self.substring(self.indexOf('-') + 1)) <= 65535 && int(self.substring(0, self.indexOf('-'))) <= 65535 : int(self) <= 65535)"
                           maxItems: 16
                           type: array
                           x-kubernetes-list-type: atomic
                         payload:
-                          description: Bytes at fixed places of the packet, all of which must be there.
+                          description: Byte patterns at fixed offsets. All of them must match.
                           items:
-                            description: Bytes that a packet has at a place; the bits that mask has, of them, are value.
+                            description: Matches if the packet's bytes at the offset, ANDed with mask, equal value.
                             properties:
                               from:
-                                description: "Where offset counts from. L2: the frame. L3: behind the VLAN tags. L4: behind the IP header and its extension headers. Payload: behind a whole header of TCP, UDP, UDP-Lite, SCTP, DCCP, ICMP or IPv6-ICMP (8 bytes); of other protocols the same as L4. A packet without it does not match, nor, from L4 on, does a later fragment (see laterFragments)."
+                                description: "The origin of offset. L2: the start of the frame. L3: after the VLAN tags. L4: after the IP header and its extension headers. Payload: after a complete TCP, UDP, UDP-Lite, SCTP, DCCP, ICMP or IPv6-ICMP (8 bytes) header, and the same as L4 for other protocols. A packet without that layer does not match. Later fragments have no L4 or Payload (see laterFragments)."
                                 enum:
                                 - L2
                                 - L3
@@ -530,17 +532,17 @@ spec:
                                 - Payload
                                 type: string
                               mask:
-                                description: "As many bytes, the bits that count, none of them set in value outside. Default: all of them."
+                                description: "The bits to compare. It must be as long as value and cover all of its bits. Default: all bits."
                                 maxLength: 34
                                 nullable: true
                                 type: string
                                 x-kubernetes-validations:
-                                - messageExpression: "'\"' + self + '\" are no bytes: write 0x and 1 to 16 pairs of hexadecimal digits, as \"0x1700\"'"
+                                - messageExpression: "'\"' + self + '\" is not a byte string: write 0x and 1 to 16 pairs of hexadecimal digits, such as \"0x1700\"'"
                                   rule: self.matches('^0x([0-9a-fA-F]{2}){1,16}$')
                               offset:
                                 description: >-
-                                  The first byte, 0 to 1500. Bytes behind the end of the packet (of the frame for
-                                  L2) match nothing.
+                                  The offset of the first byte, 0 to 1500. Bytes past the end of the packet (of
+                                  the frame, for L2) never match.
                                 maximum: 1500.0
                                 minimum: 0.0
                                 type: integer
@@ -549,7 +551,7 @@ spec:
                                 maxLength: 34
                                 type: string
                                 x-kubernetes-validations:
-                                - messageExpression: "'\"' + self + '\" are no bytes: write 0x and 1 to 16 pairs of hexadecimal digits, as \"0x1700\"'"
+                                - messageExpression: "'\"' + self + '\" is not a byte string: write 0x and 1 to 16 pairs of hexadecimal digits, such as \"0x1700\"'"
                                   rule: self.matches('^0x([0-9a-fA-F]{2}){1,16}$')
                             required:
                             - from
@@ -557,24 +559,24 @@ spec:
                             - value
                             type: object
                             x-kubernetes-validations:
-                            - message: "mask and value are not of the same length: write as many bytes of mask as of value, or remove mask"
+                            - message: "mask and value differ in length: give both the same number of bytes, or remove mask"
                               rule: "!has(self.mask) || self.mask.size() == self.value.size()"
                           maxItems: 8
                           type: array
                           x-kubernetes-list-type: atomic
                         protocols:
-                          description: "The protocol above IP, behind every IPv6 extension header: names as IANA has them (TCP, UDP, ICMP, IPv6-ICMP, GRE, ESP, SCTP …) or numbers from 0 to 255. IP in IP (RFC 2003) is IPv4; the name IPIP is number 94."
+                          description: "The IP protocol after any IPv6 extension headers: IANA names (TCP, UDP, ICMP, IPv6-ICMP, GRE, ESP, SCTP …) or numbers from 0 to 255. IP in IP (RFC 2003) is IPv4; the name IPIP is number 94."
                           items:
                             maxLength: 24
                             x-kubernetes-int-or-string: true
                             x-kubernetes-validations:
-                            - messageExpression: "'\"%s\" is not an IP protocol: write a name as IANA has it (TCP, UDP, ICMP, IPv6-ICMP, GRE, ESP, SCTP) or a number from \"0\" to \"255\"'.format([self])"
+                            - messageExpression: "'\"%s\" is not an IP protocol: write an IANA name (TCP, UDP, ICMP, IPv6-ICMP, GRE, ESP, SCTP) or a number from \"0\" to \"255\"'.format([self])"
                               rule: "type(self) in [int] ? self >= 0 && self <= 255 : self in {'0': 0, 'HOPOPT': 0, 'Hopopt': 0, 'hopopt': 0, '1': 0, 'ICMP': 0, 'Icmp': 0, 'icmp': 0, '2': 0, 'IGMP': 0, 'Igmp': 0, 'igmp': 0, '3': 0, 'GGP': 0, 'Ggp': 0, 'ggp': 0, '4': 0, 'IPV4': 0, 'IPv4': 0, 'Ipv4': 0, 'ipv4': 0, '5': 0, 'ST': 0, 'St': 0, 'st': 0, '6': 0, 'TCP': 0, 'Tcp': 0, 'tcp': 0, '7': 0, 'CBT': 0, 'Cbt': 0, 'cbt': 0, '8': 0, 'EGP': 0, 'Egp': 0, 'egp': 0, '9': 0, 'IGP': 0, 'Igp': 0, 'igp': 0, '10': 0, 'BBN-RCC-MON': 0, 'Bbn-rcc-mon': 0, 'bbn-rcc-mon': 0, '11': 0, 'NVP-II': 0, 'Nvp-ii': 0, 'nvp-ii': 0, '12': 0, 'PUP': 0, 'Pup': 0, 'pup': 0, '13': 0, 'ARGUS': 0, 'Argus': 0, 'argus': 0, '14': 0, 'EMCON': 0, 'Emcon': 0, 'emcon': 0, '15': 0, 'XNET': 0, 'Xnet': 0, 'xnet': 0, '16': 0, 'CHAOS': 0, 'Chaos': 0, 'chaos': 0, '17': 0, 'UDP': 0, 'Udp': 0, 'udp': 0, '18': 0, 'MUX': 0, 'Mux': 0, 'mux': 0, '19': 0, 'DCN-MEAS': 0, 'Dcn-meas': 0, 'dcn-meas': 0, '20': 0, 'HMP': 0, 'Hmp': 0, 'hmp': 0, '21': 0, 'PRM': 0, 'Prm': 0, 'prm': 0, '22': 0, 'XNS-IDP': 0, 'Xns-idp': 0, 'xns-idp': 0, '23': 0, 'TRUNK-1': 0, 'Trunk-1': 0, 'trunk-1': 0, '24': 0, 'TRUNK-2': 0, 'Trunk-2': 0, 'trunk-2': 0, '25': 0, 'LEAF-1': 0, 'Leaf-1': 0, 'leaf-1': 0, '26': 0, 'LEAF-2': 0, 'Leaf-2': 0, 'leaf-2': 0, '27': 0, 'RDP': 0, 'Rdp': 0, 'rdp': 0, '28': 0, 'IRTP': 0, 'Irtp': 0, 'irtp': 0, '29': 0, 'ISO-TP4': 0, 'Iso-tp4': 0, 'iso-tp4': 0, '30': 0, 'NETBLT': 0, 'Netblt': 0, 'netblt': 0, '31': 0, 'MFE-NSP': 0, 'Mfe-nsp': 0, 'mfe-nsp': 0, '32': 0, 'MERIT-INP': 0, 'Merit-inp': 0, 'merit-inp': 0, '33': 0, 'DCCP': 0, 'Dccp': 0, 'dccp': 0, '34': 0, '3PC': 0, '3pc': 0, '35': 0, 'IDPR': 0, 'Idpr': 0, 'idpr': 0, '36': 0, 'XTP': 0, 'Xtp': 0, 'xtp': 0, '37': 0, 'DDP': 0, 'Ddp': 0, 'ddp': 0, '38': 0, 'IDPR-CMTP': 0, 'Idpr-cmtp': 0, 'idpr-cmtp': 0, '39': 0, 'TP++': 0, 'Tp++': 0, 'tp++': 0, '40': 0, 'IL': 0, 'Il': 0, 'il': 0, '41': 0, 'IPV6': 0, 'IPv6': 0, 'Ipv6': 0, 'ipv6': 0, '42': 0, 'SDRP': 0, 'Sdrp': 0, 'sdrp': 0, '43': 0, 'IPV6-ROUTE': 0, 'IPv6-Route': 0, 'Ipv6-route': 0, 'ipv6-route': 0, '44': 0, 'IPV6-FRAG': 0, 'IPv6-Frag': 0, 'Ipv6-frag': 0, 'ipv6-frag': 0, '45': 0, 'IDRP': 0, 'Idrp': 0, 'idrp': 0, '46': 0, 'RSVP': 0, 'Rsvp': 0, 'rsvp': 0, '47': 0, 'GRE': 0, 'Gre': 0, 'gre': 0, '48': 0, 'DSR': 0, 'Dsr': 0, 'dsr': 0, '49': 0, 'BNA': 0, 'Bna': 0, 'bna': 0, '50': 0, 'ESP': 0, 'Esp': 0, 'esp': 0, '51': 0, 'AH': 0, 'Ah': 0, 'ah': 0, '52': 0, 'I-NLSP': 0, 'I-nlsp': 0, 'i-nlsp': 0, '53': 0, 'SWIPE': 0, 'Swipe': 0, 'swipe': 0, '54': 0, 'NARP': 0, 'Narp': 0, 'narp': 0, '55': 0, 'MIN-IPV4': 0, 'Min-IPv4': 0, 'Min-ipv4': 0, 'min-ipv4': 0, '56': 0, 'TLSP': 0, 'Tlsp': 0, 'tlsp': 0, '57': 0, 'SKIP': 0, 'Skip': 0, 'skip': 0, '58': 0, 'IPV6-ICMP': 0, 'IPv6-ICMP': 0, 'Ipv6-icmp': 0, 'ipv6-icmp': 0, '59': 0, 'IPV6-NONXT': 0, 'IPv6-NoNxt': 0, 'Ipv6-nonxt': 0, 'ipv6-nonxt': 0, '60': 0, 'IPV6-OPTS': 0, 'IPv6-Opts': 0, 'Ipv6-opts': 0, 'ipv6-opts': 0, '61': 0, '62': 0, 'CFTP': 0, 'Cftp': 0, 'cftp': 0, '63': 0, '64': 0, 'SAT-EXPAK': 0, 'Sat-expak': 0, 'sat-expak': 0, '65': 0, 'KRYPTOLAN': 0, 'Kryptolan': 0, 'kryptolan': 0, '66': 0, 'RVD': 0, 'Rvd': 0, 'rvd': 0, '67': 0, 'IPPC': 0, 'Ippc': 0, 'ippc': 0, '68': 0, '69': 0, 'SAT-MON': 0, 'Sat-mon': 0, 'sat-mon': 0, '70': 0, 'VISA': 0, 'Visa': 0, 'visa': 0, '71': 0, 'IPCV': 0, 'Ipcv': 0, 'ipcv': 0, '72': 0, 'CPNX': 0, 'Cpnx': 0, 'cpnx': 0, '73': 0, 'CPHB': 0, 'Cphb': 0, 'cphb': 0, '74': 0, 'WSN': 0, 'Wsn': 0, 'wsn': 0, '75': 0, 'PVP': 0, 'Pvp': 0, 'pvp': 0, '76': 0, 'BR-SAT-MON': 0, 'Br-sat-mon': 0, 'br-sat-mon': 0, '77': 0, 'SUN-ND': 0, 'Sun-nd': 0, 'sun-nd': 0, '78': 0, 'WB-MON': 0, 'Wb-mon': 0, 'wb-mon': 0, '79': 0, 'WB-EXPAK': 0, 'Wb-expak': 0, 'wb-expak': 0, '80': 0, 'ISO-IP': 0, 'Iso-ip': 0, 'iso-ip': 0, '81': 0, 'VMTP': 0, 'Vmtp': 0, 'vmtp': 0, '82': 0, 'SECURE-VMTP': 0, 'Secure-vmtp': 0, 'secure-vmtp': 0, '83': 0, 'VINES': 0, 'Vines': 0, 'vines': 0, '84': 0, 'IPTM': 0, 'Iptm': 0, 'iptm': 0, '85': 0, 'NSFNET-IGP': 0, 'Nsfnet-igp': 0, 'nsfnet-igp': 0, '86': 0, 'DGP': 0, 'Dgp': 0, 'dgp': 0, '87': 0, 'TCF': 0, 'Tcf': 0, 'tcf': 0, '88': 0, 'EIGRP': 0, 'Eigrp': 0, 'eigrp': 0, '89': 0, 'OSPFIGP': 0, 'Ospfigp': 0, 'ospfigp': 0, '90': 0, 'SPRITE-RPC': 0, 'Sprite-RPC': 0, 'Sprite-rpc': 0, 'sprite-rpc': 0, '91': 0, 'LARP': 0, 'Larp': 0, 'larp': 0, '92': 0, 'MTP': 0, 'Mtp': 0, 'mtp': 0, '93': 0, 'AX.25': 0, 'Ax.25': 0, 'ax.25': 0, '94': 0, 'IPIP': 0, 'Ipip': 0, 'ipip': 0, '95': 0, 'MICP': 0, 'Micp': 0, 'micp': 0, '96': 0, 'SCC-SP': 0, 'Scc-sp': 0, 'scc-sp': 0, '97': 0, 'ETHERIP': 0, 'Etherip': 0, 'etherip': 0, '98': 0, 'ENCAP': 0, 'Encap': 0, 'encap': 0, '99': 0, '100': 0, 'GMTP': 0, 'Gmtp': 0, 'gmtp': 0, '101': 0, 'IFMP': 0, 'Ifmp': 0, 'ifmp': 0, '102': 0, 'PNNI': 0, 'Pnni': 0, 'pnni': 0, '103': 0, 'PIM': 0, 'Pim': 0, 'pim': 0, '104': 0, 'ARIS': 0, 'Aris': 0, 'aris': 0, '105': 0, 'SCPS': 0, 'Scps': 0, 'scps': 0, '106': 0, 'QNX': 0, 'Qnx': 0, 'qnx': 0, '107': 0, 'A/N': 0, 'A/n': 0, 'a/n': 0, '108': 0, 'IPCOMP': 0, 'IPComp': 0, 'Ipcomp': 0, 'ipcomp': 0, '109': 0, 'SNP': 0, 'Snp': 0, 'snp': 0, '110': 0, 'COMPAQ-PEER': 0, 'Compaq-Peer': 0, 'Compaq-peer': 0, 'compaq-peer': 0, '111': 0, 'IPX-IN-IP': 0, 'IPX-in-IP': 0, 'Ipx-in-ip': 0, 'ipx-in-ip': 0, '112': 0, 'VRRP': 0, 'Vrrp': 0, 'vrrp': 0, '113': 0, 'PGM': 0, 'Pgm': 0, 'pgm': 0, '114': 0, '115': 0, 'L2TP': 0, 'L2tp': 0, 'l2tp': 0, '116': 0, 'DDX': 0, 'Ddx': 0, 'ddx': 0, '117': 0, 'IATP': 0, 'Iatp': 0, 'iatp': 0, '118': 0, 'STP': 0, 'Stp': 0, 'stp': 0, '119': 0, 'SRP': 0, 'Srp': 0, 'srp': 0, '120': 0, 'UTI': 0, 'Uti': 0, 'uti': 0, '121': 0, 'SMP': 0, 'Smp': 0, 'smp': 0, '122': 0, 'SM': 0, 'Sm': 0, 'sm': 0, '123': 0, 'PTP': 0, 'Ptp': 0, 'ptp': 0, '124': 0, 'ISIS OVER IPV4': 0, 'ISIS over IPv4': 0, 'Isis over ipv4': 0, 'isis over ipv4': 0, '125': 0, 'FIRE': 0, 'Fire': 0, 'fire': 0, '126': 0, 'CRTP': 0, 'Crtp': 0, 'crtp': 0, '127': 0, 'CRUDP': 0, 'Crudp': 0, 'crudp': 0, '128': 0, 'SSCOPMCE': 0, 'Sscopmce': 0, 'sscopmce': 0, '129': 0, 'IPLT': 0, 'Iplt': 0, 'iplt': 0, '130': 0, 'SPS': 0, 'Sps': 0, 'sps': 0, '131': 0, 'PIPE': 0, 'Pipe': 0, 'pipe': 0, '132': 0, 'SCTP': 0, 'Sctp': 0, 'sctp': 0, '133': 0, 'FC': 0, 'Fc': 0, 'fc': 0, '134': 0, 'RSVP-E2E-IGNORE': 0, 'Rsvp-e2e-ignore': 0, 'rsvp-e2e-ignore': 0, '135': 0, 'MOBILITY HEADER': 0, 'Mobility Header': 0, 'Mobility header': 0, 'mobility header': 0, '136': 0, 'UDPLITE': 0, 'UDPLite': 0, 'Udplite': 0, 'udplite': 0, '137': 0, 'MPLS-IN-IP': 0, 'MPLS-in-IP': 0, 'Mpls-in-ip': 0, 'mpls-in-ip': 0, '138': 0, 'MANET': 0, 'Manet': 0, 'manet': 0, '139': 0, 'SHIM6': 0, 'Shim6': 0, 'shim6': 0, '140': 0, 'WESP': 0, 'Wesp': 0, 'wesp': 0, '141': 0, 'ROHC': 0, 'Rohc': 0, 'rohc': 0, '142': 0, 'ETHERNET': 0, 'Ethernet': 0, 'ethernet': 0, '143': 0, 'AGGFRAG': 0, 'Aggfrag': 0, 'aggfrag': 0, '144': 0, 'NSH': 0, 'Nsh': 0, 'nsh': 0, '145': 0, 'HOMA': 0, 'Homa': 0, 'homa': 0, '146': 0, '147': 0, '148': 0, '149': 0, '150': 0, '151': 0, '152': 0, '153': 0, '154': 0, '155': 0, '156': 0, '157': 0, '158': 0, '159': 0, '160': 0, '161': 0, '162': 0, '163': 0, '164': 0, '165': 0, '166': 0, '167': 0, '168': 0, '169': 0, '170': 0, '171': 0, '172': 0, '173': 0, '174': 0, '175': 0, '176': 0, '177': 0, '178': 0, '179': 0, '180': 0, '181': 0, '182': 0, '183': 0, '184': 0, '185': 0, '186': 0, '187': 0, '188': 0, '189': 0, '190': 0, '191': 0, '192': 0, '193': 0, '194': 0, '195': 0, '196': 0, '197': 0, '198': 0, '199': 0, '200': 0, '201': 0, '202': 0, '203': 0, '204': 0, '205': 0, '206': 0, '207': 0, '208': 0, '209': 0, '210': 0, '211': 0, '212': 0, '213': 0, '214': 0, '215': 0, '216': 0, '217': 0, '218': 0, '219': 0, '220': 0, '221': 0, '222': 0, '223': 0, '224': 0, '225': 0, '226': 0, '227': 0, '228': 0, '229': 0, '230': 0, '231': 0, '232': 0, '233': 0, '234': 0, '235': 0, '236': 0, '237': 0, '238': 0, '239': 0, '240': 0, '241': 0, '242': 0, '243': 0, '244': 0, '245': 0, '246': 0, '247': 0, '248': 0, '249': 0, '250': 0, '251': 0, '252': 0, '253': 0, '254': 0, '255': 0}"
                           maxItems: 64
                           type: array
                           x-kubernetes-list-type: atomic
                         sourceMacs:
-                          description: "Ethernet addresses that the frame comes from: \"02:00:00:00:00:01\", or with a mask the bits that count, \"02:00:5e:00:00:00/ff:ff:ff:00:00:00\", none of them set outside the mask. At most ten bits may be free above the lowest one that counts."
+                          description: "Source MAC addresses: \"02:00:00:00:00:01\", or with a mask, \"02:00:5e:00:00:00/ff:ff:ff:00:00:00\". The address must have no bits outside the mask. The mask can have at most ten zero bits above its lowest one bit."
                           items:
                             maxLength: 35
                             type: string
@@ -586,31 +588,31 @@ spec:
                           type: array
                           x-kubernetes-list-type: atomic
                         sourcePorts:
-                          description: "Source ports of TCP, UDP, UDP-Lite, SCTP and DCCP: 53, or \"8000-8100\" with both ends included. Any other protocol does not match, nor does a later fragment, which carries no ports (see laterFragments)."
+                          description: "Source ports of TCP, UDP, UDP-Lite, SCTP and DCCP: 53, or the inclusive range \"8000-8100\". Other protocols do not match. Later fragments have no ports (see laterFragments)."
                           items:
                             maxLength: 11
                             pattern: >-
                               ^([0-5]?[0-9]{1,4}|6[0-4][0-9]{3}|65[0-4][0-9]{2}|655[0-2][0-9]|6553[0-5])(-([0-5]?[0-9]{1,4}|6[0-4][0-9]{3}|65[0-4][0-9]{2}|655[0-2][0-9]|6553[0-5]))?$
                             x-kubernetes-int-or-string: true
                             x-kubernetes-validations:
-                            - messageExpression: "type(self) in [int] && self > 0 ? '\"%s\" is beyond the last port: write at most 65535'.format([self]) : '\"%s\" is not a port or a range: write \"53\" or \"8000-8100\"'.format([self])"
+                            - messageExpression: "type(self) in [int] && self > 0 ? '\"%s\" exceeds the highest port: write at most 65535'.format([self]) : '\"%s\" is not a port or a range: write \"53\" or \"8000-8100\"'.format([self])"
                               rule: "type(self) in [int] ? self >= 0 && self <= 65535 : self >= '0' && self < ':'"
-                            - messageExpression: "'\"%s\" runs backwards: write %s-%s'.format([self, self.substring(self.indexOf('-') + 1), self.substring(0, self.indexOf('-'))])"
+                            - messageExpression: "'\"%s\" is a reversed range: write %s-%s'.format([self, self.substring(self.indexOf('-') + 1), self.substring(0, self.indexOf('-'))])"
                               rule: "type(self) in [int] || self < '1' || self >= ':' || (size(self) <= 2 ? true : self.charAt(1) == '-' ? size(self) > 3 || size(self) == 3 && int(self.charAt(0)) <= int(self.charAt(2)) : size(self) <= 3 ? true : self.charAt(2) == '-' ? size(self) > 5 || size(self) == 5 && (int(self.charAt(0)) * 10 + int(self.charAt(1))) <= (int(self.charAt(3)) * 10 + int(self.charAt(4))) : size(self) <= 4 ? true : self.charAt(3) == '-' ? size(self) > 7 || size(self) == 7 && ((int(self.charAt(0)) * 10 + int(self.charAt(1))) * 10 + int(self.charAt(2))) <= ((int(self.charAt(4)) * 10 + int(self.charAt(5))) * 10 + int(self.charAt(6))) : size(self) <= 5 ? true : self.charAt(4) == '-' ? size(self) > 9 || size(self) == 9 && (((int(self.charAt(0)) * 10 + int(self.charAt(1))) * 10 + int(self.charAt(2))) * 10 + int(self.charAt(3))) <= (((int(self.charAt(5)) * 10 + int(self.charAt(6))) * 10 + int(self.charAt(7))) * 10 + int(self.charAt(8))) : size(self) <= 6 ? true : self.charAt(5) == '-' ? size(self) > 11 || size(self) == 11 && ((((int(self.charAt(0)) * 10 + int(self.charAt(1))) * 10 + int(self.charAt(2))) * 10 + int(self.charAt(3))) * 10 + int(self.charAt(4))) <= ((((int(self.charAt(6)) * 10 + int(self.charAt(7))) * 10 + int(self.charAt(8))) * 10 + int(self.charAt(9))) * 10 + int(self.charAt(10))) : true)"
                           maxItems: 64
                           type: array
                           x-kubernetes-list-type: atomic
                         sources:
-                          description: Where the packet comes from. A packet without an IP header does not match.
+                          description: Source addresses. Only IP packets match.
                           nullable: true
                           properties:
                             cidrs:
-                              description: "IPv4 and IPv6 prefixes, 192.0.2.0/24 or 2001:db8::/32, without host bits; one of them, or of sets, must hold the address. The families are kept apart: 0.0.0.0/0 holds no IPv6 address. Default, without sets: any address of either family."
+                              description: "IPv4 and IPv6 prefixes without host bits, such as 192.0.2.0/24 or 2001:db8::/32. 0.0.0.0/0 matches no IPv6 address. Default, if sets is also empty: any address."
                               items:
                                 maxLength: 43
                                 type: string
                                 x-kubernetes-validations:
-                                - messageExpression: "'\"' + self + '\" is not a prefix: write an address and a length, as 192.0.2.0/24'"
+                                - messageExpression: "'\"' + self + '\" is not a prefix: write an address and a length, such as 192.0.2.0/24'"
                                   rule: isCIDR(self) || isIP(self)
                                 - messageExpression: "'\"%s\" has host bits set: write %s'.format([self, string(cidr(self).masked())])"
                                   rule: "!isCIDR(self) || cidr(self).masked() == cidr(self)"
@@ -618,12 +620,12 @@ spec:
                               type: array
                               x-kubernetes-list-type: atomic
                             except:
-                              description: "Prefixes that are taken out again: an address in one of them does not match."
+                              description: Prefixes to exclude.
                               items:
                                 maxLength: 43
                                 type: string
                                 x-kubernetes-validations:
-                                - messageExpression: "'\"' + self + '\" is not a prefix: write an address and a length, as 192.0.2.0/24'"
+                                - messageExpression: "'\"' + self + '\" is not a prefix: write an address and a length, such as 192.0.2.0/24'"
                                   rule: isCIDR(self) || isIP(self)
                                 - messageExpression: "'\"%s\" has host bits set: write %s'.format([self, string(cidr(self).masked())])"
                                   rule: "!isCIDR(self) || cidr(self).masked() == cidr(self)"
@@ -631,19 +633,19 @@ spec:
                               type: array
                               x-kubernetes-list-type: atomic
                             sets:
-                              description: Names of XdpAddressSets, whose addresses match like those of cidrs.
+                              description: Names of XdpAddressSets whose addresses also match.
                               items:
                                 maxLength: 63
                                 type: string
                                 x-kubernetes-validations:
-                                - messageExpression: "'\"' + self + '\" cannot be an XdpAddressSet: write a name of lower-case letters, digits, - and .'"
+                                - messageExpression: "'\"' + self + '\" is not a valid XdpAddressSet name: use lower-case letters, digits, - and .'"
                                   rule: self.matches('^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$')
                               maxItems: 16
                               type: array
                               x-kubernetes-list-type: atomic
                           type: object
                           x-kubernetes-validations:
-                          - message: "no prefix is named: write cidrs, sets or except, or remove the field"
+                          - message: "no prefix is set: write cidrs, sets or except, or remove the field"
                             rule: >-
                               (has(self.cidrs) && self.cidrs.size() > 0) || (has(self.sets) &&
                               self.sets.size() > 0) || (has(self.except) && self.except.size() > 0)
@@ -671,7 +673,7 @@ spec:
                               type: array
                               x-kubernetes-list-type: atomic
                             unset:
-                              description: Flags of which none may be set.
+                              description: Flags that must all be clear.
                               items:
                                 description: A flag of the TCP header.
                                 enum:
@@ -689,7 +691,7 @@ spec:
                               x-kubernetes-list-type: atomic
                           type: object
                           x-kubernetes-validations:
-                          - message: "no flag is named: write set or unset, or remove tcpFlags"
+                          - message: "no flag is listed: write set or unset, or remove tcpFlags"
                             rule: >-
                               (has(self.set) && self.set.size() > 0) || (has(self.unset) && self.unset.size()
                               > 0)
@@ -711,50 +713,52 @@ spec:
                             x-kubernetes-validations:
                             - messageExpression: "'\"' + self + '\" is not a TTL or a range: write \"1\", \"0-1\" or \"65-\"'"
                               rule: self.matches('^[0-9]{1,3}(-([0-9]{1,3})?)?$')
-                            - messageExpression: "'\"%s\" runs backwards: write %s-%s'.format([self, self.substring(self.indexOf('-') + 1), self.substring(0, self.indexOf('-'))])"
+                            - messageExpression: "'\"%s\" is a reversed range: write %s-%s'.format([self, self.substring(self.indexOf('-') + 1), self.substring(0, self.indexOf('-'))])"
                               rule: "!self.matches('^[0-9]{1,3}(-([0-9]{1,3})?)?$') || (self.contains('-') && !self.endsWith('-') ? int(self.substring(0, self.indexOf('-'))) <= int(self.substring(self.indexOf('-') + 1)) : true)"
-                            - messageExpression: "'\"' + self + '\" is beyond the last TTL: write at most 255'"
+                            - messageExpression: "'\"' + self + '\" exceeds the highest TTL: write at most 255'"
                               rule: "!self.matches('^[0-9]{1,3}(-([0-9]{1,3})?)?$') || (self.endsWith('-') ? int(self.substring(0, self.indexOf('-'))) <= 255 : self.contains('-') ? int(self.substring(self.indexOf('-') + 1)) <= 255 && int(self.substring(0, self.indexOf('-'))) <= 255 : int(self) <= 255)"
                           maxItems: 16
                           type: array
                           x-kubernetes-list-type: atomic
                         vlans:
-                          description: VLAN ids of the outer and the inner tag.
+                          description: VLAN IDs of the outer and the inner tag.
                           nullable: true
                           properties:
                             inner:
-                              description: The id of the second tag, as outer; none for a packet with one tag or without.
+                              description: >-
+                                IDs of the second tag, in the same syntax as outer. none matches packets with
+                                fewer than two tags.
                               items:
                                 maxLength: 9
                                 type: string
                                 x-kubernetes-validations:
                                 - messageExpression: "'\"' + self + '\" is not a VLAN id or a range: write \"10\", \"20-29\" or none'"
                                   rule: "self in {'none': 0} || self.matches('^[0-9]{1,4}(-[0-9]{1,4})?$')"
-                                - messageExpression: "'\"%s\" runs backwards: write %s-%s'.format([self, self.substring(self.indexOf('-') + 1), self.substring(0, self.indexOf('-'))])"
+                                - messageExpression: "'\"%s\" is a reversed range: write %s-%s'.format([self, self.substring(self.indexOf('-') + 1), self.substring(0, self.indexOf('-'))])"
                                   rule: "!self.matches('^[0-9]{1,4}(-[0-9]{1,4})?$') || (self.contains('-') ? int(self.substring(0, self.indexOf('-'))) <= int(self.substring(self.indexOf('-') + 1)) : true)"
-                                - messageExpression: "'\"' + self + '\" is beyond the last VLAN id: write at most 4095'"
+                                - messageExpression: "'\"' + self + '\" exceeds the highest VLAN id: write at most 4095'"
                                   rule: "!self.matches('^[0-9]{1,4}(-[0-9]{1,4})?$') || (self.contains('-') ? int(self.substring(self.indexOf('-') + 1)) <= 4095 && int(self.substring(0, self.indexOf('-'))) <= 4095 : int(self) <= 4095)"
                               maxItems: 16
                               type: array
                               x-kubernetes-list-type: atomic
                             outer:
-                              description: "The id of the outer or only tag: \"10\", \"20-29\" with both ends included, \"0\" for a priority tag, or none for a packet without a tag. A packet that ends within the tag does not match."
+                              description: "IDs of the outer or only tag: \"10\", the inclusive range \"20-29\", \"0\" for a priority tag, or none for untagged packets. A packet with a truncated tag does not match."
                               items:
                                 maxLength: 9
                                 type: string
                                 x-kubernetes-validations:
                                 - messageExpression: "'\"' + self + '\" is not a VLAN id or a range: write \"10\", \"20-29\" or none'"
                                   rule: "self in {'none': 0} || self.matches('^[0-9]{1,4}(-[0-9]{1,4})?$')"
-                                - messageExpression: "'\"%s\" runs backwards: write %s-%s'.format([self, self.substring(self.indexOf('-') + 1), self.substring(0, self.indexOf('-'))])"
+                                - messageExpression: "'\"%s\" is a reversed range: write %s-%s'.format([self, self.substring(self.indexOf('-') + 1), self.substring(0, self.indexOf('-'))])"
                                   rule: "!self.matches('^[0-9]{1,4}(-[0-9]{1,4})?$') || (self.contains('-') ? int(self.substring(0, self.indexOf('-'))) <= int(self.substring(self.indexOf('-') + 1)) : true)"
-                                - messageExpression: "'\"' + self + '\" is beyond the last VLAN id: write at most 4095'"
+                                - messageExpression: "'\"' + self + '\" exceeds the highest VLAN id: write at most 4095'"
                                   rule: "!self.matches('^[0-9]{1,4}(-[0-9]{1,4})?$') || (self.contains('-') ? int(self.substring(self.indexOf('-') + 1)) <= 4095 && int(self.substring(0, self.indexOf('-'))) <= 4095 : int(self) <= 4095)"
                               maxItems: 16
                               type: array
                               x-kubernetes-list-type: atomic
                           type: object
                           x-kubernetes-validations:
-                          - message: "no id is named: write outer or inner, or remove vlans"
+                          - message: "no VLAN ID is set: write outer or inner, or remove vlans"
                             rule: >-
                               (has(self.outer) && self.outer.size() > 0) || (has(self.inner) &&
                               self.inner.size() > 0)
@@ -762,15 +766,15 @@ spec:
                             rule: "!has(self.outer) || self.outer.size() == 0 || self.outer.exists(id, id != 'none') || !has(self.inner) || self.inner.size() == 0 || self.inner.exists(id, id == 'none')"
                       type: object
                       x-kubernetes-validations:
-                      - message: "ports beside protocols that have none never match: add TCP, UDP, UDPLite, SCTP or DCCP to protocols, or remove the ports"
+                      - message: "ports never match, because none of the protocols has ports: add TCP, UDP, UDPLite, SCTP or DCCP to protocols, or remove the ports"
                         rule: "!((has(self.sourcePorts) && self.sourcePorts.size() > 0) || (has(self.destinationPorts) && self.destinationPorts.size() > 0)) || !has(self.protocols) || self.protocols.size() == 0 || [dyn('6'), dyn('TCP'), dyn('Tcp'), dyn('tcp'), dyn('17'), dyn('UDP'), dyn('Udp'), dyn('udp'), dyn('33'), dyn('DCCP'), dyn('Dccp'), dyn('dccp'), dyn('132'), dyn('SCTP'), dyn('Sctp'), dyn('sctp'), dyn('136'), dyn('UDPLITE'), dyn('UDPLite'), dyn('Udplite'), dyn('udplite'), dyn(6), dyn(17), dyn(33), dyn(132), dyn(136)].exists(p, p in self.protocols)"
-                      - message: "tcpFlags beside protocols without TCP never match: add TCP to protocols, or remove tcpFlags"
+                      - message: "tcpFlags never match without the protocol TCP: add TCP to protocols, or remove tcpFlags"
                         rule: "!has(self.tcpFlags) || !has(self.protocols) || self.protocols.size() == 0 || [dyn('6'), dyn('TCP'), dyn('Tcp'), dyn('tcp'), dyn(6)].exists(p, p in self.protocols)"
-                      - message: "icmp beside protocols without ICMP never matches: add ICMP or IPv6-ICMP to protocols, or remove icmp"
+                      - message: "icmp never matches without an ICMP protocol: add ICMP or IPv6-ICMP to protocols, or remove icmp"
                         rule: "!has(self.icmp) || self.icmp.size() == 0 || !has(self.protocols) || self.protocols.size() == 0 || [dyn('1'), dyn('ICMP'), dyn('Icmp'), dyn('icmp'), dyn('58'), dyn('IPV6-ICMP'), dyn('IPv6-ICMP'), dyn('Ipv6-icmp'), dyn('ipv6-icmp'), dyn(1), dyn(58)].exists(p, p in self.protocols)"
-                      - message: "icmp beside ports or tcpFlags never matches: write two rules"
+                      - message: "icmp combined with ports or tcpFlags never matches: write two rules"
                         rule: "!has(self.icmp) || self.icmp.size() == 0 || !(has(self.tcpFlags) || (has(self.sourcePorts) && self.sourcePorts.size() > 0) || (has(self.destinationPorts) && self.destinationPorts.size() > 0))"
-                      - message: "etherTypes without IPv4 and IPv6 beside fields of IP packets never match: add IPv4 or IPv6 to etherTypes, or remove the others"
+                      - message: "IP fields never match, because etherTypes has neither IPv4 nor IPv6: add IPv4 or IPv6 to etherTypes, or remove the IP fields"
                         rule: "!has(self.etherTypes) || self.etherTypes.size() == 0 || self.etherTypes.exists(t, t.lowerAscii() in ['ipv4', 'ipv6', '0x0800', '0x86dd']) || !(has(self.sources) || has(self.destinations) || has(self.tcpFlags) || (has(self.icmp) && self.icmp.size() > 0) || [self.?protocols.orValue([]).size(), self.?sourcePorts.orValue([]).size(), self.?destinationPorts.orValue([]).size(), self.?length.orValue([]).size(), self.?ttl.orValue([]).size(), self.?dscp.orValue([]).size(), self.?ecn.orValue([]).size(), self.?ipOptions.orValue([]).size(), self.?extensionHeaders.orValue([]).size()] .exists(size, size > 0) || (has(self.payload) && self.payload.exists(p, p.from in ['L4', 'Payload'])))"
                       - message: "the fields are of different address families and never match the same packet: write one rule for IPv4 and one for IPv6"
                         rule: "[[!has(self.sources) || has(self.sources.sets) || !has(self.sources.cidrs) || self.sources.cidrs.size() == 0 || self.sources.cidrs.exists(c, !c.contains(':')), !has(self.destinations) || has(self.destinations.sets) || !has(self.destinations.cidrs) || self.destinations.cidrs.size() == 0 || self.destinations.cidrs.exists(c, !c.contains(':')), !has(self.etherTypes) || self.etherTypes.size() == 0 || self.etherTypes.exists(t, t.lowerAscii() in ['ipv4', '0x0800']), !has(self.icmp) || self.icmp.size() == 0 || self.icmp.exists(i, !has(i.family) || i.family == 'IPv4'), !has(self.extensionHeaders) || self.extensionHeaders.size() == 0], [!has(self.sources) || has(self.sources.sets) || !has(self.sources.cidrs) || self.sources.cidrs.size() == 0 || self.sources.cidrs.exists(c, c.contains(':')), !has(self.destinations) || has(self.destinations.sets) || !has(self.destinations.cidrs) || self.destinations.cidrs.size() == 0 || self.destinations.cidrs.exists(c, c.contains(':')), !has(self.etherTypes) || self.etherTypes.size() == 0 || self.etherTypes.exists(t, t.lowerAscii() in ['ipv6', '0x86dd']), !has(self.icmp) || self.icmp.size() == 0 || self.icmp.exists(i, has(i.family) && i.family == 'IPv6'), !has(self.ipOptions) || self.ipOptions.size() == 0] ].exists(family, family.all(takes, takes)) || !(has(self.sources) || has(self.destinations) || has(self.icmp) || has(self.ipOptions) || has(self.extensionHeaders))"

@@ -150,7 +150,7 @@ fn an_older_epoch_is_refused_and_named() {
     let keys: Vec<_> = verdicts.resources.iter().map(|resource| resource.key.as_str()).collect();
     assert_eq!(keys, ["old", "plan"]);
     assert_eq!(verdicts.resources[1].stage(), v1::VerdictStage::Rejected);
-    assert_eq!(verdicts.resources[1].detail, "epoch 1.1.4 is older than 1.1.5, which is enforced");
+    assert_eq!(verdicts.resources[1].detail, "epoch 1.1.4 is older than the active epoch 1.1.5");
 }
 
 #[test]
@@ -200,7 +200,7 @@ fn a_plan_in_another_encoding_is_refused() {
     );
     let refusal = verify(&signed(&SIGNER, NODE, later), &held(at(1, 5))).expect_err("it would be misread");
     assert_eq!((&refusal, refusal.reason()), (&UpdateError::Schema { found: 5 }, "UnknownSchema"));
-    assert!(refusal.to_string().contains("in encoding 5, this agent reads 4, 3, 2:"), "{refusal}");
+    assert!(refusal.to_string().contains("has encoding 5, but this agent reads 4, 3, 2:"), "{refusal}");
 }
 
 #[test]

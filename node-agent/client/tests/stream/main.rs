@@ -74,7 +74,7 @@ async fn a_token_of_another_node_stays_good_for_that_one() {
     let operator = Operator::start(dir.path()).await;
     operator.write_token(dir.path(), "edge-2");
     let agent = Agent::start(dir.path(), &operator, AppliedVersion::default(), Arc::default());
-    let words = "the token is node `edge-2`'s, and this is `edge-1`";
+    let words = "the token is for node `edge-2`, but this node is `edge-1`";
     let told = |link: &LinkState| matches!(link, LinkState::Waiting(reason) if reason.contains(words));
     timeout(WITHIN, agent.link.clone().wait_for(told)).await.expect("in time").expect("the client runs");
     assert_eq!(operator.enrolled(), Vec::<String>::new(), "it was not shown to the operator");

@@ -92,12 +92,12 @@ async fn what_is_inside_is_not_asked_unless_the_fleet_names_it() {
         let feed = Feed { url, ..feed(&server, "/") };
         let known = fetch_once(&direct(), &feed, &FeedState::default(), &Targets::default(), 0).await;
         assert!(
-            fault(&known).contains("a loopback address, which no feed is fetched from"),
+            fault(&known).contains("a loopback address, which is blocked for feeds"),
             "{}",
             fault(&known)
         );
         assert!(
-            fault(&known).contains("name it in feedTargets of the fleet configuration"),
+            fault(&known).contains("list it in feedTargets of the fleet configuration"),
             "{}",
             fault(&known)
         );
@@ -130,8 +130,8 @@ async fn every_redirect_target_is_checked() {
         ("/mapped", "a loopback address"),
         ("/inside", "a loopback address"),
         ("/round", "more than 5 redirects"),
-        ("/ftp", "/list.txt\" is not where a feed can be"),
-        ("/nowhere", "redirects to nowhere"),
+        ("/ftp", "/list.txt\" is not an HTTP or HTTPS URL"),
+        ("/nowhere", "missing or invalid Location header"),
     ] {
         let known = fetched(&server, &feed(&server, path), &FeedState::default()).await;
         assert!(fault(&known).contains(says), "{path}: {}", fault(&known));
@@ -176,9 +176,9 @@ async fn a_reading_that_is_broken_leaves_the_last_good_one() {
         assert_eq!((entries(&read), fault(&read)), (Some(count), "none"), "{path}");
     }
     for (path, says) in [
-        ("/cut", "the answer is not whole"),
-        ("/chunk", "the answer is not whole"),
-        ("/cut-gzip", "cannot be unpacked, or is cut short"),
+        ("/cut", "the response is incomplete"),
+        ("/chunk", "the response is incomplete"),
+        ("/cut-gzip", "cannot be decompressed, or is truncated"),
         ("/closed", "\"203.0.113.0/2\" may be cut short"),
         ("/bomb", "has more than 1048576 bytes: raise maxBytes"),
         ("/large", "has more than 10000 bytes"),
@@ -186,10 +186,10 @@ async fn a_reading_that_is_broken_leaves_the_last_good_one() {
         ("/empty", "has 0 entries, fewer than minEntries 2"),
         ("/comments", "has 0 entries, fewer than minEntries 2"),
         ("/few", "has 1 entries, fewer than minEntries 2"),
-        ("/line", "line 3: \"<html>\" is no prefix"),
-        ("/error", "the server answers 503"),
-        ("/unasked", "the server answers 304"),
-        ("/slow", "did not come within 200ms"),
+        ("/line", "line 3: \"<html>\" is not a prefix"),
+        ("/error", "the server returned 503"),
+        ("/unasked", "the server returned 304"),
+        ("/slow", "timed out after 200ms"),
     ] {
         let mut asked = feed(&server, path);
         if path == "/bomb" {
@@ -203,7 +203,7 @@ async fn a_reading_that_is_broken_leaves_the_last_good_one() {
         assert_eq!((entries(&after), after.state.fetched), (Some(4), Some(1_000)), "{path}");
     }
     let shrunk = Feed { min_entries: 0, max_shrink: 74, ..feed(&server, "/few") };
-    assert!(fault(&fetched(&server, &shrunk, &known).await).contains("75% less and more than maxShrink 74%"));
+    assert!(fault(&fetched(&server, &shrunk, &known).await).contains("75% fewer exceeds maxShrink 74%"));
     let allowed = Feed { max_shrink: 75, ..shrunk };
     assert_eq!(entries(&fetched(&server, &allowed, &known).await), Some(1));
     // The memory that a few packed bytes can take is bounded, and so is the time.
@@ -234,10 +234,10 @@ async fn a_server_is_who_its_certificate_says_and_never_leads_to_plain_http() {
     assert!(fault(&known).contains(&format!("redirects from https to {downgraded}")), "{}", fault(&known));
     assert_eq!(plain.requests(), 0);
     let known = fetch_once(&direct(), &at("/list"), &none, &targets, 0).await;
-    assert!(fault(&known).contains("localhost: no connection"), "{}", fault(&known));
+    assert!(fault(&known).contains("localhost: cannot connect"), "{}", fault(&known));
     let by_address = Feed { url: at("/list").url.replace("localhost", "127.0.0.1"), ..at("/list") };
     let known = fetch_once(&trusting, &by_address, &none, &targets, 0).await;
-    assert!(fault(&known).contains("127.0.0.1: no connection"), "another name: {}", fault(&known));
+    assert!(fault(&known).contains("127.0.0.1: cannot connect"), "another name: {}", fault(&known));
 }
 
 /// What is known once this holds.
@@ -341,8 +341,8 @@ async fn a_feed_that_suddenly_covers_everything_is_held_back_until_max_growth_al
     assert_eq!(entries(&held), Some(4));
     assert_eq!(
         fault(&held),
-        "covers 4294967296 IPv4 addresses where the last good reading covers 513, which exceeds maxGrowth 400%: if that \
-         is right, set maxGrowth to Unlimited until the list is accepted"
+        "covers 4294967296 IPv4 addresses where the last valid version covers 513, which exceeds maxGrowth 400%: if \
+         that is right, set maxGrowth to Unlimited until the list is accepted"
     );
 
     wanted.send_replace([Feed { max_growth: MaxGrowth::Unlimited, ..guarded.clone() }].into());

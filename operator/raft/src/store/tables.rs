@@ -32,11 +32,11 @@ const FORMAT: u32 = 1;
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    #[error("its format is {found}, this version reads {FORMAT}")]
+    #[error("its format is {found}, but this release reads {FORMAT}")]
     Later { found: u32 },
     #[error(transparent)]
     Redb(Box<redb::Error>),
-    #[error("{key} does not decode: {source}")]
+    #[error("cannot decode {key}: {source}")]
     Decode { key: String, source: postcard::Error },
 }
 

@@ -101,5 +101,5 @@ async fn a_store_of_a_later_version_is_left_alone() {
     drop(database);
     let Err(error) = open().await else { panic!("opened") };
     assert!(matches!(error, OpenError::Later { .. }), "{error}");
-    assert!(error.to_string().contains("its format is 2, this version reads 1"), "{error}");
+    assert!(error.to_string().contains("its format is 2, but this release reads 1"), "{error}");
 }

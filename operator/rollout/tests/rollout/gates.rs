@@ -22,16 +22,19 @@ fn a_version_that_drops_more_than_the_one_before_goes_back() {
     let (phase, words) = judged(packets(100.0, 26.0), packets(100.0, 20.0));
     assert!(matches!(phase, Phase::RolledBack(_)), "{phase:?}");
     assert!(
-        words.contains("it drops 26.0 % of all packets, the version before 20.0 %, and 5.0 % more"),
+        words.contains("it drops 26.0 % of all packets, the previous generation 20.0 %, and the allowed increase is 5.0 %"),
         "{words}"
     );
     for (version, before, why) in [
-        (packets(4.0, 4.0), packets(100.0, 0.0), "that have it"),
-        (packets(100.0, 50.0), None, "the version before"),
+        (packets(4.0, 4.0), packets(100.0, 0.0), "the updated nodes"),
+        (packets(100.0, 50.0), None, "the previous generation"),
     ] {
         let (phase, words) = judged(version, before);
         assert_eq!(phase, holds);
-        assert!(words.contains("maxDropRatio says nothing") && words.ends_with(why), "{words}");
+        assert!(
+            words.contains("maxDropRatio is not evaluated") && words.ends_with(&format!("{why}; holding")),
+            "{words}"
+        );
     }
 }
 
@@ -55,14 +58,14 @@ fn a_version_with_which_balancers_lose_packets_goes_back() {
         assert_eq!(judged(is_new, packets(1_000.0, 25.0), packets(1_000.0, 20.0)).0, holds, "0.5 % more");
         let (phase, words) = judged(is_new, packets(1_000.0, 40.0), packets(1_000.0, 20.0));
         assert!(matches!(phase, Phase::RolledBack(_)), "{phase:?}");
-        let found = "maxBalancerErrorRatio failed: with it 4.0 % of the packets to virtual addresses reach no \
-                     backend, with the version before 2.0 %, and 1.0 % more is allowed";
+        let found = "maxBalancerErrorRatio failed: 4.0 % of the packets to virtual IPs reach no backend, with \
+             the previous generation 2.0 %, and the allowed increase is 1.0 %";
         assert!(words.starts_with(found), "{words}");
     }
     let (phase, words) = judged(false, packets(4.0, 4.0), packets(1_000.0, 0.0));
     assert_eq!(phase, holds);
-    let nothing = "maxBalancerErrorRatio says nothing: fewer than 100 packets a second to virtual addresses reach the \
-                   nodes that have it";
+    let nothing = "maxBalancerErrorRatio is not evaluated: fewer than 100 packets per second to virtual IPs reach the \
+         updated nodes; holding";
     assert!(words.ends_with(nothing), "{words}");
 }
 

@@ -132,7 +132,7 @@ fn a_version_that_is_refused_goes_back() {
     fleet.step(1_000);
     fleet.says(&first, NodePhase::Rejected("NoDriver: no".to_owned()));
     fleet.step(2_000);
-    let found = format!("1 of 2 nodes refuse it: {first}: NoDriver: no");
+    let found = format!("1 of 2 nodes rejected it: {first}: NoDriver: no");
     assert_eq!(fleet.phase(), Phase::RolledBack(Some(Failure { gate: Gate::Rejects, found })));
     assert_eq!(fleet.updated(), 0);
     assert!(fleet.standing().message.ends_with("; 0 of 10 nodes have rolled back"));
@@ -140,7 +140,7 @@ fn a_version_that_is_refused_goes_back() {
     fleet.step(100_000);
     assert_eq!(fleet.updated(), 0, "it is not tried again");
     assert!(fleet.standing().message.ends_with("apply a new generation"), "{}", fleet.standing().message);
-    assert!(fleet.standing().message.starts_with("maxRejects failed: 1 of 2 nodes refuse it"));
+    assert!(fleet.standing().message.starts_with("maxRejects failed: 1 of 2 nodes rejected it"));
 }
 
 #[test]
@@ -162,12 +162,12 @@ fn without_automatic_rollback_a_gate_stops_until_it_holds_again() {
     fleet.says(&first, NodePhase::Rejected("no".to_owned()));
     fleet.step(1_000);
     assert_eq!((fleet.phase(), fleet.updated()), (Phase::Halted(Gate::Rejects), 2));
-    assert!(fleet.standing().message.contains("1 of 2 nodes refuse it"), "{}", fleet.standing().message);
+    assert!(fleet.standing().message.contains("1 of 2 nodes rejected it"), "{}", fleet.standing().message);
     // They are sent a plan with a change of another policy.
     fleet.says(&first, NodePhase::Pending);
     fleet.step(1_500);
     assert_eq!(fleet.phase(), Phase::Halted(Gate::Rejects));
-    assert!(fleet.standing().message.contains("have answered since"), "{}", fleet.standing().message);
+    assert!(fleet.standing().message.contains("have not reported since"), "{}", fleet.standing().message);
     fleet.all_have_it();
     fleet.step(2_000);
     assert_eq!(fleet.phase(), Phase::Holding { since: 2_000 });
@@ -202,14 +202,17 @@ fn a_node_that_falls_silent_after_the_change_takes_it_back_and_one_before_stops_
 
 #[test]
 fn a_wave_of_which_no_node_answers_vouches_for_nothing() {
-    for (last, phase) in [(Some(500), "RolledBack"), (None, "Advancing")] {
+    for (last, phase, cause) in [
+        (Some(500), "RolledBack", "became unreachable"),
+        (None, "Advancing", "waiting for unreachable nodes"),
+    ] {
         let mut fleet = Fleet::new(500, rollout(&[("3", 0)]));
         fleet.all_have_it();
         fleet.reached().iter().for_each(|node| fleet.says(node, NodePhase::Unreachable(last)));
         fleet.step(6_000);
         assert!(fleet.updated() <= 3, "although five of all may be silent");
         assert!(format!("{:?}", fleet.phase()).starts_with(phase), "{last:?}: {:?}", fleet.phase());
-        assert!(fleet.standing().message.contains("silent"), "{}", fleet.standing().message);
+        assert!(fleet.standing().message.contains(cause), "{}", fleet.standing().message);
     }
 }
 

@@ -92,7 +92,7 @@ pub fn rejection(line: usize, text: &str) -> ListError {
         Some((first, last)) if first.is_ipv4() != last.is_ipv4() => {
             "mixes IPv4 and IPv6: write a range within one family".to_owned()
         }
-        Some((first, last)) if first > last => format!("runs backwards: write {last}-{first}"),
+        Some((first, last)) if first > last => format!("is a reversed range: write {last}-{first}"),
         _ if word.parse::<std::net::SocketAddr>().is_ok() => {
             "has a port, but a set holds only addresses: remove the port".to_owned()
         }

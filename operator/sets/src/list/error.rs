@@ -8,7 +8,7 @@ const MAX_QUOTED: usize = 64;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ListError {
     #[error(
-        "line {line}: \"{found}\" is no prefix and no address: write 192.0.2.0/24, 192.0.2.7 or 2001:db8::/32"
+        "line {line}: \"{found}\" is not a prefix or an address: write 192.0.2.0/24, 192.0.2.7 or 2001:db8::/32"
     )]
     NoPrefix { line: usize, found: String },
     /// A line with a known cause. `problem` continues the sentence and ends with the fix.
@@ -16,7 +16,7 @@ pub enum ListError {
     Line { line: usize, found: String, problem: String },
     #[error("line {line}: {problem}")]
     Json { line: usize, problem: String },
-    #[error("line {line} names {named} records and {found} are there: the list is not whole")]
+    #[error("line {line} declares {named} records, but the list has {found}: the list is incomplete")]
     NotWhole { line: usize, named: u64, found: u64 },
     #[error(
         "the closing metadata line is missing, so the download was cut short: wait for the next one, or set format \

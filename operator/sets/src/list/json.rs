@@ -97,7 +97,7 @@ impl<'de> DeserializeSeed<'de> for Entries<'_> {
 
 impl Entries<'_> {
     fn not_an_entry<E: Error>(found: impl fmt::Display) -> E {
-        E::custom(format!("{found} is no prefix and no address: write \"192.0.2.0/24\" or \"192.0.2.7\""))
+        E::custom(format!("{found} is not a prefix or an address: write \"192.0.2.0/24\" or \"192.0.2.7\""))
     }
 
     fn close<E: Error>(self, announced: Option<u64>) -> Result<(), E> {

@@ -26,7 +26,7 @@ pub fn read(text: &[u8]) -> Result<AddressList, ListError> {
         return Err(ListError::at(line.number, &line.text, "has an open quote: close it"));
     }
     if let Some(Line { number, text, .. }) = table.preamble.first() {
-        let problem = "is a header without entries: if no address is meant, write a comment, as # none";
+        let problem = "is a header without entries: for an empty list, write a comment, such as # none";
         let is_header = table.preamble.len() == 1 && table.has_named_columns();
         return Err(if is_header { ListError::at(*number, text, problem) } else { rejection(*number, text) });
     }

@@ -87,12 +87,12 @@ fn ranges_and_netmasks_become_prefixes() {
 #[test]
 fn error_names_the_line_and_the_cause() {
     assert_rejected(&[
-        ("192.0.2.0/24\nevil.example\n", "line 2: \"evil.example\" is no prefix"),
-        ("evil.example\n192.0.2.0/24\n", "line 1: \"evil.example\" is no prefix"),
+        ("192.0.2.0/24\nevil.example\n", "line 2: \"evil.example\" is not a prefix"),
+        ("evil.example\n192.0.2.0/24\n", "line 1: \"evil.example\" is not a prefix"),
         ("0.0.0.0 evil.example", "hosts file"),
         ("192.0.2.0/33", "line 1:"),
         ("<!DOCTYPE html>\n<p>Your address 192.0.2.7 is blocked</p>\n", "line 1:"),
-        ("192.0.2.9-192.0.2.1", "runs backwards: write 192.0.2.1-192.0.2.9"),
+        ("192.0.2.9-192.0.2.1", "is a reversed range: write 192.0.2.1-192.0.2.9"),
         ("192.0.2.9-2001:db8::1", "mixes IPv4 and IPv6"),
         ("192.0.2.0/255.0.255.0", "invalid netmask"),
         ("192.000.002.007", "leading zeros"),

@@ -28,7 +28,7 @@ fn broken_json_is_rejected() {
     assert_rejected(&[
         ("{\"prefixes\": [{\"ip_prefix\": \"192.0.2.0/24\"}", "cut short"),
         ("{\"cidr\":\"192.0.2.0/24\"}\n{\"cidr\":\"192.0", "line 2: the JSON ends"),
-        ("{\"cidr\":\"192.0.2.0/24\"}\n{\"cidr\":\"x\"}\n", "line 2: \"x\" is no prefix"),
+        ("{\"cidr\":\"192.0.2.0/24\"}\n{\"cidr\":\"x\"}\n", "line 2: \"x\" is not a prefix"),
         ("{\"error\": \"too many requests\"}", "has no address"),
         ("{\"cidr\" 1}", "invalid JSON"),
     ]);
@@ -44,7 +44,8 @@ fn spamhaus_list_needs_its_closing_line() {
     };
     assert_eq!(read("{\"type\":\"metadata\",\"records\":2}\n"), BOTH);
     assert!(
-        read("{\"type\":\"metadata\",\"records\":3}\n").contains("line 3 names 3 records and 2 are there")
+        read("{\"type\":\"metadata\",\"records\":3}\n")
+            .contains("line 3 declares 3 records, but the list has 2")
     );
     assert!(read("").contains("closing metadata line is missing"));
 }
@@ -72,7 +73,7 @@ fn delegation_file_is_filtered_by_country() {
     assert_eq!(shown(&list.select(&["NL".to_owned()])), "10.0.0.0/23 10.0.2.0/24 2001:db8::/32");
     assert!(list.check_countries(&[]).expect_err("no choice").contains("spec.countries"));
     let cut = &text[..text.rfind("ripencc").expect("a last line")];
-    assert_rejected(&[(cut, "names 5 records and 4 are there")]);
+    assert_rejected(&[(cut, "declares 5 records, but the list has 4")]);
     let plain = read_list(b"192.0.2.7\n", ListFormat::Plain).expect("a list");
     assert!(plain.check_countries(&["NL".to_owned()]).is_err());
 }

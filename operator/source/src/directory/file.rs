@@ -82,12 +82,12 @@ fn decode(bytes: &[u8]) -> Result<String, String> {
 
 fn read_failure(file: &Path, error: &io::Error) -> String {
     match error.raw_os_error() {
-        Some(40) => "a symbolic link that leads back to itself: point it at a file".to_owned(),
+        Some(40) => "a symbolic link loop: point it at a file".to_owned(),
         _ if error.kind() == io::ErrorKind::NotFound && file.is_symlink() => {
-            "a symbolic link to nothing: point it at a file".to_owned()
+            "a dangling symbolic link: point it at a file".to_owned()
         }
         _ if error.kind() == io::ErrorKind::NotFound => {
-            "there is no such file: make it, or remove its name".to_owned()
+            "there is no such file: create it, or remove the reference".to_owned()
         }
         _ => format!("cannot be read: {error}"),
     }

@@ -42,7 +42,8 @@ impl Lists {
         }
         for list in sets.iter().flat_map(|set| &set.spec.config_maps) {
             let ConfigMapList { namespace, name, key } = list.clone();
-            let fault = "ConfigMaps are a cluster's, and there is none here: write its list to a file and name that in files";
+            let fault =
+                "ConfigMaps are not available in directory mode: save the list to a file and add it to files";
             let state = ListState { fault: Some(fault.to_owned()), ..ListState::default() };
             states.insert(ListRef::ConfigMap { namespace, name, key }, state);
         }
@@ -93,7 +94,7 @@ fn read_file(file: &Path) -> Result<AddressList, String> {
     let bytes = read_bytes(file, MAX_FEED_BYTES).map_err(|problem| problem.message)?;
     // A full disk, a crash or a failed download leaves such a file.
     if is_blank(&bytes) {
-        return Err("the file is empty: if no address is meant, write a comment, as # none".to_owned());
+        return Err("the file is empty: for an empty list, write a comment, such as # none".to_owned());
     }
     read_list(&bytes, ListFormat::Plain).map_err(|fault| fault.to_string())
 }

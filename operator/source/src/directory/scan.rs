@@ -275,6 +275,6 @@ mod tests {
         std::os::unix::fs::symlink("loop.yaml", place.path().join("loop.yaml")).expect("linked");
         let problems = Directory::new(place.path()).read().expect("listed").problems;
         assert!(problems[0].message.contains("10 MiB"), "{problems:?}");
-        assert!(problems[1].message.contains("leads back to itself"), "{problems:?}");
+        assert!(problems[1].message.contains("symbolic link loop"), "{problems:?}");
     }
 }

@@ -34,7 +34,7 @@ pub fn watching_client(mut config: Config) -> Result<Client, kube::Error> {
 
 /// Without its cause: where that is a connection that closed, the watcher would go on from the version that it knew, too.
 fn broke_off(error: BoxError) -> BoxError {
-    format!("the answer broke off: {error}").into()
+    format!("the response was interrupted: {error}").into()
 }
 
 /// Of all objects, in watches so short that a server whose host is lost is soon left.

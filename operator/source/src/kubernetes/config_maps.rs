@@ -115,7 +115,9 @@ fn list(found: &Found, key: Option<&str>) -> Result<AddressList, String> {
     let data = match found {
         Found::Unread => return Err("has not been read yet".to_owned()),
         Found::Unreadable(why) => return Err(why.clone()),
-        Found::Absent => return Err("there is no such ConfigMap: make it, or remove its name".to_owned()),
+        Found::Absent => {
+            return Err("there is no such ConfigMap: create it, or remove the reference".to_owned());
+        }
         Found::Data(data) => data,
     };
     let values: Vec<_> = data.iter().filter(|(name, _)| key.is_none_or(|key| key == *name)).collect();
@@ -125,7 +127,7 @@ fn list(found: &Found, key: Option<&str>) -> Result<AddressList, String> {
     }
     // A failed download leaves such a value.
     if !values.is_empty() && values.iter().all(|(_, bytes)| is_blank(bytes)) {
-        return Err("the list is empty: if no address is meant, write a comment, as # none".to_owned());
+        return Err("the list is empty: if that is intended, write a comment, such as # none".to_owned());
     }
     let read = |(name, bytes): (&String, &Vec<u8>)| {
         let place = if key.is_none() && data.len() > 1 { format!("key {name}: ") } else { String::new() };
@@ -185,7 +187,8 @@ fn refused(error: &watcher::Error) -> Option<String> {
         return None;
     };
     (status.code == 403).then(|| {
-        "the operator may not read it: name its namespace in addressSets.configMapNamespaces of the chart"
+        "RBAC does not allow the operator to read it: add its namespace to the Helm value \
+         addressSets.configMapNamespaces"
             .to_owned()
     })
 }

@@ -137,7 +137,7 @@ async fn drive<T>(
                 }
             }
             Err(error) => {
-                tracing::warn!(%error, "the API server does not answer a watch; the last state stays in force")
+                tracing::warn!(%error, "a watch on the API server failed; keeping the last known state")
             }
         }
     }

@@ -208,7 +208,7 @@ fn who_comes_to_decide_goes_on_from_what_was_agreed_on() {
         assert_eq!(is_out(&registry), !was_healthy);
         say(&mut registry, "a", &[word(ONE, !was_healthy)], 1);
         assert_eq!(is_out(&registry), !was_healthy, "one of three is not enough");
-        assert_eq!(is_out_at(&registry, 60_000), was_healthy, "the others are not coming back");
+        assert_eq!(is_out_at(&registry, 60_000), was_healthy, "the other replicas are not coming back");
     }
 }
 

@@ -86,7 +86,7 @@ fn a_silent_node_and_a_foreign_program_are_told_once() {
     let foreign = node(("True", "Connected"), Some(7));
     let told = EventBuilder::new(&key(Kind::XdpNode), "uid").of_change(Some(&there), &foreign);
     assert!(
-        told[0].note.contains("interface eth0 runs another's XDP program (id 7, mode Native, other)"),
+        told[0].note.contains("interface eth0 has a foreign XDP program (id 7, mode Native, other)"),
         "{told:?}"
     );
     assert_eq!(reasons(Kind::XdpNode, Some(&foreign), &foreign), []);
@@ -107,7 +107,7 @@ fn drift_is_told_with_place_and_outcome() {
     );
     assert_eq!(
         told[0].note,
-        "somebody took Sluice's program off interface eth0; what policies ask for is in force"
+        "another process detached Sluice's program from interface eth0; the node enforces its policies as specified"
     );
     assert_eq!(EventBuilder::new(&key, "uid").of_drift(&node, |_| 3), []);
 }

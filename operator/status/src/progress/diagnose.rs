@@ -44,7 +44,7 @@ pub fn diagnose(asked: &DiagnoseInput) -> NodeDiagnosis {
     let enforced = enforced(asked);
     let (programmed, by, reason, message) = found_for(asked);
     let stays = enforced.filter(|(generation, _)| !programmed && *generation != asked.input.generation);
-    let stays = stays.map(|(generation, _)| format!("; generation {generation} is in force there"));
+    let stays = stays.map(|(generation, _)| format!("; the node enforces generation {generation}"));
     NodeDiagnosis { programmed, by, reason, message: message + &stays.unwrap_or_default(), enforced }
 }
 
@@ -89,29 +89,28 @@ fn not_meant(asked: &DiagnoseInput) -> Finding {
         return not(ReportedBy::Operator, reason::EXPIRED, ended(asked));
     }
     if let Detail::Set(_) = asked.input.detail {
-        let message = "no filter that is in force on this node uses it".to_owned();
+        let message = "no active filter on this node uses it".to_owned();
         return not(ReportedBy::Operator, reason::UNUSED, message);
     }
     silent(node, asked.now).or_else(|| rolling_out(asked)).unwrap_or_else(|| {
         not(
             ReportedBy::Operator,
             reason::PENDING,
-            "no plan that has it was made for this node yet".to_owned(),
+            "no plan that includes it has been compiled for this node yet".to_owned(),
         )
     })
 }
 
 fn ended(asked: &DiagnoseInput) -> String {
-    let ended = "its spec.expiresAt has passed, so no node is to have it";
+    let ended = "it has expired (spec.expiresAt)";
     match enforced(asked) {
-        Some(_) => format!("{ended}; by this node's last word it is still in force there"),
+        Some(_) => format!("{ended}; this node last reported that it still enforces it"),
         None => ended.to_owned(),
     }
 }
 
 fn no_agent() -> Finding {
-    let message =
-        "no agent was ever heard of on this node: does one run there, and does it reach the operator?";
+    let message = "no agent has ever connected from this node: check that an agent runs there and can reach the operator";
     not(ReportedBy::Operator, reason::NO_AGENT, message.to_owned())
 }
 
@@ -119,7 +118,7 @@ fn silent(node: &NodeState, now: i64) -> Option<Finding> {
     let message = || {
         let silent = (now - node.last_seen) / 1000;
         format!(
-            "no word from its agent for {silent} s; the node keeps enforcing its last plan unless it was detached"
+            "its agent has not responded for {silent} s; the node keeps enforcing its last plan unless it was detached"
         )
     };
     node.is_unreachable(now).then(|| not(ReportedBy::Operator, reason::UNREACHABLE, message()))
@@ -127,7 +126,7 @@ fn silent(node: &NodeState, now: i64) -> Option<Finding> {
 
 fn rolling_out(asked: &DiagnoseInput) -> Option<Finding> {
     let (why, message) = asked.input.rollout().and_then(RolloutInfo::abnormal)?;
-    let turn = asked.wave.map(|(wave, waves)| format!("this node's turn is in wave {wave}/{waves}; now "));
+    let turn = asked.wave.map(|(wave, waves)| format!("this node is in wave {wave}/{waves}; currently "));
     Some(not(ReportedBy::Operator, why, turn.unwrap_or_default() + &message))
 }
 
@@ -157,7 +156,7 @@ fn on_the_node(asked: &DiagnoseInput, expected: &Expected, node: &NodeState) -> 
         }
         NodeProgress::Rejected(why, message) => {
             let of_all = node.rejected.as_ref().is_some_and(|(hash, ..)| *hash == expected.plan);
-            let what = if of_all { "the node refused its plan as a whole" } else { "in the node's way" };
+            let what = if of_all { "the node rejected its whole plan" } else { "the node cannot apply it" };
             not(ReportedBy::Agent, &why, format!("{what}: {message}"))
         }
         NodeProgress::Unreachable(message) => not(ReportedBy::Operator, reason::UNREACHABLE, message),
@@ -167,11 +166,11 @@ fn on_the_node(asked: &DiagnoseInput, expected: &Expected, node: &NodeState) -> 
 
 fn on_its_way(expected: &Expected, node: &NodeState) -> String {
     let has = match &node.plan {
-        Some((plan, _)) => format!("the agent has confirmed plan {} last", plan.short()),
-        None => "the agent has confirmed no plan yet".to_owned(),
+        Some((plan, _)) => format!("the agent last confirmed plan {}", plan.short()),
+        None => "the agent has not confirmed a plan yet".to_owned(),
     };
-    let link = if node.connected { "" } else { "; its stream is down just now" };
-    format!("plan {} is on its way, {has}{link}", expected.plan.short())
+    let link = if node.connected { "" } else { "; the agent is disconnected" };
+    format!("plan {} is pending, {has}{link}", expected.plan.short())
 }
 
 #[cfg(test)]

@@ -191,7 +191,7 @@ fn a_plan_that_is_refused_takes_nothing_from_what_is_in_force() {
     };
     let state = count_nodes(&balancer, &book, JOINING_MS);
     assert_eq!((state.programmed, state.rejected, state.failing[0].1.as_str()), (0, 1, "TooLarge"));
-    assert!(state.failing[0].2.starts_with("backends that go down are not taken out"), "{state:?}");
+    assert!(state.failing[0].2.starts_with("unhealthy backends are not removed"), "{state:?}");
 }
 
 #[test]

@@ -49,7 +49,7 @@ impl Conditions<'_> {
         if let Some((why, message)) = &input.rejection {
             let has_contents = info.size.is_some();
             let held = match has_contents {
-                true => "its last contents stay in force".to_owned(),
+                true => "its last contents stay active".to_owned(),
                 false => "it has no contents, and filters cannot use it yet".to_owned(),
             };
             let message = format!("{message}; {held}");
@@ -61,7 +61,7 @@ impl Conditions<'_> {
         }
         let faults = info.error();
         let (accepted, message) = match faults {
-            Some(faults) => (reason::LAST_GOOD, format!("the last good reading is in force of {faults}")),
+            Some(faults) => (reason::LAST_GOOD, format!("using the last valid version of {faults}")),
             None => (reason::ACCEPTED, "the set is valid, and all of its lists were read".to_owned()),
         };
         self.set(condition_type::ACCEPTED, true, accepted, message);
@@ -116,20 +116,20 @@ mod tests {
         let info = SetInfo {
             name: "bad".to_owned(),
             size,
-            errors: vec!["a.txt: line 7: \"x\" is no prefix".to_owned()],
+            errors: vec!["a.txt: line 7: \"x\" is not a prefix".to_owned()],
             feeds: vec![feed("a", Some(9_000)), feed("b", Some(5_000))],
         };
         let mut input = StatusInput { detail: Detail::Set(info), ..StatusInput::default() };
         let state = NodeCounts::default();
         assert_eq!(said(&input, &state)[0], triple("Accepted", "True", "LastGood"));
         let status = set_status(&input, info_of(&input), &state, &[], jiff::Timestamp::UNIX_EPOCH);
-        assert_eq!(status.error.as_deref(), Some("a.txt: line 7: \"x\" is no prefix"));
+        assert_eq!(status.error.as_deref(), Some("a.txt: line 7: \"x\" is not a prefix"));
         assert_eq!(status.last_fetch.as_deref(), Some("1970-01-01T00:00:05Z"));
         assert_eq!((status.entries, status.prefixes), (Some(3), Some(2)));
-        input.rejection = Some((reason::SET_CYCLE.to_owned(), "is made of itself: a -> a".to_owned()));
+        input.rejection = Some((reason::SET_CYCLE.to_owned(), "includes itself: a -> a".to_owned()));
         let conditions =
             Conditions::new(&[], 1, jiff::Timestamp::UNIX_EPOCH).of_set(&input, info_of(&input), &state);
-        assert!(conditions[0].message.ends_with("a -> a; its last contents stay in force"));
+        assert!(conditions[0].message.ends_with("a -> a; its last contents stay active"));
         input.detail = Detail::Set(SetInfo::default());
         let conditions =
             Conditions::new(&[], 1, jiff::Timestamp::UNIX_EPOCH).of_set(&input, info_of(&input), &state);

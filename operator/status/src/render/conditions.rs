@@ -54,12 +54,14 @@ impl<'a> Conditions<'a> {
     pub fn of_policy(mut self, input: &StatusInput, state: &NodeCounts) -> Vec<Condition> {
         if let Some((why, message)) = &input.rejection {
             let held = match input.active_generation {
-                Some(generation) => format!("generation {generation} stays in force"),
+                Some(generation) => format!("generation {generation} stays active"),
                 None if claim_refused(why) => {
-                    "no node balances for it: it may not have its addresses".to_owned()
+                    "no node runs this load balancer, because it cannot use its addresses".to_owned()
                 }
-                None if is_nowhere(input, why) => "no generation of it is in force".to_owned(),
-                None => "the newest generation is not in force; nodes keep what they have".to_owned(),
+                None if is_nowhere(input, why) => "no generation is active".to_owned(),
+                None => {
+                    "the latest generation is not active; nodes keep their current configuration".to_owned()
+                }
             };
             let message = if input.active_generation.is_some() {
                 format!("{message}; {held}")
@@ -130,7 +132,7 @@ fn is_nowhere(input: &StatusInput, why: &str) -> bool {
 fn enforcing(input: &StatusInput, state: &NodeCounts) -> String {
     let NodeCounts { programmed, desired, .. } = state;
     match input.detail {
-        Detail::Set(_) => format!("{programmed} of {desired} nodes hold its present addresses"),
+        Detail::Set(_) => format!("{programmed} of {desired} nodes have its current addresses"),
         Detail::Protection(_) => format!("{programmed} of {desired} nodes sample their traffic"),
         Detail::Mitigation(_) => format!("{programmed} of {desired} nodes have loaded its rules"),
         Detail::Filter(_) | Detail::Balancer(_) => {
@@ -165,14 +167,14 @@ fn readiness(input: &StatusInput, state: &NodeCounts) -> (bool, &'static str, St
         return (false, why, format!("{programmed}; {message}"));
     }
     if state.rejected > 0 {
-        return (false, reason::REJECTED, format!("{programmed}, {} refuse it{worst}", state.rejected));
+        return (false, reason::REJECTED, format!("{programmed}, {} rejected it{worst}", state.rejected));
     }
     let unreachable = input.rollout().map_or(Share::Percent(1), |rolling| rolling.max_unreachable);
     if state.unreachable as usize > unreachable.at_most(state.desired as usize) {
         return (
             false,
             reason::UNREACHABLE,
-            format!("{programmed}, {} do not answer{worst}", state.unreachable),
+            format!("{programmed}, {} unreachable{worst}", state.unreachable),
         );
     }
     if state.programmed + state.unreachable < state.desired {
@@ -180,7 +182,7 @@ fn readiness(input: &StatusInput, state: &NodeCounts) -> (bool, &'static str, St
     }
     if let Some((first, others)) = input.balancer().and_then(|balancer| balancer.unserved.split_first()) {
         let others = and_more(others.len());
-        let message = format!("no healthy backend takes connections to {first}{others}: see status.backends");
+        let message = format!("no healthy backend serves {first}{others}: see status.backends");
         return (false, reason::NO_HEALTHY_BACKENDS, message);
     }
     (true, reason::PROGRAMMED, programmed)
@@ -189,15 +191,15 @@ fn readiness(input: &StatusInput, state: &NodeCounts) -> (bool, &'static str, St
 /// Ready: all that was asked for has come about. Not as long as a node may still enforce it.
 fn ended(at: i64, state: &NodeCounts) -> (bool, &'static str, String) {
     let at = jiff::Timestamp::from_millisecond(at).map(|at| format!(" at {at}")).unwrap_or_default();
-    let ended = format!("it ended{at} (spec.expiresAt)");
+    let ended = format!("it expired{at} (spec.expiresAt)");
     let nodes = |count| if count == 1 { "1 node".to_owned() } else { format!("{count} nodes") };
     match (state.expired_but_active, state.expired_but_unreachable) {
         (0, 0) => (true, reason::EXPIRED, format!("{ended}: no node enforces it")),
         (0, silent) => {
-            let message = format!("{ended}; of {} that enforced it there is no word since", nodes(silent));
+            let message = format!("{ended}; {} became unreachable while enforcing it", nodes(silent));
             (false, reason::UNREACHABLE, message)
         }
-        (some, _) => (false, reason::PENDING, format!("{ended}; it is still in force on {}", nodes(some))),
+        (some, _) => (false, reason::PENDING, format!("{ended}; it is still enforced on {}", nodes(some))),
     }
 }
 
@@ -222,7 +224,7 @@ mod tests {
             [("Programmed", "True", "Programmed"), ("Ready", "False", "NoHealthyBackends")]
         );
         assert_eq!(conditions[1].message, "1 of 1 nodes enforce generation 4");
-        assert!(conditions[2].message.contains("to [2001:db8::10]:53/UDP and 1 more"), "{conditions:?}");
+        assert!(conditions[2].message.contains("serves [2001:db8::10]:53/UDP and 1 more"), "{conditions:?}");
     }
 
     #[test]
@@ -275,9 +277,9 @@ mod tests {
             assert_eq!(conditions[0].observed_generation, Some(4));
             [0, 1].map(|index: usize| conditions[index].message.clone())
         };
-        let stays = "generation 3 stays in force";
+        let stays = "generation 3 stays active";
         assert_eq!(said(Some(3)), [format!("203.0.113.7: belongs to…; {stays}"), stays.to_owned()]);
-        assert!(said(None)[1].contains("no node balances"));
+        assert!(said(None)[1].contains("no node runs this load balancer"));
     }
 
     #[test]
@@ -289,10 +291,13 @@ mod tests {
             made.of_policy(&input, &NodeCounts::default())[1].message.clone()
         };
         let compiled = Some(sluice_plan::Hash::default());
-        assert_eq!(said(reason::UNKNOWN_SET, compiled), "no generation of it is in force");
-        assert_eq!(said(reason::INVALID, None), "no generation of it is in force");
-        assert!(said(reason::UNKNOWN_SCHEMA, None).ends_with("nodes keep what they have"));
-        assert!(said(reason::INVALID, compiled).ends_with("nodes keep what they have"), "too much for some");
+        assert_eq!(said(reason::UNKNOWN_SET, compiled), "no generation is active");
+        assert_eq!(said(reason::INVALID, None), "no generation is active");
+        assert!(said(reason::UNKNOWN_SCHEMA, None).ends_with("nodes keep their current configuration"));
+        assert!(
+            said(reason::INVALID, compiled).ends_with("nodes keep their current configuration"),
+            "too much for some"
+        );
     }
 
     #[test]

@@ -23,13 +23,13 @@ pub fn node_status(
         (Some(why), _) => conditions.set(condition_type::READY, false, reason::EPOCH_AHEAD, why.clone()),
         _ if node.is_unreachable(steady) => {
             let message =
-                "its agent does not answer; the node keeps enforcing its last plan unless it was detached";
+                "its agent is not responding; the node keeps enforcing its last plan unless it was detached";
             conditions.set_unknown(condition_type::READY, reason::UNREACHABLE, message.to_owned());
         }
         (_, Some((_, reason, detail))) => {
             conditions.set(condition_type::READY, false, reason, detail.clone())
         }
-        _ => conditions.set(condition_type::READY, true, "Connected", "its agent answers".to_owned()),
+        _ => conditions.set(condition_type::READY, true, "Connected", "its agent is connected".to_owned()),
     }
     XdpNodeStatus {
         conditions: conditions.finish(),

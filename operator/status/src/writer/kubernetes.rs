@@ -39,7 +39,7 @@ pub struct KubernetesWriter {
 
 #[derive(Debug, thiserror::Error)]
 pub enum WriteError {
-    #[error("the API server did not answer within {CALL:?}")]
+    #[error("the API server did not respond within {CALL:?}")]
     Timeout(#[from] tokio::time::error::Elapsed),
     #[error("{0}")]
     Api(#[from] kube::Error),
@@ -130,7 +130,7 @@ impl KubernetesWriter {
             if parent.and_then(|parent| parent.remove(field)).is_none() {
                 return applied;
             }
-            tracing::debug!(object = %key, field = unknown, "not in the definition that is installed: left out");
+            tracing::debug!(object = %key, field = unknown, "omitting a status field that the installed CRD lacks");
         }
     }
 

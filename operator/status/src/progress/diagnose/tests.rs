@@ -104,19 +104,19 @@ fn a_refused_version_is_told_before_anything_of_the_node() {
         &asked(&placed, &book, 400),
         ReportedBy::Operator,
         "Invalid",
-        &["spec.rules[0]: bad", "; generation 1 is in force there"],
+        &["spec.rules[0]: bad", "; the node enforces generation 1"],
     );
 }
 
 #[test]
 fn a_node_that_is_not_meant_is_told_by_which_label() {
     let (placed, book) = (placed(None), book());
-    let mismatch = Some("it asks for role=core, the node has role=edge".to_owned());
+    let mismatch = Some("it requires role=core, the node has role=edge".to_owned());
     let unselected = DiagnoseInput { mismatch, ..asked(&placed, &book, 0) };
     says_why(&unselected, ReportedBy::Operator, "NotSelected", &["the node has role=edge"]);
     says_why(&asked(&placed, &book, 0), ReportedBy::Operator, "Pending", &["no plan"]);
     let set = StatusInput { detail: Detail::Set(SetInfo::default()), ..placed.clone() };
-    says_why(&asked(&set, &book, 0), ReportedBy::Operator, "Unused", &["no filter"]);
+    says_why(&asked(&set, &book, 0), ReportedBy::Operator, "Unused", &["no active filter"]);
 }
 
 #[test]
@@ -131,7 +131,7 @@ fn a_rollout_names_the_nodes_turn() {
             ..placed(Some(1))
         };
         let asked = DiagnoseInput { wave: Some((2, 3)), ..asked(&placed, &book, 400) };
-        let parts = ["turn is in wave 2/3", "words", "; generation 1 is in force there"];
+        let parts = ["this node is in wave 2/3", "words", "; the node enforces generation 1"];
         says_why(&asked, ReportedBy::Operator, reason, &parts);
     }
     // Nothing of a new one yet; and the newest, which has come to this node, is not held up by the others.
@@ -153,37 +153,32 @@ fn silence_is_counted_and_an_agent_that_never_came_is_told_from_it() {
     let (placed, mut book) = (placed(Some(2)), book());
     book.disconnected("a", 1_000);
     says_why(&asked(&placed, &book, 91_000), ReportedBy::Operator, "Unreachable", &["for 90 s"]);
-    says_why(
-        &asked(&placed, &book, 2_000),
-        ReportedBy::Operator,
-        "Pending",
-        &["its stream is down just now"],
-    );
+    says_why(&asked(&placed, &book, 2_000), ReportedBy::Operator, "Pending", &["the agent is disconnected"]);
     says_why(
         &asked(&placed, &NodeRegistry::default(), 0),
         ReportedBy::Operator,
         "NoAgent",
-        &["no agent was ever heard of"],
+        &["no agent has ever connected"],
     );
 }
 
 #[test]
 fn the_agents_refusals_are_its_own_and_what_is_not_sent_is_the_operators() {
     let (placed, mut book) = (placed(Some(2)), book());
-    says_why(&asked(&placed, &book, 0), ReportedBy::Operator, "Pending", &["has confirmed no plan yet"]);
+    says_why(&asked(&placed, &book, 0), ReportedBy::Operator, "Pending", &["has not confirmed a plan yet"]);
     says(&mut book, VerdictStage::Programmed, VerdictStage::Rejected, 2, 100);
     says_why(
         &asked(&placed, &book, 400),
         ReportedBy::Agent,
         "ForeignProgram",
-        &["in the node's way: eth0 is another's"],
+        &["the node cannot apply it: eth0 is another's"],
     );
     says(&mut book, VerdictStage::Rejected, VerdictStage::Rejected, 2, 100);
     says_why(
         &asked(&placed, &book, 400),
         ReportedBy::Agent,
         "VerifierRefused",
-        &["plan as a whole: too long"],
+        &["its whole plan: too long"],
     );
     let mut withheld = placed;
     Arc::make_mut(&mut withheld.nodes)[0] = Expected {
