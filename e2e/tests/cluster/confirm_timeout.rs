@@ -27,7 +27,7 @@ pub fn comes_back_by_itself(cluster: &Cluster, node: &str) {
     // For the node's refusal or for its silence, whichever is first. That it is back only the node can bring about.
     let told = |object: &Value| {
         let rollout = &object["status"]["rollout"];
-        let is_back = !rollout["message"].to_string().contains("nodes have the version before again");
+        let is_back = !rollout["message"].to_string().contains("nodes have rolled back");
         !is_ready(object) && rollout["phase"] == "RolledBack" && is_back
     };
     cluster.wait_for("xdpfilter", "cut", PATIENCE, told).unwrap();
@@ -36,7 +36,7 @@ pub fn comes_back_by_itself(cluster: &Cluster, node: &str) {
     let agent = ["get", "pods", "-n", NAMESPACE, "-l=app.kubernetes.io/component=agent", &pod, "-o=name"];
     let agent = cluster.kubectl(&agent).unwrap();
     let log = cluster.kubectl(&["logs", "-n", NAMESPACE, agent.trim()]).unwrap();
-    assert_eq!(log.matches("the one before is put back").count(), 1, "{log}");
+    assert_eq!(log.matches("rolling back to the previous plan").count(), 1, "{log}");
     // The next plan is taken again.
     cluster.kubectl(&["delete", "xdpfilter", "cut"]).unwrap();
     ready_everywhere(cluster);

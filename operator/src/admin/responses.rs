@@ -30,10 +30,10 @@ pub fn requested_object(
     match (matching.next(), matching.next()) {
         (Some(key), None) => Ok(key.clone()),
         (Some(one), Some(other)) => {
-            Err(Status::failed_precondition(format!("{policy} may be {one} or {other}: write it as that")))
+            Err(Status::failed_precondition(format!("{policy} is ambiguous: write {one} or {other}")))
         }
         (None, _) => Err(Status::not_found(format!(
-            "no policy is named {policy}, or you may not see it: `kubectl sluice status` lists them"
+            "no policy is named {policy}, or you lack permission to see it: `kubectl sluice status` lists them"
         ))),
     }
 }
@@ -132,7 +132,7 @@ pub fn policy(key: &ObjectKey, input: &StatusInput, state: &NodeCounts) -> Polic
             ..common
         },
         Detail::Balancer(balancer) => {
-            let (backends_healthy, backends_total) = balancer.backend_counts();
+            let (backends_healthy, backends_total) = balancer.backend_counts(state);
             PolicyStatus { backends_healthy, backends_total, ..common }
         }
         Detail::Set(info) => PolicyStatus { set: Some(set(info, state)), ..common },
@@ -181,6 +181,6 @@ fn set(info: &SetInfo, state: &NodeCounts) -> SetStatus {
 /// Nothing is known of it.
 pub fn no_node(node: &str) -> Status {
     Status::not_found(format!(
-        "there is no node {node}: `kubectl sluice nodes` lists those that agents run on"
+        "there is no node {node}: `kubectl sluice nodes` lists the nodes that have an agent"
     ))
 }

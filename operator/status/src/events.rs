@@ -20,7 +20,7 @@ pub struct Event {
     pub warning: bool,
     /// One word for programs.
     pub reason: String,
-    /// Tells notices of one reason apart: those of an object that share both are one series.
+    /// Distinguishes Events of one reason. An object's Events with the same reason, action and note form a series.
     pub action: String,
     pub note: String,
 }
@@ -81,17 +81,15 @@ impl<'a> EventBuilder<'a> {
         self.made
     }
 
+    /// Reports a new cause of Stalled, and changes of Ready.
     fn of_conditions(&mut self, before: &Value, now: &Value) {
         let ready = Condition::of(now, condition_type::READY);
         let ready_before = Condition::of(before, condition_type::READY);
         let stalled = Condition::of(now, condition_type::STALLED);
         if stalled.status == "True" {
-            let worst = worst(now, &stalled);
-            let stalled_before = Condition::of(before, condition_type::STALLED);
-            let other_worst =
-                stalled.reason == reason::REJECTED && worst != self::worst(before, &stalled_before);
-            if stalled.reason != stalled_before.reason || other_worst {
-                self.add(stalled.reason != reason::PAUSED, stalled.reason, worst, ready.message.to_owned());
+            if Cause::of(now) != Cause::of(before) {
+                let action = worst(now, &stalled);
+                self.add(stalled.reason != reason::PAUSED, stalled.reason, action, ready.message.to_owned());
             }
         } else if ready.status == "True"
             && (ready_before.status != "True"
@@ -108,7 +106,7 @@ impl<'a> EventBuilder<'a> {
         self.object.kind == Kind::XdpNode || of_policies.contains(&ready.reason)
     }
 
-    /// Waves as they begin, and the end; what went wrong is a condition.
+    /// Reports the start of each wave and the end of the rollout. Failures are reported as conditions.
     fn of_rollout(&mut self, before: &Value, now: &Value) {
         let word = |rollout: &Value, field: &str| rollout[field].as_str().unwrap_or_default().to_owned();
         let (phase, wave) = (word(now, "phase"), word(now, "wave"));
@@ -117,8 +115,13 @@ impl<'a> EventBuilder<'a> {
         if goes_on(&phase) && is_new {
             self.add(false, reason::ROLLING_OUT, &format!("wave {wave}"), word(now, "message"));
         } else if phase == "Done" && goes_on(&word(before, "phase")) {
-            let nodes = &now["total"];
-            self.add(false, "RolledOut", "Done", format!("the version is on all {nodes} nodes"));
+            let (updated, total) = (&now["updated"], &now["total"]);
+            self.add(
+                false,
+                "RolledOut",
+                "Done",
+                format!("rollout finished: {updated} of {total} nodes updated"),
+            );
         }
     }
 
@@ -134,8 +137,8 @@ impl<'a> EventBuilder<'a> {
             let mode = foreign["mode"].as_str().unwrap_or_default();
             let called = foreign["name"].as_str().unwrap_or("name not readable");
             let note = format!(
-                "interface {name} runs another's XDP program (id {id}, mode {mode}, {called}): it is not displaced, and \
-                 policies of hook Xdp that select the interface are not in force there"
+                "interface {name} has a foreign XDP program (id {id}, mode {mode}, {called}), so policies with hook \
+                 Xdp are not enforced on it: remove the program, or exclude the interface"
             );
             self.add(true, "ForeignProgram", &format!("{name} {id}"), note);
         }
@@ -168,6 +171,32 @@ impl Condition<'_> {
     }
 }
 
+/// Identifies why an object is Stalled. It leaves out node counts and rates, which change while the cause stays the same.
+#[derive(PartialEq)]
+struct Cause<'a> {
+    reason: &'a str,
+    generation: Option<i64>,
+    detail: &'a str,
+}
+
+impl Cause<'_> {
+    fn of(status: &Value) -> Cause<'_> {
+        let stalled = Condition::of(status, condition_type::STALLED);
+        let accepted = Condition::of(status, condition_type::ACCEPTED);
+        let detail = match stalled.reason {
+            _ if accepted.status == "False" => accepted.message,
+            reason::REJECTED => worst(status, &stalled),
+            // The message names the gate or the annotation before its first colon.
+            reason::ROLLED_BACK | reason::HALTED => {
+                let message = status["rollout"]["message"].as_str().unwrap_or_default();
+                message.split(':').next().unwrap_or_default()
+            }
+            _ => "",
+        };
+        Cause { reason: stalled.reason, generation: status["observedGeneration"].as_i64(), detail }
+    }
+}
+
 /// Why the first of the nodes that refuse it does so, if any does.
 fn worst<'a>(status: &'a Value, stalled: &Condition<'a>) -> &'a str {
     status["nodes"]["failing"][0]["reason"].as_str().unwrap_or(stalled.reason)
@@ -176,26 +205,30 @@ fn worst<'a>(status: &'a Value, stalled: &Condition<'a>) -> &'a str {
 fn words(what: &str, drift: &DriftOnNode, times: u64) -> String {
     let place = &drift.place;
     let deed = match what {
-        "program_detached" => format!("somebody took Sluice's program off interface {place}"),
-        "program_replaced" => format!("somebody put another program into Sluice's link on interface {place}"),
+        "program_detached" => format!("another process detached Sluice's program from interface {place}"),
+        "program_replaced" => {
+            format!("another process replaced the program in Sluice's link on interface {place}")
+        }
         "program_displaced" => {
             format!("another program ran before Sluice's at a tc hook of interface {place}")
         }
-        "pin_removed" if place.is_empty() => "somebody removed a pin of Sluice's".to_owned(),
-        "pin_removed" => format!("somebody removed the pin of Sluice's link on interface {place}"),
-        "marks_detached" => format!("somebody took the program that hands on marks off interface {place}"),
-        "set_replaced" => format!("somebody put another map in the place of address set {place}"),
-        "set_altered" => format!("address set {place} did not hold what was written to it"),
-        "interface_gone" => format!("interface {place} went, and Sluice's program with it"),
-        "interface_renamed" => format!("an interface with Sluice's program is called {place} now"),
-        "interface_down" => format!("interface {place} was taken down, with Sluice's program on it"),
+        "pin_removed" if place.is_empty() => "another process removed one of Sluice's pins".to_owned(),
+        "pin_removed" => format!("another process removed the pin of Sluice's link on interface {place}"),
+        "marks_detached" => {
+            format!("another process detached the packet marking program from interface {place}")
+        }
+        "set_replaced" => format!("another process replaced the map of address set {place}"),
+        "set_altered" => format!("the contents of address set {place} were modified in the kernel"),
+        "interface_gone" => format!("interface {place} was removed, together with Sluice's program"),
+        "interface_renamed" => format!("an interface with Sluice's program was renamed to {place}"),
+        "interface_down" => format!("interface {place} went down with Sluice's program attached"),
         other => format!("{other} {place}"),
     };
-    let often = if times > 1 { format!(", the last of {times} such findings") } else { String::new() };
+    let often = if times > 1 { format!(" ({times} times)") } else { String::new() };
     let end = if drift.repaired {
-        "what policies ask for is in force"
+        "the node enforces its policies as specified"
     } else {
-        "it could not be put back: see what the policies' status says of this node"
+        "the agent could not repair it: see this node's entry in the policy status"
     };
     format!("{deed}{often}; {end}")
 }

@@ -86,7 +86,7 @@ fn a_silent_node_and_a_foreign_program_are_told_once() {
     let foreign = node(("True", "Connected"), Some(7));
     let told = EventBuilder::new(&key(Kind::XdpNode), "uid").of_change(Some(&there), &foreign);
     assert!(
-        told[0].note.contains("interface eth0 runs another's XDP program (id 7, mode Native, other)"),
+        told[0].note.contains("interface eth0 has a foreign XDP program (id 7, mode Native, other)"),
         "{told:?}"
     );
     assert_eq!(reasons(Kind::XdpNode, Some(&foreign), &foreign), []);
@@ -107,7 +107,32 @@ fn drift_is_told_with_place_and_outcome() {
     );
     assert_eq!(
         told[0].note,
-        "somebody took Sluice's program off interface eth0; what policies ask for is in force"
+        "another process detached Sluice's program from interface eth0; the node enforces its policies as specified"
     );
     assert_eq!(EventBuilder::new(&key, "uid").of_drift(&node, |_| 3), []);
+}
+
+#[test]
+fn a_new_cause_with_the_same_reason_gets_its_own_event() {
+    let stalled = |reason: &str, generation: i64, rollout: &str| {
+        let mut status = status(&[("Ready", "False", reason), ("Stalled", "True", reason)]);
+        status["observedGeneration"] = generation.into();
+        status["rollout"] = json!({"message": rollout});
+        status
+    };
+    let count = |before: &Value, now: &Value| reasons(Kind::XdpFilter, Some(before), now).len();
+    let rolled_back = stalled("RolledBack", 2, "maxRejects failed: 1 of 2 nodes");
+    assert_eq!(count(&rolled_back, &stalled("RolledBack", 3, "maxRejects failed: 1 of 2 nodes")), 1);
+    assert_eq!(count(&rolled_back, &stalled("RolledBack", 2, "aborted by annotation")), 1);
+    let halted = stalled("Halted", 2, "maxRejects failed: 1 of 2 nodes");
+    assert_eq!(count(&halted, &stalled("Halted", 2, "maxDropRatio failed: 30.0 %")), 1);
+    assert_eq!(count(&halted, &stalled("Halted", 2, "maxRejects failed: 2 of 2 nodes")), 0);
+    assert_eq!(count(&stalled("Invalid", 2, ""), &stalled("Invalid", 3, "")), 1);
+}
+
+#[test]
+fn a_finished_rollout_counts_only_updated_nodes() {
+    let at = |phase: &str| json!({"rollout": {"phase": phase, "wave": "2/2", "updated": 8, "total": 9}});
+    let events = EventBuilder::new(&key(Kind::XdpFilter), "uid").of_change(Some(&at("Holding")), &at("Done"));
+    assert_eq!(events[0].note, "rollout finished: 8 of 9 nodes updated");
 }
