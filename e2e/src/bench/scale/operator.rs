@@ -122,7 +122,7 @@ impl Operator {
 
     /// How often it encoded plans and had them agreed on, since its first start.
     pub fn planned(&self) -> usize {
-        self.log().lines().filter(|line| line.contains("plans agreed")).count()
+        self.log().lines().filter(|line| line.contains("plans committed")).count()
     }
 
     pub fn usage(&self) -> anyhow::Result<Usage> {
