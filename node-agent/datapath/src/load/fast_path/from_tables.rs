@@ -114,8 +114,11 @@ impl Reader<'_> {
         if !self.restricts(dimension) {
             return Some(());
         }
-        let intervals =
-            self.intervals(dimension).map(|(start, accepted)| (start.saturating_sub(bias), accepted));
+        // The compiled program treats longer packets as having the greatest length, so no interval may begin above it.
+        let intervals = self
+            .intervals(dimension)
+            .take_while(|(start, _)| *start <= field.max())
+            .map(|(start, accepted)| (start.saturating_sub(bias), accepted));
         self.add_ranges(field, ranges(intervals, field.max()))
     }
 
