@@ -137,11 +137,17 @@ impl Ledger {
     /// Records whether nodes have rejected an enforced mitigation. A new failure is announced, because the flood still passes there.
     pub fn set_load_failure(&mut self, name: &str, failure: Option<String>) {
         for at in self.active(|record| record.name == name && record.phase == MitigationPhase::Enforced) {
-            if self.records[at].load_failure == failure {
-                continue;
-            }
-            if std::mem::replace(&mut self.edit(at).load_failure, failure.clone()).is_none() {
-                self.changes.transitions.push(self.records[at].clone());
+            match (&self.records[at].load_failure, &failure) {
+                (None, Some(_)) => {
+                    self.edit(at).load_failure.clone_from(&failure);
+                    self.changes.transitions.push(self.records[at].clone());
+                }
+                (Some(_), None) => self.edit(at).load_failure = None,
+                // New figures are committed with the next renewal.
+                (Some(known), Some(new)) if known != new => {
+                    Arc::make_mut(&mut self.records[at]).load_failure.clone_from(&failure);
+                }
+                _ => {}
             }
         }
     }

@@ -109,7 +109,9 @@ impl Mitigations {
                     let key = ObjectKey::new(Kind::XdpMitigation, "", &record.name);
                     let counts = status.objects.get(&key).map(|(_, counts)| counts);
                     self.ledger.observe(protection, &record.name, observation(sampled, counts), now());
-                    self.ledger.set_load_failure(&record.name, counts.and_then(load_failure));
+                    if let Some(counts) = counts.filter(|counts| is_conclusive(counts)) {
+                        self.ledger.set_load_failure(&record.name, load_failure(counts));
+                    }
                 }
                 self.baseline_samples = report.baseline_samples;
                 self.ledger.advance(&protections, now());
@@ -209,10 +211,37 @@ fn observation(sampled: Rate, counts: Option<&NodeCounts>) -> Observation {
     Observation { rate: sampled.max(Rate { packets_per_second, ..Rate::default() }), dropped }
 }
 
+/// A node that is pending or unreachable has not recovered. After a leader change, all nodes are so for a moment.
+fn is_conclusive(counts: &NodeCounts) -> bool {
+    counts.rejected > 0 || (counts.desired > 0 && counts.programmed == counts.desired)
+}
+
 /// Describes the nodes that have rejected a mitigation's filter. Nodes that are slow or unreachable have their own alerts.
 fn load_failure(counts: &NodeCounts) -> Option<String> {
     let NodeCounts { rejected, desired, failing, .. } = counts;
     let example = failing.iter().find(|(_, why, _)| why != reason::UNREACHABLE);
     let example = example.map(|(node, _, detail)| format!(" ({node}: {detail})")).unwrap_or_default();
     (*rejected > 0).then(|| format!("{rejected} of {desired} nodes could not load the rules{example}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_rejection_or_a_complete_fleet_changes_the_load_failure() {
+        let counts =
+            |programmed, rejected| NodeCounts { desired: 3, programmed, rejected, ..NodeCounts::default() };
+        assert!(!is_conclusive(&NodeCounts::default()) && !is_conclusive(&counts(2, 0)));
+        assert!(is_conclusive(&counts(3, 0)) && load_failure(&counts(3, 0)).is_none());
+        let failing = [("a", reason::UNREACHABLE, "silent"), ("b", "TooManyFilters", "65 filters")];
+        let failing =
+            failing.map(|(node, why, detail)| (node.to_owned(), why.to_owned(), detail.to_owned())).into();
+        let rejected = NodeCounts { failing, ..counts(1, 1) };
+        assert!(is_conclusive(&rejected));
+        assert_eq!(
+            load_failure(&rejected).as_deref(),
+            Some("1 of 3 nodes could not load the rules (b: 65 filters)")
+        );
+    }
 }
