@@ -4,6 +4,6 @@ description: A Kubernetes operator for XDP packet filters and layer 4 load balan
 type: application
 version: 0.3.0
 appVersion: 0.3.0
-# The CEL rules of the CRDs need 1.30.
+# The CRDs need 1.33. The lower bound lets `helm template` work in Helm releases that assume an older cluster.
 kubeVersion: ">=1.30.0-0"
 keywords: [xdp, ebpf, firewall, ddos, load-balancer]

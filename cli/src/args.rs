@@ -38,7 +38,7 @@ const HELP: &str = "Examples:
   kubectl sluice standalone --policies policies/
   kubectl sluice status --data /var/lib/sluice-operator        (directory mode, without Kubernetes)
 
-Exit codes: 0 success, 1 failure (including lint warnings and failed tests), 2 usage error.
+Exit codes: 0 success, 1 failure (including lint warnings and failed tests), 2 usage error. \
 Run `kubectl sluice COMMAND --help` for examples of each command.";
 
 /// Inspect, test and operate Sluice's XDP policies.
@@ -187,7 +187,7 @@ const REPLICAS_HELP: &str = "Examples:
   kubectl sluice replicas
   kubectl sluice replicas -o json | jq '.replicas[] | select(.silent).address'
 
-STATE is decides (the leader), follows (a follower), catches up (a learner without a vote) or silent (unreachable).
+STATE is decides (the leader), follows (a follower), catches up (a learner without a vote) or silent (unreachable). \
 BEHIND is the number of raft log entries that the replica has not acknowledged.";
 
 #[derive(Clone, Debug, Args)]
@@ -228,8 +228,8 @@ pub struct Counters {
 const DETACH_HELP: &str = "Example:
   kubectl sluice detach --all --timeout 2m
 
-The command replaces the agents with pods that remove Sluice's programs, pins and state. `helm uninstall` runs it for you.
-If a node is unreachable, run `rm -r /sys/fs/bpf/sluice /var/lib/sluice-agent` on it after its Sluice pods have stopped.
+The command replaces the agents with pods that remove Sluice's programs, pins and state. `helm uninstall` runs it for you. \
+If a node is unreachable, run `rm -r /sys/fs/bpf/sluice /var/lib/sluice-agent` on it after its Sluice pods have stopped. \
 The exit code is 1 if a node was unreachable, unless you pass --ignore-unreached.";
 
 #[derive(Clone, Debug, Args)]
@@ -253,7 +253,7 @@ const RECOVER_HELP: &str = "Examples:
   kubectl sluice recover
   kubectl sluice recover --lost op-2:9443,op-3:9443       (restore quorum from the last of three replicas)
 
-After the operator loses its data, nodes keep their last plan and reject updates. `kubectl sluice status` lists them.
+After the operator loses its data, nodes keep their last plan and reject updates. `kubectl sluice status` lists them. \
 This command makes them accept updates again. If you can restore the lost volume, do that instead.";
 
 #[derive(Clone, Debug, Args)]

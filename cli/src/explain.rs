@@ -65,7 +65,7 @@ fn print(number: u64, packet: &Packet, explanation: &Explanation) -> std::io::Re
     let style = style(Some(tone));
     let kept = explanation
         .kept
-        .map(|kept| format!(": {} is failsafe traffic", format::kept(kept)))
+        .map(|kept| format!(": the failsafe passes {}", format::kept(kept)))
         .unwrap_or_default();
     print_line(format_args!("\n{style}{}{style:#}{kept}", printable(&explanation.decision.words())))
 }

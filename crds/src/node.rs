@@ -19,7 +19,7 @@ pub const MAX_NICS: usize = 256;
     category = "sluice",
     status = "XdpNodeStatus",
     derive = "PartialEq",
-    doc = "An XdpNode reports a node's kernel, NICs, drivers, XDP modes and problems, such as its agent sees them. \
+    doc = "An XdpNode reports a node's kernel, NICs, drivers, XDP modes and problems, as its agent sees them. \
          The operator writes it.",
     printcolumn(name = "Kernel", type_ = "string", json_path = ".status.kernel"),
     printcolumn(name = "Agent", type_ = "string", json_path = ".status.agentVersion"),

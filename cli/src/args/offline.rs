@@ -137,7 +137,7 @@ Describe a packet as layers separated by slashes. Each layer is a name followed 
   hbh, dest, routing data next        ah next                     tcp sport dport flags seq ack window options doff
   udp sport dport len        udplite, sctp, dccp sport dport      icmp, icmp6 type code
   gre type                   esp spi seq                          payload HEX size
-Omitted fields get typical values, and eth is optional. Numbers are decimal, or hexadecimal with the prefix 0x.
+Omitted fields get typical values, and eth is optional. Numbers are decimal, or hexadecimal with the prefix 0x. \
 The fields options and data are hexadecimal bytes.";
 
 #[derive(Clone, Debug, Args)]
@@ -205,7 +205,7 @@ const SIMULATE_HELP: &str = "Examples:
   tcpdump -i eth0 -U -w - | kubectl sluice simulate -f edge.yaml --pcap - -o json | jq -r .verdict
   kubectl sluice simulate -f edge.yaml --pcap ssh.pcap --node-address 192.0.2.1
 
-Packets run through the same eBPF program that nodes load. This needs root, or CAP_BPF, CAP_NET_ADMIN and CAP_PERFMON.
+Packets run through the same eBPF program that nodes load. This needs root, or CAP_BPF, CAP_NET_ADMIN and CAP_PERFMON. \
 --interpret needs no privileges. -o json prints one line per packet.
 A truncated packet is evaluated by its headers. If the headers are truncated too, the verdict is marked as a guess.";
 

@@ -10,7 +10,7 @@ const HELP: &str = "Examples:
   kubectl sluice pattern --attack flood.pcap --baseline yesterday.pcap -o flowspec
   tcpdump -i eth0 -Q in -c 5000 -w - | kubectl sluice pattern --attack - -o tcpdump
 
-Both captures should hold the inbound packets of the same hosts. Large captures are sampled, and the same files always give
+Both captures should hold the inbound packets of the same hosts. Large captures are sampled, and the same files always give \
 the same result. The command needs no cluster and no privileges.
 
 If no pattern is safe, the exit code is 0, and the formats yaml, tcpdump and flowspec print only a note on standard error.";

@@ -13,7 +13,7 @@ const WHY_HELP: &str = "Examples:
   kubectl sluice why edge-1 XdpLoadBalancer/web/shop
   kubectl sluice why edge-1 edge -o json | jq -r .reason
 
-For an enforced policy, the output shows the epoch and the time it was applied. Otherwise it gives the reason, such as
+For an enforced policy, the output shows the epoch and the time it was applied. Otherwise it gives the reason, such as \
 a label mismatch, a rejection, a later rollout wave or an unreachable agent.
 The exit code is 0 if the node enforces the latest generation, and 1 otherwise.";
 

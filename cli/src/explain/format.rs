@@ -185,7 +185,7 @@ pub fn kept(kept: FailsafeReason) -> &'static str {
         FailsafeReason::Vrrp => "VRRP",
         FailsafeReason::Ospf => "OSPF",
         FailsafeReason::ControlReply => "a reply of a control endpoint",
-        FailsafeReason::Port => "a failsafe port of the node",
+        FailsafeReason::Port => "this port of the node",
     }
 }
 

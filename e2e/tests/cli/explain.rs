@@ -91,7 +91,7 @@ Pass: rule web of edge
     assert_eq!((&json["policy"], &json["stage"]), (&"last".into(), &"Default".into()));
 
     let kept = explain(&bench, &["arp"]).well();
-    assert!(kept.ends_with("Pass: before every rule: ARP is failsafe traffic\n"), "{kept}");
+    assert!(kept.ends_with("Pass: before every rule: the failsafe passes ARP\n"), "{kept}");
     let hidden = explain(&bench, &["vlan / vlan / vlan / ip / udp"]).well();
     assert!(hidden.ends_with("Drop: before every rule: headers that would evade the rules\n"), "{hidden}");
     let audited = explain(&bench, &["ip / udp dport=19"]).well();
