@@ -40,7 +40,7 @@ pub const MAX_BASELINE_FACTOR: u32 = 1000;
     ),
     printcolumn(name = "Age", type_ = "date", json_path = ".metadata.creationTimestamp"),
     validation = Rule::new("self.metadata.name.size() <= 63")
-        .message("the name is longer than 63 characters, which counters and metrics carry: shorten it")
+        .message("the name is longer than 63 characters, the limit for counters and metrics: shorten it")
 )]
 #[serde(rename_all = "camelCase")]
 pub struct XdpProtectionSpec {
@@ -76,7 +76,7 @@ pub struct XdpProtectionSpec {
 #[derive(KubeSchema, Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq)]
 #[serde(rename_all = "camelCase")]
 #[x_kube(validation = Rule::new("has(self.cidrs) && self.cidrs.size() > 0")
-    .message("no prefix is named: write cidrs, or remove targets to protect every destination"))]
+    .message("no prefix is set: write cidrs, or remove targets to protect every destination"))]
 pub struct Targets {
     /// IPv4 and IPv6 prefixes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]

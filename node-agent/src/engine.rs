@@ -267,7 +267,7 @@ impl Engine {
         if !ways_in.is_empty()
             && let Err(error) = self.netlink.accept_by_any_route(&ways_in).await
         {
-            tracing::warn!(%error, "a strict rp_filter may drop what comes out of tunnels");
+            tracing::warn!(%error, "a strict rp_filter may drop decapsulated tunnel packets");
         }
         if let Err(error) = self.netlink.set_vips(&wanted).await {
             tracing::warn!(%error, "VIPs on the loopback could not be set: tunnelled packets for them are not served");

@@ -1,4 +1,4 @@
-# expect: no prefix is named: write cidrs, or remove targets to protect every destination
+# expect: no prefix is set: write cidrs, or remove targets to protect every destination
 apiVersion: sluice.dev/v1alpha1
 kind: XdpProtection
 metadata:

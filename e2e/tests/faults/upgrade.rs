@@ -91,7 +91,10 @@ fn an_agent_goes_on_from_what_a_later_version_left() {
     fleet.wait_ready("edge", 1, &first, PATIENCE).unwrap();
     probes.assert_newest(1);
     let log = fleet.edges[0].agent.as_ref().unwrap().log();
-    for said in ["requesting it from the operator: another release wrote it", "another version anew"] {
+    for said in [
+        "requesting it from the operator: another release wrote it",
+        "a shared map that has another version's layout",
+    ] {
         assert!(log.contains(said), "{said}: {log}");
     }
     eventually(PATIENCE, || Ok((!later.exists()).then_some(()))).unwrap();

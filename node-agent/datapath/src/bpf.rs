@@ -47,7 +47,7 @@ pub fn get(path: &Path, kind: Kind) -> io::Result<OwnedFd> {
     let name = CString::new(path.as_os_str().as_bytes())?;
     let fd = call_for_fd(OBJ_GET, &mut ObjectAttr { path: name.as_ptr() as u64, fd: 0, flags: 0 })?;
     if kind_of(&fd)? != Some(kind) {
-        let found = format!("{} is no bpf {kind:?}", path.display());
+        let found = format!("{} is not a BPF {kind:?}", path.display());
         return Err(io::Error::new(io::ErrorKind::InvalidData, found));
     }
     Ok(fd)

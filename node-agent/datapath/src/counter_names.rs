@@ -84,7 +84,10 @@ fn entry_names(parts: &[FilterPart], entries: &[Entry]) -> Result<Vec<SlotKey>> 
 fn target_name(part: &BalancerPart, vip: u32, backend: IpAddr) -> Result<String> {
     let vip = part.vips.get(vip as usize).ok_or_else(|| Error::InvalidPlan {
         table: "targets",
-        detail: format!("backend {backend} of {} names VIP {vip}, which is not there", part.policy.name),
+        detail: format!(
+            "backend {backend} of {} refers to VIP {vip}, which does not exist",
+            part.policy.name
+        ),
     })?;
     Ok(format!("{}>{backend}", vip_name(vip)))
 }

@@ -269,7 +269,7 @@ impl Datapath {
             && self.current.is_none()
             && let Err(error) = self.detach_all()
         {
-            tracing::warn!(%error, "empty pins stay");
+            tracing::warn!(%error, "cannot remove empty pin directories");
         }
     }
 
@@ -321,7 +321,7 @@ impl Datapath {
 
 fn make_dirs(root: &Path) -> Result<()> {
     for dir in ["links", "programs", "marks"].map(|dir| root.join(dir)) {
-        fs::create_dir_all(&dir).context(|| format!("making {}", dir.display()))?;
+        fs::create_dir_all(&dir).context(|| format!("creating {}", dir.display()))?;
     }
     Ok(())
 }

@@ -57,7 +57,7 @@ pub type Result<T, E = Error> = std::result::Result<T, E>;
 pub enum Error {
     #[error(
         "{} is not on a bpf file system: run `mount -t bpf bpf /sys/fs/bpf`; in a pod, add a hostPath volume of \
-         /sys/fs/bpf, and start it anew once that is mounted", path.display()
+         /sys/fs/bpf, and recreate the pod after mounting", path.display()
     )]
     BpffsMissing { path: PathBuf },
     #[error(
@@ -77,88 +77,94 @@ pub enum Error {
     #[error("interface {interface}: {detail}")]
     InterfaceRefused { interface: String, reason: String, detail: String },
     #[error(
-        "interface {interface} carries packets without an Ethernet header, as WireGuard, PPP, tun and IP tunnels do, and no \
-         policy can judge these: leave this interface out"
+        "interface {interface} carries packets without an Ethernet header (WireGuard, PPP, tun or an IP tunnel), \
+         which Sluice cannot filter: exclude this interface"
     )]
     NoEthernet { interface: String },
     #[error(
-        "interface {interface} already runs another's XDP program ({found}): it is not displaced; remove it \
-         (`ip link set dev {interface} xdp off`, for a bpf_link `bpftool link detach`, or the tool that attached it) or \
-         leave this interface out"
+        "interface {interface} already runs another tool's XDP program ({found}), which Sluice does not replace: \
+         remove it (`ip link set dev {interface} xdp off`, for a bpf_link `bpftool link detach`, or the tool that \
+         attached it) or exclude this interface"
     )]
     ForeignProgram { interface: String, found: Attached },
     #[error(
-        "interface {interface} already runs libxdp's dispatcher ({found}) for the programs of another tool: it is not \
-         displaced; `xdp-loader status {interface}` shows them and `xdp-loader unload {interface} --all` takes them off; or \
-         leave this interface out, or filter behind them with attach.hook TcIngress"
+        "interface {interface} already runs libxdp's dispatcher ({found}) for the programs of another tool, which \
+         Sluice does not replace: list them with `xdp-loader status {interface}` and remove them with `xdp-loader \
+         unload {interface} --all`, or exclude this interface, or filter after them with attach.hook TcIngress"
     )]
     Dispatcher { interface: String, found: Attached },
     #[error(
-        "interface {interface} already runs a program of another Sluice on this node ({found}): it is not displaced; end \
-         its agent if it still runs, then {}", unpin(pins.as_deref())
+        "interface {interface} already runs a program of another Sluice on this node ({found}), which this agent \
+         does not replace: stop the other agent if it still runs, then {}", unpin(pins.as_deref())
     )]
     OtherSluice { interface: String, found: Attached, pins: Option<PathBuf> },
-    #[error("interface {interface} takes no XDP program in mode {mode:?}: {}", driver.describe(interface))]
+    #[error("interface {interface} rejected the XDP program in mode {mode:?}: {}", driver.describe(interface))]
     AttachRefused { interface: String, mode: LinkMode, driver: DriverError },
     #[error(
-        "interface {interface} takes no XDP program while an interface above it (a VLAN device, a bridge, a bond) runs one: \
-         take the policies off that one until this one has its program, or select one of the two"
+        "interface {interface} cannot run an XDP program while an upper interface (a VLAN device, bridge or bond) \
+         runs one: remove the policies from the upper interface until this one is attached, or select only one of \
+         the two"
     )]
     BelowProgram { interface: String },
     #[error(
         "interface {interface} is selected with attach.mode Native by {native} and with Generic by {generic}: an \
-         interface has one mode; give both the same, or Auto"
+         interface has one mode; set both to the same mode, or to Auto"
     )]
     AttachModeConflict { interface: String, native: String, generic: String },
-    #[error("the kernel refused the program: {detail}")]
+    #[error("the kernel rejected the program: {detail}")]
     VerifierRefused { detail: String },
     #[error(
-        "the program for interface {interface} takes {found} {what}, and an agent takes {limit}: select the interface with \
-         fewer filters, or use fewer kinds of fields in their rules"
+        "the program for interface {interface} needs {found} {what}, and the agent's limit is {limit}: select the \
+         interface with fewer filters, or use fewer kinds of fields in their rules"
     )]
     ProgramTooLarge { interface: String, what: &'static str, found: u32, limit: u32 },
     /// A new version of a filter that is active on the node cannot be loaded.
     #[error("{}; the node keeps its previous plan", problem.detail)]
     FilterRejected { problem: Problem },
-    #[error("self-test on interface {interface}: {detail}; the former plan stays in force")]
+    #[error("self-test on interface {interface}: {detail}; the previous plan stays active")]
     SelfTestFailed { interface: String, detail: String },
-    #[error("the kernel does not hold the plan on {interface}: {}", mismatch.to_string())]
+    #[error("the kernel state on {interface} does not match the plan: {}", mismatch.to_string())]
     ReadBackMismatch { interface: String, mismatch: Mismatch },
     #[error(
-        "interface {interface} leads to backends and takes no frames from XDP at other interfaces, so packets to them are \
-         lost: name it in spec.interfaces, too; a bridge, in the place of the interfaces below it"
+        "interface {interface} leads to backends but does not accept XDP redirects from other interfaces, so \
+         packets to these backends are lost: add it to spec.interfaces; if it is a bridge, list it instead of its \
+         ports"
     )]
     EgressClosed { interface: String },
     #[error(
-        "{wanted} counter slots are needed and a node has {}: use fewer rules, ports or backends on it",
+        "{wanted} counter slots are needed, and the limit per node is {}: use fewer rules, ports or backends on \
+         the node",
         sluice_abi::MAX_SLOTS
     )]
     CounterSlotsExhausted { wanted: usize },
     #[error(
-        "{wanted} rules would limit rates, those of a plan that some interface still runs included, and a node has \
-         room for {}: use fewer of them, or mend that interface",
+        "{wanted} rate-limit rules are needed, including those of an older plan that an interface still runs, and \
+         the limit per node is {}: use fewer rate limits, or fix that interface",
         sluice_abi::LIMIT_REGIONS
     )]
     LimitRegionsExhausted { wanted: usize },
     #[error(
-        "interface {interface} takes no program that marks packets ({source}): action Mark needs tcx, which Linux has \
-         from 6.6 on; remove rules with it, or select other nodes"
+        "interface {interface} rejected the program that marks packets ({source}): action Mark needs tcx (Linux \
+         6.6 or later); remove the Mark rules, or select other nodes"
     )]
     MarksRefused { interface: String, source: io::Error },
     #[error(
-        "interface {interface} takes no program at {hook:?} ({source}): attach.hook TcIngress and TcEgress need tcx, which \
-         Linux has from 6.6 on; use hook Xdp, or select other nodes"
+        "interface {interface} rejected the program at {hook:?} ({source}): attach.hook TcIngress and TcEgress \
+         need tcx (Linux 6.6 or later); use hook Xdp, or select other nodes"
     )]
     HookRefused { interface: String, hook: Hook, source: io::Error },
-    #[error("the plan's address set {name} is not on this node; it stays unused until the operator sends it")]
+    #[error(
+        "the plan's address set {name} is not on this node; the plan is not applied until the operator sends the \
+         set"
+    )]
     SetMissing { name: String },
     #[error(
-        "{wanted} address sets would be in use, those of a plan that some interface still runs included, and a node has \
-         room for {}: use fewer of them, or mend that interface",
+        "{wanted} address sets are needed, including those of an older plan that an interface still runs, and the \
+         limit per node is {}: use fewer sets, or fix that interface",
         sluice_abi::SET_PLACES
     )]
     SetPlacesExhausted { wanted: usize },
-    #[error("the plan is damaged: {table}: {detail}; it stays unused until the operator sends a new one")]
+    #[error("the plan is invalid: {table}: {detail}; the agent waits for a new plan from the operator")]
     InvalidPlan { table: &'static str, detail: String },
     #[error("{what} failed: {source}")]
     Kernel { what: String, source: io::Error },
@@ -259,8 +265,8 @@ impl<T> Context<T> for io::Result<T> {
 /// How to remove what another Sluice left.
 fn unpin(pins: Option<&Path>) -> String {
     match pins {
-        Some(pins) => format!("`rm -r {}`", pins.display()),
-        None => "`bpftool link` finds the link and `bpftool link detach id ID` removes it".into(),
+        Some(pins) => format!("run `rm -r {}`", pins.display()),
+        None => "find the link with `bpftool link` and remove it with `bpftool link detach id ID`".into(),
     }
 }
 

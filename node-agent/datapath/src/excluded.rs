@@ -41,7 +41,7 @@ impl ExcludedFilters {
             records.extend(filters.map(|filter| record(interface.ifindex, filter)));
         }
         for path in records.iter().map(|name| self.dir.join(name)) {
-            fs::create_dir_all(&path).context(|| format!("making {}", path.display()))?;
+            fs::create_dir_all(&path).context(|| format!("creating {}", path.display()))?;
         }
         self.records.difference(&records).try_for_each(|name| remove_dir(&self.dir.join(name)))?;
         self.records = records;

@@ -56,7 +56,8 @@ impl Link {
         for entry in fs::read_dir(dir).context(|| format!("listing {}", dir.display()))? {
             let pin = entry.context(|| format!("listing {}", dir.display()))?.path();
             let fd = bpf::get(&pin, Kind::Link).context(|| format!("opening the link {}", pin.display()))?;
-            let info = bpf::link_info(fd.as_fd()).context(|| format!("asking the link {}", pin.display()))?;
+            let info =
+                bpf::link_info(fd.as_fd()).context(|| format!("querying the link {}", pin.display()))?;
             if info.ifindex == 0 {
                 pin::remove(&pin)?;
                 continue;
@@ -71,7 +72,7 @@ impl Link {
                 Some(mode) => links.push(Link { fd, pin, ifindex: info.ifindex, mode, fallback: None }),
                 // Unpinning would detach it, and it may belong to another network namespace.
                 None => {
-                    tracing::warn!(pin = %pin.display(), "the pinned link is on no interface of this namespace")
+                    tracing::warn!(pin = %pin.display(), "the pinned link is not attached to an interface in this network namespace")
                 }
             }
         }
@@ -104,8 +105,8 @@ impl Link {
     pub fn fallback(&self, wanted: AttachMode) -> Option<String> {
         let fell_back = wanted == AttachMode::Auto && self.mode == LinkMode::Generic;
         let earlier = || {
-            "it was attached behind the driver when attach.mode was Generic, or by an earlier start of the agent: write Native, \
-             and then Auto again, to have the driver asked"
+            "it was attached in generic mode while attach.mode was Generic, or by an earlier run of the agent: to \
+             retry native mode, set attach.mode to Native and then back to Auto"
                 .into()
         };
         fell_back.then(|| self.fallback.clone().unwrap_or_else(earlier))
@@ -146,21 +147,21 @@ impl Link {
     }
 
     pub fn program_id(&self) -> Result<u32> {
-        let info =
-            bpf::link_info(self.fd.as_fd()).context(|| format!("asking the link {}", self.pin.display()))?;
+        let info = bpf::link_info(self.fd.as_fd())
+            .context(|| format!("querying the link {}", self.pin.display()))?;
         Ok(info.program_id)
     }
 
     /// One atomic swap, refused unless the link runs `old`, where that is known.
     pub fn replace(&self, new: BorrowedFd<'_>, old: Option<BorrowedFd<'_>>) -> Result<()> {
         bpf::link_update(self.fd.as_fd(), new, old)
-            .context(|| format!("swapping the program of {} from the one expected there", self.pin.display()))
+            .context(|| format!("replacing the expected program of {}", self.pin.display()))
     }
 
     /// Removes what is left of a link whose interface is gone.
     pub fn forget(self) {
         if let Err(error) = pin::remove(&self.pin) {
-            tracing::warn!(%error, "the pin of a dead link stays");
+            tracing::warn!(%error, "cannot remove the pin of a defunct link");
         }
     }
 

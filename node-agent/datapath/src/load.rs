@@ -169,7 +169,8 @@ impl Loaded {
 
     /// Id, tag and sizes of the program, asked by its descriptor (no CAP_SYS_ADMIN).
     pub fn facts(&self) -> Result<ProgramFacts, LoadError> {
-        let failed = |source| LoadError::Map { name: "program".into(), action: "ask for its facts", source };
+        let failed =
+            |source| LoadError::Map { name: "program".into(), action: "query its properties", source };
         prog_load::program_facts(self.program_fd()).map_err(failed)
     }
 

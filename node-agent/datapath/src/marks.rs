@@ -59,7 +59,7 @@ pub fn filter_marks(plan: &NodePlan, filter: &FilterPart) -> Result<bool> {
 impl Marks {
     /// With the links that are pinned there; those whose interface is gone are unpinned.
     pub fn open(dir: PathBuf) -> Result<Marks> {
-        fs::create_dir_all(&dir).context(|| format!("making {}", dir.display()))?;
+        fs::create_dir_all(&dir).context(|| format!("creating {}", dir.display()))?;
         pin::remove_staged(&dir)?;
         let mut links = BTreeMap::new();
         for entry in fs::read_dir(&dir).context(|| format!("listing {}", dir.display()))? {

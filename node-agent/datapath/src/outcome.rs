@@ -115,7 +115,7 @@ impl PolicyOutcome {
         let notes = in_force.map(|InterfaceOutcome { name, .. }| Problem {
             reason: reason::MARK_NOT_POSSIBLE.into(),
             detail: format!(
-                "interface {name}: packets pass without their mark, for which the driver has no room: write \
+                "interface {name}: packets pass unmarked because the driver has no metadata headroom: set \
                  attach.mode: Generic, or attach.hook: TcIngress"
             ),
         });

@@ -83,7 +83,7 @@ fn open_pin(path: &Path) -> Result<OwnedFd> {
 }
 
 pub fn map_id(map: BorrowedFd<'_>, name: &str) -> Result<u32> {
-    let info = bpf::map_info(map).context(|| format!("asking the map {name}"))?;
+    let info = bpf::map_info(map).context(|| format!("querying the map {name}"))?;
     Ok(info.id)
 }
 
@@ -92,7 +92,7 @@ pub fn load_replacing_pins(plan: &NodePlan, spec: &LoadSpec) -> Result<Loaded> {
     for _ in 0..SHARED.len() + COUNTER_CAPACITIES.len() {
         match load(plan, spec) {
             Err(LoadError::Pin { path, field, found, expected }) => {
-                tracing::warn!(pin = %path.display(), field, found, expected, "making a shared map of another version anew");
+                tracing::warn!(pin = %path.display(), field, found, expected, "recreating a shared map that has another version's layout");
                 pin::remove(&path)?;
             }
             result => return result.map_err(Error::from),

@@ -87,12 +87,12 @@ impl Program {
     }
 
     fn new(fd: OwnedFd, maps: BTreeMap<String, OwnedFd>, dir: &Path) -> Result<Program> {
-        let info = bpf::program_info(fd.as_fd()).context(|| "asking the program".into())?;
+        let info = bpf::program_info(fd.as_fd()).context(|| "querying the program".into())?;
         Ok(Program { fd, info, maps, dir: dir.to_owned() })
     }
 
     pub fn facts(&self) -> Result<ProgramFacts> {
-        load::program_facts(self.fd()).context(|| "asking the program".into())
+        load::program_facts(self.fd()).context(|| "querying the program".into())
     }
 
     /// Where it is pinned.
@@ -134,7 +134,7 @@ impl Program {
     pub fn freeze(&self) -> Result<()> {
         for table in tables() {
             let map = self.map(table);
-            let frozen = bpf::is_frozen(map).context(|| format!("asking whether {table} is frozen"))?;
+            let frozen = bpf::is_frozen(map).context(|| format!("checking whether {table} is frozen"))?;
             if !frozen {
                 bpf::freeze(map).context(|| format!("freezing {table}"))?;
             }

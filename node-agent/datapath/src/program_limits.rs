@@ -22,7 +22,7 @@ impl ProgramLimits {
     /// A program that is over a bound is refused with both numbers. `interface` is the one that it is for.
     pub(crate) fn check(&self, found: &ProgramFacts, interface: &str) -> Result<()> {
         let counted = [
-            ("instructions for the verifier", found.verified_instructions, self.verified_instructions),
+            ("verifier instructions", found.verified_instructions, self.verified_instructions),
             ("bytes of machine code", found.jited_size, self.jited_bytes),
         ];
         match counted.into_iter().find(|(_, found, limit)| found > limit) {

@@ -49,7 +49,7 @@ impl KernelSet {
     /// Makes the maps of a set and reads them back. `hash` names the contents.
     pub fn make(hash: Hash, contents: AddressSet) -> Result<KernelSet> {
         let make = |layout: Option<Layout>| layout.as_ref().map(Blocks::make).transpose();
-        let failed = || format!("making a set of {} prefixes in the kernel", contents.len());
+        let failed = || format!("creating a set of {} prefixes in the kernel", contents.len());
         let v4 = make(Layout::v4(contents.v4())).context(failed)?;
         let v6 = make(Layout::v6(contents.v6())).context(failed)?;
         Ok(KernelSet { hash, contents, v4, v6 })
@@ -139,7 +139,7 @@ impl SetSlots<'_> {
         }
         let (keys, values): (&[u8], &[u8]) = (bytemuck::cast_slice(&keys), bytemuck::cast_slice(&values));
         let count = (keys.len() / size_of::<u32>()) as u32;
-        bpf::update_batch(self.0, keys, values, count).context(|| "putting sets at their places".into())
+        bpf::update_batch(self.0, keys, values, count).context(|| "installing sets in their slots".into())
     }
 
     /// The first set that is not at its place.
@@ -176,7 +176,7 @@ impl SetSlots<'_> {
     fn clear(&self, index: u32) -> Result<()> {
         match bpf::delete(self.0, &index.to_ne_bytes()) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                Err(error).context(|| "emptying the place of a set".into())
+                Err(error).context(|| "clearing the slot of a set".into())
             }
             _ => Ok(()),
         }
@@ -187,7 +187,7 @@ impl SetSlots<'_> {
         match bpf::lookup(self.0, &index.to_ne_bytes(), &mut id) {
             Ok(()) => Ok(Some(u32::from_ne_bytes(id))),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-            Err(error) => Err(error).context(|| "asking for the set at a place".into()),
+            Err(error) => Err(error).context(|| "looking up the set in a slot".into()),
         }
     }
 }

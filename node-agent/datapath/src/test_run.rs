@@ -56,9 +56,9 @@ pub struct Outcome {
 #[derive(Debug, thiserror::Error)]
 pub enum RunError {
     /// No kernel runs it; such a frame is malformed and has no fields, so only an interpreter can judge it.
-    #[error("the frame has {0} bytes; the kernel runs test frames from {MIN_FRAME} bytes on")]
+    #[error("the frame has {0} bytes; the kernel needs at least {MIN_FRAME} bytes for a test run")]
     TooShort(usize),
-    #[error("the program returned {0}, which is no action of its hook")]
+    #[error("the program returned {0}, which is not a valid action for its hook")]
     Action(u32),
     #[error("BPF_PROG_TEST_RUN")]
     Run(#[source] io::Error),

@@ -17,7 +17,7 @@ use crate::error::{Error, Result};
 /// The bytes of a table as its elements, whatever their alignment.
 pub fn elements<T: Pod>(table: &'static str, bytes: &[u8]) -> Result<Vec<T>> {
     if !bytes.len().is_multiple_of(size_of::<T>()) {
-        let detail = format!("{} bytes are no whole number of elements of {}", bytes.len(), size_of::<T>());
+        let detail = format!("{} bytes, not a multiple of the element size {}", bytes.len(), size_of::<T>());
         return Err(Error::InvalidPlan { table, detail });
     }
     Ok(bytes.chunks_exact(size_of::<T>()).map(bytemuck::pod_read_unaligned).collect())
@@ -67,7 +67,7 @@ pub fn check(plan: &NodePlan) -> Result<()> {
 
 fn check_entries(plan: &NodePlan) -> Result<usize> {
     let entries: Vec<Entry> = elements("entries", &plan.filters.tables.entries)?;
-    ensure(entries.len() <= MAX_ENTRIES, "entries", || format!("{} where {MAX_ENTRIES} fit", entries.len()))?;
+    ensure(entries.len() <= MAX_ENTRIES, "entries", || format!("{}, at most {MAX_ENTRIES}", entries.len()))?;
     let limits = elements::<Limit>("limits", &plan.filters.tables.limits)?.len();
     let marks = elements::<Mark>("marks", &plan.filters.tables.marks)?.len();
     for (table, length, action) in
@@ -78,13 +78,13 @@ fn check_entries(plan: &NodePlan) -> Result<usize> {
         let mut settings: Vec<usize> = users.map(|entry| entry.setting.into()).collect();
         settings.dedup();
         ensure(settings.into_iter().eq(0..length), table, || {
-            format!("{length} where the entries name others")
+            format!("{length}, which does not match the entries")
         })?;
     }
     for (at, entry) in entries.iter().enumerate() {
         let next = usize::from(entry.next_filter);
         ensure(next > at && next <= entries.len(), "entries", || {
-            format!("entry {at} goes on at {next} of {}", entries.len())
+            format!("entry {at} continues at {next} of {}", entries.len())
         })?;
     }
     for part in &plan.filters.parts {
@@ -102,7 +102,7 @@ fn check_rows(plan: &NodePlan, bits: usize) -> Result<()> {
     ensure(words <= WORDS && words * 64 >= bits, "words", || format!("{words} for {bits} bits"))?;
     let dimensions: Vec<Dimension> = elements("dimensions", &tables.dimensions)?;
     ensure(dimensions.len() == dimension::COUNT || dimensions.is_empty(), "dimensions", || {
-        format!("{} where there are {}", dimensions.len(), dimension::COUNT)
+        format!("{}, expected {}", dimensions.len(), dimension::COUNT)
     })?;
     check_patterns(tables, &dimensions)?;
     let in_rows =
@@ -140,26 +140,26 @@ fn check_patterns(tables: &FilterTables, dimensions: &[Dimension]) -> Result<()>
     let patterns: Vec<Pattern> = elements("patterns", &tables.patterns)?;
     let said = dimensions.get(dimension::PAYLOADS).map_or(0, |dimension| dimension.intervals as usize);
     ensure(patterns.len() == said && said <= MAX_PATTERNS, "patterns", || {
-        format!("{} where the dimension says {said}, at most {MAX_PATTERNS}", patterns.len())
+        format!("{} where the dimension specifies {said}, at most {MAX_PATTERNS}", patterns.len())
     })?;
     let sound = |one: &Pattern| {
         (1..=PATTERN_BYTES as u32).contains(&one.length) && one.layer <= PatternLayer::Payload as u32
     };
     let unsound = patterns.iter().find(|one| !sound(one));
-    ensure(unsound.is_none(), "patterns", || format!("{unsound:?} is none"))
+    ensure(unsound.is_none(), "patterns", || format!("{unsound:?} is invalid"))
 }
 
 fn check_balancers(plan: &NodePlan) -> Result<()> {
     let balancers = &plan.balancers;
     ensure(balancers.parts.len() <= MAX_BALANCERS, "balancers", || {
-        format!("{} where {MAX_BALANCERS} fit", balancers.parts.len())
+        format!("{}, at most {MAX_BALANCERS}", balancers.parts.len())
     })?;
     let ring: Vec<u32> = elements("ring", &balancers.tables.ring)?;
     let targets = elements::<Target>("targets", &balancers.tables.targets)?.len();
     let named: usize = balancers.parts.iter().map(|part| part.targets.len()).sum();
-    ensure(targets == named, "targets", || format!("{targets} where the balancers name {named}"))?;
+    ensure(targets == named, "targets", || format!("{targets} where the balancers refer to {named}"))?;
     let sound = |slot: &u32| *slot == NO_TARGET || (*slot as usize) < targets;
-    ensure(ring.iter().all(sound), "ring", || format!("a slot points behind the {targets} targets"))?;
+    ensure(ring.iter().all(sound), "ring", || format!("a slot points past the {targets} targets"))?;
     let slots: usize = balancers.parts.iter().map(|part| part.vips.len()).sum();
     for (key, vip) in vips(plan)? {
         let end = u64::from(vip.ring) + u64::from(vip.mask) + 1;

@@ -70,7 +70,7 @@ fn a_foreign_program_is_named_with_its_mode_and_the_way_out() {
     let Some(network) = Network::new("other") else { return };
     for (mode, word) in [("xdpdrv", "Native"), ("xdpgeneric", "Generic")] {
         let (id, policy) = refused(&network, mode, "xsk_def_xdp_prog.o");
-        let named = format!("(id {id}, mode {word}, xsk_def_prog): it is not displaced; remove it");
+        let named = format!("(id {id}, mode {word}, xsk_def_prog), which Sluice does not replace: remove it");
         assert!(policy.detail.contains(&named), "{}", policy.detail);
         assert!(policy.detail.contains("`ip link set dev wan xdp off`"), "{}", policy.detail);
     }

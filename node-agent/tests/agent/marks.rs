@@ -39,7 +39,7 @@ fn a_driver_without_room_for_marks_is_told_with_its_interface_until_none_is_aske
             }
         };
         assert_eq!(note.reason, "MarkNotPossible");
-        assert!(note.detail.starts_with("interface wan: packets pass without their mark"), "{}", note.detail);
+        assert!(note.detail.starts_with("interface wan: packets pass unmarked"), "{}", note.detail);
 
         operator.plan(2, &drops_ping(2, "wan"));
         assert_eq!(operator.verdict(2).await.policies[0].notes, []);

@@ -43,7 +43,7 @@ pub fn admit_protection(found: &XdpProtection) -> Result<Protection, Vec<Validat
     validator.require(
         targets.as_ref().is_none_or(|targets| !targets.cidrs.is_empty()),
         "spec.targets",
-        "no prefix is named: write cidrs, or remove targets to protect every destination",
+        "no prefix is set: write cidrs, or remove targets to protect every destination",
     );
     let hold_down = hold_down.as_ref().and_then(|text| duration(text, "spec.holdDown", &mut validator));
     let hold_down = hold_down.unwrap_or(DEFAULT_HOLD_DOWN);

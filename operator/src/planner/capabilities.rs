@@ -104,8 +104,8 @@ fn without_contents(class: &Class, plan: &NodePlan, sets: &Sets) -> Option<Missi
     let missing = plan.sets.iter().find(|name| !sets.contains_key(*name))?;
     let filter = class.filters.iter().find(|filter| filter.sets().any(|name| name == missing))?;
     let message = format!(
-        "XdpFilter/{}: uses the set \"{missing}\", which has no contents since the operator was started: see its status, or \
-         make it again if it was deleted",
+        "XdpFilter/{}: uses the set \"{missing}\", which has not been loaded since the operator started: check its \
+         status, or recreate it if it was deleted",
         filter.object.name
     );
     Some(MissingCapability { uid: filter.object.uid.clone(), reason: reason::UNKNOWN_SET, message })
@@ -116,12 +116,12 @@ fn needs_tcx(filter: &Filter) -> Option<MissingCapability> {
     let (reason, what, instead) = match filter.hook {
         Hook::TcIngress => (reason::HOOK_REFUSED, "attach.hook TcIngress", "use hook Xdp"),
         Hook::TcEgress => (reason::HOOK_REFUSED, "attach.hook TcEgress", "use hook Xdp"),
-        Hook::Xdp if marks() => (reason::MARKS_REFUSED, "action Mark", "remove rules with it"),
+        Hook::Xdp if marks() => (reason::MARKS_REFUSED, "action Mark", "remove the Mark rules"),
         Hook::Xdp => return None,
     };
     let message = format!(
-        "XdpFilter/{}: {what} needs tcx, which Linux has from 6.6 on and this node's kernel has not: {instead}, or \
-         select other nodes",
+        "XdpFilter/{}: {what} needs tcx (Linux 6.6 or later), which this node's kernel lacks: {instead}, or select \
+         other nodes",
         filter.object.name
     );
     Some(MissingCapability { uid: filter.object.uid.clone(), reason, message })
@@ -134,8 +134,8 @@ fn confirms(filter: &Filter, reads: Schema) -> Option<MissingCapability> {
     }
     filter.rollout.as_ref()?.confirm_timeout?;
     let message = format!(
-        "XdpFilter/{}: rollout.confirmTimeout needs encoding {} of plans, and this node's agent reads {reads}: update the \
-         agent, remove the field, or select other nodes",
+        "XdpFilter/{}: rollout.confirmTimeout needs plan encoding {}, and this node's agent reads {reads}: upgrade \
+         the agent, remove the field, or select other nodes",
         filter.object.name,
         Schema::V3,
     );
@@ -167,8 +167,8 @@ fn too_many_prefixes(class: &Class, plan: &NodePlan, sets: &Sets, limit: u64) ->
         weight(named.iter().copied(), sets) > limit
     })?;
     let message = format!(
-        "XdpFilter/{}: brings the node to {total} prefixes of address sets (IPv6 ones counted six times), and it takes \
-         {limit}: shorten lists, give its agent more memory, or select fewer nodes",
+        "XdpFilter/{}: brings the node to {total} prefixes of address sets (an IPv6 prefix counts as six), and the \
+         limit is {limit}: shorten the lists, give the agent more memory, or select fewer nodes",
         over.object.name
     );
     Some(MissingCapability { uid: over.object.uid.clone(), reason: reason::TOO_MANY_PREFIXES, message })

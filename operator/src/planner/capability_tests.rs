@@ -168,7 +168,7 @@ fn a_node_that_had_an_earlier_version_keeps_its_plan_until_it_can_take_a_newer_o
     }
     let (reason, message) = operator.withheld("old", "edge").expect("refused");
     assert_eq!(reason, "MarksRefused");
-    assert!(message.contains("remove rules with it, or select other nodes"), "{message}");
+    assert!(message.contains("remove the Mark rules, or select other nodes"), "{message}");
     assert_eq!(operator.withheld("old", "more"), Some((reason, message)), "and this is why it has no newer");
     operator.greet("old", ALL);
     operator.plan();
@@ -215,7 +215,7 @@ fn more_rules_than_an_agent_takes_are_refused_with_number_and_bound() {
     assert_eq!(operator.has("small"), names(&["a 1"]));
     let (reason, message) = operator.withheld("small", "b").expect("refused");
     assert_eq!(reason, "TooManyRules");
-    assert!(message.contains("to 10 rules and default actions, and it holds 8"), "{message}");
+    assert!(message.contains("to 10 rules and default actions, and the limit is 8"), "{message}");
     assert!(message.contains("remove at least 2 rules"), "{message}");
 }
 
@@ -233,7 +233,7 @@ fn a_set_that_outgrows_a_node_stays_what_it_was_there() {
     }
     let (reason, message) = operator.withheld("small", "edge").expect("refused");
     assert_eq!(reason, "TooManyPrefixes");
-    assert!(message.contains("to 22 prefixes") && message.contains("takes 20"), "{message}");
+    assert!(message.contains("to 22 prefixes") && message.contains("the limit is 20"), "{message}");
     operator.save(&[edge, set("bad", 7, 2)]);
     assert_eq!(operator.has("small"), names(&["edge 1"]));
 }
@@ -266,7 +266,7 @@ fn a_set_without_contents_costs_a_new_node_its_filter_and_nothing_else() {
     assert_eq!(operator.has("new"), names(&["more 1"]));
     let (reason, message) = operator.withheld("new", "edge").expect("refused");
     assert_eq!(reason, "UnknownSet");
-    assert!(message.contains("the set \"bad\", which has no contents"), "{message}");
+    assert!(message.contains("the set \"bad\", which has not been loaded"), "{message}");
 }
 
 #[test]
@@ -294,7 +294,7 @@ fn what_goes_over_a_bound_is_refused_and_nothing_else() {
         assert_eq!(operator.withheld(node, "f-63"), None);
         let (reason, message) = operator.withheld(node, "f-65").expect("refused");
         assert_eq!(reason, "Invalid");
-        assert!(message.starts_with("XdpFilter/f-65: is filter 65 of the node"), "{message}");
+        assert!(message.starts_with("XdpFilter/f-65: brings the node to 65 filters"), "{message}");
     }
     assert_eq!(operator.planned.rejections.len(), 2);
     // The rest goes on, and what was too much has its place once there is room.
@@ -319,7 +319,7 @@ fn what_is_in_force_is_not_pushed_out_by_what_comes_before_it() {
     for name in ["a", "f-63"] {
         let (reason, message) = operator.withheld("new", name).expect("withheld");
         assert_eq!(reason, "Invalid", "{name}");
-        assert!(message.starts_with("XdpFilter/f-63: is filter 65 of the node"), "{message}");
+        assert!(message.starts_with("XdpFilter/f-63: brings the node to 65 filters"), "{message}");
     }
 }
 
@@ -381,10 +381,7 @@ fn what_the_encoding_before_cannot_say_is_a_limit_of_its_agents() {
     assert_eq!(operator.has("old"), names(&["edge 1"]));
     let (reason, message) = operator.withheld("old", "tried").expect("refused");
     assert_eq!(reason, "UnknownSchema");
-    assert!(
-        message.contains("needs encoding 3 of plans, and this node's agent reads 2: update"),
-        "{message}"
-    );
+    assert!(message.contains("needs plan encoding 3, and this node's agent reads 2: upgrade"), "{message}");
     // One that has an earlier version goes on with it.
     operator.save(&[tried("edge", 1), filter("other", "Xdp", 1)]);
     assert_eq!(operator.has("old"), names(&["edge 1"]));

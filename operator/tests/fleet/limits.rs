@@ -33,7 +33,7 @@ async fn a_kernel_without_tcx_is_not_sent_what_needs_it() {
     assert_eq!(
         said,
         "False Rejected 1 of 2 nodes enforce generation 2, 1 rejected it; old: HookRefused: XdpFilter/edge: attach.hook \
-         TcEgress needs tcx, which Linux has from 6.6 on and this node's kernel has not: use hook Xdp, or select other nodes"
+         TcEgress needs tcx (Linux 6.6 or later), which this node's kernel lacks: use hook Xdp, or select other nodes"
     );
     has(&mut new, &[("edge", 2)]).await;
     // Neither the new version nor anything beside it.
@@ -65,7 +65,10 @@ async fn a_set_that_outgrows_a_node_is_not_sent_there() {
         said.contains("1 of 2 nodes have its current addresses, 1 rejected it; small: TooManyPrefixes"),
         "{said}"
     );
-    assert!(said.contains("brings the node to 8 prefixes") && said.contains("it takes 7: shorten"), "{said}");
+    assert!(
+        said.contains("brings the node to 8 prefixes") && said.contains("the limit is 7: shorten"),
+        "{said}"
+    );
     operator.ready("xdpfilter-edge", "True Programmed 2 of 2 nodes").await;
     operator.save("bad.yaml", &set("192.0.2.0/24 198.51.100.0/24"));
     operator.ready("xdpaddressset-bad", "True Programmed 2 of 2 nodes").await;

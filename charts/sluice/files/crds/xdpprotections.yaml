@@ -211,7 +211,7 @@ spec:
                     x-kubernetes-list-type: atomic
                 type: object
                 x-kubernetes-validations:
-                - message: "no prefix is named: write cidrs, or remove targets to protect every destination"
+                - message: "no prefix is set: write cidrs, or remove targets to protect every destination"
                   rule: has(self.cidrs) && self.cidrs.size() > 0
               threshold:
                 description: When traffic to a host or prefix counts as a flood.
@@ -415,7 +415,7 @@ spec:
         title: XdpProtection
         type: object
         x-kubernetes-validations:
-        - message: "the name is longer than 63 characters, which counters and metrics carry: shorten it"
+        - message: "the name is longer than 63 characters, the limit for counters and metrics: shorten it"
           rule: self.metadata.name.size() <= 63
     served: true
     storage: true

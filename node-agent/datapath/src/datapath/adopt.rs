@@ -74,7 +74,7 @@ impl Datapath {
                     member.params = Some(params);
                     return;
                 }
-                Err(error) => tracing::info!(%error, "a pinned program is not the plan's"),
+                Err(error) => tracing::info!(%error, "a pinned program does not match the plan"),
             }
         }
     }

@@ -51,10 +51,10 @@ impl Datapath {
         self.offered.clear();
         let (places, owned) = (self.pinned.set_places(), &self.state.set_places);
         if let Err(error) = places.put(&self.sets, owned).and_then(|()| places.keep(owned)) {
-            tracing::error!(%error, "an address set of the plan in force is not as it was");
+            tracing::error!(%error, "an address set of the active plan has changed in the kernel");
         }
         if let Err(error) = self.remove_unused_pins() {
-            tracing::warn!(%error, "pins of a refused plan stay until the next one");
+            tracing::warn!(%error, "cannot remove the pins of a rejected plan; they remain until the next plan");
         }
     }
 

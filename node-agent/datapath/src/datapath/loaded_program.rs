@@ -67,7 +67,7 @@ impl LoadedProgram {
         match cost::ns_per_packet(self.program.fd(), self.program.hook()) {
             Ok(cost) => Some(*self.cost.get_or_init(|| cost)),
             Err(error) => {
-                tracing::warn!(%error, "what a packet costs cannot be measured");
+                tracing::warn!(%error, "cannot measure the per-packet cost");
                 None
             }
         }

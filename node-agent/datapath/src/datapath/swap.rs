@@ -224,7 +224,7 @@ impl Datapath {
     fn roll_back(&mut self, undo: Vec<Undo>) {
         for step in undo.into_iter().rev() {
             if let Err(error) = self.step_back(step) {
-                tracing::error!(%error, "an interface does not go back to its former program");
+                tracing::error!(%error, "cannot roll an interface back to its previous program");
             }
         }
     }

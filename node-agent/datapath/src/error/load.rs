@@ -14,7 +14,7 @@ pub enum LoadError {
     #[error("the embedded object: {0}")]
     Object(String),
     /// The verifier refused, or a capability is missing (CAP_BPF, CAP_NET_ADMIN, CAP_PERFMON).
-    #[error("the kernel refuses the program: {log}")]
+    #[error("the kernel rejected the program: {log}")]
     Program {
         #[source]
         source: io::Error,

@@ -55,20 +55,22 @@ impl fmt::Display for Mismatch {
             Mismatch::Length { table, found, expected } => {
                 write!(f, "{table} has {found} elements, the plan has {expected}")
             }
-            Mismatch::Constant { field } => write!(f, "the constant {field} is another than the plan's"),
+            Mismatch::Constant { field } => write!(f, "the constant {field} differs from the plan"),
             Mismatch::OtherMap { id } => {
-                write!(f, "the program uses map {id}, which is none of those that were read")
+                write!(f, "the program uses map {id}, which is not among the maps that were read back")
             }
             Mismatch::ControlEndpoints => {
-                f.write_str("a control endpoint of the plan is not among the peers")
+                f.write_str("a control endpoint of the plan is missing from the control peers")
             }
             Mismatch::Tag { found, expected } => {
-                write!(f, "the program's tag is {found}, loaded was {expected}")
+                write!(f, "the program's tag is {found}, expected {expected}")
             }
             Mismatch::OtherProgram { found, expected } => {
                 write!(f, "the link runs program {found}, the plan's is {expected}")
             }
-            Mismatch::OtherSet { set } => write!(f, "the place of the address set {set} holds another"),
+            Mismatch::OtherSet { set } => {
+                write!(f, "the slot of the address set {set} holds a different set")
+            }
             Mismatch::PlanHash { found, expected } => {
                 write!(f, "the plan's hash is {found}, expected {expected}")
             }

@@ -80,7 +80,7 @@ fn made_of(
         return Ok(Vec::new());
     }
     if bounds[0].start != 0 || !bounds.is_sorted_by(|one, next| one.start < next.start) {
-        let problem = format!("intervals of dimension {dimension} are not in order from 0 on");
+        let problem = format!("intervals of dimension {dimension} are not in ascending order from 0");
         return Err(LoadError::Plan { table, problem });
     }
     Ok(bytemuck::cast_slice(&make(&bounds).unwrap_or_default()).to_vec())

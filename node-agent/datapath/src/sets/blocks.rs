@@ -35,7 +35,7 @@ impl Blocks {
         let id = bpf::map_info(map.as_fd())?.id;
         let blocks = Blocks { map, id, bytes: layout.bytes().len() as u64 };
         if !blocks.holds(layout)? {
-            return Err(io::Error::new(io::ErrorKind::InvalidData, "the kernel holds other bytes"));
+            return Err(io::Error::new(io::ErrorKind::InvalidData, "the contents in the kernel differ"));
         }
         Ok(blocks)
     }

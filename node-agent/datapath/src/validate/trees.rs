@@ -56,9 +56,9 @@ impl Sizes {
             format!("{bits}, {wide_words} words wide")
         })?;
         ensure(ranks == *entries, "ranks", || format!("{ranks} for {entries} entries"))?;
-        ensure(*children <= MAX_CHILDREN, "children", || format!("{children} where {MAX_CHILDREN} fit"))?;
+        ensure(*children <= MAX_CHILDREN, "children", || format!("{children}, at most {MAX_CHILDREN}"))?;
         ensure(records.iter().all(|records| *records <= MAX_RECORDS), "records", || {
-            format!("{records:?} where {MAX_RECORDS} fit")
+            format!("{records:?}, at most {MAX_RECORDS}")
         })
     }
 
@@ -94,5 +94,5 @@ fn check_trees(sizes: &Sizes, of: usize, roots: &[u32], nodes: &[Node], children
         below.dedup();
         level = below;
     }
-    ensure(level.is_empty(), "nodes", || format!("a way of more than {MAX_DEPTH}"))
+    ensure(level.is_empty(), "nodes", || format!("a path deeper than {MAX_DEPTH}"))
 }

@@ -20,14 +20,17 @@ fn a_program_over_a_bound_is_refused_before_any_link_runs_it() {
         let wide = ProgramLimits::default();
         let large = compile(&[filter("edge", &["eth0"], vec![drop_source("203.0.113.0/24"), drop_port(7)])]);
         for (bounds, limit, what) in [
-            (ProgramLimits { verified_instructions, ..wide }, verified_instructions, "for the verifier"),
+            (ProgramLimits { verified_instructions, ..wide }, verified_instructions, "verifier instructions"),
             (ProgramLimits { jited_bytes, ..wide }, jited_bytes, "bytes of machine code"),
         ] {
             datapath = datapath.with_program_bounds(bounds);
             let error = datapath.apply(&large, &eth).expect_err("a larger program");
             assert_eq!(error.reason(), reason::PROGRAM_TOO_LARGE);
             let said = error.to_string();
-            assert!(said.contains(what) && said.contains(&format!("an agent takes {limit}:")), "{said}");
+            assert!(
+                said.contains(what) && said.contains(&format!("the agent's limit is {limit}:")),
+                "{said}"
+            );
             assert_eq!(datapath.plan_hash(), Some(small.hash()));
             assert_eq!(std::fs::read_dir(world.root().join("programs")).unwrap().count(), 1);
             Wire::on("xeth0").send(&udp(7, b"dropped as before"));

@@ -150,11 +150,7 @@ fn a_filter_whose_marks_find_no_room_says_where_until_another_program_runs_there
         let applied = datapath.interfaces_changed(&eth).unwrap().expect("a plan is in force");
         let [[note], []] = notes(&applied)[..] else { panic!("one of one policy: {:?}", applied.policies) };
         assert_eq!(note.reason, "MarkNotPossible");
-        assert!(
-            note.detail.starts_with("interface eth0: packets pass without their mark"),
-            "{}",
-            note.detail
-        );
+        assert!(note.detail.starts_with("interface eth0: packets pass unmarked"), "{}", note.detail);
         assert!(applied.policies.iter().all(|policy| policy.problems.is_empty()), "it filters as it should");
 
         let edited = compile(&[marking(vec![mark(7, 2, 3)])]);

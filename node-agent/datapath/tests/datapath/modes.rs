@@ -27,7 +27,7 @@ fn a_program_is_not_taken_off_where_none_could_follow() {
         let refused = apply(&["eth0", "br0"], AttachMode::Generic);
         let problem = &refused.policies[0].problems[0];
         assert_eq!(problem.reason, "AttachRefused");
-        assert!(problem.detail.contains("above it"), "{}", problem.detail);
+        assert!(problem.detail.contains("an upper interface"), "{}", problem.detail);
         assert_eq!(attached(both[0].ifindex).unwrap(), Some(running));
 
         // The bridge's goes with the first of these.
@@ -38,7 +38,7 @@ fn a_program_is_not_taken_off_where_none_could_follow() {
 
         apply(&["br0"], AttachMode::Auto);
         let late = apply(&["eth0", "br0"], AttachMode::Auto);
-        assert!(late.policies[0].problems[0].detail.contains("above it"), "{:?}", late.policies);
+        assert!(late.policies[0].problems[0].detail.contains("an upper interface"), "{:?}", late.policies);
     });
 }
 
@@ -76,7 +76,7 @@ fn auto_leaves_a_program_behind_the_driver_and_says_how_to_move_it() {
         apply(AttachMode::Generic);
         let note = apply(AttachMode::Auto).policies[0].notes[0].clone();
         assert_eq!(note.reason, "GenericFallback");
-        assert!(note.detail.contains("write Native, and then Auto again"), "{}", note.detail);
+        assert!(note.detail.contains("set attach.mode to Native and then back to Auto"), "{}", note.detail);
         apply(AttachMode::Native);
         assert_eq!(apply(AttachMode::Auto).policies[0].notes, []);
     });

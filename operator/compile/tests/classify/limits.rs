@@ -86,7 +86,10 @@ fn rules_that_only_differ_otherwise_are_refused_with_the_number() {
         rule.matches = Match { protocols: vec![1], icmp: vec![icmp], ..Match::default() };
     }
     let error = refusal(&[filter]).to_string();
-    assert!(error.starts_with("XdpFilter/alike: ") && error.contains("holds 1024 of these"), "{error}");
+    assert!(
+        error.starts_with("XdpFilter/alike: ") && error.contains("other fields, and the limit is 1024 "),
+        "{error}"
+    );
 }
 
 #[test]
@@ -128,7 +131,7 @@ fn a_node_holds_16384_ranges_of_ethernet_addresses() {
     over.rules[0].matches.destination_macs = vec![widest];
     assert!(compile(&ClassInput { filters: vec![&full], ..ClassInput::default() }).is_ok());
     let error = refusal(&[full, over]).to_string();
-    assert!(error.starts_with("XdpFilter/over: ") && error.contains("it holds 16384"), "{error}");
+    assert!(error.starts_with("XdpFilter/over: ") && error.contains("the limit is 16384"), "{error}");
 }
 
 #[test]
@@ -143,7 +146,10 @@ fn a_node_holds_32_different_patterns() {
     over.rules[0].matches.payload = vec![pattern(32)];
     assert!(compile(&ClassInput { filters: vec![&full], ..ClassInput::default() }).is_ok());
     let error = refusal(&[full, over]).to_string();
-    assert!(error.starts_with("XdpFilter/over: ") && error.contains("33 different patterns"), "{error}");
+    assert!(
+        error.starts_with("XdpFilter/over: ") && error.contains("33 distinct payload patterns"),
+        "{error}"
+    );
 }
 
 #[test]
