@@ -2,6 +2,7 @@
 
 mod args;
 mod compile;
+mod completion;
 mod connect;
 mod counters;
 mod detach;
@@ -31,13 +32,13 @@ mod why;
 
 use std::process::ExitCode;
 
-use clap::Parser;
+use clap::{CommandFactory, FromArgMatches};
 
 use crate::args::{Cli, Command, Get};
 use crate::output::is_closed_pipe;
 
 fn main() -> ExitCode {
-    match run(Cli::parse().check().unwrap_or_else(|error| error.exit())) {
+    match parse_and_run() {
         Ok(code) => code,
         // A closed pipe (`| head`) is no failure of ours.
         Err(error) if is_closed_pipe(&error) => ExitCode::SUCCESS,
@@ -46,6 +47,20 @@ fn main() -> ExitCode {
             ExitCode::FAILURE
         }
     }
+}
+
+/// Returns the whole command line: the commands of `Cli`, and `completion`, which describes them.
+fn definition() -> clap::Command {
+    Cli::command().subcommand(completion::command())
+}
+
+fn parse_and_run() -> anyhow::Result<ExitCode> {
+    let matches = definition().get_matches();
+    if let Some(args) = matches.subcommand_matches(completion::NAME) {
+        return completion::run(definition(), args).map(|()| ExitCode::SUCCESS);
+    }
+    let cli = Cli::from_arg_matches(&matches).map_err(|error| error.format(&mut definition()));
+    run(cli.and_then(Cli::check).unwrap_or_else(|error| error.exit()))
 }
 
 fn run(cli: Cli) -> anyhow::Result<ExitCode> {
