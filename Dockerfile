@@ -1,9 +1,11 @@
-# Three images with one static program each. The programs are built outside, with the same toolchain as everything
-# else, by `make image`, which also packs these stages where no container engine runs; with one:
+# Three images with one static program each. `make static` builds the programs, and a container engine packs them:
 #
-#   docker build --target agent --tag sluice-agent --build-arg BIN=target/x86_64-unknown-linux-gnu/release .
+#   docker build --target agent --tag sluice-agent .
 #
-# e2e/cluster/images.py understands FROM scratch, ARG, LABEL, COPY, USER and ENTRYPOINT in their exec form, no more.
+# On arm64, add --build-arg BIN=target/aarch64-unknown-linux-gnu/release. .dockerignore admits only these two directories.
+#
+# `make image` packs the same stages without an engine. Its script, e2e/cluster/images.py, supports only FROM scratch, ARG, LABEL,
+# COPY, USER and the exec form of ENTRYPOINT.
 
 FROM scratch AS operator
 ARG BIN=target/x86_64-unknown-linux-gnu/release

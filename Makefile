@@ -1,10 +1,12 @@
 # Thin names for commands that can be run by hand just as well.
 # CARGO_TARGET_DIR, SLUICE_CACHE (see setup.sh) and the usual cargo variables are respected.
 .DEFAULT_GOAL := help
-.PHONY: help setup build demo demo-up demo-down build-tests test test-full test-kernels test-upgrade verify fix generate fuzz fuzz-decoders soak bench bench-protection bench-scale image clean
+.PHONY: help setup build demo demo-up demo-down build-tests test test-full test-dist test-kernels test-upgrade verify fix generate fuzz fuzz-decoders soak bench bench-protection bench-scale static image dist clean
 
 TARGET_DIR := $(or $(CARGO_TARGET_DIR),target)
 ARCH := $(shell uname -m)-unknown-linux-gnu
+STATIC := $(TARGET_DIR)/$(ARCH)/release
+DIST := $(TARGET_DIR)/dist
 PYTHON := $(or $(SLUICE_CACHE),$(or $(XDG_CACHE_HOME),$(HOME)/.cache)/sluice)/tools/python/bin/python
 # For suites whose tests own the machine in turn.
 ALONE := --test-threads=1 --nocapture
@@ -41,9 +43,18 @@ build-tests: ## build every program and test
 test: build-tests ## unit, property and differential tests, the real kernel, an API server, one Helm install (TESTS=filter)
 	cargo nextest run --workspace $(TESTS)
 
-test-full: build-tests ## also the long fault, upgrade and simulation suites
+test-full: build-tests ## also the long fault, upgrade and simulation suites, and a build of the Dockerfile
+	./setup.sh images
 	cargo nextest run --workspace --profile full $(TESTS)
 	cargo test --workspace --doc
+	packaging/tests/dockerfile.sh $(TARGET_DIR)/debug
+
+test-dist: dist ## install the tarball, the .deb and `cargo install --git` outside the checkout, and drop packets with each
+	./setup.sh images packages
+	packaging/tests/archives.sh $(DIST)
+	packaging/tests/deb.sh $(DIST)/sluice_*.deb
+	packaging/tests/dockerfile.sh $(STATIC)
+	packaging/tests/cargo-install.sh $(TARGET_DIR)
 
 test-kernels: ## programs, NIC drivers and examples under Debian's 6.1 and 6.12 in qemu (KERNELS=6.1, TESTS=filter)
 	./setup.sh kernels
@@ -105,10 +116,17 @@ bench-scale: ## measure the operator with 5,000 agents, and update the docs (SCA
 	# Agents keep their memory, as each would on a machine of its own; the operator's process is not told.
 	ulimit -n 20000 && _RJEM_MALLOC_CONF=dirty_decay_ms:10000 cargo run -q --release --bin bench-scale -- $(or $(SCALE),--write docs/performance)
 
-image: ## build the operator, agent and CLI images in TARGET/images, without a container engine
+static: ## build the operator, agent and CLI as static release programs
 	./setup.sh build
-	RUSTFLAGS="-C target-feature=+crt-static" cargo build --release --target $(ARCH)
-	e2e/cluster/images.py $(TARGET_DIR)/$(ARCH)/release $(TARGET_DIR)/images
+	RUSTFLAGS="-C target-feature=+crt-static" CARGO_PROFILE_RELEASE_DEBUG=false \
+		cargo build --locked --release --target $(ARCH) --bin sluice-operator --bin sluice-agent --bin kubectl-sluice
+
+image: static ## build the operator, agent and CLI images in TARGET/images, without a container engine
+	e2e/cluster/images.py $(STATIC) $(TARGET_DIR)/images
+
+dist: static ## build a tarball, a .deb, the packaged chart and a krew manifest in TARGET/dist (DIST_URL=download address)
+	./setup.sh dist
+	packaging/dist.sh $(STATIC) $(DIST)
 
 clean: ## remove what was built; the cache outside the tree stays
 	cargo clean

@@ -1,15 +1,18 @@
 #!/usr/bin/env bash
 # Everything that building and testing Sluice needs on a Debian 12 machine with rustup.
 #
-#   ./setup.sh [build|test|verify|generate|kernels|bench|fuzz]…      default: the first three
+#   ./setup.sh [build|test|verify|generate|kernels|bench|fuzz|dist|images|packages]…      default: the first three
 #
 #     build    Rust for the kernel side (a compiler with the sources of core, LLVM, bpf-linker), network tools
-#     test     build, cargo-nextest, tshark, sFlow collectors, and a real Kubernetes with runc and CNI plugins
+#     test     build, cargo-nextest, promtool, tshark, sFlow collectors, and a real Kubernetes with runc and CNI plugins
 #     verify   generate, cargo-deny and shellcheck
 #     generate Python tools: PyYAML, ruff, mypy
 #     kernels  build, and qemu and AppArmor's tools for guests with Debian's kernels
 #     bench    build, and what Sluice is measured beside: xdp-filter, nft, iptables
 #     fuzz     build, and a C++ compiler, for libFuzzer
+#     dist     the tools that make packages: dpkg-deb, envsubst, Helm
+#     images   buildah, to test the Dockerfile
+#     packages the tools that test packages: systemd-analyze, ping, git
 #
 # Safe to run again: what is there is left alone, and then nothing needs root or the network.
 # What is expensive to make is kept outside the tree, in ${SLUICE_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/sluice}.
@@ -52,8 +55,11 @@ Install by hand:
            cargo install bpf-linker@$BPF_LINKER (its LLVM must not be older than that of rustc),
            ip, bpftool, ethtool, tcpdump
   test     Go >= $GO_MIN, runc, the CNI plugins in /usr/lib/cni, socat, openssl, python3, iptables, nft, xdp-loader, tshark,
-           sfcapd, nfdump, sfacctd
+           sfcapd, nfdump, sfacctd, promtool
   verify   shellcheck, python3 with venv
+  dist     dpkg-deb, envsubst, strip, helm
+  images   buildah
+  packages systemd-analyze, ping, git
   kernels  Debian 12 only: it boots Debian's kernel packages
 TEXT
   exit 1
@@ -159,20 +165,39 @@ sflow_collectors() {
   if [ ${#services[@]} -gt 0 ] && [ -d /run/systemd/system ]; then quietly systemctl disable --now "${services[@]}"; fi
 }
 
+# Debian ships promtool with the Prometheus server. Installing that package would start the server, so it is only unpacked.
+promtool_from_debian() {
+  ! command -v promtool >/dev/null || return 0
+  step "promtool"
+  local folder=$CACHE/tools/promtool
+  rm -rf "$folder"
+  mkdir -p "$folder" "${CARGO_HOME:-$HOME/.cargo}/bin"
+  [ -n "${UPDATED:-}" ] || [ "$(id -u)" != 0 ] || { apt update; UPDATED=1; }
+  (cd "$folder" && apt download prometheus)
+  dpkg-deb --fsys-tarfile "$folder"/prometheus_*.deb | tar --extract --directory "$folder" ./usr/bin/promtool
+  rm "$folder"/prometheus_*.deb
+  ln -sf "$folder/usr/bin/promtool" "${CARGO_HOME:-$HOME/.cargo}/bin/"
+}
+
+cluster_binaries() {
+  go_toolchain
+  "$ROOT/e2e/cluster/binaries.sh" --there || {
+    step "Kubernetes, etcd, containerd and Helm (several minutes, once)"
+    "$ROOT/e2e/cluster/binaries.sh"
+  }
+}
+
 setup_test() {
   setup_build
   cargo_tool nextest $NEXTEST
   if on_debian; then
     packages "a real Kubernetes" "${TEST_PACKAGES[@]}"
     sflow_collectors
+    promtool_from_debian
   else
-    commands runc socat openssl python3 iptables nft ping xdp-loader tshark sfcapd nfdump sfacctd
+    commands runc socat openssl python3 iptables nft ping xdp-loader tshark sfcapd nfdump sfacctd promtool
   fi
-  go_toolchain
-  "$ROOT/e2e/cluster/binaries.sh" --there || {
-    step "Kubernetes, etcd, containerd and Helm (several minutes, once)"
-    "$ROOT/e2e/cluster/binaries.sh"
-  }
+  cluster_binaries
 }
 
 setup_generate() {
@@ -210,13 +235,26 @@ setup_fuzz() {
   if on_debian; then packages "fuzzing" "${FUZZ_PACKAGES[@]}"; else commands c++; fi
 }
 
+setup_dist() {
+  if on_debian; then packages "packaging" binutils gettext-base; else commands dpkg-deb envsubst strip helm; fi
+  command -v helm >/dev/null || cluster_binaries
+}
+
+setup_images() {
+  if on_debian; then packages "building images" buildah; else commands buildah; fi
+}
+
+setup_packages() {
+  if on_debian; then packages "testing packages" systemd iputils-ping git; else commands systemd-analyze ping git; fi
+}
+
 main() {
   local parts=("$@") part
   [ $# -gt 0 ] || parts=(test verify)
   for part in "${parts[@]}"; do
     case $part in
-      build | test | verify | generate | kernels | bench | fuzz) ;;
-      *) sed -n '2,15s/^# \{0,1\}//p' "$0" >&2; exit 2 ;;
+      build | test | verify | generate | kernels | bench | fuzz | dist | images | packages) ;;
+      *) sed -n '2,18s/^# \{0,1\}//p' "$0" >&2; exit 2 ;;
     esac
   done
   mkdir -p "$CACHE"

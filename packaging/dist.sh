@@ -1,0 +1,45 @@
+#!/usr/bin/env bash
+# dist.sh BIN OUT: packages the static programs in the directory BIN, and writes the result to the directory OUT.
+#
+# DIST_URL is the address under which you will publish the files. The krew manifest links to the tarball there.
+set -euo pipefail
+umask 022
+[ $# = 2 ] || { echo "usage: dist.sh BIN OUT" >&2; exit 2; }
+bin=$(readlink -f "$1") destination=$(readlink -m "$2")
+cd "$(dirname "$(readlink -f "$0")")/.."
+
+workspace_field() { sed -n "s/^$1 = \"\(.*\)\"$/\1/p" Cargo.toml; }
+VERSION=$(workspace_field version)
+HOMEPAGE=$(workspace_field repository)
+ARCH=$(dpkg --print-architecture)
+NAME=sluice-$VERSION-linux-$ARCH
+DIST_URL=${DIST_URL:-$HOMEPAGE/releases/v$VERSION}
+export VERSION HOMEPAGE ARCH NAME DIST_URL
+
+scratch=$(mktemp -d)
+trap 'rm -rf "$scratch"' EXIT
+tree=$scratch/$NAME out=$scratch/out
+mkdir -p "$out" "$tree"/{bin,completions}
+
+for program in kubectl-sluice sluice-operator sluice-agent; do
+  strip -o "$tree/bin/$program" "$bin/$program"
+done
+install packaging/kubectl_complete-sluice "$tree/bin"
+for shell in bash zsh fish; do
+  "$tree/bin/kubectl-sluice" completion "$shell" >"$tree/completions/kubectl-sluice.$shell"
+done
+install -D -m 644 -t "$tree/systemd" packaging/systemd/*
+install -D -m 644 -t "$tree/examples" docs/examples/*
+install -m 644 LICENSE "$tree"
+
+tar --create --gzip --sort=name --owner=0 --group=0 --numeric-owner --file "$out/$NAME.tar.gz" --directory "$scratch" "$NAME"
+packaging/deb/build.sh "$tree" "$out"
+"$(command -v helm || echo e2e/cluster/helm)" package charts/sluice --destination "$out" >/dev/null
+SHA256=$(sha256sum <"$out/$NAME.tar.gz" | cut -d' ' -f1) envsubst <packaging/krew.yaml >"$out/sluice.yaml"
+(cd "$out" && sha256sum -- *) >"$scratch/SHA256SUMS"
+
+# Only the files of an earlier run are removed, in case OUT holds others.
+mkdir -p "$destination"
+rm -f "$destination"/{sluice-*.tar.gz,sluice-*.tgz,sluice_*.deb}
+mv "$out"/* "$scratch/SHA256SUMS" "$destination"
+du -h "$destination"/*
