@@ -1,4 +1,4 @@
-//! The flags that every process has.
+//! The logging and tracing flags of every program.
 
 use std::time::Duration;
 
@@ -7,13 +7,13 @@ use clap::{Args, ValueEnum};
 #[derive(Clone, Debug, Default, Args)]
 #[command(next_help_heading = "Logs and traces")]
 pub struct TelemetryArgs {
-    /// How logs are written: auto is text on a terminal and JSON elsewhere
+    /// Log format; auto is text on a terminal and JSON elsewhere
     #[arg(long, env = "SLUICE_LOG_FORMAT", value_enum, default_value_t)]
     pub log_format: Format,
-    /// What is logged, as debug or info,sluice_client=trace [default: info]
+    /// Log level, such as debug or info,sluice_client=trace [default: info]
     #[arg(long, env = "RUST_LOG", value_name = "DIRECTIVES")]
     pub log_level: Option<String>,
-    /// OpenTelemetry collector that traces of edits go to (OTLP over gRPC), as http://127.0.0.1:4317 [default: none]
+    /// OTLP/gRPC endpoint for traces of policy changes, such as http://127.0.0.1:4317 [default: none]
     #[arg(long, env = "SLUICE_OTLP_ENDPOINT", value_name = "URL")]
     pub otlp_endpoint: Option<String>,
 }
@@ -26,18 +26,18 @@ pub enum Format {
     Text,
 }
 
-/// Another level for a process that runs.
+/// Changes the log level of a running process.
 #[derive(Clone, Debug, Args)]
 pub struct LevelArgs {
-    /// What is to be logged, as debug or info,sluice_client=trace; without it the present level is shown
+    /// New log level, such as debug or info,sluice_client=trace; omit it to show the current level
     pub directives: Option<String>,
-    /// After this it is as usual again, as 90s or 15m
+    /// Restore the configured level after this time, such as 90s or 15m
     #[arg(long = "for", value_name = "TIME", default_value = "15m", value_parser = duration, conflicts_with = "keep")]
     pub lasts: Duration,
-    /// Until the process ends
+    /// Keep the level until the process exits
     #[arg(long, requires = "directives")]
     pub keep: bool,
-    /// As usual again, at once
+    /// Restore the configured level now
     #[arg(long, conflicts_with_all = ["directives", "keep"])]
     pub reset: bool,
 }

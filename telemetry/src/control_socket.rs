@@ -49,7 +49,7 @@ async fn listen(socket: &Path) -> io::Result<UnixListener> {
         DirBuilder::new().recursive(true).mode(0o700).create(directory)?;
     }
     if UnixStream::connect(socket).await.is_ok() {
-        return Err(io::Error::new(io::ErrorKind::AddrInUse, "another process that runs listens there"));
+        return Err(io::Error::new(io::ErrorKind::AddrInUse, "another process is listening on it"));
     }
     match std::fs::remove_file(socket) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
@@ -66,7 +66,7 @@ async fn answer(level: &mut Level, stream: &mut UnixStream) -> io::Result<()> {
     let mut line = String::new();
     BufReader::new(&mut *stream).take(LONGEST).read_line(&mut line).await?;
     let order =
-        serde_json::from_str::<LevelRequest>(&line).map_err(|error| format!("this is no order: {error}"));
+        serde_json::from_str::<LevelRequest>(&line).map_err(|error| format!("invalid request: {error}"));
     let said = order.and_then(|order| level.take(order));
     let mut text = serde_json::to_string(&said)?;
     text.push('\n');
@@ -134,7 +134,7 @@ mod tests {
         let place = tempfile::tempdir().unwrap();
         let directory = place.path().join("state");
         let nobody = give(&args(None, 1, false), &directory).await.unwrap_err().to_string();
-        assert!(nobody.contains("nothing that runs here listens"), "{nobody}");
+        assert!(nobody.contains("no process is listening"), "{nobody}");
         std::fs::create_dir(&directory).unwrap();
         drop(std::os::unix::net::UnixListener::bind(directory.join(SOCKET)).unwrap());
 

@@ -11,20 +11,20 @@ pub enum TelemetryError {
         #[source]
         source: Box<dyn std::error::Error + Send + Sync>,
     },
-    #[error("logs of this process are begun already")]
+    #[error("logging is already initialised")]
     Begun,
 }
 
 /// Why a process cannot be told its level.
 #[derive(Debug, thiserror::Error)]
 pub enum ControlSocketError {
-    #[error("nothing that runs here listens at {socket}: {source}")]
+    #[error("no process is listening at {socket}: {source}")]
     Nobody {
         socket: PathBuf,
         #[source]
         source: std::io::Error,
     },
-    #[error("{socket}: the process hung up: only who runs it, or root, may change its level")]
+    #[error("{socket}: the process closed the connection: only its user or root may change its log level")]
     Refused { socket: PathBuf },
     #[error("{0}")]
     Wrong(String),

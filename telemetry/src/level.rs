@@ -40,7 +40,7 @@ pub struct Level {
 /// What is wrong with the directives, and what to write.
 pub fn parse(directives: &str) -> Result<EnvFilter, String> {
     EnvFilter::builder().parse(directives).map_err(|error| {
-        format!("\"{directives}\" says nothing of logs ({error}): write debug, or info,sluice_client=trace")
+        format!("\"{directives}\" is not a log level ({error}): write debug, or info,sluice_client=trace")
     })
 }
 
@@ -92,7 +92,7 @@ impl Level {
     fn log(&self, directives: &str) {
         let filter = parse(directives).expect("they were parsed before");
         if self.filter.reload(filter).is_ok() {
-            tracing::warn!(log_level = directives, usual = self.usual, "the log level is another");
+            tracing::warn!(log_level = directives, usual = self.usual, "log level changed");
         }
     }
 }

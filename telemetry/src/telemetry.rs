@@ -57,7 +57,7 @@ impl Telemetry {
         let directory = directory.to_owned();
         tokio::spawn(async move {
             let Err(error) = control_socket::serve(level, &directory).await;
-            tracing::warn!(directory = %directory.display(), %error, "the log level cannot be changed while this runs");
+            tracing::warn!(directory = %directory.display(), %error, "cannot open the control socket, so the log level cannot be changed at run time");
         });
     }
 
@@ -66,7 +66,7 @@ impl Telemetry {
         if let Some(provider) = self.provider
             && let Err(error) = provider.shutdown_with_timeout(LAST_SPANS)
         {
-            tracing::warn!(%error, "the last spans were not sent");
+            tracing::warn!(%error, "cannot export the last spans");
         }
     }
 }

@@ -74,5 +74,5 @@ fn the_level_of_running_processes_is_changed_for_a_while() {
 
     fleet.edges[0].agent.as_mut().unwrap().stop(PATIENCE).unwrap();
     let (code, said) = level(name, flag, at, "", 0);
-    assert!(code == 1 && said.contains("nothing that runs here listens"), "{said}");
+    assert!(code == 1 && said.contains("no process is listening"), "{said}");
 }
