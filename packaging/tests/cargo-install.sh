@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # cargo-install.sh TARGET-DIR: installs the CLI from the current commit with `cargo install --git`, and drops packets with it.
 # The build is unoptimized, so that it can reuse the dependencies in TARGET-DIR.
+# Cargo moves the program out of TARGET-DIR/debug. The next `cargo build` restores it.
 set -euo pipefail
 here=$(dirname "$(readlink -f "$0")")
 target=$(readlink -m "$1")
