@@ -7,13 +7,13 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use axum::Router;
 use axum::extract::State;
-use axum::http::{StatusCode, header};
+use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::IntoResponse;
 use axum::routing::get;
 use sluice_client::{AppliedVersion, LinkState, Telemetry};
 use sluice_plan::NodePlan;
 use sluice_proto::v1::{VerdictStage, Verdicts};
-use sluice_telemetry::Watchdog;
+use sluice_telemetry::{MetricsFormat, Watchdog};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -81,7 +81,7 @@ fn ready(held: &AppliedVersion, verdicts: &Verdicts, link: &LinkState) -> Result
     })
 }
 
-async fn metrics_text(State(view): State<HttpState>) -> impl IntoResponse {
+async fn metrics_text(State(view): State<HttpState>, headers: HeaderMap) -> impl IntoResponse {
     let rejected = view.verdicts.borrow().resources.iter().any(|plan| plan.stage() == VerdictStage::Rejected);
     let moment = MetricsSnapshot {
         telemetry: view.telemetry.borrow().clone(),
@@ -93,8 +93,8 @@ async fn metrics_text(State(view): State<HttpState>) -> impl IntoResponse {
         rejected,
         sampler: *view.sampler.borrow(),
     };
-    let content = [(header::CONTENT_TYPE, "application/openmetrics-text; version=1.0.0; charset=utf-8")];
-    (content, metrics::text(moment))
+    let format = MetricsFormat::negotiate(&headers);
+    ([(header::CONTENT_TYPE, format.content_type())], metrics::text(moment, format))
 }
 
 #[cfg(test)]

@@ -214,7 +214,7 @@ mod tests {
             ..FleetStatus::default()
         };
         let begun = Instant::now();
-        let text = metrics::text(Arc::new(fleet_status), None);
+        let text = metrics::text(Arc::new(fleet_status), None, sluice_telemetry::MetricsFormat::OpenMetrics);
         assert!(begun.elapsed() < Duration::from_secs(1), "took {:?}", begun.elapsed());
         assert!(text.contains(r#"rule="rule-999",verdict="drop"} 3"#), "{text}");
     }

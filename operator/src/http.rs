@@ -7,12 +7,12 @@ use std::sync::{Arc, OnceLock};
 
 use axum::Router;
 use axum::extract::State;
-use axum::http::{StatusCode, header};
+use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::IntoResponse;
 use axum::routing::get;
 use sluice_index::Desired;
 use sluice_raft::Raft;
-use sluice_telemetry::Watchdog;
+use sluice_telemetry::{MetricsFormat, Watchdog};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 
@@ -94,9 +94,9 @@ async fn readyz(State(shared): State<Shared>) -> impl IntoResponse {
     }
 }
 
-async fn metrics_text(State(shared): State<Shared>) -> impl IntoResponse {
+async fn metrics_text(State(shared): State<Shared>, headers: HeaderMap) -> impl IntoResponse {
     let fleet_status = shared.view.borrow().clone();
     let replica = shared.readiness.raft.get().map(Raft::report);
-    let content = [(header::CONTENT_TYPE, "application/openmetrics-text; version=1.0.0; charset=utf-8")];
-    (content, metrics::text(fleet_status, replica))
+    let format = MetricsFormat::negotiate(&headers);
+    ([(header::CONTENT_TYPE, format.content_type())], metrics::text(fleet_status, replica, format))
 }

@@ -13,7 +13,7 @@ use sluice_e2e::packets::simple;
 use sluice_e2e::traffic::frame_sender::Sender;
 
 use crate::run::{Said, quiet};
-use crate::{drops, metrics};
+use crate::{drops, metrics, promtool};
 
 pub const PATIENCE: Duration = Duration::from_secs(20);
 const EDGE: &str = "apiVersion: sluice.dev/v1alpha1
@@ -100,6 +100,7 @@ fn a_network_engineer_sees_what_the_fleet_does() {
 
     counters_agree_with_what_was_sent(&fleet);
     metrics_agree_with_counters(&fleet);
+    promtool::accepts_the_metrics(&fleet);
     status_and_nodes(&fleet);
     drops::are_seen_one_by_one(&fleet, directory.path());
     what_is_hardly_meant_is_in_the_status(&fleet);
@@ -160,8 +161,8 @@ fn metrics_agree_with_counters(fleet: &Fleet) {
     };
     let operator = metrics::scrape(&fleet.hub, 9090).unwrap();
     let agent = metrics::scrape(&fleet.edges[0].netns, 9500).unwrap();
-    let table = METRICS_PAGE.lines().filter_map(|line| line.strip_prefix("| `sluice_")?.split_once('`'));
-    let table: BTreeSet<String> = table.map(|(name, _)| format!("sluice_{name}")).collect();
+    let table = METRICS_PAGE.lines().filter_map(|line| line.strip_prefix("| `")?.split_once('`'));
+    let table: BTreeSet<String> = table.map(|(name, _)| name.to_owned()).collect();
     let announced = metrics::families(&operator).union(&metrics::families(&agent)).cloned().collect();
     assert_eq!(table, announced, "docs/reference/metrics.md has all that is there, and nothing else");
     for (unit, size) in [("packets", 1), ("bytes", FRAME)] {

@@ -5,14 +5,13 @@ use std::fmt;
 use std::sync::Arc;
 
 use prometheus_client::collector::Collector;
-use prometheus_client::encoding::text::encode;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeLabelSet, EncodeMetric};
 use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
-use prometheus_client::registry::Registry;
 use sluice_client::{AppliedVersion, LinkState, Telemetry};
 use sluice_plan::{NodePlan, PolicyRef};
 use sluice_proto::v1::CounterSample;
+use sluice_telemetry::{MetricsFormat, process_registry};
 
 use crate::sampler::SamplerStats;
 
@@ -49,14 +48,13 @@ pub struct MetricsSnapshot {
     pub sampler: SamplerStats,
 }
 
-pub fn text(moment: MetricsSnapshot) -> String {
-    let mut registry = Registry::with_prefix("sluice");
-    // The kernel's, whosever program it was: no name of the agent's.
-    registry.register_collector(Box::new(Exceptions(moment.telemetry.exceptions.clone())));
-    registry.sub_registry_with_prefix("agent").register_collector(Box::new(moment));
-    let mut text = String::new();
-    encode(&mut text, &registry).expect("a string takes any text");
-    text
+pub fn text(snapshot: MetricsSnapshot, format: MetricsFormat) -> String {
+    let mut registry = process_registry();
+    let sluice = registry.sub_registry_with_prefix("sluice");
+    // Exceptions cover every XDP program on the node, so they have no `agent` prefix.
+    sluice.register_collector(Box::new(Exceptions(snapshot.telemetry.exceptions.clone())));
+    sluice.sub_registry_with_prefix("agent").register_collector(Box::new(snapshot));
+    format.encode(&registry)
 }
 
 #[derive(Clone, Debug, Hash, PartialEq, Eq, PartialOrd, Ord, EncodeLabelSet)]
@@ -84,7 +82,7 @@ struct Exceptions(BTreeMap<String, u64>);
 impl Collector for Exceptions {
     fn encode(&self, mut encoder: DescriptorEncoder) -> fmt::Result {
         let values = self.0.iter().map(|(reason, count)| (Pair("reason", reason), *count));
-        counters(&mut encoder, "xdp_exceptions", "What XDP failed at on this node", values)
+        counters(&mut encoder, "xdp_exceptions", "Failures of all XDP programs on this node", values)
     }
 }
 
@@ -92,14 +90,9 @@ impl Collector for MetricsSnapshot {
     fn encode(&self, mut encoder: DescriptorEncoder) -> fmt::Result {
         let connected = i64::from(matches!(self.link, LinkState::Connected(_)));
         gauge(&mut encoder, "operator_connected", "Whether the stream to an operator is open", connected)?;
-        gauge(
-            &mut encoder,
-            "plan_rejected",
-            "Whether the operator's last plan is not in force",
-            self.rejected.into(),
-        )?;
+        gauge(&mut encoder, "plan_rejected", "1 if the latest plan is not active", self.rejected.into())?;
         let epoch = self.applied.epoch.unwrap_or_default();
-        gauge(&mut encoder, "epoch_index", "Index of the epoch in force", epoch.index as i64)?;
+        gauge(&mut encoder, "epoch_index", "Raft index of the active epoch", epoch.index as i64)?;
         for (name, help, bytes) in [
             ("received_bytes", "Bytes of the operator's messages, before encryption", self.received),
             ("sent_bytes", "Bytes of the messages to the operator, before encryption", self.sent),
@@ -151,7 +144,7 @@ impl MetricsSnapshot {
 
     fn encode_stats(&self, encoder: &mut DescriptorEncoder) -> fmt::Result {
         let stats = self.telemetry.stats.iter().map(|(name, value)| (Pair("stat", name), *value));
-        counters(encoder, "data_plane", "Packets by what the data plane did beside rules", stats)?;
+        counters(encoder, "data_plane", "Packets by data plane statistic", stats)?;
         let facts = &self.telemetry.facts;
         let softnet = [("dropped", facts.softnet_dropped), ("time_squeeze", facts.softnet_time_squeeze)];
         let softnet = softnet.into_iter().map(|(name, value)| (Pair("event", name), value));
@@ -172,7 +165,7 @@ impl MetricsSnapshot {
     fn encode_drift(&self, encoder: &mut DescriptorEncoder) -> fmt::Result {
         let count = |what: &str| self.telemetry.drift.get(what).map_or(0, |drifted| drifted.count);
         let values = DRIFT.into_iter().map(|what| (Pair("what", what), count(what)));
-        counters(encoder, "drift", "Times that the node was found otherwise than the agent left it", values)
+        counters(encoder, "drift", "Outside changes to programs, maps and interfaces", values)
     }
 
     fn encode_nics(&self, encoder: &mut DescriptorEncoder) -> fmt::Result {
@@ -181,7 +174,7 @@ impl MetricsSnapshot {
             ("nic_rx_dropped", "Packets that an interface dropped", 0),
             ("nic_rx_errors", "Frames that an interface received with an error", 1),
             ("nic_rx_fcs_errors", "Frames that an interface received with a wrong checksum", 2),
-            ("nic_link_flaps", "Times that an interface's carrier came or went", 3),
+            ("nic_link_flaps", "Carrier changes of an interface", 3),
         ] {
             let values = nics.iter().map(|nic| {
                 let values = [nic.rx_dropped, nic.rx_errors, nic.rx_fcs_errors, nic.link_flaps];
@@ -282,7 +275,7 @@ mod tests {
 
     #[test]
     fn a_rule_has_a_series() {
-        let text = text(moment(1));
+        let text = text(moment(1), MetricsFormat::OpenMetrics);
         let series = r#"sluice_agent_rule_packets_total{kind="XdpFilter",namespace="",policy="edge",rule="rule-0",verdict="drop"} 1000"#;
         assert!(text.contains(series), "{text}");
         assert!(text.contains("sluice_agent_operator_connected 0"), "{text}");

@@ -6,15 +6,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use prometheus_client::collector::Collector;
-use prometheus_client::encoding::text::encode;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeLabelSet, EncodeMetric};
 use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
-use prometheus_client::registry::Registry;
 
 use sluice_crds::reason;
 use sluice_raft::Report;
 use sluice_status::{NodeCounts, StatusInput};
+use sluice_telemetry::{MetricsFormat, process_registry};
 
 use crate::fleet_status::FleetStatus;
 use crate::fleet_status::counters::{Counter, of_fleet};
@@ -53,12 +52,11 @@ struct Snapshot {
     replica: Option<Report>,
 }
 
-pub fn text(fleet_status: Arc<FleetStatus>, replica: Option<Report>) -> String {
-    let mut registry = Registry::with_prefix("sluice");
-    registry.register_collector(Box::new(Snapshot { fleet_status, replica }));
-    let mut text = String::new();
-    encode(&mut text, &registry).expect("a string takes any text");
-    text
+pub fn text(fleet_status: Arc<FleetStatus>, replica: Option<Report>, format: MetricsFormat) -> String {
+    let mut registry = process_registry();
+    let sluice = registry.sub_registry_with_prefix("sluice");
+    sluice.register_collector(Box::new(Snapshot { fleet_status, replica }));
+    format.encode(&registry)
 }
 
 impl std::fmt::Display for Snapshot {
@@ -83,19 +81,19 @@ impl Collector for Snapshot {
         gauge(
             &mut encoder,
             "nodes_without_agent",
-            "Nodes of the cluster on which no agent was ever heard of, without those that are to have none",
+            "Nodes that should run an agent, but from which none has ever connected",
             fleet_status.without_agent.len() as i64,
         )?;
         gauge(
             &mut encoder,
             "source_problems",
-            "Files or objects that are not in force as they are written",
+            "Files or objects that are not active as written",
             (fleet_status.problems.len() + rejected(fleet_status)) as i64,
         )?;
         gauge(
             &mut encoder,
             "epoch_index",
-            "Raft index of the epoch in force",
+            "Raft index of the current epoch",
             fleet_status.epoch.index as i64,
         )?;
         encode_objects(fleet_status, &mut encoder)?;
@@ -107,10 +105,15 @@ impl Collector for Snapshot {
 
 fn encode_replica(replica: &Report, encoder: &mut DescriptorEncoder) -> Result<(), std::fmt::Error> {
     let Report { leads, term, applied, voters } = *replica;
-    gauge(encoder, "raft_leads", "This replica decides", i64::from(leads))?;
-    gauge(encoder, "raft_voters", "Replicas that have a vote", voters as i64)?;
-    gauge(encoder, "raft_term", "Term of the consensus", term as i64)?;
-    gauge(encoder, "raft_applied_index", "Last log entry in this replica's state", applied as i64)
+    gauge(encoder, "raft_leads", "1 if this replica is the leader", i64::from(leads))?;
+    gauge(encoder, "raft_voters", "Voting replicas", voters as i64)?;
+    gauge(encoder, "raft_term", "Raft election term", term as i64)?;
+    gauge(
+        encoder,
+        "raft_applied_index",
+        "Index of the last log entry that this replica applied",
+        applied as i64,
+    )
 }
 
 fn gauge(encoder: &mut DescriptorEncoder, name: &str, help: &str, value: i64) -> Result<(), std::fmt::Error> {
@@ -159,7 +162,7 @@ fn encode_rollouts(
     encoder: &mut DescriptorEncoder,
 ) -> Result<(), std::fmt::Error> {
     let kind = ConstGauge::new(0i64).metric_type();
-    let help = "A wave of its rollout is watched, and the other nodes stay on the version before";
+    let help = "1 while a rollout wave holds and the other nodes keep the previous generation";
     let mut family = encoder.encode_descriptor("policy_holding", help, None, kind)?;
     for (key, (input, _)) in &fleet_status.objects {
         let Some(rolling) = input.rollout() else { continue };
@@ -177,8 +180,8 @@ fn encode_rollouts(
 fn encode_rules(fleet_status: &FleetStatus, encoder: &mut DescriptorEncoder) -> Result<(), std::fmt::Error> {
     let sums = bounded(sum_rules(fleet_status));
     for (name, help, pick) in [
-        ("rule_packets", "Packets that a rule matched on all nodes since this replica decides", 0),
-        ("rule_bytes", "Bytes of the packets that a rule matched on all nodes since this replica decides", 1),
+        ("rule_packets", "Packets that a rule matched on all nodes since the last election", 0),
+        ("rule_bytes", "Bytes that a rule matched on all nodes since the last election", 1),
     ] {
         let kind = ConstCounter::new(0u64).metric_type();
         let mut family = encoder.encode_descriptor(name, help, None, kind)?;
@@ -238,7 +241,7 @@ mod tests {
         fleet_status.is_leader = true;
         fleet_status.objects =
             [(ObjectKey::new(Kind::XdpFilter, "", "edge"), (input, NodeCounts::default()))].into();
-        text(Arc::new(fleet_status), None).lines().any(|found| found == line)
+        text(Arc::new(fleet_status), None, MetricsFormat::OpenMetrics).lines().any(|found| found == line)
     }
 
     #[test]
