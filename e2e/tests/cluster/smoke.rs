@@ -27,6 +27,8 @@ fn helm_install_enforces_the_examples_on_real_frames() {
     let cluster = Cluster::with_nodes("sls", &NODES, &[Release::this().unwrap()]).unwrap();
     install_with_defaults(&cluster);
     install::agents_run_unprivileged(&cluster);
+    let report = cluster.helm(&["test", "sluice", "--namespace", NAMESPACE, "--logs"]).unwrap();
+    assert!(report.contains("connected"), "{report}");
     let _backends = install::serve_backends(&cluster);
     checks::apply_examples(&cluster);
     let [viewer, ..] = User::create(&cluster, directory.path());
