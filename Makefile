@@ -103,7 +103,7 @@ soak: build ## run the longest tests (docs/development/soak-tests.md)
 bench-protection: ## measure how soon floods are dropped, and the detector, and update the docs (PROTECTION=--json)
 	./setup.sh build
 	cargo build --release
-	cargo run -q --release --bin bench-protection -- $(or $(PROTECTION),--write docs/performance)
+	ulimit -n 20000 && cargo run -q --release --bin bench-protection -- $(or $(PROTECTION),--write docs/performance)
 
 bench: $(if $(BENCH),,bench-protection) ## also measure per-packet cost and update latency, and update the docs (BENCH='-o json' prints JSON instead)
 	./setup.sh bench

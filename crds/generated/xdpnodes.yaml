@@ -40,8 +40,8 @@ spec:
     schema:
       openAPIV3Schema:
         description: >-
-          An XdpNode reports a node's kernel, NICs, drivers, XDP modes and problems, such
-          as its agent sees them. The operator writes it.
+          An XdpNode reports a node's kernel, NICs, drivers, XDP modes and problems, as
+          its agent sees them. The operator writes it.
         properties:
           spec:
             description: >-
