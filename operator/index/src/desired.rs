@@ -20,6 +20,8 @@ pub struct Desired {
     pub objects: BTreeMap<ObjectKey, Arc<Object>>,
     /// Objects that are there and could not be read since this process started.
     pub unread: BTreeSet<ObjectKey>,
+    /// Kinds that the source may not list. Their known objects stay.
+    pub unread_kinds: BTreeSet<Kind>,
     /// A part of the source could not be read since this process started, and may hold any object.
     pub partial: bool,
     /// What address sets draw from, but for feeds.
@@ -47,7 +49,10 @@ pub struct Desired {
 impl Desired {
     /// Whether the source has this object, readable or not, as far as it is known.
     pub(crate) fn names(&self, key: &ObjectKey) -> bool {
-        self.partial || self.objects.contains_key(key) || self.unread.contains(key)
+        self.partial
+            || self.objects.contains_key(key)
+            || self.unread.contains(key)
+            || self.unread_kinds.contains(&key.kind)
     }
 
     /// Of a source that may be behind: all but the objects and their addresses, of which those stay that are held.

@@ -16,7 +16,7 @@ use sluice_index::{Desired, Object, ObjectKey, Problem};
 use tokio::sync::{mpsc, watch};
 
 use super::client::short_watches;
-use super::reflector::{Listed, reflect_anew, reflect_if_defined};
+use super::reflector::{Access, Listed, reflect_anew, reflect_if_defined};
 
 /// Converted objects with their resource versions, so that an unchanged object keeps its `Arc`.
 #[derive(Default)]
@@ -59,18 +59,20 @@ fn start<K>(
 where
     K: Resource<DynamicType = ()> + Clone + Debug + DeserializeOwned + Send + Sync + 'static,
 {
-    let (store, listed) = if kind.is_in_first_release() {
-        reflect_anew(Api::all(client), short_watches(), changed, relist)
+    let (store, listed, access) = if kind.is_in_first_release() {
+        let (store, listed) = reflect_anew(Api::all(client), short_watches(), changed, relist);
+        (store, listed, Arc::default())
     } else {
         reflect_if_defined(Api::all(client), changed, relist)
     };
-    (Box::new(TypedStore { kind, wrap, store }), listed)
+    (Box::new(TypedStore { kind, wrap, store, access }), listed)
 }
 
 struct TypedStore<K: Resource<DynamicType = ()> + 'static> {
     kind: Kind,
     wrap: fn(K) -> Object,
     store: Store<DeserializeGuard<K>>,
+    access: Arc<Access>,
 }
 
 impl<K: Resource<DynamicType = ()> + Clone + Send + Sync + 'static> ObjectStore for TypedStore<K> {
@@ -78,8 +80,9 @@ impl<K: Resource<DynamicType = ()> + Clone + Send + Sync + 'static> ObjectStore 
         self.store.wait_until_ready().boxed()
     }
 
-    /// An object that cannot be deserialized keeps its last readable version.
+    /// An object that cannot be deserialized keeps its last readable version. So do the objects of a kind that RBAC hides.
     fn read(&self, seen: &Seen, next: &mut Seen, desired: &mut Desired) {
+        desired.unread_kinds.extend(self.access.is_denied().then_some(self.kind));
         for stored in self.store.state() {
             let meta = stored.meta();
             let (namespace, name) = (meta.namespace.as_deref(), meta.name.as_deref());

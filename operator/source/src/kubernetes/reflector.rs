@@ -3,7 +3,7 @@
 use std::fmt::Debug;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures::{Stream, StreamExt, TryStreamExt, stream};
@@ -56,26 +56,70 @@ pub fn reflect_anew<K: Followed + 'static>(
     reflect_from(move || watcher(api.clone(), config.clone()), changed, asked)
 }
 
-/// Like [`reflect_anew`], but a kind whose CRD is not installed has no objects. CRDs may be upgraded after the operator.
+/// Like [`reflect_anew`], for a kind that the previous release lacks. Its CRD and RBAC rules may be upgraded after the operator.
 pub fn reflect_if_defined<K: Followed + 'static>(
     api: Api<K>,
     changed: mpsc::Sender<()>,
     asked: watch::Receiver<u64>,
-) -> (Store<K>, Arc<Listed>) {
-    reflect_from(move || watcher(api.clone(), short_watches()).flat_map(empty_if_undefined), changed, asked)
+) -> (Store<K>, Arc<Listed>, Arc<Access>) {
+    let access = Arc::<Access>::default();
+    let shared = access.clone();
+    let watch = move || {
+        let access = shared.clone();
+        watcher(api.clone(), short_watches()).flat_map(move |event| empty_if_unavailable(event, &access))
+    };
+    let (store, listed) = reflect_from(watch, changed, asked);
+    (store, listed, access)
 }
 
-/// Turns "not found" into the end of an empty list, followed by a pause before the watcher lists again.
-fn empty_if_undefined<K>(
+/// Records whether a kind has been listed since the operator started.
+#[derive(Default)]
+pub struct Access {
+    was_listed: AtomicBool,
+    was_forbidden: AtomicBool,
+}
+
+impl Access {
+    /// Whether the store is empty only because RBAC denies the list. The kind's objects may then still exist.
+    pub fn is_denied(&self) -> bool {
+        self.was_forbidden.load(Ordering::Acquire) && !self.was_listed.load(Ordering::Acquire)
+    }
+}
+
+/// Turns "not found" into the end of an empty list, followed by a pause before the watcher lists again. Does the same with
+/// "forbidden" until the first list succeeds, so that the other kinds keep working.
+fn empty_if_unavailable<K>(
     event: Result<Event<K>, watcher::Error>,
-) -> impl Stream<Item = Result<Event<K>, watcher::Error>> {
+    access: &Arc<Access>,
+) -> impl Stream<Item = Result<Event<K>, watcher::Error>> + use<K> {
     let (event, pause) = match event {
         Err(watcher::Error::InitialListFailed(kube::Error::Api(status))) if status.code == 404 => {
+            access.was_forbidden.store(false, Ordering::Release);
+            (Ok(Event::InitDone), Some(LATER))
+        }
+        Err(watcher::Error::InitialListFailed(kube::Error::Api(status)))
+            if status.code == 403 && !access.was_listed.load(Ordering::Acquire) =>
+        {
+            if !access.was_forbidden.swap(true, Ordering::AcqRel) {
+                tracing::warn!(
+                    "{}: apply the RBAC rules of this release's chart to use this kind",
+                    status.message
+                );
+            }
             (Ok(Event::InitDone), Some(LATER))
         }
         other => (other, None),
     };
-    stream::iter([event]).chain(stream::iter(pause).then(sleep).filter_map(|()| std::future::ready(None)))
+    // The store takes the list only after this event, so the flag is set when the next one is requested.
+    let is_listed = pause.is_none() && matches!(event, Ok(Event::InitDone));
+    let listed = is_listed.then(|| access.clone());
+    let after = stream::once(async move {
+        listed.inspect(|access| access.was_listed.store(true, Ordering::Release));
+        if let Some(pause) = pause {
+            sleep(pause).await;
+        }
+    });
+    stream::iter([event]).chain(after.filter_map(|()| std::future::ready(None)))
 }
 
 fn reflect_from<
@@ -239,6 +283,19 @@ mod tests {
             ask.send_replace(request);
         }
         assert_eq!(begun.elapsed(), Duration::ZERO);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_forbidden_kind_counts_as_unread_only_until_its_first_list() {
+        let forbidden = || {
+            let status = kube::core::Status { code: 403, ..Default::default() };
+            Err(watcher::Error::InitialListFailed(kube::Error::Api(status.into())))
+        };
+        let access = Arc::<Access>::default();
+        let pass = async |event| empty_if_unavailable::<u8>(event, &access).collect::<Vec<_>>().await;
+        assert!(matches!(pass(forbidden()).await[..], [Ok(Event::InitDone)]) && access.is_denied());
+        assert!(matches!(pass(Ok(Event::InitDone)).await[..], [Ok(Event::InitDone)]) && !access.is_denied());
+        assert!(matches!(pass(forbidden()).await[..], [Err(_)]), "the store keeps its objects");
     }
 
     #[tokio::test(start_paused = true)]

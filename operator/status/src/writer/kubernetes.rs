@@ -58,8 +58,10 @@ impl KubernetesWriter {
             let mut page = ListParams::default().limit(PAGE);
             loop {
                 let list = match timeout(CALL, api.list(&page)).await? {
-                    // The CRDs may be upgraded after the operator.
-                    Err(kube::Error::Api(status)) if status.code == 404 && !kind.is_in_first_release() => {
+                    // The CRDs and RBAC rules may be upgraded after the operator.
+                    Err(kube::Error::Api(status))
+                        if matches!(status.code, 403 | 404) && !kind.is_in_first_release() =>
+                    {
                         break;
                     }
                     list => list?,
