@@ -101,6 +101,10 @@ fn leading_entry(words: &[&str]) -> (String, usize) {
         [first, "-" | "\u{2013}" | "to", last, ..] if is_address(first) && is_address(last) => {
             (format!("{first}-{last}"), 3)
         }
+        // The short form of a range, which is rejected later.
+        [first, "-" | "\u{2013}", last] if is_address(first) && last.parse::<u8>().is_ok() => {
+            (format!("{first}-{last}"), 3)
+        }
         [address, "/" | "mask" | "netmask", length, ..] if is_address(address) => {
             (format!("{address}/{length}"), 3)
         }

@@ -2,12 +2,17 @@
 
 use std::net::IpAddr;
 
+use ipnet::IpNet;
+
 use super::cells::{Row, Separator};
 use super::entry::{Entry, Range, rejection};
 use super::error::ListError;
 use super::header::{Column, Header};
 use super::lines::Line;
 use super::neighbor::{Neighbors, SEVERAL_ADDRESSES};
+
+const NOT_A_PREFIX_LENGTH: &str = "has a length that does not fit its address as a prefix length: write the first address of the \
+    network, or rename the column if it is something else, such as a packet size";
 
 #[derive(Default)]
 pub struct Columns {
@@ -71,10 +76,16 @@ impl Columns {
                 && !matches!(Entry::parse(length), Some(Entry::Prefix(_)))
             {
                 let text = format!("{address}/{}", length.trim_start_matches('/'));
+                let is_network = text.parse::<IpNet>().is_ok_and(|net| net.trunc() == net);
+                if length.parse::<u64>().is_ok() && !is_network {
+                    return Err(ListError::at(line.number, &line.text, NOT_A_PREFIX_LENGTH));
+                }
                 return Ok(Some((index, Entry::require(line.number, &text)?)));
             }
-            let is_mask = row.cells.get(column + 1).is_some_and(|cell| cell.starts_with("255."));
-            if header.column(column) == Column::Address && !is_mask {
+            let is_mask = |cell: &str| ["255.", "0.", "/"].iter().any(|start| cell.starts_with(start));
+            let may_complete = header.may_complete(column + 1)
+                || row.cells.get(column + 1).is_some_and(|cell| is_mask(cell));
+            if header.column(column) == Column::Address && !may_complete {
                 return Ok(None);
             }
         }
@@ -89,9 +100,10 @@ impl Columns {
 
     /// Whether another cell holds addresses that the author may have meant to list too.
     fn has_other_entry(&self, row: &Row, entry: Entry, is_used: impl Fn(usize) -> bool) -> bool {
+        let is_all_entries = row.cells.len() > 2 && row.cells.iter().all(|cell| Entry::parse(cell).is_some());
         let is_meant = |index| match &self.header {
             Some(header) if header.names_addresses() => header.column(index) != Column::Other,
-            _ => row.separator != Separator::Comment,
+            _ => row.separator != Separator::Comment || is_all_entries,
         };
         let repeats_entry = |other| match (entry, other) {
             (Entry::Prefix(net), Entry::Address(address)) => {

@@ -17,6 +17,8 @@ pub enum Column {
 
 pub struct Header {
     columns: Vec<Column>,
+    /// For each column, whether its name suggests the size or the end of a network.
+    suggests_extent: Vec<bool>,
     pub delimiter: Option<char>,
 }
 
@@ -31,7 +33,9 @@ impl Header {
             Separator::Delimiter(delimiter) if row.cells.len() > 1 => Some(delimiter),
             _ => None,
         };
-        let header = Header { columns: row.cells.iter().map(|cell| column(cell)).collect(), delimiter };
+        let columns = row.cells.iter().map(|cell| column(cell)).collect();
+        let suggests_extent = row.cells.iter().map(|cell| suggests_extent(cell)).collect();
+        let header = Header { columns, suggests_extent, delimiter };
         (header.names_addresses() || header.columns.len() > 1).then_some(header)
     }
 
@@ -47,10 +51,21 @@ impl Header {
         self.columns.get(index).copied().unwrap_or(Column::Other)
     }
 
+    /// Whether a column that was not recognised may still complete the address before it.
+    pub fn may_complete(&self, index: usize) -> bool {
+        self.column(index) == Column::Other && self.suggests_extent.get(index) == Some(&true)
+    }
+
     /// Finds the column with this meaning, other than the column of the entries themselves.
     pub fn find(&self, wanted: Column, entries: usize) -> Option<usize> {
         (0..self.columns.len()).find(|index| *index != entries && self.columns[*index] == wanted)
     }
+}
+
+fn suggests_extent(name: &str) -> bool {
+    let name = name.to_lowercase();
+    name.starts_with("end")
+        || ["size", "mask", "length", "cidr", "prefix", "bits"].iter().any(|word| name.contains(word))
 }
 
 fn column(name: &str) -> Column {

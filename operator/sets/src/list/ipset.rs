@@ -1,5 +1,7 @@
 //! Reads the output of `ipset save`.
 
+use std::collections::BTreeMap;
+
 use super::collector::Collector;
 use super::entry::Entry;
 use super::error::{ListError, quote};
@@ -15,12 +17,24 @@ pub fn read(text: &[u8]) -> Result<AddressList, ListError> {
     let mut collector = Collector::default();
     // An ipset holds one family, so a list may consist of one set for IPv4 and one for IPv6.
     let mut set_names: [Option<String>; 2] = [None, None];
+    // The members of a set with a netmask are networks, written without their length.
+    let mut netmasks = BTreeMap::new();
     for Line { number, text, .. } in lines::with_content(text) {
         let error = |problem: &str| Err(ListError::at(number, &text, problem));
         // Options follow the entry, and the last of them may be a quoted comment.
         let words: Vec<&str> = text.split('"').next().unwrap_or_default().split_whitespace().collect();
         let (name, member, options) = match words[..] {
-            ["create" | "flush" | "-N", _, ..] | ["COMMIT"] => continue,
+            ["create" | "-N", name, ref options @ ..] => {
+                if options.contains(&"bitmask") {
+                    return error(
+                        "has a bitmask, which need not be a prefix: use netmask or an ipset of type hash:net",
+                    );
+                }
+                let netmask = options.windows(2).find(|pair| matches!(pair[0], "netmask" | "--netmask"));
+                netmasks.extend(netmask.map(|pair| (name.to_owned(), pair[1].to_owned())));
+                continue;
+            }
+            ["flush", _, ..] | ["COMMIT"] => continue,
             ["add" | "-A", name, member, ref options @ ..] => (name, member, options),
             _ => return error("is not a line of ipset save: write create or add lines only"),
         };
@@ -32,7 +46,10 @@ pub fn read(text: &[u8]) -> Result<AddressList, ListError> {
         if options.contains(&"nomatch") {
             return error("is an exception: remove the line and write the prefix in spec.except");
         }
-        let entry = Entry::require(number, member)?;
+        let entry = match netmasks.get(name).filter(|_| !member.contains(['/', '-'])) {
+            Some(netmask) => Entry::require(number, &format!("{member}/{netmask}"))?,
+            None => Entry::require(number, member)?,
+        };
         let is_v6 = member.contains(':');
         let first_name = set_names[usize::from(is_v6)].get_or_insert_with(|| name.to_owned());
         if first_name != name {

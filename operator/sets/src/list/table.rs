@@ -12,6 +12,7 @@ use crate::fast_parse::plain_v4;
 
 /// The most lines of titles and column names before the first entry.
 const MAX_PREAMBLE: usize = 6;
+const OPEN_QUOTE: &str = "has an open quote: close it";
 
 pub fn read(text: &[u8]) -> Result<AddressList, ListError> {
     let mut table = Table::default();
@@ -23,7 +24,7 @@ pub fn read(text: &[u8]) -> Result<AddressList, ListError> {
     }
     check_last_line(text)?;
     if let Some(line) = table.unfinished {
-        return Err(ListError::at(line.number, &line.text, "has an open quote: close it"));
+        return Err(ListError::at(line.number, &line.text, OPEN_QUOTE));
     }
     if let Some(Line { number, text, .. }) = table.preamble.first() {
         let problem = "is a header without entries: for an empty list, write a comment, such as # none";
@@ -56,6 +57,13 @@ impl<'a> Table<'a> {
 
     fn read_line(&mut self, mut line: Line<'a>) -> Result<(), ListError> {
         if let Some(mut start) = self.unfinished.take() {
+            let row = Row::split(&line.text, None);
+            let entry = row.cells.get(self.column.unwrap_or(0)).and_then(|cell| Entry::parse(cell));
+            // After a closing quote, a later column belongs to the row that is being continued.
+            let ends_row = self.column.is_some_and(|column| column > 0) && line.text.contains('"');
+            if entry.is_some() && row.cells.len() > 1 && row.separator != Separator::Spaces && !ends_row {
+                return Err(ListError::at(start.number, &start.text, OPEN_QUOTE));
+            }
             start.text.to_mut().extend([" ", &line.text]);
             if closing_quote(&line.text).is_none() {
                 self.unfinished = Some(start);

@@ -54,8 +54,12 @@ fn spamhaus_list_needs_its_closing_line() {
 fn ipset_save_is_read() {
     let text = "create bad hash:net family inet\nadd bad 192.0.2.0/24 timeout 60 comment \"a nomatch b\"\n\
                 create bad6 hash:net family inet6\nadd bad6 2001:db8::/32\n";
-    assert_read(&[(text, BOTH)]);
+    assert_read(&[
+        (text, BOTH),
+        ("create a hash:ip family inet netmask 24\nadd a 192.0.2.0\n", "192.0.2.0/24"),
+    ]);
     assert_rejected(&[
+        ("create a hash:ip bitmask 255.0.255.0\nadd a 192.0.2.0\n", "has a bitmask"),
         ("add bad 192.0.2.7\nadd good 192.0.2.8\n", "another ipset than bad"),
         ("add bad 192.0.2.7 nomatch\n", "spec.except"),
         ("add bad 192.0.2.7,tcp:22\n", "hash:ip"),

@@ -96,7 +96,13 @@ fn read_file(file: &Path) -> Result<AddressList, String> {
     if is_blank(&bytes) {
         return Err("the file is empty: for an empty list, write a comment, such as # none".to_owned());
     }
-    read_list(&bytes, ListFormat::Plain).map_err(|fault| fault.to_string())
+    let list = read_list(&bytes, ListFormat::Plain).map_err(|fault| fault.to_string())?;
+    // A comment or an empty ipset shows that the list is meant to be empty. `[]` may be the result of a failed download.
+    let is_intended = bytes.iter().any(|byte| b"#;".contains(byte)) || bytes.starts_with(b"create ");
+    if list.entries == 0 && list.by_country.is_empty() && !is_intended {
+        return Err("the file has no entries: for an empty list, write a comment, such as # none".to_owned());
+    }
+    Ok(list)
 }
 
 #[cfg(test)]
@@ -109,6 +115,18 @@ mod tests {
         let mut set = XdpAddressSet::new("set", Default::default());
         set.spec.files = files.iter().map(|file| (*file).into()).collect();
         Object::Set(set)
+    }
+
+    #[test]
+    fn a_file_without_entries_needs_a_comment() {
+        let place = tempfile::tempdir().expect("a directory");
+        let file = place.path().join("list");
+        for (text, is_read) in
+            [("[]", false), (r#"{"prefixes":[]}"#, false), (",,\n", false), ("# none\n", true)]
+        {
+            fs::write(&file, text).expect("written");
+            assert_eq!(read_file(&file).is_ok(), is_read, "{text}");
+        }
     }
 
     #[test]
