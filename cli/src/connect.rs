@@ -6,8 +6,9 @@ mod credentials;
 mod directory;
 mod reconnect;
 
+use std::cmp::Reverse;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use anyhow::{anyhow, bail};
 use sluice_proto::v1::admin_client::AdminClient;
@@ -114,7 +115,8 @@ fn meant(connection: &Connection) -> OperatorLocation {
     place(connection, std::env::var_os("KUBECONFIG").is_some(), &USUAL_DATA.map(Path::new))
 }
 
-/// What is named decides; then KUBECONFIG; then what is found on this machine. An address is never that of a cluster's operator.
+/// Flags take precedence, then KUBECONFIG, then the local data directory that an operator wrote last. An address never means a
+/// cluster's operator.
 fn place(connection: &Connection, kubeconfig: bool, usual: &[&Path]) -> OperatorLocation {
     let Connection { data, operator, pki, kubeconfig: file, context, namespace: _ } = connection;
     if file.is_some() || context.is_some() {
@@ -123,13 +125,25 @@ fn place(connection: &Connection, kubeconfig: bool, usual: &[&Path]) -> Operator
     if let Some(pki) = pki {
         return OperatorLocation::Directory { pki: pki.clone(), data: data.clone() };
     }
-    let found = || usual.iter().find(|data| data.join("pki").is_dir()).map(|data| data.to_path_buf());
+    let found = || {
+        usual
+            .iter()
+            .filter(|data| data.join("pki").is_dir())
+            .min_by_key(|data| Reverse(last_write(data)))
+            .map(|data| data.to_path_buf())
+    };
     let is_cluster = kubeconfig && operator.is_none();
     match (data.clone().or_else(|| if is_cluster { None } else { found() }), operator) {
         (Some(data), _) => OperatorLocation::Directory { pki: data.join("pki"), data: Some(data) },
         (None, Some(address)) => OperatorLocation::Stranger { address: address.clone() },
         (None, None) => OperatorLocation::Cluster,
     }
+}
+
+/// Returns when an operator last wrote to its store in this data directory, which it does at every start.
+fn last_write(data: &Path) -> Option<SystemTime> {
+    let files = std::fs::read_dir(data.join("raft")).ok()?.flatten();
+    files.filter_map(|file| file.metadata().ok()?.modified().ok()).max()
 }
 
 /// The operator's certificate carries one name wherever it runs.

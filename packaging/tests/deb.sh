@@ -39,7 +39,6 @@ test_standalone() {
   expect_replies $BLOCKED 0
   kubectl-sluice standalone --detach
   expect_replies $BLOCKED 5
-  rm -r /var/lib/sluice
 }
 
 test_operator_and_agent() {
