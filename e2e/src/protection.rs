@@ -57,11 +57,15 @@ pub struct Site {
 
 /// Returns the protection with `more` lines of its spec.
 pub fn protection(more: &[&str]) -> String {
+    protection_above(&format!("{{packetsPerSecond: {}}}", FLOOD_RATE / 6), more)
+}
+
+/// Like [`protection`], with this threshold.
+pub fn protection_above(threshold: &str, more: &[&str]) -> String {
     let more: String = more.iter().map(|line| format!("  {line}\n")).collect();
     format!(
         "apiVersion: sluice.dev/v1alpha1\nkind: XdpProtection\nmetadata:\n  name: {PROTECTION}\nspec:\n  \
-         interfaces: {{defaultRoute: true}}\n  threshold: {{packetsPerSecond: {}}}\n{more}",
-        FLOOD_RATE / 6
+         interfaces: {{defaultRoute: true}}\n  threshold: {threshold}\n{more}"
     )
 }
 

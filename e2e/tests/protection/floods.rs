@@ -5,7 +5,7 @@ use std::time::Instant;
 use sluice_crds::MitigationPhase;
 use sluice_e2e::protection::clients::{self, Clients};
 use sluice_e2e::protection::flood::Flooding;
-use sluice_e2e::protection::{FLOODS, REQUEST_RATE, SERVER, Site, protection};
+use sluice_e2e::protection::{FLOODS, REQUEST_RATE, SERVER, Site, protection, protection_above};
 use sluice_frames::floods::Flood;
 use sluice_frames::{checksum, patched};
 
@@ -47,8 +47,9 @@ fn from_a_client(frame: Vec<u8>) -> Vec<u8> {
 
 #[test]
 fn a_flash_crowd_and_a_flood_that_imitates_clients_get_no_rule() {
-    let Some((site, _directory)) = site("pc", 3, &[("protection.yaml", &protection(&["holdDown: 1s"]))])
-    else {
+    // Real clients reach only a part of their rate on a slow machine, and the crowd must still count as a flood.
+    let sensitive = protection_above("{packetsPerSecond: 800, baselineFactor: 2}", &["holdDown: 1s"]);
+    let Some((site, _directory)) = site("pc", 3, &[("protection.yaml", &sensitive)]) else {
         return;
     };
     let started = Instant::now();
