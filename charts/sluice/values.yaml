@@ -37,7 +37,7 @@ ca:
 fleet:
   # Traffic that passes before any rule, so that a filter cannot lock you out.
   failsafe:
-    # Ports that stay reachable on each node's own addresses, at most 8. protocol is 6 (TCP) or 17 (UDP).
+    # Ports that stay reachable on each node's own addresses, at most 8. protocol is TCP (or 6) or UDP (or 17).
     # sources restricts a port to some prefixes, such as [10.0.0.0/8]. All ports together can have 32 sources.
     ports:
     # SSH, the kubelet and the Sluice operator.

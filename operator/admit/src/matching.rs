@@ -93,7 +93,12 @@ fn numbers(found: &[Protocol], path: &str, validator: &mut Validator) -> Vec<u8>
             Some(number) => numbers.push(number),
             None => {
                 let text = protocol.as_str();
-                let hint = match nearest(text, protocol_names()) {
+                let iana_name = match text.to_ascii_lowercase().as_str() {
+                    "icmpv6" | "icmp6" => Some("IPv6-ICMP"),
+                    "ospf" => Some("OSPFIGP"),
+                    _ => None,
+                };
+                let hint = match iana_name.or_else(|| nearest(text, protocol_names())) {
                     Some(near) => format!("did you mean {near}?"),
                     None => "write an IANA name (TCP, UDP, ICMP, IPv6-ICMP, GRE, ESP, SCTP) or a number from \"0\" to \"255\""
                         .to_owned(),
