@@ -31,8 +31,7 @@ pub struct Report {
     pub same: Spread,
     pub empty_ns: f64,
     pub packets: Vec<Row>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub wire: Option<Cables>,
+    pub wire: Cables,
     pub programs: Vec<Facts>,
     /// Rows that could not be measured, in words.
     pub missing: Vec<String>,
@@ -104,8 +103,8 @@ impl Spread {
     }
 }
 
-/// What several processes found; those in which the empty program differed from itself by more than `uneven` percent are
-/// left out: the machine was not even enough for the rest to mean anything. `wire` may be empty.
+/// Combines the results of several processes. Discards those in which the empty program differed from itself by more than
+/// `uneven` percent.
 pub fn gather(
     packets: Vec<Rounds>,
     wire: Vec<Wire>,
@@ -115,7 +114,7 @@ pub fn gather(
 ) -> anyhow::Result<Report> {
     let started = packets.len();
     let packets = even(packets, |one| one.same, uneven)?;
-    let wire = if wire.is_empty() { wire } else { even(wire, |one| one.same, uneven)? };
+    let wire = even(wire, |one| one.same, uneven)?;
     Ok(Report {
         kernel: nix::sys::utsname::uname()?.release().to_string_lossy().into_owned(),
         machine: machine(),
@@ -126,14 +125,9 @@ pub fn gather(
         same: Spread::of(packets.iter().map(|one| one.same)),
         empty_ns: median(packets.iter().map(|one| one.empty_ns)),
         packets: rows(&packets),
-        wire: (!wire.is_empty()).then(|| cables(&wire)),
+        wire: cables(&wire),
         programs: packets[0].programs.clone(),
-        missing: packets[0]
-            .missing
-            .iter()
-            .chain(wire.iter().take(1).flat_map(|one| &one.missing))
-            .cloned()
-            .collect(),
+        missing: packets[0].missing.iter().chain(&wire[0].missing).cloned().collect(),
         edits: None,
         sets: None,
     })

@@ -168,7 +168,7 @@ fn one_machine_needs_no_flags_and_keeps_its_policies() {
     machine.counted(500);
     machine.run("standalone --detach").fails(1, &["the agent must be stopped first"]);
 
-    // Ctrl-C: policies stay in force, and how to remove them is said.
+    // Ctrl-C: policies stay active, and the output says how to remove them.
     let process = machine.process.as_mut().unwrap();
     process.signal(Signal::SIGINT).unwrap();
     assert!(process.wait(PATIENCE).unwrap().success(), "{}", machine.log());

@@ -48,7 +48,7 @@ impl Report {
     fn panels(&self) -> Vec<Panel<'_>> {
         let packets =
             self.packets.iter().map(|row| Bar { label: &row.label, times: row.total, most: row.most });
-        let cables = || self.wire.iter().flat_map(|wire| &wire.rows);
+        let cables = || self.wire.rows.iter();
         let dropped = cables().filter(|row| row.passes.is_none());
         let dropped = dropped.map(|row| Bar { label: &row.label, times: row.drops, most: row.most() });
         let passed =

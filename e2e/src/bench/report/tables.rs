@@ -44,7 +44,7 @@ impl Report {
             self.empty_ns,
             against_itself(&self.same)
         );
-        let Some(wire) = &self.wire else { return programs };
+        let wire = &self.wire;
         let source = match wire.source {
             Source::LiveFrames => "live frames",
             Source::PacketSocket => "a packet socket, whose cost is included",
@@ -61,8 +61,7 @@ impl Report {
     }
 
     fn tables(&self) -> Vec<Table> {
-        let cables = self.wire.iter().map(end_to_end);
-        [self.packets()].into_iter().chain(cables).chain([self.programs()]).collect()
+        vec![self.packets(), end_to_end(&self.wire), self.programs()]
     }
 
     fn packets(&self) -> Table {

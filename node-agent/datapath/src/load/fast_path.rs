@@ -1,4 +1,4 @@
-//! Generates the fast path: straight-line BPF code that decides common packets before the compiled XDP program runs.
+//! Generates the fast path: straight-line BPF code that passes or drops common packets before the compiled XDP program runs.
 //!
 //! A common packet is untagged, unfragmented and well-formed TCP or UDP, without IP options or extension headers. Its header
 //! offsets are constants, so each rule becomes a few comparisons with the frame's bytes.
@@ -34,7 +34,7 @@ pub struct FastPath {
 }
 
 impl FastPath {
-    /// Returns `None` if the fast path would decide no packet.
+    /// Returns `None` if the fast path would defer every packet.
     pub fn new(plan: &NodePlan, spec: &LoadSpec, config: &Config) -> Option<FastPath> {
         if spec.hook != Hook::Xdp {
             return None;
