@@ -329,11 +329,12 @@ fn service(rng: &mut impl Rng) -> Service {
         interfaces: on(if rng.random_bool(0.1) { ELSEWHERE } else { HERE }),
         addresses: vec![place::VIP4.into(), place::VIP6.into()],
         ports: [(80, 6), (443, 6), (443, 17), (53, 17)]
-            .map(|(port, protocol)| VipPort { name: format!("p{port}-{protocol}"), protocol, port })
+            .map(|(port, protocol)| VipPort { name: format!("p{port}-{protocol}"), protocol, port, end_port: None })
             .to_vec(),
         backends,
         slots: 256,
         health_check: None,
+        options: Default::default(),
     };
     let healthy = all.into_iter().filter(|_| rng.random_bool(0.7)).collect();
     Service { balancer, healthy }

@@ -85,7 +85,7 @@ pub fn balances(interface: &str, backend: &str, balances: bool) -> NodePlan {
         nodes: NodeSelector::default(),
         interfaces: Interfaces { names: vec![interface.into()], ..Interfaces::default() },
         addresses: vec![VIP.parse().expect("an address")],
-        ports: vec![VipPort { name: "http".into(), protocol: 6, port: 80 }],
+        ports: vec![VipPort { name: "http".into(), protocol: 6, port: 80, end_port: None }],
         backends: vec![Backend { address: backend.parse().expect("an address"), weight: 1 }],
         slots: 256,
         health_check: Some(HealthCheck {
@@ -94,7 +94,9 @@ pub fn balances(interface: &str, backend: &str, balances: bool) -> NodePlan {
             timeout: Duration::from_millis(500),
             rise: 2,
             fall: 3,
+            probe: Default::default(),
         }),
+        options: Default::default(),
     };
     let rings = repair_all(&Rings::default(), &balancer, &BTreeSet::new());
     let input = BalancerInput { balancer: &balancer, balances, rings: &rings, unhealthy: BTreeSet::new() };

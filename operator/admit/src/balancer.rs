@@ -66,6 +66,7 @@ pub fn admit_balancer(found: &XdpLoadBalancer) -> Result<Balancer, Vec<Validatio
         slots: hashing.slots,
         health_check: health_check.as_ref().and_then(|found| admit_check(found, &mut validator)),
         object,
+        options: Default::default(),
     };
     validator.finish(balancer)
 }
@@ -97,7 +98,7 @@ fn admit_ports(found: &[ServicePort], validator: &mut Validator) -> Vec<VipPort>
             ServiceProtocol::Tcp => 6,
             ServiceProtocol::Udp => 17,
         };
-        VipPort { name: port.name.clone(), protocol, port: port.port }
+        VipPort { name: port.name.clone(), protocol, port: port.port, end_port: None }
     });
     ports.collect()
 }
@@ -153,7 +154,7 @@ fn admit_check(found: &ApiCheck, validator: &mut Validator) -> Option<HealthChec
     let timeout = duration(&found.timeout, "spec.healthCheck.timeout", validator)?;
     let message = "timeout is longer than interval, so checks would overlap: lower timeout or raise interval";
     validator.require(timeout <= interval, path, message);
-    Some(HealthCheck { port: found.tcp.port, interval, timeout, rise: found.rise, fall: found.fall })
+    Some(HealthCheck { port: found.tcp.port, interval, timeout, rise: found.rise, fall: found.fall, probe: Default::default() })
 }
 
 pub(crate) fn duration(found: &ApiDuration, path: &str, validator: &mut Validator) -> Option<Duration> {

@@ -2,7 +2,7 @@
 //! nodes and when it leaves them: equal specs have equal hashes. Destructured without `..`, so that a new field does not compile until it is hashed.
 
 use sluice_plan::{Hash, PolicyRef, encode};
-use sluice_policy::{Balancer, Filter, ObjectRef};
+use sluice_policy::{Balancer, BalancerOptions, Filter, ObjectRef};
 
 pub fn filter_hash(filter: &Filter) -> Hash {
     let Filter {
@@ -35,8 +35,15 @@ pub fn balancer_hash(balancer: &Balancer) -> Hash {
         backends,
         slots,
         health_check,
+        options,
     } = balancer;
-    Hash::of(&encode(&(nodes, interfaces, addresses, ports, backends, slots, health_check)))
+    // The backends of a Service are not part of the spec.
+    let backends = if options.service.is_some() { &[][..] } else { backends };
+    let mut bytes = encode(&(nodes, interfaces, addresses, ports, backends, slots, health_check));
+    if *options != BalancerOptions::default() {
+        bytes.extend(encode(options));
+    }
+    Hash::of(&bytes)
 }
 
 /// How plans and status name a filter.

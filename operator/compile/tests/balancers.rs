@@ -31,12 +31,13 @@ fn balancer(name: &str, vips: &[&str], backends: &[(&str, u16)]) -> Balancer {
         interfaces: Interfaces { names: vec!["eth0".to_owned()], ..Interfaces::default() },
         addresses: vips.iter().map(|vip| ip(vip)).collect(),
         ports: vec![
-            VipPort { name: "http".to_owned(), protocol: 6, port: 80 },
-            VipPort { name: "quic".to_owned(), protocol: 17, port: 443 },
+            VipPort { name: "http".to_owned(), protocol: 6, port: 80, end_port: None },
+            VipPort { name: "quic".to_owned(), protocol: 17, port: 443, end_port: None },
         ],
         backends: backends.iter().map(backend).collect(),
         slots: 256,
         health_check: None,
+        options: Default::default(),
     }
 }
 

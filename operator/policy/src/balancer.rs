@@ -1,6 +1,7 @@
 //! A layer-4 balancer: virtual addresses in front of weighted backends.
 
 use std::net::IpAddr;
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -20,6 +21,56 @@ pub struct Balancer {
     /// Power of two.
     pub slots: u32,
     pub health_check: Option<HealthCheck>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub options: BalancerOptions,
+}
+
+/// Settings that release 0.2.0 lacks. The defaults are not stored, so that it can read a balancer that uses none.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct BalancerOptions {
+    /// The Service, in the balancer's namespace, whose endpoints determine the backends. They are then nodes.
+    pub service: Option<String>,
+    pub tunnel: Tunnel,
+    /// Hash the client's address only, so that all its connections reach one backend.
+    pub client_affinity: bool,
+    pub draining: Draining,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Tunnel {
+    #[default]
+    Ipip,
+    Gue,
+}
+
+/// How long a backend keeps its flows after their ring slot has moved. Zero moves them at once.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Draining {
+    pub tcp: Duration,
+    pub udp: Duration,
+}
+
+impl Default for Draining {
+    fn default() -> Draining {
+        Draining { tcp: Duration::from_mins(15), udp: Duration::from_secs(30) }
+    }
+}
+
+impl Balancer {
+    /// Whether nodes check its backends. The nodes of a Service get a tunnel check by default.
+    pub fn is_checked(&self) -> bool {
+        self.health_check.is_some() || self.options.service.is_some()
+    }
+
+    /// Returns the backends that serve a VIP: those of its IP family, and those of a family without a VIP. If there is no
+    /// backend of the VIP's family, all serve it.
+    pub fn backends_of(&self, vip: IpAddr) -> impl Iterator<Item = &Backend> {
+        let is_same = move |address: IpAddr| address.is_ipv4() == vip.is_ipv4();
+        let takes_all = self.addresses.iter().all(|address| is_same(*address))
+            || !self.backends.iter().any(|backend| is_same(backend.address));
+        self.backends.iter().filter(move |backend| takes_all || is_same(backend.address))
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -28,6 +79,15 @@ pub struct VipPort {
     /// 6 TCP, 17 UDP.
     pub protocol: u8,
     pub port: u16,
+    /// The last port of a range, above `port`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub end_port: Option<u16>,
+}
+
+impl VipPort {
+    pub fn range(&self) -> RangeInclusive<u16> {
+        self.port..=self.end_port.unwrap_or(self.port)
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -37,7 +97,6 @@ pub struct Backend {
     pub weight: u16,
 }
 
-/// A TCP connect to the backend.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HealthCheck {
     pub port: u16,
@@ -47,4 +106,24 @@ pub struct HealthCheck {
     pub rise: u32,
     /// Failures in a row that make it unhealthy.
     pub fall: u32,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub probe: Probe,
+}
+
+/// What one health check does.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Probe {
+    /// Opens a connection.
+    #[default]
+    Tcp,
+    /// Sends a GET request and expects a status from 200 to 399. An empty `host` stands for the address.
+    Http { path: String, host: String, tls: bool },
+    /// Calls `grpc.health.v1.Health/Check` and expects `SERVING`.
+    Grpc { service: String, tls: bool },
+    /// Sends a datagram and expects a reply that contains `expect`.
+    Udp { send: Vec<u8>, expect: Vec<u8> },
+}
+
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
 }

@@ -14,7 +14,7 @@ pub mod rollout;
 pub mod selection;
 
 pub use address_set::{Feed, ListFormat, ListRef, MaxGrowth, SetDefinition, SetEntry};
-pub use balancer::{Backend, Balancer, HealthCheck, VipPort};
+pub use balancer::{Backend, Balancer, BalancerOptions, Draining, HealthCheck, Probe, Tunnel, VipPort};
 pub use cluster::CLUSTER;
 pub use filter::{
     Action, ExtensionHeader, Filter, FragmentKind, IcmpFamily, IcmpMatch, IpOption, LaterFragments, LimitKey,

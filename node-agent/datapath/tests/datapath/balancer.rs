@@ -31,13 +31,14 @@ fn balancer() -> Balancer {
         nodes: NodeSelector::default(),
         interfaces: Interfaces { names: vec!["eth0".into()], ..Interfaces::default() },
         addresses: vec![VIP.into(), "2001:db8::10".parse().unwrap()],
-        ports: [80, 53, 443].map(|port| VipPort { name: format!("p{port}"), protocol: 17, port }).into(),
+        ports: [80, 53, 443].map(|port| VipPort { name: format!("p{port}"), protocol: 17, port, end_port: None }).into(),
         backends: vec![
             Backend { address: BACKEND.into(), weight: 1 },
             Backend { address: "2001:db8:9::1".parse().unwrap(), weight: 1 },
         ],
         slots: 256,
         health_check: None,
+        options: Default::default(),
     }
 }
 

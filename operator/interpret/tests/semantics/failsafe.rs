@@ -18,10 +18,11 @@ fn closed() -> NodeContext {
         nodes: Default::default(),
         interfaces: Interfaces::default(),
         addresses: vec![VIP.parse().unwrap()],
-        ports: vec![VipPort { name: "ssh".into(), protocol: 6, port: 22 }],
+        ports: vec![VipPort { name: "ssh".into(), protocol: 6, port: 22, end_port: None }],
         backends: vec![],
         slots: 256,
         health_check: None,
+        options: Default::default(),
     };
     NodeContext {
         hook: Hook::Xdp,

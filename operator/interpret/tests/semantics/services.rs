@@ -19,7 +19,7 @@ fn node() -> NodeContext {
         nodes: Default::default(),
         interfaces: eth0(),
         addresses: vec![FOUR.parse().unwrap(), SIX.parse().unwrap()],
-        ports: vec![VipPort { name: "http".into(), protocol: 6, port: 80 }],
+        ports: vec![VipPort { name: "http".into(), protocol: 6, port: 80, end_port: None }],
         backends: vec![
             backend("10.0.0.1", 1),
             backend("10.0.0.2", 0),
@@ -28,6 +28,7 @@ fn node() -> NodeContext {
         ],
         slots: 256,
         health_check: None,
+        options: Default::default(),
     };
     NodeContext { services: vec![Service::all_healthy(balancer)], ..NodeContext::default() }
 }

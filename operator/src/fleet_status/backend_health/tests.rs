@@ -21,17 +21,18 @@ fn ip(text: &str) -> IpAddr {
 
 fn balancer(checked: bool) -> Balancer {
     let second = std::time::Duration::from_secs(1);
-    let check = HealthCheck { port: 80, interval: second, timeout: second, rise: 2, fall: 3 };
+    let check = HealthCheck { port: 80, interval: second, timeout: second, rise: 2, fall: 3, probe: Default::default() };
     Balancer {
         object: ObjectRef { uid: UID.to_owned(), ..ObjectRef::default() },
         created: 1,
         nodes: NodeSelector::default(),
         interfaces: Interfaces::default(),
         addresses: vec![ip("203.0.113.10"), ip("2001:db8:f::10")],
-        ports: vec![VipPort { name: "http".to_owned(), protocol: 6, port: 80 }],
+        ports: vec![VipPort { name: "http".to_owned(), protocol: 6, port: 80, end_port: None }],
         backends: [ONE, OTHER, V6].map(|address| Backend { address: ip(address), weight: 1 }).into(),
         slots: 256,
         health_check: checked.then_some(check),
+        options: Default::default(),
     }
 }
 
