@@ -17,11 +17,23 @@ pub struct Flow {
 const FIRST: u64 = 0xff51_afd7_ed55_8ccd;
 const SECOND: u64 = 0xc4ce_b9fe_1a85_ec53;
 
+impl Flow {
+    /// Returns the flow as the eBPF program hashes it under client affinity: without its ports and protocol.
+    #[must_use]
+    pub fn with_client_affinity(self) -> Flow {
+        Flow { source_port: 0, destination_port: 0, protocol: 0, ..self }
+    }
+}
+
 impl Ring {
-    /// The backend that the kernel's program sends the connection to: it has the same function.
+    /// Returns the slot that the eBPF program picks for the flow, or `None` if the ring has size 0.
+    pub fn slot_of(&self, flow: &Flow) -> Option<usize> {
+        Some((hash(flow) >> 32) as usize & self.len().checked_sub(1)?)
+    }
+
+    /// Returns the current backend of the flow's slot.
     pub fn backend(&self, flow: &Flow) -> Option<IpAddr> {
-        let slot = (hash(flow) >> 32) as usize & self.len().checked_sub(1)?;
-        self.owner(slot)
+        self.owner(self.slot_of(flow)?)
     }
 }
 

@@ -1,6 +1,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
+use crate::drains::{Drain, MAX_PREVIOUS};
 use crate::hash;
 use crate::ring::Ring;
 use crate::weights::shares;
@@ -26,6 +27,18 @@ pub fn repair(
     unhealthy: &BTreeSet<IpAddr>,
     slots: u32,
 ) -> Ring {
+    repair_draining(previous, &[], seed, backends, unhealthy, slots)
+}
+
+/// Like [`repair`], for a previous ring with `drains`. They influence which slots a backend gives up.
+pub(crate) fn repair_draining(
+    previous: Option<&Ring>,
+    drains: &[Drain],
+    seed: u64,
+    backends: &[Weighted],
+    unhealthy: &BTreeSet<IpAddr>,
+    slots: u32,
+) -> Ring {
     let weighted = backends.iter().filter(|(_, weight)| *weight > 0);
     let all: Counts = weighted.map(|(address, weight)| (*address, u64::from(*weight))).collect();
     let mut healthy = all.clone();
@@ -33,17 +46,30 @@ pub fn repair(
     if healthy.is_empty() {
         return Ring::new(&vec![None; slots as usize]);
     }
+    // Most rings need no change, and counting their slots is much cheaper than the rest.
+    if let Some(ring) = previous.filter(|ring| ring.len() == slots as usize) {
+        let counts = ring.counts();
+        if missing(&targets(&healthy, &counts, ring.len()), &counts).is_empty() {
+            return ring.clone();
+        }
+    }
     let mut owners = scaled(previous, slots as usize);
     let held = held(&owners);
-    let targets = targets(&healthy, &held, owners.len());
-    let missing = missing(&targets, &held);
-    // Most rings are as they should be, and what follows takes longest.
+    let counts = held.iter().map(|(address, slots)| (*address, slots.len() as u64)).collect();
+    let targets = targets(&healthy, &counts, owners.len());
+    let missing = missing(&targets, &counts);
     if !missing.is_empty() {
         let home = home(&all, seed, owners.len());
-        release(&mut owners, &held, &targets, &missing, &home, seed);
+        let depths = depths(drains, previous.map_or(0, Ring::len), owners.len());
+        release(&mut owners, &held, &targets, &missing, &home, &depths, seed);
         fill(&mut owners, missing, &home, seed);
     }
     Ring::new(&owners)
+}
+
+/// Returns the number of previous backends of each slot, for a ring that is scaled from `size` to `slots`.
+fn depths(drains: &[Drain], size: usize, slots: usize) -> Vec<usize> {
+    Drain::by_slot(drains, size, slots).iter().map(|previous| previous.map_or(0, <[_]>::len)).collect()
 }
 
 /// A packet's slot is its hash masked by the size, so slot `i` of a ring twice as large has taken over part of slot
@@ -65,17 +91,17 @@ fn held(owners: &[Option<IpAddr>]) -> Held {
     held
 }
 
-fn targets(weights: &Counts, held: &Held, slots: usize) -> Counts {
-    let had = |address: &IpAddr| held.get(address).map_or(u64::MAX, |slots| slots.len() as u64);
+fn targets(weights: &Counts, held: &Counts, slots: usize) -> Counts {
+    let had = |address: &IpAddr| held.get(address).copied().unwrap_or(u64::MAX);
     let previous: Vec<u64> = weights.keys().map(had).collect();
     let weighted: Vec<u64> = weights.values().copied().collect();
     weights.keys().copied().zip(shares(&weighted, &previous, slots as u64)).collect()
 }
 
-/// Only those that miss any: none where every backend has its target.
-fn missing(targets: &Counts, held: &Held) -> Counts {
+/// Returns how many slots each backend lacks. Backends that have their target are left out.
+fn missing(targets: &Counts, held: &Counts) -> Counts {
     let misses = |(address, target): (&IpAddr, &u64)| {
-        let missing = target.saturating_sub(held.get(address).map_or(0, |slots| slots.len() as u64));
+        let missing = target.saturating_sub(held.get(address).copied().unwrap_or(0));
         (missing > 0).then_some((*address, missing))
     };
     targets.iter().filter_map(misses).collect()
@@ -85,19 +111,23 @@ fn missing(targets: &Counts, held: &Held) -> Counts {
 /// spec alone, so nobody has to remember who stands in for whom.
 fn home(all: &Counts, seed: u64, slots: usize) -> Vec<Option<IpAddr>> {
     let mut owners = vec![None; slots];
-    fill(&mut owners, targets(all, &Held::new(), slots), &[], seed);
+    fill(&mut owners, targets(all, &Counts::new(), slots), &[], seed);
     owners
 }
 
-/// Frees every slot that its owner has above its target: first those whose home is a backend that misses some, then
-/// those of others, and its own last. Among them the order depends on the owner, so that what one gives up is spread over
-/// the ring.
+/// Frees the slots that each backend has above its target. These preferences apply in order:
+///
+/// 1. Slots with room for another previous backend, because an overflow resets connections.
+/// 2. Slots whose home is a backend that lacks slots, then those with another home, then the owner's own.
+/// 3. Slots that are not draining.
+/// 4. A hash of the owner and the slot, which spreads the freed slots over the ring.
 fn release(
     owners: &mut [Option<IpAddr>],
     held: &Held,
     targets: &Counts,
     missing: &Counts,
     home: &[Option<IpAddr>],
+    depths: &[usize],
     seed: u64,
 ) {
     for (address, slots) in held {
@@ -109,7 +139,8 @@ fn release(
         let mut slots = slots.clone();
         slots.sort_by_cached_key(|&slot| {
             let is_missed = home[slot].is_some_and(|home| missing.contains_key(&home));
-            (home[slot] != Some(*address), is_missed, hash::mix(key ^ slot as u64))
+            let (has_room, is_steady) = (depths[slot] < MAX_PREVIOUS, depths[slot] == 0);
+            (has_room, home[slot] != Some(*address), is_missed, is_steady, hash::mix(key ^ slot as u64))
         });
         for &slot in &slots[kept..] {
             owners[slot] = None;

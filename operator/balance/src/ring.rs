@@ -1,4 +1,4 @@
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
@@ -21,7 +21,7 @@ impl Ring {
             owners.iter().flatten().copied().collect::<BTreeSet<_>>().into_iter().collect();
         let index = |address: &IpAddr| {
             let found = backends.binary_search(address).expect("every owner is in the list made from them");
-            u16::try_from(found).expect("a balancer has at most 256 backends")
+            u16::try_from(found).expect("a balancer has at most 4096 backends")
         };
         let slots = owners.iter().flatten().map(index).collect();
         let size = u32::try_from(owners.len()).expect("a ring has at most 131072 slots");
@@ -45,6 +45,20 @@ impl Ring {
 
     pub fn owner(&self, slot: usize) -> Option<IpAddr> {
         self.slots.get(slot).map(|&index| self.backends[usize::from(index)])
+    }
+
+    /// Returns each slot's position in [`Ring::backends`]. An empty ring has none.
+    pub fn positions(&self) -> &[u16] {
+        &self.slots
+    }
+
+    /// Returns the number of slots of each backend.
+    pub(crate) fn counts(&self) -> BTreeMap<IpAddr, u64> {
+        let mut counts = vec![0; self.backends.len()];
+        for &position in &self.slots {
+            counts[usize::from(position)] += 1;
+        }
+        self.backends.iter().copied().zip(counts).collect()
     }
 
     /// The backend of each slot in order.

@@ -7,8 +7,10 @@ use std::net::IpAddr;
 use serde::{Deserialize, Serialize};
 use sluice_policy::Balancer;
 
+use crate::drain_rules::DrainRules;
+use crate::drains::{Drains, draining_backends};
 use crate::hash;
-use crate::rebalance::{Weighted, repair};
+use crate::rebalance::{Weighted, repair, repair_draining};
 use crate::ring::Ring;
 
 /// A virtual address with the port and protocol that are balanced on it.
@@ -23,11 +25,17 @@ pub struct Vip {
 /// The rings that replicas have agreed on.
 pub type Rings = BTreeMap<Vip, Ring>;
 
+impl Vip {
+    pub fn is_udp(&self) -> bool {
+        self.protocol == 17
+    }
+}
+
 impl fmt::Display for Vip {
     /// As counters name it: `203.0.113.10:443/TCP`, `[2001:db8::10]:443/UDP`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let address = std::net::SocketAddr::new(self.address, self.port);
-        write!(f, "{address}/{}", if self.protocol == 17 { "UDP" } else { "TCP" })
+        write!(f, "{address}/{}", if self.is_udp() { "UDP" } else { "TCP" })
     }
 }
 
@@ -38,19 +46,52 @@ pub fn vips(balancer: &Balancer) -> impl Iterator<Item = Vip> + '_ {
     })
 }
 
-/// Repairs every ring of a balancer; what `previous` holds for other virtual addresses is not carried over.
-/// A backend serves the virtual addresses of its own family, unless it is `unhealthy`.
+/// Repairs every ring of a balancer without draining. The rings of VIPs that it no longer has are dropped.
 pub fn repair_all(previous: &Rings, balancer: &Balancer, unhealthy: &BTreeSet<IpAddr>) -> Rings {
     let ring = |vip: Vip| {
-        let backends: Vec<Weighted> = balancer
-            .backends
-            .iter()
-            .filter(|backend| backend.address.is_ipv4() == vip.address.is_ipv4())
-            .map(|backend| (backend.address, backend.weight))
-            .collect();
-        (vip, repair(previous.get(&vip), seed(vip), &backends, unhealthy, balancer.slots))
+        (vip, repair(previous.get(&vip), seed(vip), &weighted(balancer, vip), unhealthy, balancer.slots))
     };
     vips(balancer).map(ring).collect()
+}
+
+/// Repairs every ring of a balancer, starts draining the slots that move, and ends the drains that are over.
+/// `now` is in Unix milliseconds.
+pub fn advance(
+    rings: &Rings,
+    drains: &Drains,
+    balancer: &Balancer,
+    unhealthy: &BTreeSet<IpAddr>,
+    now: i64,
+) -> (Rings, Drains) {
+    let (mut next_rings, mut next_drains) = (Rings::new(), Drains::new());
+    for vip in vips(balancer) {
+        let (before, backends) = (rings.get(&vip), weighted(balancer, vip));
+        let rules = DrainRules::new(balancer, vip, &backends, unhealthy, now);
+        let drains = drains.get(&vip).map_or(&[][..], Vec::as_slice);
+        let remaining = rules.prune(drains);
+        let ring = repair_draining(before, &remaining, seed(vip), &backends, unhealthy, balancer.slots);
+        let drains = match before {
+            Some(before) if *before == ring && remaining == drains => remaining,
+            Some(before) => rules.follow(before, &ring, &remaining),
+            None => Vec::new(),
+        };
+        if !drains.is_empty() {
+            next_drains.insert(vip, drains);
+        }
+        next_rings.insert(vip, ring);
+    }
+    (next_rings, next_drains)
+}
+
+/// Returns the backends that may have connections: those that own a slot and those that are draining.
+pub fn held_backends(rings: &Rings, drains: &Drains) -> BTreeSet<IpAddr> {
+    let mut held = draining_backends(drains.values().flatten());
+    held.extend(rings.values().flat_map(Ring::backends));
+    held
+}
+
+fn weighted(balancer: &Balancer, vip: Vip) -> Vec<Weighted> {
+    balancer.backends_of(vip.address).map(|backend| (backend.address, backend.weight)).collect()
 }
 
 fn seed(vip: Vip) -> u64 {

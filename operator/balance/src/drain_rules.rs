@@ -1,0 +1,113 @@
+//! Decides which previous backends a ring slot keeps.
+//!
+//! For TCP, the eBPF program asks the current backend and then each previous one except the last whether it has a connection. The
+//! last takes all other packets. Only backends that were asked have recorded their connections, so the last entry must stay last.
+//!
+//! For UDP, the one previous backend keeps the whole slot until its deadline.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+
+use sluice_policy::Balancer;
+
+use crate::drains::{Drain, MAX_PREVIOUS, Previous};
+use crate::rebalance::Weighted;
+use crate::ring::Ring;
+use crate::rings::Vip;
+
+/// The rules for one VIP at one moment.
+pub(crate) struct DrainRules<'a> {
+    is_udp: bool,
+    unhealthy: &'a BTreeSet<IpAddr>,
+    /// If set, only these backends may drain.
+    eligible: Option<BTreeSet<IpAddr>>,
+    now: i64,
+    /// The deadline of a drain that starts now.
+    deadline: i64,
+}
+
+impl<'a> DrainRules<'a> {
+    pub fn new(
+        balancer: &Balancer,
+        vip: Vip,
+        backends: &[Weighted],
+        unhealthy: &'a BTreeSet<IpAddr>,
+        now: i64,
+    ) -> DrainRules<'a> {
+        let (draining, is_service) = (balancer.options.draining, balancer.options.service.is_some());
+        let timeout = if vip.is_udp() { draining.udp } else { draining.tcp };
+        // A draining UDP slot also sends new flows to the old backend, so that backend must be known to serve them.
+        let eligible = (vip.is_udp() && (is_service || balancer.health_check.is_none())).then(|| {
+            let serving = backends.iter().filter(|(_, weight)| !is_service || *weight > 0);
+            serving.map(|(address, _)| *address).collect()
+        });
+        let deadline = now.saturating_add(i64::try_from(timeout.as_millis()).unwrap_or(i64::MAX));
+        DrainRules { is_udp: vip.is_udp(), unhealthy, eligible, now, deadline }
+    }
+
+    /// Removes the entries that have ended, and applies a shortened timeout to the others. A list may become empty.
+    pub fn prune(&self, drains: &[Drain]) -> Vec<Drain> {
+        let prune = |drain: &Drain| {
+            let entries = drain.previous.iter().filter_map(|entry| self.entry(entry.backend, entry.deadline));
+            Drain { previous: entries.collect(), slots: drain.slots.clone() }
+        };
+        drains.iter().map(prune).collect()
+    }
+
+    /// Returns the drains of `after`, given the pruned drains of `before`.
+    pub fn follow(&self, before: &Ring, after: &Ring, drains: &[Drain]) -> Vec<Drain> {
+        if before.is_empty() {
+            return Vec::new();
+        }
+        let mut groups = BTreeMap::<Vec<Previous>, Vec<u32>>::new();
+        for (slot, list) in Drain::by_slot(drains, before.len(), after.len()).into_iter().enumerate() {
+            let Some(current) = after.owner(slot) else { continue };
+            let left = before.owner(slot % before.len()).filter(|owner| *owner != current);
+            let left = left.and_then(|backend| self.entry(backend, self.deadline));
+            let previous = if self.is_udp {
+                udp(current, left, list)
+            } else {
+                tcp(current, left, list.unwrap_or_default())
+            };
+            if !previous.is_empty() {
+                groups.entry(previous).or_default().push(slot as u32);
+            }
+        }
+        groups.into_iter().map(|(previous, slots)| Drain { previous, slots }).collect()
+    }
+
+    /// Returns `None` if the backend may not drain, or if its time is over.
+    fn entry(&self, backend: IpAddr, deadline: i64) -> Option<Previous> {
+        let deadline = deadline.min(self.deadline);
+        let is_eligible = self.eligible.as_ref().is_none_or(|eligible| eligible.contains(&backend));
+        (deadline > self.now && is_eligible && !self.unhealthy.contains(&backend))
+            .then_some(Previous { backend, deadline })
+    }
+}
+
+/// Returns the next list of a UDP slot. `left` is the backend that has just lost the slot.
+fn udp(current: IpAddr, left: Option<Previous>, list: Option<&[Previous]>) -> Vec<Previous> {
+    // The owner of a draining slot has received no flows, even if that drain ends now.
+    let previous = list.map_or(left, |list| list.first().copied());
+    previous.filter(|entry| entry.backend != current).into_iter().collect()
+}
+
+/// Returns the next list of a TCP slot. `left` is the backend that has just lost the slot.
+fn tcp(current: IpAddr, left: Option<Previous>, list: &[Previous]) -> Vec<Previous> {
+    let mut asked: Vec<Previous> = left.into_iter().chain(list.iter().copied()).collect();
+    let Some(mut last) = asked.pop() else { return asked };
+    asked.retain(|entry| {
+        if entry.backend == last.backend {
+            last.deadline = last.deadline.max(entry.deadline);
+        }
+        entry.backend != last.backend && entry.backend != current
+    });
+    asked.truncate(MAX_PREVIOUS - 1);
+    if last.backend == current {
+        // The current backend has unrecorded connections, which would reach another backend if this entry ended first.
+        let Some(newest) = asked.iter().map(|entry| entry.deadline).max() else { return asked };
+        last.deadline = newest;
+    }
+    asked.push(last);
+    asked
+}
