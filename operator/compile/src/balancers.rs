@@ -1,13 +1,14 @@
 //! The balancers' half of a plan: virtual addresses, rings, targets.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use sluice_abi::{Address, MAX_BALANCERS, MAX_SLOTS, NO_TARGET, Target, Vip as VipEntry, VipKey};
-use sluice_balance::{Ring, Vip};
-use sluice_plan::{BalancerPart, BalancerTables, HealthCheck, TargetRef, VipRef};
-use sluice_policy::{Backend, Balancer, ObjectRef};
+use sluice_abi::{Address, MAX_BALANCERS, MAX_SLOTS, NO_TARGET, Vip as VipEntry, VipKey};
+use sluice_balance::{Ring, Vip, draining_backends};
+use sluice_plan::{BalancerPart, BalancerTables, TargetRef, VipRef};
+use sluice_policy::{Balancer, ObjectRef};
 
+use crate::balancer_settings::{health_check, settings};
 use crate::encode::bytes;
 use crate::error::CompileError;
 use crate::flatten::interfaces;
@@ -17,13 +18,16 @@ use crate::spec_hash::balancer_ref;
 /// Most ring slots of all virtual addresses on one node (4 bytes each).
 pub const MAX_RING_SLOTS: usize = 1 << 22;
 
-/// `entries` is the number of counters that the filters take.
+/// Compiles the balancers of a class. `entries` is the number of counters that the filters take.
 pub fn balancers(
     inputs: &[BalancerInput],
     entries: usize,
 ) -> Result<(Vec<BalancerPart>, BalancerTables), CompileError> {
     let mut ordered: Vec<&BalancerInput> = inputs.iter().collect();
-    ordered.sort_by_key(|input| (&input.balancer.object.namespace, &input.balancer.object.name));
+    // The balanced parts come first, so that they keep their positions when the node becomes a backend of another.
+    ordered.sort_by_key(|input| {
+        (!input.balances, &input.balancer.object.namespace, &input.balancer.object.name)
+    });
     let mut tables = Tables::default();
     let mut parts = Vec::new();
     for (position, input) in (0..).zip(ordered) {
@@ -42,8 +46,10 @@ struct Tables {
     vips: BTreeMap<VipKey, VipEntry>,
     /// Virtual addresses of all parts so far, also of those that this class only has backends of.
     vip_count: u32,
+    /// The distinct VIP addresses of each part so far. Each has a counter for pings and unlisted ports.
+    address_count: usize,
     ring: Vec<u32>,
-    targets: Vec<Target>,
+    targets: Vec<Address>,
 }
 
 impl Tables {
@@ -51,58 +57,57 @@ impl Tables {
         let balancer = input.balancer;
         let (mut vips, mut targets) = (Vec::new(), Vec::new());
         for (index, vip) in (0..).zip(sluice_balance::vips(balancer)) {
-            let first = self.targets.len() as u32;
-            let backends: Vec<&Backend> =
-                balancer.backends.iter().filter(|b| b.address.is_ipv4() == vip.address.is_ipv4()).collect();
-            self.targets.extend(backends.iter().map(|backend| Target { address: address(backend.address) }));
-            targets.extend(backends.iter().map(|backend| TargetRef {
-                vip: index,
-                backend: backend.address,
-                healthy: backend.weight > 0 && !input.unhealthy.contains(&backend.address),
-            }));
+            let of_vip = targets_of(input, vip, index);
             if input.balances {
-                self.add_ring(position, vip, input.rings.get(&vip), &backends, first, balancer.slots);
+                self.add_ring(position, vip, input, &of_vip);
             }
+            self.targets.extend(of_vip.iter().map(|target| address(target.backend)));
+            targets.extend(of_vip);
             vips.push(vip_ref(balancer, vip, index));
             self.vip_count += 1;
         }
+        self.address_count += balancer.addresses.iter().collect::<BTreeSet<_>>().len();
         BalancerPart {
             policy: balancer_ref(balancer),
             balances: input.balances,
             interfaces: interfaces(&balancer.interfaces),
+            check: health_check(balancer),
+            settings: settings(input, &vips, &targets),
             vips,
             targets,
-            check: health_check(balancer),
         }
     }
 
-    /// A virtual address without an agreed ring has no backend yet.
-    fn add_ring(
-        &mut self,
-        balancer: u32,
-        vip: Vip,
-        ring: Option<&Ring>,
-        backends: &[&Backend],
-        first_target: u32,
-        slots: u32,
-    ) {
+    /// Appends the ring of a VIP whose `targets` are appended next. A VIP without a committed ring has no backend yet.
+    fn add_ring(&mut self, balancer: u32, vip: Vip, input: &BalancerInput, targets: &[TargetRef]) {
         let numbers: BTreeMap<IpAddr, u32> =
-            backends.iter().map(|backend| backend.address).zip(first_target..).collect();
-        let target =
-            |owner: Option<IpAddr>| owner.and_then(|owner| numbers.get(&owner).copied()).unwrap_or(NO_TARGET);
-        let start = self.ring.len() as u32;
-        match ring {
-            Some(ring) => self.ring.extend(ring.owners().map(target)),
-            None => self.ring.extend((0..slots).map(|_| NO_TARGET)),
+            targets.iter().map(|target| target.backend).zip(self.targets.len() as u32..).collect();
+        let number = |backend: &IpAddr| numbers.get(backend).copied().unwrap_or(NO_TARGET);
+        let start = self.ring.len();
+        let ring = input.rings.get(&vip);
+        if let Some(ring) = ring {
+            let owners: Vec<u32> = ring.backends().iter().map(number).collect();
+            self.ring.extend(ring.positions().iter().map(|&position| owners[usize::from(position)]));
         }
-        let mask = self.ring.len() as u32 - start - 1;
+        let size = ring.map_or(input.balancer.slots as usize, Ring::len);
+        self.ring.resize(start + size, NO_TARGET);
+        // A draining UDP slot stays with its previous backend, which needs no support in the eBPF program.
+        for drain in input.drains_of(vip).iter().filter(|_| vip.is_udp()) {
+            let Some(target) = drain.previous.first().map(|entry| number(&entry.backend)) else { continue };
+            for &slot in &drain.slots {
+                if let Some(entry) = self.ring.get_mut(start + slot as usize) {
+                    *entry = target;
+                }
+            }
+        }
         let key =
             VipKey { address: address(vip.address), port: vip.port, protocol: vip.protocol, reserved: 0 };
-        self.vips.insert(key, VipEntry { ring: start, mask, balancer, slot: self.vip_count });
+        let (ring, mask) = (start as u32, size as u32 - 1);
+        self.vips.insert(key, VipEntry { ring, mask, balancer, slot: self.vip_count });
     }
 
     fn check(&self, object: &ObjectRef, entries: usize) -> Result<(), CompileError> {
-        let counters = entries + self.vip_count as usize + self.targets.len();
+        let counters = entries + self.address_count + self.vip_count as usize + self.targets.len();
         if counters > MAX_SLOTS as usize {
             let (object, limit) = (Box::new(object.clone()), MAX_SLOTS as usize);
             return Err(CompileError::TooManyCounters { object, total: counters, limit });
@@ -131,14 +136,17 @@ fn vip_ref(balancer: &Balancer, vip: Vip, index: u32) -> VipRef {
     VipRef { address: vip.address, port: vip.port, protocol: vip.protocol, name }
 }
 
-fn health_check(balancer: &Balancer) -> Option<HealthCheck> {
-    balancer.health_check.as_ref().map(|check| HealthCheck {
-        port: check.port,
-        interval_ms: check.interval.as_millis() as u64,
-        timeout_ms: check.timeout.as_millis() as u64,
-        rise: check.rise,
-        fall: check.fall,
-    })
+/// Returns the backends of the VIP at position `index`, followed by the draining ones that have left the spec.
+fn targets_of(input: &BalancerInput, vip: Vip, index: u32) -> Vec<TargetRef> {
+    let mut removed = draining_backends(input.drains_of(vip));
+    let mut targets = Vec::new();
+    for backend in input.balancer.backends_of(vip.address) {
+        removed.remove(&backend.address);
+        let healthy = backend.weight > 0 && !input.unhealthy.contains(&backend.address);
+        targets.push(TargetRef { vip: index, backend: backend.address, healthy });
+    }
+    targets.extend(removed.into_iter().map(|backend| TargetRef { vip: index, backend, healthy: false }));
+    targets
 }
 
 fn address(address: IpAddr) -> Address {

@@ -74,7 +74,7 @@ pub enum CompileError {
     )]
     TooManyBalancers { object: Box<ObjectRef>, total: usize, limit: usize },
     #[error(
-        "{kind}/{namespace}/{name}: brings the node to {total} counters (one per rule, per VIP and port, and per \
+        "{kind}/{namespace}/{name}: brings the node to {total} counters (one per rule, per VIP, per VIP and port, and per \
          backend of each), and the limit is {limit}: use fewer addresses, ports or backends",
         kind = object.kind, namespace = object.namespace, name = object.name
     )]

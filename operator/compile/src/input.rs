@@ -1,7 +1,7 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use sluice_balance::Rings;
+use sluice_balance::{Drain, Drains, Rings, Vip};
 use sluice_plan::{Failsafe, NodeSampling};
 use sluice_policy::{Balancer, Filter};
 
@@ -25,6 +25,23 @@ pub struct BalancerInput<'a> {
     pub balances: bool,
     /// The agreed ring of each virtual address ([`sluice_balance::repair_all`]).
     pub rings: &'a Rings,
+    /// The draining slots of those rings ([`sluice_balance::advance`]).
+    pub drains: &'a Drains,
     /// Backends that are known not to answer.
     pub unhealthy: BTreeSet<IpAddr>,
+    /// Backends whose agent returns the packets of connections that they do not have.
+    pub agents: BTreeSet<IpAddr>,
+}
+
+impl<'a> BalancerInput<'a> {
+    /// Returns the input of a balancer whose backends are all healthy and whose slots are not draining.
+    pub fn steady(balancer: &'a Balancer, balances: bool, rings: &'a Rings) -> BalancerInput<'a> {
+        static NO_DRAINS: Drains = Drains::new();
+        let (unhealthy, agents) = (BTreeSet::new(), BTreeSet::new());
+        BalancerInput { balancer, balances, rings, drains: &NO_DRAINS, unhealthy, agents }
+    }
+
+    pub(crate) fn drains_of(&self, vip: Vip) -> &'a [Drain] {
+        self.drains.get(&vip).map_or(&[], Vec::as_slice)
+    }
 }

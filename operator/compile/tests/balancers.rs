@@ -6,11 +6,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use bytemuck::pod_read_unaligned;
-use sluice_abi::{NO_TARGET, Target, Vip as VipEntry, VipKey};
-use sluice_balance::{Rings, repair_all};
+use sluice_abi::{Address, NO_TARGET, Vip as VipEntry, VipKey};
+use sluice_balance::{Drains, Rings, advance, repair_all};
 use sluice_compile::{BalancerInput, ClassInput, CompileError, balancer_hash, compile};
-use sluice_plan::{Balancers, NodePlan};
-use sluice_policy::{Backend, Balancer, Interfaces, NodeSelector, ObjectRef, VipPort};
+use sluice_plan::{Balancers, Drain, NodePlan, Probe, Schema, Sections};
+use sluice_policy::{Backend, Balancer, Interfaces, NodeSelector, ObjectRef, Tunnel, VipPort};
 
 fn ip(text: &str) -> IpAddr {
     text.parse().unwrap()
@@ -46,10 +46,8 @@ fn plan_of(inputs: &[(&Balancer, bool, &[&str])]) -> Result<NodePlan, CompileErr
     let rings: Vec<Rings> =
         inputs.iter().map(|(balancer, _, dead)| repair_all(&Rings::new(), balancer, &down(dead))).collect();
     let balancers = inputs.iter().zip(&rings).map(|((balancer, balances, dead), rings)| BalancerInput {
-        balancer,
-        balances: *balances,
-        rings,
         unhealthy: down(dead),
+        ..BalancerInput::steady(balancer, *balances, rings)
     });
     compile(&ClassInput { balancers: balancers.collect(), ..ClassInput::default() })
 }
@@ -66,13 +64,12 @@ fn vips(balancers: &Balancers) -> BTreeMap<(IpAddr, u16, u8), VipEntry> {
 
 /// How many slots of a virtual address each backend has, read as the kernel reads them.
 fn shares(balancers: &Balancers, vip: &VipEntry) -> BTreeMap<Option<IpAddr>, usize> {
-    let targets: Vec<Target> =
-        balancers.tables.targets.chunks_exact(size_of::<Target>()).map(pod_read_unaligned).collect();
+    let targets: Vec<Address> =
+        balancers.tables.targets.chunks_exact(size_of::<Address>()).map(pod_read_unaligned).collect();
     let ring: Vec<u32> = balancers.tables.ring.chunks_exact(4).map(pod_read_unaligned).collect();
     let mut shares = BTreeMap::new();
     for target in &ring[vip.ring as usize..=(vip.ring + vip.mask) as usize] {
-        let backend =
-            (*target != NO_TARGET).then(|| IpAddr::from(targets[*target as usize].address).to_canonical());
+        let backend = (*target != NO_TARGET).then(|| IpAddr::from(targets[*target as usize]).to_canonical());
         *shares.entry(backend).or_default() += 1;
     }
     shares
@@ -106,8 +103,87 @@ fn targets_and_counters_are_numbered_over_all_parts() {
     let vips = vips(&plan.balancers);
     assert_eq!(vips.len(), 2, "a class that only has backends balances nothing");
     let vip = &vips[&(ip("203.0.113.2"), 443, 17)];
+    assert_eq!((vip.balancer, vip.slot), (0, 1), "balanced parts come first");
+
+    let plan = plan_of(&[(&second, true, &[]), (&first, true, &[])]).unwrap();
+    let vip = &self::vips(&plan.balancers)[&(ip("203.0.113.2"), 443, 17)];
     assert_eq!((vip.balancer, vip.slot), (1, 3));
     assert_eq!(shares(&plan.balancers, vip), BTreeMap::from([(Some(ip("192.0.2.9")), 256)]));
+}
+
+#[test]
+fn a_steady_balancer_without_new_features_needs_no_section() {
+    let web = balancer("web", &["203.0.113.10", "2001:db8::10"], &[("192.0.2.1", 1), ("2001:db8:1::1", 1)]);
+    let plan = plan_of(&[(&web, true, &[])]).unwrap();
+    assert_eq!(
+        (plan.schema, plan.sections(), &plan.balancers.parts[0].check),
+        (Schema::V3, Sections::NONE, &None)
+    );
+    assert_eq!(plan.balancers.tables.targets.len(), 4 * 16);
+}
+
+#[test]
+fn the_options_of_a_service_reach_its_settings() {
+    let mut web = balancer("web", &["203.0.113.10", "2001:db8::10"], &[("192.0.2.1", 1)]);
+    web.options.service = Some("web".to_owned());
+    (web.options.tunnel, web.options.client_affinity, web.ports[1].end_port) = (Tunnel::Gue, true, Some(450));
+    let plan = plan_of(&[(&web, true, &[])]).unwrap();
+    let part = &plan.balancers.parts[0];
+    let settings = &part.settings;
+    assert!(
+        settings.is_service && settings.is_gue && settings.has_client_affinity && settings.mixes_families
+    );
+    assert_eq!((&settings.probe, &settings.end_ports[..]), (&Probe::Tunnel, &[(1, 450), (3, 450)][..]));
+    let check = part.check.as_ref().unwrap();
+    assert_eq!(
+        (check.port, check.interval_ms, check.timeout_ms, check.rise, check.fall),
+        (0, 2000, 1000, 2, 3)
+    );
+    let v6 = shares(&plan.balancers, &vips(&plan.balancers)[&(ip("2001:db8::10"), 80, 6)]);
+    assert_eq!(v6, BTreeMap::from([(Some(ip("192.0.2.1")), 256)]));
+}
+
+/// Replaces the only backend, 192.0.2.1, with `backends`.
+fn draining(backends: &[(&str, u16)], balances: bool) -> Balancers {
+    let (before, none) = (balancer("web", &["203.0.113.10"], &[("192.0.2.1", 1)]), BTreeSet::new());
+    let after = balancer("web", &["203.0.113.10"], backends);
+    let (rings, drains) =
+        advance(&repair_all(&Rings::new(), &before, &none), &Drains::new(), &after, &none, 0);
+    let agents = [ip("192.0.2.1"), ip("198.51.100.1")].into();
+    let input = BalancerInput { drains: &drains, agents, ..BalancerInput::steady(&after, balances, &rings) };
+    compile(&ClassInput { balancers: vec![input], ..ClassInput::default() }).unwrap().balancers
+}
+
+#[test]
+fn tcp_drains_are_in_the_section_and_udp_drains_in_the_ring() {
+    let balancers = draining(&[("192.0.2.1", 0), ("192.0.2.2", 1)], true);
+    let settings = &balancers.parts[0].settings;
+    assert_eq!(
+        settings.drains,
+        [Drain { vip: 0, previous: vec![ip("192.0.2.1")], slots: (0..256).collect() }]
+    );
+    assert_eq!(settings.agents, [ip("192.0.2.1")]);
+    for (port, protocol, owner) in [(80, 6, "192.0.2.2"), (443, 17, "192.0.2.1")] {
+        let vip = vips(&balancers)[&(ip("203.0.113.10"), port, protocol)];
+        assert_eq!(shares(&balancers, &vip), BTreeMap::from([(Some(ip(owner)), 256)]));
+    }
+}
+
+#[test]
+fn a_removed_backend_is_a_target_in_every_class_while_it_drains() {
+    for balances in [true, false] {
+        let part = draining(&[("192.0.2.2", 1)], balances).parts.remove(0);
+        let targets: Vec<_> =
+            part.targets.iter().map(|target| (target.vip, target.backend, target.healthy)).collect();
+        assert_eq!(
+            targets,
+            [(0, ip("192.0.2.2"), true), (0, ip("192.0.2.1"), false), (1, ip("192.0.2.2"), true)]
+        );
+        assert_eq!(
+            (part.settings.drains.len(), part.settings.agents.len()),
+            (balances.into(), balances.into())
+        );
+    }
 }
 
 #[test]
@@ -155,7 +231,7 @@ fn what_a_node_cannot_hold_names_the_balancer_that_goes_over() {
     let mut large = balancer("large", &addresses, &backends[..1]);
     large.slots = 1 << 19;
     let rings = Rings::new();
-    let large = BalancerInput { balancer: &large, balances: true, rings: &rings, unhealthy: BTreeSet::new() };
+    let large = BalancerInput::steady(&large, true, &rings);
     let error = compile(&ClassInput { balancers: vec![large], ..ClassInput::default() }).unwrap_err();
     assert!(matches!(&error, CompileError::TooManyRingSlots { .. }), "{error}");
 }

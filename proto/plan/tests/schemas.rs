@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use sluice_plan::{
-    AttachMode, BalancerPart, BalancerTables, Balancers, ControlEndpoint, Exception, Failsafe, FailsafeEntry,
-    FilterPart, FilterTables, Filters, Format, Hash, HealthCheck, Hook, Interfaces, LargeTables, NodePlan,
-    PolicyRef, Schema, Sections, TargetRef, VipRef,
+    AttachMode, BalancerPart, BalancerSettings, BalancerTables, Balancers, ControlEndpoint, Drain, Exception,
+    Failsafe, FailsafeEntry, FilterPart, FilterTables, Filters, Format, Hash, HealthCheck, Hook, Interfaces,
+    LargeTables, NodePlan, PolicyRef, Probe, Schema, Sections, TargetRef, VipRef,
 };
 
 #[test]
@@ -53,6 +53,38 @@ fn the_sampling_section_has_fixed_bytes() {
     let section = [&[1, 8][..], b"sampling", &[1, 9, 16, 1, 0, 192, 0, 2, 1, 199, 49]].concat();
     assert_eq!(with.encode(), [plan().encode_as(Schema::V3), section].concat());
     assert_eq!(NodePlan::decode(Schema::V4, &with.encode()).unwrap(), with);
+}
+
+#[test]
+fn the_balancing_section_has_fixed_bytes() {
+    let probes: [(Probe, &[u8]); 5] = [
+        (Probe::Tcp, &[0]),
+        (Probe::Http { path: "/".into(), host: "h".into(), tls: true }, &[1, 1, b'/', 1, b'h', 1]),
+        (Probe::Grpc { service: "s".into(), tls: false }, &[2, 1, b's', 0]),
+        (Probe::Udp { send: vec![7], expect: vec![8, 9] }, &[3, 1, 7, 2, 8, 9]),
+        (Probe::Tunnel, &[4]),
+    ];
+    for (number, (probe, probe_bytes)) in probes.into_iter().enumerate() {
+        let mut with = NodePlan { schema: Schema::V4, ..plan() };
+        with.balancers.parts[0].settings = BalancerSettings {
+            is_service: number == 0,
+            is_gue: number == 1,
+            has_client_affinity: number == 2,
+            mixes_families: number == 3,
+            probe,
+            end_ports: vec![(0, 450)],
+            drains: vec![Drain { vip: 0, previous: vec!["192.0.2.7".parse().unwrap()], slots: vec![5, 300] }],
+            agents: vec!["192.0.2.8".parse().unwrap()],
+        };
+        let flags = [0, 1, 2, 3].map(|flag| u8::from(flag == number));
+        let (end_ports, agents) = ([1, 0, 194, 3], [1, 0, 192, 0, 2, 8]);
+        let drains = [1, 0, 1, 0, 192, 0, 2, 7, 2, 5, 172, 2];
+        let contents = [&[1, 0][..], &flags, probe_bytes, &end_ports, &drains, &agents].concat();
+        let section = [&[1, 9][..], b"balancing", &[1, contents.len() as u8], &contents].concat();
+        assert_eq!(with.encode(), [plan().encode_as(Schema::V3), section].concat());
+        assert_eq!(NodePlan::decode(Schema::V4, &with.encode()).unwrap(), with);
+        assert_eq!(with.encode_as(Schema::V2), plan().encode());
+    }
 }
 
 #[test]
@@ -180,6 +212,7 @@ fn plan() -> NodePlan {
         }],
         targets: vec![TargetRef { vip: 0, backend, healthy: true }],
         check: Some(HealthCheck { port: 8080, interval_ms: 2000, timeout_ms: 500, rise: 2, fall: 3 }),
+        settings: BalancerSettings::default(),
     };
     let balancers = Balancers {
         parts: vec![balancer],

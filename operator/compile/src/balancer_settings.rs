@@ -1,0 +1,75 @@
+//! Compiles a balancer's health check and its entry in the plan's `balancing` section.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+
+use sluice_plan::{BalancerSettings, Drain, HealthCheck, Probe, TargetRef, VipRef};
+use sluice_policy::{self as policy, Balancer, Tunnel};
+
+use crate::input::BalancerInput;
+
+/// The check of a Service's nodes, unless the balancer has its own.
+const TUNNEL_CHECK: HealthCheck =
+    HealthCheck { port: 0, interval_ms: 2000, timeout_ms: 1000, rise: 2, fall: 3 };
+
+const _: () = assert!(sluice_balance::MAX_PREVIOUS == sluice_abi::MAX_PREVIOUS);
+
+pub fn health_check(balancer: &Balancer) -> Option<HealthCheck> {
+    let own = balancer.health_check.as_ref().map(|check| HealthCheck {
+        port: check.port,
+        interval_ms: check.interval.as_millis() as u64,
+        timeout_ms: check.timeout.as_millis() as u64,
+        rise: check.rise,
+        fall: check.fall,
+    });
+    own.or(balancer.is_checked().then_some(TUNNEL_CHECK))
+}
+
+/// Returns the settings of the part that has these VIPs and targets.
+pub fn settings(input: &BalancerInput, vips: &[VipRef], targets: &[TargetRef]) -> BalancerSettings {
+    let balancer = input.balancer;
+    let drains = if input.balances { tcp_drains(input) } else { Vec::new() };
+    let backends = targets.iter().map(|target| target.backend);
+    let agents: BTreeSet<IpAddr> =
+        backends.filter(|backend| !drains.is_empty() && input.agents.contains(backend)).collect();
+    let is_mixed =
+        |target: &TargetRef| target.backend.is_ipv4() != vips[target.vip as usize].address.is_ipv4();
+    // The VIPs are each address with each port.
+    let ports = (0..vips.len() as u32).zip(balancer.ports.iter().cycle());
+    BalancerSettings {
+        is_service: balancer.options.service.is_some(),
+        is_gue: balancer.options.tunnel == Tunnel::Gue,
+        has_client_affinity: balancer.options.client_affinity,
+        mixes_families: targets.iter().any(is_mixed),
+        probe: probe(balancer),
+        end_ports: ports.filter_map(|(position, port)| Some((position, port.end_port?))).collect(),
+        drains,
+        agents: agents.into_iter().collect(),
+    }
+}
+
+fn probe(balancer: &Balancer) -> Probe {
+    match balancer.health_check.as_ref().map(|check| check.probe.clone()) {
+        None if balancer.is_checked() => Probe::Tunnel,
+        None | Some(policy::Probe::Tcp) => Probe::Tcp,
+        Some(policy::Probe::Http { path, host, tls }) => Probe::Http { path, host, tls },
+        Some(policy::Probe::Grpc { service, tls }) => Probe::Grpc { service, tls },
+        Some(policy::Probe::Udp { send, expect }) => Probe::Udp { send, expect },
+    }
+}
+
+/// Plans carry no deadlines, so drains that differ only in those are merged.
+fn tcp_drains(input: &BalancerInput) -> Vec<Drain> {
+    let mut merged = BTreeMap::<(u32, Vec<IpAddr>), Vec<u32>>::new();
+    for (position, vip) in (0..).zip(sluice_balance::vips(input.balancer)).filter(|(_, vip)| !vip.is_udp()) {
+        for drain in input.drains_of(vip) {
+            let previous = drain.previous.iter().map(|entry| entry.backend).collect();
+            merged.entry((position, previous)).or_default().extend(&drain.slots);
+        }
+    }
+    let drain = |((vip, previous), mut slots): (_, Vec<u32>)| {
+        slots.sort_unstable();
+        Drain { vip, previous, slots }
+    };
+    merged.into_iter().map(drain).collect()
+}
