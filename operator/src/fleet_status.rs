@@ -1,6 +1,7 @@
 //! A point-in-time status of every object and node, from which object statuses, CLI responses and metrics are derived.
 
 pub mod backend_health;
+mod balancer_info;
 pub mod counters;
 pub mod diagnose;
 pub mod expected;

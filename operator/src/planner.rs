@@ -6,6 +6,8 @@ mod capabilities;
 #[cfg(test)]
 mod capability_tests;
 mod classes;
+#[cfg(test)]
+mod drain_tests;
 mod encoded_plan;
 mod expiry;
 #[cfg(test)]
@@ -15,6 +17,7 @@ mod limit_tests;
 #[cfg(test)]
 mod mitigation_tests;
 mod mitigations;
+mod rings;
 #[cfg(test)]
 mod set_tests;
 #[cfg(test)]
@@ -25,7 +28,6 @@ mod version_skew_tests;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use sluice_balance::{Rings, repair_all};
 use sluice_crds::{Kind, reason};
 use sluice_index::{Class, Rejection, Snapshot};
 use sluice_plan::{Hash, NodeSampling, Sections};
@@ -35,9 +37,8 @@ use sluice_sets::Contents;
 
 pub use capabilities::DegradedPlan;
 use classes::Planner;
-
-/// The agreed rings of every balancer, by uid.
-pub type AllRings = BTreeMap<String, Rings>;
+use rings::rings_of;
+pub use rings::{AllDrains, AllRings, held_backends};
 
 /// What is to be agreed on, and what is left out of it.
 #[derive(Debug, Default)]
@@ -56,6 +57,7 @@ pub struct FleetPlan {
     /// What names the contents of each of them, and of those that some node is to have and has no room for.
     pub set_hashes: BTreeMap<String, Hash>,
     pub rings: AllRings,
+    pub drains: AllDrains,
     /// By policy uid: (reason, message).
     pub rejections: BTreeMap<String, (String, String)>,
     /// Sections that were left out of each plan, because its nodes cannot read them.
@@ -67,7 +69,7 @@ pub struct FleetPlan {
 }
 
 impl FleetPlan {
-    /// Nothing is planned anew: what is agreed on is in force.
+    /// Describes the committed plans, without planning again.
     pub fn committed(snapshot: Snapshot, committed: &State) -> FleetPlan {
         let refusals = rejections(&snapshot);
         let hashes = committed.classes.iter().map(|(key, plan)| (key.clone(), plan.hash)).collect();
@@ -82,6 +84,7 @@ impl FleetPlan {
             set_hashes,
             node_class: (*committed.node_class).clone(),
             rings: rings_of(committed),
+            drains: AllDrains::of(committed),
             ..FleetPlan::default()
         }
     }
@@ -177,16 +180,23 @@ pub fn plan(
     committed: &State,
     unhealthy: &BTreeMap<String, BTreeSet<IpAddr>>,
 ) -> FleetPlan {
-    let rings = rings(&snapshot, &rings_of(committed), unhealthy);
+    let (rings, drains) = rings::advance_all(&snapshot, committed, unhealthy);
     let fleet_plan = FleetPlan { rejections: rejections(&snapshot), ..FleetPlan::default() };
     let sampling = sampling(&snapshot);
-    let mut planner =
-        Planner { snapshot: &snapshot, committed, unhealthy, rings: &rings, sampling, fleet_plan };
+    let mut planner = Planner {
+        snapshot: &snapshot,
+        committed,
+        unhealthy,
+        rings: &rings,
+        drains: &drains,
+        sampling,
+        fleet_plan,
+    };
     for (key, class) in &snapshot.classes {
         planner.class(key, class);
     }
     let fleet_plan = planner.fleet_plan;
-    let fleet_plan = FleetPlan { snapshot, rings, ..fleet_plan };
+    let fleet_plan = FleetPlan { snapshot, rings, drains, ..fleet_plan };
     let set_hashes = set_hashes(&fleet_plan, committed);
     FleetPlan { set_hashes, ..fleet_plan }
 }
@@ -236,31 +246,4 @@ pub fn missing_shards<'a>(
 fn rejections(snapshot: &Snapshot) -> BTreeMap<String, (String, String)> {
     let words = |why: &Rejection| (why.reason().to_owned(), why.to_string());
     snapshot.rejected.iter().map(|(uid, why)| (uid.clone(), words(why))).collect()
-}
-
-/// Those in force.
-fn rings_of(committed: &State) -> AllRings {
-    sluice_plan::decode(&committed.rings).unwrap_or_default()
-}
-
-fn rings(
-    snapshot: &Snapshot,
-    previous: &AllRings,
-    unhealthy: &BTreeMap<String, BTreeSet<IpAddr>>,
-) -> AllRings {
-    let (none, empty) = (BTreeSet::new(), Rings::new());
-    let balancers: BTreeMap<&str, &Balancer> = snapshot
-        .classes
-        .values()
-        .flat_map(|class| &class.balancers)
-        .map(|chosen| (chosen.balancer.object.uid.as_str(), chosen.balancer.as_ref()))
-        .collect();
-    let repaired = |(uid, balancer): (&str, &Balancer)| {
-        let rings =
-            repair_all(previous.get(uid).unwrap_or(&empty), balancer, unhealthy.get(uid).unwrap_or(&none));
-        (uid.to_owned(), rings)
-    };
-    // Nodes still use the rings of a balancer whose stored version is unreadable.
-    let kept = previous.iter().filter(|(uid, _)| snapshot.unreadable.contains_key(*uid));
-    balancers.into_iter().map(repaired).chain(kept.map(|(uid, rings)| (uid.clone(), rings.clone()))).collect()
 }

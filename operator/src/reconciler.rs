@@ -38,7 +38,7 @@ use crate::fleet_status::diagnose::DiagnoseRequest;
 use crate::fleet_status::expected::ExpectedState;
 use crate::fleet_status::rollout_progress::cut_off;
 use crate::fleet_status::{self, FleetStatus, StatusSources};
-use crate::planner::{self, FleetPlan};
+use crate::planner::{self, AllDrains, FleetPlan};
 use crate::reconciler::agent_sessions::AgentSessions;
 use crate::reconciler::feeds::FeedManager;
 use crate::reconciler::lint_cache::LintCache;
@@ -85,6 +85,8 @@ pub struct Reconciler {
     publish_took: Duration,
     /// When it will be another although nobody said anything.
     next_deadline: Option<i64>,
+    /// When the next drain ends, in Unix milliseconds. `None` once the plan for that moment is scheduled.
+    drain_deadline: Option<i64>,
     /// No plan is made before for nodes that join.
     join_not_before: Instant,
     fleet_status: watch::Sender<Arc<FleetStatus>>,
@@ -130,6 +132,7 @@ impl Reconciler {
         }
         backend_health::restore(&mut registry, &committed);
         let mut index = Index::restore(state).with_contents(feeds::contents(&committed));
+        index.set_held_backends(planner::held_backends(&committed));
         let mitigations = Mitigations::restore(&committed, &mut index);
         let known_nodes = KnownNodes::new(!index.state().nodes.is_empty(), monotonic_ms());
         let (fleet_plan, mut lints) =
@@ -151,6 +154,7 @@ impl Reconciler {
             published_at: Instant::now(),
             publish_took: Duration::ZERO,
             next_deadline: None,
+            drain_deadline: None,
             join_not_before: Instant::now(),
             fleet_status,
             synced: false,
@@ -188,8 +192,13 @@ impl Reconciler {
                     self.feeds.persist(&self.leadership, &known).await?;
                     self.index.set_feeds(self.feeds.states(&self.index, &known))
                 }
-                () = sleep_until(self.expiry_at()), if self.index.next_expiry().is_some() => {
+                () = sleep_until(instant_of(self.index.next_expiry())), if self.index.next_expiry().is_some() => {
                     self.index.set_time(now())
+                }
+                () = sleep_until(instant_of(self.drain_deadline)), if self.drain_deadline.is_some() => {
+                    // A deadline that stayed set would be ready again at once, and starve the plan below.
+                    self.drain_deadline = None;
+                    true
                 }
                 Some(nodes) = inputs.known_nodes.recv() => {
                     self.known_nodes.set_listed(!nodes.is_empty());
@@ -254,15 +263,12 @@ impl Reconciler {
         self.index.set_feeds(self.feeds.states(&self.index, &fed.borrow())) || changed || is_first
     }
 
-    /// When the next entry of a set leaves it.
-    fn expiry_at(&self) -> Instant {
-        Instant::now() + self.index.next_expiry().map_or(Duration::ZERO, |at| left(at, now()))
-    }
-
-    /// True if rollouts go on at once.
+    /// Plans and commits. Returns true if another plan is due at once.
     async fn plan(&mut self) -> Result<bool, ProposeError> {
         let begun = Instant::now();
         let committed = self.leadership.raft().state().borrow().clone();
+        self.index.set_time(now());
+        self.index.set_held_backends(planner::held_backends(&committed));
         self.index.begin_rollouts(monotonic_ms());
         if self.follows_lost_store(&committed) {
             self.index.assume_rolled_out();
@@ -290,6 +296,9 @@ impl Reconciler {
         if !self.fleet_plan.successors.is_empty() || committed.blobs.contains_key(Successors::KEY) {
             blobs.extend([self.fleet_plan.successors.entry()]);
         }
+        if !self.fleet_plan.drains.is_empty() || committed.blobs.contains_key(AllDrains::KEY) {
+            blobs.extend([self.fleet_plan.drains.entry()]);
+        }
         blobs.extend(mitigations);
         blobs.extend(self.changes.blob(&self.fleet_plan, &committed));
         let command = Command::PutFleet {
@@ -302,6 +311,7 @@ impl Reconciler {
         let applied = self.leadership.propose(command).await?;
         drop(committing);
         self.has_planned = true;
+        self.drain_deadline = self.fleet_plan.next_drain_deadline();
         self.changes.committed(applied.epoch);
         self.mitigations.committed(&self.leadership, &self.index).await?;
         let outdated = revisions::outdated(&self.index, &self.leadership.raft().state().borrow());
@@ -314,7 +324,7 @@ impl Reconciler {
         let warnings = self.lints.of(&self.index, &self.fleet_plan.snapshot);
         self.expected = ExpectedState::of(&self.fleet_plan, warnings);
         tracing::info!(epoch = %applied.epoch, classes = self.fleet_plan.classes.len(), "plans committed");
-        Ok(self.publish_status())
+        Ok(self.publish_status() || self.fleet_plan.has_released_backends())
     }
 
     /// By what was shown last: what waits to be planned is not known of any node yet.
@@ -376,4 +386,9 @@ impl Reconciler {
 /// What is left until `at`.
 fn left(at: i64, now: i64) -> Duration {
     Duration::from_millis((at - now).max(0).unsigned_abs())
+}
+
+/// Converts a time in Unix milliseconds. `None` and past times become the present.
+fn instant_of(at: Option<i64>) -> Instant {
+    Instant::now() + at.map_or(Duration::ZERO, |at| left(at, now()))
 }

@@ -51,6 +51,10 @@ pub struct Snapshot {
     pub unreadable: BTreeMap<String, ObjectKey>,
     /// Addresses of the nodes that each balancer (by uid) selects.
     pub balancer_nodes: BTreeMap<String, BTreeSet<IpAddr>>,
+    /// By balancer uid, the backends that have left its spec and that the committed rings or drains still hold.
+    pub leaving_backends: BTreeMap<String, BTreeSet<IpAddr>>,
+    /// The nodes that have each backend's address. Several may report an address while it moves.
+    pub backend_nodes: BTreeMap<IpAddr, Vec<String>>,
     /// Addresses of every node.
     pub node_addresses: BTreeSet<IpAddr>,
     /// By uid of a policy, the nodes that it selects and that wait for their first agent.
@@ -104,11 +108,24 @@ pub struct ClassBalancer {
 pub(crate) fn snapshot(
     filters: &[Versions],
     balancers: Vec<Arc<Balancer>>,
+    held_backends: &BTreeMap<String, BTreeSet<IpAddr>>,
     nodes: &[KnownNode],
     now: i64,
 ) -> Snapshot {
     let mut snapshot = Snapshot { now, ..Snapshot::default() };
     let candidates = SelectorIndex::of(filters.iter().map(Versions::selector));
+    let mut with_backends = Vec::new();
+    for balancer in &balancers {
+        let mut backends: BTreeSet<IpAddr> =
+            balancer.backends.iter().map(|backend| backend.address).collect();
+        let leaving = held_backends.get(&balancer.object.uid).map(|held| held - &backends);
+        if let Some(leaving) = leaving.filter(|leaving| !leaving.is_empty()) {
+            backends.extend(&leaving);
+            snapshot.leaving_backends.insert(balancer.object.uid.clone(), leaving);
+        }
+        with_backends.push((balancer, backends));
+    }
+    let all_backends: BTreeSet<&IpAddr> = with_backends.iter().flat_map(|(_, backends)| backends).collect();
     for known in nodes {
         let KnownNode { name, node, labels } = *known;
         let filters: Vec<&Versions> = candidates.on(labels).into_iter().map(|at| &filters[at]).collect();
@@ -116,7 +133,10 @@ pub(crate) fn snapshot(
         for (uid, assigned) in filters.iter().filter_map(|versions| versions.assigned(known, now)) {
             snapshot.rolling.entry(uid.to_owned()).or_default().insert(name.to_owned(), assigned);
         }
-        let (key, class) = select(&filters, &balancers, known, now);
+        for address in node.addresses.iter().filter(|address| all_backends.contains(address)) {
+            snapshot.backend_nodes.entry(*address).or_default().push(name.to_owned());
+        }
+        let (key, class) = select(&filters, &with_backends, known, now);
         for chosen in class.balancers.iter().filter(|chosen| chosen.balances) {
             let addresses = snapshot.balancer_nodes.entry(chosen.balancer.object.uid.clone()).or_default();
             addresses.extend(&node.addresses);
@@ -138,9 +158,10 @@ pub(crate) fn snapshot(
     snapshot
 }
 
+/// Returns the node's class. Each balancer comes with its backends, including those that are leaving.
 fn select(
     filters: &[&Versions],
-    balancers: &[Arc<Balancer>],
+    balancers: &[(&Arc<Balancer>, BTreeSet<IpAddr>)],
     known: &KnownNode,
     now: i64,
 ) -> (ClassKey, Class) {
@@ -150,13 +171,12 @@ fn select(
         text.extend(["filter ", &filter.object.uid, version, "\n"]);
         class.filters.push(filter.clone());
     }
-    for balancer in balancers {
+    for (balancer, backends) in balancers {
         let balances = balancer.nodes.matches(known.labels);
-        let has_backend =
-            balancer.backends.iter().any(|backend| known.node.addresses.contains(&backend.address));
+        let has_backend = known.node.addresses.iter().any(|address| backends.contains(address));
         if balances || has_backend {
             text.push_str(&format!("balancer {} {balances}\n", balancer.object.uid));
-            class.balancers.push(ClassBalancer { balancer: balancer.clone(), balances });
+            class.balancers.push(ClassBalancer { balancer: Arc::clone(balancer), balances });
             class.has_backends |= has_backend;
         }
     }

@@ -30,6 +30,8 @@ pub struct Index {
     sets: Sets,
     /// The filters of mitigations, the oldest first. They have no source object and are not part of the stored index.
     mitigations: Vec<Arc<Filter>>,
+    /// By balancer uid, the backends that the committed rings and drains hold.
+    held_backends: BTreeMap<String, BTreeSet<IpAddr>>,
 }
 
 impl Index {
@@ -227,6 +229,11 @@ impl Index {
         self.state.nodes.insert(name.to_owned(), node.clone()).as_ref() != Some(&node)
     }
 
+    /// Sets the backends that may have connections, by balancer uid. Their nodes stay backends after leaving the spec.
+    pub fn set_held_backends(&mut self, held: BTreeMap<String, BTreeSet<IpAddr>>) {
+        self.held_backends = held;
+    }
+
     pub fn remove_node(&mut self, name: &str) -> bool {
         self.state.nodes.remove(name).is_some()
     }
@@ -284,7 +291,7 @@ impl Index {
         let balancer =
             |entry: &IndexEntry| grants.granted.get(entry.uid.as_str()).map(|one| Arc::new((*one).clone()));
         let balancers = entries.filter_map(balancer).collect();
-        let snapshot = class::snapshot(&filters, balancers, &nodes, self.sets.now);
+        let snapshot = class::snapshot(&filters, balancers, &self.held_backends, &nodes, self.sets.now);
         let sets = self.sets.contents().map(|(name, found)| (name.clone(), found.clone()));
         let unreadable = self.state.entries.iter().filter(|(_, entry)| entry.is_unreadable());
         Snapshot {

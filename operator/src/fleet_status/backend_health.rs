@@ -1,5 +1,6 @@
 //! Aggregates the nodes' health check reports into the health of each backend.
 
+mod node_refusals;
 mod quorum;
 #[cfg(test)]
 mod tests;
@@ -10,17 +11,19 @@ use std::net::IpAddr;
 use sluice_balance::Rings;
 use sluice_index::{Class, Snapshot};
 use sluice_plan::{NodePlan, Schema};
-use sluice_policy::{Backend, Balancer};
+use sluice_policy::Balancer;
 use sluice_proto::v1::BackendHealth;
 use sluice_raft::State;
 use sluice_status::{NodeRegistry, NodeState};
 
-use crate::planner::{AllRings, FleetPlan};
+use crate::planner::{AllDrains, AllRings, FleetPlan};
+use node_refusals::refusals;
 use quorum::{BackendVotes, unhealthy};
 
-/// What nodes that have not spoken yet said before: the agreed plans have it. Without that whoever comes to decide would give dead
-/// backends their connections back.
+/// Restores each node's last votes from the committed plans. Otherwise a new leader would put dead backends back into use
+/// until the nodes report.
 pub fn restore(registry: &mut NodeRegistry, committed: &State) {
+    let drains = AllDrains::of(committed);
     for (key, plan) in &*committed.classes {
         let schema = Schema::numbered(committed.schema_of(plan));
         let Some(plan) = schema.and_then(|schema| NodePlan::decode(schema, &plan.bytes).ok()) else {
@@ -28,10 +31,12 @@ pub fn restore(registry: &mut NodeRegistry, committed: &State) {
         };
         let checked = plan.balancers.parts.iter().filter(|part| part.balances && part.check.is_some());
         let words = checked.flat_map(|part| {
-            part.targets.iter().map(|target| BackendHealth {
+            // A draining backend may take no slots, but it was healthy, or it would have left the drains.
+            let draining = drains.backends(&part.policy.uid);
+            part.targets.iter().map(move |target| BackendHealth {
                 policy_uid: part.policy.uid.clone(),
                 address: target.backend.to_string(),
-                healthy: target.healthy,
+                healthy: target.healthy || draining.contains(&target.backend),
                 detail: String::new(),
             })
         });
@@ -41,7 +46,7 @@ pub fn restore(registry: &mut NodeRegistry, committed: &State) {
     }
 }
 
-/// Once a node has a plan without a check it has ended that: what it found is no word on one that begins later.
+/// Forgets a node's votes on the backends that its confirmed plan does not check, so that a later check starts afresh.
 pub fn forget_removed_checks(registry: &mut NodeRegistry, fleet_plan: &FleetPlan, name: &str) {
     let Some(node) = registry.nodes().get(name).filter(|node| !node.backends.is_empty()) else { return };
     let confirmed = node.plan.map(|(hash, _)| hash);
@@ -49,11 +54,11 @@ pub fn forget_removed_checks(registry: &mut NodeRegistry, fleet_plan: &FleetPlan
     if confirmed.is_none() || confirmed != fleet_plan.hash_of(name) || !balances {
         return;
     }
-    let Snapshot { classes, node_class, .. } = &fleet_plan.snapshot;
-    let class = node_class.get(name).and_then(|class| classes.get(class));
+    let snapshot = &fleet_plan.snapshot;
+    let class = snapshot.node_class.get(name).and_then(|class| snapshot.classes.get(class));
     let backends = class.into_iter().flat_map(checked).flat_map(|balancer| {
-        let of_balancer = move |backend: &Backend| (balancer.object.uid.clone(), backend.address.to_string());
-        balancer.backends.iter().map(of_balancer)
+        all_backends(snapshot, balancer)
+            .map(move |backend| (balancer.object.uid.clone(), backend.to_string()))
     });
     let backends: BTreeSet<(String, String)> = backends.collect();
     registry.retain_backends(name, |backend| backends.contains(backend));
@@ -69,27 +74,29 @@ pub type Unhealthy = BTreeMap<String, BTreeSet<IpAddr>>;
 pub struct HealthVotes {
     /// By balancer uid.
     reports: BTreeMap<String, BackendVotes>,
+    /// By balancer uid, the backends whose own node does not run the balancer, each with the reason.
+    refusals: BTreeMap<String, BTreeMap<IpAddr, String>>,
     pub unhealthy: Unhealthy,
 }
 
 impl HealthVotes {
-    /// `rings` are those in force.
+    /// Counts the nodes' votes. `rings` are the committed ones.
     pub fn count(snapshot: &Snapshot, rings: &AllRings, registry: &NodeRegistry, now: i64) -> HealthVotes {
-        let (mut reports, mut last_words) = (BTreeMap::new(), BTreeMap::new());
+        let (mut reports, mut last_words) = (BTreeMap::<String, BackendVotes>::new(), BTreeMap::new());
         let mut all_checked = BTreeMap::new();
         for class in snapshot.classes.values() {
-            let balancers: Vec<&Balancer> = checked(class).collect();
-            // Thousands of nodes are not looked up for nothing.
-            if balancers.is_empty() {
-                continue;
+            for balancer in checked(class) {
+                let uid = &balancer.object.uid;
+                let (_, backends) = all_checked
+                    .entry(uid)
+                    .or_insert_with(|| (balancer, all_backends(snapshot, balancer).collect()));
+                for node in class.nodes.iter().filter_map(|name| registry.nodes().get(name)) {
+                    // A node that has not reconnected yet most likely still holds its last opinion.
+                    let counts = node.connected || (!node.greeted && !node.is_unreachable(now));
+                    let reports = if counts { &mut reports } else { &mut last_words };
+                    add(reports.entry(uid.clone()).or_default(), uid, backends, node);
+                }
             }
-            for node in class.nodes.iter().filter_map(|name| registry.nodes().get(name)) {
-                // Who was not heard of yet is most likely there, and of the same opinion as before.
-                let counts = node.connected || (!node.greeted && !node.is_unreachable(now));
-                let reports = if counts { &mut reports } else { &mut last_words };
-                balancers.iter().for_each(|balancer| add(reports, balancer, node));
-            }
-            all_checked.extend(balancers.into_iter().map(|balancer| (&balancer.object.uid, balancer)));
         }
         for (uid, votes) in last_words {
             let reports = reports.entry(uid).or_default();
@@ -97,16 +104,24 @@ impl HealthVotes {
                 reports.entry(backend).or_insert(vote);
             }
         }
-        let judged = all_checked.into_iter().filter_map(|(uid, balancer)| {
-            let unhealthy = unhealthy(balancer, reports.get(uid)?, rings.get(uid));
+        let judged = all_checked.into_iter().filter_map(|(uid, (balancer, _))| {
+            let leaving = snapshot.leaving_backends.get(uid).into_iter().flatten();
+            let unhealthy = unhealthy(balancer, leaving, reports.get(uid)?, rings.get(uid));
             (!unhealthy.is_empty()).then(|| (uid.clone(), unhealthy))
         });
-        let unhealthy = judged.collect();
-        HealthVotes { reports, unhealthy }
+        let mut unhealthy: Unhealthy = judged.collect();
+        let refusals = refusals(snapshot, rings, registry, now);
+        for (uid, refused) in &refusals {
+            unhealthy.entry(uid.clone()).or_default().extend(refused.keys());
+        }
+        HealthVotes { reports, refusals, unhealthy }
     }
 
-    /// Whether a backend is healthy, and why not; `None` before anybody said anything.
+    /// Returns whether a backend is healthy, and the reason if it is not. Returns `None` before any node has reported on it.
     pub fn of(&self, uid: &str, backend: IpAddr) -> Option<(bool, String)> {
+        if let Some(reason) = self.refusals.get(uid).and_then(|refused| refused.get(&backend)) {
+            return Some((false, reason.clone()));
+        }
         let is_out = self.unhealthy.get(uid).is_some_and(|unhealthy| unhealthy.contains(&backend));
         match self.reports.get(uid).and_then(|said| said.get(&backend)) {
             Some(vote) => Some((!is_out, vote.reason.clone())),
@@ -121,17 +136,26 @@ pub fn unserved(rings: &Rings) -> Vec<String> {
     rings.iter().filter(|(_, ring)| ring.is_empty()).map(|(vip, _)| vip.to_string()).collect()
 }
 
-/// Whose backends the nodes of this class check.
+/// Returns the balancers whose backends the nodes of this class check.
 fn checked(class: &Class) -> impl Iterator<Item = &Balancer> {
     let balancers = class.balancers.iter().filter(|chosen| chosen.balances).map(|chosen| &*chosen.balancer);
-    balancers.filter(|balancer| balancer.health_check.is_some())
+    balancers.filter(|balancer| balancer.is_checked())
 }
 
-fn add(all: &mut BTreeMap<String, BackendVotes>, balancer: &Balancer, node: &NodeState) {
-    let uid = &balancer.object.uid;
-    for backend in &balancer.backends {
-        let Some(word) = node.backends.get(&(uid.clone(), backend.address.to_string())) else { continue };
-        let vote = all.entry(uid.clone()).or_default().entry(backend.address).or_default();
+/// Returns the backends in the spec, and those that have left it and may still have connections.
+fn all_backends<'a>(snapshot: &'a Snapshot, balancer: &'a Balancer) -> impl Iterator<Item = IpAddr> + 'a {
+    let leaving = snapshot.leaving_backends.get(&balancer.object.uid).into_iter().flatten().copied();
+    balancer.backends.iter().map(|backend| backend.address).chain(leaving)
+}
+
+/// Adds the node's votes on these backends of one balancer.
+fn add(votes: &mut BackendVotes, uid: &str, backends: &BTreeSet<IpAddr>, node: &NodeState) {
+    let reports = node.backends.range((uid.to_owned(), String::new())..);
+    for ((_, address), word) in reports.take_while(|((of, _), _)| of == uid) {
+        let Some(address) = address.parse().ok().filter(|address| backends.contains(address)) else {
+            continue;
+        };
+        let vote = votes.entry(address).or_default();
         vote.all += 1;
         if !word.healthy {
             vote.down += 1;

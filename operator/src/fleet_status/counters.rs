@@ -58,9 +58,8 @@ pub fn of_filter(filter: &Filter) -> Vec<CounterName> {
 
 pub fn of_balancer(balancer: &Balancer) -> Vec<CounterName> {
     let pairs = sluice_balance::vips(balancer).flat_map(|vip| {
-        let backends = balancer.backends.iter().map(|backend| backend.address);
-        let served = backends.filter(move |backend| backend.is_ipv4() == vip.address.is_ipv4());
-        served.map(move |backend| CounterName { name: format!("{vip}>{backend}"), verdict: "pass" })
+        let backends = balancer.backends_of(vip.address).map(|backend| backend.address);
+        backends.map(move |backend| CounterName { name: format!("{vip}>{backend}"), verdict: "pass" })
     });
     pairs.collect()
 }

@@ -4,17 +4,18 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use sluice_compile::{balancer_hash, filter_hash};
-use sluice_crds::{BackendHealth, Kind, reason};
+use sluice_crds::{Kind, reason};
 use sluice_index::{Index, IndexEntry, ObjectKey, Policy, Snapshot};
 use sluice_mitigation::Mitigation;
 use sluice_plan::Epoch;
 use sluice_policy::{Balancer, Filter, ListRef};
 use sluice_sets::Unresolved;
 use sluice_status::{
-    BackendInfo, BalancerInfo, Detail, FeedInfo, FilterInfo, ProtectionInfo, SetInfo, SetSize, StatusInput,
+    BalancerInfo, Detail, FeedInfo, FilterInfo, ProtectionInfo, SetInfo, SetSize, StatusInput,
 };
 
-use super::backend_health::{HealthVotes, unserved};
+use super::backend_health::HealthVotes;
+use super::balancer_info::balancer_info;
 use super::counters::{self, CounterName};
 use super::expected::ExpectedState;
 use crate::planner::FleetPlan;
@@ -158,30 +159,12 @@ impl<'a> InputBuilder<'a> {
                 active.map(|one| one.object.generation).filter(|active| *active != entry.generation);
             let balancer = active.unwrap_or(newest);
             input.hash = Some(balancer_hash(balancer));
-            info = BalancerInfo {
-                ports: balancer.ports.iter().map(|port| port.name.clone()).collect(),
-                backends: self.backends(balancer),
-                checked: balancer.health_check.is_some(),
-                unserved: self.fleet_plan.rings.get(&entry.uid).map(unserved).unwrap_or_default(),
-            };
+            info = balancer_info(balancer, self.fleet_plan, self.votes);
             counters = counters::of_balancer(balancer);
         }
         input.rejection = rejection(entry, self.fleet_plan, input.active_generation);
         input.detail = Detail::Balancer(info);
         counters
-    }
-
-    fn backends(&self, balancer: &Balancer) -> Vec<BackendInfo> {
-        let backend = |address| {
-            let (health, message) = match self.votes.of(&balancer.object.uid, address) {
-                Some((true, message)) => (BackendHealth::Healthy, message),
-                Some((false, message)) => (BackendHealth::Unhealthy, message),
-                None if balancer.health_check.is_none() => (BackendHealth::Healthy, String::new()),
-                None => (BackendHealth::Unknown, String::new()),
-            };
-            BackendInfo { address, health, message }
-        };
-        balancer.backends.iter().map(|one| backend(one.address)).collect()
     }
 
     fn add_set(&self, input: &mut StatusInput, name: &str, entry: &IndexEntry) {

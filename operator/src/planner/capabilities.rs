@@ -6,7 +6,7 @@ use std::sync::Arc;
 use sluice_compile::CompileError;
 use sluice_crds::reason;
 use sluice_index::{Capabilities, Class, ObjectKey};
-use sluice_plan::{NodePlan, Schema};
+use sluice_plan::{BalancerSettings, Balancers, Format, NodePlan, PolicyRef, Probe, Schema, Section};
 use sluice_policy::{Action, Filter, Hook, ObjectRef};
 use sluice_sets::Contents;
 
@@ -84,7 +84,7 @@ pub fn weight<'a>(names: impl IntoIterator<Item = &'a String>, sets: &Sets) -> u
     names.into_iter().filter_map(|name| sets.get(name)).map(|contents| contents.addresses.weight()).sum()
 }
 
-/// The first object of a class's plan that a node cannot take.
+/// Returns the first object of a class's plan that a node cannot load.
 pub fn missing_capability(
     class: &Class,
     plan: &NodePlan,
@@ -96,7 +96,46 @@ pub fn missing_capability(
     let prefixes = || too_many_prefixes(class, plan, sets, node.set_prefixes);
     let confirm = || class.filters.iter().find_map(|filter| confirms(filter, node.schema));
     let contents = || without_contents(class, plan, sets);
-    tcx().or_else(confirm).or_else(rules).or_else(prefixes).or_else(contents)
+    let balancer = || unreadable_balancer(&plan.balancers, node.format());
+    tcx().or_else(confirm).or_else(rules).or_else(prefixes).or_else(contents).or_else(balancer)
+}
+
+pub fn reads_balancing(format: Format) -> bool {
+    format.schema >= Schema::V4 && format.sections.contains(Section::Balancing)
+}
+
+/// Returns the first balancer that would mishandle packets on a node that reads `format`.
+pub fn unreadable_balancer(balancers: &Balancers, format: Format) -> Option<MissingCapability> {
+    if reads_balancing(format) {
+        return None;
+    }
+    let part = balancers.parts.iter().find(|part| part.settings.is_required())?;
+    let PolicyRef { kind, namespace, name, uid, .. } = &part.policy;
+    let (reason, lack) = if format.schema < Schema::V4 {
+        let lack = format!("plan encoding {}, and this node's agent reads {}", Schema::V4, format.schema);
+        (reason::UNKNOWN_SCHEMA, lack)
+    } else {
+        let lack = format!("the plan section {}, which this node's agent cannot read", Section::Balancing);
+        (reason::UNKNOWN_SECTION, lack)
+    };
+    let feature = required_feature(&part.settings);
+    let message = format!(
+        "{kind}/{namespace}/{name}: {feature} needs {lack}: upgrade the agent, or select other nodes"
+    );
+    Some(MissingCapability { uid: uid.clone(), reason, message })
+}
+
+/// Names the first feature that makes the settings required.
+fn required_feature(settings: &BalancerSettings) -> &'static str {
+    let features = [
+        (settings.is_service, "balancing for a Service"),
+        (settings.is_gue, "the GUE tunnel"),
+        (settings.has_client_affinity, "client affinity"),
+        (settings.mixes_families, "a backend of another IP family than its VIP"),
+        (settings.probe != Probe::Tcp, "an HTTP, gRPC or UDP health check"),
+        (!settings.end_ports.is_empty(), "a port range"),
+    ];
+    features.into_iter().find(|(is_used, _)| *is_used).map_or("one of its settings", |(_, name)| name)
 }
 
 /// An agent takes no plan without all of its sets. Contents that no node had when the operator ended have to be read again.

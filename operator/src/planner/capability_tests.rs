@@ -42,7 +42,12 @@ impl Operator {
     }
 
     pub(super) fn plan(&mut self) {
-        let fleet_plan = plan(self.index.snapshot(), &self.agreed, &self.unhealthy);
+        self.index.set_held_backends(held_backends(&self.agreed));
+        self.plan_snapshot(self.index.snapshot());
+    }
+
+    pub(super) fn plan_snapshot(&mut self, snapshot: Snapshot) {
+        let fleet_plan = plan(snapshot, &self.agreed, &self.unhealthy);
         self.index.set_active(fleet_plan.active_balancers(), fleet_plan.active_filters());
         let (classes, sets) = fleet_plan.fleet(&self.agreed);
         let plan = |plan: ClassPlan| Plan { sets: plan.sets, ..Plan::new(plan.plan) };
@@ -50,7 +55,8 @@ impl Operator {
         self.agreed.sets =
             Arc::new(sets.into_iter().map(|(name, bytes)| (name, SetManifest::new(bytes))).collect());
         self.agreed.node_class = Arc::new(fleet_plan.node_class.clone());
-        let blobs = [fleet_plan.schemas.entry(), fleet_plan.successors.entry()];
+        self.agreed.rings = sluice_plan::encode(&fleet_plan.rings).into();
+        let blobs = [fleet_plan.schemas.entry(), fleet_plan.successors.entry(), fleet_plan.drains.entry()];
         self.agreed.blobs = blobs.into_iter().collect();
         self.planned = fleet_plan;
     }

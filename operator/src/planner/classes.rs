@@ -6,14 +6,15 @@ use std::sync::Arc;
 
 use sluice_compile::{BalancerInput, ClassInput, CompileError, compile};
 use sluice_crds::Kind;
-use sluice_index::{Capabilities, Class, Snapshot};
+use sluice_index::{Capabilities, Class, ClassBalancer, Snapshot};
 use sluice_plan::{Balancers, Format, Hash, NodePlan, NodeSampling, Schema, Sections};
+use sluice_policy::Balancer;
 use sluice_raft::{ClassKey, State};
 
-use super::capabilities::{DegradedPlan, MissingCapability, missing_capability, weight};
+use super::capabilities::{DegradedPlan, MissingCapability, missing_capability, reads_balancing, weight};
 use super::encoded_plan::EncodedPlan;
 use super::expiry::expiries;
-use super::{AllRings, FleetPlan};
+use super::{AllDrains, AllRings, FleetPlan};
 
 /// Of nodes that are sent nothing: no plan has this key.
 const UNCHANGED: &str = "as-they-are";
@@ -23,6 +24,7 @@ pub struct Planner<'a> {
     pub committed: &'a State,
     pub unhealthy: &'a BTreeMap<String, BTreeSet<IpAddr>>,
     pub rings: &'a AllRings,
+    pub drains: &'a AllDrains,
     pub sampling: NodeSampling,
     pub fleet_plan: FleetPlan,
 }
@@ -167,14 +169,15 @@ impl Planner<'_> {
         })
     }
 
-    /// On the filters of its last good plan, beside the present balancers: backends that die must not keep their connections
-    /// for as long as a filter is wrong. Its sets change on, too, as long as the node has room for them. One that never had any
-    /// plan stays without. True if it gets these balancers. `kept` are plans that were made before.
+    /// Keeps the node on the filters of its last good plan, and gives it the current balancers, so that a faulty filter does not
+    /// keep dead backends in use. Its sets also stay current while it has room for them. A node without a plan gets none.
+    ///
+    /// Returns true if the node gets these balancers. `kept` caches the plans that earlier calls made.
     fn keep_previous(
         &mut self,
         node: &str,
         balancers: Option<&Balancers>,
-        kept: &mut BTreeMap<Hash, (EncodedPlan, bool)>,
+        kept: &mut BTreeMap<(Hash, Format), (EncodedPlan, bool)>,
     ) -> bool {
         let Some(key) = self.committed.node_class.get(node) else { return false };
         let succession = |plan| self.committed.succession(plan, self.snapshot.now);
@@ -182,7 +185,8 @@ impl Planner<'_> {
             Some((plan, successors))
                 if weight(&plan.sets, &self.snapshot.sets) <= self.capabilities(node).set_prefixes =>
             {
-                let (encoded, balances) = kept.entry(plan.hash).or_insert_with(|| {
+                let format = self.capabilities(node).format();
+                let (encoded, balances) = kept.entry((plan.hash, format)).or_insert_with(|| {
                     let successors = successors.into_iter().map(|(at, plan)| (at, plan.clone())).collect();
                     let last = EncodedPlan {
                         schema: self.committed.schema_of(plan),
@@ -190,7 +194,7 @@ impl Planner<'_> {
                         plan: plan.clone(),
                         successors,
                     };
-                    let present = balancers.and_then(|balancers| last.with_balancers(balancers));
+                    let present = balancers.and_then(|balancers| last.with_balancers(balancers, format));
                     present.map_or((last, false), |present| (present, true))
                 });
                 let key = ClassKey(format!("kept-{}", encoded.plan.hash.short()));
@@ -221,10 +225,44 @@ impl Planner<'_> {
     }
 
     fn compile(&self, class: &Class) -> Result<NodePlan, CompileError> {
+        // Only backends open tunnels, so a node that joins or leaves does not change the plans of all others.
+        let tunnelling = class.balancers.iter().filter(|_| class.has_backends);
+        let nodes =
+            tunnelling.filter_map(|chosen| self.snapshot.balancer_nodes.get(&chosen.balancer.object.uid));
         compile(&ClassInput {
+            filters: class.filters.iter().map(AsRef::as_ref).collect(),
+            balancers: class.balancers.iter().map(|chosen| self.balancer_input(chosen)).collect(),
+            failsafe: self.snapshot.fleet.failsafe.clone(),
             sampling: self.sampling.clone(),
-            ..input(self.snapshot, class, self.rings, self.unhealthy)
+            balancer_nodes: nodes.flatten().copied().collect(),
         })
+    }
+
+    fn balancer_input<'c>(&'c self, chosen: &'c ClassBalancer) -> BalancerInput<'c> {
+        let uid = &chosen.balancer.object.uid;
+        let drains = self.drains.get(uid);
+        BalancerInput {
+            balancer: chosen.balancer.as_ref(),
+            balances: chosen.balances,
+            rings: self.rings.get(uid).expect("rings were made for every balancer of the snapshot"),
+            drains,
+            unhealthy: self.unhealthy.get(uid).cloned().unwrap_or_default(),
+            agents: if chosen.balances && !drains.is_empty() {
+                self.agents(&chosen.balancer)
+            } else {
+                BTreeSet::new()
+            },
+        }
+    }
+
+    /// Returns the backends whose agent can return the packets of connections that they do not have.
+    fn agents(&self, balancer: &Balancer) -> BTreeSet<IpAddr> {
+        let is_capable = |node: &String| reads_balancing(self.capabilities(node).format());
+        let has_agent = |backend: &IpAddr| {
+            self.snapshot.backend_nodes.get(backend).is_some_and(|nodes| nodes.iter().all(is_capable))
+        };
+        let backends = balancer.backends.iter().map(|backend| backend.address);
+        backends.chain(self.drains.backends(&balancer.object.uid)).filter(has_agent).collect()
     }
 }
 
@@ -233,31 +271,4 @@ fn class_key(key: &str, schema: Schema, omitted: Sections) -> ClassKey {
     let older = (schema < Schema::V3).then(|| format!("-in-{schema}"));
     let omitted = omitted.iter().map(|section| format!("-no-{section}"));
     ClassKey([key.to_owned()].into_iter().chain(older).chain(omitted).collect())
-}
-
-fn input<'a>(
-    snapshot: &'a Snapshot,
-    class: &'a Class,
-    rings: &'a AllRings,
-    unhealthy: &BTreeMap<String, BTreeSet<IpAddr>>,
-) -> ClassInput<'a> {
-    let balancer = |chosen: &'a sluice_index::ClassBalancer| {
-        let uid = &chosen.balancer.object.uid;
-        BalancerInput {
-            balancer: chosen.balancer.as_ref(),
-            balances: chosen.balances,
-            rings: rings.get(uid).expect("rings were made for every balancer of the snapshot"),
-            unhealthy: unhealthy.get(uid).cloned().unwrap_or_default(),
-        }
-    };
-    // Only backends open tunnels, and a node that comes or goes must not change the plans of all others.
-    let tunnelling = class.balancers.iter().filter(|_| class.has_backends);
-    let nodes = tunnelling.filter_map(|chosen| snapshot.balancer_nodes.get(&chosen.balancer.object.uid));
-    ClassInput {
-        filters: class.filters.iter().map(AsRef::as_ref).collect(),
-        balancers: class.balancers.iter().map(balancer).collect(),
-        failsafe: snapshot.fleet.failsafe.clone(),
-        balancer_nodes: nodes.flatten().copied().collect(),
-        ..ClassInput::default()
-    }
 }

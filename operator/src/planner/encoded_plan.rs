@@ -4,8 +4,10 @@ use sluice_plan::{Balancers, Format, NodePlan, Schema, Sections};
 use sluice_raft::{Bytes, ClassKey, Plan};
 
 use super::FleetPlan;
+use super::capabilities::unreadable_balancer;
 
 /// A plan with the number of its encoding, and what takes its place, and when, in Unix milliseconds.
+#[derive(Clone)]
 pub struct EncodedPlan {
     pub schema: u32,
     /// Sections that the plan should have and that its nodes cannot read.
@@ -34,24 +36,22 @@ impl EncodedPlan {
         }
     }
 
-    /// The same filters with these balancers, also in what follows. None of a plan that cannot be read here.
-    pub fn with_balancers(&self, balancers: &Balancers) -> Option<EncodedPlan> {
+    /// Returns the plan and its successors with other balancers, encoded for a node that reads `format`. Returns `None` if this
+    /// release cannot decode the plan, or if the node cannot run one of the balancers.
+    pub fn with_balancers(&self, balancers: &Balancers, format: Format) -> Option<EncodedPlan> {
+        if unreadable_balancer(balancers, format).is_some() {
+            return None;
+        }
         let schema = Schema::numbered(self.schema)?;
-        let with = |plan: &Plan| {
-            let found = NodePlan::decode(schema, &plan.bytes).ok()?;
-            if found.balancers == *balancers {
-                return Some(plan.clone());
-            }
-            let bytes = NodePlan { balancers: balancers.clone(), ..found }.encode();
-            Some(Plan { sets: plan.sets.clone(), ..Plan::new(Bytes::from(bytes)) })
-        };
-        let successors = self.successors.iter().map(|(at, plan)| Some((*at, with(plan)?)));
-        Some(EncodedPlan {
-            schema: self.schema,
-            omitted: self.omitted,
-            plan: with(&self.plan)?,
-            successors: successors.collect::<Option<_>>()?,
-        })
+        let decode = |plan: &Plan| NodePlan::decode(schema, &plan.bytes).ok();
+        let plan = decode(&self.plan)?;
+        if plan.balancers == *balancers {
+            return Some(self.clone());
+        }
+        let with = |plan: NodePlan| NodePlan { balancers: balancers.clone(), ..plan };
+        let successors = self.successors.iter().map(|(at, plan)| Some((*at, with(decode(plan)?))));
+        let successors: Vec<_> = successors.collect::<Option<_>>()?;
+        Some(EncodedPlan::new(format, &with(plan), successors.into_iter()))
     }
 }
 

@@ -186,3 +186,50 @@ async fn without_its_source_it_plans_by_no_other_labels_than_were_agreed_on() {
     assert!(read(&mut operator, Arc::new(other)), "listed anew");
     raft.shutdown().await;
 }
+
+/// Returns a directory with one balancer that has this backend.
+fn balancer(backend: &str) -> Arc<Desired> {
+    let balancer = json!({
+        "apiVersion": "sluice.dev/v1alpha1", "kind": "XdpLoadBalancer", "metadata": {"namespace": "web", "name": "shop"},
+        "spec": {
+            "addresses": ["203.0.113.10"], "ports": [{"name": "http", "protocol": "TCP", "port": 80}],
+            "interfaces": {"names": ["eth0"]}, "backends": {"static": [{"address": backend}]},
+        },
+    });
+    let balancer = Object::Balancer(serde_json::from_value(balancer).expect("a balancer"));
+    let fleet =
+        json!({"addressPools": [{"name": "public", "prefixes": ["203.0.113.0/24"], "namespaces": ["web"]}]});
+    Arc::new(Desired {
+        synced: true,
+        objects: [(ObjectKey::new(Kind::XdpLoadBalancer, "web", "shop"), Arc::new(balancer))].into(),
+        fleet: Some(serde_json::from_value(fleet).expect("a fleet configuration")),
+        ..Desired::default()
+    })
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn drains_keep_their_deadline_across_a_leader_change() {
+    let dir = tempfile::tempdir().unwrap();
+    let raft = open(&dir).await;
+    let mut operator = decides(&raft).await;
+    operator.index.set_node("a", Node::default());
+    read(&mut operator, balancer("192.0.2.11"));
+    operator.plan().await.unwrap();
+    assert!(!raft.state().borrow().blobs.contains_key(AllDrains::KEY));
+    read(&mut operator, balancer("192.0.2.12"));
+    assert!(!operator.plan().await.unwrap());
+    let (deadline, epoch) = (operator.drain_deadline, raft.state().borrow().epoch);
+    assert!(deadline.is_some_and(|at| at > now()));
+
+    let mut next = decides(&raft).await;
+    read(&mut next, balancer("192.0.2.12"));
+    next.plan().await.unwrap();
+    assert_eq!((next.drain_deadline, raft.state().borrow().epoch), (deadline, epoch));
+    let status = next.fleet_status.borrow().clone();
+    let removed = &status.objects.values().next().unwrap().0.balancer().unwrap().removed;
+    assert!(
+        removed[0].message.starts_with("draining: it keeps its existing connections until 2"),
+        "{removed:?}"
+    );
+    raft.shutdown().await;
+}

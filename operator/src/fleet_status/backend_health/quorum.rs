@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use sluice_balance::{Ring, Rings};
+use sluice_balance::Rings;
 use sluice_policy::{Backend, Balancer};
 
 /// By backend, what the nodes that check it say.
@@ -24,38 +24,46 @@ impl Vote {
         self.down > 0 && self.down * 2 >= self.all
     }
 
-    fn fails_all(&self) -> bool {
-        self.down == self.all
+    /// Half of the checking nodes take a backend out, unless the decision `needs_all` of them.
+    fn is_down(&self, needs_all: bool) -> bool {
+        if needs_all { self.down == self.all } else { self.fails_half() }
     }
 }
 
-/// Each address family for itself: a backend serves the virtual addresses of its own. `rings` are those in force, which a new
-/// balancer does not have.
-pub fn unhealthy(balancer: &Balancer, said: &BackendVotes, rings: Option<&Rings>) -> BTreeSet<IpAddr> {
-    let (v4, v6): (Vec<&Backend>, Vec<&Backend>) =
-        balancer.backends.iter().partition(|backend| backend.address.is_ipv4());
-    [v4, v6].iter().flat_map(|family| of_family(family, said, rings)).collect()
+/// Judges the backends of each VIP family separately, and then the `leaving` ones, which are no longer in the spec. `rings` are
+/// the committed ones, which a new balancer does not have.
+pub fn unhealthy<'a>(
+    balancer: &Balancer,
+    leaving: impl Iterator<Item = &'a IpAddr>,
+    said: &BackendVotes,
+    rings: Option<&Rings>,
+) -> BTreeSet<IpAddr> {
+    let (mut unhealthy, mut needs_all) = (BTreeSet::new(), false);
+    for is_ipv4 in [true, false] {
+        let Some(vip) = balancer.addresses.iter().find(|vip| vip.is_ipv4() == is_ipv4) else { continue };
+        let backends: Vec<&Backend> = balancer.backends_of(*vip).collect();
+        let weighted = backends.iter().filter(|backend| backend.weight > 0);
+        let votes: Vec<&Vote> = weighted.filter_map(|backend| said.get(&backend.address)).collect();
+        // If no backend would be left, the checking nodes have most likely lost their routes.
+        let all_fail = votes.iter().all(|vote| vote.fails_half());
+        let one_is_healthy = votes.iter().any(|vote| !vote.is_down(all_fail));
+        // A new backend waits for its first passed check while another one is healthy. A backend that holds slots may lack votes
+        // too, if its check is new.
+        let waits = |backend: &Backend| {
+            one_is_healthy
+                && backend.weight > 0
+                && rings.is_some_and(|rings| holds_no_slot(backend.address, rings))
+        };
+        let is_out = |backend: &Backend| {
+            said.get(&backend.address).map_or_else(|| waits(backend), |vote| vote.is_down(all_fail))
+        };
+        unhealthy.extend(backends.iter().filter(|backend| is_out(backend)).map(|backend| backend.address));
+        needs_all |= all_fail;
+    }
+    unhealthy.extend(leaving.filter(|backend| said.get(backend).is_some_and(|vote| vote.is_down(needs_all))));
+    unhealthy
 }
 
-/// Those that at least half of the checking nodes cannot reach. Where nothing would be left, it is most likely nodes that lost
-/// their way: then those alone that nobody reaches, so that the other nodes go on.
-///
-/// One that is added waits until somebody has reached it, as long as another is healthy: nobody knows whether it serves yet.
-fn of_family(backends: &[&Backend], said: &BackendVotes, rings: Option<&Rings>) -> Vec<IpAddr> {
-    let weighted = backends.iter().filter(|backend| backend.weight > 0);
-    let votes: Vec<&Vote> = weighted.filter_map(|backend| said.get(&backend.address)).collect();
-    let most_fail = votes.iter().all(|vote| vote.fails_half());
-    let is_down = |vote: &Vote| if most_fail { vote.fails_all() } else { vote.fails_half() };
-    let one_is_healthy = votes.iter().any(|vote| !is_down(vote));
-    let is_out = |backend: &Backend| match said.get(&backend.address) {
-        Some(vote) => is_down(vote),
-        None => one_is_healthy && backend.weight > 0 && rings.is_some_and(|rings| is_added(backend, rings)),
-    };
-    backends.iter().filter(|backend| is_out(backend)).map(|backend| backend.address).collect()
-}
-
-/// Of a backend in force there may be no word either, when its check is new.
-fn is_added(backend: &Backend, rings: &Rings) -> bool {
-    let has = |ring: &Ring| ring.backends().binary_search(&backend.address).is_ok();
-    !rings.values().any(has)
+pub fn holds_no_slot(backend: IpAddr, rings: &Rings) -> bool {
+    !rings.values().any(|ring| ring.backends().binary_search(&backend).is_ok())
 }

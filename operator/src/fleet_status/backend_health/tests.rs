@@ -5,8 +5,10 @@ use std::sync::Arc;
 use sluice_balance::repair_all;
 use sluice_index::ClassBalancer;
 use sluice_plan::Hash;
-use sluice_policy::{HealthCheck, Interfaces, NodeSelector, ObjectRef, VipPort};
-use sluice_proto::v1::{Hello, Report, ResourceVerdict, VerdictStage, Verdicts};
+use sluice_policy::{Backend, HealthCheck, Interfaces, NodeSelector, ObjectRef, VipPort};
+use sluice_proto::v1::{
+    Hello, InterfaceState, PolicyVerdict, Report, ResourceVerdict, VerdictStage, Verdicts,
+};
 
 use super::*;
 
@@ -21,7 +23,14 @@ fn ip(text: &str) -> IpAddr {
 
 fn balancer(checked: bool) -> Balancer {
     let second = std::time::Duration::from_secs(1);
-    let check = HealthCheck { port: 80, interval: second, timeout: second, rise: 2, fall: 3, probe: Default::default() };
+    let check = HealthCheck {
+        port: 80,
+        interval: second,
+        timeout: second,
+        rise: 2,
+        fall: 3,
+        probe: Default::default(),
+    };
     Balancer {
         object: ObjectRef { uid: UID.to_owned(), ..ObjectRef::default() },
         created: 1,
@@ -222,4 +231,79 @@ fn an_unreachable_node_is_heard_only_while_nobody_else_is() {
     let mut one_silent = book(&[("a", false), ("b", true)]);
     one_silent.disconnected("a", 1);
     assert!(unhealthy(&snapshot, &one_silent, 1).is_empty());
+}
+
+#[test]
+fn a_service_is_checked_and_so_is_a_backend_that_has_left_it() {
+    let mut service = balancer(false);
+    service.options.service = Some("web".to_owned());
+    service.backends.remove(0);
+    let mut snapshot = snapshot(service, true, &["a"]);
+    assert!(unhealthy(&snapshot, &book(&[("a", false)]), 0).is_empty());
+    snapshot.leaving_backends = [(UID.to_owned(), [ip(ONE)].into())].into();
+    assert_eq!(unhealthy(&snapshot, &book(&[("a", false)]), 0), [ip(ONE)]);
+    assert!(unhealthy(&snapshot, &book(&[("a", true)]), 0).is_empty());
+}
+
+#[test]
+fn backends_of_both_families_that_serve_one_vip_share_a_quorum() {
+    let mut mixed = balancer(true);
+    mixed.addresses.pop();
+    let mut registry = NodeRegistry::default();
+    for (node, reaches_v6) in [("a", true), ("b", false)] {
+        say(&mut registry, node, &[word(ONE, true), word(OTHER, true), word(V6, reaches_v6)], 0);
+    }
+    assert!(unhealthy(&snapshot(balancer(true), true, &["a", "b"]), &registry, 0).is_empty());
+    assert_eq!(unhealthy(&snapshot(mixed, true, &["a", "b"]), &registry, 0), [ip(V6)]);
+}
+
+/// Returns a snapshot of an unchecked balancer whose backend `ONE` is the node `host`.
+fn with_backend_node() -> Snapshot {
+    Snapshot {
+        balancers: vec![Arc::new(balancer(false))],
+        backend_nodes: [(ip(ONE), vec!["host".to_owned()])].into(),
+        ..snapshot(balancer(false), true, &["a"])
+    }
+}
+
+#[test]
+fn a_backend_whose_node_runs_the_balancer_on_no_interface_is_unhealthy() {
+    let health = |interfaces: usize| {
+        let verdict = PolicyVerdict {
+            uid: UID.to_owned(),
+            stage: VerdictStage::Rejected.into(),
+            reason: "InterfaceMissing".to_owned(),
+            detail: "no eth1".to_owned(),
+            interfaces: vec![InterfaceState::default(); interfaces],
+            ..PolicyVerdict::default()
+        };
+        let plan = ResourceVerdict {
+            key: "plan".into(),
+            hash: Hash::of(b"plan").0.to_vec(),
+            stage: VerdictStage::Programmed.into(),
+            policies: vec![verdict],
+            ..ResourceVerdict::default()
+        };
+        let mut registry = book(&[("host", true)]);
+        registry.verdicts("host", &Verdicts { resources: vec![plan], ..Verdicts::default() }, 0);
+        let votes = HealthVotes::count(&with_backend_node(), &AllRings::new(), &registry, 0);
+        (votes.unhealthy.len(), votes.of(UID, ip(ONE)))
+    };
+    let message = "node host rejected the load balancer: InterfaceMissing: no eth1".to_owned();
+    assert_eq!(health(0), (1, Some((false, message))));
+    assert_eq!(health(1), (0, None));
+}
+
+#[test]
+fn a_new_leader_gives_no_slots_to_a_backend_before_its_node_reports() {
+    let rings = |without: &[IpAddr]| -> AllRings {
+        [(UID.to_owned(), repair_all(&Rings::new(), &balancer(false), &without.iter().copied().collect()))]
+            .into()
+    };
+    let mut registry = NodeRegistry::default();
+    registry.await_reconnect("host", None, 0);
+    let out = |rings: &AllRings, now| unhealthy_beside(rings, &with_backend_node(), &registry, now);
+    assert_eq!(out(&rings(&[ip(ONE)]), 1), [ip(ONE)]);
+    assert!(out(&rings(&[]), 1).is_empty());
+    assert!(out(&rings(&[ip(ONE)]), 60_000).is_empty(), "the node is not coming back");
 }

@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use sluice_crds::BackendHealth;
+use sluice_crds::{BackendHealth, MAX_BACKENDS};
 
 use crate::progress::NodeCounts;
 
@@ -11,18 +11,37 @@ pub struct BalancerInfo {
     /// Names of its ports, which all share the backends.
     pub ports: Vec<String>,
     pub backends: Vec<BackendInfo>,
+    /// Backends that have left the spec and are still draining. The status lists them, but does not count them.
+    pub removed: Vec<BackendInfo>,
     /// Whether health checks add and remove backends.
     pub checked: bool,
     /// VIPs and ports for which no backend takes connections.
     pub unserved: Vec<String>,
+    /// The name of the Service that supplies the backends, if it has no ready endpoints.
+    pub empty_service: Option<String>,
 }
 
 #[derive(Clone, Debug)]
 pub struct BackendInfo {
     pub address: IpAddr,
     pub health: BackendHealth,
-    /// Why the health check failed; otherwise empty.
+    /// Why it is unhealthy, or until when it drains; otherwise empty.
     pub message: String,
+}
+
+impl BackendInfo {
+    /// Says that the backend drains until `deadline`, in Unix milliseconds. The reason of an unhealthy backend stays.
+    #[must_use]
+    pub fn draining(self, deadline: i64) -> BackendInfo {
+        if self.health == BackendHealth::Unhealthy {
+            return self;
+        }
+        let until = jiff::Timestamp::from_second(deadline / 1000).map(|at| format!(" until {at}"));
+        BackendInfo {
+            message: format!("draining: it keeps its existing connections{}", until.unwrap_or_default()),
+            ..self
+        }
+    }
 }
 
 impl BalancerInfo {
@@ -33,7 +52,8 @@ impl BalancerInfo {
             health: BackendHealth::Unknown,
             message: "no node runs this load balancer: see status.conditions".to_owned(),
         };
-        if runs_nowhere(state) { self.backends.iter().map(unused).collect() } else { self.backends.clone() }
+        let all = self.backends.iter().chain(&self.removed).take(MAX_BACKENDS);
+        if runs_nowhere(state) { all.map(unused).collect() } else { all.cloned().collect() }
     }
 
     /// Returns the number of backends in use that are not known to be unhealthy, and the number of all backends.

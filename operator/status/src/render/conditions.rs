@@ -180,6 +180,13 @@ fn readiness(input: &StatusInput, state: &NodeCounts) -> (bool, &'static str, St
     if state.programmed + state.unreachable < state.desired {
         return (false, reason::PENDING, programmed);
     }
+    if let Some(service) = input.balancer().and_then(|balancer| balancer.empty_service.as_ref()) {
+        let message = format!(
+            "Service {service} has no ready endpoints: check that it exists, that its selector matches pods, and that they \
+             are ready"
+        );
+        return (false, reason::NO_HEALTHY_BACKENDS, message);
+    }
     if let Some((first, others)) = input.balancer().and_then(|balancer| balancer.unserved.split_first()) {
         let others = and_more(others.len());
         let message = format!("no healthy backend serves {first}{others}: see status.backends");
@@ -225,6 +232,16 @@ mod tests {
         );
         assert_eq!(conditions[1].message, "1 of 1 nodes enforce generation 4");
         assert!(conditions[2].message.contains("serves [2001:db8::10]:53/UDP and 1 more"), "{conditions:?}");
+    }
+
+    #[test]
+    fn a_service_without_ready_endpoints_is_named() {
+        let info = BalancerInfo { empty_service: Some("shop".to_owned()), ..BalancerInfo::default() };
+        let input = StatusInput { detail: Detail::Balancer(info), ..StatusInput::default() };
+        let (is_ready, why, message) =
+            readiness(&input, &NodeCounts { desired: 1, programmed: 1, ..NodeCounts::default() });
+        assert_eq!((is_ready, why), (false, reason::NO_HEALTHY_BACKENDS));
+        assert!(message.starts_with("Service shop has no ready endpoints: "), "{message}");
     }
 
     #[test]

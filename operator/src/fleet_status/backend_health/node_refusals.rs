@@ -1,0 +1,51 @@
+//! Finds the backends whose own node has rejected the balancer. Such a node removes no tunnel headers, so it serves no client.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+use sluice_balance::Rings;
+use sluice_index::Snapshot;
+use sluice_proto::v1::VerdictStage;
+use sluice_status::{NodeRegistry, NodeState};
+
+use super::all_backends;
+use super::quorum::holds_no_slot;
+use crate::planner::AllRings;
+
+/// Returns those backends by balancer uid, each with a message. `rings` are the committed ones.
+pub fn refusals(
+    snapshot: &Snapshot,
+    rings: &AllRings,
+    registry: &NodeRegistry,
+    now: i64,
+) -> BTreeMap<String, BTreeMap<IpAddr, String>> {
+    let mut all = BTreeMap::new();
+    for balancer in &snapshot.balancers {
+        let uid = &balancer.object.uid;
+        let refused = all_backends(snapshot, balancer).filter_map(|backend| {
+            let messages = snapshot.backend_nodes.get(&backend)?.iter().map(|name| {
+                let node = registry.nodes().get(name)?;
+                rejection(name, node, uid).or_else(|| awaited(name, node, backend, rings.get(uid)?, now))
+            });
+            // While an address moves between nodes, one node that runs the balancer is enough.
+            Some((backend, messages.collect::<Option<Vec<String>>>()?.into_iter().next()?))
+        });
+        let refused: BTreeMap<IpAddr, String> = refused.collect();
+        if !refused.is_empty() {
+            all.insert(uid.clone(), refused);
+        }
+    }
+    all
+}
+
+fn rejection(name: &str, node: &NodeState, uid: &str) -> Option<String> {
+    let verdict = node.policies.get(uid)?;
+    (verdict.stage() == VerdictStage::Rejected && verdict.interfaces.is_empty())
+        .then(|| format!("node {name} rejected the load balancer: {}: {}", verdict.reason, verdict.detail))
+}
+
+/// A new leader does not know which nodes rejected the balancer. A backend without slots therefore gets none until its node reports.
+fn awaited(name: &str, node: &NodeState, backend: IpAddr, rings: &Rings, now: i64) -> Option<String> {
+    (!node.reported && !node.is_unreachable(now) && holds_no_slot(backend, rings))
+        .then(|| format!("node {name} has not reported yet"))
+}

@@ -1,0 +1,98 @@
+//! Advances the rings and drains of all balancers from their committed state.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+
+use serde::{Deserialize, Serialize};
+use sluice_balance::{Drains, Rings, advance, draining_backends, next_deadline};
+use sluice_index::Snapshot;
+use sluice_policy::Balancer;
+use sluice_raft::{Blob, State};
+
+use super::FleetPlan;
+
+/// The rings of every balancer, by uid.
+pub type AllRings = BTreeMap<String, Rings>;
+
+/// The drains of every balancer that has any, by uid. They are stored beside the rings, whose encoding is frozen.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AllDrains(BTreeMap<String, Drains>);
+
+impl Blob for AllDrains {
+    const KEY: &'static str = "drains";
+}
+
+impl AllDrains {
+    pub fn of(committed: &State) -> AllDrains {
+        committed.blob::<AllDrains>().as_deref().cloned().unwrap_or_default()
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub fn get(&self, uid: &str) -> &Drains {
+        static NONE: Drains = Drains::new();
+        self.0.get(uid).unwrap_or(&NONE)
+    }
+
+    /// Returns the backends that are draining any slot of this balancer.
+    pub fn backends(&self, uid: &str) -> BTreeSet<IpAddr> {
+        draining_backends(self.get(uid).values().flatten())
+    }
+}
+
+impl FleetPlan {
+    /// Returns the time at which the next drain ends, in Unix milliseconds.
+    pub fn next_drain_deadline(&self) -> Option<i64> {
+        // Planning does not end the drains of an unreadable balancer, so their deadlines may have passed.
+        self.drains.0.values().filter_map(next_deadline).filter(|at| *at > self.snapshot.now).min()
+    }
+
+    /// Whether a removed backend has lost its last connections. Its node stays in a backend class until the next plan.
+    pub fn has_released_backends(&self) -> bool {
+        self.snapshot
+            .leaving_backends
+            .iter()
+            .any(|(uid, leaving)| !leaving.is_subset(&self.drains.backends(uid)))
+    }
+}
+
+pub(super) fn rings_of(committed: &State) -> AllRings {
+    sluice_plan::decode(&committed.rings).unwrap_or_default()
+}
+
+/// Returns the backends that the committed rings and drains hold, by balancer uid.
+pub fn held_backends(committed: &State) -> BTreeMap<String, BTreeSet<IpAddr>> {
+    let drains = committed.blob::<AllDrains>().unwrap_or_default();
+    let held = |(uid, rings): (String, Rings)| {
+        let held = sluice_balance::held_backends(&rings, drains.get(&uid));
+        (uid, held)
+    };
+    rings_of(committed).into_iter().map(held).collect()
+}
+
+/// Returns the next rings and drains of the balancers that some class has.
+pub(super) fn advance_all(
+    snapshot: &Snapshot,
+    committed: &State,
+    unhealthy: &BTreeMap<String, BTreeSet<IpAddr>>,
+) -> (AllRings, AllDrains) {
+    let (mut rings, AllDrains(mut drains)) = (rings_of(committed), AllDrains::of(committed));
+    let balancers: BTreeMap<&String, &Balancer> = snapshot
+        .classes
+        .values()
+        .flat_map(|class| &class.balancers)
+        .map(|chosen| (&chosen.balancer.object.uid, chosen.balancer.as_ref()))
+        .collect();
+    // Nodes still use the rings of a balancer whose stored version is unreadable.
+    rings.retain(|uid, _| balancers.contains_key(uid) || snapshot.unreadable.contains_key(uid));
+    let none = BTreeSet::new();
+    for (uid, balancer) in balancers {
+        let (rings, drains) = (rings.entry(uid.clone()).or_default(), drains.entry(uid.clone()).or_default());
+        (*rings, *drains) =
+            advance(rings, drains, balancer, unhealthy.get(uid).unwrap_or(&none), snapshot.now);
+    }
+    drains.retain(|uid, drains| !drains.is_empty() && rings.contains_key(uid));
+    (rings, AllDrains(drains))
+}
