@@ -51,7 +51,9 @@ pub struct Snapshot {
     pub unreadable: BTreeMap<String, ObjectKey>,
     /// Addresses of the nodes that each balancer (by uid) selects.
     pub balancer_nodes: BTreeMap<String, BTreeSet<IpAddr>>,
-    /// By balancer uid, the backends that have left its spec and that the committed rings or drains still hold.
+    /// By balancer uid, the backends that the committed rings and drains hold.
+    pub held_backends: BTreeMap<String, BTreeSet<IpAddr>>,
+    /// Those of them that have left the balancer's spec.
     pub leaving_backends: BTreeMap<String, BTreeSet<IpAddr>>,
     /// The nodes that have each backend's address. Several may report an address while it moves.
     pub backend_nodes: BTreeMap<IpAddr, Vec<String>>,
@@ -112,7 +114,7 @@ pub(crate) fn snapshot(
     nodes: &[KnownNode],
     now: i64,
 ) -> Snapshot {
-    let mut snapshot = Snapshot { now, ..Snapshot::default() };
+    let mut snapshot = Snapshot { now, held_backends: held_backends.clone(), ..Snapshot::default() };
     let candidates = SelectorIndex::of(filters.iter().map(Versions::selector));
     let mut with_backends = Vec::new();
     for balancer in &balancers {

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use sluice_balance::Rings;
 use sluice_index::Snapshot;
 use sluice_proto::v1::VerdictStage;
 use sluice_status::{NodeRegistry, NodeState};
@@ -22,10 +21,18 @@ pub fn refusals(
     let mut all = BTreeMap::new();
     for balancer in &snapshot.balancers {
         let uid = &balancer.object.uid;
+        let (rings, held) = (rings.get(uid), snapshot.held_backends.get(uid));
+        let is_unused = |backend: IpAddr| {
+            held.is_none_or(|held| !held.contains(&backend))
+                && rings.is_some_and(|rings| holds_no_slot(backend, rings))
+        };
         let refused = all_backends(snapshot, balancer).filter_map(|backend| {
             let messages = snapshot.backend_nodes.get(&backend)?.iter().map(|name| {
                 let node = registry.nodes().get(name)?;
-                rejection(name, node, uid).or_else(|| awaited(name, node, backend, rings.get(uid)?, now))
+                // A new leader does not know which nodes rejected the balancer, so an unused backend waits for its node's report.
+                let waits = !node.reported && !node.is_unreachable(now) && is_unused(backend);
+                rejection(name, node, uid)
+                    .or_else(|| waits.then(|| format!("node {name} has not reported yet")))
             });
             // While an address moves between nodes, one node that runs the balancer is enough.
             Some((backend, messages.collect::<Option<Vec<String>>>()?.into_iter().next()?))
@@ -42,10 +49,4 @@ fn rejection(name: &str, node: &NodeState, uid: &str) -> Option<String> {
     let verdict = node.policies.get(uid)?;
     (verdict.stage() == VerdictStage::Rejected && verdict.interfaces.is_empty())
         .then(|| format!("node {name} rejected the load balancer: {}: {}", verdict.reason, verdict.detail))
-}
-
-/// A new leader does not know which nodes rejected the balancer. A backend without slots therefore gets none until its node reports.
-fn awaited(name: &str, node: &NodeState, backend: IpAddr, rings: &Rings, now: i64) -> Option<String> {
-    (!node.reported && !node.is_unreachable(now) && holds_no_slot(backend, rings))
-        .then(|| format!("node {name} has not reported yet"))
 }

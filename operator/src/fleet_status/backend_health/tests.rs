@@ -306,4 +306,10 @@ fn a_new_leader_gives_no_slots_to_a_backend_before_its_node_reports() {
     assert_eq!(out(&rings(&[ip(ONE)]), 1), [ip(ONE)]);
     assert!(out(&rings(&[]), 1).is_empty());
     assert!(out(&rings(&[ip(ONE)]), 60_000).is_empty(), "the node is not coming back");
+    let draining =
+        Snapshot { held_backends: [(UID.to_owned(), [ip(ONE)].into())].into(), ..with_backend_node() };
+    assert!(
+        unhealthy_beside(&rings(&[ip(ONE)]), &draining, &registry, 1).is_empty(),
+        "its drains must survive"
+    );
 }
