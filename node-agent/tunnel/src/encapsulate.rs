@@ -1,0 +1,121 @@
+//! Builds the same frames as `ebpf/src/tunnel/encapsulate.rs`.
+
+use etherparse::{EtherType, IpNumber};
+use sluice_abi::{FIRST_GUE_SOURCE_PORT, GUE_PORT, Target, signal, target};
+
+use crate::fragment::set_checksum;
+
+const HOP_LIMIT: u8 = 64;
+const DONT_FRAGMENT: u8 = 0x40;
+const IPV6_HEADER: u16 = 40;
+const UDP_HEADER: u16 = 8;
+/// Bytes of an Ethernet header with a VLAN tag.
+const LINK_HEADER: usize = 18;
+
+/// Returns the Ethernet frame that carries an IP packet to `target`. The packet's TTL stays as it is.
+///
+/// `entropy` chooses the flow label and the GUE source port. The result is `None` if `packet` is not IP or is too large for IP.
+pub fn encapsulate(packet: &[u8], target: &Target, entropy: u32, signal: u32) -> Option<Vec<u8>> {
+    let start = u16::from_be_bytes(*packet.first_chunk()?);
+    let (class, inner) = match start >> 12 {
+        4 => (start as u8, IpNumber::IPV4),
+        6 => ((start >> 4) as u8, IpNumber::IPV6),
+        _ => return None,
+    };
+    let size = u16::try_from(packet.len() + target.overhead() as usize).ok()?;
+    let is_gue = target.flags & target::GUE != 0;
+    let protocol = if is_gue { IpNumber::UDP } else { inner }.0;
+
+    let mut frame = Vec::with_capacity(LINK_HEADER + usize::from(size));
+    frame.extend(target.hop.destination_mac);
+    frame.extend(target.hop.source_mac);
+    if target.hop.tag != 0 {
+        frame.extend(target.hop.tag.to_be_bytes());
+    }
+    if target.flags & target::IPV6 != 0 {
+        let label = if signal == signal::NONE { entropy % signal::LABEL } else { signal::LABEL | signal };
+        frame.extend(EtherType::IPV6.0.to_be_bytes());
+        frame.extend((6 << 28 | u32::from(class) << 20 | label).to_be_bytes());
+        frame.extend((size - IPV6_HEADER).to_be_bytes());
+        frame.extend([protocol, HOP_LIMIT]);
+        frame.extend(target.hop.source);
+        frame.extend(target.address);
+    } else {
+        frame.extend(EtherType::IPV4.0.to_be_bytes());
+        let header = frame.len();
+        frame.extend([0x45, class]);
+        frame.extend(size.to_be_bytes());
+        frame.extend((signal as u16).to_be_bytes());
+        frame.extend([DONT_FRAGMENT, 0, HOP_LIMIT, protocol, 0, 0]);
+        frame.extend(&target.hop.source[12..]);
+        frame.extend(&target.address[12..]);
+        set_checksum(&mut frame[header..]);
+    }
+    if is_gue {
+        let header = [FIRST_GUE_SOURCE_PORT | entropy as u16, GUE_PORT, packet.len() as u16 + UDP_HEADER, 0];
+        frame.extend(header.into_iter().flat_map(u16::to_be_bytes));
+    }
+    frame.extend(packet);
+    Some(frame)
+}
+
+#[cfg(test)]
+mod tests {
+    use sluice_abi::NextHop;
+
+    use super::*;
+    use crate::to_abi;
+
+    /// The first bytes of packets with traffic class 0xb9.
+    const IPV4: [u8; 4] = [0x45, 0xb9, 0xaa, 0xbb];
+    const IPV6: [u8; 4] = [0x6b, 0x90, 0xaa, 0xbb];
+    const MACS: &str = "020202020202 010101010101";
+    const ADDRESSES: &str = "20010db8000000000000000000000001 20010db8000000000000000000000002";
+
+    fn target(flags: u32, tag: u32) -> Target {
+        let pair = if flags & target::IPV6 != 0 {
+            ["2001:db8::1", "2001:db8::2"]
+        } else {
+            ["192.0.2.1", "192.0.2.2"]
+        };
+        let [source, address] = pair.map(|address| to_abi(address.parse().expect("an address")));
+        let hop = NextHop { source, destination_mac: [2; 6], source_mac: [1; 6], tag, ..NextHop::default() };
+        Target { address, hop, flags, ..Target::default() }
+    }
+
+    #[track_caller]
+    fn assert_frame(frame: Option<Vec<u8>>, expected: &str) {
+        let hex: String = frame.expect("a frame").iter().map(|byte| format!("{byte:02x}")).collect();
+        assert_eq!(hex, format!("{MACS}{expected}").replace(' ', ""));
+    }
+
+    #[test]
+    fn ipv4_carries_the_signal_in_its_identification() {
+        let frame = encapsulate(&IPV4, &target(0, 0), 7, signal::PING);
+        assert_frame(frame, "0800 45b90018 5c124000 40045a13 c0000201 c0000202 45b9aabb");
+    }
+
+    #[test]
+    fn gue_in_a_vlan_takes_its_source_port_from_the_entropy() {
+        let frame = encapsulate(&IPV6, &target(target::GUE, 0x8100_0064), 0xf_1234, signal::NONE);
+        assert_frame(
+            frame,
+            "81000064 0800 45b90020 00004000 4011b610 c0000201 c0000202 d23417c0000c0000 6b90aabb",
+        );
+    }
+
+    #[test]
+    fn the_flow_label_holds_the_signal_or_the_entropy() {
+        let frame = encapsulate(&IPV4, &target(target::IPV6, 0), 0xff_1234, signal::ASK);
+        assert_frame(frame, &format!("86dd 6b985c10 00040440 {ADDRESSES} 45b9aabb"));
+        let frame = encapsulate(&IPV6, &target(target::IPV6, 0), 0xff_1234, signal::NONE);
+        assert_frame(frame, &format!("86dd 6b971234 00042940 {ADDRESSES} 6b90aabb"));
+    }
+
+    #[test]
+    fn other_protocols_and_oversized_packets_are_rejected() {
+        for packet in [&[][..], &[0x55; 40], &[0x45; 65_516]] {
+            assert_eq!(encapsulate(packet, &target(0, 0), 0, signal::NONE), None);
+        }
+    }
+}
