@@ -1,26 +1,59 @@
+//! The description of a health check, and its result.
+
+use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-/// What to check, and how.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Check {
+use sluice_plan::Probe;
+use sluice_tunnel::Tunnel;
+
+pub type Checks = BTreeMap<CheckId, Check>;
+
+/// A check keeps its state for as long as its id is wanted, even if its route or its settings change.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct CheckId {
     /// The balancer's uid.
     pub policy: String,
-    pub target: SocketAddr,
+    pub backend: IpAddr,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Check {
+    pub probe: Probe,
+    pub route: Route,
     pub interval: Duration,
     pub timeout: Duration,
-    /// Successes in a row that bring a backend back.
+    /// Consecutive successes that make an unhealthy backend healthy.
     pub rise: u32,
-    /// Failures in a row that take it out.
+    /// Consecutive failures that make a backend unhealthy.
     pub fall: u32,
 }
 
-/// What is known of a backend.
+/// The way that a check takes to its backend.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Route {
+    /// The route is not known yet, or this node cannot run the check. The check reports nothing.
+    Unknown,
+    /// The check passes without sending anything.
+    Pass,
+    /// The check fails with this message.
+    Fail(String),
+    /// The probe uses a kernel socket.
+    Direct(SocketAddr),
+    /// The probe goes through the tunnel to the VIP.
+    Tunnel(Tunnel),
+    /// The probe uses a kernel socket, and the backend must also answer a SYN through the tunnel.
+    DirectAndTunnel(SocketAddr, Tunnel),
+    /// The backend's XDP program must answer a ping through the tunnel.
+    Ping(Tunnel),
+}
+
+/// The state of one backend of one balancer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Health {
     pub policy: String,
     pub address: IpAddr,
     pub healthy: bool,
-    /// Why not.
+    /// The latest failure of an unhealthy backend.
     pub detail: String,
 }

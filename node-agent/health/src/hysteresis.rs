@@ -1,42 +1,33 @@
-//! From single results to a judgement that does not flap. Pure.
+//! Turns single results into a state that does not flap.
 
-/// Of one backend.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct RiseFall {
-    rise: u32,
-    fall: u32,
-    /// `None` until there is ground for either.
+    /// `None` until the first success, or until `fall` failures.
     healthy: Option<bool>,
-    /// Results in a row that speak against `healthy`.
+    /// Consecutive results that contradict `healthy`.
     against: u32,
 }
 
 impl RiseFall {
-    pub fn new(rise: u32, fall: u32) -> RiseFall {
-        RiseFall { rise: rise.max(1), fall: fall.max(1), healthy: None, against: 0 }
+    pub fn healthy(&self) -> Option<bool> {
+        self.healthy
     }
 
-    /// The new judgement, when this result changes it.
-    ///
-    /// A backend that was never judged is healthy from its first success on, since a ring starts out with all of its
-    /// backends; to be unhealthy it must fail as often as any other.
-    pub fn record(&mut self, success: bool) -> Option<bool> {
+    /// A new backend is healthy after one success. It needs as many failures as any other to become unhealthy.
+    pub fn record(&mut self, success: bool, rise: u32, fall: u32) {
         if self.healthy == Some(success) {
             self.against = 0;
-            return None;
+            return;
         }
         self.against += 1;
         let needed = match (success, self.healthy) {
             (true, None) => 1,
-            (true, Some(_)) => self.rise,
-            (false, _) => self.fall,
+            (true, Some(_)) => rise,
+            (false, _) => fall,
         };
-        if self.against < needed {
-            return None;
+        if self.against >= needed {
+            *self = RiseFall { healthy: Some(success), against: 0 };
         }
-        self.healthy = Some(success);
-        self.against = 0;
-        self.healthy
     }
 }
 
@@ -44,26 +35,30 @@ impl RiseFall {
 mod tests {
     use super::*;
 
-    fn judgements(rise: u32, fall: u32, results: &str) -> Vec<Option<bool>> {
-        let mut judge = RiseFall::new(rise, fall);
-        results.chars().map(|result| judge.record(result == '+')).collect()
+    /// Returns the state after each result.
+    fn states(rise: u32, fall: u32, results: &str) -> String {
+        let mut state = RiseFall::default();
+        let record = |result| {
+            state.record(result == '+', rise, fall);
+            state.healthy().map_or('?', |healthy| if healthy { '+' } else { '-' })
+        };
+        results.chars().map(record).collect()
     }
 
     #[test]
     fn the_first_success_is_enough_at_the_start() {
-        assert_eq!(judgements(3, 3, "++"), [Some(true), None]);
-        assert_eq!(judgements(3, 3, "--+"), [None, None, Some(true)]);
-        assert_eq!(judgements(3, 3, "---"), [None, None, Some(false)]);
+        assert_eq!(states(3, 3, "++"), "++");
+        assert_eq!(states(3, 3, "--+"), "??+");
+        assert_eq!(states(3, 3, "---"), "??-");
     }
 
     #[test]
-    fn only_failures_in_a_row_take_out() {
-        let expected = [Some(true), None, None, None, None, None, Some(false)];
-        assert_eq!(judgements(2, 3, "+--+---"), expected);
+    fn only_consecutive_failures_make_a_backend_unhealthy() {
+        assert_eq!(states(2, 3, "+--+---"), "++++++-");
     }
 
     #[test]
-    fn only_successes_in_a_row_bring_back() {
-        assert_eq!(judgements(2, 1, "-+-++"), [Some(false), None, None, None, Some(true)]);
+    fn only_consecutive_successes_make_it_healthy_again() {
+        assert_eq!(states(2, 1, "-+-++"), "----+");
     }
 }

@@ -1,21 +1,98 @@
+//! Runs one attempt of a check on its route.
+
+use std::fmt;
+use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::net::TcpStream;
-use tokio::time::timeout;
+use sluice_tunnel::{Ports, Session, Sessions, Tunnel};
+use tokio::sync::Semaphore;
+use tokio::time::{Instant, timeout_at};
 
-use crate::Check;
+use crate::{Check, Route, direct, tunnel};
 
-/// Opens a connection and closes it at once; the error says what a person would want to know.
-pub(crate) async fn probe(check: &Check) -> Result<(), String> {
-    match timeout(check.timeout, TcpStream::connect(check.target)).await {
-        Ok(Ok(_)) => Ok(()),
-        Ok(Err(error)) => Err(format!("connect to {}: {error}", check.target)),
-        Err(_) => {
-            Err(format!("connect to {}: timed out after {}", check.target, milliseconds(check.timeout)))
-        }
+/// Further checks wait for a kernel socket. The limit is half of the usual limit of 1,024 open files.
+const MAX_SOCKETS: usize = 512;
+
+/// The error is the message for the backend's status. It omits local ports, so it stays the same while the cause does.
+pub(crate) type Outcome = Result<(), String>;
+
+/// The end of an attempt. It displays as the check's timeout.
+#[derive(Clone, Copy)]
+pub(crate) struct Deadline {
+    pub at: Instant,
+    pub timeout: Duration,
+}
+
+impl Deadline {
+    fn after(timeout: Duration) -> Deadline {
+        Deadline { at: Instant::now() + timeout, timeout }
+    }
+
+    /// Returns `None` if the deadline passes first.
+    pub async fn limit<T>(self, work: impl Future<Output = T>) -> Option<T> {
+        timeout_at(self.at, work).await.ok()
     }
 }
 
-fn milliseconds(duration: Duration) -> String {
-    format!("{} ms", duration.as_millis())
+impl fmt::Display for Deadline {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} ms", self.timeout.as_millis())
+    }
+}
+
+/// The resources that all checks share.
+#[derive(Clone)]
+pub(crate) struct Prober {
+    sessions: Option<Sessions>,
+    sockets: Arc<Semaphore>,
+}
+
+impl Prober {
+    pub fn new(sessions: Option<Sessions>) -> Prober {
+        Prober { sessions, sockets: Arc::new(Semaphore::new(MAX_SOCKETS)) }
+    }
+
+    /// Returns `None` if the check cannot run. The timeout starts when a socket or a session is available.
+    pub async fn probe(&self, check: &Check, ports: &mut Ports) -> Option<Outcome> {
+        if check.route == Route::Unknown {
+            return None;
+        }
+        // The box frees the large state of TLS and HTTP between attempts.
+        Some(Box::pin(self.attempt(check, ports)).await)
+    }
+
+    async fn attempt(&self, check: &Check, ports: &mut Ports) -> Outcome {
+        let deadline = || Deadline::after(check.timeout);
+        match &check.route {
+            Route::Unknown | Route::Pass => Ok(()),
+            Route::Fail(reason) => Err(reason.clone()),
+            Route::Direct(address) => {
+                let _permit = self.sockets.acquire().await;
+                direct::probe(&check.probe, *address, deadline()).await
+            }
+            Route::Tunnel(way) => {
+                tunnel::probe(&check.probe, self.session(way, ports).await?, deadline()).await
+            }
+            Route::Ping(way) => tunnel::expect_pong(self.session(way, ports).await?, deadline()).await,
+            Route::DirectAndTunnel(address, way) => {
+                let permit = self.sockets.acquire().await;
+                let session = self.session(way, ports).await?;
+                let deadline = deadline();
+                let direct = async move {
+                    let _permit = permit;
+                    direct::probe(&check.probe, *address, deadline).await
+                };
+                // If both time out, the host is down and the tunnel is not the cause.
+                tokio::try_join!(biased; direct, tunnel::expect_answer(session, deadline)).map(drop)
+            }
+        }
+    }
+
+    async fn session(&self, tunnel: &Tunnel, ports: &mut Ports) -> Result<Session, String> {
+        let sessions = self.sessions.as_ref().ok_or("cannot use the tunnel: give the agent CAP_NET_RAW")?;
+        sessions
+            .open(*tunnel, ports)
+            .await
+            .map_err(|error| format!("cannot start a check through {tunnel}: {error}"))
+    }
 }

@@ -1,100 +1,106 @@
-//! Keeps as many checks going as are wanted, and what they found in one place.
+//! Starts and stops the wanted checks, and publishes their results.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
-use rand::Rng;
-use tokio::sync::{mpsc, watch};
+use sluice_tunnel::Sessions;
+use tokio::sync::{Notify, watch};
 use tokio::task::AbortHandle;
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::sleep;
 
-use crate::hysteresis::RiseFall;
-use crate::probe::probe;
-use crate::{Check, Health};
+use crate::probe::Prober;
+use crate::repeat::repeat;
+use crate::{Check, CheckId, Checks, Health};
 
-/// Runs until either channel's other side is gone.
-///
-/// # Guarantees
-/// A check that stays wanted keeps what it knows. One that is no longer wanted leaves nothing behind.
-pub async fn watch(mut wanted: watch::Receiver<BTreeSet<Check>>, found: watch::Sender<Vec<Health>>) {
-    let (sender, mut results) = mpsc::channel::<(Check, Health)>(64);
-    let mut running: BTreeMap<Check, Running> = BTreeMap::new();
+/// The first checks of new backends are spread over this time, or over [`SPREAD_PER_CHECK`] each if that is longer.
+const MIN_SPREAD: Duration = Duration::from_millis(20);
+const SPREAD_PER_CHECK: Duration = Duration::from_micros(400);
+/// Results that arrive within this time are published together.
+const PUBLISH_INTERVAL: Duration = Duration::from_millis(5);
+
+/// Runs the wanted checks until either channel closes. Checks through the tunnel need `sessions`.
+pub async fn watch(
+    mut wanted: watch::Receiver<Checks>,
+    found: watch::Sender<Vec<Health>>,
+    sessions: Option<Sessions>,
+) {
+    let mut checks =
+        Running { tasks: BTreeMap::new(), prober: Prober::new(sessions), changed: Arc::default() };
     wanted.mark_changed();
     loop {
         tokio::select! {
-            changed = wanted.changed() => {
-                if changed.is_err() {
-                    return;
-                }
-                adjust(&mut running, &wanted.borrow_and_update(), &sender);
-                publish(&running, &found);
-            }
-            Some((check, health)) = results.recv() => {
-                let (healthy, detail) = (health.healthy, health.detail.as_str());
-                tracing::info!(backend = %check.target, healthy, detail, "backend health changed");
-                // A result that was on its way when its check ended has nowhere to go.
-                if let Some(running) = running.get_mut(&check) {
-                    running.health = Some(health);
-                }
-                publish(&running, &found);
-            }
+            changed = wanted.changed() => match changed {
+                Ok(()) => checks.adjust(&wanted.borrow_and_update()),
+                Err(_) => return,
+            },
+            () = checks.changed.notified() => {}
             () = found.closed() => return,
         }
+        let now: Vec<Health> =
+            checks.tasks.values().filter_map(|task| task.health.borrow().clone()).collect();
+        if *found.borrow() != now {
+            found.send_replace(now);
+        }
+        sleep(PUBLISH_INTERVAL).await;
     }
 }
 
 struct Running {
-    health: Option<Health>,
-    task: AbortHandle,
+    tasks: BTreeMap<CheckId, Task>,
+    prober: Prober,
+    /// Notified when the health of any task changes.
+    changed: Arc<Notify>,
 }
 
-impl Drop for Running {
+struct Task {
+    check: watch::Sender<Check>,
+    health: watch::Receiver<Option<Health>>,
+    handle: AbortHandle,
+}
+
+impl Drop for Task {
     fn drop(&mut self) {
-        self.task.abort();
+        self.handle.abort();
     }
 }
 
-fn adjust(
-    running: &mut BTreeMap<Check, Running>,
-    wanted: &BTreeSet<Check>,
-    results: &mpsc::Sender<(Check, Health)>,
-) {
-    running.retain(|check, _| wanted.contains(check));
-    for check in wanted {
-        running.entry(check.clone()).or_insert_with(|| {
-            let task = tokio::spawn(repeat(check.clone(), results.clone())).abort_handle();
-            Running { health: None, task }
-        });
-    }
-}
-
-fn publish(running: &BTreeMap<Check, Running>, found: &watch::Sender<Vec<Health>>) {
-    let now: Vec<Health> = running.values().filter_map(|running| running.health.clone()).collect();
-    found.send_if_modified(|before| {
-        let changed = *before != now;
-        *before = now;
-        changed
-    });
-}
-
-async fn repeat(check: Check, results: mpsc::Sender<(Check, Health)>) {
-    let mut judge = RiseFall::new(check.rise, check.fall);
-    // Many nodes that get the same plan at once must not knock at the same moments.
-    sleep(jitter(check.interval)).await;
-    loop {
-        let begun = Instant::now();
-        let result = probe(&check).await;
-        if let Some(healthy) = judge.record(result.is_ok()) {
-            let (policy, address) = (check.policy.clone(), check.target.ip());
-            let health = Health { policy, address, healthy, detail: result.err().unwrap_or_default() };
-            if results.send((check.clone(), health)).await.is_err() {
-                return;
+impl Running {
+    fn adjust(&mut self, wanted: &Checks) {
+        self.tasks.retain(|id, _| wanted.contains_key(id));
+        let spread = MIN_SPREAD.max(SPREAD_PER_CHECK * (wanted.len() - self.tasks.len()) as u32);
+        for (id, check) in wanted {
+            match self.tasks.get(id) {
+                Some(task) if *task.check.borrow() == *check => {}
+                Some(task) => _ = task.check.send_replace(check.clone()),
+                None => {
+                    let delay = rand::random_range(Duration::ZERO..=spread.min(check.interval));
+                    self.tasks.insert(id.clone(), self.start(id.clone(), check.clone(), delay));
+                }
             }
         }
-        sleep_until(begun + check.interval).await;
     }
-}
 
-fn jitter(interval: Duration) -> Duration {
-    rand::rng().random_range(Duration::ZERO..=interval.min(Duration::from_secs(10)))
+    fn start(&self, id: CheckId, check: Check, delay: Duration) -> Task {
+        let (check, settings) = watch::channel(check);
+        let (latest, health) = watch::channel(None::<Health>);
+        let changed = self.changed.clone();
+        let report = move |state: Option<(bool, &str)>| {
+            let now = state.map(|(healthy, detail)| Health {
+                policy: id.policy.clone(),
+                address: id.backend,
+                healthy,
+                detail: detail.to_owned(),
+            });
+            if *latest.borrow() != now {
+                if let Some((healthy, detail)) = state {
+                    tracing::info!(backend = %id.backend, healthy, detail, "backend health changed");
+                }
+                latest.send_replace(now);
+                changed.notify_one();
+            }
+        };
+        let handle = tokio::spawn(repeat(self.prober.clone(), settings, delay, report)).abort_handle();
+        Task { check, health, handle }
+    }
 }
