@@ -1,76 +1,96 @@
-//! Derives the backend health checks to run from the active plan.
+//! Runs the backend health checks of the active plan.
+
+mod routes;
 
 use std::collections::BTreeSet;
-use std::net::SocketAddr;
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use sluice_health::Check;
-use sluice_plan::{BalancerPart, HealthCheck, NodePlan};
+use sluice_health::{Checks, Health};
+use sluice_plan::NodePlan;
+use sluice_tunnel::ProbeSocket;
 use tokio::sync::watch;
+use tokio::time::sleep;
 
-/// Keeps `wanted` to what the plan in force says, until the plan's channel ends.
-pub async fn follow(mut plan: watch::Receiver<Arc<NodePlan>>, wanted: watch::Sender<BTreeSet<Check>>) {
-    loop {
-        let now = checks(&plan.borrow_and_update());
-        wanted.send_if_modified(|before| {
-            let changed = *before != now;
-            *before = now;
-            changed
-        });
-        if plan.changed().await.is_err() {
-            return;
-        }
+use super::next_hops::Paths;
+use crate::datapath_thread::DatapathHandle;
+
+/// The program can be attached or detached without a new plan, so its interfaces are read this often.
+const INTERFACE_POLL: Duration = Duration::from_millis(500);
+
+/// Publishes the backends' health in `found` until one of the channels closes.
+///
+/// # Errors
+/// The data plane's thread has ended.
+pub async fn run(
+    kernel: DatapathHandle,
+    plan: watch::Receiver<Arc<NodePlan>>,
+    paths: watch::Receiver<Paths>,
+    found: watch::Sender<Vec<Health>>,
+) -> anyhow::Result<()> {
+    let socket = open_socket(&kernel).await?;
+    let sessions = socket.as_ref().map(ProbeSocket::sessions);
+    let can_tunnel = sessions.is_some();
+    let (wanted, checks) = watch::channel(Checks::new());
+    tokio::select! {
+        result = follow(kernel, plan, paths, can_tunnel, wanted) => result,
+        () = sluice_health::watch(checks, found, sessions) => Ok(()),
+        never = receive(socket) => match never {},
     }
 }
 
-/// A node checks what it balances to; one check serves all VIPs of a balancer.
-fn checks(plan: &NodePlan) -> BTreeSet<Check> {
-    let balancing = plan.balancers.parts.iter().filter(|part| part.balances);
-    balancing
-        .filter_map(|part| Some((part, part.check.as_ref()?)))
-        .flat_map(|(part, with)| of_part(part, with))
-        .collect()
+async fn open_socket(kernel: &DatapathHandle) -> anyhow::Result<Option<ProbeSocket>> {
+    let registry = match kernel.call(|datapath| datapath.probes()).await? {
+        Ok(registry) => registry,
+        Err(error) => {
+            tracing::warn!(%error, "cannot open the table of health checks, so they bypass the tunnel");
+            return Ok(None);
+        }
+    };
+    let socket = ProbeSocket::open(registry).inspect_err(|error| {
+        tracing::warn!(
+            %error,
+            "cannot open a packet socket, so health checks bypass the tunnel; give the agent CAP_NET_RAW"
+        );
+    });
+    Ok(socket.ok())
 }
 
-fn of_part<'a>(part: &'a BalancerPart, with: &'a HealthCheck) -> impl Iterator<Item = Check> + 'a {
-    part.targets.iter().map(|target| Check {
-        policy: part.policy.uid.clone(),
-        target: SocketAddr::new(target.backend, with.port),
-        interval: Duration::from_millis(with.interval_ms),
-        timeout: Duration::from_millis(with.timeout_ms),
-        rise: with.rise,
-        fall: with.fall,
-    })
+async fn receive(socket: Option<ProbeSocket>) -> Infallible {
+    match socket {
+        Some(socket) => socket.run().await,
+        None => std::future::pending().await,
+    }
 }
 
-#[cfg(test)]
-mod tests {
-    use sluice_plan::{Balancers, TargetRef};
-
-    use super::*;
-
-    #[test]
-    fn each_backend_is_checked_once_and_by_balancing_nodes_only() {
-        let target = |vip, backend: &str| TargetRef {
-            vip,
-            backend: backend.parse().expect("an address"),
-            healthy: true,
+/// Derives the wanted checks again whenever the plan, the paths or the program's interfaces change.
+async fn follow(
+    kernel: DatapathHandle,
+    mut plan: watch::Receiver<Arc<NodePlan>>,
+    mut paths: watch::Receiver<Paths>,
+    can_tunnel: bool,
+    wanted: watch::Sender<Checks>,
+) -> anyhow::Result<()> {
+    let mut interfaces = BTreeSet::new();
+    let mut is_outdated = true;
+    loop {
+        if can_tunnel {
+            let now = kernel.call(|datapath| datapath.attached_interfaces()).await?;
+            is_outdated |= now != interfaces;
+            interfaces = now;
+        }
+        if is_outdated {
+            let (plan, paths) = (plan.borrow_and_update().clone(), paths.borrow_and_update().clone());
+            wanted.send_replace(routes::checks(&plan, &paths, &interfaces));
+        }
+        let must_poll = can_tunnel && !wanted.borrow().is_empty();
+        let changed = tokio::select! {
+            changed = plan.changed() => changed.map(|()| true),
+            changed = paths.changed() => changed.map(|()| true),
+            () = sleep(INTERFACE_POLL), if must_poll => Ok(false),
         };
-        let part = |balances| BalancerPart {
-            policy: Default::default(),
-            balances,
-            interfaces: Default::default(),
-            vips: vec![],
-            targets: vec![target(0, "192.0.2.7"), target(1, "192.0.2.7"), target(0, "192.0.2.8")],
-            check: Some(HealthCheck { port: 8080, interval_ms: 2000, timeout_ms: 1000, rise: 2, fall: 3 }),
-        };
-        let plan = |balances| NodePlan {
-            balancers: Balancers { parts: vec![part(balances)], ..Balancers::default() },
-            ..NodePlan::default()
-        };
-        let targets: Vec<_> = checks(&plan(true)).into_iter().map(|check| check.target.to_string()).collect();
-        assert_eq!(targets, ["192.0.2.7:8080", "192.0.2.8:8080"]);
-        assert!(checks(&plan(false)).is_empty());
+        let Ok(changed) = changed else { return Ok(()) };
+        is_outdated = changed;
     }
 }

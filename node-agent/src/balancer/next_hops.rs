@@ -1,124 +1,163 @@
 //! Resolves and refreshes the next hop of each backend that this node balances to.
 
-use std::collections::{BTreeMap, BTreeSet};
+mod lookup;
+mod prepare;
+mod table;
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use sluice_abi::{Address, HopState, NextHop};
-use sluice_netdev::{Hop, Netlink, Unresolved};
+use sluice_abi::NextHop;
+use sluice_netdev::Netlink;
 use sluice_plan::NodePlan;
 use tokio::sync::watch;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep, sleep_until};
 
+use self::lookup::{Lookup, backends, look_up};
+pub use self::prepare::{known, prepare};
+use self::table::Unused;
 use crate::datapath_thread::DatapathHandle;
 
-/// A quiet neighbour is asked again before its entry grows old.
-const FRESH: Duration = Duration::from_secs(3);
-/// While one has not answered yet.
-const WAITING: Duration = Duration::from_millis(200);
-/// Between two rounds, however many events come.
-const LEAST: Duration = Duration::from_millis(50);
+/// All backends are looked up this often, which keeps the entries of quiet neighbours fresh.
+const REFRESH: Duration = Duration::from_secs(3);
+/// With many backends, a refresh waits this multiple of the last round's duration instead.
+const REFRESH_BACKOFF_FACTOR: u32 = 10;
+/// The shortest pause between two rounds that netlink events cause.
+const MIN_PAUSE: Duration = Duration::from_millis(20);
+/// Backends that are looked up before changes go to the kernel and a new plan is noticed.
+const BATCH: usize = 256;
 
-/// Until the plan's channel ends.
+/// The path to each backend of the active plan. A backend is missing until its first lookup.
+pub type Paths = Arc<BTreeMap<IpAddr, Path>>;
+
+/// How this node reaches a backend.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Path {
+    /// The backend is this node.
+    Local,
+    Resolved {
+        hop: NextHop,
+        /// An address of this node in the family that the backend does not have. It is set only if a balancer mixes families.
+        other_source: Option<IpAddr>,
+    },
+    /// There is no next hop, for this reason.
+    Unresolved(String),
+}
+
+impl Path {
+    pub fn is_usable(&self) -> bool {
+        !matches!(self, Path::Unresolved(_))
+    }
+}
+
+/// Keeps the kernel's next hops and `paths` current until the plan's channel closes. `changes` signals netlink events.
 ///
 /// # Errors
-/// When the data plane's thread ended.
+/// The data plane's thread has ended.
 pub async fn maintain(
     kernel: DatapathHandle,
     netlink: Netlink,
     mut plan: watch::Receiver<Arc<NodePlan>>,
-    mut paths: watch::Receiver<()>,
+    mut changes: watch::Receiver<()>,
+    paths: watch::Sender<Paths>,
 ) -> anyhow::Result<()> {
-    let mut told = BTreeMap::new();
+    let mut resolver = Resolver { kernel, netlink, paths, unused: Unused::default(), must_retry: false };
     loop {
-        let backends = backends(&plan.borrow_and_update());
-        paths.mark_unchanged();
-        let (hops, all) = resolve(&netlink, &backends).await;
-        if hops != told {
-            let next_hops = hops.clone();
-            if let Err(error) = kernel.call(move |datapath| datapath.set_next_hops(next_hops)).await? {
-                tracing::error!(%error, "next hops could not be set");
-            } else {
-                told = hops;
-            }
-        }
-        let pause = if all { FRESH } else { WAITING };
-        sleep(LEAST).await;
+        changes.mark_unchanged();
+        let started = Instant::now();
+        resolver.round(&mut plan).await?;
+        let (duration, ended) = (started.elapsed(), Instant::now());
+        let is_idle =
+            resolver.paths.borrow().is_empty() && resolver.unused.is_empty() && !resolver.must_retry;
+        let event = async {
+            changes.changed().await?;
+            // The pause limits lookups to half of the time, however many events arrive.
+            sleep_until(ended + duration.clamp(MIN_PAUSE, REFRESH)).await;
+            anyhow::Ok(())
+        };
         tokio::select! {
             changed = plan.changed() => if changed.is_err() { return Ok(()) },
-            Ok(()) = paths.changed(), if !backends.is_empty() => {}
-            () = sleep(pause), if !backends.is_empty() => {}
+            Ok(()) = event, if !is_idle => {}
+            () = sleep(REFRESH.max(duration * REFRESH_BACKOFF_FACTOR)), if !is_idle => {}
         }
     }
 }
 
-/// Those that the kernel knows now, for a plan that is yet to be put in force.
-pub async fn known(netlink: &Netlink, plan: &NodePlan) -> BTreeMap<IpAddr, NextHop> {
-    resolve(netlink, &backends(plan)).await.0
+struct Resolver {
+    kernel: DatapathHandle,
+    netlink: Netlink,
+    paths: watch::Sender<Paths>,
+    unused: Unused,
+    /// The last update did not reach the kernel.
+    must_retry: bool,
 }
 
-fn backends(plan: &NodePlan) -> BTreeSet<IpAddr> {
-    let balancing = plan.balancers.parts.iter().filter(|part| part.balances);
-    balancing.flat_map(|part| &part.targets).map(|target| target.backend).collect()
-}
-
-/// What is known, and whether nothing is still being asked.
-async fn resolve(netlink: &Netlink, backends: &BTreeSet<IpAddr>) -> (BTreeMap<IpAddr, NextHop>, bool) {
-    let mut hops = BTreeMap::new();
-    let mut all = true;
-    for backend in backends {
-        match netlink.hop(*backend).await {
-            Ok(Ok(hop)) => _ = hops.insert(*backend, next_hop(&hop)),
-            // The data plane knows this node's own addresses.
-            Ok(Err(Unresolved::Local)) => {}
-            Ok(Err(unresolved)) => {
-                tracing::debug!(%backend, "no next hop: {unresolved}");
-                all &= unresolved != Unresolved::Asked;
+impl Resolver {
+    /// Looks up every backend once. Backends without a path go first, even if a plan adds them during the round.
+    async fn round(&mut self, plans: &mut watch::Receiver<Arc<NodePlan>>) -> anyhow::Result<()> {
+        let mut pending: VecDeque<IpAddr> = self.paths.borrow().keys().copied().collect();
+        let mut failure = None;
+        loop {
+            let plan = plans.borrow_and_update().clone();
+            let (wanted, known) = (backends(&plan), self.paths.borrow().clone());
+            pending.retain(|backend| wanted.contains(backend) && known.contains_key(backend));
+            let mut batch: Vec<IpAddr> =
+                wanted.iter().filter(|backend| !known.contains_key(backend)).take(BATCH).copied().collect();
+            let is_last = batch.is_empty() && pending.len() <= BATCH;
+            if batch.is_empty() {
+                batch.extend(pending.drain(..pending.len().min(BATCH)));
             }
-            Err(error) => tracing::warn!(%backend, %error, "no next hop"),
+            let mut lookups = BTreeMap::new();
+            for backend in batch {
+                let lookup = look_up(&self.netlink, backend).await;
+                if let Lookup::Failed(error) = &lookup {
+                    failure = Some((backend, error.clone()));
+                }
+                lookups.insert(backend, lookup);
+            }
+            self.update(&plan, &wanted, lookups).await?;
+            if is_last {
+                break;
+            }
         }
+        if let Some((backend, error)) = failure {
+            tracing::warn!(%backend, error, "cannot look up a next hop");
+        }
+        Ok(())
     }
-    (hops, all)
-}
 
-fn next_hop(hop: &Hop) -> NextHop {
-    NextHop {
-        source: address(hop.source),
-        destination_mac: hop.destination_mac,
-        source_mac: hop.source_mac,
-        ifindex: hop.index,
-        mtu: hop.mtu.try_into().unwrap_or(u16::MAX),
-        state: HopState::Resolved as u8,
-        reserved: 0,
-        tag: hop.tag,
-    }
-}
+    /// Sends the changed hops to the kernel, then publishes the paths.
+    async fn update(
+        &mut self,
+        plan: &NodePlan,
+        wanted: &BTreeSet<IpAddr>,
+        lookups: BTreeMap<IpAddr, Lookup>,
+    ) -> anyhow::Result<()> {
+        let expired = self.unused.expired(wanted, Instant::now());
+        let (found, must_retry) = (lookups.clone(), self.must_retry);
+        // Reading and writing in one call keeps the hops that `prepare` adds meanwhile.
+        let updated = self.kernel.call(move |datapath| {
+            let hops = table::merge(datapath.next_hops(), &found, &expired);
+            let is_needed = must_retry || hops != *datapath.next_hops();
+            let result = if is_needed { datapath.set_next_hops(hops.clone()) } else { Ok(()) };
+            (hops, result)
+        });
+        let (hops, result) = updated.await?;
+        self.must_retry =
+            result.inspect_err(|error| tracing::error!(%error, "cannot set the next hops")).is_err();
+        self.unused.track(&hops, wanted, Instant::now());
 
-fn address(address: IpAddr) -> Address {
-    match address {
-        IpAddr::V4(address) => address.to_ipv6_mapped().octets(),
-        IpAddr::V6(address) => address.octets(),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_hop_in_the_kernels_form() {
-        let hop = Hop {
-            index: 3,
-            tag: 0x8100_0064,
-            source: "192.0.2.1".parse().expect("an address"),
-            source_mac: [1; 6],
-            destination_mac: [2; 6],
-            mtu: 70_000,
-        };
-        let next = next_hop(&hop);
-        assert_eq!(next.source, [0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0xff, 0xff, 192, 0, 2, 1]);
-        assert_eq!((next.mtu, next.state, next.ifindex), (u16::MAX, HopState::Resolved as u8, 3));
-        assert_eq!(next.tag, 0x8100_0064);
+        let sources = lookup::sources(&self.netlink, plan).await;
+        let mut paths = BTreeMap::clone(&self.paths.borrow());
+        paths.retain(|backend, _| wanted.contains(backend));
+        for (backend, lookup) in lookups {
+            paths.insert(backend, table::path(lookup, hops.get(&backend), &sources));
+        }
+        if **self.paths.borrow() != paths {
+            self.paths.send_replace(Arc::new(paths));
+        }
+        Ok(())
     }
 }

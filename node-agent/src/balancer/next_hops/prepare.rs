@@ -1,0 +1,95 @@
+//! Resolves the backends of a plan before it is applied, so that their first packets are not lost.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use sluice_abi::NextHop;
+use sluice_netdev::{Netlink, Unresolved};
+use sluice_plan::NodePlan;
+use tokio::time::{sleep, timeout};
+
+use super::lookup::{Lookup, backends, look_up};
+use crate::datapath_thread::DatapathHandle;
+
+/// A plan waits at most this long for the first lookups, however many backends it has.
+const LOOKUP_TIMEOUT: Duration = Duration::from_millis(400);
+/// It then waits this long for neighbours to answer.
+const NEIGHBOUR_TIMEOUT: Duration = Duration::from_millis(30);
+const NEIGHBOUR_POLL: Duration = Duration::from_millis(2);
+
+/// The backends that the last plan was applied without. They do not delay the next plan.
+static UNRESOLVED: Mutex<BTreeSet<IpAddr>> = Mutex::new(BTreeSet::new());
+
+/// Adds the next hops of the plan's new backends to the data plane. Backends that are slow to resolve are left to `maintain`.
+///
+/// # Errors
+/// The data plane's thread has ended.
+pub async fn prepare(kernel: &DatapathHandle, netlink: &Netlink, plan: &NodePlan) -> anyhow::Result<()> {
+    let mut missing = backends(plan);
+    if !missing.is_empty() {
+        let without_hop = kernel.call(move |datapath| {
+            missing.retain(|backend| !datapath.next_hops().contains_key(backend));
+            missing
+        });
+        missing = without_hop.await?;
+    }
+    let new = &missing - &*unresolved();
+    let found = resolve(netlink, &new).await;
+    missing.retain(|backend| !found.contains_key(backend));
+    *unresolved() = missing;
+    if found.is_empty() {
+        return Ok(());
+    }
+    let added = kernel.call(move |datapath| {
+        let mut hops = datapath.next_hops().clone();
+        hops.extend(found);
+        datapath.set_next_hops(hops)
+    });
+    if let Err(error) = added.await? {
+        tracing::error!(%error, "cannot set the next hops");
+    }
+    Ok(())
+}
+
+/// Returns the next hops for the stored plan at startup.
+pub async fn known(netlink: &Netlink, plan: &NodePlan) -> BTreeMap<IpAddr, NextHop> {
+    resolve(netlink, &backends(plan)).await
+}
+
+/// Returns the hops that were found in time.
+async fn resolve(netlink: &Netlink, backends: &BTreeSet<IpAddr>) -> BTreeMap<IpAddr, NextHop> {
+    let mut found = BTreeMap::new();
+    let first = look_up_all(netlink, backends.iter().copied().collect(), &mut found);
+    let mut asked = timeout(LOOKUP_TIMEOUT, first).await.unwrap_or_default();
+    let answers = async {
+        while !asked.is_empty() {
+            sleep(NEIGHBOUR_POLL).await;
+            asked = look_up_all(netlink, std::mem::take(&mut asked), &mut found).await;
+        }
+    };
+    _ = timeout(NEIGHBOUR_TIMEOUT, answers).await;
+    found
+}
+
+/// Returns the backends whose neighbour has not answered yet.
+async fn look_up_all(
+    netlink: &Netlink,
+    backends: Vec<IpAddr>,
+    found: &mut BTreeMap<IpAddr, NextHop>,
+) -> Vec<IpAddr> {
+    let mut asked = Vec::new();
+    for backend in backends {
+        match look_up(netlink, backend).await {
+            Lookup::Found(hop) => _ = found.insert(backend, hop),
+            Lookup::Missing(Unresolved::Asked) => asked.push(backend),
+            Lookup::Missing(_) | Lookup::Failed(_) => {}
+        }
+    }
+    asked
+}
+
+fn unresolved() -> MutexGuard<'static, BTreeSet<IpAddr>> {
+    UNRESOLVED.lock().unwrap_or_else(PoisonError::into_inner)
+}
