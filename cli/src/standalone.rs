@@ -112,6 +112,8 @@ fn agent_config(args: &Standalone, node: String, data: &Path, token: PathBuf) ->
         metrics: None,
         set_prefixes: None,
         report_interval: Duration::from_secs(1),
+        layer2: true,
+        route_table: Some(sluice_agent::Config::DEFAULT_ROUTE_TABLE),
     }
 }
 

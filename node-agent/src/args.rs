@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use clap::builder::BoolishValueParser;
 use clap::{Args, Parser, Subcommand};
 use sluice_telemetry::{LevelArgs, TelemetryArgs};
 
@@ -81,6 +82,13 @@ pub struct RunArgs {
     /// Interval between counter reports, such as 1s or 500ms
     #[arg(long, env = "SLUICE_REPORT_INTERVAL", default_value = "1s", value_parser = duration)]
     pub report_interval: Duration,
+    /// Do not announce VIPs and backend addresses with ARP or IPv6 neighbour discovery
+    #[arg(long, env = "SLUICE_NO_LAYER2", value_parser = BoolishValueParser::new())]
+    pub no_layer2: bool,
+    /// Routing table that gets a route for each VIP that this node can serve, for export by BGP; 0 turns this off
+    #[arg(long, env = "SLUICE_ROUTE_TABLE", value_name = "NUMBER", value_parser = route_table)]
+    #[arg(default_value_t = Config::DEFAULT_ROUTE_TABLE)]
+    pub route_table: u32,
 }
 
 #[derive(Clone, Debug, Args)]
@@ -130,6 +138,8 @@ impl TryFrom<RunArgs> for Config {
             metrics: Some(args.metrics),
             set_prefixes: args.set_prefixes,
             report_interval: args.report_interval,
+            layer2: !args.no_layer2,
+            route_table: Some(args.route_table).filter(|table| *table != 0),
         })
     }
 }
@@ -155,6 +165,18 @@ fn duration(text: &str) -> Result<Duration, String> {
     long_enough.ok_or_else(|| format!("`{text}` is not an interval of 100ms or more: write 1s or 500ms"))
 }
 
+fn route_table(text: &str) -> Result<u32, String> {
+    match text.parse() {
+        Ok(253..=255) => Err(format!(
+            "table {text} is the kernel's default, main or local table, where the routes would drop traffic: write an unused number, such as 5353"
+        )),
+        Ok(table) => Ok(table),
+        Err(_) => Err(format!(
+            "`{text}` is not a routing table number: write a number such as 5353, or 0 for no routes"
+        )),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -172,13 +194,20 @@ mod tests {
         assert_eq!((config.node.as_str(), config.operator.as_str()), ("n", "h:9443"));
         assert_eq!(config.labels, [("a", "b"), ("c", "")].map(|(k, v)| (k.to_owned(), v.to_owned())).into());
         assert_eq!(config.report_interval, Duration::from_secs(1));
+        assert_eq!((config.layer2, config.route_table), (true, Some(5353)));
     }
 
     #[test]
     fn what_is_missing_or_odd_is_named() {
         let error = Config::try_from(parse(&["--node", "n"]).expect("parses").run).expect_err("no operator");
         assert!(error.to_string().contains("--operator"));
-        for odd in [["--label", "role"], ["--report-interval", "0s"], ["--report-interval", "often"]] {
+        for odd in [
+            ["--label", "role"],
+            ["--report-interval", "0s"],
+            ["--report-interval", "often"],
+            ["--route-table", "254"],
+            ["--route-table", "main"],
+        ] {
             let error = parse(&odd).expect_err("odd").to_string();
             assert!(error.contains("write "), "{error}");
         }

@@ -1,4 +1,17 @@
-//! Userspace support for load balancing: backend health checks and next-hop resolution.
+//! The load balancer's user space tasks.
+//!
+//! * On a node that balances, `next_hops` resolves the paths to backends, `health_checks` checks the backends, and `advertise`
+//!   attracts the traffic of the VIPs that the node can serve. `fragments` handles fragmented datagrams.
+//! * On a backend, `backend_setup` holds the VIPs and sets the sysctls that they need.
 
-pub mod health_checks;
+mod advertise;
+pub mod backend_setup;
+mod fragments;
+mod health_checks;
+mod last_failure;
 pub mod next_hops;
+mod node_view;
+mod tasks;
+
+pub use node_view::NodeView;
+pub use tasks::BalancerTasks;

@@ -25,4 +25,12 @@ pub struct Config {
     /// Most prefixes of all address sets together, IPv6 ones counted six times; by its memory if `None`.
     pub set_prefixes: Option<u64>,
     pub report_interval: Duration,
+    /// Announce VIPs and backend addresses with ARP and neighbour discovery.
+    pub layer2: bool,
+    /// The routing table that gets a route for each served VIP. `None` turns the routes off.
+    pub route_table: Option<u32>,
+}
+
+impl Config {
+    pub const DEFAULT_ROUTE_TABLE: u32 = 5353;
 }

@@ -1,27 +1,27 @@
-//! The `detach` command, which removes Sluice's programs, pins, VIPs and stored plan from this node.
+//! The `detach` command, which removes Sluice's programs, pins, VIPs, routes and stored plan from this node.
 
-use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::Duration;
 
 use anyhow::Context;
 use sluice_datapath::{Datapath, State};
-use sluice_netdev::Netlink;
+use sluice_netdev::{Netlink, VipRoutes};
 use sluice_store::{Error as StoreError, PLAN, SEAL, Store};
 use tokio::time::{Instant, sleep};
 
 use crate::args::{DetachArgs, StateDirs};
+use crate::balancer::backend_setup;
 use crate::plan::commit_confirm::CONFIRMATION;
 use crate::storage::keys::DATAPATH;
 
 /// How often an agent that still runs is looked for.
 const RETRY: Duration = Duration::from_millis(200);
 
-/// Takes our programs off every interface, removes the pins and the VIPs on the loopback, and forgets the plan, so that
-/// a later start enforces nothing. Names each interface on standard output.
+/// Removes Sluice's programs, pins, VIPs and routes, and restores the sysctls. It also deletes the stored plan, so a later start
+/// enforces nothing. It prints the name of each interface.
 ///
 /// # Errors
-/// Also when the state directory is in use: an agent that still runs would attach again.
+/// Fails if the state directory is in use, because a running agent would attach again.
 pub async fn detach(args: DetachArgs) -> anyhow::Result<()> {
     let StateDirs { state, bpffs } = args.dirs;
     // Held to the end, so that no agent starts in between.
@@ -35,7 +35,8 @@ pub async fn detach(args: DetachArgs) -> anyhow::Result<()> {
         })?;
     }
     let netlink = Netlink::open()?;
-    netlink.set_vips(&BTreeSet::new()).await?;
+    VipRoutes::open()?.clear(None).await.context("removing the routes of VIPs")?;
+    backend_setup::undo(&netlink, store.as_ref()).await?;
     detach_programs(&netlink, &bpffs).await?;
     if args.forget && state.exists() {
         for entry in std::fs::read_dir(&state)? {

@@ -28,6 +28,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until};
 use tokio_util::sync::CancellationToken;
 use tracing::Span;
 
+use crate::balancer::NodeView;
 use crate::datapath_thread::DatapathHandle;
 use crate::host::{interfaces, node_facts};
 use crate::plan::commit_confirm::Confirmation;
@@ -228,7 +229,14 @@ impl Engine {
         self.publish_facts();
     }
 
+    fn publish_view(&self) {
+        let outcomes = self.applied.applied().map(|applied| applied.policies.clone()).unwrap_or_default();
+        let view = NodeView { plan: self.applied.plan.clone(), facts: self.facts.clone(), outcomes };
+        self.outputs.view.send_replace(Arc::new(view));
+    }
+
     fn publish_facts(&self) {
+        self.publish_view();
         let ours = node_facts::own_programs(self.applied.applied());
         let now = node_facts::node_facts(&self.facts, &ours);
         self.outputs.telemetry.send_if_modified(|telemetry| {
@@ -252,26 +260,6 @@ impl Engine {
             changed
         });
         self.publish_facts();
-    }
-
-    /// VIPs of which this node is a backend are its own addresses while the plan says so.
-    async fn serve_vips(&self) {
-        let wanted = interfaces::served_vips(&self.applied.plan, &self.addresses);
-        if !wanted.is_empty()
-            && let Err(error) = self.netlink.ignore_arp_for_vips().await
-        {
-            tracing::warn!(%error, "this node may answer ARP for VIPs that belong to the balancers");
-        }
-        let outcomes = self.applied.applied().map_or(&[][..], |applied| &applied.policies);
-        let ways_in = interfaces::ingress_interfaces(&self.applied.plan, &self.facts, outcomes);
-        if !ways_in.is_empty()
-            && let Err(error) = self.netlink.accept_by_any_route(&ways_in).await
-        {
-            tracing::warn!(%error, "a strict rp_filter may drop decapsulated tunnel packets");
-        }
-        if let Err(error) = self.netlink.set_vips(&wanted).await {
-            tracing::warn!(%error, "VIPs on the loopback could not be set: tunnelled packets for them are not served");
-        }
     }
 }
 

@@ -2,6 +2,8 @@
 
 mod metrics;
 
+use std::collections::BTreeSet;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -32,6 +34,10 @@ pub struct HttpState {
     pub received: Arc<AtomicU64>,
     pub sent: Arc<AtomicU64>,
     pub sampler: watch::Receiver<SamplerStats>,
+    /// The VIPs that this node owns on a LAN.
+    pub announced: watch::Receiver<BTreeSet<IpAddr>>,
+    /// The VIPs that have a route for BGP.
+    pub routed: watch::Receiver<BTreeSet<IpAddr>>,
     /// Of the engine.
     pub watchdog: Watchdog,
 }
@@ -92,6 +98,8 @@ async fn metrics_text(State(view): State<HttpState>, headers: HeaderMap) -> impl
         sent: view.sent.load(Ordering::Relaxed),
         rejected,
         sampler: *view.sampler.borrow(),
+        announced: view.announced.borrow().clone(),
+        routed: view.routed.borrow().clone(),
     };
     let format = MetricsFormat::negotiate(&headers);
     ([(header::CONTENT_TYPE, format.content_type())], metrics::text(moment, format))

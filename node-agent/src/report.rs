@@ -1,5 +1,6 @@
-//! Builds the protobuf messages that the agent sends to the operator: apply results, counters and drop samples.
+//! Builds the protobuf messages that the agent sends to the operator: apply results, counters, drift and drop samples.
 
 pub mod apply_results;
 pub mod counters;
+pub mod drift;
 pub mod drop_samples;

@@ -7,7 +7,6 @@ use std::sync::atomic::AtomicU64;
 
 use anyhow::Context;
 use sluice_client::{AppliedVersion, ClientChannels, Intervals, LinkState, Telemetry};
-use sluice_health::Health;
 use sluice_netdev::{Changes, Netlink, watch as watch_interfaces};
 use sluice_proto::v1;
 use sluice_telemetry::Watchdog;
@@ -18,7 +17,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::Config;
-use crate::balancer::{health_checks, next_hops};
+use crate::balancer::BalancerTasks;
 use crate::engine::{Engine, Inputs, Outputs, Started};
 use crate::host::capabilities;
 use crate::http::{self, HttpState};
@@ -61,31 +60,22 @@ async fn follow(
     let (now, changes) = watch_interfaces().await.context("watching this node's interfaces")?;
     let shard_store = Arc::new(DiskShardStore::new(started.store.clone()));
     let wired = channels(&config, changes, shard_store.clone());
-    let (plan, paths) = (wired.outputs.plan.subscribe(), wired.outputs.paths.subscribe());
     let set_prefixes = config.set_prefixes.unwrap_or_else(capabilities::set_prefixes);
     let client = client_config(&config, &started, set_prefixes);
     let vault = Arc::new(DiskIdentityStore(started.store.clone()));
-    let (wanted, checks) = watch::channel(BTreeSet::new());
+    let (datapath, store) = (started.datapath.clone(), started.store.clone());
+    let plan = wired.outputs.plan.subscribe();
+    // The engine publishes the restored plan. A task that started earlier would act on an empty one.
+    let engine = Engine::new(started, shard_store, &now, set_prefixes, wired.outputs);
 
     let mut parts = JoinSet::<anyhow::Result<()>>::new();
     if let Some(listener) = listener {
         let (view, stop) = (wired.http, stop.clone());
         parts.spawn(async move { http::serve(listener, view, stop).await.context("serving metrics") });
     }
-    parts.spawn(next_hops::maintain(started.datapath.clone(), Netlink::open()?, plan.clone(), paths));
-    parts.spawn(drop_samples::follow(started.datapath.clone(), wired.sampling, wired.samples));
-    let sampler = Sampler::new(started.datapath.clone(), Netlink::open()?, wired.flows, wired.sampler_stats);
-    parts.spawn(sampler.run(plan.clone()));
-    parts.spawn(async move {
-        health_checks::follow(plan, wanted).await;
-        Ok(())
-    });
-    parts.spawn(async move {
-        sluice_health::watch(checks, wired.health).await;
-        Ok(())
-    });
-    // After the engine, which has put into the channels what Hello must tell.
-    let engine = Engine::new(started, shard_store, &now, set_prefixes, wired.outputs);
+    wired.balancer.spawn(&mut parts, &config, &datapath, store)?;
+    parts.spawn(drop_samples::follow(datapath.clone(), wired.sampling, wired.samples));
+    parts.spawn(Sampler::new(datapath, Netlink::open()?, wired.flows, wired.sampler_stats).run(plan));
     parts.spawn(async move { Ok(sluice_client::run(client, vault, wired.client).await?) });
     let ended = tokio::select! {
         ended = engine.run(wired.inputs, stop.clone()) => ended,
@@ -101,7 +91,7 @@ struct Channels {
     inputs: Inputs,
     client: ClientChannels,
     http: HttpState,
-    health: watch::Sender<Vec<Health>>,
+    balancer: BalancerTasks,
     sampling: watch::Receiver<v1::SampleRequest>,
     samples: mpsc::Sender<v1::SampleBatch>,
     flows: mpsc::Sender<v1::FlowBatch>,
@@ -113,7 +103,10 @@ fn channels(config: &Config, changes: mpsc::Receiver<Changes>, shards: Arc<DiskS
     let (verdicts, verdicts_port) = watch::channel(v1::Verdicts::default());
     let (telemetry, telemetry_port) = watch::channel(Telemetry::default());
     let (plan, plan_port) = watch::channel(Arc::default());
-    let (paths, _) = watch::channel(());
+    let (paths, path_changes) = watch::channel(());
+    let (view, view_port) = watch::channel(Arc::default());
+    let (announced, announced_port) = watch::channel(BTreeSet::new());
+    let (routed, routed_port) = watch::channel(BTreeSet::new());
     let network = Arc::<Notify>::default();
     let (received, sent) = (Arc::<AtomicU64>::default(), Arc::<AtomicU64>::default());
     let watchdog = Watchdog::default();
@@ -128,7 +121,16 @@ fn channels(config: &Config, changes: mpsc::Receiver<Changes>, shards: Arc<DiskS
     let (flows, flows_port) = mpsc::channel(SAMPLE_BATCHES);
     let (sampler_stats, sampler) = watch::channel(SamplerStats::default());
     Channels {
-        outputs: Outputs { applied, verdicts, telemetry, plan, paths, network: network.clone() },
+        balancer: BalancerTasks {
+            plan: plan_port.clone(),
+            view: view_port,
+            path_changes,
+            health,
+            telemetry: telemetry.clone(),
+            announced,
+            routed,
+        },
+        outputs: Outputs { applied, verdicts, telemetry, plan, view, paths, network: network.clone() },
         inputs: Inputs {
             updates,
             dialling,
@@ -148,6 +150,8 @@ fn channels(config: &Config, changes: mpsc::Receiver<Changes>, shards: Arc<DiskS
             sent: sent.clone(),
             watchdog,
             sampler,
+            announced: announced_port,
+            routed: routed_port,
         },
         client: ClientChannels {
             applied: held_port,
@@ -165,7 +169,6 @@ fn channels(config: &Config, changes: mpsc::Receiver<Changes>, shards: Arc<DiskS
             samples: samples_port,
             flows: flows_port,
         },
-        health,
         sampling,
         samples,
         flows,

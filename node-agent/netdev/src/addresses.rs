@@ -15,10 +15,20 @@ pub struct NodeAddr {
     pub address: IpAddr,
     /// Reachable from beyond the link.
     pub global: bool,
-    /// Without a network: /32 or /128.
-    pub single: bool,
+    pub prefix_length: u8,
     /// A VIP that Sluice put there.
     pub vip: bool,
+}
+
+impl NodeAddr {
+    /// Whether the address has no subnet: its prefix is a /32 or a /128.
+    pub fn is_single(&self) -> bool {
+        self.prefix_length == host_prefix_length(self.address)
+    }
+}
+
+pub(crate) fn host_prefix_length(address: IpAddr) -> u8 {
+    if address.is_ipv4() { 32 } else { 128 }
 }
 
 impl Netlink {
@@ -45,7 +55,7 @@ fn node_address(message: &AddressMessage) -> Option<NodeAddr> {
         index: message.header.index,
         address,
         global: message.header.scope == AddressScope::Universe,
-        single: message.header.prefix_len == if address.is_ipv4() { 32 } else { 128 },
+        prefix_length: message.header.prefix_len,
         vip: vips::is_ours(message),
     })
 }

@@ -9,9 +9,9 @@ pub enum NetdevError {
 }
 
 impl NetdevError {
-    /// The kernel says that the object is there already.
-    pub(crate) fn is_exists(&self) -> bool {
-        matches!(self.errno(), Some(libc::EEXIST))
+    /// Treats a request as successful if its object no longer exists.
+    pub(crate) fn unless_gone(result: Result<(), rtnetlink::Error>) -> Result<(), NetdevError> {
+        result.map_err(NetdevError::from).or_else(|error| if error.is_gone() { Ok(()) } else { Err(error) })
     }
 
     /// The kernel says that the object is gone already.

@@ -12,6 +12,12 @@ pub struct Facts {
     pub softnet: Option<Softnet>,
 }
 
+impl Facts {
+    pub fn nic(&self, index: u32) -> Option<&Nic> {
+        self.nics.binary_search_by_key(&index, |nic| nic.index).ok().map(|position| &self.nics[position])
+    }
+}
+
 impl Netlink {
     pub async fn facts(&self) -> Result<Facts, NetdevError> {
         self.facts_with(&self.default_routes().await?).await

@@ -29,6 +29,7 @@ fn nic(message: LinkMessage) -> Nic {
     let mut nic = Nic {
         index: message.header.index,
         up: message.header.flags.contains(LinkFlags::Up | LinkFlags::LowerUp),
+        vlan_parent: vlan_parent(&message),
         loopback: message.header.flags.contains(LinkFlags::Loopback),
         without_ethernet: message.header.link_layer_type != LinkLayerType::Ether,
         ..Nic::default()
@@ -114,7 +115,9 @@ fn vlan_parent(message: &LinkMessage) -> Option<u32> {
         LinkAttribute::Link(index) => Some(*index),
         _ => None,
     });
-    parent.filter(|_| is_vlan)
+    let is_in_other_namespace =
+        message.attributes.iter().any(|attribute| matches!(attribute, LinkAttribute::LinkNetNsId(_)));
+    parent.filter(|_| is_vlan && !is_in_other_namespace)
 }
 
 /// By the bus and not by /sys/class/net, which shows the namespace it was mounted in, not the caller's.

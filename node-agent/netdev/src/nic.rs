@@ -22,6 +22,8 @@ pub struct Nic {
     pub channels: Option<u32>,
     /// Index of the bond or bridge that the interface belongs to.
     pub controller: Option<u32>,
+    /// For a VLAN device, the index of the interface below it, if that is in this namespace.
+    pub vlan_parent: Option<u32>,
     pub up: bool,
     pub loopback: bool,
     /// What it carries begins with another header than Ethernet's, or with that of IP: WireGuard, PPP, tun, tunnels of IP.

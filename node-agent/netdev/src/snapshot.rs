@@ -18,6 +18,8 @@ pub struct LinkState {
     pub alt_names: Vec<String>,
     pub mac: Option<[u8; 6]>,
     pub mtu: u32,
+    /// The index of its bond or bridge.
+    pub controller: Option<u32>,
     pub up: bool,
     /// How often the carrier came or went.
     pub flaps: u64,
@@ -52,7 +54,7 @@ pub enum Event {
         index: u32,
         name: String,
     },
-    /// The MAC address, the MTU or the alternative names changed.
+    /// The MAC address, the MTU, the bond or bridge, or the alternative names changed.
     Altered {
         index: u32,
         name: String,
@@ -78,8 +80,8 @@ impl Netlink {
     pub(crate) async fn snapshot_with(&self, default_routes: BTreeSet<u32>) -> Result<Snapshot, NetdevError> {
         let links = self.links().await?.into_iter().filter(|nic| !nic.loopback);
         let state = |nic: Nic| {
-            let Nic { name, alt_names, mac, mtu, up, link_flaps: flaps, xdp, .. } = nic;
-            (nic.index, LinkState { name, alt_names, mac, mtu, up, flaps, xdp })
+            let Nic { name, alt_names, mac, mtu, controller, up, link_flaps: flaps, xdp, .. } = nic;
+            (nic.index, LinkState { name, alt_names, mac, mtu, controller, up, flaps, xdp })
         };
         Ok(Snapshot { links: links.map(state).collect(), addresses: self.addresses().await?, default_routes })
     }
@@ -118,7 +120,9 @@ fn altered(index: u32, before: &LinkState, now: &LinkState, events: &mut Vec<Eve
     } else if now.up && before.flaps != now.flaps {
         events.push(Event::Flapped { index, name: name.clone() });
     }
-    if (before.mac, before.mtu, &before.alt_names) != (now.mac, now.mtu, &now.alt_names) {
+    if (before.mac, before.mtu, before.controller, &before.alt_names)
+        != (now.mac, now.mtu, now.controller, &now.alt_names)
+    {
         events.push(Event::Altered { index, name: name.clone() });
     }
     if before.xdp != now.xdp {

@@ -16,7 +16,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval, timeout_at};
 
 use crate::nexthops::{self, Notifications};
 use crate::uplinks::has_default_prefix;
-use crate::{Event, NetdevError, Netlink, Snapshot};
+use crate::{Event, NetdevError, Netlink, Snapshot, VipRoute};
 
 /// Messages come in bursts (a new interface makes ten); they are taken together.
 const SETTLE: Duration = Duration::from_millis(20);
@@ -143,6 +143,9 @@ impl Touched {
     fn add(&mut self, message: &NetlinkMessage<RouteNetlinkMessage>) {
         use RouteNetlinkMessage::{DelNeighbour, DelRoute, NewNeighbour, NewRoute};
         match &message.payload {
+            // The routes of VIPs do not affect forwarding.
+            NetlinkPayload::InnerMessage(NewRoute(route) | DelRoute(route))
+                if VipRoute::parse(route).is_some() => {}
             NetlinkPayload::InnerMessage(NewRoute(route) | DelRoute(route)) => {
                 self.paths = true;
                 self.default_routes |= has_default_prefix(route);

@@ -15,6 +15,7 @@ use tracing::field::display;
 use super::Engine;
 use super::SETTLE;
 use super::state::RejectedPlan;
+use crate::balancer::next_hops;
 use crate::host::interfaces;
 use crate::plan::Provenance;
 use crate::plan::commit_confirm::{self, Confirmation, policies_of};
@@ -134,6 +135,7 @@ impl Engine {
         let HashedPlan { hash, plan } = schedule.current().clone();
         let epoch = provenance.epoch;
         self.sync_addresses(&plan).await?;
+        next_hops::prepare(&self.datapath, &self.netlink, &plan).await?;
         let order = ApplyJob {
             provenance: provenance.clone(),
             schedule: schedule.clone(),
@@ -163,7 +165,6 @@ impl Engine {
                 });
                 self.confirmation = confirmation;
                 self.outputs.plan.send_replace(plan);
-                self.serve_vips().await;
             }
             Err(problem) => {
                 // The former plan stays, and with it its view of the node's addresses.

@@ -12,6 +12,8 @@ use sluice_telemetry::Watchdog;
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::Instant;
 
+use crate::balancer::NodeView;
+
 /// What the engine hears.
 pub struct Inputs {
     pub updates: mpsc::Receiver<Update>,
@@ -32,6 +34,8 @@ pub struct Outputs {
     pub telemetry: watch::Sender<Telemetry>,
     /// In force now.
     pub plan: watch::Sender<Arc<NodePlan>>,
+    /// The active plan with its outcome and the interfaces.
+    pub view: watch::Sender<Arc<NodeView>>,
     /// Marked when routes, neighbours or links changed.
     pub paths: watch::Sender<()>,
     /// Notified when an operator that could not be reached may be reached now.

@@ -1,12 +1,12 @@
 //! Detects, repairs, counts and reports external changes to this node's interfaces, programs, pins and address sets.
 
-use sluice_client::DriftCount;
 use sluice_datapath::{Applied, Drift};
 use sluice_netdev::{Event, Facts};
 use tokio::time::Instant;
 
 use super::{Engine, RECHECK_SETS};
 use crate::host::{interfaces, node_facts};
+use crate::report;
 
 /// Somebody took an interface down, or its carrier went; our program is still on it.
 const INTERFACE_DOWN: &str = "interface_down";
@@ -116,12 +116,6 @@ impl Engine {
     }
 
     fn count_drift(&self, what: &str, place: &str, repaired: bool) {
-        tracing::warn!(what, place, repaired, "drift detected");
-        self.outputs.telemetry.send_modify(|telemetry| {
-            let before = telemetry.drift.get(what).map_or(0, |drifted| drifted.count);
-            let drifted =
-                DriftCount { count: before + 1, place: place.to_owned(), repaired, at: Instant::now() };
-            telemetry.drift.insert(what.to_owned(), drifted);
-        });
+        report::drift::count(&self.outputs.telemetry, what, place, repaired);
     }
 }

@@ -46,24 +46,23 @@ impl Engine {
             tracing::info!(events = ?news, "interfaces changed");
         }
         let look = !news.is_empty() | self.note_flaps(&changes.events);
-        self.refresh().await;
         let plan = self.applied.plan.clone();
+        let backends = interfaces::held_backends(&self.facts, &plan);
+        self.refresh().await;
+        let has_moved_backend = backends != interfaces::held_backends(&self.facts, &plan);
         let told = self.sync_addresses(&plan).await?;
-        if look || told {
+        if look || told || has_moved_backend {
             self.verify().await?;
-            self.serve_vips().await;
         }
         Ok(())
     }
 
-    /// Once at the start of the watch.
+    /// Reads the interfaces again and reapplies the plan.
     pub(super) async fn rescan(&mut self) -> anyhow::Result<()> {
         self.refresh().await;
         let plan = self.applied.plan.clone();
         self.sync_addresses(&plan).await?;
-        self.verify().await?;
-        self.serve_vips().await;
-        Ok(())
+        self.verify().await
     }
 
     /// An interface may take tomorrow what it refused today, and nobody says so.

@@ -1,18 +1,30 @@
 //! Converts the host's interfaces and addresses into the data plane's input for a plan.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use sluice_abi::MAX_NODE_SET;
-use sluice_datapath::{InterfaceRejection, LocalInterface, PolicyOutcome, reason, selects};
+use sluice_datapath::{InterfaceRejection, LocalInterface, reason, selects};
 use sluice_netdev::{Facts, Nic, NodeAddr, vlan_stripping_fix};
 use sluice_plan::NodePlan;
 
 use crate::host::node_facts::of_services;
 
-/// Every interface, with the reason why nothing may be attached where the card would hide packets from this plan.
+/// The kernel's limit on the depth of stacked devices.
+const MAX_NESTING: usize = 8;
+
+/// Describes every interface for the data plane. An interface whose NIC would hide packets from this plan has a rejection.
 pub fn interfaces(facts: &Facts, plan: &NodePlan) -> Vec<LocalInterface> {
-    facts.nics.iter().map(|nic| interface(nic, &facts.nics, plan)).collect()
+    let (backends, mut relations) = (held_backends(facts, plan), relations(facts));
+    let describe = |nic: &Nic| {
+        let held = backends.iter().filter(|own| below_vlans(facts, own.index) == nic.index);
+        LocalInterface {
+            backend_addresses: held.map(|own| own.address).collect(),
+            related: relations.remove(&nic.index).into_iter().flatten().collect(),
+            ..interface(nic, &facts.nics, plan)
+        }
+    };
+    facts.nics.iter().map(describe).collect()
 }
 
 /// The node's own addresses, as many as there is room for. A VIP on the loopback of a backend is none: failsafe must not open it.
@@ -22,37 +34,35 @@ pub fn addresses(facts: &Facts, plan: &NodePlan) -> BTreeSet<IpAddr> {
     let mut own: Vec<&NodeAddr> = own.collect();
     let services = of_services(facts);
     // Pods' interfaces may have thousands of link-local ones, and Services thousands more: what the node is reached by comes first.
-    own.sort_by_key(|own| (services == Some(own.index), !own.global, own.single));
+    own.sort_by_key(|own| (services == Some(own.index), !own.global, own.is_single()));
     own.iter().take(MAX_NODE_SET as usize).map(|own| own.address).collect()
 }
 
-/// VIPs of which this node is a backend.
-pub fn served_vips(plan: &NodePlan, own: &BTreeSet<IpAddr>) -> BTreeSet<IpAddr> {
-    let served = plan.balancers.parts.iter().flat_map(|part| {
-        let targets = part.targets.iter().filter(|target| own.contains(&target.backend));
-        targets.filter_map(|target| part.vips.get(target.vip as usize)).map(|vip| vip.address)
-    });
-    served.collect()
+/// Returns the node's addresses that are backend addresses in the plan.
+pub fn held_backends(facts: &Facts, plan: &NodePlan) -> Vec<NodeAddr> {
+    let own: BTreeSet<IpAddr> =
+        facts.addresses.iter().filter(|own| !own.vip).map(|own| own.address).collect();
+    let backends = plan.balancers.parts.iter().flat_map(|part| &part.targets).map(|target| target.backend);
+    let held: BTreeSet<IpAddr> = backends.filter(|backend| own.contains(backend)).collect();
+    facts.addresses.iter().filter(|own| held.contains(&own.address)).copied().collect()
 }
 
-/// Interfaces where IPv4 packets come out of tunnels: those that open them, and those with the addresses that tunnels go to, which a
-/// VLAN device, a bridge or a bond has in the place of the interface below it.
-pub fn ingress_interfaces(plan: &NodePlan, facts: &Facts, outcomes: &[PolicyOutcome]) -> BTreeSet<u32> {
-    let own = facts.addresses.iter().map(|own| own.address).filter(IpAddr::is_ipv4);
-    let own: BTreeSet<IpAddr> = own.collect();
-    let (mut interfaces, mut reached) = (BTreeSet::new(), BTreeSet::new());
-    for part in &plan.balancers.parts {
-        let backends = part.targets.iter().map(|target| target.backend);
-        let ours: BTreeSet<IpAddr> = backends.filter(|backend| own.contains(backend)).collect();
-        if !ours.is_empty() {
-            let opens = outcomes.iter().filter(|outcome| outcome.policy == part.policy);
-            interfaces.extend(opens.flat_map(|outcome| &outcome.interfaces).map(|opening| opening.ifindex));
-            reached.extend(ours);
+/// Returns the interface on which the frames of a VLAN device arrive, or `index` for any other interface.
+fn below_vlans(facts: &Facts, index: u32) -> u32 {
+    let chain = std::iter::successors(Some(index), |index| facts.nic(*index)?.vlan_parent);
+    chain.take(MAX_NESTING).last().unwrap_or(index)
+}
+
+/// Maps each interface to its controller, its members, its VLAN devices and its VLAN parent.
+fn relations(facts: &Facts) -> BTreeMap<u32, BTreeSet<u32>> {
+    let mut related = BTreeMap::<u32, BTreeSet<u32>>::new();
+    for nic in &facts.nics {
+        for other in nic.controller.into_iter().chain(nic.vlan_parent) {
+            related.entry(nic.index).or_default().insert(other);
+            related.entry(other).or_default().insert(nic.index);
         }
     }
-    interfaces
-        .extend(facts.addresses.iter().filter(|own| reached.contains(&own.address)).map(|own| own.index));
-    interfaces
+    related
 }
 
 fn vips(plan: &NodePlan) -> impl Iterator<Item = IpAddr> {
@@ -72,6 +82,8 @@ fn interface(nic: &Nic, all: &[Nic], plan: &NodePlan) -> LocalInterface {
         forwards: nic.forwards().filter(|_| balances),
         vlan_stripping_fix: vlan_stripping_fix(nic, all),
         has_vlan_metadata: nic.xdp_features.is_some_and(|features| features.vlan_tag()),
+        backend_addresses: Vec::new(),
+        related: Vec::new(),
         rejection: None,
     };
     LocalInterface { rejection: balancer_rejection(nic, &interface, plan), ..interface }
@@ -92,7 +104,6 @@ fn balancer_rejection(nic: &Nic, interface: &LocalInterface, plan: &NodePlan) ->
 
 #[cfg(test)]
 mod tests {
-    use sluice_datapath::InterfaceOutcome;
     use sluice_plan::{BalancerPart, Balancers, Interfaces, TargetRef, VipRef};
 
     use super::*;
@@ -103,7 +114,6 @@ mod tests {
 
     fn plan(balances: bool) -> NodePlan {
         let part = BalancerPart {
-            policy: Default::default(),
             balances,
             interfaces: Interfaces { names: vec!["eth0".into()], ..Interfaces::default() },
             vips: vec![
@@ -111,7 +121,7 @@ mod tests {
                 VipRef { address: ip("203.0.113.11"), port: 80, protocol: 6, name: "http".into() },
             ],
             targets: vec![TargetRef { vip: 1, backend: ip("192.0.2.7"), healthy: true }],
-            check: None,
+            ..BalancerPart::default()
         };
         NodePlan { balancers: Balancers { parts: vec![part], ..Balancers::default() }, ..NodePlan::default() }
     }
@@ -132,29 +142,31 @@ mod tests {
     }
 
     #[test]
-    fn tunnels_come_in_where_they_are_opened_and_where_their_address_is() {
-        let opening = InterfaceOutcome { name: "eth1".into(), ifindex: 3, attachment: None, problem: None };
-        let outcome = PolicyOutcome {
-            policy: Default::default(),
-            interfaces: vec![opening],
-            selected: 1,
-            problems: vec![],
-            notes: vec![],
-        };
-        let ways_in = |address: &str| {
-            let own = NodeAddr { index: 7, address: ip(address), global: true, single: false, vip: false };
-            let facts = Facts { addresses: [own].into(), ..Facts::default() };
-            super::ingress_interfaces(&plan(false), &facts, std::slice::from_ref(&outcome))
-        };
-        assert_eq!(ways_in("192.0.2.7"), [3, 7].into(), "eth1 and a VLAN device on it");
-        assert_eq!(ways_in("192.0.2.8"), BTreeSet::new(), "no backend");
+    fn a_backend_address_belongs_to_the_interface_below_its_vlan_device() {
+        let nic = |index, controller, vlan_parent| Nic { index, controller, vlan_parent, ..Nic::default() };
+        let nics = vec![nic(2, Some(3), None), nic(3, None, None), nic(4, None, Some(3)), nic(5, None, None)];
+        let address =
+            |index, text| NodeAddr { index, address: ip(text), global: true, prefix_length: 24, vip: false };
+        let addresses = [address(4, "192.0.2.7"), address(5, "192.0.2.8")].into();
+        let described = interfaces(&Facts { nics, addresses, ..Facts::default() }, &plan(false));
+        let found: Vec<_> = described.into_iter().map(|one| (one.backend_addresses, one.related)).collect();
+        assert_eq!(
+            found,
+            [(vec![], vec![3]), (vec![ip("192.0.2.7")], vec![2, 4]), (vec![], vec![3]), (vec![], vec![])]
+        );
     }
 
     #[test]
     fn the_nodes_own_address_is_known_among_thousands_of_services() {
-        let address = |index, address, single| NodeAddr { index, address, global: true, single, vip: false };
-        let services = (0..2000).map(|host| address(9, IpAddr::V4((0x0a60_0000u32 + host).into()), true));
-        let own = address(2, ip("192.168.1.7"), false);
+        let address = |index, address, prefix_length| NodeAddr {
+            index,
+            address,
+            global: true,
+            prefix_length,
+            vip: false,
+        };
+        let services = (0..2000).map(|host| address(9, IpAddr::V4((0x0a60_0000u32 + host).into()), 32));
+        let own = address(2, ip("192.168.1.7"), 24);
         let facts = Facts { addresses: services.chain([own]).collect(), ..Facts::default() };
         let known = super::addresses(&facts, &NodePlan::default());
         assert!(
@@ -166,10 +178,11 @@ mod tests {
 
     #[test]
     fn addresses_that_the_node_is_reached_by_are_known_first() {
-        let own = NodeAddr { index: 2, address: ip("10.128.0.5"), global: true, single: true, vip: false };
+        let own =
+            NodeAddr { index: 2, address: ip("10.128.0.5"), global: true, prefix_length: 32, vip: false };
         let link_local = |host: u32| {
             let address = IpAddr::V6((0xfe80u128 << 112 | u128::from(host)).into());
-            NodeAddr { index: 2 + host, address, global: false, single: false, vip: false }
+            NodeAddr { index: 2 + host, address, global: false, prefix_length: 64, vip: false }
         };
         let service =
             |host: u32| NodeAddr { index: 1, address: IpAddr::V4((0x0a60_0000 + host).into()), ..own };
@@ -185,11 +198,11 @@ mod tests {
 
     #[test]
     fn vips_are_no_addresses_of_the_node() {
-        let address = |text, vip| NodeAddr { index: 1, address: ip(text), global: true, single: false, vip };
+        let address =
+            |text, vip| NodeAddr { index: 1, address: ip(text), global: true, prefix_length: 24, vip };
         let addresses =
             [address("192.0.2.7", false), address("203.0.113.10", false), address("198.51.100.1", true)];
         let own = super::addresses(&Facts { addresses: addresses.into(), ..Facts::default() }, &plan(true));
         assert_eq!(own, [ip("192.0.2.7")].into());
-        assert_eq!(served_vips(&plan(true), &own), [ip("203.0.113.11")].into());
     }
 }

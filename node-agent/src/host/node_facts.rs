@@ -39,7 +39,7 @@ pub fn of_services(facts: &Facts) -> Option<u32> {
 /// The node's end of a pod's interface, of which there may be hundreds that come and go: some network plugins give it an
 /// address, but never a network. The uplink of a node that is a container itself is of the same kind.
 pub fn is_of_pod(nic: &Nic, addresses: &BTreeSet<NodeAddr>) -> bool {
-    let has_network = || addresses.iter().any(|own| own.index == nic.index && own.global && !own.single);
+    let has_network = || addresses.iter().any(|own| own.index == nic.index && own.global && !own.is_single());
     matches!(nic.driver.as_deref(), Some("veth" | "netkit")) && !nic.default_route && !has_network()
 }
 
@@ -129,14 +129,14 @@ mod tests {
             nic(6, "netkit"),
             nic(7, "veth"),
         ];
-        let address = |index, single| NodeAddr {
+        let address = |index, prefix_length| NodeAddr {
             index,
             address: "192.0.2.1".parse().expect("an address"),
             global: true,
-            single,
+            prefix_length,
             vip: false,
         };
-        let addresses = [address(4, true), address(7, false)].into();
+        let addresses = [address(4, 32), address(7, 24)].into();
         let ours = BTreeMap::from([(5, OwnProgram { program_id: 8, mode: "native" })]);
         let told = node_facts(&Facts { nics, addresses, ..Facts::default() }, &ours).nics;
         assert_eq!(told.iter().map(|nic| nic.ifindex).collect::<Vec<_>>(), [1, 2, 3, 5, 7]);
@@ -147,7 +147,7 @@ mod tests {
         let nic = |index, name: &str| Nic { index, name: name.into(), ..Nic::default() };
         let address = |index, text: &str| {
             let address = text.parse().expect("an address");
-            NodeAddr { index, address, global: true, single: true, vip: false }
+            NodeAddr { index, address, global: true, prefix_length: 32, vip: false }
         };
         let facts = Facts {
             nics: vec![nic(2, "eth0"), nic(3, "kube-ipvs0")],

@@ -1,7 +1,8 @@
 //! Renders the agent's Prometheus metrics from the latest telemetry at each scrape.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fmt;
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use prometheus_client::collector::Collector;
@@ -13,13 +14,14 @@ use sluice_plan::{NodePlan, PolicyRef};
 use sluice_proto::v1::CounterSample;
 use sluice_telemetry::{MetricsFormat, process_registry};
 
+use crate::report::drift;
 use crate::sampler::SamplerStats;
 
 /// Rules of this node with series of their own; the others share `rule="_other"`.
 const RULE_SERIES: usize = 200;
 
 /// What may be found otherwise than it was left; from 0 on, so that the first time is an increase.
-const DRIFT: [&str; 10] = [
+const DRIFT: [&str; 13] = [
     "program_detached",
     "program_replaced",
     "program_displaced",
@@ -30,6 +32,9 @@ const DRIFT: [&str; 10] = [
     "interface_gone",
     "interface_renamed",
     "interface_down",
+    drift::VIP_REMOVED,
+    drift::SYSCTL_CHANGED,
+    drift::ROUTE_REMOVED,
 ];
 
 /// All that a scrape shows, at one moment.
@@ -46,6 +51,8 @@ pub struct MetricsSnapshot {
     /// The operator's last plan is not in force.
     pub rejected: bool,
     pub sampler: SamplerStats,
+    pub announced: BTreeSet<IpAddr>,
+    pub routed: BTreeSet<IpAddr>,
 }
 
 pub fn text(snapshot: MetricsSnapshot, format: MetricsFormat) -> String {
@@ -105,6 +112,7 @@ impl Collector for MetricsSnapshot {
         self.encode_sampler(&mut encoder)?;
         self.encode_drift(&mut encoder)?;
         self.encode_nics(&mut encoder)?;
+        self.encode_vips(&mut encoder)?;
         self.encode_backends(&mut encoder)
     }
 }
@@ -181,6 +189,22 @@ impl MetricsSnapshot {
                 (Pair("interface", &nic.name), values[pick])
             });
             counters(encoder, name, help, values)?;
+        }
+        Ok(())
+    }
+
+    fn encode_vips(&self, encoder: &mut DescriptorEncoder) -> fmt::Result {
+        let balancing = self.plan.balancers.parts.iter().filter(|part| part.balances);
+        let vips: BTreeSet<IpAddr> = balancing.flat_map(|part| &part.vips).map(|vip| vip.address).collect();
+        let help = "1 if this node attracts the VIP's traffic in this way";
+        let mut family =
+            encoder.encode_descriptor("vip_advertised", help, None, ConstGauge::new(0i64).metric_type())?;
+        for vip in vips {
+            for (via, advertised) in [("layer2", &self.announced), ("route", &self.routed)] {
+                let labels = [("vip", vip.to_string()), ("via", via.to_owned())];
+                ConstGauge::new(i64::from(advertised.contains(&vip)))
+                    .encode(family.encode_family(&labels)?)?;
+            }
         }
         Ok(())
     }
@@ -270,6 +294,8 @@ mod tests {
             sent: 8,
             rejected: false,
             sampler: SamplerStats::default(),
+            announced: BTreeSet::new(),
+            routed: BTreeSet::new(),
         }
     }
 

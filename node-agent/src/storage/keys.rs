@@ -4,6 +4,8 @@ use std::net::SocketAddr;
 
 use sluice_store::{Key, StoredPlan};
 
+use crate::balancer::backend_setup::StoredOverrides;
+
 /// Written together with the plan: counter slots belong to it.
 pub const DATAPATH: Key<sluice_datapath::State> = Key::new("datapath");
 /// Names the operator's store that the plan's epoch comes from.
@@ -12,3 +14,5 @@ pub const CLUSTER: Key<String> = Key::new("cluster");
 pub const OPERATORS: Key<Vec<SocketAddr>> = Key::new("operators");
 /// A plan for which there was no room, while it is found out whether there is now.
 pub const OFFERED: Key<StoredPlan> = Key::new("offered");
+/// The original values of the sysctls that the agent changed for a backend.
+pub const SYSCTLS: Key<StoredOverrides> = Key::new("sysctls");

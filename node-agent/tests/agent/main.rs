@@ -11,6 +11,7 @@ mod operator;
 mod plans;
 mod sets;
 mod signatures;
+mod vips;
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -228,34 +229,6 @@ fn backends_are_checked_and_their_health_is_told() {
         drop(backend);
         let health = operator.hears(self::health).await;
         assert!(!health.healthy && health.detail.contains("refused"), "{}", health.detail);
-        operator.stop().await;
-    });
-}
-
-#[test]
-fn a_backends_node_has_its_vips_while_the_plan_says_so() {
-    let Some(network) = Network::new("vips") else { return };
-    let node = Node::new(&network);
-    let on_loopback = || {
-        let listed = Command::new("ip")
-            .args(["-n", &network.edge, "address", "show", "lo"])
-            .output()
-            .expect("ip runs");
-        String::from_utf8_lossy(&listed.stdout).contains(plans::VIP)
-    };
-    network.in_hub(async {
-        let mut operator = Operator::start(node.dir.path()).await;
-        let agent = node.start();
-        operator.plan(1, &plans::balances("wan", "10.94.0.2", false));
-        assert_eq!(operator.verdict(1).await.stage(), VerdictStage::Programmed);
-        eventually("the VIP", on_loopback);
-        agent.signal(Signal::SIGKILL);
-        assert!(on_loopback(), "connections live on without the agent");
-        let _agent = node.start();
-        operator.hears(hello).await;
-        operator.plan(2, &NodePlan::default());
-        assert_eq!(operator.verdict(2).await.stage(), VerdictStage::Programmed);
-        eventually("the VIP's end", || !on_loopback());
         operator.stop().await;
     });
 }

@@ -73,7 +73,17 @@ fn filter(generation: i64, interface: &str, rule: &str, action: Action, matches:
 
 /// Port 80 of [`VIP`] with one backend, checked at port 8080; the class balances for it, or only has the backend.
 pub fn balances(interface: &str, backend: &str, balances: bool) -> NodePlan {
-    let balancer = Balancer {
+    compile_balancer(&balancer(interface, backend), balances)
+}
+
+/// Balances port 80 of these VIPs on `wan`, without a health check.
+pub fn balances_vips(vips: &[&str], backend: &str, balances: bool) -> NodePlan {
+    let addresses = vips.iter().map(|vip| vip.parse().expect("an address")).collect();
+    compile_balancer(&Balancer { addresses, health_check: None, ..balancer("wan", backend) }, balances)
+}
+
+fn balancer(interface: &str, backend: &str) -> Balancer {
+    Balancer {
         object: ObjectRef {
             kind: "XdpLoadBalancer".into(),
             namespace: "default".into(),
@@ -97,8 +107,11 @@ pub fn balances(interface: &str, backend: &str, balances: bool) -> NodePlan {
             probe: Default::default(),
         }),
         options: Default::default(),
-    };
-    let rings = repair_all(&Rings::default(), &balancer, &BTreeSet::new());
-    let input = BalancerInput { balancer: &balancer, balances, rings: &rings, unhealthy: BTreeSet::new() };
+    }
+}
+
+fn compile_balancer(balancer: &Balancer, balances: bool) -> NodePlan {
+    let rings = repair_all(&Rings::default(), balancer, &BTreeSet::new());
+    let input = BalancerInput::steady(balancer, balances, &rings);
     compile(&ClassInput { balancers: vec![input], ..ClassInput::default() }).expect("a sound class")
 }

@@ -2,8 +2,8 @@
 
 mod sandbox;
 mod selection;
+mod vips;
 
-use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::time::Duration;
 
@@ -135,63 +135,6 @@ fn a_route_mtu_counts() {
         run("ip", &["neighbour", "add", "192.0.2.2", "lladdr", "02:00:00:00:00:02", "dev", "eth0"]);
         let hop = Netlink::open().expect("netlink").hop("198.51.100.7".parse().expect("an address")).await;
         assert_eq!(hop.expect("netlink").expect("a hop").mtu, 1400);
-    });
-}
-
-#[test]
-fn vips_come_and_go_and_others_stay() {
-    let Some(sandbox) = Sandbox::new("vips") else { return };
-    sandbox.enter(async {
-        run("ip", &["address", "add", "203.0.113.1/32", "dev", "lo"]);
-        let netlink = Netlink::open().expect("netlink");
-        let vips = |list: &[&str]| -> BTreeSet<IpAddr> {
-            list.iter().map(|a| a.parse().expect("an address")).collect()
-        };
-        netlink.set_vips(&vips(&["203.0.113.1", "203.0.113.10", "2001:db8::10"])).await.expect("added");
-        assert_eq!(netlink.vips().await.expect("read"), vips(&["203.0.113.10", "2001:db8::10"]));
-        // A new socket knows them too: the mark is in the kernel.
-        let again = Netlink::open().expect("netlink");
-        again.set_vips(&vips(&["203.0.113.10"])).await.expect("removed");
-        assert_eq!(again.vips().await.expect("read"), vips(&["203.0.113.10"]));
-        again.set_vips(&vips(&[])).await.expect("removed");
-        let left: Vec<_> =
-            again.addresses().await.expect("read").into_iter().filter(|a| a.index == 1).collect();
-        assert_eq!(left.len(), 1, "the address of someone else stays: {left:?}");
-    });
-}
-
-#[test]
-fn arp_is_ignored_for_addresses_of_other_interfaces() {
-    let Some(sandbox) = Sandbox::new("arp") else { return };
-    sandbox.enter(async {
-        run("ip", &["link", "add", "d0", "type", "veth", "peer", "name", "d1"]);
-        let at = |name: &str| format!("/proc/sys/net/ipv4/conf/{name}/arp_ignore");
-        std::fs::write(at("d1"), "2").expect("a sysctl of our own namespace");
-        let netlink = Netlink::open().expect("netlink");
-        netlink.ignore_arp_for_vips().await.expect("set");
-        let value = |name: &str| std::fs::read_to_string(at(name)).expect("readable").trim().to_owned();
-        assert_eq!([value("d0"), value("d1"), value("lo")], ["1", "2", "0"], "what somebody chose stays");
-    });
-}
-
-#[test]
-fn what_comes_out_of_tunnels_passes_where_sources_are_filtered_strictly() {
-    let Some(sandbox) = Sandbox::new("rpf") else { return };
-    sandbox.enter(async {
-        run("ip", &["link", "add", "d0", "type", "veth", "peer", "name", "d1"]);
-        let at = |name: &str| format!("/proc/sys/net/ipv4/conf/{name}/rp_filter");
-        let set = |name: &str, value: &str| std::fs::write(at(name), value).expect("our own namespace");
-        let value = |name: &str| std::fs::read_to_string(at(name)).expect("readable").trim().to_owned();
-        let netlink = Netlink::open().expect("netlink");
-        let tunnels = [nix::net::if_::if_nametoindex("d0").expect("an interface")].into();
-        for (all, own, expected) in [("0", "0", "0"), ("0", "1", "2"), ("1", "0", "2"), ("2", "1", "1")] {
-            set("all", all);
-            for name in ["d0", "d1"] {
-                set(name, own);
-            }
-            netlink.accept_by_any_route(&tunnels).await.expect("set");
-            assert_eq!([value("d0"), value("d1")], [expected, own], "all {all}, the interface {own}");
-        }
     });
 }
 

@@ -1,0 +1,65 @@
+//! IPv6 neighbour solicitations and advertisements (RFC 4861).
+
+use std::net::Ipv6Addr;
+
+use etherparse::checksum::Sum16BitWords;
+
+use super::{ETHER_TYPE_IPV6, Message, Request};
+use crate::Mac;
+
+pub const ALL_NODES_MAC: Mac = [0x33, 0x33, 0, 0, 0, 1];
+const ALL_NODES: Ipv6Addr = Ipv6Addr::new(0xff02, 0, 0, 0, 0, 0, 0, 1);
+const ICMPV6: u8 = 58;
+/// Proves that no router forwarded the packet.
+const HOP_LIMIT: u8 = 255;
+const SOLICITATION: u8 = 135;
+const ADVERTISEMENT: u8 = 136;
+const SOLICITED: u8 = 0x40;
+const OVERRIDE: u8 = 0x20;
+/// The type and the length of the target link-layer address option.
+const TARGET_MAC_OPTION: [u8; 2] = [2, 1];
+
+/// Returns the multicast group to which solicitations for this address are sent.
+pub fn solicited_node_group(address: Ipv6Addr) -> Ipv6Addr {
+    let prefix = Ipv6Addr::new(0xff02, 0, 0, 0, 0, 1, 0xff00, 0);
+    Ipv6Addr::from_bits(prefix.to_bits() | (address.to_bits() & 0xff_ffff))
+}
+
+/// Builds an advertisement for the soliciting `client`, or an unsolicited one for all nodes.
+pub fn advertisement(destination: Mac, client: Option<Ipv6Addr>, mac: Mac, target: Ipv6Addr) -> Vec<u8> {
+    let flags = if client.is_some() { SOLICITED | OVERRIDE } else { OVERRIDE };
+    let (from, to) = (target.octets(), client.unwrap_or(ALL_NODES).octets());
+    let mut message =
+        [&[ADVERTISEMENT, 0, 0, 0, flags, 0, 0, 0][..], &from, &TARGET_MAC_OPTION, &mac].concat();
+    let sum = checksum(from, to, &message);
+    message[2..4].copy_from_slice(&sum);
+    let header = [0x60, 0, 0, 0, 0, message.len() as u8, ICMPV6, HOP_LIMIT];
+    [&destination[..], &mac, &ETHER_TYPE_IPV6.to_be_bytes(), &header, &from, &to, &message].concat()
+}
+
+pub fn parse(packet: &[u8], sender: Mac, is_heartbeat: bool) -> Option<Message> {
+    let (&[0x60..=0x6f, _, _, _, high, low, ICMPV6, HOP_LIMIT], rest) = packet.split_first_chunk::<8>()?
+    else {
+        return None;
+    };
+    let (&from, rest) = rest.split_first_chunk::<16>()?;
+    let (&to, rest) = rest.split_first_chunk::<16>()?;
+    let message = rest.get(..u16::from_be_bytes([high, low]).into())?;
+    let (&[kind, code, ..], rest) = message.split_first_chunk::<8>()?;
+    let target = (*rest.first_chunk::<16>()?).into();
+    if code != 0 || checksum(from, to, message) != [0, 0] {
+        return None;
+    }
+    match kind {
+        SOLICITATION => Some(Message::Request(Request { target, sender_address: from.into(), sender })),
+        ADVERTISEMENT if is_heartbeat => Some(Message::Heartbeat { vip: target, sender }),
+        _ => None,
+    }
+}
+
+/// Returns the ICMPv6 checksum in network byte order. It is zero for a message that contains its correct checksum.
+fn checksum(from: [u8; 16], to: [u8; 16], message: &[u8]) -> [u8; 2] {
+    let mut addresses = Sum16BitWords::new().add_slice(&from).add_slice(&to);
+    let pseudo_header = addresses.add_4bytes((message.len() as u32).to_be_bytes()).add_2bytes([0, ICMPV6]);
+    pseudo_header.add_slice(message).ones_complement().to_ne_bytes()
+}

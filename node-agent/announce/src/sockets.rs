@@ -1,0 +1,139 @@
+//! Opens the packet sockets that the current announcements need.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::net::IpAddr;
+
+use sluice_datapath::PacketSocket;
+use tokio::io::Interest;
+use tokio::io::unix::AsyncFd;
+
+use crate::frames::{ETHER_TYPE_ARP, ETHER_TYPE_IPV6, HEARTBEAT_MAC, solicited_node_group};
+use crate::groups::Groups;
+use crate::{Announcements, Binding};
+
+/// The longest frame that is parsed. A solicitation with its usual options has fewer than 100 bytes.
+const FRAME_BYTES: usize = 256;
+/// The number of frames that are read before the timers get a turn.
+const BATCH: usize = 64;
+
+type Instruction = (u16, u8, u8, u32);
+const LOAD_WORD: u16 = 0x20;
+const LOAD_BYTE: u16 = 0x30;
+const JUMP_IF_EQUAL: u16 = 0x15;
+const RETURN: u16 = 0x06;
+/// `SKF_AD_OFF + SKF_AD_PKTTYPE`.
+const PACKET_TYPE: u32 = 0xffff_f004;
+/// The packet type of frames for another MAC address, or for a VLAN that this node has no device for.
+const OTHER_HOST: u32 = 3;
+
+const ARP_FILTER: [Instruction; 4] = [
+    (LOAD_WORD, 0, 0, PACKET_TYPE),
+    (JUMP_IF_EQUAL, 1, 0, OTHER_HOST),
+    (RETURN, 0, 0, FRAME_BYTES as u32),
+    (RETURN, 0, 0, 0),
+];
+/// Accepts ICMPv6 (next header 58) of the types 135 and 136.
+const NDP_FILTER: [Instruction; 9] = [
+    (LOAD_BYTE, 0, 0, 20),
+    (JUMP_IF_EQUAL, 0, 6, 58),
+    (LOAD_BYTE, 0, 0, 54),
+    (JUMP_IF_EQUAL, 1, 0, 135),
+    (JUMP_IF_EQUAL, 0, 3, 136),
+    (LOAD_WORD, 0, 0, PACKET_TYPE),
+    (JUMP_IF_EQUAL, 1, 0, OTHER_HOST),
+    (RETURN, 0, 0, FRAME_BYTES as u32),
+    (RETURN, 0, 0, 0),
+];
+
+#[derive(Default)]
+pub struct Sockets {
+    sender: Option<PacketSocket>,
+    arp: Listener,
+    ndp: Listener,
+    groups: Groups,
+}
+
+impl Sockets {
+    /// Opens and closes sockets. Removes the announcements for which that failed from `wanted`, and returns the first error.
+    pub fn update(&mut self, wanted: &mut Announcements) -> io::Result<()> {
+        if self.sender.is_none() && *wanted != Announcements::default() {
+            self.sender = Some(PacketSocket::open(0).inspect_err(|_| *wanted = Announcements::default())?);
+        }
+        let interfaces = |is_ipv4: bool| {
+            wanted.vips.iter().filter(|vip| vip.address.is_ipv4() == is_ipv4).map(|vip| vip.ifindex).collect()
+        };
+        let arp = self.arp.update(ETHER_TYPE_ARP, &ARP_FILTER, &interfaces(true));
+        let ndp = self.ndp.update(ETHER_TYPE_IPV6, &NDP_FILTER, &interfaces(false));
+        // A candidate that cannot hear heartbeats would become a second owner.
+        wanted.vips.retain(|vip| {
+            let listener = if vip.address.is_ipv4() { &self.arp } else { &self.ndp };
+            listener.interfaces.contains(&vip.ifindex)
+        });
+        let membership = |vip: &Binding| match vip.address {
+            IpAddr::V4(_) => None,
+            IpAddr::V6(address) => Some((vip.ifindex, solicited_node_group(address))),
+        };
+        let groups = self.groups.update(&wanted.vips.iter().filter_map(membership).collect());
+        arp.and(ndp).and(groups)
+    }
+
+    /// Waits for frames and returns them with the indexes of their interfaces. It is cancel-safe.
+    pub async fn receive(&self) -> io::Result<Vec<(u32, Vec<u8>)>> {
+        tokio::select! {
+            frames = self.arp.receive() => frames,
+            frames = self.ndp.receive() => frames,
+        }
+    }
+
+    pub fn send(&self, ifindex: u32, frame: &[u8]) {
+        if let Some(Err(error)) = self.sender.as_ref().map(|sender| sender.send(ifindex, frame)) {
+            tracing::debug!(%error, ifindex, "cannot send an announcement");
+        }
+    }
+}
+
+/// The receiving socket of one IP family. It is open only while that family has a VIP.
+#[derive(Default)]
+struct Listener {
+    socket: Option<AsyncFd<PacketSocket>>,
+    /// The interfaces on which the socket receives heartbeats.
+    interfaces: BTreeSet<u32>,
+}
+
+impl Listener {
+    #[expect(deprecated, reason = "the replacement is unsafe, and PacketSocket owns its descriptor")]
+    fn update(&mut self, ether_type: u16, filter: &[Instruction], wanted: &BTreeSet<u32>) -> io::Result<()> {
+        self.interfaces.retain(|ifindex| wanted.contains(ifindex));
+        if wanted.is_empty() {
+            self.socket = None;
+            return Ok(());
+        }
+        let socket = match &mut self.socket {
+            Some(socket) => socket,
+            closed => {
+                let socket = PacketSocket::open(ether_type)?;
+                socket.filter(filter)?;
+                closed.insert(AsyncFd::with_interest(socket, Interest::READABLE)?)
+            }
+        };
+        for ifindex in wanted - &self.interfaces {
+            socket.get_ref().join(ifindex, HEARTBEAT_MAC)?;
+            self.interfaces.insert(ifindex);
+        }
+        Ok(())
+    }
+
+    async fn receive(&self) -> io::Result<Vec<(u32, Vec<u8>)>> {
+        let Some(socket) = &self.socket else { return std::future::pending().await };
+        let mut ready = socket.readable().await?;
+        let (mut frames, mut buffer) = (Vec::new(), [0; FRAME_BYTES]);
+        while frames.len() < BATCH
+            && let Ok(received) = ready.try_io(|socket| socket.get_ref().receive(&mut buffer))
+        {
+            let received = received?;
+            frames.push((received.ifindex, buffer[..received.length].to_vec()));
+        }
+        Ok(frames)
+    }
+}

@@ -1,0 +1,76 @@
+//! Attracts the traffic of the VIPs that this node can serve, by layer 2 announcements and by routes for a BGP daemon.
+
+mod layer2;
+mod readiness;
+mod routes;
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use sluice_announce::Announcements;
+use sluice_health::Health;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep};
+
+pub use routes::RouteKeeper;
+
+use super::NodeView;
+use super::last_failure::LastFailure;
+use super::next_hops::Paths;
+use readiness::{Backends, Readiness};
+
+/// The interval between checks for removed routes.
+const RECHECK: Duration = Duration::from_millis(500);
+/// For this long after the agent starts, an unusable path may only be waiting for its neighbour.
+const STARTUP_GRACE: Duration = Duration::from_secs(1);
+
+pub struct Advertiser {
+    pub view: watch::Receiver<Arc<NodeView>>,
+    pub paths: watch::Receiver<Paths>,
+    pub health: watch::Receiver<Vec<Health>>,
+    pub routes: RouteKeeper,
+    pub announcements: watch::Sender<Announcements>,
+    /// The VIPs that have a route.
+    pub routed: watch::Sender<BTreeSet<IpAddr>>,
+}
+
+impl Advertiser {
+    /// Runs until the view's channel closes. The routes stay when the agent exits.
+    pub async fn run(mut self) -> anyhow::Result<()> {
+        let started = Instant::now();
+        let mut last_failure = LastFailure::default();
+        // A restarted agent stays a candidate until it knows otherwise.
+        let mut served = None;
+        loop {
+            let view = self.view.borrow_and_update().clone();
+            let readiness = self.readiness(&view, started.elapsed() < STARTUP_GRACE);
+            let serving = readiness.serving(served.as_ref().unwrap_or(&readiness.unknown));
+            let announcements = layer2::announcements(&view, &serving);
+            if *self.announcements.borrow() != announcements {
+                self.announcements.send_replace(announcements);
+            }
+            served = Some(serving);
+            last_failure.note(self.routes.converge(&readiness).await);
+            self.routed.send_replace(self.routes.routed().clone());
+            tokio::select! {
+                changed = self.view.changed() => if changed.is_err() { return Ok(()) },
+                Ok(()) = self.paths.changed() => {}
+                Ok(()) = self.health.changed() => {}
+                () = sleep(RECHECK) => {}
+            }
+        }
+    }
+
+    fn readiness(&mut self, view: &NodeView, is_starting: bool) -> Readiness {
+        let (paths, health) =
+            (self.paths.borrow_and_update().clone(), self.health.borrow_and_update().clone());
+        let has_path = |backend: IpAddr| {
+            paths.get(&backend).map(|path| path.is_usable()).filter(|is_usable| *is_usable || !is_starting)
+        };
+        let failing =
+            health.iter().filter(|check| !check.healthy).map(|check| (check.policy.as_str(), check.address));
+        Readiness::of(view, &Backends { has_path: &has_path, failing: failing.collect() })
+    }
+}

@@ -1,0 +1,107 @@
+//! Derives the VIPs and sysctls that a backend node needs from the plan.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+
+use sluice_netdev::{NodeAddr, Sysctl};
+
+use crate::balancer::NodeView;
+use crate::host::interfaces;
+
+/// `arp_ignore`: answer only for the addresses of the receiving interface.
+const IGNORE_OTHER_INTERFACES: i32 = 1;
+/// `arp_ignore`: answer for all addresses except those with host scope.
+const IGNORE_HOST_SCOPE: i32 = 3;
+/// `arp_announce`: send requests from the interface's address, even for a packet from a VIP.
+const ANNOUNCE_OWN_ADDRESS: i32 = 2;
+/// `rp_filter`: accept a source that any route leads to.
+const LOOSE: i32 = 2;
+
+/// The value to set for an interface index and a sysctl, if the current value is unsuitable.
+pub type SysctlNeeds = BTreeMap<(u32, Sysctl), i32>;
+
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct Needs {
+    pub vips: BTreeSet<IpAddr>,
+    /// The interfaces on which decapsulated IPv4 packets appear.
+    tunnel_interfaces: BTreeSet<u32>,
+}
+
+impl Needs {
+    pub fn of(view: &NodeView) -> Needs {
+        let own = interfaces::addresses(&view.facts, &view.plan);
+        let (mut needs, mut tunnel_ends) = (Needs::default(), BTreeSet::new());
+        for part in &view.plan.balancers.parts {
+            // A draining target still has connections, so its health does not matter.
+            for target in part.targets.iter().filter(|target| own.contains(&target.backend)) {
+                let Some(vip) = part.vips.get(target.vip as usize) else { continue };
+                // For a Service, kube-proxy handles the VIP.
+                if !part.settings.is_service {
+                    needs.vips.insert(vip.address);
+                }
+                if vip.address.is_ipv4() {
+                    let decapsulating =
+                        view.outcome(part).into_iter().flat_map(|outcome| &outcome.interfaces);
+                    needs.tunnel_interfaces.extend(decapsulating.map(|interface| interface.ifindex));
+                    tunnel_ends.insert(target.backend);
+                }
+            }
+        }
+        // A VLAN device, a bridge or a bond receives the packets in place of the interface below it.
+        let holders = view.facts.addresses.iter().filter(|own| tunnel_ends.contains(&own.address));
+        needs.tunnel_interfaces.extend(holders.map(|own| own.index));
+        needs
+    }
+
+    pub fn sysctls(&self, addresses: &BTreeSet<NodeAddr>) -> SysctlNeeds {
+        let mut needs: SysctlNeeds =
+            self.tunnel_interfaces.iter().map(|index| ((*index, Sysctl::RpFilter), LOOSE)).collect();
+        // IPv6 needs nothing, because the kernel answers solicitations only for the receiving interface's addresses.
+        if self.vips.iter().any(IpAddr::is_ipv4) {
+            let ipv4 = || addresses.iter().filter(|own| own.address.is_ipv4());
+            let has_foreign_copy =
+                ipv4().any(|own| own.global && !own.vip && self.vips.contains(&own.address));
+            let ignore = if has_foreign_copy { IGNORE_OTHER_INTERFACES } else { IGNORE_HOST_SCOPE };
+            for own in ipv4() {
+                needs.insert((own.index, Sysctl::ArpIgnore), ignore);
+                needs.insert((own.index, Sysctl::ArpAnnounce), ANNOUNCE_OWN_ADDRESS);
+            }
+        }
+        needs
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::balancer::node_view::fixtures::{BACKEND, VIP, address, ip, view};
+
+    /// Returns the needs of a node that has the backend address on interface 7.
+    fn of_backend(mut view: NodeView) -> (BTreeSet<IpAddr>, Vec<(u32, &'static str, i32)>) {
+        view.facts.addresses.insert(address(7, BACKEND, 24));
+        let needs = Needs::of(&view);
+        let sysctls = needs.sysctls(&view.facts.addresses).into_iter();
+        (needs.vips, sysctls.map(|((index, sysctl), value)| (index, sysctl.name(), value)).collect())
+    }
+
+    #[test]
+    fn a_draining_backend_holds_the_vip() {
+        let sysctls =
+            vec![(2, "rp_filter", 2), (7, "arp_ignore", 3), (7, "arp_announce", 2), (7, "rp_filter", 2)];
+        assert_eq!(of_backend(view(|part| part.targets[0].healthy = false)), ([ip(VIP)].into(), sysctls));
+        assert_eq!(Needs::of(&view(|_| ())), Needs::default(), "this node is not a backend");
+    }
+
+    #[test]
+    fn a_service_needs_only_the_reverse_path_filter() {
+        let sysctls = vec![(2, "rp_filter", 2), (7, "rp_filter", 2)];
+        assert_eq!(of_backend(view(|part| part.settings.is_service = true)), ([].into(), sysctls));
+    }
+
+    #[test]
+    fn a_foreign_copy_of_the_vip_is_hidden_too() {
+        let mut view = view(|_| ());
+        view.facts.addresses.insert(address(1, VIP, 32));
+        assert!(of_backend(view).1.contains(&(7, "arp_ignore", 1)));
+    }
+}

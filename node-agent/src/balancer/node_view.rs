@@ -1,0 +1,77 @@
+//! The engine's state as the load balancer's tasks see it.
+
+use std::sync::Arc;
+
+use sluice_datapath::PolicyOutcome;
+use sluice_netdev::Facts;
+use sluice_plan::{BalancerPart, NodePlan};
+
+#[derive(Clone, Debug, Default)]
+pub struct NodeView {
+    pub plan: Arc<NodePlan>,
+    pub facts: Facts,
+    /// Empty if the plan could not be applied.
+    pub outcomes: Vec<PolicyOutcome>,
+}
+
+impl NodeView {
+    pub fn outcome(&self, part: &BalancerPart) -> Option<&PolicyOutcome> {
+        self.outcomes.iter().find(|outcome| outcome.policy == part.policy)
+    }
+}
+
+/// Builders for the tests of the tasks.
+#[cfg(test)]
+pub mod fixtures {
+    use std::net::IpAddr;
+
+    use sluice_datapath::InterfaceOutcome;
+    use sluice_netdev::{Nic, NodeAddr};
+    use sluice_plan::{Balancers, TargetRef, VipRef};
+
+    use super::*;
+
+    pub const VIP: &str = "192.0.2.10";
+    pub const BACKEND: &str = "192.0.2.7";
+
+    pub fn ip(text: &str) -> IpAddr {
+        text.parse().expect("an address")
+    }
+
+    pub fn nic(index: u32) -> Nic {
+        Nic { index, up: true, mac: Some([2, 0, 0, 0, 0, index as u8]), ..Nic::default() }
+    }
+
+    pub fn address(index: u32, text: &str, prefix_length: u8) -> NodeAddr {
+        NodeAddr { index, address: ip(text), prefix_length, global: true, vip: false }
+    }
+
+    /// Returns a node that balances [`VIP`] to [`BACKEND`] on interface 2, which has no address.
+    pub fn view(edit: impl FnOnce(&mut BalancerPart)) -> NodeView {
+        let mut part = BalancerPart {
+            balances: true,
+            vips: vec![VipRef { address: ip(VIP), port: 80, protocol: 6, name: "http".into() }],
+            targets: vec![TargetRef { vip: 0, backend: ip(BACKEND), healthy: true }],
+            ..BalancerPart::default()
+        };
+        edit(&mut part);
+        let interfaces =
+            vec![InterfaceOutcome { name: "eth0".into(), ifindex: 2, attachment: None, problem: None }];
+        let outcome = PolicyOutcome {
+            policy: part.policy.clone(),
+            interfaces,
+            selected: 1,
+            problems: vec![],
+            notes: vec![],
+        };
+        let plan = NodePlan {
+            balancers: Balancers { parts: vec![part], ..Balancers::default() },
+            ..NodePlan::default()
+        };
+        NodeView {
+            plan: Arc::new(plan),
+            facts: Facts { nics: vec![nic(2)], ..Facts::default() },
+            outcomes: vec![outcome],
+        }
+    }
+}

@@ -1,0 +1,162 @@
+//! Backend setup, routes and layer 2 announcements of one agent.
+
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use nix::sys::signal::Signal;
+use sluice_plan::NodePlan;
+use sluice_proto::v1::VerdictStage;
+
+use crate::Node;
+use crate::network::{Network, eventually, inside};
+use crate::operator::Operator;
+use crate::plans::{VIP, balances_vips};
+
+const VIP6: &str = "2001:db8:5::10";
+const EDGE: &str = "10.94.0.2";
+const HUB: &str = "10.94.0.1";
+
+/// Runs a command line in a namespace and returns its output, whatever its status.
+fn output(namespace: &str, line: &str) -> String {
+    let output = inside(namespace, Path::new("sh")).args(["-c", line]).output().expect("sh runs");
+    String::from_utf8_lossy(&output.stdout).trim().to_owned()
+}
+
+fn within(seconds: u64, what: &str, holds: impl FnMut() -> bool) {
+    let begun = Instant::now();
+    eventually(what, holds);
+    assert!(begun.elapsed() < Duration::from_secs(seconds), "{what} took {:?}", begun.elapsed());
+}
+
+fn await_metric(network: &Network, series: &str) {
+    eventually(series, || network.get(9500, "/metrics").contains(series));
+}
+
+async fn apply(operator: &mut Operator, index: u64, plan: &NodePlan) {
+    operator.plan(index, plan);
+    assert_eq!(operator.verdict(index).await.stage(), VerdictStage::Programmed);
+}
+
+#[test]
+fn a_backend_is_set_up_repaired_and_restored() {
+    let Some(network) = Network::new("backend") else { return };
+    let node = Node::new(&network);
+    let edge = |line: &str| output(&network.edge, line);
+    let set = |assignment: &str| edge(&format!("cd /proc/sys/net/ipv4/conf && echo {assignment}"));
+    let state = || {
+        let sysctls = edge("cd /proc/sys/net/ipv4/conf/wan && echo $(cat arp_ignore arp_announce rp_filter)");
+        (
+            sysctls,
+            edge("ip -o address show lo")
+                .lines()
+                .filter(|line| line.contains(VIP) || line.contains(VIP6))
+                .count(),
+        )
+    };
+    let (original, set_up) = (("0 0 1".to_owned(), 0), ("3 2 2".to_owned(), 2));
+    set("0 | tee all/rp_filter all/arp_ignore all/arp_announce wan/arp_ignore wan/arp_announce");
+    set("1 > wan/rp_filter");
+    let plan = balances_vips(&[VIP, VIP6], EDGE, false);
+    network.in_hub(async {
+        let mut operator = Operator::start(node.dir.path()).await;
+        let agent = node.start();
+        apply(&mut operator, 1, &plan).await;
+        eventually("the setup", || state() == set_up);
+        assert!(!network.get(9500, "/metrics").contains(r#"{what="sysctl_changed"} 1"#));
+
+        edge(&format!("ip address del {VIP}/32 dev lo"));
+        set("0 > wan/arp_ignore");
+        within(2, "the repair", || state() == set_up);
+        await_metric(&network, r#"drift_total{what="vip_removed"} 1"#);
+        await_metric(&network, r#"drift_total{what="sysctl_changed"} 1"#);
+
+        agent.signal(Signal::SIGKILL);
+        assert_eq!(state(), set_up, "connections outlive the agent");
+        let agent = node.start();
+        operator.hears(crate::hello).await;
+        apply(&mut operator, 2, &NodePlan::default()).await;
+        eventually("the original state", || state() == original);
+
+        apply(&mut operator, 3, &plan).await;
+        eventually("the setup", || state() == set_up);
+        agent.signal(Signal::SIGTERM);
+        set("1 > wan/arp_announce");
+        node.detach();
+        assert_eq!(state(), ("0 1 1".to_owned(), 0), "a value that someone else set stays");
+        operator.stop().await;
+    });
+}
+
+#[test]
+fn a_route_exists_while_the_node_can_serve_the_vip() {
+    let Some(network) = Network::new("routes") else { return };
+    let node = Node::new(&network);
+    let edge = |line: &str| output(&network.edge, line);
+    let routes = |table: u32| edge(&format!("ip route show table {table}"));
+    let route = format!("blackhole {VIP} proto 83");
+    network.in_hub(async {
+        let mut operator = Operator::start(node.dir.path()).await;
+        let agent = node.start();
+        apply(&mut operator, 1, &balances_vips(&[VIP], HUB, true)).await;
+        eventually("the route", || routes(5353) == route);
+        await_metric(&network, &format!(r#"vip_advertised{{vip="{VIP}",via="route"}} 1"#));
+        await_metric(&network, &format!(r#"vip_advertised{{vip="{VIP}",via="layer2"}} 0"#));
+
+        edge("ip route flush table 5353");
+        within(2, "the repair", || routes(5353) == route);
+        await_metric(&network, r#"drift_total{what="route_removed"} 1"#);
+
+        edge("ip link set wan down");
+        within(2, "the withdrawal", || routes(5353).is_empty());
+        edge("ip link set wan up");
+        eventually("the route", || routes(5353) == route);
+
+        let withdrawals = || node.log().matches("route withdrawn").count();
+        agent.signal(Signal::SIGTERM);
+        assert_eq!(routes(5353), route);
+        let before = withdrawals();
+        let agent = node.start();
+        operator.hears(crate::hello).await;
+        tokio::time::sleep(Duration::from_secs(2)).await;
+        assert!(withdrawals() <= before && routes(5353) == route, "a restart withdraws nothing");
+
+        agent.signal(Signal::SIGTERM);
+        let agent = node.start_with(&["--route-table", "77"]);
+        eventually("the route in the new table", || routes(77) == route && routes(5353).is_empty());
+        agent.signal(Signal::SIGTERM);
+        node.detach();
+        assert_eq!(routes(77), "");
+        operator.stop().await;
+    });
+}
+
+#[test]
+fn a_neighbour_resolves_vips_in_its_subnet() {
+    let Some(network) = Network::new("layer2") else { return };
+    let node = Node::new(&network);
+    let vips = ["10.94.0.10", VIP6];
+    output(&network.hub, "ip address add 2001:db8:5::1/64 dev wan nodad");
+    output(
+        &network.edge,
+        "ip link set wan address 02:00:00:00:00:02; ip address add 2001:db8:5::2/64 dev wan nodad",
+    );
+    let resolves = |vip: &str| {
+        let line = format!("ip neigh flush dev wan; ping -c1 -W1 {vip}; ip neigh show {vip}");
+        output(&network.hub, &line).contains("lladdr 02:00:00:00:00:02 REACHABLE")
+    };
+    network.in_hub(async {
+        let mut operator = Operator::start(node.dir.path()).await;
+        let agent = node.start();
+        apply(&mut operator, 1, &balances_vips(&vips, HUB, true)).await;
+        for vip in vips {
+            await_metric(&network, &format!(r#"vip_advertised{{vip="{vip}",via="layer2"}} 1"#));
+            assert!(resolves(vip), "{vip}");
+        }
+        agent.signal(Signal::SIGTERM);
+        let _agent = node.start_with(&["--no-layer2"]);
+        operator.hears(crate::hello).await;
+        tokio::time::sleep(Duration::from_millis(1500)).await;
+        assert!(!vips.into_iter().any(resolves));
+        operator.stop().await;
+    });
+}
