@@ -1,10 +1,11 @@
 //! The balancers of a plan and their tables.
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Interfaces, PolicyRef};
+use crate::{BalancerSettings, Interfaces, PolicyRef};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Balancers {
@@ -14,7 +15,7 @@ pub struct Balancers {
     pub balancer_nodes: Vec<IpAddr>,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BalancerPart {
     pub policy: PolicyRef,
     /// Whether nodes of this class balance for it; otherwise the class only has backends of it.
@@ -23,6 +24,9 @@ pub struct BalancerPart {
     pub vips: Vec<VipRef>,
     pub targets: Vec<TargetRef>,
     pub check: Option<HealthCheck>,
+    /// Encoded in a section.
+    #[serde(skip)]
+    pub settings: BalancerSettings,
 }
 
 /// Position in this list + the part's offset = `Vip::slot`.
@@ -45,7 +49,7 @@ pub struct TargetRef {
     pub healthy: bool,
 }
 
-/// A TCP connect; times in milliseconds.
+/// The port and timing of a health check. [`BalancerSettings::probe`] says what it does.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HealthCheck {
     pub port: u16,
@@ -55,13 +59,20 @@ pub struct HealthCheck {
     pub fall: u32,
 }
 
-/// Contents of the kernel's tables, as in [`crate::FilterTables`].
+/// The rings, in the layouts of `sluice_abi`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BalancerTables {
     /// `[(VipKey, Vip)]`, sorted by key.
     pub vips: Vec<u8>,
     /// `[u32]`: target of each slot, or `NO_TARGET`.
     pub ring: Vec<u8>,
-    /// `[Target]`.
+    /// `[Address]`: the backend of each target.
     pub targets: Vec<u8>,
+}
+
+impl BalancerPart {
+    /// Returns the distinct addresses of its VIPs.
+    pub fn addresses(&self) -> BTreeSet<IpAddr> {
+        self.vips.iter().map(|vip| vip.address).collect()
+    }
 }

@@ -4,6 +4,7 @@
 //! every replica, and so that an agent can recompute the hash from what its kernel returns.
 
 mod balancers;
+mod balancing;
 mod encoding;
 mod epoch;
 mod exception;
@@ -15,6 +16,7 @@ mod schema;
 mod section;
 
 pub use balancers::{BalancerPart, BalancerTables, Balancers, HealthCheck, TargetRef, VipRef};
+pub use balancing::{BalancerSettings, Drain, Probe};
 pub use encoding::{DecodeError, Hash, decode, encode, fleet_hash};
 pub use epoch::Epoch;
 pub use exception::Exception;

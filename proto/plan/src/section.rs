@@ -9,7 +9,7 @@ use std::fmt;
 use strum::VariantArray;
 
 use crate::encoding::{DecodeError, decode, encode};
-use crate::{Exception, NodePlan, NodeSampling};
+use crate::{BalancerSettings, Exception, NodePlan, NodeSampling};
 
 /// One version of one section. A released encoding never changes: a new version is a new variant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, VariantArray)]
@@ -18,6 +18,8 @@ pub enum Section {
     FailsafeExceptions,
     /// [`NodePlan::sampling`], unless it is the default.
     Sampling,
+    /// Each [`BalancerPart::settings`](crate::BalancerPart::settings) that is not the default, with the part's position.
+    Balancing,
 }
 
 impl Section {
@@ -26,6 +28,7 @@ impl Section {
         match self {
             Section::FailsafeExceptions => ("failsafe-exceptions", 1),
             Section::Sampling => ("sampling", 1),
+            Section::Balancing => ("balancing", 1),
         }
     }
 
@@ -36,6 +39,7 @@ impl Section {
                 "the failsafe exceptions that failsafe.disabled turns off still pass before any rule"
             }
             Section::Sampling => "the fleet's sampling and sflow settings do not apply",
+            Section::Balancing => "a backend change resets the connections whose ring slots move",
         }
     }
 
@@ -44,6 +48,7 @@ impl Section {
         match self {
             Section::FailsafeExceptions => part == Part::Filter,
             Section::Sampling => part == Part::Protection,
+            Section::Balancing => part == Part::Balancer,
         }
     }
 
@@ -55,6 +60,12 @@ impl Section {
                 (!disabled.is_empty()).then(|| encode(&Exception::to_bits(disabled)))
             }
             Section::Sampling => (plan.sampling != NodeSampling::default()).then(|| encode(&plan.sampling)),
+            Section::Balancing => {
+                let all = (0u32..).zip(plan.balancers.parts.iter().map(|part| &part.settings));
+                let used: Vec<_> =
+                    all.filter(|(_, settings)| **settings != BalancerSettings::default()).collect();
+                (!used.is_empty()).then(|| encode(&used))
+            }
         }
     }
 
@@ -62,6 +73,12 @@ impl Section {
         match self {
             Section::FailsafeExceptions => plan.failsafe.disabled = Exception::from_bits(decode(bytes)?),
             Section::Sampling => plan.sampling = decode(bytes)?,
+            Section::Balancing => {
+                for (position, settings) in decode::<Vec<(u32, BalancerSettings)>>(bytes)? {
+                    let part = plan.balancers.parts.get_mut(position as usize);
+                    part.ok_or(DecodeError::NotCanonical)?.settings = settings;
+                }
+            }
         }
         Ok(())
     }

@@ -1,0 +1,77 @@
+//! The `balancing` section: the settings of a load balancer that the frozen plan body cannot express.
+
+use std::net::IpAddr;
+
+use serde::{Deserialize, Serialize};
+
+/// The default describes a balancer as release 0.2.0 runs it, and needs no section.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BalancerSettings {
+    /// The backends are nodes on which kube-proxy handles the VIP, so they do not hold it.
+    pub is_service: bool,
+    pub is_gue: bool,
+    /// Hash the client's address only.
+    pub has_client_affinity: bool,
+    /// Some backend serves a VIP of the other IP family.
+    pub mixes_families: bool,
+    /// What [`BalancerPart::check`](crate::BalancerPart::check) does.
+    pub probe: Probe,
+    /// The port ranges: a position in the part's VIPs, and the last port.
+    pub end_ports: Vec<(u32, u16)>,
+    /// TCP ring slots whose earlier backends still have connections.
+    pub drains: Vec<Drain>,
+    /// The backends whose agent returns packets of unknown connections, sorted. Empty without `drains`.
+    pub agents: Vec<IpAddr>,
+}
+
+/// The slots of one ring that have the same earlier backends.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Drain {
+    /// Position in the part's VIPs.
+    pub vip: u32,
+    /// One to three backends, the newest first. Each is a target of the VIP.
+    pub previous: Vec<IpAddr>,
+    pub slots: Vec<u32>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub enum Probe {
+    /// Opens a connection.
+    #[default]
+    Tcp,
+    /// Sends a GET request and expects a status from 200 to 399. An empty `host` stands for the address.
+    Http { path: String, host: String, tls: bool },
+    /// Calls `grpc.health.v1.Health/Check` and expects `SERVING`.
+    Grpc { service: String, tls: bool },
+    /// Sends a datagram and expects a reply that contains `expect`.
+    Udp { send: Vec<u8>, expect: Vec<u8> },
+    /// Expects the backend's XDP program to answer a ping through the tunnel. The check's port is unused.
+    Tunnel,
+}
+
+impl BalancerSettings {
+    /// Whether an agent that cannot read the section would mishandle the balancer. Without draining it only resets connections.
+    pub fn is_required(&self) -> bool {
+        let BalancerSettings {
+            is_service,
+            is_gue,
+            has_client_affinity,
+            mixes_families,
+            probe,
+            end_ports,
+            drains: _,
+            agents: _,
+        } = self;
+        *is_service
+            || *is_gue
+            || *has_client_affinity
+            || *mixes_families
+            || *probe != Probe::Tcp
+            || !end_ports.is_empty()
+    }
+
+    /// Returns the last port of the VIP at this position, if it has a range.
+    pub fn end_port(&self, vip: u32) -> Option<u16> {
+        self.end_ports.iter().find(|(position, _)| *position == vip).map(|(_, port)| *port)
+    }
+}
