@@ -1,151 +1,194 @@
-//! The load balancer: VIP, ring slot, backend, tunnel. No state per flow: every node comes to the same backend.
+//! The load balancer stage: decides what happens to every packet to a VIP, on balancers and on backends.
+//!
+//! A steady ring slot needs no state, so every node chooses the same backend. `docs/design/balancer.md` describes draining.
 
-mod encapsulate;
-pub mod hash;
+pub mod choice;
+mod connections;
+mod fast;
+mod hash;
+mod identify;
+mod oversize;
+mod ping;
 
-use aya_ebpf::bindings::xdp_action::{XDP_DROP, XDP_PASS};
+use aya_ebpf::bindings::xdp_action::{XDP_ABORTED, XDP_DROP, XDP_PASS, XDP_TX};
 use aya_ebpf::bindings::xdp_md;
-use sluice_abi::{Counted, HopState, NO_TARGET, NextHop, Stat, Vip, VipKey, features, kind};
+use sluice_abi::{
+    AddressEntry, Counted, HopState, MAX_PREVIOUS, NO_BACKEND, Service, Stat, Target, features, kind, role,
+    signal, target,
+};
 
-use crate::constants::{balances, enabled};
+use crate::constants::enabled;
 use crate::count::{count, count_stat};
-use crate::established::icmp_error;
-use crate::frame::Frame;
-use crate::maps::{NEXT_HOPS, RING, TARGET_SLOTS, VIP_SLOTS, VIPS};
-use crate::packet::{Packet, SPECIAL, protocol};
+use crate::image::Image;
+use crate::maps::SCRATCH;
+use crate::packet::{Packet, SPECIAL};
+use crate::tunnel::encapsulate::encapsulate;
+use crate::tunnel::headers::words;
+use choice::Choice;
+use connections::{THIS_NODE, has_connection};
+use hash::Flow;
 
-/// Set where the packet is for a VIP.
-const FOR_VIP: u64 = 1 << 63;
-
-/// Returns the verdict and the target for a packet to a VIP; see [`is_for_vip`], [`verdict`], [`target`].
+/// Returns a [`Choice`].
 #[unsafe(no_mangle)]
 #[inline(never)]
 pub extern "C" fn balance(context: *mut xdp_md, packet: *mut Packet) -> u64 {
     // SAFETY: the caller's packet, or null in the verifier's eyes.
-    let Some(packet) = (unsafe { packet.as_ref() }) else { return 0 };
+    let Some(packet) = (unsafe { packet.as_mut() }) else { return 0 };
     // Older kernels verify this function whether it is called or not.
     if !enabled(features::BALANCER) {
         return 0;
     }
-    match vip(packet) {
-        Some(vip) => choice(context, packet, vip),
-        None => 0,
+    choose(context, packet).unwrap_or(Choice::NONE).0
+}
+
+/// Returns `None` for a packet that goes on to this node.
+#[inline(always)]
+fn choose(context: *mut xdp_md, packet: &mut Packet) -> Option<Choice> {
+    let image = Image::current()?;
+    let vip = image.vip(packet.destination).filter(|_| !packet.poses_as_v4(packet.destination))?;
+    let is_plain = packet.fragment == kind::WHOLE && packet.destination_port & SPECIAL == 0;
+    if packet.malformed != 0 || (!is_plain && identify::identify_flow(context, packet) == 0) {
+        return without_flow(context, packet, vip);
     }
-}
-
-/// Makes of an ICMP error about what a VIP has sent a packet of that connection, as its client sends them: the error has to come
-/// to the same backend, which learns from it how much fits the way to the client. Filters have seen it as it was.
-#[unsafe(no_mangle)]
-#[inline(never)]
-pub extern "C" fn join_connection(context: *mut xdp_md, packet: *mut Packet) -> u32 {
-    // SAFETY: the caller's packet, or null in the verifier's eyes.
-    let Some(packet) = (unsafe { packet.as_mut() }) else { return 0 };
-    if !enabled(features::BALANCER) || packet.icmp & SPECIAL != 0 || packet.malformed != 0 {
-        return 0;
+    let Some(service) = image.service(vip, packet.protocol, packet.destination_port) else {
+        return Some(at_vip(packet, vip.slot, XDP_DROP));
+    };
+    if is_delivered(packet) || service.roles & role::BALANCED == 0 {
+        return as_backend(context, packet, service);
     }
-    let Some(connection) = icmp_error::connection(Frame::new(context), packet) else { return 0 };
-    packet.protocol = connection.protocol;
-    packet.source = connection.remote;
-    packet.source_port = connection.remote_port as u32;
-    packet.destination_port = connection.local_port as u32;
-    1
+    let hash = Flow::of(packet).ring_hash(service);
+    let (current, previous) = image.slot(service, hash);
+    if current == NO_BACKEND {
+        count_stat(packet, Stat::NoBackend);
+        return Some(at_vip(packet, service.slot as u32, XDP_DROP));
+    }
+    let (number, signal) = match previous {
+        0 => (current, signal::NONE),
+        _ => among_draining(context, packet, image, service, current, image.previous(service, previous)),
+    };
+    let target = image.target(service, number);
+    let (verdict, counted) = forward(context, packet, service, target, hash as u32, signal);
+    count(packet, target.slot as u32, counted);
+    Some(Choice::new(verdict, target.slot as u32, target.index))
 }
 
+/// Whether a balancer sent the packet to this node as its backend.
 #[inline(always)]
-pub fn is_for_vip(choice: u64) -> bool {
-    choice & FOR_VIP != 0
+fn is_delivered(packet: &Packet) -> bool {
+    packet.decapsulated != 0 && packet.decapsulated != signal::RETURNED
 }
 
-/// An XDP action.
+/// Answers ping and drops the rest. Passing it would expose the node's other services, or send it back to the router in a loop.
 #[inline(always)]
-pub fn verdict(choice: u64) -> u32 {
-    (choice >> 32) as u32 & 0xff
+fn without_flow(context: *mut xdp_md, packet: &Packet, vip: &AddressEntry) -> Option<Choice> {
+    let is_for_stack = is_delivered(packet) || vip.roles & role::BALANCED == 0;
+    if ping::is_request(packet) {
+        return (!is_for_stack).then(|| at_vip(packet, vip.slot, ping::answer_ping(context, packet)));
+    }
+    // The stack can only reassemble it if the first fragment was allowed.
+    (!(is_for_stack && packet.is_later())).then(|| at_vip(packet, vip.slot, XDP_DROP))
 }
 
-/// The chosen target, or `NO_TARGET`.
+/// Keeps the packet, or returns it to a balancer that asked about a connection that this node does not have.
 #[inline(always)]
-pub fn target(choice: u64) -> u32 {
-    choice as u32
-}
-
-/// Whole and sound packets only: the pieces of a datagram have no ports to choose a backend by.
-#[inline(always)]
-pub fn vip(packet: &Packet) -> Option<&'static Vip> {
-    let carried = packet.protocol == protocol::TCP || packet.protocol == protocol::UDP;
-    if !carried
-        || packet.fragment != kind::WHOLE
-        || packet.malformed != 0
-        || packet.destination_port & SPECIAL != 0
-    {
+fn as_backend(context: *mut xdp_md, packet: &Packet, service: &Service) -> Option<Choice> {
+    if packet.decapsulated != signal::ASK || has_connection(context, packet, THIS_NODE) != 0 {
         return None;
     }
-    let key = VipKey {
-        address: packet.key(packet.destination)?,
-        port: packet.destination_port as u16,
-        protocol: packet.protocol as u8,
-        reserved: 0,
-    };
-    // SAFETY: the table is not written to after the load.
-    let vip = unsafe { VIPS.get(&key) }?;
-    balances(vip.balancer).then_some(vip)
+    let entropy = Flow::of(packet).ring_hash(service) as u32;
+    let verdict = encapsulate(context, packet, &SCRATCH.get(0)?.sender, entropy, signal::RETURNED);
+    let (verdict, counted) =
+        if verdict == XDP_TX { (XDP_TX, Counted::Next) } else { (XDP_DROP, Counted::Drop) };
+    count(packet, service.slot as u32, counted);
+    Some(Choice::new(verdict, service.slot as u32, NO_BACKEND))
+}
+
+/// Finds the first backend of a draining slot that has the connection, or that can be asked. The oldest one takes the rest.
+/// A returned packet continues behind the backend that returned it.
+#[inline(always)]
+fn among_draining(
+    context: *mut xdp_md,
+    packet: &Packet,
+    image: Image,
+    service: &Service,
+    mut number: u16,
+    mut older: u64,
+) -> (u16, u32) {
+    let mut skips = packet.decapsulated == signal::RETURNED;
+    for _ in 0..MAX_PREVIOUS {
+        if older as u16 == NO_BACKEND {
+            break;
+        }
+        let target = image.target(service, number);
+        let is_local = target.hop.state == HopState::Local as u8;
+        if skips {
+            skips = !is_sender(target);
+        } else if !is_local && target.flags & target::RETURNS != 0 {
+            return (number, signal::ASK);
+        } else if has_connection(context, packet, if is_local { THIS_NODE } else { connections::id(target) })
+            != 0
+        {
+            break;
+        }
+        (number, older) = (older as u16, older >> 16);
+    }
+    (number, signal::NONE)
 }
 
 #[inline(always)]
-fn choice(context: *mut xdp_md, packet: &Packet, vip: &Vip) -> u64 {
-    let hash = hash::flow(packet);
-    let target = RING.get(vip.ring + ((hash >> 32) as u32 & vip.mask)).map_or(NO_TARGET, |target| *target);
-    if target == NO_TARGET {
-        count_at_vip(packet, vip, Counted::Drop);
-        return chosen(refuse(packet, Stat::NoBackend), NO_TARGET);
-    }
-    let verdict = match NEXT_HOPS.get(target) {
-        Some(hop) => forward(context, packet, vip, target, hop, hash),
-        None => refuse(packet, Stat::NoNextHop),
-    };
-    if let Some(slot) = TARGET_SLOTS.get(target) {
-        count(packet, *slot, if verdict == XDP_DROP { Counted::Drop } else { Counted::Pass });
-    }
-    chosen(verdict, target)
+fn is_sender(target: &Target) -> bool {
+    SCRATCH.get(0).is_some_and(|scratch| {
+        let (sender, backend) = (words(&scratch.sender.address), words(&target.address));
+        sender[0] == backend[0] && sender[1] == backend[1]
+    })
 }
 
+/// Returns the verdict, and what the target's counter records.
 #[inline(always)]
-fn chosen(verdict: u32, target: u32) -> u64 {
-    FOR_VIP | (verdict as u64) << 32 | target as u64
-}
-
-#[inline(always)]
-fn forward(context: *mut xdp_md, packet: &Packet, vip: &Vip, target: u32, hop: &NextHop, hash: u64) -> u32 {
-    if hop.state == HopState::Local as u8 {
-        return XDP_PASS;
+fn forward(
+    context: *mut xdp_md,
+    packet: &Packet,
+    service: &Service,
+    target: &Target,
+    entropy: u32,
+    signal: u32,
+) -> (u32, Counted) {
+    if target.hop.state == HopState::Local as u8 {
+        return (XDP_PASS, Counted::Pass);
     }
-    if hop.state != HopState::Resolved as u8 {
+    if target.hop.state != HopState::Resolved as u8 {
         return refuse(packet, Stat::NoNextHop);
     }
     if packet.hop_limit <= 1 {
         return refuse(packet, Stat::HopLimitExceeded);
     }
-    if packet.end - packet.network + encapsulate::overhead(packet.family) > hop.mtu as u32 {
-        count_at_vip(packet, vip, Counted::Oversize);
-        return refuse(packet, Stat::Oversize);
-    }
-    match encapsulate::into_tunnel(context, packet, target, hop, hash) {
-        Some(verdict) => {
-            count_stat(packet, Stat::Transmitted);
-            verdict
+    if packet.end - packet.network + target.overhead() > target.hop.mtu as u32 {
+        let verdict = oversize::handle_oversize(context, packet, target, entropy, signal);
+        if verdict == XDP_PASS {
+            return (verdict, Counted::Pass);
         }
-        None => refuse(packet, Stat::NoNextHop),
+        count(packet, service.slot as u32, Counted::Oversize);
+        count_stat(packet, Stat::Oversize);
+        return (verdict, Counted::Drop);
+    }
+    match encapsulate(context, packet, target, entropy, signal) {
+        XDP_ABORTED => refuse(packet, Stat::NoNextHop),
+        verdict => {
+            count_stat(packet, Stat::Transmitted);
+            (verdict, Counted::Pass)
+        }
     }
 }
 
+/// Counts a packet for which no backend was chosen.
 #[inline(always)]
-fn count_at_vip(packet: &Packet, vip: &Vip, counted: Counted) {
-    if let Some(slot) = VIP_SLOTS.get(vip.slot) {
-        count(packet, *slot, counted);
-    }
+fn at_vip(packet: &Packet, slot: u32, verdict: u32) -> Choice {
+    count(packet, slot, if verdict == XDP_DROP { Counted::Drop } else { Counted::Pass });
+    Choice::new(verdict, slot, NO_BACKEND)
 }
 
 #[inline(always)]
-fn refuse(packet: &Packet, stat: Stat) -> u32 {
+fn refuse(packet: &Packet, stat: Stat) -> (u32, Counted) {
     count_stat(packet, stat);
-    XDP_DROP
+    (XDP_DROP, Counted::Drop)
 }

@@ -5,9 +5,8 @@ use aya_ebpf::Global;
 use core::ptr::read_volatile;
 
 use sluice_abi::{
-    BALANCER_WORDS, Config, Dimension, FailsafePort, FailsafeSource, MAX_FAILSAFE_PORTS,
-    MAX_FAILSAFE_SOURCES, MAX_SETS, MAX_STRAIGHT, Straight, TREES, WORDS, dimension, failsafe_bit, family,
-    table,
+    Config, Dimension, FailsafePort, FailsafeSource, MAX_FAILSAFE_PORTS, MAX_FAILSAFE_SOURCES, MAX_SETS,
+    MAX_STRAIGHT, Straight, TREES, WORDS, dimension, failsafe_bit, family, table,
 };
 
 use crate::barrier::opaque;
@@ -71,16 +70,10 @@ pub fn mask(word: u32) -> u64 {
     unsafe { read_volatile((&raw const (*config()).mask).cast::<u64>().add(word as usize)) }
 }
 
-/// Whether a balancer of the plan balances on this interface.
 #[inline(always)]
-pub fn balances(balancer: u32) -> bool {
-    let word = balancer as usize / 64;
-    if word >= BALANCER_WORDS {
-        return false;
-    }
-    // SAFETY: the index is within the array.
-    let bits = unsafe { read_volatile((&raw const (*config()).balancers).cast::<u64>().add(word)) };
-    bits >> (balancer % 64) & 1 != 0
+pub fn image_mask() -> u64 {
+    // SAFETY: `CONFIG` holds a `Config`.
+    unsafe { read_volatile(&raw const (*config()).image_mask) }
 }
 
 #[inline(always)]

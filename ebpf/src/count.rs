@@ -9,11 +9,17 @@ use crate::packet::Packet;
 #[inline(always)]
 pub fn count(packet: &Packet, slot: u32, counted: Counted) {
     let base = if packet.staged != 0 { slots() * VERDICTS } else { 0 };
-    if let Some(counter) = COUNTERS.get_ptr_mut(base + slots() * counted as u32 + slot) {
+    count_live(base + slot, counted, packet.length);
+}
+
+/// Counts a frame of `length` bytes that is not a test run.
+#[inline(always)]
+pub fn count_live(slot: u32, counted: Counted, length: u32) {
+    if let Some(counter) = COUNTERS.get_ptr_mut(slots() * counted as u32 + slot) {
         // SAFETY: the element is this CPU's own while the program runs.
         unsafe {
             (*counter).packets += 1;
-            (*counter).bytes += packet.length as u64;
+            (*counter).bytes += length as u64;
         }
     }
 }
@@ -30,7 +36,17 @@ pub fn count_unmarked(packet: &Packet) {
 
 #[inline(always)]
 pub fn count_stat(packet: &Packet, stat: Stat) {
-    if let Some(counter) = STATISTICS.get_ptr_mut(packet.staged * STATS + stat as u32) {
+    increment(packet.staged * STATS + stat as u32);
+}
+
+#[inline(always)]
+pub fn count_live_stat(stat: Stat) {
+    increment(stat as u32);
+}
+
+#[inline(always)]
+fn increment(statistic: u32) {
+    if let Some(counter) = STATISTICS.get_ptr_mut(statistic) {
         // SAFETY: the element is this CPU's own while the program runs.
         unsafe { *counter += 1 };
     }

@@ -56,22 +56,36 @@ impl Connection {
         let has_ports = (packet.source_port | packet.destination_port) & SPECIAL == 0;
         // What begins a connection is a reply to none.
         let begins = packet.protocol == protocol::TCP && packet.tcp_flags & (SYN | ACK) == SYN;
-        (has_ports && !begins).then(|| Connection {
+        (has_ports && !begins).then(|| Connection::of_ports(packet))
+    }
+
+    /// Returns the connection of a packet that has ports.
+    #[inline(always)]
+    pub fn of_ports(packet: &Packet) -> Connection {
+        Connection {
             family: packet.family,
             protocol: packet.protocol,
             remote: packet.source,
             local: packet.destination,
             remote_port: packet.source_port as u16,
             local_port: packet.destination_port as u16,
-        })
+        }
+    }
+
+    /// Applies `test` to the TCP socket that would take the connection's packets. Returns false if there is none.
+    #[inline(always)]
+    pub fn with_tcp_socket(&self, context: *mut Context, test: impl FnOnce(*mut bpf_sock) -> bool) -> bool {
+        let mut tuple = Tuple::of(self);
+        let words = (&raw mut tuple.words).cast();
+        // SAFETY: the context is the one that the kernel gave, the tuple is as long as said, and the socket is released.
+        unsafe { taken_by(bpf_skc_lookup_tcp(context.cast(), words, tuple.length, NAMESPACE, 0), test) }
     }
 
     #[inline(always)]
     fn is_known(&self, context: *mut Context) -> bool {
-        let mut tuple = Tuple::of(self);
         match self.protocol {
-            protocol::TCP => is_tcp(context, &mut tuple),
-            protocol::UDP => is_udp(context, &mut tuple, self.remote_port),
+            protocol::TCP => self.with_tcp_socket(context, is_connected),
+            protocol::UDP => is_udp(context, &mut Tuple::of(self), self.remote_port),
             _ => false,
         }
     }
@@ -115,24 +129,18 @@ fn low(half: u64) -> u32 {
     (half as u32).to_be()
 }
 
-/// A request that the node has not yet answered for is as good as a listening socket: the rules have let it in, or not.
+/// A handshake in progress does not count: the rules decide about it, as they do for a listening socket.
 #[inline(always)]
-fn is_tcp(context: *mut Context, tuple: &mut Tuple) -> bool {
-    let words = (&raw mut tuple.words).cast();
-    // SAFETY: the context is the one that the kernel gave, the tuple is as long as said, and the socket is released.
-    unsafe {
-        let socket = bpf_skc_lookup_tcp(context.cast(), words, tuple.length, NAMESPACE, 0);
-        taken_by(socket, |socket| {
-            let state = read_volatile(&raw const (*socket).state);
-            state != BPF_TCP_LISTEN && state != BPF_TCP_NEW_SYN_RECV
-        })
-    }
+fn is_connected(socket: *mut bpf_sock) -> bool {
+    // SAFETY: the caller holds the socket.
+    let state = unsafe { read_volatile(&raw const (*socket).state) };
+    state != BPF_TCP_LISTEN && state != BPF_TCP_NEW_SYN_RECV
 }
 
 #[inline(always)]
 fn is_udp(context: *mut Context, tuple: &mut Tuple, remote_port: u16) -> bool {
     let words = (&raw mut tuple.words).cast();
-    // SAFETY: as above.
+    // SAFETY: the context is the one that the kernel gave, the tuple is as long as said, and the socket is released.
     unsafe {
         let socket = bpf_sk_lookup_udp(context.cast(), words, tuple.length, NAMESPACE, 0);
         taken_by(socket, |socket| {

@@ -131,8 +131,10 @@ impl Frame {
         if self.access == Access::FirstBuffer {
             return None;
         }
-        let value = Aligned(value);
-        self.store(offset as u32, (&raw const value).cast(), size_of::<T>() as u32).then_some(())
+        let mut place = MaybeUninit::<Aligned<T>>::uninit();
+        // SAFETY: the place is aligned and as large as `T`. Volatile, or the compiler joins fields into misaligned stores.
+        unsafe { place.as_mut_ptr().cast::<T>().write_volatile(value) };
+        self.store(offset as u32, place.as_ptr().cast(), size_of::<T>() as u32).then_some(())
     }
 
     /// Copies bytes into any buffer of the frame. Returns false if the frame is too short.

@@ -21,6 +21,8 @@
 #[cfg(all(target_arch = "bpf", not(feature = "tc")))]
 mod balance;
 #[cfg(target_arch = "bpf")]
+mod balancer_scratch;
+#[cfg(target_arch = "bpf")]
 mod barrier;
 #[cfg(target_arch = "bpf")]
 mod classify;
@@ -28,8 +30,6 @@ mod classify;
 mod constants;
 #[cfg(target_arch = "bpf")]
 mod count;
-#[cfg(all(target_arch = "bpf", not(feature = "tc")))]
-mod decap;
 #[cfg(target_arch = "bpf")]
 mod established;
 #[cfg(all(target_arch = "bpf", not(feature = "tc")))]
@@ -42,6 +42,8 @@ mod failsafe;
 mod frame;
 #[cfg(target_arch = "bpf")]
 mod hash;
+#[cfg(all(target_arch = "bpf", not(feature = "tc")))]
+mod image;
 #[cfg(target_arch = "bpf")]
 mod link_header;
 #[cfg(target_arch = "bpf")]
@@ -66,6 +68,8 @@ mod tc;
 mod trace;
 #[cfg(target_arch = "bpf")]
 mod tree_scratch;
+#[cfg(all(target_arch = "bpf", not(feature = "tc")))]
+mod tunnel;
 
 #[cfg(not(target_arch = "bpf"))]
 fn main() {}

@@ -1,14 +1,15 @@
 //! The program's maps and its constants. Sizes given here are placeholders: the loader sets each table's from the plan.
 
-use aya_ebpf::btf_maps::{Array, ArrayOfMaps, HashMap, PerCpuArray, RingBuf};
+use aya_ebpf::btf_maps::{Array, ArrayOfMaps, HashMap, LruHashMap, PerCpuArray, RingBuf};
 use aya_ebpf::macros::btf_map;
 use sluice_abi::{
-    Bit, Bound32, Bound64, Bound128, Bucket, ControlPeer, Counter, DecapPeer, Entry, FAILSAFE_BUCKETS,
-    FullAt, LIMIT_BUCKETS, LIMIT_REGIONS, Limit, MAX_NODE_SET, MAX_SLOTS, Mark, NextHop, Node, NodeAddress,
-    Pattern, RecordV4, RecordV6, Row, SAMPLE_RING, SET_BLOCK, SET_PLACES, STAGED_OFFSET, STATS, Sample,
-    TapState, Target, Trace, Vip, VipKey, table,
+    Bit, Bound32, Bound64, Bound128, Bucket, ControlPeer, Counter, Entry, FAILSAFE_BUCKETS, FullAt,
+    LIMIT_BUCKETS, LIMIT_REGIONS, Limit, MAX_CONNECTIONS, MAX_FRAGMENTED, MAX_HANDSHAKES, MAX_NODE_SET,
+    MAX_PROBES, MAX_SLOTS, Mark, Node, NodeAddress, Pattern, ProbeKey, RecordV4, RecordV6, Row, SAMPLE_RING,
+    SET_BLOCK, SET_PLACES, STAGED_OFFSET, STATS, Sample, TapState, Trace, table,
 };
 
+use crate::balancer_scratch::Scratch;
 use crate::table::Table;
 use crate::tree_scratch::Found;
 
@@ -111,17 +112,20 @@ pub static PEER_PORTS: Array<u64, 1> = Array::new();
 #[btf_map]
 pub static BUCKETS: Array<Bucket, SHARED_BUCKETS> = Array::new();
 
+/// The one value of a balancer image. The loader sets its size.
+pub type ImageMap = Array<u64, 1>;
 #[btf_map]
-pub static VIPS: HashMap<VipKey, Vip, 1, BPF_F_NO_PREALLOC> = HashMap::new();
+pub static IMAGE: ArrayOfMaps<ImageMap, 1> = ArrayOfMaps::new();
 #[btf_map]
-pub static RING: Array<u32, 1> = Array::new();
+pub static SCRATCH: PerCpuArray<Scratch, 1> = PerCpuArray::new();
+/// Fingerprints of the connections that began while their ring slot was draining.
 #[btf_map]
-pub static TARGETS: Array<Target, 1> = Array::new();
+pub static CONNECTIONS: LruHashMap<u64, u8, { MAX_CONNECTIONS as usize }> = LruHashMap::new();
+/// The same while a connection opens or closes. A SYN flood only overwrites these.
 #[btf_map]
-pub static NEXT_HOPS: Array<NextHop, 1> = Array::new();
+pub static HANDSHAKES: Array<u64, { MAX_HANDSHAKES as usize }> = Array::new();
+/// The ports of recent fragmented datagrams.
 #[btf_map]
-pub static TARGET_SLOTS: Array<u32, 1> = Array::new();
+pub static FRAGMENTS: Array<u64, { MAX_FRAGMENTED as usize }> = Array::new();
 #[btf_map]
-pub static VIP_SLOTS: Array<u32, 1> = Array::new();
-#[btf_map]
-pub static DECAP: HashMap<DecapPeer, u8, 1, BPF_F_NO_PREALLOC> = HashMap::new();
+pub static PROBES: HashMap<ProbeKey, u8, { MAX_PROBES as usize }, BPF_F_NO_PREALLOC> = HashMap::new();

@@ -18,6 +18,9 @@ pub const UNKNOWN_PROTOCOL: u32 = 256;
 /// Set in [`Packet::malformed`] where headers keep from rules what Linux finds behind them.
 pub const EVASIVE: u32 = 2;
 
+/// The value of [`Packet::decapsulated`] if the outer header had no signal.
+pub const UNSIGNALLED: u32 = 1;
+
 pub mod ether_type {
     pub const IPV4: u32 = 0x0800;
     pub const ARP: u32 = 0x0806;
@@ -83,7 +86,7 @@ pub struct Packet {
     pub ingress: u32,
     /// A test run: counts apart, leaves a trace.
     pub staged: u32,
-    /// It came out of a tunnel.
+    /// 0, or for a packet that came out of a tunnel the outer header's signal or [`UNSIGNALLED`].
     pub decapsulated: u32,
     /// Sets of the plan that the addresses are in, as bits; read where an entry asks for sets, else 0.
     pub source_sets: u32,
@@ -147,12 +150,20 @@ impl Packet {
         self.fragment >= kind::LATER
     }
 
-    /// One of its addresses in the form of the maps' keys. `None` for an IPv4-mapped address in an IPv6 packet: its
-    /// key would be that of the IPv4 address, and what is open to one is not open to the other.
+    /// Returns one of its addresses in the form of the maps' keys, unless it [poses as IPv4](poses_as_v4).
     #[inline(always)]
-    pub fn key(&self, [high, low]: [u64; 2]) -> Option<Address> {
-        let poses_as_v4 = self.family == kind::FAMILY_V6 && high == 0 && low >> 32 == 0xffff;
-        (!poses_as_v4).then(|| address([high, low]))
+    pub fn key(&self, halves: [u64; 2]) -> Option<Address> {
+        (!self.poses_as_v4(halves)).then(|| address(halves))
+    }
+
+    #[inline(always)]
+    pub fn poses_as_v4(&self, halves: [u64; 2]) -> bool {
+        self.is_v6() && poses_as_v4(halves)
+    }
+
+    #[inline(always)]
+    pub fn is_v6(&self) -> bool {
+        self.family == kind::FAMILY_V6
     }
 }
 
@@ -167,4 +178,10 @@ pub fn address([high, low]: [u64; 2]) -> Address {
 #[inline(always)]
 pub fn mapped(address: u32) -> [u64; 2] {
     [0, 0xffff_0000_0000 | address as u64]
+}
+
+/// Whether an address of an IPv6 packet is IPv4-mapped. Tables store IPv4 addresses in that form, and it must not match them.
+#[inline(always)]
+pub fn poses_as_v4([high, low]: [u64; 2]) -> bool {
+    high == 0 && low >> 32 == 0xffff
 }

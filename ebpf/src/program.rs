@@ -22,11 +22,11 @@ use crate::sets::look_up_sets;
 use crate::trace::Outcome;
 #[cfg(not(feature = "tc"))]
 use crate::{
-    balance::{self, balance, join_connection},
-    decap::decapsulate,
+    balance::{balance, choice::Choice},
     mark,
-    packet::SPECIAL,
     tap::{drops, flows},
+    tunnel::decapsulate::{decapsulate, may_be_tunnel},
+    tunnel::probe::{NO_PROBE, handle_probe, may_be_probe},
 };
 
 #[cfg(not(feature = "tc"))]
@@ -65,11 +65,15 @@ pub fn read(context: *mut Context, place: &mut MaybeUninit<Packet>) -> &mut Pack
         parse(context, place.as_mut_ptr());
     }
     #[cfg(not(feature = "tc"))]
-    if enabled(features::DECAP) && decapsulate(context, place.as_mut_ptr()) != 0 {
-        Packet::unread(place, context);
-        // SAFETY: it was just set.
-        unsafe { place.assume_init_mut() }.decapsulated = 1;
-        parse(context, place.as_mut_ptr());
+    // SAFETY: the packet was just set.
+    if enabled(features::BALANCER) && may_be_tunnel(unsafe { place.assume_init_ref() }) {
+        let decapsulated = decapsulate(context, place.as_ptr());
+        if decapsulated != 0 {
+            Packet::unread(place, context);
+            // SAFETY: as above.
+            unsafe { place.assume_init_mut() }.decapsulated = decapsulated;
+            parse(context, place.as_mut_ptr());
+        }
     }
     // SAFETY: as above.
     let packet = unsafe { place.assume_init_mut() };
@@ -84,6 +88,13 @@ pub fn read(context: *mut Context, place: &mut MaybeUninit<Packet>) -> &mut Pack
 pub fn evaluate(context: *mut Context, packet: &mut Packet) -> Outcome {
     if packet.malformed & EVASIVE != 0 {
         return Outcome::of(XDP_DROP, Stage::None);
+    }
+    #[cfg(not(feature = "tc"))]
+    if enabled(features::BALANCER) && may_be_probe(packet) {
+        let verdict = handle_probe(context, packet);
+        if verdict != NO_PROBE {
+            return Outcome::of(verdict, Stage::Balancer);
+        }
     }
     if enabled(features::FAILSAFE) && may_be_failsafe(packet) && failsafe(context, packet) != 0 {
         count_stat(packet, Stat::FailsafePassed);
@@ -118,14 +129,10 @@ pub fn evaluate(context: *mut Context, packet: &mut Packet) -> Outcome {
             return outcome;
         }
     }
-    // What came out of a tunnel has been balanced already.
     #[cfg(not(feature = "tc"))]
-    if enabled(features::BALANCER) && packet.decapsulated == 0 {
-        if packet.icmp & SPECIAL == 0 {
-            join_connection(context, packet);
-        }
-        let choice = balance(context, packet);
-        if balance::is_for_vip(choice) {
+    if enabled(features::BALANCER) {
+        let choice = Choice(balance(context, packet));
+        if choice.is_made() {
             outcome = outcome.by_balancer(choice);
         }
     }

@@ -5,20 +5,12 @@ pub mod drops;
 pub mod flows;
 
 use aya_ebpf::bindings::BPF_RB_NO_WAKEUP;
-use sluice_abi::{NO_SLOT, SAMPLE_BYTES, Sample, Sampling, TapState, features};
+use sluice_abi::{SAMPLE_BYTES, Sample, Sampling, TapState};
 
 use crate::barrier::opaque;
-use crate::constants::enabled;
 use crate::frame::{Context, Frame};
 use crate::maps::{ENTRIES, SAMPLES, TAP};
 use crate::packet::Packet;
-#[cfg(not(feature = "tc"))]
-use crate::{
-    balance,
-    maps::{TARGET_SLOTS, VIP_SLOTS},
-};
-#[cfg(not(feature = "tc"))]
-use sluice_abi::NO_TARGET;
 
 /// Shared by all programs of the node. The loader sees an array of one element, the program an address.
 #[unsafe(no_mangle)]
@@ -27,8 +19,8 @@ static mut SAMPLING: Sampling = Sampling { until: 0, threshold: 0, interval: 0, 
 
 /// Packs what decided a packet into one word, because a global function has few arguments.
 #[inline(always)]
-pub fn origin(stage: u8, verdict: u32, entry: u16, target: u32) -> u64 {
-    stage as u64 | (verdict as u8 as u64) << 8 | (entry as u64) << 16 | (target as u64) << 32
+pub fn origin(stage: u8, verdict: u32, entry: u16, slot: u32) -> u64 {
+    stage as u64 | (verdict as u8 as u64) << 8 | (entry as u64) << 16 | (slot as u64) << 32
 }
 
 #[inline(always)]
@@ -60,26 +52,7 @@ fn publish(sample: &mut Sample, packet: &Packet, origin: u64) -> bool {
 
 /// Returns the slot that counted the packet, or `NO_SLOT`.
 #[inline(always)]
-fn slot(packet: &Packet, origin: u64) -> u32 {
-    let (entry, target) = ((origin >> 16) as u16, (origin >> 32) as u32);
-    if entry != u16::MAX {
-        ENTRIES.get(entry as u32).slot as u32
-    } else if enabled(features::BALANCER) {
-        slot_of_balancer(packet, target).copied().unwrap_or(NO_SLOT)
-    } else {
-        NO_SLOT
-    }
-}
-
-#[cfg(not(feature = "tc"))]
-#[inline(always)]
-fn slot_of_balancer(packet: &Packet, target: u32) -> Option<&'static u32> {
-    if target != NO_TARGET { TARGET_SLOTS.get(target) } else { VIP_SLOTS.get(balance::vip(packet)?.slot) }
-}
-
-/// The tc program has no balancer.
-#[cfg(feature = "tc")]
-#[inline(always)]
-fn slot_of_balancer(_packet: &Packet, _target: u32) -> Option<&'static u32> {
-    None
+fn slot(origin: u64) -> u32 {
+    let entry = (origin >> 16) as u16;
+    if entry != u16::MAX { ENTRIES.get(entry as u32).slot as u32 } else { (origin >> 32) as u32 }
 }

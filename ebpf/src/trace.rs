@@ -1,9 +1,9 @@
 //! What came of a packet, and its trace for test runs.
 
-use sluice_abi::{Mark, NO_TARGET, Stage, Trace};
+use sluice_abi::{Mark, NO_SLOT, NO_TARGET, Stage, Trace};
 
 #[cfg(not(feature = "tc"))]
-use crate::balance;
+use crate::balance::choice::Choice;
 use crate::maps::TRACE;
 use crate::packet::Packet;
 use crate::{classify, tap};
@@ -14,12 +14,14 @@ pub struct Outcome {
     entry: u16,
     audited: u16,
     target: u32,
+    /// The counter slot of the balancer's decision.
+    slot: u32,
 }
 
 impl Outcome {
     #[inline(always)]
     pub fn of(verdict: u32, stage: Stage) -> Outcome {
-        Outcome { verdict, stage, entry: u16::MAX, audited: u16::MAX, target: NO_TARGET }
+        Outcome { verdict, stage, entry: u16::MAX, audited: u16::MAX, target: NO_TARGET, slot: NO_SLOT }
     }
 
     #[inline(always)]
@@ -31,9 +33,9 @@ impl Outcome {
 
     #[cfg(not(feature = "tc"))]
     #[inline(always)]
-    pub fn by_balancer(self, choice: u64) -> Outcome {
-        let (verdict, target) = (balance::verdict(choice), balance::target(choice));
-        Outcome { verdict, target, stage: Stage::Balancer, ..self }
+    pub fn by_balancer(self, choice: Choice) -> Outcome {
+        let (verdict, target, slot) = (choice.verdict(), choice.target(), choice.slot());
+        Outcome { verdict, target, slot, stage: Stage::Balancer, ..self }
     }
 
     /// Returns what decided the packet, for its sample.
@@ -41,7 +43,7 @@ impl Outcome {
     pub fn origin(&self) -> u64 {
         // The balancer decides after a rule has passed the packet.
         let entry = if matches!(self.stage, Stage::Balancer) { u16::MAX } else { self.entry };
-        tap::origin(self.stage as u8, self.verdict, entry, self.target)
+        tap::origin(self.stage as u8, self.verdict, entry, self.slot)
     }
 
     #[inline(always)]

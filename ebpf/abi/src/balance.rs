@@ -1,52 +1,152 @@
-//! The balancer's tables: VIP -> ring slot -> target -> next hop.
+//! The balancer image: all tables of the load balancers in one immutable map value.
+//!
+//! ```text
+//! Image -> AddressEntry (VIP) -> Service (port) -> ring slot -> Target (backend and next hop)
+//! ```
+//!
+//! References are byte offsets from the start of the image. The agent replaces the whole image with one map update, so a backend
+//! change is atomic and loads no program.
 
 use crate::Address;
-
-/// Key of the VIP table.
-#[repr(C)]
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-#[cfg_attr(feature = "user", derive(bytemuck::Pod, bytemuck::Zeroable))]
-pub struct VipKey {
-    pub address: Address,
-    /// Host byte order.
-    pub port: u16,
-    /// 6 TCP, 17 UDP.
-    pub protocol: u8,
-    pub reserved: u8,
-}
-
-#[repr(C)]
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[cfg_attr(feature = "user", derive(bytemuck::Pod, bytemuck::Zeroable))]
-pub struct Vip {
-    /// First slot of this VIP's ring in the ring table.
-    pub ring: u32,
-    /// Slots - 1; the number of slots is a power of two.
-    pub mask: u32,
-    /// Position of the balancer in the plan.
-    pub balancer: u32,
-    /// Counter-slot index of this VIP (packets without a backend, or too long for it) in the balancer's slot table.
-    pub slot: u32,
-}
 
 /// 64-bit words of the set of balancers that apply on an interface.
 pub const BALANCER_WORDS: usize = 4;
 /// Most balancers in one plan.
 pub const MAX_BALANCERS: usize = BALANCER_WORDS * 64;
+/// Most ports and port ranges of one VIP, a power of two.
+pub const MAX_SERVICES: usize = 64;
+/// Most draining backends behind the current one in a ring slot.
+pub const MAX_PREVIOUS: usize = 3;
+/// Bytes behind the last offset that `Config::image_mask` allows, so that any element at that offset is inside the map value.
+pub const IMAGE_SLACK: u32 = 64;
+/// Ends a list of target numbers.
+pub const NO_BACKEND: u16 = u16::MAX;
 
-/// Ring slot of a VIP without any healthy backend.
-pub const NO_TARGET: u32 = u32::MAX;
+/// The start of the image.
+#[repr(C)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[cfg_attr(feature = "user", derive(bytemuck::Pod, bytemuck::Zeroable))]
+pub struct ImageHeader {
+    pub vips: AddressTable,
+    /// The addresses at the ends of tunnels.
+    pub peers: AddressTable,
+    /// See [`Diverted::cookie`](crate::Diverted::cookie).
+    pub cookie: u64,
+}
 
-/// One backend of one VIP: ring slots hold its index; so do the next-hop and the counter-slot tables.
+/// A cuckoo hash table of [`AddressEntry`].
+#[repr(C)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[cfg_attr(feature = "user", derive(bytemuck::Pod, bytemuck::Zeroable))]
+pub struct AddressTable {
+    /// An odd multiplier.
+    pub seed: u64,
+    pub offset: u32,
+    /// The number of entries, a power of two, less one.
+    pub mask: u32,
+}
+
+impl AddressTable {
+    /// Returns the two positions that may hold an address, which is given as its halves in host order.
+    #[inline(always)]
+    pub fn positions(&self, [high, low]: [u64; 2]) -> [u32; 2] {
+        let folded = high.wrapping_mul(self.seed).rotate_left(32) ^ low;
+        let hash = (folded ^ folded >> 32).wrapping_mul(self.seed);
+        [(hash >> 44) as u32 & self.mask, (hash >> 24) as u32 & self.mask]
+    }
+}
+
+#[repr(C)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[cfg_attr(feature = "user", derive(bytemuck::Pod, bytemuck::Zeroable))]
+pub struct AddressEntry {
+    /// High and low half in host order; IPv4 as `::ffff:a.b.c.d`.
+    pub address: [u64; 2],
+    /// Bits of [`role`]. An empty entry has none.
+    pub roles: u32,
+    /// Offset of a VIP's [`Service`]s, which are sorted.
+    pub services: u32,
+    /// Their number, a power of two. The last one is repeated to fill it.
+    pub service_count: u32,
+    /// Counter slot for the packets to a VIP that match no port.
+    pub slot: u32,
+}
+
+/// What an address or a port is to this node.
+pub mod role {
+    /// A VIP or port that this interface balances.
+    pub const BALANCED: u32 = 1;
+    /// A VIP of which this node is a backend.
+    pub const SERVED: u32 = 2;
+    /// An address of a node that may send tunnel packets.
+    pub const BALANCER: u32 = 4;
+    /// An address of a backend, which may return tunnel packets.
+    pub const BACKEND: u32 = 8;
+    /// An address of this node at which tunnels end.
+    pub const OWN: u32 = 16;
+    /// A port that hashes only the client's address.
+    pub const AFFINITY: u32 = 32;
+}
+
+/// One port or port range of a VIP.
+#[repr(C)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[cfg_attr(feature = "user", derive(bytemuck::Pod, bytemuck::Zeroable))]
+pub struct Service {
+    /// `protocol << 16 | first port`.
+    pub first: u32,
+    /// The number of ports, less one.
+    pub span: u16,
+    /// Counter slot for packets without a backend, or too long for the tunnel.
+    pub slot: u16,
+    /// Bits of [`role`].
+    pub roles: u32,
+    /// Offset of the ring. A slot is a `u32` with a target number, or [`NO_BACKEND`], in its low half. The high half is 0, or
+    /// the position in `previous` of the targets that are draining the slot.
+    pub ring: u32,
+    /// The number of slots, a power of two, less one.
+    pub mask: u32,
+    /// Offset of `u64`s with four target numbers each: the newest in the low bits, then older ones, then [`NO_BACKEND`].
+    pub previous: u32,
+    /// Offset of the [`Target`]s.
+    pub targets: u32,
+    pub reserved: u32,
+}
+
+/// One backend of one service.
 #[repr(C)]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[cfg_attr(feature = "user", derive(bytemuck::Pod, bytemuck::Zeroable))]
 pub struct Target {
-    /// The backend's address: destination of the outer header.
+    /// The destination of the outer header.
     pub address: Address,
+    pub hop: NextHop,
+    /// Bits of [`target`].
+    pub flags: u32,
+    pub slot: u16,
+    /// Position among the targets of the whole plan.
+    pub index: u16,
 }
 
-/// How this node reaches a target; filled in by the agent from netlink and updated in place.
+pub mod target {
+    /// The outer header is IPv6.
+    pub const IPV6: u32 = 1;
+    /// A UDP header follows the outer header.
+    pub const GUE: u32 = 2;
+    /// The backend returns the packets of connections that it does not have.
+    pub const RETURNS: u32 = 4;
+}
+
+impl Target {
+    /// Returns the bytes that the tunnel adds to a packet.
+    #[inline(always)]
+    pub fn overhead(&self) -> u32 {
+        const { assert!(target::IPV6 == 1 && target::GUE == 2) };
+        20 + (self.flags & target::IPV6) * 20 + (self.flags & target::GUE) * 4
+    }
+}
+
+/// How this node reaches a backend.
 #[repr(C)]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[cfg_attr(feature = "user", derive(bytemuck::Pod, bytemuck::Zeroable))]
@@ -55,7 +155,7 @@ pub struct NextHop {
     pub source: Address,
     pub destination_mac: [u8; 6],
     pub source_mac: [u8; 6],
-    /// Of the interface that frames leave by; of a VLAN device it is the one below.
+    /// The interface that frames leave by. For a VLAN device it is the one below.
     pub ifindex: u32,
     /// Largest IP packet in bytes that fits the next hop, outer header included.
     pub mtu: u16,
@@ -71,20 +171,8 @@ pub struct NextHop {
 pub enum HopState {
     Unresolved = 0,
     Resolved = 1,
-    /// The backend is this node: packets go up its own stack, not into a tunnel.
+    /// The backend is this node, so packets go to its own stack.
     Local = 2,
 }
 
-/// Key of the set of tunnels that this node opens as a backend. With an all-zero `balancer` it says that this node is
-/// a backend of the VIP at all: a tunnel to it from elsewhere is then refused and counted.
-#[repr(C)]
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-#[cfg_attr(feature = "user", derive(bytemuck::Pod, bytemuck::Zeroable))]
-pub struct DecapPeer {
-    /// Outer source: a balancer of the plan.
-    pub balancer: Address,
-    /// Outer destination: this node's address as a backend.
-    pub backend: Address,
-    /// Inner destination: a VIP that this backend serves.
-    pub vip: Address,
-}
+const _: () = assert!(size_of::<Target>() <= IMAGE_SLACK as usize);

@@ -1,6 +1,5 @@
 //! Constants that specialise one loaded program. They are read-only data, so the verifier removes what they turn off.
 
-use crate::balance::BALANCER_WORDS;
 use crate::classify::WORDS;
 use crate::count::MAX_SLOTS;
 use crate::failsafe::{FailsafePort, FailsafeSource, MAX_FAILSAFE_PORTS, MAX_FAILSAFE_SOURCES};
@@ -122,8 +121,8 @@ pub mod features {
     /// Some entry may continue (Next, Count, RateLimit, Mark, Audit).
     pub const CONTINUING: u64 = 1 << 33;
     pub const FAILSAFE: u64 = 1 << 34;
+    /// The program has a balancer image: it balances, or its node is a backend.
     pub const BALANCER: u64 = 1 << 35;
-    pub const DECAP: u64 = 1 << 36;
     /// The entries are few and simple: `Config::straight` has them, and there are no rows.
     pub const STRAIGHT: u64 = 1 << 37;
     /// More entries than bits: trees beside the rows.
@@ -160,8 +159,8 @@ pub struct Config {
     pub dimensions: [Dimension; crate::dimension::COUNT],
     /// Entries that apply on this interface: the agent sets the bits of the filters that select it.
     pub mask: [u64; WORDS],
-    /// Balancers (`Vip::balancer`) that apply on this interface.
-    pub balancers: [u64; BALANCER_WORDS],
+    /// The capacity of the balancer image in bytes, a power of two, less one. 0 without an image.
+    pub image_mask: u64,
     /// Ports of this node that failsafe keeps open; unused ones are zero.
     pub failsafe_ports: [FailsafePort; MAX_FAILSAFE_PORTS],
     /// Unused ones behind the others.
@@ -197,7 +196,7 @@ impl Config {
         slots: MAX_SLOTS,
         dimensions: [Dimension { intervals: 0, special: 0 }; crate::dimension::COUNT],
         mask: [0; WORDS],
-        balancers: [0; BALANCER_WORDS],
+        image_mask: 0,
         failsafe_ports: [FailsafePort { port: 0, protocol: 0, reserved: 0 }; MAX_FAILSAFE_PORTS],
         failsafe_sources: [FailsafeSource { address: [0; 2], mask: [0; 2], family: 0, ports: 0 };
             MAX_FAILSAFE_SOURCES],

@@ -14,15 +14,18 @@ mod large;
 mod limit;
 mod mark;
 mod payload;
+mod plan_rings;
 mod sample;
 mod set;
 mod straight;
 pub mod table;
 mod trace;
 pub mod trie;
+mod tunnel;
 
 pub use balance::{
-    BALANCER_WORDS, DecapPeer, HopState, MAX_BALANCERS, NO_TARGET, NextHop, Target, Vip, VipKey,
+    AddressEntry, AddressTable, BALANCER_WORDS, HopState, IMAGE_SLACK, ImageHeader, MAX_BALANCERS,
+    MAX_PREVIOUS, MAX_SERVICES, NO_BACKEND, NextHop, Service, Target, role, target,
 };
 pub use classify::{
     ABSENT, Bound32, Bound64, Bound128, DEFAULT_ENTRY, ESTABLISHED_ENTRY, Entry, EntryAction, LATER,
@@ -45,6 +48,7 @@ pub use large::{
 pub use limit::{COST_DIGITS, FullAt, LIMIT_BUCKETS, LIMIT_REGIONS, Limit, LimitKey, UNITS_PER_NS};
 pub use mark::{MARK_TAG, Mark, MarkMetadata};
 pub use payload::{MAX_PATTERNS, PATTERN_BYTES, PATTERNS_OF_GROUP, Pattern, PatternLayer};
+pub use plan_rings::{NO_TARGET, Vip, VipKey};
 pub use sample::{
     NO_SLOT, SAMPLE_BYTES, SAMPLE_RING, SAMPLING_MULTIPLIER, Sample, Sampling, TapState, sampling_hash,
 };
@@ -54,6 +58,10 @@ pub use set::{
 };
 pub use straight::{MAX_STRAIGHT, Straight, tests};
 pub use trace::{Stage, Trace};
+pub use tunnel::{
+    DEFER, Diverted, FIRST_GUE_SOURCE_PORT, FIRST_PROBE_PORT, FRAGMENT_ETHER_TYPE, GUE_PORT, MAX_CONNECTIONS,
+    MAX_FRAGMENTED, MAX_HANDSHAKES, MAX_PROBES, PROBE_ETHER_TYPE, ProbeKey, signal,
+};
 
 /// An IP address as 16 bytes in network order; an IPv4 address is `::ffff:a.b.c.d`, so that one key serves both.
 pub type Address = [u8; 16];

@@ -1,5 +1,7 @@
-//! The hash of a flow. The same on every node, so that a flow that moves to another node stays on its backend, and the
-//! same in `operator/balance/src/flow.rs`, which foretells it.
+//! The hash of a flow. It is the same on every node and in every release, so a flow that moves to another node keeps its backend.
+//! `operator/balance/src/flow.rs` has a copy.
+
+use sluice_abi::{Service, role};
 
 use crate::hash::mix;
 use crate::packet::Packet;
@@ -7,16 +9,42 @@ use crate::packet::Packet;
 /// The second multiplier of MurmurHash3's 64-bit finaliser (Appleby, public domain).
 const SECOND: u64 = 0xc4ce_b9fe_1a85_ec53;
 
-/// Addresses, ports and protocol; the high half is the better one.
-#[inline(always)]
-pub fn flow(packet: &Packet) -> u64 {
-    let ports =
-        (packet.source_port as u64) << 32 | (packet.destination_port as u64) << 16 | packet.protocol as u64;
-    let mut hash = mix(ports, packet.source[1]);
-    hash = mix(hash, packet.source[0]);
-    hash = mix(hash, packet.destination[1]);
-    hash = mix(hash, packet.destination[0]);
-    hash ^= hash >> 33;
-    hash = hash.wrapping_mul(SECOND);
-    hash ^ hash >> 33
+#[derive(Clone, Copy)]
+pub struct Flow {
+    pub source: [u64; 2],
+    pub destination: [u64; 2],
+    pub source_port: u32,
+    pub destination_port: u32,
+    pub protocol: u32,
+}
+
+impl Flow {
+    #[inline(always)]
+    pub fn of(packet: &Packet) -> Flow {
+        let Packet { source, destination, source_port, destination_port, protocol, .. } = *packet;
+        Flow { source, destination, source_port, destination_port, protocol }
+    }
+
+    /// Returns the hash that selects the ring slot with its high half.
+    #[inline(always)]
+    pub fn ring_hash(&self, service: &Service) -> u64 {
+        self.hash(if service.roles & role::AFFINITY == 0 { self.ports() } else { 0 })
+    }
+
+    #[inline(always)]
+    pub fn ports(&self) -> u64 {
+        (self.source_port as u64) << 32 | (self.destination_port as u64) << 16 | self.protocol as u64
+    }
+
+    /// Hashes the addresses together with one more word.
+    #[inline(always)]
+    pub fn hash(&self, word: u64) -> u64 {
+        let mut hash = mix(word, self.source[1]);
+        hash = mix(hash, self.source[0]);
+        hash = mix(hash, self.destination[1]);
+        hash = mix(hash, self.destination[0]);
+        hash ^= hash >> 33;
+        hash = hash.wrapping_mul(SECOND);
+        hash ^ hash >> 33
+    }
 }

@@ -35,7 +35,7 @@ pub extern "C" fn sample_drop(context: *mut Context, packet: *mut Packet, origin
     if packet.staged != 0 || now >= until() {
         return 0;
     }
-    let slot = slot(packet, origin);
+    let slot = slot(origin);
     let Some(bucket) = SAMPLE_TOKENS.get_ptr_mut(slot) else { return 0 };
     // SAFETY: aligned words, which user space writes.
     let (interval, burst) = unsafe {

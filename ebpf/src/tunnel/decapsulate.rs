@@ -1,137 +1,155 @@
-//! The backend's end of the tunnel: opened only for a balancer of the plan, to this node, for a VIP that it serves.
-
-mod shift;
-
-use core::mem::offset_of;
+//! Removes the outer headers of tunnel packets between the plan's balancers and backends. Other tunnels are left alone.
 
 use aya_ebpf::bindings::xdp_md;
 use aya_ebpf::helpers::bpf_xdp_adjust_head;
-use sluice_abi::{Address, DecapPeer, Stat, features, kind};
+use sluice_abi::{GUE_PORT, HopState, NextHop, Stat, Target, features, kind, role, signal, target};
 
-use crate::barrier::opaque;
+use super::{headers, shift};
 use crate::constants::enabled;
 use crate::count::count_stat;
 use crate::frame::{Access, Frame, OFFSET_MASK};
-use crate::maps::DECAP;
-use crate::packet::{Packet, address, mapped, protocol};
-use crate::parse::{Ipv4, Ipv6};
+use crate::image::Image;
+use crate::maps::SCRATCH;
+use crate::packet::{Packet, UNSIGNALLED, address, mapped, poses_as_v4, protocol};
 
-/// Explicit Congestion Notification (RFC 3168): the field's bits, and "congestion experienced".
-const ECN: u8 = 3;
-/// The same bits in the first 16 bits of an IPv6 header.
-const ECN_V6: u32 = 3 << 20;
+/// The ECN field (RFC 3168). All bits set mean "congestion experienced".
+const ECN: u32 = 3;
+const UDP_HEADER: u32 = 8;
 
-/// Takes the outer header off; 0 if the packet is no tunnel of ours.
+#[inline(always)]
+pub fn may_be_tunnel(packet: &Packet) -> bool {
+    packet.protocol == protocol::IPIP
+        || packet.protocol == protocol::IPV6
+        || (packet.destination_port == GUE_PORT as u32 && packet.protocol == protocol::UDP)
+}
+
+/// Returns the value for [`Packet::decapsulated`], or 0 if the packet is unchanged.
 #[unsafe(no_mangle)]
 #[inline(never)]
-pub extern "C" fn decapsulate(context: *mut xdp_md, packet: *mut Packet) -> u32 {
+pub extern "C" fn decapsulate(context: *mut xdp_md, packet: *const Packet) -> u32 {
     // SAFETY: the caller's packet, or null in the verifier's eyes.
     let Some(packet) = (unsafe { packet.as_ref() }) else { return 0 };
     // Older kernels verify this function whether it is called or not.
-    if !enabled(features::DECAP) || !is_tunnel(packet) {
+    if !enabled(features::BALANCER) || packet.fragment != kind::WHOLE || packet.malformed != 0 {
         return 0;
     }
-    open(context, packet).is_some() as u32
+    open(Frame::new(context), packet).unwrap_or(0)
 }
 
 #[inline(always)]
-fn is_tunnel(packet: &Packet) -> bool {
-    let carrier = if packet.family == kind::FAMILY_V6 { protocol::IPV6 } else { protocol::IPIP };
-    packet.protocol == carrier && packet.fragment == kind::WHOLE && packet.malformed == 0
-}
-
-#[inline(always)]
-fn open(context: *mut xdp_md, packet: &Packet) -> Option<()> {
-    let frame = Frame::new(context);
+fn open(frame: Frame, packet: &Packet) -> Option<u32> {
     let network = packet.network as usize & 0x1f;
-    let inner = packet.transport as usize & OFFSET_MASK;
-    let is_v6 = packet.family == kind::FAMILY_V6;
-    let vip = if is_v6 { destination_v6(frame, inner)? } else { destination_v4(frame, inner)? };
-    let backend = packet.key(packet.destination)?;
-    if !is_peer(packet.key(packet.source)?, backend, vip) {
-        if is_peer(address([opaque(0); 2]), backend, vip) {
+    let udp = if packet.protocol == protocol::UDP { UDP_HEADER } else { 0 };
+    let inner = (packet.transport + udp) as usize & OFFSET_MASK;
+    let (is_v6, vip) = destination(frame, inner)?;
+    if packet.protocol == if is_v6 { protocol::IPIP } else { protocol::IPV6 } {
+        return None;
+    }
+    let start = u64::from_be(frame.read(network)?);
+    let (class, field) = if packet.is_v6() {
+        ((start >> 52) as u32, (start >> 32) as u32 & 0xf_ffff ^ signal::LABEL)
+    } else {
+        ((start >> 48) as u32, (start >> 16) as u32 & 0xffff)
+    };
+    let signal = if signal::is_signal(field) { field } else { UNSIGNALLED };
+    if !is_trusted(packet, vip, signal)? {
+        if !signal::is_answer(signal) {
             count_stat(packet, Stat::DecapRefused);
         }
         return None;
     }
-    if is_v6 {
-        mark_v6(frame, network, inner)?
-    } else {
-        mark_v4(frame, network, inner)?
+    if signal != UNSIGNALLED {
+        remember_sender(frame.by(Access::Helper), packet)?;
     }
-    strip(context, frame, network, inner as u32 - network as u32)?;
+    if class & ECN == ECN {
+        mark_congestion(frame.by(Access::Helper), inner, is_v6)?;
+    }
+    strip(frame, network, (inner - network) as u32, headers::ether_type_of(is_v6))?;
     count_stat(packet, Stat::Decapsulated);
-    Some(())
+    Some(signal)
 }
 
+/// Returns whether the inner packet is IPv6, and its destination.
 #[inline(always)]
-fn is_peer(balancer: Address, backend: Address, vip: Address) -> bool {
-    let key = DecapPeer { balancer, backend, vip };
-    // SAFETY: the value is not looked at.
-    unsafe { DECAP.get(&key) }.is_some()
-}
-
-#[inline(always)]
-fn destination_v4(frame: Frame, inner: usize) -> Option<Address> {
-    let header = frame.read::<Ipv4>(inner)?;
-    (header.version_length >> 4 == 4).then(|| address(mapped(u32::from_be(header.destination))))
-}
-
-#[inline(always)]
-fn destination_v6(frame: Frame, inner: usize) -> Option<Address> {
-    let Ipv6 { version_class_flow, destination: [high, low], .. } = frame.read(inner)?;
-    (u32::from_be(version_class_flow) >> 28 == 6).then(|| address([u64::from_be(high), u64::from_be(low)]))
-}
-
-/// Congestion that the tunnel met is passed on to a sender that understands it (RFC 6040). Where it does not, the
-/// packet should be dropped; a balancer's outer header is a copy of the inner one, so that does not come from us.
-#[inline(always)]
-fn mark_v4(frame: Frame, network: usize, inner: usize) -> Option<()> {
-    let [_, outer_class] = frame.read::<[u8; 2]>(network)?;
-    if outer_class & ECN != ECN {
-        return Some(());
+fn destination(frame: Frame, inner: usize) -> Option<(bool, [u64; 2])> {
+    let [first, .., last] = frame.read::<[u32; 5]>(inner)?;
+    match u32::from_be(first) >> 28 {
+        4 => Some((false, mapped(u32::from_be(last)))),
+        6 => {
+            let vip = frame.read::<[u64; 2]>(inner + 24)?.map(u64::from_be);
+            (!poses_as_v4(vip)).then_some((true, vip))
+        }
+        _ => None,
     }
-    let header = frame.read::<Ipv4>(inner)?;
-    let old = header.traffic_class;
-    if old & ECN == 0 {
-        return Some(());
-    }
-    frame.write(inner, [header.version_length, old | ECN])?;
-    // RFC 1624: what is added to a word is taken from the checksum.
-    let sum = u16::from_be(header.checksum) as u32 + 0xffff - ((old | ECN) - old) as u32;
-    frame.write(inner + offset_of!(Ipv4, checksum), (((sum & 0xffff) + (sum >> 16)) as u16).to_be())
 }
 
+/// Returns whether the sender may use this tunnel, or `None` if the tunnel is not for this node and one of its VIPs.
 #[inline(always)]
-fn mark_v6(frame: Frame, network: usize, inner: usize) -> Option<()> {
-    if u32::from_be(frame.read(network)?) & ECN_V6 != ECN_V6 {
-        return Some(());
-    }
+fn is_trusted(packet: &Packet, vip: [u64; 2], signal: u32) -> Option<bool> {
+    let image = Image::current()?;
+    let (of_vip, of_sender) = if signal::is_answer(signal) {
+        (role::BALANCED, role::BACKEND)
+    } else {
+        (role::SERVED, role::BALANCER)
+    };
+    let is_ours = !packet.poses_as_v4(packet.destination)
+        && image.vip(vip)?.roles & of_vip != 0
+        && image.peer(packet.destination) & role::OWN != 0;
+    is_ours.then(|| !packet.poses_as_v4(packet.source) && image.peer(packet.source) & of_sender != 0)
+}
+
+/// Records the way back: the same tunnel and link, with the addresses swapped. It needs neither a route nor a neighbour entry.
+#[inline(always)]
+fn remember_sender(frame: Frame, packet: &Packet) -> Option<()> {
+    // SAFETY: the element is this CPU's own while the program runs.
+    let sender: &mut Target = unsafe { &mut (*SCRATCH.get_ptr_mut(0)?).sender };
+    let family = if packet.is_v6() { target::IPV6 } else { 0 };
+    sender.flags = family | if packet.protocol == protocol::UDP { target::GUE } else { 0 };
+    sender.address = address(packet.source);
+    let hop: &mut NextHop = &mut sender.hop;
+    (hop.source, hop.ifindex, hop.state) =
+        (address(packet.destination), packet.ingress, HopState::Resolved as u8);
+    hop.tag = if packet.network as usize > headers::ETHERNET { u32::from_be(frame.read(12)?) } else { 0 };
+    (frame.load(0, hop.source_mac.as_mut_ptr(), 6) && frame.load(6, hop.destination_mac.as_mut_ptr(), 6))
+        .then_some(())
+}
+
+/// Passes congestion in the tunnel on to a sender that supports ECN (RFC 6040).
+#[inline(always)]
+fn mark_congestion(frame: Frame, inner: usize, is_v6: bool) -> Option<()> {
     let old = u32::from_be(frame.read(inner)?);
-    if old & ECN_V6 == 0 { Some(()) } else { frame.write(inner, (old | ECN_V6).to_be()) }
+    let field = ECN << if is_v6 { 20 } else { 16 };
+    if old & field == 0 {
+        return Some(());
+    }
+    frame.write(inner, (old | field).to_be())?;
+    if is_v6 {
+        return Some(());
+    }
+    // RFC 1624: what is added to a word is taken from the checksum.
+    let sum = u16::from_be(frame.read(inner + 10)?) as u32 + 0xffff - ((!old & field) >> 16);
+    frame.write(inner + 10, (((sum & 0xffff) + (sum >> 16)) as u16).to_be())
 }
 
-/// Removes the `outer` bytes of the outer IP header. The inner packet has the same family, so the EtherType stays.
+/// Removes `outer` bytes behind the link header, and gives the frame the inner packet's EtherType.
 #[inline(always)]
-fn strip(context: *mut xdp_md, frame: Frame, network: usize, outer: u32) -> Option<()> {
+fn strip(frame: Frame, network: usize, outer: u32, ether_type: u16) -> Option<()> {
     // The kernel can only move the frame's start within the first buffer.
     if frame.first_length() < network as u32 + outer {
-        return (shift::remove_bytes(context, network as u32, outer) != 0).then_some(());
+        (shift::remove_bytes(frame.context(), network as u32, outer) != 0).then_some(())?;
+        return frame.by(Access::Helper).write(network - 2, ether_type);
     }
     let frame = frame.by(Access::FirstBuffer);
-    let ethernet = frame.read::<[u8; 14]>(0)?;
-    let second = if network > 14 { frame.read::<u32>(14)? } else { 0 };
-    let third = if network > 18 { frame.read::<u32>(18)? } else { 0 };
+    let macs = frame.read::<[u32; 3]>(0)?;
+    let tags = frame.read::<[u32; 2]>(12)?;
     // SAFETY: the context is the one that the kernel gave.
-    if unsafe { bpf_xdp_adjust_head(context, outer as i32) } != 0 {
+    if unsafe { bpf_xdp_adjust_head(frame.context(), outer as i32) } != 0 {
         return None;
     }
-    frame.write(0, ethernet)?;
-    if network > 14 {
-        frame.write(14, second)?;
+    frame.write(0, macs)?;
+    match network {
+        ..=14 => frame.write(12, ether_type),
+        ..=18 => frame.write(12, tags[0]).and_then(|()| frame.write(16, ether_type)),
+        _ => frame.write(12, tags).and_then(|()| frame.write(20, ether_type)),
     }
-    if network > 18 {
-        frame.write(18, third)?;
-    }
-    Some(())
 }

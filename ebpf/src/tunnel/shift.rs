@@ -29,7 +29,7 @@ struct Shift {
 #[inline(never)]
 pub extern "C" fn remove_bytes(context: *mut xdp_md, offset: u32, count: u32) -> u32 {
     // Older kernels verify this function whether it is called or not.
-    if !enabled(features::DECAP) {
+    if !enabled(features::BALANCER) {
         return 0;
     }
     let end = Frame::new(context).length() as u64;

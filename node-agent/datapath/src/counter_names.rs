@@ -6,8 +6,9 @@ use std::net::{IpAddr, SocketAddr};
 use sluice_abi::{DEFAULT_ENTRY, ESTABLISHED_ENTRY, Entry, EntryAction, MALFORMED_ENTRY};
 use sluice_plan::{BalancerPart, FilterPart, NodePlan, VipRef};
 
+use crate::balancer::BalancerSlots;
 use crate::error::{Error, Result};
-use crate::slots::SlotKey;
+use crate::slots::{SlotKey, SlotTable};
 use crate::{sets, validate};
 
 /// The owners of a plan's counters, in the order of the kernel's slot tables.
@@ -19,6 +20,8 @@ pub struct CounterNames {
     pub vips: Vec<SlotKey>,
     /// By target.
     pub targets: Vec<SlotKey>,
+    /// Each distinct VIP address of each balancer.
+    pub addresses: Vec<SlotKey>,
     /// By limit: rules, which count as entries too.
     pub limits: Vec<SlotKey>,
     /// By the bit of a set.
@@ -40,6 +43,9 @@ impl CounterNames {
         names.sets = plan.sets.iter().map(|name| sets::key(name)).collect();
         for part in &plan.balancers.parts {
             names.vips.extend(part.vips.iter().map(|vip| key(&part.policy.uid, vip_name(vip))));
+            names
+                .addresses
+                .extend(part.addresses().iter().map(|address| key(&part.policy.uid, address.to_string())));
             for target in &part.targets {
                 names.targets.push(key(&part.policy.uid, target_name(part, target.vip, target.backend)?));
             }
@@ -48,7 +54,17 @@ impl CounterNames {
     }
 
     pub fn all(&self) -> BTreeSet<SlotKey> {
-        self.entries.iter().chain(&self.vips).chain(&self.targets).cloned().collect()
+        self.entries.iter().chain(&self.vips).chain(&self.targets).chain(&self.addresses).cloned().collect()
+    }
+
+    /// Looks up the balancers' counters in a table that has all of them.
+    pub(crate) fn balancer_slots(&self, table: &SlotTable) -> BalancerSlots {
+        let slots = |keys: &[SlotKey]| keys.iter().filter_map(|key| table.get(key)).collect();
+        BalancerSlots {
+            vips: slots(&self.vips),
+            targets: slots(&self.targets),
+            addresses: slots(&self.addresses),
+        }
     }
 
     /// Rules that limit a rate.
@@ -129,7 +145,7 @@ mod tests {
                 backend: "2001:db8::1".parse().expect("an address"),
                 healthy: true,
             }],
-            check: None,
+            ..BalancerPart::default()
         };
         let balancers = Balancers { parts: vec![part], ..Balancers::default() };
         let names = CounterNames::of(&NodePlan { balancers, ..NodePlan::default() }).expect("a sound plan");

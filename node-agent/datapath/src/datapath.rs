@@ -4,6 +4,7 @@ mod adopt;
 mod commit;
 mod drift;
 mod exclusion;
+mod images;
 mod loaded_program;
 mod set_audit;
 mod stage;
@@ -20,7 +21,6 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use sluice_abi::NextHop;
 use sluice_plan::{ControlEndpoint, Hash, Hook, NodePlan};
 
 use crate::addresses::control_endpoint;
@@ -36,7 +36,7 @@ use crate::outcome::Applied;
 use crate::pin;
 use crate::pinned_maps::PinnedMaps;
 use crate::preflight;
-use crate::program::{self, NEXT_HOPS};
+use crate::program;
 use crate::program_limits::ProgramLimits;
 use crate::readback;
 use crate::select::{AttachPoint, LocalInterface, selects};
@@ -181,10 +181,9 @@ impl Datapath {
 
     /// This node's own addresses that are no VIP. If that makes it a backend of other VIPs, the plan is applied again.
     pub fn set_node_addresses(&mut self, addresses: BTreeSet<IpAddr>) -> Result<Option<Applied>> {
-        self.node_maps.addresses = addresses;
+        self.node_maps.site.addresses = addresses;
         self.node_maps.write_addresses(self.pinned.node_addresses.as_fd())?;
         let interfaces = self.interfaces.clone();
-        self.write_next_hops()?;
         self.interfaces_changed(&interfaces)
     }
 
@@ -193,13 +192,6 @@ impl Datapath {
     pub fn set_control_peers(&mut self, peers: BTreeSet<ControlEndpoint>) -> Result<()> {
         self.node_maps.peers = peers;
         self.narrow_peers()
-    }
-
-    /// How this node reaches each backend; those that are not named are unresolved. Where other interfaces lead to them now,
-    /// [`Datapath::drift`] says so: [`Datapath::interfaces_changed`] finds out whether they take frames.
-    pub fn set_next_hops(&mut self, next_hops: BTreeMap<IpAddr, NextHop>) -> Result<()> {
-        self.node_maps.next_hops = next_hops;
-        self.write_next_hops()
     }
 
     /// The hash of the plan in force.
@@ -308,14 +300,6 @@ impl Datapath {
         preflight::check_bpffs(&self.root)?;
         make_dirs(&self.root)?;
         self.pinned.ensure_pinned()
-    }
-
-    fn write_next_hops(&self) -> Result<()> {
-        let Some(current) = &self.current else { return Ok(()) };
-        for member in self.programs.iter().filter(|member| member.plan_hash() == Some(current.hash)) {
-            self.node_maps.write_next_hops(member.program.map(NEXT_HOPS), &current.plan)?;
-        }
-        Ok(())
     }
 }
 

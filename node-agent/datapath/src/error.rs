@@ -126,9 +126,8 @@ pub enum Error {
     #[error("the kernel state on {interface} does not match the plan: {}", mismatch.to_string())]
     ReadBackMismatch { interface: String, mismatch: Mismatch },
     #[error(
-        "interface {interface} leads to backends but does not accept XDP redirects from other interfaces, so \
-         packets to these backends are lost: add it to spec.interfaces; if it is a bridge, list it instead of its \
-         ports"
+        "interface {interface} leads to backends but cannot transmit XDP frames, so packets to these backends are lost: \
+         route the backends over a NIC, or select the receiving interfaces with an XdpFilter that has attach.mode: Generic"
     )]
     EgressClosed { interface: String },
     #[error(

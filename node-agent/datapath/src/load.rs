@@ -9,6 +9,7 @@
 //! outlive the program. Without a pin directory they are private to the load.
 
 mod assembler;
+mod balancer_image;
 mod constants;
 pub mod direct_tables;
 mod elf_cache;
@@ -33,7 +34,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use aya::maps::MapData;
-use sluice_abi::{BALANCER_WORDS, Config, Counted, Counter, DecapPeer, NextHop, SET_PLACES, VERDICTS, WORDS};
+use sluice_abi::{BALANCER_WORDS, Config, Counted, Counter, SET_PLACES, VERDICTS, WORDS};
 use sluice_address_set::AddressSet;
 use sluice_plan::{Hash, Hook, NodePlan};
 
@@ -43,6 +44,7 @@ use crate::sets::{KernelSet, KernelSets};
 use crate::slots::SlotTable;
 use crate::{bpf, sets};
 
+pub use balancer_image::ImageNeeds;
 pub(crate) use constants::{NODE_FEATURES, OPTIONAL_FEATURES, config_of, matches_on_field};
 pub(crate) use direct_tables::{DirectTable, addressed, element_size as addressed_element};
 pub(crate) use elf_cache::btf as prepared_btf;
@@ -51,7 +53,7 @@ use fast_path::FastPath;
 pub(crate) use maps::{array as new_array, new as new_map, program_array as new_program_array};
 pub use mutation::Patch;
 pub use pins::SHARED;
-pub(crate) use pins::{COUNTER_CAPACITIES, counters_pin, pin_of};
+pub(crate) use pins::{BALANCER_STATE, COUNTER_CAPACITIES, counters_pin, pin_of};
 pub use prog_load::ProgramFacts;
 pub(crate) use prog_load::{ProgramKind, ProgramRequest, load as load_program, load_btf, program_facts};
 pub use run::Layout;
@@ -69,18 +71,14 @@ pub struct LoadSpec {
     pub balancers: [u64; BALANCER_WORDS],
     /// Counter slot of each entry.
     pub entry_slots: Vec<u32>,
-    /// Counter slot of each VIP, by `Vip::slot`.
-    pub vip_slots: Vec<u32>,
-    /// Counter slot of each target.
-    pub target_slots: Vec<u32>,
+    /// Set if the interface balances, or receives tunnels for a backend on this node.
+    pub image: Option<ImageNeeds>,
     /// Where each limit of the plan keeps its buckets.
     pub limit_regions: Vec<u32>,
     /// Where each address set of the plan is.
     pub set_places: Vec<u32>,
     /// See [`Config::limit_seed`].
     pub limit_seed: u64,
-    /// Tunnels that this node opens; see [`DecapPeer`] for the rows with an all-zero balancer.
-    pub decap: Vec<DecapPeer>,
     /// Binds the program to this interface, so that it can read stripped VLAN tags. The kernel runs such a program only there, in
     /// native mode, and never on test frames.
     pub bound_to: Option<u32>,
@@ -91,26 +89,19 @@ pub struct LoadSpec {
 }
 
 impl LoadSpec {
-    /// For XDP. Every filter and balancer of the plan applies, slots are numbered from 0 on (entries, VIPs, targets), and the
-    /// shared maps are private: for test packets.
+    /// Returns the spec for test packets at XDP. Every filter and balancer applies, and the shared maps are private. Counter slots
+    /// are numbered from 0: entries, VIPs, targets, VIP addresses.
     pub fn everything(plan: &NodePlan) -> LoadSpec {
         let count = constants::Counts::of(plan);
-        let mut slots = 0u32..;
-        let mut take = |n: usize| slots.by_ref().take(n).collect::<Vec<_>>();
         LoadSpec {
             hook: Hook::Xdp,
             mask: [u64::MAX; WORDS],
             balancers: [u64::MAX; BALANCER_WORDS],
-            entry_slots: take(count.entries),
-            vip_slots: take(count.vips),
-            target_slots: take(count.targets),
+            entry_slots: (0..count.entries as u32).collect(),
+            image: ImageNeeds::for_tests(plan),
             limit_regions: (0..count.limits as u32).collect(),
             set_places: (0..count.sets as u32).collect(),
-            limit_seed: 0,
-            decap: Vec::new(),
-            bound_to: None,
-            samples: false,
-            pins: None,
+            ..LoadSpec::default()
         }
     }
 }
@@ -148,7 +139,11 @@ pub fn load_patched(plan: &NodePlan, spec: &LoadSpec, patches: &[Patch]) -> Resu
     let fast_path = FastPath::new(plan, spec, &config);
     let program = elf_cache::load_program(spec, &mut object, &maps, btf, fast_path.as_ref())?;
     let (fingerprint, has_fast_path) = (fingerprint(&config, fast_path.as_ref()), fast_path.is_some());
-    Ok(Loaded { program, maps, config, fingerprint, has_fast_path, hook: spec.hook })
+    let loaded = Loaded { program, maps, config, fingerprint, has_fast_path, hook: spec.hook };
+    if spec.pins.is_none() && config.image_mask != 0 {
+        loaded.put_balancers(plan, spec, &balancer_image::test_site(plan))?;
+    }
+    Ok(loaded)
 }
 
 /// Returns the [`Loaded::fingerprint`] that a load would have, without loading.
@@ -205,12 +200,6 @@ impl Loaded {
             source: io::Error::from(io::ErrorKind::NotFound),
         };
         Ok(self.maps.get(name).ok_or_else(missing)?.fd().as_fd())
-    }
-
-    /// How packets reach a target. In private maps every target begins with a next hop that exists for tests only.
-    pub fn set_next_hop(&self, target: u32, hop: &NextHop) -> Result<(), LoadError> {
-        let failed = |source| LoadError::Map { name: "NEXT_HOPS".into(), action: "write", source };
-        bpf::update(self.map_fd("NEXT_HOPS")?, &target.to_ne_bytes(), bytemuck::bytes_of(hop)).map_err(failed)
     }
 
     /// Puts what is in the plan's address sets where this program looks them up. Only for private maps.

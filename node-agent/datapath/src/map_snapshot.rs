@@ -7,8 +7,8 @@ use std::io;
 use std::sync::OnceLock;
 
 use object::{Object, ObjectSymbol};
-use sluice_abi::{Bound32, Config, RecordV4, RecordV6, Straight, VipKey, table};
-use sluice_plan::{BalancerTables, Exception, FilterTables, Hook, LargeTables, NodePlan};
+use sluice_abi::{Bound32, Config, RecordV4, RecordV6, Straight, table};
+use sluice_plan::{Exception, FilterTables, Hook, LargeTables, NodePlan};
 
 use crate::bpf;
 use crate::error::Mismatch;
@@ -23,7 +23,7 @@ use crate::validate::BOUNDS;
 #[derive(Clone, Debug, PartialEq)]
 pub struct MapSnapshot {
     pub config: Config,
-    /// By map: elements in the order of their index or, for hashes, sorted by key; keys of hashes before each value.
+    /// By map: elements in the order of their index.
     tables: BTreeMap<&'static str, Table>,
 }
 
@@ -37,26 +37,16 @@ struct Table {
 impl MapSnapshot {
     /// What the kernel must hold for this plan on these terms.
     pub fn expected(plan: &NodePlan, config: Config, spec: &LoadSpec) -> Result<MapSnapshot, LoadError> {
-        let (filters, balancers) = (&plan.filters.tables, &plan.balancers.tables);
-        let mut decap = spec.decap.clone();
-        decap.sort();
+        let filters = &plan.filters.tables;
         let mut tables = BTreeMap::new();
         let mut put = |name, bytes: &[u8]| {
             let element = element_size(name);
-            tables.insert(name, Table { bytes: at_least_one(name, bytes, element), element });
+            tables.insert(name, Table { bytes: at_least_one(bytes, element), element });
         };
         put("LIMITS", &filters.limits);
         put("MARKS", &filters.marks);
         put("PATTERNS", &filters.patterns);
         put("REGIONS", bytemuck::cast_slice(&spec.limit_regions));
-        put("VIPS", &balancers.vips);
-        put("RING", &balancers.ring);
-        put("TARGETS", &balancers.targets);
-        put("TARGET_SLOTS", bytemuck::cast_slice(&spec.target_slots));
-        put("VIP_SLOTS", bytemuck::cast_slice(&spec.vip_slots));
-        let decap: Vec<u8> =
-            decap.iter().flat_map(|peer| [bytemuck::bytes_of(peer), &[1]].concat()).collect();
-        put("DECAP", &decap);
         let addressed = addressed(plan, spec)?.into_iter();
         tables.extend(addressed.map(|DirectTable { name, bytes, element }| (name, Table { bytes, element })));
         Ok(MapSnapshot { config, tables })
@@ -66,17 +56,7 @@ impl MapSnapshot {
     pub fn read(program: &Program) -> io::Result<MapSnapshot> {
         let mut tables = BTreeMap::new();
         for name in program::tables() {
-            let mut elements = bpf::read_all(program.map(name))?;
-            let hash = is_hash(name);
-            match name {
-                // As the plan has them.
-                "VIPS" => elements.sort_by_key(|(key, _)| bytemuck::pod_read_unaligned::<VipKey>(key)),
-                _ if hash => elements.sort(),
-                _ => {}
-            }
-            let bytes = elements
-                .into_iter()
-                .flat_map(|(key, value)| if hash { [key, value].concat() } else { value });
+            let bytes = bpf::read_all(program.map(name))?.into_iter().flat_map(|(_, value)| value);
             tables.insert(name, Table { bytes: bytes.collect(), element: element_size(name) });
         }
         let rodata = bpf::read_all(program.map(RODATA))?;
@@ -87,17 +67,11 @@ impl MapSnapshot {
         Ok(MapSnapshot { config: bytemuck::pod_read_unaligned(constants), tables })
     }
 
-    /// The plan with its tables and constants taken from here; what a kernel cannot hold (names, selections) is taken
-    /// from `parts`, and so is what an interface without filters leaves out.
+    /// Returns the plan with the filter tables and constants of this snapshot. The rest comes from `parts`: names, selections,
+    /// what an interface without filters leaves out, and the balancers, whose image is read back separately.
     pub fn plan(&self, parts: &NodePlan, peers: impl Fn(&sluice_plan::ControlEndpoint) -> bool) -> NodePlan {
         let mut plan = parts.clone();
         plan.filters.tables = self.filter_tables(&parts.filters.tables);
-        let old = &parts.balancers.tables;
-        plan.balancers.tables = BalancerTables {
-            vips: self.bytes("VIPS", &old.vips),
-            ring: self.bytes("RING", &old.ring),
-            targets: self.bytes("TARGETS", &old.targets),
-        };
         plan.failsafe.ports = crate::load::failsafe::ports(&self.config);
         plan.failsafe.packets_per_second = self.config.failsafe_rate;
         plan.failsafe.burst = self.config.failsafe_burst;
@@ -188,16 +162,12 @@ impl MapSnapshot {
 }
 
 /// The kernel has no array without elements: an empty table is one zeroed element there.
-fn at_least_one(name: &str, bytes: &[u8], element: usize) -> Vec<u8> {
-    if bytes.is_empty() && !is_hash(name) { vec![0; element] } else { bytes.to_vec() }
+fn at_least_one(bytes: &[u8], element: usize) -> Vec<u8> {
+    if bytes.is_empty() { vec![0; element] } else { bytes.to_vec() }
 }
 
 fn unless_absent(found: &[u8], old: &[u8]) -> Vec<u8> {
     if old.is_empty() && found.iter().all(|byte| *byte == 0) { Vec::new() } else { found.to_vec() }
-}
-
-fn is_hash(name: &str) -> bool {
-    matches!(name, "VIPS" | "DECAP")
 }
 
 fn is_by_port(name: &str) -> bool {
@@ -212,9 +182,6 @@ fn element_size(name: &str) -> usize {
         "LIMITS" => size_of::<sluice_abi::Limit>(),
         "MARKS" => size_of::<sluice_abi::Mark>(),
         "PATTERNS" => size_of::<sluice_abi::Pattern>(),
-        "TARGETS" => size_of::<sluice_abi::Target>(),
-        "VIPS" => size_of::<sluice_abi::VipKey>() + size_of::<sluice_abi::Vip>(),
-        "DECAP" => size_of::<sluice_abi::DecapPeer>() + 1,
         _ => size_of::<u32>(),
     }
 }
@@ -246,7 +213,7 @@ fn config_difference(found: &Config, expected: &Config) -> Option<Mismatch> {
         words,
         dimensions,
         mask,
-        balancers,
+        image_mask,
         failsafe_ports,
         failsafe_sources,
         failsafe_filter,
@@ -267,7 +234,7 @@ fn config_difference(found: &Config, expected: &Config) -> Option<Mismatch> {
         ("words", found.words == *words),
         ("dimensions", found.dimensions == *dimensions),
         ("mask", found.mask == *mask),
-        ("balancers", found.balancers == *balancers),
+        ("image_mask", found.image_mask == *image_mask),
         ("failsafe_ports", found.failsafe_ports == *failsafe_ports),
         ("failsafe_sources", found.failsafe_sources == *failsafe_sources),
         ("failsafe_open", found.failsafe_open == *failsafe_open),

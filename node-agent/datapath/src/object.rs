@@ -17,6 +17,9 @@ pub const EXCEPTIONS_MAP: &str = "EXCEPTIONS";
 /// For tcx ingress: gives packets the mark that the XDP program left for them.
 pub const MARK_PROGRAM: &str = "sluice_mark";
 
+/// The balancer's fast path. It is never loaded by itself.
+pub const BALANCE_PROGRAM: &str = "sluice_balance";
+
 pub fn object(hook: Hook) -> &'static [u8] {
     if hook == Hook::Xdp { OBJECT } else { TC_OBJECT }
 }

@@ -11,9 +11,10 @@ use sluice_plan::NodePlan;
 use crate::bpf::{self, Kind};
 use crate::counters::CounterArrays;
 use crate::error::{Context, Error, Result};
-use crate::load::{COUNTER_CAPACITIES, LoadError, LoadSpec, Loaded, SHARED, load, pin_of};
+use crate::load::{BALANCER_STATE, COUNTER_CAPACITIES, LoadError, LoadSpec, Loaded, SHARED, load, pin_of};
 use crate::node_maps::Peers;
 use crate::pin;
+use crate::probes::ProbeRegistry;
 use crate::sets::SetSlots;
 use crate::tap::Tap;
 
@@ -24,6 +25,8 @@ pub struct PinnedMaps {
     pub peers: Peers,
     pub tokens: OwnedFd,
     pub tap: Tap,
+    pub probes: OwnedFd,
+    root: PathBuf,
     sets: OwnedFd,
     /// Every map but the counters, by its pin.
     pins: Vec<(PathBuf, OwnedFd)>,
@@ -61,16 +64,31 @@ impl PinnedMaps {
         load_replacing_pins(&empty, &spec)?;
         let open = |map| open(root, map);
         let pinned = |(map, pin): (&str, &str)| Ok((root.join(pin), self::open(root, map)?));
-        Ok(PinnedMaps {
+        let mut maps = PinnedMaps {
             counters: CounterArrays::open(root)?,
             stats: open("STATS")?,
             node_addresses: open("NODE_ADDRS")?,
             peers: Peers { set: open("PEERS")?, ports: open("PEER_PORTS")? },
             tokens: open("TOKENS")?,
             tap: Tap::open(root)?,
+            probes: open("PROBES")?,
+            root: root.to_owned(),
             sets: open("SETS")?,
             pins: SHARED.into_iter().map(pinned).collect::<Result<_>>()?,
-        })
+        };
+        maps.open_new()?;
+        ProbeRegistry(open("PROBES")?).clear().context(|| "clearing the health check map".into())?;
+        Ok(maps)
+    }
+
+    /// Opens the maps that the loader has pinned since the last call.
+    pub fn open_new(&mut self) -> Result<()> {
+        for path in BALANCER_STATE.map(|(_, pin)| self.root.join(pin)) {
+            if path.exists() && self.pins.iter().all(|(known, _)| *known != path) {
+                self.pins.push((path.clone(), open_pin(&path)?));
+            }
+        }
+        self.counters.open_new()
     }
 }
 
@@ -89,7 +107,7 @@ pub fn map_id(map: BorrowedFd<'_>, name: &str) -> Result<u32> {
 
 /// Loads a program; a shared map of another shape, which only another version can have made, is made anew.
 pub fn load_replacing_pins(plan: &NodePlan, spec: &LoadSpec) -> Result<Loaded> {
-    for _ in 0..SHARED.len() + COUNTER_CAPACITIES.len() {
+    for _ in 0..SHARED.len() + BALANCER_STATE.len() + COUNTER_CAPACITIES.len() {
         match load(plan, spec) {
             Err(LoadError::Pin { path, field, found, expected }) => {
                 tracing::warn!(pin = %path.display(), field, found, expected, "recreating a shared map that has another version's layout");

@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 use sluice_abi::table;
 use sluice_plan::Hook;
 
+use crate::balancer::IMAGE;
 use crate::bpf::{self, Kind, ProgramInfo};
 use crate::error::{Context, Error, Result};
 use crate::load::{self, Loaded, ProgramFacts};
@@ -18,22 +19,9 @@ use crate::object::RODATA;
 use crate::pin;
 
 /// Tables that the program looks elements up in.
-const LOOKED_UP: [&str; 10] = [
-    "PATTERNS",
-    "LIMITS",
-    "MARKS",
-    "REGIONS",
-    "VIPS",
-    "RING",
-    "TARGETS",
-    "TARGET_SLOTS",
-    "VIP_SLOTS",
-    "DECAP",
-];
-/// Follows the node's neighbours in place.
-pub const NEXT_HOPS: &str = "NEXT_HOPS";
+const LOOKED_UP: [&str; 4] = ["PATTERNS", "LIMITS", "MARKS", "REGIONS"];
 /// What a program writes down for itself, and a test run reads.
-const NOTES: [&str; 3] = ["DETAILS", "FOUND", "TRACE"];
+const NOTES: [&str; 4] = ["DETAILS", "FOUND", "SCRATCH", "TRACE"];
 const PROGRAM_PIN: &str = "program";
 
 #[derive(Debug)]
@@ -80,10 +68,15 @@ impl Program {
             bpf::get(&path, kind).context(|| format!("opening the pin {}", path.display()))
         };
         let mut maps = BTreeMap::new();
-        for name in all_maps() {
+        for name in all_maps().filter(|name| dir.join(pin_name(name)).exists()) {
             maps.insert(name.to_owned(), open(name, Kind::Map)?);
         }
         Program::new(open(PROGRAM_PIN, Kind::Program)?, maps, dir)
+    }
+
+    /// Whether it has all maps of this release. A program that another release pinned may lack some.
+    pub fn is_complete(&self) -> bool {
+        all_maps().all(|name| self.maps.contains_key(name))
     }
 
     fn new(fd: OwnedFd, maps: BTreeMap<String, OwnedFd>, dir: &Path) -> Result<Program> {
@@ -159,7 +152,7 @@ pub fn tables() -> impl Iterator<Item = &'static str> {
 }
 
 fn all_maps() -> impl Iterator<Item = &'static str> {
-    tables().chain([NEXT_HOPS, RODATA]).chain(NOTES)
+    tables().chain([IMAGE, RODATA]).chain(NOTES)
 }
 
 /// bpffs refuses names with dots.

@@ -66,7 +66,7 @@ mod tests {
             interfaces: Default::default(),
             vips: Vec::new(),
             targets: vec![TargetRef { vip: 0, backend, healthy: true }],
-            check: None,
+            ..BalancerPart::default()
         };
         let hop = |ifindex| BTreeMap::from([(backend, NextHop { ifindex, ..NextHop::default() })]);
         let (native, generic) = (running(ETH0, LinkMode::Native), running(ETH0, LinkMode::Generic));

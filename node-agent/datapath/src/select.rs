@@ -1,10 +1,14 @@
 //! Selects the policies of a plan that apply to each of this node's interfaces.
 
+mod balancers;
+
 use std::ffi::CString;
+use std::net::IpAddr;
 
 use sluice_abi::{BALANCER_WORDS, WORDS};
-use sluice_plan::{AttachMode, BalancerPart, Hook, Interfaces, NodePlan};
+use sluice_plan::{AttachMode, Hook, Interfaces, NodePlan};
 
+use crate::balancer::Site;
 use crate::error::{Error, Problem};
 use crate::validate::{mask, set_bit};
 
@@ -27,6 +31,10 @@ pub struct LocalInterface {
     pub vlan_stripping_fix: Option<String>,
     /// The driver offers a stripped VLAN tag as XDP metadata.
     pub has_vlan_metadata: bool,
+    /// The plan's backend addresses that it holds, including those of its VLAN devices.
+    pub backend_addresses: Vec<IpAddr>,
+    /// Indexes of the interfaces that carry the same packets: its bond or bridge, its members, its VLAN devices and their parent.
+    pub related: Vec<u32>,
     /// Why nothing may be attached to it: what the card does to packets.
     pub rejection: Option<InterfaceRejection>,
 }
@@ -73,8 +81,8 @@ pub struct Variant {
     /// Bits of the rows that belong to the filters that select the interface.
     pub entries: [u64; WORDS],
     pub balancers: [u64; BALANCER_WORDS],
-    /// The interface may carry tunnels to backends on this node.
-    pub decap: bool,
+    /// The interface balances, or may carry tunnels to backends on this node.
+    pub has_image: bool,
     /// See [`LoadSpec::bound_to`](crate::load::LoadSpec::bound_to).
     pub bound_to: Option<u32>,
     /// An XdpProtection selects the interface.
@@ -135,12 +143,14 @@ impl Conflict {
     }
 }
 
-/// Interfaces that at least one policy selects. `decaps` says of which balancers this node is a backend.
+/// Returns what to run on each interface and hook that at least one policy needs.
 pub fn select(
     plan: &NodePlan,
     interfaces: &[LocalInterface],
-    decaps: &[bool],
+    site: &Site,
 ) -> Vec<std::result::Result<Selection, Box<Conflict>>> {
+    let needed: Vec<_> =
+        plan.balancers.parts.iter().map(|part| balancers::interfaces(part, interfaces, site)).collect();
     interfaces
         .iter()
         // Test runs count apart by the loopback's index, so nothing may ever run there.
@@ -153,21 +163,13 @@ pub fn select(
                     .iter()
                     .map(|part| part.hook == hook && selects(&part.interfaces, interface)),
             );
-            let balancers = positions(plan.balancers.parts.iter().zip(decaps).map(|(part, decap)| {
-                let here = selects(&part.interfaces, interface)
-                    || (!part.balances && is_way_in(part, interfaces, interface));
-                hook == Hook::Xdp && (part.balances || *decap) && here
-            }));
+            let balancers = positions(
+                needed.iter().map(|needed| hook == Hook::Xdp && needed.contains(&interface.ifindex)),
+            );
             (!filters.is_empty() || !balancers.is_empty())
-                .then(|| selection(plan, interface, hook, filters, balancers, decaps))
+                .then(|| selection(plan, interface, hook, filters, balancers))
         })
         .collect()
-}
-
-/// A balancer names the interfaces of the nodes that balance. Those of a backend may be called otherwise: then tunnels come in where
-/// its default route leaves.
-fn is_way_in(part: &BalancerPart, all: &[LocalInterface], interface: &LocalInterface) -> bool {
-    interface.default_route && !all.iter().any(|one| selects(&part.interfaces, one))
 }
 
 /// Returns an error for each name that this node lacks, or one error if the selection matches no interface.
@@ -187,10 +189,8 @@ fn selection(
     hook: Hook,
     filters: Vec<usize>,
     balancers: Vec<usize>,
-    decaps: &[bool],
 ) -> std::result::Result<Selection, Box<Conflict>> {
-    let mut variant =
-        Variant { hook, decap: balancers.iter().any(|position| decaps[*position]), ..Variant::default() };
+    let mut variant = Variant { hook, has_image: !balancers.is_empty(), ..Variant::default() };
     variant = variant.with_filters(plan, &filters);
     for position in balancers.iter().filter(|position| plan.balancers.parts[**position].balances) {
         set_bit(&mut variant.balancers, *position);
@@ -292,7 +292,7 @@ mod tests {
         ]);
         let all = [interface("eth0", 2, false), interface("eth1", 3, true), interface("wlan0", 4, false)];
         let selected: Vec<_> =
-            select(&plan, &all, &[]).into_iter().map(|s| s.expect("no conflict")).collect();
+            select(&plan, &all, &Site::default()).into_iter().map(|s| s.expect("no conflict")).collect();
         assert_eq!(selected.len(), 2);
         assert_eq!((selected[0].interface.name.as_str(), selected[0].variant.entries[0]), ("eth0", 0b111));
         assert_eq!(selected[1].variant.entries[..2], [!0b11, 0b11]);
@@ -305,7 +305,10 @@ mod tests {
         let all = [LocalInterface { alt_names, ..interface("eno1", 2, false) }];
         let wanted = named(&["uplink-to-the-first-provider", "enp0s31f6"]);
         assert!(missing(&wanted, &all).is_empty());
-        assert_eq!(select(&plan(vec![part("a", 0..1, wanted, AttachMode::Auto)]), &all, &[]).len(), 1);
+        assert_eq!(
+            select(&plan(vec![part("a", 0..1, wanted, AttachMode::Auto)]), &all, &Site::default()).len(),
+            1
+        );
         assert!(!selects(&patterns(&["enp*"]), &all[0]));
     }
 
@@ -324,34 +327,9 @@ mod tests {
     }
 
     #[test]
-    fn tunnels_come_in_by_the_default_route_where_no_interface_has_the_balancers_name() {
-        let part = BalancerPart {
-            policy: PolicyRef::default(),
-            balances: false,
-            interfaces: named(&["uplink0"]),
-            vips: Vec::new(),
-            targets: Vec::new(),
-            check: None,
-        };
-        let plan = NodePlan {
-            balancers: sluice_plan::Balancers { parts: vec![part], ..Default::default() },
-            ..NodePlan::default()
-        };
-        let (eth0, eth1) = (interface("eth0", 2, true), interface("eth1", 3, false));
-        let chosen = |all: &[LocalInterface], decaps| {
-            let selected = select(&plan, all, &[decaps]).into_iter().map(|one| one.expect("no conflict"));
-            selected.map(|one| (one.interface.name, one.variant.decap)).collect::<Vec<_>>()
-        };
-        assert_eq!(chosen(&[eth0.clone(), eth1.clone()], true), [("eth0".to_owned(), true)]);
-        assert_eq!(chosen(&[eth0.clone(), eth1], false), []);
-        let both = [eth0, interface("uplink0", 4, false)];
-        assert_eq!(chosen(&both, true), [("uplink0".to_owned(), true)]);
-    }
-
-    #[test]
     fn the_loopback_is_never_selected() {
         let plan = plan(vec![part("all", 0..1, patterns(&["*"]), AttachMode::Auto)]);
-        assert!(select(&plan, &[interface("lo", 1, false)], &[]).is_empty());
+        assert!(select(&plan, &[interface("lo", 1, false)], &Site::default()).is_empty());
     }
 
     #[test]
@@ -360,7 +338,9 @@ mod tests {
             part("a", 0..1, named(&["eth0"]), AttachMode::Native),
             part("b", 1..2, named(&["eth0"]), AttachMode::Generic),
         ]);
-        let conflict = select(&plan, &[interface("eth0", 2, false)], &[]).remove(0).expect_err("a conflict");
+        let conflict = select(&plan, &[interface("eth0", 2, false)], &Site::default())
+            .remove(0)
+            .expect_err("a conflict");
         let text = conflict.error().to_string();
         assert!(text.contains("Native by a") && text.contains("Generic by b"), "{text}");
         let concerned = |hook, name| conflict.concerns(hook, &named(&[name]));

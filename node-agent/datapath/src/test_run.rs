@@ -11,6 +11,7 @@ use sluice_abi::{NO_TARGET, Trace};
 
 use sluice_plan::{Hook, NodePlan};
 
+use crate::balancer::Site;
 use crate::bpf;
 use crate::load::{Layout, LoadError, Loaded, test_run_as, test_run_behind_metadata};
 use crate::node_maps::{NodeMaps, Peers};
@@ -114,6 +115,15 @@ impl Loaded {
         Ok(Outcome { verdict, trace: self.trace()?, frame_out })
     }
 
+    /// Runs one frame as a live packet of interface `ingress`. Returns the verdict and the frame as the program left it.
+    pub fn run_live(&self, frame: &[u8], ingress: u32) -> Result<(XdpAction, Vec<u8>), RunError> {
+        let mut frame_out = vec![0; frame.len() + HEADROOM];
+        let result = test_run_as(Layout::Plain, self.program_fd(), frame, &mut frame_out, 1, Some(ingress))
+            .map_err(RunError::Run)?;
+        frame_out.truncate(result.size);
+        Ok((XdpAction::try_from(result.action)?, frame_out))
+    }
+
     /// Runs one frame as if it came in on interface `ingress` and had so many bytes of metadata in front, which `bytes` begin
     /// with. It counts as live unless `ingress` is 1.
     pub fn run_behind_metadata(
@@ -128,7 +138,10 @@ impl Loaded {
 
     /// What a node knows beside its plan: its own addresses, and the plan's control endpoints as peers.
     pub fn set_surroundings(&self, plan: &NodePlan, addresses: &[IpAddr]) -> Result<(), crate::error::Error> {
-        let local = NodeMaps { addresses: addresses.iter().copied().collect(), ..NodeMaps::default() };
+        let local = NodeMaps {
+            site: Site { addresses: addresses.iter().copied().collect(), ..Site::default() },
+            ..NodeMaps::default()
+        };
         let fd = |name| self.map_fd(name).expect("every program has the shared maps");
         local.write_addresses(fd("NODE_ADDRS"))?;
         let peers = Peers { set: fd("PEERS"), ports: fd("PEER_PORTS") };

@@ -4,11 +4,14 @@
 
 mod trees;
 
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
 use bytemuck::Pod;
 use sluice_abi::{
-    BALANCER_WORDS, Bit, Bound32, Bound64, Bound128, Dimension, Entry, EntryAction, Limit, MAX_BALANCERS,
-    MAX_BITS, MAX_ENTRIES, MAX_PATTERNS, Mark, NO_TARGET, PATTERN_BYTES, Pattern, PatternLayer, Row, Target,
-    Vip, VipKey, WORDS, dimension, features, kind,
+    Address, BALANCER_WORDS, Bit, Bound32, Bound64, Bound128, Dimension, Entry, EntryAction, Limit,
+    MAX_BALANCERS, MAX_BITS, MAX_ENTRIES, MAX_PATTERNS, MAX_SERVICES, Mark, NO_TARGET, PATTERN_BYTES,
+    Pattern, PatternLayer, Row, Vip, VipKey, WORDS, dimension, features, kind,
 };
 use sluice_plan::{FilterTables, NodePlan};
 
@@ -154,8 +157,16 @@ fn check_balancers(plan: &NodePlan) -> Result<()> {
     ensure(balancers.parts.len() <= MAX_BALANCERS, "balancers", || {
         format!("{}, at most {MAX_BALANCERS}", balancers.parts.len())
     })?;
+    let mut ports = BTreeMap::<IpAddr, usize>::new();
+    for vip in balancers.parts.iter().flat_map(|part| &part.vips) {
+        let count = ports.entry(vip.address).or_default();
+        *count += 1;
+        ensure(*count <= MAX_SERVICES, "vips", || {
+            format!("{} has more than {MAX_SERVICES} ports", vip.address)
+        })?;
+    }
     let ring: Vec<u32> = elements("ring", &balancers.tables.ring)?;
-    let targets = elements::<Target>("targets", &balancers.tables.targets)?.len();
+    let targets = elements::<Address>("targets", &balancers.tables.targets)?.len();
     let named: usize = balancers.parts.iter().map(|part| part.targets.len()).sum();
     ensure(targets == named, "targets", || format!("{targets} where the balancers refer to {named}"))?;
     let sound = |slot: &u32| *slot == NO_TARGET || (*slot as usize) < targets;

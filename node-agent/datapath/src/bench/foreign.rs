@@ -11,6 +11,7 @@ use ipnet::Ipv4Net;
 use super::assembly;
 use crate::bpf::{self, MapShape};
 use crate::load::{LoadError, ProgramFacts, ProgramKind, load_btf, load_one, new_map, program_facts};
+use crate::test_run::{RunError, XdpAction};
 
 /// The XDP program of an object, in the kernel with maps of its own.
 #[derive(Debug)]
@@ -39,6 +40,13 @@ impl Foreign {
         Ok(Foreign { program, maps })
     }
 
+    /// Opens a program that another process has pinned. It keeps its maps alive.
+    pub fn pinned(path: &std::path::Path) -> Result<Foreign, LoadError> {
+        let program =
+            bpf::get(path, bpf::Kind::Program).map_err(|source| failed("program", "open the pin", source))?;
+        Ok(Foreign { program, maps: BTreeMap::new() })
+    }
+
     /// Drops what comes from these prefixes, by the kernel's own tree for them.
     pub fn trie(prefixes: &[Ipv4Net]) -> Result<Foreign, LoadError> {
         const NAME: &str = "trie";
@@ -57,6 +65,11 @@ impl Foreign {
 
     pub fn program_fd(&self) -> BorrowedFd<'_> {
         self.program.as_fd()
+    }
+
+    /// Runs one frame as if it came in on interface `ingress`.
+    pub fn run(&self, frame: &[u8], ingress: u32) -> Result<XdpAction, RunError> {
+        super::repeat_run(self.program_fd(), frame, 1, ingress)
     }
 
     pub fn facts(&self) -> Result<ProgramFacts, LoadError> {

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use sluice_plan::NodePlan;
 
 use super::Datapath;
-use super::loaded_program::{LoadParams, LoadedProgram};
+use super::loaded_program::{LoadParams, LoadedProgram, code_hash};
 use super::stage::Allocations;
 use crate::counter_names::CounterNames;
 use crate::error::{Context, Result};
@@ -30,7 +30,7 @@ impl Datapath {
     /// Gives terms to the pinned programs that prove to hold them.
     fn recognise(&mut self, plan: &NodePlan, interfaces: &[LocalInterface]) -> Result<()> {
         validate::check(plan)?;
-        let hash = plan.hash();
+        let code = code_hash(plan);
         let names = CounterNames::of(plan)?;
         let State { slots, regions, set_places, .. } = &self.state.clone();
         if names.all().iter().any(|key| slots.get(key).is_none())
@@ -40,7 +40,7 @@ impl Datapath {
             return Ok(());
         }
         self.widen_peers(plan)?;
-        let selections = select(plan, interfaces, &self.node_maps.decaps(plan)).into_iter().flatten();
+        let selections = select(plan, interfaces, &self.node_maps.site).into_iter().flatten();
         let selections = selections.map(|mut selection| {
             self.handle_stripped_tags(plan, &mut selection);
             selection
@@ -54,18 +54,18 @@ impl Datapath {
             let config = config_of(plan, &spec)?;
             let fingerprint = fingerprint_of(plan, &spec, &config);
             let Some(tag) = self.state.trusted_tag(spec.hook, fingerprint) else { continue };
-            let params = LoadParams { plan: hash, spec, config, fingerprint, tag };
+            let params = LoadParams { code, spec, config, fingerprint, tag };
             self.recognise_one(plan, params, &interface);
         }
         Ok(())
     }
 
     fn recognise_one(&mut self, plan: &NodePlan, params: LoadParams, interface: &str) {
-        if self.programs.iter().any(|member| member.serves(params.plan, &params.spec)) {
+        if self.programs.iter().any(|member| member.fits(params.code, &params.spec)) {
             return;
         }
         for at in 0..self.programs.len() {
-            if self.programs[at].params.is_some() {
+            if self.programs[at].params.is_some() || !self.programs[at].program.is_complete() {
                 continue;
             }
             match params.read_back(&self.programs[at].program, plan, &self.pinned, interface) {

@@ -31,7 +31,8 @@ impl Datapath {
         let read_back = tracing::info_span!("read-back");
         let read_back = looked.and_then(|_| read_back.in_scope(|| self.read_back(&staged)));
         let result = read_back.and_then(|read_back| {
-            let outcomes = tracing::info_span!("swap").in_scope(|| self.swap_all(&staged))?;
+            let outcomes = tracing::info_span!("swap")
+                .in_scope(|| self.with_staged_images(&staged, |this| this.swap_all(&staged)))?;
             Ok((read_back, outcomes))
         });
         match result {
@@ -90,7 +91,7 @@ impl Datapath {
     ) -> Result<Applied> {
         let took = staged.begun.elapsed();
         self.mark_headroom.renew(self.pinned.stats.as_fd(), running_xdp(&self.links))?;
-        let policies = policies(&staged, &outcomes, &self.mark_headroom, &self.node_maps.next_hops)?;
+        let policies = policies(&staged, &outcomes, &self.mark_headroom, &self.node_maps.site.next_hops)?;
         let members: Vec<_> = staged.selections.iter().map(|(_, member)| member.clone()).collect();
         let facts = members.iter().filter_map(|member| member.program.facts().ok());
         let program = facts.max_by_key(|facts| facts.verified_instructions);
@@ -100,7 +101,7 @@ impl Datapath {
         self.excluded.replace(&staged.plan, staged.selections.iter().map(|(selection, _)| selection))?;
         self.current = Some(Current { plan: staged.plan, hash: staged.hash, rejected: staged.rejected });
         self.interfaces = staged.interfaces;
-        self.egress = self.node_maps.next_hops.values().map(|hop| hop.ifindex).collect();
+        self.egress = self.node_maps.site.next_hops.values().map(|hop| hop.ifindex).collect();
         let params = members.iter().filter_map(|member: &Arc<LoadedProgram>| member.params.as_ref());
         // Interfaces may share a program.
         let programs: BTreeSet<_> = params.map(LoadParams::identity).collect();
@@ -158,7 +159,14 @@ impl Datapath {
         let [mut slots, mut regions, mut places]: [BTreeSet<u32>; 3] = Default::default();
         for member in former {
             if let Some(LoadParams { spec, .. }) = &member.params {
-                slots.extend([&spec.entry_slots, &spec.vip_slots, &spec.target_slots].into_iter().flatten());
+                slots.extend(&spec.entry_slots);
+                slots.extend(
+                    member
+                        .serving()
+                        .and_then(|serving| serving.image)
+                        .iter()
+                        .flat_map(|image| image.slots.all()),
+                );
                 regions.extend(&spec.limit_regions);
                 places.extend(&spec.set_places);
             } else {

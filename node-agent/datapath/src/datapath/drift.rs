@@ -53,6 +53,8 @@ pub enum Drift {
     AlteredSet {
         set: String,
     },
+    /// A program no longer has the balancer image that the agent gave it.
+    OtherBalancerImage,
     /// The plan in force was applied to other interfaces than there are, or than lead to backends.
     OtherInterfaces,
 }
@@ -72,6 +74,7 @@ impl Drift {
             Drift::MarksGone { .. } => "marks_detached",
             Drift::OtherSet { .. } => "set_replaced",
             Drift::AlteredSet { .. } => "set_altered",
+            Drift::OtherBalancerImage => "balancer_replaced",
             Drift::OtherInterfaces => return None,
         })
     }
@@ -87,7 +90,10 @@ impl Drift {
             | Drift::LinkUnpinned { interface }
             | Drift::MarksGone { interface } => interface,
             Drift::OtherSet { set } | Drift::AlteredSet { set } => set,
-            Drift::ProgramUnpinned { .. } | Drift::SharedUnpinned | Drift::OtherInterfaces => "",
+            Drift::ProgramUnpinned { .. }
+            | Drift::SharedUnpinned
+            | Drift::OtherBalancerImage
+            | Drift::OtherInterfaces => "",
         }
     }
 }
@@ -113,8 +119,15 @@ impl Datapath {
         let lost = lost.unwrap_or_else(|_| self.sets.keys().next().map(String::as_str));
         let replaced = lost.filter(|set| !self.altered.contains(*set));
         found.extend(replaced.map(|set| Drift::OtherSet { set: set.to_owned() }));
+        if self
+            .programs
+            .iter()
+            .any(|member| member.plan_hash() == self.plan_hash() && member.has_lost_image())
+        {
+            found.push(Drift::OtherBalancerImage);
+        }
         let leads_elsewhere =
-            self.node_maps.next_hops.values().any(|hop| !self.egress.contains(&hop.ifindex));
+            self.node_maps.site.next_hops.values().any(|hop| !self.egress.contains(&hop.ifindex));
         if self.current.is_some() && (self.interfaces != interfaces || leads_elsewhere) {
             found.push(Drift::OtherInterfaces);
         }

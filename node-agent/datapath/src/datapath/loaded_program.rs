@@ -1,12 +1,13 @@
 //! Pairs a loaded program with the parameters that it was loaded with.
 
-use std::sync::OnceLock;
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use sluice_abi::Config;
-use sluice_plan::{Hash, NodePlan};
+use sluice_plan::{Balancers, Hash, NodePlan, Schema};
 
+use crate::balancer::{IMAGE, KernelImage};
 use crate::cost;
-use crate::error::{Error, Result};
+use crate::error::{Context, Error, Result};
 use crate::load::LoadSpec;
 use crate::map_snapshot::MapSnapshot;
 use crate::pinned_maps::PinnedMaps;
@@ -18,13 +19,27 @@ pub struct LoadedProgram {
     pub program: Program,
     /// `None` for one that was found pinned and not verified.
     pub params: Option<LoadParams>,
+    serving: Mutex<Option<Serving>>,
     cost: OnceLock<u32>,
+}
+
+/// The plan that a program enforces now. It outlives changes that concern only the balancer image.
+#[derive(Clone)]
+pub struct Serving {
+    pub plan: Hash,
+    pub image: Option<Arc<KernelImage>>,
+}
+
+/// Returns the hash of the part of a plan that is compiled into its programs.
+pub fn code_hash(plan: &NodePlan) -> Hash {
+    NodePlan { schema: Schema::NEWEST, balancers: Balancers::default(), ..plan.clone() }.hash()
 }
 
 /// What a program was loaded for.
 #[derive(Clone, Debug, PartialEq)]
 pub struct LoadParams {
-    pub plan: Hash,
+    /// See [`code_hash`].
+    pub code: Hash,
     pub spec: LoadSpec,
     pub config: Config,
     pub fingerprint: Hash,
@@ -53,7 +68,7 @@ impl LoadParams {
 
 impl LoadedProgram {
     pub fn new(program: Program, params: Option<LoadParams>) -> LoadedProgram {
-        LoadedProgram { program, params, cost: OnceLock::new() }
+        LoadedProgram { program, params, serving: Mutex::new(None), cost: OnceLock::new() }
     }
 
     /// Returns the cost of a plain packet, measured on the first call. `None` if the program cannot run test frames.
@@ -73,12 +88,43 @@ impl LoadedProgram {
         }
     }
 
-    pub fn plan_hash(&self) -> Option<Hash> {
-        self.params.as_ref().map(|params| params.plan)
+    /// Returns `None` until a plan has been committed with this program.
+    pub fn serving(&self) -> Option<Serving> {
+        self.serving.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Whether the program can serve an interface that needs `spec` of the plan with this hash.
-    pub fn serves(&self, plan: Hash, spec: &LoadSpec) -> bool {
-        self.params.as_ref().is_some_and(|params| params.plan == plan && params.spec == *spec)
+    pub fn serve(&self, serving: Serving) -> Result<()> {
+        if let Some(image) = &serving.image {
+            image
+                .install(self.program.map(IMAGE))
+                .context(|| "activating the load balancer's tables".into())?;
+        }
+        *self.serving.lock().unwrap_or_else(PoisonError::into_inner) = Some(serving);
+        Ok(())
+    }
+
+    pub fn has_lost_image(&self) -> bool {
+        self.serving()
+            .and_then(|serving| serving.image)
+            .is_some_and(|image| !image.is_in(self.program.map(IMAGE)))
+    }
+
+    pub fn plan_hash(&self) -> Option<Hash> {
+        self.serving().map(|serving| serving.plan)
+    }
+
+    /// Whether the program can run on an interface that needs `spec`, for a plan with this [`code_hash`].
+    pub fn fits(&self, code: Hash, spec: &LoadSpec) -> bool {
+        self.params.as_ref().is_some_and(|params| {
+            params.code == code
+                && params.spec == LoadSpec { image: params.spec.image, ..spec.clone() }
+                && match spec.image {
+                    Some(needs) => {
+                        u64::from(needs.bytes) <= params.config.image_mask
+                            && needs.slots <= params.config.slots
+                    }
+                    None => params.spec.image.is_none(),
+                }
+        })
     }
 }

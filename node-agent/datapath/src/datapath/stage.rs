@@ -10,13 +10,14 @@ use sluice_plan::{ControlEndpoint, Hash, NodePlan};
 
 use super::Datapath;
 use super::exclusion::RejectedFilters;
-use super::loaded_program::{LoadParams, LoadedProgram};
+use super::loaded_program::{LoadParams, LoadedProgram, code_hash};
+use crate::balancer::KernelImage;
 use crate::counter_names::CounterNames;
 use crate::error::{Error, Result};
 use crate::link::Link;
-use crate::load::{LoadSpec, Loaded};
+use crate::load::{ImageNeeds, LoadSpec, Loaded};
 use crate::pinned_maps::load_replacing_pins;
-use crate::program::{NEXT_HOPS, Program};
+use crate::program::Program;
 use crate::rate_limits;
 use crate::select::{Conflict, LocalInterface, Selection, Variant, select};
 use crate::sets::{self, KernelSets};
@@ -28,6 +29,9 @@ use crate::{self_test, validate};
 pub struct Staged {
     pub(super) plan: NodePlan,
     pub(super) hash: Hash,
+    code: Hash,
+    /// Each program once, with the balancer image that it gets.
+    pub(super) images: Vec<(Arc<LoadedProgram>, Option<Arc<KernelImage>>)>,
     pub(super) interfaces: Vec<LocalInterface>,
     /// With the program that each interface gets.
     pub(super) selections: Vec<(Selection, Arc<LoadedProgram>)>,
@@ -94,6 +98,8 @@ impl Datapath {
         let mut staged = Staged {
             plan: plan.clone(),
             hash,
+            code: code_hash(plan),
+            images: Vec::new(),
             interfaces: interfaces.to_vec(),
             selections: Vec::new(),
             conflicts: Vec::new(),
@@ -107,7 +113,7 @@ impl Datapath {
             loaded: 0,
             begun,
         };
-        for selected in select(plan, interfaces, &self.node_maps.decaps(plan)) {
+        for selected in select(plan, interfaces, &self.node_maps.site) {
             match selected {
                 Ok(mut selection) => {
                     self.handle_stripped_tags(plan, &mut selection);
@@ -117,6 +123,7 @@ impl Datapath {
                 Err(conflict) => staged.conflicts.push(*conflict),
             }
         }
+        self.stage_images(&mut staged, &names)?;
         Ok(staged)
     }
 
@@ -146,7 +153,7 @@ impl Datapath {
         let spec = self.spec(&staged.plan, names, &staged.allocations(), &selection.variant);
         // A displaced link is moved to the front by attaching a second copy of its program.
         let usable =
-            |member: &&Arc<LoadedProgram>| member.serves(staged.hash, &spec) && !self.runs_displaced(member);
+            |member: &&Arc<LoadedProgram>| member.fits(staged.code, &spec) && !self.runs_displaced(member);
         if let Some(member) = self.programs.iter().find(usable) {
             return Ok(member.clone());
         }
@@ -163,8 +170,8 @@ impl Datapath {
         interface: &str,
     ) -> Result<Loaded> {
         let loaded = load_replacing_pins(plan, spec);
-        // The loader may have pinned a larger counter array, even if the kernel then rejected the program.
-        self.pinned.counters.open_new()?;
+        // The loader may have pinned more maps, even if the kernel then rejected the program.
+        self.pinned.open_new()?;
         let loaded = loaded?;
         self.program_bounds.check(&loaded.facts()?, interface)?;
         Ok(loaded)
@@ -176,20 +183,19 @@ impl Datapath {
     }
 
     fn load(&mut self, staged: &Staged, spec: LoadSpec, interface: &str) -> Result<LoadedProgram> {
-        let Staged { plan, hash, sets, .. } = staged;
+        let Staged { plan, code, sets, .. } = staged;
         let loading = tracing::info_span!("load", interface).entered();
         let loaded = self.load_within_bounds(plan, &spec, interface)?;
         let dir = self.root.join("programs").join(self.next_dir.to_string());
         self.next_dir += 1;
         let program = Program::pin(&loaded, &dir)?;
         let params = LoadParams {
-            plan: *hash,
+            code: *code,
             spec,
             config: *loaded.config(),
             fingerprint: loaded.fingerprint(),
             tag: program.tag(),
         };
-        self.node_maps.write_next_hops(program.map(NEXT_HOPS), plan)?;
         drop(loading);
         let _testing = tracing::info_span!("self-test", interface).entered();
         // The kernel runs no test frames through a bound program, so an unbound copy is tested in its place.
@@ -208,18 +214,18 @@ impl Datapath {
     ) -> LoadSpec {
         // Every owner has its own: they were allocated from these names.
         let of = |table: &SlotTable, keys: &[SlotKey]| keys.iter().filter_map(|key| table.get(key)).collect();
-        let slots = |keys| of(allocations.slots, keys);
         LoadSpec {
             hook: variant.hook,
             mask: variant.entries,
             balancers: variant.balancers,
-            entry_slots: slots(&names.entries),
-            vip_slots: slots(&names.vips),
-            target_slots: slots(&names.targets),
+            entry_slots: of(allocations.slots, &names.entries),
+            image: variant.has_image.then(|| {
+                let slots = names.balancer_slots(allocations.slots);
+                ImageNeeds::of(&self.image_bytes(plan, &variant.balancers, &slots), &slots)
+            }),
             limit_regions: of(allocations.regions, &names.limits),
             set_places: of(allocations.set_places, &names.sets),
             limit_seed: self.state.limit_seed,
-            decap: if variant.decap { self.node_maps.decap_peers(plan) } else { Vec::new() },
             bound_to: variant.bound_to,
             samples: variant.samples,
             pins: Some(self.root.clone()),

@@ -159,8 +159,17 @@ impl Assembler {
         self.push(class::JMP | op::CALL, 0, LOCAL, 0, 0);
     }
 
-    pub fn exit(&mut self, result: u32) {
-        self.compute32(op::MOV, 0, Operand::Constant(result));
+    /// Copies a function that calls no other. Where it would return, the code continues behind the copy.
+    pub fn inline(&mut self, function: &[Instruction]) {
+        let end = self.label();
+        for one in function {
+            if one.is_exit() { self.jump(end) } else { self.code.push(*one) }
+        }
+        self.bind(end);
+    }
+
+    pub fn exit(&mut self, result: Operand) {
+        self.compute32(op::MOV, 0, result);
         self.push(class::JMP | op::EXIT, 0, 0, 0, 0);
     }
 

@@ -2,23 +2,20 @@
 
 use bytemuck::Pod;
 use sluice_abi::{
-    BALANCER_WORDS, Bit, Config, Dimension, Entry, Limit, MAX_BITS, MAX_SETS, MAX_SLOTS, MAX_STRAIGHT, Row,
-    Straight, TREES, Target, WORDS, dimension, family, features, tests,
+    Bit, Config, Dimension, Entry, Limit, MAX_BITS, MAX_SETS, MAX_SLOTS, MAX_STRAIGHT, Row, Straight, TREES,
+    WORDS, dimension, family, features, tests,
 };
 use sluice_plan::{FilterTables, Hook, NodePlan};
 
 use super::direct_tables::{DirectTable, addressed};
 use super::failsafe;
-use super::tables::{ENTRY, LIMITS, SETS, TARGETS, array};
-use super::{COUNTER_CAPACITIES, LoadError, LoadSpec};
+use super::tables::{ENTRY, LIMITS, SETS, array};
+use super::{COUNTER_CAPACITIES, ImageNeeds, LoadError, LoadSpec};
+use crate::balancer::capacity_for;
 
 /// Features that this node adds to the plan's.
-pub const NODE_FEATURES: u64 = features::FAILSAFE
-    | features::BALANCER
-    | features::DECAP
-    | features::EGRESS
-    | features::VLAN_METADATA
-    | features::SAMPLING;
+pub const NODE_FEATURES: u64 =
+    features::FAILSAFE | features::BALANCER | features::EGRESS | features::VLAN_METADATA | features::SAMPLING;
 
 /// Look-ups that a program omits if no entry of its interface needs them.
 pub const OPTIONAL_FEATURES: u64 = features::DETAILS & !features::PAYLOADS;
@@ -28,8 +25,6 @@ pub struct Counts {
     pub entries: usize,
     /// Bits of a row in use.
     pub bits: usize,
-    pub vips: usize,
-    pub targets: usize,
     pub limits: usize,
     pub sets: usize,
 }
@@ -42,8 +37,6 @@ impl Counts {
         Counts {
             entries,
             bits: if is_large { tables.large.bits.len() / size_of::<Bit>() } else { entries },
-            vips: plan.balancers.parts.iter().map(|part| part.vips.len()).sum(),
-            targets: plan.balancers.tables.targets.len() / size_of::<Target>(),
             limits: plan.filters.tables.limits.len() / size_of::<Limit>(),
             sets: plan.sets.len(),
         }
@@ -59,7 +52,6 @@ pub fn config(plan: &NodePlan, spec: &LoadSpec, addressed: &[DirectTable]) -> Re
     let tables = &plan.filters.tables;
     let count = Counts::of(plan);
     same_length(ENTRY, count.entries, spec.entry_slots.len())?;
-    same_length(TARGETS, count.targets, spec.target_slots.len())?;
     same_length(LIMITS, count.limits, spec.limit_regions.len())?;
     same_length(SETS, count.sets, spec.set_places.len())?;
     let straight = straight(plan, spec)?;
@@ -67,7 +59,7 @@ pub fn config(plan: &NodePlan, spec: &LoadSpec, addressed: &[DirectTable]) -> Re
         features: features_of(plan, spec, count.bits, &straight),
         words: words(plan, &count)?,
         mask: spec.mask,
-        balancers: spec.balancers,
+        image_mask: image(spec).map_or(0, |needs| capacity_for(needs.bytes) - 1),
         slots: slots(spec),
         limit_seed: spec.limit_seed,
         straight,
@@ -109,7 +101,7 @@ fn features_of(plan: &NodePlan, spec: &LoadSpec, bits: usize, straight: &[Straig
     if spec.hook == Hook::TcEgress {
         found |= features::EGRESS;
     }
-    if !plan.balancers.tables.vips.is_empty() && spec.balancers != [0; BALANCER_WORDS] {
+    if image(spec).is_some() {
         found |= features::BALANCER;
     }
     if spec.bound_to.is_some() {
@@ -118,10 +110,12 @@ fn features_of(plan: &NodePlan, spec: &LoadSpec, bits: usize, straight: &[Straig
     if spec.samples {
         found |= features::SAMPLING;
     }
-    if !spec.decap.is_empty() {
-        found |= features::DECAP;
-    }
     found
+}
+
+/// Only XDP programs have a balancer.
+fn image(spec: &LoadSpec) -> Option<ImageNeeds> {
+    spec.image.filter(|_| spec.hook == Hook::Xdp)
 }
 
 /// Whether an entry of `mask` matches on this header field, a dimension from `FIRST_DETAIL` up to `PAYLOADS`.
@@ -173,8 +167,12 @@ pub fn element<T: Pod>(bytes: &[u8], index: usize) -> Option<T> {
 
 /// Capacity of the program's counter array: exact for a private array, else the smallest shared size that fits.
 fn slots(spec: &LoadSpec) -> u32 {
-    let slots = [&spec.entry_slots, &spec.vip_slots, &spec.target_slots];
-    let used = slots.into_iter().flatten().max().map_or(1, |last| last + 1);
+    let used = spec
+        .entry_slots
+        .iter()
+        .max()
+        .map_or(1, |last| last + 1)
+        .max(spec.image.map_or(0, |needs| needs.slots));
     let shared = COUNTER_CAPACITIES.into_iter().find(|capacity| *capacity >= used);
     if spec.pins.is_some() { shared.unwrap_or(MAX_SLOTS) } else { used.min(MAX_SLOTS) }
 }

@@ -17,7 +17,7 @@ use super::prog_load::ProgramKind;
 use super::specialise::{Constants, specialise};
 use super::{LoadError, LoadSpec, maps, metadata, prog_load, vlan_metadata};
 use crate::object::RODATA;
-use crate::object::{EXCEPTIONS_MAP, MARK_PROGRAM, TRACE_PROGRAMS, program};
+use crate::object::{BALANCE_PROGRAM, EXCEPTIONS_MAP, MARK_PROGRAM, TRACE_PROGRAMS, program};
 
 /// One for XDP, one for tcx.
 static SOURCES: [Source; 2] = [
@@ -97,20 +97,24 @@ pub fn load_program(
         Some((name.as_str(), map.fd().as_fd().as_raw_fd(), definitions.get(name)?))
     });
     let program = program(spec.hook);
+    let balancer = object.programs.get(BALANCE_PROGRAM).map(aya_obj::Program::function_key);
     object.programs.retain(|name, _| name == program);
     object.relocate_maps(by_name, &text).map_err(broken)?;
     object.relocate_calls(&text).map_err(broken)?;
+    let mut balancer = balancer.and_then(|key| object.functions.remove(&key));
     if let (Some(map), Some(definition)) = (maps.get(RODATA), definitions.get(RODATA))
         && let Some(function) = object.programs.get(program).map(aya_obj::Program::function_key)
         && let Some(function) = object.functions.get_mut(&function)
     {
-        let map = map.fd().as_fd().as_raw_fd();
-        specialise(function, &Constants { map, bytes: definition.data() });
+        let constants = Constants { map: map.fd().as_fd().as_raw_fd(), bytes: definition.data() };
+        specialise(function, &constants);
         if spec.bound_to.is_some() {
             vlan_metadata::link(&mut function.instructions);
         }
         if let Some(fast_path) = fast_path {
-            fast_path.prepend(function, maps, object.btf.as_ref())?;
+            balancer.iter_mut().for_each(|balancer| specialise(balancer, &constants));
+            let balancer = balancer.as_ref().map_or(&[][..], |balancer| &balancer.instructions);
+            fast_path.prepend(function, maps, object.btf.as_ref(), balancer)?;
         }
     }
     let kind = match spec.hook {

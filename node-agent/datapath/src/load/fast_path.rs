@@ -3,8 +3,9 @@
 //! A common packet is untagged, unfragmented and well-formed TCP or UDP, without IP options or extension headers. Its header
 //! offsets are constants, so each rule becomes a few comparisons with the frame's bytes.
 //!
-//! The code finds the first matching rule. It counts the packet and returns if that rule is a plain Pass or Drop. In every other
-//! case it defers: it falls through to the compiled program, having changed nothing. Deferring is therefore always correct.
+//! The code finds the first matching rule. It counts the packet and returns if that rule is a plain Pass or Drop. With a load
+//! balancer, a packet that passes first goes through `ebpf/src/balance/fast.rs`. In every other case the code defers:
+//! it falls through to the compiled program, having changed nothing. Deferring is therefore always correct.
 
 mod compare;
 mod emit;
@@ -20,6 +21,7 @@ use std::os::fd::{AsFd, AsRawFd};
 use aya::maps::MapData;
 use aya_obj::Function;
 use aya_obj::btf::{Btf, BtfKind};
+use aya_obj::generated::bpf_insn;
 use sluice_abi::Config;
 use sluice_plan::{Hook, NodePlan};
 
@@ -44,7 +46,7 @@ impl FastPath {
         (!shapes.is_empty()).then_some(FastPath { config: *config, shapes })
     }
 
-    /// Returns the code with all references set to zero, which is the same for every load.
+    /// Returns the code without references and without the balancer's compiled part, which is the same for every load.
     pub fn unlinked_code(&self) -> Vec<u8> {
         let symbols = emit::Symbols {
             counters: 0,
@@ -53,6 +55,7 @@ impl FastPath {
             peer_ports: 0,
             sets: 0,
             set_lookups: [Some(0); 2],
+            balancer: Vec::new(),
         };
         let code = emit::code(&self.shapes, &self.config, &symbols).unwrap_or_default();
         code.into_iter().flat_map(Instruction::to_bytes).collect()
@@ -64,6 +67,7 @@ impl FastPath {
         program: &mut Function,
         maps: &BTreeMap<String, MapData>,
         btf: Option<&Btf>,
+        balancer: &[bpf_insn],
     ) -> Result<(), LoadError> {
         let map = |name: &str| {
             let map = maps.get(name).ok_or_else(|| LoadError::Object(format!("no map {name}")))?;
@@ -81,6 +85,7 @@ impl FastPath {
             peer_ports: map("PEER_PORTS")?,
             sets: map("SETS")?,
             set_lookups: [function("is_in_v4"), function("is_in_v6")],
+            balancer: balancer.iter().map(Instruction::from).collect(),
         };
         let code = emit::code(&self.shapes, &self.config, &symbols)
             .ok_or_else(|| LoadError::Object("the fast path cannot be linked to the program".into()))?;

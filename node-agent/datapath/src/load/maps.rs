@@ -7,11 +7,12 @@ use std::path::Path;
 
 use aya::maps::{MapData, MapError};
 use aya_obj::{EbpfSectionKind, Object};
-use sluice_abi::{Config, LIMIT_BUCKETS, VERDICTS};
+use sluice_abi::{Config, LIMIT_BUCKETS, VERDICTS, features};
 
 use super::pins::COUNTERS;
 use super::tables::{SETS, Table};
-use super::{LoadError, SHARED, counters_pin, pin_of};
+use super::{BALANCER_STATE, LoadError, SHARED, counters_pin};
+use crate::balancer::{IMAGE, new_outer_map};
 use crate::{bpf, sets};
 
 /// Size of the private ring of a program without the flow sampler, which nothing reads.
@@ -34,31 +35,19 @@ pub fn create(
                 definition.set_value_size(size);
             }
         }
-        let pin = if name == COUNTERS {
-            // A private array has a second half, in which test runs count.
-            let halves = if pins.is_some() { 1 } else { 2 };
-            definition.set_max_entries(halves * config.slots * VERDICTS);
-            pins.map(|pins| pins.join(counters_pin(config.slots)))
-        } else {
-            let is_shared = SHARED.iter().any(|(shared, _)| shared == name);
-            pins.filter(|_| is_shared).map(|pins| pins.join(pin_of(name)))
-        };
-        let map = match pin {
-            Some(pin) => open_or_pin(name, definition, &pin, btf)?,
-            None => {
-                if name == "SAMPLE_TOKENS" {
-                    definition.set_max_entries(config.slots);
-                }
-                if name == "SAMPLES" && config.features & sluice_abi::features::SAMPLING == 0 {
-                    definition.set_max_entries(SMALLEST_RING);
-                }
-                if name == "TOKENS" {
-                    let regions =
-                        tables.iter().find(|table| table.name == "REGIONS").map_or(1, Table::max_entries);
-                    definition.set_max_entries(regions * LIMIT_BUCKETS);
-                }
-                new(name, definition, btf)?
+        let map = if name == IMAGE {
+            let map = new_outer_map(config).map_err(|error| failed(name, "create", error))?;
+            MapData::from_fd(map).map_err(|error| failed(name, "create", error))?
+        } else if let Some(pin) = pins.and_then(|pins| Some(pins.join(pin_name(name, config)?))) {
+            if name == COUNTERS {
+                definition.set_max_entries(config.slots * VERDICTS);
             }
+            open_or_pin(name, definition, &pin, btf)?
+        } else {
+            if let Some(entries) = private_size(name, config, tables) {
+                definition.set_max_entries(entries);
+            }
+            new(name, definition, btf)?
         };
         if let Some(table) = table {
             table.fill(map.fd().as_fd())?;
@@ -66,6 +55,32 @@ pub fn create(
         maps.insert(name.clone(), map);
     }
     Ok(maps)
+}
+
+/// Returns the name of the map's pin, if this program shares the map with others.
+fn pin_name(name: &str, config: &Config) -> Option<String> {
+    if name == COUNTERS {
+        return Some(counters_pin(config.slots));
+    }
+    let state = BALANCER_STATE.iter().filter(|_| config.features & features::BALANCER != 0);
+    SHARED.iter().chain(state).find(|(shared, _)| *shared == name).map(|(_, pin)| (*pin).to_owned())
+}
+
+/// Returns the size of the private stand-in for a shared map, where it differs from the object's.
+fn private_size(name: &str, config: &Config, tables: &[Table]) -> Option<u32> {
+    let lacks = |feature: u64| config.features & feature == 0;
+    Some(match name {
+        // Test runs count in a second half.
+        COUNTERS => 2 * config.slots * VERDICTS,
+        "SAMPLE_TOKENS" => config.slots,
+        "SAMPLES" if lacks(features::SAMPLING) => SMALLEST_RING,
+        "TOKENS" => {
+            tables.iter().find(|table| table.name == "REGIONS").map_or(1, Table::max_entries) * LIMIT_BUCKETS
+        }
+        "CONNECTIONS" | "HANDSHAKES" | "FRAGMENTS" | "PROBES" if lacks(features::BALANCER) => 1,
+        "CONNECTIONS" | "PROBES" => 4096,
+        _ => return None,
+    })
 }
 
 /// For one program that another calls.

@@ -6,8 +6,9 @@ use std::path::Path;
 
 use aya::maps::{MapInfo, MapType};
 use sluice_abi::{
-    Bucket, ControlPeer, Counter, FAILSAFE_BUCKETS, FullAt, LIMIT_BUCKETS, LIMIT_REGIONS, MAX_NODE_SET,
-    MAX_SLOTS, NodeAddress, SAMPLE_RING, STATS, Sampling, TapState, VERDICTS,
+    Bucket, ControlPeer, Counter, FAILSAFE_BUCKETS, FullAt, LIMIT_BUCKETS, LIMIT_REGIONS, MAX_CONNECTIONS,
+    MAX_FRAGMENTED, MAX_HANDSHAKES, MAX_NODE_SET, MAX_PROBES, MAX_SLOTS, NodeAddress, ProbeKey, SAMPLE_RING,
+    STATS, Sampling, TapState, VERDICTS,
 };
 
 use super::LoadError;
@@ -24,7 +25,7 @@ pub fn counters_pin(capacity: u32) -> String {
 }
 
 /// The other maps that outlive a program, and the names of their pins.
-pub const SHARED: [(&str, &str); 11] = [
+pub const SHARED: [(&str, &str); 12] = [
     ("STATS", "stats"),
     ("NODE_ADDRS", "node_addrs"),
     ("PEERS", "peers"),
@@ -36,11 +37,16 @@ pub const SHARED: [(&str, &str); 11] = [
     (".data.sampling", "sampling"),
     ("TAP", "tap"),
     ("SETS", "sets"),
+    ("PROBES", "probes"),
 ];
+
+/// Shared maps that are pinned only once a program has a balancer image, because they take about 11 MiB.
+pub const BALANCER_STATE: [(&str, &str); 3] =
+    [("CONNECTIONS", "connections"), ("HANDSHAKES", "handshakes"), ("FRAGMENTS", "fragments")];
 
 /// Name of the pin of a shared map.
 pub fn pin_of(map: &str) -> &str {
-    SHARED.iter().find(|(name, _)| *name == map).map_or(map, |(_, pin)| pin)
+    SHARED.iter().chain(&BALANCER_STATE).find(|(name, _)| *name == map).map_or(map, |(_, pin)| pin)
 }
 
 const BPF_F_NO_PREALLOC: u32 = 1;
@@ -58,7 +64,7 @@ fn array(kind: MapType, value: usize, entries: u32) -> Shape {
 }
 
 fn shape(name: &str) -> Shape {
-    use MapType::{Array, Hash, PerCpuArray, RingBuf};
+    use MapType::{Array, Hash, LruHash, PerCpuArray, RingBuf};
     let set = |key| Shape { kind: Hash, key, value: 1, entries: MAX_NODE_SET, flags: BPF_F_NO_PREALLOC };
     match name {
         "STATS" => array(PerCpuArray, size_of::<u64>(), 2 * STATS),
@@ -70,18 +76,25 @@ fn shape(name: &str) -> Shape {
         ".data.sampling" => array(Array, size_of::<Sampling>(), 1),
         "TAP" => array(PerCpuArray, size_of::<TapState>(), 1),
         "SETS" => array(MapType::ArrayOfMaps, size_of::<u32>(), ELEMENTS),
+        "CONNECTIONS" => {
+            Shape { kind: LruHash, key: size_of::<u64>(), value: 1, entries: MAX_CONNECTIONS, flags: 0 }
+        }
+        "HANDSHAKES" => array(Array, size_of::<u64>(), MAX_HANDSHAKES),
+        "FRAGMENTS" => array(Array, size_of::<u64>(), MAX_FRAGMENTED),
+        "PROBES" => Shape { entries: MAX_PROBES, ..set(size_of::<ProbeKey>()) },
         "NODE_ADDRS" => set(size_of::<NodeAddress>()),
         _ => set(size_of::<ControlPeer>()),
     }
 }
 
 pub fn check(directory: &Path) -> Result<(), LoadError> {
-    let shared = SHARED.map(|(name, pin)| (directory.join(pin), shape(name)));
+    let shared =
+        SHARED.into_iter().chain(BALANCER_STATE).map(|(name, pin)| (directory.join(pin), shape(name)));
     let counters = COUNTER_CAPACITIES.map(|capacity| {
         let shape = array(MapType::PerCpuArray, size_of::<Counter>(), capacity * VERDICTS);
         (directory.join(counters_pin(capacity)), shape)
     });
-    let mut pinned = shared.into_iter().chain(counters).filter(|(path, _)| path.exists());
+    let mut pinned = shared.chain(counters).filter(|(path, _)| path.exists());
     pinned.try_for_each(|(path, shape)| check_one(&path, &shape))
 }
 

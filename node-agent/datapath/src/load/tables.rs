@@ -4,10 +4,7 @@ use std::mem::offset_of;
 use std::os::fd::BorrowedFd;
 
 use bytemuck::Pod;
-use sluice_abi::{
-    DecapPeer, Entry, HopState, Limit, MAX_ENTRIES, Mark, NextHop, Pattern, Record, RecordV4, RecordV6,
-    Target, Vip, VipKey,
-};
+use sluice_abi::{Entry, Limit, MAX_ENTRIES, Mark, Pattern, Record, RecordV4, RecordV6};
 use sluice_plan::NodePlan;
 
 use super::direct_tables::DirectTable;
@@ -15,7 +12,6 @@ use super::{LoadError, LoadSpec};
 use crate::bpf;
 
 pub const ENTRY: &str = "ENTRIES";
-pub const TARGETS: &str = "TARGETS";
 pub const LIMITS: &str = "LIMITS";
 pub const SETS: &str = "SETS";
 
@@ -63,20 +59,12 @@ pub fn tables(
     addressed: Vec<DirectTable>,
 ) -> Result<Vec<Table>, LoadError> {
     let filters = &plan.filters.tables;
-    let balancers = &plan.balancers.tables;
     let mut tables = vec![
-        Table::array("RING", &balancers.ring, size_of::<u32>())?,
-        Table::array(TARGETS, &balancers.targets, size_of::<Target>())?,
-        Table::array("TARGET_SLOTS", bytemuck::cast_slice(&spec.target_slots), size_of::<u32>())?,
-        Table::array("VIP_SLOTS", bytemuck::cast_slice(&spec.vip_slots), size_of::<u32>())?,
         Table::array(LIMITS, &filters.limits, size_of::<Limit>())?,
         Table::array("MARKS", &filters.marks, size_of::<Mark>())?,
         Table::array("PATTERNS", &filters.patterns, size_of::<Pattern>())?,
         Table::array("REGIONS", bytemuck::cast_slice(&spec.limit_regions), size_of::<u32>())?,
-        vips(&balancers.vips)?,
-        decap(&spec.decap),
     ];
-    tables.push(next_hops(balancers.targets.len() / size_of::<Target>(), spec)?);
     let addressed = addressed.into_iter().map(|DirectTable { name, bytes, .. }| Table {
         name,
         keys: 0u32.to_ne_bytes().to_vec(),
@@ -123,29 +111,4 @@ pub fn array<T: Pod>(table: &'static str, bytes: &[u8]) -> Result<Vec<T>, LoadEr
         return Err(LoadError::Plan { table, problem });
     }
     Ok(bytes.chunks_exact(size_of::<T>()).map(bytemuck::pod_read_unaligned).collect())
-}
-
-fn vips(bytes: &[u8]) -> Result<Table, LoadError> {
-    const KEY: usize = size_of::<VipKey>();
-    const ELEMENT: usize = KEY + size_of::<Vip>();
-    let mut table = Table::array("VIPS", bytes, ELEMENT)?;
-    table.keys = bytes.chunks_exact(ELEMENT).flat_map(|element| &element[..KEY]).copied().collect();
-    table.values = bytes.chunks_exact(ELEMENT).flat_map(|element| &element[KEY..]).copied().collect();
-    Ok(table)
-}
-
-/// Unresolved until the agent has asked netlink. A test has no neighbours, and wants to see the packet leave.
-fn next_hops(targets: usize, spec: &LoadSpec) -> Result<Table, LoadError> {
-    let test = NextHop { mtu: u16::MAX, state: HopState::Resolved as u8, ..NextHop::default() };
-    let hop = if spec.pins.is_none() { test } else { NextHop::default() };
-    Table::array("NEXT_HOPS", bytemuck::cast_slice(&vec![hop; targets]), size_of::<NextHop>())
-}
-
-fn decap(peers: &[DecapPeer]) -> Table {
-    Table {
-        name: "DECAP",
-        keys: bytemuck::cast_slice(peers).to_vec(),
-        values: vec![1; peers.len()],
-        count: peers.len(),
-    }
 }

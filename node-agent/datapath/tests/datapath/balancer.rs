@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use sluice_abi::{HopState, NextHop, Stat};
 use sluice_compile::{BalancerInput, ClassInput};
-use sluice_datapath::{Applied, Datapath, Drift, LocalInterface, SampleVerdict, SlotKey, State, attached};
+use sluice_datapath::{Datapath, Drift, LocalInterface, SampleVerdict, SlotKey, State, attached};
 use sluice_plan::NodePlan;
 use sluice_policy::{Backend, Balancer, Interfaces, NodeSelector, ObjectRef, VipPort};
 
@@ -31,7 +31,9 @@ fn balancer() -> Balancer {
         nodes: NodeSelector::default(),
         interfaces: Interfaces { names: vec!["eth0".into()], ..Interfaces::default() },
         addresses: vec![VIP.into(), "2001:db8::10".parse().unwrap()],
-        ports: [80, 53, 443].map(|port| VipPort { name: format!("p{port}"), protocol: 17, port, end_port: None }).into(),
+        ports: [80, 53, 443]
+            .map(|port| VipPort { name: format!("p{port}"), protocol: 17, port, end_port: None })
+            .into(),
         backends: vec![
             Backend { address: BACKEND.into(), weight: 1 },
             Backend { address: "2001:db8:9::1".parse().unwrap(), weight: 1 },
@@ -44,11 +46,14 @@ fn balancer() -> Balancer {
 
 /// With a filter beside it, on a node that balances or that only has a backend.
 fn plan(balances: bool) -> NodePlan {
-    let balancer = balancer();
+    plan_of(balancer(), balances)
+}
+
+fn plan_of(balancer: Balancer, balances: bool) -> NodePlan {
     let filter = filter("edge", &["eth0"], vec![drop_port(7)]);
     let protection = protection(&["eth0"]);
     let rings = sluice_balance::repair_all(&BTreeMap::new(), &balancer, &BTreeSet::new());
-    let input = BalancerInput { balancer: &balancer, balances, rings: &rings, unhealthy: BTreeSet::new() };
+    let input = BalancerInput::steady(&balancer, balances, &rings);
     sluice_compile::compile(&ClassInput {
         filters: if balances { vec![&filter, &protection] } else { Vec::new() },
         balancers: vec![input],
@@ -126,28 +131,47 @@ fn a_balancer_is_read_back_and_follows_its_next_hops_in_place() {
 }
 
 #[test]
-fn an_interface_that_keeps_packets_from_backends_is_named_until_it_runs_a_program() {
+fn the_interface_towards_a_backend_gets_the_program() {
     world::run(|world| {
         let inner = LocalInterface { forwards: Some(false), ..world.veth("eth1") };
         let interfaces = [world.veth("eth0"), inner];
         let mut datapath = world.open();
-        let mut plan = plan(true);
-        let reasons = |applied: Applied| -> Vec<String> {
-            let problems = applied.policies.into_iter().flat_map(|policy| policy.problems);
-            problems.map(|problem| problem.reason).collect()
-        };
-        assert!(reasons(datapath.apply(&plan, &interfaces).unwrap()).is_empty());
-        assert_eq!(datapath.drift(&interfaces), []);
+        datapath.apply(&plan(true), &interfaces).unwrap();
+        assert_eq!((datapath.drift(&interfaces), datapath.attached_interfaces().len()), (vec![], 1));
 
         let hop = NextHop { ifindex: interfaces[1].ifindex, ..hop() };
         datapath.set_next_hops([(BACKEND.into(), hop)].into()).unwrap();
-        assert_eq!(datapath.drift(&interfaces), [Drift::OtherInterfaces], "nobody has looked there yet");
-        let again = datapath.interfaces_changed(&interfaces).unwrap().expect("a plan is in force");
-        assert_eq!(reasons(again), ["EgressClosed"]);
-        assert_eq!(datapath.drift(&interfaces), []);
+        assert_eq!(datapath.drift(&interfaces), [Drift::OtherInterfaces]);
+        let again = datapath.interfaces_changed(&interfaces).unwrap().expect("a plan is active");
+        assert!(again.policies.iter().all(|policy| policy.problems.is_empty()), "{again:?}");
+        assert_eq!((datapath.drift(&interfaces), datapath.attached_interfaces().len()), (vec![], 2));
+    });
+}
 
-        plan.balancers.parts[0].interfaces.names.push("eth1".into());
-        assert!(reasons(datapath.apply(&plan, &interfaces).unwrap()).is_empty());
+#[test]
+fn a_backend_change_loads_no_program_and_keeps_the_counters() {
+    world::run(|world| {
+        let eth = [world.veth("eth0")];
+        let mut datapath = world.open();
+        datapath.apply(&plan(true), &eth).unwrap();
+        let (program, wire) = (attached(eth[0].ifindex).unwrap(), Wire::on("xeth0"));
+        let dropped_for = |datapath: &Datapath, backend: Ipv4Addr| {
+            let key = SlotKey { policy: "uid-of-web".into(), name: format!("{VIP}:80/UDP>{backend}") };
+            datapath.counters().unwrap()[&key].drop.packets
+        };
+        wire.send(&udp_to(VIP, 80, b"x"));
+        world::eventually("a packet for the first backend", || dropped_for(&datapath, BACKEND) == 1);
+
+        let (mut changed, added) = (balancer(), Ipv4Addr::new(10, 9, 0, 2));
+        changed.backends[0].weight = 0;
+        changed.backends.push(Backend { address: added.into(), weight: 1 });
+        let changed = plan_of(changed, true);
+        let applied = datapath.apply(&changed, &eth).unwrap();
+        assert_eq!((applied.loaded, applied.read_back.map(|read| read.plan_hash)), (0, Some(changed.hash())));
+        assert_eq!(attached(eth[0].ifindex).unwrap(), program);
+        wire.send(&udp_to(VIP, 80, b"x"));
+        world::eventually("a packet for the added backend", || dropped_for(&datapath, added) == 1);
+        assert_eq!(dropped_for(&datapath, BACKEND), 1);
     });
 }
 

@@ -1,95 +1,16 @@
-//! Packets to a VIP: which backend, and what the frame looks like on its way there.
+//! Packets to a VIP: which backend gets them, and what the frame looks like on its way there.
 
-use std::collections::BTreeMap;
-use std::net::IpAddr;
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
 
-use sluice_abi::{Counted, HopState, NO_TARGET, NextHop, Stage, Stat, Target, Vip, VipKey};
-use sluice_datapath::load::{LoadSpec, Loaded};
-use sluice_datapath::test_run::{Outcome, XdpAction};
-use sluice_plan::{BalancerPart, Interfaces, NodePlan, PolicyRef, TargetRef, VipRef};
+use sluice_abi::{Counted, HopState, NO_TARGET, NextHop, Stage, Stat};
+use sluice_balance::{Flow, Rings, Vip, repair_all};
+use sluice_datapath::test_run::XdpAction;
+use sluice_policy::Tunnel;
 
+use super::balancer_node::*;
 use super::frames::*;
-use super::{loaded, loaded_with, run, stage};
-
-const VIP_V4: &str = "203.0.113.10";
-const VIP_V6: &str = "2001:db8::10";
-const BACKENDS: [&str; 3] = ["10.0.0.1", "10.0.0.2", "2001:db8:b::1"];
-const SLOTS: u32 = 64;
-/// Counter slots as `LoadSpec::everything` numbers them: VIPs, then targets.
-const EMPTY_VIP_SLOT: u32 = 2;
-const FIRST_TARGET_SLOT: u32 = 3;
-
-fn address(text: &str) -> [u8; 16] {
-    match text.parse().expect("an address") {
-        IpAddr::V4(v4) => v4.to_ipv6_mapped().octets(),
-        IpAddr::V6(v6) => v6.octets(),
-    }
-}
-
-/// An IPv4 VIP on 80/TCP with two backends at 3:1, an IPv6 one with one, and 81/TCP without any.
-pub fn plan() -> NodePlan {
-    let vips = [(VIP_V4, 80, 0), (VIP_V6, 80, SLOTS), (VIP_V4, 81, 2 * SLOTS)];
-    let mut plan = NodePlan::default();
-    for (slot, (vip, port, ring)) in vips.iter().enumerate() {
-        let key = VipKey { address: address(vip), port: *port, protocol: 6, reserved: 0 };
-        let value = Vip { ring: *ring, mask: SLOTS - 1, balancer: 0, slot: slot as u32 };
-        plan.balancers.tables.vips.extend([bytemuck::bytes_of(&key), bytemuck::bytes_of(&value)].concat());
-    }
-    let first = (0..SLOTS).map(|slot| u32::from(slot % 4 == 0));
-    let ring: Vec<u32> = first.chain((0..SLOTS).map(|_| 2)).chain((0..SLOTS).map(|_| NO_TARGET)).collect();
-    plan.balancers.tables.ring = bytemuck::cast_slice(&ring).to_vec();
-    plan.balancers.tables.targets = BACKENDS
-        .iter()
-        .flat_map(|backend| bytemuck::bytes_of(&Target { address: address(backend) }).to_vec())
-        .collect();
-    plan.balancers.parts = vec![BalancerPart {
-        policy: PolicyRef::default(),
-        balances: true,
-        interfaces: Interfaces::default(),
-        vips: vips
-            .iter()
-            .map(|(vip, port, _)| VipRef {
-                address: vip.parse().expect("an address"),
-                port: *port,
-                protocol: 6,
-                name: String::new(),
-            })
-            .collect(),
-        targets: BACKENDS
-            .iter()
-            .map(|backend| TargetRef { vip: 0, backend: backend.parse().expect("an address"), healthy: true })
-            .collect(),
-        check: None,
-    }];
-    plan
-}
-
-fn to_vip() -> V4 {
-    V4 { destination: VIP_V4, class: 0xb9, ..V4 }
-}
-
-fn with_hops(hop: &NextHop) -> Loaded {
-    let loaded = loaded(&plan());
-    (0..BACKENDS.len() as u32).for_each(|target| loaded.set_next_hop(target, hop).expect("a next hop"));
-    loaded
-}
-
-fn hop() -> NextHop {
-    NextHop {
-        source: address("10.0.0.100"),
-        destination_mac: [2, 0, 0, 0, 0, 0xaa],
-        source_mac: [2, 0, 0, 0, 0, 0xbb],
-        ifindex: 1,
-        mtu: 1500,
-        state: HopState::Resolved as u8,
-        reserved: 0,
-        tag: 0,
-    }
-}
-
-fn stat(loaded: &Loaded, stat: Stat) -> u64 {
-    loaded.staged_stat(stat).expect("a statistic")
-}
+use super::{run, stage};
 
 #[test]
 fn an_ipv4_packet_leaves_in_a_tunnel_to_its_backend() {
@@ -102,149 +23,238 @@ fn an_ipv4_packet_leaves_in_a_tunnel_to_its_backend() {
         (&[(0x8100, 7)][..], 0x8100_0064, OF_HOP),
         (&[(0x88a8, 7), (0x8100, 8)][..], 0x8100_0064, OF_HOP),
     ] {
-        let loaded = with_hops(&NextHop { tag, ..hop() });
+        let node = Node::balancer(&plan(), NextHop { tag, ..hop() }, &[]);
         let inner = to_vip().packet(&tcp(4711, 80, SYN));
-        let outcome = run(&loaded, &ethernet(tags, 0x0800, &inner));
+        let outcome = run(&node.loaded, &ethernet(tags, 0x0800, &inner));
         assert_eq!((outcome.verdict, stage(&outcome.trace)), (XdpAction::Tx, Stage::Balancer));
 
-        let (ethernet_out, outer, carried) = split(&outcome, 14 + 4 * link.len(), 20);
+        let (ethernet_out, packet) = outcome.frame_out.split_at(14 + 4 * link.len());
+        let (outer, carried) = packet.split_at(20);
         assert_eq!(ethernet_out[..12], [hop().destination_mac, hop().source_mac].concat());
-        let link = ethernet(link, 0x0800, &[]);
-        assert_eq!(ethernet_out[12..], link[12..], "in the next hop's VLAN, not the client's {tags:?}");
-        let target = BACKENDS[outcome.trace.target as usize];
+        assert_eq!(
+            ethernet_out[12..],
+            ethernet(link, 0x0800, &[])[12..],
+            "the next hop's VLAN replaces {tags:?}"
+        );
+        let backend = node.backend_of(outcome.trace.target).to_string();
         assert_eq!(outer[..2], [0x45, 0xb9], "DSCP and ECN are copied");
         assert_eq!(outer[2..4], (20 + inner.len() as u16).to_be_bytes());
-        assert_eq!(outer[6..8], [0x40, 0], "never fragmented");
-        assert_eq!(outer[8..10], [64, 4]);
+        assert_eq!(outer[4..10], [0, 0, 0x40, 0, 64, 4]);
         assert_eq!(checksum(outer), 0);
-        assert_eq!((&outer[12..16], &outer[16..]), (&hop().source[12..], &address(target)[12..]));
-        assert_eq!(checksum(&carried[..20]), 0, "the checksum follows the TTL");
-        assert_eq!(carried[8], 63);
+        assert_eq!((&outer[12..16], &outer[16..]), (&address(BALANCER[0])[12..], &address(&backend)[12..]));
+        assert_eq!((carried[8], checksum(&carried[..20])), (63, 0), "the checksum follows the TTL");
         assert_eq!((&carried[..8], &carried[12..]), (&inner[..8], &inner[12..]));
-        assert_eq!(stat(&loaded, Stat::Transmitted), 1);
-        let slot = FIRST_TARGET_SLOT + outcome.trace.target;
-        assert_eq!(loaded.staged_counter(slot, Counted::Pass).expect("a counter").packets, 1);
+        assert_eq!(node.stat(Stat::Transmitted), 1);
+        assert_eq!(node.counted(&format!("{VIP_V4}:80/TCP>{backend}"), Counted::Pass), 1);
     }
 }
 
 #[test]
-fn an_ipv6_packet_leaves_in_an_ipv6_tunnel() {
-    let source = address("2001:db8:a::1");
-    let loaded = with_hops(&NextHop { source, ..hop() });
-    let inner = V6 { destination: VIP_V6, class: 0xb9, ..V6 }.packet(&tcp(4711, 80, SYN));
-    let outcome = run(&loaded, &ethernet(&[(0x8100, 7)], 0x86dd, &inner));
-    assert_eq!((outcome.verdict, outcome.trace.target), (XdpAction::Tx, 2));
-    let (_, outer, carried) = split(&outcome, 14, 40);
-    assert_eq!((outer[0], outer[1] & 0xf0), (0x6b, 0x90), "version and traffic class");
-    assert_eq!(outer[4..6], (inner.len() as u16).to_be_bytes());
-    assert_eq!(outer[6..8], [41, 64]);
-    assert_eq!((&outer[8..24], &outer[24..]), (&source[..], &address(BACKENDS[2])[..]));
-    assert_eq!(carried[7], 63);
-    assert_eq!((&carried[..7], &carried[8..]), (&inner[..7], &inner[8..]));
-}
-
-fn split(outcome: &Outcome, l3: usize, outer: usize) -> (&[u8], &[u8], &[u8]) {
-    let (ethernet, packet) = outcome.frame_out.split_at(l3);
-    let (outer, carried) = packet.split_at(outer);
-    (ethernet, outer, carried)
-}
-
-#[test]
-fn flows_spread_by_the_ring_and_stay_on_their_backend() {
-    let loaded = loaded(&plan());
-    let mut shares = BTreeMap::<u32, usize>::new();
-    for flow in 0..4000u16 {
-        let frame = to_vip().frame(&tcp(1024 + flow, 80, if flow % 2 == 0 { SYN } else { ACK }));
-        let target = run(&loaded, &frame).trace.target;
-        assert_eq!(run(&loaded, &frame).trace.target, target);
-        *shares.entry(target).or_default() += 1;
+fn either_family_travels_in_either_tunnel_and_comes_out_at_the_backend() {
+    let cases = [Tunnel::Ipip, Tunnel::Gue]
+        .into_iter()
+        .flat_map(|tunnel| [(tunnel, BACKENDS[0]), (tunnel, BACKENDS[2])]);
+    for (tunnel, backend) in cases {
+        let mut balancer = balancer(&[(backend, 1)]);
+        balancer.options.tunnel = tunnel;
+        let plan = plan_of(&balancer);
+        let (node, receiver) = (Node::balancer(&plan, hop(), &[]), Node::backend(&plan, &[backend]));
+        for (frame, forwarded, protocol) in [
+            (to_vip().frame(&tcp(4711, 80, SYN)), V4 { ttl: 63, ..to_vip() }.frame(&tcp(4711, 80, SYN)), 4),
+            (
+                to_vip_v6().frame(&tcp(4711, 80, SYN)),
+                V6 { hop_limit: 63, ..to_vip_v6() }.frame(&tcp(4711, 80, SYN)),
+                41,
+            ),
+        ] {
+            let sent = run(&node.loaded, &frame).frame_out;
+            let outer = etherparse::SlicedPacket::from_ethernet(&sent).expect("a valid outer packet");
+            let payload = outer.ip_payload().expect("an IP packet");
+            if let Some(etherparse::TransportSlice::Udp(udp)) = &outer.transport {
+                assert_eq!(
+                    (tunnel, udp.destination_port(), udp.payload()),
+                    (Tunnel::Gue, 6080, &forwarded[14..])
+                );
+                assert!(udp.source_port() >= 0xc000);
+            } else {
+                assert_eq!(
+                    (tunnel, payload.ip_number.0, payload.payload),
+                    (Tunnel::Ipip, protocol, &forwarded[14..])
+                );
+            }
+            let received = run(&receiver.loaded, &sent);
+            assert_eq!(
+                (received.verdict, &received.frame_out[12..]),
+                (XdpAction::Pass, &forwarded[12..]),
+                "{tunnel:?} {backend}"
+            );
+        }
     }
-    let few = shares.remove(&1).expect("the second backend has a share");
-    let many = shares.remove(&0).expect("the first backend has a share");
-    assert!(shares.is_empty(), "{shares:?}");
-    // 1,000 expected of 4,000; five standard deviations of a fair draw are 137.
-    assert!((863..=1137).contains(&few), "{few} of {} flows on a quarter of the slots", few + many);
 }
 
-/// A router on the way to the client says that it does not pass on what is so large.
+/// Nodes of different releases must choose the same slot, so the hash has a copy in user space.
 #[test]
-fn an_error_about_an_answer_reaches_the_backend_that_sent_it() {
-    let loaded = loaded(&plan());
-    let error = |port, client| {
-        let answer = V4 { source: VIP_V4, destination: V4.source, ..V4 }.packet(&tcp(port, client, ACK));
-        V4 { source: "192.0.2.99", protocol: 1, ..to_vip() }.frame(&[icmp(3, 4), answer].concat())
+fn flows_go_where_the_ring_says() {
+    for client_affinity in [false, true] {
+        let mut balancer = balancer(&[(BACKENDS[0], 3), (BACKENDS[1], 1)]);
+        balancer.options.client_affinity = client_affinity;
+        let node = Node::balancer(&plan_of(&balancer), hop(), &[]);
+        let rings = repair_all(&Rings::new(), &balancer, &BTreeSet::new());
+        let ring = &rings[&Vip { address: ip(VIP_V4), port: 8000, protocol: 6 }];
+        let mut chosen = BTreeSet::new();
+        for (source_port, destination_port) in (1024..1224).zip((8000..8100).cycle()) {
+            let backend = node.backend_of(
+                run(&node.loaded, &to_vip().frame(&tcp(source_port, destination_port, ACK))).trace.target,
+            );
+            let flow = Flow {
+                source: ip(V4.source),
+                source_port,
+                destination: ip(VIP_V4),
+                destination_port,
+                protocol: 6,
+            };
+            assert_eq!(
+                Some(backend),
+                ring.backend(&if client_affinity { flow.with_client_affinity() } else { flow })
+            );
+            chosen.insert(backend);
+        }
+        assert_eq!(chosen.len(), if client_affinity { 1 } else { 2 });
+    }
+}
+
+#[test]
+fn icmp_errors_and_fragments_reach_the_backend_of_their_flow() {
+    let node = Node::balancer(&plan(), hop(), &[]);
+    let target = |frame: &[u8]| {
+        let outcome = run(&node.loaded, frame);
+        assert_eq!(outcome.verdict, XdpAction::Tx);
+        outcome.trace.target
     };
     for client in 1024..1088 {
-        let asked = run(&loaded, &to_vip().frame(&tcp(client, 80, ACK)));
-        let told = run(&loaded, &error(80, client));
-        assert_eq!((told.verdict, told.trace.target), (XdpAction::Tx, asked.trace.target), "from {client}");
-    }
-    let other = run(&loaded, &error(8080, 1024));
-    assert_eq!((other.verdict, stage(&other.trace)), (XdpAction::Pass, Stage::None), "of no balancer");
+        let answer = V4 { source: VIP_V4, destination: V4.source, ..V4 }.packet(&tcp(80, client, ACK));
+        let error =
+            V4 { source: "192.0.2.99", protocol: 1, ..to_vip() }.frame(&[icmp(3, 4), answer].concat());
+        assert_eq!(target(&error), target(&to_vip().frame(&tcp(client, 80, ACK))), "from {client}");
 
-    let answer = V6 { source: VIP_V6, destination: V6.source, ..V6 }.packet(&tcp(80, 4711, ACK));
-    let error = V6 { destination: VIP_V6, next: 58, ..V6 }.frame(&[icmp(2, 0), answer].concat());
-    let told = run(&loaded, &error);
-    assert_eq!((told.verdict, told.trace.target), (XdpAction::Tx, 2));
+        let datagram = |fragment, payload: &[u8]| V4 { protocol: 17, fragment, ..to_vip() }.frame(payload);
+        let whole = target(&datagram(0, &udp(client, 53, &[0; 8])));
+        assert_eq!(
+            [target(&datagram(MORE_FRAGMENTS, &udp(client, 53, &[0; 8]))), target(&datagram(2, &[0xff; 16]))],
+            [whole; 2]
+        );
+    }
+    let datagram = |offset, payload: &[u8]| {
+        V6 { next: 44, ..to_vip_v6() }.frame(&fragment(17, offset, offset == 0, payload))
+    };
+    assert_eq!(
+        run(&node.loaded, &datagram(2, &[0; 16])).verdict,
+        XdpAction::Drop,
+        "its first fragment is unknown"
+    );
+    assert_eq!(target(&datagram(0, &udp(4711, 53, &[0; 8]))), target(&datagram(2, &[0; 16])));
 }
 
 #[test]
-fn what_is_not_for_a_vip_is_left_alone() {
-    let loaded = loaded(&plan());
-    let cases = [
-        ("another port", to_vip().frame(&tcp(1, 8080, SYN))),
-        ("another protocol", V4 { protocol: 17, ..to_vip() }.frame(&udp(1, 80, b""))),
-        ("another address", V4.frame(&tcp(1, 80, SYN))),
-        ("a fragment", V4 { fragment: MORE_FRAGMENTS, ..to_vip() }.frame(&tcp(1, 80, SYN))),
-        ("echo to the VIP", V4 { protocol: 1, ..to_vip() }.frame(&icmp(8, 0))),
+fn a_vip_offers_its_listed_ports_only() {
+    let unlisted = [
+        to_vip().frame(&tcp(1, 22, SYN)),
+        to_vip().frame(&tcp(1, 7999, SYN)),
+        to_vip().frame(&tcp(1, 8100, SYN)),
+        V4 { protocol: 17, ..to_vip() }.frame(&udp(1, 80, b"")),
+        V4 { protocol: 47, ..to_vip() }.frame(&[0; 8]),
+        V4 { excess: 1, ..to_vip() }.frame(&tcp(1, 80, SYN)),
     ];
-    for (name, frame) in cases {
-        let outcome = run(&loaded, &frame);
-        assert_eq!((outcome.verdict, stage(&outcome.trace)), (XdpAction::Pass, Stage::None), "{name}");
-        assert_eq!(outcome.frame_out, frame, "{name}");
+    for node in [Node::balancer(&plan(), hop(), &[]), Node::backend(&plan(), &[BACKENDS[0]])] {
+        for frame in &unlisted {
+            let outcome = run(&node.loaded, frame);
+            assert_eq!(
+                (outcome.verdict, stage(&outcome.trace)),
+                (XdpAction::Drop, Stage::Balancer),
+                "{frame:02x?}"
+            );
+        }
+        assert_eq!(node.counted(VIP_V4, Counted::Drop), unlisted.len() as u64);
+        for frame in [
+            V4.frame(&tcp(1, 80, SYN)),
+            V6 { destination: "::ffff:203.0.113.10", ..V6 }.frame(&tcp(1, 80, SYN)),
+        ] {
+            let outcome = run(&node.loaded, &frame);
+            assert_eq!(
+                (outcome.verdict, stage(&outcome.trace), outcome.frame_out),
+                (XdpAction::Pass, Stage::None, frame)
+            );
+        }
     }
-    let spec = LoadSpec { balancers: [0; 4], ..LoadSpec::everything(&plan()) };
-    let outcome = run(&loaded_with(&plan(), spec), &to_vip().frame(&tcp(1, 80, SYN)));
-    assert_eq!(outcome.verdict, XdpAction::Pass, "the balancer does not select this interface");
+    let unconcerned = Node::backend(&plan(), &[]);
+    assert_eq!(run(&unconcerned.loaded, &unlisted[0]).verdict, XdpAction::Pass);
 }
 
 #[test]
 fn a_packet_that_no_backend_can_have_is_dropped_and_counted() {
     let frame = to_vip().frame(&tcp(1, 80, SYN));
-    let expect = |loaded: &Loaded, frame: &[u8], counted| {
-        let outcome = run(loaded, frame);
-        assert_eq!(
-            (outcome.verdict, stage(&outcome.trace)),
-            (XdpAction::Drop, Stage::Balancer),
-            "{counted:?}"
-        );
-        assert_eq!((stat(loaded, counted), stat(loaded, Stat::Transmitted)), (1, 0), "{counted:?}");
-        assert_eq!(outcome.frame_out, frame, "{counted:?}");
+    let expect = |node: &Node, frame: &[u8], stat| {
+        let outcome = run(&node.loaded, frame);
+        assert_eq!((outcome.verdict, stage(&outcome.trace)), (XdpAction::Drop, Stage::Balancer), "{stat:?}");
+        assert_eq!((node.stat(stat), node.stat(Stat::Transmitted)), (1, 0), "{stat:?}");
+        assert_eq!(outcome.frame_out, frame, "{stat:?}");
         outcome.trace.target
     };
-    let empty = with_hops(&hop());
-    assert_eq!(expect(&empty, &to_vip().frame(&tcp(1, 81, SYN)), Stat::NoBackend), NO_TARGET);
-    assert_eq!(empty.staged_counter(EMPTY_VIP_SLOT, Counted::Drop).expect("a counter").packets, 1);
+    let empty = Node::balancer(&plan_of(&balancer(&[(BACKENDS[0], 0)])), hop(), &[]);
+    assert_eq!(expect(&empty, &frame, Stat::NoBackend), NO_TARGET);
+    assert_eq!(empty.counted(&format!("{}/TCP", SocketAddr::new(ip(VIP_V4), 80)), Counted::Drop), 1);
 
-    let unresolved = with_hops(&NextHop { state: HopState::Unresolved as u8, ..hop() });
-    let target = expect(&unresolved, &frame, Stat::NoNextHop);
-    let slot = FIRST_TARGET_SLOT + target;
-    assert_eq!(unresolved.staged_counter(slot, Counted::Drop).expect("a counter").packets, 1);
+    let unresolved = Node::balancer(&plan(), NextHop { state: HopState::Unresolved as u8, ..hop() }, &[]);
+    let backend = unresolved.backend_of(expect(&unresolved, &frame, Stat::NoNextHop));
+    assert_eq!(unresolved.counted(&format!("{VIP_V4}:80/TCP>{backend}"), Counted::Drop), 1);
 
-    let narrow = with_hops(&NextHop { mtu: 59, ..hop() });
-    expect(&narrow, &frame, Stat::Oversize);
-    let at_vip = |vip| narrow.staged_counter(vip, Counted::Oversize).expect("a counter").packets;
-    assert_eq!([at_vip(0), at_vip(1), at_vip(2)], [1, 0, 0], "the VIP that it was for, and no other");
-    assert_eq!(run(&with_hops(&NextHop { mtu: 60, ..hop() }), &frame).verdict, XdpAction::Tx);
     let last_hop = V4 { ttl: 1, ..to_vip() }.frame(&tcp(1, 80, SYN));
-    expect(&with_hops(&hop()), &last_hop, Stat::HopLimitExceeded);
+    expect(&Node::balancer(&plan(), hop(), &[]), &last_hop, Stat::HopLimitExceeded);
 }
 
 #[test]
 fn a_backend_on_this_node_gets_the_packet_as_it_is() {
-    let loaded = with_hops(&NextHop { state: HopState::Local as u8, ..hop() });
+    let node = Node::balancer(&plan(), hop(), &BACKENDS);
     let frame = to_vip().frame(&tcp(1, 80, SYN));
-    let outcome = run(&loaded, &frame);
-    assert_eq!((outcome.verdict, stage(&outcome.trace)), (XdpAction::Pass, Stage::Balancer));
-    assert_eq!(outcome.frame_out, frame);
+    let outcome = run(&node.loaded, &frame);
+    assert_eq!(
+        (outcome.verdict, stage(&outcome.trace), outcome.frame_out),
+        (XdpAction::Pass, Stage::Balancer, frame)
+    );
+}
+
+#[test]
+fn every_one_of_64_port_ranges_is_found() {
+    for count in [2, 5, 33, 64] {
+        let mut balancer = balancer(&[(BACKENDS[0], 1)]);
+        let range = |first| sluice_policy::VipPort {
+            name: format!("p{first}"),
+            protocol: 6,
+            port: first,
+            end_port: Some(first + 1),
+        };
+        balancer.ports = (1..=count).rev().map(|number| range(3 * number)).collect();
+        let node = Node::balancer(&plan_of(&balancer), hop(), &[]);
+        for port in 0..200 {
+            let is_listed = (3..3 * count + 2).contains(&port) && port % 3 != 2;
+            assert_eq!(
+                run(&node.loaded, &to_vip().frame(&tcp(1, port, SYN))).verdict == XdpAction::Tx,
+                is_listed,
+                "{port} of {count}"
+            );
+        }
+    }
+}
+
+#[test]
+fn a_ring_of_4096_backends_uses_all_of_them() {
+    let addresses: Vec<String> =
+        (0..4096).map(|number| format!("10.1.{}.{}", number / 256, number % 256)).collect();
+    let mut balancer = balancer(&addresses.iter().map(|address| (address.as_str(), 1)).collect::<Vec<_>>());
+    (balancer.slots, balancer.addresses) = (65_536, vec![ip(VIP_V4)]);
+    let node = Node::balancer(&plan_of(&balancer), hop(), &[]);
+    let targets: BTreeSet<u32> = (1..=u16::MAX)
+        .map(|port| run(&node.loaded, &to_vip().frame(&tcp(port, 80, SYN))).trace.target)
+        .collect();
+    assert_eq!(targets.len(), 4096);
 }

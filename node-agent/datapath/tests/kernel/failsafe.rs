@@ -6,7 +6,7 @@ use sluice_datapath::load::Loaded;
 use sluice_datapath::test_run::XdpAction;
 use sluice_plan::{ControlEndpoint, Exception, FailsafeEntry, NodePlan};
 
-use super::balancer;
+use super::balancer_node;
 use super::frames::*;
 use super::tables::Tables;
 use super::{loaded, run, stage};
@@ -196,7 +196,7 @@ fn above_its_rate_a_source_meets_the_rules() {
 #[test]
 fn a_flood_from_a_control_port_or_to_a_port_of_a_vip_gains_nothing() {
     const VIP: &str = "203.0.113.10";
-    let mut plan = NodePlan { filters: plan().filters, ..balancer::plan() };
+    let mut plan = NodePlan { filters: plan().filters, ..balancer_node::plan() };
     plan.failsafe.ports = vec![FailsafeEntry::open(22, 6)];
     (plan.failsafe.packets_per_second, plan.failsafe.burst) = (1_000_000, 1_000_000);
     let node = node(&plan);

@@ -1,6 +1,8 @@
 //! The kernel program, by hand-made tables and frames. Needs root, or CAP_BPF, CAP_NET_ADMIN and CAP_PERFMON.
 
 mod balancer;
+mod balancer_node;
+mod draining;
 mod established;
 mod failsafe;
 mod filters;
@@ -9,6 +11,7 @@ mod robustness;
 mod tables;
 mod tunnel;
 mod verifier;
+mod vip_replies;
 
 use sluice_abi::{Stage, Trace};
 use sluice_datapath::load::{LoadSpec, Loaded, load};

@@ -1,46 +1,26 @@
 //! The backend's end: which tunnels are opened, and what comes out.
 
-use std::net::IpAddr;
-
-use sluice_abi::{DecapPeer, EntryAction, Stage, Stat, dimension::*};
-use sluice_datapath::load::{LoadSpec, Loaded};
+use sluice_abi::{EntryAction, Stage, Stat, dimension::*};
+use sluice_datapath::load::Loaded;
 use sluice_datapath::test_run::XdpAction;
 use sluice_plan::NodePlan;
 
+use super::balancer_node::{self, BACKENDS, Node, VIP_V4 as VIP, VIP_V6, hop, plan};
 use super::frames::*;
 use super::tables::Tables;
-use super::{loaded_with, run, stage};
+use super::{run, stage};
 
-const BALANCER: &str = "10.0.0.100";
-const BACKEND: &str = "10.0.0.1";
-const VIP: &str = "203.0.113.10";
-const BALANCER_V6: &str = "2001:db8:a::1";
-const BACKEND_V6: &str = "2001:db8:b::1";
-const VIP_V6: &str = "2001:db8::10";
-
-fn address(text: &str) -> [u8; 16] {
-    match text.parse().expect("an address") {
-        IpAddr::V4(v4) => v4.to_ipv6_mapped().octets(),
-        IpAddr::V6(v6) => v6.octets(),
-    }
-}
+const BALANCER: &str = balancer_node::BALANCER[0];
+const BALANCER_V6: &str = balancer_node::BALANCER[1];
+const BACKEND: &str = BACKENDS[0];
+const BACKEND_V6: &str = BACKENDS[2];
 
 /// A backend with one filter, which drops port 22 and passes the rest by an entry.
 fn backend() -> Loaded {
-    let plan = Tables::new(&[(EntryAction::Drop, 0), (EntryAction::Pass, 0)])
+    let filtering = Tables::new(&[(EntryAction::Drop, 0), (EntryAction::Pass, 0)])
         .searched(DESTINATION_PORT, &[(0, &[1]), (22, &[0, 1]), (23, &[1])], &[1], &[1])
         .plan();
-    loaded_with(&plan, LoadSpec { decap: peers(), ..LoadSpec::everything(&plan) })
-}
-
-fn peers() -> Vec<DecapPeer> {
-    let peer = |balancer, backend, vip| DecapPeer { balancer, backend: address(backend), vip: address(vip) };
-    vec![
-        peer(address(BALANCER), BACKEND, VIP),
-        peer([0; 16], BACKEND, VIP),
-        peer(address(BALANCER_V6), BACKEND_V6, VIP_V6),
-        peer([0; 16], BACKEND_V6, VIP_V6),
-    ]
+    Node::backend(&NodePlan { filters: filtering.filters, ..plan() }, &[BACKEND, BACKEND_V6]).loaded
 }
 
 fn outer() -> V4 {
@@ -84,9 +64,9 @@ fn any_other_tunnel_is_a_packet_like_any_other() {
         ("another backend", V4 { destination: "10.0.0.2", ..outer() }.frame(&packet), 0),
         ("another VIP", outer().frame(&V4 { destination: "203.0.113.11", ..V4 }.packet(&tcp(1, 22, SYN))), 0),
         ("a fragment", V4 { fragment: MORE_FRAGMENTS, ..outer() }.frame(&packet), 0),
-        ("IPv6 in IPv4", V4 { protocol: 41, ..outer() }.frame(&packet), 0),
+        ("IPv4 labelled as IPv6", V4 { protocol: 41, ..outer() }.frame(&packet), 0),
         ("half an inner header", outer().frame(&packet[..19]), 0),
-        ("an inner packet of version 6", outer().frame(&V6.packet(&tcp(1, 22, SYN))), 0),
+        ("IPv6 labelled as IPv4", outer().frame(&V6.packet(&tcp(1, 22, SYN))), 0),
     ];
     for (name, frame, refused) in cases {
         let before = backend.staged_stat(Stat::DecapRefused).expect("a statistic");
@@ -121,11 +101,11 @@ fn congestion_on_the_way_is_passed_on() {
 
 #[test]
 fn what_comes_out_of_a_tunnel_is_not_balanced_again() {
-    let mut plan: NodePlan = super::balancer::plan();
-    plan.filters = NodePlan::default().filters;
-    let loaded = loaded_with(&plan, LoadSpec { decap: peers(), ..LoadSpec::everything(&plan) });
-    let packet = inner().packet(&tcp(4711, 80, SYN));
-    assert_eq!(run(&loaded, &ethernet(&[], 0x0800, &packet)).verdict, XdpAction::Tx);
+    let Node { loaded, .. } = Node::balancer(&plan(), hop(), &[BACKEND]);
+    let mut packets = (1..100).map(|port| inner().packet(&tcp(port, 80, SYN)));
+    let is_forwarded =
+        |packet: &Vec<u8>| run(&loaded, &ethernet(&[], 0x0800, packet)).verdict == XdpAction::Tx;
+    let packet = packets.find(is_forwarded).expect("a flow of the other backend");
     let outcome = run(&loaded, &outer().frame(&packet));
     assert_eq!((outcome.verdict, outcome.frame_out), (XdpAction::Pass, ethernet(&[], 0x0800, &packet)));
 }

@@ -3,14 +3,14 @@
 use nix::sys::resource::{UsageWho, getrusage};
 use nix::sys::time::TimeValLike;
 use sluice_abi::{
-    Bit, DecapPeer, EntryAction, MAX_BITS, MAX_PATTERNS, MAX_STRAIGHT, Node, PATTERN_BYTES, Pattern,
-    Straight, TREES, WORDS, dimension::*, family, features, kind, leaf, tests,
+    Bit, EntryAction, MAX_BITS, MAX_PATTERNS, MAX_STRAIGHT, Node, PATTERN_BYTES, Pattern, Straight, TREES,
+    WORDS, dimension::*, family, features, kind, leaf, tests,
 };
 use sluice_datapath::ProgramLimits;
 use sluice_datapath::load::{LoadSpec, load};
 use sluice_plan::{LargeTables, NodePlan};
 
-use super::balancer;
+use super::balancer_node;
 use super::tables::Tables;
 
 /// Verified instructions that no plan may exceed: the time of a load is theirs.
@@ -69,11 +69,11 @@ fn plan(entries: usize, continues: bool, intervals: u32, used: impl Fn(usize) ->
             tables = tables.searched(v4, &starts, &[0], &[0]).searched_v6(v6, &starts_v6, &[0]);
         }
     }
-    NodePlan { filters: tables.plan().filters, ..balancer::plan() }
+    NodePlan { filters: tables.plan().filters, ..balancer_node::plan() }
 }
 
 fn verified(plan: &NodePlan) -> u32 {
-    let spec = LoadSpec { decap: vec![DecapPeer::default()], samples: true, ..LoadSpec::everything(plan) };
+    let spec = LoadSpec { samples: true, ..LoadSpec::everything(plan) };
     let loaded = load(plan, &spec).unwrap_or_else(|error| panic!("{error}"));
     let facts = loaded.facts().expect("facts");
     // Far from what an agent refuses, so that other kernels and machines may take more.

@@ -1,17 +1,19 @@
 //! Emits the fast path: header checks, rules and counting. Its conditions for a common packet are those of `ebpf/src/parse/fast.rs`.
 
+mod ending;
+
 use std::collections::BTreeMap;
 use std::mem::offset_of;
 use std::os::fd::RawFd;
 
-use sluice_abi::{Config, Counted, Counter, SAMPLING_MULTIPLIER, Sampling, Stat, features};
+use sluice_abi::{Config, Counted, Sampling};
 
 use super::compare::{self, CONTEXT, DATA_END, FRAME};
 use super::rule::{Action, NETWORK, Rule, Shape, Test};
 use super::sets;
 use crate::load::assembler::Operand::{Constant, Register};
 use crate::load::assembler::{Assembler, Condition, Label, Relation::*};
-use crate::load::instruction::{FRAME as STACK, Instruction, op};
+use crate::load::instruction::{Instruction, op};
 use crate::test_run::XdpAction;
 
 /// Holds the end of the frame, and its length once the headers are checked.
@@ -19,9 +21,6 @@ const LENGTH: u8 = 8;
 /// Offsets in `struct xdp_md`.
 const DATA: i16 = 0;
 const INGRESS: i16 = 12;
-/// Stack offsets of map keys.
-const STATISTIC_KEY: i16 = -8;
-const COUNTER_KEY: i16 = -16;
 /// Test runs arrive on this interface, and need the compiled program's trace.
 const LOOPBACK: u32 = 1;
 const ACK: u32 = 0x10;
@@ -35,6 +34,8 @@ pub struct Symbols {
     pub sets: RawFd,
     /// Positions of the set lookups for IPv4 and IPv6, if the program has them.
     pub set_lookups: [Option<usize>; 2],
+    /// The relocated instructions of `ebpf/src/balance/fast.rs`.
+    pub balancer: Vec<Instruction>,
 }
 
 /// Returns `None` if a rule needs a function that the program lacks.
@@ -172,54 +173,5 @@ impl Emitter<'_> {
         }
         self.code.bind(next);
         Some(())
-    }
-
-    /// Counts the packet and returns. The first rule that needs an ending holds its code, and later rules jump there.
-    fn finish(&mut self, verdict: XdpAction, counter: Option<u32>) {
-        if let Some(index) = counter {
-            self.code.store(4, STACK, COUNTER_KEY, Constant(index));
-        }
-        let key = (verdict as u32, counter.is_some());
-        if let Some(ending) = self.endings.get(&key) {
-            return self.code.jump(*ending);
-        }
-        let (ending, done) = (self.code.label(), self.code.label());
-        self.endings.insert(key, ending);
-        self.code.bind(ending);
-        self.count_unless_sampled();
-        if counter.is_some() {
-            self.code.load_map(1, self.symbols.counters);
-            self.code.look_up(COUNTER_KEY, done);
-            for (field, amount) in
-                [(offset_of!(Counter, packets), Constant(1)), (offset_of!(Counter, bytes), Register(LENGTH))]
-            {
-                self.code.load(8, 1, 0, field as i16);
-                self.code.compute(op::ADD, 1, amount);
-                self.code.store(8, 0, field as i16, Register(1));
-            }
-        }
-        self.code.bind(done);
-        self.code.exit(verdict as u32);
-    }
-
-    /// Counts the packet in the node's statistics, or defers it if `sluice_abi::sampling_hash` chooses it.
-    fn count_unless_sampled(&mut self) {
-        let samples = self.config.features & features::SAMPLING != 0;
-        let statistic = if samples { Stat::SamplePool } else { Stat::Packets };
-        self.code.store(4, STACK, STATISTIC_KEY, Constant(statistic as u32));
-        self.code.load_map(1, self.symbols.statistics);
-        self.code.look_up(STATISTIC_KEY, self.defer);
-        let code = &mut self.code;
-        code.load(8, 1, 0, 0);
-        if samples {
-            code.load_constant(2, SAMPLING_MULTIPLIER);
-            code.compute(op::MUL, 2, Register(1));
-            code.compute(op::MUL, 2, Register(1));
-            code.load_map_value(3, self.symbols.sampling);
-            code.load(8, 3, 3, offset_of!(Sampling, threshold) as i16);
-            code.jump_if(Condition(2, Below, Register(3)), self.defer);
-        }
-        code.compute(op::ADD, 1, Constant(1));
-        code.store(8, 0, 0, Register(1));
     }
 }

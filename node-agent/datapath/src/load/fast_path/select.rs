@@ -1,6 +1,6 @@
 //! Chooses the rules that are worth generating code for.
 
-use sluice_abi::{Config, MAX_STRAIGHT, PROTOCOL_PORTS, features};
+use sluice_abi::{Config, FIRST_PROBE_PORT, GUE_PORT, MAX_STRAIGHT, PROTOCOL_PORTS, features};
 use sluice_plan::NodePlan;
 
 use super::rule::{Action, Rule, Shape, Test};
@@ -17,8 +17,8 @@ const MAX_COST: usize = 160;
 /// because a flood then makes up most of the packets.
 pub fn rules(plan: &NodePlan, spec: &LoadSpec, config: &Config, shape: Shape) -> Option<Vec<Rule>> {
     let mut rules = within_budget(candidates(plan, spec, config, shape));
-    if config.features & (features::BALANCER | features::MARKS) != 0 {
-        // Later stages have work to do on packets that pass.
+    if config.features & features::MARKS != 0 {
+        // The compiled program writes the mark of packets that pass.
         let passing = rules.iter_mut().filter(|(_, rule)| matches!(rule.action, Action::Pass(_)));
         passing.for_each(|(_, rule)| rule.action = Action::Defer);
     }
@@ -29,7 +29,7 @@ pub fn rules(plan: &NodePlan, spec: &LoadSpec, config: &Config, shape: Shape) ->
         rules.truncate(last + 1);
         rules.push((end, Rule::always(Action::Defer)));
     }
-    Some(failsafe_ports(config, shape).into_iter().chain(rules.into_iter().map(|(_, rule)| rule)).collect())
+    Some(special_ports(config, shape).into_iter().chain(rules.into_iter().map(|(_, rule)| rule)).collect())
 }
 
 /// Yields each rule that can match the shape, with the number of its entry. The last one matches everything.
@@ -70,12 +70,14 @@ fn within_budget(candidates: impl Iterator<Item = (usize, Rule)>) -> Vec<(usize,
     rules
 }
 
-/// Defers packets to the ports that the failsafe looks at.
-fn failsafe_ports(config: &Config, shape: Shape) -> Option<Rule> {
+/// Defers packets to the ports that come before the rules: those of the failsafe, of GUE and of health check replies.
+fn special_ports(config: &Config, shape: Shape) -> Option<Rule> {
+    let has_balancer = config.features & features::BALANCER != 0;
     let kept =
         config.failsafe_ports.iter().filter(|kept| kept.protocol == shape.protocol()).map(|kept| kept.port);
-    let mut ports: Vec<u128> =
-        kept.chain(PROTOCOL_PORTS.into_iter().filter(|_| !shape.is_tcp)).map(u128::from).collect();
+    let udp = PROTOCOL_PORTS.into_iter().chain(has_balancer.then_some(GUE_PORT)).filter(|_| !shape.is_tcp);
+    let probes = (FIRST_PROBE_PORT..=u16::MAX).filter(|_| has_balancer);
+    let mut ports: Vec<u128> = kept.chain(udp).chain(probes).map(u128::from).collect();
     ports.sort_unstable();
     ports.dedup();
     let runs = ports.chunk_by(|port, next| port + 1 == *next).map(|run| run[0]..=run[run.len() - 1]);

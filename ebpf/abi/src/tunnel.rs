@@ -1,0 +1,76 @@
+//! The tunnel protocol between balancers and backends, and the packets that the program hands to the agent.
+
+use crate::{Address, Target};
+
+/// The UDP port of GUE (variant 1: the inner packet directly follows the UDP header).
+pub const GUE_PORT: u16 = 6080;
+/// GUE source ports start here. The bits below come from the flow's hash.
+pub const FIRST_GUE_SOURCE_PORT: u16 = 0xc000;
+
+/// A signal in the outer header: the identification field of IPv4, or the low 16 bits of the IPv6 flow label. Signals add no
+/// bytes, and a backend without an agent ignores them. Nodes of different releases exchange them, so the values never change.
+pub mod signal {
+    pub const NONE: u32 = 0;
+    /// To a backend: return the packet unless it belongs to one of your connections or opens one.
+    pub const ASK: u32 = 0x5c10;
+    /// To a balancer: the connection is not the sender's, so try the slot's previous backend.
+    pub const RETURNED: u32 = 0x5c11;
+    /// To a backend: return the packet at once.
+    pub const PING: u32 = 0x5c12;
+    /// The answer to [`PING`].
+    pub const PONG: u32 = 0x5c13;
+    /// The high bits of a flow label that holds a signal. Other flow labels have this bit clear.
+    pub const LABEL: u32 = 0x8_0000;
+
+    #[inline(always)]
+    pub const fn is_signal(value: u32) -> bool {
+        value & !3 == ASK
+    }
+
+    /// Whether a backend sends this signal to a balancer.
+    #[inline(always)]
+    pub const fn is_answer(value: u32) -> bool {
+        value == RETURNED || value == PONG
+    }
+}
+
+/// Health checks use the local ports from here to 65535, above Linux's default ephemeral range.
+pub const FIRST_PROBE_PORT: u16 = 0xf000;
+
+/// A running health check, whose replies the program hands to the agent.
+#[repr(C)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[cfg_attr(feature = "user", derive(bytemuck::Pod, bytemuck::Zeroable))]
+pub struct ProbeKey {
+    pub vip: Address,
+    pub local: Address,
+    /// The local port.
+    pub port: u64,
+}
+
+/// The EtherType under which the agent receives health check replies (IEEE 802 local experimental 1). An IP packet follows.
+pub const PROBE_ETHER_TYPE: u16 = 0x88b5;
+/// The EtherType under which the agent receives packets to fragment (local experimental 2). [`Diverted`] follows.
+pub const FRAGMENT_ETHER_TYPE: u16 = 0x88b6;
+
+/// Precedes an IPv4 packet that is too large for the tunnel and may be fragmented. XDP cannot make two packets out of one.
+#[repr(C)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[cfg_attr(feature = "user", derive(bytemuck::Pod, bytemuck::Zeroable))]
+pub struct Diverted {
+    /// A secret of the node. It proves that the program wrote this header, and not a sender on the network.
+    pub cookie: u64,
+    pub signal: u32,
+    /// The low bits of the flow's hash.
+    pub entropy: u32,
+    pub target: Target,
+}
+
+/// Capacities of the balancer's state. The arrays' are powers of two.
+pub const MAX_CONNECTIONS: u32 = 1 << 17;
+pub const MAX_HANDSHAKES: u32 = 1 << 16;
+pub const MAX_FRAGMENTED: u32 = 1 << 14;
+pub const MAX_PROBES: u32 = 1 << 14;
+
+/// The result of the balancer's fast path for a packet that it left untouched for the full program. No XDP action has this value.
+pub const DEFER: u32 = 0xff;

@@ -1,0 +1,79 @@
+//! Finds the flow of packets that do not show it in their own ports: ICMP errors and fragments.
+
+use core::ptr::{read_volatile, write_volatile};
+
+use aya_ebpf::bindings::xdp_md;
+use sluice_abi::{MAX_FRAGMENTED, features, kind};
+
+use super::hash::Flow;
+use crate::constants::{enabled, limit_seed};
+use crate::established::icmp_error;
+use crate::frame::{Access, Frame};
+use crate::maps::FRAGMENTS;
+use crate::packet::{Packet, SPECIAL, protocol};
+
+const FRAGMENT_HEADER: u8 = 44;
+
+/// Rewrites the parsed packet to look like one that the flow's client sent. Returns 0 if it has no flow. Filters have already run.
+#[unsafe(no_mangle)]
+#[inline(never)]
+pub extern "C" fn identify_flow(context: *mut xdp_md, packet: *mut Packet) -> u32 {
+    // SAFETY: the caller's packet, or null in the verifier's eyes.
+    let Some(packet) = (unsafe { packet.as_mut() }) else { return 0 };
+    // Older kernels verify this function whether it is called or not.
+    if !enabled(features::BALANCER) {
+        return 0;
+    }
+    let frame = Frame::new(context).by(Access::Helper);
+    let found = if packet.fragment == kind::WHOLE { quoted(frame, packet) } else { fragment(frame, packet) };
+    found.is_some() as u32
+}
+
+/// An ICMP error must reach the backend whose packet it quotes, for example to lower the path MTU.
+#[inline(always)]
+fn quoted(frame: Frame, packet: &mut Packet) -> Option<()> {
+    if packet.icmp & SPECIAL != 0 {
+        return None;
+    }
+    let connection = icmp_error::connection(frame, packet)?;
+    (packet.protocol, packet.source) = (connection.protocol, connection.remote);
+    (packet.source_port, packet.destination_port) =
+        (connection.remote_port as u32, connection.local_port as u32);
+    Some(())
+}
+
+/// The first fragment leaves its ports in a table for the later ones. An entry is a 32-bit fingerprint and both ports.
+#[inline(always)]
+fn fragment(frame: Frame, packet: &mut Packet) -> Option<()> {
+    if packet.protocol != protocol::TCP && packet.protocol != protocol::UDP
+        || packet.fragment == kind::FIRST_TINY
+    {
+        return None;
+    }
+    let datagram =
+        (identification(frame, packet)? as u64) << 32 | (packet.staged << 8 | packet.protocol) as u64;
+    let hash = Flow::of(packet).hash(datagram ^ limit_seed());
+    let (entry, fingerprint) = (FRAGMENTS.get_ptr_mut(hash as u32 % MAX_FRAGMENTED)?, hash >> 32 | 1);
+    if packet.fragment == kind::FIRST {
+        let ports = packet.source_port << 16 | packet.destination_port;
+        // SAFETY: an aligned word, which other CPUs may overwrite.
+        unsafe { write_volatile(entry, fingerprint << 32 | ports as u64) };
+        return Some(());
+    }
+    // SAFETY: as above.
+    let entry = unsafe { read_volatile(entry) };
+    (entry >> 32 == fingerprint).then(|| {
+        (packet.source_port, packet.destination_port) = ((entry >> 16) as u16 as u32, entry as u16 as u32);
+    })
+}
+
+/// In IPv6 the fragment header must be the first extension header.
+#[inline(always)]
+fn identification(frame: Frame, packet: &Packet) -> Option<u32> {
+    let network = packet.network as usize & 0x1f;
+    if !packet.is_v6() {
+        return frame.read::<u16>(network + 4).map(u32::from);
+    }
+    (frame.read::<u8>(network + 6)? == FRAGMENT_HEADER).then_some(())?;
+    frame.read(network + 44)
+}

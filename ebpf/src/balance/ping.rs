@@ -1,0 +1,77 @@
+//! Answers ping to a VIP, and turns a frame around for other replies.
+
+use aya_ebpf::bindings::xdp_action::{XDP_DROP, XDP_TX};
+use aya_ebpf::bindings::xdp_md;
+use sluice_abi::{features, kind};
+
+use crate::constants::enabled;
+use crate::frame::{Access, Frame};
+use crate::packet::{Packet, protocol};
+use crate::tunnel::headers::{checksum, ipv4, ipv6_start};
+
+/// Values of [`Packet::icmp`].
+const REQUEST_V4: u32 = 8 << 8;
+const REQUEST_V6: u32 = 0x1_0000 | 128 << 8;
+
+/// Whether the packet is a whole echo request without IP options or extension headers.
+#[inline(always)]
+pub fn is_request(packet: &Packet) -> bool {
+    let (request, header) = if packet.is_v6() { (REQUEST_V6, 40) } else { (REQUEST_V4, 20) };
+    packet.icmp == request
+        && packet.transport == packet.network + header
+        && packet.fragment == kind::WHOLE
+        && packet.malformed == 0
+}
+
+/// Turns an echo request into its reply, and returns the verdict.
+#[unsafe(no_mangle)]
+#[inline(never)]
+pub extern "C" fn answer_ping(context: *mut xdp_md, packet: *const Packet) -> u32 {
+    // SAFETY: the caller's packet, or null in the verifier's eyes.
+    let Some(packet) = (unsafe { packet.as_ref() }) else { return XDP_DROP };
+    // Older kernels verify this function whether it is called or not.
+    if !enabled(features::BALANCER) {
+        return XDP_DROP;
+    }
+    reply(Frame::new(context).by(Access::Helper), packet).map_or(XDP_DROP, |()| XDP_TX)
+}
+
+#[inline(always)]
+fn reply(frame: Frame, packet: &Packet) -> Option<()> {
+    let (network, transport) = (packet.network as usize & 0x1f, packet.transport as usize & 0x7f);
+    let reply_type = if packet.is_v6() {
+        frame.write(network, ipv6_reply(packet, packet.end - packet.transport))?;
+        129
+    } else {
+        frame.write(network, ipv4_reply(packet, frame.read(network)?, frame.read(network + 4)?))?;
+        0
+    };
+    // Only the type changes. Swapping the addresses leaves the sum of IPv6's pseudo-header the same (RFC 1624).
+    let request = frame.read::<u32>(transport)?;
+    let sum = (!request >> 16) + (!request & 0xffff) + reply_type;
+    frame.write(transport, reply_type | checksum(sum as u64) << 16)?;
+    swap_macs(frame)
+}
+
+/// Returns the header of an ICMP packet from the VIP to the packet's sender.
+#[inline(always)]
+pub fn ipv4_reply(packet: &Packet, first: u32, second: u32) -> [u32; 5] {
+    ipv4(
+        first,
+        second,
+        protocol::ICMP,
+        [packet.destination[1], packet.source[1]].map(|low| (low as u32).to_be()),
+    )
+}
+
+#[inline(always)]
+pub fn ipv6_reply(packet: &Packet, payload: u32) -> [u64; 5] {
+    let (from, to) = (packet.destination.map(u64::to_be), packet.source.map(u64::to_be));
+    [ipv6_start(0, payload, protocol::ICMPV6), from[0], from[1], to[0], to[1]]
+}
+
+#[inline(always)]
+pub fn swap_macs(frame: Frame) -> Option<()> {
+    let [a, b, c, d, e, f] = frame.read::<[u16; 6]>(0)?;
+    frame.write(0, [d, e, f, a, b, c])
+}

@@ -1,0 +1,36 @@
+//! Per-CPU memory of the balancer, for data that does not fit the stack or that outlives a packet.
+
+use aya_ebpf::helpers::generated::bpf_ktime_get_ns;
+use sluice_abi::Target;
+
+/// ICMP errors are limited per hash of the client's address, so that one sender cannot use up everybody's share.
+pub const ICMP_BUCKETS: usize = 64;
+
+#[repr(C)]
+pub struct Scratch {
+    /// The way back to the sender of the current tunnel packet, if that packet has a signal.
+    pub sender: Target,
+    pub icmp: [RateLimit; ICMP_BUCKETS],
+    pub fragmenting: RateLimit,
+    pub words: [u32; 44],
+}
+
+/// A token bucket, stored as the time in nanoseconds at which it is full again.
+#[repr(transparent)]
+pub struct RateLimit(u64);
+
+impl RateLimit {
+    /// Takes one token. Returns false if there is none.
+    #[inline(always)]
+    pub fn take(&mut self, per_second: u64, burst: u64) -> bool {
+        // SAFETY: a helper without arguments.
+        let now = unsafe { bpf_ktime_get_ns() };
+        let cost = 1_000_000_000 / per_second;
+        let full_at = self.0.max(now) + cost;
+        let is_allowed = full_at - now <= burst * cost;
+        if is_allowed {
+            self.0 = full_at;
+        }
+        is_allowed
+    }
+}

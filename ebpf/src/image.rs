@@ -1,0 +1,88 @@
+//! Lookups in the balancer image, whose layout is in `ebpf/abi/src/balance.rs`. None of them calls a helper.
+
+use sluice_abi::{AddressEntry, AddressTable, IMAGE_SLACK, ImageHeader, MAX_SERVICES, Service, Target};
+
+use crate::barrier::opaque;
+use crate::constants::image_mask;
+use crate::maps::IMAGE;
+
+#[derive(Clone, Copy)]
+pub struct Image(*const u8);
+
+impl Image {
+    #[inline(always)]
+    pub fn current() -> Option<Image> {
+        IMAGE.get(0)?.get_ptr(0).map(|first| Image(first.cast()))
+    }
+
+    #[inline(always)]
+    pub fn header(self) -> &'static ImageHeader {
+        // SAFETY: every image begins with its header.
+        unsafe { &*self.0.cast() }
+    }
+
+    /// Returns the roles of an address at the end of a tunnel, or 0.
+    #[inline(always)]
+    pub fn peer(self, address: [u64; 2]) -> u32 {
+        self.find(&self.header().peers, address).map_or(0, |entry| entry.roles)
+    }
+
+    #[inline(always)]
+    pub fn vip(self, address: [u64; 2]) -> Option<&'static AddressEntry> {
+        self.find(&self.header().vips, address).filter(|entry| entry.roles != 0)
+    }
+
+    /// A binary search whose steps have no branch on the packet, so that the verifier walks it once.
+    #[inline(always)]
+    pub fn service(self, vip: &AddressEntry, protocol: u32, port: u32) -> Option<&'static Service> {
+        let (wanted, mut position) = (protocol << 16 | port, 0);
+        if vip.service_count > 1 {
+            for bit in (0..MAX_SERVICES.ilog2()).rev() {
+                if vip.service_count >> bit > 1 {
+                    let first = self.at::<Service>(vip.services, position + (1 << bit)).first;
+                    position +=
+                        ((opaque((wanted as u64).wrapping_sub(first as u64)) >> 63) as u32 ^ 1) << bit;
+                }
+            }
+        }
+        Some(self.at::<Service>(vip.services, position))
+            .filter(|service| wanted.wrapping_sub(service.first) <= service.span as u32)
+    }
+
+    /// Returns the flow's ring slot as its current target and the position of its previous ones.
+    #[inline(always)]
+    pub fn slot(self, service: &Service, hash: u64) -> (u16, u32) {
+        let slot = *self.at::<u32>(service.ring, (hash >> 32) as u32 & service.mask);
+        (slot as u16, slot >> 16)
+    }
+
+    #[inline(always)]
+    pub fn previous(self, service: &Service, position: u32) -> u64 {
+        *self.at(service.previous, position)
+    }
+
+    #[inline(always)]
+    pub fn target(self, service: &Service, number: u16) -> &'static Target {
+        self.at(service.targets, number as u32)
+    }
+
+    #[inline(always)]
+    fn find(self, table: &AddressTable, address: [u64; 2]) -> Option<&'static AddressEntry> {
+        let [first, second] = table.positions(address);
+        let holds = |entry: &AddressEntry| entry.address[1] == address[1] && entry.address[0] == address[0];
+        let entry = self.at::<AddressEntry>(table.offset, first);
+        if holds(entry) {
+            return Some(entry);
+        }
+        Some(self.at::<AddressEntry>(table.offset, second)).filter(|entry| holds(entry))
+    }
+
+    /// Returns an element of the array at `offset`. The mask proves to the verifier that it is inside the image.
+    #[inline(always)]
+    fn at<T>(self, offset: u32, index: u32) -> &'static T {
+        const { assert!(size_of::<T>() <= IMAGE_SLACK as usize) };
+        let place = opaque((offset as u64 + index as u64 * size_of::<T>() as u64) & image_mask());
+        // SAFETY: the loader made the value as long as the mask and the slack, and nobody changes it.
+        unsafe { &*self.0.add(place as usize).cast() }
+    }
+}

@@ -1,0 +1,7 @@
+//! The tunnels between balancers and backends: IP in IP (RFC 2003, 2473, 4213) and GUE, in either IP family.
+
+pub mod decapsulate;
+pub mod encapsulate;
+pub mod headers;
+pub mod probe;
+mod shift;

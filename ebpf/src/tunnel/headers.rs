@@ -1,0 +1,124 @@
+//! Builds outer headers as words in network byte order, and edits the inner header.
+
+use sluice_abi::{Address, FIRST_GUE_SOURCE_PORT, GUE_PORT, Target, signal, target};
+
+use crate::packet::{ether_type, protocol};
+
+pub const ETHERNET: usize = 14;
+const HOP_LIMIT: u32 = 64;
+/// The flags field of IPv4 with "don't fragment", as the high half of a little-endian word.
+const DONT_FRAGMENT: u32 = 0x40 << 16;
+
+/// What the outer headers depend on, beside the target.
+#[derive(Clone, Copy)]
+pub struct Inner {
+    pub is_v6: bool,
+    /// Bytes of the inner IP packet.
+    pub size: u32,
+    /// DSCP and ECN. Both are copied to the outer header (RFC 6040, normal mode).
+    pub class: u32,
+    /// Bits of the flow's hash, by which routers and NICs spread the tunnel's flows.
+    pub entropy: u32,
+    pub signal: u32,
+}
+
+impl Inner {
+    #[inline(always)]
+    fn protocol(&self, target: &Target) -> u32 {
+        match (target.flags & target::GUE != 0, self.is_v6) {
+            (true, _) => protocol::UDP,
+            (false, true) => protocol::IPV6,
+            (false, false) => protocol::IPIP,
+        }
+    }
+
+    /// The header is never fragmented, so its identification field is free for the signal (RFC 6864).
+    #[inline(always)]
+    pub fn ipv4(&self, target: &Target) -> [u32; 5] {
+        ipv4(
+            0x45 | self.class << 8 | swapped(self.size + target.overhead()) << 16,
+            swapped(self.signal) | DONT_FRAGMENT,
+            self.protocol(target),
+            [words(&target.hop.source)[1], words(&target.address)[1]].map(|low| (low >> 32) as u32),
+        )
+    }
+
+    #[inline(always)]
+    pub fn ipv6(&self, target: &Target) -> [u64; 5] {
+        let label = if self.signal == signal::NONE {
+            self.entropy % signal::LABEL
+        } else {
+            signal::LABEL | self.signal
+        };
+        let first =
+            ipv6_start(self.class << 20 | label, self.size + target.overhead() - 40, self.protocol(target));
+        let (source, destination) = (words(&target.hop.source), words(&target.address));
+        [first, source[0], source[1], destination[0], destination[1]]
+    }
+
+    /// The checksum is zero, which tunnels may use over IPv6 too (RFC 6935).
+    #[inline(always)]
+    pub fn udp(&self) -> u64 {
+        let source = FIRST_GUE_SOURCE_PORT as u32 | self.entropy & 0xffff;
+        (swapped(source) | swapped(GUE_PORT as u32) << 16) as u64 | (swapped(self.size + 8) as u64) << 32
+    }
+}
+
+/// Completes an IPv4 header from its first two words.
+#[inline(always)]
+pub fn ipv4(first: u32, second: u32, protocol: u32, [source, destination]: [u32; 2]) -> [u32; 5] {
+    let third = HOP_LIMIT | protocol << 8;
+    let sum = first as u64 + second as u64 + third as u64 + source as u64 + destination as u64;
+    [first, second, third | checksum(sum) << 16, source, destination]
+}
+
+/// Returns the first eight bytes of an IPv6 header.
+#[inline(always)]
+pub fn ipv6_start(class_and_label: u32, payload: u32, next_header: u32) -> u64 {
+    let high = (6 << 28 | class_and_label) as u64;
+    (high << 32 | (payload << 16 | next_header << 8 | HOP_LIMIT) as u64).to_be()
+}
+
+/// Folds a sum of words into an Internet checksum (RFC 1071), in the byte order of the words.
+#[inline(always)]
+pub fn checksum(sum: u64) -> u32 {
+    let sum = (sum & 0xffff) + (sum >> 16);
+    let sum = (sum & 0xffff) + (sum >> 16);
+    !(sum + (sum >> 16)) as u32 & 0xffff
+}
+
+/// Returns the MAC addresses of the outer frame as two numbers, because the compiler would copy an array byte by byte.
+#[inline(always)]
+pub fn macs(target: &Target) -> (u64, u32) {
+    let macs = (&raw const target.hop).cast::<u8>().wrapping_add(size_of::<Address>());
+    // SAFETY: both addresses follow the source address of the next hop.
+    unsafe { (macs.cast::<u64>().read_unaligned(), macs.add(8).cast::<u32>().read_unaligned()) }
+}
+
+/// Returns an EtherType in network byte order.
+#[inline(always)]
+pub fn ether_type_of(is_v6: bool) -> u16 {
+    (if is_v6 { ether_type::IPV6 } else { ether_type::IPV4 } as u16).to_be()
+}
+
+/// Decrements the TTL in the third word of an IPv4 header, and updates the checksum (RFC 1624).
+#[inline(always)]
+pub fn decrement_ttl(word: u32) -> u32 {
+    let word = u32::from_be(word);
+    let sum = (word & 0xffff) + 0x0100;
+    ((word & !0xffff).wrapping_sub(1 << 24) | (sum + (sum >= 0xffff) as u32) & 0xffff).to_be()
+}
+
+/// Swaps the bytes of a 16-bit number.
+#[inline(always)]
+pub fn swapped(number: u32) -> u32 {
+    const { assert!(cfg!(target_endian = "little")) };
+    (number as u16).to_be() as u32
+}
+
+/// Returns the bytes of an address as two words.
+#[inline(always)]
+pub fn words(address: &Address) -> [u64; 2] {
+    // SAFETY: both types are 16 plain bytes.
+    unsafe { address.as_ptr().cast::<[u64; 2]>().read_unaligned() }
+}

@@ -1,0 +1,66 @@
+//! Handles health check packets, before any filter.
+//!
+//! A check connects to the VIP through the tunnel from a TCP stack inside the agent. The kernel has no socket for the replies, and
+//! would reset the connection. The program therefore gives them an EtherType that only the agent listens to.
+
+use aya_ebpf::bindings::xdp_action::{XDP_ABORTED, XDP_DROP, XDP_PASS};
+use aya_ebpf::bindings::xdp_md;
+use sluice_abi::{FIRST_PROBE_PORT, PROBE_ETHER_TYPE, ProbeKey, features, signal};
+
+use super::encapsulate::encapsulate;
+use crate::constants::enabled;
+use crate::frame::{Access, Frame};
+use crate::maps::{PROBES, SCRATCH};
+use crate::packet::{Packet, protocol};
+
+/// The result of [`handle_probe`] for other packets.
+pub const NO_PROBE: u32 = XDP_ABORTED;
+
+#[inline(always)]
+pub fn may_be_probe(packet: &Packet) -> bool {
+    packet.decapsulated >= signal::PING || packet.destination_port >> 12 == FIRST_PROBE_PORT as u32 >> 12
+}
+
+/// Answers a ping, or hands a reply to the agent. Returns the verdict.
+#[unsafe(no_mangle)]
+#[inline(never)]
+pub extern "C" fn handle_probe(context: *mut xdp_md, packet: *const Packet) -> u32 {
+    // SAFETY: the caller's packet, or null in the verifier's eyes.
+    let Some(packet) = (unsafe { packet.as_ref() }) else { return NO_PROBE };
+    // Older kernels verify this function whether it is called or not.
+    if !enabled(features::BALANCER) {
+        return NO_PROBE;
+    }
+    if packet.decapsulated == signal::PING {
+        return answer(context, packet).unwrap_or(XDP_DROP);
+    }
+    let is_pong = packet.decapsulated == signal::PONG;
+    if is_running(packet, is_pong).is_none() {
+        return if is_pong { XDP_DROP } else { NO_PROBE };
+    }
+    let ether_type = (packet.network as usize).wrapping_sub(2) & 0x1f;
+    let written = Frame::new(context).by(Access::Helper).write(ether_type, PROBE_ETHER_TYPE.to_be());
+    written.map_or(XDP_DROP, |()| XDP_PASS)
+}
+
+#[inline(always)]
+fn answer(context: *mut xdp_md, packet: &Packet) -> Option<u32> {
+    let sender = &SCRATCH.get(0).filter(|_| packet.malformed == 0)?.sender;
+    Some(encapsulate(context, packet, sender, packet.source_port, signal::PONG))
+        .filter(|verdict| *verdict != XDP_ABORTED)
+}
+
+/// A pong carries the check's own packet, and a reply comes from the VIP.
+#[inline(always)]
+fn is_running(packet: &Packet, is_pong: bool) -> Option<()> {
+    if packet.protocol != protocol::TCP && packet.protocol != protocol::UDP {
+        return None;
+    }
+    let (vip, local, port) = if is_pong {
+        (packet.destination, packet.source, packet.source_port)
+    } else {
+        (packet.source, packet.destination, packet.destination_port)
+    };
+    let key = ProbeKey { vip: packet.key(vip)?, local: packet.key(local)?, port: port as u64 };
+    PROBES.get_ptr(&key).map(drop)
+}

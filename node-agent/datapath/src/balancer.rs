@@ -1,0 +1,8 @@
+//! Builds the balancer image from a plan and the node's next hops, and puts it into the kernel.
+
+mod address_table;
+mod image;
+mod kernel_image;
+
+pub use image::{BalancerSlots, Image, Site};
+pub use kernel_image::{IMAGE, KernelImage, capacity_for, new_outer_map};

@@ -1,0 +1,230 @@
+//! Lays out the balancer image of one interface. `ebpf/abi/src/balance.rs` describes the format. No I/O.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+
+use bytemuck::Pod;
+use sluice_abi::{
+    AddressEntry, AddressTable, BALANCER_WORDS, HopState, ImageHeader, MAX_PREVIOUS, NO_BACKEND, NextHop,
+    Service, Target, Vip, VipKey, role, target,
+};
+use sluice_plan::{BalancerPart, Balancers};
+
+use super::address_table;
+use crate::addresses::address_bytes;
+
+/// Elements start on a cache line.
+const ALIGNMENT: usize = 64;
+
+/// What the node adds to the plan.
+#[derive(Clone, Debug, Default)]
+pub struct Site {
+    /// This node's own addresses that are not VIPs.
+    pub addresses: BTreeSet<IpAddr>,
+    /// By backend. A backend without one is unresolved.
+    pub next_hops: BTreeMap<IpAddr, NextHop>,
+}
+
+/// The counter slots of a plan's balancers, in the order of [`CounterNames`](crate::CounterNames).
+#[derive(Clone, Debug, Default)]
+pub struct BalancerSlots {
+    pub vips: Vec<u32>,
+    pub targets: Vec<u32>,
+    pub addresses: Vec<u32>,
+}
+
+impl BalancerSlots {
+    pub fn all(&self) -> impl Iterator<Item = u32> {
+        self.vips.iter().chain(&self.targets).chain(&self.addresses).copied()
+    }
+}
+
+pub struct Image<'a> {
+    plan: &'a Balancers,
+    site: &'a Site,
+    slots: &'a BalancerSlots,
+    bytes: Vec<u8>,
+    /// Each VIP with its counter slot and its services.
+    vips: BTreeMap<IpAddr, (u32, Vec<Service>)>,
+    peers: BTreeMap<IpAddr, AddressEntry>,
+}
+
+/// One port of one VIP, with its positions in the plan.
+struct Port<'a> {
+    part: &'a BalancerPart,
+    /// Within the part, and among the VIPs of all parts.
+    position: (u32, usize),
+    /// The backends, each with its position among the targets of all parts.
+    targets: Vec<(IpAddr, usize)>,
+}
+
+impl<'a> Image<'a> {
+    /// Returns the image of an interface that balances the parts in `mask`. The plan must have been validated.
+    pub fn build(
+        plan: &'a Balancers,
+        mask: &[u64; BALANCER_WORDS],
+        slots: &'a BalancerSlots,
+        site: &'a Site,
+        cookie: u64,
+    ) -> Vec<u8> {
+        let bytes = vec![0; size_of::<ImageHeader>()];
+        let mut image = Image { plan, site, slots, bytes, vips: BTreeMap::new(), peers: BTreeMap::new() };
+        let entries = plan.tables.vips.chunks_exact(size_of::<VipKey>() + size_of::<Vip>());
+        let entries = entries.map(|entry| bytemuck::pod_read_unaligned::<Vip>(&entry[size_of::<VipKey>()..]));
+        let rings: BTreeMap<usize, Vip> = entries.map(|vip| (vip.slot as usize, vip)).collect();
+        let (mut first_vip, mut first_target, mut address_slots) = (0, 0, slots.addresses.iter().copied());
+        for (position, part) in plan.parts.iter().enumerate() {
+            let balances = mask[position / 64] >> (position % 64) & 1 == 1;
+            let address_slots: BTreeMap<IpAddr, u32> =
+                part.addresses().into_iter().zip(&mut address_slots).collect();
+            for port in ports(part, first_vip, first_target) {
+                let ring = rings.get(&port.position.1).filter(|_| balances);
+                image.add_port(&port, ring, &address_slots);
+            }
+            (first_vip, first_target) = (first_vip + part.vips.len(), first_target + part.targets.len());
+        }
+        image.finish(cookie)
+    }
+
+    /// Adds a port if the interface balances it or the node is one of its backends.
+    fn add_port(&mut self, port: &Port, ring: Option<&Vip>, address_slots: &BTreeMap<IpAddr, u32>) {
+        let own = port
+            .targets
+            .iter()
+            .map(|(backend, _)| *backend)
+            .filter(|backend| self.site.addresses.contains(backend));
+        let own: Vec<IpAddr> = own.collect();
+        let roles = flag(ring.is_some(), role::BALANCED) | flag(!own.is_empty(), role::SERVED);
+        if roles == 0 {
+            return;
+        }
+        own.into_iter().for_each(|address| self.add_peer(address, role::OWN));
+        let (vip, settings) = (&port.part.vips[port.position.0 as usize], &port.part.settings);
+        let mut service = Service {
+            first: u32::from(vip.protocol) << 16 | u32::from(vip.port),
+            span: settings.end_port(port.position.0).map_or(0, |last| last.saturating_sub(vip.port)),
+            slot: self.slots.vips[port.position.1] as u16,
+            roles: roles | flag(settings.has_client_affinity, role::AFFINITY),
+            ..Service::default()
+        };
+        if let Some(ring) = ring {
+            let (slots, previous) = self.ring(port, ring);
+            let targets: Vec<Target> = port
+                .targets
+                .iter()
+                .map(|(backend, index)| self.target(port.part, *backend, *index))
+                .collect();
+            service.mask = ring.mask;
+            (service.ring, service.previous, service.targets) =
+                (self.append(&slots), self.append(&previous), self.append(&targets));
+        }
+        let slot = address_slots.get(&vip.address).copied().unwrap_or(0);
+        self.vips.entry(vip.address).or_insert((slot, Vec::new())).1.push(service);
+    }
+
+    /// Returns the ring's slots and the lists of previous targets that they refer to.
+    fn ring(&self, port: &Port, ring: &Vip) -> (Vec<u32>, Vec<u64>) {
+        let mut numbers = vec![NO_BACKEND; port.targets.last().map_or(0, |(_, index)| index + 1)];
+        (0..).zip(&port.targets).for_each(|(number, (_, index))| numbers[*index] = number);
+        let start = ring.ring as usize * size_of::<u32>();
+        let (planned, _) = self.plan.tables.ring[start..].as_chunks();
+        let number =
+            |slot: &[u8; 4]| numbers.get(u32::from_ne_bytes(*slot) as usize).copied().unwrap_or(NO_BACKEND);
+        let mut slots: Vec<u32> =
+            planned[..=ring.mask as usize].iter().map(|slot| number(slot).into()).collect();
+
+        let by_address: BTreeMap<IpAddr, u16> =
+            port.targets.iter().map(|(backend, _)| *backend).zip(0..).collect();
+        let (mut lists, mut positions) = (vec![u64::MAX], BTreeMap::new());
+        for drain in port.part.settings.drains.iter().filter(|drain| drain.vip == port.position.0) {
+            let previous =
+                drain.previous.iter().take(MAX_PREVIOUS).filter_map(|backend| by_address.get(backend));
+            let list = previous.rfold(u64::MAX, |older, number| older << 16 | u64::from(*number));
+            let position = *positions.entry(list).or_insert_with(|| {
+                lists.push(list);
+                lists.len() - 1
+            });
+            let Ok(position) = u16::try_from(position) else { continue };
+            for slot in &drain.slots {
+                slots[(*slot & ring.mask) as usize] |= u32::from(position) << 16;
+            }
+        }
+        (slots, lists)
+    }
+
+    fn target(&mut self, part: &BalancerPart, backend: IpAddr, index: usize) -> Target {
+        let hop = if self.site.addresses.contains(&backend) {
+            NextHop { state: HopState::Local as u8, ..NextHop::default() }
+        } else {
+            self.site.next_hops.get(&backend).copied().unwrap_or_default()
+        };
+        if hop.state == HopState::Resolved as u8 {
+            self.add_peer(backend, role::BACKEND);
+            self.add_peer(IpAddr::from(hop.source), role::OWN);
+        }
+        let flags = flag(backend.is_ipv6(), target::IPV6)
+            | flag(part.settings.is_gue, target::GUE)
+            | flag(part.settings.agents.binary_search(&backend).is_ok(), target::RETURNS);
+        Target {
+            address: address_bytes(backend),
+            hop,
+            flags,
+            slot: self.slots.targets[index] as u16,
+            index: index as u16,
+        }
+    }
+
+    fn add_peer(&mut self, address: IpAddr, role: u32) {
+        self.peers.entry(address.to_canonical()).or_default().roles |= role;
+    }
+
+    fn vip(&mut self, slot: u32, mut services: Vec<Service>) -> AddressEntry {
+        services.sort_by_key(|service| service.first);
+        services.resize(services.len().next_power_of_two(), services.last().copied().unwrap_or_default());
+        let roles = services.iter().fold(0, |roles, service| roles | service.roles);
+        AddressEntry {
+            address: [0; 2],
+            roles,
+            services: self.append(&services),
+            service_count: services.len() as u32,
+            slot,
+        }
+    }
+
+    fn finish(mut self, cookie: u64) -> Vec<u8> {
+        self.plan.balancer_nodes.iter().for_each(|node| self.add_peer(*node, role::BALANCER));
+        let vips = std::mem::take(&mut self.vips).into_iter();
+        let vips = vips.map(|(address, (slot, services))| (address, self.vip(slot, services))).collect();
+        let [vips, peers] = [address_table::build(&vips), address_table::build(&self.peers)]
+            .map(|(table, entries)| AddressTable { offset: self.append(&entries), ..table });
+        self.bytes[..size_of::<ImageHeader>()].copy_from_slice(bytemuck::bytes_of(&ImageHeader {
+            vips,
+            peers,
+            cookie,
+        }));
+        self.bytes
+    }
+
+    /// Returns the offset of the elements.
+    fn append<T: Pod>(&mut self, elements: &[T]) -> u32 {
+        let offset = self.bytes.len().next_multiple_of(ALIGNMENT);
+        self.bytes.resize(offset, 0);
+        self.bytes.extend_from_slice(bytemuck::cast_slice(elements));
+        offset as u32
+    }
+}
+
+fn ports(part: &BalancerPart, first_vip: usize, first_target: usize) -> Vec<Port<'_>> {
+    let port = |vip: usize| Port { part, position: (vip as u32, first_vip + vip), targets: Vec::new() };
+    let mut ports: Vec<Port> = (0..part.vips.len()).map(port).collect();
+    for (index, target) in (first_target..).zip(&part.targets) {
+        if let Some(port) = ports.get_mut(target.vip as usize) {
+            port.targets.push((target.backend, index));
+        }
+    }
+    ports
+}
+
+fn flag(is_set: bool, bit: u32) -> u32 {
+    if is_set { bit } else { 0 }
+}

@@ -1,0 +1,61 @@
+//! The room that a program needs for its balancer image, and the image of a program that only runs test packets.
+
+use sluice_abi::{BALANCER_WORDS, HopState, NextHop};
+use sluice_plan::{BalancerPart, NodePlan};
+
+use super::constants::Counts;
+use super::{LoadError, LoadSpec, Loaded};
+use crate::balancer::{BalancerSlots, IMAGE, Image, KernelImage, Site};
+
+/// The least that a program must have room for. The loader adds some to spare.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ImageNeeds {
+    pub bytes: u32,
+    /// One more than the highest counter slot.
+    pub slots: u32,
+}
+
+impl ImageNeeds {
+    pub(crate) fn of(image: &[u8], slots: &BalancerSlots) -> ImageNeeds {
+        ImageNeeds { bytes: image.len() as u32, slots: slots.all().max().map_or(0, |last| last + 1) }
+    }
+
+    pub(super) fn for_tests(plan: &NodePlan) -> Option<ImageNeeds> {
+        (!plan.balancers.parts.is_empty()).then(|| {
+            let slots = numbered_slots(plan);
+            ImageNeeds::of(
+                &Image::build(&plan.balancers, &[u64::MAX; BALANCER_WORDS], &slots, &test_site(plan), 0),
+                &slots,
+            )
+        })
+    }
+}
+
+impl Loaded {
+    /// Replaces the image of a program with private maps. Such a program starts with a next hop without limits for each backend.
+    pub fn put_balancers(&self, plan: &NodePlan, spec: &LoadSpec, site: &Site) -> Result<(), LoadError> {
+        let slots = numbered_slots(plan);
+        let bytes = Image::build(&plan.balancers, &spec.balancers, &slots, site, 0);
+        let outer = self.map_fd(IMAGE)?;
+        let installed = KernelImage::new(&bytes, slots, self.config()).and_then(|image| image.install(outer));
+        installed.map_err(|source| LoadError::Map { name: IMAGE.into(), action: "write", source })
+    }
+}
+
+pub(super) fn test_site(plan: &NodePlan) -> Site {
+    let hop = NextHop { mtu: u16::MAX, state: HopState::Resolved as u8, ..NextHop::default() };
+    let targets = plan.balancers.parts.iter().flat_map(|part| &part.targets);
+    Site { next_hops: targets.map(|target| (target.backend, hop)).collect(), ..Site::default() }
+}
+
+fn numbered_slots(plan: &NodePlan) -> BalancerSlots {
+    let mut slots = Counts::of(plan).entries as u32..;
+    let mut take = |count: fn(&BalancerPart) -> usize| {
+        slots.by_ref().take(plan.balancers.parts.iter().map(count).sum()).collect()
+    };
+    BalancerSlots {
+        vips: take(|part| part.vips.len()),
+        targets: take(|part| part.targets.len()),
+        addresses: take(|part| part.addresses().len()),
+    }
+}

@@ -1,0 +1,98 @@
+//! Packet sockets, through which the agent receives the packets that the program hands to it, and sends whole frames.
+
+use std::io;
+use std::os::fd::{AsRawFd, FromRawFd, OwnedFd, RawFd};
+
+/// A non-blocking socket on all interfaces. It needs `CAP_NET_RAW`.
+#[derive(Debug)]
+pub struct PacketSocket(OwnedFd);
+
+/// A frame that [`PacketSocket::receive`] copied, from its Ethernet header on.
+#[derive(Clone, Copy, Debug)]
+pub struct Received {
+    pub length: usize,
+    /// For a frame in a VLAN, bond or bridge, the upper device. A VLAN tag is removed.
+    pub ifindex: u32,
+}
+
+impl PacketSocket {
+    /// Opens a socket that receives incoming frames of one EtherType, or none for 0. Sent frames bypass tc and netfilter, as
+    /// those of XDP do.
+    pub fn open(ether_type: u16) -> io::Result<PacketSocket> {
+        let kind = libc::SOCK_RAW | libc::SOCK_NONBLOCK | libc::SOCK_CLOEXEC;
+        // SAFETY: a system call on numbers.
+        let fd = check(unsafe { libc::socket(libc::AF_PACKET, kind, ether_type.to_be().into()) })?;
+        // SAFETY: the descriptor is new and has no other owner.
+        let socket = PacketSocket(unsafe { OwnedFd::from_raw_fd(fd) });
+        socket.set(libc::SOL_PACKET, libc::PACKET_QDISC_BYPASS, &1i32)?;
+        Ok(socket)
+    }
+
+    /// Attaches a classic BPF filter, given as (code, jump if true, jump if false, constant).
+    pub fn filter(&self, program: &[(u16, u8, u8, u32)]) -> io::Result<()> {
+        let mut code: Vec<_> =
+            program.iter().map(|&(code, jt, jf, k)| libc::sock_filter { code, jt, jf, k }).collect();
+        let program = libc::sock_fprog { len: code.len() as u16, filter: code.as_mut_ptr() };
+        self.set(libc::SOL_SOCKET, libc::SO_ATTACH_FILTER, &program)
+    }
+
+    /// Makes an interface accept a multicast address while the socket is open.
+    pub fn join(&self, ifindex: u32, [a, b, c, d, e, f]: [u8; 6]) -> io::Result<()> {
+        let request = libc::packet_mreq {
+            mr_ifindex: ifindex.cast_signed(),
+            mr_type: libc::PACKET_MR_MULTICAST as u16,
+            mr_alen: 6,
+            mr_address: [a, b, c, d, e, f, 0, 0],
+        };
+        self.set(libc::SOL_PACKET, libc::PACKET_ADD_MEMBERSHIP, &request)
+    }
+
+    pub fn send(&self, ifindex: u32, frame: &[u8]) -> io::Result<()> {
+        let address = link_address(ifindex);
+        let (bytes, to) = (frame.as_ptr().cast(), (&raw const address).cast());
+        // SAFETY: the frame and the address outlive the call, and the lengths are theirs.
+        check(unsafe {
+            libc::sendto(self.as_raw_fd(), bytes, frame.len(), 0, to, size_of_val(&address) as u32)
+        })
+        .map(drop)
+    }
+
+    /// Fails with `WouldBlock` if no frame is waiting.
+    pub fn receive(&self, buffer: &mut [u8]) -> io::Result<Received> {
+        let mut address = link_address(0);
+        let mut size = size_of_val(&address) as libc::socklen_t;
+        let (bytes, from) = (buffer.as_mut_ptr().cast(), (&raw mut address).cast());
+        // SAFETY: the buffer and the address outlive the call, and the lengths are theirs.
+        let length =
+            check(unsafe { libc::recvfrom(self.as_raw_fd(), bytes, buffer.len(), 0, from, &raw mut size) })?;
+        Ok(Received { length: length.unsigned_abs(), ifindex: address.sll_ifindex.cast_unsigned() })
+    }
+
+    fn set<T>(&self, level: libc::c_int, option: libc::c_int, value: &T) -> io::Result<()> {
+        let (bytes, size) = (std::ptr::from_ref(value).cast(), size_of::<T>() as libc::socklen_t);
+        // SAFETY: the value outlives the call, and the size is its own.
+        check(unsafe { libc::setsockopt(self.as_raw_fd(), level, option, bytes, size) }).map(drop)
+    }
+}
+
+impl AsRawFd for PacketSocket {
+    fn as_raw_fd(&self) -> RawFd {
+        self.0.as_raw_fd()
+    }
+}
+
+fn link_address(ifindex: u32) -> libc::sockaddr_ll {
+    libc::sockaddr_ll {
+        sll_family: libc::AF_PACKET as u16,
+        sll_protocol: 0,
+        sll_ifindex: ifindex.cast_signed(),
+        sll_hatype: 0,
+        sll_pkttype: 0,
+        sll_halen: 0,
+        sll_addr: [0; 8],
+    }
+}
+
+fn check<T: Default + PartialOrd>(result: T) -> io::Result<T> {
+    if result < T::default() { Err(io::Error::last_os_error()) } else { Ok(result) }
+}

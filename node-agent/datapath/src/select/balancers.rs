@@ -1,0 +1,95 @@
+//! Finds the interfaces on which a load balancer needs the program. They can be more than its spec names.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
+use sluice_plan::BalancerPart;
+
+use super::{LocalInterface, selects};
+use crate::balancer::Site;
+
+/// A node that balances needs the named interfaces and those that lead to backends: most drivers transmit XDP frames only while
+/// they run a program, and backends return packets there.
+///
+/// A backend needs the named interfaces and the one with its address. If it has none of the names, they belong to the balancer
+/// nodes, and its default-route interfaces take their place.
+pub fn interfaces(part: &BalancerPart, all: &[LocalInterface], site: &Site) -> BTreeSet<u32> {
+    let backends = || part.targets.iter().map(|target| target.backend);
+    let own: BTreeSet<IpAddr> = backends().filter(|backend| site.addresses.contains(backend)).collect();
+    if !part.balances && own.is_empty() {
+        return BTreeSet::new();
+    }
+    let indexes = |is_wanted: &dyn Fn(&LocalInterface) -> bool| -> BTreeSet<u32> {
+        all.iter().filter(|interface| is_wanted(interface)).map(|interface| interface.ifindex).collect()
+    };
+    let mut named = indexes(&|interface| selects(&part.interfaces, interface));
+    if named.is_empty() {
+        if part.balances && own.is_empty() {
+            return named;
+        }
+        named = indexes(&|interface| !part.balances && interface.default_route);
+    }
+    let hops = backends().filter(|_| part.balances).filter_map(|backend| site.next_hops.get(&backend));
+    let egress: BTreeSet<u32> = hops.map(|hop| hop.ifindex).collect();
+    let added = indexes(&|interface| {
+        let holds_backend = interface.backend_addresses.iter().any(|address| own.contains(address));
+        let is_covered = interface.related.iter().any(|other| named.contains(other));
+        (holds_backend || egress.contains(&interface.ifindex)) && !is_covered && !interface.without_ethernet
+    });
+    &named | &added
+}
+
+#[cfg(test)]
+mod tests {
+    use sluice_abi::NextHop;
+    use sluice_plan::{Interfaces, TargetRef};
+
+    use super::*;
+
+    const BACKEND: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(192, 0, 2, 1));
+
+    /// eth0 (2) has the default route, and eth1 (3) is a member of bond0 (4).
+    fn chosen(name: &str, balances: bool, address_on: Option<u32>, egress: Option<u32>) -> Vec<u32> {
+        let all = [("eth0", 2, vec![]), ("eth1", 3, vec![4]), ("bond0", 4, vec![3])].map(
+            |(name, ifindex, related)| LocalInterface {
+                name: name.into(),
+                ifindex,
+                related,
+                default_route: ifindex == 2,
+                backend_addresses: Vec::from_iter(
+                    address_on.filter(|holder| *holder == ifindex).map(|_| BACKEND),
+                ),
+                ..LocalInterface::default()
+            },
+        );
+        let part = BalancerPart {
+            balances,
+            interfaces: Interfaces { names: vec![name.into()], ..Interfaces::default() },
+            targets: vec![TargetRef { vip: 0, backend: BACKEND, healthy: true }],
+            ..BalancerPart::default()
+        };
+        let site = Site {
+            addresses: address_on.iter().map(|_| BACKEND).collect(),
+            next_hops: egress
+                .iter()
+                .map(|&ifindex| (BACKEND, NextHop { ifindex, ..NextHop::default() }))
+                .collect(),
+        };
+        interfaces(&part, &all, &site).into_iter().collect()
+    }
+
+    #[test]
+    fn a_balancer_adds_the_interface_towards_its_backends() {
+        assert_eq!(chosen("eth0", true, None, None), [2]);
+        assert_eq!(chosen("eth0", true, None, Some(4)), [2, 4]);
+        assert_eq!(chosen("eth1", true, None, Some(4)), [3], "a member already carries the bond's packets");
+        assert!(chosen("eth9", true, None, Some(4)).is_empty(), "nothing arrives that could be forwarded");
+    }
+
+    #[test]
+    fn a_backend_adds_the_interface_with_its_address() {
+        assert_eq!(chosen("eth0", false, Some(4), None), [2, 4]);
+        assert_eq!(chosen("uplink0", false, Some(1), None), [2], "the default route replaces unknown names");
+        assert!(chosen("eth0", false, None, None).is_empty(), "the node is not a backend");
+    }
+}

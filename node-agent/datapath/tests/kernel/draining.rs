@@ -1,0 +1,166 @@
+//! Follows packets between a balancer and its backends while ring slots drain.
+
+use sluice_abi::{MAX_HANDSHAKES, signal};
+use sluice_datapath::test_run::XdpAction;
+use sluice_plan::{Drain, NodePlan};
+use sluice_policy::Tunnel;
+
+use super::balancer_node::*;
+use super::frames::*;
+use super::run;
+
+const V4_BACKENDS: [&str; 3] = ["10.0.0.1", "10.0.0.2", "10.0.0.3"];
+const V6_BACKENDS: [&str; 3] = ["2001:db8:b::1", "2001:db8:b::2", "2001:db8:b::3"];
+
+struct Fleet {
+    addresses: [&'static str; 3],
+    tunnel: Tunnel,
+    has_agents: bool,
+    /// The backend that is the balancer node itself.
+    local: Option<usize>,
+    balancer: Node,
+    backends: Vec<Node>,
+}
+
+impl Fleet {
+    fn new(addresses: [&'static str; 3], tunnel: Tunnel, has_agents: bool, local: Option<usize>) -> Fleet {
+        let plan = plan_of(&balancer(&addresses.map(|address| (address, 1))));
+        let backends = addresses.iter().map(|own| Node::backend(&plan, &[own])).collect();
+        Fleet { addresses, tunnel, has_agents, local, balancer: Node::balancer(&plan, hop(), &[]), backends }
+    }
+
+    /// Gives every slot of 80/TCP these backends, the current one first. Only the balancer needs to know.
+    fn set(&mut self, chain: &[usize]) {
+        let own = Vec::from_iter(self.local.map(|local| self.addresses[local]));
+        self.balancer.update(&self.plan(chain), hop(), &own);
+    }
+
+    fn plan(&self, chain: &[usize]) -> NodePlan {
+        let mut balancer =
+            balancer(&[0, 1, 2].map(|number| (self.addresses[number], u16::from(number == chain[0]))));
+        balancer.options.tunnel = self.tunnel;
+        let mut plan = plan_of(&balancer);
+        let (settings, previous) = (
+            &mut plan.balancers.parts[0].settings,
+            chain[1..].iter().map(|number| ip(self.addresses[*number])),
+        );
+        settings.drains.extend((chain.len() > 1).then(|| Drain {
+            vip: 0,
+            previous: previous.collect(),
+            slots: (0..256).collect(),
+        }));
+        settings.agents.extend(self.addresses.map(ip).into_iter().filter(|_| self.has_agents));
+        plan
+    }
+
+    /// Returns the backend that keeps the client's packet.
+    fn deliver(&self, port: u16, flags: u8) -> usize {
+        let mut frame = to_vip().frame(&tcp(port, 80, flags));
+        for _ in 0..4 {
+            let sent = run(&self.balancer.loaded, &frame);
+            let backend = self.balancer.backend_of(sent.trace.target);
+            let number = self.addresses.iter().position(|address| ip(address) == backend).expect("a backend");
+            if sent.verdict == XdpAction::Pass {
+                assert_eq!(Some(number), self.local);
+                return number;
+            }
+            let received = run(&self.backends[number].loaded, &sent.frame_out);
+            if received.verdict == XdpAction::Pass {
+                assert_eq!(received.frame_out[34..], tcp(port, 80, flags));
+                return number;
+            }
+            assert_eq!((received.verdict, self.has_agents), (XdpAction::Tx, true));
+            assert_eq!(received.frame_out[..12], [hop().source_mac, hop().destination_mac].concat());
+            frame = received.frame_out;
+        }
+        panic!("the packet circles");
+    }
+
+    fn connect(&self, port: u16) -> usize {
+        let backend = self.deliver(port, SYN);
+        assert_eq!(self.deliver(port, ACK), backend);
+        backend
+    }
+}
+
+fn fleets() -> Vec<Fleet> {
+    vec![
+        Fleet::new(V4_BACKENDS, Tunnel::Ipip, true, None),
+        Fleet::new(V6_BACKENDS, Tunnel::Ipip, true, None),
+        Fleet::new(V4_BACKENDS, Tunnel::Gue, true, Some(1)),
+        Fleet::new(V6_BACKENDS, Tunnel::Gue, true, Some(2)),
+        Fleet::new(V4_BACKENDS, Tunnel::Ipip, false, None),
+    ]
+}
+
+#[test]
+fn connections_keep_their_backend_through_overlapping_changes() {
+    for mut fleet in fleets() {
+        let mut held = Vec::new();
+        for (port, chain) in (1000..).zip([&[0][..], &[1, 0], &[2, 1, 0], &[0, 2, 1, 0], &[1, 2, 0]]) {
+            fleet.set(chain);
+            assert_eq!(fleet.connect(port), chain[0], "a new connection goes to the current backend");
+            held.push((port, chain[0]));
+            for &(port, backend) in &held {
+                assert_eq!(
+                    fleet.deliver(port, ACK),
+                    backend,
+                    "{chain:?} {:?} agents: {}",
+                    fleet.tunnel,
+                    fleet.has_agents
+                );
+            }
+        }
+        assert_eq!(
+            [fleet.deliver(1002, FIN | ACK), fleet.deliver(1002, ACK)],
+            [2, 2],
+            "a half-closed connection stays"
+        );
+    }
+}
+
+#[test]
+fn a_new_balancer_node_finds_the_connections_of_backends_with_agents() {
+    let mut fleet = Fleet::new(V4_BACKENDS, Tunnel::Ipip, true, None);
+    fleet.set(&[1, 0]);
+    assert_eq!(fleet.connect(1000), 1);
+    fleet.balancer = Node::balancer(&fleet.plan(&[1, 0]), hop(), &[]);
+    assert_eq!([fleet.deliver(1000, ACK), fleet.deliver(999, ACK)], [1, 0]);
+}
+
+#[test]
+fn a_syn_flood_displaces_no_connection() {
+    let mut fleet = Fleet::new(V4_BACKENDS, Tunnel::Ipip, false, None);
+    fleet.set(&[1, 0]);
+    (1000..1100).for_each(|port| assert_eq!(fleet.connect(port), 1));
+    let mut syn = to_vip().frame(&tcp(1, 80, SYN));
+    for source in 0..MAX_HANDSHAKES {
+        syn[26..30].copy_from_slice(&(0x0b00_0000 + source).to_be_bytes());
+        run(&fleet.balancer.loaded, &syn);
+    }
+    (1000..1100).for_each(|port| assert_eq!(fleet.deliver(port, ACK), 1));
+    let map = &fleet.balancer.loaded.maps()["CONNECTIONS"];
+    let map = aya::maps::MapData::from_id(map.info().expect("a map").id()).expect("a map");
+    let recorded =
+        aya::maps::HashMap::<_, u64, u8>::try_from(aya::maps::Map::LruHashMap(map)).expect("a hash map");
+    assert_eq!(recorded.keys().count(), 100);
+}
+
+#[test]
+fn a_backend_answers_a_ping_of_its_balancers_only() {
+    let backend = Node::backend(&plan(), &[BACKENDS[0]]);
+    let ping = |source| {
+        let mut frame = V4 { source, destination: BACKENDS[0], protocol: 4, ..V4 }
+            .frame(&to_vip().packet(&tcp(61_500, 9, SYN)));
+        frame[18..20].copy_from_slice(&(signal::PING as u16).to_be_bytes());
+        (run(&backend.loaded, &frame), frame)
+    };
+    let (pong, frame) = ping(BALANCER[0]);
+    assert_eq!(
+        (pong.verdict, &pong.frame_out[18..20]),
+        (XdpAction::Tx, &(signal::PONG as u16).to_be_bytes()[..])
+    );
+    assert_eq!((&pong.frame_out[30..34], &pong.frame_out[34..]), (&frame[26..30], &frame[34..]));
+    let (ignored, frame) = ping("10.0.0.101");
+    assert_eq!((ignored.verdict, ignored.frame_out), (XdpAction::Pass, frame));
+}
