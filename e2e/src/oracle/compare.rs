@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use anyhow::Context;
 use sluice_datapath::load::{Layout, Patch};
-use sluice_datapath::test_run::{MIN_FRAME, XdpAction};
-use sluice_interpret::packet::{Packet, protocol};
-use sluice_interpret::{Connection, Counted, Limits, Outcome, Stage, Verdict, evaluate, evaluate_at};
+use sluice_datapath::test_run::MIN_FRAME;
+use sluice_interpret::packet::Packet;
+use sluice_interpret::{AtVip, Counted, Limits, Outcome, Stage, Verdict, evaluate, evaluate_at};
 use sluice_plan::NodePlan;
 use sluice_policy::Hook;
 
@@ -153,7 +153,7 @@ impl<'n> Comparator<'n> {
             Difference::Outcome { kernel: seen, interpreter }
         } else if let Some(live) = live.filter(|live| *live != seen.verdict) {
             Difference::Outcome { kernel: Observed { verdict: live, ..seen }, interpreter }
-        } else if seen.verdict == XdpAction::Tx
+        } else if !outcome.backends.is_empty()
             && !chosen.is_some_and(|chosen| outcome.backends.contains(&chosen))
         {
             Difference::Backend { chosen, allowed: outcome.backends }
@@ -187,11 +187,18 @@ fn is_run_at_tc(frame: &[u8]) -> bool {
     frame.len() >= MIN_FRAME + header
 }
 
-/// The counter of a VIP, which counts what found no backend.
+/// Returns the counter of a packet for which no backend was chosen: that of its port, or else of its VIP.
 fn without_backend(outcome: &Outcome, frame: &[u8]) -> Option<Key> {
-    let Connection { protocol: number, local: vip, .. } = Connection::named_by(&Packet::parse(frame))?;
-    let protocol = if number == protocol::TCP { "TCP" } else { "UDP" };
-    Some((outcome.policy?.uid.clone(), format!("{vip}/{protocol}"), Counted::Drop))
+    let vip = Packet::parse(frame).ip?.destination;
+    let (name, counted) = match outcome.at_vip? {
+        AtVip::Flow { port, .. } => (
+            sluice_balance::Vip { address: vip, port: port.port, protocol: port.protocol }.to_string(),
+            Counted::Drop,
+        ),
+        AtVip::Ping => (vip.to_string(), Counted::Pass),
+        AtVip::UnlistedPort | AtVip::NoFlow => (vip.to_string(), Counted::Drop),
+    };
+    Some((outcome.policy?.uid.clone(), name, counted))
 }
 
 /// Counts anew, packet by packet, to the one that is counted differently.

@@ -322,20 +322,34 @@ fn service(rng: &mut impl Rng) -> Service {
     let all = parsed(&["10.20.0.1", "10.20.0.2", "10.20.0.3", "fd00::1", "fd00::2"]);
     let backends =
         all.iter().map(|address| Backend { address: *address, weight: rng.random_range(0..4) }).collect();
-    let balancer = Balancer {
+    let mut balancer = Balancer {
         object: object("XdpLoadBalancer", "web"),
         created: 0,
         nodes: NodeSelector::default(),
         interfaces: on(if rng.random_bool(0.1) { ELSEWHERE } else { HERE }),
         addresses: vec![place::VIP4.into(), place::VIP6.into()],
         ports: [(80, 6), (443, 6), (443, 17), (53, 17)]
-            .map(|(port, protocol)| VipPort { name: format!("p{port}-{protocol}"), protocol, port, end_port: None })
+            .map(|(port, protocol)| VipPort {
+                name: format!("p{port}-{protocol}"),
+                protocol,
+                port,
+                end_port: None,
+            })
             .to_vec(),
         backends,
         slots: 256,
         health_check: None,
         options: Default::default(),
     };
+    balancer.ports[0].end_port = rng.random_bool(0.3).then_some(442);
+    balancer.options.client_affinity = rng.random_bool(0.3);
+    if rng.random_bool(0.3) {
+        balancer.options.tunnel = sluice_policy::Tunnel::Gue;
+    }
+    if rng.random_bool(0.3) {
+        let is_v6 = rng.random_bool(0.5);
+        balancer.backends.retain(|backend| backend.address.is_ipv6() == is_v6);
+    }
     let healthy = all.into_iter().filter(|_| rng.random_bool(0.7)).collect();
     Service { balancer, healthy }
 }

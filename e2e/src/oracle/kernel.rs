@@ -90,7 +90,9 @@ impl Kernel {
         if is_limited || stage == Stage::Failsafe {
             return Ok(None);
         }
-        Ok(Some(self.loaded.repeat(frame, 1, live.ingress)?))
+        // The next hops of a test lead to no interface, which only a staged run takes for its own.
+        let verdict = self.loaded.repeat(frame, 1, live.ingress)?;
+        Ok(Some(if verdict == XdpAction::Redirect { XdpAction::Tx } else { verdict }))
     }
 
     /// What has been counted since this was loaded.
@@ -119,9 +121,11 @@ impl Kernel {
             (AbiCounted::Audited, Counted::Audited),
             (AbiCounted::Continue, Counted::Continue),
         ];
-        let CounterNames { entries, vips, targets, limits: _, sets: _ } = &self.names;
+        let CounterNames { entries, vips, targets, addresses, limits: _, sets: _ } = &self.names;
         let mut counts = Counts::default();
-        for (slot, SlotKey { policy, name }) in (0..).zip(entries.iter().chain(vips).chain(targets)) {
+        for (slot, SlotKey { policy, name }) in
+            (0..).zip(entries.iter().chain(vips).chain(targets).chain(addresses))
+        {
             for (kind, counted) in kinds {
                 let counter = counter(slot, kind)?;
                 if counter.packets > 0 {
@@ -160,10 +164,9 @@ impl Kernel {
     }
 }
 
-/// Whether a live run has the verdict of a staged one. Rate limits and tunnels have separate state for the two.
+/// Whether a live run has the verdict of a staged one. Rate limits depend on the clock, which only a staged run can set.
 fn is_stateless(loaded: &Loaded) -> bool {
-    let stateful = features::LIMITS | features::BALANCER | features::DECAP;
-    loaded.hook() == sluice_plan::Hook::Xdp && loaded.config().features & stateful == 0
+    loaded.hook() == sluice_plan::Hook::Xdp && loaded.config().features & features::LIMITS == 0
 }
 
 /// Index of an interface that frames can come in by, in a network namespace of this thread's own.
@@ -181,7 +184,7 @@ pub fn interface() -> anyhow::Result<u32> {
     })
 }
 
-/// Filters and balancers that select the test's interface by name. Slots are numbered: entries, VIPs, targets.
+/// Filters and balancers that select the test's interface by name. Slots are numbered: entries, VIPs, targets, VIP addresses.
 fn spec(node: &Node, plan: &NodePlan) -> LoadSpec {
     let mut spec = LoadSpec::everything(plan);
     spec.hook = match node.world.hook {

@@ -122,10 +122,8 @@ fn plan(world: &NodeContext, failsafe: sluice_plan::Failsafe) -> anyhow::Result<
         filters: world.filters.iter().collect(),
         balancers: balancers
             .map(|((service, rings), unhealthy)| BalancerInput {
-                balancer: &service.balancer,
-                balances: true,
-                rings,
                 unhealthy,
+                ..BalancerInput::steady(&service.balancer, true, rings)
             })
             .collect(),
         failsafe,

@@ -7,7 +7,7 @@ use sluice_interpret::{DecidedBy, Outcome, Stage, Verdict};
 pub struct Observed {
     pub verdict: XdpAction,
     pub stage: Stage,
-    /// `metadata.uid` of the policy that decided. `None` where a balancer dropped: the kernel traces no balancer then.
+    /// `metadata.uid` of the policy that decided. `None` where a balancer forwarded nothing: the kernel traces no balancer then.
     pub policy: Option<String>,
     pub rule: Option<String>,
     /// Policy and name of the first audited Drop.
@@ -19,7 +19,7 @@ pub struct Observed {
 
 impl Observed {
     pub fn by_interpreter(outcome: &Outcome) -> Observed {
-        let dropped_by_balancer = outcome.stage == Stage::LoadBalancer && outcome.verdict == Verdict::Drop;
+        let is_untraced = outcome.stage == Stage::LoadBalancer && outcome.backends.is_empty();
         Observed {
             verdict: match outcome.verdict {
                 Verdict::Pass => XdpAction::Pass,
@@ -27,7 +27,7 @@ impl Observed {
                 Verdict::Tx => XdpAction::Tx,
             },
             stage: outcome.stage,
-            policy: outcome.policy.filter(|_| !dropped_by_balancer).map(|policy| policy.uid.clone()),
+            policy: outcome.policy.filter(|_| !is_untraced).map(|policy| policy.uid.clone()),
             rule: outcome.rule.map(str::to_owned),
             audited: outcome.audited.map(|DecidedBy { policy, name }| (policy.uid.clone(), name.to_owned())),
             malformed: outcome.malformed,

@@ -48,32 +48,42 @@ fn generated_code_agrees_with_the_interpreter() {
     );
 }
 
-/// The fast path must not pass a packet that the balancer would forward.
+/// A staged run takes the compiled program and a live run the fast path. Both must send the same bytes.
 #[test]
-fn a_balancer_has_a_fast_path_only_for_a_mitigation() {
+fn the_fast_path_balances_as_the_compiled_program_does() {
     if skipped() {
         return;
     }
-    let balancer = balancer_alone().expect("the policies compile");
+    let alone = balancer_alone().expect("the policies compile");
     // The rules alternate between Drop and Pass, and the second covers a port of the VIP.
     let mut filters = ports_alone().expect("the policies compile").world.filters;
     filters[0].rules.truncate(4);
     filters[0].default_action = Action::Next;
-    assert!(!has_fast_path(&balancer.with_filters(filters.clone()).expect("the policies compile")));
-    let node = balancer
-        .with_filters(filters.into_iter().map(as_mitigation).collect())
-        .expect("the policies compile");
-    let loaded = load(&node.plan, &LoadSpec::everything(&node.plan)).expect("the plan loads");
-    assert!(loaded.has_fast_path());
-    let (ingress, mut forwarded) = (live_interface().expect("an interface"), 0);
-    for Named { name, frame } in corpus() {
-        let Ok(staged) = loaded.run(&frame) else { continue };
-        let live = loaded.repeat(&frame, 1, ingress).expect("the frame runs");
-        // A live packet has no next hop here, so the balancer may drop it.
-        assert_eq!(live == XdpAction::Pass, staged.verdict == XdpAction::Pass, "{name}: {live:?}");
-        forwarded += u32::from(staged.verdict == XdpAction::Tx);
+    let mitigations = filters.iter().cloned().map(as_mitigation).collect();
+    let mut across_families = alone.world.services.clone();
+    across_families[0].balancer.backends.retain(|backend| backend.address.is_ipv6());
+    let mut gue = alone.world.services.clone();
+    gue[0].balancer.options.tunnel = sluice_policy::Tunnel::Gue;
+    let others = [
+        Node::new(vec![], across_families),
+        Node::new(vec![], gue),
+        alone.with_filters(filters),
+        alone.with_filters(mitigations),
+    ];
+    let ingress = live_interface().expect("an interface");
+    for node in others.map(|node| node.expect("the policies compile")).into_iter().chain([alone]) {
+        let loaded = load(&node.plan, &LoadSpec::everything(&node.plan)).expect("the plan loads");
+        assert!(loaded.has_fast_path());
+        let mut forwarded = 0;
+        for Named { name, frame } in corpus() {
+            let Ok(staged) = loaded.run(&frame) else { continue };
+            let (live, sent) = loaded.run_live(&frame, ingress).expect("the frame runs");
+            let live = if live == XdpAction::Redirect { XdpAction::Tx } else { live };
+            assert_eq!((live, sent), (staged.verdict, staged.frame_out), "{name}");
+            forwarded += u32::from(live == XdpAction::Tx);
+        }
+        assert!(forwarded > 0);
     }
-    assert!(forwarded > 0);
 }
 
 /// Rules that defer have their own code for ruling out members. A wrong miss would drop a packet from an exempt source.

@@ -60,7 +60,7 @@ fn watched<'w>(
     }
     filters::run(world, interface, &packet, &mut arrival, &mut outcome, watch);
     if outcome.verdict == Verdict::Pass && world.hook == Hook::Xdp {
-        balancer::run(world, interface, &packet, &mut outcome);
+        balancer::run(world, interface, &packet, &mut arrival, &mut outcome);
     }
     outcome
 }

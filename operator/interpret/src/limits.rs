@@ -1,4 +1,5 @@
-//! Token buckets, one for each key of each rule, and exact: the kernel's keys may share one.
+//! The state that earlier packets leave: token buckets and the ports of fragmented datagrams. It is exact, whereas keys in the
+//! kernel may share an entry.
 
 use std::collections::HashMap;
 use std::net::{IpAddr, Ipv6Addr};
@@ -7,14 +8,18 @@ use std::time::Duration;
 use ipnet::IpNet;
 use sluice_policy::{Filter, LimitKey, Rate, RateLimit, Rule};
 
-use crate::packet::Packet;
+use crate::packet::{Packet, Ports};
 
 /// What was taken so far. One for each interface of a node would be wrong: a rate is the node's.
 #[derive(Clone, Debug, Default)]
 pub struct Limits {
     /// When the bucket of a policy's rule and a key will be full again, in ns times the rate, so that nothing is rounded.
     full_at: HashMap<(String, String, u128), u128>,
+    fragmented: HashMap<Datagram, Ports>,
 }
+
+/// Source, destination, protocol and identification.
+type Datagram = (IpAddr, IpAddr, u8, u32);
 
 const SECOND: u128 = 1_000_000_000;
 
@@ -51,6 +56,13 @@ impl<'l> Arrival<'l> {
         }
         *full_at = next;
         false
+    }
+
+    /// Records the ports of a first fragment, or recalls them for a later one.
+    pub fn datagram_ports(&mut self, datagram: Datagram, ports: Option<Ports>) -> Option<Ports> {
+        let Some((limits, _)) = &mut self.taken else { return ports };
+        limits.fragmented.extend(ports.map(|ports| (datagram, ports)));
+        limits.fragmented.get(&datagram).copied()
     }
 
     fn key(&self, per: LimitKey, packet: &Packet) -> u128 {

@@ -2,7 +2,9 @@
 
 use std::net::IpAddr;
 
-use sluice_policy::{Mark, Mode, ObjectRef};
+use sluice_policy::{Mark, Mode, ObjectRef, VipPort};
+
+use crate::connection::Connection;
 
 /// Counter name of a filter's default action.
 pub const DEFAULT_NAME: &str = "_default";
@@ -32,6 +34,21 @@ pub struct Outcome<'w> {
     pub matched: Vec<Matched<'w>>,
     /// Where the balancer may send it; which of them is the ring's business. Empty unless the verdict is Tx.
     pub backends: Vec<IpAddr>,
+    /// Set if the balancer decided.
+    pub at_vip: Option<AtVip<'w>>,
+}
+
+/// What a packet to a VIP is to the balancer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum AtVip<'w> {
+    Flow {
+        connection: Connection,
+        port: &'w VipPort,
+    },
+    Ping,
+    UnlistedPort,
+    /// It has no ports, is malformed, or is a fragment whose first fragment was not seen.
+    NoFlow,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -116,6 +133,7 @@ impl Outcome<'_> {
             kept: None,
             matched: Vec::new(),
             backends: Vec::new(),
+            at_vip: None,
         }
     }
 }

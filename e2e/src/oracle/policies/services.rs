@@ -53,7 +53,12 @@ fn service(healthy: usize) -> Service {
         interfaces: on(HERE),
         addresses: vec![place::VIP4.into(), place::VIP6.into()],
         ports: [(80, 6), (443, 6), (443, 17), (8080, 6)]
-            .map(|(port, protocol)| VipPort { name: format!("p{port}-{protocol}"), protocol, port, end_port: None })
+            .map(|(port, protocol)| VipPort {
+                name: format!("p{port}-{protocol}"),
+                protocol,
+                port,
+                end_port: None,
+            })
             .to_vec(),
         backends: families.iter().flatten().map(backend).collect(),
         slots: 256,

@@ -1,6 +1,6 @@
 use std::net::IpAddr;
 
-use sluice_interpret::{NodeContext, Service, Stage, Verdict};
+use sluice_interpret::{AtVip, Limits, NodeContext, Service, Stage, Verdict, evaluate_at};
 use sluice_policy::{Action, Backend, Balancer, Match, Mode, VipPort};
 
 use crate::build::*;
@@ -53,17 +53,29 @@ fn a_vip_goes_to_backends_of_its_family_that_have_weight() {
 }
 
 #[test]
-fn other_ports_protocols_and_addresses_are_untouched() {
+fn unlisted_ports_are_dropped_and_other_addresses_are_untouched() {
     let world = node();
-    for frame in [
-        to_vip(81),
-        V4 { destination: FOUR, ..V4::default() }.frame(17, &udp(40000, 80)),
-        V4::default().frame(6, &tcp(40000, 80, 2)),
-        V4 { destination: FOUR, fragment: 99, ..V4::default() }.frame(6, &tcp(40000, 80, 2)),
+    let mut too_long = to_vip(80);
+    too_long[17] += 1;
+    for (frame, at_vip) in [
+        (to_vip(81), AtVip::UnlistedPort),
+        (V4 { destination: FOUR, ..V4::default() }.frame(17, &udp(40000, 80)), AtVip::UnlistedPort),
+        (V4 { destination: FOUR, fragment: 99, ..V4::default() }.frame(6, &tcp(40000, 80, 2)), AtVip::NoFlow),
+        (too_long, AtVip::NoFlow),
     ] {
         let outcome = on_eth0(&world, &frame);
-        assert_eq!((outcome.verdict, outcome.stage, outcome.policy), (Verdict::Pass, Stage::Default, None));
+        assert_eq!((outcome.verdict, outcome.at_vip), (Verdict::Drop, Some(at_vip)));
     }
+    let outcome = on_eth0(&world, &V4::default().frame(6, &tcp(40000, 80, 2)));
+    assert_eq!((outcome.verdict, outcome.stage, outcome.policy), (Verdict::Pass, Stage::Default, None));
+}
+
+#[test]
+fn a_port_range_includes_both_ends() {
+    let mut world = node();
+    world.services[0].balancer.ports[0].end_port = Some(90);
+    let verdicts = [79, 80, 90, 91].map(|port| on_eth0(&world, &to_vip(port)).verdict);
+    assert_eq!(verdicts, [Verdict::Drop, Verdict::Tx, Verdict::Tx, Verdict::Drop]);
 }
 
 #[test]
@@ -76,20 +88,29 @@ fn errors_about_answers_go_where_the_connection_goes() {
     };
     let told = error(3, FOUR, 80);
     assert_eq!((told.verdict, told.backends), (Verdict::Tx, addresses(&["10.0.0.1", "10.0.0.3"])));
-    for (icmp_type, source, port) in [(3, FOUR, 81), (3, "198.51.100.1", 80), (8, FOUR, 80)] {
-        assert_eq!(error(icmp_type, source, port).verdict, Verdict::Pass, "{icmp_type} {source} {port}");
-    }
+    assert_eq!(error(3, FOUR, 81).at_vip, Some(AtVip::UnlistedPort));
+    assert_eq!(error(3, "198.51.100.1", 80).at_vip, Some(AtVip::NoFlow));
 }
 
 #[test]
-fn fragments_and_broken_packets_are_untouched() {
+fn ping_is_answered() {
     let world = node();
-    let first = V4 { destination: FOUR, fragment: 0x2000, ..V4::default() }.frame(6, &tcp(40000, 80, 2));
-    let mut too_long = to_vip(80);
-    too_long[17] += 1;
-    for frame in [first, too_long] {
-        assert_eq!(on_eth0(&world, &frame).verdict, Verdict::Pass);
-    }
+    let outcome =
+        on_eth0(&world, &V4 { destination: FOUR, ..V4::default() }.frame(1, &[8, 0, 0, 0, 0, 1, 0, 1]));
+    assert_eq!((outcome.verdict, outcome.at_vip), (Verdict::Tx, Some(AtVip::Ping)));
+}
+
+#[test]
+fn later_fragments_follow_the_first() {
+    let (world, mut limits) = (node(), Limits::default());
+    let mut send = |fragment| {
+        let frame = V4 { destination: FOUR, fragment, ..V4::default() }.frame(6, &tcp(40000, 80, 2));
+        let outcome = evaluate_at(&world, "eth0", &frame, Default::default(), &mut limits);
+        (outcome.verdict, outcome.at_vip)
+    };
+    assert_eq!(send(99), (Verdict::Drop, Some(AtVip::NoFlow)));
+    let first = send(0x2000);
+    assert_eq!((first.0, send(99)), (Verdict::Tx, first));
 }
 
 #[test]
