@@ -77,9 +77,11 @@ fn print(report: &Report) -> std::io::Result<()> {
 /// One node that every given policy selects.
 pub fn plan(policies: &Policies) -> anyhow::Result<NodePlan> {
     let rings = rings(policies);
-    let balancers = policies.balancers.iter().zip(&rings).map(|(balancer, rings)| {
-        sluice_compile::BalancerInput { balancer, balances: true, rings, unhealthy: Default::default() }
-    });
+    let balancers = policies
+        .balancers
+        .iter()
+        .zip(&rings)
+        .map(|(balancer, rings)| sluice_compile::BalancerInput::steady(balancer, true, rings));
     Ok(sluice_compile::compile(&sluice_compile::ClassInput {
         filters: policies.filters.iter().collect(),
         balancers: balancers.collect(),
@@ -147,7 +149,7 @@ fn report(plan: &NodePlan) -> Report {
     add("recordsIPv4", large.records_v4.len(), size_of::<sluice_abi::RecordV4>());
     add("recordsIPv6", large.records_v6.len(), size_of::<sluice_abi::RecordV6>());
     add("ring", balancers.tables.ring.len(), 4);
-    add("targets", balancers.tables.targets.len(), size_of::<sluice_abi::Target>());
+    add("targets", balancers.tables.targets.len(), size_of::<sluice_abi::Address>());
     let filter = |part: &sluice_plan::FilterPart| CompiledPolicy {
         kind: part.policy.kind.clone(),
         name: part.policy.name.clone(),

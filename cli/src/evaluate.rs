@@ -1,5 +1,6 @@
 //! What becomes of a packet, by the interpreter or by the kernel's own program.
 
+mod balanced;
 mod decision;
 mod interpreted;
 mod kernel;
@@ -10,6 +11,7 @@ use sluice_policy::{Filter, Interfaces};
 use crate::args::{Hook, NodeArgs, PolicyFiles};
 use crate::policies::{self, Policies};
 
+pub use balanced::Balanced;
 pub use decision::{Decision, Line as DecisionLine};
 pub use interpreted::{Explanation, Interpreter};
 pub use kernel::Kernel;

@@ -61,6 +61,13 @@ fn print(number: u64, packet: &Packet, explanation: &Explanation) -> std::io::Re
             print_line(format_args!("  {style}{answer:<3}{style:#}  {field}: {found}; wanted: {wanted}"))?;
         }
     }
+    if let Some(balanced) = &explanation.balanced {
+        print_line(format_args!(
+            "\nload balancer {}:",
+            printable(explanation.decision.policy.as_deref().unwrap_or_default())
+        ))?;
+        balanced.reasons.iter().try_for_each(|reason| print_line(format_args!("  {}", printable(reason))))?;
+    }
     let tone = if explanation.decision.verdict == "Drop" { Tone::Bad } else { Tone::Good };
     let style = style(Some(tone));
     let kept = explanation

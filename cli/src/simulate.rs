@@ -27,6 +27,9 @@ pub fn run(args: &Simulate) -> anyhow::Result<()> {
     let mut writer = args.write.as_deref().map(Writer::create).transpose()?;
     if let Some(writer) = &mut writer {
         writer.interface("", "verdicts of kubectl sluice simulate")?;
+        if args.interpret && !policies.balancers.is_empty() {
+            eprintln!("note: --interpret writes balanced packets without their tunnel headers");
+        }
     }
     let mut printer = Printer::new(args.output, &policies);
     let outcome = run_packets(&mut frames, &judge, &mut printer, writer.as_mut());
@@ -52,13 +55,23 @@ fn run_packets(
 ) -> anyhow::Result<()> {
     let mut clock = Clock::default();
     while let Some((number, frame)) = frames.next_numbered()? {
-        let decision = judge.decide(&frame, clock.since_first(frame.time))?;
+        let (decision, transmitted) = judge.decide(&frame, clock.since_first(frame.time))?;
         printer.print(number, &decision)?;
         if let Some(writer) = &mut writer {
-            writer.write(0, &frame, &decision)?;
+            writer.write(0, &rewritten(frame, transmitted), &decision)?;
         }
     }
     Ok(())
+}
+
+/// Returns the frame as the load balancer transmits it. The bytes that the capture lacks stay uncaptured.
+fn rewritten(frame: Frame, transmitted: Option<Vec<u8>>) -> Frame {
+    let Some(bytes) = transmitted else { return frame };
+    Frame {
+        captured: bytes.len().saturating_sub(frame.bytes.len() - frame.captured),
+        bytes,
+        time: frame.time,
+    }
 }
 
 /// The time of packets, by which rates are judged.
@@ -95,7 +108,8 @@ impl Judge {
         Ok(Judge { interpreter: Interpreter::new(policies, place), kernel, rejected: Cell::new(0) })
     }
 
-    fn decide(&self, frame: &Frame, time: Duration) -> anyhow::Result<Decision> {
+    /// Returns the decision, and the frame that the kernel's program would transmit.
+    fn decide(&self, frame: &Frame, time: Duration) -> anyhow::Result<(Decision, Option<Vec<u8>>)> {
         let packet = self.interpreter.parse(&frame.bytes);
         let by_kernel = match &self.kernel {
             // No kernel takes a test frame without a whole Ethernet header.
@@ -106,8 +120,9 @@ impl Judge {
             }
             _ => None,
         };
-        let decision = by_kernel.unwrap_or_else(|| self.interpreter.decide_at(&frame.bytes, time));
-        Ok(Decision { guess: frame.is_cut(self.interpreter.reads_to(&packet)), ..decision })
+        let (decision, transmitted) =
+            by_kernel.unwrap_or_else(|| (self.interpreter.decide_at(&frame.bytes, time), None));
+        Ok((Decision { guess: frame.is_cut(self.interpreter.reads_to(&packet)), ..decision }, transmitted))
     }
 
     fn report_rejected_frames(&self) {

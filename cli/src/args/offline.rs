@@ -222,7 +222,7 @@ pub struct Simulate {
     pub interpret: bool,
     #[command(flatten)]
     pub place: NodeArgs,
-    /// Write the packets to a pcapng file, each annotated with its verdict and rule
+    /// Write the packets to a pcapng file, each annotated with its verdict and rule; balanced packets are written as they leave the node
     #[arg(long, value_name = "FILE")]
     pub write: Option<PathBuf>,
     #[arg(short, long, value_enum, default_value_t)]

@@ -2,17 +2,19 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
+use std::net::IpAddr;
 use std::time::Duration;
 
-use sluice_balance::{Flow, Rings, Vip};
+use sluice_balance::Rings;
 use sluice_interpret::packet::{Packet, Transport};
 use sluice_interpret::{
-    Connection, Considered, ControlPeer, DEFAULT_NAME, ESTABLISHED_NAME, Failsafe, FailsafePort,
-    FailsafeReason, Limits, MALFORMED_NAME, NodeContext, Outcome, Service, Stage, Verdict, evaluate,
-    evaluate_at, explain,
+    AtVip, Considered, ControlPeer, DEFAULT_NAME, ESTABLISHED_NAME, Failsafe, FailsafePort, FailsafeReason,
+    Limits, MALFORMED_NAME, NodeContext, Outcome, Service, Stage, Verdict, evaluate, evaluate_at, explain,
 };
+use sluice_policy::Balancer;
 
 use super::INTERFACE;
+use super::balanced::{Balanced, ring_and_flow};
 use super::decision::{Decider, Decision};
 use crate::args::NodeArgs;
 use crate::compile;
@@ -33,6 +35,7 @@ pub struct Explanation<'w> {
     /// As what the failsafe let the packet through, before any rule.
     pub kept: Option<FailsafeReason>,
     pub considered: Vec<Considered<'w>>,
+    pub balanced: Option<Balanced>,
 }
 
 impl Interpreter {
@@ -73,18 +76,22 @@ impl Interpreter {
 
     /// Within every rate.
     pub fn decide(&self, frame: &[u8]) -> Decision {
-        self.decision(evaluate(&self.world, INTERFACE, frame), frame)
+        self.decision(evaluate(&self.world, INTERFACE, frame))
     }
 
     /// After the frames before it.
     pub fn decide_at(&self, frame: &[u8], time: Duration) -> Decision {
         let outcome = evaluate_at(&self.world, INTERFACE, frame, time, &mut self.limits.borrow_mut());
-        self.decision(outcome, frame)
+        self.decision(outcome)
     }
 
     pub fn explain(&self, frame: &[u8]) -> Explanation<'_> {
         let (outcome, considered) = explain(&self.world, INTERFACE, frame);
-        Explanation { kept: outcome.kept, decision: self.decision(outcome, frame), considered }
+        let balanced = self
+            .balancer(&outcome)
+            .zip(outcome.at_vip)
+            .map(|(balancer, at_vip)| Balanced::of(balancer, at_vip, &self.rings));
+        Explanation { kept: outcome.kept, decision: self.decision(outcome), considered, balanced }
     }
 
     /// Where what has a say ends: the headers, the bytes that rules look at, and of ICMP errors what they quote to a balancer.
@@ -96,7 +103,7 @@ impl Interpreter {
         places.chain(quoted.map(|start| start + QUOTED)).fold(packet.headers, usize::max)
     }
 
-    fn decision(&self, outcome: Outcome, frame: &[u8]) -> Decision {
+    fn decision(&self, outcome: Outcome) -> Decision {
         let verdict = match outcome.verdict {
             Verdict::Pass => "Pass",
             Verdict::Drop => "Drop",
@@ -109,7 +116,7 @@ impl Interpreter {
                 stage: "LoadBalancer",
                 policy: outcome.policy.map(|policy| policy.name.clone()),
                 mode: Some("Enforce"),
-                backend: (outcome.verdict == Verdict::Tx).then(|| self.backend(frame)).flatten(),
+                backend: self.backend(&outcome).map(|backend| backend.to_string()),
                 ..Decision::default()
             },
             Stage::Filter | Stage::Default | Stage::Malformed | Stage::Established => {
@@ -129,17 +136,18 @@ impl Interpreter {
         }
     }
 
-    fn backend(&self, frame: &[u8]) -> Option<String> {
-        let Connection { protocol, local, remote } = Connection::named_by(&Packet::parse(frame))?;
-        let ring = self.rings.get(&Vip { address: local.ip(), port: local.port(), protocol })?;
-        let flow = Flow {
-            source: remote.ip(),
-            destination: local.ip(),
-            source_port: remote.port(),
-            destination_port: local.port(),
-            protocol,
+    fn balancer(&self, outcome: &Outcome) -> Option<&Balancer> {
+        let mut balancers = self.world.services.iter().map(|service| &service.balancer);
+        balancers.find(|balancer| Some(&balancer.object) == outcome.policy)
+    }
+
+    fn backend(&self, outcome: &Outcome) -> Option<IpAddr> {
+        let AtVip::Flow { connection, port } = outcome.at_vip.filter(|_| outcome.verdict == Verdict::Tx)?
+        else {
+            return None;
         };
-        ring.backend(&flow).map(|backend| backend.to_string())
+        let (ring, flow) = ring_and_flow(self.balancer(outcome)?, connection, port, &self.rings)?;
+        ring.backend(&flow)
     }
 }
 

@@ -1,15 +1,19 @@
 //! Decisions by the program that nodes load, run by the kernel on test packets.
 
 use std::io;
+use std::net::IpAddr;
 use std::time::Duration;
 
 use anyhow::{Context, anyhow};
-use sluice_abi::{DEFAULT_ENTRY, ESTABLISHED_ENTRY, Entry, MALFORMED_ENTRY, NO_TARGET, Stage};
+use sluice_abi::{
+    DEFAULT_ENTRY, ESTABLISHED_ENTRY, Entry, HopState, MALFORMED_ENTRY, NO_TARGET, NextHop, Stage,
+};
+use sluice_datapath::Site;
 use sluice_datapath::load::{Layout, LoadError, LoadSpec, Loaded, load};
 use sluice_datapath::test_run::{Outcome, XdpAction};
 use sluice_interpret::packet::Packet;
 use sluice_interpret::{Connection, DEFAULT_NAME, ESTABLISHED_NAME, MALFORMED_NAME};
-use sluice_plan::{NodePlan, VipRef};
+use sluice_plan::{BalancerPart, NodePlan, VipRef};
 
 use super::decision::{Decider, Decision};
 use super::interpreted::decider;
@@ -28,20 +32,31 @@ impl Kernel {
         // A capture runs faster than it was recorded: a rate would say nothing of the node.
         plan.failsafe.packets_per_second = 1_000_000_000;
         plan.failsafe.burst = u32::MAX;
-        let loaded = load(&plan, &LoadSpec { hook: place.hook.into(), ..LoadSpec::everything(&plan) });
-        let loaded = loaded.map_err(refused)?;
+        let spec = LoadSpec { hook: place.hook.into(), ..LoadSpec::everything(&plan) };
+        let loaded = load(&plan, &spec).map_err(refused)?;
+        if !plan.balancers.parts.is_empty() {
+            loaded.put_balancers(&plan, &spec, &site(&plan, &place.node_address))?;
+        }
         loaded
             .set_surroundings(&plan, &place.node_address)
-            .context("addresses and next hops of the simulated node")?;
+            .context("setting the addresses of the simulated node")?;
         loaded.put_sets(&plan, &policies.sets).context("loading the address sets into the kernel")?;
         Ok(Kernel { plan, loaded })
     }
 
-    /// Returns `None` for a frame that this kernel cannot run as a test frame.
-    pub fn decide_at(&self, packet: &Packet<'_>, time: Duration) -> anyhow::Result<Option<Decision>> {
+    /// Returns the decision, and the frame as it leaves the node if it is transmitted. Returns `None` for a frame that this kernel
+    /// cannot run as a test frame.
+    pub fn decide_at(
+        &self,
+        packet: &Packet<'_>,
+        time: Duration,
+    ) -> anyhow::Result<Option<(Decision, Option<Vec<u8>>)>> {
         let layout = if packet.merged { Layout::Merged } else { Layout::Plain };
         match self.loaded.run_at(packet.frame, time, layout) {
-            Ok(outcome) => Ok(Some(self.decision(&outcome, packet.frame))),
+            Ok(outcome) => {
+                let decision = self.decision(&outcome, packet.frame);
+                Ok(Some((decision, (outcome.verdict == XdpAction::Tx).then_some(outcome.frame_out))))
+            }
             Err(error) if error.is_frame_rejected() => Ok(None),
             Err(error) => Err(error.into()),
         }
@@ -79,26 +94,55 @@ impl Kernel {
     }
 
     fn balanced(&self, verdict: &'static str, target: u32, frame: &[u8]) -> Decision {
-        let mut targets = self.plan.balancers.parts.iter().flat_map(|part| &part.targets);
+        let mut targets = self
+            .plan
+            .balancers
+            .parts
+            .iter()
+            .flat_map(|part| part.targets.iter().map(move |target| (part, target)));
         let chosen = (target != NO_TARGET).then(|| targets.nth(target as usize)).flatten();
         Decision {
             verdict,
             stage: "LoadBalancer",
-            policy: self.balancer(frame),
+            policy: chosen
+                .map(|(part, _)| part)
+                .or_else(|| self.balancer(frame))
+                .map(|part| part.policy.name.clone()),
             mode: Some("Enforce"),
-            backend: chosen.filter(|_| verdict == "Tx").map(|target| target.backend.to_string()),
+            backend: chosen.filter(|_| verdict == "Tx").map(|(_, target)| target.backend.to_string()),
             ..Decision::default()
         }
     }
 
-    /// Also of a packet for which there was no backend: the program leaves no more than the stage then.
-    fn balancer(&self, frame: &[u8]) -> Option<String> {
-        let Connection { protocol, local, .. } = Connection::named_by(&Packet::parse(frame))?;
-        let is_for =
-            |vip: &VipRef| (vip.address, vip.port, vip.protocol) == (local.ip(), local.port(), protocol);
-        let part = self.plan.balancers.parts.iter().find(|part| part.vips.iter().any(is_for))?;
-        Some(part.policy.name.clone())
+    /// Finds the balancer of a packet that got no backend, which the trace does not name: that of its port, or else of its VIP.
+    fn balancer(&self, frame: &[u8]) -> Option<&BalancerPart> {
+        let packet = Packet::parse(frame);
+        let (address, connection) = (packet.ip?.destination, Connection::named_by(&packet));
+        let parts = || self.plan.balancers.parts.iter().filter(|part| part.addresses().contains(&address));
+        let has_port = |part: &&BalancerPart| {
+            let Some(Connection { protocol, local, .. }) = connection else { return false };
+            let ports =
+                |position, vip: &VipRef| vip.port..=part.settings.end_port(position).unwrap_or(vip.port);
+            (0..).zip(&part.vips).any(|(position, vip)| {
+                vip.protocol == protocol && ports(position, vip).contains(&local.port())
+            })
+        };
+        parts().find(has_port).or_else(|| parts().next())
     }
+}
+
+/// Gives each backend a next hop without an MTU or MAC addresses. Tunnels start at the node's first address of their family.
+fn site(plan: &NodePlan, node_addresses: &[IpAddr]) -> Site {
+    let hop = |backend: IpAddr| {
+        let source = match node_addresses.iter().find(|address| address.is_ipv4() == backend.is_ipv4()) {
+            Some(IpAddr::V4(address)) => address.to_ipv6_mapped().octets(),
+            Some(IpAddr::V6(address)) => address.octets(),
+            None => [0; 16],
+        };
+        (backend, NextHop { source, mtu: u16::MAX, state: HopState::Resolved as u8, ..NextHop::default() })
+    };
+    let targets = plan.balancers.parts.iter().flat_map(|part| &part.targets);
+    Site { next_hops: targets.map(|target| hop(target.backend)).collect(), ..Site::default() }
 }
 
 fn refused(error: LoadError) -> anyhow::Error {

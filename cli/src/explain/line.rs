@@ -5,7 +5,7 @@ use sluice_interpret::Considered;
 use sluice_interpret::packet::Packet;
 
 use super::format;
-use crate::evaluate::{DecisionLine, Explanation};
+use crate::evaluate::{Balanced, DecisionLine, Explanation};
 
 /// What `simulate -o json` says of the packet, and why.
 #[derive(Serialize)]
@@ -16,6 +16,8 @@ pub struct Line<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     failsafe: Option<&'static str>,
     considered: Vec<Rule<'a>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    load_balancer: Option<&'a Balanced>,
 }
 
 #[derive(Serialize)]
@@ -43,6 +45,7 @@ impl<'a> Line<'a> {
     pub fn new(number: u64, packet: &Packet, explanation: &'a Explanation) -> Line<'a> {
         Line {
             decision: explanation.decision.line(number),
+            load_balancer: explanation.balanced.as_ref(),
             failsafe: explanation.kept.map(format::kept),
             considered: explanation.considered.iter().map(|considered| rule(considered, packet)).collect(),
         }
