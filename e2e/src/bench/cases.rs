@@ -2,6 +2,7 @@
 //!
 //! The verdict confirms that the intended code path was measured.
 
+mod balancer;
 mod protection;
 mod sets;
 mod sluice;
@@ -14,6 +15,7 @@ use std::rc::Rc;
 use anyhow::Context;
 use serde::{Deserialize, Serialize};
 use sluice_abi::{HopState, NextHop};
+use sluice_datapath::Site;
 use sluice_datapath::bench::{Flows, Foreign, Repeatable, Sampler};
 use sluice_datapath::load::{LoadSpec, Loaded, load};
 use sluice_datapath::test_run::XdpAction;
@@ -102,6 +104,9 @@ pub fn all(ingress: u32) -> anyhow::Result<All> {
     let mut all = All { rows: Vec::new(), facts: Vec::new(), missing: Vec::new() };
     let mut subjects = vec![wrapper()];
     subjects.extend(sluice::subjects()?);
+    let released = balancer::released()?;
+    all.missing.extend(released.is_none().then(|| balancer::MISSING.to_owned()));
+    subjects.extend(balancer::subjects(released)?);
     subjects.extend(protection::subjects()?);
     subjects.extend(sets::subjects()?);
     match Objects::find() {
@@ -199,7 +204,8 @@ fn wrapper() -> Subject {
 
 /// As an agent would, with next hops that exist.
 pub fn loaded(node: &Node, ingress: u32) -> anyhow::Result<Loaded> {
-    let loaded = load(&node.plan, &LoadSpec::everything(&node.plan))?;
+    let spec = LoadSpec::everything(&node.plan);
+    let loaded = load(&node.plan, &spec)?;
     loaded.set_surroundings(&node.plan, &node.world.node_addresses)?;
     loaded.put_sets(&node.plan, &node.world.sets)?;
     let source = place::NODE4.to_ipv6_mapped().octets();
@@ -213,7 +219,11 @@ pub fn loaded(node: &Node, ingress: u32) -> anyhow::Result<Loaded> {
         reserved: 0,
         tag: 0,
     };
-    let targets = node.plan.balancers.parts.iter().map(|part| part.targets.len() as u32).sum();
-    (0..targets).try_for_each(|target| loaded.set_next_hop(target, &hop))?;
+    if spec.image.is_some() {
+        let targets = node.plan.balancers.parts.iter().flat_map(|part| &part.targets);
+        let site =
+            Site { next_hops: targets.map(|target| (target.backend, hop)).collect(), ..Site::default() };
+        loaded.put_balancers(&node.plan, &spec, &site)?;
+    }
     Ok(loaded)
 }

@@ -1,4 +1,4 @@
-//! Benchmark cases for Sluice's balancer and for filters of zero to ten thousand rules.
+//! Benchmark cases for filters of zero to ten thousand rules.
 
 use std::net::Ipv4Addr;
 
@@ -7,10 +7,9 @@ use sluice_datapath::test_run::XdpAction;
 use sluice_policy::{Action, Filter, LimitKey, Match, Rate, RateLimit, Rule};
 
 use super::{Packet, Subject};
-use crate::bench::frames::{DESTINATION, tcp, udp};
+use crate::bench::frames::udp;
+use crate::oracle::Node;
 use crate::oracle::build::{destination_ports, filter, from, rule};
-use crate::oracle::{Node, balancer_alone};
-use crate::packets::place;
 
 const UDP: u8 = 17;
 
@@ -46,7 +45,6 @@ pub fn subjects() -> anyhow::Result<Vec<Subject>> {
     subjects.push(Subject::new("100 rules", rules(100)?, hundred));
     subjects.push(Subject::new("10,000 rules", ten_thousand()?, ten_thousand_packets()));
     subjects.push(Subject::new("rate limit per source", limited()?, vec![many_sources().at_most(15.0)]));
-    subjects.push(Subject::new("balancer", balancer_alone()?, balanced()));
     Ok(subjects)
 }
 
@@ -148,13 +146,4 @@ pub fn hit(name: &'static str, number: u16) -> Packet {
 
 pub fn miss() -> Packet {
     Packet::new("no match", udp([198, 19, 0, 7], 53), Flows::One, XdpAction::Pass)
-}
-
-fn balanced() -> Vec<Packet> {
-    let vip = place::VIP4.octets();
-    vec![
-        Packet::new("hot flow", tcp(vip), Flows::One, XdpAction::Tx).at_most(9.0),
-        Packet::new("new flow each", tcp(vip), Flows::Many, XdpAction::Tx),
-        Packet::new("no VIP", tcp(DESTINATION), Flows::One, XdpAction::Pass),
-    ]
 }
