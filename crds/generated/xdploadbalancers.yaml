@@ -54,7 +54,8 @@ spec:
               addresses:
                 description: >-
                   The IPv4 and IPv6 virtual IPs (VIPs). They must be in an address pool of this
-                  namespace.
+                  namespace. Load balancers of one namespace can share a VIP if their ports do not
+                  overlap and their nodeSelector and interfaces are equal.
                 items:
                   maxLength: 39
                   type: string
@@ -71,19 +72,34 @@ spec:
                 x-kubernetes-list-type: set
               backends:
                 description: Where the backends come from.
-                oneOf:
-                - required:
-                  - static
                 properties:
+                  service:
+                    description: >-
+                      The nodes that run a Service's endpoints, weighted by their number of ready
+                      endpoints. kube-proxy on those nodes forwards to the pods, so every VIP must be a
+                      load balancer address or an external IP of the Service, and every port one of its
+                      ports.
+                    nullable: true
+                    properties:
+                      name:
+                        description: The name of a Service in the load balancer's namespace.
+                        maxLength: 63
+                        minLength: 1
+                        pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                        type: string
+                    required:
+                    - name
+                    type: object
                   static:
-                    description: Backends by address.
+                    description: "Backends by address. Pod addresses are rejected: use service for pods."
                     items:
                       description: A server behind the virtual IPs.
                       properties:
                         address:
                           description: >-
-                            The server's own address, which receives the encapsulated packets. It must have
-                            the IP family of a virtual IP.
+                            The server's own address, which receives the encapsulated packets. It serves
+                            the VIPs of its own IP family, and those of a family that has no backend. If all
+                            VIPs are of one family, every backend serves them.
                           maxLength: 39
                           type: string
                           x-kubernetes-validations:
@@ -102,12 +118,43 @@ spec:
                       required:
                       - address
                       type: object
-                    maxItems: 256
+                    maxItems: 4096
                     minItems: 1
+                    nullable: true
                     type: array
                     x-kubernetes-list-map-keys:
                     - address
                     x-kubernetes-list-type: map
+                type: object
+                x-kubernetes-validations:
+                - message: "needs exactly one source: write static or service"
+                  rule: has(self.static) != has(self.service)
+              draining:
+                description: >-
+                  How long a backend keeps its flows after a change has moved their ring slots to
+                  another backend.
+                nullable: true
+                properties:
+                  tcpTimeout:
+                    description: "The time for which established TCP connections stay on their backend, 0s to 24h. 0s moves them at once. Default: 15m."
+                    maxLength: 16
+                    nullable: true
+                    type: string
+                    x-kubernetes-validations:
+                    - messageExpression: "'\"' + self + '\" is not a time from 0s to 24h: write \"0s\", \"30s\" or \"15m\"'"
+                      rule: >-
+                        self.matches('^([0-9]{1,5}(ms|s|m|h)){1,3}$') && duration(self) <=
+                        duration('24h')
+                  udpTimeout:
+                    description: "The time for which UDP flows stay on their backend, 0s to 24h. 0s moves them at once. Default: 30s."
+                    maxLength: 16
+                    nullable: true
+                    type: string
+                    x-kubernetes-validations:
+                    - messageExpression: "'\"' + self + '\" is not a time from 0s to 24h: write \"0s\", \"30s\" or \"15m\"'"
+                      rule: >-
+                        self.matches('^([0-9]{1,5}(ms|s|m|h)){1,3}$') && duration(self) <=
+                        duration('24h')
                 type: object
               forwarding:
                 default:
@@ -116,9 +163,10 @@ spec:
                 properties:
                   mode:
                     default: IPIP
-                    description: "IPIP encapsulates the packet in an IP header of the same family (RFC 2003, RFC 2473). Backends reply directly to the client. Default: IPIP."
+                    description: "IPIP encapsulates the packet in an IP header (RFC 2003, RFC 2473). GUE adds a UDP header with destination port 6080 (GUE variant 1), so that NICs and routers can spread flows by its source port. Backends reply directly to the client. Default: IPIP."
                     enum:
                     - IPIP
+                    - GUE
                     type: string
                 type: object
               hashing:
@@ -126,6 +174,12 @@ spec:
                   slots: 65536
                 description: How connections are distributed.
                 properties:
+                  affinity:
+                    description: "None hashes addresses and ports. ClientIP hashes only the client's address, so that all its connections reach one backend. Default: None, or the sessionAffinity of backends.service."
+                    enum:
+                    - None
+                    - ClientIP
+                    type: string
                   slots:
                     default: 65536
                     description: "The size of the ring: a power of two from 256 to 131072. More slots follow the weights more closely and take 4 bytes each. Default: 65536."
@@ -137,7 +191,7 @@ spec:
                       rule: self in [256, 512, 1024, 2048, 4096, 8192, 16384, 32768, 65536, 131072]
                 type: object
               healthCheck:
-                description: "The backend health check. Default: none, so every backend counts as healthy."
+                description: "The backend health check. Default: static backends always count as healthy, and the nodes of a Service get a tunnel probe."
                 nullable: true
                 properties:
                   fall:
@@ -146,6 +200,63 @@ spec:
                     maximum: 32.0
                     minimum: 1.0
                     type: integer
+                  grpc:
+                    description: A call of grpc.health.v1.Health/Check, which passes with the status SERVING.
+                    nullable: true
+                    properties:
+                      port:
+                        description: >-
+                          The port to check, 1 to 65535. A port of the load balancer is checked through
+                          the tunnel, at the VIP. Any other port is checked at the backend's own address,
+                          together with a probe of the tunnel.
+                        maximum: 65535.0
+                        minimum: 1.0
+                        type: integer
+                      service:
+                        description: "The service name in the request. Default: empty, which asks about the whole server."
+                        maxLength: 255
+                        nullable: true
+                        type: string
+                      tls:
+                        description: "Connect with TLS. The certificate is not verified. Default: false."
+                        nullable: true
+                        type: boolean
+                    required:
+                    - port
+                    type: object
+                  http:
+                    description: An HTTP GET request, which passes with a status from 200 to 399.
+                    nullable: true
+                    properties:
+                      host:
+                        description: "The Host header, as a name or an address with an optional port. Default: the checked address."
+                        maxLength: 255
+                        nullable: true
+                        pattern: ^([-\w.]+|\[[0-9a-fA-F:.]+\])(:[0-9]{1,5})?$
+                        type: string
+                      path:
+                        description: "The path and query of the request, such as /healthz. Percent-encode spaces and non-ASCII characters. Default: /."
+                        maxLength: 255
+                        nullable: true
+                        pattern: ^/[!$-;=?-~]*$
+                        type: string
+                      port:
+                        description: >-
+                          The port to check, 1 to 65535. A port of the load balancer is checked through
+                          the tunnel, at the VIP. Any other port is checked at the backend's own address,
+                          together with a probe of the tunnel.
+                        maximum: 65535.0
+                        minimum: 1.0
+                        type: integer
+                      scheme:
+                        description: "HTTP or HTTPS. As with kubelet probes, the certificate is not verified. Default: HTTP."
+                        enum:
+                        - HTTP
+                        - HTTPS
+                        type: string
+                    required:
+                    - port
+                    type: object
                   interval:
                     default: 2s
                     description: "The time between the starts of two checks, 50ms to 1h. Default: 2s."
@@ -164,9 +275,13 @@ spec:
                     type: integer
                   tcp:
                     description: A TCP check, which passes if the backend accepts a connection.
+                    nullable: true
                     properties:
                       port:
-                        description: The port of the backend, 1 to 65535.
+                        description: >-
+                          The port to check, 1 to 65535. A port of the load balancer is checked through
+                          the tunnel, at the VIP. Any other port is checked at the backend's own address,
+                          together with a probe of the tunnel.
                         maximum: 65535.0
                         minimum: 1.0
                         type: integer
@@ -183,12 +298,54 @@ spec:
                       rule: self.matches('^([0-9]{1,5}(ms|s|m|h)){1,3}$')
                     - messageExpression: "'\"' + self + '\" is out of range: write a time from 50ms to 1h'"
                       rule: "!self.matches('^([0-9]{1,5}(ms|s|m|h)){1,3}$') || (duration(self) >= duration('50ms') && duration(self) <= duration('1h'))"
-                required:
-                - tcp
+                  udp:
+                    description: A UDP datagram, which passes if the backend sends the expected reply.
+                    nullable: true
+                    properties:
+                      expect:
+                        description: "Text that the reply must contain, at most 512 bytes. Default: any reply passes."
+                        maxLength: 512
+                        nullable: true
+                        type: string
+                      expectHex:
+                        description: Bytes that the reply must contain, in hexadecimal digits, at most 512 bytes.
+                        maxLength: 1026
+                        nullable: true
+                        pattern: ^(0x)?([0-9a-fA-F]{2})*$
+                        type: string
+                      port:
+                        description: >-
+                          The port to check, 1 to 65535. A port of the load balancer is checked through
+                          the tunnel, at the VIP. Any other port is checked at the backend's own address,
+                          together with a probe of the tunnel.
+                        maximum: 65535.0
+                        minimum: 1.0
+                        type: integer
+                      send:
+                        description: The datagram to send as text, at most 512 bytes.
+                        maxLength: 512
+                        nullable: true
+                        type: string
+                      sendHex:
+                        description: The datagram to send in hexadecimal digits, such as "0x00ff", at most 512 bytes.
+                        maxLength: 1026
+                        nullable: true
+                        pattern: ^(0x)?([0-9a-fA-F]{2})*$
+                        type: string
+                    required:
+                    - port
+                    type: object
+                    x-kubernetes-validations:
+                    - message: "needs exactly one request: write send or sendHex"
+                      rule: has(self.send) != has(self.sendHex)
+                    - message: "expect and expectHex are both set: remove one of the two"
+                      rule: "!has(self.expect) || !has(self.expectHex)"
                 type: object
                 x-kubernetes-validations:
                 - message: "timeout is longer than interval, so checks would overlap: lower timeout or raise interval"
                   rule: "!(self.interval.matches('^([0-9]{1,5}(ms|s|m|h)){1,3}$') && self.timeout.matches('^([0-9]{1,5}(ms|s|m|h)){1,3}$')) || duration(self.timeout) <= duration(self.interval)"
+                - message: "needs exactly one kind of check: write tcp, http, grpc or udp"
+                  rule: "[has(self.tcp), has(self.http), has(self.grpc), has(self.udp)].exists_one(set, set)"
               interfaces:
                 description: The interfaces on which packets to the VIPs arrive.
                 properties:
@@ -278,10 +435,18 @@ spec:
                     type: object
                 type: object
               ports:
-                description: The ports to balance on every VIP. Packets to other ports pass to the node.
+                description: >-
+                  The ports to balance on every VIP. Nodes drop packets to other ports of a VIP,
+                  and answer ping.
                 items:
-                  description: A port of the VIPs.
+                  description: A port or a port range of the VIPs.
                   properties:
+                    endPort:
+                      description: "The last port of a range that starts at port. Default: a single port."
+                      maximum: 65535.0
+                      minimum: 1.0
+                      nullable: true
+                      type: integer
                     name:
                       description: >-
                         The port's name, which identifies its counters and must be unique in the load
@@ -310,7 +475,10 @@ spec:
                   - port
                   - protocol
                   type: object
-                maxItems: 16
+                  x-kubernetes-validations:
+                  - message: "endPort is below port: write the first port of the range in port and the last in endPort"
+                    rule: "!has(self.endPort) || self.endPort >= self.port"
+                maxItems: 64
                 minItems: 1
                 type: array
                 x-kubernetes-list-map-keys:
@@ -319,6 +487,11 @@ spec:
                 x-kubernetes-validations:
                 - message: "two ports have the same protocol and number: remove one of the two"
                   rule: "self.transformMapEntry(i, p, {(p.protocol in ['UDP', 'udp', 'Udp'] ? 65536 + p.port : p.port): i}).size() == self.size()"
+                - message: "a port range overlaps another port of the same protocol: shorten the range, or remove the port"
+                  rule: >-
+                    self.all(a, !has(a.endPort) || !self.exists(b, b.port > a.port && b.port <=
+                    a.endPort && (a.protocol in ['UDP', 'udp', 'Udp']) == (b.protocol in ['UDP', 'udp',
+                    'Udp'])))
             required:
             - addresses
             - backends
@@ -326,8 +499,6 @@ spec:
             - ports
             type: object
             x-kubernetes-validations:
-            - message: "addresses and backends must have the same IP families: add the missing IPv4 or IPv6 address or backend, or remove the unmatched one"
-              rule: "!has(self.backends.static) || [true, false].all(v6, self.addresses.exists(a, a.contains(':') == v6) == self.backends.static.exists(b, b.address.contains(':') == v6))"
             - message: "a virtual IP cannot be its own backend: write the server's own address"
               rule: "!has(self.backends.static) || !self.backends.static.exists(b, b.address in self.addresses)"
           status:
@@ -337,12 +508,14 @@ spec:
             nullable: true
             properties:
               backends:
-                description: The health of each backend, combined from all nodes' checks.
+                description: >-
+                  The health of each backend, combined from all nodes' checks. The list has at
+                  most 256 entries, and omits healthy backends first.
                 items:
                   description: The health of a backend.
                   properties:
                     address:
-                      description: The backend's address in spec.
+                      description: The backend's address. For a Service, the address of a node.
                       maxLength: 39
                       type: string
                     health:
@@ -537,7 +710,7 @@ spec:
                       maxLength: 63
                       type: string
                     total:
-                      description: All backends of the spec.
+                      description: All backends of the load balancer.
                       minimum: 0.0
                       type: integer
                   required:
@@ -545,7 +718,7 @@ spec:
                   - name
                   - total
                   type: object
-                maxItems: 16
+                maxItems: 64
                 type: array
                 x-kubernetes-list-map-keys:
                 - name

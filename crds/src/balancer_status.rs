@@ -3,7 +3,10 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::condition::conditions_schema;
-use crate::{Condition, InterfaceSummary, MAX_BACKENDS, MAX_PORTS, NodeSummary};
+use crate::{Condition, InterfaceSummary, MAX_PORTS, NodeSummary};
+
+/// The most backends that a status lists. All 4,096 with their messages would exceed etcd's limit for an object.
+pub const MAX_STATUS_BACKENDS: usize = 256;
 
 /// The observed state of the load balancer.
 #[derive(KubeSchema, Serialize, Deserialize, Clone, Debug, Default, PartialEq)]
@@ -34,9 +37,10 @@ pub struct XdpLoadBalancerStatus {
     #[schemars(length(max = "MAX_PORTS"))]
     #[x_kube(merge_strategy = ListMerge::Map(vec!["name".into()]))]
     pub ports: Vec<PortStatus>,
-    /// The health of each backend, combined from all nodes' checks.
+    /// The health of each backend, combined from all nodes' checks. The list has at most 256 entries, and omits healthy
+    /// backends first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    #[schemars(length(max = "MAX_BACKENDS"))]
+    #[schemars(length(max = "MAX_STATUS_BACKENDS"))]
     #[x_kube(merge_strategy = ListMerge::Map(vec!["address".into()]))]
     pub backends: Vec<BackendStatus>,
     /// Packets on all nodes that were dropped because they were too large after encapsulation. Raise the MTU on the path to the
@@ -54,7 +58,7 @@ pub struct PortStatus {
     pub name: String,
     /// Backends that pass their check.
     pub healthy: u32,
-    /// All backends of the spec.
+    /// All backends of the load balancer.
     pub total: u32,
 }
 
@@ -62,7 +66,7 @@ pub struct PortStatus {
 #[derive(KubeSchema, Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq)]
 #[serde(rename_all = "camelCase")]
 pub struct BackendStatus {
-    /// The backend's address in spec.
+    /// The backend's address. For a Service, the address of a node.
     #[schemars(length(max = 39))]
     pub address: String,
     /// Healthy or Unhealthy. Unknown before the first check, or if no node runs the load balancer.

@@ -40,12 +40,24 @@ pub mod reason {
     pub const LAST_GOOD: &str = "LastGood";
     /// Ready is True, of a set: no filter that is in force uses it, so no node needs it.
     pub const UNUSED: &str = "Unused";
-    /// Accepted is False: an older object claims the same address.
+    /// Accepted is False: an older load balancer has the same address and cannot share it.
     pub const CONFLICT: &str = "Conflict";
     /// Accepted is False: the address lies in no pool that is granted to this namespace.
     pub const ADDRESS_NOT_GRANTED: &str = "AddressNotGranted";
     /// Accepted is False: the address belongs to a node, Service, pod or failsafe entry.
     pub const ADDRESS_IN_USE: &str = "AddressInUse";
+    /// Accepted is False: a static backend has the address of a pod.
+    pub const POD_BACKEND: &str = "PodBackend";
+    /// Accepted is False: the Service in `backends.service` does not exist, or the operator cannot read it.
+    pub const SERVICE_NOT_FOUND: &str = "ServiceNotFound";
+    /// Accepted is False: the Service in `backends.service` lacks a VIP or a port of the load balancer.
+    pub const SERVICE_MISMATCH: &str = "ServiceMismatch";
+    /// Of a Service: its namespace has no address pool of the Service's IP family.
+    pub const NO_ADDRESS_POOL: &str = "NoAddressPool";
+    /// Of a Service: the pools of its namespace have no free address.
+    pub const POOL_EXHAUSTED: &str = "PoolExhausted";
+    /// Of a Service: the API server rejected the write of its XdpLoadBalancer.
+    pub const WRITE_FAILED: &str = "WriteFailed";
     /// Ready is True, Programmed is False, of a filter: its expiresAt has passed, and no node enforces it any more.
     pub const EXPIRED: &str = "Expired";
     /// Programmed or Ready is True.

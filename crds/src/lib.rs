@@ -23,6 +23,7 @@ mod duration;
 mod empty_fields;
 mod feed;
 mod filter;
+mod forwarding;
 mod generate;
 mod health_check;
 mod interfaces;
@@ -55,8 +56,10 @@ pub use address_set::{
     XdpAddressSet, XdpAddressSetSpec,
 };
 pub use address_set_status::{FeedStatus, XdpAddressSetStatus};
-pub use backends::{Backends, MAX_BACKENDS, StaticBackend};
-pub use balancer_status::{BackendHealth, BackendStatus, PortStatus, XdpLoadBalancerStatus};
+pub use backends::{Backends, MAX_BACKENDS, MAX_WEIGHT, ServiceBackends, StaticBackend};
+pub use balancer_status::{
+    BackendHealth, BackendStatus, MAX_STATUS_BACKENDS, PortStatus, XdpLoadBalancerStatus,
+};
 pub use cidr::{Cidr, IpAddress, PrefixOrSet};
 pub use condition::{Condition, MAX_CONDITIONS, condition_type, reason};
 pub use duration::Duration;
@@ -65,14 +68,16 @@ pub use filter::{
     Attach, AttachMode, DefaultAction, DroppedSummary, FilterWarning, Hook, MAX_RULES, MAX_WARNINGS,
     MalformedAction, Mode, XdpFilter, XdpFilterSpec, XdpFilterStatus,
 };
+pub use forwarding::{Affinity, DrainTimeout, Draining, Forwarding, ForwardingMode, Hashing};
 pub use generate::{definition, definition_yaml, generated_files};
-pub use health_check::{HealthCheck, TcpProbe};
+pub use health_check::{
+    GrpcProbe, HealthCheck, HttpProbe, HttpScheme, MAX_PROBE_BYTES, MAX_PROBE_TEXT, TcpProbe, UdpProbe,
+};
 pub use interfaces::{InterfaceName, InterfacePattern, InterfaceSelector};
 pub use kind::{API_VERSION, GROUP, Kind, VERSION};
 pub use link::{EtherType, NO_VLAN, VlanMatch, VlanRange};
 pub use load_balancer::{
-    Forwarding, ForwardingMode, Hashing, MAX_ADDRESSES, MAX_PORTS, ServicePort, ServiceProtocol,
-    XdpLoadBalancer, XdpLoadBalancerSpec,
+    MAX_ADDRESSES, MAX_PORTS, ServicePort, ServiceProtocol, XdpLoadBalancer, XdpLoadBalancerSpec,
 };
 pub use mac::MacAddress;
 pub use mark::Mark;

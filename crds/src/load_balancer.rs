@@ -3,12 +3,15 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::selector::node_selector_schema;
-use crate::{Backends, HealthCheck, InterfaceSelector, IpAddress, LabelSelector, XdpLoadBalancerStatus};
+use crate::{
+    Backends, Draining, Forwarding, Hashing, HealthCheck, InterfaceSelector, IpAddress, LabelSelector,
+    XdpLoadBalancerStatus,
+};
 
 /// How many virtual addresses a balancer may have.
 pub const MAX_ADDRESSES: usize = 8;
-/// How many ports a balancer may have.
-pub const MAX_PORTS: usize = 16;
+/// The most port entries of one balancer, and of all balancers that share a VIP. A range counts once.
+pub const MAX_PORTS: usize = 64;
 
 /// An XdpLoadBalancer distributes connections to virtual IPs across backends, in the NIC driver of the selected interfaces.
 #[derive(CustomResource, KubeSchema, Serialize, Deserialize, Clone, Debug, Default, PartialEq)]
@@ -45,25 +48,25 @@ pub const MAX_PORTS: usize = 16;
 )]
 #[serde(rename_all = "camelCase")]
 #[x_kube(validation = Rule::new(
-    "!has(self.backends.static) || [true, false].all(v6, self.addresses.exists(a, a.contains(':') == v6) \
-     == self.backends.static.exists(b, b.address.contains(':') == v6))",
-).message("addresses and backends must have the same IP families: add the missing IPv4 or IPv6 address or backend, or \
-     remove the unmatched one"))]
-#[x_kube(validation = Rule::new(
     "!has(self.backends.static) || !self.backends.static.exists(b, b.address in self.addresses)",
 ).message("a virtual IP cannot be its own backend: write the server's own address"))]
 pub struct XdpLoadBalancerSpec {
-    /// The IPv4 and IPv6 virtual IPs (VIPs). They must be in an address pool of this namespace.
+    /// The IPv4 and IPv6 virtual IPs (VIPs). They must be in an address pool of this namespace. Load balancers of one namespace
+    /// can share a VIP if their ports do not overlap and their nodeSelector and interfaces are equal.
     #[schemars(length(min = 1, max = "MAX_ADDRESSES"))]
     #[x_kube(merge_strategy = ListMerge::Set)]
     pub addresses: Vec<IpAddress>,
-    /// The ports to balance on every VIP. Packets to other ports pass to the node.
+    /// The ports to balance on every VIP. Nodes drop packets to other ports of a VIP, and answer ping.
     #[schemars(length(min = 1, max = "MAX_PORTS"))]
     #[x_kube(merge_strategy = ListMerge::Map(vec!["name".into()]))]
     #[x_kube(validation = Rule::new(
         "self.transformMapEntry(i, p, {(p.protocol in ['UDP', 'udp', 'Udp'] ? 65536 + p.port : p.port): i}).size() == \
             self.size()",
     ).message("two ports have the same protocol and number: remove one of the two"))]
+    #[x_kube(validation = Rule::new(
+        "self.all(a, !has(a.endPort) || !self.exists(b, b.port > a.port && b.port <= a.endPort \
+            && (a.protocol in ['UDP', 'udp', 'Udp']) == (b.protocol in ['UDP', 'udp', 'Udp'])))",
+    ).message("a port range overlaps another port of the same protocol: shorten the range, or remove the port"))]
     pub ports: Vec<ServicePort>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "node_selector_schema")]
@@ -78,14 +81,20 @@ pub struct XdpLoadBalancerSpec {
     /// How connections are distributed.
     #[serde(default)]
     pub hashing: Hashing,
-    /// The backend health check. Default: none, so every backend counts as healthy.
+    /// How long a backend keeps its flows after a change has moved their ring slots to another backend.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub draining: Option<Draining>,
+    /// The backend health check. Default: static backends always count as healthy, and the nodes of a Service get a
+    /// tunnel probe.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub health_check: Option<HealthCheck>,
 }
 
-/// A port of the VIPs.
+/// A port or a port range of the VIPs.
 #[derive(KubeSchema, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 #[serde(rename_all = "camelCase")]
+#[x_kube(validation = Rule::new("!has(self.endPort) || self.endPort >= self.port")
+    .message("endPort is below port: write the first port of the range in port and the last in endPort"))]
 pub struct ServicePort {
     /// The port's name, which identifies its counters and must be unique in the load balancer. Lower-case letters, digits and
     /// -.
@@ -96,6 +105,10 @@ pub struct ServicePort {
     /// The port number, 1 to 65535. Backends serve the same port.
     #[schemars(range(min = 1, max = 65535))]
     pub port: u16,
+    /// The last port of a range that starts at port. Default: a single port.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1, max = 65535))]
+    pub end_port: Option<u16>,
 }
 
 /// The protocol of a balanced port.
@@ -121,49 +134,4 @@ impl JsonSchema for ServiceProtocol {
     fn json_schema(_: &mut schemars::SchemaGenerator) -> schemars::Schema {
         schemars::json_schema!({"type": "string", "enum": ["TCP", "UDP", "tcp", "udp", "Tcp", "Udp"]})
     }
-}
-
-/// How packets reach a backend.
-#[derive(KubeSchema, Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq)]
-#[serde(rename_all = "camelCase")]
-pub struct Forwarding {
-    /// IPIP encapsulates the packet in an IP header of the same family (RFC 2003, RFC 2473). Backends reply directly to the
-    /// client. Default: IPIP.
-    #[serde(default)]
-    pub mode: ForwardingMode,
-}
-
-/// The kinds of forwarding.
-#[derive(
-    JsonSchema, Serialize, Deserialize, Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash,
-)]
-#[schemars(inline)]
-pub enum ForwardingMode {
-    #[default]
-    #[serde(rename = "IPIP")]
-    Ipip,
-}
-
-/// How connections are spread over the backends.
-#[derive(KubeSchema, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
-#[serde(rename_all = "camelCase")]
-pub struct Hashing {
-    /// The size of the ring: a power of two from 256 to 131072. More slots follow the weights more closely
-    /// and take 4 bytes each. Default: 65536.
-    #[serde(default = "default_slots")]
-    #[schemars(range(min = 256, max = 131072))]
-    #[x_kube(validation = Rule::new("self in [256, 512, 1024, 2048, 4096, 8192, 16384, 32768, 65536, 131072]")
-        .message("slots is not a power of two: write 256, 512, 1024, 2048, 4096, 8192, 16384, 32768, 65536 \
-            or 131072"))]
-    pub slots: u32,
-}
-
-impl Default for Hashing {
-    fn default() -> Self {
-        Self { slots: default_slots() }
-    }
-}
-
-const fn default_slots() -> u32 {
-    65536
 }

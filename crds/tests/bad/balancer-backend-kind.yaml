@@ -1,4 +1,4 @@
-# expect: spec.backends.static: Required value
+# expect: needs exactly one source: write static or service
 apiVersion: sluice.dev/v1alpha1
 kind: XdpLoadBalancer
 metadata:

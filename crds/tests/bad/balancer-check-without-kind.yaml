@@ -1,4 +1,4 @@
-# expect: spec.healthCheck.tcp: Required value
+# expect: needs exactly one kind of check: write tcp, http, grpc or udp
 apiVersion: sluice.dev/v1alpha1
 kind: XdpLoadBalancer
 metadata:

@@ -1,4 +1,4 @@
-# Every field of a balancer.
+# Every field that a balancer has in release 0.2.0.
 apiVersion: sluice.dev/v1alpha1
 kind: XdpLoadBalancer
 metadata:

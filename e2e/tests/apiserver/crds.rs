@@ -378,7 +378,7 @@ fn balancer_at_the_bounds() -> Value {
     let addresses: Vec<String> =
         (0..MAX_ADDRESSES).map(|index| format!("2001:db8:1111:2222:3333:4444:5555:1{index:03x}")).collect();
     let ports: Vec<Value> = (0..MAX_PORTS)
-        .map(|index| json!({"name": format!("p{index:02}-{}", "n".repeat(59)), "protocol": "UDP", "port": 65000 + index}))
+        .map(|index| json!({"name": format!("p{index:02}-{}", "n".repeat(59)), "protocol": "UDP", "port": 1000 + 10 * index, "endPort": 1009 + 10 * index}))
         .collect();
     let backends: Vec<Value> = (0..MAX_BACKENDS)
         .map(|index| json!({"address": format!("2001:db8:1111:2222:3333:4444:6666:1{index:03x}"), "weight": 256}))

@@ -1,23 +1,26 @@
-//! XdpLoadBalancer.
+//! Validation of XdpLoadBalancers.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::time::Duration;
 
 use sluice_crds::{
-    Backends, Duration as ApiDuration, Forwarding, ForwardingMode, HealthCheck as ApiCheck, Kind,
-    MAX_ADDRESSES, MAX_BACKENDS, MAX_PORTS, ServicePort, ServiceProtocol, StaticBackend, XdpLoadBalancer,
-    XdpLoadBalancerSpec,
+    Affinity, Backends, DrainTimeout, Draining as ApiDraining, Duration as ApiDuration, ForwardingMode, Kind,
+    MAX_ADDRESSES, MAX_BACKENDS, MAX_PORTS, MAX_WEIGHT, ServicePort, ServiceProtocol, StaticBackend,
+    XdpLoadBalancer, XdpLoadBalancerSpec,
 };
-use sluice_policy::{Backend, Balancer, HealthCheck, ObjectRef, VipPort};
+use sluice_policy::{Backend, Balancer, BalancerOptions, Draining, ObjectRef, Tunnel, VipPort};
 
 use crate::addresses::unicast;
 use crate::error::{ValidationError, Validator};
 use crate::filter::check_name;
+use crate::health_check::admit_check;
 use crate::selection;
 
+/// Validates a load balancer. With `backends.service` the result has no backends yet: the index adds them.
+///
 /// # Errors
-/// Everything that is wrong with the object; whether it may have its addresses is [`crate::grant_claims`]'s to say.
+/// Returns every invalid field. [`crate::grant_claims`] decides whether the balancer may use its addresses.
 pub fn admit_balancer(found: &XdpLoadBalancer) -> Result<Balancer, Vec<ValidationError>> {
     let metadata = &found.metadata;
     let object = ObjectRef {
@@ -37,10 +40,9 @@ pub fn admit_balancer(found: &XdpLoadBalancer) -> Result<Balancer, Vec<Validatio
         backends,
         forwarding,
         hashing,
+        draining,
         health_check,
     } = &found.spec;
-    let Forwarding { mode: ForwardingMode::Ipip } = forwarding;
-    let Backends::Static(backends) = backends;
     validator.require(!addresses.is_empty(), "spec.addresses", "is empty: write at least one address");
     validator.at_most(addresses.len(), MAX_ADDRESSES, "spec.addresses");
     let parsed = addresses.iter().enumerate();
@@ -55,6 +57,15 @@ pub fn admit_balancer(found: &XdpLoadBalancer) -> Result<Balancer, Vec<Validatio
             format!("{slots} is not a power of two from 256 to 131072: write 65536"),
         );
     }
+    let options = BalancerOptions {
+        service: backends.service.as_ref().map(|service| service.name.clone()),
+        tunnel: match forwarding.mode {
+            ForwardingMode::Ipip => Tunnel::Ipip,
+            ForwardingMode::Gue => Tunnel::Gue,
+        },
+        client_affinity: hashing.affinity == Some(Affinity::ClientIp),
+        draining: draining.as_ref().map(|found| admit_draining(found, &mut validator)).unwrap_or_default(),
+    };
     let backends = admit_backends(backends, &vips, &mut validator);
     let balancer = Balancer {
         created: metadata.creation_timestamp.as_ref().map(|time| time.0.as_second()).unwrap_or_default(),
@@ -66,7 +77,7 @@ pub fn admit_balancer(found: &XdpLoadBalancer) -> Result<Balancer, Vec<Validatio
         slots: hashing.slots,
         health_check: health_check.as_ref().and_then(|found| admit_check(found, &mut validator)),
         object,
-        options: Default::default(),
+        options,
     };
     validator.finish(balancer)
 }
@@ -85,34 +96,72 @@ fn admit_ports(found: &[ServicePort], validator: &mut Validator) -> Vec<VipPort>
     validator.at_most(found.len(), MAX_PORTS, "spec.ports");
     let names: Vec<&str> = found.iter().map(|port| port.name.as_str()).collect();
     refuse_repeated(&names, "spec.ports", "name", validator);
-    let numbers: Vec<_> = found.iter().map(|port| (port.protocol, port.port)).collect();
-    refuse_repeated(&numbers, "spec.ports", "protocol and port number", validator);
-    let ports = found.iter().enumerate().map(|(index, port)| {
-        validator.label(&port.name, &format!("spec.ports[{index}].name"));
-        validator.require(
-            port.port > 0,
-            &format!("spec.ports[{index}].port"),
-            "0 is not a valid port: write 1 to 65535",
-        );
-        let protocol = match port.protocol {
-            ServiceProtocol::Tcp => 6,
-            ServiceProtocol::Udp => 17,
-        };
-        VipPort { name: port.name.clone(), protocol, port: port.port, end_port: None }
-    });
-    ports.collect()
+    let mut ports: Vec<VipPort> = Vec::new();
+    for (index, port) in found.iter().take(MAX_PORTS).enumerate() {
+        let path = format!("spec.ports[{index}]");
+        let port = admit_port(port, &path, validator);
+        if let Some((other, number)) = ports.iter().find_map(|other| Some((other, overlap(other, &port)?))) {
+            let name = &other.name;
+            validator.reject(
+                path,
+                format!("{number} is also in the port \"{name}\": remove it from one of the two"),
+            );
+        }
+        ports.push(port);
+    }
+    ports
 }
 
-fn admit_backends(found: &[StaticBackend], vips: &[IpAddr], validator: &mut Validator) -> Vec<Backend> {
+fn admit_port(found: &ServicePort, path: &str, validator: &mut Validator) -> VipPort {
+    let (name, port) = (found.name.clone(), found.port);
+    validator.label(&name, &format!("{path}.name"));
+    validator.require(port > 0, &format!("{path}.port"), "0 is not a valid port: write 1 to 65535");
+    if let Some(end) = found.end_port.filter(|end| *end < port) {
+        validator.reject(format!("{path}.endPort"), format!("{end} is below port: write {port} to 65535"));
+    }
+    let protocol = match found.protocol {
+        ServiceProtocol::Tcp => 6,
+        ServiceProtocol::Udp => 17,
+    };
+    VipPort { name, protocol, port, end_port: found.end_port.filter(|end| *end > port) }
+}
+
+/// Returns the first port that both entries contain, such as `80/TCP`.
+pub(crate) fn overlap(a: &VipPort, b: &VipPort) -> Option<String> {
+    let first = a.port.max(b.port);
+    (a.protocol == b.protocol && a.range().contains(&first) && b.range().contains(&first))
+        .then(|| port_name(a.protocol, first))
+}
+
+pub(crate) fn port_name(protocol: u8, port: u16) -> String {
+    format!("{port}/{}", if protocol == 6 { "TCP" } else { "UDP" })
+}
+
+fn admit_backends(found: &Backends, vips: &[IpAddr], validator: &mut Validator) -> Vec<Backend> {
+    match (&found.listed, &found.service) {
+        (Some(listed), None) => return admit_static(listed, vips, validator),
+        (None, Some(service)) => validator.label(&service.name, "spec.backends.service.name"),
+        _ => validator.reject("spec.backends", "needs exactly one source: write static or service"),
+    }
+    Vec::new()
+}
+
+fn admit_static(found: &[StaticBackend], vips: &[IpAddr], validator: &mut Validator) -> Vec<Backend> {
     let path = "spec.backends.static";
     validator.require(!found.is_empty(), path, "is empty: write at least one backend");
     validator.at_most(found.len(), MAX_BACKENDS, path);
+    // The API server does not check this, because objects of release 0.2.0 must stay writable.
+    validator.require(
+        found.is_empty() || found.iter().any(|backend| backend.weight() > 0),
+        path,
+        "every weight is 0, so no backend would get connections: give at least one backend a weight of 1 or more",
+    );
     let mut backends = Vec::new();
     for (index, backend) in found.iter().enumerate() {
         let weight = backend.weight();
-        if weight > 256 {
-            validator
-                .reject(format!("{path}[{index}].weight"), format!("{weight} is too large: write 0 to 256"));
+        if weight > MAX_WEIGHT {
+            let message = format!("{weight} is too large: write 0 to {MAX_WEIGHT}");
+            validator.reject(format!("{path}[{index}].weight"), message);
         }
         let Some(address) = unicast(&backend.address, &format!("{path}[{index}].address"), validator) else {
             continue;
@@ -126,35 +175,25 @@ fn admit_backends(found: &[StaticBackend], vips: &[IpAddr], validator: &mut Vali
     }
     let addresses: Vec<IpAddr> = backends.iter().map(|backend| backend.address).collect();
     refuse_repeated(&addresses, path, "backend", validator);
-    for v6 in [true, false] {
-        let has = |all: &[IpAddr]| all.iter().any(|address| address.is_ipv6() == v6);
-        if !vips.is_empty() && !addresses.is_empty() && has(vips) != has(&addresses) {
-            let message = "addresses and backends must have the same IP families: add the missing IPv4 or IPv6 \
-                 address or backend, or remove the unmatched one";
-            validator.reject("spec", message);
-            break;
-        }
-    }
     backends
 }
 
-fn admit_check(found: &ApiCheck, validator: &mut Validator) -> Option<HealthCheck> {
-    let path = "spec.healthCheck";
-    validator.require(
-        found.tcp.port > 0,
-        "spec.healthCheck.tcp.port",
-        "0 is not a valid port: write 1 to 65535",
-    );
-    for (value, name) in [(found.rise, "rise"), (found.fall, "fall")] {
-        if !(1..=32).contains(&value) {
-            validator.reject(format!("{path}.{name}"), format!("{value} is out of range: write 1 to 32"));
+fn admit_draining(found: &ApiDraining, validator: &mut Validator) -> Draining {
+    let mut timeout = |found: Option<&DrainTimeout>, field: &str| {
+        let text = found?.as_str();
+        let length = ApiDuration::from(text).to_std().filter(|length| *length <= Duration::from_hours(24));
+        if length.is_none() {
+            let message =
+                format!("\"{text}\" is not a time from 0s to 24h: write \"0s\", \"30s\" or \"15m\"");
+            validator.reject(format!("spec.draining.{field}"), message);
         }
+        length
+    };
+    let default = Draining::default();
+    Draining {
+        tcp: timeout(found.tcp_timeout.as_ref(), "tcpTimeout").unwrap_or(default.tcp),
+        udp: timeout(found.udp_timeout.as_ref(), "udpTimeout").unwrap_or(default.udp),
     }
-    let interval = duration(&found.interval, "spec.healthCheck.interval", validator)?;
-    let timeout = duration(&found.timeout, "spec.healthCheck.timeout", validator)?;
-    let message = "timeout is longer than interval, so checks would overlap: lower timeout or raise interval";
-    validator.require(timeout <= interval, path, message);
-    Some(HealthCheck { port: found.tcp.port, interval, timeout, rise: found.rise, fall: found.fall, probe: Default::default() })
 }
 
 pub(crate) fn duration(found: &ApiDuration, path: &str, validator: &mut Validator) -> Option<Duration> {

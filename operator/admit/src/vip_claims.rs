@@ -1,18 +1,34 @@
-//! Who may have which virtual address.
+//! Decides which load balancers may use which virtual IPs.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
+use sluice_crds::{MAX_PORTS, reason};
 use sluice_plan::AddressPool;
 use sluice_policy::Balancer;
 
-/// Addresses that nobody may claim, and whose they are: `node edge-1`.
+use crate::backend_error::BackendError;
+use crate::balancer::overlap;
+
+/// Addresses that are in use, with their owners, such as `node edge-1` or `Service web/shop`.
 pub type Taken = BTreeMap<IpAddr, String>;
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ClaimError {
     #[error("{address}: claimed by the older {winner}: use another address, or remove it there")]
     Conflict { address: IpAddr, winner: String },
+    #[error("spec.ports: {port} of {address} is used by {winner}: use another port or another address")]
+    PortConflict { address: IpAddr, port: String, winner: String },
+    #[error(
+        "spec.{field}: differs from that of {winner}, which shares {address}: write the same {field} in both, or \
+         use another address"
+    )]
+    SelectionConflict { address: IpAddr, field: &'static str, winner: String },
+    #[error(
+        "spec.ports: {address} would have {ports} port entries together with {winner}, and the limit is \
+         {MAX_PORTS}: use another address"
+    )]
+    TooManyPorts { address: IpAddr, ports: usize, winner: String },
     #[error(
         "{address}: not in an address pool of namespace {namespace}: ask an administrator to add it to addressPools \
          in the fleet configuration"
@@ -20,38 +36,46 @@ pub enum ClaimError {
     NotGranted { address: IpAddr, namespace: String },
     #[error("{address}: belongs to {owner}: use another address")]
     InUse { address: IpAddr, owner: String },
+    #[error(transparent)]
+    Backends(#[from] BackendError),
 }
 
 impl ClaimError {
-    /// As conditions name it.
+    /// Returns the reason for the balancer's conditions.
     pub fn reason(&self) -> &'static str {
         match self {
-            ClaimError::Conflict { .. } => sluice_crds::reason::CONFLICT,
-            ClaimError::NotGranted { .. } => sluice_crds::reason::ADDRESS_NOT_GRANTED,
-            ClaimError::InUse { .. } => sluice_crds::reason::ADDRESS_IN_USE,
+            ClaimError::Conflict { .. }
+            | ClaimError::PortConflict { .. }
+            | ClaimError::SelectionConflict { .. }
+            | ClaimError::TooManyPorts { .. } => reason::CONFLICT,
+            ClaimError::NotGranted { .. } => reason::ADDRESS_NOT_GRANTED,
+            ClaimError::InUse { .. } => reason::ADDRESS_IN_USE,
+            ClaimError::Backends(error) => error.reason(),
         }
     }
 }
 
-/// What a balancer asks for.
+/// The versions of a balancer that ask for addresses.
 #[derive(Clone, Copy, Debug)]
 pub struct Claim<'a> {
     pub newest: &'a Balancer,
-    /// The version that nodes balance by.
+    /// The version that nodes run.
     pub active: Option<&'a Balancer>,
 }
 
-/// By uid.
+/// The outcome of all claims, by uid.
 #[derive(Debug, Default)]
 pub struct Grants<'a> {
-    /// Versions that may have what they claim, at most one of each balancer.
+    /// The version of each balancer that may use its addresses, if any.
     pub granted: BTreeMap<&'a str, &'a Balancer>,
     /// Why the newest version may not.
     pub rejected: BTreeMap<&'a str, ClaimError>,
 }
 
-/// Of two claims on one address the older wins, then the one whose namespace and name come first. Where the newest version
-/// of a balancer is refused, the one in force keeps its addresses, if it may have them still.
+/// Grants addresses in order of age, then of namespace and name. If the newest version of a balancer is rejected, the active
+/// version keeps its addresses as long as its own claim holds.
+///
+/// The caller must have checked that a balancer with `backends.service` uses only addresses of that Service.
 pub fn grant_claims<'a>(
     claims: impl IntoIterator<Item = Claim<'a>>,
     pools: &[AddressPool],
@@ -60,47 +84,98 @@ pub fn grant_claims<'a>(
     let mut order: Vec<Claim> = claims.into_iter().collect();
     let age = |balancer: &'a Balancer| (balancer.created, &balancer.object.namespace, &balancer.object.name);
     order.sort_by_key(|claim| age(claim.newest));
-    let (mut owners, mut grants) = (BTreeMap::new(), Grants::default());
+    let mut owners = Owners { pools, taken, of_services: service_vips(&order), balancers: BTreeMap::new() };
+    let mut grants = Grants::default();
     for Claim { newest, active } in order {
         let uid = newest.object.uid.as_str();
         let mut granted = Some(newest);
-        if let Err(why) = check(newest, pools, taken, &owners) {
+        if let Err(why) = owners.check(newest) {
             grants.rejected.insert(uid, why);
-            granted = active.filter(|earlier| check(earlier, pools, taken, &owners).is_ok());
+            granted = active.filter(|earlier| owners.check(earlier).is_ok());
         }
         if let Some(balancer) = granted {
-            let object = &balancer.object;
-            let name = format!("{}/{}/{}", object.kind, object.namespace, object.name);
-            owners.extend(balancer.addresses.iter().map(|address| (*address, name.clone())));
+            for address in &balancer.addresses {
+                owners.balancers.entry(*address).or_default().push(balancer);
+            }
             grants.granted.insert(uid, balancer);
         }
     }
     grants
 }
 
-fn check(
+/// Returns the VIPs that lead to a Service, each with its namespace.
+fn service_vips<'a>(claims: &[Claim<'a>]) -> BTreeSet<(&'a str, IpAddr)> {
+    let versions = claims.iter().flat_map(|claim| claim.active.into_iter().chain([claim.newest]));
+    let vips = |one: &'a Balancer| one.addresses.iter().map(|vip| (one.object.namespace.as_str(), *vip));
+    versions.filter(|version| version.options.service.is_some()).flat_map(vips).collect()
+}
+
+struct Owners<'a> {
+    pools: &'a [AddressPool],
+    taken: &'a Taken,
+    of_services: BTreeSet<(&'a str, IpAddr)>,
+    /// The balancers that were granted each address so far.
+    balancers: BTreeMap<IpAddr, Vec<&'a Balancer>>,
+}
+
+impl Owners<'_> {
+    fn check(&self, balancer: &Balancer) -> Result<(), ClaimError> {
+        let namespace = balancer.object.namespace.as_str();
+        for &address in &balancer.addresses {
+            let is_own_service = |owner: &str| {
+                self.of_services.contains(&(namespace, address))
+                    && owner.starts_with(&format!("Service {namespace}/"))
+            };
+            if let Some(owner) = self.taken.get(&address).filter(|owner| !is_own_service(owner)) {
+                return Err(ClaimError::InUse { address, owner: owner.clone() });
+            }
+            if !pools_of(self.pools, namespace).any(|pool| pool.holds(address)) {
+                return Err(ClaimError::NotGranted { address, namespace: namespace.to_owned() });
+            }
+            check_sharing(balancer, address, self.balancers.get(&address).into_iter().flatten().copied())?;
+        }
+        Ok(())
+    }
+}
+
+/// Checks that a balancer can use `address` together with `owners`, which already have it.
+///
+/// # Errors
+/// Returns the first conflict.
+pub fn check_sharing<'a>(
     balancer: &Balancer,
-    pools: &[AddressPool],
-    taken: &Taken,
-    owners: &BTreeMap<IpAddr, String>,
+    address: IpAddr,
+    owners: impl IntoIterator<Item = &'a Balancer>,
 ) -> Result<(), ClaimError> {
-    let namespace = &balancer.object.namespace;
-    for &address in &balancer.addresses {
-        if let Some(owner) = taken.get(&address) {
-            return Err(ClaimError::InUse { address, owner: owner.clone() });
+    let mut ports = balancer.ports.len();
+    for owner in owners {
+        let object = &owner.object;
+        let winner = format!("{}/{}/{}", object.kind, object.namespace, object.name);
+        if object.namespace != balancer.object.namespace {
+            return Err(ClaimError::Conflict { address, winner });
         }
-        if !pools.iter().any(|pool| grants(pool, namespace, address)) {
-            return Err(ClaimError::NotGranted { address, namespace: namespace.clone() });
+        let shared = |own| owner.ports.iter().find_map(|other| overlap(own, other));
+        if let Some(port) = balancer.ports.iter().find_map(shared) {
+            return Err(ClaimError::PortConflict { address, port, winner });
         }
-        if let Some(winner) = owners.get(&address) {
-            return Err(ClaimError::Conflict { address, winner: winner.clone() });
+        // A node that attracts the VIP's traffic must serve all of its ports.
+        if balancer.nodes != owner.nodes {
+            return Err(ClaimError::SelectionConflict { address, field: "nodeSelector", winner });
+        }
+        if balancer.interfaces != owner.interfaces {
+            return Err(ClaimError::SelectionConflict { address, field: "interfaces", winner });
+        }
+        ports += owner.ports.len();
+        if ports > MAX_PORTS {
+            return Err(ClaimError::TooManyPorts { address, ports, winner });
         }
     }
     Ok(())
 }
 
-fn grants(pool: &AddressPool, namespace: &str, address: IpAddr) -> bool {
-    let to_namespace =
-        pool.namespaces.is_empty() || pool.namespaces.iter().any(|granted| granted == namespace);
-    to_namespace && pool.holds(address)
+/// Returns the pools that are granted to a namespace.
+pub fn pools_of<'a>(pools: &'a [AddressPool], namespace: &'a str) -> impl Iterator<Item = &'a AddressPool> {
+    pools
+        .iter()
+        .filter(move |pool| pool.namespaces.is_empty() || pool.namespaces.iter().any(|one| one == namespace))
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use sluice_admit::{Claim, Taken, admit_balancer, grant_claims};
 use sluice_crds::XdpLoadBalancer;
 use sluice_plan::AddressPool;
-use sluice_policy::Balancer;
+use sluice_policy::{Balancer, VipPort};
 
 /// Its uid is its name.
 fn balancer(namespace: &str, name: &str, created: i64, address: &str) -> Balancer {
@@ -110,4 +110,60 @@ fn the_version_in_force_goes_with_its_own_address() {
     let claims = [claim, Claim { newest: &older, active: None }];
     assert_eq!(outcome(&claims, "shop", &Taken::new()), (None, true));
     assert_eq!(outcome(&claims, "older", &Taken::new()), (Some("203.0.113.10".to_owned()), false));
+}
+
+/// A balancer on 203.0.113.10 with one entry for each `(protocol, first port, last port)`.
+fn sharing(namespace: &str, name: &str, created: i64, ports: &[(u8, u16, u16)]) -> Balancer {
+    let port = |&(protocol, port, end): &(u8, u16, u16)| VipPort {
+        name: format!("p{port}"),
+        protocol,
+        port,
+        end_port: (end > port).then_some(end),
+    };
+    Balancer { ports: ports.iter().map(port).collect(), ..balancer(namespace, name, created, "203.0.113.10") }
+}
+
+#[test]
+fn a_vip_is_shared_within_a_namespace_on_disjoint_ports() {
+    let new = |ports: &[(u8, u16, u16)]| sharing("web", "new", 20, ports);
+    let (mut other_nodes, mut other_interfaces) = (new(&[(6, 443, 443)]), new(&[(6, 443, 443)]));
+    other_nodes.nodes.match_labels.insert("role".into(), "edge".into());
+    other_interfaces.interfaces.default_route = true;
+    let many = |count: u16| new(&(0..count).map(|at| (6, 1000 + at, 0)).collect::<Vec<_>>());
+    for (newer, expected) in [
+        (new(&[(6, 91, 99), (17, 80, 90)]), None),
+        (many(63), None),
+        (new(&[(6, 90, 99)]), Some("90/TCP of 203.0.113.10 is used by XdpLoadBalancer/web/old")),
+        (new(&[(6, 1, 1000)]), Some("80/TCP of 203.0.113.10")),
+        (sharing("mail", "new", 20, &[(6, 25, 25)]), Some("claimed by the older XdpLoadBalancer/web/old")),
+        (other_nodes, Some("spec.nodeSelector: differs from that of XdpLoadBalancer/web/old")),
+        (other_interfaces, Some("spec.interfaces: differs")),
+        (many(64), Some("would have 65 port entries")),
+    ] {
+        let claims = [sharing("web", "old", 10, &[(6, 80, 90)]), newer];
+        let refused = refused(&claims, &[pool("203.0.113.0/24", &[])], &Taken::new());
+        match expected {
+            None => assert!(refused.is_empty(), "{refused:?}"),
+            Some(text) => {
+                assert!(refused["new"].0 == "Conflict" && refused["new"].1.contains(text), "{refused:?}")
+            }
+        }
+    }
+}
+
+#[test]
+fn a_service_shares_its_address_with_its_own_balancer_and_namespace_only() {
+    let mut own = sharing("web", "own", 20, &[(6, 80, 80)]);
+    own.options.service = Some("shop".into());
+    let claims =
+        [sharing("web", "beside", 10, &[(6, 22, 22)]), sharing("mail", "far", 5, &[(6, 25, 25)]), own];
+    let rejected = |claims: &[Balancer], owner: &str| {
+        let taken = Taken::from([("203.0.113.10".parse().expect("an address"), owner.to_owned())]);
+        refused(claims, &[pool("203.0.113.0/24", &[])], &taken).into_keys().collect::<Vec<_>>()
+    };
+    assert_eq!(rejected(&claims, "Service web/shop"), ["far"]);
+    assert_eq!(rejected(&claims[..2], "Service web/shop"), ["beside", "far"]);
+    for owner in ["Service web2/shop", "Pod web/shop", "node edge-1"] {
+        assert_eq!(rejected(&claims, owner), ["beside", "far", "own"], "{owner}");
+    }
 }

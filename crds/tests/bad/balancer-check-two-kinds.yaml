@@ -1,11 +1,12 @@
-# expect: addresses and backends must have the same IP families
+# expect: needs exactly one kind of check: write tcp, http, grpc or udp
 apiVersion: sluice.dev/v1alpha1
 kind: XdpLoadBalancer
 metadata:
-  name: balancer-backend-family
+  name: balancer-check-two-kinds
   namespace: default
 spec:
-  addresses: [203.0.113.10, "2001:db8::10"]
+  addresses: [203.0.113.10]
   ports: [{name: http, protocol: TCP, port: 80}]
   interfaces: {names: [eth0]}
   backends: {static: [{address: 192.0.2.11}]}
+  healthCheck: {tcp: {port: 80}, http: {port: 80}}

@@ -1,0 +1,12 @@
+# expect: Unsupported value: "Cookie": supported values: "None", "ClientIP"
+apiVersion: sluice.dev/v1alpha1
+kind: XdpLoadBalancer
+metadata:
+  name: balancer-affinity
+  namespace: default
+spec:
+  addresses: [203.0.113.10]
+  ports: [{name: http, protocol: TCP, port: 80}]
+  interfaces: {names: [eth0]}
+  backends: {static: [{address: 192.0.2.11}]}
+  hashing: {affinity: Cookie}
