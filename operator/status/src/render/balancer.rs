@@ -1,6 +1,8 @@
 //! Renders the status of an XdpLoadBalancer.
 
-use sluice_crds::{BackendStatus, Condition, PortStatus, XdpLoadBalancerStatus};
+use sluice_crds::{
+    BackendHealth, BackendStatus, Condition, MAX_STATUS_BACKENDS, PortStatus, XdpLoadBalancerStatus,
+};
 
 use super::conditions::Conditions;
 use super::{interface_summary, node_summary};
@@ -23,9 +25,18 @@ pub fn balancer_status(
         nodes: Some(node_summary(state)),
         interfaces: interface_summary(state),
         ports: balancer.ports.iter().map(|name| PortStatus { name: name.clone(), healthy, total }).collect(),
-        backends: balancer.shown_backends(state).iter().map(backend_status).collect(),
+        backends: listed_backends(balancer.shown_backends(state)),
         oversize_packets: (state.oversize > 0).then_some(state.oversize),
     }
+}
+
+/// Omits healthy backends first if there are more than a status holds.
+fn listed_backends(mut backends: Vec<BackendInfo>) -> Vec<BackendStatus> {
+    if backends.len() > MAX_STATUS_BACKENDS {
+        backends
+            .sort_by_key(|one| (one.health == BackendHealth::Healthy, one.health == BackendHealth::Unknown));
+    }
+    backends.iter().take(MAX_STATUS_BACKENDS).map(backend_status).collect()
 }
 
 fn backend_status(BackendInfo { address, health, message }: &BackendInfo) -> BackendStatus {
@@ -33,5 +44,21 @@ fn backend_status(BackendInfo { address, health, message }: &BackendInfo) -> Bac
         address: address.to_string(),
         health: *health,
         message: (!message.is_empty()).then(|| message.chars().take(256).collect()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_long_list_of_backends_keeps_the_unhealthy_ones() {
+        let backend = |number: u32| BackendInfo {
+            address: std::net::Ipv4Addr::from(number).into(),
+            health: if number == 4095 { BackendHealth::Unhealthy } else { BackendHealth::Healthy },
+            message: String::new(),
+        };
+        let listed = listed_backends((0..4096).map(backend).collect());
+        assert_eq!((listed.len(), listed[0].health), (MAX_STATUS_BACKENDS, BackendHealth::Unhealthy));
     }
 }
