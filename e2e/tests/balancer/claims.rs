@@ -60,6 +60,15 @@ fn an_address_is_given_once_from_a_pool_and_never_from_a_node() {
     assert_eq!((ready.0.as_str(), ready.1.as_str()), ("False", "Conflict"));
     fleet.wait_ready("web", 1, "", PATIENCE).expect("the owner keeps what it has");
 
+    // Another port of the same address is free. A Service cannot be used in directory mode.
+    let beside = balancer("shop", "beside", "203.0.113.10").replace("port: 80", "port: 443");
+    fleet.write_policy("beside.yaml", &beside).unwrap();
+    fleet.wait_ready("beside", 1, "", PATIENCE).unwrap();
+    let of_service = beside.replace("static: [{address: 192.0.2.11}]", "service: {name: shop}");
+    fleet.write_policy("beside.yaml", &of_service).unwrap();
+    let said = wait(&fleet, "shop-beside", "ServiceNotFound");
+    assert!(said.contains("directory mode") && said.ends_with("; generation 1 stays active"), "{said}");
+
     // The owner goes, and the address is the next one's.
     std::fs::remove_file(fleet.policies().join("first.yaml")).unwrap();
     fleet.wait_ready("also", 1, "", PATIENCE).unwrap();

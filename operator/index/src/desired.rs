@@ -6,11 +6,14 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use ipnet::IpNet;
+use k8s_openapi::api::core::v1::Service;
 use serde::{Deserialize, Serialize};
 use sluice_crds::{Kind, XdpAddressSet, XdpFilter, XdpFilterSpec, XdpLoadBalancer, XdpProtection, printable};
 use sluice_plan::{Fleet, Hash, encode};
 use sluice_policy::ListRef;
 use sluice_sets::ListState;
+
+use crate::service::{Endpoints, ServiceKey};
 
 /// The state of a source at one moment.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -38,6 +41,10 @@ pub struct Desired {
     pub services: Option<BTreeMap<IpAddr, String>>,
     /// The same of its pods, those in address pools only.
     pub pods: Option<BTreeMap<IpAddr, String>>,
+    /// The Services that have the type LoadBalancer or a condition, or that a balancer names. `None` while they are unread.
+    pub service_objects: Option<BTreeMap<ServiceKey, Arc<Service>>>,
+    /// The endpoints of every Service that a balancer names, whether it exists or not. Empty while EndpointSlices are unread.
+    pub endpoints: BTreeMap<ServiceKey, Endpoints>,
     /// The cluster's nodes; `None` where agents name their own labels (directory mode).
     pub nodes: Option<BTreeMap<String, NodeObject>>,
     /// The last request to list the objects anew that this follows; the highest number of a source that needs none.
@@ -85,6 +92,8 @@ pub struct NodeObject {
     pub runs_agent: Option<bool>,
     /// The internal and external addresses in its status.
     pub addresses: Vec<IpAddr>,
+    /// Its first InternalIP, which receives the tunneled packets of Services.
+    pub internal_address: Option<IpAddr>,
     /// `spec.podCIDRs`. Empty if the CNI assigns pod addresses from its own pools.
     pub pod_ranges: Vec<IpNet>,
 }
@@ -100,6 +109,10 @@ pub enum Object {
 impl Object {
     pub fn filter_spec(&self) -> Option<&XdpFilterSpec> {
         if let Object::Filter(filter) = self { Some(&filter.spec) } else { None }
+    }
+
+    pub fn balancer(&self) -> Option<&XdpLoadBalancer> {
+        if let Object::Balancer(balancer) = self { Some(balancer) } else { None }
     }
 }
 

@@ -10,6 +10,7 @@ use sluice_rollout::ANNOTATION;
 
 use crate::desired::{Object, ObjectKey};
 use crate::rollout_state::RolloutState;
+use crate::service::generated_for;
 
 /// An admitted object.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -61,6 +62,9 @@ pub struct IndexEntry {
     /// it off all nodes.
     #[serde(default, rename = "gone")]
     pub deleted: bool,
+    /// The operator generated this balancer for a Service.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub generated: bool,
     /// Why the newest generation is not in force; empty if it is.
     #[serde(rename = "refusals")]
     pub errors: Vec<String>,
@@ -101,7 +105,9 @@ impl IndexEntry {
         };
         let rollout_command =
             metadata(object).annotations.as_ref().and_then(|all| all.get(ANNOTATION)).cloned();
-        let mut entry = IndexEntry { uid, generation, spec, rollout_command, deleted: false, ..previous };
+        let generated = object.balancer().and_then(generated_for).is_some();
+        let mut entry =
+            IndexEntry { uid, generation, spec, rollout_command, generated, deleted: false, ..previous };
         match admitted(object, &entry.uid, generation) {
             Ok(policy) => entry.set_valid(policy),
             Err(errors) => entry.errors = errors,

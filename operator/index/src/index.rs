@@ -13,12 +13,14 @@ use sluice_admit::{Taken, grant_claims};
 use sluice_policy::{Balancer, CLUSTER, Feed, Filter};
 use sluice_sets::{Contents, Resolution};
 
+use crate::backends::{ResolvedBalancer, resolve_balancers};
 use crate::class::{self, Rejection, Snapshot};
 use crate::cluster_addresses;
 use crate::desired::{Desired, NodeObject, Object, ObjectKey, Problem};
 use crate::entry::IndexEntry;
 use crate::missing_agents::missing_agents;
 use crate::node::{KnownNode, Node};
+use crate::service::{ResolvedServices, resolve_services};
 use crate::sets::{self, Feeds, Sets};
 use crate::state::IndexState;
 use crate::version_assignment::Versions;
@@ -26,6 +28,8 @@ use crate::version_assignment::Versions;
 #[derive(Debug, Default)]
 pub struct Index {
     desired: Arc<Desired>,
+    /// Derived from `desired`.
+    services: ResolvedServices,
     state: IndexState,
     sets: Sets,
     /// The filters of mitigations, the oldest first. They have no source object and are not part of the stored index.
@@ -133,7 +137,9 @@ impl Index {
         if nodes_changed {
             self.state.labels = desired.labels();
         }
+        let services = std::mem::replace(&mut self.services, resolve_services(&desired));
         let changed = sets_changed
+            || services != self.services
             || before != self.state
             || nodes_changed
             || !self.desired.empty_fields().eq(desired.empty_fields())
@@ -262,10 +268,15 @@ impl Index {
         let nodes: Vec<_> = self.nodes().collect();
         let entries = self.state.entries.values();
         let pools = &self.state.fleet.address_pools;
-        let grants = grant_claims(entries.clone().filter_map(IndexEntry::claim), pools, &self.taken(&nodes));
+        let resolved = resolve_balancers(&self.state, &self.desired, &self.services);
+        let grants =
+            grant_claims(resolved.iter().filter_map(ResolvedBalancer::claim), pools, &self.taken(&nodes));
         let mut rejected: BTreeMap<String, Rejection> = BTreeMap::new();
         for (uid, why) in &grants.rejected {
             rejected.insert((*uid).to_owned(), Rejection::Claim(why.clone()));
+        }
+        for (uid, why) in resolved.iter().filter_map(|one| Some((one.uid, one.newest.as_ref().err()?))) {
+            rejected.insert(uid.to_owned(), Rejection::Claim(why.clone().into()));
         }
         let known = self.sets.known(&self.state.entries);
         let versions = |entry| {
@@ -335,10 +346,12 @@ impl Index {
         owned.chain(control).chain(nodes.iter().flat_map(KnownNode::claims)).collect()
     }
 
-    /// An empty or half-read source must not open every node: more than half gone at once (of at least four) is held,
-    /// until a person confirms it or the objects are back. Policies count by themselves as well, however many sets there are.
+    /// Removes objects that the source no longer has. If more than half of at least four objects, or of the policies among them,
+    /// disappear at once, they stay until a user confirms it, so that an empty source does not leave every node unfiltered.
+    /// Generated balancers follow their Services and do not count.
     fn remove_absent(&mut self, desired: &Desired) {
-        let objects = || self.state.entries.iter();
+        self.state.retain(|key, entry| !entry.generated || desired.names(key));
+        let objects = || self.state.entries.iter().filter(|(_, entry)| !entry.generated);
         let policies = || objects().filter(|(key, _)| key.kind.guards_mass_deletion());
         let has_gone = |(key, entry): &(&ObjectKey, &IndexEntry)| !entry.deleted && !desired.names(key);
         let most = |gone: usize, all: usize| all >= 4 && gone * 2 > all;

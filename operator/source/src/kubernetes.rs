@@ -12,12 +12,12 @@ use kube::api::Api;
 use kube::runtime::reflector::Store;
 use kube::{Client, ResourceExt};
 use sluice_crds::{ConfigMapList, Kind};
-use sluice_index::{Desired, NodeObject, Object};
+use sluice_index::{Desired, NodeObject, Object, ServiceKey};
 use sluice_plan::{ControlEndpoint, Fleet};
 use sluice_policy::ListRef;
 use sluice_sets::ListState;
 use tokio::sync::{mpsc, watch};
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 pub use self::client::{short_watches, watching_client};
 use self::config_maps::ConfigMaps;
@@ -28,6 +28,7 @@ pub use reflector::{events, never};
 mod approvals;
 mod client;
 mod config_maps;
+mod endpoints;
 mod nodes;
 mod objects;
 mod pods;
@@ -35,12 +36,15 @@ mod reflector;
 mod services;
 
 const QUIET: Duration = Duration::from_millis(10);
+/// The delay between a change of endpoints and its publication. It limits the rate of publications during a rollout.
+const ENDPOINT_DELAY: Duration = Duration::from_millis(5);
 /// Label of the slices that say where the API server is.
 const API_SERVER: &str = "kubernetes.io/service-name=kubernetes";
 /// Endpoints, Services and pods may be hidden from this account; everything else goes on without them.
 const EXTRAS: Duration = Duration::from_secs(5);
 
 use approvals::Approvals;
+use endpoints::EndpointWatch;
 use nodes::Node;
 use objects::{ObjectStore, Seen};
 
@@ -52,6 +56,9 @@ struct Stores {
     /// Of the API server.
     endpoints: Store<EndpointSlice>,
     services: Store<Service>,
+    services_listed: Arc<Listed>,
+    /// `None` without address pools, because no balancer can run then.
+    service_endpoints: Option<EndpointWatch>,
     pods: watch::Receiver<pods::Owners>,
     /// Of each kind of policy, and of the nodes, by whose labels policies go.
     listed: Vec<Arc<Listed>>,
@@ -65,8 +72,8 @@ pub struct StaticConfig {
     pub agents_on: Option<BTreeMap<String, String>>,
 }
 
-/// Follows the API, with a [`watching_client`], until the receiver is gone. What is published is `synced` once each kind was listed.
-/// Each number that is `asked` with has the policies listed anew.
+/// Watches the API with a [`watching_client`] until the receiver is dropped. The published state is `synced` once every kind has
+/// been listed. Each new number in `asked` requests a relist of the policies, nodes, Services and endpoints.
 pub fn watch_cluster(
     client: Client,
     given: StaticConfig,
@@ -78,6 +85,11 @@ pub fn watch_cluster(
     let (objects, mut listed): (Vec<_>, Vec<_>) = watches.unzip();
     let (nodes, nodes_listed) = reflect_anew(Api::all(client.clone()), all(), changed.clone(), asked.clone());
     listed.push(nodes_listed);
+    let (services, services_listed) =
+        reflect_anew(Api::all(client.clone()), all(), changed.clone(), asked.clone());
+    let (endpoints_changed, endpoint_changes) = mpsc::channel(1);
+    let service_endpoints = (!given.fleet.address_pools.is_empty())
+        .then(|| EndpointWatch::start(client.clone(), endpoints_changed, asked.clone()));
     let stores = Stores {
         objects,
         approvals: Approvals::watch(client.clone(), changed.clone()),
@@ -88,12 +100,14 @@ pub fn watch_cluster(
             all().labels(API_SERVER),
             changed.clone(),
         ),
-        services: reflect(Api::all(client.clone()), all(), changed.clone()),
+        services,
+        services_listed,
+        service_endpoints,
         pods: pods::follow(client.clone(), given.fleet.address_pools.clone(), changed.clone()),
     };
     let config_maps = ConfigMaps::new(client, changed, asked.clone());
     let (sender, receiver) = watch::channel(Arc::new(Desired::default()));
-    tokio::spawn(publish(stores, config_maps, given, changes, sender));
+    tokio::spawn(publish(stores, config_maps, given, changes, endpoint_changes, sender));
     receiver
 }
 
@@ -102,6 +116,7 @@ async fn publish(
     mut config_maps: ConfigMaps,
     given: StaticConfig,
     mut changes: mpsc::Receiver<()>,
+    mut endpoint_changes: mpsc::Receiver<()>,
     sender: watch::Sender<Arc<Desired>>,
 ) {
     let ready = async {
@@ -126,11 +141,17 @@ async fn publish(
             }
             changed
         });
+        let settled = async {
+            changes.recv().await?;
+            debounce(&mut changes, QUIET).await;
+            Some(())
+        };
         tokio::select! {
             () = sender.closed() => return,
-            change = changes.recv() => if change.is_none() { return },
+            open = settled => if open.is_none() { return },
+            // Endpoints do not wait for other changes to settle: a node without ready pods must stop getting connections.
+            Some(()) = endpoint_changes.recv() => sleep(ENDPOINT_DELAY).await,
         }
-        debounce(&mut changes, QUIET).await;
     }
 }
 
@@ -145,6 +166,7 @@ impl StaticConfig {
             runs_agent: self.agents_on.as_ref().map(asked),
             labels: labels.clone(),
             addresses: node.addresses(),
+            internal_address: node.internal_address(),
             pod_ranges: node.pod_ranges(),
         }
     }
@@ -185,11 +207,27 @@ impl Stores {
         desired.nodes =
             Some(self.nodes.state().iter().map(|node| (node.name_any(), given.node(node))).collect());
         *seen = next;
-        let services = is_read(self.services.wait_until_ready());
-        desired.services = services.then(|| services::addresses(&self.services.state()));
+        self.read_services(&mut desired);
         desired.endpoints_unread = !is_read(self.endpoints.wait_until_ready());
         desired.pods.clone_from(&self.pods.borrow());
         desired
+    }
+
+    /// Services and endpoints count as unread until they are as fresh as the policies. A new leader could otherwise restore old
+    /// backends, or delete the balancer of a Service that it has not seen.
+    fn read_services(&self, desired: &mut Desired) {
+        let balancers = desired.objects.values().filter_map(|object| object.balancer());
+        let named: BTreeSet<ServiceKey> = balancers.filter_map(ServiceKey::named_by).collect();
+        let is_fresh = self.services_listed.asked.load(Ordering::Acquire) >= desired.listed;
+        if is_read(self.services.wait_until_ready()) {
+            let all = self.services.state();
+            desired.services = Some(services::addresses(&all));
+            desired.service_objects = is_fresh.then(|| services::relevant(&all, &named));
+        }
+        desired.endpoints = match &self.service_endpoints {
+            Some(endpoints) => endpoints.read(named, desired.listed),
+            None => named.into_iter().map(|key| (key, BTreeMap::new())).collect(),
+        };
     }
 
     /// With the API server's own addresses among the endpoints whose answers are always let in: kubelets, and the operator

@@ -32,6 +32,8 @@ struct Status {
 
 #[derive(Clone, Debug, Deserialize)]
 struct Address {
+    #[serde(default, rename = "type")]
+    kind: String,
     address: String,
 }
 
@@ -39,6 +41,11 @@ impl Node {
     /// Returns the IP addresses in the status, without its host names.
     pub fn addresses(&self) -> Vec<IpAddr> {
         self.status.addresses.iter().filter_map(|entry| entry.address.parse().ok()).collect()
+    }
+
+    pub fn internal_address(&self) -> Option<IpAddr> {
+        let internal = self.status.addresses.iter().filter(|entry| entry.kind == "InternalIP");
+        internal.map(|entry| &entry.address).find_map(|address| address.parse().ok())
     }
 
     pub fn pod_ranges(&self) -> Vec<IpNet> {

@@ -167,7 +167,8 @@ pub fn observe<K: Followed + 'static>(
     tokio::spawn(drive(stream, take, changed));
 }
 
-async fn drive<T>(
+/// Passes every event to `take`, and signals `changed` if that returns true.
+pub async fn drive<T>(
     stream: impl Stream<Item = Result<Event<T>, watcher::Error>>,
     mut take: impl FnMut(Event<T>) -> bool,
     changed: mpsc::Sender<()>,

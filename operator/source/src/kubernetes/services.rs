@@ -1,31 +1,51 @@
-//! Addresses that Services have.
+//! Extracts the addresses of all Services, and the Services that concern load balancers.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::Service;
+use sluice_index::ServiceKey;
 
 use super::reflector::owner;
 
-/// Of the cluster, external, and of load balancers, with the Service that has each.
+/// Returns the Service that owns each address. Any author of a Service can write `externalIPs`, so cluster IPs and load balancer
+/// addresses take precedence. Among equals, the first name wins.
 pub fn addresses(services: &[Arc<Service>]) -> BTreeMap<IpAddr, String> {
-    let mut found = BTreeMap::new();
+    let mut found = BTreeMap::<IpAddr, (u8, String)>::new();
     for service in services {
-        let owner = owner(service.as_ref());
-        for address in texts(service).filter_map(|text| text.parse().ok()) {
-            found.insert(address, owner.clone());
+        for (rank, text) in ranked_addresses(service) {
+            let Ok(address) = text.parse() else { continue };
+            let claim = (rank, owner(service.as_ref()));
+            if found.get(&address).is_none_or(|best| claim < *best) {
+                found.insert(address, claim);
+            }
         }
     }
-    found
+    found.into_iter().map(|(address, (_, owner))| (address, owner)).collect()
 }
 
-fn texts(service: &Service) -> impl Iterator<Item = &String> {
-    let spec = service.spec.iter();
-    let own = spec.flat_map(|spec| spec.cluster_ips.iter().chain(&spec.external_ips).flatten());
-    let status = service.status.as_ref().and_then(|status| status.load_balancer.as_ref());
-    let ingress = status.and_then(|status| status.ingress.as_ref()).into_iter().flatten();
-    own.chain(ingress.filter_map(|ingress| ingress.ip.as_ref()))
+fn ranked_addresses(service: &Service) -> impl Iterator<Item = (u8, &String)> {
+    let cluster = service.spec.iter().flat_map(|spec| &spec.cluster_ips).flatten();
+    let external = service.spec.iter().flat_map(|spec| &spec.external_ips).flatten();
+    let status = service.status.iter().flat_map(|status| &status.load_balancer);
+    let ingress = status.flat_map(|status| &status.ingress).flatten().flat_map(|ingress| &ingress.ip);
+    cluster.map(|text| (0, text)).chain(ingress.map(|text| (1, text))).chain(external.map(|text| (2, text)))
+}
+
+/// Returns the `named` Services and those of type LoadBalancer. It includes Services with a condition, because the Service
+/// controller must remove its own after a change of type.
+pub fn relevant(
+    services: &[Arc<Service>],
+    named: &BTreeSet<ServiceKey>,
+) -> BTreeMap<ServiceKey, Arc<Service>> {
+    let is_relevant = |key: &ServiceKey, service: &Service| {
+        named.contains(key)
+            || service.spec.as_ref().is_some_and(|spec| spec.type_.as_deref() == Some("LoadBalancer"))
+            || service.status.iter().flat_map(|status| &status.conditions).any(|all| !all.is_empty())
+    };
+    let keyed = services.iter().map(|service| (ServiceKey::of(service), service.clone()));
+    keyed.filter(|(key, service)| is_relevant(key, service)).collect()
 }
 
 #[cfg(test)]
@@ -48,5 +68,20 @@ mod tests {
         let texts: Vec<String> = found.keys().map(ToString::to_string).collect();
         assert_eq!(texts, ["10.96.0.7", "203.0.113.7", "203.0.113.8", "fd00::7"]);
         assert!(found.values().all(|owner| owner == "Service web/shop"));
+    }
+
+    #[test]
+    fn an_external_ip_does_not_displace_the_owner_of_a_load_balancer_address() {
+        let ingress = json!({"loadBalancer": {"ingress": [{"ip": "203.0.113.8"}]}});
+        let mut services = [
+            json!({"metadata": {"namespace": "a", "name": "external"}, "spec": {"externalIPs": ["203.0.113.8"]}}),
+            json!({"metadata": {"namespace": "web", "name": "dns"}, "status": ingress}),
+            json!({"metadata": {"namespace": "web", "name": "shop"}, "status": ingress}),
+        ]
+        .map(|one| Arc::new(serde_json::from_value(one).expect("a Service")));
+        for _ in 0..services.len() {
+            assert_eq!(addresses(&services).into_values().collect::<Vec<_>>(), ["Service web/dns"]);
+            services.rotate_left(1);
+        }
     }
 }

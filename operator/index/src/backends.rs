@@ -1,0 +1,163 @@
+//! Fills in the backends of load balancers that name a Service, and rejects static backends that are pods.
+
+use std::borrow::Cow;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+
+use ipnet::IpNet;
+use sluice_admit::{BackendError, Claim};
+use sluice_policy::Balancer;
+
+use crate::desired::Desired;
+use crate::entry::IndexEntry;
+use crate::service::{ResolvedService, ResolvedServices, ServiceKey};
+use crate::state::IndexState;
+
+/// The versions of one balancer with their backends.
+pub(crate) struct ResolvedBalancer<'a> {
+    pub uid: &'a str,
+    pub newest: Result<Cow<'a, Balancer>, BackendError>,
+    active: Option<Cow<'a, Balancer>>,
+}
+
+impl ResolvedBalancer<'_> {
+    /// If the newest version has no usable backends, only the active version claims its addresses.
+    pub fn claim(&self) -> Option<Claim<'_>> {
+        let active = self.active.as_deref();
+        Some(Claim { newest: self.newest.as_deref().ok().or(active)?, active })
+    }
+}
+
+pub(crate) fn resolve_balancers<'a>(
+    state: &'a IndexState,
+    desired: &Desired,
+    services: &ResolvedServices,
+) -> Vec<ResolvedBalancer<'a>> {
+    let claims: Vec<_> = state.entries.values().filter_map(|entry| Some((entry, entry.claim()?))).collect();
+    if claims.is_empty() {
+        return Vec::new();
+    }
+    let nodes = desired.nodes.iter().flatten();
+    let pod_ranges: BTreeMap<IpNet, &String> = nodes
+        .flat_map(|(name, node)| node.pod_ranges.iter().map(move |range| (range.trunc(), name)))
+        .collect();
+    let lengths = pod_ranges.keys().map(IpNet::prefix_len).collect();
+    let resolver = Resolver { state, desired, services, pod_ranges, lengths };
+    claims.into_iter().map(|(entry, claim)| resolver.resolve(entry, claim)).collect()
+}
+
+struct Resolver<'a> {
+    state: &'a IndexState,
+    desired: &'a Desired,
+    services: &'a ResolvedServices,
+    /// The node of each pod range.
+    pod_ranges: BTreeMap<IpNet, &'a String>,
+    /// The prefix lengths in `pod_ranges`.
+    lengths: BTreeSet<u8>,
+}
+
+impl Resolver<'_> {
+    fn resolve<'a>(
+        &self,
+        entry: &'a IndexEntry,
+        Claim { newest, active }: Claim<'a>,
+    ) -> ResolvedBalancer<'a> {
+        let resolved = match (self.with_backends(newest, entry.generated), active) {
+            // An operator restart must change neither the backends nor the status.
+            (Err(BackendError::Unread { .. }), Some(active)) if active.object == newest.object => {
+                Ok(Cow::Borrowed(active))
+            }
+            (resolved, _) => resolved,
+        };
+        // While a newer version is rejected, the active one still follows its Service's endpoints.
+        let active = active.map(|active| match self.service(active) {
+            Ok(Some((_, service))) => {
+                Cow::Owned(Balancer { backends: service.backends.clone(), ..active.clone() })
+            }
+            Ok(None) | Err(_) => Cow::Borrowed(active),
+        });
+        ResolvedBalancer { uid: &entry.uid, newest: resolved, active }
+    }
+
+    fn with_backends<'a>(
+        &self,
+        balancer: &'a Balancer,
+        generated: bool,
+    ) -> Result<Cow<'a, Balancer>, BackendError> {
+        let Some((key, service)) = self.service(balancer)? else {
+            return self.check_not_pods(balancer).map(|()| Cow::Borrowed(balancer));
+        };
+        // The Service controller keeps a generated balancer and its Service consistent, but writes one after the other.
+        if !generated {
+            check_matches(balancer, &key, service)?;
+        }
+        let mut resolved = Balancer { backends: service.backends.clone(), ..balancer.clone() };
+        resolved.options.client_affinity |= service.client_affinity;
+        Ok(Cow::Owned(resolved))
+    }
+
+    /// Returns `None` for a balancer with static backends.
+    fn service(&self, balancer: &Balancer) -> Result<Option<(ServiceKey, &ResolvedService)>, BackendError> {
+        let Some(name) = &balancer.options.service else { return Ok(None) };
+        if self.desired.synced && self.desired.nodes.is_none() {
+            return Err(BackendError::DirectoryMode);
+        }
+        let key = ServiceKey::new(&balancer.object.namespace, name);
+        match self.services.get(&key) {
+            Some(Some(service)) => Ok(Some((key, service))),
+            Some(None) => Err(BackendError::NoService { service: key.to_string() }),
+            None => Err(BackendError::Unread { service: key.to_string() }),
+        }
+    }
+
+    fn check_not_pods(&self, balancer: &Balancer) -> Result<(), BackendError> {
+        for (index, backend) in balancer.backends.iter().enumerate() {
+            if let Some(owner) = self.pod_at(backend.address) {
+                return Err(BackendError::Pod { index, address: backend.address, owner });
+            }
+        }
+        Ok(())
+    }
+
+    /// Describes the pod or the pod range that has the address.
+    fn pod_at(&self, address: IpAddr) -> Option<String> {
+        if let Some(pod) = self.state.pods.get(&address) {
+            return Some(pod.clone());
+        }
+        let mut ranges = self.lengths.iter().filter_map(|length| IpNet::new(address, *length).ok());
+        let (range, name) = ranges.find_map(|range| self.pod_ranges.get_key_value(&range.trunc()))?;
+        // A node often has an address in its own pod range, on the CNI's bridge.
+        let is_node = self.state.nodes.get(*name).is_some_and(|node| node.addresses.contains(&address));
+        (!is_node).then(|| format!("the pod range {range} of node {name}"))
+    }
+}
+
+/// Sluice does no NAT, so kube-proxy must know every VIP and port.
+fn check_matches(
+    balancer: &Balancer,
+    key: &ServiceKey,
+    service: &ResolvedService,
+) -> Result<(), BackendError> {
+    if let Some(&address) = balancer.addresses.iter().find(|vip| !service.addresses.contains(vip)) {
+        return Err(BackendError::Address { address, service: key.to_string() });
+    }
+    check_service_ports(balancer, key, &service.ports)
+}
+
+/// Checks that every port of a balancer is among the [`crate::service_ports`] of its Service.
+///
+/// # Errors
+/// Returns the first missing port.
+pub fn check_service_ports(
+    balancer: &Balancer,
+    key: &ServiceKey,
+    ports: &BTreeSet<(u8, u16)>,
+) -> Result<(), BackendError> {
+    for (index, entry) in balancer.ports.iter().enumerate() {
+        let protocol = entry.protocol;
+        if let Some(port) = entry.range().find(|port| !ports.contains(&(protocol, *port))) {
+            return Err(BackendError::Port { index, protocol, port, service: key.to_string() });
+        }
+    }
+    Ok(())
+}
