@@ -14,7 +14,7 @@ use std::time::Duration;
 use sluice_crds::Kind;
 use sluice_index::{Index, ObjectKey, Problem};
 use sluice_plan::{Epoch, Hash};
-use sluice_policy::Protection;
+use sluice_policy::{Balancer, Protection};
 use sluice_rollout::NodeObservation;
 use sluice_status::{Counters, Detail, NodeCounts, NodeRegistry, NodeState, StatusInput, count_nodes};
 use tokio::sync::watch;
@@ -55,6 +55,8 @@ pub struct FleetStatus {
     pub totals: Arc<Counters>,
     /// Those of the cluster on which no agent was ever heard of, but for those that are to have none.
     pub without_agent: BTreeSet<String>,
+    /// The version of each balancer that has its addresses.
+    pub balancers: Vec<Arc<Balancer>>,
     pub node_class: BTreeMap<String, String>,
     /// By class, the plan that each of its nodes is to hold.
     pub(crate) class_plans: BTreeMap<String, Hash>,
@@ -153,6 +155,7 @@ pub fn build(
             .filter(|name| !registry.nodes().contains_key(*name))
             .cloned()
             .collect(),
+        balancers: fleet_plan.snapshot.balancers.clone(),
         node_class: fleet_plan
             .node_class
             .iter()
