@@ -6,6 +6,9 @@ use std::path::PathBuf;
 use std::str::FromStr;
 
 use clap::{Args, Parser, Subcommand};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelectorRequirement;
+use serde::de::DeserializeOwned;
+use sluice_crds::{InterfaceSelector, LabelSelector};
 use sluice_telemetry::{LevelArgs, TelemetryArgs};
 
 const EXAMPLES: &str = "Examples:
@@ -120,6 +123,52 @@ pub struct RunArgs {
     /// Namespace that the operator and the agents' ServiceAccount live in
     #[arg(long, env = "SLUICE_NAMESPACE", default_value = "sluice-system")]
     pub namespace: String,
+    #[command(flatten)]
+    pub services: ServiceArgs,
+}
+
+/// Settings for Services of type LoadBalancer.
+#[derive(Clone, Debug, Default, Args)]
+pub struct ServiceArgs {
+    /// Also serve Services of type LoadBalancer that have no loadBalancerClass (source kubernetes)
+    #[arg(long, env = "SLUICE_DEFAULT_LOAD_BALANCER")]
+    pub default_load_balancer: bool,
+    /// Nodes that balance Services, as a label selector in JSON [default: nodes without the label
+    /// node.kubernetes.io/exclude-from-external-load-balancers]
+    #[arg(long, env = "SLUICE_SERVICE_NODE_SELECTOR", value_name = "JSON", value_parser = json::<LabelSelector>)]
+    pub service_node_selector: Option<LabelSelector>,
+    /// Interfaces on which those nodes balance Services, such as {"names":["eth0"]} [default: those with a default route]
+    #[arg(long, env = "SLUICE_SERVICE_INTERFACES", value_name = "JSON", value_parser = json::<InterfaceSelector>)]
+    pub service_interfaces: Option<InterfaceSelector>,
+}
+
+impl ServiceArgs {
+    pub fn node_selector(&self) -> LabelSelector {
+        self.service_node_selector.clone().unwrap_or_else(|| {
+            let key = "node.kubernetes.io/exclude-from-external-load-balancers".to_owned();
+            let absent = LabelSelectorRequirement { key, operator: "DoesNotExist".to_owned(), values: None };
+            LabelSelector { match_expressions: Some(vec![absent]), match_labels: None }
+        })
+    }
+
+    pub fn interfaces(&self) -> InterfaceSelector {
+        let default = || InterfaceSelector { default_route: true, ..InterfaceSelector::default() };
+        self.service_interfaces.clone().unwrap_or_else(default)
+    }
+}
+
+/// Rejects unknown fields, because a misspelled selector would select every node.
+fn json<T: DeserializeOwned + serde::Serialize>(text: &str) -> Result<T, String> {
+    let fields: serde_json::Map<_, _> = serde_json::from_str(text).map_err(|error| error.to_string())?;
+    let parsed: T = serde_json::from_str(text).map_err(|error| error.to_string())?;
+    let known = serde_json::to_value(&parsed).map_err(|error| error.to_string())?;
+    let is_empty = |value: &serde_json::Value| value.is_null() || value.as_array().is_some_and(Vec::is_empty);
+    match fields.iter().find(|(name, value)| known.get(name).is_none() && !is_empty(value)) {
+        Some((name, _)) => {
+            Err(format!("unknown field `{name}`: write the fields of an XdpLoadBalancer's selector"))
+        }
+        None => Ok(parsed),
+    }
 }
 
 fn labels(text: &str) -> Result<BTreeMap<String, String>, String> {

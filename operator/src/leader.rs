@@ -27,6 +27,7 @@ use crate::reconciler::{Inputs, Reconciler};
 use crate::fleet_status::FleetStatus;
 use crate::fleet_status::diagnose::DiagnoseRequest;
 use crate::publish::taint;
+use crate::services::ServiceController;
 
 /// What agents say that may wait for the reconciler.
 const EVENT_QUEUE: usize = 1024;
@@ -52,6 +53,8 @@ pub struct LeaderLoop {
     pub writer: Arc<StatusSink>,
     /// Where nodes wait for their agents by a taint, the API that has them.
     pub taint_clients: Option<taint::Clients>,
+    /// `None` in directory mode.
+    pub services: Option<ServiceController>,
     /// Certifies the key that plans are signed with.
     pub authority: Arc<CertificateAuthority>,
 }
@@ -136,6 +139,16 @@ impl LeaderLoop {
             edits,
         );
         let (fresh, mut desired) = RelistBarrier::request(self.desired.clone(), &self.relist);
+        let controller = self
+            .services
+            .clone()
+            .map(|services| services.run(desired.clone(), self.fleet_status.subscribe()));
+        let services = async {
+            match controller {
+                Some(controller) => controller.await,
+                None => std::future::pending().await,
+            }
+        };
         let (confirm_deletion, diagnose_requests) = (&mut self.confirm_deletion, &mut self.diagnose_requests);
         let inputs = Inputs {
             desired: &mut desired,
@@ -167,6 +180,7 @@ impl LeaderLoop {
             kept = signing_key::rotate(leadership, &self.authority) => match kept? {},
             never = own => never,
             never = tainting => match never {},
+            never = services => match never {},
         }
     }
 }

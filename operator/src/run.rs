@@ -45,6 +45,7 @@ use crate::http::{self, Readiness};
 use crate::leader::LeaderLoop;
 use crate::publish::StatusSink;
 use crate::publish::taint::Clients;
+use crate::services::ServiceController;
 
 /// Events of all agents that may wait to be passed on.
 const EVENTS: usize = 1024;
@@ -62,6 +63,7 @@ struct ModeParts {
     authorizer: Authorizer,
     writer: StatusSink,
     taint_clients: Option<Clients>,
+    services: Option<ServiceController>,
     own_address: Option<OwnAddress>,
 }
 
@@ -256,6 +258,7 @@ async fn serve(
         fleet_status,
         writer: Arc::new(parts.writer),
         taint_clients: parts.taint_clients,
+        services: parts.services,
         authority: parts.authority,
     };
     tracing::info!(listen = ?listener.local_addr(), replica = %raft.identity(), "serving");
@@ -292,6 +295,7 @@ async fn directory_parts(path: &Path, args: &RunArgs) -> anyhow::Result<ModePart
         authorizer: Authorizer::Certificate,
         writer: StatusSink::Directory(writer),
         taint_clients: None,
+        services: None,
         own_address: None,
     })
 }
@@ -320,6 +324,7 @@ async fn cluster_parts(args: &RunArgs) -> anyhow::Result<ModeParts> {
         authorizer: Authorizer::AccessReview { client: client.clone(), authority },
         writer: StatusSink::Kubernetes(Box::new(KubernetesWriter::new(client.clone()))),
         own_address: OwnAddress::new(client.clone(), args),
+        services: Some(ServiceController { client: client.clone(), settings: args.services.clone() }),
         taint_clients: args.readiness_taint.then_some(Clients { watching, writing: client }),
     })
 }

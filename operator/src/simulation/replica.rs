@@ -136,6 +136,7 @@ fn put_together(
         fleet_status,
         writer: Arc::new(StatusSink::Nowhere),
         taint_clients: None,
+        services: None,
         authority: world.authority.clone(),
     }
 }

@@ -74,6 +74,7 @@ impl Trio {
             pod_ip: None,
             fleet: None,
             readiness_taint: false,
+            services: Default::default(),
             agents_on: None,
             namespace: String::new(),
             traced_nodes: TRACED_NODES,

@@ -1,0 +1,215 @@
+//! Decides the addresses, the balancer and the status of every Service. Does no I/O.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use k8s_openapi::api::core::v1::Service;
+use kube::ResourceExt;
+use sluice_admit::{ClaimError, admit_balancer};
+use sluice_crds::XdpLoadBalancer;
+use sluice_index::{ServiceKey, check_service_ports, generated_for, ingress_addresses, service_ports};
+use sluice_policy::Balancer;
+
+use super::ledger::{Ledger, addresses_of};
+use super::request::{Family, Request, check_family, families, generate, invalid, is_managed};
+use super::status::{Problem, Status, has_condition, readiness};
+use super::{Assigned, Cluster};
+
+pub struct Decisions<'a> {
+    pub services: Vec<Decision<'a>>,
+    /// Generated balancers to delete.
+    pub obsolete: Vec<&'a XdpLoadBalancer>,
+}
+
+pub struct Decision<'a> {
+    pub service: &'a Service,
+    /// The generated balancer, if it must be written. It has a resource version if it exists.
+    pub write: Option<XdpLoadBalancer>,
+    pub status: Status,
+    /// The addresses that the next pass must not give to another Service.
+    pub reserved: Vec<IpAddr>,
+}
+
+/// A Service that Sluice serves, with its balancers.
+struct Managed<'a> {
+    key: ServiceKey,
+    service: &'a Service,
+    generated: Option<&'a XdpLoadBalancer>,
+    /// The users' balancers that name the Service.
+    written: Vec<&'a XdpLoadBalancer>,
+}
+
+pub fn decide<'a>(cluster: &'a Cluster<'a>, assigned: &Assigned) -> Decisions<'a> {
+    let managed = managed(cluster);
+    let mut ledger = Ledger::new(cluster);
+    // Existing allocations come first. A status outranks a balancer's spec, because tenants can edit the spec.
+    for one in &managed {
+        ledger
+            .hold(&one.key, one.service.uid().and_then(|uid| assigned.get(&uid)).map_or(&[], Vec::as_slice));
+    }
+    for one in &managed {
+        ledger.hold(&one.key, &ingress_addresses(one.service));
+    }
+    for one in &managed {
+        ledger.hold(&one.key, &one.generated.map(addresses_of).unwrap_or_default());
+    }
+    let (mut services, mut kept) = (Vec::new(), BTreeSet::new());
+    for one in &managed {
+        let result = if one.written.is_empty() {
+            one.allocate(cluster, &mut ledger)
+        } else {
+            one.adopt(cluster, &mut ledger)
+        };
+        let keeps_generated = match result {
+            Ok(_) => one.written.is_empty(),
+            // The last good balancer stays as long as the Service may use its addresses.
+            Err(_) => one
+                .generated
+                .iter()
+                .flat_map(|old| addresses_of(old))
+                .all(|vip| ledger.held(&one.key).contains(&vip)),
+        };
+        kept.extend(one.generated.filter(|_| keeps_generated).map(|old| (old.namespace(), old.name_any())));
+        let decision = result.unwrap_or_else(|problem| one.keep(problem, &ledger));
+        ledger.hold(&one.key, &decision.reserved);
+        services.push(decision);
+    }
+    let others = cluster.services.values().filter(|service| !is_managed(service, cluster.settings));
+    services.extend(others.filter(|service| has_condition(service)).map(|service| release(service, cluster)));
+    let generated = cluster.balancers.iter().copied().filter(|balancer| generated_for(balancer).is_some());
+    let obsolete = generated.filter(|old| !kept.contains(&(old.namespace(), old.name_any()))).collect();
+    Decisions { services, obsolete }
+}
+
+/// Returns the Services that Sluice serves, the oldest first.
+fn managed<'a>(cluster: &Cluster<'a>) -> Vec<Managed<'a>> {
+    let (mut generated, mut written) = (BTreeMap::new(), BTreeMap::<_, Vec<_>>::new());
+    for &balancer in &cluster.balancers {
+        if let Some(owner) = generated_for(balancer) {
+            generated.insert((balancer.namespace(), Some(owner.uid.clone())), balancer);
+        } else if let Some(key) = ServiceKey::named_by(balancer) {
+            written.entry(key).or_default().push(balancer);
+        }
+    }
+    let services = cluster.services.iter().filter(|(_, service)| is_managed(service, cluster.settings));
+    let mut managed: Vec<Managed> = services
+        .map(|(key, service)| Managed {
+            key: key.clone(),
+            service,
+            generated: generated.remove(&(service.namespace(), service.uid())),
+            written: written.remove(key).unwrap_or_default(),
+        })
+        .collect();
+    managed.sort_by_key(|one| one.service.creation_timestamp());
+    managed
+}
+
+/// Removes Sluice's part of the status. Addresses outside the pools belong to the Service's next controller.
+fn release<'a>(service: &'a Service, cluster: &Cluster) -> Decision<'a> {
+    let is_ours = |address: &IpAddr| cluster.pools.iter().any(|pool| pool.holds(*address));
+    let status = Status::Released { clears_addresses: ingress_addresses(service).iter().any(is_ours) };
+    Decision { service, write: None, status, reserved: Vec::new() }
+}
+
+impl<'a> Managed<'a> {
+    /// Chooses the Service's addresses and generates its balancer.
+    fn allocate(&self, cluster: &Cluster, ledger: &mut Ledger) -> Result<Decision<'a>, Problem> {
+        let request = Request::of(self.service)?;
+        let addresses = self.choose_addresses(&request, ledger)?;
+        let wanted = generate(self.service, request.ports, &addresses, cluster.settings);
+        let balancer = admit(&wanted)?;
+        ledger.check(&self.key, &balancer).map_err(|error| match error {
+            ClaimError::PortConflict { .. } | ClaimError::TooManyPorts { .. } => Problem::from(error),
+            _ => Problem::from(error).within(&request.field),
+        })?;
+        ledger.add(Arc::new(balancer));
+        let (write, ready) = match self.generated {
+            Some(existing) if existing.spec == wanted.spec => (None, readiness(existing)),
+            existing => {
+                let ready = readiness(&wanted);
+                let metadata = existing.map_or(wanted.metadata, |existing| existing.metadata.clone());
+                (Some(XdpLoadBalancer { metadata, ..wanted }), ready)
+            }
+        };
+        Ok(Decision {
+            service: self.service,
+            write,
+            reserved: addresses.clone(),
+            status: Status::Served { addresses, ready },
+        })
+    }
+
+    fn choose_addresses(&self, request: &Request, ledger: &Ledger) -> Result<Vec<IpAddr>, Problem> {
+        let choose = |family: Family| match request.addresses.iter().find(|one| Family::of(**one) == family) {
+            Some(requested) => Ok(*requested),
+            None => ledger.choose(&self.key, family),
+        };
+        let mut chosen: Vec<_> = families(self.service).into_iter().map(choose).collect();
+        if request.prefers_dual_stack && chosen.iter().any(Result::is_ok) {
+            chosen.retain(Result::is_ok);
+        }
+        chosen.into_iter().collect()
+    }
+
+    /// Publishes the addresses of the users' balancers. The index runs a balancer only once its addresses are published, so
+    /// this repeats the index's checks.
+    fn adopt(&self, cluster: &Cluster, ledger: &mut Ledger) -> Result<Decision<'a>, Problem> {
+        let (mut addresses, mut results) = (BTreeSet::new(), Vec::new());
+        for &written in &self.written {
+            // Nodes run the previous version until the new one is planned, or for as long as it is rejected.
+            let enforced = cluster.enforced.iter().filter(|one| {
+                Some(&one.object.uid) == written.metadata.uid.as_ref()
+                    && one.options.service.as_ref() == Some(&self.key.name)
+            });
+            addresses.extend(enforced.flat_map(|one| one.addresses.iter().copied()));
+            results.push(self.check_written(written, ledger).and_then(|balancer| {
+                addresses.extend(&balancer.addresses);
+                ledger.add(Arc::new(balancer));
+                readiness(written)
+            }));
+        }
+        let ready = results.into_iter().collect::<Result<Vec<_>, _>>().map(|messages| messages.join("; "));
+        let addresses: Vec<IpAddr> = addresses.into_iter().collect();
+        match ready {
+            Err(problem) if addresses.is_empty() => Err(problem),
+            ready => Ok(Decision {
+                service: self.service,
+                write: None,
+                reserved: addresses.clone(),
+                status: Status::Served { addresses, ready },
+            }),
+        }
+    }
+
+    fn check_written(&self, written: &XdpLoadBalancer, ledger: &Ledger) -> Result<Balancer, Problem> {
+        let balancer = admit(written)?;
+        let check = || {
+            balancer.addresses.iter().try_for_each(|address| check_family(self.service, *address))?;
+            check_service_ports(&balancer, &self.key, &service_ports(self.service))
+                .map_err(ClaimError::from)?;
+            Ok(ledger.check(&self.key, &balancer)?)
+        };
+        check()
+            .map_err(|problem: Problem| problem.within(&format!("XdpLoadBalancer {}", written.name_any())))?;
+        Ok(balancer)
+    }
+
+    /// Reports a problem, and leaves the Service the addresses that it may still use.
+    fn keep(&self, problem: Problem, ledger: &Ledger) -> Decision<'a> {
+        let reserved = ledger.held(&self.key).to_vec();
+        let mut addresses = ingress_addresses(self.service);
+        addresses.retain(|address| reserved.contains(address));
+        Decision {
+            service: self.service,
+            write: None,
+            status: Status::Served { addresses, ready: Err(problem) },
+            reserved,
+        }
+    }
+}
+
+fn admit(balancer: &XdpLoadBalancer) -> Result<Balancer, Problem> {
+    let join = |errors: Vec<_>| errors.iter().map(ToString::to_string).collect::<Vec<_>>().join("; ");
+    admit_balancer(balancer).map_err(|errors| invalid(join(errors)))
+}

@@ -1,0 +1,147 @@
+//! Tracks the use of pool addresses during one pass of the Service controller.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use ipnet::IpNet;
+use sluice_admit::{ClaimError, admit_balancer, check_sharing, pools_of};
+use sluice_crds::{XdpLoadBalancer, reason};
+use sluice_index::{ServiceKey, generated_for};
+use sluice_policy::Balancer;
+
+use super::Cluster;
+use super::request::Family;
+use super::status::Problem;
+
+pub struct Ledger<'a> {
+    cluster: &'a Cluster<'a>,
+    /// The addresses that each Service holds, the preferred ones first.
+    held: BTreeMap<ServiceKey, Vec<IpAddr>>,
+    /// The first Service that holds each address.
+    holders: BTreeMap<IpAddr, ServiceKey>,
+    /// The balancers on each address, by name.
+    balancers: BTreeMap<IpAddr, BTreeMap<(String, String), Arc<Balancer>>>,
+    /// The addresses in any version of any balancer, valid or not.
+    mentioned: BTreeSet<IpAddr>,
+}
+
+pub fn addresses_of(balancer: &XdpLoadBalancer) -> Vec<IpAddr> {
+    balancer.spec.addresses.iter().filter_map(|text| text.as_str().parse().ok()).collect()
+}
+
+impl<'a> Ledger<'a> {
+    pub fn new(cluster: &'a Cluster<'a>) -> Ledger<'a> {
+        let mentioned = cluster.balancers.iter().flat_map(|balancer| addresses_of(balancer)).collect();
+        let (held, holders, balancers) = Default::default();
+        let mut ledger = Ledger { cluster, held, holders, balancers, mentioned };
+        cluster.enforced.iter().for_each(|balancer| ledger.add(balancer.clone()));
+        for &generated in cluster.balancers.iter().filter(|balancer| generated_for(balancer).is_some()) {
+            // After a change of the settings, balancers that share an address would otherwise block each other's update.
+            let mut updated = generated.clone();
+            updated.spec.node_selector = Some(cluster.settings.node_selector());
+            updated.spec.interfaces = cluster.settings.interfaces();
+            if let Ok(balancer) = admit_balancer(&updated) {
+                ledger.add(Arc::new(balancer));
+            }
+        }
+        ledger
+    }
+
+    /// Records a balancer's ports on its addresses, in place of an earlier version.
+    pub fn add(&mut self, balancer: Arc<Balancer>) {
+        let name = (balancer.object.namespace.clone(), balancer.object.name.clone());
+        for address in &balancer.addresses {
+            self.mentioned.insert(*address);
+            self.balancers.entry(*address).or_default().insert(name.clone(), balancer.clone());
+        }
+    }
+
+    /// Reserves addresses for a Service, except those outside its pools and those that another namespace holds.
+    pub fn hold(&mut self, service: &ServiceKey, addresses: &[IpAddr]) {
+        for &address in addresses {
+            if self.is_granted(service, address)
+                && !self.held(service).contains(&address)
+                && self.holders.entry(address).or_insert_with(|| service.clone()).namespace
+                    == service.namespace
+            {
+                self.held.entry(service.clone()).or_default().push(address);
+            }
+        }
+    }
+
+    pub fn held(&self, service: &ServiceKey) -> &[IpAddr] {
+        self.held.get(service).map_or(&[], Vec::as_slice)
+    }
+
+    fn is_granted(&self, service: &ServiceKey, address: IpAddr) -> bool {
+        pools_of(self.cluster.pools, &service.namespace).any(|pool| pool.holds(address))
+    }
+
+    /// Returns the address of this family that the Service holds, or else the first free one.
+    pub fn choose(&self, service: &ServiceKey, family: Family) -> Result<IpAddr, Problem> {
+        if let Some(held) = self.held(service).iter().find(|address| Family::of(**address) == family) {
+            return Ok(*held);
+        }
+        let (namespace, name) = (&service.namespace, family.name());
+        let texts = pools_of(self.cluster.pools, namespace).flat_map(|pool| &pool.prefixes);
+        let prefixes = texts.filter_map(|text| text.parse::<IpNet>().ok());
+        let prefixes: Vec<IpNet> = prefixes.filter(|prefix| Family::of(prefix.addr()) == family).collect();
+        if prefixes.is_empty() {
+            let message = format!(
+                "namespace {namespace} has no {name} address pool: ask an administrator to add one to the Helm value \
+                 fleet.addressPools"
+            );
+            return Err(Problem::new(reason::NO_ADDRESS_POOL, message));
+        }
+        let is_free = |address: &IpAddr| {
+            !self.holders.contains_key(address)
+                && !self.mentioned.contains(address)
+                && !self.cluster.taken.contains_key(address)
+        };
+        prefixes.into_iter().flat_map(hosts).find(is_free).ok_or_else(|| {
+            let message = format!(
+                "the pools of namespace {namespace} have no free {name} address: ask an administrator to extend the \
+                 Helm value fleet.addressPools, or share another Service's address through spec.loadBalancerIP"
+            );
+            Problem::new(reason::POOL_EXHAUSTED, message)
+        })
+    }
+
+    /// Checks that a Service's balancer may use all of its addresses.
+    pub fn check(&self, service: &ServiceKey, balancer: &Balancer) -> Result<(), ClaimError> {
+        for &address in &balancer.addresses {
+            if !self.is_granted(service, address) {
+                return Err(ClaimError::NotGranted { address, namespace: service.namespace.clone() });
+            }
+            let is_held = self.held(service).contains(&address);
+            if let Some(owner) = self.other_owner(service, address).filter(|_| !is_held) {
+                return Err(ClaimError::InUse { address, owner });
+            }
+            let others =
+                self.balancers.get(&address).into_iter().flat_map(BTreeMap::values).filter(|other| {
+                    if other.object.namespace == service.namespace {
+                        other.options.service.as_ref() != Some(&service.name)
+                    } else {
+                        !is_held
+                    }
+                });
+            check_sharing(balancer, address, others.map(AsRef::as_ref))?;
+        }
+        Ok(())
+    }
+
+    /// Returns the owner of an address, unless the Service may share the address with it.
+    fn other_owner(&self, service: &ServiceKey, address: IpAddr) -> Option<String> {
+        if let Some(holder) = self.holders.get(&address) {
+            return (holder.namespace != service.namespace).then(|| format!("Service {holder}"));
+        }
+        self.cluster.taken.get(&address).filter(|owner| **owner != format!("Service {service}")).cloned()
+    }
+}
+
+/// Omits the network and broadcast addresses of IPv4, and the subnet-router anycast address of IPv6.
+fn hosts(prefix: IpNet) -> impl Iterator<Item = IpAddr> {
+    let has_anycast = prefix.addr().is_ipv6() && prefix.prefix_len() < 127;
+    prefix.hosts().filter(move |address| !has_anycast || *address != prefix.network())
+}

@@ -1,0 +1,175 @@
+//! Reads what a Service asks for, and builds its XdpLoadBalancer.
+
+use std::net::IpAddr;
+
+use k8s_openapi::api::core::v1::{Service, ServicePort as KubernetesPort, ServiceSpec};
+use kube::{Resource, ResourceExt};
+use sluice_crds::{
+    Backends, Hashing, MAX_PORTS, ServiceBackends, ServicePort, ServiceProtocol, XdpLoadBalancer,
+    XdpLoadBalancerSpec, reason,
+};
+use sluice_index::generated_name;
+
+use super::status::Problem;
+use crate::args::ServiceArgs;
+
+pub const CLASS: &str = "sluice.dev/xdp";
+/// Requests one address per IP family, separated by a comma.
+pub const ADDRESSES_ANNOTATION: &str = "sluice.dev/addresses";
+/// The label of a generated balancer that names its Service.
+const SERVICE_LABEL: &str = "sluice.dev/service";
+/// The backends are nodes, so a small ring follows their weights closely enough.
+const SLOTS: u32 = 4096;
+
+pub fn is_managed(service: &Service, settings: &ServiceArgs) -> bool {
+    let is_ours = |spec: &ServiceSpec| {
+        spec.type_.as_deref() == Some("LoadBalancer")
+            && spec
+                .load_balancer_class
+                .as_ref()
+                .map_or(settings.default_load_balancer, |class| class == CLASS)
+    };
+    service.metadata.deletion_timestamp.is_none() && service.spec.as_ref().is_some_and(is_ours)
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Family {
+    Ipv4,
+    Ipv6,
+}
+
+impl Family {
+    pub fn of(address: IpAddr) -> Family {
+        if address.is_ipv4() { Family::Ipv4 } else { Family::Ipv6 }
+    }
+
+    pub fn name(self) -> &'static str {
+        match self {
+            Family::Ipv4 => "IPv4",
+            Family::Ipv6 => "IPv6",
+        }
+    }
+}
+
+/// Returns `spec.ipFamilies`, which the API server sets.
+pub fn families(service: &Service) -> Vec<Family> {
+    let names = service.spec.iter().flat_map(|spec| &spec.ip_families).flatten();
+    names.map(|name| if name == "IPv6" { Family::Ipv6 } else { Family::Ipv4 }).collect()
+}
+
+/// kube-proxy ignores a load balancer address whose family the Service lacks.
+pub fn check_family(service: &Service, address: IpAddr) -> Result<(), Problem> {
+    let family = Family::of(address);
+    if families(service).contains(&family) {
+        return Ok(());
+    }
+    let name = family.name();
+    Err(invalid(format!(
+        "{address} is an {name} address, and the Service's spec.ipFamilies lacks {name}: use another address, or \
+         add the family"
+    )))
+}
+
+pub struct Request {
+    pub ports: Vec<ServicePort>,
+    /// At most one for each family.
+    pub addresses: Vec<IpAddr>,
+    /// The field that requests `addresses`.
+    pub field: String,
+    /// Whether one family is enough if the other has no address.
+    pub prefers_dual_stack: bool,
+}
+
+impl Request {
+    pub fn of(service: &Service) -> Result<Request, Problem> {
+        let spec = service.spec.clone().unwrap_or_default();
+        let ports = spec.ports.unwrap_or_default();
+        if ports.len() > MAX_PORTS {
+            let count = ports.len();
+            return Err(invalid(format!("spec.ports: has {count} entries: write at most {MAX_PORTS}")));
+        }
+        let single = spec.load_balancer_ip.filter(|text| !text.is_empty());
+        let (field, text) = match (service.annotations().get(ADDRESSES_ANNOTATION), &single) {
+            (Some(_), Some(_)) => {
+                let both =
+                    format!("spec.loadBalancerIP and the annotation {ADDRESSES_ANNOTATION} are both set");
+                return Err(invalid(format!("{both}: remove one of the two")));
+            }
+            (Some(text), None) => (format!("annotation {ADDRESSES_ANNOTATION}"), text.as_str()),
+            (None, _) => ("spec.loadBalancerIP".to_owned(), single.as_deref().unwrap_or_default()),
+        };
+        Ok(Request {
+            ports: ports
+                .iter()
+                .enumerate()
+                .map(|(index, found)| port(index, found))
+                .collect::<Result<_, _>>()?,
+            addresses: parse_addresses(service, text).map_err(|problem| problem.within(&field))?,
+            field,
+            prefers_dual_stack: spec.ip_family_policy.as_deref() == Some("PreferDualStack"),
+        })
+    }
+}
+
+fn parse_addresses(service: &Service, text: &str) -> Result<Vec<IpAddr>, Problem> {
+    let mut addresses: Vec<IpAddr> = Vec::new();
+    for word in text.split(',').map(str::trim).filter(|word| !word.is_empty()) {
+        let address = word.parse().map_err(|_| {
+            invalid(format!("{word:?} is not an IP address: write one such as 203.0.113.10 or 2001:db8::10"))
+        })?;
+        check_family(service, address)?;
+        if let Some(other) = addresses.iter().find(|other| Family::of(**other) == Family::of(address)) {
+            return Err(invalid(format!(
+                "{other} and {address} have the same IP family: remove one of the two"
+            )));
+        }
+        addresses.push(address);
+    }
+    Ok(addresses)
+}
+
+fn port(index: usize, found: &KubernetesPort) -> Result<ServicePort, Problem> {
+    let name = found.protocol.as_deref().unwrap_or("TCP");
+    let protocol = match name {
+        "TCP" => ServiceProtocol::Tcp,
+        "UDP" => ServiceProtocol::Udp,
+        other => {
+            return Err(invalid(format!(
+                "spec.ports[{index}].protocol: Sluice does not balance {other}: write TCP or UDP, or move the port \
+                 to another Service"
+            )));
+        }
+    };
+    // The API server limits the port to 1 to 65535, and validation of the balancer rejects 0.
+    let port = found.port.try_into().unwrap_or_default();
+    let name = found.name.clone().unwrap_or_else(|| format!("{}-{port}", name.to_lowercase()));
+    Ok(ServicePort { name, protocol, port, end_port: None })
+}
+
+pub fn invalid(message: String) -> Problem {
+    Problem::new(reason::INVALID, message)
+}
+
+/// Returns the balancer for a Service. The index reads `sessionAffinity` from the Service itself.
+pub fn generate(
+    service: &Service,
+    ports: Vec<ServicePort>,
+    addresses: &[IpAddr],
+    settings: &ServiceArgs,
+) -> XdpLoadBalancer {
+    let spec = XdpLoadBalancerSpec {
+        addresses: addresses.iter().map(|address| address.to_string().as_str().into()).collect(),
+        ports,
+        node_selector: Some(settings.node_selector()),
+        interfaces: settings.interfaces(),
+        backends: Backends { listed: None, service: Some(ServiceBackends { name: service.name_any() }) },
+        hashing: Hashing { slots: SLOTS, affinity: None },
+        ..XdpLoadBalancerSpec::default()
+    };
+    let name = generated_name(&service.name_any(), &service.uid().unwrap_or_default());
+    let mut balancer = XdpLoadBalancer::new(&name, spec);
+    balancer.metadata.namespace = service.namespace();
+    balancer.labels_mut().insert(SERVICE_LABEL.to_owned(), service.name_any());
+    balancer.owner_references_mut().extend(service.controller_owner_ref(&()));
+    balancer
+}

@@ -1,0 +1,148 @@
+//! Sends the Service controller's decisions to the API server.
+//!
+//! Every write has a precondition, so a decision from an outdated watch fails instead of undoing a newer change.
+
+use std::time::Duration;
+
+use k8s_openapi::api::core::v1::Service;
+use kube::api::{Api, DeleteParams, Patch, PatchParams, PostParams, Preconditions};
+use kube::runtime::events::{Recorder, Reporter};
+use kube::{Client, Resource, ResourceExt};
+use serde_json::json;
+use sluice_crds::{XdpLoadBalancer, reason};
+use sluice_index::ingress_addresses;
+use tokio::time::{Instant, timeout};
+
+use super::backoff::Backoff;
+use super::decide::{Decision, Decisions};
+use super::status::{Problem, Status};
+
+const CALL_TIMEOUT: Duration = Duration::from_secs(5);
+const CONTROLLER: &str = "sluice.dev/operator";
+const FIELD_MANAGER: &str = "sluice-operator";
+
+pub struct Writer {
+    client: Client,
+    backoff: Backoff,
+}
+
+enum Outcome {
+    Written,
+    /// A later pass retries the write.
+    Deferred,
+    /// The API server rejected the write with this message.
+    Rejected(String),
+}
+
+impl Writer {
+    pub fn new(client: Client) -> Writer {
+        Writer { client, backoff: Backoff::default() }
+    }
+
+    /// Returns the time at which a write should be retried.
+    pub async fn write(&mut self, decisions: Decisions<'_>) -> Option<Instant> {
+        for decision in decisions.services {
+            self.write_service(decision).await;
+        }
+        for balancer in decisions.obsolete {
+            let (api, name) = (self.balancers(balancer), balancer.name_any());
+            let preconditions = Some(Preconditions { uid: balancer.uid(), resource_version: None });
+            let parameters = DeleteParams { preconditions, ..DeleteParams::default() };
+            if balancer.metadata.deletion_timestamp.is_none() {
+                self.attempt(balancer, api.delete(&name, &parameters)).await;
+            }
+        }
+        self.backoff.end_pass()
+    }
+
+    /// Writes the balancer first, so that no address is published without one.
+    async fn write_service(&mut self, Decision { service, write, mut status, .. }: Decision<'_>) {
+        if let Some(balancer) = write {
+            match self.write_balancer(&balancer).await {
+                Outcome::Written => {}
+                Outcome::Deferred => return,
+                Outcome::Rejected(error) => {
+                    let message = format!(
+                        "cannot write XdpLoadBalancer {}; check that the CRDs and RBAC rules are those of this \
+                         release's chart: {error}",
+                        balancer.name_any()
+                    );
+                    let ready = Err(Problem::new(reason::WRITE_FAILED, message));
+                    status = Status::Served { addresses: ingress_addresses(service), ready };
+                }
+            }
+        }
+        self.write_status(service, &status).await;
+    }
+
+    async fn write_balancer(&mut self, balancer: &XdpLoadBalancer) -> Outcome {
+        let (api, name) = (self.balancers(balancer), balancer.name_any());
+        let parameters =
+            PostParams { field_manager: Some(FIELD_MANAGER.to_owned()), ..PostParams::default() };
+        match balancer.metadata.resource_version {
+            Some(_) => self.attempt(balancer, api.replace(&name, &parameters, balancer)).await,
+            None => self.attempt(balancer, api.create(&parameters, balancer)).await,
+        }
+    }
+
+    async fn write_status(&mut self, service: &Service, status: &Status) {
+        let Some(update) = status.update(service, jiff::Timestamp::now()) else { return };
+        let api = Api::<Service>::namespaced(self.client.clone(), &service.namespace().unwrap_or_default());
+        let metadata = json!({"resourceVersion": service.resource_version()});
+        let patch = Patch::Strategic(json!({"metadata": metadata, "status": update.patch}));
+        let parameters =
+            PatchParams { field_manager: Some(FIELD_MANAGER.to_owned()), ..PatchParams::default() };
+        let name = service.name_any();
+        let Outcome::Written = self.attempt(service, api.patch_status(&name, &parameters, &patch)).await
+        else {
+            return;
+        };
+        for event in update.events {
+            // A shared recorder would merge Events of one reason and keep the first note.
+            let recorder = Recorder::new(self.client.clone(), Reporter::from(CONTROLLER));
+            if let Ok(Err(error)) =
+                timeout(CALL_TIMEOUT, recorder.publish(&event, &service.object_ref(&()))).await
+            {
+                tracing::warn!(object = describe(service), %error, "cannot write an Event");
+            }
+        }
+    }
+
+    async fn attempt<K: Resource<DynamicType = ()>, T>(
+        &mut self,
+        target: &K,
+        request: impl Future<Output = kube::Result<T>>,
+    ) -> Outcome {
+        let (object, version) = (describe(target), target.resource_version().unwrap_or_default());
+        if !self.backoff.is_due(&object, &version) {
+            return Outcome::Deferred;
+        }
+        let (outcome, error) = match timeout(CALL_TIMEOUT, request).await {
+            Ok(Ok(_)) => (Outcome::Written, None),
+            // The object has changed or is gone, and the watch will show that.
+            Ok(Err(kube::Error::Api(status)))
+                if status.code == 409 || (status.code == 404 && !version.is_empty()) =>
+            {
+                (Outcome::Deferred, None)
+            }
+            Ok(Err(kube::Error::Api(status))) if matches!(status.code, 400 | 403 | 404 | 422) => {
+                (Outcome::Rejected(status.message.clone()), Some(status.message))
+            }
+            Ok(Err(error)) => (Outcome::Deferred, Some(error.to_string())),
+            Err(elapsed) => (Outcome::Deferred, Some(elapsed.to_string())),
+        };
+        if let Some(error) = &error {
+            tracing::warn!(object, error, "the Service controller cannot write an object; retrying");
+        }
+        self.backoff.record(object, version, error.is_some());
+        outcome
+    }
+
+    fn balancers(&self, balancer: &XdpLoadBalancer) -> Api<XdpLoadBalancer> {
+        Api::namespaced(self.client.clone(), &balancer.namespace().unwrap_or_default())
+    }
+}
+
+fn describe<K: Resource<DynamicType = ()>>(object: &K) -> String {
+    format!("{}/{}/{}", K::kind(&()), object.namespace().unwrap_or_default(), object.name_any())
+}
