@@ -93,6 +93,7 @@ fn operator_args(args: &Standalone, policies: &Path, data: &Path) -> RunArgs {
         pod_ip: None,
         fleet: None,
         readiness_taint: false,
+        services: Default::default(),
         agents_on: None,
         namespace: String::new(),
         traced_nodes: TRACED_NODES,
