@@ -56,7 +56,7 @@ fleet:
     controlEndpoints: []
     # Built-in exceptions to turn off. See docs/reference/failsafe.md.
     # disabled: [DHCP, OSPF]
-  # Virtual IPs that XdpLoadBalancers may use. Without a pool, every XdpLoadBalancer is rejected.
+  # Virtual IPs for Services and XdpLoadBalancers. Without a pool, none of them gets an address.
   # - {name: public, prefixes: [203.0.113.0/24], namespaces: [web]}      (without namespaces: all namespaces)
   addressPools: []
   # Private or internal destinations that XdpAddressSet feeds and webhooks may use. Public addresses are always allowed.
@@ -81,6 +81,16 @@ fleet:
   #   webhooks:
   #   - {url: "https://hooks.example/sluice"}
   #   - {urlFromEnv: SLACK_WEBHOOK, format: Slack}
+
+# Services of type LoadBalancer. Sluice serves those with loadBalancerClass: sluice.dev/xdp. See docs/guides/services.md.
+services:
+  # Also serve Services without a class. Enable this only if the cluster has no other load balancer implementation.
+  default: false
+  # Nodes that receive and balance the traffic of Services, as a label selector: {matchLabels: {role: edge}}
+  # Empty: all nodes without the label node.kubernetes.io/exclude-from-external-load-balancers.
+  nodeSelector: {}
+  # Their interfaces, as in an XdpLoadBalancer: {names: [eth0]}. Empty: the interfaces with a default route.
+  interfaces: {}
 
 addressSets:
   # Namespaces in which the operator may read ConfigMaps for XdpAddressSets. The namespaces must exist.
@@ -158,6 +168,10 @@ agent:
   # (the kubelet's registerWithTaints). The operator removes the taint, and restores it when a node is lost or reboots.
   # See docs/install/kubernetes.md.
   readinessTaint: false
+  # Answer ARP and NDP for VIPs in a node's subnet. Turn it off if routers reach all VIPs through BGP or static routes.
+  layer2: true
+  # Kernel routing table that has a route for each VIP that the node can serve, for BIRD or FRR to export. 0: no routes.
+  routeTable: 5353
   # Host directory for the agent's plan and certificate.
   statePath: /var/lib/sluice-agent
   # Mount point of the BPF file system on the host.
@@ -173,7 +187,8 @@ agent:
     limits: {memory: 512Mi}
   podAnnotations: {}
   podLabels: {}
-  # Both are merged over the defaults that README.md lists. The agent needs uid 0 and the capabilities BPF, NET_ADMIN and PERFMON.
+  # Both are merged over the defaults that README.md lists. The agent needs uid 0 and the capabilities BPF, NET_ADMIN, NET_RAW and
+  # PERFMON.
   podSecurityContext: {}
   securityContext: {}
   # RUST_LOG filter, as for the operator.

@@ -56,7 +56,7 @@ privileged: false
 allowPrivilegeEscalation: false
 readOnlyRootFilesystem: true
 seccompProfile: {type: RuntimeDefault}
-capabilities: {drop: [ALL], add: [BPF, NET_ADMIN, PERFMON]}
+capabilities: {drop: [ALL], add: [BPF, NET_ADMIN, NET_RAW, PERFMON]}
 {{- end }}
 
 {{- /* operator.affinity and, for several replicas, a term that puts each on a different node. */}}

@@ -11,11 +11,15 @@ metadata:
   name: {{ include "sluice.fullname" $ }}-operator
   labels: {{- include "sluice.labels" . | nindent 4 }}
 rules:
-# The policies themselves: read, never written.
+# Read the policies.
 - apiGroups: [sluice.dev]
   resources: [xdpfilters, xdploadbalancers, xdpaddresssets, xdpprotections]
   verbs: [list, watch]
-# Their status, by server-side apply.
+# The operator generates an XdpLoadBalancer for each Service that it serves.
+- apiGroups: [sluice.dev]
+  resources: [xdploadbalancers]
+  verbs: [create, update, delete]
+# The policies' status, by server-side apply.
 - apiGroups: [sluice.dev]
   resources: [xdpfilters/status, xdploadbalancers/status, xdpaddresssets/status, xdpprotections/status, xdpmitigations/status, xdpnodes/status]
   verbs: [patch]
@@ -42,9 +46,17 @@ rules:
   resources: [nodes]
   verbs: [patch]
 {{- end }}
-# Their addresses, which no XdpLoadBalancer may take.
+# Services of type LoadBalancer, and the addresses of all others, which no XdpLoadBalancer may take.
 - apiGroups: [""]
   resources: [services]
+  verbs: [list, watch]
+# Publish a Service's address and its condition.
+- apiGroups: [""]
+  resources: [services/status]
+  verbs: [patch]
+# The nodes that run a Service's endpoints, and the API server's addresses for the failsafe.
+- apiGroups: [discovery.k8s.io]
+  resources: [endpointslices]
   verbs: [list, watch]
 {{- if .Values.fleet.addressPools }}
 # Pods' addresses, which none may take either. Without address pools none may take any, and pods are not watched.
@@ -72,28 +84,6 @@ metadata:
   name: {{ include "sluice.fullname" $ }}-operator
   labels: {{- include "sluice.labels" . | nindent 4 }}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: {{ include "sluice.fullname" $ }}-operator}
-subjects:
-- {kind: ServiceAccount, name: {{ include "sluice.fullname" $ }}-operator, namespace: {{ .Release.Namespace }}}
----
-apiVersion: rbac.authorization.k8s.io/v1
-kind: Role
-metadata:
-  name: {{ include "sluice.fullname" $ }}-operator
-  namespace: default
-  labels: {{- include "sluice.labels" . | nindent 4 }}
-rules:
-# Where the API server is: its answers to nodes are let in before any rule.
-- apiGroups: [discovery.k8s.io]
-  resources: [endpointslices]
-  verbs: [list, watch]
----
-apiVersion: rbac.authorization.k8s.io/v1
-kind: RoleBinding
-metadata:
-  name: {{ include "sluice.fullname" $ }}-operator
-  namespace: default
-  labels: {{- include "sluice.labels" . | nindent 4 }}
-roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: {{ include "sluice.fullname" $ }}-operator}
 subjects:
 - {kind: ServiceAccount, name: {{ include "sluice.fullname" $ }}-operator, namespace: {{ .Release.Namespace }}}
 {{- range .Values.addressSets.configMapNamespaces }}

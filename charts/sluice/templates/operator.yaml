@@ -100,6 +100,15 @@ spec:
           valueFrom: {fieldRef: {fieldPath: status.podIP}}
         - {name: SLUICE_OPERATOR_ADDRESSES, value: /etc/sluice/addresses}
         - {name: RUST_LOG, value: {{ .Values.operator.logLevel | quote }}}
+        {{- if (.Values.services).default }}
+        - {name: SLUICE_DEFAULT_LOAD_BALANCER, value: "true"}
+        {{- end }}
+        {{- with (.Values.services).nodeSelector }}
+        - {name: SLUICE_SERVICE_NODE_SELECTOR, value: {{ toJson . | quote }}}
+        {{- end }}
+        {{- with (.Values.services).interfaces }}
+        - {name: SLUICE_SERVICE_INTERFACES, value: {{ toJson . | quote }}}
+        {{- end }}
         {{- if .Values.tracing.endpoint }}
         - {name: SLUICE_OTLP_ENDPOINT, value: {{ .Values.tracing.endpoint | quote }}}
         - {name: SLUICE_TRACED_NODES, value: {{ .Values.tracing.nodes | quote }}}

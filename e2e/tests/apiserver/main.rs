@@ -17,6 +17,7 @@ mod rbac_audit;
 mod rbac_minimal;
 mod roles;
 mod server;
+mod services;
 mod status_writes;
 mod storage;
 mod switch;
@@ -51,6 +52,7 @@ fn the_operator_and_its_agents_are_who_the_api_server_says() {
     users::an_agents_account_reads_nothing(&server);
     a_set_follows_its_config_map(&server);
     a_pod_keeps_its_address(&server);
+    services::a_service_is_served_edited_and_released(&server);
 
     let agent = Agent::at(&operator);
     operator.counts("sluice_nodes_without_agent 3");
@@ -194,7 +196,8 @@ fn its_account_may_do_nothing_else(server: &Server) {
     for (verb, what) in [
         ("create", "xdpfilters.sluice.dev"),
         ("patch", "xdpfilters.sluice.dev"),
-        ("delete", "xdploadbalancers.sluice.dev"),
+        ("delete", "xdpfilters.sluice.dev"),
+        ("patch", "services"),
         ("patch", "xdpprotections.sluice.dev"),
         ("list", "secrets"),
         ("get", "configmaps"),

@@ -16,12 +16,12 @@ use crate::server::{NAMESPACE, Operator, Server};
 use crate::status_writes::wait_for;
 use crate::switch::Switch;
 use crate::watcher::Watcher;
-use crate::{AUDIENCE, PATIENCE, taint};
+use crate::{AUDIENCE, PATIENCE, services, taint};
 
 pub fn each_line_is_missed(server: &Server, operator: Operator) {
     let mut roles = Roles::read(server);
     let (read, done): (Vec<Line>, Vec<Line>) = roles.lines().into_iter().partition(is_read_at_the_start);
-    assert!(read.len() == 19 && done.len() == 20, "a line that is new: have what it is for be done here");
+    assert!(read.len() == 19 && done.len() == 24, "a line that is new: have what it is for be done here");
     each_is_missed_at_work(&mut roles, &done, server, &operator);
     drop(operator);
     for line in read {
@@ -99,6 +99,16 @@ impl World<'_> {
             "create events.k8s.io/events" => make(server, "XdpFilter", "untold", FILTER),
             "patch sluice.dev/xdploadbalancers/status" => {
                 make(server, "XdpLoadBalancer", "unwritten", BALANCER)
+            }
+            "create sluice.dev/xdploadbalancers" => services::apply(server, "unmade", json!({})),
+            "patch /services/status" => services::apply(server, "unwritten", json!({})),
+            "update sluice.dev/xdploadbalancers" => {
+                services::serve(server, "edited");
+                services::apply(server, "edited", json!({"ports": [{"port": 81}]}));
+            }
+            "delete sluice.dev/xdploadbalancers" => {
+                services::serve(server, "deleted");
+                server.kubectl(&["delete", "service", "deleted"]);
             }
             "patch sluice.dev/xdpaddresssets/status" => make(server, "XdpAddressSet", "unwritten", SET),
             "patch sluice.dev/xdpprotections/status" => make(server, "XdpProtection", "idle-too", PROTECTION),

@@ -10,9 +10,8 @@ use crate::PATIENCE;
 use crate::server::{LISTS, NAMESPACE, Server};
 
 /// With the options that render() sets, each that the chart has.
-const ROLES: [Role; 3] = [
+const ROLES: [Role; 2] = [
     Role { kind: "clusterrole", name: "sluice-operator", scope: "--all-namespaces" },
-    Role { kind: "role", name: "sluice-operator", scope: "--namespace=default" },
     Role { kind: "role", name: "sluice-operator-lists", scope: LISTS_SCOPE },
 ];
 const LISTS_SCOPE: &str = "--namespace=lists";

@@ -134,7 +134,7 @@ fn versions(server: &Server) -> BTreeMap<String, String> {
 }
 
 /// Of the operator's account: verb, resource and name.
-fn writes(server: &Server) -> Vec<String> {
+pub fn writes(server: &Server) -> Vec<String> {
     let account = format!("system:serviceaccount:{NAMESPACE}:sluice-operator");
     let text = std::fs::read_to_string(server.cluster.audit_log()).unwrap();
     let events = text.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());

@@ -65,7 +65,7 @@ fn security_contexts_are_merged_over_the_defaults() {
     let agent = |path: &str, value: Value| check("DaemonSet", "sluice-agent", path, value);
     agent("securityContext/supplementalGroups", json!([1000]));
     agent("containers/0/securityContext/seLinuxOptions/type", json!("spc_t"));
-    agent("containers/0/securityContext/capabilities/add", json!(["BPF", "NET_ADMIN", "PERFMON"]));
+    agent("containers/0/securityContext/capabilities/add", json!(["BPF", "NET_ADMIN", "NET_RAW", "PERFMON"]));
 
     let objects = render(&[r#"operator.podSecurityContext={"runAsUser": null}"#]).unwrap();
     let operator = &find(&objects, "StatefulSet", "sluice-operator")["spec"]["template"]["spec"];

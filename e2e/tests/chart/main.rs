@@ -6,6 +6,7 @@ mod customization;
 mod monitoring;
 mod rbac;
 mod release;
+mod services;
 mod values;
 
 use std::path::Path;
@@ -82,7 +83,7 @@ fn agents_have_three_capabilities_and_no_account_to_read_with() {
         "allowPrivilegeEscalation": false,
         "readOnlyRootFilesystem": true,
         "seccompProfile": {"type": "RuntimeDefault"},
-        "capabilities": {"drop": ["ALL"], "add": ["BPF", "NET_ADMIN", "PERFMON"]}
+        "capabilities": {"drop": ["ALL"], "add": ["BPF", "NET_ADMIN", "NET_RAW", "PERFMON"]}
     });
     assert_eq!(pod["containers"][0]["securityContext"], expected);
     let subjects = objects.iter().filter_map(|object| object["subjects"].as_array()).flatten();
@@ -98,6 +99,7 @@ fn the_operator_may_do_what_it_does_and_no_more() {
         "xdploadbalancers: list watch",
         "xdpaddresssets: list watch",
         "xdpprotections: list watch",
+        "xdploadbalancers: create update delete",
         "xdpfilters/status: patch",
         "xdploadbalancers/status: patch",
         "xdpaddresssets/status: patch",
@@ -109,6 +111,8 @@ fn the_operator_may_do_what_it_does_and_no_more() {
         "events: create patch",
         "nodes: list watch",
         "services: list watch",
+        "services/status: patch",
+        "endpointslices: list watch",
         "tokenreviews: create",
         "subjectaccessreviews: create",
         "configmaps: get",
@@ -119,11 +123,11 @@ fn the_operator_may_do_what_it_does_and_no_more() {
         role["rules"].as_array().unwrap().iter().find(|rule| rule["resources"][0] == "configmaps");
     assert_eq!(config_maps.unwrap()["resourceNames"], json!(["extension-apiserver-authentication"]));
     // Where there are addresses to claim.
-    expected.insert(15, "pods: list watch");
+    expected.insert(18, "pods: list watch");
     let pool = r#"fleet.addressPools=[{"name": "public", "prefixes": ["203.0.113.0/24"]}]"#;
     assert_eq!(operator_rules(&[pool]), expected);
     // Where nodes wait for their agent.
-    expected.insert(14, "nodes: patch");
+    expected.insert(15, "nodes: patch");
     assert_eq!(operator_rules(&[pool, "agent.readinessTaint=true"]), expected);
 }
 
