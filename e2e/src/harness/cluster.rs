@@ -76,6 +76,22 @@ impl Cluster {
         output(command.env("CLUSTER", &self.name).args(arguments))
     }
 
+    /// Builds `e2e/cluster/web.c` and loads it onto every node. Returns the image's name.
+    pub fn load_web_image(&self) -> anyhow::Result<&'static str> {
+        const IMAGE: &str = "localhost/web:1";
+        let directory = tempfile::tempdir()?;
+        let [program, archive] =
+            ["web", "web.tar"].map(|name| directory.path().join(name).display().to_string());
+        output(
+            Command::new("cc")
+                .args(["-Os", "-static", "-pthread", "-o", &program])
+                .arg(self.scripts.join("web.c")),
+        )?;
+        self.script("mkimage.py", &[&archive, IMAGE, "/web", &format!("{program}=/web")])?;
+        self.script("load.sh", &[&archive])?;
+        Ok(IMAGE)
+    }
+
     /// What accounts of namespace sluice-system asked for, an event in JSON on each line.
     pub fn audit_log(&self) -> PathBuf {
         self.state().join("audit.log")

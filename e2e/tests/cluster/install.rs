@@ -32,8 +32,11 @@ spec:
     )
 }
 
-pub const POOLS: &str =
-    r#"fleet.addressPools=[{"name":"public","prefixes":["203.0.113.0/24"],"namespaces":["default","shop"]}]"#;
+/// The second pool is inside the nodes' LAN.
+pub const POOLS: &str = concat!(
+    r#"fleet.addressPools=[{"name":"public","prefixes":["203.0.113.0/24"],"namespaces":["default","shop"]},"#,
+    r#"{"name":"lan","prefixes":["172.30.0.240/28"],"namespaces":["lan"]}]"#
+);
 
 /// Seconds that a node may take to detach.
 const PATIENT: &str = "uninstall.timeoutSeconds=10";
@@ -111,8 +114,8 @@ pub fn chart() -> String {
 
 /// As the kernel sees the process, and not as the pod asks for it.
 pub fn agents_run_unprivileged(cluster: &Cluster) {
-    // BPF 39, PERFMON 38, NET_ADMIN 12.
-    let wanted = format!("{:016x}", 1u64 << 39 | 1 << 38 | 1 << 12);
+    // BPF 39, PERFMON 38, NET_RAW 13, NET_ADMIN 12.
+    let wanted = format!("{:016x}", 1u64 << 39 | 1 << 38 | 1 << 13 | 1 << 12);
     for node in NODES {
         let status = cluster
             .on_node(node, &["/bin/sh", "-c", "cat /proc/$(/usr/bin/pgrep -x sluice-agent)/status"])

@@ -5,10 +5,10 @@
 use sluice_e2e::harness::cluster::{Cluster, Release};
 
 use crate::users::User;
-use crate::{NAMESPACE, NODES, checks, default_drop, install};
+use crate::{NAMESPACE, NODES, checks, default_drop, install, services};
 
 /// Installs one operator replica with a CA that the chart generates. The long test covers three replicas and an existing CA.
-fn install_with_defaults(cluster: &Cluster) {
+pub fn install_with_defaults(cluster: &Cluster) {
     install::prepare_nodes(cluster);
     let chart = install::chart();
     let command = ["install", "sluice", &chart, "--namespace", NAMESPACE, "--create-namespace"];
@@ -16,6 +16,7 @@ fn install_with_defaults(cluster: &Cluster) {
     let values = [
         ["--set", "image.pullPolicy=Never"],
         ["--set", "operator.persistence.storageClass=-"],
+        ["--set", "services.default=true"],
         ["--set-json", install::POOLS],
     ];
     cluster.helm(&[&command[..], &wait, values.as_flattened()].concat()).unwrap();
@@ -35,5 +36,6 @@ fn helm_install_enforces_the_examples_on_real_frames() {
     checks::frames_meet_the_policy(&cluster, &viewer);
     checks::nobody_is_locked_out(&cluster);
     checks::deleted_policies_are_detached(&cluster);
+    services::a_deployment_answers_through_a_restart(&cluster);
     default_drop::keeps_the_cluster_working(&cluster);
 }

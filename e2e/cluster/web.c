@@ -1,0 +1,49 @@
+// A web server for test pods, on port 8080. It answers each request with its host name and the client's address, and keeps the
+// connection open. After SIGTERM it serves for three more seconds, as a server with a graceful shutdown does.
+#include <arpa/inet.h>
+#include <pthread.h>
+#include <signal.h>
+#include <stdio.h>
+#include <string.h>
+#include <unistd.h>
+
+static void terminate(int signal) {
+  if (signal == SIGALRM) _exit(0);
+  alarm(3);
+}
+
+static void *serve(void *argument) {
+  int connection = (int)(long)argument;
+  struct sockaddr_in peer = {0};
+  socklen_t length = sizeof peer;
+  char host[65] = "", client[INET_ADDRSTRLEN], body[128], line[1024];
+  gethostname(host, sizeof host - 1);
+  getpeername(connection, (struct sockaddr *)&peer, &length);
+  int size = snprintf(body, sizeof body, "%s %s\n", host, inet_ntop(AF_INET, &peer.sin_addr, client, sizeof client));
+  FILE *requests = fdopen(connection, "r");
+  while (fgets(line, sizeof line, requests))
+    if (!strcmp(line, "\r\n")) dprintf(connection, "HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n%s", size, body);
+  fclose(requests);
+  return NULL;
+}
+
+int main(void) {
+  signal(SIGTERM, terminate);
+  signal(SIGALRM, terminate);
+  signal(SIGPIPE, SIG_IGN);
+  struct sockaddr_in address = {.sin_family = AF_INET, .sin_port = htons(8080)};
+  int listener = socket(AF_INET, SOCK_STREAM, 0);
+  if (bind(listener, (struct sockaddr *)&address, sizeof address) || listen(listener, 1024)) {
+    perror("port 8080");
+    return 1;
+  }
+  pthread_attr_t attributes;
+  pthread_attr_init(&attributes);
+  pthread_attr_setdetachstate(&attributes, PTHREAD_CREATE_DETACHED);
+  pthread_attr_setstacksize(&attributes, 1 << 17);
+  for (;;) {
+    pthread_t thread;
+    long connection = accept(listener, NULL, NULL);
+    if (connection >= 0 && pthread_create(&thread, &attributes, serve, (void *)connection)) close(connection);
+  }
+}

@@ -1,0 +1,90 @@
+//! An HTTP client on the nodes' LAN. It has no route to a VIP, so it depends on the agents' ARP replies.
+
+use std::io::{self, BufRead, BufReader, Write};
+use std::net::{Ipv4Addr, SocketAddr, TcpStream};
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::time::Duration;
+
+use sluice_e2e::harness::cluster::{Cluster, output};
+use sluice_e2e::harness::netns::{End, Netns, connect};
+
+use crate::NODES;
+
+pub const CLIENT: Ipv4Addr = Ipv4Addr::new(172, 30, 0, 100);
+/// Allows for one lost SYN.
+const TIMEOUT: Duration = Duration::from_millis(2500);
+const REQUEST_INTERVAL: Duration = Duration::from_millis(10);
+
+pub struct Client(Netns);
+
+/// An open connection, with what the server answered first.
+pub struct Connection {
+    stream: BufReader<TcpStream>,
+    pub pod: String,
+    /// The client's address as the pod sees it.
+    pub source: String,
+}
+
+impl Client {
+    pub fn join_lan(cluster: &Cluster) -> Client {
+        let (switch, netns) = (cluster.netns("cp"), Netns::create(cluster.netns("client").name()).unwrap());
+        let address = format!("{CLIENT}/24");
+        let port = End { netns: &switch, interface: "v-client", addresses: &[] };
+        connect(port, End { netns: &netns, interface: "eth0", addresses: &[&address] }).unwrap();
+        switch.ip(&["link", "set", "v-client", "master", "br0"]).unwrap();
+        // XDP does not complete offloaded checksums, and a veth receives XDP_TX frames only if it has GRO on.
+        for host in NODES.into_iter().chain(["client"]) {
+            output(cluster.netns(host).command("ethtool").args(["-K", "eth0", "tx", "off"])).unwrap();
+            let port = format!("v-{host}");
+            output(switch.command("ethtool").args(["-K", &port, "tx", "off", "gro", "on"])).unwrap();
+        }
+        Client(netns)
+    }
+
+    /// Opens connections, and sends one request on each.
+    pub fn open(&self, vip: SocketAddr, count: usize) -> io::Result<Vec<Connection>> {
+        self.0.spawn(move || (0..count).map(|_| Connection::open(vip)).collect()).join().unwrap()
+    }
+
+    /// Sends requests on new connections for as long as `change` runs. Panics if one fails.
+    pub fn requests_during(&self, vip: SocketAddr, what: &str, change: impl FnOnce()) {
+        let (running, stopped) = mpsc::channel::<()>();
+        let requests = self.0.spawn(move || {
+            let mut results = Vec::new();
+            while stopped.recv_timeout(REQUEST_INTERVAL) == Err(RecvTimeoutError::Timeout) {
+                results.push(Connection::open(vip).map(drop));
+            }
+            results
+        });
+        change();
+        drop(running);
+        let results = requests.join().unwrap();
+        let errors: Vec<_> = results.iter().enumerate().filter(|(_, result)| result.is_err()).collect();
+        assert!(
+            !results.is_empty() && errors.is_empty(),
+            "{what}: of {} requests, {errors:?}",
+            results.len()
+        );
+    }
+}
+
+impl Connection {
+    fn open(vip: SocketAddr) -> io::Result<Connection> {
+        let stream = TcpStream::connect_timeout(&vip, TIMEOUT)?;
+        stream.set_read_timeout(Some(TIMEOUT))?;
+        let mut connection =
+            Connection { stream: BufReader::new(stream), pod: String::new(), source: String::new() };
+        (connection.pod, connection.source) = connection.request()?;
+        Ok(connection)
+    }
+
+    /// Returns the pod's name and the address that it sees.
+    pub fn request(&mut self) -> io::Result<(String, String)> {
+        self.stream.get_mut().write_all(b"GET / HTTP/1.1\r\nHost: web\r\n\r\n")?;
+        // The status, one header, an empty line and the body.
+        let lines = (&mut self.stream).lines().take(4).collect::<io::Result<Vec<_>>>()?;
+        let (pod, source) =
+            lines.get(3).and_then(|body| body.split_once(' ')).ok_or(io::ErrorKind::UnexpectedEof)?;
+        Ok((pod.to_owned(), source.to_owned()))
+    }
+}
