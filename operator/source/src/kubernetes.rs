@@ -6,13 +6,12 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures::FutureExt;
-use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use kube::api::Api;
 use kube::runtime::reflector::Store;
 use kube::{Client, ResourceExt};
 use sluice_crds::{ConfigMapList, Kind};
-use sluice_index::{Desired, NodeObject, Object, ServiceKey};
+use sluice_index::{Desired, NodeObject, Object};
 use sluice_plan::{ControlEndpoint, Fleet};
 use sluice_policy::ListRef;
 use sluice_sets::ListState;
@@ -47,6 +46,7 @@ use approvals::Approvals;
 use endpoints::EndpointWatch;
 use nodes::Node;
 use objects::{ObjectStore, Seen};
+use services::ServiceWatch;
 
 struct Stores {
     /// One for each kind that users write.
@@ -55,10 +55,7 @@ struct Stores {
     nodes: Store<Node>,
     /// Of the API server.
     endpoints: Store<EndpointSlice>,
-    services: Store<Service>,
-    services_listed: Arc<Listed>,
-    /// `None` without address pools, because no balancer can run then.
-    service_endpoints: Option<EndpointWatch>,
+    services: ServiceWatch,
     pods: watch::Receiver<pods::Owners>,
     /// Of each kind of policy, and of the nodes, by whose labels policies go.
     listed: Vec<Arc<Listed>>,
@@ -85,11 +82,10 @@ pub fn watch_cluster(
     let (objects, mut listed): (Vec<_>, Vec<_>) = watches.unzip();
     let (nodes, nodes_listed) = reflect_anew(Api::all(client.clone()), all(), changed.clone(), asked.clone());
     listed.push(nodes_listed);
-    let (services, services_listed) =
-        reflect_anew(Api::all(client.clone()), all(), changed.clone(), asked.clone());
     let (endpoints_changed, endpoint_changes) = mpsc::channel(1);
-    let service_endpoints = (!given.fleet.address_pools.is_empty())
+    let endpoints = (!given.fleet.address_pools.is_empty())
         .then(|| EndpointWatch::start(client.clone(), endpoints_changed, asked.clone()));
+    let services = ServiceWatch::start(client.clone(), endpoints, changed.clone(), asked.clone());
     let stores = Stores {
         objects,
         approvals: Approvals::watch(client.clone(), changed.clone()),
@@ -101,8 +97,6 @@ pub fn watch_cluster(
             changed.clone(),
         ),
         services,
-        services_listed,
-        service_endpoints,
         pods: pods::follow(client.clone(), given.fleet.address_pools.clone(), changed.clone()),
     };
     let config_maps = ConfigMaps::new(client, changed, asked.clone());
@@ -176,7 +170,7 @@ impl Stores {
     async fn wait_for_extras(&self) {
         let mut pods = self.pods.clone();
         let (services, pods, endpoints) = tokio::join!(
-            timeout(EXTRAS, self.services.wait_until_ready()),
+            timeout(EXTRAS, self.services.store.wait_until_ready()),
             timeout(EXTRAS, async { pods.wait_for(Option::is_some).await.is_ok() }),
             timeout(EXTRAS, self.endpoints.wait_until_ready()),
         );
@@ -207,27 +201,10 @@ impl Stores {
         desired.nodes =
             Some(self.nodes.state().iter().map(|node| (node.name_any(), given.node(node))).collect());
         *seen = next;
-        self.read_services(&mut desired);
+        self.services.read(&mut desired);
         desired.endpoints_unread = !is_read(self.endpoints.wait_until_ready());
         desired.pods.clone_from(&self.pods.borrow());
         desired
-    }
-
-    /// Services and endpoints count as unread until they are as fresh as the policies. A new leader could otherwise restore old
-    /// backends, or delete the balancer of a Service that it has not seen.
-    fn read_services(&self, desired: &mut Desired) {
-        let balancers = desired.objects.values().filter_map(|object| object.balancer());
-        let named: BTreeSet<ServiceKey> = balancers.filter_map(ServiceKey::named_by).collect();
-        let is_fresh = self.services_listed.asked.load(Ordering::Acquire) >= desired.listed;
-        if is_read(self.services.wait_until_ready()) {
-            let all = self.services.state();
-            desired.services = Some(services::addresses(&all));
-            desired.service_objects = is_fresh.then(|| services::relevant(&all, &named));
-        }
-        desired.endpoints = match &self.service_endpoints {
-            Some(endpoints) => endpoints.read(named, desired.listed),
-            None => named.into_iter().map(|key| (key, BTreeMap::new())).collect(),
-        };
     }
 
     /// With the API server's own addresses among the endpoints whose answers are always let in: kubelets, and the operator

@@ -1,17 +1,59 @@
-//! Extracts the addresses of all Services, and the Services that concern load balancers.
+//! Watches Services for their addresses, and for the load balancers that serve them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use k8s_openapi::api::core::v1::Service;
-use sluice_index::ServiceKey;
+use kube::runtime::reflector::Store;
+use kube::{Api, Client};
+use sluice_index::{Desired, ServiceKey};
+use tokio::sync::{mpsc, watch};
 
-use super::reflector::owner;
+use super::endpoints::EndpointWatch;
+use super::reflector::{Listed, owner, reflect_anew};
+use super::{is_read, short_watches};
+
+pub struct ServiceWatch {
+    pub store: Store<Service>,
+    listed: Arc<Listed>,
+    /// `None` without address pools, because no balancer can run then.
+    endpoints: Option<EndpointWatch>,
+}
+
+impl ServiceWatch {
+    pub fn start(
+        client: Client,
+        endpoints: Option<EndpointWatch>,
+        changed: mpsc::Sender<()>,
+        relist: watch::Receiver<u64>,
+    ) -> ServiceWatch {
+        let (store, listed) = reflect_anew(Api::all(client), short_watches(), changed, relist);
+        ServiceWatch { store, listed, endpoints }
+    }
+
+    /// Services and endpoints count as unread until they are as fresh as the policies in `desired`. A new leader could otherwise
+    /// restore old backends, or delete the balancer of a Service that it has not seen.
+    pub fn read(&self, desired: &mut Desired) {
+        let balancers = desired.objects.values().filter_map(|object| object.balancer());
+        let named: BTreeSet<ServiceKey> = balancers.filter_map(ServiceKey::named_by).collect();
+        let is_fresh = self.listed.asked.load(Ordering::Acquire) >= desired.listed;
+        if is_read(self.store.wait_until_ready()) {
+            let all = self.store.state();
+            desired.services = Some(addresses(&all));
+            desired.service_objects = is_fresh.then(|| relevant(&all, &named));
+        }
+        desired.endpoints = match &self.endpoints {
+            Some(endpoints) => endpoints.read(named, desired.listed),
+            None => named.into_iter().map(|key| (key, BTreeMap::new())).collect(),
+        };
+    }
+}
 
 /// Returns the Service that owns each address. Any author of a Service can write `externalIPs`, so cluster IPs and load balancer
 /// addresses take precedence. Among equals, the first name wins.
-pub fn addresses(services: &[Arc<Service>]) -> BTreeMap<IpAddr, String> {
+fn addresses(services: &[Arc<Service>]) -> BTreeMap<IpAddr, String> {
     let mut found = BTreeMap::<IpAddr, (u8, String)>::new();
     for service in services {
         for (rank, text) in ranked_addresses(service) {
@@ -35,10 +77,7 @@ fn ranked_addresses(service: &Service) -> impl Iterator<Item = (u8, &String)> {
 
 /// Returns the `named` Services and those of type LoadBalancer. It includes Services with a condition, because the Service
 /// controller must remove its own after a change of type.
-pub fn relevant(
-    services: &[Arc<Service>],
-    named: &BTreeSet<ServiceKey>,
-) -> BTreeMap<ServiceKey, Arc<Service>> {
+fn relevant(services: &[Arc<Service>], named: &BTreeSet<ServiceKey>) -> BTreeMap<ServiceKey, Arc<Service>> {
     let is_relevant = |key: &ServiceKey, service: &Service| {
         named.contains(key)
             || service.spec.as_ref().is_some_and(|spec| spec.type_.as_deref() == Some("LoadBalancer"))
