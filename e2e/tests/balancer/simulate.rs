@@ -98,7 +98,7 @@ fn kernel_and_interpreter_say_the_same_of_every_packet() {
 fn a_balancer_whose_backends_take_nothing_drops_and_is_named() {
     let directory = tempfile::tempdir().unwrap();
     write_capture(&directory.path().join("in.pcap"));
-    let resting = policies(&["10.80.2.2", "fd80:2::2"]).replace("2\"}\n", "2\", weight: 0}\n");
+    let resting = policies(&["10.80.2.2", "fd80:2::2"]).replace(".2\"}\n", ".2\", weight: 0}\n");
     std::fs::write(directory.path().join("policies.yaml"), resting).unwrap();
     let (kernel, interpreter) =
         (simulate(directory.path(), &[]), simulate(directory.path(), &["--interpret"]));
