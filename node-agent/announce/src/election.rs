@@ -1,6 +1,6 @@
 //! Elects the owner of one VIP on one LAN.
 //!
-//! Every candidate has a fixed priority. Only the owner transmits, and the candidate with the highest priority ends up as the owner.
+//! Every candidate has a fixed priority. The owner sends heartbeats, and the candidate with the highest priority ends up as the owner.
 
 #[cfg(test)]
 mod simulation;
@@ -22,10 +22,12 @@ const PREEMPT_AFTER: Duration = Duration::from_secs(2);
 /// The number of heartbeats that a broadcast accompanies after a takeover or a conflict.
 const BROADCASTS: u8 = 3;
 const REBROADCAST: Duration = Duration::from_secs(30);
+/// The heartbeats that an owner sends after it yields. The better owner may not have heard it, and must rebroadcast.
+const FINAL_HEARTBEATS: u8 = 2;
 /// Limits the rate at which rivals can make the owner transmit.
 const MIN_GAP: Duration = Duration::from_millis(100);
 
-/// The frames that an owner must send now.
+/// The frames to send now.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Transmit {
     Heartbeat,
@@ -41,6 +43,9 @@ pub struct Election {
     due: Instant,
     /// `None` for a standby.
     owner: Option<Owner>,
+    final_heartbeats_left: u8,
+    /// Until this time, a better owner is presumed alive and a standby does not preempt a worse one.
+    defers_until: Instant,
 }
 
 #[derive(Debug)]
@@ -51,7 +56,15 @@ struct Owner {
 
 impl Election {
     pub fn new(vip: IpAddr, mac: Mac, now: Instant) -> Election {
-        Election { vip, mac, candidate_since: now, due: now + LISTEN + skew(vip, mac), owner: None }
+        Election {
+            vip,
+            mac,
+            candidate_since: now,
+            due: now + LISTEN + skew(vip, mac),
+            owner: None,
+            final_heartbeats_left: 0,
+            defers_until: now,
+        }
     }
 
     pub fn mac(&self) -> Mac {
@@ -68,19 +81,26 @@ impl Election {
         }
         let rank = |mac| (priority(self.vip, mac), mac);
         if rank(sender) > rank(self.mac) {
-            self.owner = None;
+            if self.owner.take().is_some() {
+                self.final_heartbeats_left = FINAL_HEARTBEATS;
+            }
+            self.defers_until = now + 2 * HEARTBEAT;
             self.due = now + SILENCE + skew(self.vip, self.mac);
         } else if let Some(owner) = &mut self.owner {
             // The rival's broadcasts have redirected the neighbours.
             owner.broadcasts_left = BROADCASTS;
             self.due = self.due.min(now.max(owner.last_broadcast + MIN_GAP));
-        } else {
+        } else if now >= self.defers_until {
             self.due = now.max(self.candidate_since + PREEMPT_AFTER);
         }
     }
 
     /// Advances the timers. The caller's polling interval adds to the takeover time.
     pub fn poll(&mut self, now: Instant) -> Option<Transmit> {
+        if let Some(left) = self.final_heartbeats_left.checked_sub(1) {
+            self.final_heartbeats_left = left;
+            return Some(Transmit::Heartbeat);
+        }
         if now < self.due {
             return None;
         }

@@ -49,6 +49,10 @@ impl<'a> Node<'a> {
     fn start_with(&self, arguments: &[&str]) -> Process {
         let mut command = self.command();
         command.args(arguments);
+        self.start_command(command)
+    }
+
+    fn start_command(&self, mut command: Command) -> Process {
         command.args(["--node", NODE, "--operator", ADDRESS, "--metrics", "127.0.0.1:9500"]);
         command.arg("--ca").arg(self.dir.path().join("ca.crt"));
         command.arg("--token-file").arg(self.dir.path().join("token"));
@@ -218,17 +222,20 @@ fn backends_are_checked_and_their_health_is_told() {
     network.in_hub(async {
         let mut operator = Operator::start(node.dir.path()).await;
         let _agent = node.start();
-        let backend = tokio::net::TcpListener::bind(("10.94.0.1", 8080)).await.expect("a port of the hub");
-        operator.plan(1, &plans::balances("wan", "10.94.0.1", true));
+        let backend = network.listen_in_edge(8080);
+        operator.plan(1, &plans::balances("wan", "10.94.0.2", true));
         assert_eq!(operator.verdict(1).await.stage(), VerdictStage::Programmed);
         let health = operator.hears(health).await;
         assert_eq!(
             (health.policy_uid.as_str(), health.address.as_str(), health.healthy),
-            ("uid-web", "10.94.0.1", true)
+            ("uid-web", "10.94.0.2", true)
         );
+        let is_routed = || network.get(9500, "/metrics").contains(r#"via="route"} 1"#);
+        eventually("the route", is_routed);
         drop(backend);
         let health = operator.hears(self::health).await;
         assert!(!health.healthy && health.detail.contains("refused"), "{}", health.detail);
+        eventually("the withdrawal of the route", || !is_routed());
         operator.stop().await;
     });
 }

@@ -3,6 +3,7 @@
 //! Namespaces and processes are cleaned up on drop.
 
 use std::fs::File;
+use std::net::TcpListener;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
@@ -108,7 +109,15 @@ impl Network {
 
     /// Runs the future on a thread of its own in the hub, with its own runtime.
     pub fn in_hub<T: Send>(&self, work: impl Future<Output = T> + Send) -> T {
-        let namespace = File::open(format!("/run/netns/{}", self.hub)).expect("the namespace was made");
+        Network::enter(&self.hub, work)
+    }
+
+    pub fn listen_in_edge(&self, port: u16) -> TcpListener {
+        Network::enter(&self.edge, async { TcpListener::bind(("0.0.0.0", port)).expect("a free port") })
+    }
+
+    fn enter<T: Send>(namespace: &str, work: impl Future<Output = T> + Send) -> T {
+        let namespace = File::open(format!("/run/netns/{namespace}")).expect("the namespace was made");
         let body = || {
             setns(namespace, CloneFlags::CLONE_NEWNET).expect("entering the namespace");
             tokio::runtime::Builder::new_current_thread()

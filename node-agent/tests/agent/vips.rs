@@ -7,10 +7,10 @@ use nix::sys::signal::Signal;
 use sluice_plan::NodePlan;
 use sluice_proto::v1::VerdictStage;
 
-use crate::Node;
 use crate::network::{Network, eventually, inside};
 use crate::operator::Operator;
 use crate::plans::{VIP, balances_vips};
+use crate::{Node, PROGRAM};
 
 const VIP6: &str = "2001:db8:5::10";
 const EDGE: &str = "10.94.0.2";
@@ -157,6 +157,24 @@ fn a_neighbour_resolves_vips_in_its_subnet() {
         operator.hears(crate::hello).await;
         tokio::time::sleep(Duration::from_millis(1500)).await;
         assert!(!vips.into_iter().any(resolves));
+        operator.stop().await;
+    });
+}
+
+#[test]
+fn an_agent_without_cap_net_raw_warns_once_and_keeps_its_routes() {
+    let Some(network) = Network::new("noraw") else { return };
+    let node = Node::new(&network);
+    network.in_hub(async {
+        let mut operator = Operator::start(node.dir.path()).await;
+        let mut command = inside(&network.edge, Path::new("setpriv"));
+        command.args(["--bounding-set", "-net_raw", PROGRAM]);
+        let _agent = node.start_command(command);
+        for (index, vip) in [(1, "10.94.0.10"), (2, "10.94.0.11")] {
+            apply(&mut operator, index, &balances_vips(&[vip], HUB, true)).await;
+            await_metric(&network, &format!(r#"vip_advertised{{vip="{vip}",via="route"}} 1"#));
+        }
+        assert_eq!(node.log().matches("or pass --no-layer2").count(), 1);
         operator.stop().await;
     });
 }
