@@ -40,20 +40,21 @@ fn a_balancer_outlives_a_refused_claim_where_it_is_in_force() {
     let mut operator = operator();
     let fleet = Some(fleet());
     operator.index.update(Arc::new(Desired { synced: true, partial: true, fleet, ..Desired::default() }));
-    // As many counters as a node holds: 128 virtual addresses with ports, each with 191 backends.
+    // 8 addresses with 16 ports and 190 backends take 24,456 of a node's 24,576 counters. The rules leave too few for `shop`.
+    let rules = for_full(filter("rules", "Xdp", 119));
     let mut large = for_full(balancer("web", "large", "203.0.113.11"));
     let port = |port| json!({"name": format!("p{port}"), "protocol": "TCP", "port": port});
     large["spec"]["addresses"] = (11..19).map(|host| format!("203.0.113.{host}")).collect();
     large["spec"]["ports"] = (1..17).map(port).collect();
     large["spec"]["backends"]["static"] =
-        (1..192).map(|host| json!({"address": format!("192.0.2.{host}")})).collect();
+        (1..191).map(|host| json!({"address": format!("192.0.2.{host}")})).collect();
     let balances = |operator: &Operator, node: &str| -> Vec<String> {
         let parts = operator.plan_of(node).expect("a plan").balancers.parts;
         parts.into_iter().map(|part| part.policy.name).collect()
     };
     // The second address is in no pool.
     for address in ["203.0.113.10", "198.51.100.1"] {
-        operator.save(&[large.clone(), balancer("web", "shop", address)]);
+        operator.save(&[rules.clone(), large.clone(), balancer("web", "shop", address)]);
         assert_eq!(balances(&operator, "full"), ["large"]);
         assert_eq!(balances(&operator, "free"), ["shop"], "{address}");
     }
