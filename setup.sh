@@ -4,7 +4,7 @@
 #   ./setup.sh [build|test|verify|generate|kernels|bench|fuzz|dist|images|packages]…      default: the first three
 #
 #     build    Rust for the kernel side (a compiler with the sources of core, LLVM, bpf-linker), network tools
-#     test     build, cargo-nextest, promtool, tshark, sFlow collectors, and a real Kubernetes with runc and CNI plugins
+#     test     build, cargo-nextest, promtool, tshark, sFlow collectors, BIRD, and a real Kubernetes with runc and CNI plugins
 #     verify   generate, cargo-deny and shellcheck
 #     generate Python tools: PyYAML, ruff, mypy
 #     kernels  build, and qemu and AppArmor's tools for guests with Debian's kernels
@@ -55,7 +55,7 @@ Install by hand:
            cargo install bpf-linker@$BPF_LINKER (its LLVM must not be older than that of rustc),
            ip, bpftool, ethtool, tcpdump
   test     Go >= $GO_MIN, runc, the CNI plugins in /usr/lib/cni, socat, openssl, python3, iptables, nft, xdp-loader, tshark,
-           sfcapd, nfdump, sfacctd, promtool
+           sfcapd, nfdump, sfacctd, promtool, BIRD 2
   verify   shellcheck, python3 with venv
   dist     dpkg-deb, envsubst, strip, helm
   images   buildah
@@ -165,6 +165,13 @@ sflow_collectors() {
   if [ ${#services[@]} -gt 0 ] && [ -d /run/systemd/system ]; then quietly systemctl disable --now "${services[@]}"; fi
 }
 
+# The tests also start BIRD themselves.
+bgp_daemon() {
+  ! installed bird2 || return 0
+  packages "BGP" bird2
+  if [ -d /run/systemd/system ]; then quietly systemctl disable --now bird; fi
+}
+
 # Debian ships promtool with the Prometheus server. Installing that package would start the server, so it is only unpacked.
 promtool_from_debian() {
   ! command -v promtool >/dev/null || return 0
@@ -193,9 +200,10 @@ setup_test() {
   if on_debian; then
     packages "a real Kubernetes" "${TEST_PACKAGES[@]}"
     sflow_collectors
+    bgp_daemon
     promtool_from_debian
   else
-    commands runc socat openssl python3 iptables nft ping xdp-loader tshark sfcapd nfdump sfacctd promtool
+    commands runc socat openssl python3 iptables nft ping xdp-loader tshark sfcapd nfdump sfacctd promtool bird
   fi
   cluster_binaries
 }

@@ -30,9 +30,13 @@ pub const FRAMES: u64 = 50;
 pub const WIRE: &str = "wire";
 pub const CLIENT_MAC: [u8; 6] = [2, 0, 0, 0, 0, 9];
 
+pub fn assert_in_guest() {
+    assert_eq!(run("hostname", &[]).unwrap().trim(), "guest", "run this test with `make test-kernels`");
+}
+
 /// Returns a fleet of one node that is not started yet, with `client` as the hub's [`WIRE`].
 pub fn fleet(prefix: &str, client: &str) -> (Fleet, TempDir) {
-    assert_eq!(run("hostname", &[]).unwrap().trim(), "guest", "run this test with `make test-kernels`");
+    assert_in_guest();
     let directory = tempfile::tempdir().unwrap();
     let fleet = Fleet::build(Options::unique(prefix, 1, directory.path())).unwrap();
     move_nic(client, &fleet.hub, WIRE);
@@ -101,7 +105,7 @@ pub fn wait_for_drops(fleet: &Fleet, rule: &str, expected: u64) {
 }
 
 /// Polls once a second: each call to the operator costs a TLS handshake, which would starve the emulated agent.
-fn poll<T>(mut ask: impl FnMut() -> Option<T>) -> Option<T> {
+pub fn poll<T>(mut ask: impl FnMut() -> Option<T>) -> Option<T> {
     let answer = eventually(TIMEOUT, || {
         let answer = ask();
         if answer.is_none() {

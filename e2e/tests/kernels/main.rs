@@ -7,3 +7,4 @@ mod drivers;
 mod examples;
 mod guest;
 mod programs;
+mod without_agent;
