@@ -32,20 +32,20 @@ impl Image {
         self.find(&self.header().vips, address).filter(|entry| entry.roles != 0)
     }
 
-    /// A binary search whose steps have no branch on the packet, so that the verifier walks it once.
+    /// A binary search that the verifier walks once: no step branches on the packet, and the offset is unknown from the start.
     #[inline(always)]
     pub fn service(self, vip: &AddressEntry, protocol: u32, port: u32) -> Option<&'static Service> {
-        let (wanted, mut position) = (protocol << 16 | port, 0);
+        let (wanted, mut offset) = (protocol << 16 | port, vip.services);
         if vip.service_count > 1 {
             for bit in (0..MAX_SERVICES.ilog2()).rev() {
                 if vip.service_count >> bit > 1 {
-                    let first = self.at::<Service>(vip.services, position + (1 << bit)).first;
-                    position +=
-                        ((opaque((wanted as u64).wrapping_sub(first as u64)) >> 63) as u32 ^ 1) << bit;
+                    let first = self.at::<Service>(offset, 1 << bit).first;
+                    let is_behind = (opaque((wanted as u64).wrapping_sub(first as u64)) >> 63) as u32 ^ 1;
+                    offset = offset.wrapping_add((is_behind << bit) * size_of::<Service>() as u32);
                 }
             }
         }
-        Some(self.at::<Service>(vip.services, position))
+        Some(self.at::<Service>(offset, 0))
             .filter(|service| wanted.wrapping_sub(service.first) <= service.span as u32)
     }
 

@@ -1,5 +1,6 @@
 //! Puts any packet into a tunnel. `balance/fast.rs` has a shortcut for the common ones.
 
+use crate::barrier::opaque;
 use aya_ebpf::bindings::xdp_action::{XDP_ABORTED, XDP_TX};
 use aya_ebpf::bindings::xdp_md;
 use aya_ebpf::helpers::{bpf_redirect, bpf_xdp_adjust_head};
@@ -67,7 +68,8 @@ fn write(frame: Frame, network: usize, inner: Inner, target: &Target) -> Option<
         frame.write(MACS, tag.to_be())?;
     }
     let is_v6 = target.flags & target::IPV6 != 0;
-    frame.write(outer - size_of::<u16>(), headers::ether_type_of(is_v6))?;
+    // The barrier keeps the bounds check on the pointer that is written, which the verifier needs for a variable offset.
+    frame.write(opaque((outer - size_of::<u16>()) as u64) as usize, headers::ether_type_of(is_v6))?;
     let transport = if is_v6 {
         frame.write(outer, inner.ipv6(target))?;
         outer + 40
