@@ -43,8 +43,8 @@ pub struct XdpLoadBalancerStatus {
     #[schemars(length(max = "MAX_STATUS_BACKENDS"))]
     #[x_kube(merge_strategy = ListMerge::Map(vec!["address".into()]))]
     pub backends: Vec<BackendStatus>,
-    /// Packets on all nodes that were dropped because they were too large after encapsulation. Raise the MTU on the path to the
-    /// backends.
+    /// Packets on all nodes that were too large for the tunnel. Their senders got an ICMP error with the tunnel's MTU, so a few per
+    /// client are normal.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub oversize_packets: Option<u64>,
 }

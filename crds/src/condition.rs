@@ -80,6 +80,8 @@ pub mod reason {
     pub const NO_NODES: &str = "NoNodes";
     /// Ready is False: no backend of the balancer passes its health check.
     pub const NO_HEALTHY_BACKENDS: &str = "NoHealthyBackends";
+    /// Ready is False: every backend fails the checks of at least half of the nodes, so none can be taken out.
+    pub const CHECKS_FAILING: &str = "ChecksFailing";
     /// The source lost most of its objects at once; the last good state is held until it is confirmed.
     pub const MASS_DELETION: &str = "MassDeletion";
     /// A node rejects: its kernel has no tcx, which the filter's hook needs.

@@ -7,6 +7,7 @@ mod channels;
 mod confirm_timeout;
 mod drift;
 mod expiry;
+mod handover;
 mod host_events;
 mod initial_state;
 mod state;
@@ -229,10 +230,13 @@ impl Engine {
         self.publish_facts();
     }
 
-    fn publish_view(&self) {
+    fn view(&self) -> NodeView {
         let outcomes = self.applied.applied().map(|applied| applied.policies.clone()).unwrap_or_default();
-        let view = NodeView { plan: self.applied.plan.clone(), facts: self.facts.clone(), outcomes };
-        self.outputs.view.send_replace(Arc::new(view));
+        NodeView { plan: self.applied.plan.clone(), facts: self.facts.clone(), outcomes }
+    }
+
+    fn publish_view(&self) {
+        self.outputs.view.send_replace(Arc::new(self.view()));
     }
 
     fn publish_facts(&self) {

@@ -21,12 +21,13 @@ use crate::sampler::SamplerStats;
 const RULE_SERIES: usize = 200;
 
 /// What may be found otherwise than it was left; from 0 on, so that the first time is an increase.
-const DRIFT: [&str; 13] = [
+const DRIFT: [&str; 14] = [
     "program_detached",
     "program_replaced",
     "program_displaced",
     "pin_removed",
     "marks_detached",
+    "balancer_replaced",
     "set_replaced",
     "set_altered",
     "interface_gone",

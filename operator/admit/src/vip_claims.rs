@@ -73,7 +73,7 @@ pub struct Grants<'a> {
 }
 
 /// Grants addresses in order of age, then of namespace and name. If the newest version of a balancer is rejected, the active
-/// version keeps its addresses as long as its own claim holds.
+/// version keeps its addresses as long as its own claim holds. An edit cannot displace a younger balancer that shares an address.
 ///
 /// The caller must have checked that a balancer with `backends.service` uses only addresses of that Service.
 pub fn grant_claims<'a>(
@@ -86,10 +86,12 @@ pub fn grant_claims<'a>(
     order.sort_by_key(|claim| age(claim.newest));
     let mut owners = Owners { pools, taken, of_services: service_vips(&order), balancers: BTreeMap::new() };
     let mut grants = Grants::default();
-    for Claim { newest, active } in order {
+    for (position, &Claim { newest, active }) in order.iter().enumerate() {
         let uid = newest.object.uid.as_str();
         let mut granted = Some(newest);
-        if let Err(why) = owners.check(newest) {
+        if let Err(why) =
+            owners.check(newest).and_then(|()| check_edit(newest, active, &order[position + 1..]))
+        {
             grants.rejected.insert(uid, why);
             granted = active.filter(|earlier| owners.check(earlier).is_ok());
         }
@@ -101,6 +103,21 @@ pub fn grant_claims<'a>(
         }
     }
     grants
+}
+
+/// Checks that each younger balancer that shares an address with `active` has a version that can share it with `newest`.
+fn check_edit(newest: &Balancer, active: Option<&Balancer>, younger: &[Claim]) -> Result<(), ClaimError> {
+    let Some(active) = active.filter(|active| active.object != newest.object) else { return Ok(()) };
+    for &address in newest.addresses.iter().filter(|address| active.addresses.contains(address)) {
+        for other in younger {
+            let shares = |version: &&Balancer| version.addresses.contains(&address);
+            let Some(running) = other.active.filter(shares) else { continue };
+            if shares(&other.newest) && check_sharing(newest, address, [other.newest]).is_err() {
+                check_sharing(newest, address, [running])?;
+            }
+        }
+    }
+    Ok(())
 }
 
 /// Returns the VIPs that lead to a Service, each with its namespace.

@@ -167,3 +167,29 @@ fn a_service_shares_its_address_with_its_own_balancer_and_namespace_only() {
         assert_eq!(rejected(&claims, owner), ["beside", "far", "own"], "{owner}");
     }
 }
+
+#[test]
+fn a_shared_vip_changes_its_interfaces_once_both_balancers_agree() {
+    let old = balancer("web", "old", 10, "203.0.113.10");
+    let mut young = balancer("web", "young", 20, "203.0.113.10");
+    young.ports[0].port = 443;
+    let edited = |active: &Balancer| {
+        let mut edited = active.clone();
+        edited.object.generation += 1;
+        edited.interfaces.names = vec!["eth1".to_owned()];
+        edited
+    };
+    let (new_old, new_young, pools) = (edited(&old), edited(&young), [pool("203.0.113.0/24", &[])]);
+    for (newest, expected) in [
+        ([&new_old, &young], [&old, &young]),
+        ([&old, &new_young], [&old, &young]),
+        ([&new_old, &new_young], [&new_old, &new_young]),
+    ] {
+        let claims = newest
+            .into_iter()
+            .zip([&old, &young])
+            .map(|(newest, active)| Claim { newest, active: Some(active) });
+        let granted = grant_claims(claims, &pools, &Taken::new()).granted;
+        assert_eq!(Vec::from_iter(granted.into_values()), expected);
+    }
+}

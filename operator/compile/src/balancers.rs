@@ -28,15 +28,19 @@ pub fn balancers(
     ordered.sort_by_key(|input| {
         (!input.balances, &input.balancer.object.namespace, &input.balancer.object.name)
     });
+    // An error names the youngest balancer. Leaving it out does not stop the updates of those that already serve traffic.
+    let youngest = ordered.iter().map(|input| input.balancer).max_by_key(|balancer| balancer.created);
     let mut tables = Tables::default();
     let mut parts = Vec::new();
     for (position, input) in (0..).zip(ordered) {
+        let object =
+            &youngest.filter(|one| one.created > input.balancer.created).unwrap_or(input.balancer).object;
         if parts.len() == MAX_BALANCERS {
-            let (object, limit) = (Box::new(input.balancer.object.clone()), MAX_BALANCERS);
+            let (object, limit) = (Box::new(object.clone()), MAX_BALANCERS);
             return Err(CompileError::TooManyBalancers { object, total: limit + 1, limit });
         }
         parts.push(tables.add(position, input));
-        tables.check(&input.balancer.object, entries)?;
+        tables.check(object, entries)?;
     }
     Ok((parts, tables.encode()))
 }

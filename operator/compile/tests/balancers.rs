@@ -235,3 +235,14 @@ fn what_a_node_cannot_hold_names_the_balancer_that_goes_over() {
     let error = compile(&ClassInput { balancers: vec![large], ..ClassInput::default() }).unwrap_err();
     assert!(matches!(&error, CompileError::TooManyRingSlots { .. }), "{error}");
 }
+
+#[test]
+fn the_youngest_balancer_is_the_one_over_a_limit() {
+    let mut many: Vec<Balancer> =
+        (0..257).map(|number| balancer(&format!("{number:03}"), &["203.0.113.1"], &[])).collect();
+    many[7].created += 1;
+    let inputs: Vec<(&Balancer, bool, &[&str])> =
+        many.iter().map(|balancer| (balancer, false, &[] as &[&str])).collect();
+    let error = plan_of(&inputs).unwrap_err();
+    assert!(error.to_string().starts_with("XdpLoadBalancer/default/007: "), "{error}");
+}

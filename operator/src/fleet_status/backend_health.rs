@@ -129,6 +129,21 @@ impl HealthVotes {
             None => is_out.then(|| (false, "no node has reached it yet".to_owned())),
         }
     }
+
+    /// Describes the first backend that takes new connections although it fails the checks of half of the nodes.
+    pub fn failing_in_use(&self, balancer: &Balancer) -> Option<String> {
+        let uid = &balancer.object.uid;
+        let (votes, unhealthy) = (self.reports.get(uid)?, self.unhealthy.get(uid));
+        let weighted =
+            balancer.backends.iter().filter(|backend| backend.weight > 0).map(|backend| backend.address);
+        weighted.filter(|address| unhealthy.is_none_or(|out| !out.contains(address))).find_map(|address| {
+            let vote = votes.get(&address).filter(|vote| vote.fails_half())?;
+            Some(format!(
+                "{} of {} nodes cannot reach backend {address}: {}",
+                vote.down, vote.all, vote.reason
+            ))
+        })
+    }
 }
 
 /// Virtual addresses and ports to which all packets are dropped.

@@ -43,6 +43,7 @@ pub fn balancer_info(balancer: &Balancer, fleet_plan: &FleetPlan, votes: &Health
         checked: balancer.is_checked(),
         unserved: fleet_plan.rings.get(uid).map(unserved).unwrap_or_default(),
         empty_service: balancer.options.service.clone().filter(|_| has_no_endpoints),
+        failing: votes.failing_in_use(balancer),
     }
 }
 

@@ -102,7 +102,8 @@ impl<'a> EventBuilder<'a> {
     }
 
     fn is_warning(&self, ready: &Condition) -> bool {
-        let of_policies = [reason::UNREACHABLE, reason::NO_NODES, reason::NO_HEALTHY_BACKENDS];
+        let of_policies =
+            [reason::UNREACHABLE, reason::NO_NODES, reason::NO_HEALTHY_BACKENDS, reason::CHECKS_FAILING];
         self.object.kind == Kind::XdpNode || of_policies.contains(&ready.reason)
     }
 
@@ -219,6 +220,10 @@ fn words(what: &str, drift: &DriftOnNode, times: u64) -> String {
         }
         "set_replaced" => format!("another process replaced the map of address set {place}"),
         "set_altered" => format!("the contents of address set {place} were modified in the kernel"),
+        "balancer_replaced" => "another process replaced the map with the load balancers' tables".to_owned(),
+        "vip_removed" => format!("another process removed the VIP {place} from lo"),
+        "sysctl_changed" => format!("another process changed {place}"),
+        "route_removed" => format!("another process removed the route that advertises the VIP {place}"),
         "interface_gone" => format!("interface {place} was removed, together with Sluice's program"),
         "interface_renamed" => format!("an interface with Sluice's program was renamed to {place}"),
         "interface_down" => format!("interface {place} went down with Sluice's program attached"),

@@ -20,7 +20,7 @@ pub struct Vote {
 }
 
 impl Vote {
-    fn fails_half(&self) -> bool {
+    pub fn fails_half(&self) -> bool {
         self.down > 0 && self.down * 2 >= self.all
     }
 

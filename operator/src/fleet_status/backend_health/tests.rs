@@ -313,3 +313,17 @@ fn a_new_leader_gives_no_slots_to_a_backend_before_its_node_reports() {
         "its drains must survive"
     );
 }
+
+#[test]
+fn backends_that_only_their_own_nodes_reach_are_reported_as_failing() {
+    let snapshot = snapshot(balancer(true), true, &["one", "other"]);
+    let failing = |registry: &NodeRegistry| {
+        HealthVotes::count(&snapshot, &AllRings::default(), registry, 0).failing_in_use(&balancer(true))
+    };
+    let mut registry = NodeRegistry::default();
+    say(&mut registry, "one", &[word(ONE, true), word(OTHER, false)], 0);
+    say(&mut registry, "other", &[word(ONE, false), word(OTHER, true)], 0);
+    assert_eq!(failing(&registry).unwrap(), "1 of 2 nodes cannot reach backend 192.0.2.11: refused");
+    say(&mut registry, "other", &[word(ONE, true), word(OTHER, true)], 0);
+    assert_eq!(failing(&registry), None, "the failing backend is out");
+}

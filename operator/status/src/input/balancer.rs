@@ -19,6 +19,8 @@ pub struct BalancerInfo {
     pub unserved: Vec<String>,
     /// The name of the Service that supplies the backends, if it has no ready endpoints.
     pub empty_service: Option<String>,
+    /// Describes a backend that keeps its connections although at least half of the nodes cannot reach it.
+    pub failing: Option<String>,
 }
 
 #[derive(Clone, Debug)]

@@ -192,6 +192,13 @@ fn readiness(input: &StatusInput, state: &NodeCounts) -> (bool, &'static str, St
         let message = format!("no healthy backend serves {first}{others}: see status.backends");
         return (false, reason::NO_HEALTHY_BACKENDS, message);
     }
+    if let Some(failing) = input.balancer().and_then(|balancer| balancer.failing.as_ref()) {
+        let message = format!(
+            "{failing}; no backend does better, so connections through those nodes fail: check the routes and firewalls \
+             between the nodes"
+        );
+        return (false, reason::CHECKS_FAILING, message);
+    }
     (true, reason::PROGRAMMED, programmed)
 }
 
