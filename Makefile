@@ -108,7 +108,8 @@ bench-protection: ## measure how soon floods are dropped, and the detector, and 
 bench: $(if $(BENCH),,bench-protection) ## also measure per-packet cost and update latency, and update the docs (BENCH='-o json' prints JSON instead)
 	./setup.sh bench
 	cargo build --release
-	cargo run -q --release --bin bench -- $(or $(BENCH),--write docs/performance)
+	e2e/scripts/former.sh $(FORMER) $(TARGET_DIR)/former
+	$(WITH_FORMER) cargo run -q --release --bin bench -- $(or $(BENCH),--write docs/performance)
 
 bench-scale: ## measure the operator with 5,000 agents, and update the docs (SCALE='--agents 500 --json' for a smaller run)
 	./setup.sh build

@@ -30,6 +30,7 @@ for shell in bash zsh fish; do
 done
 install -D -m 644 -t "$tree/systemd" packaging/systemd/*
 install -D -m 644 -t "$tree/examples" docs/examples/*
+chmod 755 "$tree"/examples/*.sh
 install -m 644 LICENSE "$tree"
 
 tar --create --gzip --sort=name --owner=0 --group=0 --numeric-owner --file "$out/$NAME.tar.gz" --directory "$scratch" "$NAME"

@@ -21,7 +21,9 @@ fn every_row_gets_its_verdict_ours_and_those_of_others() {
         assert_eq!(run(&row.empty).unwrap(), XdpAction::Drop, "{}", row.label.name);
     }
     assert!(all.rows.iter().any(|row| row.label.name.starts_with("xdp-filter")));
-    assert_eq!(all.missing, [""; 0]);
+    // Only `make bench` and `make test-upgrade` build the previous release.
+    let without_release = std::env::var_os("SLUICE_FORMER").is_none().then_some(cases::RELEASE_MISSING);
+    assert_eq!(all.missing, without_release.as_slice());
 }
 
 /// A measurement fails unless the kernel's counters confirm every verdict.

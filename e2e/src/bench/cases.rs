@@ -26,6 +26,7 @@ use super::programs::Facts;
 use crate::oracle::Node;
 use crate::packets::place;
 
+pub use balancer::MISSING as RELEASE_MISSING;
 pub use sluice::{one_port, ten_thousand};
 pub use xdp_filter::{MISSING, Objects};
 

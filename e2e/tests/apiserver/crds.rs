@@ -68,6 +68,7 @@ fn objects(folder: &str) -> Vec<PathBuf> {
 fn in_folder(folder: &str) -> Vec<PathBuf> {
     let folder = repository().join(folder);
     let mut files: Vec<PathBuf> = fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path()).collect();
+    files.retain(|file| file.extension().is_some_and(|extension| extension == "yaml"));
     files.sort();
     assert!(!files.is_empty());
     files

@@ -154,8 +154,8 @@ impl Shop {
                 netns.command("sysctl").args(["-n", "net.ipv4.conf.eth0.arp_ignore"]).output().unwrap();
             assert_eq!(
                 String::from_utf8_lossy(&output.stdout).trim(),
-                "1",
-                "the VIP is the balancer's to answer for"
+                "3",
+                "only the balancer answers ARP for the VIP"
             );
         }
         std::fs::remove_file(self.fleet.policies().join("web.yaml")).unwrap();

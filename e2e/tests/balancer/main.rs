@@ -3,10 +3,16 @@
 //! Needs root.
 #![allow(clippy::unwrap_used, reason = "a test says what failed by failing")]
 
+mod backends;
+mod bgp;
 mod claims;
+mod echo;
 mod filters;
 mod fixture;
 mod health;
+mod lan;
+mod no_resets;
+mod packets;
 mod simulate;
 mod traffic;
 mod tunnels;

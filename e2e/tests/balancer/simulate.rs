@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use pcap_file::pcap::{PcapPacket, PcapWriter};
 use serde_json::{Value, json};
-use sluice_e2e::harness::process::program;
+use sluice_e2e::harness::process::{program, run};
 use sluice_e2e::packets::{Ipv4, Ipv6, tcp, udp};
 
 use crate::fixture::{CLIENT, VIP4, VIP6};
@@ -82,7 +82,7 @@ fn kernel_and_interpreter_say_the_same_of_every_packet() {
         };
         assert_eq!(kernel[1], balanced(2, "fd80:2::2"));
         assert_eq!((&kernel[2]["verdict"], &kernel[2]["rule"]), (&json!("Drop"), &json!("bad-nets")));
-        assert_eq!((&kernel[3]["verdict"], &kernel[3]["stage"]), (&json!("Pass"), &json!("Default")));
+        assert_eq!((&kernel[3]["verdict"], &kernel[3]["stage"]), (&json!("Drop"), &json!("LoadBalancer")));
         assert_eq!((&kernel[4]["verdict"], &kernel[4]["stage"]), (&json!("Drop"), &json!("LoadBalancer")));
         assert_eq!((&kernel[5]["verdict"], &kernel[5]["rule"]), (&json!("Pass"), &json!("web")));
         let chosen: BTreeSet<&str> = kernel
@@ -106,4 +106,32 @@ fn a_balancer_whose_backends_take_nothing_drops_and_is_named() {
     let dropped = json!({"packet": 1, "verdict": "Drop", "policy": "web", "rule": null, "stage": "LoadBalancer",
         "mode": "Enforce"});
     assert_eq!(kernel[0], dropped);
+}
+
+#[test]
+fn write_saves_the_tunnel_packets_and_explain_names_their_backend() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = |name: &str| directory.path().join(name).display().to_string();
+    write_capture(&directory.path().join("in.pcap"));
+    std::fs::write(path("policies.yaml"), policies(&["10.80.2.2", "10.80.3.2", "fd80:2::2"])).unwrap();
+    let lines = simulate(directory.path(), &["--write", &path("out.pcapng"), "--node-address", "10.80.1.2"]);
+    let backend = lines[0]["backend"].as_str().unwrap();
+    let fields = run(
+        "tshark",
+        &["-r", &path("out.pcapng"), "-c", "1", "-T", "fields", "-e", "ip.src", "-e", "ip.dst"],
+    )
+    .unwrap();
+    assert_eq!(fields.trim(), format!("10.80.1.2,{CLIENT}\t{backend},{VIP4}"));
+
+    let cli = program("kubectl-sluice").unwrap().display().to_string();
+    let explain = |packet| {
+        run(&cli, &["explain", "-f", &path("policies.yaml"), "--pcap", &path("in.pcap"), "--packet", packet])
+            .unwrap()
+    };
+    let text = explain("1");
+    assert!(
+        text.contains("hashes to slot") && text.contains(&format!("{backend} holds that slot")),
+        "{text}"
+    );
+    assert!(explain("4").contains("spec.ports does not list"));
 }

@@ -3,9 +3,10 @@
 use std::net::{Ipv4Addr, UdpSocket};
 use std::time::Duration;
 
+use sluice_e2e::harness::process::eventually;
 use sluice_e2e::packets::{Ipv4, udp};
 
-use crate::fixture::{BALANCER, CLIENT, Shop, VIP4, WEIGHTS};
+use crate::fixture::{BALANCER, CLIENT, PATIENCE, Shop, VIP4, WEIGHTS};
 
 const BACKEND: Ipv4Addr = Ipv4Addr::new(10, 80, 2, 2);
 /// Few enough for a socket's buffer, where each takes a page.
@@ -28,22 +29,23 @@ pub fn a_backend_opens_tunnels_of_its_balancers_only(shop: &Shop) {
     shop.expect("refused tunnels", refused + COUNT, |shop| shop.stat("edge-2", "decap_refused"));
     assert!(server.recv(&mut [0; 64]).is_err(), "a tunnel from elsewhere was opened");
 
-    // The report that has the refused ones has all that was opened before them.
     let opened = shop.stat("edge-2", "decapsulated");
     shop.send(2, COUNT, |number| tunnelled(BALANCER, number));
-    shop.expect("opened tunnels", opened + COUNT, |shop| shop.stat("edge-2", "decapsulated"));
+    // Health checks come through the tunnel too, so only the socket has the exact number.
+    eventually(PATIENCE, || Ok((shop.stat("edge-2", "decapsulated") >= opened + COUNT).then_some(())))
+        .unwrap();
     let delivered = std::iter::from_fn(|| server.recv(&mut [0; 64]).ok()).count();
     assert_eq!(delivered as u64, COUNT, "each inner packet is delivered");
 }
 
-/// A packet that fills the MTU has no room for a second header.
+/// A packet that fills the MTU has no room for a second header, and these may not be fragmented.
 pub fn what_is_too_large_for_the_tunnel_is_dropped_and_counted(shop: &Shop) {
     let frame = |bytes: usize| {
         let mut datagram = udp(4000, 53);
         datagram.resize(bytes - 20, 0);
         let length = (datagram.len() as u16).to_be_bytes();
         datagram[4..6].copy_from_slice(&length);
-        Ipv4 { source: CLIENT, destination: VIP4, ..Ipv4::default() }.frame(17, &datagram)
+        Ipv4 { source: CLIENT, destination: VIP4, fragment: 0x4000, ..Ipv4::default() }.frame(17, &datagram)
     };
     shop.send(1, 50, move |_| frame(1481));
     shop.expect("oversize packets", 50, |shop| shop.stat("edge-1", "oversize"));

@@ -42,8 +42,9 @@ const INSIDE_THE_CLUSTER: [(&str, &str); 13] = [
 
 fn examples() -> Vec<PathBuf> {
     let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/examples");
-    let files: Vec<PathBuf> =
+    let mut files: Vec<PathBuf> =
         std::fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path()).collect();
+    files.retain(|file| file.extension().is_some_and(|extension| extension == "yaml"));
     assert!(files.len() >= 6, "{files:?}");
     files
 }
