@@ -1,0 +1,93 @@
+//! Emits the code that reads options one by one, for layouts with bad, repeated or variable-length options.
+//!
+//! Programs have no loops, so the code is a trie of the layouts. It stops at the first option that no layout has.
+
+use sluice_match_program::Operation::{Add, Subtract};
+use sluice_match_program::Relation::{Above, Below, Equal};
+use sluice_match_program::{Builder, Label, Operand};
+use sluice_policy::pattern::{P0fLayout, P0fQuirk};
+
+use super::compile::dispatch;
+use super::facts::{CURSOR, LEFT, SCRATCH, TCP, mark, mark_unless};
+use super::options::{self, Size, TCP_HEADER};
+use super::signatures::Signatures;
+use super::{headers, values};
+
+type Group<'s> = (&'s P0fLayout, &'s Signatures);
+
+/// Returns the result if the packet has one of the layouts, and otherwise jumps to `miss`.
+pub fn emit(code: &mut Builder, groups: &[Group], miss: Label) {
+    let fixed_part = u64::from(TCP_HEADER);
+    headers::load_tcp_length(code, LEFT);
+    code.jump_if(LEFT, Below, fixed_part, miss);
+    code.set(CURSOR, TCP);
+    advance(code, fixed_part.into());
+    node(code, groups, 0, None, miss);
+}
+
+/// Continues after the `depth` options that the groups share. `aborted` is the target for a last option that is unreadable.
+fn node(code: &mut Builder, groups: &[Group], depth: usize, aborted: Option<Label>, miss: Label) {
+    let complete = groups.iter().find(|(layout, _)| next_kind(layout, depth).is_none());
+    let end = code.label();
+    code.jump_if(LEFT, Equal, 0, end);
+    if depth < P0fLayout::MAX_OPTIONS {
+        code.load(SCRATCH, 1, Some(CURSOR), 0);
+        let by_kind = groups.iter().filter_map(|group| Some((next_kind(group.0, depth)?.into(), *group)));
+        dispatch(code, SCRATCH, by_kind, miss, |code, kind, groups| match kind as u8 {
+            options::END_OF_LIST => end_of_list(code, groups, miss),
+            kind => option(code, kind, groups, depth, miss),
+        });
+    }
+    // Options beyond p0f's limit arrive here too.
+    aborted.into_iter().for_each(|aborted| code.bind(aborted));
+    if let Some((_, signatures)) = complete {
+        mark(code, P0fQuirk::BadOptions);
+        code.bind(end);
+        signatures.emit(code);
+    } else {
+        code.bind(end);
+        code.jump(miss);
+    }
+}
+
+fn next_kind(layout: &P0fLayout, depth: usize) -> Option<u8> {
+    layout.kinds.get(depth).copied().or(layout.padding.map(|_| options::END_OF_LIST))
+}
+
+fn option(code: &mut Builder, kind: u8, groups: &[Group], depth: usize, miss: Label) {
+    let aborted = code.label();
+    match options::size(kind) {
+        Size::Fixed(1) => advance(code, 1.into()),
+        Size::Fixed(size) => {
+            let size = u64::from(size);
+            code.jump_if(LEFT, Below, size, aborted);
+            code.load(SCRATCH, 1, Some(CURSOR), 1);
+            mark_unless(code, P0fQuirk::BadOptions, SCRATCH, Equal, size);
+            values::read(code, kind, CURSOR, 0, groups[0].0.kinds[..depth].contains(&kind));
+            advance(code, size.into());
+        }
+        Size::Declared(sizes) => {
+            code.jump_if(LEFT, Below, 2, aborted);
+            code.load(SCRATCH, 1, Some(CURSOR), 1);
+            code.jump_if(SCRATCH, Below, u64::from(*sizes.start()), aborted);
+            code.jump_if(SCRATCH, Above, u64::from(*sizes.end()), aborted);
+            code.jump_if(SCRATCH, Above, LEFT, aborted);
+            advance(code, SCRATCH.into());
+        }
+    }
+    node(code, groups, depth + 1, Some(aborted), miss);
+}
+
+fn end_of_list(code: &mut Builder, groups: &[Group], miss: Label) {
+    let by_length =
+        groups.iter().filter_map(|(layout, signatures)| Some((1 + u64::from(layout.padding?), *signatures)));
+    dispatch(code, LEFT, by_length, miss, |code, length, signatures| {
+        values::read_padding(code, (length - 1) as u8, CURSOR, 0);
+        signatures[0].emit(code);
+    });
+}
+
+fn advance(code: &mut Builder, bytes: Operand) {
+    code.compute(CURSOR, Add, bytes);
+    code.compute(LEFT, Subtract, bytes);
+}
