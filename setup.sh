@@ -3,7 +3,7 @@
 #
 #   ./setup.sh [build|test|verify|generate|kernels|bench|fuzz|dist|images|packages]…      default: the first three
 #
-#     build    Rust for the kernel side (a compiler with the sources of core, LLVM, bpf-linker), network tools
+#     build    Rust for the kernel side (a compiler with the sources of core, LLVM, bpf-linker), libpcap, network tools
 #     test     build, cargo-nextest, promtool, tshark, sFlow collectors, BIRD, and a real Kubernetes with runc and CNI plugins
 #     verify   generate, cargo-deny and shellcheck
 #     generate Python tools: PyYAML, ruff, mypy
@@ -24,9 +24,9 @@ PYTHON_TOOLS=(ruff==0.16.9 mypy==2.3.0 PyYAML==6.0.3 types-PyYAML==6.0.12.202612
 LLVM=(llvm-22-dev libpolly-22-dev libzstd-dev zlib1g-dev)
 # Debian's second Rust brings the sources of core, which rustup's stable cannot be relied on to have.
 KERNEL_RUST=(rustc-web cargo-web rust-web-src "${LLVM[@]}")
-BUILD_PACKAGES=(gcc libc6-dev iproute2 bpftool ethtool tcpdump procps)
+BUILD_PACKAGES=(gcc libc6-dev libpcap0.8-dev iproute2 bpftool ethtool tcpdump procps)
 TEST_PACKAGES=(runc containernetworking-plugins socat openssl python3 iptables nftables iputils-ping xdp-tools
-  tshark xz-utils)
+  tshark p0f xz-utils)
 KERNELS_PACKAGES=(qemu-system-x86 busybox-static kmod apparmor)
 BENCH_PACKAGES=(ethtool iptables nftables xdp-tools)
 FUZZ_PACKAGES=(g++)
@@ -53,9 +53,9 @@ setup.sh: $1
 Install by hand:
   build    Rust >= $RUST_MIN with its sources (rustup component add rust-src), a C compiler,
            cargo install bpf-linker@$BPF_LINKER (its LLVM must not be older than that of rustc),
-           ip, bpftool, ethtool, tcpdump
+           binutils, libpcap 1.10 as a static library (libpcap.a), ip, bpftool, ethtool, tcpdump
   test     Go >= $GO_MIN, runc, the CNI plugins in /usr/lib/cni, socat, openssl, python3, iptables, nft, xdp-loader, tshark,
-           sfcapd, nfdump, sfacctd, promtool, BIRD 2
+           sfcapd, nfdump, sfacctd, promtool, BIRD 2, p0f
   verify   shellcheck, python3 with venv
   dist     dpkg-deb, envsubst, strip, helm
   images   buildah
@@ -120,7 +120,7 @@ setup_build() {
     rust
     bpf_linker
   else
-    commands cc ip bpftool ethtool tcpdump rustc bpf-linker
+    commands cc objcopy ip bpftool ethtool tcpdump rustc bpf-linker
     rust
     has_core_sources || by_hand "the default Rust toolchain has no sources of core"
   fi

@@ -32,6 +32,8 @@ install -D -m 644 -t "$tree/systemd" packaging/systemd/*
 install -D -m 644 -t "$tree/examples" docs/examples/*
 chmod 755 "$tree"/examples/*.sh
 install -m 644 LICENSE "$tree"
+# The operator and the CLI contain libpcap, whose licence must accompany them.
+install -m 644 /usr/share/doc/libpcap0.8-dev/copyright "$tree/LICENSE.libpcap"
 
 tar --create --gzip --sort=name --owner=0 --group=0 --numeric-owner --file "$out/$NAME.tar.gz" --directory "$scratch" "$NAME"
 packaging/deb/build.sh "$tree" "$out"

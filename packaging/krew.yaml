@@ -17,4 +17,5 @@ spec:
     files:
     - {from: ${NAME}/bin/kubectl-sluice, to: .}
     - {from: ${NAME}/LICENSE, to: .}
+    - {from: ${NAME}/LICENSE.libpcap, to: .}
     bin: kubectl-sluice

@@ -1,0 +1,152 @@
+//! Runs the classic BPF of a `pcap` match on the frame, with the meaning that libpcap gives it.
+
+use sluice_policy::pattern::{ClassicInstruction, PcapFilter};
+
+use crate::packet::Packet;
+
+/// Most headers that one `protochain` skips.
+const MAX_ROUNDS: usize = 8;
+/// No load can end beyond this offset.
+const MAX_END: usize = 0xffff;
+
+// The classes of instructions, in the low three bits of the opcode.
+const LOAD: u16 = 0;
+const LOAD_INDEX: u16 = 1;
+const STORE: u16 = 2;
+const STORE_INDEX: u16 = 3;
+const ARITHMETIC: u16 = 4;
+const JUMP: u16 = 5;
+const RETURN: u16 = 6;
+
+pub fn matches(wanted: &PcapFilter, packet: &Packet) -> bool {
+    Machine::new(packet.frame).run(&wanted.instructions).is_some_and(|result| result != 0)
+}
+
+/// Returns the end of the furthest load that the filter tries on this frame. It can exceed the frame's length.
+pub fn reads_up_to(wanted: &PcapFilter, frame: &[u8]) -> usize {
+    let mut machine = Machine::new(frame);
+    machine.run(&wanted.instructions);
+    machine.furthest
+}
+
+#[derive(Default)]
+struct Machine<'f> {
+    frame: &'f [u8],
+    accumulator: u32,
+    index: u32,
+    scratch: [u32; 16],
+    furthest: usize,
+}
+
+impl<'f> Machine<'f> {
+    fn new(frame: &'f [u8]) -> Machine<'f> {
+        Machine { frame, ..Machine::default() }
+    }
+
+    /// Returns `None` if a load fails, a divisor is 0, a loop runs too long or the program is malformed.
+    fn run(&mut self, program: &[ClassicInstruction]) -> Option<u32> {
+        let mut next = 0;
+        let mut loop_starts = Vec::new();
+        loop {
+            let ClassicInstruction(code, if_true, if_false, constant) = *program.get(next)?;
+            next += 1;
+            let operand = if code & 0x08 == 0 { constant } else { self.index };
+            match code & 0x07 {
+                LOAD => self.accumulator = self.fetch(code, constant)?,
+                LOAD_INDEX => self.index = self.fetch(code, constant)?,
+                STORE => *self.scratch.get_mut(constant as usize)? = self.accumulator,
+                STORE_INDEX => *self.scratch.get_mut(constant as usize)? = self.index,
+                ARITHMETIC => self.accumulator = calculate(code, self.accumulator, operand)?,
+                JUMP if code == JUMP => {
+                    let distance = constant.cast_signed();
+                    next = next.checked_add_signed(distance as isize)?;
+                    if distance < 0 {
+                        if loop_starts.iter().filter(|start| **start == next).count() == MAX_ROUNDS {
+                            return None;
+                        }
+                        loop_starts.push(next);
+                    }
+                }
+                JUMP => {
+                    next += usize::from(if compare(code, self.accumulator, operand)? {
+                        if_true
+                    } else {
+                        if_false
+                    })
+                }
+                RETURN => return Some(if code == RETURN { constant } else { self.accumulator }),
+                _ if code & 0x80 == 0 => self.index = self.accumulator,
+                _ => self.accumulator = self.index,
+            }
+        }
+    }
+
+    fn fetch(&mut self, code: u16, constant: u32) -> Option<u32> {
+        let bytes = 4 >> (code >> 3 & 3);
+        match code & 0xe0 {
+            0x00 => Some(constant),
+            0x20 => self.read(constant as usize, bytes),
+            0x40 => self.read((self.index as usize).saturating_add(constant as usize), bytes),
+            0x60 => self.scratch.get(constant as usize).copied(),
+            0x80 => u32::try_from(self.frame.len()).ok(),
+            0xa0 => Some(4 * (self.read(constant as usize, 1)? & 0x0f)),
+            _ => None,
+        }
+    }
+
+    fn read(&mut self, start: usize, bytes: usize) -> Option<u32> {
+        let end = start.saturating_add(bytes);
+        self.furthest = self.furthest.max(end);
+        let field = self.frame.get(start..end).filter(|_| end <= MAX_END)?;
+        Some(field.iter().fold(0, |number, byte| number << 8 | u32::from(*byte)))
+    }
+}
+
+fn calculate(code: u16, left: u32, right: u32) -> Option<u32> {
+    match code & 0xf0 {
+        0x00 => Some(left.wrapping_add(right)),
+        0x10 => Some(left.wrapping_sub(right)),
+        0x20 => Some(left.wrapping_mul(right)),
+        0x30 => left.checked_div(right),
+        0x40 => Some(left | right),
+        0x50 => Some(left & right),
+        0x60 => Some(left.unbounded_shl(right)),
+        0x70 => Some(left.unbounded_shr(right)),
+        0x80 => Some(left.wrapping_neg()),
+        0x90 => left.checked_rem(right),
+        0xa0 => Some(left ^ right),
+        _ => None,
+    }
+}
+
+fn compare(code: u16, left: u32, right: u32) -> Option<bool> {
+    match code & 0xf0 {
+        0x10 => Some(left == right),
+        0x20 => Some(left > right),
+        0x30 => Some(left >= right),
+        0x40 => Some(left & right != 0),
+        _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn filter(code: &[(u16, u32)]) -> PcapFilter {
+        let instructions =
+            code.iter().map(|&(code, constant)| ClassicInstruction(code, 0, 0, constant)).collect();
+        PcapFilter { expression: String::new(), instructions }
+    }
+
+    #[test]
+    fn the_furthest_load_counts_even_if_it_fails() {
+        let loads = filter(&[(0x28, 12), (0x20, 30), (0x30, 0), (RETURN, 1)]);
+        assert_eq!([60, 20, 10].map(|length| reads_up_to(&loads, &vec![0; length])), [34, 34, 14]);
+    }
+
+    #[test]
+    fn an_endless_loop_is_no_match() {
+        assert_eq!(Machine::new(&[]).run(&filter(&[(JUMP, u32::MAX)]).instructions), None);
+    }
+}

@@ -1,0 +1,106 @@
+//! Assigns variables to cells. Scratch slots share a variable where their values are not needed at the same time.
+
+use sluice_match_program::Var;
+
+use super::MAX_VARIABLES;
+use super::decode::{Cell, SLOTS, Step, Value};
+
+pub const ACCUMULATOR: Var = Var(0);
+pub const INDEX: Var = Var(1);
+
+/// The variables of the scratch slots whose values are still needed.
+type Slots = [Option<Var>; SLOTS];
+
+pub struct Variables {
+    /// The cells that are needed before each step, as a set of [`bit`]s. A last entry is empty.
+    needed: Vec<u32>,
+    /// The assignment before each step, and after the last.
+    slots: Vec<Slots>,
+}
+
+impl Variables {
+    /// Returns the variable that holds `cell` before the step at `position`, unless no later step uses its value.
+    pub fn before(&self, position: usize, cell: Cell) -> Option<Var> {
+        let variable = match cell {
+            Cell::Accumulator => ACCUMULATOR,
+            Cell::Index => INDEX,
+            Cell::Length => Var::LENGTH,
+            Cell::Scratch(slot) => self.slots[position][usize::from(slot)]?,
+        };
+        (self.needed[position] & bit(cell) != 0).then_some(variable)
+    }
+
+    /// Returns the variables that a step can read before any step writes them.
+    pub fn unwritten(&self) -> impl Iterator<Item = Var> {
+        let cells = [Cell::Accumulator, Cell::Index].into_iter().chain((0..SLOTS as u8).map(Cell::Scratch));
+        cells.filter_map(|cell| self.before(0, cell))
+    }
+}
+
+/// Returns `None` if the steps need more than [`MAX_VARIABLES`]. They must only jump forward.
+pub fn assign(steps: &[Step]) -> Option<Variables> {
+    let needed = needed(steps);
+    // The last position to which a known jump or step carries each cell's value. The cell keeps its variable until then.
+    let kept_until = |cell: Cell| {
+        let mut last = (needed[0] & bit(cell) != 0).then_some(0);
+        let mut ends = vec![last];
+        for (position, step) in steps.iter().enumerate() {
+            last = last.max(step.successors(position).filter(|next| needed[*next] & bit(cell) != 0).max());
+            ends.push(last);
+        }
+        ends
+    };
+    let slot_ends: Vec<_> = (0..SLOTS as u8).map(|slot| kept_until(Cell::Scratch(slot))).collect();
+    let length_ends = kept_until(Cell::Length);
+
+    let mut current: Slots = [None; SLOTS];
+    let mut slots = Vec::new();
+    for position in 0..=steps.len() {
+        let is_kept = |ends: &[Option<usize>]| ends[position] >= Some(position);
+        for (variable, ends) in current.iter_mut().zip(&slot_ends) {
+            variable.take_if(|_| !is_kept(ends));
+        }
+        for (slot, ends) in slot_ends.iter().enumerate() {
+            if current[slot].is_none() && is_kept(ends) {
+                let is_taken = |variable: Var| {
+                    current.contains(&Some(variable)) || variable == Var::LENGTH && is_kept(&length_ends)
+                };
+                current[slot] =
+                    Some((INDEX.0 + 1..MAX_VARIABLES as u8).map(Var).find(|variable| !is_taken(*variable))?);
+            }
+        }
+        slots.push(current);
+    }
+    Some(Variables { needed, slots })
+}
+
+fn bit(cell: Cell) -> u32 {
+    match cell {
+        Cell::Scratch(slot) => 1 << slot,
+        Cell::Accumulator => 1 << SLOTS,
+        Cell::Index => 2 << SLOTS,
+        Cell::Length => 4 << SLOTS,
+    }
+}
+
+fn needed(steps: &[Step]) -> Vec<u32> {
+    let (accumulator, index) = (bit(Cell::Accumulator), bit(Cell::Index));
+    let read = |value| match value {
+        Value::Cell(cell) => bit(cell),
+        Value::Constant(_) => 0,
+    };
+    let mut needed = vec![0; steps.len() + 1];
+    for (position, &step) in steps.iter().enumerate().rev() {
+        let after = step.successors(position).fold(0, |cells, next| cells | needed[next]);
+        needed[position] = match step {
+            Step::Copy { to, .. } if after & bit(to) == 0 => after,
+            Step::Copy { to, from } => after & !bit(to) | read(from),
+            Step::Load { is_indexed, .. } => after & !accumulator | if is_indexed { index } else { 0 },
+            Step::LoadHeaderLength { .. } => after & !index,
+            Step::Compute(_, right) | Step::Branch { right, .. } => after | accumulator | read(right),
+            Step::Jump(_) => after,
+            Step::Return(result) => read(result),
+        };
+    }
+    needed
+}
