@@ -24,6 +24,7 @@ fn subject(field: &str) -> &'static str {
         "sourcePorts" | "destinationPorts" => "port",
         "protocols" => "protocol",
         "vlans" => "VLAN",
+        "dns" => "DNS question",
         _ => "packet",
     }
 }

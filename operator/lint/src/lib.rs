@@ -7,6 +7,7 @@
 
 mod allow_list;
 mod cluster;
+mod dns_ports;
 mod empty_fields;
 mod failsafe;
 mod match_space;
@@ -46,7 +47,8 @@ pub fn lint(filter: &Filter, around: &LintContext) -> Vec<Warning> {
         filter.rules.iter().map(|rule| match_space::certain(&rule.matches, rule.later_fragments)).collect();
     let mut warnings = shadow::warnings(filter, &reaches, &certain);
     warnings.extend(rates::warnings(filter, &reaches, &certain));
-    // What these know is how packets come in.
+    warnings.extend(dns_ports::warnings(filter));
+    // The failsafe and allow-list checks describe incoming packets only.
     let comes_in = filter.hook != Hook::TcEgress;
     if comes_in {
         warnings.extend(failsafe::warnings(filter, &certain, around));

@@ -4,6 +4,9 @@
 //! with each other (only TCP has flags) narrows the sets, so that inclusion of products means inclusion of packets.
 
 mod details;
+mod patterns;
+
+use std::hash::{DefaultHasher, Hash, Hasher};
 
 use ipnet::{Ipv4Net, Ipv6Net};
 use sluice_policy::{
@@ -47,9 +50,15 @@ pub(crate) mod field {
     pub const DESTINATION_MAC: usize = 15;
     pub const IP_OPTIONS: usize = 16;
     pub const EXTENSION_HEADERS: usize = 17;
-    /// Not the bytes: a number for each set of patterns. Two sets may well be of the same packet.
+    /// Holds a token for each set of payload entries.
     pub const PAYLOAD: usize = 18;
-    pub const COUNT: usize = 19;
+    pub const DNS_NAME: usize = 19;
+    pub const DNS_TYPE: usize = 20;
+    pub const P0F: usize = 21;
+    pub const PCAP: usize = 22;
+    pub const COUNT: usize = 23;
+    /// These fields hold [tokens](super::token). Different tokens can stand for the same packet.
+    pub const TOKENS: [usize; 4] = [PAYLOAD, DNS_NAME, P0F, PCAP];
 }
 
 /// A product of sets.
@@ -127,7 +136,7 @@ impl Product {
     }
 
     pub fn meets(&self, other: &Product) -> bool {
-        (0..field::COUNT).all(|field| field == field::PAYLOAD || self.0[field].meets(&other.0[field]))
+        (0..field::COUNT).all(|field| field::TOKENS.contains(&field) || self.0[field].meets(&other.0[field]))
     }
 
     fn narrow(&mut self, field: usize, to: &Ranges) {
@@ -175,6 +184,9 @@ impl Case {
         ] {
             product.0[field] = set;
         }
+        for field in field::TOKENS.into_iter().chain([field::DNS_TYPE]) {
+            product.0[field] = Ranges::one(0, u128::MAX);
+        }
         details::every(&mut product, self);
         product
     }
@@ -203,9 +215,11 @@ fn product(matches: &Match, later: LaterFragments, case: Case, sets_hold: SetsHo
         ip_options: _,
         extension_headers: _,
         payload: _,
+        patterns,
     } = matches;
     let mut product = case.every();
     details::narrow(&mut product, matches, case);
+    patterns::narrow(&mut product, patterns, case);
     for (field, set) in [(field::SOURCE, sources), (field::DESTINATION, destinations)] {
         if let Some(set) = set {
             product.narrow(field, &addresses(set, case, sets_hold)?);
@@ -248,6 +262,16 @@ fn product(matches: &Match, later: LaterFragments, case: Case, sets_hold: SetsHo
         }
     }
     Some(product)
+}
+
+/// Returns a number that stands for a condition which lint cannot look into.
+fn token(condition: &impl Hash) -> u128 {
+    let hash = |half: u8| {
+        let mut hasher = DefaultHasher::new();
+        (half, condition).hash(&mut hasher);
+        u128::from(hasher.finish())
+    };
+    hash(0) << 64 | hash(1)
 }
 
 /// A later fragment whose protocol cannot be told may be of any.

@@ -32,6 +32,8 @@ pub enum Reason {
     SetGone,
     /// A match field is written but empty, so it restricts nothing.
     EmptyField,
+    /// A dropping rule has `dns` and no port, so it reads every UDP payload.
+    DnsWithoutPort,
     /// An interface name contains a wildcard.
     PatternInNames,
     /// An API server would refuse the object's name.
@@ -54,6 +56,7 @@ impl Reason {
             Reason::ClusterTrafficDropped => "ClusterTrafficDropped",
             Reason::SetGone => "SetGone",
             Reason::EmptyField => "EmptyField",
+            Reason::DnsWithoutPort => "DnsWithoutPort",
             Reason::PatternInNames => "PatternInNames",
             Reason::InvalidName => "InvalidName",
             Reason::ExceedsLimit => "ExceedsLimit",
