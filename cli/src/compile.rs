@@ -1,4 +1,6 @@
-//! `kubectl sluice compile`: what policies become.
+//! `kubectl sluice compile`: reports the plan that policies compile to.
+
+mod programs;
 
 use std::collections::BTreeSet;
 
@@ -22,6 +24,8 @@ struct Report {
     dimensions: Vec<&'static str>,
     tables: Vec<Table>,
     policies: Vec<CompiledPolicy>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    match_programs: Option<programs::Report>,
 }
 
 #[derive(Serialize)]
@@ -42,7 +46,7 @@ struct CompiledPolicy {
 pub fn run(args: &Compile) -> anyhow::Result<()> {
     let policies = policies::read(&args.policies)?;
     let plan = plan(&policies)?;
-    let report = report(&plan);
+    let report = report(&plan, args.instructions);
     match args.output {
         Output::Json | Output::Yaml => print_structured(&report, args.output),
         Output::Table | Output::Wide => Ok(print(&report)?),
@@ -71,7 +75,8 @@ fn print(report: &Report) -> std::io::Result<()> {
     for table in &report.tables {
         rows.add_row([table.name.clone(), table.elements.to_string(), table.bytes.to_string()]);
     }
-    print_table(&rows)
+    print_table(&rows)?;
+    report.match_programs.as_ref().map_or(Ok(()), programs::Report::print)
 }
 
 /// One node that every given policy selects.
@@ -126,7 +131,7 @@ const DIMENSIONS: [(usize, &str, usize); dimension::COUNT] = [
     (dimension::ESTABLISHED, "established", 4),
 ];
 
-fn report(plan: &NodePlan) -> Report {
+fn report(plan: &NodePlan, with_instructions: bool) -> Report {
     let NodePlan { schema: _, filters, balancers, failsafe: _, sets: _, confirm_ms: _, sampling: _ } = plan;
     let used = |index: usize| filters.tables.features & features::dimension(index) != 0;
     let mut tables = Vec::new();
@@ -170,5 +175,6 @@ fn report(plan: &NodePlan) -> Report {
         dimensions: DIMENSIONS.iter().filter(|(index, ..)| used(*index)).map(|(_, name, _)| *name).collect(),
         tables,
         policies: filters.parts.iter().map(filter).chain(balancers.parts.iter().map(balancer)).collect(),
+        match_programs: programs::Report::of(&filters.tables.programs, with_instructions),
     }
 }

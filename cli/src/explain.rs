@@ -18,7 +18,7 @@ pub fn run(args: &Explain) -> anyhow::Result<()> {
     let policies = evaluate::read_for(&args.policies, &args.place)?;
     let interpreter = Interpreter::new(&policies, &args.place);
     if let Some(description) = &args.description {
-        let frame = packet::frame(description).map_err(|error| anyhow!("packet: {error}"))?;
+        let frame = packet::frame(description).map_err(|error| anyhow!("packet: {}", printable(&error)))?;
         return explain(&interpreter, args.output, 1, &Frame::whole(frame));
     }
     let path = args.pcap.as_ref().expect("clap asks for a description or a capture");
@@ -58,6 +58,7 @@ fn print(number: u64, packet: &Packet, explanation: &Explanation) -> std::io::Re
             let (field, found) =
                 (format::field(checked.field), format::found(checked.field, considered.rule, packet));
             let wanted = format::wanted(checked.field, considered.rule, packet).join(", ");
+            let wanted = printable(&wanted);
             print_line(format_args!("  {style}{answer:<3}{style:#}  {field}: {found}; wanted: {wanted}"))?;
         }
     }

@@ -9,19 +9,21 @@
 //! Each layer is built around those behind it, so lengths, types and next headers fit unless they are given. Checksums
 //! above IP are left zero: nothing reads them.
 
+mod dns;
 mod extension;
 mod ip;
 mod layer;
 mod link;
+mod tcp_options;
 mod text;
 mod transport;
 
 use layer::Layer;
 
 /// Of every kind of layer, in the order in which they may stand.
-const NAMES: [&str; 20] = [
+const NAMES: [&str; 21] = [
     "eth", "vlan", "arp", "ip", "ip6", "hbh", "dest", "routing", "frag", "ah", "tcp", "udp", "udplite",
-    "sctp", "dccp", "icmp", "icmp6", "gre", "esp", "payload",
+    "sctp", "dccp", "icmp", "icmp6", "gre", "esp", "dns", "payload",
 ];
 
 /// What is behind a layer, and how a layer in front of it names that.
@@ -69,9 +71,13 @@ fn build(mut layer: Layer, behind: Behind) -> Result<Behind, String> {
         "icmp" | "icmp6" => transport::icmp(&mut layer, &behind)?,
         "gre" => transport::gre(&mut layer, &behind)?,
         "esp" => transport::esp(&mut layer, &behind)?,
+        "dns" => dns::message(&mut layer, &behind)?,
         "payload" => transport::payload(&mut layer, &behind)?,
         other => return Err(layer::unknown("no such layer", other, &NAMES)),
     };
+    if behind.name == "dns" && name != "udp" {
+        return Err("dns cannot follow it: write udp / dns".to_owned());
+    }
     layer.finish()?;
     built.name = name;
     Ok(built)

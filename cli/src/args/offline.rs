@@ -82,6 +82,7 @@ impl From<Hook> for sluice_plan::Hook {
 const COMPILE_HELP: &str = "Examples:
   kubectl sluice compile -f edge.yaml
   kubectl sluice compile -f policies/ -o json | jq -r .hash
+  kubectl sluice compile -f dns-flood.yaml --instructions
   kustomize build . | kubectl sluice compile -f -
 
 The command compiles the plan for a node that all the policies select. The same policies always give the same hash.";
@@ -91,6 +92,9 @@ The command compiles the plan for a node that all the policies select. The same 
 pub struct Compile {
     #[command(flatten)]
     pub policies: PolicyFiles,
+    /// Print the instructions that dns, p0f and pcap matches compile to
+    #[arg(long)]
+    pub instructions: bool,
     #[arg(short, long, value_enum, default_value_t)]
     pub output: Output,
 }
@@ -128,17 +132,21 @@ pub enum LineOutput {
 const EXPLAIN_HELP: &str = "Examples:
   kubectl sluice explain -f edge.yaml 'ip src=192.0.2.1 / tcp dport=443 flags=S'
   kubectl sluice explain -f edge.yaml 'eth / vlan id=7 / ip6 / frag more=1 / udp dport=53 / payload 00ff'
+  kubectl sluice explain -f edge.yaml 'ip / udp dport=53 / dns name=a.www.example.uk type=A'
+  kubectl sluice explain -f edge.yaml 'ip flags=DF id=7 / tcp window=29200 options=mss:1460,sok,ts,nop,ws:10'
   kubectl sluice explain -f policies/ --pcap attack.pcapng --packet 3 -o json | jq .considered
 
 Describe a packet as layers separated by slashes. Each layer is a name followed by KEY=VALUE fields:
   eth src dst type           vlan id pcp dei tpid type            arp op src dst
   ip src dst ttl tos dscp ecn flags offset id proto options len ihl version
   ip6 src dst hop class dscp ecn flow next len version            frag offset more id next
-  hbh, dest, routing data next        ah next                     tcp sport dport flags seq ack window options doff
+  hbh, dest, routing data next        ah next                     tcp sport dport flags seq ack window urg options doff
   udp sport dport len        udplite, sctp, dccp sport dport      icmp, icmp6 type code
   gre type                   esp spi seq                          payload HEX size
+  dns name type class id flags questions
 Omitted fields get typical values, and eth is optional. Numbers are decimal, or hexadecimal with the prefix 0x. \
-The fields options and data are hexadecimal bytes.";
+The fields options and data are hexadecimal bytes. \
+TCP options can also be a list of mss:SIZE, ws:SCALE, sok, ts, ts:OWN:ECHOED, nop and eol.";
 
 #[derive(Clone, Debug, Args)]
 #[command(after_help = EXPLAIN_HELP, group = ArgGroup::new("what").required(true).args(["description", "pcap"]))]
@@ -168,6 +176,9 @@ tests.yaml:
   - name: the web server is open
     packet: ip src=192.0.2.1 / tcp dport=443 flags=S
     expect: {verdict: Pass, policy: edge, rule: web}
+  - name: random subdomains are dropped
+    packet: ip / udp dport=53 / dns name=a.www.example.uk type=A
+    expect: {verdict: Drop}
   - name: last week's attack is dropped
     pcap: {file: attack.pcapng, packet: 3}
     interface: eth0
@@ -207,7 +218,7 @@ const SIMULATE_HELP: &str = "Examples:
 
 Packets run through the same eBPF program that nodes load. This needs root, or CAP_BPF, CAP_NET_ADMIN and CAP_PERFMON. \
 --interpret needs no privileges. -o json prints one line per packet.
-A truncated packet is evaluated by its headers. If the headers are truncated too, the verdict is marked as a guess.";
+A truncated packet is evaluated by its headers. If it lacks headers or other bytes that a rule reads, the verdict is marked as a guess.";
 
 #[derive(Clone, Debug, Args)]
 #[command(after_help = SIMULATE_HELP)]

@@ -1,10 +1,19 @@
 //! A packet's headers in tcpdump's manner, as far as they were captured.
 
 use std::net::IpAddr;
+use std::time::Duration;
 
 use etherparse::{LaxNetSlice, LaxSlicedPacket, LinkSlice, TcpSlice, TransportSlice};
+use sluice_interpret::packet::Packet;
+use sluice_pattern::dns::type_name;
+use sluice_policy::Patterns;
+use sluice_policy::pattern::DnsMatch;
 
-/// `IP 192.0.2.1.4000 > 198.51.100.1.53: UDP`; for what is no IP its EtherType.
+use crate::pcap::Frame;
+
+const DNS_PORT: u16 = 53;
+
+/// Returns a line such as `IP 192.0.2.1.4000 > 198.51.100.1.53: UDP A? example.uk`. A frame without IP shows its EtherType.
 pub fn summary(packet: &[u8], length: u32) -> String {
     let Ok(sliced) = LaxSlicedPacket::from_ethernet(packet) else {
         return format!("no Ethernet header in {length} bytes");
@@ -27,7 +36,18 @@ pub fn summary(packet: &[u8], length: u32) -> String {
         Some(LaxNetSlice::Arp(_)) => "ARP".to_owned(),
         None => other(&sliced),
     };
-    format!("{tags}{rest}")
+    format!("{tags}{rest}{}", dns_question(packet, length).unwrap_or_default())
+}
+
+/// Describes the question of a message from or to the DNS port, if the sample has all of it.
+fn dns_question(sample: &[u8], length: u32) -> Option<String> {
+    let frame = Frame::new(sample, length, Duration::ZERO);
+    let packet = Packet::parse(&frame.bytes);
+    packet.ports().filter(|ports| [ports.source, ports.destination].contains(&DNS_PORT))?;
+    let question = packet.dns_question()?;
+    let any = DnsMatch { names: Vec::new(), types: Vec::new(), ignore_case: true, malformed: false };
+    let end = packet.pattern_ends(&Patterns { dns: Some(any), ..Patterns::default() });
+    (!frame.is_cut(end)).then(|| format!(" {}? {}", type_name(question.qtype), question.name))
 }
 
 fn between(
@@ -125,6 +145,15 @@ mod tests {
             "vlan 7, IP6 2001:db8::1.1 > 2001:db8::2.2: TCP [S.]"
         );
         assert_eq!(said("ip6 / icmp6 type=128"), "IP6 2001:db8:1::1 > 2001:db8:2::1: ICMP6 type 128 code 0");
+    }
+
+    #[test]
+    fn a_dns_question_is_shown_if_the_sample_has_all_of_it() {
+        let shown = said("ip / udp / dns name=a\\027.example.uk type=ANY / payload size=900");
+        assert!(shown.ends_with(".53: UDP ANY? a\\027.example.uk"), "{shown}");
+        let long = "a".repeat(60);
+        assert!(said(&format!("ip / udp / dns name={long}.{long}.uk")).ends_with(": UDP"));
+        assert!(said("ip / udp dport=54 / dns").ends_with(": UDP"));
     }
 
     #[test]

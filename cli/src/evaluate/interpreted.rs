@@ -94,10 +94,14 @@ impl Interpreter {
         Explanation { kept: outcome.kept, decision: self.decision(outcome), considered, balanced }
     }
 
-    /// Where what has a say ends: the headers, the bytes that rules look at, and of ICMP errors what they quote to a balancer.
+    /// Returns the offset after the last byte that can affect the verdict. That covers the headers, the bytes that rules read,
+    /// and the packet that an ICMP error quotes to a balancer.
     pub fn reads_to(&self, packet: &Packet) -> usize {
-        let patterns = self.world.filters.iter().flat_map(|filter| &filter.rules);
-        let places = patterns.flat_map(|rule| &rule.matches.payload).map(|wanted| packet.place_ends(wanted));
+        let rules = self.world.filters.iter().flat_map(|filter| &filter.rules);
+        let places = rules.flat_map(|rule| {
+            let payload = rule.matches.payload.iter().map(|wanted| packet.place_ends(wanted));
+            payload.chain([packet.pattern_ends(&rule.matches.patterns)])
+        });
         let is_error = matches!(packet.transport, Transport::Icmp { icmp_type: 1..=4 | 11 | 12, .. });
         let quoted = packet.layers.payload.filter(|_| is_error && !self.world.services.is_empty());
         places.chain(quoted.map(|start| start + QUOTED)).fold(packet.headers, usize::max)

@@ -1,6 +1,7 @@
 //! Packets and rules in the words of the API.
 
 mod details;
+mod patterns;
 
 use std::fmt::Display;
 
@@ -35,10 +36,13 @@ pub fn field(field: Field) -> &'static str {
         Field::IpOptions => "ipOptions",
         Field::ExtensionHeaders => "extensionHeaders",
         Field::Payload => "payload",
+        Field::Dns => "dns",
+        Field::P0f => "p0f",
+        Field::Pcap => "pcap",
     }
 }
 
-/// What the packet has there.
+/// Returns the packet's value for the field.
 pub fn found(field: Field, rule: &Rule, packet: &Packet) -> String {
     let shown = |value: Option<String>| match value {
         Some(value) => value,
@@ -68,6 +72,7 @@ pub fn found(field: Field, rule: &Rule, packet: &Packet) -> String {
         | Field::IpOptions
         | Field::ExtensionHeaders => details::found(field, packet),
         Field::Payload => details::found_bytes(&rule.matches.payload, packet),
+        Field::Dns | Field::P0f | Field::Pcap => patterns::found(field, packet),
     })
 }
 
@@ -84,7 +89,7 @@ fn type_and_code(packet: &Packet) -> Option<String> {
     Some(format!("{family} type {icmp_type} code {code}"))
 }
 
-/// What the rule asks for there: any of these, and of payload all.
+/// Returns the rule's conditions on the field.
 pub fn wanted(field: Field, rule: &Rule, packet: &Packet) -> Vec<String> {
     let Match {
         sources,
@@ -121,6 +126,7 @@ pub fn wanted(field: Field, rule: &Rule, packet: &Packet) -> Vec<String> {
         | Field::IpOptions
         | Field::ExtensionHeaders
         | Field::Payload => details::wanted(field, &rule.matches),
+        Field::Dns | Field::P0f | Field::Pcap => patterns::wanted(field, &rule.matches.patterns),
     };
     if field.is_layer4(rule) && packet.is_later_fragment() {
         let later = match rule.later_fragments {

@@ -63,6 +63,32 @@ fn lengths_and_checksums_fit_unless_they_are_given() {
 }
 
 #[test]
+fn a_dns_layer_is_a_message_with_one_question() {
+    for (layer, bytes) in [
+        ("dns", "0001 0100 0001 000000000000 076578616d706c65 03636f6d 00 0001 0001"),
+        (
+            "dns name=A\\000.uk type=ANY class=3 id=7",
+            "0007 0100 0001 000000000000 024100 02756b 00 00ff 0003",
+        ),
+        ("dns name=. flags=0x8000 questions=0 / payload ff", "0001 8000 0000 000000000000 00 0001 0001 ff"),
+    ] {
+        let expected = frame(&format!("ip / udp / payload {bytes}")).expect(bytes);
+        assert_eq!(frame(&format!("ip / udp / {layer}")), Ok(expected));
+    }
+}
+
+#[test]
+fn named_tcp_options_are_their_bytes() {
+    for (names, bytes) in [
+        ("mss:1460,sok,ts,nop,ws:7", "020405b40402080a000000010000000001030307"),
+        ("ts:0:0x10,1e02,eol", "080a00000000000000101e0200"),
+    ] {
+        let expected = frame(&format!("ip / tcp options={bytes}")).expect(bytes);
+        assert_eq!(frame(&format!("ip / tcp options={names}")), Ok(expected));
+    }
+}
+
+#[test]
 fn a_mistake_is_named_with_what_to_write() {
     for (description, says) in [
         ("", "the packet is empty: write one such as `ip src=192.0.2.1"),
@@ -83,6 +109,14 @@ fn a_mistake_is_named_with_what_to_write() {
         ("ip / arp", "ip: arp cannot follow it"),
         ("ip / payload 0", "two hexadecimal digits"),
         ("payload 00 / ip", "write payload last"),
+        ("ip / tcp options=mss", "has the unknown option \"mss\": write mss:SIZE"),
+        ("ip / tcp options=ws:256", "write a number from 0 to 255"),
+        ("ip / udp / dns name=*.uk", "has a wildcard: write one name"),
+        ("ip / udp / dns name=**.uk", "has a wildcard"),
+        ("ip / udp / dns name=a?.uk", "has a wildcard"),
+        ("ip / udp / dns name=a..uk", "dns: name=\"a..uk\" is invalid: column 3"),
+        ("ip / udp / dns type=AAA", "dns: type=\"AAA\" is invalid"),
+        ("ip / dns", "ip: dns cannot follow it: write udp / dns"),
         ("ip / eth", "eth must be the first layer"),
     ] {
         let error = frame(description).expect_err(description);

@@ -2,8 +2,8 @@
 
 use etherparse::{TcpHeader, UdpHeader};
 
-use super::Behind;
 use super::layer::{Layer, hex, unknown};
+use super::{Behind, tcp_options};
 
 const FLAGS: [(&str, &str); 8] = [
     ("F", "FIN"),
@@ -25,7 +25,8 @@ pub fn tcp(layer: &mut Layer, behind: &Behind) -> Result<Behind, String> {
     let mut header =
         TcpHeader::new(source, destination, layer.number("seq", 1)?, layer.number("window", 65535)?);
     header.acknowledgment_number = layer.number("ack", 0)?;
-    let mut options = layer.bytes("options")?;
+    header.urgent_pointer = layer.number("urg", 0)?;
+    let mut options = layer.take("options", tcp_options::parse)?.unwrap_or_default();
     options.resize(options.len().next_multiple_of(4), 0);
     header.set_options_raw(&options).map_err(|_| "options is longer than 40 bytes: shorten it")?;
     let mut bytes = header.to_bytes().to_vec();

@@ -11,6 +11,7 @@ mod explain;
 mod fleet;
 mod lint;
 mod metrics;
+mod patterns;
 mod promtool;
 mod rollout;
 mod run;

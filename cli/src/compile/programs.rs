@@ -1,0 +1,76 @@
+//! Reports the match programs that `dns`, `p0f` and `pcap` fields compile to.
+
+use serde::Serialize;
+use sluice_match_program::MAX_SIZE;
+use sluice_plan::{EntryChecks, MatchProgram, MatchPrograms, ProgramKind};
+
+use crate::output::{Head, print_line, print_table, table};
+
+const INPUTS: &str = "v0, v1 and v2 begin as the offsets of the IP header, the transport header and the end of the IP packet.\n\
+                      v3 begins as the length of the frame, and other variables as 0.";
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Report {
+    /// An upper bound on the eBPF instructions of all programs.
+    size: usize,
+    limit: usize,
+    programs: Vec<Program>,
+}
+
+#[derive(Serialize)]
+struct Program {
+    kind: &'static str,
+    rules: usize,
+    size: usize,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    instructions: Vec<String>,
+}
+
+impl Report {
+    /// Returns `None` if no rule has a pattern.
+    pub fn of(all: &MatchPrograms, with_instructions: bool) -> Option<Report> {
+        let program = |(index, program): (usize, &MatchProgram)| {
+            let runs_it =
+                |entry: &&EntryChecks| entry.checks.iter().any(|check| usize::from(check.program) == index);
+            let listed = program.code.instructions.iter().filter(|_| with_instructions);
+            Program {
+                kind: match program.kind {
+                    ProgramKind::Dns => "dns",
+                    ProgramKind::P0f => "p0f",
+                    ProgramKind::Pcap => "pcap",
+                },
+                rules: all.entries.iter().filter(runs_it).count(),
+                size: program.code.size(),
+                instructions: listed.map(ToString::to_string).collect(),
+            }
+        };
+        let programs: Vec<Program> = all.programs.iter().enumerate().map(program).collect();
+        (!programs.is_empty()).then_some(Report { size: all.size(), limit: MAX_SIZE, programs })
+    }
+
+    pub fn print(&self) -> std::io::Result<()> {
+        print_line(format_args!("\nmatch programs: {} of {} instructions", self.size, self.limit))?;
+        let mut rows = table(&[
+            Head::Number("PROGRAM"),
+            Head::Text("KIND"),
+            Head::Number("RULES"),
+            Head::Number("SIZE"),
+        ]);
+        for (index, Program { kind, rules, size, .. }) in self.programs.iter().enumerate() {
+            rows.add_row([index.to_string(), (*kind).to_owned(), rules.to_string(), size.to_string()]);
+        }
+        print_table(&rows)?;
+        if self.programs.iter().all(|program| program.instructions.is_empty()) {
+            return Ok(());
+        }
+        print_line(format_args!("\n{INPUTS}"))?;
+        for (index, program) in self.programs.iter().enumerate() {
+            print_line(format_args!("\nprogram {index} ({}):", program.kind))?;
+            for (position, instruction) in program.instructions.iter().enumerate() {
+                print_line(format_args!("{position:>4}: {instruction}"))?;
+            }
+        }
+        Ok(())
+    }
+}

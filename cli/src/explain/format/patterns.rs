@@ -1,0 +1,65 @@
+//! Describes the `dns`, `p0f` and `pcap` fields of packets and rules.
+
+use std::fmt::Display;
+
+use sluice_interpret::Field;
+use sluice_interpret::packet::{Packet, protocol};
+use sluice_pattern::dns::type_name;
+use sluice_pattern::p0f;
+use sluice_policy::Patterns;
+use sluice_policy::pattern::DnsMatch;
+
+/// Longer lists of names or signatures end with a count.
+const MAX_LISTED: usize = 5;
+
+/// Returns the packet's value for the field.
+pub fn found(field: Field, packet: &Packet) -> Option<String> {
+    match field {
+        Field::Dns if packet.protocol == Some(protocol::UDP) && !packet.is_later_fragment() => {
+            Some(packet.dns_question().map_or_else(
+                || "no readable question".to_owned(),
+                |question| format!("{} type {}", question.name, type_name(question.qtype)),
+            ))
+        }
+        Field::P0f => {
+            let ip_packet = packet.frame.get(packet.layers.network?..packet.layers.end?)?;
+            p0f::of_packet(ip_packet).map(|signature| signature.to_string())
+        }
+        Field::Pcap => Some(format!("a frame of {} bytes", packet.frame.len())),
+        _ => None,
+    }
+}
+
+/// Returns the rule's conditions on the field.
+pub fn wanted(field: Field, patterns: &Patterns) -> Vec<String> {
+    match field {
+        Field::Dns => patterns.dns.iter().flat_map(dns).collect(),
+        Field::P0f => shortened(&patterns.p0f),
+        Field::Pcap => patterns.pcap.iter().map(|pcap| pcap.expression.trim().to_owned()).collect(),
+        _ => Vec::new(),
+    }
+}
+
+fn dns(wanted: &DnsMatch) -> Vec<String> {
+    let DnsMatch { names, types, ignore_case, malformed } = wanted;
+    let mut words = shortened(names);
+    if !names.is_empty() && !ignore_case {
+        words.push("exact case".to_owned());
+    }
+    if !types.is_empty() {
+        let types: Vec<String> = types.iter().map(|number| type_name(*number)).collect();
+        words.push(format!("type {}", types.join(" or ")));
+    }
+    match (words.is_empty(), malformed) {
+        (true, true) => words.push("malformed".to_owned()),
+        (true, false) => words.push("any question".to_owned()),
+        (false, true) => words.push("or malformed".to_owned()),
+        (false, false) => {}
+    }
+    words
+}
+
+fn shortened(items: &[impl Display]) -> Vec<String> {
+    let more = (items.len() > MAX_LISTED).then(|| format!("and {} more", items.len() - MAX_LISTED));
+    items.iter().take(MAX_LISTED).map(ToString::to_string).chain(more).collect()
+}

@@ -1,0 +1,37 @@
+//! Parses TCP options, which have the names that p0f signatures use: `mss:1460,sok,ts,nop,ws:7`.
+
+use super::layer::{hex, integer};
+
+/// Each item of the list is a named option or hexadecimal bytes.
+pub fn parse(text: &str) -> Result<Vec<u8>, String> {
+    let options: Result<Vec<Vec<u8>>, String> = text.split(',').map(option).collect();
+    Ok(options?.concat())
+}
+
+fn option(text: &str) -> Result<Vec<u8>, String> {
+    let parts: Vec<&str> = text.split(':').collect();
+    let timestamps =
+        |own: u32, echoed: u32| [&[8, 10][..], &own.to_be_bytes(), &echoed.to_be_bytes()].concat();
+    Ok(match parts[..] {
+        ["eol"] => vec![0],
+        ["nop"] => vec![1],
+        ["mss", size] => [[2, 4], number::<u16>(size)?.to_be_bytes()].concat(),
+        ["ws", scale] => vec![3, 3, number(scale)?],
+        ["sok"] => vec![4, 2],
+        ["ts"] => timestamps(1, 0),
+        ["ts", own] => timestamps(number(own)?, 0),
+        ["ts", own, echoed] => timestamps(number(own)?, number(echoed)?),
+        _ => hex(text).map_err(|_| {
+            format!(
+                "has the unknown option \"{text}\": write mss:SIZE, ws:SCALE, sok, ts, ts:OWN:ECHOED, nop, eol, or two \
+                 hexadecimal digits per byte"
+            )
+        })?,
+    })
+}
+
+fn number<T: TryFrom<u64>>(text: &str) -> Result<T, String> {
+    let highest = (1u64 << (8 * size_of::<T>())) - 1;
+    let number = integer(text).ok().and_then(|number| T::try_from(number).ok());
+    number.ok_or_else(|| format!("has the invalid value \"{text}\": write a number from 0 to {highest}"))
+}
