@@ -6,9 +6,11 @@ use std::time::{Duration, SystemTime};
 
 use prost::Message;
 use sluice_address_set::{AddressSet, Manifest};
+use sluice_pattern::{MAX_MATCHES, classic, dns, p0f};
 use sluice_pki::{CertificateAuthority, NodeName, Peer, Tokens};
 use sluice_plan::{Epoch, Hash, NodePlan, Schema};
 use sluice_policy::ListFormat;
+use sluice_policy::pattern::DnsMatch;
 use sluice_proto::v1;
 use sluice_raft::{answer_without_store, fuzzing};
 use sluice_seal::{PlanSignature, SignedPayload, TrustAnchors};
@@ -73,6 +75,41 @@ pub fn policy_file(bytes: &[u8]) -> bool {
     let (file, bytes) = (std::path::Path::new("a.yaml"), sluice_sets::to_utf8(bytes));
     let text = String::from_utf8_lossy(&bytes);
     parse_documents(file, &text).is_ok() | parse_fleet(file, &text).is_ok()
+}
+
+/// Takes one name pattern per line. The line's number selects the options of its match.
+pub fn dns_names(bytes: &[u8]) -> bool {
+    let Some(names) = parse_lines(bytes, dns::parse_name) else { return false };
+    let one = |(line, name)| DnsMatch {
+        names: vec![name],
+        types: if line % 3 == 2 { vec![1, 255] } else { Vec::new() },
+        ignore_case: line % 2 == 0,
+        malformed: line % 4 == 3,
+    };
+    let matches: Vec<DnsMatch> = names.into_iter().enumerate().map(one).collect();
+    dns::compile(&matches.iter().collect::<Vec<_>>()).validate().expect("a valid program");
+    true
+}
+
+/// Takes one signature per line.
+pub fn p0f_signatures(bytes: &[u8]) -> bool {
+    let Some(signatures) = parse_lines(bytes, p0f::parse) else { return false };
+    p0f::compile(&signatures.chunks(2).collect::<Vec<_>>()).validate().expect("a valid program");
+    true
+}
+
+pub fn pcap_expression(bytes: &[u8]) -> bool {
+    let Ok(filter) = sluice_pcap::compile(&String::from_utf8_lossy(bytes)) else { return false };
+    let Ok(program) = classic::translate(&filter.instructions) else { return false };
+    program.validate().expect("a valid program");
+    true
+}
+
+/// Returns the valid lines, or `None` if there are none.
+fn parse_lines<T, E>(bytes: &[u8], parse: fn(&str) -> Result<T, E>) -> Option<Vec<T>> {
+    let text = String::from_utf8_lossy(bytes);
+    let valid: Vec<T> = text.lines().take(MAX_MATCHES).flat_map(parse).collect();
+    (!valid.is_empty()).then_some(valid)
 }
 
 /// As a feed sends it, within its bound.

@@ -36,7 +36,8 @@ type Read = fn(&[u8]) -> bool;
 
 pub fn targets() -> Vec<Target> {
     let plain = [plan(), sflow(), manifest(), shard(), packed_list(), calls(), replies(), snapshot()];
-    plain.into_iter().chain(lists()).chain(files()).chain(messages()).chain(identities()).collect()
+    let texts = lists().into_iter().chain(files()).chain(patterns());
+    plain.into_iter().chain(texts).chain(messages()).chain(identities()).collect()
 }
 
 fn target(name: &'static str, examples: impl IntoIterator<Item = Vec<u8>>, read: Read) -> Target {
@@ -132,6 +133,24 @@ fn files() -> [Target; 2] {
     [
         target("capture", [words(&pcap), words(&pcapng)], readers::capture),
         target("policy_file", policies.map(Vec::from), readers::policy_file),
+    ]
+}
+
+fn patterns() -> [Target; 3] {
+    let names = ["*.www.example.uk", "**.example.uk\n*{8-16}.Example.uk.\nw??.a\\046b.**\n.\n*{3}.*.uk"];
+    let signatures = [
+        "*:64:0:*:mss*20,10:mss,sok,ts,nop,ws:df,id+:0",
+        "4:255-:4:1460:%8192,*:mss,nop,?30,eol+1:id-,ts1-:+\n6:128:0:*:mtu*4,0:mss:flow:*\n4:64:0:0:512,0:::0",
+    ];
+    let expressions = [
+        "udp src port 123 and udp[8] & 7 = 7",
+        "vlan 7 and (ip6 or net 192.0.2.0/24) and not portrange 1-1023",
+        "ip[2:2] - ((ip[0] & 15) << 2) > len / 2 or ether src 2:0:0:0:0:1",
+    ];
+    [
+        target("dns_names", names.map(Vec::from), readers::dns_names),
+        target("p0f_signatures", signatures.map(Vec::from), readers::p0f_signatures),
+        target("pcap_expression", expressions.map(Vec::from), readers::pcap_expression),
     ]
 }
 
