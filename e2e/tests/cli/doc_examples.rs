@@ -11,6 +11,7 @@ use crate::run::quiet;
 const WRITING_FILTERS: &str = include_str!("../../../docs/guides/writing-filters.md");
 const LIMITS: &str = include_str!("../../../docs/reference/limits.md");
 const ROLLOUTS: &str = include_str!("../../../docs/guides/rollouts.md");
+const PATTERNS: &str = include_str!("../../../docs/guides/patterns.md");
 const ADDRESS_SETS: &str = include_str!("../../../docs/guides/address-sets.md");
 
 /// A fenced block: the language and the file that it is saved as, and its lines.
@@ -32,6 +33,12 @@ fn address_sets_says_what_comes_out() {
 }
 
 #[test]
+fn patterns_says_what_comes_out() {
+    let (files, commands) = follow(PATTERNS);
+    assert!(files >= 7 && commands >= 7, "{files} files, {commands} commands");
+}
+
+#[test]
 fn rollouts_says_what_comes_out() {
     let (files, commands) = follow(ROLLOUTS);
     assert!(files >= 1 && commands >= 1, "{files} files, {commands} commands");
@@ -49,6 +56,9 @@ fn limits_says_the_bounds_that_are_checked() {
         ("Prefixes, ports, protocols or ICMP types per list", sluice_crds::MAX_ENTRIES as u64),
         ("MAC addresses, EtherTypes, lengths, TTLs or DSCPs per list", sluice_crds::MAX_FEW_ENTRIES as u64),
         ("Payload patterns per rule", sluice_crds::MAX_PAYLOADS as u64),
+        ("DNS names per rule", sluice_crds::MAX_DNS_NAMES as u64),
+        ("DNS types per rule", sluice_crds::MAX_FEW_ENTRIES as u64),
+        ("p0f signatures per rule", sluice_crds::MAX_P0F_SIGNATURES as u64),
         ("Rate limit in packets per second", sluice_crds::MAX_PACKETS_PER_SECOND),
         ("Rate limit in bytes per second", sluice_crds::MAX_BYTES_PER_SECOND),
         ("Names per `sets` list", sluice_crds::MAX_SET_NAMES as u64),
@@ -69,8 +79,11 @@ fn limits_says_the_bounds_that_are_checked() {
         ("Count, RateLimit, Mark and Audit rules", sluice_compile::MAX_CONTINUING_RULES as u64),
         ("MAC address ranges", sluice_compile::MAX_MAC_RANGES as u64),
         ("Distinct payload patterns", sluice_abi::MAX_PATTERNS as u64),
+        ("Rules with dns, p0f or pcap", sluice_abi::MAX_CHECKED_RULES as u64),
+        ("Distinct dns matches, and distinct p0f matches", sluice_pattern::MAX_MATCHES as u64),
+        ("Pattern instructions", sluice_match_program::MAX_SIZE as u64),
         ("Address sets", sluice_abi::MAX_SETS as u64),
-        ("Load balancers", sluice_abi::MAX_BALANCERS as u64),
+        ("Load balancers, including those of Services", sluice_abi::MAX_BALANCERS as u64),
         ("Ring slots", sluice_compile::MAX_RING_SLOTS as u64),
         ("Counters", sluice_abi::MAX_SLOTS.into()),
     ];
