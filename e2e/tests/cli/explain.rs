@@ -33,6 +33,7 @@ fn the_answer_is_the_kernels() {
         let mut explained: Value = serde_json::from_str(explained).unwrap();
         let considered = explained.as_object_mut().unwrap().remove("considered").unwrap();
         explained.as_object_mut().unwrap().remove("failsafe");
+        explained.as_object_mut().unwrap().remove("loadBalancer");
         let kernel: Value = serde_json::from_str(kernel).unwrap();
         assert_eq!(explained, kernel, "{considered}");
         led_there(&kernel, considered.as_array().unwrap());
