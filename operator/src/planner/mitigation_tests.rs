@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use serde_json::{Value, json};
 use sluice_crds::{Kind, reason};
-use sluice_index::{IndexEntry, IndexState, Policy};
-use sluice_plan::Schema;
+use sluice_index::{Capabilities, IndexEntry, IndexState, Node, Policy};
+use sluice_plan::{Schema, Sections};
 use sluice_policy::Filter;
 
 use super::capability_tests::{ALL, Operator, filter, names, object, set};
@@ -51,6 +51,63 @@ fn a_mitigation_without_room_is_left_out_and_displaces_nothing() {
         expected[0].withheld.as_ref().is_some_and(|why| why.1.contains("cannot be added")),
         "{expected:?}"
     );
+}
+
+/// A filter with `count` distinct DNS matches.
+fn with_names(name: &str, count: u16) -> Value {
+    let mut filter = filter(name, "Xdp", count);
+    for (at, rule) in filter["spec"]["rules"].as_array_mut().expect("rules").iter_mut().enumerate() {
+        rule["match"]["dns"] = json!({"names": [format!("*.{name}{at}.example")]});
+    }
+    filter
+}
+
+/// Returns the messages that the status has for the nodes without the mitigation.
+fn reasons(operator: &Operator, mitigation: &Filter) -> Vec<String> {
+    let expected = ExpectedState::of(&operator.planned, Default::default()).policy(&mitigation.object.uid);
+    expected.iter().filter_map(|one| Some(one.withheld.as_ref()?.1.clone())).collect()
+}
+
+const RELEASE_0_2: Capabilities = Capabilities { schema: Schema::V3, sections: Sections::NONE, ..ALL };
+
+#[test]
+fn only_a_node_that_cannot_run_patterns_lacks_a_mitigation_with_them() {
+    let mut operator = Operator::with(&[("new", ALL), ("old", RELEASE_0_2)]);
+    operator.save(&[filter("users", "Xdp", 1), protection(json!({}))]);
+    let [dns, plain] = [with_names("dns", 1), filter("plain", "Xdp", 1)].map(|one| mitigation(&one));
+    operator.index.set_mitigations(vec![dns.clone(), plain]);
+    operator.plan();
+    operator.save(&[filter("users", "Xdp", 2), protection(json!({}))]);
+    assert_eq!(operator.has("new"), names(&["dns 1", "plain 1", "guard 1", "users 2"]));
+    assert_eq!(operator.has("old"), names(&["plain 1", "guard 1", "users 2"]));
+    let reasons = reasons(&operator, &dns);
+    assert!(matches!(&reasons[..], [only] if only.contains("upgrade the agent")), "{reasons:?}");
+    assert!(operator.planned.rejections.is_empty());
+}
+
+#[test]
+fn an_agent_that_is_rolled_back_during_a_mitigation_with_patterns_still_gets_other_policies() {
+    let mut operator = Operator::with(&[("a", ALL), ("b", ALL)]);
+    operator.save(&[filter("users", "Xdp", 1), protection(json!({}))]);
+    operator.index.set_mitigations(vec![mitigation(&with_names("dns", 1))]);
+    operator.plan();
+    operator.index.set_node("b", Node { capabilities: RELEASE_0_2, ..Node::default() });
+    operator.save(&[filter("users", "Xdp", 2), protection(json!({}))]);
+    assert_eq!(operator.has("b"), names(&["guard 1", "users 2"]));
+    operator.plan();
+    assert_eq!(operator.has("a"), names(&["dns 1", "guard 1", "users 2"]));
+}
+
+#[test]
+fn a_mitigation_beyond_the_limit_on_patterns_displaces_nothing() {
+    let mut operator = Operator::with(&[("edge", ALL)]);
+    operator.save(&[with_names("users", 64), protection(json!({}))]);
+    let dns = mitigation(&with_names("dns", 1));
+    operator.index.set_mitigations(vec![dns.clone()]);
+    operator.plan();
+    assert_eq!(operator.has("edge"), names(&["guard 1", "users 1"]));
+    assert!(operator.planned.rejections.is_empty() && operator.planned.degraded.is_empty());
+    assert!(reasons(&operator, &dns)[0].contains("cannot be added"));
 }
 
 #[test]

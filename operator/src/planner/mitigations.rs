@@ -1,17 +1,23 @@
 //! Leaves out the mitigations that a class has no room for, so that they never displace another policy.
 
 use std::borrow::Cow;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use sluice_crds::Kind;
 use sluice_index::{Capabilities, Class};
+use sluice_plan::{NodePlan, Schema};
 use sluice_policy::Filter;
 
 use super::capabilities::MissingCapability;
 use super::classes::Planner;
 
+/// The policies that each kind of node could not load.
+type LeftOut = BTreeMap<Capabilities, Vec<MissingCapability>>;
+
 impl Planner<'_> {
     /// Returns the class with the mitigations that fit, the oldest first, and records why the others do not.
+    ///
+    /// A mitigation that only some nodes cannot load stays in the class. Those nodes then get a plan without it.
     pub(super) fn fit_mitigations<'c>(&mut self, key: &str, class: &'c Class) -> Cow<'c, Class> {
         let is_mitigation = |filter: &Filter| filter.object.kind == Kind::XdpMitigation.name();
         let (mitigations, filters): (Vec<_>, Vec<_>) =
@@ -20,27 +26,64 @@ impl Planner<'_> {
             return Cow::Borrowed(class);
         }
         let kinds: BTreeSet<Capabilities> = class.nodes.iter().map(|node| self.capabilities(node)).collect();
-        if self.left_out(class, &kinds).is_empty() {
+        if self.left_out(class, &kinds).values().all(Vec::is_empty) {
             return Cow::Borrowed(class);
         }
         let mut fitted = Class { filters, ..class.clone() };
-        let without_any = self.left_out(&fitted, &kinds);
+        let mut before = self.left_out(&fitted, &kinds);
         for mitigation in mitigations {
             let uid = mitigation.object.uid.clone();
             fitted.filters.push(mitigation);
-            let is_new =
-                |missing: &MissingCapability| without_any.iter().all(|known| known.uid != missing.uid);
-            if let Some(missing) = self.left_out(&fitted, &kinds).into_iter().find(is_new) {
-                fitted.filters.pop();
-                let message = format!("it cannot be added to the node's other policies: {}", missing.message);
-                self.fleet_plan.unfit.insert((key.to_owned(), uid), (missing.reason.to_owned(), message));
+            let after = self.left_out(&fitted, &kinds);
+            match self.obstacle(class, &uid, &before, &after) {
+                None => before = after,
+                Some(missing) => {
+                    fitted.filters.pop();
+                    let message =
+                        format!("it cannot be added to the node's other policies: {}", missing.message);
+                    self.fleet_plan.unfit.insert((key.to_owned(), uid), (missing.reason.to_owned(), message));
+                }
             }
         }
         Cow::Owned(fitted)
     }
 
-    /// Returns the policies that nodes with these capabilities could not load.
-    fn left_out(&self, class: &Class, kinds: &BTreeSet<Capabilities>) -> Vec<MissingCapability> {
-        kinds.iter().flat_map(|capabilities| self.reduce(class, capabilities).missing).collect()
+    fn left_out(&self, class: &Class, kinds: &BTreeSet<Capabilities>) -> LeftOut {
+        kinds.iter().map(|kind| (*kind, self.reduce(class, kind).missing)).collect()
+    }
+
+    /// Returns the reason to withhold a mitigation from the whole class. `before` and `after` are without and with it.
+    fn obstacle(
+        &self,
+        class: &Class,
+        uid: &str,
+        before: &LeftOut,
+        after: &LeftOut,
+    ) -> Option<MissingCapability> {
+        let lacks = |left_out: &LeftOut, kind: &Capabilities, uid: &str| {
+            left_out[kind].iter().any(|missing| missing.uid == uid)
+        };
+        let all = after.iter().flat_map(|(kind, missing)| missing.iter().map(move |one| (kind, one)));
+        let (own, displaced): (Vec<_>, Vec<_>) = all
+            .filter(|(kind, one)| !lacks(before, kind, &one.uid))
+            .map(|(_, one)| one)
+            .partition(|one| one.uid == uid);
+        let unable = class.nodes.iter().filter(|node| lacks(after, &self.capabilities(node), uid));
+        // A node that has a filter and can no longer load it would keep its whole previous plan.
+        let is_useless_or_harmful = |_: &&&MissingCapability| {
+            after.keys().all(|kind| lacks(after, kind, uid)) || self.any_may_enforce(unable, uid)
+        };
+        displaced.first().or_else(|| own.first().filter(is_useless_or_harmful)).copied().cloned()
+    }
+
+    /// True if the committed plan of one of the nodes has the filter, or is unknown.
+    fn any_may_enforce<'n>(&self, nodes: impl Iterator<Item = &'n String>, uid: &str) -> bool {
+        let keys: BTreeSet<_> = nodes.filter_map(|node| self.committed.node_class.get(node)).collect();
+        keys.into_iter().any(|key| {
+            let plan = self.committed.classes.get(key).and_then(|plan| {
+                NodePlan::decode(Schema::numbered(self.committed.schema_of(plan))?, &plan.bytes).ok()
+            });
+            plan.is_none_or(|plan| plan.filters.parts.iter().any(|part| part.policy.uid == uid))
+        })
     }
 }
