@@ -11,7 +11,7 @@ use sluice_mine::Options;
 
 use crate::args::{Output, Pattern, PatternOutput};
 use crate::output::{print_line, print_structured};
-use report::Report;
+use report::{Found, Report};
 use sample::Sample;
 
 /// The most packets that are kept of each capture. A larger baseline gives a tighter bound on false matches.
@@ -34,13 +34,21 @@ pub fn run(args: &Pattern) -> anyhow::Result<()> {
         PatternOutput::Json => return print_structured(&report, Output::Json),
         PatternOutput::Yaml if report.patterns.is_empty() => {}
         PatternOutput::Yaml => print_structured(&filter::build(&report, args)?, Output::Yaml)?,
-        PatternOutput::Tcpdump => report.patterns.iter().try_for_each(|found| print_line(&found.tcpdump))?,
+        PatternOutput::Tcpdump => report.patterns.iter().try_for_each(print_expression)?,
         PatternOutput::Flowspec => {
             report.patterns.iter().try_for_each(|found| print_line(flowspec::rules(found)))?
         }
     }
     for note in report.remainder.iter().chain(&report.notes) {
         eprintln!("note: {note}");
+    }
+    Ok(())
+}
+
+fn print_expression(found: &Found) -> anyhow::Result<()> {
+    match &found.tcpdump {
+        Some(expression) => print_line(expression)?,
+        None => eprintln!("note: tcpdump cannot express the pattern {}; use -o yaml to get it", found.name),
     }
     Ok(())
 }

@@ -32,12 +32,14 @@ pub const PATIENCE: Duration = Duration::from_secs(60);
 const BASELINE_SAMPLES: u64 = 1_500;
 
 /// The floods of the benchmark, each with its name and target.
-pub const FLOODS: [(&str, Flood, IpAddr); 11] = [
+pub const FLOODS: [(&str, Flood, IpAddr); 13] = [
     ("NTP", Flood::Ntp, SERVER),
     ("DNS with fragments", Flood::DnsFragments, SERVER),
     ("SSDP", Flood::Ssdp, SERVER),
     ("memcached", Flood::Memcached, SERVER),
     ("spoofed SYN", Flood::Syn, SERVER),
+    ("SYN from one tool", Flood::SynFromTool, SERVER),
+    ("random subdomains", Flood::RandomSubdomains, SERVER),
     ("ACK", Flood::Ack, SERVER),
     ("GRE", Flood::Gre, SERVER),
     ("random UDP to a served port", Flood::RandomUdp, SERVER),

@@ -42,7 +42,8 @@ pub struct Found {
     /// Includes the destinations.
     #[serde(rename = "match")]
     pub matches: Match,
-    pub tcpdump: String,
+    /// `None` if tcpdump cannot express the match.
+    pub tcpdump: Option<String>,
     pub flowspec: FlowSpec,
     /// The baseline samples that the FlowSpec rule matches, at any destination.
     pub flowspec_baseline_matches: usize,

@@ -12,11 +12,24 @@ pub const ECHO_PORT: u16 = 9000;
 const DONT_FRAGMENT: u16 = 0x4000;
 const SYN_OPTIONS: [u8; 20] = [2, 4, 5, 0xb4, 4, 2, 8, 10, 0, 0, 0, 0, 0, 0, 0, 0, 1, 3, 3, 7];
 
-/// Returns a query for the address of a name under example.org.
+/// Returns a client's query. Half of them ask for one of three hosts in victim.example, and the others for one of many in
+/// example.org.
 pub fn dns_query(id: u16) -> Vec<u8> {
-    let label = format!("host{}", id % 1000);
-    let head = [&id.to_be_bytes()[..], &[1, 0, 0, 1, 0, 0, 0, 0, 0, 0, label.len() as u8]].concat();
-    [&head[..], label.as_bytes(), b"\x07example\x03org\x00\x00\x01\x00\x01"].concat()
+    let name = match ["www", "mail", "api"].get(usize::from(id % 6)) {
+        Some(host) => format!("{host}.victim.example"),
+        None => format!("host{}.example.org", id % 1000),
+    };
+    dns_query_for(id, &name, 1)
+}
+
+/// Returns a query for a name and a type.
+pub fn dns_query_for(id: u16, name: &str, kind: u16) -> Vec<u8> {
+    let mut query = [&id.to_be_bytes()[..], &[1, 0, 0, 1, 0, 0, 0, 0, 0, 0]].concat();
+    for label in name.split('.') {
+        query.push(label.len() as u8);
+        query.extend(label.as_bytes());
+    }
+    [&query[..], &[0], &kind.to_be_bytes(), &[0, 1]].concat()
 }
 
 /// Returns the frame with this number from one of `clients` addresses. Eight consecutive numbers come from one client.

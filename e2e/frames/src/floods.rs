@@ -2,7 +2,7 @@
 
 use std::net::{IpAddr, Ipv4Addr};
 
-use crate::clients::{ECHO_PORT, HTTP_PORT};
+use crate::clients::{DNS_PORT, ECHO_PORT, HTTP_PORT, dns_query_for};
 use crate::random::Random;
 use crate::{patched, tcp, udp_carrying};
 
@@ -10,6 +10,9 @@ const TCP: u8 = 6;
 const UDP: u8 = 17;
 const GRE: u8 = 47;
 const MORE_FRAGMENTS: u16 = 0x2000;
+const DONT_FRAGMENT: u16 = 0x4000;
+/// The options of Linux in an order that no operating system uses: scale, NOP, MSS, SACK permitted and timestamps.
+const TOOL_OPTIONS: [u8; 20] = [3, 3, 7, 1, 2, 4, 5, 0xb4, 4, 2, 8, 10, 0, 0, 0, 0, 0, 0, 0, 0];
 const REFLECTORS: u32 = 3_000;
 const SPOOFED: u32 = 1 << 22;
 
@@ -23,6 +26,10 @@ pub enum Flood {
     Memcached,
     /// Without TCP options, to the port that clients use.
     Syn,
+    /// With the length, window and TTL of a Linux client. Only the order of the options differs.
+    SynFromTool,
+    /// Queries for 8 to 12 random letters under victim.example, in mixed case. Clients ask for real names in that zone.
+    RandomSubdomains,
     Ack,
     Gre,
     /// Large datagrams of random bytes, to the port that clients use.
@@ -83,6 +90,18 @@ impl Flood {
                 );
                 spoofed(random, TCP, &segment)
             }
+            Flood::SynFromTool => {
+                let header = patched(tcp(port, HTTP_PORT, 0x02), 4, &random.bytes(4));
+                let header = patched(patched(header, 12, &[0xa0]), 14, &64_240u16.to_be_bytes());
+                let segment = [header, patched(TOOL_OPTIONS.to_vec(), 12, &random.bytes(4))].concat();
+                let (source, ttl) = (random.address(SPOOFED, target), random.between(44, 60));
+                random.frame((source, target), ttl, DONT_FRAGMENT, TCP, &segment)
+            }
+            Flood::RandomSubdomains => {
+                let query = random_subdomain_query(random);
+                let (source, ttl) = (random.address(SPOOFED, target), random.between(44, 60));
+                random.frame((source, target), ttl, DONT_FRAGMENT, UDP, &udp_carrying(port, DNS_PORT, &query))
+            }
             Flood::Gre => {
                 let packet = [&[0, 0, 8, 0, 0x45][..], &random.bytes(539)].concat();
                 spoofed(random, GRE, &packet)
@@ -97,6 +116,15 @@ impl Flood {
             }
         }
     }
+}
+
+fn random_subdomain_query(random: &mut Random) -> Vec<u8> {
+    let label: String =
+        (0..random.between(8, 12)).map(|_| char::from(b'a' + random.between(0, 25) as u8)).collect();
+    let any_case =
+        |letter: char| if random.between(0, 1) == 0 { letter } else { letter.to_ascii_uppercase() };
+    let name: String = format!("{label}.victim.example").chars().map(any_case).collect();
+    dns_query_for(random.between(0, u16::MAX), &name, 1)
 }
 
 /// Three consecutive numbers make one datagram.

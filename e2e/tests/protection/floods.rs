@@ -23,6 +23,12 @@ fn every_flood_is_dropped_while_clients_get_answers() {
         assert_mitigated(&site, &mut Flooding::of(&site.fleet, flood, target).unwrap(), name);
         site.wait_until_all_ended().unwrap();
     }
+    let rules = site.mitigations().unwrap().into_iter().flat_map(|(_, status)| status.rules);
+    let matches: Vec<_> = rules.map(|rule| rule.matches).collect();
+    let mut names = matches.iter().flat_map(|one| &one.dns).flat_map(|dns| &dns.names);
+    assert!(names.any(|name| name.as_str() == "*{8-12}.victim.example"), "{matches:#?}");
+    let mut signatures = matches.iter().flat_map(|one| &one.p0f);
+    assert!(signatures.any(|one| one.as_str().contains(":ws,nop,mss,sok,ts:")), "{matches:#?}");
     for flood in [Flood::Ssdp, Flood::Syn, Flood::RandomUdp] {
         assert_mitigated(
             &site,

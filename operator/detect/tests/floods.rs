@@ -104,7 +104,9 @@ fn each_flood_is_described_within_half_a_second_and_no_client_matches() {
     use Flood::*;
     let v4 = [Ntp, DnsFragments, Ssdp, Memcached, Syn, Ack, Gre, RandomUdp, Carpet, ThreeAtOnce]
         .map(|flood| (flood, SERVER));
-    for (flood, server) in v4.into_iter().chain([(Ntp, SERVER6), (Syn, SERVER6)]) {
+    let with_patterns =
+        [SynFromTool, RandomSubdomains].map(|flood| [(flood, SERVER), (flood, SERVER6)]).concat();
+    for (flood, server) in v4.into_iter().chain([(Ntp, SERVER6), (Syn, SERVER6)]).chain(with_patterns) {
         let mut world = World::with_baseline(server, Settings::default());
         world.run(500, 500, |number, server| flood.frame(number, server));
         let target = if flood == Carpet { net("203.0.113.0/24") } else { world.server.into() };

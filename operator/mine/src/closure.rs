@@ -2,22 +2,23 @@
 
 use crate::baseline::Baseline;
 use crate::candidate::{Candidate, Origin};
-use crate::condition::{Condition, Conditions, MAX_U16, Range};
+use crate::condition::{Condition, Conditions, Form, MAX_U16, Range};
 use crate::counts;
 use crate::field::{Bytes, Field};
 use crate::packet::{CONTROL_FLAGS, EXTENSIONS, Fragment, Packet, TCP, UDP};
+use crate::signature::Signature;
 
 /// A field counts as shared if it is the same in all but one of this many samples.
 const SAMPLES_PER_EXCEPTION: usize = 100;
 /// With fewer samples, equal lengths or TTLs may be chance.
-const MIN_SAMPLES: usize = 20;
+pub(crate) const MIN_SAMPLES: usize = 20;
 /// A lower limit on the length up to this one excludes too few packets to be worth a condition.
 const SHORT_PACKET: u32 = 48;
 const MAX_LISTED_PORTS: usize = 4;
 /// A pattern stops taking optional `payload` entries once it has this many.
 const MAX_ENTRIES_PER_PATTERN: usize = 2;
 /// The number of hops by which later packets of a flood may differ from the sample.
-const TTL_MARGIN: u32 = 8;
+pub(crate) const TTL_MARGIN: u32 = 8;
 /// TTLs that started at 255, which few clients use.
 pub(crate) const HIGH_TTL: Range = (129, 255);
 
@@ -45,6 +46,9 @@ pub(crate) fn close<'a>(
     if wants_bytes && origin != Origin::SideEffect {
         add_bytes(&mut closed, fits);
     }
+    if let Some(condition) = content_condition(&closed) {
+        closed.narrow(condition);
+    }
     // Ranges come last, because the ordinary packets that the other fields remove would widen them.
     range_conditions(&closed).into_iter().for_each(|condition| closed.narrow(condition));
     closed
@@ -61,6 +65,21 @@ fn add_bytes(closed: &mut Candidate, fits: impl Fn(&Conditions) -> bool) {
             closed.narrow(condition);
         }
     }
+}
+
+/// Returns the query type that goes with DNS names, or the signature of a direct SYN flood.
+fn content_condition(candidate: &Candidate) -> Option<Condition> {
+    let Candidate { conditions, members, seed } = candidate;
+    if conditions.names().is_some() {
+        return shared(members, Field::DnsType);
+    }
+    let is_direct = matches!(seed.origin, Origin::Frequent | Origin::Abnormal);
+    if !is_direct || conditions.protocol() != Some(TCP) || conditions.signature().is_some() {
+        return None;
+    }
+    let signature = Signature::frequent(members, 1, members.len() / 2).pop()?;
+    let count = members.iter().filter(|packet| signature.matches(packet)).count();
+    is_nearly_all(count, members.len()).then(|| Condition::of(Form::Signature(signature)))
 }
 
 /// The seed's protocol and source port.
@@ -146,7 +165,7 @@ fn few_values(members: &[&Packet], field: Field) -> Option<Condition> {
         .then(|| Condition::one_of(field, values.iter().map(|(value, _)| *value)))
 }
 
-fn is_nearly_all(count: usize, total: usize) -> bool {
+pub(crate) fn is_nearly_all(count: usize, total: usize) -> bool {
     count > 0 && total - count <= total / SAMPLES_PER_EXCEPTION
 }
 

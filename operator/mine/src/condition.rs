@@ -3,7 +3,9 @@
 use serde::{Deserialize, Serialize};
 
 use crate::field::Field;
-use crate::packet::Packet;
+use crate::names::Names;
+use crate::packet::{Packet, Stack};
+use crate::signature::Signature;
 
 /// A range with both ends included.
 pub(crate) type Range = (u32, u32);
@@ -11,37 +13,66 @@ pub(crate) type Range = (u32, u32);
 /// The largest port and the largest length.
 pub(crate) const MAX_U16: u32 = 65_535;
 
-/// Holds if the packet has the field with a value in one of the ranges.
+/// Holds if the packet has the field with a value in one of the ranges, or if it has the form.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct Condition {
     pub field: Field,
     pub ranges: Vec<Range>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    form: Option<Box<Form>>,
+}
+
+/// The values of a field that is not a number.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) enum Form {
+    Names(Names),
+    Signature(Signature),
+    /// The SYNs of any client with the same software. Only the safety check uses it.
+    Resembles(Stack),
 }
 
 impl Condition {
+    pub fn within(field: Field, ranges: Vec<Range>) -> Condition {
+        Condition { field, ranges, form: None }
+    }
+
+    pub fn of(form: Form) -> Condition {
+        let field = if matches!(form, Form::Names(_)) { Field::DnsName } else { Field::Signature };
+        Condition { field, ranges: Vec::new(), form: Some(Box::new(form)) }
+    }
+
+    pub fn form(&self) -> Option<&Form> {
+        self.form.as_deref()
+    }
+
     pub fn equal(field: Field, value: impl Into<u32>) -> Condition {
         let value = value.into();
         Condition::between(field, value, value)
     }
 
     pub fn between(field: Field, first: u32, last: u32) -> Condition {
-        Condition { field, ranges: vec![(first, last)] }
+        Condition::within(field, vec![(first, last)])
     }
 
     pub fn one_of(field: Field, values: impl IntoIterator<Item = u32>) -> Condition {
         let mut ranges: Vec<Range> = values.into_iter().map(|value| (value, value)).collect();
         ranges.sort_unstable();
-        Condition { field, ranges }
+        Condition::within(field, ranges)
     }
 
     /// Joins adjacent ranges.
     pub fn merged(self) -> Condition {
         let whole = (0, MAX_U16);
-        Condition { field: self.field, ranges: gaps(whole, gaps(whole, self.ranges)) }
+        Condition::within(self.field, gaps(whole, gaps(whole, self.ranges)))
     }
 
     pub fn holds(&self, packet: &Packet) -> bool {
-        self.field.read(packet).is_some_and(|value| self.contains(value))
+        match self.form() {
+            None => self.field.read(packet).is_some_and(|value| self.contains(value)),
+            Some(Form::Names(names)) => packet.question().is_some_and(|question| names.matches(question)),
+            Some(Form::Signature(signature)) => signature.matches(packet),
+            Some(Form::Resembles(stack)) => packet.syn().is_some_and(|syn| stack.resembles(&syn.stack)),
+        }
     }
 
     pub fn contains(&self, value: u32) -> bool {
@@ -94,6 +125,20 @@ impl Conditions {
 
     pub fn protocol(&self) -> Option<u8> {
         self.value(Field::Protocol).map(|number| number as u8)
+    }
+
+    pub fn names(&self) -> Option<&Names> {
+        match self.get(Field::DnsName)?.form()? {
+            Form::Names(names) => Some(names),
+            _ => None,
+        }
+    }
+
+    pub fn signature(&self) -> Option<&Signature> {
+        match self.get(Field::Signature)?.form()? {
+            Form::Signature(signature) => Some(signature),
+            _ => None,
+        }
     }
 
     pub fn is_ipv6(&self) -> bool {

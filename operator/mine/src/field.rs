@@ -31,6 +31,10 @@ pub(crate) enum Field {
     TcpSequence,
     TcpAcknowledgment,
     Payload(Bytes),
+    DnsType,
+    /// This field and the next have no number. Their conditions have a [`crate::condition::Form`].
+    DnsName,
+    Signature,
 }
 
 /// Up to four bytes at a fixed offset of a layer, under a mask.
@@ -86,6 +90,8 @@ impl Field {
                 Some(transport(packet.protocol == TCP, bytes.offset, bytes.width)? & bytes.mask)
             }
             Field::Payload(bytes) => Some(packet.payload.number(bytes.offset, bytes.width)? & bytes.mask),
+            Field::DnsType => packet.question()?.kind.map(u32::from),
+            Field::DnsName | Field::Signature => None,
         }
     }
 
@@ -103,6 +109,11 @@ impl Field {
     /// True if a condition on the field takes one of a node's few `payload` entries.
     pub fn uses_payload_entry(self) -> bool {
         matches!(self, Field::IpId | Field::Payload(_)) || self.tcp_bytes().is_some()
+    }
+
+    /// True if a node matches the field with a `dns` or `p0f` program.
+    pub fn needs_program(self) -> bool {
+        matches!(self, Field::DnsType | Field::DnsName | Field::Signature)
     }
 
     pub fn name(self) -> String {
@@ -123,6 +134,9 @@ impl Field {
             Field::TcpDataOffset => "TCP header length",
             Field::TcpSequence => "TCP sequence number",
             Field::TcpAcknowledgment => "TCP acknowledgment number",
+            Field::DnsType => "DNS query type",
+            Field::DnsName => "DNS name",
+            Field::Signature => "p0f signature",
             Field::Payload(bytes) => return format!("payload at offset {}", bytes.offset),
         };
         name.to_owned()

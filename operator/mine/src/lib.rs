@@ -5,7 +5,8 @@
 //! 1. `seeds` proposes starting points: reflection vectors, abnormal packets, then plain protocols.
 //! 2. `closure` adds the fields that nearly all matching samples share.
 //! 3. `safety` accepts the candidate or names a reason against it.
-//! 4. `refine` splits a refused candidate into narrower ones, and `search` tries the largest first.
+//! 4. `refine` splits a refused candidate into narrower ones, and `search` tries the largest first. The splits include
+//!    the DNS names from `subdomains` and the p0f signatures from `signature`.
 //! 5. The samples that the accepted pattern matches are removed.
 
 mod analysis;
@@ -18,6 +19,7 @@ mod counts;
 mod evidence;
 mod field;
 mod library;
+mod names;
 mod naming;
 mod packet;
 mod pattern;
@@ -26,6 +28,8 @@ mod render;
 mod safety;
 mod search;
 mod seeds;
+mod signature;
+mod subdomains;
 
 pub use analysis::{Analysis, Options, mine};
 pub use baseline::MIN_BASELINE_SAMPLES;

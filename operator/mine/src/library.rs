@@ -81,8 +81,7 @@ impl Vector {
     /// Returns the port conditions that every pattern for this vector has.
     pub fn ports(&self) -> Vec<Condition> {
         let port = u32::from(self.port);
-        let others =
-            Condition { field: Field::DestinationPort, ranges: gaps((0, MAX_U16), vec![(port, port)]) };
+        let others = Condition::within(Field::DestinationPort, gaps((0, MAX_U16), vec![(port, port)]));
         [Condition::equal(Field::SourcePort, port)]
             .into_iter()
             .chain(self.is_symmetric.then_some(others))

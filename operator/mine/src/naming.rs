@@ -19,6 +19,9 @@ pub(crate) fn vector(conditions: &Conditions) -> String {
     if conditions.get(Field::Fragment).is_some_and(|kinds| kinds.contains(Fragment::Later as u32)) {
         return format!("{protocol}-fragments");
     }
+    if conditions.names().is_some() {
+        return "dns-random-subdomains".to_owned();
+    }
     let reflector = conditions.value(Field::SourcePort).and_then(library::find);
     if let (Some(UDP), Some(vector)) = (conditions.protocol(), reflector) {
         return vector.name();

@@ -1,10 +1,16 @@
 //! The parts of a sampled frame that patterns can match.
 
 mod parse;
+mod question;
+mod stack;
 
 use std::net::IpAddr;
+use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
+
+pub(crate) use question::Question;
+pub(crate) use stack::{Stack, Syn, option};
 
 pub(crate) const ICMP: u8 = 1;
 pub(crate) const TCP: u8 = 6;
@@ -31,7 +37,7 @@ pub(crate) enum Fragment {
     Later = 2,
 }
 
-/// A parsed IP packet of fixed size.
+/// A parsed IP packet.
 #[derive(Clone, Debug)]
 pub struct Packet {
     pub(crate) source: IpAddr,
@@ -53,6 +59,14 @@ pub struct Packet {
     pub(crate) payload: Prefix<44>,
     /// True if the packet has bytes behind its transport header, whether they were captured or not.
     pub(crate) has_data: bool,
+    pub(crate) content: Option<Arc<Content>>,
+}
+
+/// What `dns` and `p0f` matches read. Most packets have neither, so it is kept outside of [`Packet`].
+#[derive(Debug)]
+pub(crate) enum Content {
+    Question(Question),
+    Syn(Syn),
 }
 
 /// Offsets in an IPv6 header chain, counted from the IPv6 header. tcpdump expressions need them.
@@ -115,6 +129,20 @@ impl Packet {
     /// The protocol behind the IPv6 extension headers, or the header at which a truncated chain ends.
     pub fn protocol(&self) -> u8 {
         self.protocol
+    }
+
+    pub(crate) fn question(&self) -> Option<&Question> {
+        match self.content.as_deref()? {
+            Content::Question(question) => Some(question),
+            Content::Syn(_) => None,
+        }
+    }
+
+    pub(crate) fn syn(&self) -> Option<&Syn> {
+        match self.content.as_deref()? {
+            Content::Syn(syn) => Some(syn),
+            Content::Question(_) => None,
+        }
     }
 
     pub(crate) fn is_icmp(&self) -> bool {

@@ -65,8 +65,9 @@ impl Pattern {
     }
 
     /// Returns a pcap-filter expression for untagged frames. For IPv6 it covers packets without extension headers and those
-    /// with the header chains of the attack sample, because the language cannot skip arbitrary ones.
-    pub fn tcpdump(&self) -> String {
+    /// with the header chains of the attack sample, because the language cannot skip arbitrary ones. Returns `None`
+    /// for DNS names, and for a p0f signature whose options have no fixed offsets.
+    pub fn tcpdump(&self) -> Option<String> {
         render::tcpdump(&self.conditions, &self.sources, &self.chains)
     }
 

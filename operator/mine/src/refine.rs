@@ -1,12 +1,14 @@
 //! Splits a refused candidate into narrower ones.
 
 use crate::baseline::Baseline;
-use crate::candidate::Candidate;
+use crate::candidate::{Candidate, Origin};
 use crate::closure::{HIGH_TTL, length_range};
-use crate::condition::{Condition, MAX_U16, Range, gaps};
+use crate::condition::{Condition, Form, MAX_U16, Range, gaps};
 use crate::counts;
 use crate::field::Field;
 use crate::packet::{CONTROL_FLAGS, Fragment, Packet, TCP, UDP};
+use crate::signature::Signature;
+use crate::subdomains;
 
 const SPLIT_FIELDS: [Field; 12] = [
     Field::Fragment,
@@ -63,6 +65,31 @@ pub(crate) fn splits(
     found
 }
 
+/// Returns the candidates with a p0f signature or DNS names. Only a seed is split in this way, because that is expensive.
+pub(crate) fn by_content<'a>(
+    candidate: &Candidate<'a>,
+    baseline: &Baseline,
+    min_support: usize,
+) -> Vec<Candidate<'a>> {
+    let Candidate { conditions, members, seed } = candidate;
+    let splits = match (seed.origin, conditions.protocol()) {
+        _ if *conditions != seed.conditions => Vec::new(),
+        (Origin::Frequent | Origin::Abnormal, Some(TCP)) => {
+            let signatures = Signature::frequent(members, VALUES_PER_FIELD, min_support).into_iter();
+            let of_tools = signatures.filter(|signature| !signature.stack.is_common());
+            of_tools.map(|signature| vec![Condition::of(Form::Signature(signature))]).collect()
+        }
+        (Origin::Frequent, Some(UDP)) => subdomains::splits(candidate, baseline, min_support),
+        _ => Vec::new(),
+    };
+    let narrowed = |conditions: Vec<Condition>| {
+        let mut narrower = candidate.clone();
+        conditions.into_iter().for_each(|condition| narrower.narrow(condition));
+        narrower
+    };
+    splits.into_iter().map(narrowed).collect()
+}
+
 /// Returns the length ranges that the flood uses and that are not close to any ordinary packet.
 fn unused_lengths(candidate: &Candidate, ordinary: &[&Packet]) -> Option<Condition> {
     let Candidate { conditions, members, seed } = candidate;
@@ -94,7 +121,7 @@ fn unused_lengths(candidate: &Candidate, ordinary: &[&Packet]) -> Option<Conditi
     ranges.sort_unstable();
     // Small gaps between many ordinary lengths are chance, and other clients will fill them.
     let is_most = ranges.iter().map(|range| within(*range)).sum::<usize>() * 3 >= members.len() * 2;
-    is_most.then_some(Condition { field: Field::Length, ranges })
+    is_most.then_some(Condition::within(Field::Length, ranges))
 }
 
 /// Returns the lengths that another client of the same kind might send.
@@ -117,8 +144,10 @@ fn unused_ports(candidate: &Candidate, ordinary: &[&Packet]) -> Option<Condition
     };
     let are_services =
         (1..=MAX_EXEMPT_PORTS).contains(&used.len()) && used.iter().all(|(port, _)| is_service(*port));
-    (is_open && is_random && are_services).then(|| Condition {
-        field: Field::DestinationPort,
-        ranges: gaps((0, MAX_U16), used.iter().map(|(port, _)| (*port, *port)).collect()),
+    (is_open && is_random && are_services).then(|| {
+        Condition::within(
+            Field::DestinationPort,
+            gaps((0, MAX_U16), used.iter().map(|(port, _)| (*port, *port)).collect()),
+        )
     })
 }

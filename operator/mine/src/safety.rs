@@ -6,12 +6,12 @@
 use crate::baseline::Baseline;
 use crate::candidate::{Candidate, Origin};
 use crate::closure::HIGH_TTL;
-use crate::condition::{Condition, Conditions};
+use crate::condition::{Condition, Conditions, Form};
 use crate::field::Field;
 use crate::library::ESSENTIAL_PORTS;
 use crate::packet::{ACK, Packet, RST, SYN, TCP, UDP};
 use crate::refine::{MIN_SERVICE_SAMPLES, similar_lengths};
-use crate::{clients, counts};
+use crate::{clients, counts, subdomains};
 
 /// Protocols other than TCP in which one busy flow is normal: UDP, IP in IP, IPv6 in IP, ESP and SCTP.
 const STREAM_PROTOCOLS: [u8; 5] = [UDP, 4, 41, 50, 132];
@@ -64,6 +64,8 @@ pub(crate) fn check(candidate: &Candidate, samples: &Samples) -> Result<(), Refu
     refuse_if(needs_baseline && baseline.is_thin(), Refusal::ThinBaseline)?;
     refuse_if(baseline.matches(conditions), Refusal::InBaseline)?;
     let service: Vec<&Packet> = baseline.matching(&clients::service(conditions)).collect();
+    let has_names = conditions.names().is_some();
+    refuse_if(has_names && !subdomains::are_random(conditions, members, &service), Refusal::LikeClients)?;
     let has_many_sources = counts::sources(members).len() >= MANY_SOURCES;
     let share = counts::share(members.len(), samples.excess.unwrap_or(samples.total));
     let traits = Traits { candidate, baseline, share, has_many_sources, service: &service };
@@ -97,12 +99,13 @@ pub(crate) fn check(candidate: &Candidate, samples: &Samples) -> Result<(), Refu
             let are_streams =
                 clients::is_few_streams(members) || (is_unfamiliar && clients::has_lasting_flows(members));
             refuse_if(are_streams && !is_forged(candidate), Refusal::FewFlows)?;
-            // A fixed IP id that no client uses identifies a generator even if its requests are well-formed.
+            // A fixed IP id that no client uses, or random names, identify a generator whose requests are well-formed.
             let has_own_id =
                 lasting.get(Field::IpId).is_some_and(|id| !service.iter().any(|packet| id.holds(packet)));
             refuse_if(
                 seed.origin == Origin::Frequent
                     && !has_own_id
+                    && !has_names
                     && (clients::speaks_protocol(members, &service)
                         || clients::are_usual_replies(candidate, baseline)),
                 Refusal::LikeClients,
@@ -137,6 +140,11 @@ impl Traits<'_> {
             Field::Ttl => protocol == Some(TCP) && condition.ranges == [HIGH_TTL],
             Field::SourcePort => self.has_many_sources || !condition.is_exact() || is_diverse,
             Field::IpId => !condition.contains(0),
+            // A baseline may lack a common operating system by chance.
+            Field::Signature => {
+                let stack = &conditions.signature()?.stack;
+                return (!stack.is_common()).then(|| Condition::of(Form::Resembles(stack.clone())));
+            }
             Field::TcpSequence | Field::TcpAcknowledgment => self.has_many_sources || is_diverse,
             // The window of a common system is worth the risk only for a large part of the flood.
             Field::TcpWindow if is_diverse => {
@@ -185,6 +193,7 @@ fn blocks_handshakes(lasting: &Conditions, service: &[&Packet], baseline: &Basel
     let is_odd = |condition: &Condition| match condition.field {
         Field::Ttl | Field::IpId | Field::TcpSequence | Field::Payload(_) | Field::Extension(_) => true,
         Field::SourcePort => condition.is_exact(),
+        Field::Signature => matches!(condition.form(), Some(Form::Resembles(stack)) if stack.is_abnormal()),
         Field::TcpWindow => !condition.values().any(clients::is_common_window),
         Field::TcpAcknowledgment => !condition.contains(0),
         Field::Length => !(48..=100).any(|length| condition.contains(length)),

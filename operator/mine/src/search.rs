@@ -51,6 +51,9 @@ pub(crate) fn best<'a>(
             continue;
         }
         let min_support = min_support(candidate.seed.origin, samples);
+        for narrower in refine::by_content(&candidate, samples.baseline, min_support) {
+            queue.push(narrower);
+        }
         for condition in refine::splits(&candidate, &closed, samples.baseline, min_support) {
             let narrower = candidate.narrowed(condition);
             // A condition that removes no sample helps only if the closure cannot find it.

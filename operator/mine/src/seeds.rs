@@ -138,7 +138,7 @@ impl<'a> Seeds<'a> {
                 vec![(0x0300, 0x0303), (0x0309, 0x030a), (0x030d, 0x030d), (0x0500, 0x05ff), (0x0b00, 0x0bff)]
             }
         };
-        Condition { field: Field::Icmp, ranges }
+        Condition::within(Field::Icmp, ranges)
     }
 
     fn ip_header(&self) -> u32 {

@@ -3,13 +3,15 @@
 //! Each function takes the captured `bytes` of a layer and `wire`, the number of bytes that the layer had on the wire.
 
 use std::net::IpAddr;
+use std::sync::Arc;
 
-use super::{Chain, EXTENSIONS, Fragment, PORTED, Packet, Prefix, TCP};
+use super::{Chain, Content, EXTENSIONS, Fragment, PORTED, Packet, Prefix, Question, SYN, Syn, TCP, UDP};
 
 const VLAN_TAGS: [u16; 3] = [0x8100, 0x88a8, 0x9100];
 const MAX_EXTENSIONS: usize = 8;
 const FRAGMENT_HEADER: u8 = 44;
 const AUTHENTICATION_HEADER: u8 = 51;
+const UDP_HEADER: usize = 8;
 const DCCP: u8 = 33;
 const SCTP: u8 = 132;
 
@@ -43,6 +45,7 @@ fn ipv4(bytes: &[u8], wire: usize) -> Option<Packet> {
     packet.has_ip_options = header_length > 20;
     let end = usize::from(packet.length).clamp(header_length, wire);
     transport(&mut packet, captured(bytes, header_length, end), end - header_length);
+    read_content(&mut packet, captured(bytes, 0, end), header_length, end);
     Some(packet)
 }
 
@@ -60,6 +63,7 @@ fn ipv6(bytes: &[u8], wire: usize) -> Option<Packet> {
     if packet.has_protocol {
         let start = usize::from(packet.chain.transport_at);
         transport(&mut packet, captured(bytes, start, end), end - start);
+        read_content(&mut packet, captured(bytes, 0, end), start, end);
     }
     Some(packet)
 }
@@ -125,6 +129,23 @@ fn transport(packet: &mut Packet, bytes: &[u8], wire: usize) {
     }
 }
 
+/// Reads the DNS question or the SYN of an IP packet whose transport header is at `start`.
+fn read_content(packet: &mut Packet, bytes: &[u8], start: usize, wire: usize) {
+    let question = || {
+        // The payload ends with the IP packet, or earlier if the UDP header says so.
+        let end = wire.min(start + usize::from(u16_at(bytes, start + 4)?));
+        Question::parse(captured(bytes, start + UDP_HEADER, end), end.checked_sub(start + UDP_HEADER)?)
+    };
+    let content = match packet.protocol {
+        UDP if packet.has_header => question().map(Content::Question),
+        TCP if packet.transport.number(13, 1).is_some_and(|flags| flags as u8 & SYN != 0) => {
+            Syn::parse(bytes, packet.has_data).map(Content::Syn)
+        }
+        _ => None,
+    };
+    packet.content = content.map(Arc::new);
+}
+
 fn bare(source: IpAddr, destination: IpAddr, protocol: u8, ttl: u8, length: u16) -> Packet {
     Packet {
         source,
@@ -142,6 +163,7 @@ fn bare(source: IpAddr, destination: IpAddr, protocol: u8, ttl: u8, length: u16)
         transport: Prefix::EMPTY,
         payload: Prefix::EMPTY,
         has_data: false,
+        content: None,
     }
 }
 

@@ -4,8 +4,8 @@ use std::net::IpAddr;
 
 use ipnet::IpNet;
 use sluice_crds::{
-    AddressMatch, Cidr, ExtensionHeader, FragmentKind, HexBytes, IcmpFamily, IcmpMatch, IpOption, Match,
-    PayloadLayer, PayloadMatch, Protocol, TcpFlag, TcpFlagsMatch,
+    AddressMatch, Cidr, DnsMatch, ExtensionHeader, FragmentKind, HexBytes, IcmpFamily, IcmpMatch, IpOption,
+    Match, PayloadLayer, PayloadMatch, Protocol, TcpFlag, TcpFlagsMatch,
 };
 
 use super::text;
@@ -21,6 +21,17 @@ pub(crate) fn to_match(conditions: &Conditions, sources: &[IpAddr]) -> Match {
     for condition in conditions.iter() {
         add(&mut result, condition, conditions.is_ipv6());
     }
+    result.p0f.extend(conditions.signature().map(|signature| signature.to_p0f().to_string().as_str().into()));
+    result.dns = conditions.names().map(|names| DnsMatch {
+        names: names.patterns().iter().map(|name| name.as_str().into()).collect(),
+        types: conditions
+            .get(Field::DnsType)
+            .map(|kind| text::describe(kind).as_str().into())
+            .into_iter()
+            .collect(),
+        ignore_case: None,
+        malformed: false,
+    });
     result
 }
 
@@ -57,6 +68,7 @@ fn add(result: &mut Match, condition: &Condition, is_ipv6: bool) {
                 .extend(condition.field.tcp_bytes().map(|bytes| entry(PayloadLayer::L4, bytes, value)));
         }
         Field::Payload(bytes) => result.payload.push(entry(PayloadLayer::Payload, bytes, value)),
+        Field::DnsType | Field::DnsName | Field::Signature => {}
     }
 }
 

@@ -38,7 +38,9 @@ fn icmp_types(condition: &Condition) -> BTreeSet<u32> {
 }
 
 fn is_in_flowspec(field: Field) -> bool {
-    !field.uses_payload_entry() && !matches!(field, Field::Ttl | Field::IpOptions | Field::Extension(_))
+    !field.uses_payload_entry()
+        && !field.needs_program()
+        && !matches!(field, Field::Ttl | Field::IpOptions | Field::Extension(_))
 }
 
 pub(crate) fn flowspec(conditions: &Conditions, sources: &[IpAddr]) -> FlowSpec {

@@ -1,5 +1,7 @@
 //! Conditions as a pcap-filter expression.
 
+mod signature;
+
 use std::net::IpAddr;
 
 use crate::condition::{Condition, Conditions, MAX_U16};
@@ -8,12 +10,17 @@ use crate::packet::{Chain, Fragment, ICMP, ICMPV6, PORTED, TCP, UDP};
 
 const IPV4_HEADER: &str = "(ip[0] & 0xf) * 4";
 
-pub(crate) fn tcpdump(conditions: &Conditions, sources: &[IpAddr], chains: &[Chain]) -> String {
+/// Returns `None` if no expression selects exactly the same packets.
+pub(crate) fn tcpdump(conditions: &Conditions, sources: &[IpAddr], chains: &[Chain]) -> Option<String> {
+    let has_fixed_offsets = conditions.signature().is_none_or(|one| signature::is_expressible(&one.stack));
+    if conditions.names().is_some() || !has_fixed_offsets {
+        return None;
+    }
     let mut terms = vec![if conditions.is_ipv6() { "ip6" } else { "ip" }.to_owned()];
     terms.extend(any(sources.iter().map(|source| format!("src host {source}")).collect()));
     if !conditions.is_ipv6() {
         terms.extend(Writer { conditions, chain: None }.terms().unwrap_or_default());
-        return terms.join(" and ");
+        return Some(terms.join(" and "));
     }
     let others = chains.iter().filter(|chain| **chain != Chain::PLAIN);
     let writers =
@@ -22,7 +29,7 @@ pub(crate) fn tcpdump(conditions: &Conditions, sources: &[IpAddr], chains: &[Cha
         [only] => terms.push(only.clone()),
         several => terms.extend(any(several.iter().map(|one| format!("({one})")).collect())),
     }
-    terms.join(" and ")
+    Some(terms.join(" and "))
 }
 
 /// Writes the terms for IPv4, or for one IPv6 header chain.
@@ -68,6 +75,7 @@ impl Writer<'_> {
             (Field::DestinationPort, _) => transport(Bytes::at(2, 2)),
             (Field::TcpFlags(mask), _) => transport(Bytes { offset: 13, width: 1, mask: mask.into() }),
             (Field::Payload(bytes), _) => return Some(self.payload(bytes, condition.value()?)),
+            (Field::Signature, _) => return Some(self.signature(self.conditions.signature()?)),
             (field, _) => transport(field.tcp_bytes()?),
         };
         Some(vec![term])
@@ -141,7 +149,12 @@ impl Writer<'_> {
 fn is_transport(field: Field) -> bool {
     matches!(
         field,
-        Field::SourcePort | Field::DestinationPort | Field::TcpFlags(_) | Field::Icmp | Field::Payload(_)
+        Field::SourcePort
+            | Field::DestinationPort
+            | Field::TcpFlags(_)
+            | Field::Icmp
+            | Field::Payload(_)
+            | Field::Signature
     ) || field.tcp_bytes().is_some()
 }
 

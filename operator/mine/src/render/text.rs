@@ -1,6 +1,6 @@
 //! Values of conditions as plain text.
 
-use crate::condition::{Condition, MAX_U16, Range};
+use crate::condition::{Condition, Form, MAX_U16, Range};
 use crate::field::Field;
 
 /// In the order of their bits.
@@ -15,6 +15,12 @@ pub(crate) fn describe(condition: &Condition) -> String {
         }
         Field::Protocol => list(condition.values().map(protocol).collect()),
         Field::Extension(number) => protocol(number.into()),
+        Field::DnsType => sluice_pattern::dns::type_name(value as u16),
+        Field::DnsName | Field::Signature => match condition.form() {
+            Some(Form::Names(names)) => list(names.patterns()),
+            Some(Form::Signature(signature)) => signature.to_p0f().to_string(),
+            _ => String::new(),
+        },
         Field::IpOptions => "present".to_owned(),
         Field::Fragment => ["none", "first", "later"][value.min(2) as usize].to_owned(),
         Field::TcpFlags(mask) => {

@@ -48,7 +48,7 @@ fn mutated(random: &mut StdRng, frame: &Frame) -> Frame {
 #[test]
 fn the_interpreter_drops_exactly_the_packets_that_match() {
     let random = &mut StdRng::seed_from_u64(0);
-    for (pattern, frames) in cases(random) {
+    for (pattern, frames) in [cases(random), crate::subdomains::cases(random)].concat() {
         let rule =
             serde_json::json!({"name": pattern.vector(), "action": "Drop", "match": pattern.to_match()});
         let filter = serde_json::json!({
@@ -78,6 +78,7 @@ fn the_interpreter_drops_exactly_the_packets_that_match() {
 fn tcpdump_selects_exactly_the_packets_that_match() {
     let random = &mut StdRng::seed_from_u64(1);
     for (pattern, mut frames) in cases(random) {
+        let expression = pattern.tcpdump().unwrap();
         frames.extend((0..1000).map(|index| mutated(random, &frames[index % 100])).collect::<Vec<_>>());
         // tcpdump does not check headers, and an expression knows only the header chains of the sample.
         let chain = |frame: &Frame| {
@@ -90,14 +91,9 @@ fn tcpdump_selects_exactly_the_packets_that_match() {
         frames.retain(|frame| {
             chain(frame) == Some(None) || (chain(frame).is_some() && known.contains(&chain(frame)))
         });
-        let selected = tcpdump(&pattern.tcpdump(), &frames);
+        let selected = tcpdump(&expression, &frames);
         for (index, frame) in frames.iter().enumerate() {
-            assert_eq!(
-                matches(&pattern, frame),
-                selected.contains(&index),
-                "{} on {frame:02x?}",
-                pattern.tcpdump()
-            );
+            assert_eq!(matches(&pattern, frame), selected.contains(&index), "{expression} on {frame:02x?}");
         }
     }
 }

@@ -69,6 +69,17 @@ pub static FLOODS: &[Flood] = &[
         reply(random, from, 7777, &[1, 2, 3, 4], 300..900)
     }),
     learned("SYN with an odd window", "syn-flood", |random, from| tcp(random, from, 0x02, 10, Some(1234))),
+    learned("SYN with a timestamp and no MSS", "syn-flood", |random, from| {
+        let ports = (random.random(), HTTP);
+        let header = segment(random, ports, 0x02, 10, 64_240);
+        let options = [3, 3, random.random_range(0..9), 4, 2, 8, 10, 0, 0, 0, 1, 0, 0, 0, 0, 1, 0, 0, 0, 0];
+        from.frame(random, 6, &sluice_frames::patched(header, 20, &options))
+    }),
+    learned("SYN of Linux with an acknowledgment number", "syn-flood", |random, from| {
+        let ports = (random.random(), HTTP);
+        let header = sluice_frames::patched(segment(random, ports, 0x02, 10, 64_240), 8, &noise(random, 4));
+        from.frame(random, 6, &header)
+    }),
     learned("ACK", "ack-flood", |random, from| tcp(random, from, 0x10, 5, Some(4096))),
     learned("ACK with data", "ack-flood", |random, from| {
         let (ports, window) = ((random.random(), HTTP), random.random());

@@ -44,7 +44,21 @@ pub fn segment(random: &mut StdRng, ports: (u16, u16), flags: u8, words: u8, win
     if flags & 0x10 == 0 {
         header[8..12].fill(0);
     }
+    if flags == 0x02 {
+        header = patched(header, 20, syn_options(words));
+    }
     patched(header, 14, &window.to_be_bytes())
+}
+
+/// The options of an embedded device, Windows, Linux or an Apple system, whichever fill the header.
+fn syn_options(words: u8) -> &'static [u8] {
+    match words {
+        6 => &[2, 4, 5, 0xb4],
+        8 => &[2, 4, 5, 0xb4, 1, 3, 3, 8, 1, 1, 4, 2],
+        10 => &[2, 4, 5, 0xb4, 4, 2, 8, 10, 0, 0, 0, 9, 0, 0, 0, 0, 1, 3, 3, 7],
+        11 => &[2, 4, 5, 0xb4, 1, 3, 3, 6, 1, 1, 8, 10, 0, 0, 0, 9, 0, 0, 0, 0, 4, 2, 0, 0],
+        _ => &[],
+    }
 }
 
 pub fn noise(random: &mut StdRng, length: usize) -> Vec<u8> {

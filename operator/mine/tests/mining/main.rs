@@ -8,3 +8,5 @@ mod floods;
 mod frames;
 mod parsing;
 mod safety;
+mod signatures;
+mod subdomains;

@@ -53,7 +53,7 @@ fn damaged_and_truncated_frames_never_cause_a_panic() {
         for pattern in
             [baseline, &[]].iter().flat_map(|baseline| mine(attack, baseline, &Options::default()).patterns)
         {
-            assert!(!pattern.to_match().is_empty() && !pattern.tcpdump().is_empty());
+            assert!(!pattern.to_match().is_empty() && pattern.tcpdump().is_none_or(|text| !text.is_empty()));
         }
     }
 }

@@ -3,7 +3,7 @@
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use sluice_frames::udp_carrying;
-use sluice_mine::{Options, Pattern, mine};
+use sluice_mine::{Options, mine};
 
 use crate::clients::{APPLE, Clients, DNS, ECHO, EMBEDDED, FEW, HTTP, LINUX, MANY, WINDOWS};
 use crate::floods::{FLOODS, Flood};
@@ -16,7 +16,7 @@ fn patterns(random: &mut StdRng, surge: Vec<Frame>, usual: Clients, baseline: us
     let analyses = [None, Some(0.9)]
         .map(|excess_share| mine(&attack, &baseline, &Options { excess_share, ..Options::default() }));
     assert!(analyses.iter().all(|one| !one.patterns.is_empty() || one.remainder.is_some()));
-    analyses.iter().flat_map(|one| &one.patterns).map(Pattern::tcpdump).collect()
+    analyses.iter().flat_map(|one| &one.patterns).map(|pattern| format!("{:?}", pattern.to_match())).collect()
 }
 
 #[test]
