@@ -9,7 +9,7 @@
 
 FROM scratch AS operator
 ARG BIN=target/x86_64-unknown-linux-gnu/release
-LABEL org.opencontainers.image.title="sluice-operator" org.opencontainers.image.licenses="Apache-2.0"
+LABEL org.opencontainers.image.title="sluice-operator" org.opencontainers.image.licenses="Apache-2.0 AND BSD-3-Clause"
 COPY ${BIN}/sluice-operator /sluice-operator
 USER 65532:65532
 ENTRYPOINT ["/sluice-operator"]
@@ -23,7 +23,7 @@ ENTRYPOINT ["/sluice-agent"]
 
 FROM scratch AS cli
 ARG BIN=target/x86_64-unknown-linux-gnu/release
-LABEL org.opencontainers.image.title="kubectl-sluice" org.opencontainers.image.licenses="Apache-2.0"
+LABEL org.opencontainers.image.title="kubectl-sluice" org.opencontainers.image.licenses="Apache-2.0 AND BSD-3-Clause"
 COPY ${BIN}/kubectl-sluice /kubectl-sluice
 USER 65532:65532
 ENTRYPOINT ["/kubectl-sluice"]

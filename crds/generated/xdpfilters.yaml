@@ -373,7 +373,7 @@ spec:
                       - Mark
                       type: string
                     laterFragments:
-                      description: "How a rule with ports, tcpFlags, icmp or an L4 or Payload pattern treats later fragments, which lack those fields. MatchL3: match on the other fields. NoMatch: do not match. Drop: drop the fragment if the other fields match. Default: MatchL3 for Pass, otherwise NoMatch, because dropping the first fragment prevents reassembly."
+                      description: "How a rule with ports, tcpFlags, icmp, dns, p0f or an L4 or Payload pattern treats later fragments, which lack those fields. MatchL3: match on the other fields. NoMatch: do not match. Drop: drop the fragment if the other fields match. Default: MatchL3 for Pass, otherwise NoMatch, because dropping the first fragment prevents reassembly."
                       enum:
                       - MatchL3
                       - NoMatch
@@ -477,6 +477,40 @@ spec:
                             rule: >-
                               (has(self.cidrs) && self.cidrs.size() > 0) || (has(self.sets) &&
                               self.sets.size() > 0) || (has(self.except) && self.except.size() > 0)
+                        dns:
+                          description: >-
+                            The name and type of a DNS question. Only UDP packets match. Later fragments
+                            have no question (see laterFragments).
+                          nullable: true
+                          properties:
+                            ignoreCase:
+                              description: "Whether upper-case and lower-case ASCII letters are the same. Default: true."
+                              nullable: true
+                              type: boolean
+                            malformed:
+                              description: >-
+                                Also match UDP payloads without a readable first question. Without names and
+                                types, match only those. Combine it with a port, because most other protocols look
+                                malformed.
+                              type: boolean
+                            names:
+                              description: "Name patterns, such as \"*.www.example.uk\". * is one label, *{4-12} one label of that length, and ? one character. A leading ** is one or more labels, and a trailing ** any suffix. Default: any name."
+                              items:
+                                maxLength: 1024
+                                minLength: 1
+                                type: string
+                              maxItems: 1024
+                              type: array
+                              x-kubernetes-list-type: atomic
+                            types:
+                              description: "Query types: names (A, AAAA, TXT, ANY …) or numbers. Default: any type."
+                              items:
+                                maxLength: 16
+                                x-kubernetes-int-or-string: true
+                              maxItems: 16
+                              type: array
+                              x-kubernetes-list-type: atomic
+                          type: object
                         dscp:
                           description: "Differentiated services code points (RFC 2474): IANA names (EF, AF41, CS0 …), \"46\" or \"8-15\". Only IP packets match."
                           items:
@@ -628,6 +662,17 @@ spec:
                           maxItems: 16
                           type: array
                           x-kubernetes-list-type: atomic
+                        p0f:
+                          description: >-
+                            p0f version 3 signatures, such as
+                            "*:64:0:*:mss*20,10:mss,sok,ts,nop,ws:df,id+:0". Only TCP SYN packets match.
+                          items:
+                            maxLength: 1024
+                            minLength: 1
+                            type: string
+                          maxItems: 128
+                          type: array
+                          x-kubernetes-list-type: atomic
                         payload:
                           description: Byte patterns at fixed offsets. All of them must match.
                           items:
@@ -674,6 +719,14 @@ spec:
                           maxItems: 8
                           type: array
                           x-kubernetes-list-type: atomic
+                        pcap:
+                          description: >-
+                            A tcpdump expression on the Ethernet frame, such as "udp src port 123 and
+                            udp[8] & 7 = 7". Host names are not resolved.
+                          maxLength: 2048
+                          minLength: 1
+                          nullable: true
+                          type: string
                         protocols:
                           description: "The IP protocol after any IPv6 extension headers: IANA names (TCP, UDP, ICMP, IPv6-ICMP, GRE, ESP, SCTP …) or numbers from 0 to 255. IP in IP (RFC 2003) is IPv4; the name IPIP is number 94."
                           items:
@@ -977,8 +1030,8 @@ spec:
                     rule: self.action != 'Mark' || has(self.mark)
                   - message: "mark applies only to action Mark: write action: Mark, or remove mark"
                     rule: self.action == 'Mark' || !has(self.mark)
-                  - message: "laterFragments has no effect in a rule without ports, tcpFlags, icmp or a payload match from L4 or Payload: remove it"
-                    rule: "!has(self.laterFragments) || (has(self.match) && (has(self.match.tcpFlags) || has(self.match.tcpWindow) || (has(self.match.sourcePorts) && self.match.sourcePorts.size() > 0) || (has(self.match.destinationPorts) && self.match.destinationPorts.size() > 0) || (has(self.match.icmp) && self.match.icmp.size() > 0) || (has(self.match.payload) && self.match.payload.exists(p, p.from in ['L4', 'Payload']))))"
+                  - message: "laterFragments has no effect in a rule without ports, tcpFlags, icmp, dns, p0f or a payload match from L4 or Payload: remove it"
+                    rule: "!has(self.laterFragments) || (has(self.match) && (has(self.match.tcpFlags) || has(self.match.tcpWindow) || (has(self.match.sourcePorts) && self.match.sourcePorts.size() > 0) || (has(self.match.destinationPorts) && self.match.destinationPorts.size() > 0) || has(self.match.dns) || (has(self.match.p0f) && self.match.p0f.size() > 0) || (has(self.match.icmp) && self.match.icmp.size() > 0) || (has(self.match.payload) && self.match.payload.exists(p, p.from in ['L4', 'Payload']))))"
                 maxItems: 1000
                 type: array
                 x-kubernetes-list-type: atomic

@@ -691,8 +691,8 @@ spec:
                 type: integer
               oversizePackets:
                 description: >-
-                  Packets on all nodes that were dropped because they were too large after
-                  encapsulation. Raise the MTU on the path to the backends.
+                  Packets on all nodes that were too large for the tunnel. Their senders got an
+                  ICMP error with the tunnel's MTU, so a few per client are normal.
                 minimum: 0.0
                 nullable: true
                 type: integer

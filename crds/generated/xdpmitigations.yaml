@@ -367,6 +367,40 @@ spec:
                             rule: >-
                               (has(self.cidrs) && self.cidrs.size() > 0) || (has(self.sets) &&
                               self.sets.size() > 0) || (has(self.except) && self.except.size() > 0)
+                        dns:
+                          description: >-
+                            The name and type of a DNS question. Only UDP packets match. Later fragments
+                            have no question (see laterFragments).
+                          nullable: true
+                          properties:
+                            ignoreCase:
+                              description: "Whether upper-case and lower-case ASCII letters are the same. Default: true."
+                              nullable: true
+                              type: boolean
+                            malformed:
+                              description: >-
+                                Also match UDP payloads without a readable first question. Without names and
+                                types, match only those. Combine it with a port, because most other protocols look
+                                malformed.
+                              type: boolean
+                            names:
+                              description: "Name patterns, such as \"*.www.example.uk\". * is one label, *{4-12} one label of that length, and ? one character. A leading ** is one or more labels, and a trailing ** any suffix. Default: any name."
+                              items:
+                                maxLength: 1024
+                                minLength: 1
+                                type: string
+                              maxItems: 1024
+                              type: array
+                              x-kubernetes-list-type: atomic
+                            types:
+                              description: "Query types: names (A, AAAA, TXT, ANY …) or numbers. Default: any type."
+                              items:
+                                maxLength: 16
+                                x-kubernetes-int-or-string: true
+                              maxItems: 16
+                              type: array
+                              x-kubernetes-list-type: atomic
+                          type: object
                         dscp:
                           description: "Differentiated services code points (RFC 2474): IANA names (EF, AF41, CS0 …), \"46\" or \"8-15\". Only IP packets match."
                           items:
@@ -518,6 +552,17 @@ spec:
                           maxItems: 16
                           type: array
                           x-kubernetes-list-type: atomic
+                        p0f:
+                          description: >-
+                            p0f version 3 signatures, such as
+                            "*:64:0:*:mss*20,10:mss,sok,ts,nop,ws:df,id+:0". Only TCP SYN packets match.
+                          items:
+                            maxLength: 1024
+                            minLength: 1
+                            type: string
+                          maxItems: 128
+                          type: array
+                          x-kubernetes-list-type: atomic
                         payload:
                           description: Byte patterns at fixed offsets. All of them must match.
                           items:
@@ -564,6 +609,14 @@ spec:
                           maxItems: 8
                           type: array
                           x-kubernetes-list-type: atomic
+                        pcap:
+                          description: >-
+                            A tcpdump expression on the Ethernet frame, such as "udp src port 123 and
+                            udp[8] & 7 = 7". Host names are not resolved.
+                          maxLength: 2048
+                          minLength: 1
+                          nullable: true
+                          type: string
                         protocols:
                           description: "The IP protocol after any IPv6 extension headers: IANA names (TCP, UDP, ICMP, IPv6-ICMP, GRE, ESP, SCTP …) or numbers from 0 to 255. IP in IP (RFC 2003) is IPv4; the name IPIP is number 94."
                           items:

@@ -27,6 +27,7 @@ fn empty_fields(matches: &Value) -> Vec<String> {
                 &["cidrs", "sets"]
             }
             "vlans" => &["outer", "inner"],
+            "dns" => &["names", "types"],
             _ => &[],
         };
         if is_empty(value) {
@@ -57,6 +58,7 @@ mod tests {
             (json!({"vlans": {"outer": ["7"], "inner": []}}), &["vlans.inner"]),
             (json!({"sources": {"cidrs": [], "sets": ["bad"], "except": []}}), &[]),
             (json!({"sources": {"except": ["10.0.0.0/8"]}}), &[]),
+            (json!({"dns": {"names": [], "types": ["ANY"]}}), &["dns.names"]),
             (json!({}), &[]),
         ] {
             assert_eq!(empty_fields(&matches), expected, "{matches}");

@@ -38,6 +38,7 @@ mod network;
 mod node;
 mod node_summary;
 mod numbers;
+mod pattern;
 mod payload;
 mod ports;
 mod printable;
@@ -95,6 +96,10 @@ pub use node::{
 };
 pub use node_summary::{FailingNode, InterfaceSummary, MAX_FAILING_NODES, NodeSummary};
 pub use numbers::{NumberText, Numbers};
+pub use pattern::{
+    DnsMatch, DnsName, DnsType, MAX_DNS_NAMES, MAX_P0F_SIGNATURES, MAX_PATTERN_LENGTH, MAX_PCAP_LENGTH,
+    P0fSignature,
+};
 pub use payload::{HexBytes, MAX_PAYLOADS, PayloadLayer, PayloadMatch};
 pub use ports::PortRange;
 pub use printable::printable;

@@ -4,8 +4,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::protocol::lists_any_protocol;
 use crate::{
-    Cidr, DscpRange, EcnRange, EtherType, LengthRange, MAX_PAYLOADS, MAX_SET_NAMES, MacAddress, PayloadMatch,
-    PortRange, Protocol, SetName, TtlRange, VlanMatch,
+    Cidr, DnsMatch, DscpRange, EcnRange, EtherType, LengthRange, MAX_P0F_SIGNATURES, MAX_PAYLOADS,
+    MAX_PCAP_LENGTH, MAX_SET_NAMES, MacAddress, P0fSignature, PayloadMatch, PortRange, Protocol, SetName,
+    TtlRange, VlanMatch,
 };
 
 /// How many entries a list of a match may have.
@@ -175,6 +176,18 @@ pub struct Match {
     #[schemars(length(max = "MAX_PAYLOADS"))]
     #[x_kube(merge_strategy = ListMerge::Atomic)]
     pub payload: Vec<PayloadMatch>,
+    /// The name and type of a DNS question. Only UDP packets match. Later fragments have no question (see laterFragments).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub dns: Option<DnsMatch>,
+    /// p0f version 3 signatures, such as "*:64:0:*:mss*20,10:mss,sok,ts,nop,ws:df,id+:0". Only TCP SYN packets match.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = "MAX_P0F_SIGNATURES"))]
+    #[x_kube(merge_strategy = ListMerge::Atomic)]
+    pub p0f: Vec<P0fSignature>,
+    /// A tcpdump expression on the Ethernet frame, such as "udp src port 123 and udp[8] & 7 = 7". Host names are not resolved.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = "MAX_PCAP_LENGTH"))]
+    pub pcap: Option<String>,
 }
 
 impl Match {
@@ -190,6 +203,8 @@ impl Match {
             || self.tcp_flags.is_some()
             || self.tcp_window.is_some()
             || !self.icmp.is_empty()
+            || self.dns.is_some()
+            || !self.p0f.is_empty()
             || self.payload.iter().any(|pattern| pattern.from.is_l4())
     }
 }

@@ -24,9 +24,10 @@ use crate::{Mark, Match, Mode, RateLimit};
     "!has(self.laterFragments) || (has(self.match) && (has(self.match.tcpFlags) || has(self.match.tcpWindow) \
      || (has(self.match.sourcePorts) && self.match.sourcePorts.size() > 0) \
      || (has(self.match.destinationPorts) && self.match.destinationPorts.size() > 0) \
+     || has(self.match.dns) || (has(self.match.p0f) && self.match.p0f.size() > 0) \
      || (has(self.match.icmp) && self.match.icmp.size() > 0) \
      || (has(self.match.payload) && self.match.payload.exists(p, p.from in ['L4', 'Payload']))))",
-).message("laterFragments has no effect in a rule without ports, tcpFlags, icmp or a payload match from L4 or \
+).message("laterFragments has no effect in a rule without ports, tcpFlags, icmp, dns, p0f or a payload match from L4 or \
      Payload: remove it"))]
 pub struct FilterRule {
     /// The rule's name, unique in its filter. Its counters persist as long as the name does. Lower-case letters, digits and -.
@@ -46,7 +47,7 @@ pub struct FilterRule {
     /// mode. A filter in Audit mode audits all of its rules.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mode: Option<Mode>,
-    /// How a rule with ports, tcpFlags, icmp or an L4 or Payload pattern treats later fragments, which lack those fields.
+    /// How a rule with ports, tcpFlags, icmp, dns, p0f or an L4 or Payload pattern treats later fragments, which lack those fields.
     /// MatchL3: match on the other fields. NoMatch: do not match. Drop: drop the fragment if the other fields match. Default:
     /// MatchL3 for Pass, otherwise NoMatch, because dropping the first fragment prevents reassembly.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -1,12 +1,14 @@
 //! First match over the flattened entries of all filters: one row of bits per dimension, their AND, the lowest bit.
 
 mod bitmaps;
+mod checks;
 mod inline;
 pub mod limit;
 mod non_terminal;
 mod search;
 mod tree;
 
+use crate::frame::Context;
 use core::mem::MaybeUninit;
 
 use sluice_abi::{Counted, Entry, EntryAction, entry_flags, features};
@@ -30,7 +32,7 @@ const NOBODY: u64 = u16::MAX as u64;
 /// Returns verdict, deciding entry and first audited entry; see [`drops`], [`decided_by`], [`audited`].
 #[unsafe(no_mangle)]
 #[inline(never)]
-pub extern "C" fn classify(packet: *mut Packet) -> u64 {
+pub extern "C" fn classify(context: *mut Context, packet: *mut Packet) -> u64 {
     // SAFETY: the caller's packet, or null in the verifier's eyes.
     let Some(packet) = (unsafe { packet.as_mut() }) else { return nothing() };
     // Older kernels verify this function whether it is called or not.
@@ -43,7 +45,8 @@ pub extern "C" fn classify(packet: *mut Packet) -> u64 {
         return nothing();
     }
     if enabled(features::CONTINUING) {
-        return non_terminal::decide(packet, rows);
+        checks::begin(packet);
+        return non_terminal::decide(context, packet, rows);
     }
     match first(rows) {
         Some(index) => decide(packet, index),

@@ -88,11 +88,12 @@ pub struct Packet {
     pub staged: u32,
     /// 0, or for a packet that came out of a tunnel the outer header's signal or [`UNSIGNALLED`].
     pub decapsulated: u32,
-    /// Sets of the plan that the addresses are in, as bits; read where an entry asks for sets, else 0.
+    /// Whether a local socket is connected to the sender. It is 0 unless an entry asks.
+    pub established: u32,
+    /// The plan's sets that contain each address, as bits. They are 0 unless an entry asks. To save stack space, the classifier
+    /// then reuses both as [`UNMATCHED`](sluice_abi::packet_field::UNMATCHED).
     pub source_sets: u32,
     pub destination_sets: u32,
-    /// A connection of the node's own takes it; read where an entry asks for that, else 0.
-    pub established: u32,
     /// Read where a rate is limited, else 0.
     pub source_mac: u64,
     /// What rules made of the packet's mark, and which bits of it.

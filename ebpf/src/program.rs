@@ -117,11 +117,11 @@ pub fn evaluate(context: *mut Context, packet: &mut Packet) -> Outcome {
         let decision = if enabled(features::STRAIGHT) {
             classify_among_few(packet)
         } else if enabled(features::LARGE) {
-            classify_among_many(packet)
+            classify_among_many(context, packet)
         } else if classify::has_few_words() {
             classify_by_words(packet)
         } else {
-            classify(packet)
+            classify(context, packet)
         };
         outcome = outcome.by_filters(decision);
         if classify::drops(decision) {

@@ -1,4 +1,4 @@
-# expect: laterFragments has no effect in a rule without ports, tcpFlags, icmp or a payload match from L4 or Payload: remove it
+# expect: laterFragments has no effect in a rule without ports, tcpFlags, icmp, dns, p0f or a payload match from L4 or Payload: remove it
 apiVersion: sluice.dev/v1alpha1
 kind: XdpFilter
 metadata:

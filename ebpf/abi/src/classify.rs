@@ -126,4 +126,6 @@ pub mod entry_flags {
     pub const AUDIT_FILTER: u8 = 2;
     /// For a later fragment the action is Drop (`laterFragments: Drop` of a rule with layer-4 fields).
     pub const DROP_LATER: u8 = 4;
+    /// The entry matches only if its match programs also do. Otherwise evaluation continues with the next entry.
+    pub const CHECKED: u8 = 8;
 }

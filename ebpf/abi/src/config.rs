@@ -137,6 +137,8 @@ pub mod features {
     pub const VLAN_METADATA: u64 = 1 << 42;
     /// The flow sampler runs on this interface.
     pub const SAMPLING: u64 = 1 << 43;
+    /// Some entry has match programs. Such a plan also has [`CONTINUING`].
+    pub const CHECKS: u64 = 1 << 44;
 }
 
 /// A helper number that no kernel has. The loader replaces calls to it with the kfunc `bpf_xdp_metadata_rx_vlan_tag`, whose id

@@ -4,6 +4,7 @@
 #![no_std]
 
 mod balance;
+mod checks;
 mod classify;
 mod config;
 mod count;
@@ -27,6 +28,7 @@ pub use balance::{
     AddressEntry, AddressTable, BALANCER_WORDS, HopState, IMAGE_SLACK, ImageHeader, MAX_BALANCERS,
     MAX_PREVIOUS, MAX_SERVICES, NO_BACKEND, NextHop, Service, Target, role, target,
 };
+pub use checks::{MAX_CHECKED_RULES, packet_field};
 pub use classify::{
     ABSENT, Bound32, Bound64, Bound128, DEFAULT_ENTRY, ESTABLISHED_ENTRY, Entry, EntryAction, LATER,
     MALFORMED_ENTRY, MAX_BITS, MAX_ENTRIES, Row, WORDS, entry_flags, kind,

@@ -1,9 +1,11 @@
-//! Evaluation where a match may not decide: Next leaves the filter, the others and Audit go on.
+//! Evaluation where the first entry that the tables accept may not decide: its checks can fail, or its action can continue.
 
+use super::checks::checks_hold;
+use crate::frame::Context;
 use core::ffi::c_void;
 
 use aya_ebpf::helpers::generated::bpf_loop;
-use sluice_abi::{Counted, Entry, EntryAction, Mark, WORDS, entry_flags, features};
+use sluice_abi::{Counted, Entry, EntryAction, MAX_CHECKED_RULES, Mark, WORDS, entry_flags, features};
 
 use super::bitmaps::Rows;
 use super::limit;
@@ -16,8 +18,8 @@ use crate::maps::{ENTRIES, MARKS};
 use crate::packet::Packet;
 use crate::tree_scratch::Found;
 
-/// At most 64 filters are left early, 64 rules go on, each of the 16 words ends once, and one entry decides.
-const MOST_STEPS: u32 = 64 + 64 + WORDS as u32 + 1;
+/// At most 64 filters are left early, 64 rules continue, each checked rule fails, each of the 16 words ends, and one entry decides.
+const MOST_STEPS: u32 = 64 + 64 + MAX_CHECKED_RULES as u32 + WORDS as u32 + 1;
 
 const GO_ON: i64 = 0;
 const STOP: i64 = 1;
@@ -25,6 +27,7 @@ const STOP: i64 = 1;
 /// What has come of the packet so far. In few words: the stack is short.
 #[repr(C)]
 struct Fate {
+    context: *mut Context,
     packet: *mut Packet,
     /// The first audited entry that would have dropped.
     audited: u64,
@@ -49,8 +52,8 @@ struct Search<'p> {
 }
 
 #[inline(always)]
-pub fn decide(packet: *mut Packet, rows: &Rows) -> u64 {
-    let fate = Fate::open(packet);
+pub fn decide(context: *mut Context, packet: *mut Packet, rows: &Rows) -> u64 {
+    let fate = Fate::open(context, packet);
     let zero = fate.packet().zero();
     let mut walk = Walk { fate, rows, bits: rows.and(0, mask(0) & !zero), word: zero & (WORDS as u64 - 1) };
     // SAFETY: the callback's argument is the walk.
@@ -59,8 +62,8 @@ pub fn decide(packet: *mut Packet, rows: &Rows) -> u64 {
 }
 
 #[inline(always)]
-pub fn decide_among_many(packet: *mut Packet, found: &mut Found) -> u64 {
-    let fate = Fate::open(packet);
+pub fn decide_among_many(context: *mut Context, packet: *mut Packet, found: &mut Found) -> u64 {
+    let fate = Fate::open(context, packet);
     let from = fate.packet().zero();
     let mut search = Search { fate, found, from };
     // SAFETY: the callback's argument is the search.
@@ -114,8 +117,8 @@ enum Then {
 
 impl Fate {
     #[inline(always)]
-    fn open(packet: *mut Packet) -> Fate {
-        let mut fate = Fate { packet, audited: NOBODY, decided: decision(0, NOBODY as u32, 0) };
+    fn open(context: *mut Context, packet: *mut Packet) -> Fate {
+        let mut fate = Fate { context, packet, audited: NOBODY, decided: decision(0, NOBODY as u32, 0) };
         let zero = fate.packet().zero();
         fate.audited ^= zero;
         fate.decided ^= zero;
@@ -135,6 +138,10 @@ impl Fate {
 
     #[inline(always)]
     fn look_at(&mut self, index: u32, entry: &Entry) -> Then {
+        let is_checked = enabled(features::CHECKS) && entry.flags & entry_flags::CHECKED != 0;
+        if is_checked && checks_hold(self.context, self.packet, index) == 0 {
+            return Then::NextEntry;
+        }
         let action = effective(self.packet(), entry);
         let limits = matches!(action, EntryAction::RateLimit);
         let is_above = limits && limit::is_above(self.packet(), entry.setting);

@@ -7,12 +7,13 @@
 mod descend;
 mod records;
 
+use crate::frame::Context;
 use core::mem::MaybeUninit;
 
 use sluice_abi::{Counted, TREES, WORDS, features, kind, leaf};
 
 use super::bitmaps::{self, Rows};
-use super::{DROP, NOBODY, PASS, decide, decision, lowest, non_terminal, nothing};
+use super::{DROP, NOBODY, PASS, checks, decide, decision, lowest, non_terminal, nothing};
 use crate::constants::{enabled, mask, root, wide_words, words};
 use crate::count::count;
 use crate::maps::{BITS, FOUND, RANKS};
@@ -61,7 +62,7 @@ pub mod first {
 /// As [`super::classify`].
 #[unsafe(no_mangle)]
 #[inline(never)]
-pub extern "C" fn classify_among_many(packet: *mut Packet) -> u64 {
+pub extern "C" fn classify_among_many(context: *mut Context, packet: *mut Packet) -> u64 {
     // SAFETY: the caller's packet, or null in the verifier's eyes.
     let Some(packet) = (unsafe { packet.as_mut() }) else { return nothing() };
     if !enabled(features::LARGE) {
@@ -78,7 +79,8 @@ pub extern "C" fn classify_among_many(packet: *mut Packet) -> u64 {
         found.descend(packet);
     }
     if enabled(features::CONTINUING) {
-        return non_terminal::decide_among_many(packet, found);
+        checks::begin(packet);
+        return non_terminal::decide_among_many(context, packet, found);
     }
     let first = found.first(packet, 0);
     decide_first(packet, first)

@@ -17,6 +17,7 @@ pub(crate) mod failsafe;
 mod fast_path;
 mod instruction;
 mod maps;
+mod match_programs;
 mod metadata;
 mod mutation;
 mod pins;
@@ -137,8 +138,8 @@ pub fn load_patched(plan: &NodePlan, spec: &LoadSpec, patches: &[Patch]) -> Resu
     let btf = elf_cache::btf(spec.hook)?;
     let maps = maps::create(&object, &config, &tables, spec.pins.as_deref(), btf)?;
     let fast_path = FastPath::new(plan, spec, &config);
-    let program = elf_cache::load_program(spec, &mut object, &maps, btf, fast_path.as_ref())?;
-    let (fingerprint, has_fast_path) = (fingerprint(&config, fast_path.as_ref()), fast_path.is_some());
+    let program = elf_cache::load_program(plan, spec, &mut object, &maps, btf, fast_path.as_ref())?;
+    let (fingerprint, has_fast_path) = (fingerprint(plan, &config, fast_path.as_ref()), fast_path.is_some());
     let loaded = Loaded { program, maps, config, fingerprint, has_fast_path, hook: spec.hook };
     if spec.pins.is_none() && config.image_mask != 0 {
         loaded.put_balancers(plan, spec, &balancer_image::test_site(plan))?;
@@ -148,12 +149,14 @@ pub fn load_patched(plan: &NodePlan, spec: &LoadSpec, patches: &[Patch]) -> Resu
 
 /// Returns the [`Loaded::fingerprint`] that a load would have, without loading.
 pub(crate) fn fingerprint_of(plan: &NodePlan, spec: &LoadSpec, config: &Config) -> Hash {
-    fingerprint(config, FastPath::new(plan, spec, config).as_ref())
+    fingerprint(plan, config, FastPath::new(plan, spec, config).as_ref())
 }
 
-fn fingerprint(config: &Config, fast_path: Option<&FastPath>) -> Hash {
+fn fingerprint(plan: &NodePlan, config: &Config, fast_path: Option<&FastPath>) -> Hash {
+    let fast_path = fast_path.map(FastPath::unlinked_code).unwrap_or_default();
     Hash::of(
-        &[bytemuck::bytes_of(config), &fast_path.map(FastPath::unlinked_code).unwrap_or_default()].concat(),
+        &[bytemuck::bytes_of(config), &fast_path, &sluice_plan::encode(&plan.filters.tables.programs)]
+            .concat(),
     )
 }
 

@@ -103,6 +103,8 @@ impl MapSnapshot {
             limits: self.bytes("LIMITS", &old.limits),
             marks: self.bytes("MARKS", &old.marks),
             patterns: self.bytes("PATTERNS", &old.patterns),
+            // They are instructions, which the program's tag covers.
+            programs: old.programs.clone(),
         }
     }
 

@@ -8,13 +8,13 @@ use crate::load::ProgramFacts;
 pub struct ProgramLimits {
     /// Instructions that the verifier walks. Linux gives up at 1,000,000.
     pub verified_instructions: u32,
-    /// Machine code, several times what the largest program takes on x86-64.
+    /// Machine code, about twice what the largest program with match programs takes on x86-64.
     pub jited_bytes: u32,
 }
 
 impl Default for ProgramLimits {
     fn default() -> Self {
-        ProgramLimits { verified_instructions: 500_000, jited_bytes: 128 << 10 }
+        ProgramLimits { verified_instructions: 500_000, jited_bytes: 768 << 10 }
     }
 }
 

@@ -104,6 +104,7 @@ impl Tables {
             direct: elements("direct", &tables.direct)?,
             bounds: tables.bounds.clone(),
             patterns: elements("patterns", &tables.patterns)?,
+            programs: tables.programs.clone(),
             sets: Sets(sets.values().cloned().collect()),
         })
     }

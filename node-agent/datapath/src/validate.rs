@@ -2,6 +2,7 @@
 //!
 //! The agent never loads a table that it has not validated.
 
+mod programs;
 mod trees;
 
 use std::collections::BTreeMap;
@@ -65,6 +66,7 @@ pub fn check(plan: &NodePlan) -> Result<()> {
     let is_large = plan.filters.tables.features & features::LARGE != 0;
     let bits = if is_large { trees::check(&plan.filters, entries)? } else { entries };
     check_rows(plan, bits)?;
+    programs::check(&plan.filters.tables)?;
     check_balancers(plan)
 }
 

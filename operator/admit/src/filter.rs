@@ -60,6 +60,7 @@ pub fn admit_filter(found: &XdpFilter) -> Result<Filter, Vec<ValidationError>> {
     );
     validator.at_most(rules.len(), MAX_RULES, "spec.rules");
     check_unique(rules, &mut validator);
+    let rules = if crate::pattern::check_count(rules, &mut validator) { &rules[..] } else { &[] };
     let mut filter = Filter {
         object,
         nodes: selection::nodes(node_selector.as_ref(), "spec.nodeSelector", &mut validator),
@@ -117,7 +118,7 @@ fn rule(found: &FilterRule, index: usize, validator: &mut Validator) -> Rule {
         found;
     validator.label(name, &format!("{path}.name"));
     if later_fragments.is_some() && !matches.has_l4_fields() {
-        let message = "laterFragments has no effect in a rule without ports, tcpFlags, icmp or a payload match from \
+        let message = "laterFragments has no effect in a rule without ports, tcpFlags, icmp, dns, p0f or a payload match from \
              L4 or Payload: remove it";
         validator.reject(format!("{path}.laterFragments"), message);
     }

@@ -1,5 +1,6 @@
 //! A rule's match.
 
+use crate::pattern::patterns;
 use std::ops::RangeInclusive;
 
 use sluice_crds::{
@@ -40,6 +41,9 @@ pub(crate) fn admit(found: &ApiMatch, path: &str, validator: &mut Validator) -> 
         ip_options,
         extension_headers,
         payload,
+        dns,
+        p0f,
+        pcap,
     } = found;
     validator.at_most(ip_options.len(), MAX_ENTRIES, &format!("{path}.ipOptions"));
     validator.at_most(extension_headers.len(), MAX_ENTRIES, &format!("{path}.extensionHeaders"));
@@ -71,6 +75,7 @@ pub(crate) fn admit(found: &ApiMatch, path: &str, validator: &mut Validator) -> 
         ip_options: ip_options.iter().map(ip_option).collect(),
         extension_headers: extension_headers.iter().map(extension_header).collect(),
         payload: payloads(payload, &format!("{path}.payload"), validator),
+        patterns: patterns(dns.as_ref(), p0f, pcap.as_deref(), path, validator),
     };
     header_words::add(&mut admitted, *tcp_window, *ip_id, path, validator);
     unsatisfiable::refuse(&admitted, path, validator);

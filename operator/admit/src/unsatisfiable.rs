@@ -13,6 +13,7 @@ const _: () = assert!(sluice_crds::NO_VLAN == NO_VLAN);
 
 pub(crate) fn refuse(wanted: &Match, path: &str, validator: &mut Validator) {
     protocols(wanted, path, validator);
+    patterns(wanted, path, validator);
     vlans(wanted, path, validator);
     families(wanted, path, validator);
 }
@@ -40,6 +41,26 @@ fn protocols(wanted: &Match, path: &str, validator: &mut Validator) {
     }
     if icmp && (ports || flags) {
         validator.reject(path, "icmp combined with ports or tcpFlags never matches: write two rules");
+    }
+}
+
+fn patterns(wanted: &Match, path: &str, validator: &mut Validator) {
+    const SYN: u8 = 0x02;
+    const FIN_RST_ACK: u8 = 0x15;
+    let allows = |protocol| {
+        wanted.icmp.is_empty() && (wanted.protocols.is_empty() || wanted.protocols.contains(&protocol))
+    };
+    let has_p0f = !wanted.patterns.p0f.is_empty();
+    if wanted.patterns.dns.is_some() && (!allows(17) || wanted.tcp_flags.is_some() || has_p0f) {
+        validator.reject(
+            path,
+            "dns matches only UDP, which the other fields exclude: write two rules, or add UDP to protocols",
+        );
+    }
+    let allows_syn =
+        wanted.tcp_flags.is_none_or(|flags| flags.unset & SYN == 0 && flags.set & FIN_RST_ACK == 0);
+    if has_p0f && !(allows(6) && allows_syn) {
+        validator.reject(path, "p0f matches only TCP SYN packets, which the other fields exclude: remove protocols, icmp and tcpFlags");
     }
 }
 
@@ -105,6 +126,7 @@ fn fields(wanted: &Match) -> Vec<Families> {
         || ports.iter().any(|ranges| !ranges.is_empty())
         || !wanted.protocols.is_empty()
         || wanted.tcp_flags.is_some()
+        || wanted.patterns.is_layer4()
         || wanted.payload.iter().any(|pattern| pattern.from.is_layer4())
     {
         fields.push(IP);

@@ -2,7 +2,7 @@
 
 use bytemuck::Pod;
 use sluice_abi::{Dimension, Entry, EntryAction, Pattern, Straight, dimension, entry_flags, features, tests};
-use sluice_plan::{FilterTables, LargeTables};
+use sluice_plan::{FilterTables, LargeTables, MatchPrograms};
 
 use crate::bitmaps::{EntrySet, Rows};
 
@@ -106,6 +106,7 @@ impl Tables {
             limits: Vec::new(),
             marks: Vec::new(),
             patterns: self.patterns,
+            programs: MatchPrograms::default(),
         }
     }
 }
@@ -120,6 +121,9 @@ fn entry_features(entries: &[Entry]) -> u64 {
     }
     if entries.iter().any(continues) {
         bits |= features::CONTINUING;
+    }
+    if entries.iter().any(|entry| entry.flags & entry_flags::CHECKED != 0) {
+        bits |= features::CHECKS | features::CONTINUING;
     }
     for (action, bit) in [(EntryAction::RateLimit, features::LIMITS), (EntryAction::Mark, features::MARKS)] {
         if entries.iter().any(|entry| entry.action == action as u8) {

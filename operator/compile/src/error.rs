@@ -68,6 +68,19 @@ pub enum CompileError {
     )]
     TooManyPatterns { object: Box<ObjectRef>, total: usize, limit: usize },
     #[error(
+        "{kind}/{name}: brings the node to {total} {what}, and the limit is {limit}: {fix}, or select fewer nodes",
+        kind = object.kind, name = object.name
+    )]
+    TooManyPrograms {
+        object: Box<ObjectRef>,
+        what: &'static str,
+        total: usize,
+        limit: usize,
+        fix: &'static str,
+    },
+    #[error("{kind}/{name}: a pcap expression cannot be compiled: {problem}", kind = object.kind, name = object.name)]
+    Untranslatable { object: Box<ObjectRef>, problem: String },
+    #[error(
         "{kind}/{namespace}/{name}: brings the node to {total} load balancers, and the limit is {limit}: merge \
          load balancers or select fewer nodes",
         kind = object.kind, namespace = object.namespace, name = object.name
@@ -100,6 +113,8 @@ impl CompileError {
             | CompileError::TooManyContinuingRules { object, .. }
             | CompileError::TooManyMacRanges { object, .. }
             | CompileError::TooManyPatterns { object, .. }
+            | CompileError::TooManyPrograms { object, .. }
+            | CompileError::Untranslatable { object, .. }
             | CompileError::TooManySets { object, .. }
             | CompileError::TooManyBalancers { object, .. }
             | CompileError::TooManyCounters { object, .. }

@@ -1,5 +1,6 @@
 //! The filters' half of a plan.
 
+use crate::programs::programs;
 use sluice_abi::MAX_BITS;
 use sluice_plan::{FilterTables, Filters, LargeTables};
 use sluice_policy::Filter;
@@ -17,12 +18,13 @@ pub fn filters(filters: &[&Filter]) -> Result<(Filters, usize), CompileError> {
     let split: Vec<Split> = ordered(filters).into_iter().map(Split::new).collect();
     let mut flat = flatten(&split)?;
     let Settings { limits, marks } = settings(&mut flat);
+    let programs = programs(&flat)?;
     let tables = match straight(&flat) {
         Some(straight) => Tables::straight(&flat.entries, &straight),
         None if flat.entries.len() <= MAX_BITS => rows(&flat),
         None => tree::tables(&flat)?,
     };
-    let tables = FilterTables { limits: bytes(&limits), marks: bytes(&marks), ..tables };
+    let tables = FilterTables { limits: bytes(&limits), marks: bytes(&marks), programs, ..tables };
     Ok((Filters { parts: flat.parts, tables }, flat.entries.len()))
 }
 

@@ -159,7 +159,13 @@ fn malformed_action(filter: &Filter) -> Option<EntryAction> {
 fn rule_flags(rule: &Rule) -> u8 {
     let drop_later = rule.later_fragments == LaterFragments::Drop && rule.matches.has_layer4_fields();
     let audit = rule.mode == Mode::Audit;
-    (if audit { entry_flags::AUDIT_RULE } else { 0 }) | (if drop_later { entry_flags::DROP_LATER } else { 0 })
+    let is_checked = !rule.matches.patterns.is_empty();
+    let flags = [
+        (audit, entry_flags::AUDIT_RULE),
+        (drop_later, entry_flags::DROP_LATER),
+        (is_checked, entry_flags::CHECKED),
+    ];
+    flags.into_iter().filter(|(is_set, _)| *is_set).map(|(_, flag)| flag).sum()
 }
 
 fn entry_action(action: Action) -> EntryAction {

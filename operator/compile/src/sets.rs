@@ -4,6 +4,7 @@
 //! with prefixes and sets is therefore two entries next to each other, which no packet matches both of: the prefixes, and
 //! the sets without them. Then what an entry asks of sets is a dimension like any other, beside that of its prefixes.
 
+use crate::programs::with_implied_fields;
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 
@@ -15,7 +16,7 @@ use crate::encode::Tables;
 use crate::extended::users;
 use crate::flatten::Flat;
 
-/// A filter's rules, those with prefixes and sets on one side cut up.
+/// A filter's rules as the tables need them: split if one side has prefixes and sets, and with the fields that patterns imply.
 pub struct Split<'a> {
     pub filter: &'a Filter,
     /// With the position of the rule in the filter.
@@ -25,7 +26,8 @@ pub struct Split<'a> {
 impl<'a> Split<'a> {
     pub fn new(filter: &'a Filter) -> Split<'a> {
         let rules = filter.rules.iter().enumerate();
-        let rules = rules.flat_map(|(at, rule)| parts(rule).into_iter().map(move |part| (at, part)));
+        let rules = rules
+            .flat_map(|(at, rule)| parts(rule).into_iter().map(move |part| (at, with_implied_fields(part))));
         Split { filter, rules: rules.collect() }
     }
 }

@@ -1,18 +1,24 @@
 //! Whether a rule's match fits a packet, field by field. All must; a field that is not given always does.
 
+mod dns;
 mod link;
+mod p0f;
 mod parts;
 mod payload;
+mod pcap;
 
 use std::net::IpAddr;
 use std::ops::RangeInclusive;
 
 use sluice_policy::{
-    FragmentKind, IcmpFamily, IcmpMatch, LaterFragments, Match, PortRange, PrefixSet, Rule, TcpFlags,
+    FragmentKind, IcmpFamily, IcmpMatch, LaterFragments, Match, Patterns, PortRange, PrefixSet, Rule,
+    TcpFlags,
 };
 
 use crate::context::Sets;
-use crate::packet::{Fragment, Packet, Transport, transport};
+use crate::packet::{Fragment, Packet, Transport, protocol, transport};
+
+pub use dns::DnsQuestion;
 
 /// A field of a rule's match, named as the API names it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,6 +43,9 @@ pub enum Field {
     TcpFlags,
     Icmp,
     Payload,
+    Dns,
+    P0f,
+    Pcap,
 }
 
 /// A field that a rule restricts, held against a packet.
@@ -56,7 +65,7 @@ pub(crate) fn fields<'a>(
 }
 
 impl Field {
-    pub const ALL: [Field; 20] = [
+    pub const ALL: [Field; 23] = [
         Field::Sources,
         Field::Destinations,
         Field::SourceMacs,
@@ -77,12 +86,20 @@ impl Field {
         Field::TcpFlags,
         Field::Icmp,
         Field::Payload,
+        Field::Dns,
+        Field::P0f,
+        Field::Pcap,
     ];
 
     /// Whether the rule reads by it a header that a later fragment does not carry.
     pub fn is_layer4(self, rule: &Rule) -> bool {
         match self {
-            Field::SourcePorts | Field::DestinationPorts | Field::TcpFlags | Field::Icmp => true,
+            Field::SourcePorts
+            | Field::DestinationPorts
+            | Field::TcpFlags
+            | Field::Icmp
+            | Field::Dns
+            | Field::P0f => true,
             Field::Payload => rule.matches.payload.iter().any(|wanted| wanted.from.is_layer4()),
             _ => false,
         }
@@ -111,6 +128,7 @@ impl Field {
             ip_options,
             extension_headers,
             payload,
+            patterns: Patterns { dns, p0f, pcap },
         } = &rule.matches;
         let later = self.is_layer4(rule) && packet.is_later_fragment();
         // What a later fragment lacks may match in its first, if the rule says so.
@@ -161,7 +179,24 @@ impl Field {
             Field::Payload => {
                 given(payload).map(|wanted| wanted.iter().all(|one| payload::holds(one, packet, goes_on)))
             }
+            Field::Dns if later => dns.as_ref().map(|_| goes_on && packet.protocol == Some(protocol::UDP)),
+            Field::Dns => dns.as_ref().map(|wanted| dns::matches(wanted, packet)),
+            Field::P0f if later => given(p0f).map(|_| goes_on && packet.protocol == Some(protocol::TCP)),
+            Field::P0f => given(p0f).map(|wanted| p0f::matches(wanted, packet)),
+            Field::Pcap => pcap.as_ref().map(|wanted| pcap::matches(wanted, packet)),
         }
+    }
+}
+
+impl Packet<'_> {
+    /// Returns the offset behind the last byte that can affect these patterns.
+    pub fn pattern_ends(&self, Patterns { dns, p0f, pcap }: &Patterns) -> usize {
+        let ends = [
+            dns.as_ref().map(|_| dns::reads_up_to(self)),
+            self.layers.payload.filter(|_| !p0f.is_empty() && self.protocol == Some(protocol::TCP)),
+            pcap.as_ref().map(|wanted| pcap::reads_up_to(wanted, self.frame)),
+        ];
+        ends.into_iter().flatten().max().unwrap_or(0)
     }
 }
 

@@ -1,5 +1,6 @@
 //! A packet filter: ordered rules, the first match decides.
 
+use crate::pattern::Patterns;
 use std::ops::RangeInclusive;
 
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
@@ -170,6 +171,9 @@ pub struct Match {
     pub extension_headers: Vec<ExtensionHeader>,
     /// Not "any of": all of them must be there.
     pub payload: Vec<PayloadMatch>,
+    /// Omitted if empty, which keeps the stored form and the hash of other rules as release 0.2.0 has them.
+    #[serde(skip_serializing_if = "Patterns::is_empty")]
+    pub patterns: Patterns,
 }
 
 /// A VLAN id that no tag has, for a packet without one.
@@ -297,6 +301,7 @@ impl Match {
             || !self.destination_ports.is_empty()
             || self.tcp_flags.is_some()
             || !self.icmp.is_empty()
+            || self.patterns.is_layer4()
             || self.payload.iter().any(|pattern| pattern.from.is_layer4())
     }
 }

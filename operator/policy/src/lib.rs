@@ -8,6 +8,7 @@ pub mod balancer;
 pub mod cluster;
 pub mod filter;
 pub mod mac;
+pub mod pattern;
 pub mod payload;
 pub mod protection;
 pub mod rollout;
@@ -21,6 +22,7 @@ pub use filter::{
     Malformed, Mark, Match, Mode, NO_VLAN, PortRange, PrefixSet, Rate, RateLimit, Rule, TcpFlags,
 };
 pub use mac::MacMatch;
+pub use pattern::Patterns;
 pub use payload::{Layer, PayloadMatch};
 pub use protection::{Protection, ProtectionMode, Threshold};
 pub use rollout::{Gates, Rollout, Share, Step};

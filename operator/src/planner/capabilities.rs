@@ -97,27 +97,47 @@ pub fn missing_capability(
     let confirm = || class.filters.iter().find_map(|filter| confirms(filter, node.schema));
     let contents = || without_contents(class, plan, sets);
     let balancer = || unreadable_balancer(&plan.balancers, node.format());
-    tcx().or_else(confirm).or_else(rules).or_else(prefixes).or_else(contents).or_else(balancer)
+    let patterns = || class.filters.iter().find_map(|filter| unreadable_patterns(filter, node.format()));
+    tcx()
+        .or_else(confirm)
+        .or_else(patterns)
+        .or_else(rules)
+        .or_else(prefixes)
+        .or_else(contents)
+        .or_else(balancer)
 }
 
 pub fn reads_balancing(format: Format) -> bool {
-    format.schema >= Schema::V4 && format.sections.contains(Section::Balancing)
+    lack_of(Section::Balancing, format).is_none()
+}
+
+/// Returns the reason and the missing piece if a node that reads `format` cannot read the section.
+fn lack_of(section: Section, format: Format) -> Option<(&'static str, String)> {
+    if format.schema < Schema::V4 {
+        let lack = format!("plan encoding {}, and this node's agent reads {}", Schema::V4, format.schema);
+        return Some((reason::UNKNOWN_SCHEMA, lack));
+    }
+    let lack = || format!("the plan section {section}, which this node's agent cannot read");
+    (!format.sections.contains(section)).then(|| (reason::UNKNOWN_SECTION, lack()))
+}
+
+/// Without its patterns, a rule would match too much.
+fn unreadable_patterns(filter: &Filter, format: Format) -> Option<MissingCapability> {
+    let rule = filter.rules.iter().find(|rule| !rule.matches.patterns.is_empty())?;
+    let (reason, lack) = lack_of(Section::Patterns, format)?;
+    let ObjectRef { kind, name, uid, .. } = &filter.object;
+    let message = format!(
+        "{kind}/{name}: rule {} uses dns, p0f or pcap, which needs {lack}: upgrade the agent, or select other nodes",
+        rule.name
+    );
+    Some(MissingCapability { uid: uid.clone(), reason, message })
 }
 
 /// Returns the first balancer that would mishandle packets on a node that reads `format`.
 pub fn unreadable_balancer(balancers: &Balancers, format: Format) -> Option<MissingCapability> {
-    if reads_balancing(format) {
-        return None;
-    }
+    let (reason, lack) = lack_of(Section::Balancing, format)?;
     let part = balancers.parts.iter().find(|part| part.settings.is_required())?;
     let PolicyRef { kind, namespace, name, uid, .. } = &part.policy;
-    let (reason, lack) = if format.schema < Schema::V4 {
-        let lack = format!("plan encoding {}, and this node's agent reads {}", Schema::V4, format.schema);
-        (reason::UNKNOWN_SCHEMA, lack)
-    } else {
-        let lack = format!("the plan section {}, which this node's agent cannot read", Section::Balancing);
-        (reason::UNKNOWN_SECTION, lack)
-    };
     let feature = required_feature(&part.settings);
     let message = format!(
         "{kind}/{namespace}/{name}: {feature} needs {lack}: upgrade the agent, or select other nodes"

@@ -89,3 +89,23 @@ fn deleting_an_unreadable_filter_takes_it_off_the_nodes() {
     operator.save(&[filter("other", "Xdp", 1)]);
     assert_eq!(operator.has("a"), names(&["other 1"]));
 }
+
+#[test]
+fn a_filter_with_patterns_is_withheld_from_agents_that_cannot_run_them() {
+    let no_sections = Capabilities { sections: Sections::NONE, ..ALL };
+    let release_0_2 = Capabilities { schema: Schema::V3, ..no_sections };
+    let mut operator = Operator::with(&[("new", ALL), ("no-sections", no_sections), ("old", release_0_2)]);
+    let mut names_filter = filter("names", "Xdp", 1);
+    names_filter["spec"]["rules"][0]["match"]["dns"] = json!({"names": ["*.www.example.uk"]});
+    operator.save(&[filter("edge", "Xdp", 1), names_filter]);
+    assert_eq!(operator.has("new"), names(&["edge 1", "names 1"]));
+    assert_eq!(operator.plan_of("new").unwrap().filters.tables.programs.entries.len(), 1);
+    for (node, expected) in [("no-sections", "UnknownSection"), ("old", "UnknownSchema")] {
+        assert_eq!(operator.has(node), names(&["edge 1"]));
+        let (reason, message) = operator.withheld(node, "names").unwrap();
+        assert!(
+            reason == expected && message.contains("rule r1 uses dns, p0f or pcap"),
+            "{reason}: {message}"
+        );
+    }
+}

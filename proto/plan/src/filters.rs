@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::Hash;
+use crate::{Hash, MatchPrograms};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Filters {
@@ -101,6 +101,9 @@ pub struct FilterTables {
     pub marks: Vec<u8>,
     /// `[Pattern]`: bit `i` of the groups of payload dimensions says whether pattern `i` holds.
     pub patterns: Vec<u8>,
+    /// Travels in [`Section::Patterns`](crate::Section::Patterns).
+    #[serde(skip)]
+    pub programs: MatchPrograms,
 }
 
 /// What is there beside the rows where a node has more entries than a row has bits; otherwise all of it is empty.

@@ -20,6 +20,8 @@ pub enum Section {
     Sampling,
     /// Each [`BalancerPart::settings`](crate::BalancerPart::settings) that is not the default, with the part's position.
     Balancing,
+    /// [`FilterTables::programs`](crate::FilterTables::programs). The planner withholds the filters that need it instead of omitting it.
+    Patterns,
 }
 
 impl Section {
@@ -29,6 +31,7 @@ impl Section {
             Section::FailsafeExceptions => ("failsafe-exceptions", 1),
             Section::Sampling => ("sampling", 1),
             Section::Balancing => ("balancing", 1),
+            Section::Patterns => ("patterns", 1),
         }
     }
 
@@ -40,13 +43,14 @@ impl Section {
             }
             Section::Sampling => "the fleet's sampling and sflow settings do not apply",
             Section::Balancing => "a backend change resets the connections whose ring slots move",
+            Section::Patterns => "rules cannot use dns, p0f or pcap",
         }
     }
 
     /// Whether its omission concerns the policies of this kind.
     pub fn affects(self, part: Part) -> bool {
         match self {
-            Section::FailsafeExceptions => part == Part::Filter,
+            Section::FailsafeExceptions | Section::Patterns => part == Part::Filter,
             Section::Sampling => part == Part::Protection,
             Section::Balancing => part == Part::Balancer,
         }
@@ -66,6 +70,10 @@ impl Section {
                     all.filter(|(_, settings)| **settings != BalancerSettings::default()).collect();
                 (!used.is_empty()).then(|| encode(&used))
             }
+            Section::Patterns => {
+                let programs = &plan.filters.tables.programs;
+                (!programs.entries.is_empty()).then(|| encode(programs))
+            }
         }
     }
 
@@ -73,6 +81,7 @@ impl Section {
         match self {
             Section::FailsafeExceptions => plan.failsafe.disabled = Exception::from_bits(decode(bytes)?),
             Section::Sampling => plan.sampling = decode(bytes)?,
+            Section::Patterns => plan.filters.tables.programs = decode(bytes)?,
             Section::Balancing => {
                 for (position, settings) in decode::<Vec<(u32, BalancerSettings)>>(bytes)? {
                     let part = plan.balancers.parts.get_mut(position as usize);

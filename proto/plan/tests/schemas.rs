@@ -179,6 +179,7 @@ fn plan() -> NodePlan {
         records_v6: vec![7],
     };
     let tables = FilterTables {
+        programs: Default::default(),
         features: 1 << 40 | 5,
         words: 3,
         dimensions: vec![8, 0],
@@ -231,4 +232,28 @@ fn plan() -> NodePlan {
     };
     let sets = vec!["bad".into(), "worse".into()];
     NodePlan { schema: Schema::V2, filters, balancers, failsafe, sets, ..NodePlan::default() }
+}
+
+#[test]
+fn the_patterns_section_has_fixed_bytes() {
+    use sluice_match_program::{Instruction, Operation, Program, Relation, Var};
+    use sluice_plan::{Check, EntryChecks, MatchProgram, MatchPrograms, ProgramKind};
+
+    let instructions = vec![
+        Instruction::Load { to: Var(4), bytes: 2, base: Some(Var(1)), offset: 9 },
+        Instruction::Compute { operation: Operation::ShiftRight, is_32: true, to: Var(4), operand: 3.into() },
+        Instruction::JumpIf { left: Var(4), relation: Relation::Overlaps, right: Var(2).into(), target: 4 },
+        Instruction::Jump { target: 4 },
+        Instruction::Return(1.into()),
+    ];
+    let mut with = NodePlan { schema: Schema::V4, ..plan() };
+    with.filters.tables.programs = MatchPrograms {
+        programs: vec![MatchProgram { kind: ProgramKind::Pcap, code: Program { instructions } }],
+        entries: vec![EntryChecks { entry: 7, checks: vec![Check { program: 0, bits: 8 }] }],
+    };
+    let code = [0, 4, 2, 1, 1, 9, 1, 10, 1, 4, 1, 3, 2, 4, 6, 0, 2, 4, 3, 4, 4, 1, 1];
+    let contents = [&[1, 2, 5][..], &code, &[1, 7, 1, 0, 8]].concat();
+    let section = [&[1, 8][..], b"patterns", &[1, contents.len() as u8], &contents].concat();
+    assert_eq!(with.encode(), [plan().encode_as(Schema::V3), section].concat());
+    assert_eq!(NodePlan::decode(Schema::V4, &with.encode()).unwrap(), with);
 }

@@ -50,7 +50,7 @@ impl std::ops::Not for Condition {
     }
 }
 
-/// Builds code that will stand directly in front of an existing program.
+/// Builds code for an existing program.
 #[derive(Default)]
 pub struct Assembler {
     code: Vec<Instruction>,
@@ -59,6 +59,8 @@ pub struct Assembler {
     jumps: Vec<(usize, Label)>,
     /// Each call with the position of its function in the existing program.
     calls: Vec<(usize, usize)>,
+    /// Each call of a function in this code.
+    own_calls: Vec<(usize, Label)>,
 }
 
 impl Assembler {
@@ -149,7 +151,7 @@ impl Assembler {
     /// Looks up the key at this stack offset in the map in register 1. Leaves the value's address in register 0.
     pub fn look_up(&mut self, key: i16, missing: Label) {
         self.address(2, FRAME, key.into());
-        self.push(class::JMP | op::CALL, 0, 0, 0, MAP_LOOKUP_ELEM);
+        self.call_helper(MAP_LOOKUP_ELEM);
         self.jump_if_zero(0, true, missing);
     }
 
@@ -170,13 +172,53 @@ impl Assembler {
 
     pub fn exit(&mut self, result: Operand) {
         self.compute32(op::MOV, 0, result);
+        self.exit_with_word();
+    }
+
+    /// Compares all 64 bits of a register with another, or with a constant that is sign-extended.
+    pub fn jump_on(&mut self, operation: u8, register: u8, operand: Operand, target: Label) {
+        self.jumps.push((self.code.len(), target));
+        self.with_operand(class::JMP | operation, register, operand);
+    }
+
+    /// Returns an operand for a 64-bit operation. A large constant goes through the register `spare`.
+    pub fn constant(&mut self, value: u64, spare: u8) -> Operand {
+        match i32::try_from(value) {
+            Ok(small) => Operand::Constant(small.cast_unsigned()),
+            Err(_) => {
+                self.load_constant(spare, value);
+                Operand::Register(spare)
+            }
+        }
+    }
+
+    pub fn call_helper(&mut self, helper: i32) {
+        self.push(class::JMP | op::CALL, 0, 0, 0, helper);
+    }
+
+    /// Calls the function of this code that begins at the label.
+    pub fn call(&mut self, function: Label) {
+        self.own_calls.push((self.code.len(), function));
+        self.push(class::JMP | op::CALL, 0, LOCAL, 0, 0);
+    }
+
+    /// Returns all 64 bits of register 0.
+    pub fn exit_with_word(&mut self) {
         self.push(class::JMP | op::EXIT, 0, 0, 0, 0);
+    }
+
+    /// Returns the position of the next instruction.
+    pub fn position(&self) -> usize {
+        self.code.len()
     }
 
     /// Resolves jumps and calls. Returns `None` if a label is unbound or too far away.
     pub fn finish(mut self) -> Option<Vec<Instruction>> {
         for (at, label) in self.jumps {
             self.code[at].off = i16::try_from(self.labels[label.0]?.checked_signed_diff(at + 1)?).ok()?;
+        }
+        for (at, label) in self.own_calls {
+            self.code[at].imm = i32::try_from(self.labels[label.0]?.checked_signed_diff(at + 1)?).ok()?;
         }
         for (at, position) in self.calls {
             self.code[at].imm = i32::try_from(self.code.len() + position - at - 1).ok()?;

@@ -10,12 +10,12 @@ use std::sync::{LazyLock, OnceLock};
 use aya::maps::MapData;
 use aya_obj::Object;
 use sluice_abi::{Config, table};
-use sluice_plan::Hook;
+use sluice_plan::{Hook, NodePlan};
 
 use super::fast_path::FastPath;
 use super::prog_load::ProgramKind;
 use super::specialise::{Constants, specialise};
-use super::{LoadError, LoadSpec, maps, metadata, prog_load, vlan_metadata};
+use super::{LoadError, LoadSpec, maps, match_programs, metadata, prog_load, vlan_metadata};
 use crate::object::RODATA;
 use crate::object::{BALANCE_PROGRAM, EXCEPTIONS_MAP, MARK_PROGRAM, TRACE_PROGRAMS, program};
 
@@ -82,8 +82,9 @@ pub fn btf(hook: Hook) -> Result<BorrowedFd<'static>, LoadError> {
     Ok(btf.get_or_init(|| fd).as_fd())
 }
 
-/// Links the program to its maps, specialises it, adds the fast path and loads it.
+/// Links the program to its maps, specialises it, adds the generated code and loads it.
 pub fn load_program(
+    plan: &NodePlan,
     spec: &LoadSpec,
     object: &mut Object,
     maps: &BTreeMap<String, MapData>,
@@ -111,10 +112,11 @@ pub fn load_program(
         if spec.bound_to.is_some() {
             vlan_metadata::link(&mut function.instructions);
         }
+        let programs = match_programs::link(function, object.btf.as_ref(), &plan.filters.tables, spec)?;
         if let Some(fast_path) = fast_path {
             balancer.iter_mut().for_each(|balancer| specialise(balancer, &constants));
             let balancer = balancer.as_ref().map_or(&[][..], |balancer| &balancer.instructions);
-            fast_path.prepend(function, maps, object.btf.as_ref(), balancer)?;
+            fast_path.prepend(function, maps, object.btf.as_ref(), balancer, programs)?;
         }
     }
     let kind = match spec.hook {

@@ -15,6 +15,7 @@ mod rule;
 mod select;
 mod sets;
 
+use super::match_programs::Positions;
 use std::collections::BTreeMap;
 use std::os::fd::{AsFd, AsRawFd};
 
@@ -56,6 +57,7 @@ impl FastPath {
             sets: 0,
             set_lookups: [Some(0); 2],
             balancer: Vec::new(),
+            programs: None,
         };
         let code = emit::code(&self.shapes, &self.config, &symbols).unwrap_or_default();
         code.into_iter().flat_map(Instruction::to_bytes).collect()
@@ -68,6 +70,7 @@ impl FastPath {
         maps: &BTreeMap<String, MapData>,
         btf: Option<&Btf>,
         balancer: &[bpf_insn],
+        programs: Positions,
     ) -> Result<(), LoadError> {
         let map = |name: &str| {
             let map = maps.get(name).ok_or_else(|| LoadError::Object(format!("no map {name}")))?;
@@ -86,6 +89,7 @@ impl FastPath {
             sets: map("SETS")?,
             set_lookups: [function("is_in_v4"), function("is_in_v6")],
             balancer: balancer.iter().map(Instruction::from).collect(),
+            programs: Some(programs),
         };
         let code = emit::code(&self.shapes, &self.config, &symbols)
             .ok_or_else(|| LoadError::Object("the fast path cannot be linked to the program".into()))?;

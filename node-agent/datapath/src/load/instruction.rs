@@ -26,11 +26,13 @@ pub mod op {
     pub const ADD: u8 = 0x00;
     pub const SUB: u8 = 0x10;
     pub const MUL: u8 = 0x20;
+    pub const DIV: u8 = 0x30;
     pub const OR: u8 = 0x40;
     pub const AND: u8 = 0x50;
     pub const LSH: u8 = 0x60;
     pub const RSH: u8 = 0x70;
     pub const NEG: u8 = 0x80;
+    pub const MOD: u8 = 0x90;
     pub const XOR: u8 = 0xa0;
     pub const MOV: u8 = 0xb0;
     pub const ARSH: u8 = 0xc0;

@@ -32,5 +32,21 @@ pub fn specialise(program: &mut Function, constants: &Constants) {
     functions.num_info = functions.func_info.len() as u32;
 }
 
+/// Makes `code` the program's instructions, without the parts and functions that nothing reaches.
+pub fn remove_unreachable(program: &mut Function, code: Code) {
+    let length = code.0.len();
+    let compacted = dead_code::compact(code, vec![true; length]);
+    let functions = &mut program.func_info;
+    for function in &mut functions.func_info {
+        function.insn_off = compacted.places[function.insn_off as usize];
+    }
+    // A removed function now begins where the next one does.
+    functions.func_info.reverse();
+    functions.func_info.dedup_by_key(|function| function.insn_off);
+    functions.func_info.reverse();
+    functions.num_info = functions.func_info.len() as u32;
+    program.instructions = compacted.instructions.into_iter().map(Into::into).collect();
+}
+
 #[cfg(test)]
 mod tests;

@@ -1,5 +1,6 @@
 //! Reference classifier that evaluates the tables naively, looking up every rule bitmap and checking every bit.
 
+use sluice_plan::MatchPrograms;
 use std::net::IpAddr;
 
 use bytemuck::Pod;
@@ -21,6 +22,7 @@ pub struct Tables {
     pub direct: Vec<u32>,
     pub bounds: Vec<Vec<u8>>,
     pub patterns: Vec<Pattern>,
+    pub programs: MatchPrograms,
     pub sets: Sets,
     /// Where there are more entries than bits.
     pub trees: Option<Trees>,
@@ -85,6 +87,10 @@ impl Tables {
         let mut audited = None;
         let mut at = 0;
         while let Some(found) = self.first(packet, matched, at) {
+            if !payload::checks_hold(&self.programs, found, packet) {
+                at = found + 1;
+                continue;
+            }
             let entry = &self.entries[found];
             let drops = entry.action == EntryAction::Drop as u8;
             let rule_audited = entry.flags & entry_flags::AUDIT_RULE != 0;

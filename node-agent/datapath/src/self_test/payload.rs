@@ -1,6 +1,8 @@
-//! Evaluates a plan's payload patterns against a test packet.
+//! Evaluates a plan's payload patterns and match programs against a test packet.
 
 use sluice_abi::{PATTERNS_OF_GROUP, Pattern, PatternLayer, Row, dimension};
+use sluice_match_program::Layers;
+use sluice_plan::MatchPrograms;
 
 use super::classify::Tables;
 use super::probe::Packet;
@@ -17,6 +19,15 @@ pub fn rows<'t>(tables: &'t Tables, packet: &'t Packet) -> impl Iterator<Item = 
             .zip(patterns)
             .fold(0, |bits, (bit, one)| bits | u32::from(holds(one, packet, &frame)) << bit);
         tables.direct_row(dimension::payload_group(group) + bits)
+    })
+}
+
+pub fn checks_hold(programs: &MatchPrograms, entry: usize, packet: &Packet) -> bool {
+    programs.checks_of(entry).iter().all(|check| {
+        let frame = packet.frame();
+        let layers =
+            Layers { network: ETHERNET, transport: ETHERNET + packet.network_header(), end: frame.len() };
+        programs.programs[usize::from(check.program)].code.run(&frame, layers) & check.bits == check.bits
     })
 }
 

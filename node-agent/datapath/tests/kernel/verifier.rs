@@ -15,6 +15,8 @@ use super::tables::Tables;
 
 /// Verified instructions that no plan may exceed: the time of a load is theirs.
 const MOST_VERIFIED: u32 = 40_000;
+/// Bytes of a program without match programs.
+const MOST_MACHINE_CODE: u32 = 64 << 10;
 /// Beside trees each of the records of a leaf is one more turn.
 const MOST_VERIFIED_WITH_TREES: u32 = 120_000;
 
@@ -78,7 +80,7 @@ fn verified(plan: &NodePlan) -> u32 {
     let facts = loaded.facts().expect("facts");
     // Far from what an agent refuses, so that other kernels and machines may take more.
     let bounds = ProgramLimits::default();
-    assert!(facts.jited_size <= bounds.jited_bytes / 2, "{} bytes", facts.jited_size);
+    assert!(facts.jited_size <= MOST_MACHINE_CODE, "{} bytes", facts.jited_size);
     let verified = facts.verified_instructions;
     assert!(verified <= bounds.verified_instructions / 4, "{verified} instructions");
     facts.verified_instructions

@@ -1,7 +1,7 @@
 //! Narrow entries as boxes of intervals: one for each combination of the items in their lists.
 
 use sluice_abi::{family, word};
-use sluice_policy::{Action, LaterFragments, Mode, PortRange, PrefixSet, Rule};
+use sluice_policy::{LaterFragments, PortRange, PrefixSet, Rule};
 
 use super::space::{ANY_PORT, ANY_PROTOCOL, MAPPED, Region, Words, everything};
 use super::split::{Split, is_narrow};
@@ -108,9 +108,9 @@ fn takes_later(rule: &Rule) -> bool {
     has_ports && rule.later_fragments != LaterFragments::NoMatch
 }
 
-/// After such a rule no other of the filter is looked at.
+/// Whether no later rule of the filter sees a packet that the tables accept for this one.
 fn ends(rule: &Rule) -> bool {
-    rule.mode == Mode::Enforce && matches!(rule.action, Action::Pass | Action::Drop | Action::Next)
+    !rule.continues() && rule.matches.patterns.is_empty()
 }
 
 fn addresses(set: Option<&PrefixSet>) -> [Vec<Halves>; family::COUNT] {

@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 
 use sluice_abi::{Bit, Entry, MAX_BITS, NO_ENTRY, NO_FILTER};
-use sluice_policy::{LaterFragments, Match, Mode, PrefixSet, Rule};
+use sluice_policy::{LaterFragments, Match, Mode, Patterns, PrefixSet, Rule};
 
 use super::regions::{Lists, MAX_REGIONS};
 use crate::error::CompileError;
@@ -107,6 +107,7 @@ fn column(rule: &Rule) -> Rule {
         protocols: Vec::new(),
         source_ports: Vec::new(),
         destination_ports: Vec::new(),
+        patterns: Patterns::default(),
         ..matches.clone()
     };
     let later_fragments = match rule.later_fragments {

@@ -2,6 +2,7 @@
 
 use sluice_abi::{Entry, Limit};
 use sluice_compile::{ClassInput, CompileError, MAX_CONTINUING_RULES, MAX_FILTERS, MAX_MAC_RANGES, compile};
+use sluice_policy::pattern::DnsMatch;
 use sluice_policy::{
     Action, Filter, IcmpFamily, IcmpMatch, Layer, LimitKey, MacMatch, Match, Mode, PayloadMatch, PortRange,
     PrefixSet, Rate, RateLimit,
@@ -190,4 +191,31 @@ fn a_rule_with_prefixes_and_sets_has_one_rate() {
     let limits = plan.filters.tables.limits.len() / size_of::<Limit>();
     let found: Vec<(u16, u16)> = entries.iter().map(|entry| (entry.rule, entry.setting)).collect();
     assert_eq!((limits, found), (2, vec![(0, 0), (0, 0), (1, 1), (1, 1)]));
+}
+
+#[test]
+fn the_filter_that_exceeds_a_pattern_limit_is_named() {
+    let with_names = |name: &str, priority, rules, names: &dyn Fn(usize) -> Vec<String>| {
+        let mut filter = filter(name, priority, rules, Mode::Enforce);
+        for (number, rule) in filter.rules.iter_mut().enumerate() {
+            let names =
+                names(number).iter().map(|name| sluice_pattern::dns::parse_name(name).unwrap()).collect();
+            rule.matches = Match::default();
+            rule.matches.patterns.dns =
+                Some(DnsMatch { names, types: Vec::new(), ignore_case: true, malformed: false });
+        }
+        filter
+    };
+    let same = |_| vec!["same.example".to_owned()];
+    let distinct = |number| vec![format!("{number}.example")];
+    let costly = |_| (0..1_000).map(|number| format!("a?c{number}.example")).collect();
+    for (over, expected) in [
+        (with_names("over", 1, 128, &same), "129 rules with dns, p0f or pcap, and the limit is 128"),
+        (with_names("over", 1, 64, &distinct), "65 distinct dns matches, and the limit is 64"),
+        (with_names("over", 1, 1, &costly), "pattern instructions, and the limit is 32000"),
+    ] {
+        let error =
+            refusal(&[with_names("first", 2, 1, &same), over, with_names("last", 0, 1, &same)]).to_string();
+        assert!(error.contains("/over: ") && error.contains(expected), "{error}");
+    }
 }

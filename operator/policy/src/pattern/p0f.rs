@@ -67,7 +67,8 @@ impl P0fLayout {
     /// p0f reads this many options, including `eol`. A SYN with more has the quirk `bad`.
     pub const MAX_OPTIONS: usize = 24;
     /// The option kinds that have a name. The others are written `?n`.
-    pub const NAMES: [(u8, &str); 6] = [(1, "nop"), (2, "mss"), (3, "ws"), (4, "sok"), (5, "sack"), (8, "ts")];
+    pub const NAMES: [(u8, &str); 6] =
+        [(1, "nop"), (2, "mss"), (3, "ws"), (4, "sok"), (5, "sack"), (8, "ts")];
 }
 
 /// In the order in which p0f prints them. Its `ack-` is missing because no SYN can have it.

@@ -2,6 +2,8 @@
 
 mod ending;
 
+use crate::load::match_programs::{Positions, test_result};
+use sluice_plan::Check;
 use std::collections::BTreeMap;
 use std::mem::offset_of;
 use std::os::fd::RawFd;
@@ -13,7 +15,7 @@ use super::rule::{Action, NETWORK, Rule, Shape, Test};
 use super::sets;
 use crate::load::assembler::Operand::{Constant, Register};
 use crate::load::assembler::{Assembler, Condition, Label, Relation::*};
-use crate::load::instruction::{Instruction, op};
+use crate::load::instruction::{FRAME as STACK, Instruction, op};
 use crate::test_run::XdpAction;
 
 /// Holds the end of the frame, and its length once the headers are checked.
@@ -24,6 +26,8 @@ const INGRESS: i16 = 12;
 /// Test runs arrive on this interface, and need the compiled program's trace.
 const LOOPBACK: u32 = 1;
 const ACK: u32 = 0x10;
+/// The stack word that caches the result of the `dns` or `p0f` program until a rule decides.
+const UNMATCHED: i16 = -16;
 
 /// The maps and functions that the code shares with the compiled program.
 pub struct Symbols {
@@ -36,6 +40,8 @@ pub struct Symbols {
     pub set_lookups: [Option<usize>; 2],
     /// The relocated instructions of `ebpf/src/balance/fast.rs`.
     pub balancer: Vec<Instruction>,
+    /// `None` for code that will not be loaded.
+    pub programs: Option<Positions>,
 }
 
 /// Returns `None` if a rule needs a function that the program lacks.
@@ -51,7 +57,12 @@ pub fn code(shapes: &[(Shape, Vec<Rule>)], config: &Config, symbols: &Symbols) -
         if shape.is_tcp {
             emitter.defer_control_replies(*shape);
         }
-        rules.iter().try_for_each(|rule| emitter.rule(*shape, rule))?;
+        let tests = rules.iter().flat_map(|rule| &rule.tests);
+        let caches = tests.filter(|test| matches!(test, Test::Program { is_layer4: true, .. })).count() > 1;
+        if caches {
+            emitter.code.store(8, STACK, UNMATCHED, Constant(0));
+        }
+        rules.iter().try_for_each(|rule| emitter.rule(*shape, rule, caches))?;
         emitter.code.bind(other_shape);
     }
     emitter.code.bind(defer);
@@ -143,7 +154,25 @@ impl Emitter<'_> {
         code.jump_if(Condition(1, NotEqual, Constant(0)), self.defer);
     }
 
-    fn rule(&mut self, shape: Shape, rule: &Rule) -> Option<()> {
+    fn run_program(&mut self, shape: Shape, check: Check, caches: bool, fail: Label) -> Option<()> {
+        let function = match &self.symbols.programs {
+            Some(positions) => *positions.get(&check.program)?,
+            None => 0,
+        };
+        test_result(&mut self.code, check.bits, caches.then_some((STACK, UNMATCHED)), fail, |code| {
+            let (length, counted_from) = shape.length();
+            code.compute(op::MOV, 1, Register(CONTEXT));
+            code.compute(op::MOV, 2, Constant(NETWORK as u32));
+            code.compute(op::MOV, 3, Constant(shape.transport() as u32));
+            code.load_big_endian(length.bytes, 4, FRAME, length.offset);
+            code.compute(op::ADD, 4, Constant(counted_from as u32));
+            code.compute(op::MOV, 5, Register(LENGTH));
+            code.call_function(function);
+        });
+        Some(())
+    }
+
+    fn rule(&mut self, shape: Shape, rule: &Rule, caches: bool) -> Option<()> {
         if let (Action::Defer, [Test::Ranges(field, ranges)]) = (rule.action, rule.tests.as_slice()) {
             // The usual packet then takes no jump.
             compare::jump_if_any(&mut self.code, *field, ranges, self.defer);
@@ -154,6 +183,9 @@ impl Emitter<'_> {
             match test {
                 Test::Ranges(field, ranges) => compare::ranges(&mut self.code, *field, ranges, next),
                 Test::Bytes(pattern) => compare::pattern(&mut self.code, shape, pattern, next),
+                Test::Program { check, is_layer4 } => {
+                    self.run_program(shape, *check, caches && *is_layer4, next)?
+                }
                 Test::Sets(field, places) => {
                     let function = self.symbols.set_lookups[usize::from(shape.is_v6)]?;
                     let lookup = sets::Lookup {

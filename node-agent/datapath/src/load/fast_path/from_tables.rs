@@ -81,6 +81,13 @@ impl Reader<'_> {
             && !(self.direct(d::DIRECT_ESTABLISHED) && self.direct(d::DIRECT_ESTABLISHED + 1));
         if needs_socket || untested.into_iter().any(|dimension| self.restricts(dimension)) {
             self.add(None);
+            // The compiled program runs the match programs, if the other fields match.
+            return Some(());
+        }
+        let programs = &self.tables.programs;
+        for &check in programs.checks_of(self.entry) {
+            let program = programs.programs.get(usize::from(check.program));
+            self.add(program.map(|program| Test::Program { check, is_layer4: program.kind.is_layer4() }));
         }
         Some(())
     }

@@ -1,5 +1,6 @@
 //! Rules as the fast path evaluates them: tests on the bytes of one shape of packet.
 
+use sluice_plan::Check;
 use std::ops::RangeInclusive;
 
 use sluice_abi::{Entry, EntryAction, Pattern, PatternLayer, entry_flags, kind};
@@ -99,6 +100,11 @@ pub enum Test {
     Bytes(Pattern),
     /// The address is in one of the sets at these places of the node. There is at least one.
     Sets(Field, Vec<u32>),
+    /// A check of a match program holds.
+    Program {
+        check: Check,
+        is_layer4: bool,
+    },
 }
 
 impl Test {
@@ -118,7 +124,7 @@ impl Test {
     pub fn cost(&self) -> usize {
         match self {
             Test::Ranges(_, ranges) => ranges.len(),
-            Test::Bytes(_) => 2,
+            Test::Bytes(_) | Test::Program { .. } => 2,
             Test::Sets(_, places) => 4 * places.len(),
         }
     }

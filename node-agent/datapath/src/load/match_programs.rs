@@ -1,0 +1,104 @@
+//! Adds a plan's match programs to the compiled program, in place of the placeholders in `ebpf/src/classify/checks.rs`.
+//!
+//! Each program becomes two functions, which the verifier checks on their own: one for frames in a single buffer, and one for
+//! split frames. A third function runs the checks of an entry.
+
+mod checks;
+mod translate;
+
+use std::collections::BTreeMap;
+
+use aya_obj::Function;
+use aya_obj::btf::{Btf, BtfKind};
+use aya_obj::generated::bpf_func_info;
+use sluice_abi::{Bit, Entry, features};
+use sluice_plan::{EntryChecks, FilterTables};
+
+use super::assembler::Assembler;
+use super::constants::element;
+use super::instruction::Code;
+use super::specialise::remove_unreachable;
+use super::{LoadError, LoadSpec};
+use checks::{Dispatcher, Functions};
+use translate::Access;
+
+pub use checks::test_result;
+
+/// The position of each program's function for frames in a single buffer.
+pub type Positions = BTreeMap<u16, usize>;
+
+/// Takes a specialised program. Only the programs that the interface's filters use are added.
+pub fn link(
+    program: &mut Function,
+    btf: Option<&Btf>,
+    tables: &FilterTables,
+    spec: &LoadSpec,
+) -> Result<Positions, LoadError> {
+    let type_of = |name| btf.and_then(|btf| btf.id_by_type_name_kind(name, BtfKind::Func).ok());
+    let (Some(checks_type), Some(program_type)) = (type_of("checks_hold"), type_of("match_program")) else {
+        return Err(LoadError::Object("it has no placeholders for match programs".into()));
+    };
+    let Some(placeholder) = starts(program, checks_type).next() else { return Ok(Positions::new()) };
+
+    let entries: Vec<&EntryChecks> = tables
+        .programs
+        .entries
+        .iter()
+        .filter(|checked| applies(tables, spec, checked.entry.into()))
+        .collect();
+    let (mut code, start) = (Assembler::default(), program.instructions.len());
+    let used = entries.iter().flat_map(|checked| &checked.checks);
+    let functions: BTreeMap<u16, Functions> = used
+        .map(|check| (check.program, Functions { direct: code.label(), by_helper: code.label() }))
+        .collect();
+    let mut declare = |code: &Assembler, type_id| {
+        program
+            .func_info
+            .func_info
+            .push(bpf_func_info { insn_off: (start + code.position()) as u32, type_id });
+    };
+    declare(&code, checks_type);
+    Dispatcher { programs: &tables.programs, functions: &functions, hook: spec.hook }
+        .emit(&mut code, &entries);
+    for (number, Functions { direct, by_helper }) in &functions {
+        for (label, access) in [(*direct, Access::Direct), (*by_helper, Access::Helper)] {
+            declare(&code, program_type);
+            code.bind(label);
+            translate::function(
+                &mut code,
+                &tables.programs.programs[usize::from(*number)].code,
+                spec.hook,
+                access,
+            );
+        }
+    }
+    let generated = code
+        .finish()
+        .ok_or_else(|| LoadError::Plan { table: "programs", problem: "a jump is too long".into() })?;
+
+    let mut all = Code(program.instructions.iter().map(Into::into).chain(generated).collect());
+    for place in 0..start {
+        if all.0[place].is_call() && all.target(place) == Some(placeholder) {
+            all.retarget(place, (start - place - 1) as i64);
+        }
+    }
+    remove_unreachable(program, all);
+    Ok(functions.into_keys().zip(starts(program, program_type).step_by(2)).collect())
+}
+
+/// Returns the positions of the functions of one type.
+fn starts(program: &Function, type_id: u32) -> impl Iterator<Item = usize> {
+    let functions = program.func_info.func_info.iter().filter(move |function| function.type_id == type_id);
+    functions.map(|function| function.insn_off as usize)
+}
+
+/// Whether the entry's filter selects the interface.
+fn applies(tables: &FilterTables, spec: &LoadSpec, entry: usize) -> bool {
+    let is_selected = |bit: usize| spec.mask.get(bit / 64).is_some_and(|word| word >> (bit % 64) & 1 == 1);
+    if tables.features & features::LARGE == 0 {
+        return is_selected(entry);
+    }
+    let filter = element::<Entry>(&tables.entries, entry).map(|entry| entry.filter);
+    let bits = (0..).map_while(|bit| element::<Bit>(&tables.large.bits, bit));
+    bits.enumerate().any(|(position, bit)| Some(bit.filter) == filter && is_selected(position))
+}

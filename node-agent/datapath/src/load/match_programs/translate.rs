@@ -1,0 +1,215 @@
+//! Translates a match program to an eBPF function.
+//!
+//! The function takes the context and the program's four inputs. `Program::size` is an upper bound on its length.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use sluice_match_program::{Instruction, MAX_LOAD_END, Operand as Value, Operation, Program, Relation, Var};
+use sluice_plan::Hook;
+
+use crate::load::assembler::Operand::{self, Constant, Register};
+use crate::load::assembler::{Assembler, Label};
+use crate::load::instruction::{FRAME as STACK, SLOT, op};
+
+const XDP_LOAD_BYTES: i32 = 189;
+const SKB_LOAD_BYTES: i32 = 26;
+/// With direct access, these registers hold the frame's start and end.
+const DATA: u8 = 4;
+const DATA_END: u8 = 5;
+/// With helper access, this register holds the context, and this stack word receives the bytes.
+const CONTEXT: u8 = 9;
+const BUFFER: i16 = -8;
+
+/// How a function reads the frame.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Access {
+    /// By pointer, which reaches only the first buffer.
+    Direct,
+    /// By a helper call for each load.
+    Helper,
+}
+
+/// Returns the offset of `data` in the hook's context. `data_end` follows it.
+pub fn data_offset(hook: Hook) -> i16 {
+    if hook == Hook::Xdp { 0 } else { 76 }
+}
+
+#[derive(Clone, Copy)]
+enum Place {
+    Register(u8),
+    Stack(i16),
+}
+
+/// The program must be valid.
+pub fn function(code: &mut Assembler, program: &Program, hook: Hook, access: Access) {
+    let labels: Vec<Label> = program.instructions.iter().map(|_| code.label()).collect();
+    let out_of_bounds = code.label();
+    let mut translator = Translator { code, places: places(program, access), hook, access, out_of_bounds };
+    translator.enter();
+    for (instruction, label) in program.instructions.iter().zip(&labels) {
+        translator.code.bind(*label);
+        translator.translate(*instruction, &labels);
+    }
+    code.bind(out_of_bounds);
+    code.exit(Constant(0));
+}
+
+/// Gives registers to the lowest variables. Registers 1 and 2 stay free for intermediate values.
+fn places(program: &Program, access: Access) -> BTreeMap<Var, Place> {
+    let (registers, mut stack): (&[u8], i16) = match access {
+        Access::Direct => (&[6, 7, 8, 9, 3, 0], 0),
+        Access::Helper => (&[6, 7, 8], BUFFER),
+    };
+    let used: BTreeSet<Var> =
+        program.instructions.iter().flat_map(|instruction| instruction.variables()).collect();
+    let place = |(rank, variable)| match registers.get(rank) {
+        Some(register) => (variable, Place::Register(*register)),
+        None => {
+            stack -= SLOT as i16;
+            (variable, Place::Stack(stack))
+        }
+    };
+    used.into_iter().enumerate().map(place).collect()
+}
+
+struct Translator<'a> {
+    code: &'a mut Assembler,
+    places: BTreeMap<Var, Place>,
+    hook: Hook,
+    access: Access,
+    out_of_bounds: Label,
+}
+
+impl Translator<'_> {
+    /// The inputs have the lowest numbers, so they leave their argument registers before anything overwrites those.
+    fn enter(&mut self) {
+        for variable in Vec::from_iter(self.places.keys().copied()) {
+            let is_input = usize::from(variable.0) < Var::INPUTS;
+            self.assign(variable, if is_input { Register(2 + variable.0) } else { Constant(0) });
+        }
+        if self.access == Access::Direct {
+            self.code.load(4, DATA, 1, data_offset(self.hook));
+            self.code.load(4, DATA_END, 1, data_offset(self.hook) + 4);
+        } else {
+            self.code.compute(op::MOV, CONTEXT, Register(1));
+        }
+    }
+
+    fn translate(&mut self, instruction: Instruction, labels: &[Label]) {
+        match instruction {
+            Instruction::Load { to, bytes, base, offset } => self.load(to, bytes, base, offset),
+            Instruction::Compute { operation, is_32, to, operand } => {
+                let operand = match operand {
+                    Value::Constant(constant) if is_32 => Constant(constant as u32),
+                    other => self.operand(other),
+                };
+                let register =
+                    if operation == Operation::Move { self.register(to) } else { self.fetch(to, 1) };
+                let emit = if is_32 { Assembler::compute32 } else { Assembler::compute };
+                emit(self.code, opcode(operation), register, operand);
+                self.assign(to, Register(register));
+            }
+            Instruction::JumpIf { left, relation, right, target } => {
+                let (left, right) = (self.fetch(left, 1), self.operand(right));
+                self.code.jump_on(comparison(relation), left, right, labels[target as usize]);
+            }
+            Instruction::Jump { target } => self.code.jump(labels[target as usize]),
+            Instruction::Return(result) => {
+                let result = self.operand(result);
+                self.code.compute(op::MOV, 0, result);
+                self.code.exit_with_word();
+            }
+        }
+    }
+
+    fn load(&mut self, to: Var, bytes: u8, base: Option<Var>, offset: u32) {
+        let last_start = MAX_LOAD_END as u32 - u32::from(bytes);
+        // The base is added to the offset, so that the verifier does not link the two and learn the base's range from the check.
+        self.code.compute32(op::MOV, 2, Constant(offset));
+        if let Some(base) = base {
+            let base = self.fetch(base, 1);
+            self.code.compute(op::ADD, 2, Register(base));
+        }
+        if base.is_some() || offset > last_start {
+            self.code.jump_on(op::JGT, 2, Constant(last_start), self.out_of_bounds);
+        }
+        let (address, at) = if self.access == Access::Direct {
+            self.code.compute(op::ADD, 2, Register(DATA));
+            self.code.address(1, 2, bytes.into());
+            self.code.jump_on(op::JGT, 1, Register(DATA_END), self.out_of_bounds);
+            (2, 0)
+        } else {
+            self.code.compute(op::MOV, 1, Register(CONTEXT));
+            self.code.address(3, STACK, BUFFER.into());
+            self.code.compute(op::MOV, 4, Constant(bytes.into()));
+            self.code.call_helper(if self.hook == Hook::Xdp { XDP_LOAD_BYTES } else { SKB_LOAD_BYTES });
+            self.code.jump_if_zero(0, false, self.out_of_bounds);
+            (STACK, BUFFER)
+        };
+        let register = self.register(to);
+        self.code.load_big_endian(bytes.into(), register, address, at);
+        self.assign(to, Register(register));
+    }
+
+    /// Returns the register in which to compute a variable.
+    fn register(&self, variable: Var) -> u8 {
+        match self.places[&variable] {
+            Place::Register(register) => register,
+            Place::Stack(_) => 1,
+        }
+    }
+
+    /// Returns a register with the variable's value, which is `spare` for a variable on the stack.
+    fn fetch(&mut self, variable: Var, spare: u8) -> u8 {
+        match self.places[&variable] {
+            Place::Register(register) => register,
+            Place::Stack(offset) => {
+                self.code.load(8, spare, STACK, offset);
+                spare
+            }
+        }
+    }
+
+    fn operand(&mut self, value: Value) -> Operand {
+        match value {
+            Value::Var(variable) => Register(self.fetch(variable, 2)),
+            Value::Constant(constant) => self.code.constant(constant, 2),
+        }
+    }
+
+    fn assign(&mut self, variable: Var, value: Operand) {
+        match (self.places[&variable], value) {
+            (Place::Register(own), Register(other)) if own == other => {}
+            (Place::Register(own), _) => self.code.compute(op::MOV, own, value),
+            (Place::Stack(offset), _) => self.code.store(8, STACK, offset, value),
+        }
+    }
+}
+
+fn opcode(operation: Operation) -> u8 {
+    match operation {
+        Operation::Move => op::MOV,
+        Operation::Add => op::ADD,
+        Operation::Subtract => op::SUB,
+        Operation::Multiply => op::MUL,
+        Operation::Divide => op::DIV,
+        Operation::Remainder => op::MOD,
+        Operation::And => op::AND,
+        Operation::Or => op::OR,
+        Operation::Xor => op::XOR,
+        Operation::ShiftLeft => op::LSH,
+        Operation::ShiftRight => op::RSH,
+    }
+}
+
+fn comparison(relation: Relation) -> u8 {
+    match relation {
+        Relation::Equal => op::JEQ,
+        Relation::NotEqual => op::JNE,
+        Relation::Below => op::JLT,
+        Relation::AtMost => op::JLE,
+        Relation::Above => op::JGT,
+        Relation::AtLeast => op::JGE,
+        Relation::Overlaps => op::JSET,
+    }
+}

@@ -1,0 +1,127 @@
+//! Compiles the `dns`, `p0f` and `pcap` matches of a node's entries to match programs.
+
+use std::borrow::Cow;
+
+use sluice_abi::MAX_CHECKED_RULES;
+use sluice_match_program::MAX_SIZE;
+use sluice_pattern::{MAX_MATCHES, classic, dns, p0f};
+use sluice_plan::{Check, EntryChecks, MatchProgram, MatchPrograms, ProgramKind};
+use sluice_policy::pattern::{DnsMatch, P0fSignature, PcapFilter};
+use sluice_policy::{Patterns, PortRange, Rule, TcpFlags};
+
+use crate::error::CompileError;
+use crate::flatten::Flat;
+
+const TCP: u8 = 6;
+const UDP: u8 = 17;
+const SYN_ALONE: TcpFlags = TcpFlags { set: 0x02, unset: 0x15 };
+
+/// Adds the fields that a rule's patterns imply. The tables then keep other packets from the programs, and apply `laterFragments`.
+pub fn with_implied_fields(mut rule: Cow<'_, Rule>) -> Cow<'_, Rule> {
+    if rule.matches.patterns.dns.is_some() {
+        let wanted = &mut rule.to_mut().matches;
+        wanted.protocols = vec![UDP];
+        if wanted.source_ports.is_empty() && wanted.destination_ports.is_empty() {
+            wanted.destination_ports.push(PortRange { first: 0, last: u16::MAX });
+        }
+    } else if !rule.matches.patterns.p0f.is_empty() {
+        let wanted = &mut rule.to_mut().matches;
+        let TcpFlags { set, unset } = wanted.tcp_flags.unwrap_or_default();
+        wanted.protocols = vec![TCP];
+        wanted.tcp_flags = Some(TcpFlags { set: set | SYN_ALONE.set, unset: unset | SYN_ALONE.unset });
+    }
+    rule
+}
+
+/// # Errors
+/// Names the first filter with which the node exceeds a limit.
+pub fn programs(flat: &Flat) -> Result<MatchPrograms, CompileError> {
+    let all = flat.rules().map(|(entry, rule)| (entry, &rule.matches.patterns));
+    let checked: Vec<(usize, &Patterns)> = all.filter(|(_, patterns)| !patterns.is_empty()).collect();
+    compile(flat, &checked).map_err(|of_all| {
+        let ends =
+            flat.parts.iter().map(|part| checked.partition_point(|(entry, _)| *entry < part.end.into()));
+        let mut ends: Vec<usize> = ends.collect();
+        ends.dedup();
+        ends.into_iter().find_map(|end| compile(flat, &checked[..end]).err()).unwrap_or(of_all)
+    })
+}
+
+/// An error names the filter of the last entry.
+fn compile(flat: &Flat, checked: &[(usize, &Patterns)]) -> Result<MatchPrograms, CompileError> {
+    let Some(&(last, _)) = checked.last() else { return Ok(MatchPrograms::default()) };
+    let within = |what, total, limit, fix| match total > limit {
+        true => Err(CompileError::TooManyPrograms { object: flat.object(last), what, total, limit, fix }),
+        false => Ok(()),
+    };
+    // A packet meets only one of the entries of a rule.
+    let rule_of = |entry: usize| (flat.entries[entry].filter, flat.entries[entry].rule);
+    let rules = checked.chunk_by(|(one, _), (next, _)| rule_of(*one) == rule_of(*next)).count();
+    within("rules with dns, p0f or pcap", rules, MAX_CHECKED_RULES, "merge rules that have the same action")?;
+    let mut distinct = Distinct::default();
+    let entries = checked
+        .iter()
+        .map(|(entry, patterns)| EntryChecks { entry: *entry as u16, checks: distinct.add(patterns) });
+    let entries = entries.collect();
+    within("distinct dns matches", distinct.dns.len(), MAX_MATCHES, "list several names in one rule")?;
+    within("distinct p0f matches", distinct.p0f.len(), MAX_MATCHES, "list several signatures in one rule")?;
+    let programs = distinct
+        .compile()
+        .map_err(|problem| CompileError::Untranslatable { object: flat.object(last), problem })?;
+    let compiled = MatchPrograms { programs, entries };
+    let fix = "use fewer patterns, or fewer names with ? or an inner *";
+    within("pattern instructions", compiled.size(), MAX_SIZE, fix)?;
+    Ok(compiled)
+}
+
+#[derive(Clone, Copy, PartialEq)]
+enum Source<'a> {
+    Dns,
+    P0f,
+    Pcap(&'a PcapFilter),
+}
+
+/// The programs and the matches within them, in the order of their first use.
+#[derive(Default)]
+struct Distinct<'a> {
+    programs: Vec<Source<'a>>,
+    dns: Vec<&'a DnsMatch>,
+    p0f: Vec<&'a [P0fSignature]>,
+}
+
+impl<'a> Distinct<'a> {
+    fn add(&mut self, Patterns { dns, p0f, pcap }: &'a Patterns) -> Vec<Check> {
+        let needed = [
+            pcap.as_ref().map(|wanted| (Source::Pcap(wanted), 0)),
+            dns.as_ref().map(|wanted| (Source::Dns, position(&mut self.dns, wanted))),
+            (!p0f.is_empty()).then(|| (Source::P0f, position(&mut self.p0f, p0f))),
+        ];
+        // The caller rejects more matches than there are bits.
+        let check = |(source, bit): (Source<'a>, usize)| Check {
+            program: position(&mut self.programs, source) as u16,
+            bits: 1 << (bit % MAX_MATCHES),
+        };
+        needed.into_iter().flatten().map(check).collect()
+    }
+
+    fn compile(&self) -> Result<Vec<MatchProgram>, String> {
+        let program = |source: &Source| {
+            Ok(match source {
+                Source::Dns => MatchProgram { kind: ProgramKind::Dns, code: dns::compile(&self.dns) },
+                Source::P0f => MatchProgram { kind: ProgramKind::P0f, code: p0f::compile(&self.p0f) },
+                Source::Pcap(wanted) => {
+                    MatchProgram { kind: ProgramKind::Pcap, code: classic::translate(&wanted.instructions)? }
+                }
+            })
+        };
+        self.programs.iter().map(program).collect()
+    }
+}
+
+/// Returns the position of an item, which it appends if it is new.
+fn position<T: PartialEq>(known: &mut Vec<T>, item: T) -> usize {
+    known.iter().position(|other| *other == item).unwrap_or_else(|| {
+        known.push(item);
+        known.len() - 1
+    })
+}

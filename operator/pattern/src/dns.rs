@@ -1,0 +1,55 @@
+//! DNS name patterns and query types.
+
+mod compare;
+mod name;
+mod question;
+mod tree;
+mod types;
+
+use std::collections::BTreeSet;
+
+use sluice_match_program::{Builder, Operation, Program};
+use sluice_policy::pattern::DnsMatch;
+
+pub use name::{MAX_LABELS_AFTER_PREFIX, MAX_WILDCARDS, parse_name};
+pub use types::{parse_type, type_name};
+
+use question::{END, RESULT, VALUE};
+
+/// Returns a program for UDP packets, in whose result bit `i` tells whether `matches[i]` holds.
+///
+/// # Panics
+/// If there are more than [`MAX_MATCHES`](crate::MAX_MATCHES).
+pub fn compile(matches: &[&DnsMatch]) -> Program {
+    assert!(matches.len() <= crate::MAX_MATCHES);
+    let bits = |holds: &dyn Fn(&DnsMatch) -> bool| -> u64 {
+        matches.iter().enumerate().filter(|(_, wanted)| holds(wanted)).map(|(bit, _)| 1 << bit).sum()
+    };
+    let mut code = Builder::default();
+    let names = matches.iter().flat_map(|wanted| &wanted.names);
+    let last_labels = names.filter(|name| name.any_prefix).map(|name| name.labels.len()).max().unwrap_or(0);
+    question::parse(&mut code, last_labels, bits(&|wanted| wanted.malformed));
+    code.set(RESULT, bits(&|wanted| wanted.names.is_empty() && !wanted.is_only_malformed()));
+    tree::match_names(&mut code, matches);
+
+    let types: BTreeSet<u16> = matches.iter().flat_map(|wanted| &wanted.types).copied().collect();
+    if !types.is_empty() {
+        let cases: Vec<_> = types.iter().map(|qtype| (u64::from(*qtype), code.label())).collect();
+        let other = code.label();
+        code.load(VALUE, 2, Some(END), 0);
+        code.switch(VALUE, &cases, other);
+        for (qtype, (_, label)) in types.iter().zip(cases) {
+            code.bind(label);
+            code.compute(
+                RESULT,
+                Operation::And,
+                bits(&|wanted| wanted.types.is_empty() || wanted.types.contains(qtype)),
+            );
+            code.exit(RESULT);
+        }
+        code.bind(other);
+        code.compute(RESULT, Operation::And, bits(&|wanted| wanted.types.is_empty()));
+    }
+    code.exit(RESULT);
+    code.finish()
+}
