@@ -27,7 +27,7 @@ KERNEL_RUST=(rustc-web cargo-web rust-web-src "${LLVM[@]}")
 BUILD_PACKAGES=(gcc libc6-dev libpcap0.8-dev iproute2 bpftool ethtool tcpdump procps)
 TEST_PACKAGES=(runc containernetworking-plugins socat openssl python3 iptables nftables iputils-ping xdp-tools
   tshark p0f xz-utils)
-KERNELS_PACKAGES=(qemu-system-x86 busybox-static kmod apparmor)
+KERNELS_PACKAGES=(qemu-system-x86 busybox-static kmod apparmor p0f)
 BENCH_PACKAGES=(ethtool iptables nftables xdp-tools)
 FUZZ_PACKAGES=(g++)
 

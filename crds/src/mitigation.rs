@@ -9,6 +9,9 @@ use serde::{Deserialize, Serialize};
 use crate::condition::conditions_schema;
 use crate::{Condition, DroppedSummary, Match, NodeSummary};
 
+/// Stands in the status for an expression that does not exist. tcpdump rejects this text, whereas an empty one selects every packet.
+pub const NO_TCPDUMP_EXPRESSION: &str = "none, because tcpdump cannot express this match";
+
 /// The annotation that approves or rejects a mitigation. Its values are `approved` and `rejected`.
 pub const APPROVAL_ANNOTATION: &str = "sluice.dev/approval";
 

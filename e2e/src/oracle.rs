@@ -3,7 +3,7 @@
 //! The kernel side compiles and loads the policies. The interpreter evaluates them rule by rule.
 
 mod applied;
-pub(crate) mod build;
+pub mod build;
 mod compare;
 mod count;
 mod generate;

@@ -9,6 +9,7 @@ mod layer4;
 mod link;
 mod malformed;
 mod network;
+pub mod patterns;
 mod random;
 mod services;
 pub mod simple;

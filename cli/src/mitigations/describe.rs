@@ -79,5 +79,8 @@ fn print_rule(rule: &MitigationRule) -> anyhow::Result<()> {
     for line in rows.lines() {
         print_line(format_args!("  {}", line.trim_end()))?;
     }
+    if tcpdump == sluice_crds::NO_TCPDUMP_EXPRESSION {
+        return Ok(print_line(format_args!("  tcpdump: {tcpdump}"))?);
+    }
     Ok(print_line(format_args!("  tcpdump '{tcpdump}'"))?)
 }

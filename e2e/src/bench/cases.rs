@@ -3,6 +3,7 @@
 //! The verdict confirms that the intended code path was measured.
 
 mod balancer;
+mod patterns;
 mod protection;
 mod sets;
 mod sluice;
@@ -27,6 +28,7 @@ use crate::oracle::Node;
 use crate::packets::place;
 
 pub use balancer::MISSING as RELEASE_MISSING;
+pub use patterns::dropping;
 pub use sluice::{one_port, ten_thousand};
 pub use xdp_filter::{MISSING, Objects};
 
@@ -109,6 +111,7 @@ pub fn all(ingress: u32) -> anyhow::Result<All> {
     all.missing.extend(released.is_none().then(|| balancer::MISSING.to_owned()));
     subjects.extend(balancer::subjects(released)?);
     subjects.extend(protection::subjects()?);
+    subjects.extend(patterns::subjects()?);
     subjects.extend(sets::subjects()?);
     match Objects::find() {
         Some(objects) => subjects.extend(xdp_filter::subjects(&objects)?),

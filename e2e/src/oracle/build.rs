@@ -177,3 +177,15 @@ pub fn fragments(kinds: &[FragmentKind]) -> Match {
 pub fn addresses(texts: &[&str]) -> Vec<IpAddr> {
     texts.iter().map(|text| text.parse().expect("test policies name addresses")).collect()
 }
+
+/// Validates a `match` object as users write it.
+///
+/// # Panics
+/// If it is invalid.
+pub fn admitted(matches: serde_json::Value) -> Match {
+    let rules = [serde_json::json!({"name": "rule", "action": "Drop", "match": matches})];
+    let spec = serde_json::from_value(serde_json::json!({"interfaces": {"names": [HERE]}, "rules": rules}));
+    let filter =
+        sluice_admit::admit_filter(&sluice_crds::XdpFilter::new("filter", spec.expect("a valid spec")));
+    filter.expect("a valid match").rules.remove(0).matches
+}

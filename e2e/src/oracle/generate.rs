@@ -3,6 +3,7 @@
 mod link;
 mod network;
 mod payload;
+mod programs;
 mod sets;
 
 use ipnet::{Ipv4Net, Ipv6Net};
@@ -35,6 +36,7 @@ pub fn random_node(rng: &mut impl Rng) -> anyhow::Result<Node> {
         return Node::with_sets(vec![filter], Vec::new(), sets);
     }
     let mut filters = filters(rng, &sets);
+    programs::add(rng, &mut filters);
     if rng.random_bool(0.15) {
         filters = before_others(filters);
     }
@@ -70,11 +72,12 @@ pub fn random_small_node(rng: &mut impl Rng) -> anyhow::Result<Node> {
         Filter { interfaces: on(HERE), ..filter(name, Action::Next, rules) }
     };
     let (first, few, many) = (make("first", 6, 0), make("few", 10, 2), make("many", 120, 2));
-    let filters = match rng.random_range(0..4) {
+    let mut filters = match rng.random_range(0..4) {
         0 => vec![as_mitigation(first), many],
         1 => vec![as_mitigation(first), Filter { allow_established: true, ..few }],
         _ => vec![first, Filter { priority: -1, default_action: default_action(rng), ..few }],
     };
+    programs::add(rng, &mut filters);
     Node::with_sets(filters, Vec::new(), sets)
 }
 

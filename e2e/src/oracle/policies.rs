@@ -5,6 +5,7 @@ mod link;
 mod many;
 mod matching;
 mod network;
+pub mod patterns;
 mod payload;
 mod services;
 mod sets;
@@ -17,7 +18,8 @@ pub use sets::one_of_each as one_of_each_set;
 
 /// A name and a node for each.
 pub fn hand_made() -> anyhow::Result<Vec<(&'static str, Node)>> {
-    let filters = [matching::sets(), link::sets(), network::sets(), payload::sets(), actions::sets()];
+    let filters =
+        [matching::sets(), link::sets(), network::sets(), payload::sets(), actions::sets(), patterns::sets()];
     let filters = filters.into_iter().flatten();
     let mut nodes: Vec<_> = filters
         .map(|(name, filters)| Ok((name, Node::new(filters, Vec::new())?)))
@@ -30,7 +32,8 @@ pub fn hand_made() -> anyhow::Result<Vec<(&'static str, Node)>> {
 
 /// Those of [`hand_made`] with filters, before a thousand other rules.
 pub fn hand_made_among_many() -> anyhow::Result<Vec<(&'static str, Node)>> {
-    let filters = matching::sets().into_iter().chain(payload::sets()).chain(actions::sets());
+    let filters =
+        matching::sets().into_iter().chain(payload::sets()).chain(actions::sets()).chain(patterns::sets());
     let nodes =
         filters.map(|(name, filters)| Ok((name, Node::new(many::before_others(filters), Vec::new())?)));
     let behind = actions::sets().into_iter();

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{failsafe, fragments, ipv4, ipv6, layer4, link, malformed, network, services};
+use super::{failsafe, fragments, ipv4, ipv6, layer4, link, malformed, network, patterns, services};
 
 #[derive(Clone, Debug)]
 pub struct Named {
@@ -36,6 +36,7 @@ pub fn corpus() -> Vec<Named> {
     malformed::add(&mut corpus);
     failsafe::add(&mut corpus);
     services::add(&mut corpus);
+    patterns::add(&mut corpus);
     corpus.frames
 }
 

@@ -41,6 +41,8 @@ fn option_kinds(corpus: &mut Corpus) {
         corpus.add(format!("IPv4 option {kind}"), with_options(&[kind, 4, 0, 0]));
         corpus.add(format!("IPv4 option {kind} behind padding"), with_options(&[1, 1, 1, kind, 3, 9]));
     }
+    let padded = Ipv4 { options: vec![1, 131, 3, 4], ..Ipv4::default() };
+    corpus.add("IPv4 source route behind padding, to another port", padded.frame(6, &tcp(1000, 443, 0x10)));
     corpus.add("IPv4 two options", with_options(&[7, 3, 4, 148, 4, 0, 0]));
     corpus.add("IPv4 both source routes", with_options(&[131, 7, 4, 1, 2, 3, 4, 137, 3, 4]));
     let all = [7, 2, 68, 2, 130, 2, 131, 2, 136, 2, 137, 2, 148, 2, 134, 2];

@@ -7,7 +7,11 @@ use std::net::{Ipv4Addr, Ipv6Addr};
 use rand::Rng;
 use rand::seq::IndexedRandom;
 
-use super::build::{Extension, Ipv4, Ipv6, ethernet, ethernet_to, icmp, ported, tag, tcp_with, udp_with};
+use super::build::clients::dns_query_for;
+use super::build::{
+    Extension, Ipv4, Ipv6, ethernet, ethernet_to, icmp, ported, tag, tcp_with, udp_carrying, udp_with,
+};
+use super::patterns::{NAMES, SYN_OPTIONS, syn};
 use super::place::{CLIENT4, CLIENT6, NODE4, NODE6, PEER_PORT, PEER4, PEER6, VIP4, VIP6};
 
 /// The bridges' groups begin with it.
@@ -315,6 +319,13 @@ fn extension(rng: &mut impl Rng) -> Extension {
 fn payload(rng: &mut impl Rng, protocol: u8) -> Vec<u8> {
     let (source, destination) = (ports(rng), ports(rng));
     let mut payload = match protocol {
+        6 if rng.random_bool(0.2) => {
+            syn(source, destination, SYN_OPTIONS[rng.random_range(0..SYN_OPTIONS.len())])
+        }
+        17 if rng.random_bool(0.3) => {
+            let (name, qtype) = (NAMES[rng.random_range(0..NAMES.len())], [1, 255][rng.random_range(0..2)]);
+            udp_carrying(source, destination, &dns_query_for(7, name, qtype))
+        }
         6 => {
             let words = if rng.random_bool(0.8) { 5 } else { rng.random_range(0..16) };
             tcp_with(source, destination, flags(rng), words)

@@ -128,6 +128,7 @@ fn silent(filter: &Filter, warnings: &[Warning]) -> BTreeSet<String> {
             | Reason::PatternInNames
             | Reason::InvalidName
             | Reason::ExceedsLimit
+            | Reason::DnsWithoutPort
             | Reason::SetGone => {}
         }
     }

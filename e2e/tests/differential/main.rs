@@ -17,7 +17,7 @@ use sluice_plan::Exception;
 use sluice_policy::{Action, Filter, Hook};
 
 /// Packets through random policies in the everyday run; `make fuzz` goes on from there.
-const RANDOM: u64 = 24_000;
+const RANDOM: u64 = 27_000;
 const PER_ROUND: usize = 600;
 const SEED: u64 = 20_260_101;
 

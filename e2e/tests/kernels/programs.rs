@@ -4,10 +4,13 @@ use std::process::Command;
 
 use rand::SeedableRng;
 use rand::rngs::StdRng;
+use serde_json::json;
 use sluice_abi::{dimension, features};
+use sluice_datapath::ProgramLimits;
 use sluice_datapath::load::{LoadSpec, load};
 use sluice_e2e::harness::cluster::output;
 use sluice_e2e::harness::process::program;
+use sluice_e2e::oracle::build::{admitted, filter, rule};
 use sluice_e2e::oracle::{Node, compare, hand_made, hand_made_among_many, one_of_each, random_small_node};
 use sluice_e2e::packets::{Ipv4, corpus, tcp};
 use sluice_policy::{Action, CLUSTER, Filter, Hook, Rule};
@@ -111,4 +114,51 @@ fn simulate_decides_a_jumbo_frame_at_a_tc_hook() {
     simulate.args(["simulate", "--hook=tc-egress", "-o=json", "-f"]).arg(filter).arg("--pcap").arg(capture);
     let decision = output(&mut simulate).unwrap();
     assert!(decision.contains(r#""verdict":"Drop""#), "{decision}");
+}
+
+/// Match programs end the deepest call chains, and tc hooks have their own translation.
+#[test]
+#[ignore = "runs in a guest: make test-kernels"]
+fn patterns_load_and_agree_at_every_hook() {
+    let all = hand_made().unwrap().into_iter().chain(hand_made_among_many().unwrap());
+    let mut nodes: Vec<Node> =
+        all.filter(|(name, _)| *name == "patterns that decide").map(|(_, node)| node).collect();
+    let at_tc =
+        nodes[0].world.filters.iter().map(|filter| Filter { hook: Hook::TcIngress, ..filter.clone() });
+    nodes.push(Node::new(at_tc.collect(), Vec::new()).unwrap());
+    assert_eq!(nodes.len(), 3);
+    for node in nodes {
+        let tally = compare(&node, &node.plan, &corpus()).unwrap_or_else(|error| panic!("{error:#}"));
+        assert!(tally.drops > 10, "{tally:?}");
+    }
+}
+
+#[test]
+#[ignore = "runs in a guest: make test-kernels"]
+fn a_thousand_names_and_every_signature_stay_within_the_limits() {
+    let forms =
+        ["_.example", "*._.example", "**._.example", "**._.co.uk", "*{8-12}.www._.uk", "_.**", "www._.*"];
+    let name = |number: usize| {
+        forms[number % forms.len()].replace('_', &format!("{}{number}", "x".repeat(number % 37)))
+    };
+    let names: Vec<String> = (0..1_000).map(name).collect();
+    let file = std::fs::read_to_string("/etc/p0f/p0f.fp").unwrap();
+    let requests =
+        file.lines().skip_while(|line| *line != "[tcp:request]").take_while(|line| *line != "[tcp:response]");
+    let signatures: Vec<&str> =
+        requests.filter_map(|line| Some(line.strip_prefix("sig")?.split_once('=')?.1.trim())).collect();
+    for matches in [json!({"dns": {"names": names}}), json!({"p0f": signatures})] {
+        let node = Node::new(
+            vec![filter("many", Action::Pass, vec![rule("many", Action::Drop, admitted(matches))])],
+            Vec::new(),
+        )
+        .unwrap();
+        let facts = load(&node.plan, &LoadSpec::everything(&node.plan)).unwrap().facts().unwrap();
+        println!("size {}: {facts:?}", node.plan.filters.tables.programs.size());
+        let limits = ProgramLimits::default();
+        assert!(
+            facts.verified_instructions <= limits.verified_instructions / 2
+                && facts.jited_size <= limits.jited_bytes / 2
+        );
+    }
 }

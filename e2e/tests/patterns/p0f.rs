@@ -41,9 +41,8 @@ fn compare(signatures: &[String], rules: &[Vec<usize>], syns: &[Syn]) -> usize {
     let mut hits = 0;
     for rules in rules.chunks(RULES_PER_MATCHER) {
         let texts = |rule: &[usize]| rule.iter().map(|index| &signatures[*index]).collect::<Vec<_>>();
-        let matches: Vec<_> =
-            rules.iter().map(|rule| json!({"p0f": texts(rule), "laterFragments": "NoMatch"})).collect();
-        let mut matcher = Matcher::new(&matches);
+        let matches: Vec<_> = rules.iter().map(|rule| json!({"p0f": texts(rule)})).collect();
+        let matcher = Matcher::new(&matches);
         for ((syn, frame), port) in syns.iter().zip(&frames).zip(1..) {
             // p0f 3.09b does not compare the IP version, although its documentation says so.
             let other_version = if syn.is_ipv6 { '4' } else { '6' };
@@ -128,7 +127,7 @@ fn ipv6_extension_headers_do_not_evade_a_signature() {
     const TCP_HEADER: usize = ETHERNET_HEADER + 40;
     let signature = "6:64:0:1440:mss*20,7:mss,sok,ts,nop,ws::0";
     let plain = Syn::of(&parse(signature).unwrap(), &mut StdRng::seed_from_u64(4)).frame(1);
-    let mut matcher = Matcher::new(&[json!({"p0f": [signature], "laterFragments": "NoMatch"})]);
+    let matcher = Matcher::new(&[json!({"p0f": [signature]})]);
     let (padding, atomic, first) =
         ([6, 0, 1, 4, 0, 0, 0, 0], [6, 0, 0, 0, 0, 0, 0, 9], [6, 0, 0, 1, 0, 0, 0, 9]);
     for (number, header) in [(0, padding), (60, padding), (44, atomic), (44, first)] {

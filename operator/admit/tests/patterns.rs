@@ -1,4 +1,5 @@
 //! Bad patterns are rejected with their field, their position and the fix.
+#![allow(clippy::unwrap_used, reason = "a test says what failed by failing")]
 
 use serde_json::{Value, json};
 use sluice_admit::admit_filter;

@@ -8,9 +8,6 @@ use sluice_mine::{Evidence, FieldEvidence};
 
 use crate::record::Mitigation;
 
-/// Replaces an expression that does not exist. tcpdump rejects this text, whereas an empty one would select every packet.
-const NO_EXPRESSION: &str = "none, because tcpdump cannot express this match";
-
 impl Mitigation {
     /// Returns the status without the parts that nodes report.
     pub fn status(&self) -> XdpMitigationStatus {
@@ -82,7 +79,7 @@ impl Mitigation {
                 name,
                 matches,
                 tcpdump: pattern.tcpdump().map_or_else(
-                    || NO_EXPRESSION.to_owned(),
+                    || sluice_crds::NO_TCPDUMP_EXPRESSION.to_owned(),
                     |expression| format!("dst net {} and ({expression})", self.target),
                 ),
                 attack_share: share(attack_share),

@@ -84,7 +84,9 @@ fn with_drains(has_agents: bool) -> anyhow::Result<Node> {
 /// Has the released `kubectl-sluice standalone` load the same balancer on this namespace's `eth0`, and returns its program.
 pub fn released() -> anyhow::Result<Option<Foreign>> {
     let Some(programs) = std::env::var_os("SLUICE_FORMER") else { return Ok(None) };
-    let (directory, pins) = (tempfile::tempdir()?, tempfile::tempdir_in("/sys/fs/bpf")?);
+    // The BPF file system allows no dot in a name, which the default prefix has.
+    let (directory, pins) =
+        (tempfile::tempdir()?, tempfile::TempDir::with_prefix_in("sluice-bench-", "/sys/fs/bpf")?);
     let policies = directory.path().join("policies");
     write_policies(&policies)?;
     for command in [

@@ -99,7 +99,9 @@ pub fn all(source: Source) -> anyhow::Result<Rows> {
         }
         None => missing.push(cases::MISSING.to_owned()),
     }
-    for make in [nft_ingress, nft_prerouting, iptables] {
+    let pcap = cases::loaded(&cases::dropping(vec![serde_json::json!({"pcap": expression()})])?, 1)?;
+    all.push(dropped("Sluice, 1 pcap expression", true, cable()?.with_program(pcap.program_fd())?)?);
+    for make in [nft_ingress, nft_prerouting, iptables, xt_bpf] {
         match make(source, cable()?) {
             Ok(row) => all.push(row),
             Err(error) => missing.push(format!("{error:#}")),
@@ -149,6 +151,26 @@ fn iptables(source: Source, receiver: Receiver) -> anyhow::Result<Row> {
     let row =
         row(source, &format!("iptables ({kind}), raw PREROUTING"), false, Verdict::InTheStack, receiver)?;
     Ok(row.reference("iptables", 4.7))
+}
+
+fn expression() -> String {
+    format!("udp dst port {DROPPED} and udp[8] & 7 = 0")
+}
+
+/// `xt_bpf` sees packets from the IP header on, so tcpdump compiles the expression for an empty capture of raw IP packets.
+fn xt_bpf(source: Source, receiver: Receiver) -> anyhow::Result<Row> {
+    const RAW_IP: u32 = 101;
+    let capture = tempfile::NamedTempFile::new()?;
+    std::fs::write(
+        &capture,
+        [0xa1b2_c3d4, 0x0004_0002, 0, 0, 65_535, RAW_IP].map(u32::to_le_bytes).concat(),
+    )?;
+    let code =
+        run("tcpdump", &["-Z", "root", "-ddd", "-r", &capture.path().to_string_lossy(), &expression()])?;
+    let code = code.trim().replace('\n', ",");
+    let rule = ["-t", "raw", "-A", "PREROUTING", "-m", "bpf", "--bytecode", &code, "-j", "DROP"];
+    let name = "iptables with xt_bpf, the same expression";
+    row(source, name, false, Verdict::InTheStack, receiver.with_tool("iptables", &rule)?)
 }
 
 fn row(source: Source, name: &str, ours: bool, verdict: Verdict, receiver: Receiver) -> anyhow::Result<Row> {

@@ -40,7 +40,9 @@ fn mined(random: &mut StdRng, flood: &[&str], kinds: &[u16], real: &[&str]) -> (
 }
 
 /// The flood's names and types, the real names, and the expected names and types of the rule.
-const FLOODS: [(&[&str], &[u16], &[&str], &str); 11] = [
+type Case = (&'static [&'static str], &'static [u16], &'static [&'static str], &'static str);
+
+const FLOODS: [Case; 11] = [
     (&["########.victim.example"], &[A, 28], ELSEWHERE, "*.victim.example"),
     (&["########.victim.example"], &[A, 28], WWW, "*{8}.victim.example"),
     (&["########~~~~.victim.example"], &[TXT], WWW, "*{8-12}.victim.example TXT"),

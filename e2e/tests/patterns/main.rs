@@ -1,0 +1,7 @@
+//! Compares the `dns`, `p0f` and `pcap` matches with hickory's parser, Debian's p0f and tcpdump.
+#![allow(clippy::unwrap_used, reason = "a test says what failed by failing")]
+
+mod dns;
+mod harness;
+mod p0f;
+mod pcap;
