@@ -8,7 +8,6 @@ mod non_terminal;
 mod search;
 mod tree;
 
-use crate::frame::Context;
 use core::mem::MaybeUninit;
 
 use sluice_abi::{Counted, Entry, EntryAction, entry_flags, features};
@@ -16,6 +15,7 @@ use sluice_abi::{Counted, Entry, EntryAction, entry_flags, features};
 use crate::barrier::opaque;
 use crate::constants::{enabled, mask, words};
 use crate::count::count;
+use crate::frame::Context;
 use crate::maps::ENTRIES;
 use crate::packet::Packet;
 use bitmaps::Rows;

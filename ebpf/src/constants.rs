@@ -1,9 +1,9 @@
 //! Access to the constants that the loader sets. Each read is volatile, or the compiler would fold the placeholder in;
 //! to the verifier the values are known, so it removes the code behind a test that fails.
 
-use aya_ebpf::Global;
 use core::ptr::read_volatile;
 
+use aya_ebpf::Global;
 use sluice_abi::{
     Config, Dimension, FailsafePort, FailsafeSource, MAX_FAILSAFE_PORTS, MAX_FAILSAFE_SOURCES, MAX_SETS,
     MAX_STRAIGHT, Straight, TREES, WORDS, dimension, failsafe_bit, family, table,

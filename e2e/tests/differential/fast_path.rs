@@ -11,7 +11,8 @@ use sluice_e2e::bench::frames::udp;
 use sluice_e2e::oracle::{
     Node, Tally, as_mitigation, balancer_alone, compare, live_interface, ports_alone, random_small_node,
 };
-use sluice_e2e::packets::{Generator, Named, corpus};
+use sluice_e2e::packets::{Generator, Ipv4, Named, corpus, tcp};
+use sluice_plan::Drain;
 use sluice_policy::{Action, CLUSTER, Hook, Rule};
 
 use crate::skipped;
@@ -83,6 +84,37 @@ fn the_fast_path_balances_as_the_compiled_program_does() {
             forwarded += u32::from(live == XdpAction::Tx);
         }
         assert!(forwarded > 0);
+    }
+}
+
+/// Staged runs take the compiled program and keep their own record of connections, so both must make the same choices.
+#[test]
+fn the_fast_path_keeps_connections_on_draining_backends_without_an_agent() {
+    if skipped() {
+        return;
+    }
+    let ingress = live_interface().expect("an interface");
+    for draining in [1, 2] {
+        let mut plan = balancer_alone().expect("the policies compile").plan;
+        let part = &mut plan.balancers.parts[0];
+        let previous = part.targets.iter().take(draining).map(|target| target.backend).collect();
+        part.settings.drains = vec![Drain { vip: 0, previous, slots: (0..256).collect() }];
+        let (vip, port) = (part.vips[0].address, part.vips[0].port);
+        let IpAddr::V4(destination) = vip else { panic!("the first VIP is IPv4") };
+        let loaded = load(&plan, &LoadSpec::everything(&plan)).expect("the plan loads");
+        let mut moved = 0;
+        for source in 40_000..40_050 {
+            // An old connection, a new one from SYN to FIN, and a straggler.
+            let sent = [0x10, 0x02, 0x10, 0x18, 0x18, 0x11, 0x10].map(|flags| {
+                let frame = Ipv4 { destination, ..Ipv4::default() }.frame(6, &tcp(source, port, flags));
+                let staged = loaded.run(&frame).expect("the frame runs").frame_out;
+                assert_eq!(loaded.run_live(&frame, ingress).expect("the frame runs").1, staged, "{flags:#x}");
+                staged[30..34].to_vec()
+            });
+            assert!(sent[2..].iter().all(|backend| *backend == sent[1]), "{sent:?}");
+            moved += u32::from(sent[0] != sent[1]);
+        }
+        assert!(moved > 10, "{moved}");
     }
 }
 

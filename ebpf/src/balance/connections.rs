@@ -46,11 +46,26 @@ pub extern "C" fn has_connection(context: *mut xdp_md, packet: *const Packet, ba
     if !enabled(features::BALANCER) {
         return 0;
     }
-    let flow = Flow::of(packet);
-    let key = flow.hash(flow.ports() ^ backend ^ limit_seed() ^ (packet.staged as u64) << 63) & !CLOSING;
+    let key = key(&Flow::of(packet), backend ^ (packet.staged as u64) << 63);
     // ICMP errors and later fragments have no flags.
     let flags = if packet.tcp_flags & SPECIAL == 0 { packet.tcp_flags } else { 0 };
     (track(key, flags) || (backend == THIS_NODE && packet.staged == 0 && has_socket(context, packet))) as u32
+}
+
+/// Returns whether a live connection is recorded for `backend`, or `None` if a packet with these flags changes the record.
+#[inline(always)]
+pub fn is_recorded(flow: &Flow, flags: u32, backend: u64) -> Option<bool> {
+    let key = key(flow, backend);
+    let handshake = HANDSHAKES.get_ptr((key >> 32) as u32 % MAX_HANDSHAKES)?;
+    // SAFETY: an aligned word, which other CPUs may overwrite.
+    let is_unchanged =
+        flags & (SYN | FIN | RST) == 0 && unsafe { read_volatile(handshake) } & !CLOSING != key;
+    is_unchanged.then(|| CONNECTIONS.get_ptr(&key).is_some())
+}
+
+#[inline(always)]
+fn key(flow: &Flow, backend: u64) -> u64 {
+    flow.hash(flow.ports() ^ backend ^ limit_seed()) & !CLOSING
 }
 
 /// A connection enters `CONNECTIONS` with the client's second packet, and leaves it with the client's FIN or RST.

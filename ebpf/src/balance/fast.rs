@@ -10,10 +10,12 @@ use aya_ebpf::helpers::{bpf_redirect, bpf_xdp_adjust_head};
 use aya_ebpf::{macros::xdp, programs::XdpContext};
 use sluice_abi::{Counted, DEFER, HopState, NO_BACKEND, Stat, Target, role, signal, target};
 
+use super::connections;
 use super::hash::Flow;
 use crate::count::{count_live, count_live_stat};
 use crate::frame::{Frame, interface};
 use crate::image::Image;
+use crate::packet::protocol;
 use crate::parse::{Ipv4, Ipv6};
 use crate::tunnel::headers::{self, Inner};
 use network::Network;
@@ -59,18 +61,25 @@ fn balance_as<N: Network>(frame: Frame, packet: &mut Headers<N, [u16; 2]>) -> Op
     let flow = Flow { source: network.source(), destination, source_port, destination_port, protocol };
     let hash = flow.ring_hash(service);
     let (current, previous) = image.slot(service, hash);
-    let target = image.target(service, Some(current).filter(|number| *number != NO_BACKEND)?);
+    let (mut target, mut signal) =
+        (image.target(service, Some(current).filter(|number| *number != NO_BACKEND)?), signal::NONE);
+    if previous != 0 {
+        (target.hop.state != HopState::Local as u8 && protocol == protocol::TCP).then_some(())?;
+        if target.flags & target::RETURNS != 0 {
+            signal = signal::ASK;
+        } else if !connections::is_recorded(&flow, tcp_flags::<N>(frame)?, connections::id(target))? {
+            // With several draining backends, the compiled program searches on.
+            let older = image.previous(service, previous);
+            target =
+                image.target(service, Some(older as u16).filter(|_| (older >> 16) as u16 == NO_BACKEND)?);
+        }
+    }
     let (size, hop) = (network.size(), &target.hop);
     if hop.state != HopState::Resolved as u8 {
-        (hop.state == HopState::Local as u8 && previous == 0).then_some(())?;
+        (hop.state == HopState::Local as u8).then_some(())?;
         count_live(target.slot as u32, Counted::Pass, frame.first_length());
         return Some(XDP_PASS);
     }
-    let signal = if previous == 0 {
-        signal::NONE
-    } else {
-        (target.flags & target::RETURNS != 0).then_some(signal::ASK)?
-    };
     (hop.tag == 0 && size + target.overhead() <= hop.mtu as u32).then_some(())?;
     let class = network.forward()?;
     count_live(target.slot as u32, Counted::Pass, frame.first_length());
@@ -85,6 +94,12 @@ fn balance_as<N: Network>(frame: Frame, packet: &mut Headers<N, [u16; 2]>) -> Op
     }
     // SAFETY: a helper on a number.
     Some(unsafe { bpf_redirect(hop.ifindex, 0) } as u32)
+}
+
+#[inline(always)]
+fn tcp_flags<N>(frame: Frame) -> Option<u32> {
+    // SAFETY: the headers lie within the frame, and they are packed.
+    Some(unsafe { (*frame.header::<Headers<N, [u8; 14]>>(0)?).transport[13] } as u32)
 }
 
 #[inline(always)]

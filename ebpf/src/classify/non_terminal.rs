@@ -1,19 +1,19 @@
 //! Evaluation where the first entry that the tables accept may not decide: its checks can fail, or its action can continue.
 
-use super::checks::checks_hold;
-use crate::frame::Context;
 use core::ffi::c_void;
 
 use aya_ebpf::helpers::generated::bpf_loop;
 use sluice_abi::{Counted, Entry, EntryAction, MAX_CHECKED_RULES, Mark, WORDS, entry_flags, features};
 
 use super::bitmaps::Rows;
+use super::checks::checks_hold;
 use super::limit;
 use super::tree::first;
 use super::{DROP, NOBODY, PASS, decision, effective, lowest};
 use crate::barrier::opaque;
 use crate::constants::{enabled, mask, words};
 use crate::count::count;
+use crate::frame::Context;
 use crate::maps::{ENTRIES, MARKS};
 use crate::packet::Packet;
 use crate::tree_scratch::Found;

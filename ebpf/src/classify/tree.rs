@@ -7,7 +7,6 @@
 mod descend;
 mod records;
 
-use crate::frame::Context;
 use core::mem::MaybeUninit;
 
 use sluice_abi::{Counted, TREES, WORDS, features, kind, leaf};
@@ -16,6 +15,7 @@ use super::bitmaps::{self, Rows};
 use super::{DROP, NOBODY, PASS, checks, decide, decision, lowest, non_terminal, nothing};
 use crate::constants::{enabled, mask, root, wide_words, words};
 use crate::count::count;
+use crate::frame::Context;
 use crate::maps::{BITS, FOUND, RANKS};
 use crate::packet::Packet;
 use crate::tree_scratch::{Found, Matched};

@@ -1,12 +1,12 @@
 //! Puts any packet into a tunnel. `balance/fast.rs` has a shortcut for the common ones.
 
-use crate::barrier::opaque;
 use aya_ebpf::bindings::xdp_action::{XDP_ABORTED, XDP_TX};
 use aya_ebpf::bindings::xdp_md;
 use aya_ebpf::helpers::{bpf_redirect, bpf_xdp_adjust_head};
 use sluice_abi::{Target, features, signal, target};
 
 use super::headers::{self, ETHERNET, Inner};
+use crate::barrier::opaque;
 use crate::constants::enabled;
 use crate::frame::{Access, Frame};
 use crate::packet::Packet;
