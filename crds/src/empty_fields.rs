@@ -27,16 +27,20 @@ fn empty_fields(matches: &Value) -> Vec<String> {
                 &["cidrs", "sets"]
             }
             "vlans" => &["outer", "inner"],
-            "dns" => &["names", "types"],
+            "dns" if !has_no_question(value) => &["names", "types"],
             _ => &[],
         };
-        if is_empty(value) {
+        if is_empty(value) || (name == "dns" && has_no_question(value) && value["malformed"] != true) {
             found.push(name.clone());
         }
         let empty_parts = parts.iter().filter(|part| value.get(part).is_some_and(is_empty));
         found.extend(empty_parts.map(|part| format!("{name}.{part}")));
     }
     found
+}
+
+fn has_no_question(dns: &Value) -> bool {
+    is_empty(&dns["names"]) && is_empty(&dns["types"])
 }
 
 fn is_empty(value: &Value) -> bool {
@@ -59,6 +63,8 @@ mod tests {
             (json!({"sources": {"cidrs": [], "sets": ["bad"], "except": []}}), &[]),
             (json!({"sources": {"except": ["10.0.0.0/8"]}}), &[]),
             (json!({"dns": {"names": [], "types": ["ANY"]}}), &["dns.names"]),
+            (json!({"dns": {"malformed": false}}), &["dns"]),
+            (json!({"dns": {"names": [], "malformed": true}}), &[]),
             (json!({}), &[]),
         ] {
             assert_eq!(empty_fields(&matches), expected, "{matches}");

@@ -234,8 +234,8 @@ pub struct FilterWarning {
     #[schemars(length(max = 63))]
     pub rule: Option<String>,
     /// A machine-readable reason: Shadowed, MatchesEverything, NeverMatches, ShadowedByFailsafe, OverlappingRateLimits,
-    /// BurstTooSmall, AllowListIncomplete, ClusterTrafficDropped, SetGone, EmptyField, PatternInNames or InvalidName. Nodes
-    /// report MarkNotPossible and GenericFallback. More counts omitted warnings.
+    /// BurstTooSmall, AllowListIncomplete, ClusterTrafficDropped, SetGone, EmptyField, DnsWithoutPort, PatternInNames or
+    /// InvalidName. Nodes report MarkNotPossible and GenericFallback. More counts omitted warnings.
     #[schemars(length(max = 63))]
     pub reason: String,
     /// The problem and its fix.

@@ -67,7 +67,9 @@ fn walk(value: &Value, scopes: &mut Vec<(String, &Value)>, found: &mut Vec<Unkno
                 let Some(schema) = properties.get(name) else {
                     let nearest = nearest(name, properties.keys().map(String::as_str)).map(str::to_owned);
                     // A slip such as a missing plural is more likely than a misplaced field.
-                    let is_slip = nearest.as_ref().is_some_and(|near| similarity(name, near) > 0.96);
+                    let is_slip = nearest
+                        .as_ref()
+                        .is_some_and(|near| similarity(name, near) > 0.96 || *near == format!("{name}s"));
                     let belongs_under = if is_slip { None } else { home_of(name, scopes) };
                     found.push(UnknownField { path, nearest, belongs_under });
                     continue;

@@ -54,7 +54,10 @@ fn what_an_allow_list_is_said_to_miss_is_dropped() {
         filter.default_action = Action::Drop;
         filter.mode = Mode::Enforce;
         let warnings = warnings(&filter);
-        let Some(warning) = warnings.iter().find(|one| one.reason == Reason::AllowListIncomplete) else {
+        let is_certain = |one: &&Warning| {
+            one.reason == Reason::AllowListIncomplete && one.message.contains("no rule passes")
+        };
+        let Some(warning) = warnings.iter().find(is_certain) else {
             continue;
         };
         let world = alone(filter, &sets);

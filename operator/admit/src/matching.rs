@@ -1,6 +1,5 @@
 //! A rule's match.
 
-use crate::pattern::patterns;
 use std::ops::RangeInclusive;
 
 use sluice_crds::{
@@ -15,6 +14,7 @@ use sluice_policy::{
 use crate::addresses::prefix_set;
 use crate::error::Validator;
 use crate::macs::macs;
+use crate::pattern::patterns;
 use crate::payload::payloads;
 use crate::{header_words, unsatisfiable};
 

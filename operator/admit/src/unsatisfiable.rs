@@ -51,10 +51,13 @@ fn patterns(wanted: &Match, path: &str, validator: &mut Validator) {
         wanted.icmp.is_empty() && (wanted.protocols.is_empty() || wanted.protocols.contains(&protocol))
     };
     let has_p0f = !wanted.patterns.p0f.is_empty();
-    if wanted.patterns.dns.is_some() && (!allows(17) || wanted.tcp_flags.is_some() || has_p0f) {
+    if wanted.patterns.dns.is_some() && has_p0f {
+        return validator.reject(path, "dns matches only UDP, and p0f only TCP: write two rules");
+    }
+    if wanted.patterns.dns.is_some() && (!allows(17) || wanted.tcp_flags.is_some()) {
         validator.reject(
             path,
-            "dns matches only UDP, which the other fields exclude: write two rules, or add UDP to protocols",
+            "dns matches only UDP, which the other fields exclude: remove protocols, icmp and tcpFlags",
         );
     }
     let allows_syn =

@@ -1,6 +1,5 @@
 //! The filters' half of a plan.
 
-use crate::programs::programs;
 use sluice_abi::MAX_BITS;
 use sluice_plan::{FilterTables, Filters, LargeTables};
 use sluice_policy::Filter;
@@ -10,6 +9,7 @@ use crate::encode::{Tables, bytes};
 use crate::error::CompileError;
 use crate::flatten::{Flat, flatten, ordered};
 use crate::inline::straight;
+use crate::programs::programs;
 use crate::sets::Split;
 use crate::{addresses, direct, extended, icmp, macs, payload, ports, sets, tree};
 

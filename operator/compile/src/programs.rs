@@ -69,7 +69,7 @@ fn compile(flat: &Flat, checked: &[(usize, &Patterns)]) -> Result<MatchPrograms,
         .compile()
         .map_err(|problem| CompileError::Untranslatable { object: flat.object(last), problem })?;
     let compiled = MatchPrograms { programs, entries };
-    let fix = "use fewer patterns, or fewer names with ? or an inner *";
+    let fix = "use fewer patterns, or fewer names with ?, an inner * or a trailing **";
     within("pattern instructions", compiled.size(), MAX_SIZE, fix)?;
     Ok(compiled)
 }

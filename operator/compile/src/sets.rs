@@ -4,7 +4,6 @@
 //! with prefixes and sets is therefore two entries next to each other, which no packet matches both of: the prefixes, and
 //! the sets without them. Then what an entry asks of sets is a dimension like any other, beside that of its prefixes.
 
-use crate::programs::with_implied_fields;
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 
@@ -15,6 +14,7 @@ use crate::bitmaps::EntrySet;
 use crate::encode::Tables;
 use crate::extended::users;
 use crate::flatten::Flat;
+use crate::programs::with_implied_fields;
 
 /// A filter's rules as the tables need them: split if one side has prefixes and sets, and with the fields that patterns imply.
 pub struct Split<'a> {

@@ -1,6 +1,6 @@
 //! A filter that drops by default lives by what its rules pass: what a node needs for itself is easily forgotten.
 
-use sluice_policy::{Action, Filter, IcmpFamily, Mode};
+use sluice_policy::{Action, Filter, IcmpFamily, Mode, Rule};
 
 use crate::match_space::{CASES, Case, MatchSpace, everything, of_rule};
 use crate::traffic_class::{TCP, TrafficClass, UDP, acknowledged, icmp, ports, protocol};
@@ -9,14 +9,36 @@ use crate::warning::{Reason, Warning};
 /// From which Linux takes source ports unless told otherwise (net.ipv4.ip_local_port_range).
 const EPHEMERAL: (u16, u16) = (32_768, 60_999);
 
-/// `before`: filters that may pass it before this one is asked.
+/// `before` are the filters that run earlier and may pass the traffic.
 pub(crate) fn warning(filter: &Filter, before: &[&Filter]) -> Option<Warning> {
     if filter.default_action != Action::Drop || filter.mode == Mode::Audit {
         return None;
     }
-    let mut passed = passed(filter, &[Action::Pass, Action::Next]);
+    let dropped = missing(filter, before, |_| true).map(|classes| {
+        format!(
+            "defaultAction is Drop, and no rule passes {classes}: add rules that do, or remove the filter from interfaces \
+             that the node itself uses"
+        )
+    });
+    let unknown = || {
+        let classes = missing(filter, before, |rule| rule.matches.patterns.is_empty())?;
+        Some(format!(
+            "defaultAction is Drop, and at most a rule with dns, p0f or pcap passes {classes}: lint does not evaluate \
+             patterns, so pass this traffic with other fields"
+        ))
+    };
+    dropped.or_else(unknown).map(|message| Warning {
+        rule: None,
+        reason: Reason::AllowListIncomplete,
+        message,
+    })
+}
+
+/// Lists the traffic that a node needs and that none of the rules that count can pass.
+fn missing(filter: &Filter, before: &[&Filter], counts: fn(&Rule) -> bool) -> Option<String> {
+    let mut passed = passed(filter, &[Action::Pass, Action::Next], counts);
     for earlier in before.iter().filter(|earlier| earlier.mode == Mode::Enforce) {
-        passed.extend(self::passed(earlier, &[Action::Pass]));
+        passed.extend(self::passed(earlier, &[Action::Pass], counts));
         if earlier.default_action == Action::Pass {
             passed.push(everything());
         }
@@ -26,26 +48,15 @@ pub(crate) fn warning(filter: &Filter, before: &[&Filter]) -> Option<Warning> {
         .filter(|class| !passed.iter().any(|reach| meet(reach, &class.reach)))
         .map(|class| class.name)
         .collect();
-    let message = || {
-        format!(
-            "defaultAction is Drop, and no rule passes {}: add rules that do, or remove the filter from interfaces \
-             that the node itself uses",
-            missing.join("; ")
-        )
-    };
-    (!missing.is_empty()).then(|| Warning {
-        rule: None,
-        reason: Reason::AllowListIncomplete,
-        message: message(),
-    })
+    (!missing.is_empty()).then(|| missing.join("; "))
 }
 
-fn passed(filter: &Filter, actions: &[Action]) -> Vec<MatchSpace> {
+fn passed(filter: &Filter, actions: &[Action], counts: fn(&Rule) -> bool) -> Vec<MatchSpace> {
     // The cluster rule passes nothing from outside the cluster.
     let passing = filter
         .spec_rules()
         .iter()
-        .filter(|rule| rule.mode == Mode::Enforce && actions.contains(&rule.action));
+        .filter(|rule| rule.mode == Mode::Enforce && actions.contains(&rule.action) && counts(rule));
     let mut passed: Vec<MatchSpace> =
         passing.map(|rule| of_rule(&rule.matches, rule.later_fragments)).collect();
     if filter.allow_established {

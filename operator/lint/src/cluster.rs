@@ -82,8 +82,9 @@ fn always_runs_before(earlier: &Filter, filter: &Filter) -> bool {
         && earlier.interfaces == filter.interfaces
 }
 
+/// Leaves out rules with patterns. Lint cannot tell what they match, and assuming that they pass cluster traffic would hide a warning.
 fn enforced(filter: &Filter) -> impl Iterator<Item = &Rule> {
-    filter.rules.iter().filter(|rule| rule.mode == Mode::Enforce)
+    filter.rules.iter().filter(|rule| rule.mode == Mode::Enforce && rule.matches.patterns.is_empty())
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]

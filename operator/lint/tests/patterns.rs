@@ -91,3 +91,16 @@ fn a_dropping_dns_rule_needs_a_port() {
         assert!(says.is_none_or(|says| found[0].message.contains(says)), "{found:?}");
     }
 }
+
+#[test]
+fn a_passing_expression_does_not_hide_that_the_node_is_cut_off() {
+    let text = "{apiVersion: sluice.dev/v1alpha1, kind: XdpFilter, metadata: {name: f}, spec: {interfaces: {names: [eth0]}, \
+                defaultAction: Drop, rules: [{name: web, action: Pass, match: {pcap: tcp dst port 443}}]}}";
+    let filter = sluice_admit::admit_filter(&serde_saphyr::from_str(text).unwrap()).unwrap();
+    let found =
+        lint(&filter, &LintContext { failsafe: &Default::default(), node_addresses: &[], before: &[] });
+    assert!(
+        matches!(&found[..], [one] if one.reason == Reason::AllowListIncomplete && one.message.contains("DNS replies"))
+    );
+    assert!(sluice_lint::cluster_warning(&filter, &[], &Default::default()).is_some());
+}

@@ -1,12 +1,12 @@
 //! A packet filter: ordered rules, the first match decides.
 
-use crate::pattern::Patterns;
 use std::ops::RangeInclusive;
 
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use serde::{Deserialize, Serialize};
 
 use crate::mac::MacMatch;
+use crate::pattern::Patterns;
 use crate::payload::PayloadMatch;
 use crate::rollout::Rollout;
 use crate::selection::{AttachMode, Hook, Interfaces, NodeSelector, ObjectRef};

@@ -15,7 +15,6 @@ mod rule;
 mod select;
 mod sets;
 
-use super::match_programs::Positions;
 use std::collections::BTreeMap;
 use std::os::fd::{AsFd, AsRawFd};
 
@@ -27,6 +26,7 @@ use sluice_abi::Config;
 use sluice_plan::{Hook, NodePlan};
 
 use super::instruction::Instruction;
+use super::match_programs::Positions;
 use super::{LoadError, LoadSpec};
 use rule::{Rule, Shape};
 

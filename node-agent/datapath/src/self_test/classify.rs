@@ -1,6 +1,5 @@
 //! Reference classifier that evaluates the tables naively, looking up every rule bitmap and checking every bit.
 
-use sluice_plan::MatchPrograms;
 use std::net::IpAddr;
 
 use bytemuck::Pod;
@@ -8,6 +7,7 @@ use sluice_abi::{
     ABSENT, Bound32, Bound64, Bound128, Config, Entry, EntryAction, Pattern, Row, Straight, WORDS, dimension,
     entry_flags, features, ip_options, kind,
 };
+use sluice_plan::MatchPrograms;
 
 use super::inline;
 use super::payload;

@@ -2,13 +2,12 @@
 
 mod ending;
 
-use crate::load::match_programs::{Positions, test_result};
-use sluice_plan::Check;
 use std::collections::BTreeMap;
 use std::mem::offset_of;
 use std::os::fd::RawFd;
 
 use sluice_abi::{Config, Counted, Sampling};
+use sluice_plan::Check;
 
 use super::compare::{self, CONTEXT, DATA_END, FRAME};
 use super::rule::{Action, NETWORK, Rule, Shape, Test};
@@ -16,6 +15,7 @@ use super::sets;
 use crate::load::assembler::Operand::{Constant, Register};
 use crate::load::assembler::{Assembler, Condition, Label, Relation::*};
 use crate::load::instruction::{FRAME as STACK, Instruction, op};
+use crate::load::match_programs::{Positions, test_result};
 use crate::test_run::XdpAction;
 
 /// Holds the end of the frame, and its length once the headers are checked.

@@ -1,9 +1,9 @@
 //! Rules as the fast path evaluates them: tests on the bytes of one shape of packet.
 
-use sluice_plan::Check;
 use std::ops::RangeInclusive;
 
 use sluice_abi::{Entry, EntryAction, Pattern, PatternLayer, entry_flags, kind};
+use sluice_plan::Check;
 
 /// Offset of the IP header.
 pub const NETWORK: i16 = 14;
