@@ -187,12 +187,13 @@ fn balancer() -> String {
         })
         .collect();
     let interval = INTERVAL.as_millis();
+    // Backends get their slots one after another, and draining would keep UDP flows on the first ones.
     format!(
         "apiVersion: sluice.dev/v1alpha1\nkind: XdpLoadBalancer\nmetadata: {{namespace: shop, name: web}}\nspec:\n  \
          addresses: [{VIP4}, \"{VIP6}\"]\n  \
          ports: [{{name: http, protocol: TCP, port: 80}}, {{name: dns, protocol: UDP, port: 53}}]\n  \
          nodeSelector: {{matchLabels: {{role: edge}}}}\n  interfaces: {{names: [eth0]}}\n  \
-         hashing: {{slots: 4096}}\n  backends:\n    static:\n{backends}  \
+         hashing: {{slots: 4096}}\n  draining: {{udpTimeout: 0s}}\n  backends:\n    static:\n{backends}  \
          healthCheck: {{tcp: {{port: 80}}, interval: {interval}ms, timeout: {interval}ms, rise: {RISE}, fall: {FALL}}}\n"
     )
 }

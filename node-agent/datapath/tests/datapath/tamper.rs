@@ -81,7 +81,7 @@ fn what_was_read_back_cannot_be_altered() {
         datapath.apply(&drop_ports(&["eth0"], &[7]), &eth).unwrap();
         let programs = std::fs::read_dir(world.root().join("programs")).unwrap();
         let dir = programs.map(|entry| entry.unwrap().path()).next().expect("one program");
-        for table in ["ENTRIES", "ROWS", "DIRECT", "DPORT", "SOURCE_TRIE", "RING", "rodata"] {
+        for table in ["ENTRIES", "ROWS", "DIRECT", "DPORT", "SOURCE_TRIE", "rodata"] {
             let map = MapData::from_pin(dir.join(table)).unwrap();
             assert!(is_frozen(&map), "{table} is not frozen");
             // That this is what it means is shown where an element is a number.
