@@ -184,7 +184,7 @@ pub struct Match {
     #[schemars(length(max = "MAX_P0F_SIGNATURES"))]
     #[x_kube(merge_strategy = ListMerge::Atomic)]
     pub p0f: Vec<P0fSignature>,
-    /// A tcpdump expression on the Ethernet frame, such as "udp src port 123 and udp[8] & 7 = 7". Host names are not resolved.
+    /// A tcpdump expression on the Ethernet frame, such as `udp src port 123 and udp[8] & 7 = 7`. Host names are not resolved.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = "MAX_PCAP_LENGTH"))]
     pub pcap: Option<String>,

@@ -611,8 +611,8 @@ spec:
                           x-kubernetes-list-type: atomic
                         pcap:
                           description: >-
-                            A tcpdump expression on the Ethernet frame, such as "udp src port 123 and
-                            udp[8] & 7 = 7". Host names are not resolved.
+                            A tcpdump expression on the Ethernet frame, such as `udp src port 123 and
+                            udp[8] & 7 = 7`. Host names are not resolved.
                           maxLength: 2048
                           minLength: 1
                           nullable: true
