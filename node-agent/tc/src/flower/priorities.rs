@@ -1,0 +1,47 @@
+//! Assigns tc priorities. All filters of one priority have the same protocol, and lower numbers run first.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+
+use sluice_plan::flower::Verdict;
+
+use super::cookie::Cookie;
+use super::installed::Installed;
+use crate::Placement;
+
+const PASS: Range<u16> = 20_000..20_100;
+const DROP: Range<u16> = 20_100..20_400;
+
+/// The verdict, whether the filters run in hardware, and the protocol.
+type Group = (Verdict, bool, u16);
+
+pub(super) struct Priorities {
+    own: BTreeMap<Group, u16>,
+    used: BTreeSet<u16>,
+}
+
+fn group(cookie: Cookie, protocol: u16) -> Group {
+    (cookie.verdict(), cookie.placement() == Placement::Hardware, protocol)
+}
+
+impl Priorities {
+    pub(super) fn new(installed: &[Installed]) -> Priorities {
+        let own = |filter: &Installed| Some((group(filter.cookie?, filter.protocol), filter.priority));
+        Priorities {
+            own: installed.iter().filter_map(own).collect(),
+            used: installed.iter().map(|filter| filter.priority).collect(),
+        }
+    }
+
+    /// Returns the priority of similar filters of Sluice, or else one that no owner uses.
+    pub(super) fn assign(&mut self, cookie: Cookie, protocol: u16) -> Option<u16> {
+        let group = group(cookie, protocol);
+        if let Some(priority) = self.own.get(&group) {
+            return Some(*priority);
+        }
+        let mut range = if cookie.verdict() == Verdict::Pass { PASS } else { DROP };
+        let priority = range.find(|priority| self.used.insert(*priority))?;
+        self.own.insert(group, priority);
+        Some(priority)
+    }
+}

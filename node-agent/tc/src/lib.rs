@@ -1,0 +1,138 @@
+//! Programs Linux traffic control: flower filters for offloaded rules, and an HTB qdisc for shaping.
+//!
+//! The kernel holds the only state. Each call reads it and changes what differs, so a call also repairs drift and works
+//! after a restart. Qdiscs and filters of other owners are never changed.
+
+mod error;
+mod flower;
+mod qdisc;
+mod reply;
+mod shaping;
+mod socket;
+
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use sluice_plan::flower::FlowerFilter;
+
+pub use error::{Error, Refusal};
+use socket::Socket;
+
+/// The major number of the root qdisc. A packet selects a class with the priority `HANDLE << 16 | minor`.
+pub const HANDLE: u16 = 0x51ce;
+
+/// The smallest queue of a class. It holds one GSO packet with the headers of all its segments.
+pub const MIN_QUEUE_BYTES: u32 = 72 << 10;
+
+/// The place where flower filters run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Placement {
+    /// Only in the NIC (`skip_sw`).
+    Hardware,
+    /// Only in the kernel (`skip_hw`), for tests.
+    Software,
+}
+
+/// The traffic that a flower filter has matched since it was installed.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Counters {
+    pub packets: u64,
+    pub bytes: u64,
+}
+
+/// A queue that sends at a fixed rate.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ShapeClass {
+    /// Unique on the interface, and not 0.
+    pub minor: u16,
+    /// Counts Ethernet frames from the MAC addresses on, without the checksum. It must not be 0.
+    pub bytes_per_second: u64,
+    /// Smaller values count as [`MIN_QUEUE_BYTES`].
+    pub queue_bytes: u32,
+}
+
+/// A connection to the traffic control of the network namespace in which it was opened.
+#[derive(Clone)]
+pub struct Tc {
+    socket: Arc<Mutex<Socket>>,
+}
+
+impl Tc {
+    /// # Errors
+    /// The netlink socket cannot be opened.
+    pub fn open() -> Result<Tc, Error> {
+        Ok(Tc { socket: Arc::new(Mutex::new(Socket::open()?)) })
+    }
+
+    /// Makes `filters` Sluice's ingress filters on the interface. An empty list removes them.
+    ///
+    /// New filters are added before old ones are removed. A filter that stays keeps its counters, even if its `rule`
+    /// changes. The call adds a clsact qdisc if necessary, and never removes it, because other programs can share it.
+    ///
+    /// # Errors
+    /// The kernel or the driver refuses a filter. The previous filters then stay in place.
+    pub async fn set_flower(
+        &self,
+        ifindex: u32,
+        filters: &[FlowerFilter],
+        placement: Placement,
+    ) -> Result<(), Error> {
+        let filters = filters.to_vec();
+        self.run(move |socket| flower::set(socket, ifindex, &filters, placement)).await
+    }
+
+    /// Returns the counters for each position in `filters`. A filter that is not installed, or that repeats an earlier
+    /// one, has zeros.
+    ///
+    /// # Errors
+    /// The filters cannot be read.
+    pub async fn flower_counters(
+        &self,
+        ifindex: u32,
+        filters: &[FlowerFilter],
+    ) -> Result<Vec<Counters>, Error> {
+        let filters = filters.to_vec();
+        self.run(move |socket| flower::counters(socket, ifindex, &filters)).await
+    }
+
+    /// Makes `classes` the shaping classes of the interface. An empty list restores the default qdisc.
+    ///
+    /// A class that stays keeps its queued packets. Packets that select no class are sent at once.
+    ///
+    /// # Errors
+    /// The interface has [another owner's qdisc](Error::ForeignQdisc), a class is invalid, or the kernel refuses a change.
+    pub async fn set_shaping(&self, ifindex: u32, classes: &[ShapeClass]) -> Result<(), Error> {
+        let classes = classes.to_vec();
+        self.run(move |socket| shaping::set(socket, ifindex, &classes)).await
+    }
+
+    /// Returns the interfaces that have Sluice's qdisc or filters.
+    ///
+    /// # Errors
+    /// The qdiscs or filters cannot be read.
+    pub async fn owned(&self) -> Result<BTreeSet<u32>, Error> {
+        self.run(|socket| {
+            let mut owned = BTreeSet::new();
+            for qdisc in qdisc::all(socket)? {
+                if qdisc.is_own_root() || (qdisc.is_ingress() && flower::has_any(socket, qdisc.ifindex)?) {
+                    owned.insert(qdisc.ifindex);
+                }
+            }
+            Ok(owned)
+        })
+        .await
+    }
+
+    /// Runs on a blocking thread, because the kernel handles a request inside `send` and may wait for the NIC's firmware.
+    /// The work also finishes if the caller drops the future.
+    async fn run<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&mut Socket) -> Result<T, Error> + Send + 'static,
+    ) -> Result<T, Error> {
+        let socket = Arc::clone(&self.socket);
+        let task = tokio::task::spawn_blocking(move || {
+            work(&mut socket.lock().unwrap_or_else(PoisonError::into_inner))
+        });
+        task.await.map_err(std::io::Error::other)?
+    }
+}

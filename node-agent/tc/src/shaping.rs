@@ -1,0 +1,75 @@
+//! Reconciles the root HTB qdisc, its classes and their queues.
+
+mod htb;
+mod leaf;
+
+use std::collections::BTreeSet;
+
+use netlink_packet_core::{NLM_F_CREATE, NLM_F_EXCL};
+use netlink_packet_route::RouteNetlinkMessage as Request;
+use netlink_packet_route::tc::TcHandle;
+
+use crate::qdisc::{self, Qdisc};
+use crate::reply::Object;
+use crate::socket::{Socket, message};
+use crate::{Error, HANDLE, ShapeClass};
+
+const ROOT: TcHandle = class_id(0);
+const MODULES: &str = "sch_htb";
+
+const fn class_id(minor: u16) -> TcHandle {
+    TcHandle { major: HANDLE, minor }
+}
+
+pub(crate) fn set(socket: &mut Socket, ifindex: u32, classes: &[ShapeClass]) -> Result<(), Error> {
+    validate(classes)?;
+    let qdiscs = qdisc::of_interface(socket, ifindex)?;
+    match (qdiscs.iter().any(Qdisc::is_own_root), classes.is_empty()) {
+        (false, true) => return Ok(()),
+        (true, true) => return remove_root(socket, ifindex),
+        (false, false) => add_root(socket, ifindex, &qdiscs)?,
+        (true, false) => {}
+    }
+    let replies =
+        socket.dump(Request::GetTrafficClass(message(ifindex, ROOT, TcHandle::UNSPEC, Vec::new())))?;
+    let installed: Vec<Object<'_>> = replies.iter().filter_map(|reply| Object::parse(reply)).collect();
+    for class in classes {
+        let (id, settings) = (class_id(class.minor), htb::Class::new(class.bytes_per_second));
+        let current = installed.iter().find(|object| object.header.handle == id);
+        if current.and_then(|object| htb::Class::parse(object.options)) != Some(settings) {
+            let request = Request::NewTrafficClass(message(ifindex, ROOT, id, settings.attributes()));
+            socket
+                .request(request, NLM_F_CREATE)?
+                .map_err(|refusal| refusal.during("set a shaping rate", ""))?;
+        }
+        leaf::set(socket, ifindex, class, qdiscs.iter().find(|qdisc| qdisc.parent == id))?;
+    }
+    let is_stale = |id: &TcHandle| id.major == HANDLE && classes.iter().all(|class| class.minor != id.minor);
+    for id in installed.iter().map(|object| object.header.handle).filter(is_stale) {
+        let request = Request::DelTrafficClass(message(ifindex, TcHandle::UNSPEC, id, Vec::new()));
+        socket.request(request, 0)?.map_err(|refusal| refusal.during("remove a shaping class", ""))?;
+    }
+    Ok(())
+}
+
+fn validate(classes: &[ShapeClass]) -> Result<(), Error> {
+    let mut used = BTreeSet::from([0]);
+    let invalid = classes.iter().find(|class| !used.insert(class.minor) || class.bytes_per_second == 0);
+    invalid.map_or(Ok(()), |class| Err(Error::InvalidClass { minor: class.minor }))
+}
+
+fn add_root(socket: &mut Socket, ifindex: u32, qdiscs: &[Qdisc]) -> Result<(), Error> {
+    if let Some(foreign) = qdiscs.iter().find(|qdisc| qdisc.handle != 0 && !qdisc.is_ingress()) {
+        let interface = socket.interface_name(ifindex);
+        return Err(Error::ForeignQdisc { interface, kind: foreign.kind.clone(), handle: foreign.handle });
+    }
+    // Without NLM_F_REPLACE the kernel replaces only a default qdisc, so a root that was added meanwhile is safe too.
+    let request = Request::NewQueueDiscipline(message(ifindex, TcHandle::ROOT, ROOT, htb::root()));
+    let answer = socket.request(request, NLM_F_CREATE | NLM_F_EXCL)?;
+    answer.map(drop).map_err(|refusal| refusal.during("add the HTB qdisc", MODULES))
+}
+
+fn remove_root(socket: &mut Socket, ifindex: u32) -> Result<(), Error> {
+    let request = Request::DelQueueDiscipline(message(ifindex, TcHandle::ROOT, ROOT, Vec::new()));
+    socket.request(request, 0)?.map(drop).map_err(|refusal| refusal.during("remove the HTB qdisc", ""))
+}

@@ -1,0 +1,64 @@
+//! Selects the pass filters that protect packets which a drop filter could match.
+
+use std::ops::BitAnd;
+
+use ipnet::IpNet;
+use sluice_plan::flower::{FlowerFilter, Fragment, Masked, Tag};
+
+/// The EtherType that replaces the length in long IEEE 802.3 frames.
+const LONG_802_3: u16 = 0x8870;
+
+/// Returns the filters of [`failsafe`](crate::failsafe()) that have to run in front of these drop filters.
+pub fn needed(mut passes: Vec<FlowerFilter>, drops: &[FlowerFilter]) -> Vec<FlowerFilter> {
+    passes.retain(|pass| drops.iter().any(|drop| overlaps(pass, drop)));
+    passes
+}
+
+fn overlaps(pass: &FlowerFilter, drop: &FlowerFilter) -> bool {
+    link_overlaps(pass, drop)
+        && both(pass.source_mac, drop.source_mac, macs_overlap)
+        && both(pass.destination_mac, drop.destination_mac, macs_overlap)
+        && both(pass.source, drop.source, prefixes_overlap)
+        && both(pass.destination, drop.destination, prefixes_overlap)
+        && both(pass.protocol, drop.protocol, |a, b| a == b)
+        && both(pass.ttl, drop.ttl, masks_overlap)
+        && both(fragment(pass), fragment(drop), |a, b| a == b)
+        && both(pass.source_port, drop.source_port, masks_overlap)
+        && both(pass.destination_port, drop.destination_port, masks_overlap)
+        && both(pass.icmp_type, drop.icmp_type, masks_overlap)
+}
+
+/// Compares a field that both filters restrict. Otherwise they overlap in that field.
+fn both<T>(a: Option<T>, b: Option<T>, overlap: impl Fn(T, T) -> bool) -> bool {
+    a.zip(b).is_none_or(|(a, b)| overlap(a, b))
+}
+
+fn link_overlaps(pass: &FlowerFilter, drop: &FlowerFilter) -> bool {
+    let is_same_tagging = (pass.tag == Tag::Absent) == (drop.tag == Tag::Absent);
+    match (pass.ether_type, drop.ether_type) {
+        (_, None) => is_same_tagging || drop.tag == Tag::Absent,
+        // A pass filter without an EtherType protects only IEEE 802.3 frames.
+        (None, Some(dropped)) => is_same_tagging && dropped == LONG_802_3,
+        (Some(passed), Some(dropped)) => is_same_tagging && passed == dropped,
+    }
+}
+
+/// A filter with transport fields counts as matching whole packets. A NIC that also reads those fields in a first
+/// fragment does so for the pass filters too.
+fn fragment(filter: &FlowerFilter) -> Option<Fragment> {
+    let has_transport = filter.source_port.or(filter.destination_port).is_some()
+        || filter.tcp_flags.or(filter.icmp_type).is_some();
+    filter.fragment.or(has_transport.then_some(Fragment::Whole)).filter(|kind| *kind != Fragment::Any)
+}
+
+fn masks_overlap<T: Copy + PartialEq + BitAnd<Output = T>>(a: Masked<T>, b: Masked<T>) -> bool {
+    a.value & b.mask == b.value & a.mask
+}
+
+fn macs_overlap(a: Masked<[u8; 6]>, b: Masked<[u8; 6]>) -> bool {
+    (0..6).all(|at| a.value[at] & b.mask[at] == b.value[at] & a.mask[at])
+}
+
+fn prefixes_overlap(a: IpNet, b: IpNet) -> bool {
+    a.contains(&b) || b.contains(&a)
+}
