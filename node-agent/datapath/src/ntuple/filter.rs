@@ -1,0 +1,103 @@
+//! Encodes a steering rule as the kernel's `struct ethtool_rx_flow_spec`.
+
+use std::net::IpAddr;
+
+use bytemuck::{Pod, Zeroable};
+use ipnet::IpNet;
+use sluice_plan::QueueRule;
+
+/// The IP protocol with its flow types for IPv4 and IPv6, such as `TCP_V4_FLOW` and `TCP_V6_FLOW`.
+const FLOW_TYPES: [(u8, u32, u32); 3] = [(6, 1, 5), (17, 2, 6), (132, 3, 7)];
+/// `FLOW_EXT` and `FLOW_MAC_EXT`. Some drivers report these flags even if no extended field has a mask.
+const EXTENSION_FLAGS: u32 = 0xc000_0000;
+
+/// An ntuple filter. A set bit in a mask means that the NIC compares that bit.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Pod, Zeroable)]
+#[repr(C)]
+pub(super) struct Filter {
+    pub flow_type: u32,
+    /// The source address, destination address, source port and destination port, in network byte order and without gaps.
+    values: [u8; 52],
+    extended_values: [u8; 20],
+    masks: [u8; 52],
+    extended_masks: [u8; 20],
+    padding: u32,
+    /// The queue. Larger values than `u32::MAX` select a virtual function or drop the packet.
+    pub ring_cookie: u64,
+    pub location: u32,
+    end_padding: u32,
+}
+
+impl Filter {
+    /// Returns the filter with location 0, or the reason why the rule has no encoding.
+    pub fn encode(rule: &QueueRule) -> Result<Filter, &'static str> {
+        let (_, ipv4, ipv6) = FLOW_TYPES
+            .into_iter()
+            .find(|(protocol, ..)| *protocol == rule.protocol)
+            .ok_or("the protocol is not TCP, UDP or SCTP")?;
+        let (flow_type, width) = if rule.is_ipv6 { (ipv6, 16) } else { (ipv4, 4) };
+        let mut filter = Filter { flow_type, ring_cookie: rule.queue.into(), ..Filter::zeroed() };
+        for (offset, prefix) in [(0, rule.source), (width, rule.destination)] {
+            let Some((address, length)) = prefix else { continue };
+            if address.is_ipv6() != rule.is_ipv6 {
+                return Err("an address belongs to the other IP family");
+            }
+            let prefix = IpNet::new(address, length).map_err(|_| "a prefix is longer than its address")?;
+            filter.compare(offset, &octets(prefix.network()), &octets(prefix.netmask()));
+        }
+        for (offset, port) in [(2 * width, rule.source_port), (2 * width + 2, rule.destination_port)] {
+            if let Some(port) = port {
+                filter.compare(offset, &port.to_be_bytes(), &[0xff; 2]);
+            }
+        }
+        Ok(filter)
+    }
+
+    /// Converts a filter that a driver reported into the form of [`Filter::encode`]. Returns `None` for a kind of filter that
+    /// Sluice never writes.
+    pub fn normalized(&self) -> Option<Filter> {
+        let flow_type = self.flow_type & !EXTENSION_FLAGS;
+        let is_known = FLOW_TYPES.iter().any(|&(_, ipv4, ipv6)| flow_type == ipv4 || flow_type == ipv6);
+        let is_extended = flow_type != self.flow_type && self.extended_masks != [0; 20];
+        (is_known && !is_extended && u32::try_from(self.ring_cookie).is_ok()).then(|| Filter {
+            flow_type,
+            values: self.masked_values(),
+            masks: self.masks,
+            ring_cookie: self.ring_cookie,
+            ..Filter::zeroed()
+        })
+    }
+
+    /// Returns whether both filters select the same packets, whatever they do with them.
+    pub fn has_same_match(&self, other: &Filter) -> bool {
+        let selection = |filter: &Filter| Filter { ring_cookie: 0, ..*filter }.normalized();
+        selection(self).is_some_and(|own| Some(own) == selection(other))
+    }
+
+    /// Returns whether the filter compares only a part of an address.
+    pub fn has_partial_mask(&self) -> bool {
+        let is_ipv6 = FLOW_TYPES.iter().any(|&(.., ipv6)| ipv6 == self.flow_type);
+        let mut addresses = self.masks.chunks(if is_ipv6 { 16 } else { 4 }).take(2);
+        addresses.any(|mask| mask.iter().any(|byte| *byte != 0) && mask.iter().any(|byte| *byte != 0xff))
+    }
+
+    pub fn at(self, location: u32) -> Filter {
+        Filter { location, ..self }
+    }
+
+    fn masked_values(&self) -> [u8; 52] {
+        std::array::from_fn(|index| self.values[index] & self.masks[index])
+    }
+
+    fn compare(&mut self, offset: usize, value: &[u8], mask: &[u8]) {
+        self.values[offset..][..value.len()].copy_from_slice(value);
+        self.masks[offset..][..mask.len()].copy_from_slice(mask);
+    }
+}
+
+fn octets(address: IpAddr) -> Vec<u8> {
+    match address {
+        IpAddr::V4(address) => address.octets().to_vec(),
+        IpAddr::V6(address) => address.octets().to_vec(),
+    }
+}

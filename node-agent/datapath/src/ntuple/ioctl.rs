@@ -1,0 +1,168 @@
+//! Calls a NIC driver through the ethtool ioctl. Ethtool's netlink interface has no commands for ntuple filters.
+
+use std::io;
+use std::os::fd::AsRawFd;
+use std::os::unix::net::UnixDatagram;
+
+use bytemuck::{Pod, Zeroable, bytes_of, bytes_of_mut, cast_slice, cast_slice_mut, pod_read_unaligned};
+
+use super::driver::{Driver, Feature, Table};
+use super::filter::Filter;
+
+// The names and numbers of <linux/ethtool.h>.
+pub(super) const ETHTOOL_GDRVINFO: u32 = 0x03;
+pub(super) const ETHTOOL_GSTRINGS: u32 = 0x1b;
+pub(super) const ETHTOOL_GRXRINGS: u32 = 0x2d;
+pub(super) const ETHTOOL_GRXCLSRLCNT: u32 = 0x2e;
+pub(super) const ETHTOOL_GRXCLSRULE: u32 = 0x2f;
+pub(super) const ETHTOOL_GRXCLSRLALL: u32 = 0x30;
+pub(super) const ETHTOOL_SRXCLSRLDEL: u32 = 0x31;
+pub(super) const ETHTOOL_SRXCLSRLINS: u32 = 0x32;
+pub(super) const ETHTOOL_GSSET_INFO: u32 = 0x37;
+pub(super) const ETHTOOL_GFEATURES: u32 = 0x3a;
+pub(super) const ETH_SS_FEATURES: u32 = 4;
+pub(super) const ETH_GSTRING_LEN: usize = 32;
+pub(super) const RX_CLS_LOC_SPECIAL: u32 = 0x8000_0000;
+pub(super) const DRVINFO_BYTES: usize = 196;
+/// The offset of `rule_locs`, which begins in the padding at the end of [`Command`].
+pub(super) const LOCATIONS_OFFSET: usize = 188;
+/// Room for filters that appear between counting and listing.
+const SPARE_LOCATIONS: u32 = 64;
+
+/// `struct ethtool_rxnfc`.
+#[derive(Clone, Copy, Pod, Zeroable)]
+#[repr(C)]
+pub(super) struct Command {
+    number: u32,
+    flow_type: u32,
+    pub data: u64,
+    filter: Filter,
+    pub count: u32,
+    padding: u32,
+}
+
+impl Command {
+    pub fn new(number: u32, filter: Filter) -> Command {
+        Command { number, filter, ..Command::zeroed() }
+    }
+}
+
+/// An interface in the network namespace of the thread that opened it.
+pub(super) struct Nic {
+    socket: UnixDatagram,
+    name: [libc::c_char; libc::IFNAMSIZ],
+}
+
+impl Nic {
+    pub fn open(interface: &str) -> io::Result<Nic> {
+        // The kernel would cut the name at these places and could find another interface.
+        if interface.len() >= libc::IFNAMSIZ || interface.contains(['\0', ':']) {
+            return Err(io::Error::from_raw_os_error(libc::ENODEV));
+        }
+        let name = std::array::from_fn(|index| {
+            interface.as_bytes().get(index).map_or(0, |byte| *byte as libc::c_char)
+        });
+        Ok(Nic { socket: UnixDatagram::unbound()?, name })
+    }
+
+    /// Looks a feature up by its name, because the kernel's feature numbers change between versions.
+    pub fn feature(&self, name: &str) -> io::Result<Feature> {
+        let mut set = [ETHTOOL_GSSET_INFO, 0, 0, 0, 0];
+        set[2..4].copy_from_slice(cast_slice(&[1u64 << ETH_SS_FEATURES]));
+        // SAFETY: the kernel writes a header of four words, and one word for the one requested set.
+        unsafe { self.call(cast_slice_mut(&mut set)) }?;
+        let count = set[4];
+
+        let mut names = vec![ETHTOOL_GSTRINGS, ETH_SS_FEATURES, count];
+        names.resize(3 + count as usize * ETH_GSTRING_LEN / 4, 0);
+        // SAFETY: the kernel writes the header and `count` names. The number of features is a constant of the kernel.
+        unsafe { self.call(cast_slice_mut(&mut names)) }?;
+        let mut names = cast_slice::<u32, u8>(&names[3..]).chunks(ETH_GSTRING_LEN);
+        let Some(index) = names.position(|found| text(found) == name) else {
+            return Ok(Feature::Unavailable);
+        };
+
+        let mut features = vec![ETHTOOL_GFEATURES, count.div_ceil(32)];
+        features.resize(2 + 4 * count.div_ceil(32) as usize, 0);
+        // SAFETY: the kernel writes the header and at most the stated number of blocks, of four words each.
+        unsafe { self.call(cast_slice_mut(&mut features)) }?;
+        // A block's words are: changeable, requested, active and never changed.
+        let has = |word: usize| features[2 + index / 32 * 4 + word] & (1 << (index % 32)) != 0;
+        Ok(match (has(2), has(0)) {
+            (true, _) => Feature::On,
+            (false, true) => Feature::Off,
+            (false, false) => Feature::Unavailable,
+        })
+    }
+
+    fn classify(&self, number: u32, filter: Filter) -> io::Result<Command> {
+        let mut command = Command::new(number, filter);
+        // SAFETY: every caller passes a command on `struct ethtool_rxnfc`. Its count is 0, so no locations follow it.
+        unsafe { self.call(bytes_of_mut(&mut command)) }?;
+        Ok(command)
+    }
+
+    /// # Safety
+    /// `buffer` must begin with an ethtool command, and must have room for all that the kernel reads and writes for it.
+    unsafe fn call(&self, buffer: &mut [u8]) -> io::Result<()> {
+        let ifr_ifru = libc::__c_anonymous_ifr_ifru { ifru_data: buffer.as_mut_ptr().cast() };
+        let mut request = libc::ifreq { ifr_name: self.name, ifr_ifru };
+        // SAFETY: the request and the buffer outlive the call, and the caller guarantees the buffer's size.
+        let result =
+            unsafe { libc::ioctl(self.socket.as_raw_fd(), libc::SIOCETHTOOL as _, &raw mut request) };
+        if result < 0 { Err(io::Error::last_os_error()) } else { Ok(()) }
+    }
+}
+
+impl Driver for Nic {
+    fn name(&self) -> io::Result<String> {
+        let mut info = [0; DRVINFO_BYTES];
+        info[..4].copy_from_slice(&ETHTOOL_GDRVINFO.to_ne_bytes());
+        // SAFETY: the buffer has the size of `struct ethtool_drvinfo`.
+        unsafe { self.call(&mut info) }?;
+        Ok(text(&info[4..][..ETH_GSTRING_LEN]))
+    }
+
+    fn ntuple(&self) -> io::Result<Feature> {
+        self.feature("rx-ntuple-filter")
+    }
+
+    fn queues(&self) -> io::Result<u64> {
+        Ok(self.classify(ETHTOOL_GRXRINGS, Filter::zeroed())?.data)
+    }
+
+    fn table(&self) -> io::Result<Table> {
+        let counted = self.classify(ETHTOOL_GRXCLSRLCNT, Filter::zeroed())?;
+        let count = counted.count.saturating_add(SPARE_LOCATIONS);
+        let mut buffer =
+            bytes_of(&Command { count, ..Command::new(ETHTOOL_GRXCLSRLALL, Filter::zeroed()) }).to_vec();
+        buffer.resize(size_of::<Command>() + 4 * count as usize, 0);
+        // SAFETY: the buffer holds the command and the `count` locations that the command allows the kernel to write.
+        unsafe { self.call(&mut buffer) }?;
+        let listed: Command = pod_read_unaligned(&buffer[..size_of::<Command>()]);
+        let locations = buffer[LOCATIONS_OFFSET..].chunks_exact(4).take(listed.count as usize);
+        // Drivers report the size in either answer.
+        let size = |answer: &Command| answer.data as u32 & !RX_CLS_LOC_SPECIAL;
+        Ok(Table {
+            size: if size(&listed) == 0 { size(&counted) } else { size(&listed) },
+            driver_chooses: counted.data as u32 & RX_CLS_LOC_SPECIAL != 0,
+            used: locations.map(pod_read_unaligned::<u32>).collect(),
+        })
+    }
+
+    fn read(&self, location: u32) -> io::Result<Filter> {
+        Ok(self.classify(ETHTOOL_GRXCLSRULE, Filter::zeroed().at(location))?.filter)
+    }
+
+    fn insert(&mut self, filter: Filter) -> io::Result<u32> {
+        Ok(self.classify(ETHTOOL_SRXCLSRLINS, filter)?.filter.location)
+    }
+
+    fn remove(&mut self, location: u32) -> io::Result<()> {
+        self.classify(ETHTOOL_SRXCLSRLDEL, Filter::zeroed().at(location)).map(drop)
+    }
+}
+
+fn text(terminated: &[u8]) -> String {
+    String::from_utf8_lossy(terminated.split(|byte| *byte == 0).next().unwrap_or_default()).into_owned()
+}
