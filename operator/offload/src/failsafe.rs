@@ -9,7 +9,6 @@ use ipnet::IpNet;
 use sluice_plan::flower::{FlowerFilter, Fragment, Masked, Tag};
 use sluice_plan::{Exception, Failsafe};
 
-use crate::masks;
 use crate::product::{ICMPV6, IPV4, IPV6, TAG_TYPES, TCP, UDP, byte, ether_type_of, port};
 
 /// A node with more addresses in one family is protected at every destination, which bounds the number of filters.
@@ -121,10 +120,7 @@ fn built_in(exception: Exception, node: &[FlowerFilter], endpoints: &[SocketAddr
         Exception::Lldp => vec![to_mac(BRIDGES, Some(0x88cc))],
         Exception::Stp => vec![to_mac(BRIDGES, None)],
         Exception::Isis => ISIS_ROUTERS.map(|mac| to_mac(mac, None)).to_vec(),
-        Exception::Ndp => masks::of_bit_field(&[133..=137], 8, 0)
-            .into_iter()
-            .map(|types| FlowerFilter { icmp_type: Some(types), ..with(ICMPV6, 255, of_type(Some(IPV6))) })
-            .collect(),
+        Exception::Ndp => vec![with(ICMPV6, 255, of_type(Some(IPV6)))],
         Exception::Mld => vec![with(ICMPV6, 1, to(MULTICAST_V6))],
         Exception::Igmp => vec![with(IGMP, 1, to(MULTICAST_V4))],
         Exception::Dhcp => dhcp(),

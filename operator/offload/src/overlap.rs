@@ -25,7 +25,6 @@ fn overlaps(pass: &FlowerFilter, drop: &FlowerFilter) -> bool {
         && both(fragment(pass), fragment(drop), |a, b| a == b)
         && both(pass.source_port, drop.source_port, masks_overlap)
         && both(pass.destination_port, drop.destination_port, masks_overlap)
-        && both(pass.icmp_type, drop.icmp_type, masks_overlap)
 }
 
 /// Compares a field that both filters restrict. Otherwise they overlap in that field.
