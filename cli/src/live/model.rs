@@ -1,0 +1,144 @@
+//! Turns the operator's answers into a view. It does no I/O and reads no clock.
+
+mod attacks;
+#[cfg(test)]
+pub mod fixtures;
+mod nodes;
+mod policies;
+mod rates;
+mod sources;
+#[cfg(test)]
+mod tests;
+
+use std::collections::VecDeque;
+
+use sluice_proto::v1::{
+    DropBatch, ListCountersResponse, ListMitigationsResponse, ListNodesResponse, ListPoliciesResponse,
+};
+
+use super::view::{Cause, Notice, OperatorState, Part, Point, View};
+use rates::Rates;
+use sources::Samples;
+
+const HISTORY_MS: i64 = 15 * 60 * 1000;
+
+#[derive(Clone, Debug)]
+pub struct Failure {
+    pub cause: Cause,
+    pub message: String,
+}
+
+/// The results of one round of queries.
+pub struct Answers {
+    pub policies: Result<ListPoliciesResponse, Failure>,
+    pub nodes: Result<ListNodesResponse, Failure>,
+    pub counters: Result<ListCountersResponse, Failure>,
+    pub mitigations: Result<ListMitigationsResponse, Failure>,
+    /// Whether the stream of drop samples is open.
+    pub drops: Result<(), Failure>,
+}
+
+impl Answers {
+    /// Returns the failure of the policy list if no list succeeded.
+    pub fn total_failure(&self) -> Option<&Failure> {
+        let others_failed = self.nodes.is_err() && self.counters.is_err() && self.mitigations.is_err();
+        self.policies.as_ref().err().filter(|_| others_failed)
+    }
+}
+
+#[derive(Default)]
+pub struct Model {
+    now_ms: i64,
+    operator: OperatorState,
+    notices: Vec<Notice>,
+    policies: ListPoliciesResponse,
+    nodes: ListNodesResponse,
+    mitigations: ListMitigationsResponse,
+    rates: Rates,
+    samples: Samples,
+    history: VecDeque<Point>,
+}
+
+impl Model {
+    pub fn update(&mut self, now_ms: i64, answers: Answers) {
+        if self.operator.error.is_some() {
+            // An average over the outage would look like a current rate.
+            self.rates = Rates::default();
+        }
+        self.operator = OperatorState { error: None, answered_ms: now_ms };
+        self.notices.clear();
+        if let Some(policies) = self.accept(Part::Policies, answers.policies) {
+            self.policies = policies;
+        }
+        if let Some(nodes) = self.accept(Part::Nodes, answers.nodes) {
+            self.nodes = nodes;
+        }
+        let counters = self.accept(Part::Counters, answers.counters);
+        if let Some(counters) = &counters {
+            let dropping = self.samples.nodes_since(self.now_ms);
+            self.rates.update(now_ms, &counters.nodes, &self.nodes.nodes, &dropping);
+        }
+        if let Some(mitigations) = self.accept(Part::Attacks, answers.mitigations) {
+            self.mitigations = mitigations;
+        }
+        self.accept(Part::Sources, answers.drops);
+        self.samples.expire(now_ms);
+        self.record(Point { time_ms: now_ms, traffic: counters.and_then(|_| self.rates.fleet_traffic()) });
+    }
+
+    /// Keeps the last data, marks it as out of date, and leaves a gap in the history.
+    pub fn lose_operator(&mut self, now_ms: i64, error: String) {
+        self.operator.error = Some(error);
+        self.record(Point { time_ms: now_ms, traffic: None });
+    }
+
+    pub fn add_drops(&mut self, now_ms: i64, batch: DropBatch) {
+        self.samples.add(now_ms, batch);
+    }
+
+    pub fn view(&self) -> View {
+        let totals = self.rates.by_counter();
+        let (attacks, unreadable) = attacks::list(&self.mitigations.mitigations, &totals);
+        View {
+            time_ms: self.now_ms,
+            operator: self.operator.clone(),
+            notices: self.notices.iter().cloned().chain(unreadable).chain(self.late_notice()).collect(),
+            traffic: self.rates.fleet_traffic(),
+            history: self.history.iter().copied().collect(),
+            attacks,
+            rules: policies::busiest_rules(&totals),
+            sources: self.samples.top(&self.rates),
+            policies: policies::list(&self.policies.policies),
+            problems: self.policies.problems.clone(),
+            balancers: policies::balancers(&self.policies.policies, &totals),
+            nodes: nodes::list(&self.nodes.nodes, &self.rates),
+        }
+    }
+
+    fn late_notice(&self) -> Option<Notice> {
+        let nodes = match self.rates.late_nodes()[..] {
+            [] => return None,
+            [node] => node.to_owned(),
+            [node, ref others @ ..] => format!("{node} and {} more", others.len()),
+        };
+        let message = format!(
+            "no new counts from {nodes}; an agent is busy or disconnected, or its traffic has stopped"
+        );
+        Some(Notice { part: Part::Counters, cause: Cause::Late, message })
+    }
+
+    /// Returns the new data of a part, which is empty after a denial. `None` means that the earlier data stays.
+    fn accept<T: Default>(&mut self, part: Part, answer: Result<T, Failure>) -> Option<T> {
+        answer.map(Some).unwrap_or_else(|Failure { cause, message }| {
+            self.notices.push(Notice { part, cause, message });
+            (cause != Cause::Failed).then(T::default)
+        })
+    }
+
+    fn record(&mut self, point: Point) {
+        self.now_ms = point.time_ms;
+        // The range also removes points from the future, after the clock was set back.
+        self.history.retain(|old| (point.time_ms - HISTORY_MS..point.time_ms).contains(&old.time_ms));
+        self.history.push_back(point);
+    }
+}

@@ -1,0 +1,136 @@
+//! Estimates the top sources of dropped packets from drop samples.
+//!
+//! A node samples each rule at a fixed rate, however busy the rule is. Each sample therefore stands for an equal share of its
+//! rule's drop rate on its node.
+
+use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
+use std::net::IpAddr;
+
+use etherparse::{LaxNetSlice, LaxSlicedPacket};
+use ipnet::IpNet;
+use sluice_proto::v1::DropBatch;
+
+use super::rates::{CounterKey, Rates, add, qualified_name};
+use crate::drops::packet::summary;
+use crate::live::view::{Source, Sources};
+
+const WINDOW_MS: i64 = 10_000;
+/// Limits the memory for a large fleet. The window is shorter while this limit applies.
+const MAX_SAMPLES: usize = 20_000;
+const MAX_SOURCES: usize = 50;
+/// In a flood from random addresses, every sample has another source, and its share says nothing about that source.
+const MIN_SAMPLES_FOR_ESTIMATE: usize = 3;
+
+#[derive(Default)]
+pub struct Samples(VecDeque<Sample>);
+
+struct Sample {
+    received_ms: i64,
+    node: String,
+    counter: CounterKey,
+    source: IpAddr,
+    packet: Vec<u8>,
+    length: u32,
+}
+
+impl Samples {
+    /// Ignores frames without an IP source.
+    pub fn add(&mut self, now_ms: i64, batch: DropBatch) {
+        for drop in batch.drops {
+            let Some(sample) = drop.sample else { continue };
+            let Some(source) = source_address(&sample.packet) else { continue };
+            let policy = qualified_name(&drop.namespace, &drop.policy);
+            if self.0.len() == MAX_SAMPLES {
+                self.0.pop_front();
+            }
+            self.0.push_back(Sample {
+                received_ms: now_ms,
+                node: batch.node.clone(),
+                counter: CounterKey {
+                    kind: drop.kind,
+                    policy,
+                    rule: sample.name,
+                    verdict: "drop".to_owned(),
+                },
+                source,
+                packet: sample.packet,
+                length: sample.length,
+            });
+        }
+    }
+
+    pub fn expire(&mut self, now_ms: i64) {
+        self.0.retain(|sample| (now_ms - WINDOW_MS..=now_ms).contains(&sample.received_ms));
+    }
+
+    pub fn nodes_since(&self, time_ms: i64) -> HashSet<&str> {
+        self.0
+            .iter()
+            .filter(|sample| sample.received_ms > time_ms)
+            .map(|sample| sample.node.as_str())
+            .collect()
+    }
+
+    pub fn top(&self, rates: &Rates) -> Sources {
+        let mut per_counter = BTreeMap::<_, usize>::new();
+        for sample in &self.0 {
+            *per_counter.entry((&sample.node, &sample.counter)).or_default() += 1;
+        }
+        let weight = |sample: &Sample| {
+            let samples = *per_counter.get(&(&sample.node, &sample.counter))?;
+            Some(rates.pps(&sample.node, &sample.counter)? / samples as f64)
+        };
+        let weighted: Vec<_> = self.0.iter().map(|sample| (sample, weight(sample))).collect();
+        let (distinct, addresses) = rank(&weighted, |address| address);
+        let (_, networks) = rank(&weighted, network);
+        Sources { samples: self.0.len(), distinct, addresses, networks }
+    }
+}
+
+/// Groups the samples by a function of their source. Returns the number of groups, and the largest ones.
+fn rank<K>(weighted: &[(&Sample, Option<f64>)], group: impl Fn(IpAddr) -> K) -> (usize, Vec<Source>)
+where
+    K: std::hash::Hash + Ord + ToString,
+{
+    struct Group<'a> {
+        samples: usize,
+        pps: Option<f64>,
+        latest: &'a Sample,
+    }
+    let mut groups = HashMap::new();
+    for &(sample, weight) in weighted {
+        let group =
+            groups.entry(group(sample.source)).or_insert(Group { samples: 0, pps: None, latest: sample });
+        group.samples += 1;
+        group.pps = add(group.pps, weight);
+        group.latest = sample;
+    }
+    let estimate = |group: &Group| group.pps.filter(|_| group.samples >= MIN_SAMPLES_FOR_ESTIMATE);
+    let mut groups: Vec<_> = groups.into_iter().collect();
+    groups.sort_by(|(a_key, a), (b_key, b)| {
+        let by_rate = estimate(b).unwrap_or(0.0).total_cmp(&estimate(a).unwrap_or(0.0));
+        by_rate.then(b.samples.cmp(&a.samples)).then(a_key.cmp(b_key))
+    });
+    let largest = groups.iter().take(MAX_SOURCES).map(|(key, group)| Source {
+        source: key.to_string(),
+        samples: group.samples,
+        estimated_pps: estimate(group),
+        policy: group.latest.counter.policy.clone(),
+        rule: group.latest.counter.rule.clone(),
+        packet: summary(&group.latest.packet, group.latest.length),
+    });
+    (groups.len(), largest.collect())
+}
+
+fn network(address: IpAddr) -> IpNet {
+    let length = if address.is_ipv4() { 24 } else { 48 };
+    IpNet::new(address, length).map_or(address.into(), |network| network.trunc())
+}
+
+fn source_address(frame: &[u8]) -> Option<IpAddr> {
+    match LaxSlicedPacket::from_ethernet(frame).ok()?.net? {
+        LaxNetSlice::Ipv4(ip) => Some(ip.header().source_addr().into()),
+        LaxNetSlice::Ipv6(ip) => Some(ip.header().source_addr().into()),
+        LaxNetSlice::Arp(_) => None,
+    }
+}

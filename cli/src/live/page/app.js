@@ -1,0 +1,99 @@
+// Fetches the view from `kubectl sluice ui` every second, and renders the page.
+
+import { drawChart } from "./chart.js";
+import { clock, fill, pill } from "./dom.js";
+import { activeAttacks, attackCard, banner, banners, tiles } from "./summary.js";
+import * as tables from "./tables.js";
+
+const POLL_MS = 1000;
+const REQUEST_TIMEOUT_MS = 5000;
+const TRAFFIC = [
+  { name: "Received", tone: "info", value: (traffic) => traffic.receivedPps },
+  { name: "Dropped", tone: "bad", value: (traffic) => traffic.droppedPps },
+  { name: "Audited", tone: "warn", value: (traffic) => traffic.auditedPps, optional: true },
+];
+const PASSED = [
+  { name: "Not dropped", tone: "good", value: notDropped },
+  { name: "Forwarded", tone: "info", value: (traffic) => traffic.forwardedPps, optional: true },
+  { name: "Redirected", tone: "plain", value: (traffic) => traffic.redirectedPps, optional: true },
+];
+
+const control = (id) => document.getElementById(id);
+let view = null;
+// A title and a message while the page cannot get a view.
+let failure = null;
+let isPaused = false;
+
+function notDropped({ receivedPps, droppedPps }) {
+  return receivedPps == null ? null : Math.max(receivedPps - droppedPps, 0);
+}
+
+// Moves the token out of the address bar, where a shared screen would show it.
+function token() {
+  const given = new URLSearchParams(location.hash.slice(1)).get("token");
+  if (given) {
+    sessionStorage.setItem("token", given);
+    history.replaceState(null, "", location.pathname);
+  }
+  return encodeURIComponent(sessionStorage.getItem("token") ?? "");
+}
+
+async function fetchView() {
+  const headers = { Authorization: `Bearer ${token()}` };
+  try {
+    const response = await fetch("api/view", { headers, signal: AbortSignal.timeout(REQUEST_TIMEOUT_MS) });
+    if (response.status !== 401) return [await response.json(), null];
+    return [view, ["The token is missing or wrong.", "Open the whole address that kubectl sluice ui printed."]];
+  } catch {
+    return [view, ["kubectl sluice ui does not answer.", "Start it again, and open the address that it prints."]];
+  }
+}
+
+async function poll() {
+  const [latest, latestFailure] = await fetchView();
+  setTimeout(poll, POLL_MS);
+  const isNew = latest?.timeMs !== view?.timeMs || latestFailure?.[0] !== failure?.[0];
+  if (isPaused || !isNew) return;
+  [view, failure] = [latest, latestFailure];
+  render();
+}
+
+function render() {
+  const isStale = failure != null || view?.operator.error != null;
+  const [state, tone] = isStale ? ["Disconnected", "bad"] : isPaused ? ["Paused", "warn"] : ["Live", "good"];
+  fill("status", pill(view ? `${state} · ${clock(view.operator.answeredMs)}` : state, tone));
+  fill("banners", failure && banner("bad", ...failure), view && banners(view));
+  if (!view) return;
+
+  const main = document.querySelector("main");
+  main.hidden = false;
+  main.classList.toggle("stale", isStale);
+  const attacks = activeAttacks(view);
+  document.title = isStale ? "Disconnected · Sluice" : attacks.length ? `(${attacks.length}) Attack · Sluice` : "Sluice";
+  fill("tiles", tiles(view));
+  fill("attacks", attacks.map((attack) => attackCard(attack, view.operator.answeredMs)));
+
+  const filter = control("filter").value.trim().toLowerCase();
+  const { samples, distinct } = view.sources;
+  fill("rules", tables.rules(view, filter));
+  fill("sample-count", samples > 0 && `${distinct} distinct in ${samples} samples`);
+  fill("sources", tables.sources(view, filter, control("grouping").value));
+  fill("policies", tables.policies(view, filter));
+  fill("backends", tables.backends(view, filter));
+  fill("nodes", tables.nodes(view, filter));
+  fill("ended", tables.endedAttacks(view, filter));
+
+  // The charts come last, because the tables decide whether a scroll bar narrows the page.
+  const rangeMs = control("range").value * 60_000;
+  drawChart("traffic", view, rangeMs, TRAFFIC);
+  drawChart("passed", view, rangeMs, PASSED);
+}
+
+control("pause").addEventListener("click", () => {
+  isPaused = !isPaused;
+  control("pause").setAttribute("aria-pressed", isPaused);
+  render();
+});
+for (const id of ["filter", "range", "grouping"]) control(id).addEventListener("input", render);
+addEventListener("resize", () => view && render());
+poll();

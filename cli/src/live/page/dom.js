@@ -1,0 +1,82 @@
+// Builds elements and formats values. A string always becomes a text node, never markup.
+
+// Control characters, and characters that hide or reorder text.
+const UNPRINTABLE = /[\p{Cc}\u200b\u2028-\u202e\u2066-\u2069\ufeff]/gu;
+
+function printable(text) {
+  return String(text).replace(UNPRINTABLE, (char) => `\\u{${char.codePointAt(0).toString(16)}}`);
+}
+
+// Flattens the list, and skips null, undefined and false.
+function toNodes(children) {
+  return children
+    .flat(Infinity)
+    .filter((child) => child != null && child !== false)
+    .map((child) => (child instanceof Node ? child : printable(child)));
+}
+
+// Creates an element from a tag with classes, such as "span.pill.bad".
+export function el(selector, ...children) {
+  const [tag, ...classes] = selector.split(".");
+  const element = document.createElement(tag);
+  element.classList.add(...classes);
+  element.append(...toNodes(children));
+  return element;
+}
+
+export function svg(tag, attributes, ...children) {
+  const element = document.createElementNS("http://www.w3.org/2000/svg", tag);
+  for (const [name, value] of Object.entries(attributes)) element.setAttribute(name, value);
+  element.append(...toNodes(children));
+  return element;
+}
+
+// Replaces the contents of an element, unless the user has selected text in it.
+export function fill(id, ...children) {
+  const element = document.getElementById(id);
+  const selection = getSelection();
+  if (selection.type === "Range" && element.contains(selection.anchorNode) && selection.toString()) return;
+  element.replaceChildren(...toNodes(children));
+}
+
+export function pill(text, tone) {
+  return el(`span.pill.${tone}`, text);
+}
+
+export function meter(share, tone) {
+  const bar = el(`span.${tone}`);
+  bar.style.width = `${Math.min(share || 0, 1) * 100}%`;
+  return el("span.meter", bar);
+}
+
+// One line that ends in an ellipsis if it is too long. Its tooltip has the whole text.
+export function clipped(text) {
+  const line = el("div.clipped.muted", text);
+  line.title = line.textContent;
+  return line;
+}
+
+// Formats 1234567 as 1.2M, and an unknown value as a dash.
+export function short(value) {
+  if (value == null) return "–";
+  const [size, unit] = [[1e12, "T"], [1e9, "G"], [1e6, "M"], [1e3, "k"]].find(([size]) => value >= size) ?? [];
+  return size ? (value / size).toFixed(1) + unit : value.toFixed(value > 0 && value < 1 ? 1 : 0);
+}
+
+export function percent(share, digits = 0) {
+  return `${(share * 100).toFixed(digits)}%`;
+}
+
+export function clock(timeMs) {
+  return timeMs == null ? "–" : new Date(timeMs).toLocaleTimeString("en-GB");
+}
+
+export function duration(ms) {
+  const seconds = Math.max(0, Math.round(ms / 1000));
+  if (seconds < 120) return `${seconds} s`;
+  return seconds < 7200 ? `${Math.floor(seconds / 60)} min` : `${Math.floor(seconds / 3600)} h`;
+}
+
+export function sum(items, value) {
+  return items.reduce((total, item) => total + value(item), 0);
+}

@@ -1,0 +1,200 @@
+//! The tables of `top`. Each function returns a heading and its rows, or nothing if there are no rows.
+
+use sluice_crds::MitigationPhase;
+
+use super::text::{Line, Span, columns};
+use crate::live::view::{Attack, Balancer, Nic, Node, Policy, View};
+use crate::output::Head::{Number, Text};
+use crate::output::{Head, Tone, short};
+
+/// How much of a table is shown.
+#[derive(Clone, Copy)]
+pub struct Detail {
+    /// Includes ended attacks and policies that need no attention.
+    pub everything: bool,
+    /// The widest cell, in columns.
+    pub max_cell: usize,
+}
+
+fn table(heads: &[Head], rows: impl Iterator<Item = Vec<Span>>, detail: Detail) -> Vec<Line> {
+    let rows: Vec<_> = rows.collect();
+    if rows.is_empty() { Vec::new() } else { columns(heads, rows, detail.max_cell) }
+}
+
+pub fn number(value: impl Into<Option<f64>>) -> String {
+    value.into().map_or_else(|| "-".to_owned(), short)
+}
+
+fn rate(value: impl Into<Option<f64>>) -> Span {
+    Span::new(number(value))
+}
+
+/// Each attack is followed by its patterns, its message and the command that approves it.
+pub fn attacks(view: &View, detail: Detail) -> Vec<Line> {
+    let shown: Vec<_> =
+        view.attacks.iter().filter(|attack| detail.everything || attack.ended_ms.is_none()).collect();
+    let heads =
+        [Text("ATTACK ON"), Text("PHASE"), Number("PPS"), Number("PEAK"), Text("NODES"), Text("VECTOR")];
+    let rows = shown.iter().map(|attack| {
+        let tone = match attack.phase {
+            MitigationPhase::Enforced => Some(Tone::Good),
+            MitigationPhase::Unmitigated | MitigationPhase::Rejected => Some(Tone::Bad),
+            MitigationPhase::AwaitingApproval | MitigationPhase::Observed => Some(Tone::Doubtful),
+            MitigationPhase::Expired => None,
+        };
+        vec![
+            Span::new(&attack.target),
+            Span::toned(attack.phase.to_string(), tone),
+            rate(attack.matched_pps),
+            rate(attack.peak.packets_per_second as f64),
+            Span::new(attack.nodes.as_deref().unwrap_or("-")),
+            Span::new(format!("{} ({})", attack.vector, attack.name)),
+        ]
+    });
+    let mut rows = table(&heads, rows, detail).into_iter();
+    let mut lines: Vec<Line> = rows.next().into_iter().collect();
+    for (row, attack) in rows.zip(shown) {
+        lines.push(row);
+        lines.extend(attack_notes(attack).into_iter().map(Line::from));
+    }
+    lines
+}
+
+fn attack_notes(attack: &Attack) -> Vec<Span> {
+    if attack.ended_ms.is_some() {
+        return Vec::new();
+    }
+    let patterns = attack.patterns.iter().map(|pattern| {
+        let fields: Vec<_> =
+            pattern.fields.iter().map(|field| format!("{}={}", field.field, field.value)).collect();
+        Span::new(format!("  {:.0}% match {}", pattern.attack_share * 100.0, fields.join(" ")))
+    });
+    let approval = (attack.phase == MitigationPhase::AwaitingApproval)
+        .then(|| format!("To drop it: kubectl sluice mitigations approve {}", attack.name));
+    let warnings =
+        attack.message.iter().chain(&approval).map(|text| Span::toned(format!("  {text}"), Tone::Doubtful));
+    patterns.chain(warnings).collect()
+}
+
+pub fn rules(view: &View, detail: Detail) -> Vec<Line> {
+    let heads =
+        [Text("RULE"), Text("VERDICT"), Number("PPS"), Number("BIT/S"), Number("PACKETS"), Text("POLICY")];
+    let rows = view.rules.iter().map(|rule| {
+        let tone = match rule.verdict.as_str() {
+            "drop" => Some(Tone::Bad),
+            "audited" => Some(Tone::Doubtful),
+            _ => None,
+        };
+        let (name, verdict) = (Span::new(&rule.rule), Span::toned(&rule.verdict, tone));
+        vec![
+            name,
+            verdict,
+            rate(rule.pps),
+            rate(rule.bps),
+            rate(rule.packets as f64),
+            Span::new(&rule.policy),
+        ]
+    });
+    table(&heads, rows, detail)
+}
+
+pub fn sources(view: &View, detail: Detail) -> Vec<Line> {
+    let heads =
+        [Text("DROPPED SOURCE"), Number("~PPS"), Number("SAMPLES"), Text("RULE"), Text("LATEST PACKET")];
+    let rows = view.sources.addresses.iter().map(|source| {
+        vec![
+            Span::new(&source.source),
+            rate(source.estimated_pps),
+            Span::new(source.samples.to_string()),
+            Span::new(&source.rule),
+            Span::new(&source.packet),
+        ]
+    });
+    // A cut address would be useless.
+    table(&heads, rows, Detail { max_cell: detail.max_cell.max(39), ..detail })
+}
+
+pub fn policies(view: &View, detail: Detail) -> Vec<Line> {
+    let needs_attention = |policy: &Policy| !policy.ready || policy.rollout.is_some();
+    let rows =
+        view.policies.iter().filter(|policy| detail.everything || needs_attention(policy)).map(|policy| {
+            let (state, message) = match &policy.rollout {
+                Some(rollout) => {
+                    let has_failed = matches!(rollout.phase.as_str(), "Halted" | "RolledBack");
+                    let state =
+                        Span::toned(&rollout.phase, if has_failed { Tone::Bad } else { Tone::Doubtful });
+                    (state, rollout.message.clone())
+                }
+                None if policy.ready => (Span::toned("Ready", Tone::Good), String::new()),
+                None => (Span::toned(&policy.reason, Tone::Bad), policy.message.clone()),
+            };
+            let nodes = Span::new(format!("{}/{}", policy.programmed, policy.desired));
+            vec![Span::new(&policy.name), Span::new(&policy.kind), nodes, state, Span::new(message)]
+        });
+    let mut lines =
+        table(&[Text("POLICY"), Text("KIND"), Text("NODES"), Text("STATE"), Text("DETAIL")], rows, detail);
+    lines.extend(view.problems.iter().map(|problem| Line::from(Span::toned(problem, Tone::Bad))));
+    lines
+}
+
+pub fn backends(view: &View, detail: Detail) -> Vec<Line> {
+    let heads = [
+        Text("BALANCER"),
+        Text("HEALTHY"),
+        Number("PPS"),
+        Number("BIT/S"),
+        Number("DROPS/S"),
+        Text("BACKEND"),
+    ];
+    let rows = view.balancers.iter().flat_map(|Balancer { name, healthy, total, backends }| {
+        let tone = if healthy == total && *total > 0 { Tone::Good } else { Tone::Bad };
+        let first = vec![Span::new(name), Span::toned(format!("{healthy}/{total}"), tone)];
+        let rest = backends.iter().map(|backend| {
+            vec![rate(backend.pps), rate(backend.bps), rate(backend.dropped_pps), Span::new(&backend.address)]
+        });
+        grouped(first, rest.collect())
+    });
+    table(&heads, rows, detail)
+}
+
+/// The overview lists only the NICs that have a program or a finding.
+pub fn nodes(view: &View, detail: Detail) -> Vec<Line> {
+    let heads = [
+        Text("NODE"),
+        Text("AGENT"),
+        Number("PPS"),
+        Number("DROPS/S"),
+        Text("NIC"),
+        Text("XDP"),
+        Text("LINK"),
+    ];
+    let is_shown = |nic: &&Nic| detail.everything || !nic.xdp_mode.is_empty() || !nic.findings.is_empty();
+    let rows = view.nodes.iter().flat_map(|Node { name, agent, traffic, nics, .. }| {
+        let first = vec![
+            Span::new(name),
+            Span::toned(agent, if *agent == "connected" { Tone::Good } else { Tone::Bad }),
+            rate(traffic.and_then(|traffic| traffic.received_pps)),
+            rate(traffic.map(|traffic| traffic.dropped_pps)),
+        ];
+        grouped(first, nics.iter().filter(is_shown).map(nic_cells).collect())
+    });
+    table(&heads, rows, detail)
+}
+
+fn nic_cells(nic: &Nic) -> Vec<Span> {
+    let speed = nic.speed_mbps.map(|speed| format!(", {speed} Mbit/s")).unwrap_or_default();
+    let link = match nic.findings.is_empty() {
+        true => Span::new(format!("{}, {}{speed}", if nic.up { "up" } else { "down" }, nic.driver)),
+        false => Span::toned(nic.findings.join("; "), Tone::Doubtful),
+    };
+    vec![Span::new(&nic.name), Span::new(if nic.xdp_mode.is_empty() { "-" } else { &nic.xdp_mode }), link]
+}
+
+/// Puts `first` before the first row, and blank cells before the others.
+fn grouped(mut first: Vec<Span>, rows: Vec<Vec<Span>>) -> Vec<Vec<Span>> {
+    if rows.is_empty() {
+        return vec![first];
+    }
+    let blank = vec![Span::new(""); first.len()];
+    rows.into_iter().map(|row| [std::mem::replace(&mut first, blank.clone()), row].concat()).collect()
+}

@@ -1,0 +1,126 @@
+//! Styled lines, aligned columns and sparklines. Every text passes through `Span::new`, which escapes control characters.
+
+use anstyle::Style;
+use sluice_crds::printable;
+use unicode_width::{UnicodeWidthChar, UnicodeWidthStr};
+
+use crate::output::{Head, Tone, style};
+
+const COLUMN_GAP: usize = 2;
+const BARS: [char; 8] = ['▁', '▂', '▃', '▄', '▅', '▆', '▇', '█'];
+
+#[derive(Clone, Debug)]
+pub struct Span {
+    text: String,
+    style: Style,
+}
+
+impl Span {
+    pub fn new(text: impl AsRef<str>) -> Span {
+        Span { text: printable(text.as_ref()).into_owned(), style: Style::new() }
+    }
+
+    pub fn toned(text: impl AsRef<str>, tone: impl Into<Option<Tone>>) -> Span {
+        Span { style: style(tone.into()), ..Span::new(text) }
+    }
+
+    /// Has no effect where colours are off.
+    pub fn bold(self) -> Span {
+        let is_styled = !style(Some(Tone::Good)).is_plain();
+        Span { style: if is_styled { self.style.bold() } else { self.style }, ..self }
+    }
+
+    fn spaces(width: usize) -> Span {
+        Span::new(" ".repeat(width))
+    }
+
+    fn clipped(mut self, width: usize) -> Span {
+        if self.text.width() > width {
+            let mut used = 0;
+            let fitting = self.text.chars().take_while(|char| {
+                used += char.width().unwrap_or(0);
+                used < width
+            });
+            self.text = fitting.chain((width > 0).then_some('…')).collect();
+        }
+        self
+    }
+}
+
+#[derive(Clone, Debug, Default)]
+pub struct Line(pub Vec<Span>);
+
+impl From<Span> for Line {
+    fn from(span: Span) -> Line {
+        Line(vec![span])
+    }
+}
+
+impl Line {
+    /// Returns the line with its colour codes, cut to `width` columns.
+    pub fn render(&self, mut width: usize) -> String {
+        let mut rendered = String::new();
+        for span in &self.0 {
+            let Span { text, style } = span.clone().clipped(width);
+            rendered += &format!("{style}{text}{style:#}");
+            width = width.saturating_sub(span.text.width());
+        }
+        rendered.trim_end().to_owned()
+    }
+}
+
+/// Returns the heading and one line for each row. Cells before the last column are cut to `max_cell` columns.
+pub fn columns(heads: &[Head], rows: Vec<Vec<Span>>, max_cell: usize) -> Vec<Line> {
+    let heading =
+        heads.iter().map(|(Head::Text(name) | Head::Number(name))| Span::new(name).bold()).collect();
+    let rows: Vec<Vec<Span>> = std::iter::once(heading).chain(rows).collect();
+    let width = |column: usize| {
+        let widest = rows.iter().filter_map(|row| row.get(column)).map(|cell| cell.text.width()).max();
+        widest.unwrap_or(0).min(if column + 1 == heads.len() { usize::MAX } else { max_cell })
+    };
+    let widths: Vec<usize> = (0..heads.len()).map(width).collect();
+    let line = |row: Vec<Span>| {
+        let (mut spans, mut pending) = (Vec::new(), 0);
+        for ((cell, head), &width) in row.into_iter().zip(heads).zip(&widths) {
+            let cell = cell.clipped(width);
+            let padding = width.saturating_sub(cell.text.width());
+            let (before, after) = if matches!(head, Head::Number(_)) { (padding, 0) } else { (0, padding) };
+            spans.extend([Span::spaces(pending + before), cell]);
+            pending = after + COLUMN_GAP;
+        }
+        Line(spans)
+    };
+    rows.into_iter().map(line).collect()
+}
+
+/// Draws one bar for each value, scaled to `max`. An unknown value is a space.
+pub fn sparkline(values: &[Option<f64>], max: f64) -> String {
+    let bar = |value: f64| BARS[((value / max.max(1.0) * 7.0).round() as usize).min(7)];
+    values.iter().map(|value| value.map_or(' ', bar)).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn columns_align_by_display_width() {
+        let rows = [["网卡", "7"], ["a-long-name", "1234"]].map(|row| row.map(Span::new).to_vec()).to_vec();
+        let lines = columns(&[Head::Text("NIC"), Head::Number("PPS")], rows, 6);
+        let texts: Vec<String> =
+            lines.iter().map(|line| line.0.iter().map(|span| span.text.as_str()).collect()).collect();
+        assert_eq!(texts, ["NIC      PPS", "网卡       7", "a-lon…  1234"]);
+    }
+
+    #[test]
+    fn a_line_never_exceeds_its_width() {
+        let line = Line(vec![Span::new("ab网卡"), Span::new("\u{1b}[2Jcd")]);
+        assert_eq!(line.render(80), "ab网卡\\u{1b}[2Jcd");
+        assert!((0..20).all(|width| line.render(width).width() <= width));
+    }
+
+    #[test]
+    fn a_sparkline_shows_gaps() {
+        assert_eq!(sparkline(&[Some(0.0), None, Some(50.0), Some(100.0)], 100.0), "▁ ▅█");
+    }
+}

@@ -1,0 +1,219 @@
+//! The state of the fleet at one moment, as the terminal, the page and `-o json` show it.
+//!
+//! Rates are per second. Times are Unix milliseconds. `None` means unknown, which differs from zero.
+
+use serde::Serialize;
+use sluice_crds::{MitigationPhase, MitigationRule, TrafficRate};
+
+#[derive(Clone, Debug, Default, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct View {
+    pub time_ms: i64,
+    pub operator: OperatorState,
+    /// The parts that are missing or out of date while the operator answers.
+    pub notices: Vec<Notice>,
+    /// Absent until two queries have succeeded.
+    pub traffic: Option<Traffic>,
+    /// Oldest first.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub history: Vec<Point>,
+    /// Active attacks, then those that ended most recently.
+    pub attacks: Vec<Attack>,
+    /// Busiest first.
+    pub rules: Vec<Rule>,
+    pub sources: Sources,
+    /// Policies that are not ready come first.
+    pub policies: Vec<Policy>,
+    /// Files or objects that are not active as written.
+    pub problems: Vec<String>,
+    pub balancers: Vec<Balancer>,
+    /// Nodes with a problem come first, then those that drop most.
+    pub nodes: Vec<Node>,
+}
+
+#[derive(Clone, Debug, Default, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct OperatorState {
+    /// Set while the operator does not answer. The rest of the view then dates from `answered_ms`.
+    pub error: Option<String>,
+    pub answered_ms: i64,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub enum Part {
+    Policies,
+    Nodes,
+    Counters,
+    Attacks,
+    Sources,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub enum Cause {
+    /// RBAC forbids the query.
+    Denied,
+    /// The operator is too old for the query.
+    Unsupported,
+    /// The user turned the query off.
+    Disabled,
+    /// The last query failed. Earlier data stays in the view.
+    Failed,
+    /// Reports of some nodes are overdue, so the rates omit those nodes.
+    Late,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct Notice {
+    pub part: Part,
+    pub cause: Cause,
+    pub message: String,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Traffic {
+    /// Packets that Sluice's programs saw. It needs permission to list nodes, as `forwarded_pps` does.
+    pub received_pps: Option<f64>,
+    /// Packets that load balancers sent to a backend on another host.
+    pub forwarded_pps: Option<f64>,
+    pub dropped_pps: f64,
+    pub dropped_bps: f64,
+    pub audited_pps: f64,
+    pub redirected_pps: f64,
+}
+
+/// A point without traffic is a gap in the chart.
+#[derive(Clone, Copy, Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Point {
+    pub time_ms: i64,
+    pub traffic: Option<Traffic>,
+}
+
+#[derive(Clone, Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Attack {
+    pub name: String,
+    pub target: String,
+    pub vector: String,
+    pub phase: MitigationPhase,
+    pub message: Option<String>,
+    pub started_ms: Option<i64>,
+    pub ended_ms: Option<i64>,
+    pub peak: TrafficRate,
+    pub usual: TrafficRate,
+    /// Such as `3/3`: the nodes that have loaded the patterns.
+    pub nodes: Option<String>,
+    /// Packets that the patterns drop, or only count if the phase is not `Enforced`.
+    pub matched_pps: Option<f64>,
+    pub patterns: Vec<MitigationRule>,
+}
+
+/// One counter, summed over all nodes.
+#[derive(Clone, Debug, Serialize)]
+pub struct Rule {
+    pub kind: String,
+    /// `NAME` or `NAMESPACE/NAME`.
+    pub policy: String,
+    pub rule: String,
+    pub verdict: String,
+    pub pps: Option<f64>,
+    pub bps: Option<f64>,
+    pub packets: u64,
+}
+
+/// The senders of recently dropped packets.
+#[derive(Clone, Debug, Default, Serialize)]
+pub struct Sources {
+    pub samples: usize,
+    /// The number of different addresses in the samples.
+    pub distinct: usize,
+    pub addresses: Vec<Source>,
+    /// Grouped by /24 and /48.
+    pub networks: Vec<Source>,
+}
+
+#[derive(Clone, Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Source {
+    pub source: String,
+    pub samples: usize,
+    /// Absent if there are too few samples.
+    pub estimated_pps: Option<f64>,
+    /// The policy, rule and summary of the latest sample.
+    pub policy: String,
+    pub rule: String,
+    pub packet: String,
+}
+
+#[derive(Clone, Debug, Serialize)]
+pub struct Policy {
+    pub kind: String,
+    pub name: String,
+    pub mode: String,
+    pub ready: bool,
+    pub reason: String,
+    pub message: String,
+    pub programmed: u32,
+    pub desired: u32,
+    pub rollout: Option<Rollout>,
+}
+
+#[derive(Clone, Debug, Serialize)]
+pub struct Rollout {
+    pub phase: String,
+    pub wave: String,
+    pub updated: u32,
+    pub total: u32,
+    pub message: String,
+}
+
+#[derive(Clone, Debug, Serialize)]
+pub struct Balancer {
+    pub name: String,
+    pub healthy: u32,
+    pub total: u32,
+    pub backends: Vec<Backend>,
+}
+
+/// The traffic to one backend, summed over all nodes, VIPs and ports.
+#[derive(Clone, Debug, Default, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Backend {
+    pub address: String,
+    pub pps: Option<f64>,
+    pub bps: Option<f64>,
+    pub dropped_pps: Option<f64>,
+}
+
+#[derive(Clone, Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Node {
+    pub name: String,
+    /// `connected`, `silent` or `none`, as in `kubectl sluice nodes`.
+    pub agent: &'static str,
+    pub version: String,
+    pub kernel: String,
+    pub traffic: Option<Traffic>,
+    pub nics: Vec<Nic>,
+}
+
+#[derive(Clone, Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Nic {
+    pub name: String,
+    pub driver: String,
+    pub up: bool,
+    pub speed_mbps: Option<u32>,
+    pub rx_queues: u32,
+    pub xdp_mode: String,
+    pub findings: Vec<String>,
+}
+
+impl View {
+    pub fn active_attacks(&self) -> impl Iterator<Item = &Attack> {
+        self.attacks.iter().filter(|attack| attack.ended_ms.is_none())
+    }
+}
