@@ -2,7 +2,7 @@
 
 mod file;
 mod line;
-mod packet;
+pub mod packet;
 
 use std::collections::BTreeMap;
 use std::process::ExitCode;

@@ -1,5 +1,6 @@
 //! The packet tap: copies a packet's header and publishes it with its verdict. `flows` and `drops` choose the packets.
 
+pub mod capture;
 pub mod drops;
 #[cfg(not(feature = "tc"))]
 pub mod flows;

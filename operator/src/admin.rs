@@ -3,6 +3,7 @@
 //! The commands include decisions that the operator leaves to a person, such as confirming a mass deletion or a recovery.
 
 pub mod auth;
+mod capture;
 mod drop_watch;
 pub mod force_new_cluster;
 mod leader_proxy;
@@ -15,7 +16,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use sluice_crds::Kind;
-use sluice_distribute::Drops;
+use sluice_distribute::{Captures, Drops};
 use sluice_index::ObjectKey;
 use sluice_pki::{NodeName, Peer, Tokens};
 use sluice_proto::v1::admin_server::Admin;
@@ -34,6 +35,7 @@ use tonic::{Request, Response, Status};
 pub use leader_proxy::LeaderProxy;
 
 use crate::admin::auth::{Authorizer, Caller, Principal};
+use crate::admin::capture::CaptureStream;
 use crate::admin::drop_watch::{DropStream, DropWatch};
 use crate::admin::force_new_cluster::ForceNewCluster;
 use crate::enroll::join_token;
@@ -59,6 +61,7 @@ pub struct AdminService {
     pub raft: Raft,
     pub force_new_cluster: ForceNewCluster,
     pub drops: Drops,
+    pub captures: Captures,
     /// Makes join tokens; a cluster's agents have the API server's.
     pub join: Option<Tokens>,
     /// None while this replica does not decide.
@@ -106,6 +109,7 @@ impl AdminService {
 #[tonic::async_trait]
 impl Admin for AdminService {
     type WatchDropsStream = DropStream;
+    type CaptureStream = CaptureStream;
 
     async fn list_policies(
         &self,
@@ -175,6 +179,12 @@ impl Admin for AdminService {
             Status::resource_exhausted("too many clients are watching drops: try again later")
         })?;
         Ok(Response::new(watching.stream(watcher)))
+    }
+
+    async fn capture(&self, request: Request<v1::CaptureRequest>) -> Result<Response<CaptureStream>, Status> {
+        let principal = self.authorizer.recognise(&self.caller(&request)).await?;
+        let fleet_status = self.fleet_status.clone();
+        capture::start(&self.captures, fleet_status, principal, request.into_inner()).await.map(Response::new)
     }
 
     async fn list_revisions(

@@ -10,7 +10,7 @@ use std::convert::Infallible;
 use std::pin::pin;
 use std::sync::Arc;
 
-use sluice_distribute::{Drops, Flows};
+use sluice_distribute::{Captures, Drops, Flows};
 use sluice_index::Desired;
 use sluice_pki::CertificateAuthority;
 use sluice_raft::{Leadership, ProposeError, Raft};
@@ -38,6 +38,7 @@ pub struct LeaderLoop {
     pub router: AgentEventRouter,
     pub drops: Drops,
     pub flows: Flows,
+    pub captures: Captures,
     pub desired: watch::Receiver<Arc<Desired>>,
     /// Has the source list its objects anew.
     pub relist: watch::Sender<u64>,
@@ -69,7 +70,7 @@ impl LeaderLoop {
             let leadership = tokio::select! {
                 biased;
                 leadership = self.raft.lead() => leadership?,
-                never = relay(&self.raft, &*self.relay_transport, &self.router, &self.drops, &self.flows) => match never {},
+                never = relay(&self.raft, &*self.relay_transport, &self.router, &self.drops, &self.flows, &self.captures) => match never {},
             };
             tracing::info!(term = leadership.term(), "this replica became the leader");
             let outcome = self.lead(&leadership).await;
@@ -128,6 +129,7 @@ impl LeaderLoop {
         self.inbox.send_replace(Some(LeaderInbox {
             events: hear.clone(),
             drops: self.drops.clone(),
+            captures: self.captures.clone(),
             flows: self.flows.clone(),
         }));
         let edits = ChangeTracker::new(self.traced_nodes);

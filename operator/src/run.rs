@@ -10,7 +10,7 @@ use std::time::{Duration, SystemTime};
 use anyhow::Context;
 use kube::Client;
 use rustls::ServerConfig;
-use sluice_distribute::{Distributor, Drops, Flows, LARGEST_REQUEST};
+use sluice_distribute::{Captures, Distributor, Drops, Flows, LARGEST_REQUEST};
 use sluice_index::Desired;
 use sluice_pki::{
     CertificateAuthority, Credentials, Directory, NodeName, Tokens, accept, listen, server_tls,
@@ -207,7 +207,7 @@ async fn serve(
     let (intake_sender, inbox) = watch::channel(None);
     let cluster_id = raft.identity().cluster_id.clone();
     let (decide, decisions) = mpsc::channel(1);
-    let (drops, flows) = (Drops::default(), Flows::default());
+    let (drops, flows, captures) = (Drops::default(), Flows::default(), Captures::default());
     let Endpoints { listener, tls, channels, peers: _ } = endpoints;
     let restart = stop.child_token();
     let (join, tokens, limits) = parts.enrollment.parts(raft);
@@ -221,6 +221,7 @@ async fn serve(
         raft: raft.clone(),
         force_new_cluster: ForceNewCluster { dir: dir.to_owned(), restart: restart.clone() },
         drops: drops.clone(),
+        captures: captures.clone(),
         join,
         inbox: inbox.clone(),
     };
@@ -235,6 +236,7 @@ async fn serve(
         again,
         drops: drops.clone(),
         flows: flows.clone(),
+        captures: captures.clone(),
         limits,
         clock: SystemTime::now,
     };
@@ -247,6 +249,7 @@ async fn serve(
         router: AgentEventRouter::open(said, again_sender),
         drops,
         flows,
+        captures,
         desired: parts.desired,
         relist: parts.relist,
         confirm_deletion,

@@ -69,6 +69,7 @@ fn hello() -> Hello {
             kernel: "6.8".into(),
             tcx: true,
             sampling: false,
+            capture: false,
             entries: 10_240,
             set_prefixes: 1 << 22,
             successors: 0,
@@ -107,6 +108,7 @@ fn facts() -> NodeFacts {
         link_flaps: 14,
         foreign: Some(ForeignProgram { id: 15, mode: "native".into(), name: "other".into() }),
         mac: "02:00:00:00:00:01".into(),
+        details: None,
     };
     NodeFacts {
         nics: vec![nic],

@@ -13,6 +13,17 @@ rules:
   resources: [xdpfilters, xdploadbalancers, xdpaddresssets, xdpprotections, xdpmitigations, xdpnodes]
   verbs: [get, list, watch]
 ---
+# Captures show payloads, so no built-in role includes this one.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: {{ include "sluice.fullname" $ }}-capture
+  labels: {{- include "sluice.labels" . | nindent 4 }}
+rules:
+- apiGroups: [sluice.dev]
+  resources: [xdpnodes/capture]
+  verbs: [create]
+---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:

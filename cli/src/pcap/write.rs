@@ -1,7 +1,7 @@
 //! Packets with their verdicts, as pcapng.
 
 use std::fs::File;
-use std::io::{BufWriter, Write};
+use std::io::{self, BufWriter, Write};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, anyhow};
@@ -30,15 +30,22 @@ const BLOCK_FRAME: usize = 12;
 
 pub struct Writer {
     path: PathBuf,
-    out: PcapNgWriter<BufWriter<File>>,
+    out: PcapNgWriter<BufWriter<Box<dyn Write>>>,
 }
 
 impl Writer {
     pub fn create(path: &Path) -> anyhow::Result<Writer> {
-        let failed = |error| failed(path, error);
         let file = File::create(path).with_context(|| path.display().to_string())?;
-        let out = PcapNgWriter::with_endianness(BufWriter::new(file), Endianness::Little).map_err(failed)?;
-        Ok(Writer { path: path.to_owned(), out })
+        Writer::new(path, Box::new(file))
+    }
+
+    pub fn to_standard_output() -> anyhow::Result<Writer> {
+        Writer::new(Path::new("standard output"), Box::new(io::stdout()))
+    }
+
+    fn new(path: &Path, out: Box<dyn Write>) -> anyhow::Result<Writer> {
+        let out = PcapNgWriter::with_endianness(BufWriter::new(out), Endianness::Little);
+        Ok(Writer { path: path.to_owned(), out: out.map_err(|error| failed(path, error))? })
     }
 
     /// Describes an interface that packets will be of; `name` may be empty.
@@ -57,8 +64,17 @@ impl Writer {
     }
 
     pub fn write(&mut self, interface: u32, frame: &Frame, decision: &Decision) -> anyhow::Result<()> {
-        let block =
-            packet_block(interface, frame, vec![EnhancedPacketOption::Comment(decision.words().into())]);
+        self.write_with_comment(interface, frame, decision, decision.words())
+    }
+
+    pub fn write_with_comment(
+        &mut self,
+        interface: u32,
+        frame: &Frame,
+        decision: &Decision,
+        comment: String,
+    ) -> anyhow::Result<()> {
+        let block = packet_block(interface, frame, vec![EnhancedPacketOption::Comment(comment.into())]);
         let mut body = Vec::new();
         block.write_to::<LittleEndian, _>(&mut body)?;
         // The library knows no verdicts: this one goes in front of the end of the options.
@@ -105,6 +121,7 @@ fn verdict(decision: &Decision) -> Vec<u8> {
         "Aborted" => 0,
         "Drop" => 1,
         "Tx" => 3,
+        "Redirect" => 4,
         _ => 2,
     };
     let value = [&[OF_XDP][..], &action.to_le_bytes()].concat();
@@ -115,7 +132,8 @@ fn verdict(decision: &Decision) -> Vec<u8> {
 
 fn failed(path: &Path, error: PcapError) -> anyhow::Error {
     match error {
-        PcapError::IoError(error) => anyhow!("{}: {error}", path.display()),
+        // A closed pipe must stay recognisable.
+        PcapError::IoError(error) => anyhow::Error::new(error).context(path.display().to_string()),
         error => anyhow!("{}: {error}", path.display()),
     }
 }

@@ -2,11 +2,12 @@
 
 mod clock;
 mod counters;
+mod observer;
 mod receiver;
 mod rows;
 mod sender;
 
-use anyhow::ensure;
+use anyhow::{Context, ensure};
 use serde::{Deserialize, Serialize};
 use sluice_datapath::bench::{FrameAction, Generator};
 
@@ -72,6 +73,9 @@ pub fn one_process(rounds: usize) -> anyhow::Result<Wire> {
     }
     for row in rows.iter().chain([&drop, &pass]) {
         row.receiver.check_driver()?;
+        if let Some(observer) = &row.observer {
+            observer.check(row.receiver.counts()?.received).with_context(|| row.label.name.clone())?;
+        }
     }
     let ratio = |(row, (drops, passes)): (Row, (Vec<f64>, Vec<f64>))| Ratio {
         label: row.label,
@@ -130,12 +134,15 @@ impl Bench {
         (0..runs).try_for_each(|_| row.run(frames).map(drop))?;
         row.receiver.settle(before + total)?;
         let (before, mut read) = (row.receiver.counts()?, 0);
+        let other_cpu_time = || row.observer.as_ref().map_or(Ok(0), |observer| observer.other_cpu_time());
+        let other_before = other_cpu_time()?;
         let cost = self.clock.per_frame(runs * frames, || {
             for _ in 0..runs {
                 read += row.run(frames)?;
             }
             row.receiver.settle(before.device + total)
         })?;
+        let cost = cost + (other_cpu_time()? - other_before) as f64 / total as f64;
         let counts = row.receiver.counts()? - before;
         if counts.device != total {
             return Ok(None);

@@ -42,6 +42,9 @@ pub struct ClientChannels {
     pub samples: mpsc::Receiver<v1::SampleBatch>,
     /// Batches that wait while there is no stream are discarded, because the operator would count them as current.
     pub flows: mpsc::Receiver<v1::FlowBatch>,
+    /// The capture that the operator requested last.
+    pub capture: watch::Sender<v1::CaptureLease>,
+    pub captured: mpsc::Receiver<v1::CaptureBatch>,
 }
 
 /// Where address sets are kept, on disk. Its calls may block.

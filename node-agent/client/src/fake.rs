@@ -26,6 +26,7 @@ pub const CAPABILITIES: Capabilities = Capabilities {
     set_prefixes: 1 << 22,
     successors: 0,
     sampling: true,
+    capture: true,
 };
 
 pub fn config(node: String, operator: String, ca: PathBuf, token: PathBuf) -> Config {
@@ -156,6 +157,8 @@ impl FakeAgent {
             sampling: watch::Sender::default(),
             samples,
             flows,
+            capture: watch::Sender::default(),
+            captured: mpsc::channel(1).1,
         };
         let mut tasks = JoinSet::new();
         tasks.spawn(async move { _ = crate::run(config, identity, channels).await });

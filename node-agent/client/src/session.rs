@@ -133,6 +133,7 @@ impl<'a> Session<'a> {
                             self.send(Out::Have(v1::Have { resources: have(self.channels) })).await?;
                         }
                         Some(In::Sample(request)) => _ = self.channels.sampling.send_replace(request),
+                        Some(In::Capture(lease)) => _ = self.channels.capture.send_replace(lease),
                         Some(In::Shards(shards)) => self.shards(shards).await?,
                         Some(In::SayAgain(_)) => self.resync(),
                         Some(In::GoAway(go_away)) => return Ok(CloseReason::GoAway(go_away)),
@@ -155,8 +156,13 @@ impl<'a> Session<'a> {
                 }
                 Some(batch) = self.channels.samples.recv() => self.samples(batch),
                 // A batch waits for room without holding up the loop. Meanwhile the sampler counts what it cannot queue.
-                Some((batch, room)) = next_flows(&mut self.channels.flows, &outgoing) => {
+                Some((batch, room)) = next_batch(&mut self.channels.flows, &outgoing) => {
                     let message = AgentMessage { kind: Some(Out::Flows(batch)) };
+                    self.count_sent(message.encoded_len());
+                    room.send(message);
+                }
+                Some((batch, room)) = next_batch(&mut self.channels.captured, &outgoing) => {
+                    let message = AgentMessage { kind: Some(Out::Captured(batch)) };
                     self.count_sent(message.encoded_len());
                     room.send(message);
                 }
@@ -311,13 +317,13 @@ impl<'a> Session<'a> {
     }
 }
 
-/// Returns the next batch of flow samples once the stream has room for it. Nothing is lost if the call is cancelled.
-async fn next_flows<'a>(
-    flows: &mut mpsc::Receiver<v1::FlowBatch>,
+/// Returns the next batch once the stream has room for it. Nothing is lost if the call is cancelled.
+async fn next_batch<'a, T>(
+    batches: &mut mpsc::Receiver<T>,
     outgoing: &'a mpsc::Sender<AgentMessage>,
-) -> Option<(v1::FlowBatch, mpsc::Permit<'a, AgentMessage>)> {
+) -> Option<(T, mpsc::Permit<'a, AgentMessage>)> {
     let room = outgoing.reserve().await.ok()?;
-    Some((flows.recv().await?, room))
+    Some((batches.recv().await?, room))
 }
 
 /// Hash of each resource that is enforced now.

@@ -1,6 +1,7 @@
 //! Manages the data plane of one node: its programs, links, maps and address sets.
 
 mod adopt;
+mod capturing;
 mod commit;
 mod drift;
 mod exclusion;
@@ -24,6 +25,7 @@ use std::time::Duration;
 use sluice_plan::{ControlEndpoint, Hash, Hook, NodePlan};
 
 use crate::addresses::control_endpoint;
+use crate::capture::Capture;
 use crate::counters::{self, Counts, Stats};
 use crate::error::{Context, Result};
 use crate::exceptions::Exceptions;
@@ -94,6 +96,7 @@ pub struct Datapath {
     /// Number of the next directory of pins.
     next_dir: u64,
     program_bounds: ProgramLimits,
+    capture: Option<Arc<Capture>>,
 }
 
 /// The plan in force.
@@ -146,6 +149,7 @@ impl Datapath {
             exceptions,
             next_dir,
             program_bounds: ProgramLimits::default(),
+            capture: None,
         })
     }
 
@@ -253,6 +257,9 @@ impl Datapath {
 
     /// The end of the process. What is in force stays; where no plan ever was, what [`Datapath::open`] made goes again.
     pub fn leave(mut self) {
+        if let Err(error) = self.set_capture(None) {
+            tracing::warn!(%error, "the capture continues until its lease ends");
+        }
         if let Err(error) = self.set_sampling_rate(0) {
             tracing::warn!(%error, "sampling continues until the kernel's ring is full");
         }

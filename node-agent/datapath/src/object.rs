@@ -14,6 +14,13 @@ pub const TRACE_PROGRAMS: [&str; 4] = ["xdp_exception", "xdp_bulk_tx", "xdp_devm
 /// No other program has it.
 pub const EXCEPTIONS_MAP: &str = "EXCEPTIONS";
 
+pub const CAPTURE_SETTINGS: &str = ".data.capture";
+pub const CAPTURE_RING: &str = "CAPTURED";
+pub const CAPTURE_COUNTS: &str = "CAPTURE_COUNTS";
+/// The maps that exist only during a packet capture.
+pub const CAPTURE_MAPS: [&str; 5] =
+    [CAPTURE_SETTINGS, CAPTURE_RING, CAPTURE_COUNTS, "CAPTURE_PENDING", "CAPTURE_TOKENS"];
+
 /// For tcx ingress: gives packets the mark that the XDP program left for them.
 pub const MARK_PROGRAM: &str = "sluice_mark";
 

@@ -9,7 +9,9 @@ use sluice_plan::{Hash, NodePlan};
 use crate::addresses::control_peer;
 use crate::bpf;
 use crate::error::{Context, Mismatch, Result};
+use crate::load::CaptureParts;
 use crate::map_snapshot::MapSnapshot;
+use crate::object::CAPTURE_MAPS;
 use crate::pinned_maps::{PinnedMaps, map_id};
 use crate::program::Program;
 
@@ -28,6 +30,7 @@ pub fn read_back(
     expected: &MapSnapshot,
     tag: [u8; 8],
     shared: &PinnedMaps,
+    capture: Option<&CaptureParts>,
 ) -> Result<std::result::Result<ReadBack, Mismatch>> {
     let found = MapSnapshot::read(program).context(|| "reading the tables back".into())?;
     let (peers, ports) = (read_peers(shared.peers.set.as_fd())?, shared.peers.ports()?);
@@ -35,7 +38,7 @@ pub fn read_back(
     let rebuilt = found.plan(plan, |endpoint| known(control_peer(endpoint)));
     let read = ReadBack { plan_hash: rebuilt.hash(), program_tag: program.tag() };
     let wanted = plan.hash();
-    let mismatch = other_map(program, shared)?
+    let mismatch = other_map(program, shared, capture)?
         .or_else(|| found.difference(expected))
         .or_else(|| (program.tag() != tag).then(|| tags(program.tag(), tag)))
         .or_else(|| (rebuilt.failsafe != plan.failsafe).then_some(Mismatch::ControlEndpoints))
@@ -48,10 +51,19 @@ pub fn read_back(
 
 /// The tables are only worth reading if the program's instructions refer to no others. It need not use all of them: code
 /// that the plan has no use for is not part of it.
-fn other_map(program: &Program, shared: &PinnedMaps) -> Result<Option<Mismatch>> {
+fn other_map(
+    program: &Program,
+    shared: &PinnedMaps,
+    capture: Option<&CaptureParts>,
+) -> Result<Option<Mismatch>> {
     let mut known = shared.ids()?;
     for name in program.map_names() {
         known.insert(map_id(program.map(name), name)?);
+    }
+    if let Some(capture) = capture {
+        for name in CAPTURE_MAPS {
+            known.insert(map_id(capture.map(name), name)?);
+        }
     }
     let other = program.map_ids().iter().find(|id| !known.contains(id));
     Ok(other.map(|id| Mismatch::OtherMap { id: *id }))

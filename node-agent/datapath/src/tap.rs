@@ -1,6 +1,6 @@
 //! Controls the kernel's packet tap, and hands the samples in its ring to the drop stream and the flow sampler.
 
-mod drops;
+pub(crate) mod drops;
 mod flows;
 
 pub use drops::{Dropped, DroppedPacket, SAMPLES_PER_SECOND};

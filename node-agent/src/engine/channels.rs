@@ -9,7 +9,7 @@ use sluice_netdev::Changes;
 use sluice_plan::NodePlan;
 use sluice_proto::v1;
 use sluice_telemetry::Watchdog;
-use tokio::sync::{Notify, mpsc, watch};
+use tokio::sync::{Notify, mpsc, oneshot, watch};
 use tokio::time::Instant;
 
 use crate::balancer::NodeView;
@@ -19,6 +19,8 @@ pub struct Inputs {
     pub updates: mpsc::Receiver<Update>,
     pub dialling: mpsc::Receiver<Dialling>,
     pub changes: mpsc::Receiver<Changes>,
+    /// Requests to apply the plan again because a capture has started or ended. Each is answered afterwards.
+    pub reapply: mpsc::Receiver<oneshot::Sender<()>>,
     pub health: watch::Receiver<Vec<Health>>,
     /// When the operator said something last.
     pub last_heartbeat: watch::Receiver<Instant>,

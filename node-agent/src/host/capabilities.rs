@@ -23,6 +23,7 @@ pub fn capabilities(set_prefixes: u64) -> Capabilities {
         set_prefixes,
         successors: MAX_SUCCESSORS as u32,
         sampling: true,
+        capture: true,
     }
 }
 

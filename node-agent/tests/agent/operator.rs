@@ -87,6 +87,7 @@ impl Stopped {
             again: watch::channel(0).1,
             drops: Drops::default(),
             flows: Default::default(),
+            captures: Default::default(),
             limits: Limits::default(),
             clock: SystemTime::now,
         };

@@ -20,7 +20,7 @@ use crate::sessions::Sessions;
 use crate::set_deltas::SetDeltaCache;
 use crate::signers::Signers;
 use crate::unauthenticated::{LARGEST_REQUEST, few_calls, few_connections};
-use crate::{AgentEvent, Drops, Flows, Limits, Replica, ServeError, TokenCheck, grpc_codec};
+use crate::{AgentEvent, Captures, Drops, Flows, Limits, Replica, ServeError, TokenCheck, grpc_codec};
 
 /// Everything that serving agents takes.
 pub struct Distributor {
@@ -37,6 +37,7 @@ pub struct Distributor {
     /// Samples of dropped packets, for those who watch them.
     pub drops: Drops,
     pub flows: Flows,
+    pub captures: Captures,
     pub limits: Limits,
     pub clock: fn() -> SystemTime,
 }
@@ -93,6 +94,7 @@ impl Distributor {
             again,
             drops,
             flows,
+            captures,
             limits,
             clock,
         } = self;
@@ -112,6 +114,7 @@ impl Distributor {
             sessions,
             drops,
             flows,
+            captures,
             admission,
             drain,
             clock,

@@ -17,7 +17,7 @@ use crate::sessions::Sessions;
 use crate::set_deltas::SetDeltaCache;
 use crate::signers::Signers;
 use crate::stream::AgentMessageStream;
-use crate::{AgentEvent, Drops, Flows, Limits, Replica, stream};
+use crate::{AgentEvent, Captures, Drops, Flows, Limits, Replica, stream};
 
 /// What all streams share.
 pub struct Shared {
@@ -38,6 +38,7 @@ pub struct Shared {
     pub sessions: Sessions,
     pub drops: Drops,
     pub flows: Flows,
+    pub captures: Captures,
     pub admission: Arc<Semaphore>,
     pub drain: CancellationToken,
     /// Of this machine: what ends by it is over.

@@ -207,6 +207,7 @@ async fn follow(
     tokio::pin!(age, drain);
     let mut answer_due = Instant::now();
     let mut asking = shared.drops.asking(node);
+    let mut capture = shared.captures.lessor();
     let mut again = shared.again.clone();
     again.mark_unchanged();
     let mut owed = Owed::default();
@@ -234,9 +235,10 @@ async fn follow(
                 }
             }
             Ok(()) = again.changed() => owed.say_again = true,
-            room = outgoing.reserve(), if due || owed.say_again || owed.heartbeat || sync.owes_shards() => {
+            () = capture.changed(node) => {}
+            room = outgoing.reserve(), if due || owed.say_again || owed.heartbeat || capture.is_due() || sync.owes_shards() => {
                 let room = room.map_err(|_| End::Gone)?;
-                if let Some(word) = owed.next(shared.clock) {
+                if let Some(word) = owed.next(shared.clock).or_else(|| capture.next(node).map(Kind::Capture)) {
                     room.send(message(word));
                     continue;
                 }
@@ -317,6 +319,10 @@ async fn hear(
         }
         Some(Word::Flows(batch)) => {
             shared.flows.publish(node, batch);
+            Ok(())
+        }
+        Some(Word::Captured(batch)) => {
+            shared.captures.publish(node, batch);
             Ok(())
         }
         Some(Word::Hello(_)) => Err(End::Refused(Status::invalid_argument("duplicate Hello on one stream"))),

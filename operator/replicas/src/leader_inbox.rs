@@ -1,6 +1,6 @@
 //! What whoever decides takes in from the other replicas.
 
-use sluice_distribute::{AgentEvent, Drops, Flows};
+use sluice_distribute::{AgentEvent, Captures, Drops, Flows};
 use tokio::sync::mpsc;
 
 /// What reaches whoever decides.
@@ -21,4 +21,5 @@ pub struct LeaderInbox {
     /// Where samples of the other replicas' agents are left.
     pub drops: Drops,
     pub flows: Flows,
+    pub captures: Captures,
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures::StreamExt;
-use sluice_distribute::{AgentEvent, AgentEventKind, Drops, Flows};
+use sluice_distribute::{AgentEvent, AgentEventKind, Captures, Drops, Flows};
 use sluice_proto::v1::relayed::Kind;
 use sluice_proto::v1::{Addressee, Ahead, Gone, Relayed};
 use sluice_raft::Raft;
@@ -22,11 +22,12 @@ pub async fn relay(
     router: &AgentEventRouter,
     drops: &Drops,
     flows: &Flows,
+    captures: &Captures,
 ) -> std::convert::Infallible {
     loop {
         let ended = tokio::select! {
             biased;
-            ended = once(raft, lines, router, drops, flows) => ended,
+            ended = once(raft, lines, router, drops, flows, captures) => ended,
             () = raft.leader_changed() => continue,
         };
         if let Err(status) = ended {
@@ -43,6 +44,7 @@ async fn once(
     router: &AgentEventRouter,
     drops: &Drops,
     flows: &Flows,
+    captures: &Captures,
 ) -> Result<(), Status> {
     // It leads and does not decide yet: its own desk will be heard without a relay, and not twice.
     let Some((decides, leader)) = raft.leader().filter(|(leader, _)| leader != raft.identity()) else {
@@ -59,12 +61,18 @@ async fn once(
     let (watched, wanted) = watch::channel(BTreeSet::new());
     let mut samples = Watched::new(drops.clone(), wanted);
     let mut flows = flows.subscribe();
+    let mut captured = captures.feed();
     loop {
         let next = tokio::select! {
             biased;
             order = orders.next() => match order.transpose()? {
                 Some(order) => {
-                    watched.send_replace(order.watched.into_iter().collect());
+                    // Captures repeat the order, and new watchers would miss samples.
+                    let nodes: BTreeSet<String> = order.watched.into_iter().collect();
+                    if *watched.borrow() != nodes {
+                        watched.send_replace(nodes);
+                    }
+                    captured.order(order.captures);
                     continue;
                 }
                 None => return Ok(()),
@@ -83,6 +91,7 @@ async fn once(
                     continue;
                 }
             },
+            (node, batch) = captured.next() => Relayed { node, session: 0, kind: Some(Kind::Captured(batch)) },
         };
         if outgoing.send(next).await.is_err() {
             return Ok(());
@@ -157,7 +166,8 @@ mod tests {
         let lines = Called(calls);
         let drops = Drops::default();
         let flows = Flows::default();
-        let relayed = relay(&raft, &lines, &router, &drops, &flows);
+        let captures = Captures::default();
+        let relayed = relay(&raft, &lines, &router, &drops, &flows, &captures);
         assert!(timeout(10 * AGAIN, relayed).await.is_err(), "it goes on");
         assert_eq!(called.try_recv().ok(), None);
         raft.shutdown().await;

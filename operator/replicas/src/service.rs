@@ -127,22 +127,24 @@ async fn take_in(
 ) {
     let mut watched = open.drops.watched();
     watched.mark_changed();
+    let mut captures = open.captures.changes();
     loop {
         tokio::select! {
             biased;
             _ = inbox.changed() => break,
-            Ok(()) = watched.changed() => {
-                let nodes = watched.borrow_and_update().values().cloned().collect();
-                if orders.send(Ok(RelayOrder { watched: nodes })).await.is_err() {
-                    break;
-                }
-            }
+            Ok(()) = watched.changed() => {}
+            Ok(()) = captures.changed() => {}
             message = relayed.next() => {
                 let Some(Ok(message)) = message else { break };
                 if !pass_on(replica, &open, message).await {
                     break;
                 }
+                continue;
             }
+        }
+        let watched = watched.borrow_and_update().values().cloned().collect();
+        if orders.send(Ok(RelayOrder { watched, captures: open.captures.orders() })).await.is_err() {
+            break;
         }
     }
     // If nobody hears it, nobody decides here any more.
@@ -169,6 +171,10 @@ async fn pass_on(replica: u64, open: &LeaderInbox, message: Relayed) -> bool {
         }
         Some(Kind::Flows(batch)) => {
             open.flows.publish(&node, batch);
+            return true;
+        }
+        Some(Kind::Captured(batch)) => {
+            open.captures.publish(&node, batch);
             return true;
         }
         // Of a newer version; whom it is for was said before.

@@ -132,6 +132,37 @@ impl Principal {
         }
         Err(Status::permission_denied(format!("{self} may not {verb} {}.{GROUP}", kind.plural())))
     }
+
+    /// Requires permission to create `xdpnodes/capture` on all nodes, or on each of `nodes` by name.
+    ///
+    /// # Errors
+    /// The permission is missing, or the API server cannot be asked.
+    pub async fn require_capture(&self, nodes: &[String]) -> Result<(), Status> {
+        let Principal::User { client, user } = self else { return Ok(()) };
+        let resource = Kind::XdpNode.plural();
+        let attributes = |name: Option<&String>| ResourceAttributes {
+            group: Some(GROUP.to_owned()),
+            resource: Some(resource.to_owned()),
+            subresource: Some("capture".to_owned()),
+            verb: Some("create".to_owned()),
+            name: name.cloned(),
+            ..ResourceAttributes::default()
+        };
+        let denied = |place: &str| {
+            Status::permission_denied(format!(
+                "{self} may not create {resource}.{GROUP}/capture on {place}: bind the ClusterRole sluice-capture"
+            ))
+        };
+        if review_access(client, user, attributes(None)).await? {
+            return Ok(());
+        }
+        for node in nodes {
+            if !review_access(client, user, attributes(Some(node))).await? {
+                return Err(denied(node));
+            }
+        }
+        if nodes.is_empty() { Err(denied("all nodes")) } else { Ok(()) }
+    }
 }
 
 impl fmt::Display for Principal {

@@ -19,7 +19,7 @@ use crate::admin::visibility::Visibility;
 use crate::fleet_status::{FleetStatus, wait_for_leadership};
 
 /// What a caller may see is asked again while it watches.
-const REVIEW_EVERY: Duration = Duration::from_secs(60);
+pub const REVIEW_EVERY: Duration = Duration::from_secs(60);
 
 pub type DropStream = Pin<Box<dyn Stream<Item = Result<DropBatch, Status>> + Send>>;
 
@@ -91,7 +91,7 @@ impl DropWatch {
 }
 
 /// Without a view no sample is of a policy that anybody may see, and the stream would be silent for ever.
-async fn deposed(mut fleet_status: watch::Receiver<Arc<FleetStatus>>) {
+pub async fn deposed(mut fleet_status: watch::Receiver<Arc<FleetStatus>>) {
     while fleet_status.wait_for(|fleet_status| !fleet_status.is_leader).await.is_ok() {
         if !wait_for_leadership(&mut fleet_status).await {
             return;

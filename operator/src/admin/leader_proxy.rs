@@ -5,10 +5,10 @@ use sluice_proto::MAX_ANSWER_BYTES;
 use sluice_proto::v1::admin_client::AdminClient;
 use sluice_proto::v1::admin_server::Admin;
 use sluice_proto::v1::{
-    DecideMitigationRequest, DecideMitigationResponse, JoinRequest, JoinResponse, ListCountersResponse,
-    ListMitigationsResponse, ListNodesResponse, ListPoliciesResponse, ListReplicasResponse, ListRequest,
-    ListRevisionsResponse, RecoverRequest, RecoverResponse, RevokeRequest, RevokeResponse, VersionResponse,
-    WatchDropsRequest, WhyRequest, WhyResponse,
+    CaptureRequest, DecideMitigationRequest, DecideMitigationResponse, JoinRequest, JoinResponse,
+    ListCountersResponse, ListMitigationsResponse, ListNodesResponse, ListPoliciesResponse,
+    ListReplicasResponse, ListRequest, ListRevisionsResponse, RecoverRequest, RecoverResponse, RevokeRequest,
+    RevokeResponse, VersionResponse, WatchDropsRequest, WhyRequest, WhyResponse,
 };
 use sluice_replicas::Channels;
 use tonic::metadata::MetadataValue;
@@ -16,6 +16,7 @@ use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
 
 use super::AdminService;
+use crate::admin::capture::CaptureStream;
 use crate::admin::drop_watch::DropStream;
 use crate::fleet_status::wait_for_leadership;
 
@@ -65,6 +66,7 @@ impl LeaderProxy {
 #[tonic::async_trait]
 impl Admin for LeaderProxy {
     type WatchDropsStream = DropStream;
+    type CaptureStream = CaptureStream;
 
     async fn list_policies(
         &self,
@@ -105,6 +107,16 @@ impl Admin for LeaderProxy {
             Target::Leader(mut leader) => {
                 let drops = leader.watch_drops(request).await?;
                 Ok(drops.map(|drops| Box::pin(drops) as DropStream))
+            }
+        }
+    }
+
+    async fn capture(&self, mut request: Request<CaptureRequest>) -> Result<Response<CaptureStream>, Status> {
+        match self.route(&mut request).await? {
+            Target::Local => self.local.capture(request).await,
+            Target::Leader(mut leader) => {
+                let events = leader.capture(request).await?;
+                Ok(events.map(|events| Box::pin(events) as CaptureStream))
             }
         }
     }

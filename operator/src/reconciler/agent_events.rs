@@ -203,8 +203,15 @@ fn capabilities(hello: &Hello) -> Capabilities {
     // One that reads none of ours is sent nothing.
     let schema = Schema::newest_of(&hello.plan_schemas).unwrap_or_default();
     let sections = Sections::from_ids(&hello.plan_sections);
-    let Some(v1::Capabilities { kernel: _, tcx, entries, set_prefixes, successors: _, sampling: _ }) =
-        hello.capabilities
+    let Some(v1::Capabilities {
+        kernel: _,
+        tcx,
+        entries,
+        set_prefixes,
+        successors: _,
+        sampling: _,
+        capture: _,
+    }) = hello.capabilities
     else {
         return Capabilities { schema, sections, ..Capabilities::default() };
     };

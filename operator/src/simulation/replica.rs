@@ -98,6 +98,7 @@ fn put_together(
     let (again_sender, again) = watch::channel(0);
     let (intake_sender, inbox) = watch::channel(None);
     let (drops, flows) = (Drops::default(), sluice_distribute::Flows::default());
+    let captures = sluice_distribute::Captures::default();
     let distributor = Distributor {
         state: raft.state(),
         cluster_id: raft.identity().cluster_id.clone(),
@@ -108,6 +109,7 @@ fn put_together(
         again,
         drops: drops.clone(),
         flows: flows.clone(),
+        captures: captures.clone(),
         limits: Limits::default(),
         clock: SystemTime::now,
     };
@@ -125,6 +127,7 @@ fn put_together(
         router: AgentEventRouter::open(said, again_sender),
         drops,
         flows,
+        captures,
         decisions: mpsc::channel(1).1,
         desired: world.desired[index].subscribe(),
         relist,

@@ -17,6 +17,7 @@ use crate::three_replicas::Trio;
 
 const CAPABILITIES: Capabilities = Capabilities {
     sampling: true,
+    capture: true,
     kernel: String::new(),
     tcx: true,
     entries: 10_240,

@@ -2,6 +2,8 @@
 
 use std::net::{Ipv4Addr, UdpSocket};
 use std::os::fd::{AsRawFd, BorrowedFd, OwnedFd};
+use std::path::Path;
+use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
@@ -14,7 +16,7 @@ use super::rows;
 use crate::bench::frames::{DESTINATION, MAC};
 use crate::harness::anonymous_netns::{self, Room};
 use crate::harness::netns::ip;
-use crate::harness::process::run;
+use crate::harness::process::{Process, run};
 
 /// Room for a chunk of frames, each in a page.
 const BUFFER: usize = 64 << 20;
@@ -69,6 +71,11 @@ impl Receiver {
     pub fn with_tool(self, tool: &str, arguments: &[&str]) -> anyhow::Result<Receiver> {
         self.room.inside(|| run(tool, arguments))?;
         Ok(self)
+    }
+
+    /// Starts a program in the receiver's namespace.
+    pub fn start(&self, name: &str, logs: &Path, command: Command) -> anyhow::Result<Process> {
+        self.room.inside(|| Process::start(name, logs, command))
     }
 
     pub fn counts(&self) -> anyhow::Result<Counts> {

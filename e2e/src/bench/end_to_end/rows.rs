@@ -5,6 +5,7 @@ use std::os::fd::AsFd;
 use sluice_datapath::bench::{Repeatable, pass};
 
 use super::counters::Counts;
+use super::observer::Observer;
 use super::receiver::Receiver;
 use super::sender::{Sender, Source};
 use crate::bench::cases::{self, Bar, Label, Objects, Reference};
@@ -26,6 +27,7 @@ pub struct Row {
     pub verdict: Verdict,
     pub sender: Sender,
     pub receiver: Receiver,
+    pub observer: Option<Observer>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -118,7 +120,35 @@ pub fn all(source: Source) -> anyhow::Result<Rows> {
         passing("UDP socket, Sluice with 10,000 rules", true, cable()?.with_program(many.program_fd())?)?;
     filtered.label.bar = Some(Bar::Empties(1.15));
     all.push(filtered);
+    all.extend(observed(source, cable)?);
     Ok(Rows { drop, pass: empty_pass, rows: all, missing })
+}
+
+/// Compares a capture with tcpdump on frames that pass, because tcpdump sees no others.
+fn observed(source: Source, mut cable: impl FnMut() -> anyhow::Result<Receiver>) -> anyhow::Result<Vec<Row>> {
+    let node = cases::one_port(DROPPED)?;
+    let plain = cases::loaded(&node, 1)?;
+    let passing = |name: &str, ours, receiver, observer| {
+        let row = row(
+            source,
+            &format!("UDP socket, Sluice with 1 rule{name}"),
+            ours,
+            Verdict::AtTheSocket,
+            receiver,
+        );
+        row.map(|row| Row { observer, ..row })
+    };
+    let mut rows = vec![passing("", true, cable()?.with_program(plain.program_fd())?, None)?];
+    for (which, port) in [("no frame", DROPPED), ("every frame", PASSED)] {
+        let (expression, matches) = (format!("udp dst port {port}"), port == PASSED);
+        let (capture, program) = Observer::capture(&node.plan, &expression, matches)?;
+        let receiver = cable()?.with_program(program.program_fd())?;
+        rows.push(passing(&format!(", capture of {which}"), true, receiver, Some(capture))?);
+        let receiver = cable()?.with_program(plain.program_fd())?;
+        let tcpdump = Observer::tcpdump(&receiver, &expression, matches)?;
+        rows.push(passing(&format!(", tcpdump of {which}"), false, receiver, Some(tcpdump))?);
+    }
+    Ok(rows)
 }
 
 fn nft_ingress(source: Source, receiver: Receiver) -> anyhow::Result<Row> {
@@ -181,6 +211,7 @@ fn row(source: Source, name: &str, ours: bool, verdict: Verdict, receiver: Recei
         verdict,
         sender: Sender::new(source, frame(if passes { PASSED } else { DROPPED }), &receiver)?,
         receiver,
+        observer: None,
     })
 }
 
@@ -188,7 +219,9 @@ impl Row {
     /// Sends frames, and returns how many datagrams the receiver read.
     pub fn run(&self, frames: u32) -> anyhow::Result<u64> {
         self.sender.send(frames)?;
-        self.receiver.read(if self.family == Family::Passes { frames } else { 0 })
+        let read = self.receiver.read(if self.family == Family::Passes { frames } else { 0 })?;
+        self.observer.iter().try_for_each(Observer::read)?;
+        Ok(read)
     }
 
     fn reference(mut self, name: &str, times: f64) -> Row {

@@ -158,6 +158,8 @@ impl Agent {
         let (heard_port, heard) = watch::channel(tokio::time::Instant::now());
         let channels = ClientChannels {
             flows: mpsc::channel(1).1,
+            capture: watch::Sender::default(),
+            captured: mpsc::channel(1).1,
             applied: held_port,
             verdicts: verdicts_port,
             telemetry: telemetry_port,

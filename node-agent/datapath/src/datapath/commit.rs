@@ -115,6 +115,7 @@ impl Datapath {
         self.detach_all_but(&keep)?;
         self.marks.retain(&marking)?;
         self.keep_running(members)?;
+        self.update_capture_coverage();
         self.free_slots(&staged.owners, &staged.limiting)?;
         self.narrow_peers()?;
         self.remove_unused_pins()?;
@@ -137,11 +138,11 @@ impl Datapath {
     fn keep_running(&mut self, current: Vec<Arc<LoadedProgram>>) -> Result<()> {
         let (running, hash) = (self.running()?, self.plan_hash());
         let mut kept = current;
-        for member in self.programs.drain(..) {
+        for member in std::mem::take(&mut self.programs) {
             let known = kept.iter().any(|other| other.program.id() == member.program.id());
             // A copy that was loaded to move a tc link supersedes the original.
             let superseded = kept.iter().any(|other| other.params == member.params);
-            let waits = member.plan_hash() == hash && !superseded;
+            let waits = member.plan_hash() == hash && !superseded && self.matches_capture(&member);
             if (running.contains(&member.program.id()) || waits) && !known {
                 kept.push(member);
             }

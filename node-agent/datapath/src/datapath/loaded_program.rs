@@ -61,7 +61,7 @@ impl LoadParams {
         interface: &str,
     ) -> Result<ReadBack> {
         let expected = MapSnapshot::expected(plan, self.config, &self.spec)?;
-        readback::read_back(program, plan, &expected, self.tag, shared)?
+        readback::read_back(program, plan, &expected, self.tag, shared, self.spec.capture.as_deref())?
             .map_err(|mismatch| Error::ReadBackMismatch { interface: interface.to_owned(), mismatch })
     }
 }

@@ -151,13 +151,25 @@ impl Datapath {
             return Ok(member.clone());
         }
         let spec = self.spec(&staged.plan, names, &staged.allocations(), &selection.variant);
+        match self.capturing_program(staged, &spec, &selection.interface.name) {
+            Some(member) => Ok(member),
+            None => self.find_or_load(staged, spec, &selection.interface.name),
+        }
+    }
+
+    pub(super) fn find_or_load(
+        &mut self,
+        staged: &mut Staged,
+        spec: LoadSpec,
+        interface: &str,
+    ) -> Result<Arc<LoadedProgram>> {
         // A displaced link is moved to the front by attaching a second copy of its program.
         let usable =
             |member: &&Arc<LoadedProgram>| member.fits(staged.code, &spec) && !self.runs_displaced(member);
         if let Some(member) = self.programs.iter().find(usable) {
             return Ok(member.clone());
         }
-        let member = self.load(staged, spec, &selection.interface.name)?;
+        let member = self.load(staged, spec, interface)?;
         staged.loaded += 1;
         Ok(Arc::new(member))
     }
@@ -228,6 +240,7 @@ impl Datapath {
             limit_seed: self.state.limit_seed,
             bound_to: variant.bound_to,
             samples: variant.samples,
+            capture: None,
             pins: Some(self.root.clone()),
         }
     }

@@ -14,8 +14,12 @@ use super::{COUNTER_CAPACITIES, ImageNeeds, LoadError, LoadSpec};
 use crate::balancer::capacity_for;
 
 /// Features that this node adds to the plan's.
-pub const NODE_FEATURES: u64 =
-    features::FAILSAFE | features::BALANCER | features::EGRESS | features::VLAN_METADATA | features::SAMPLING;
+pub const NODE_FEATURES: u64 = features::FAILSAFE
+    | features::BALANCER
+    | features::EGRESS
+    | features::VLAN_METADATA
+    | features::SAMPLING
+    | features::CAPTURE;
 
 /// Look-ups that a program omits if no entry of its interface needs them.
 pub const OPTIONAL_FEATURES: u64 = features::DETAILS & !features::PAYLOADS;
@@ -109,6 +113,9 @@ fn features_of(plan: &NodePlan, spec: &LoadSpec, bits: usize, straight: &[Straig
     }
     if spec.samples {
         found |= features::SAMPLING;
+    }
+    if spec.capture.is_some() {
+        found |= features::CAPTURE;
     }
     found
 }

@@ -15,7 +15,7 @@ use sluice_plan::{Hook, NodePlan};
 use super::fast_path::FastPath;
 use super::prog_load::ProgramKind;
 use super::specialise::{Constants, specialise};
-use super::{LoadError, LoadSpec, maps, match_programs, metadata, prog_load, vlan_metadata};
+use super::{LoadError, LoadSpec, capture, maps, match_programs, metadata, prog_load, vlan_metadata};
 use crate::object::RODATA;
 use crate::object::{BALANCE_PROGRAM, EXCEPTIONS_MAP, MARK_PROGRAM, TRACE_PROGRAMS, program};
 
@@ -94,9 +94,10 @@ pub fn load_program(
     let text = object.functions.keys().map(|(section, _)| *section).collect();
     // The map definitions are looked up by section, so they must be the object's own.
     let definitions = std::mem::take(&mut object.maps);
-    let by_name = maps.iter().filter_map(|(name, map)| {
-        Some((name.as_str(), map.fd().as_fd().as_raw_fd(), definitions.get(name)?))
-    });
+    let descriptors = maps.iter().map(|(name, map)| (name.as_str(), map.fd().as_fd().as_raw_fd()));
+    let by_name = descriptors
+        .chain(capture::descriptors(spec.capture.as_deref()))
+        .filter_map(|(name, descriptor)| Some((name, descriptor, definitions.get(name)?)));
     let program = program(spec.hook);
     let balancer = object.programs.get(BALANCE_PROGRAM).map(aya_obj::Program::function_key);
     object.programs.retain(|name, _| name == program);
@@ -112,6 +113,7 @@ pub fn load_program(
         if spec.bound_to.is_some() {
             vlan_metadata::link(&mut function.instructions);
         }
+        match_programs::link_capture(function, object.btf.as_ref(), spec)?;
         let programs = match_programs::link(function, object.btf.as_ref(), &plan.filters.tables, spec)?;
         if let Some(fast_path) = fast_path {
             balancer.iter_mut().for_each(|balancer| specialise(balancer, &constants));

@@ -58,6 +58,7 @@ impl FastPath {
             set_lookups: [Some(0); 2],
             balancer: Vec::new(),
             programs: None,
+            capture: None,
         };
         let code = emit::code(&self.shapes, &self.config, &symbols).unwrap_or_default();
         code.into_iter().flat_map(Instruction::to_bytes).collect()
@@ -90,6 +91,7 @@ impl FastPath {
             set_lookups: [function("is_in_v4"), function("is_in_v6")],
             balancer: balancer.iter().map(Instruction::from).collect(),
             programs: Some(programs),
+            capture: function("is_captured"),
         };
         let code = emit::code(&self.shapes, &self.config, &symbols)
             .ok_or_else(|| LoadError::Object("the fast path cannot be linked to the program".into()))?;

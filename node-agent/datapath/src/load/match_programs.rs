@@ -3,6 +3,7 @@
 //! Each program becomes two functions, which the verifier checks on their own: one for frames in a single buffer, and one for
 //! split frames. A third function runs the checks of an entry.
 
+mod capture_expression;
 mod checks;
 mod translate;
 
@@ -22,6 +23,7 @@ use super::{LoadError, LoadSpec};
 use checks::{Dispatcher, Functions};
 use translate::Access;
 
+pub use capture_expression::link as link_capture;
 pub use checks::test_result;
 
 /// The position of each program's function for frames in a single buffer.

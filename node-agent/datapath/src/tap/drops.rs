@@ -85,11 +85,11 @@ pub(super) fn configure(settings: &mut Sampling, duration: Duration) -> Result<(
 }
 
 /// Returns the wall-clock time at which CLOCK_MONOTONIC was zero.
-pub(super) fn boot_time() -> Result<SystemTime> {
+pub(crate) fn boot_time() -> Result<SystemTime> {
     Ok(SystemTime::now() - since_boot()?)
 }
 
-fn since_boot() -> Result<Duration> {
+pub(crate) fn since_boot() -> Result<Duration> {
     let now = clock_gettime(ClockId::CLOCK_MONOTONIC).map_err(io::Error::from);
     Ok(now.context(|| "reading the clock".into())?.into())
 }
@@ -99,7 +99,7 @@ fn totals(stats: &Stats) -> [u64; 2] {
 }
 
 /// The calling thread is in the network namespace of the interfaces.
-fn interface_name(index: u32) -> String {
+pub(crate) fn interface_name(index: u32) -> String {
     let name = if_indextoname(index).ok().and_then(|name| name.into_string().ok());
     name.unwrap_or_else(|| format!("#{index}"))
 }

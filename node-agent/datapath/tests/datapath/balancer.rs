@@ -14,8 +14,8 @@ use crate::plans::{drop_port, filter, protection};
 use crate::traffic::{Wire, udp_to};
 use crate::world;
 
-const VIP: Ipv4Addr = Ipv4Addr::new(203, 0, 113, 10);
-const BACKEND: Ipv4Addr = Ipv4Addr::new(10, 9, 0, 1);
+pub const VIP: Ipv4Addr = Ipv4Addr::new(203, 0, 113, 10);
+pub const BACKEND: Ipv4Addr = Ipv4Addr::new(10, 9, 0, 1);
 const BALANCER_NODE: Ipv4Addr = Ipv4Addr::new(10, 9, 0, 100);
 
 fn balancer() -> Balancer {
@@ -45,7 +45,7 @@ fn balancer() -> Balancer {
 }
 
 /// With a filter beside it, on a node that balances or that only has a backend.
-fn plan(balances: bool) -> NodePlan {
+pub fn plan(balances: bool) -> NodePlan {
     plan_of(balancer(), balances)
 }
 
@@ -63,7 +63,7 @@ fn plan_of(balancer: Balancer, balances: bool) -> NodePlan {
     .unwrap()
 }
 
-fn hop() -> NextHop {
+pub fn hop() -> NextHop {
     NextHop {
         source: BALANCER_NODE.to_ipv6_mapped().octets(),
         destination_mac: [2, 0, 0, 0, 0, 2],

@@ -1,5 +1,7 @@
 //! Tests the flow sampler.
 
+mod capture;
+
 use std::time::Duration;
 
 use sluice_abi::{SAMPLE_BYTES, Stat};

@@ -71,6 +71,7 @@ impl Operator {
             again: asked,
             drops: drops.clone(),
             flows: Default::default(),
+            captures: Default::default(),
             limits,
             clock: SystemTime::now,
         };

@@ -42,6 +42,8 @@ pub struct Symbols {
     pub balancer: Vec<Instruction>,
     /// `None` for code that will not be loaded.
     pub programs: Option<Positions>,
+    /// The position of the function that selects packets for a capture, if the program has it.
+    pub capture: Option<usize>,
 }
 
 /// Returns `None` if a rule needs a function that the program lacks.
@@ -80,10 +82,14 @@ struct Emitter<'a> {
 }
 
 impl Emitter<'_> {
-    /// Defers test runs, runts, and everything while the drop stream is on.
+    /// Defers captured packets, test runs, runts, and everything while the drop stream is on.
     fn start(&mut self) {
         let code = &mut self.code;
         code.compute(op::MOV, CONTEXT, Register(1));
+        if let Some(is_captured) = self.symbols.capture {
+            code.call_function(is_captured);
+            code.jump_if_zero(0, false, self.defer);
+        }
         code.load(4, FRAME, CONTEXT, DATA);
         code.load(4, LENGTH, CONTEXT, DATA_END);
         code.load(4, 1, CONTEXT, INGRESS);

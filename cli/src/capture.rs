@@ -1,0 +1,83 @@
+//! `kubectl sluice capture`: streams packets with their verdicts from any nodes.
+//!
+//! Packets go to standard output or a file. Everything else goes to standard error, so that the output can be piped.
+
+mod origin;
+mod sink;
+mod tally;
+
+use std::process::ExitCode;
+
+use anyhow::{Context, anyhow, ensure};
+use sluice_proto::v1::{CaptureEvent, CaptureRequest, PacketVerdict};
+use tonic::Streaming;
+
+use crate::args::{Capture, CaptureVerdict, Connection};
+use crate::connect::{answer, connect, refusal};
+use sink::Sink;
+use tally::Tally;
+
+pub async fn run(connection: &Connection, args: &Capture) -> anyhow::Result<ExitCode> {
+    let request = request(args)?;
+    Sink::check(args)?;
+    let mut operator = connect(connection).await?;
+    let events = answer(operator.capture(request).await)?;
+    // An existing file is replaced only once the operator has accepted the capture.
+    let (mut sink, mut tally) = (Sink::open(args)?, Tally::default());
+    let ended = tokio::select! {
+        _ = tokio::signal::ctrl_c() => Ok(()),
+        ended = follow(events, &mut sink, &mut tally) => ended,
+    };
+    // The packets so far stay valid after an error.
+    let finished = sink.finish();
+    tally.summary(args.rate).iter().for_each(|line| eprintln!("{line}"));
+    ended.and(finished)?;
+    ensure!(
+        tally.has_captured(),
+        "no node has captured: check the messages above and `kubectl sluice nodes`"
+    );
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Runs until the operator ends the stream, which it does at the requested count or time.
+async fn follow(
+    mut events: Streaming<CaptureEvent>,
+    sink: &mut Sink,
+    tally: &mut Tally,
+) -> anyhow::Result<()> {
+    while let Some(event) = events.message().await.map_err(|status| refusal(&status))? {
+        tally.add(&event).iter().for_each(|line| eprintln!("{line}"));
+        sink.write(&event)?;
+    }
+    Ok(())
+}
+
+/// Compiles the expression too, so that a mistake is reported without a connection.
+fn request(args: &Capture) -> anyhow::Result<CaptureRequest> {
+    let expression = args.expression.join(" ");
+    if !expression.trim().is_empty() {
+        sluice_pcap::compile(&expression)
+            .map_err(|error| anyhow!("invalid expression {expression:?}: {error}"))?;
+    }
+    let verdict = |verdict: &CaptureVerdict| match verdict {
+        CaptureVerdict::Pass => PacketVerdict::Pass,
+        CaptureVerdict::Drop => PacketVerdict::Drop,
+        CaptureVerdict::Tx => PacketVerdict::Tx,
+        CaptureVerdict::Redirect => PacketVerdict::Redirect,
+    };
+    let policy = args.policy.clone().map(|policy| (policy.kind, policy.namespace, policy.name));
+    let (policy_kind, policy_namespace, policy) = policy.unwrap_or_default();
+    Ok(CaptureRequest {
+        expression,
+        nodes: args.nodes.clone(),
+        policy_kind,
+        policy_namespace,
+        policy,
+        rule: args.rule.clone().unwrap_or_default(),
+        verdicts: args.verdicts.iter().map(verdict).map(i32::from).collect(),
+        snap_length: args.snap_length,
+        rate: args.rate,
+        count: args.count.map_or(0, u64::from),
+        for_ms: args.time.as_millis().try_into().ok().context("a capture lasts at most 1h: change --for")?,
+    })
+}

@@ -1,0 +1,118 @@
+//! Writes captured packets as text lines, JSON lines or pcapng.
+
+use std::collections::HashMap;
+use std::io::{self, IsTerminal};
+use std::path::Path;
+use std::time::Duration;
+
+use anyhow::{Context, ensure};
+use jiff::Timestamp;
+use jiff::tz::TimeZone;
+use serde_json::{Value, json};
+use sluice_crds::printable;
+use sluice_proto::v1::{CaptureEvent, CapturedPacket, PacketOrigin};
+
+use super::origin::{comment, decision, place};
+use crate::args::{Capture, DropsOutput};
+use crate::drops::packet::summary;
+use crate::output::{print_json_line, print_line};
+use crate::pcap::{Frame, Writer};
+
+const STANDARD_OUTPUT: &str = "-";
+
+pub enum Sink {
+    Text(TimeZone),
+    Json,
+    /// With the number of each interface that the file describes, by name.
+    Pcapng(Box<Writer>, HashMap<String, u32>),
+}
+
+impl Sink {
+    /// Refuses to write packets' bytes to a terminal.
+    pub fn check(args: &Capture) -> anyhow::Result<()> {
+        ensure!(
+            args.write.as_deref() != Some(Path::new(STANDARD_OUTPUT)) || !io::stdout().is_terminal(),
+            "-w - would write binary data to the terminal: pipe it to `tcpdump -nr -`, or omit -w"
+        );
+        Ok(())
+    }
+
+    pub fn open(args: &Capture) -> anyhow::Result<Sink> {
+        let writer = match (&args.write, args.output) {
+            (None, DropsOutput::Text) => return Ok(Sink::Text(TimeZone::system())),
+            (None, DropsOutput::Json) => return Ok(Sink::Json),
+            (Some(path), _) if path == Path::new(STANDARD_OUTPUT) => Writer::to_standard_output()?,
+            (Some(path), _) => Writer::create(path)?,
+        };
+        Ok(Sink::Pcapng(Box::new(writer), HashMap::new()))
+    }
+
+    /// The output is complete and readable after each event.
+    pub fn write(&mut self, event: &CaptureEvent) -> anyhow::Result<()> {
+        let node = &event.node;
+        for packet in &event.packets {
+            let origin = event.origins.get(packet.origin as usize);
+            let origin =
+                origin.with_context(|| format!("{} sent a packet without its origin", printable(node)))?;
+            match self {
+                Sink::Text(zone) => print_line(printable(&text(zone, node, origin, packet)))?,
+                Sink::Json => print_json_line(&structured(node, origin, packet))?,
+                Sink::Pcapng(writer, interfaces) => {
+                    let interface = describe(writer, interfaces, node, origin)?;
+                    let time = Duration::from_nanos(packet.at.try_into().unwrap_or_default());
+                    let (frame, decision) =
+                        (Frame::new(&packet.packet, packet.length, time), decision(origin));
+                    writer.write_with_comment(interface, &frame, &decision, comment(&decision))?;
+                }
+            }
+        }
+        if let Sink::Pcapng(writer, _) = self { writer.flush() } else { Ok(()) }
+    }
+
+    pub fn finish(self) -> anyhow::Result<()> {
+        let Sink::Pcapng(mut writer, interfaces) = self else { return Ok(()) };
+        // libpcap rejects a file without an interface.
+        if interfaces.is_empty() {
+            writer.interface("", "no packets were captured")?;
+        }
+        writer.finish()
+    }
+}
+
+/// Returns the number of the packet's interface in the file, after adding the interface if it is new.
+fn describe(
+    writer: &mut Writer,
+    interfaces: &mut HashMap<String, u32>,
+    node: &str,
+    origin: &PacketOrigin,
+) -> anyhow::Result<u32> {
+    let name = format!("{node}:{}", place(origin));
+    if let Some(number) = interfaces.get(&name) {
+        return Ok(*number);
+    }
+    let description = format!("{} of node {node}", place(origin));
+    let number = writer.interface(&printable(&name), &printable(&description))?;
+    interfaces.insert(name, number);
+    Ok(number)
+}
+
+fn text(zone: &TimeZone, node: &str, origin: &PacketOrigin, packet: &CapturedPacket) -> String {
+    let time = time(packet).to_zoned(zone.clone()).strftime("%H:%M:%S.%6f");
+    let (headers, length) = (summary(&packet.packet, packet.length), packet.length);
+    format!("{time} {node} {} {headers}, length {length} -- {}", place(origin), comment(&decision(origin)))
+}
+
+fn structured(node: &str, origin: &PacketOrigin, packet: &CapturedPacket) -> Value {
+    let decision = decision(origin);
+    json!({
+        "time": time(packet).to_string(), "node": node, "interface": origin.interface, "hook": origin.hook,
+        "verdict": decision.verdict, "kind": origin.kind, "namespace": origin.namespace, "policy": origin.policy,
+        "rule": origin.name, "stage": decision.stage, "backend": decision.backend.unwrap_or_default(),
+        "summary": summary(&packet.packet, packet.length), "length": packet.length,
+        "packet": hex::encode(&packet.packet),
+    })
+}
+
+fn time(packet: &CapturedPacket) -> Timestamp {
+    Timestamp::from_nanosecond(packet.at.into()).unwrap_or_default()
+}

@@ -1,0 +1,132 @@
+//! Reads captured packets from the kernel's ring and names what decided them.
+
+use std::collections::{HashMap, VecDeque};
+use std::io;
+use std::os::fd::BorrowedFd;
+use std::time::{Duration, SystemTime};
+
+use aya::maps::{Map, MapData, RingBuf};
+use sluice_abi::{CAPTURE_RING, CapturedHeader, Stage, capture_hook};
+use sluice_plan::Hook;
+
+use crate::error::Result;
+use crate::slots::{SlotKey, SlotTable};
+use crate::tap::drops::{boot_time, interface_name};
+use crate::test_run::XdpAction;
+
+/// Bytes of each batch that is set aside.
+const BATCH_BYTES: usize = 64 << 10;
+/// This many batches hold a full ring.
+const MAX_BATCHES: usize = CAPTURE_RING as usize / BATCH_BYTES;
+/// What an origin adds to the size of a batch, as an estimate of its encoding.
+const ORIGIN_BYTES: usize = 256;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct CapturedPackets {
+    pub origins: Vec<PacketOrigin>,
+    pub packets: Vec<CapturedPacket>,
+}
+
+/// Where packets were captured, and what decided them.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PacketOrigin {
+    pub interface: String,
+    pub hook: Hook,
+    pub verdict: XdpAction,
+    pub stage: Stage,
+    /// The rule, default action, VIP or backend that counted the packets.
+    pub owner: Option<SlotKey>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct CapturedPacket {
+    /// An index into [`CapturedPackets::origins`].
+    pub origin: usize,
+    pub time: SystemTime,
+    /// Frame length.
+    pub length: u32,
+    pub bytes: Vec<u8>,
+}
+
+pub(super) struct Reader {
+    ring: RingBuf<MapData>,
+    /// Packets that were read early, because their slots were about to change owners.
+    waiting: VecDeque<CapturedPackets>,
+    discarded: u64,
+}
+
+impl Reader {
+    pub fn new(ring: BorrowedFd<'_>) -> io::Result<Reader> {
+        let map = MapData::from_fd(ring.try_clone_to_owned()?).and_then(Map::from_map_data);
+        let ring = map.and_then(RingBuf::try_from).map_err(io::Error::other)?;
+        Ok(Reader { ring, waiting: VecDeque::new(), discarded: 0 })
+    }
+
+    pub fn take(&mut self, slots: &SlotTable, bytes: usize) -> Result<CapturedPackets> {
+        self.waiting.pop_front().map_or_else(|| self.read(slots, bytes), Ok)
+    }
+
+    /// Empties the ring. It reads at most one ring's size, because a flood refills the ring meanwhile.
+    pub fn set_aside(&mut self, slots: &SlotTable) -> Result<()> {
+        for _ in 0..MAX_BATCHES {
+            let batch = self.read(slots, BATCH_BYTES)?;
+            if batch.packets.is_empty() {
+                break;
+            }
+            if self.waiting.len() < MAX_BATCHES {
+                self.waiting.push_back(batch);
+            } else {
+                self.discarded += batch.packets.len() as u64;
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the number of packets for which there was no room to set them aside.
+    pub fn discarded(&self) -> u64 {
+        self.discarded
+    }
+
+    fn read(&mut self, slots: &SlotTable, limit: usize) -> Result<CapturedPackets> {
+        let (boot, mut batch, mut size) = (boot_time()?, CapturedPackets::default(), 0);
+        let (mut known, mut previous) = (HashMap::new(), None);
+        while size < limit
+            && let Some(element) = self.ring.next()
+        {
+            let Some((header, bytes)) = element.split_at_checked(size_of::<CapturedHeader>()) else {
+                continue;
+            };
+            let header: CapturedHeader = bytemuck::pod_read_unaligned(header);
+            let key = (header.slot, header.interface, [header.stage, header.verdict, header.hook]);
+            let origin = match previous {
+                // Consecutive packets mostly share their origin, which spares the hash.
+                Some((same, origin)) if same == key => origin,
+                _ => *known.entry(key).or_insert_with(|| {
+                    size += ORIGIN_BYTES;
+                    batch.origins.push(origin(&header, slots));
+                    batch.origins.len() - 1
+                }),
+            };
+            previous = Some((key, origin));
+            size += element.len();
+            let time = boot + Duration::from_nanos(header.time);
+            batch.packets.push(CapturedPacket { origin, time, length: header.length, bytes: bytes.to_vec() });
+        }
+        Ok(batch)
+    }
+}
+
+fn origin(header: &CapturedHeader, slots: &SlotTable) -> PacketOrigin {
+    let stages = [Stage::Failsafe, Stage::Filter, Stage::Balancer];
+    PacketOrigin {
+        interface: interface_name(header.interface),
+        hook: match header.hook {
+            capture_hook::TC_INGRESS => Hook::TcIngress,
+            capture_hook::TC_EGRESS => Hook::TcEgress,
+            _ => Hook::Xdp,
+        },
+        verdict: XdpAction::try_from(u32::from(header.verdict)).unwrap_or(XdpAction::Aborted),
+        stage: stages.into_iter().find(|stage| *stage as u8 == header.stage).unwrap_or(Stage::None),
+        owner: slots.iter().find(|(_, slot)| *slot == header.slot).map(|(key, _)| key.clone()),
+    }
+}

@@ -1,0 +1,66 @@
+//! The parts that a program needs for a packet capture: the expression and the maps of `ebpf/src/tap/capture.rs`.
+
+use std::collections::BTreeMap;
+use std::os::fd::{AsFd, AsRawFd, BorrowedFd, RawFd};
+
+use aya::maps::MapData;
+use sluice_abi::Config;
+use sluice_match_program::{MAX_SIZE, Program};
+use sluice_plan::Hook;
+
+use super::{LoadError, elf_cache, maps};
+use crate::object::CAPTURE_MAPS;
+
+/// The kernel rejects a program that still refers to this descriptor after specialisation.
+const NO_MAP: RawFd = -1;
+
+/// All programs of one capture share it. Its maps are never pinned.
+#[derive(Debug)]
+pub struct CaptureParts {
+    pub(super) expression: Program,
+    maps: BTreeMap<&'static str, MapData>,
+}
+
+/// Two captures differ even if their expressions are equal, because each has its own maps.
+impl PartialEq for CaptureParts {
+    fn eq(&self, other: &CaptureParts) -> bool {
+        std::ptr::eq(self, other)
+    }
+}
+
+impl Eq for CaptureParts {}
+
+impl CaptureParts {
+    /// Validates the expression and creates the maps.
+    pub(crate) fn new(expression: Program) -> Result<CaptureParts, String> {
+        expression.validate().map_err(|error| format!("the expression's program is invalid: {error}"))?;
+        let size = expression.size();
+        if size > MAX_SIZE {
+            return Err(format!("the expression needs {size} instructions, and the limit is {MAX_SIZE}"));
+        }
+        let maps = create_maps().map_err(|error| crate::Error::from(error).to_string())?;
+        Ok(CaptureParts { expression, maps })
+    }
+
+    /// `name` must be one of [`CAPTURE_MAPS`].
+    pub(crate) fn map(&self, name: &str) -> BorrowedFd<'_> {
+        self.maps[name].fd().as_fd()
+    }
+}
+
+/// Returns the descriptor of each capture map for relocation. A program without a capture gets placeholders.
+pub fn descriptors(parts: Option<&CaptureParts>) -> impl Iterator<Item = (&str, RawFd)> {
+    CAPTURE_MAPS
+        .into_iter()
+        .map(move |name| (name, parts.map_or(NO_MAP, |parts| parts.map(name).as_raw_fd())))
+}
+
+fn create_maps() -> Result<BTreeMap<&'static str, MapData>, LoadError> {
+    let (mut object, btf) = (elf_cache::object(Hook::Xdp, &Config::EMPTY)?, elf_cache::btf(Hook::Xdp)?);
+    let create = |name: &'static str| {
+        let definition =
+            object.maps.remove(name).ok_or_else(|| LoadError::Object(format!("no map {name}")))?;
+        Ok((name, maps::new(name, definition, btf)?))
+    };
+    CAPTURE_MAPS.into_iter().map(create).collect()
+}

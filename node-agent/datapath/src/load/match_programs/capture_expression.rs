@@ -1,0 +1,42 @@
+//! Puts a capture's expression in place of the placeholders in `ebpf/src/tap/capture.rs`.
+
+use aya_obj::Function;
+use aya_obj::btf::{Btf, BtfKind};
+use aya_obj::generated::bpf_func_info;
+
+use super::starts;
+use super::translate::{self, Access};
+use crate::load::assembler::Assembler;
+use crate::load::instruction::Code;
+use crate::load::specialise::remove_unreachable;
+use crate::load::{LoadError, LoadSpec};
+
+const PLACEHOLDERS: [(&str, Access); 2] =
+    [("capture_expression", Access::Direct), ("capture_split_expression", Access::Helper)];
+
+/// Takes a specialised program. It moves other functions, so it must run before their positions are noted.
+pub fn link(program: &mut Function, btf: Option<&Btf>, spec: &LoadSpec) -> Result<(), LoadError> {
+    let Some(capture) = &spec.capture else { return Ok(()) };
+    for (name, access) in PLACEHOLDERS {
+        let missing = || LoadError::Object(format!("it has no placeholder {name}"));
+        let type_id = btf.and_then(|btf| btf.id_by_type_name_kind(name, BtfKind::Func).ok());
+        let type_id = type_id.ok_or_else(missing)?;
+        let placeholder = starts(program, type_id).next().ok_or_else(missing)?;
+
+        let mut code = Assembler::default();
+        translate::function(&mut code, &capture.expression, spec.hook, access);
+        let too_long = || LoadError::Object("a jump in the capture's expression is too long".into());
+        let generated = code.finish().ok_or_else(too_long)?;
+
+        let start = program.instructions.len();
+        program.func_info.func_info.push(bpf_func_info { insn_off: start as u32, type_id });
+        let mut all = Code(program.instructions.iter().map(Into::into).chain(generated).collect());
+        for place in 0..start {
+            if all.0[place].is_call() && all.target(place) == Some(placeholder) {
+                all.retarget(place, (start - place - 1) as i64);
+            }
+        }
+        remove_unreachable(program, all);
+    }
+    Ok(())
+}

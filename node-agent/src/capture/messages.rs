@@ -1,0 +1,71 @@
+//! Converts between the datapath's capture types and protobuf messages.
+
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use sluice_abi::Stage;
+use sluice_datapath::test_run::XdpAction;
+use sluice_datapath::{CaptureCoverage, CaptureOptions, CapturedPacket, PacketOrigin};
+use sluice_plan::Hook;
+use sluice_proto::v1;
+
+/// [`Capture::new`](sluice_datapath::Capture::new) validates the result.
+pub fn options(options: v1::CaptureOptions) -> Result<CaptureOptions, String> {
+    let v1::CaptureOptions { program, policy_uid, rule, verdicts, snap_length, rate } = options;
+    let expression = (!program.is_empty()).then(|| sluice_plan::decode(&program)).transpose();
+    let verdict = |number: i32| {
+        XdpAction::try_from(number.cast_unsigned()).map_err(|_| format!("verdict {number} is unknown"))
+    };
+    Ok(CaptureOptions {
+        expression: expression
+            .map_err(|_| "the expression's program cannot be decoded: upgrade the agent")?,
+        policy: Some(policy_uid).filter(|uid| !uid.is_empty()),
+        rule: Some(rule).filter(|rule| !rule.is_empty()),
+        verdicts: verdicts.into_iter().map(verdict).collect::<Result<_, _>>()?,
+        snap_length,
+        rate,
+    })
+}
+
+pub fn coverage(CaptureCoverage { captured, missed, problem }: CaptureCoverage) -> v1::CaptureCoverage {
+    let problem = match (captured.is_empty(), missed.is_empty()) {
+        (true, true) => {
+            "no Sluice program is attached: apply a policy that selects one of its interfaces".into()
+        }
+        (false, true) => String::new(),
+        (_, false) => {
+            let cause =
+                problem.as_deref().unwrap_or("the plan is not applied there; see `kubectl sluice status`");
+            format!("cannot capture on {}: {cause}", missed.join(", "))
+        }
+    };
+    v1::CaptureCoverage { interfaces: captured, problem }
+}
+
+pub fn origin(PacketOrigin { interface, hook, verdict, stage, owner }: PacketOrigin) -> v1::PacketOrigin {
+    let (policy_uid, name) = owner.map(|owner| (owner.policy, owner.name)).unwrap_or_default();
+    let stage = match (stage, name.as_str()) {
+        (Stage::Failsafe, _) => "Failsafe",
+        (Stage::Balancer, _) => "LoadBalancer",
+        // Only a packet whose headers would evade the rules is dropped before them.
+        (Stage::None, _) if verdict == XdpAction::Drop => "Malformed",
+        (Stage::None, _) | (Stage::Filter, "_default") => "Default",
+        (Stage::Filter, "_malformed") => "Malformed",
+        (Stage::Filter, "_established") => "Established",
+        (Stage::Filter, _) => "Filter",
+    };
+    let hook = match hook {
+        Hook::Xdp => "Xdp",
+        Hook::TcIngress => "TcIngress",
+        Hook::TcEgress => "TcEgress",
+    };
+    let (hook, stage, verdict) = (hook.to_owned(), stage.to_owned(), verdict as i32);
+    v1::PacketOrigin { interface, hook, verdict, stage, policy_uid, name, ..v1::PacketOrigin::default() }
+}
+
+pub fn packet(CapturedPacket { origin, time, length, bytes }: CapturedPacket) -> v1::CapturedPacket {
+    v1::CapturedPacket { origin: origin as u32, at: unix_nanos(time), length, packet: bytes }
+}
+
+pub fn unix_nanos(time: SystemTime) -> i64 {
+    time.duration_since(UNIX_EPOCH).map_or(0, |since| i64::try_from(since.as_nanos()).unwrap_or(i64::MAX))
+}

@@ -1,0 +1,183 @@
+//! Announces running packet captures to agent streams, and carries their packets back.
+//!
+//! A node runs one capture at a time: the oldest that selects it. A stream never waits for a reader. A batch that finds no room is
+//! discarded, and the totals in the next batch reveal the loss.
+
+mod lessor;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use prost::Message;
+use sluice_proto::v1::{CaptureBatch, CaptureOrder};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch};
+
+use lessor::Lessor;
+
+/// Bytes of batches that can wait for one reader.
+const QUEUE_BYTES: usize = 16 << 20;
+/// Memory that a batch, an origin or a packet takes besides its encoded bytes.
+const OVERHEAD: usize = 200;
+
+#[derive(Clone, Debug, Default)]
+pub struct Captures {
+    /// By the number of their feed, which grows with time.
+    readers: watch::Sender<Readers>,
+    feeds: Arc<AtomicU64>,
+}
+
+type Readers = BTreeMap<u64, Reader>;
+type Queued = (String, CaptureBatch, OwnedSemaphorePermit);
+
+#[derive(Debug)]
+pub struct Reader {
+    orders: Vec<CaptureOrder>,
+    queue: mpsc::UnboundedSender<Queued>,
+    room: Arc<Semaphore>,
+}
+
+/// Orders captures and receives their batches. Dropping it ends the captures.
+pub struct CaptureFeed {
+    number: u64,
+    captures: Captures,
+    queue: (mpsc::UnboundedSender<Queued>, mpsc::UnboundedReceiver<Queued>),
+    room: Arc<Semaphore>,
+}
+
+impl Captures {
+    pub fn feed(&self) -> CaptureFeed {
+        CaptureFeed {
+            number: self.feeds.fetch_add(1, Ordering::Relaxed),
+            captures: self.clone(),
+            queue: mpsc::unbounded_channel(),
+            room: Arc::new(Semaphore::new(QUEUE_BYTES)),
+        }
+    }
+
+    /// Returns the running captures, the oldest first.
+    pub fn orders(&self) -> Vec<CaptureOrder> {
+        self.readers.borrow().values().flat_map(|reader| reader.orders.clone()).collect()
+    }
+
+    /// Returns a receiver that is notified whenever a capture starts, is renewed or ends.
+    pub fn changes(&self) -> watch::Receiver<BTreeMap<u64, Reader>> {
+        self.readers.subscribe()
+    }
+
+    /// Returns the id of the capture that the node is to run.
+    pub fn assigned_to(&self, node: &str) -> Option<u64> {
+        assigned(&self.readers.borrow(), node).map(|order| order.id)
+    }
+
+    /// Discards the batch unless its capture selects the node.
+    pub fn publish(&self, node: &str, batch: CaptureBatch) {
+        let readers = self.readers.borrow();
+        let is_ordered = |order: &CaptureOrder| order.id == batch.id && selects(order, node);
+        let Some(reader) = readers.values().find(|reader| reader.orders.iter().any(is_ordered)) else {
+            return;
+        };
+        let bytes = batch.encoded_len() + OVERHEAD * (1 + batch.origins.len() + batch.packets.len());
+        if let Ok(room) = reader.room.clone().try_acquire_many_owned(u32::try_from(bytes).unwrap_or(u32::MAX))
+        {
+            _ = reader.queue.send((node.to_owned(), batch, room));
+        }
+    }
+
+    pub(crate) fn lessor(&self) -> Lessor {
+        Lessor::new(self.readers.subscribe())
+    }
+}
+
+impl CaptureFeed {
+    /// Replaces this feed's captures and renews their leases. Agents stop a capture that is not renewed for 15 seconds.
+    pub fn order(&self, orders: Vec<CaptureOrder>) {
+        self.captures.readers.send_if_modified(|readers| {
+            if orders.is_empty() {
+                return readers.remove(&self.number).is_some();
+            }
+            readers
+                .insert(self.number, Reader { orders, queue: self.queue.0.clone(), room: self.room.clone() });
+            true
+        });
+    }
+
+    /// Returns the next batch with its node. Nothing is lost if the call is cancelled.
+    pub async fn next(&mut self) -> (String, CaptureBatch) {
+        let (node, batch, _) = self.queue.1.recv().await.expect("the feed holds a sender of its queue");
+        (node, batch)
+    }
+
+    /// Returns `None` if no batch is waiting.
+    pub fn try_next(&mut self) -> Option<(String, CaptureBatch)> {
+        self.queue.1.try_recv().ok().map(|(node, batch, _)| (node, batch))
+    }
+}
+
+impl Drop for CaptureFeed {
+    fn drop(&mut self) {
+        self.order(Vec::new());
+    }
+}
+
+fn assigned<'a>(readers: &'a Readers, node: &str) -> Option<&'a CaptureOrder> {
+    readers.values().flat_map(|reader| &reader.orders).find(|order| selects(order, node))
+}
+
+fn selects(order: &CaptureOrder, node: &str) -> bool {
+    order.nodes.is_empty() || order.nodes.iter().any(|selected| selected == node)
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt;
+    use sluice_proto::v1::CapturedPacket;
+
+    use super::*;
+
+    fn start(captures: &Captures, id: u64, nodes: &[&str]) -> CaptureFeed {
+        let feed = captures.feed();
+        feed.order(vec![CaptureOrder {
+            id,
+            nodes: nodes.iter().map(|&node| node.into()).collect(),
+            options: None,
+        }]);
+        feed
+    }
+
+    /// Returns the id and whether the lease keeps the capture running.
+    fn lease(lessor: &mut Lessor, node: &str) -> Option<(u64, bool)> {
+        lessor.changed(node).now_or_never();
+        lessor.next(node).map(|lease| (lease.id, lease.for_ms > 0))
+    }
+
+    #[test]
+    fn a_node_runs_the_oldest_capture_that_selects_it() {
+        let captures = Captures::default();
+        let first = start(&captures, 9, &["a"]);
+        let (mut a, mut b) = (captures.lessor(), captures.lessor());
+        assert_eq!((lease(&mut a, "a"), lease(&mut b, "b")), (Some((9, true)), None));
+        assert_eq!(lease(&mut a, "a"), None, "nothing has changed");
+        let second = start(&captures, 3, &[]);
+        assert_eq!((lease(&mut a, "a"), lease(&mut b, "b")), (Some((9, true)), Some((3, true))));
+        drop(first);
+        assert_eq!((lease(&mut a, "a"), captures.assigned_to("a")), (Some((3, true)), Some(3)));
+        drop(second);
+        assert_eq!((lease(&mut a, "a"), lease(&mut a, "a")), (Some((0, false)), None));
+    }
+
+    #[test]
+    fn a_reader_gets_only_the_batches_of_its_nodes_and_only_as_many_as_fit() {
+        let captures = Captures::default();
+        let mut feed = start(&captures, 1, &["a"]);
+        let packets = vec![CapturedPacket { packet: vec![0; QUEUE_BYTES / 4], ..Default::default() }];
+        let batch = |id| CaptureBatch { id, packets: packets.clone(), ..CaptureBatch::default() };
+        captures.publish("b", batch(1));
+        captures.publish("a", batch(2));
+        assert!(feed.try_next().is_none());
+        for _ in 0..2 {
+            (0..5).for_each(|_| captures.publish("a", batch(1)));
+            assert_eq!(std::iter::from_fn(|| feed.try_next()).count(), 3);
+        }
+    }
+}

@@ -1,0 +1,169 @@
+//! Turns agents' batches and the fleet status into the events of one capture.
+
+use std::collections::HashMap;
+
+use sluice_index::ObjectKey;
+use sluice_proto::v1::{CaptureBatch, CaptureCoverage, CaptureEvent, PacketOrigin};
+
+use crate::fleet_status::FleetStatus;
+
+pub struct Events {
+    /// Packets until the caller's count is reached.
+    remaining: u64,
+    totals: HashMap<String, Totals>,
+    /// What the caller was last told about each node.
+    coverage: HashMap<String, CaptureCoverage>,
+    /// By uid. A policy keeps its name here after it is deleted.
+    policies: HashMap<String, ObjectKey>,
+}
+
+/// A node's totals after its last batch.
+#[derive(Clone, Copy, Default)]
+struct Totals {
+    run: u64,
+    sent: u64,
+    lost: u64,
+    suppressed: u64,
+}
+
+impl Events {
+    /// A `count` of 0 sets no limit.
+    pub fn new(count: u64) -> Events {
+        let remaining = if count == 0 { u64::MAX } else { count };
+        Events { remaining, totals: HashMap::new(), coverage: HashMap::new(), policies: HashMap::new() }
+    }
+
+    pub fn is_complete(&self) -> bool {
+        self.remaining == 0
+    }
+
+    /// Returns `None` if the batch has no news.
+    pub fn of_batch(
+        &mut self,
+        fleet: &FleetStatus,
+        node: String,
+        batch: CaptureBatch,
+    ) -> Option<CaptureEvent> {
+        let CaptureBatch { id: _, run, sent_before, lost, suppressed, coverage, mut origins, mut packets } =
+            batch;
+        let before = self.totals.get(&node).copied().filter(|totals| totals.run == run).unwrap_or_default();
+        // A batch that a later one has overtaken is already counted as lost.
+        let missed = sent_before.checked_sub(before.sent)?;
+        let sent = sent_before.saturating_add(packets.len() as u64);
+        self.totals.insert(node.clone(), Totals { run, sent, lost, suppressed });
+
+        packets.truncate(usize::try_from(self.remaining).unwrap_or(usize::MAX));
+        self.remaining -= packets.len() as u64;
+        origins.iter_mut().for_each(|origin| self.name(fleet, origin));
+        let lost = lost.saturating_sub(before.lost).saturating_add(missed);
+        let suppressed = suppressed.saturating_sub(before.suppressed);
+        let coverage = coverage.and_then(|coverage| self.if_changed(&node, coverage));
+        let has_news = !packets.is_empty() || lost > 0 || suppressed > 0 || coverage.is_some();
+        has_news.then_some(CaptureEvent { node, origins, packets, lost, suppressed, coverage })
+    }
+
+    /// Returns an event for each selected node with a new reason why it cannot capture. No `nodes` selects all.
+    pub fn obstacles(
+        &mut self,
+        fleet: &FleetStatus,
+        nodes: &[String],
+        is_busy: impl Fn(&str) -> bool,
+    ) -> Vec<CaptureEvent> {
+        let all = fleet.nodes.keys().chain(&fleet.without_agent).filter(|_| nodes.is_empty());
+        let event = |node: &String| {
+            let problem = obstacle(fleet, node, &is_busy)?;
+            let coverage = self.if_changed(node, CaptureCoverage { interfaces: Vec::new(), problem })?;
+            Some(CaptureEvent { node: node.clone(), coverage: Some(coverage), ..CaptureEvent::default() })
+        };
+        nodes.iter().chain(all).filter_map(event).collect()
+    }
+
+    fn if_changed(&mut self, node: &str, coverage: CaptureCoverage) -> Option<CaptureCoverage> {
+        let before = self.coverage.insert(node.to_owned(), coverage.clone());
+        (before.as_ref() != Some(&coverage)).then_some(coverage)
+    }
+
+    /// Overwrites the policy's kind and name, so that an agent cannot choose them.
+    fn name(&mut self, fleet: &FleetStatus, origin: &mut PacketOrigin) {
+        let uid = &origin.policy_uid;
+        if !uid.is_empty()
+            && !self.policies.contains_key(uid)
+            && let Some((key, _)) = fleet.objects.iter().find(|(_, (input, _))| input.uid == *uid)
+        {
+            self.policies.insert(uid.clone(), key.clone());
+        }
+        let names = |key: &ObjectKey| (key.kind.to_string(), key.namespace.clone(), key.name.clone());
+        (origin.kind, origin.namespace, origin.policy) =
+            self.policies.get(uid).map(names).unwrap_or_default();
+    }
+}
+
+fn obstacle(fleet: &FleetStatus, node: &str, is_busy: impl Fn(&str) -> bool) -> Option<String> {
+    let Some(state) = fleet.nodes.get(node).filter(|state| state.connected) else {
+        return Some("no agent is connected: see `kubectl sluice nodes`".into());
+    };
+    if !state.capabilities.as_ref().is_some_and(|capabilities| capabilities.capture) {
+        return Some(format!("the agent (version {}) is too old to capture: upgrade it", state.version));
+    }
+    is_busy(node).then(|| "another capture is running: this one starts when that one ends".into())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use sluice_proto::v1::{Capabilities, CapturedPacket};
+    use sluice_status::NodeState;
+
+    use super::*;
+
+    /// Returns the event's packets, lost packets and suppressed packets.
+    fn deliver(events: &mut Events, run: u64, totals: [u64; 3], packets: usize) -> Option<(usize, u64, u64)> {
+        let ([sent_before, lost, suppressed], packets) = (totals, vec![CapturedPacket::default(); packets]);
+        let batch = CaptureBatch { run, sent_before, lost, suppressed, packets, ..CaptureBatch::default() };
+        let event = events.of_batch(&FleetStatus::default(), "edge-1".into(), batch)?;
+        Some((event.packets.len(), event.lost, event.suppressed))
+    }
+
+    #[test]
+    fn packets_of_missing_batches_count_as_lost() {
+        let mut events = Events::new(0);
+        assert_eq!(deliver(&mut events, 1, [0, 2, 5], 10), Some((10, 2, 5)));
+        assert_eq!(deliver(&mut events, 1, [10, 2, 5], 0), None);
+        assert_eq!(deliver(&mut events, 1, [17, 3, 9], 1), Some((1, 7 + 1, 4)));
+        assert_eq!(deliver(&mut events, 1, [10, 2, 5], 7), None, "it arrives late");
+        assert_eq!(deliver(&mut events, 2, [0, 0, 1], 4), Some((4, 0, 1)), "the agent has restarted");
+    }
+
+    #[test]
+    fn the_count_cuts_the_last_batch() {
+        let mut events = Events::new(5);
+        assert_eq!((deliver(&mut events, 1, [0; 3], 3), events.is_complete()), (Some((3, 0, 0)), false));
+        assert_eq!((deliver(&mut events, 1, [3, 0, 0], 3), events.is_complete()), (Some((2, 0, 0)), true));
+    }
+
+    #[test]
+    fn each_node_that_cannot_capture_is_named_once() {
+        let mut fleet = FleetStatus::default();
+        for (node, connected, capture) in
+            [("busy", true, true), ("gone", false, true), ("old", true, false), ("well", true, true)]
+        {
+            let capabilities = Some(Capabilities { capture, ..Capabilities::default() });
+            let mut state = NodeState::default();
+            (state.connected, state.capabilities, state.version) = (connected, capabilities, "0.2.0".into());
+            fleet.nodes.insert(node.into(), Arc::new(state));
+        }
+        let problems = |events: &mut Events, nodes: &[String]| -> Vec<String> {
+            let found = events.obstacles(&fleet, nodes, |node| node == "busy").into_iter();
+            found.map(|event| format!("{}: {}", event.node, event.coverage.unwrap().problem)).collect()
+        };
+        let mut events = Events::new(0);
+        let old = "old: the agent (version 0.2.0) is too old to capture: upgrade it";
+        assert_eq!(problems(&mut events, &["old".into(), "well".into()]), [old]);
+        let others = [
+            "busy: another capture is running: this one starts when that one ends",
+            "gone: no agent is connected: see `kubectl sluice nodes`",
+        ];
+        assert_eq!(problems(&mut events, &[]), others);
+    }
+}
