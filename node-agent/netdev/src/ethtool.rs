@@ -1,17 +1,30 @@
-//! What drivers tell over ethtool netlink: offloads, channels, speed.
+//! Reads offloads, channels, rings and link modes over ethtool netlink.
 
 use std::collections::HashMap;
 
 use ethtool::{
     EthtoolAttr, EthtoolChannelAttr, EthtoolError, EthtoolFeatureAttr, EthtoolFeatureBit, EthtoolHandle,
-    EthtoolHeader, EthtoolLinkModeAttr, EthtoolMessage,
+    EthtoolHeader, EthtoolLinkModeAttr, EthtoolLinkModeDuplex, EthtoolMessage, EthtoolRingAttr,
 };
 use futures::{Stream, StreamExt};
 use netlink_packet_generic::GenlMessage;
 
-use crate::Nic;
+use crate::{Nic, Offload};
 
-/// Fills in what the drivers know; what one does not answer stays `None`.
+/// The offloads that affect filtering, steering or forwarding. Drivers have about 60 features in all.
+const OFFLOADS: [&str; 9] = [
+    "rx-checksum",
+    "rx-gro",
+    "rx-gro-hw",
+    "rx-lro",
+    "rx-vlan-hw-parse",
+    "rx-hashing",
+    "rx-ntuple-filter",
+    "hw-tc-offload",
+    "tx-tcp-segmentation",
+];
+
+/// Fills in the drivers' answers. A value that a driver does not report stays unset.
 pub(crate) async fn describe(ethtool: &EthtoolHandle, nics: &mut [Nic]) {
     let mut handle = ethtool.clone();
     let (mut features, mut channels, mut modes) = (handle.feature(), handle.channel(), handle.link_mode());
@@ -25,6 +38,10 @@ pub(crate) async fn describe(ethtool: &EthtoolHandle, nics: &mut [Nic]) {
     if let Ok(answers) = modes.get(None).execute().await {
         each(answers, &mut by_name).await;
     }
+    let mut rings = handle.ring();
+    if let Ok(answers) = rings.get(None).execute().await {
+        each(answers, &mut by_name).await;
+    }
 }
 
 type Answer = Result<GenlMessage<EthtoolMessage>, EthtoolError>;
@@ -32,11 +49,12 @@ type Answer = Result<GenlMessage<EthtoolMessage>, EthtoolError>;
 async fn each(answers: impl Stream<Item = Answer>, nics: &mut HashMap<String, &mut Nic>) {
     let mut answers = std::pin::pin!(answers);
     while let Some(answer) = answers.next().await {
-        // A message that does not parse, or the ending acknowledgement: the next one may still be good.
+        // Skips the final acknowledgement and any message that does not parse.
         let Ok(message) = answer else { continue };
         let attributes = message.payload.nlas;
         if let Some(nic) = device(&attributes).and_then(|name| nics.get_mut(&name)) {
             attributes.iter().for_each(|attribute| apply(nic, attribute));
+            offloads(nic, &attributes);
         }
     }
 }
@@ -45,6 +63,7 @@ fn device(attributes: &[EthtoolAttr]) -> Option<String> {
     attributes.iter().find_map(|attribute| {
         let (EthtoolAttr::Feature(EthtoolFeatureAttr::Header(header))
         | EthtoolAttr::Channel(EthtoolChannelAttr::Header(header))
+        | EthtoolAttr::Ring(EthtoolRingAttr::Header(header))
         | EthtoolAttr::LinkMode(EthtoolLinkModeAttr::Header(header))) = attribute
         else {
             return None;
@@ -57,24 +76,69 @@ fn device(attributes: &[EthtoolAttr]) -> Option<String> {
 }
 
 fn apply(nic: &mut Nic, attribute: &EthtoolAttr) {
+    let details = &mut nic.details;
     match attribute {
-        EthtoolAttr::Feature(EthtoolFeatureAttr::Active(active)) => offloads(nic, active),
         EthtoolAttr::Channel(
             EthtoolChannelAttr::CombinedCount(count) | EthtoolChannelAttr::RxCount(count),
         ) => {
             nic.channels = Some(nic.channels.unwrap_or(0) + count);
         }
-        // All ones: the driver does not know.
-        EthtoolAttr::LinkMode(EthtoolLinkModeAttr::Speed(speed)) if *speed != u32::MAX => {
-            nic.speed_mbps = Some(*speed);
+        EthtoolAttr::Channel(EthtoolChannelAttr::CombinedMax(max) | EthtoolChannelAttr::RxMax(max)) => {
+            details.max_channels = details.max_channels.max(*max);
         }
+        EthtoolAttr::Ring(EthtoolRingAttr::Rx(size)) => details.rx_ring.size = *size,
+        EthtoolAttr::Ring(EthtoolRingAttr::RxMax(max)) => details.rx_ring.max = *max,
+        EthtoolAttr::Ring(EthtoolRingAttr::Tx(size)) => details.tx_ring.size = *size,
+        EthtoolAttr::Ring(EthtoolRingAttr::TxMax(max)) => details.tx_ring.max = *max,
+        EthtoolAttr::LinkMode(attribute) => link_mode(nic, attribute),
         _ => {}
     }
 }
 
-/// The answer lists the active features alone, so absence means off.
-fn offloads(nic: &mut Nic, active: &[EthtoolFeatureBit]) {
-    let on = |name: &str| Some(active.iter().any(|bit| bit.name == name && bit.value));
-    nic.vlan_stripping = on("rx-vlan-hw-parse");
-    nic.lro = on("rx-lro");
+fn link_mode(nic: &mut Nic, attribute: &EthtoolLinkModeAttr) {
+    let details = &mut nic.details;
+    match attribute {
+        // All ones means that the driver does not know the speed.
+        EthtoolLinkModeAttr::Speed(speed) if *speed != u32::MAX => nic.speed_mbps = Some(*speed),
+        EthtoolLinkModeAttr::Duplex(EthtoolLinkModeDuplex::Full) => details.full_duplex = Some(true),
+        EthtoolLinkModeAttr::Duplex(EthtoolLinkModeDuplex::Half) => details.full_duplex = Some(false),
+        EthtoolLinkModeAttr::Autoneg(is_on) => details.autonegotiation = Some(*is_on),
+        EthtoolLinkModeAttr::Ours(modes) => details.advertised_speed_mbps = fastest(modes),
+        _ => {}
+    }
+}
+
+/// Returns the highest speed among names such as `1000baseT/Full`. The list also holds flags such as `Autoneg`.
+fn fastest(modes: &[String]) -> Option<u32> {
+    modes.iter().filter_map(|mode| mode.split_once("base")?.0.parse().ok()).max()
+}
+
+/// Reads the offloads from an answer about features, and ignores any other answer.
+fn offloads(nic: &mut Nic, attributes: &[EthtoolAttr]) {
+    let (mut active, mut changeable) = (None, &[][..]);
+    for attribute in attributes {
+        match attribute {
+            EthtoolAttr::Feature(EthtoolFeatureAttr::Active(bits)) => active = Some(bits.as_slice()),
+            EthtoolAttr::Feature(EthtoolFeatureAttr::Hw(bits)) => changeable = bits.as_slice(),
+            _ => {}
+        }
+    }
+    let Some(active) = active else { return };
+    let has = |bits: &[EthtoolFeatureBit], name: &str| bits.iter().any(|bit| bit.name == name && bit.value);
+    nic.vlan_stripping = Some(has(active, "rx-vlan-hw-parse"));
+    nic.lro = Some(has(active, "rx-lro"));
+    let offload = |name| Offload { name, active: has(active, name), fixed: !has(changeable, name) };
+    nic.details.offloads = OFFLOADS.map(offload).into();
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_fastest_mode_is_found_by_number_and_flags_are_ignored() {
+        let modes = ["Autoneg", "2500baseT/Full", "10000baseKX4/Full", "100baseT/Half", "BASER"];
+        assert_eq!(fastest(&modes.map(String::from)), Some(10_000));
+        assert_eq!(fastest(&["TP".into()]), None);
+    }
 }

@@ -1,6 +1,8 @@
 //! All facts of a node at one moment.
 
 use std::collections::BTreeSet;
+use std::sync::PoisonError;
+use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
 use crate::{NetdevError, Netlink, Nic, NodeAddr, Softnet, ethtool, xdp_features};
 
@@ -23,9 +25,9 @@ impl Netlink {
         self.facts_with(&self.default_routes().await?).await
     }
 
-    /// With default routes that are known, which spares a dump of the whole routing table.
+    /// Reads the facts with known default routes, which avoids a dump of the whole routing table.
     pub async fn facts_with(&self, default_routes: &BTreeSet<u32>) -> Result<Facts, NetdevError> {
-        // First, or an interface that goes meanwhile would seem to be one without addresses.
+        // Addresses come first. Otherwise an interface that is removed in between would appear without its addresses.
         let addresses = self.addresses().await?;
         let mut nics = self.links().await?;
         nics.retain(|nic| !nic.loopback);
@@ -39,7 +41,11 @@ impl Netlink {
         for nic in &mut nics {
             nic.default_route = default_routes.contains(&nic.index);
             nic.xdp_features = features.remove(&nic.index);
+            self.describe_sriov(nic).await;
         }
+        let unix_ms = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as i64;
+        let mut history = self.error_history.lock().unwrap_or_else(PoisonError::into_inner);
+        history.record(&mut nics, Instant::now(), unix_ms);
         Ok(Facts { nics, addresses, softnet: Softnet::read() })
     }
 }

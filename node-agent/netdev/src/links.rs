@@ -1,7 +1,6 @@
 //! Interfaces by `RTM_GETLINK`.
 
 use std::collections::HashSet;
-use std::path::Path;
 
 use futures::TryStreamExt;
 use netlink_packet_route::link::{
@@ -9,7 +8,8 @@ use netlink_packet_route::link::{
     XdpAttached,
 };
 
-use crate::{AttachedXdp, NetdevError, Netlink, Nic, Traffic, XdpMode};
+use crate::sriov::link_target;
+use crate::{AttachedXdp, BusDevice, NetdevError, Netlink, Nic, Traffic, XdpMode};
 
 impl Netlink {
     /// Every interface with what the route socket alone knows.
@@ -34,6 +34,7 @@ fn nic(message: LinkMessage) -> Nic {
         without_ethernet: message.header.link_layer_type != LinkLayerType::Ether,
         ..Nic::default()
     };
+    nic.details.admin_up = message.header.flags.contains(LinkFlags::Up);
     let (mut parent, mut bus, mut kind) = (None, None, None);
     for attribute in message.attributes {
         match attribute {
@@ -45,6 +46,7 @@ fn nic(message: LinkMessage) -> Nic {
             LinkAttribute::NumRxQueues(queues) => nic.rx_queues = queues,
             LinkAttribute::NumTxQueues(queues) => nic.tx_queues = queues,
             LinkAttribute::CarrierChanges(changes) => nic.link_flaps = changes.into(),
+            LinkAttribute::CarrierDownCount(losses) => nic.details.totals.carrier_losses = losses,
             LinkAttribute::Stats64(stats) => counters(&mut nic, &stats),
             LinkAttribute::Xdp(xdp) => nic.xdp = attached(&xdp),
             LinkAttribute::ParentDevName(name) => parent = Some(name),
@@ -53,7 +55,8 @@ fn nic(message: LinkMessage) -> Nic {
             _ => {}
         }
     }
-    nic.driver = bus.zip(parent).and_then(|(bus, device)| bound_driver(&bus, &device)).or(kind);
+    nic.details.device = bus.zip(parent).map(|(bus, address)| BusDevice { bus, address });
+    nic.driver = nic.details.device.as_ref().and_then(bound_driver).or(kind);
     nic
 }
 
@@ -68,6 +71,11 @@ fn counters(nic: &mut Nic, stats: &Stats64) {
     nic.rx_dropped = stats.rx_dropped + stats.rx_missed_errors;
     nic.rx_errors = stats.rx_errors;
     nic.rx_fcs_errors = stats.rx_crc_errors;
+    let totals = &mut nic.details.totals;
+    (totals.rx_crc, totals.rx_errors, totals.tx_errors) =
+        (stats.rx_crc_errors, stats.rx_errors, stats.tx_errors);
+    // Drivers count a full ring in either counter, and some in both.
+    totals.rx_missed = stats.rx_missed_errors.max(stats.rx_fifo_errors);
     let Stats64 {
         rx_packets,
         rx_bytes,
@@ -120,10 +128,8 @@ fn vlan_parent(message: &LinkMessage) -> Option<u32> {
     parent.filter(|_| is_vlan && !is_in_other_namespace)
 }
 
-/// By the bus and not by /sys/class/net, which shows the namespace it was mounted in, not the caller's.
-fn bound_driver(bus: &str, device: &str) -> Option<String> {
-    let link = Path::new("/sys/bus").join(bus).join("devices").join(device).join("driver");
-    Some(std::fs::read_link(link).ok()?.file_name()?.to_string_lossy().into_owned())
+fn bound_driver(device: &BusDevice) -> Option<String> {
+    link_target(&device.directory().join("driver"))
 }
 
 #[cfg(test)]

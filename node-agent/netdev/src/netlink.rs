@@ -1,5 +1,7 @@
 //! The sockets that everything here asks through.
 
+use std::sync::Mutex;
+
 use ethtool::EthtoolHandle;
 use genetlink::GenetlinkHandle;
 use rtnetlink::Handle;
@@ -7,6 +9,7 @@ use rtnetlink::proto::ConnectionHandle;
 use tokio::task::AbortHandle;
 
 use crate::NetdevError;
+use crate::error_history::ErrorHistory;
 use crate::nexthops::{self, Nexthop};
 
 /// Open netlink sockets of the network namespace in which they were made. They end with this value.
@@ -16,6 +19,8 @@ pub struct Netlink {
     /// `None` where the kernel has no generic netlink for it.
     pub(crate) ethtool: Option<EthtoolHandle>,
     pub(crate) generic: Option<GenetlinkHandle>,
+    /// Spans the readings made through these sockets.
+    pub(crate) error_history: Mutex<ErrorHistory>,
     tasks: Vec<AbortHandle>,
 }
 
@@ -36,7 +41,7 @@ impl Netlink {
             tasks.push(tokio::spawn(connection).abort_handle());
             handle
         });
-        Ok(Netlink { route, nexthop, ethtool, generic, tasks })
+        Ok(Netlink { route, nexthop, ethtool, generic, error_history: Mutex::default(), tasks })
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use crate::XdpFeatures;
+use crate::{Details, XdpFeatures};
 
 /// `None` = this kernel or driver does not say.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -43,6 +43,7 @@ pub struct Nic {
     /// Times that the carrier came or went.
     pub link_flaps: u64,
     pub traffic: Traffic,
+    pub details: Details,
 }
 
 /// The driver's totals since the interface was created.

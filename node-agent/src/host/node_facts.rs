@@ -7,6 +7,8 @@ use sluice_netdev::{Facts, Nic, NodeAddr};
 use sluice_plan::Hook;
 use sluice_proto::v1;
 
+mod details;
+
 /// Our own program on an interface.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct OwnProgram {
@@ -14,17 +16,20 @@ pub struct OwnProgram {
     pub mode: &'static str,
 }
 
-/// `ours` says in which mode our program runs, by interface index.
+/// Describes the node. `ours` holds the agent's own programs by interface index.
 pub fn node_facts(facts: &Facts, ours: &BTreeMap<u32, OwnProgram>) -> v1::NodeFacts {
     let services = of_services(facts);
     let own = facts.addresses.iter().filter(|own| own.global && !own.vip && services != Some(own.index));
     let softnet = facts.softnet.unwrap_or_default();
-    let nics = facts.nics.iter().map(|card| (card, ours.get(&card.index)));
+    let is_reported = |card: &&Nic| {
+        ours.contains_key(&card.index) || card.xdp.is_some() || !is_of_pod(card, &facts.addresses)
+    };
+    let reported: Vec<&Nic> = facts.nics.iter().filter(is_reported).collect();
+    let mut details = details::select(&reported, facts);
+    let describe =
+        |card: &Nic| v1::Nic { details: details.remove(&card.index), ..nic(card, ours.get(&card.index)) };
     v1::NodeFacts {
-        nics: nics
-            .filter(|(card, ours)| ours.is_some() || card.xdp.is_some() || !is_of_pod(card, &facts.addresses))
-            .map(|(card, ours)| nic(card, ours))
-            .collect(),
+        nics: reported.into_iter().map(describe).collect(),
         addresses: own.map(|own| own.address.to_string()).collect(),
         softnet_dropped: softnet.dropped,
         softnet_time_squeeze: softnet.time_squeeze,
@@ -91,7 +96,8 @@ fn nic(nic: &Nic, ours: Option<&OwnProgram>) -> v1::Nic {
         rx_fcs_errors: nic.rx_fcs_errors,
         link_flaps: nic.link_flaps,
         foreign: foreign(nic, ours, || attached(nic.index).ok().flatten()),
-        mac: nic.mac.map(|mac| mac.map(|byte| format!("{byte:02x}")).join(":")).unwrap_or_default(),
+        mac: details::mac_text(nic.mac),
+        details: None,
     }
 }
 
