@@ -1,0 +1,200 @@
+//! Renders the diagnosis of one node as text.
+
+use sluice_crds::printable;
+use sluice_proto::v1::{Nic, NicDetails, NicVirtualFunction, NodeStatus};
+
+use super::findings::{Finding, Severity};
+use crate::output::{Tone, style};
+
+/// Returns the lines to print. Control characters in the node's text are escaped.
+pub fn lines(node: &NodeStatus, findings: &[Finding]) -> Vec<String> {
+    let nics = node.facts.as_ref().map_or(&[][..], |facts| &facts.nics);
+    let has_details = nics.iter().any(|nic| nic.details.is_some());
+    let (shown, omitted): (Vec<&Nic>, Vec<&Nic>) =
+        nics.iter().partition(|nic| nic.details.is_some() || !has_details);
+    let mut lines = vec![heading(node)];
+    for nic in shown {
+        lines.push(String::new());
+        lines.extend(interface(nic, nics));
+    }
+    if !omitted.is_empty() {
+        let hint = format!("Interfaces without details: {}. `-o json` lists them.", omitted.len());
+        lines.extend([String::new(), hint]);
+    }
+    lines.push(String::new());
+    if findings.is_empty() {
+        lines.push("No problems found.".into());
+    }
+    let escaped = lines.iter().map(|line| printable(line).into_owned());
+    escaped.chain(findings.iter().flat_map(finding)).collect()
+}
+
+fn heading(node: &NodeStatus) -> String {
+    let kernel = node.capabilities.as_ref().map_or("", |capabilities| &capabilities.kernel);
+    let agent = if node.connected { "agent connected" } else { "agent not connected" };
+    let parts = [Some(agent.into()), labelled("version", &node.version), labelled("Linux", kernel)];
+    format!("{}: {}", node.name, list(parts))
+}
+
+fn finding(finding: &Finding) -> [String; 2] {
+    let (label, tone) = match finding.severity {
+        Severity::Warning => ("warning", Tone::Bad),
+        Severity::Note => ("note", Tone::Doubtful),
+    };
+    let style = style(Some(tone));
+    let place = finding.interface.as_ref().map(|name| format!(" on {name}")).unwrap_or_default();
+    let text = format!("{}{place}: {}", finding.reason, finding.message);
+    [format!("{style}{label}{style:#}: {}", printable(&text)), format!("  fix: {}", printable(&finding.fix))]
+}
+
+fn interface(nic: &Nic, all: &[Nic]) -> Vec<String> {
+    let no_details = NicDetails::default();
+    let details = nic.details.as_ref().unwrap_or(&no_details);
+    let identity = [&nic.driver, &details.bus_address, &nic.mac].map(|text| Some(text.clone()));
+    let roles = [when(nic.default_route, "default route"), labelled("member of", &details.controller)];
+    let mut rows = vec![
+        ("link", link(nic, details)),
+        ("xdp", xdp(nic)),
+        ("errors", errors(nic)),
+        ("queues", queues(nic, details)),
+        ("offloads", offloads(details, true)),
+        ("", offloads(details, false)),
+    ];
+    if let Some(sriov) = &details.sriov {
+        rows.push(("sr-iov", format!("{} of {} virtual functions enabled", sriov.enabled, sriov.max)));
+        rows.extend(sriov.functions.iter().map(|function| ("", virtual_function(function, all))));
+    }
+    if !details.physical_function.is_empty() {
+        let parent = name_at(&details.physical_function, all).unwrap_or(&details.physical_function);
+        rows.push(("sr-iov", format!("virtual function of {parent}")));
+    }
+    let title = format!("{}: {}", nic.name, list(identity.into_iter().chain(roles)));
+    let rows = rows.into_iter().filter(|(_, text)| !text.is_empty());
+    std::iter::once(title).chain(rows.map(|(label, text)| format!("  {label:<8}  {text}"))).collect()
+}
+
+fn link(nic: &Nic, details: &NicDetails) -> String {
+    let state = match (nic.up, details.admin_up) {
+        (true, _) => "up",
+        (false, true) => "no carrier",
+        (false, false) => "down",
+    };
+    let autonegotiation = details.autonegotiation.filter(|_| !details.bus_address.is_empty());
+    list([
+        Some(state.into()),
+        when(nic.up && nic.speed_mbps > 0, format!("{} Mbit/s", nic.speed_mbps)),
+        when(nic.up && !details.duplex.is_empty(), format!("{} duplex", details.duplex)),
+        autonegotiation.map(|is_on| format!("autonegotiation {}", if is_on { "on" } else { "off" })),
+        Some(format!("MTU {}", nic.mtu)),
+        Some(format!("carrier changes {}", nic.link_flaps)),
+    ])
+}
+
+fn xdp(nic: &Nic) -> String {
+    let attached = match &nic.foreign {
+        Some(foreign) => format!("foreign program {} (id {}, {})", foreign.name, foreign.id, foreign.mode),
+        None if nic.xdp_mode.is_empty() => "not attached".into(),
+        None => nic.xdp_mode.clone(),
+    };
+    list([Some(attached), labelled("driver features:", &nic.xdp_features.join(" "))])
+}
+
+fn errors(nic: &Nic) -> String {
+    let Some(details) = &nic.details else {
+        return format!(
+            "rxCrc {}, rxErrors {}, rxDropped {}",
+            nic.rx_fcs_errors, nic.rx_errors, nic.rx_dropped
+        );
+    };
+    if details.errors.is_empty() {
+        return "none".into();
+    }
+    list(details.errors.iter().map(|counter| match counter.grew_within_seconds {
+        0 => Some(format!("{} {} (old)", counter.name, counter.count)),
+        _ => Some(format!("{} {}+ (growing)", counter.name, counter.count)),
+    }))
+}
+
+fn queues(nic: &Nic, details: &NicDetails) -> String {
+    let channels = match details.max_channels {
+        0 => format!("{} rx, {} tx", nic.rx_queues, nic.tx_queues),
+        max => format!("{} of {max} channels", nic.channels),
+    };
+    let rings = [("rx", details.rx_ring), ("tx", details.tx_ring)]
+        .map(|(name, ring)| ring.map(|ring| format!("{name} ring {} of {}", ring.size, ring.max)));
+    list(std::iter::once(Some(channels)).chain(rings))
+}
+
+/// Lists the active or the inactive offloads. An offload that is off and fixed is one that the NIC lacks.
+fn offloads(details: &NicDetails, active: bool) -> String {
+    let listed =
+        details.offloads.iter().filter(|offload| offload.active == active && (active || !offload.fixed));
+    let names = listed
+        .map(|offload| Some(format!("{}{}", offload.name, if offload.fixed { " (fixed)" } else { "" })));
+    labelled(if active { "on:" } else { "off:" }, &list(names)).unwrap_or_default()
+}
+
+fn virtual_function(function: &NicVirtualFunction, all: &[Nic]) -> String {
+    let settings = [
+        name_at(&function.bus_address, all).cloned(),
+        Some(function.bus_address.clone()),
+        Some(function.mac.clone()),
+        when(function.vlan > 0, format!("VLAN {}", function.vlan)),
+        when(!function.spoof_check, "spoof check off"),
+        when(function.trusted, "trusted"),
+        when(function.link_disabled, "link disabled"),
+    ];
+    format!("vf {}: {}", function.index, list(settings))
+}
+
+/// Returns the name of the interface at a bus address.
+fn name_at<'a>(address: &str, all: &'a [Nic]) -> Option<&'a String> {
+    let is_there = |nic: &&Nic| nic.details.as_ref().is_some_and(|details| details.bus_address == address);
+    all.iter().find(is_there).filter(|_| !address.is_empty()).map(|nic| &nic.name)
+}
+
+fn when(condition: bool, text: impl Into<String>) -> Option<String> {
+    condition.then(|| text.into())
+}
+
+fn labelled(label: &str, value: &str) -> Option<String> {
+    when(!value.is_empty(), format!("{label} {value}"))
+}
+
+/// Joins the parts that are present and not empty.
+fn list(parts: impl IntoIterator<Item = Option<String>>) -> String {
+    parts.into_iter().flatten().filter(|part| !part.is_empty()).collect::<Vec<_>>().join(", ")
+}
+
+#[cfg(test)]
+mod tests {
+    use sluice_proto::v1::NodeFacts;
+
+    use super::*;
+
+    fn node(nics: Vec<Nic>) -> NodeStatus {
+        NodeStatus { facts: Some(NodeFacts { nics, ..NodeFacts::default() }), ..NodeStatus::default() }
+    }
+
+    #[test]
+    fn text_from_a_node_cannot_add_lines_or_colours() {
+        let name = "a\n\u{1b}[8m".to_owned();
+        let nic = Nic { name: name.clone(), driver: name.clone(), ..Nic::default() };
+        let (message, fix) = (name.clone(), name.clone());
+        let finding =
+            Finding { severity: Severity::Note, reason: "Test", interface: Some(name), message, fix };
+        let lines = lines(&node(vec![nic]), &[finding]);
+        assert!(lines.iter().all(|line| !line.contains('\n') && !line.contains("\u{1b}[8m")), "{lines:?}");
+        assert_eq!(lines.concat().matches(r"a\n\u{1b}[8m").count(), 5, "{lines:?}");
+    }
+
+    #[test]
+    fn interfaces_without_details_are_shown_only_for_an_old_agent() {
+        let plain = Nic { name: "eth1".into(), rx_fcs_errors: 3, ..Nic::default() };
+        let old = lines(&node(vec![plain.clone()]), &[]).join("\n");
+        assert!(old.contains("eth1") && old.contains("rxCrc 3"), "{old}");
+        let detailed = Nic { details: Some(NicDetails::default()), ..Nic::default() };
+        let new = lines(&node(vec![detailed, plain]), &[]).join("\n");
+        assert!(!new.contains("eth1") && new.contains("Interfaces without details: 1."), "{new}");
+    }
+}

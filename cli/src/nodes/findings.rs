@@ -1,0 +1,110 @@
+//! Finds the problems of a node's NICs, each with its fix.
+
+mod counters;
+mod link;
+mod setup;
+#[cfg(test)]
+mod tests;
+
+use serde::Serialize;
+use sluice_proto::v1::{Nic, NicDetails, NodeStatus};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+pub enum Severity {
+    /// Traffic is being lost or slowed, or the facts are missing or stale.
+    Warning,
+    /// The fault is in the past, or the setting may be intended.
+    Note,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct Finding {
+    pub severity: Severity,
+    pub reason: &'static str,
+    /// `None` for a finding about the whole node.
+    pub interface: Option<String>,
+    pub message: String,
+    pub fix: String,
+}
+
+impl Finding {
+    fn new(
+        severity: Severity,
+        reason: &'static str,
+        message: impl Into<String>,
+        fix: impl Into<String>,
+    ) -> Self {
+        Finding { severity, reason, interface: None, message: message.into(), fix: fix.into() }
+    }
+}
+
+/// An interface under examination.
+struct Subject<'a> {
+    nic: &'a Nic,
+    /// All defaults if the agent sent no details.
+    details: &'a NicDetails,
+    /// The interface's name as a shell word, for commands that the user copies.
+    device: String,
+}
+
+impl Subject<'_> {
+    fn is_hardware(&self) -> bool {
+        !self.details.bus_address.is_empty()
+    }
+
+    fn has_own_program(&self) -> bool {
+        !self.nic.xdp_mode.is_empty()
+    }
+
+    fn has_xdp_feature(&self, name: &str) -> bool {
+        self.nic.xdp_features.iter().any(|feature| feature == name)
+    }
+}
+
+/// Returns the findings, with warnings first. `now_ms` is the Unix time.
+pub fn diagnose(node: &NodeStatus, now_ms: i64) -> Vec<Finding> {
+    let mut findings: Vec<Finding> = [agent(node), backlog(node)].into_iter().flatten().collect();
+    let no_details = NicDetails::default();
+    for nic in node.facts.iter().flat_map(|facts| &facts.nics) {
+        let details = nic.details.as_ref().unwrap_or(&no_details);
+        let subject = Subject { nic, details, device: shell_word(&nic.name) };
+        let found = [link::check(&subject, now_ms), counters::check(&subject), setup::check(&subject)];
+        let named = |finding| Finding { interface: Some(nic.name.clone()), ..finding };
+        findings.extend(found.into_iter().flatten().map(named));
+    }
+    findings.sort_by_key(|finding| finding.severity);
+    findings
+}
+
+fn agent(node: &NodeStatus) -> Option<Finding> {
+    let nics = node.facts.as_ref().map_or(&[][..], |facts| &facts.nics);
+    let check_agent = "check that the agent runs on the node, and read its log";
+    if !node.connected && node.last_seen == 0 {
+        let message = "no agent has connected from this node, so its NICs are unknown";
+        Some(Finding::new(Severity::Warning, "NoAgent", message, check_agent))
+    } else if !node.connected {
+        let message = "the agent is not connected, so these facts may be out of date";
+        Some(Finding::new(Severity::Warning, "AgentSilent", message, check_agent))
+    } else if !nics.is_empty() && nics.iter().all(|nic| nic.details.is_none()) {
+        let message =
+            "the agent or the operator is too old to report NIC details, so most checks did not run";
+        Some(Finding::new(Severity::Note, "NoDetails", message, "upgrade the operator and the agent"))
+    } else {
+        None
+    }
+}
+
+fn backlog(node: &NodeStatus) -> Option<Finding> {
+    let dropped = node.facts.as_ref()?.softnet_dropped;
+    let message = format!("the kernel's receive backlog has dropped at least {dropped} packets since boot");
+    let fix = "if the second column of /proc/net/softnet_stat still grows, raise the sysctl net.core.netdev_max_backlog";
+    (dropped > 0).then(|| Finding::new(Severity::Note, "BacklogDrops", message, fix))
+}
+
+/// Quotes a name unless it is plain. Linux allows characters such as `$` and `;` in interface names.
+fn shell_word(name: &str) -> String {
+    match name.chars().all(|char| char.is_ascii_alphanumeric() || "._-".contains(char)) {
+        true => name.to_owned(),
+        false => format!("'{}'", name.replace('\'', r"'\''")),
+    }
+}
