@@ -9,7 +9,7 @@
 # namespace and has both ends of the wire. Output and exit code are the command's; 125 if the guest did not get that far.
 #
 #   NICS     models, each with qemu's device options behind commas; queues=N makes virtio multi-queue
-#   QEMU     the program; igb needs version 8.0 or later
+#   QEMU     the program; if NICS has an igb, the default is the one that qemu.sh finds or downloads
 #   ACCEL    tcg (works everywhere) or kvm
 #   CPUS     qemu's -smp value
 #   TIMEOUT  seconds after which the guest is stopped
@@ -18,7 +18,9 @@
 set -euo pipefail
 [ $# -ge 2 ] || { echo "usage: $0 KERNEL_VERSION COMMAND..." >&2; exit 2; }
 version=$1; shift
-: "${NICS:=virtio virtio}" "${QEMU:=qemu-system-x86_64}" "${ACCEL:=tcg}" "${CPUS:=2}" "${TIMEOUT:=600}"
+: "${NICS:=virtio virtio}" "${ACCEL:=tcg}" "${CPUS:=2}" "${TIMEOUT:=600}"
+if [ -z "${QEMU:-}" ] && [[ $NICS == *igb* ]]; then QEMU=$("$(dirname "$(readlink -f "$0")")/qemu.sh") || exit 125; fi
+: "${QEMU:=qemu-system-x86_64}"
 kernel=$(realpath -m "${SLUICE_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/sluice}/kernels/$version")
 
 # Once for each version: unpack the newest such kernel, and make an initramfs that can mount the root.
@@ -90,7 +92,8 @@ for card in /sys/class/net/card*; do ip link set \${card##*/} name eth\${card##*
 cd $(printf %q "$PWD")
 $(printf '%q ' "$@") < /dev/null 2>&1 | cat > /dev/vport*
 echo \${PIPESTATUS[0]} > /run/job/code
-busybox poweroff -f
+# A reset ends qemu. An orderly power-off can hang in a NIC's driver while the kernel still removes a test's namespace.
+echo b > /proc/sysrq-trigger
 RUN
 
 ip netns exec "$net" timeout "$TIMEOUT" "$QEMU" -nodefaults -display none -no-reboot -M q35 -accel "$ACCEL" -cpu Westmere \

@@ -22,6 +22,12 @@ pub const E1000: &str = "eth5";
 pub const FIXED_OFFLOADS: &str = "eth6";
 pub const TRUNK: &str = "eth7";
 pub const PLAIN: &str = "eth8";
+pub const SRIOV_CLIENT: &str = "eth9";
+pub const SRIOV_IGB: &str = "eth10";
+pub const STEERING_CLIENT: &str = "eth11";
+pub const STEERING_IGB: &str = "eth12";
+pub const OFFLOAD_CLIENT: &str = "eth13";
+pub const OFFLOAD_IGB: &str = "eth14";
 
 /// Emulation is 10 to 50 times slower than the host.
 pub const TIMEOUT: Duration = Duration::from_secs(300);
