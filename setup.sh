@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Everything that building and testing Sluice needs on a Debian 12 machine with rustup.
 #
-#   ./setup.sh [build|test|verify|generate|kernels|bench|fuzz|dist|images|packages]…      default: the first three
+#   ./setup.sh [build|test|verify|generate|kernels|bench|fuzz|dist|images|browser|packages]…      default: the first three
 #
 #     build    Rust for the kernel side (a compiler with the sources of core, LLVM, bpf-linker), libpcap, network tools
 #     test     build, cargo-nextest, promtool, tshark, sFlow collectors, BIRD, and a real Kubernetes with runc and CNI plugins
@@ -12,6 +12,7 @@
 #     fuzz     build, and a C++ compiler, for libFuzzer
 #     dist     the tools that make packages: dpkg-deb, envsubst, Helm
 #     images   buildah, to test the Dockerfile
+#     browser  Chromium, to test the live page
 #     packages the tools that test packages: systemd-analyze, ping, git
 #
 # Safe to run again: what is there is left alone, and then nothing needs root or the network.
@@ -26,7 +27,7 @@ LLVM=(llvm-22-dev libpolly-22-dev libzstd-dev zlib1g-dev)
 KERNEL_RUST=(rustc-web cargo-web rust-web-src "${LLVM[@]}")
 BUILD_PACKAGES=(gcc libc6-dev libpcap0.8-dev iproute2 bpftool ethtool tcpdump procps)
 TEST_PACKAGES=(runc containernetworking-plugins socat openssl python3 iptables nftables iputils-ping xdp-tools
-  tshark p0f xz-utils)
+  tshark p0f iperf3 xz-utils)
 KERNELS_PACKAGES=(qemu-system-x86 busybox-static kmod apparmor p0f)
 BENCH_PACKAGES=(ethtool iptables nftables xdp-tools)
 FUZZ_PACKAGES=(g++)
@@ -252,6 +253,10 @@ setup_images() {
   if on_debian; then packages "building images" buildah; else commands buildah; fi
 }
 
+setup_browser() {
+  if on_debian; then packages "testing the live page" chromium; else commands chromium; fi
+}
+
 setup_packages() {
   if on_debian; then packages "testing packages" systemd iputils-ping git; else commands systemd-analyze ping git; fi
 }
@@ -261,8 +266,8 @@ main() {
   [ $# -gt 0 ] || parts=(test verify)
   for part in "${parts[@]}"; do
     case $part in
-      build | test | verify | generate | kernels | bench | fuzz | dist | images | packages) ;;
-      *) sed -n '2,18s/^# \{0,1\}//p' "$0" >&2; exit 2 ;;
+      build | test | verify | generate | kernels | bench | fuzz | dist | images | browser | packages) ;;
+      *) sed -n '2,19s/^# \{0,1\}//p' "$0" >&2; exit 2 ;;
     esac
   done
   mkdir -p "$CACHE"

@@ -1,8 +1,11 @@
 //! The command line.
 
+mod capture;
 mod drops;
+mod live;
 mod log_level;
 mod mitigations;
+mod nodes;
 mod offline;
 mod pattern;
 mod rollout;
@@ -16,9 +19,12 @@ use clap::{Args, CommandFactory, Parser, Subcommand, ValueEnum};
 use sluice_agent::args::{label, wait};
 use sluice_telemetry::TelemetryArgs;
 
+pub use capture::*;
 pub use drops::{Drops, DropsOutput};
+pub use live::{Top, Ui};
 pub use log_level::{LogLevel, Target};
 pub use mitigations::{Export, MitigationCommand, Mitigations};
+pub use nodes::Nodes;
 pub use offline::{
     Compile, Explain, Hook, LineOutput, Lint, NodeArgs, PolicyFiles, Simulate, Test, TestOutput,
 };
@@ -85,7 +91,7 @@ pub enum Command {
     Status(Status),
     /// Explain why a policy is or is not enforced on a node
     Why(Why),
-    /// List nodes with their agent, kernel, NICs and XDP modes
+    /// List nodes with their agent, kernel, NICs and XDP modes, or diagnose the NICs of one node
     Nodes(Nodes),
     /// List operator replicas with their raft role and replication lag
     Replicas(Replicas),
@@ -104,6 +110,12 @@ pub enum Command {
     Mitigations(Mitigations),
     /// Stream dropped packets with the rule that dropped them
     Drops(Drops),
+    /// Capture packets on any nodes before the verdict, with the rule and backend of each
+    Capture(Capture),
+    /// Show traffic, drops, attacks, rollouts, backends and nodes live in the terminal
+    Top(Top),
+    /// Serve a read-only live page on localhost
+    Ui(Ui),
     /// Compile policies offline and show their tables, sizes and hash
     Compile(Compile),
     /// Check policies for likely mistakes, such as unreachable rules and incomplete allow-lists
@@ -165,20 +177,6 @@ pub struct Status {
     /// Keep running, and print the status again after each change
     #[arg(short, long)]
     pub watch: bool,
-    #[arg(short, long, value_enum, default_value_t)]
-    pub output: Output,
-}
-
-const NODES_HELP: &str = "Examples:
-  kubectl sluice nodes
-  kubectl sluice nodes -o wide                    (adds epoch, plan, MTU, speed, queues and NIC drops)
-  kubectl sluice nodes -o json | jq '.nodes[].nics[] | {name, driver, xdpMode, xdpFeatures}'
-
-XDP is native (in the driver), generic (in the network stack, slower), - (nothing attached) or foreign program.";
-
-#[derive(Clone, Debug, Args)]
-#[command(after_help = NODES_HELP)]
-pub struct Nodes {
     #[arg(short, long, value_enum, default_value_t)]
     pub output: Output,
 }

@@ -3,6 +3,7 @@
 //! Packets go to standard output or a file. Everything else goes to standard error, so that the output can be piped.
 
 mod origin;
+mod output;
 mod sink;
 mod tally;
 
@@ -10,10 +11,12 @@ use std::process::ExitCode;
 
 use anyhow::{Context, anyhow, ensure};
 use sluice_proto::v1::{CaptureEvent, CaptureRequest, PacketVerdict};
+use tokio::signal::unix::{Signal, SignalKind, signal};
 use tonic::Streaming;
 
 use crate::args::{Capture, CaptureVerdict, Connection};
 use crate::connect::{answer, connect, refusal};
+use output::Output;
 use sink::Sink;
 use tally::Tally;
 
@@ -23,15 +26,25 @@ pub async fn run(connection: &Connection, args: &Capture) -> anyhow::Result<Exit
     let mut operator = connect(connection).await?;
     let events = answer(operator.capture(request).await)?;
     // An existing file is replaced only once the operator has accepted the capture.
-    let (mut sink, mut tally) = (Sink::open(args)?, Tally::default());
+    let (output, mut tally) = (Output::open(args).await?, Tally::default());
+    let mut signals = Signals::new()?;
     let ended = tokio::select! {
-        _ = tokio::signal::ctrl_c() => Ok(()),
-        ended = follow(events, &mut sink, &mut tally) => ended,
+        () = signals.next() => Ok(()),
+        ended = follow(events, &output, &mut tally) => ended,
     };
     // The packets so far stay valid after an error.
-    let finished = sink.finish();
+    let finished = tokio::select! {
+        () = signals.next() => Err(anyhow!("interrupted before all packets were written")),
+        finished = output.finish() => finished,
+    };
     tally.summary(args.rate).iter().for_each(|line| eprintln!("{line}"));
-    ended.and(finished)?;
+    if tally.is_empty() && (args.rule.is_some() || args.policy.is_some()) {
+        eprintln!(
+            "--policy and --rule select only packets that the policy or rule decides, and Audit mode, Count, Mark and Shape \
+             decide none: check the names with `kubectl sluice get counters`"
+        );
+    }
+    ended.context("the capture ended early, so more packets may be lost").and(finished)?;
     ensure!(
         tally.has_captured(),
         "no node has captured: check the messages above and `kubectl sluice nodes`"
@@ -39,15 +52,44 @@ pub async fn run(connection: &Connection, args: &Capture) -> anyhow::Result<Exit
     Ok(ExitCode::SUCCESS)
 }
 
-/// Runs until the operator ends the stream, which it does at the requested count or time.
+/// Ctrl-C, `kill` and a closed terminal all end the capture cleanly.
+struct Signals([Signal; 3]);
+
+impl Signals {
+    fn new() -> std::io::Result<Signals> {
+        Ok(Signals([
+            signal(SignalKind::interrupt())?,
+            signal(SignalKind::terminate())?,
+            signal(SignalKind::hangup())?,
+        ]))
+    }
+
+    async fn next(&mut self) {
+        let [interrupt, terminate, hangup] = &mut self.0;
+        tokio::select! {
+            _ = interrupt.recv() => {}
+            _ = terminate.recv() => {}
+            _ = hangup.recv() => {}
+        }
+    }
+}
+
+/// Runs until the operator ends the stream, which it does at the requested count or time, or until the output fails.
 async fn follow(
     mut events: Streaming<CaptureEvent>,
-    sink: &mut Sink,
+    output: &Output,
     tally: &mut Tally,
 ) -> anyhow::Result<()> {
-    while let Some(event) = events.message().await.map_err(|status| refusal(&status))? {
+    while let Some(room) = output.reserve().await
+        && let Some(event) = output
+            .unless_failed(events.message())
+            .await
+            .transpose()
+            .map_err(|status| refusal(&status))?
+            .flatten()
+    {
         tally.add(&event).iter().for_each(|line| eprintln!("{line}"));
-        sink.write(&event)?;
+        room.send(event);
     }
     Ok(())
 }

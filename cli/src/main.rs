@@ -1,6 +1,7 @@
 //! `kubectl sluice`: what the fleet does, what a policy becomes, what it would do to a capture.
 
 mod args;
+mod capture;
 mod compile;
 mod completion;
 mod connect;
@@ -11,6 +12,7 @@ mod evaluate;
 mod explain;
 mod join;
 mod lint;
+mod live;
 mod log_level;
 mod mitigations;
 mod nodes;
@@ -79,12 +81,15 @@ fn run(cli: Cli) -> anyhow::Result<ExitCode> {
         match cli.command {
             Command::Status(args) => status::run(&cli.connection, &args).await,
             Command::Why(args) => why::run(&cli.connection, &args).await,
-            Command::Nodes(args) => nodes::run(&cli.connection, args.output).await,
+            Command::Nodes(args) => nodes::run(&cli.connection, &args).await,
             Command::Replicas(args) => replicas::run(&cli.connection, args.output).await,
             Command::Get { what: Get::Counters(args) } => counters::run(&cli.connection, &args).await,
             Command::Rollout { what } => rollout::run(&cli.connection, &what).await,
             Command::Mitigations(args) => mitigations::run(&cli.connection, &args).await,
             Command::Drops(args) => drops::run(&cli.connection, &args).await,
+            Command::Capture(args) => capture::run(&cli.connection, &args).await,
+            Command::Top(args) => live::top(&cli.connection, &args).await,
+            Command::Ui(args) => live::ui(&cli.connection, &args).await,
             Command::Detach(args) => detach::run(&cli.connection, &args).await,
             Command::ConfirmDeletion => status::confirm_deletion(&cli.connection).await,
             Command::Recover(args) => recover::run(&cli.connection, &args).await,

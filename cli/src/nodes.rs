@@ -1,7 +1,7 @@
 //! `kubectl sluice nodes`.
 
 mod describe;
-mod findings;
+pub mod findings;
 mod json;
 mod list;
 

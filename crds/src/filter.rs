@@ -5,8 +5,8 @@ use serde::{Deserialize, Serialize};
 use crate::condition::conditions_schema;
 use crate::selector::node_selector_schema;
 use crate::{
-    Condition, FilterRule, InterfaceSelector, InterfaceSummary, LabelSelector, NodeSummary, PointInTime,
-    Rollout, RolloutStatus,
+    Condition, FilterRule, InterfaceSelector, InterfaceSummary, LabelSelector, MAX_STEERING_RULES,
+    NodeSummary, PointInTime, Rollout, RolloutStatus, SteeringRule,
 };
 
 /// How many rules a filter may have.
@@ -97,6 +97,12 @@ pub struct XdpFilterSpec {
         .message("rule names must be unique: rename one of the two"))]
     #[serde(deserialize_with = "crate::empty_fields::deserialize_rules")]
     pub rules: Vec<FilterRule>,
+    /// Rules by which the NIC chooses a receive queue, before any filter runs. A node whose driver refuses one rejects the
+    /// filter with the driver's reason. They are not programmed in Audit mode.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = "MAX_STEERING_RULES"))]
+    #[x_kube(merge_strategy = ListMerge::Atomic)]
+    pub steering: Vec<SteeringRule>,
     /// When the filter expires (RFC 3339, 2027-01-31T00:00:00Z). Nodes then stop enforcing it, but the object remains. Default:
     /// never.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -121,7 +127,8 @@ impl XdpFilterSpec {
     .message("mode applies only to hook Xdp: remove mode, or write hook: Xdp"))]
 pub struct Attach {
     /// Native runs in the driver; a node without driver support rejects the filter. Generic runs in the network stack, works
-    /// with any driver and is slower. Auto falls back from Native to Generic, and reports that in the status. Default: Auto.
+    /// with any driver and is slower. Auto falls back from Native to Generic, and reports that in the status. Offload
+    /// programs plain Drop rules into the NIC as tc flower filters, and attaches no program. Default: Auto.
     #[serde(default)]
     pub mode: AttachMode,
     /// Where the filter runs. Xdp: on ingress, in the driver. TcIngress: on ingress after XDP, with any driver, and slower.
@@ -152,6 +159,7 @@ pub enum AttachMode {
     Auto,
     Native,
     Generic,
+    Offload,
 }
 
 /// Whether verdicts take effect.

@@ -48,6 +48,7 @@ mod rate_limit;
 mod rollout;
 mod rule;
 mod selector;
+mod steering;
 mod text;
 mod unknown;
 
@@ -117,4 +118,8 @@ pub use rollout::{
 };
 pub use rule::{FilterRule, LaterFragments, RuleAction};
 pub use selector::LabelSelector;
+pub use steering::{
+    Fallback, MAX_QUEUE, MAX_QUEUE_BYTES, MAX_STEERING_RULES, MIN_QUEUE_BYTES, QueueRange, Redirect, Shape,
+    SteeringProtocol, SteeringRule,
+};
 pub use unknown::{UnknownField, nearest, object_schema, unknown_fields, unknown_fields_of};

@@ -1,3 +1,4 @@
+use crate::QueueRange;
 use kube::KubeSchema;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -188,6 +189,11 @@ pub struct Match {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = "MAX_PCAP_LENGTH"))]
     pub pcap: Option<String>,
+    /// The NIC's receive queues on which the packet arrived, `"4"` or `"4-7"`. Needs hook Xdp.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = "MAX_FEW_ENTRIES"))]
+    #[x_kube(merge_strategy = ListMerge::Atomic)]
+    pub queues: Vec<QueueRange>,
 }
 
 impl Match {

@@ -7,7 +7,7 @@ use kube::KubeSchema;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::{Mark, Match, Mode, RateLimit};
+use crate::{Mark, Match, Mode, RateLimit, Redirect, Shape};
 
 /// A match and the action for its packets.
 #[derive(KubeSchema, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
@@ -20,6 +20,10 @@ use crate::{Mark, Match, Mode, RateLimit};
     .message("action Mark requires a mark: add mark with value"))]
 #[x_kube(validation = Rule::new("self.action == 'Mark' || !has(self.mark)")
     .message("mark applies only to action Mark: write action: Mark, or remove mark"))]
+#[x_kube(validation = Rule::new("(self.action == 'Redirect') == has(self.redirect)")
+    .message("action Redirect and the field redirect need each other: write both, or neither"))]
+#[x_kube(validation = Rule::new("(self.action == 'Shape') == has(self.shape)")
+    .message("action Shape and the field shape need each other: write both, or neither"))]
 #[x_kube(validation = Rule::new(
     "!has(self.laterFragments) || (has(self.match) && (has(self.match.tcpFlags) || has(self.match.tcpWindow) \
      || (has(self.match.sourcePorts) && self.match.sourcePorts.size() > 0) \
@@ -36,6 +40,8 @@ pub struct FilterRule {
     /// Drop: drop the packet. Pass: skip the remaining filters; the load balancer still sees the packet. Next: skip the rest of
     /// this filter, including its defaultAction. Count: count the packet and continue with the next rule. RateLimit: drop
     /// packets above rateLimit; the rest continue. Mark: set the mark for nftables, tc and routing rules, and continue.
+    /// Redirect: send the packet to an interface or an AF_XDP socket; needs hook Xdp. Shape: queue the packet so that the rule
+    /// keeps to a rate, and continue; needs hook TcEgress.
     pub action: RuleAction,
     /// The rate of action RateLimit.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -43,6 +49,12 @@ pub struct FilterRule {
     /// The mark of action Mark.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mark: Option<Mark>,
+    /// The target of action Redirect.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub redirect: Option<Redirect>,
+    /// The rate of action Shape. If several Shape rules match, the first applies.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub shape: Option<Shape>,
     /// Enforce or Audit. An audited Drop is only counted, and evaluation continues with the next rule. Default: the filter's
     /// mode. A filter in Audit mode audits all of its rules.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -80,6 +92,8 @@ pub enum RuleAction {
     Count,
     RateLimit,
     Mark,
+    Redirect,
+    Shape,
 }
 
 /// How a rule with transport-layer fields treats later fragments.

@@ -15,7 +15,7 @@ profile=$(dirname "$binary")/containerd.apparmor
 # In the order of the constants in e2e/tests/kernels/guest.rs.
 export NICS="virtio virtio virtio virtio virtio e1000 virtio,ctrl_guest_offloads=off virtio virtio virtio igb virtio igb virtio igb"
 # Hot-pluggable CPUs count as possible CPUs, as on many hypervisors.
-export CPUS=2,maxcpus=240 TIMEOUT=1500
+export CPUS=2,maxcpus=240 TIMEOUT=2400
 
 failed=0
 for version in ${KERNELS:-6.1 6.12}; do

@@ -155,6 +155,10 @@ fn effective(packet: &Packet, entry: &Entry) -> EntryAction {
         EntryAction::RateLimit
     } else if entry.action == EntryAction::Mark as u8 {
         EntryAction::Mark
+    } else if cfg!(not(feature = "tc")) && entry.action == EntryAction::Redirect as u8 {
+        EntryAction::Redirect
+    } else if entry.action == EntryAction::Shape as u8 {
+        EntryAction::Shape
     } else {
         EntryAction::Next
     }

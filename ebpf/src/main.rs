@@ -56,6 +56,8 @@ mod packet;
 mod parse;
 #[cfg(target_arch = "bpf")]
 mod program;
+#[cfg(all(target_arch = "bpf", not(feature = "tc")))]
+mod redirect;
 #[cfg(target_arch = "bpf")]
 mod sets;
 #[cfg(target_arch = "bpf")]

@@ -1,12 +1,12 @@
 //! The program's maps and its constants. Sizes given here are placeholders: the loader sets each table's from the plan.
 
-use aya_ebpf::btf_maps::{Array, ArrayOfMaps, HashMap, LruHashMap, PerCpuArray, RingBuf};
+use aya_ebpf::btf_maps::{Array, ArrayOfMaps, HashMap, LruHashMap, PerCpuArray, RingBuf, XskMap};
 use aya_ebpf::macros::btf_map;
 use sluice_abi::{
     Bit, Bound32, Bound64, Bound128, Bucket, ControlPeer, Counter, Entry, FAILSAFE_BUCKETS, FullAt,
     LIMIT_BUCKETS, LIMIT_REGIONS, Limit, MAX_CONNECTIONS, MAX_FRAGMENTED, MAX_HANDSHAKES, MAX_NODE_SET,
-    MAX_PROBES, MAX_SLOTS, Mark, Node, NodeAddress, Pattern, ProbeKey, RecordV4, RecordV6, Row, SAMPLE_RING,
-    SET_BLOCK, SET_PLACES, STAGED_OFFSET, STATS, Sample, TapState, Trace, table,
+    MAX_PROBES, MAX_SLOTS, Mark, Node, NodeAddress, Pattern, ProbeKey, RecordV4, RecordV6, Redirect, Row,
+    SAMPLE_RING, SET_BLOCK, SET_PLACES, STAGED_OFFSET, STATS, Sample, TapState, TargetKey, Trace, table,
 };
 
 use crate::balancer_scratch::Scratch;
@@ -83,6 +83,14 @@ pub static TOKENS: Array<FullAt, SHARED_TOKENS> = Array::new();
 
 #[btf_map]
 pub static MARKS: Array<Mark, 1> = Array::new();
+
+#[btf_map]
+pub static REDIRECTS: Array<Redirect, 1> = Array::new();
+/// The node's redirect targets and AF_XDP sockets. The loader defines both maps.
+#[btf_map]
+pub static TARGETS: HashMap<TargetKey, u32, 1> = HashMap::new();
+#[btf_map]
+pub static SOCKETS: XskMap<1> = XskMap::new();
 
 #[btf_map]
 pub static COUNTERS: PerCpuArray<Counter, SHARED_COUNTERS> = PerCpuArray::new();

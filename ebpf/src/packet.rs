@@ -86,7 +86,8 @@ pub struct Packet {
     pub ingress: u32,
     /// A test run: counts apart, leaves a trace.
     pub staged: u32,
-    /// 0, or for a packet that came out of a tunnel the outer header's signal or [`UNSIGNALLED`].
+    /// 0, or for a packet that came out of a tunnel the outer header's signal or [`UNSIGNALLED`]. The tc program has no
+    /// tunnels, and keeps [`Packet::class`] here to save stack space.
     pub decapsulated: u32,
     /// Whether a local socket is connected to the sender. It is 0 unless an entry asks.
     pub established: u32,
@@ -102,6 +103,21 @@ pub struct Packet {
 }
 
 impl Packet {
+    /// Returns the HTB class that a Shape rule chose, or 0.
+    #[cfg(feature = "tc")]
+    #[inline(always)]
+    pub fn class(&self) -> u32 {
+        self.decapsulated
+    }
+
+    /// The first Shape rule that matches wins.
+    #[inline(always)]
+    pub fn choose_class(&mut self, class: u32) {
+        if self.decapsulated == 0 {
+            self.decapsulated = class;
+        }
+    }
+
     /// Nothing is known yet. Word by word and volatile: the compiler would call a loop over bytes.
     #[inline(always)]
     pub fn unread(place: &mut MaybeUninit<Packet>, context: *mut Context) {

@@ -24,7 +24,8 @@ use crate::trace::Outcome;
 use crate::{
     balance::{balance, choice::Choice},
     mark,
-    tap::{drops, flows},
+    redirect::redirect,
+    tap::{capture, drops, flows},
     tunnel::decapsulate::{decapsulate, may_be_tunnel},
     tunnel::probe::{NO_PROBE, handle_probe, may_be_probe},
 };
@@ -34,6 +35,9 @@ use crate::{
 #[inline(always)]
 pub fn sluice_xdp(context: XdpContext) -> u32 {
     let context = context.ctx;
+    if enabled(features::CAPTURE) {
+        capture::begin_capture(context);
+    }
     let is_sampled = flows::is_chosen();
     if is_sampled {
         flows::begin_flow_sample(context);
@@ -43,6 +47,9 @@ pub fn sluice_xdp(context: XdpContext) -> u32 {
     let outcome = evaluate(context, packet);
     if is_sampled {
         flows::finish_flow_sample(packet, outcome.origin());
+    }
+    if enabled(features::CAPTURE) {
+        capture::finish_capture(outcome.origin());
     }
     if enabled(features::MARKS) && outcome.verdict == XDP_PASS {
         mark::leave(context, packet);
@@ -127,6 +134,13 @@ pub fn evaluate(context: *mut Context, packet: &mut Packet) -> Outcome {
         if classify::drops(decision) {
             outcome.verdict = XDP_DROP;
             return outcome;
+        }
+        #[cfg(not(feature = "tc"))]
+        if enabled(features::STEERING) {
+            outcome.verdict = redirect(context, packet, classify::decided_by(decision).into());
+            if outcome.verdict != XDP_PASS {
+                return outcome;
+            }
         }
     }
     #[cfg(not(feature = "tc"))]

@@ -6,14 +6,14 @@ use core::ptr::read_volatile;
 use aya_ebpf::bindings::{TC_ACT_SHOT, xdp_action::XDP_DROP};
 use aya_ebpf::macros::classifier;
 use aya_ebpf::programs::TcContext;
-use sluice_abi::features;
+use sluice_abi::{SHAPER_HANDLE, features};
 
 use crate::constants::enabled;
 use crate::frame::{Context, pull};
 use crate::link_header;
 use crate::packet::Packet;
 use crate::program::{evaluate, read};
-use crate::tap::drops;
+use crate::tap::{capture, drops};
 
 /// `TCX_NEXT`: whatever else is on the interface has its turn.
 const GO_ON: i32 = -1;
@@ -26,9 +26,15 @@ pub fn sluice_tc(context: TcContext) -> i32 {
         link_header::restore(context);
     }
     pull(context);
+    if enabled(features::CAPTURE) {
+        capture::begin_capture(context);
+    }
     let mut place = MaybeUninit::uninit();
     let packet = read(context, &mut place);
     let outcome = evaluate(context, packet);
+    if enabled(features::CAPTURE) {
+        capture::finish_capture(outcome.origin());
+    }
     if outcome.verdict == XDP_DROP && drops::is_wanted() {
         drops::sample_drop(context, packet, outcome.origin());
     }
@@ -40,6 +46,13 @@ pub fn sluice_tc(context: TcContext) -> i32 {
     }
     if enabled(features::MARKS) && packet.mark_mask != 0 && packet.staged == 0 {
         mark(context, packet);
+    }
+    if enabled(features::STEERING) && packet.class() != 0 {
+        // HTB takes a priority that names one of its classes as the packet's class.
+        // SAFETY: the context is the one that the kernel gave.
+        unsafe {
+            (&raw mut (*context).priority).write_volatile((SHAPER_HANDLE as u32) << 16 | packet.class())
+        };
     }
     GO_ON
 }

@@ -12,12 +12,13 @@ use tokio::time::{Instant, sleep};
 use crate::args::{DetachArgs, StateDirs};
 use crate::balancer::backend_setup;
 use crate::plan::commit_confirm::CONFIRMATION;
+use crate::steering;
 use crate::storage::keys::DATAPATH;
 
 /// How often an agent that still runs is looked for.
 const RETRY: Duration = Duration::from_millis(200);
 
-/// Removes Sluice's programs, pins, VIPs and routes, and restores the sysctls. It also deletes the stored plan, so a later start
+/// Removes Sluice's programs, pins, VIPs, routes, qdiscs and NIC filters, and restores the sysctls. It also deletes the stored plan, so a later start
 /// enforces nothing. It prints the name of each interface.
 ///
 /// # Errors
@@ -38,6 +39,7 @@ pub async fn detach(args: DetachArgs) -> anyhow::Result<()> {
     VipRoutes::open()?.clear(None).await.context("removing the routes of VIPs")?;
     backend_setup::undo(&netlink, store.as_ref()).await?;
     detach_programs(&netlink, &bpffs).await?;
+    steering::undo(&netlink.facts().await?, store.as_ref()).await?;
     if args.forget && state.exists() {
         for entry in std::fs::read_dir(&state)? {
             let path = entry?.path();

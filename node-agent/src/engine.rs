@@ -34,6 +34,7 @@ use crate::datapath_thread::DatapathHandle;
 use crate::host::{interfaces, node_facts};
 use crate::plan::commit_confirm::Confirmation;
 use crate::report::counters;
+use crate::steering::{Node, Steering};
 use crate::storage::keys::OPERATORS;
 use crate::storage::shard_store::DiskShardStore;
 use state::AppliedState;
@@ -82,18 +83,20 @@ pub struct Engine {
     /// Most of all address sets together, as [`Manifest::weight`](sluice_address_set::Manifest::weight) counts them.
     set_prefixes: u64,
     outputs: Outputs,
+    steering: Steering,
     /// The step of edits that is being put in force.
     span: Span,
 }
 
 impl Engine {
     /// `now` is what the watch on the interfaces starts from.
-    pub fn new(
+    pub async fn new(
         started: Started,
         shards: Arc<DiskShardStore>,
         now: &Snapshot,
         set_prefixes: u64,
         outputs: Outputs,
+        steering: Steering,
     ) -> Engine {
         let Started { datapath, store, netlink, facts, operators, restored, confirmation } = started;
         let applied = AppliedState::at_startup(restored);
@@ -121,11 +124,12 @@ impl Engine {
             default_routes,
             set_prefixes,
             outputs,
+            steering,
             span: Span::none(),
         };
         engine.report_rollback();
         engine.outputs.plan.send_replace(engine.applied.plan.clone());
-        engine.publish();
+        engine.publish().await;
         engine
     }
 
@@ -162,6 +166,10 @@ impl Engine {
                     self.on_confirm_timeout().await?;
                 }
                 () = sleep_until(turn_at.unwrap_or_else(Instant::now)), if turn_at.is_some() => self.on_expiry().await?,
+                Some(done) = inputs.reapply.recv() => {
+                    self.verify().await?;
+                    _ = done.send(());
+                }
                 Ok(()) = inputs.health.changed() => self.health(&inputs.health.borrow_and_update()),
                 _ = drift.tick() => self.repair_drift().await?,
                 _ = sample.tick() => self.sample().await?,
@@ -169,6 +177,7 @@ impl Engine {
                     self.refresh().await;
                     self.retry().await?;
                     self.retry_deferred().await?;
+                    self.publish_verdicts().await;
                 }
                 _ = verify.tick() => self.verify().await?,
             }
@@ -187,6 +196,8 @@ impl Engine {
         if let Err(error) = self.datapath.call(move |datapath| datapath.set_control_peers(peers)).await? {
             tracing::error!(%error, "cannot add the operator to the failsafe; a policy may drop its replies");
         }
+        // Offloaded filters have their own copy of the failsafe.
+        self.publish_verdicts().await;
         // Nobody waits any more if the client gave up.
         _ = dialling.allowed.send(());
         Ok(())
@@ -201,7 +212,11 @@ impl Engine {
             Ok(((counters, stats, exceptions), unmarked)) => {
                 self.outputs.telemetry.send_modify(|telemetry| {
                     telemetry.counters = counters::counters(&counters);
+                    telemetry.counters.extend(self.steering.counters());
                     telemetry.stats = counters::stats(&stats);
+                    // Rollout gates divide drops by this, so it has to include what the NICs dropped.
+                    *telemetry.stats.entry("packets".into()).or_default() +=
+                        self.steering.offloaded_packets();
                     telemetry.exceptions = exceptions.unwrap_or_default();
                 });
                 unmarked
@@ -250,11 +265,25 @@ impl Engine {
         });
     }
 
-    fn publish(&self) {
+    async fn publish(&mut self) {
         let awaits_confirmation =
             self.confirmation.as_ref().is_some_and(|confirmation| confirmation.until().is_some());
         self.outputs.applied.send_replace(AppliedVersion { awaits_confirmation, ..self.applied.version() });
+        self.publish_verdicts().await;
+        self.publish_facts();
+    }
+
+    /// First completes the plan outside the eBPF program, so that no filter is reported before all of it works.
+    async fn publish_verdicts(&mut self) {
+        if let Some(applied) = self.applied.applied().filter(|_| self.steering.is_needed(&self.applied.plan))
+        {
+            let (plan, facts, attached) = (&*self.applied.plan, &self.facts, &applied.interfaces[..]);
+            let interfaces = &interfaces::interfaces(facts, plan);
+            let (addresses, operators) = (&self.addresses, &self.operators[..]);
+            self.steering.sync(&Node { plan, facts, interfaces, attached, addresses, operators }).await;
+        }
         let mut now = self.applied.verdicts();
+        self.steering.amend(&mut now);
         if let Some(plan) = now.resources.first_mut() {
             plan.on_trial = matches!(self.confirmation, Some(Confirmation::Pending { .. }));
         }
@@ -263,7 +292,6 @@ impl Engine {
             *verdicts = now;
             changed
         });
-        self.publish_facts();
     }
 }
 

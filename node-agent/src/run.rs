@@ -18,12 +18,14 @@ use tokio_util::sync::CancellationToken;
 
 use crate::Config;
 use crate::balancer::BalancerTasks;
+use crate::capture::Capturer;
 use crate::engine::{Engine, Inputs, Outputs, Started};
 use crate::host::capabilities;
 use crate::http::{self, HttpState};
 use crate::report::drop_samples;
 use crate::sampler::{Sampler, SamplerStats};
 use crate::startup::start;
+use crate::steering::{Steering, sockets};
 use crate::storage::identity_store::DiskIdentityStore;
 use crate::storage::shard_store::DiskShardStore;
 
@@ -65,15 +67,19 @@ async fn follow(
     let vault = Arc::new(DiskIdentityStore(started.store.clone()));
     let (datapath, store) = (started.datapath.clone(), started.store.clone());
     let plan = wired.outputs.plan.subscribe();
+    let steering = Steering::open(&datapath, store.clone()).await?;
+    let registrations = sockets::serve(config.state.clone(), steering.maps());
     // The engine publishes the restored plan. A task that started earlier would act on an empty one.
-    let engine = Engine::new(started, shard_store, &now, set_prefixes, wired.outputs);
+    let engine = Engine::new(started, shard_store, &now, set_prefixes, wired.outputs, steering).await;
 
     let mut parts = JoinSet::<anyhow::Result<()>>::new();
     if let Some(listener) = listener {
         let (view, stop) = (wired.http, stop.clone());
         parts.spawn(async move { http::serve(listener, view, stop).await.context("serving metrics") });
     }
+    parts.spawn(registrations);
     wired.balancer.spawn(&mut parts, &config, &datapath, store)?;
+    parts.spawn(wired.capturer.run(datapath.clone()));
     parts.spawn(drop_samples::follow(datapath.clone(), wired.sampling, wired.samples));
     parts.spawn(Sampler::new(datapath, Netlink::open()?, wired.flows, wired.sampler_stats).run(plan));
     parts.spawn(async move { Ok(sluice_client::run(client, vault, wired.client).await?) });
@@ -92,6 +98,7 @@ struct Channels {
     client: ClientChannels,
     http: HttpState,
     balancer: BalancerTasks,
+    capturer: Capturer,
     sampling: watch::Receiver<v1::SampleRequest>,
     samples: mpsc::Sender<v1::SampleBatch>,
     flows: mpsc::Sender<v1::FlowBatch>,
@@ -120,7 +127,11 @@ fn channels(config: &Config, changes: mpsc::Receiver<Changes>, shards: Arc<DiskS
     let (samples, samples_port) = mpsc::channel(SAMPLE_BATCHES);
     let (flows, flows_port) = mpsc::channel(SAMPLE_BATCHES);
     let (sampler_stats, sampler) = watch::channel(SamplerStats::default());
+    let (capture, leases) = watch::channel(v1::CaptureLease::default());
+    let (batches, captured) = mpsc::channel(1);
+    let (reapply_port, reapply) = mpsc::channel(1);
     Channels {
+        capturer: Capturer { leases, batches, reapply: reapply_port },
         balancer: BalancerTasks {
             plan: plan_port.clone(),
             view: view_port,
@@ -135,6 +146,7 @@ fn channels(config: &Config, changes: mpsc::Receiver<Changes>, shards: Arc<DiskS
             updates,
             dialling,
             changes,
+            reapply,
             health: found,
             last_heartbeat,
             report_interval: config.report_interval,
@@ -168,6 +180,8 @@ fn channels(config: &Config, changes: mpsc::Receiver<Changes>, shards: Arc<DiskS
             last_heartbeat: heard_port,
             samples: samples_port,
             flows: flows_port,
+            capture,
+            captured,
         },
         sampling,
         samples,

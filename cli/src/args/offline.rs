@@ -36,6 +36,9 @@ pub struct NodeArgs {
     /// Only filters at this hook; tc-egress handles outgoing packets, and load balancers run only at xdp
     #[arg(long, value_enum, default_value_t)]
     pub hook: Hook,
+    /// The receive queue on which packets arrive, for rules that match queues
+    #[arg(long, value_name = "NUMBER", default_value_t = 0)]
+    pub queue: u16,
 }
 
 /// As `spec.attach.hook`.

@@ -42,7 +42,7 @@ impl Sink {
             (None, DropsOutput::Text) => return Ok(Sink::Text(TimeZone::system())),
             (None, DropsOutput::Json) => return Ok(Sink::Json),
             (Some(path), _) if path == Path::new(STANDARD_OUTPUT) => Writer::to_standard_output()?,
-            (Some(path), _) => Writer::create(path)?,
+            (Some(path), _) => Writer::create_private(path)?,
         };
         Ok(Sink::Pcapng(Box::new(writer), HashMap::new()))
     }

@@ -45,6 +45,10 @@ impl Tally {
         self.has_captured
     }
 
+    pub fn is_empty(&self) -> bool {
+        self.nodes.values().all(|counts| counts.packets == 0)
+    }
+
     /// Returns a line for each node whose packets are incomplete, and the totals.
     pub fn summary(&self, rate: u32) -> Vec<String> {
         let incomplete = self.nodes.iter().filter(|(_, counts)| counts.lost > 0 || counts.suppressed > 0);

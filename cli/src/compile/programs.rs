@@ -39,6 +39,7 @@ impl Report {
                     ProgramKind::Dns => "dns",
                     ProgramKind::P0f => "p0f",
                     ProgramKind::Pcap => "pcap",
+                    ProgramKind::Queues => "queues",
                 },
                 rules: all.entries.iter().filter(runs_it).count(),
                 size: program.code.size(),

@@ -53,6 +53,7 @@ impl Interpreter {
         let world = NodeContext {
             filters: policies.filters.clone(),
             hook: place.hook.into(),
+            queue: place.queue,
             services: policies.balancers.iter().cloned().map(Service::all_healthy).collect(),
             failsafe: Some(Failsafe {
                 ports: ports.collect(),
@@ -71,7 +72,7 @@ impl Interpreter {
 
     /// Parses a frame as the simulated hook sees it.
     pub fn parse<'f>(&self, frame: &'f [u8]) -> Packet<'f> {
-        Packet::parse_at(self.world.hook, frame)
+        Packet::parse_at(self.world.hook, frame).on_queue(self.world.queue)
     }
 
     /// Within every rate.
@@ -112,6 +113,7 @@ impl Interpreter {
             Verdict::Pass => "Pass",
             Verdict::Drop => "Drop",
             Verdict::Tx => "Tx",
+            Verdict::Redirect => "Redirect",
         };
         match outcome.stage {
             Stage::Failsafe => Decision { verdict, stage: "Failsafe", ..Decision::default() },

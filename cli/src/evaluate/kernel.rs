@@ -14,6 +14,7 @@ use sluice_datapath::test_run::{Outcome, XdpAction};
 use sluice_interpret::packet::Packet;
 use sluice_interpret::{Connection, DEFAULT_NAME, ESTABLISHED_NAME, MALFORMED_NAME};
 use sluice_plan::{BalancerPart, NodePlan, VipRef};
+use sluice_policy::AttachMode;
 
 use super::decision::{Decider, Decision};
 use super::interpreted::decider;
@@ -28,7 +29,7 @@ pub struct Kernel {
 
 impl Kernel {
     pub fn load(policies: &Policies, place: &NodeArgs) -> anyhow::Result<Kernel> {
-        let mut plan = compile::plan(policies)?;
+        let mut plan = compile::plan(&for_test_runs(policies, place.queue))?;
         // A capture runs faster than it was recorded: a rate would say nothing of the node.
         plan.failsafe.packets_per_second = 1_000_000_000;
         plan.failsafe.burst = u32::MAX;
@@ -67,6 +68,7 @@ impl Kernel {
             XdpAction::Aborted => "Aborted",
             XdpAction::Drop => "Drop",
             XdpAction::Pass => "Pass",
+            XdpAction::Redirect if outcome.trace.stage == Stage::Filter as u8 => "Redirect",
             XdpAction::Tx | XdpAction::Redirect => "Tx",
         };
         let trace = outcome.trace;
@@ -129,6 +131,24 @@ impl Kernel {
         };
         parts().find(has_port).or_else(|| parts().next())
     }
+}
+
+/// Test runs pass no NIC and always arrive on queue 0. Returns policies that give the verdicts of a NIC and its `queue` there.
+fn for_test_runs(policies: &Policies, queue: u16) -> Policies {
+    /// Puts a filter before those of users and mitigations.
+    const IN_THE_NIC: i32 = 1 << 30;
+    let mut policies = policies.clone();
+    for filter in &mut policies.filters {
+        if filter.attach == AttachMode::Offload {
+            (filter.attach, filter.priority) = (AttachMode::Auto, filter.priority + IN_THE_NIC);
+        }
+        let lists = filter.rules.iter_mut().map(|rule| &mut rule.matches.patterns.queues);
+        for queues in lists.filter(|queues| !queues.is_empty()) {
+            let matches = queues.iter().any(|range| range.contains(&queue));
+            *queues = vec![if matches { 0..=0 } else { 1..=1 }];
+        }
+    }
+    policies
 }
 
 /// Gives each backend a next hop without an MTU or MAC addresses. Tunnels start at the node's first address of their family.

@@ -39,6 +39,7 @@ pub fn field(field: Field) -> &'static str {
         Field::Dns => "dns",
         Field::P0f => "p0f",
         Field::Pcap => "pcap",
+        Field::Queues => "queues",
     }
 }
 
@@ -72,7 +73,7 @@ pub fn found(field: Field, rule: &Rule, packet: &Packet) -> String {
         | Field::IpOptions
         | Field::ExtensionHeaders => details::found(field, packet),
         Field::Payload => details::found_bytes(&rule.matches.payload, packet),
-        Field::Dns | Field::P0f | Field::Pcap => patterns::found(field, packet),
+        Field::Dns | Field::P0f | Field::Pcap | Field::Queues => patterns::found(field, packet),
     })
 }
 
@@ -126,7 +127,9 @@ pub fn wanted(field: Field, rule: &Rule, packet: &Packet) -> Vec<String> {
         | Field::IpOptions
         | Field::ExtensionHeaders
         | Field::Payload => details::wanted(field, &rule.matches),
-        Field::Dns | Field::P0f | Field::Pcap => patterns::wanted(field, &rule.matches.patterns),
+        Field::Dns | Field::P0f | Field::Pcap | Field::Queues => {
+            patterns::wanted(field, &rule.matches.patterns)
+        }
     };
     if field.is_layer4(rule) && packet.is_later_fragment() {
         let later = match rule.later_fragments {
@@ -147,10 +150,13 @@ pub fn result(considered: &Considered, packet: &Packet) -> String {
     let rule = considered.rule;
     let drops_later = rule.later_fragments == LaterFragments::Drop && rule.matches.has_layer4_fields();
     let action = if drops_later && packet.is_later_fragment() { "Drop" } else { action(rule) };
+    if let (Action::Redirect(redirect), "Redirect", "Enforce") = (rule.action, action, mode(considered)) {
+        return format!("matches: Redirect to {}", redirect.target);
+    }
     let note = match rule.action {
         _ if mode(considered) == "Audit" => " (Audit: only counted)",
         Action::RateLimit(_) if action != "Drop" => " (within the rate: continues)",
-        Action::Count | Action::Mark(_) if action != "Drop" => " (continues)",
+        Action::Count | Action::Mark(_) | Action::Shape(_) if action != "Drop" => " (continues)",
         _ => "",
     };
     format!("matches: {action}{note}")
@@ -164,6 +170,8 @@ pub fn action(rule: &Rule) -> &'static str {
         Action::Count => "Count",
         Action::RateLimit(_) => "RateLimit",
         Action::Mark(_) => "Mark",
+        Action::Redirect(_) => "Redirect",
+        Action::Shape(_) => "Shape",
     }
 }
 

@@ -111,7 +111,7 @@ impl Model {
             policies: policies::list(&self.policies.policies),
             problems: self.policies.problems.clone(),
             balancers: policies::balancers(&self.policies.policies, &totals),
-            nodes: nodes::list(&self.nodes.nodes, &self.rates),
+            nodes: nodes::list(&self.nodes.nodes, &self.rates, self.operator.answered_ms),
         }
     }
 

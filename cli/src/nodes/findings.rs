@@ -88,7 +88,7 @@ fn agent(node: &NodeStatus) -> Option<Finding> {
     } else if !nics.is_empty() && nics.iter().all(|nic| nic.details.is_none()) {
         let message =
             "the agent or the operator is too old to report NIC details, so most checks did not run";
-        Some(Finding::new(Severity::Note, "NoDetails", message, "upgrade the operator and the agent"))
+        Some(Finding::new(Severity::Warning, "NoDetails", message, "upgrade the operator and the agent"))
     } else {
         None
     }

@@ -2,6 +2,7 @@
 
 use std::fs::File;
 use std::io::{self, BufWriter, Write};
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, anyhow};
@@ -37,6 +38,12 @@ impl Writer {
     pub fn create(path: &Path) -> anyhow::Result<Writer> {
         let file = File::create(path).with_context(|| path.display().to_string())?;
         Writer::new(path, Box::new(file))
+    }
+
+    /// A new file is readable only by its owner.
+    pub fn create_private(path: &Path) -> anyhow::Result<Writer> {
+        let file = File::options().write(true).create(true).truncate(true).mode(0o600).open(path);
+        Writer::new(path, Box::new(file.with_context(|| path.display().to_string())?))
     }
 
     pub fn to_standard_output() -> anyhow::Result<Writer> {

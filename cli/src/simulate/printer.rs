@@ -50,7 +50,7 @@ impl Printer {
         ];
         let tone = match decision.verdict {
             "Pass" => None,
-            "Tx" => Some(Tone::Good),
+            "Tx" | "Redirect" => Some(Tone::Good),
             _ => Some(Tone::Bad),
         };
         self.line(&packet.to_string(), cells, tone)

@@ -41,6 +41,9 @@ pub struct Case {
     #[serde(default)]
     #[schemars(with = "String")]
     pub hook: Hook,
+    /// The receive queue; 0 without it.
+    #[serde(default)]
+    pub queue: u16,
     /// Only policies that select a node with these labels; all without it.
     #[serde(default)]
     #[schemars(with = "serde_json::Value")]
@@ -124,7 +127,7 @@ fn reject(file: &Arc<YamlFile>, problems: impl Iterator<Item = (String, String)>
     Ok(())
 }
 
-const VERDICTS: [&str; 3] = ["Pass", "Drop", "Tx"];
+const VERDICTS: [&str; 4] = ["Pass", "Drop", "Tx", "Redirect"];
 const STAGES: [&str; 5] = ["Failsafe", "Filter", "LoadBalancer", "Default", "Malformed"];
 const MODES: [&str; 2] = ["Enforce", "Audit"];
 
@@ -135,6 +138,7 @@ impl Case {
             node_labels: self.node_labels.clone().map(|labels| labels.into_iter().collect()),
             node_address: self.node_addresses.clone(),
             hook: self.hook,
+            queue: self.queue,
         }
     }
 

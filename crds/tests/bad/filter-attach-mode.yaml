@@ -1,4 +1,4 @@
-# expect: spec.attach.mode: Unsupported value: "Offload": supported values: "Auto", "Native", "Generic"
+# expect: spec.attach.mode: Unsupported value: "Hardware": supported values: "Auto", "Native", "Generic"
 apiVersion: sluice.dev/v1alpha1
 kind: XdpFilter
 metadata:
@@ -6,4 +6,4 @@ metadata:
 spec:
   interfaces:
     names: [eth0]
-  attach: {mode: Offload}
+  attach: {mode: Hardware}

@@ -37,6 +37,7 @@ pub fn filter(name: &str, default_action: Action, rules: Vec<Rule>) -> Filter {
         allow_established: false,
         expires: None,
         rollout: None,
+        steering: Vec::new(),
         rules,
     }
 }

@@ -13,8 +13,8 @@ use sluice_crds::Kind;
 use sluice_interpret::{Service, Sets};
 use sluice_policy::{
     Action, Backend, Balancer, Filter, FragmentKind, Hook, IcmpFamily, IcmpMatch, LaterFragments, LimitKey,
-    Malformed, Mark, Match, Mode, NodeSelector, PortRange, PrefixSet, Rate, RateLimit, Rule, TcpFlags,
-    VipPort,
+    Malformed, Mark, Match, Mode, NodeSelector, PortRange, PrefixSet, Rate, RateLimit, Redirect,
+    RedirectTarget, Rule, Shape, TcpFlags, VipPort,
 };
 
 use crate::packets::{addresses, place, ports};
@@ -45,6 +45,18 @@ pub fn random_node(rng: &mut impl Rng) -> anyhow::Result<Node> {
         filter.hook = hook;
         // It must make no difference, for no packet of a test run is a connection's. Not drawn: what is drawn behind it
         // would be another.
+        for (index, rule) in filter.rules.iter_mut().enumerate().filter(|(index, _)| index % 5 == 2) {
+            rule.action = match (hook, rule.action) {
+                (Hook::Xdp, Action::Pass) if index < 20 => Action::Redirect(Redirect {
+                    target: RedirectTarget::Socket(Default::default()),
+                    fallback_drops: true,
+                }),
+                (Hook::TcEgress, Action::Count) => {
+                    Action::Shape(Shape { bytes_per_second: 1000, queue_bytes: 1 << 16 })
+                }
+                (_, action) => action,
+            };
+        }
         filter.allow_established = hook != Hook::TcEgress && filter.rules.len() % 4 == 3;
     }
     let services = if rng.random_bool(0.4) { vec![service(rng)] } else { Vec::new() };

@@ -120,6 +120,7 @@ impl Kernel {
             (AbiCounted::Next, Counted::Next),
             (AbiCounted::Audited, Counted::Audited),
             (AbiCounted::Continue, Counted::Continue),
+            (AbiCounted::REDIRECT, Counted::Redirect),
         ];
         let CounterNames { entries, vips, targets, addresses, limits: _, sets: _ } = &self.names;
         let mut counts = Counts::default();

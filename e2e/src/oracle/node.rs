@@ -45,6 +45,7 @@ impl Node {
     ) -> anyhow::Result<Node> {
         let failsafe = failsafe(rate);
         let world = NodeContext {
+            queue: 0,
             hook: filters.first().map_or(Hook::Xdp, |filter| filter.hook),
             failsafe: Some(for_interpreter(&failsafe)),
             filters,

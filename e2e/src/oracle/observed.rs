@@ -25,6 +25,7 @@ impl Observed {
                 Verdict::Pass => XdpAction::Pass,
                 Verdict::Drop => XdpAction::Drop,
                 Verdict::Tx => XdpAction::Tx,
+                Verdict::Redirect => XdpAction::Redirect,
             },
             stage: outcome.stage,
             policy: outcome.policy.filter(|_| !is_untraced).map(|policy| policy.uid.clone()),

@@ -6,4 +6,7 @@
 mod actions;
 mod directory_mode;
 mod hitless;
+mod multicast;
+mod redirect;
 mod released_stores;
+mod shape;

@@ -6,5 +6,8 @@
 mod drivers;
 mod examples;
 mod guest;
+mod nic_diagnosis;
+mod offload;
 mod programs;
+mod steering;
 mod without_agent;

@@ -53,7 +53,13 @@ fn kernel_and_interpreter_agree_on_every_field() {
     let all = hand_made().unwrap().into_iter().chain(hand_made_among_many().unwrap());
     let nodes = covering(all.chain(variations()).collect());
     let covered = nodes.iter().fold(0, |covered, (_, node)| covered | parts(node));
-    let stages = features::STRAIGHT | features::LARGE | features::LIMITS | features::MARKS | TC | BALANCES;
+    let stages = features::STRAIGHT
+        | features::LARGE
+        | features::LIMITS
+        | features::MARKS
+        | features::STEERING
+        | TC
+        | BALANCES;
     let missing = ((features::dimension(dimension::COUNT) - 1) | stages) & !covered;
     assert_eq!(missing, 0, "no policy uses these features: {missing:#x}");
     let packets = corpus();

@@ -90,8 +90,8 @@ pub struct Entry {
     pub filter: u16,
     /// Position of the rule in its filter, or [`DEFAULT_ENTRY`], [`MALFORMED_ENTRY`] or [`ESTABLISHED_ENTRY`].
     pub rule: u16,
-    /// Index of what the action needs to know: of RateLimit into the limits, of Mark into the
-    /// marks; 0 for the others.
+    /// Index of what the action needs to know: into the limits, marks, redirects or shapes. It is 0 for the
+    /// other actions.
     pub setting: u16,
     /// The entry's counter slot; the loader sets it.
     pub slot: u16,
@@ -117,6 +117,10 @@ pub enum EntryAction {
     RateLimit = 4,
     /// Mark as [`Entry::setting`] says, and go on with the next entry.
     Mark = 5,
+    /// Send the packet to the target of [`Entry::setting`].
+    Redirect = 6,
+    /// Choose the class of [`Entry::setting`] unless the packet has one, and go on with the next entry.
+    Shape = 7,
 }
 
 pub mod entry_flags {

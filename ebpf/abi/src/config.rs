@@ -123,6 +123,8 @@ pub mod features {
     pub const FAILSAFE: u64 = 1 << 34;
     /// The program has a balancer image: it balances, or its node is a backend.
     pub const BALANCER: u64 = 1 << 35;
+    /// The program is loaded for a packet capture.
+    pub const CAPTURE: u64 = 1 << 36;
     /// The entries are few and simple: `Config::straight` has them, and there are no rows.
     pub const STRAIGHT: u64 = 1 << 37;
     /// More entries than bits: trees beside the rows.
@@ -139,6 +141,8 @@ pub mod features {
     pub const SAMPLING: u64 = 1 << 43;
     /// Some entry has match programs. Such a plan also has [`CONTINUING`].
     pub const CHECKS: u64 = 1 << 44;
+    /// Some entry redirects or shapes. Such a plan also has [`CONTINUING`].
+    pub const STEERING: u64 = 1 << 47;
 }
 
 /// A helper number that no kernel has. The loader replaces calls to it with the kfunc `bpf_xdp_metadata_rx_vlan_tag`, whose id

@@ -35,6 +35,11 @@ pub enum Counted {
     Continue = 5,
 }
 
+impl Counted {
+    /// At a rule: the packet was redirected. Only VIPs count oversize packets, so the two share an element.
+    pub const REDIRECT: Counted = Counted::Oversize;
+}
+
 /// Elements of the per-CPU array of node statistics.
 #[repr(u32)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -4,6 +4,7 @@
 #![no_std]
 
 mod balance;
+mod capture;
 mod checks;
 mod classify;
 mod config;
@@ -18,6 +19,7 @@ mod payload;
 mod plan_rings;
 mod sample;
 mod set;
+mod steering;
 mod straight;
 pub mod table;
 mod trace;
@@ -27,6 +29,10 @@ mod tunnel;
 pub use balance::{
     AddressEntry, AddressTable, BALANCER_WORDS, HopState, IMAGE_SLACK, ImageHeader, MAX_BALANCERS,
     MAX_PREVIOUS, MAX_SERVICES, NO_BACKEND, NextHop, Service, Target, role, target,
+};
+pub use capture::{
+    CAPTURE_RING, CAPTURE_SLOT_WORDS, CaptureSettings, CapturedHeader, MAX_CAPTURE_RATE, MAX_SNAP_LENGTH,
+    capture_count, capture_hook,
 };
 pub use checks::{MAX_CHECKED_RULES, packet_field};
 pub use classify::{
@@ -58,6 +64,7 @@ pub use set::{
     BucketV4, BucketV6, CUT_BUCKET, MAX_SETS, SET_BLOCK, SET_CELLS, SET_DEPTH, SET_PLACES, SET_SEARCH_STEPS,
     SetHead, SetNode, set_place,
 };
+pub use steering::{ANY_QUEUE, MAX_REDIRECTS, MAX_SOCKETS, MAX_TARGETS, Redirect, SHAPER_HANDLE, TargetKey};
 pub use straight::{MAX_STRAIGHT, Straight, tests};
 pub use trace::{Stage, Trace};
 pub use tunnel::{

@@ -147,7 +147,8 @@ impl Fate {
         let is_above = limits && limit::is_above(self.packet(), entry.setting);
         let drops = is_above || matches!(action, EntryAction::Drop);
         let marks = matches!(action, EntryAction::Mark);
-        let goes_on = marks || matches!(action, EntryAction::Count) || (limits && !is_above);
+        let shapes = matches!(action, EntryAction::Shape);
+        let goes_on = marks || shapes || matches!(action, EntryAction::Count) || (limits && !is_above);
         if entry.flags & (entry_flags::AUDIT_RULE | entry_flags::AUDIT_FILTER) != 0 {
             // Within the rate it does in Audit what it does otherwise.
             let counted = if limits && !is_above { Counted::Continue } else { Counted::Audited };
@@ -161,6 +162,10 @@ impl Fate {
             if marks {
                 self.mark(entry.setting);
             }
+            if cfg!(feature = "tc") && shapes {
+                // SAFETY: the caller's packet.
+                unsafe { &mut *self.packet }.choose_class(entry.setting as u32 + 1);
+            }
             count(self.packet(), entry.slot as u32, Counted::Continue);
             Then::NextEntry
         } else if matches!(action, EntryAction::Next) {
@@ -168,7 +173,10 @@ impl Fate {
             Then::NextFilter
         } else {
             let (verdict, counted) = if drops { (DROP, Counted::Drop) } else { (PASS, Counted::Pass) };
-            count(self.packet(), entry.slot as u32, counted);
+            // A redirect is counted once its target has been looked up.
+            if !matches!(action, EntryAction::Redirect) {
+                count(self.packet(), entry.slot as u32, counted);
+            }
             self.decided = decision(verdict, index, 0);
             Then::Nothing
         }

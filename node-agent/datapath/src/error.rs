@@ -38,6 +38,12 @@ pub mod reason {
     pub const COUNTER_SLOTS_EXHAUSTED: &str = "CounterSlotsExhausted";
     pub const MARKS_REFUSED: &str = "MarksRefused";
     pub const HOOK_REFUSED: &str = "HookRefused";
+    pub const REDIRECT_TARGET_MISSING: &str = "RedirectTargetMissing";
+    pub const REDIRECT_MTU: &str = "RedirectMtuTooSmall";
+    pub const SOCKET_MISSING: &str = "SocketMissing";
+    pub const STEERING_REFUSED: &str = "SteeringRefused";
+    pub const SHAPING_REFUSED: &str = "ShapingRefused";
+    pub const OFFLOAD_REFUSED: &str = "OffloadRefused";
     pub const EGRESS_CLOSED: &str = "EgressClosed";
     pub const LIMIT_REGIONS_EXHAUSTED: &str = "LimitRegionsExhausted";
     pub const SET_MISSING: &str = "SetMissing";

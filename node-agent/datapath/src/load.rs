@@ -10,6 +10,7 @@
 
 mod assembler;
 mod balancer_image;
+mod capture;
 mod constants;
 pub mod direct_tables;
 mod elf_cache;
@@ -22,6 +23,7 @@ mod metadata;
 mod mutation;
 mod pins;
 mod prog_load;
+pub(crate) mod redirects;
 mod run;
 mod specialise;
 mod tables;
@@ -46,6 +48,7 @@ use crate::slots::SlotTable;
 use crate::{bpf, sets};
 
 pub use balancer_image::ImageNeeds;
+pub use capture::CaptureParts;
 pub(crate) use constants::{NODE_FEATURES, OPTIONAL_FEATURES, config_of, matches_on_field};
 pub(crate) use direct_tables::{DirectTable, addressed, element_size as addressed_element};
 pub(crate) use elf_cache::btf as prepared_btf;
@@ -54,7 +57,7 @@ use fast_path::FastPath;
 pub(crate) use maps::{array as new_array, new as new_map, program_array as new_program_array};
 pub use mutation::Patch;
 pub use pins::SHARED;
-pub(crate) use pins::{BALANCER_STATE, COUNTER_CAPACITIES, counters_pin, pin_of};
+pub(crate) use pins::{BALANCER_STATE, COUNTER_CAPACITIES, REDIRECT_STATE, counters_pin, pin_of};
 pub use prog_load::ProgramFacts;
 pub(crate) use prog_load::{ProgramKind, ProgramRequest, load as load_program, load_btf, program_facts};
 pub use run::Layout;
@@ -85,6 +88,8 @@ pub struct LoadSpec {
     pub bound_to: Option<u32>,
     /// Runs the flow sampler.
     pub samples: bool,
+    /// Adds the code of this packet capture.
+    pub capture: Option<Arc<CaptureParts>>,
     /// Directory on bpffs with the pins of [`SHARED`]; they are made if missing. `None`: private maps.
     pub pins: Option<PathBuf>,
 }
@@ -136,7 +141,7 @@ pub fn load_patched(plan: &NodePlan, spec: &LoadSpec, patches: &[Patch]) -> Resu
     let mut object = elf_cache::object(spec.hook, &config)?;
     mutation::apply(&mut object, patches)?;
     let btf = elf_cache::btf(spec.hook)?;
-    let maps = maps::create(&object, &config, &tables, spec.pins.as_deref(), btf)?;
+    let maps = maps::create(&object, spec.hook, &config, &tables, spec.pins.as_deref(), btf)?;
     let fast_path = FastPath::new(plan, spec, &config);
     let program = elf_cache::load_program(plan, spec, &mut object, &maps, btf, fast_path.as_ref())?;
     let (fingerprint, has_fast_path) = (fingerprint(plan, &config, fast_path.as_ref()), fast_path.is_some());

@@ -14,7 +14,7 @@ use crate::bpf;
 use crate::error::Mismatch;
 use crate::load::{
     DirectTable, LoadError, LoadSpec, NODE_FEATURES, OPTIONAL_FEATURES, addressed, addressed_element,
-    entries_with_slots, with_slots,
+    entries_with_slots, redirects, with_slots,
 };
 use crate::object::RODATA;
 use crate::program::{self, Program};
@@ -45,6 +45,7 @@ impl MapSnapshot {
         };
         put("LIMITS", &filters.limits);
         put("MARKS", &filters.marks);
+        put("REDIRECTS", &redirects::table(&filters.steering));
         put("PATTERNS", &filters.patterns);
         put("REGIONS", bytemuck::cast_slice(&spec.limit_regions));
         let addressed = addressed(plan, spec)?.into_iter();
@@ -105,6 +106,8 @@ impl MapSnapshot {
             patterns: self.bytes("PATTERNS", &old.patterns),
             // They are instructions, which the program's tag covers.
             programs: old.programs.clone(),
+            // The table holds only hashes of the names. `difference` compares it.
+            steering: old.steering.clone(),
         }
     }
 
@@ -183,6 +186,7 @@ fn element_size(name: &str) -> usize {
     match name {
         "LIMITS" => size_of::<sluice_abi::Limit>(),
         "MARKS" => size_of::<sluice_abi::Mark>(),
+        "REDIRECTS" => size_of::<sluice_abi::Redirect>(),
         "PATTERNS" => size_of::<sluice_abi::Pattern>(),
         _ => size_of::<u32>(),
     }

@@ -11,10 +11,14 @@ use sluice_plan::NodePlan;
 use crate::bpf::{self, Kind};
 use crate::counters::CounterArrays;
 use crate::error::{Context, Error, Result};
-use crate::load::{BALANCER_STATE, COUNTER_CAPACITIES, LoadError, LoadSpec, Loaded, SHARED, load, pin_of};
+use crate::load::{
+    BALANCER_STATE, COUNTER_CAPACITIES, LoadError, LoadSpec, Loaded, REDIRECT_STATE, SHARED, load, pin_of,
+    redirects,
+};
 use crate::node_maps::Peers;
 use crate::pin;
 use crate::probes::ProbeRegistry;
+use crate::redirect_maps::RedirectMaps;
 use crate::sets::SetSlots;
 use crate::tap::Tap;
 
@@ -81,9 +85,19 @@ impl PinnedMaps {
         Ok(maps)
     }
 
+    /// Pins the maps if no program has needed them yet.
+    pub fn redirect_maps(&mut self) -> Result<RedirectMaps> {
+        let [(targets, _), (sockets, _)] = REDIRECT_STATE;
+        let maps =
+            RedirectMaps::new(redirects::open(&self.root, targets)?, redirects::open(&self.root, sockets)?);
+        self.open_new()?;
+        Ok(maps)
+    }
+
     /// Opens the maps that the loader has pinned since the last call.
     pub fn open_new(&mut self) -> Result<()> {
-        for path in BALANCER_STATE.map(|(_, pin)| self.root.join(pin)) {
+        for (_, pin) in BALANCER_STATE.into_iter().chain(REDIRECT_STATE) {
+            let path = self.root.join(pin);
             if path.exists() && self.pins.iter().all(|(known, _)| *known != path) {
                 self.pins.push((path.clone(), open_pin(&path)?));
             }
@@ -107,7 +121,7 @@ pub fn map_id(map: BorrowedFd<'_>, name: &str) -> Result<u32> {
 
 /// Loads a program; a shared map of another shape, which only another version can have made, is made anew.
 pub fn load_replacing_pins(plan: &NodePlan, spec: &LoadSpec) -> Result<Loaded> {
-    for _ in 0..SHARED.len() + BALANCER_STATE.len() + COUNTER_CAPACITIES.len() {
+    for _ in 0..SHARED.len() + BALANCER_STATE.len() + REDIRECT_STATE.len() + COUNTER_CAPACITIES.len() {
         match load(plan, spec) {
             Err(LoadError::Pin { path, field, found, expected }) => {
                 tracing::warn!(pin = %path.display(), field, found, expected, "recreating a shared map that has another version's layout");

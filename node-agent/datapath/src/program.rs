@@ -19,7 +19,7 @@ use crate::object::RODATA;
 use crate::pin;
 
 /// Tables that the program looks elements up in.
-const LOOKED_UP: [&str; 4] = ["PATTERNS", "LIMITS", "MARKS", "REGIONS"];
+const LOOKED_UP: [&str; 5] = ["PATTERNS", "LIMITS", "MARKS", "REDIRECTS", "REGIONS"];
 /// What a program writes down for itself, and a test run reads.
 const NOTES: [&str; 4] = ["DETAILS", "FOUND", "SCRATCH", "TRACE"];
 const PROGRAM_PIN: &str = "program";

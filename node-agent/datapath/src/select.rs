@@ -157,12 +157,10 @@ pub fn select(
         .filter(|interface| interface.ifindex != 1)
         .flat_map(|interface| HOOKS.map(|hook| (interface, hook)))
         .filter_map(|(interface, hook)| {
-            let filters = positions(
-                plan.filters
-                    .parts
-                    .iter()
-                    .map(|part| part.hook == hook && selects(&part.interfaces, interface)),
-            );
+            let filters = positions(plan.filters.parts.iter().enumerate().map(|(position, part)| {
+                let is_offloaded = plan.filters.tables.steering.is_offloaded(position);
+                part.hook == hook && selects(&part.interfaces, interface) && !is_offloaded
+            }));
             let balancers = positions(
                 needed.iter().map(|needed| hook == Hook::Xdp && needed.contains(&interface.ifindex)),
             );

@@ -3,6 +3,7 @@
 //! The agent never loads a table that it has not validated.
 
 mod programs;
+mod steering;
 mod trees;
 
 use std::collections::BTreeMap;
@@ -67,6 +68,7 @@ pub fn check(plan: &NodePlan) -> Result<()> {
     let bits = if is_large { trees::check(&plan.filters, entries)? } else { entries };
     check_rows(plan, bits)?;
     programs::check(&plan.filters.tables)?;
+    steering::check(&plan.filters)?;
     check_balancers(plan)
 }
 

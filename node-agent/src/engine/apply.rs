@@ -21,6 +21,7 @@ use crate::plan::Provenance;
 use crate::plan::commit_confirm::{self, Confirmation, policies_of};
 use crate::plan::schedule::{HashedPlan, PlanSchedule, now};
 use crate::plan::sets::{self, Manifests};
+use crate::steering::Node;
 use crate::storage::keys::{CLUSTER, DATAPATH, OFFERED};
 
 const STATE_NOT_KEPT: &str = "StateNotKept";
@@ -86,7 +87,7 @@ impl Engine {
             }
         }
         self.span = Span::none();
-        self.publish();
+        self.publish().await;
         // An update is answered even if there is nothing new to say: operators of the version before count from one on each
         // stream, so the answer to the last may read like the one to this.
         self.outputs.verdicts.send_modify(|_| ());
@@ -148,6 +149,16 @@ impl Engine {
             set_prefixes: self.set_prefixes,
             confirmation: confirmation.clone(),
         };
+        let (facts, addresses, operators) = (&self.facts, &self.addresses, &self.operators[..]);
+        let attached = self.applied.applied().map_or(&[][..], |applied| &applied.interfaces);
+        self.steering.prepare(&Node {
+            plan: &plan,
+            facts,
+            interfaces: &order.interfaces,
+            attached,
+            addresses,
+            operators,
+        });
         self.find_drift().await?;
         let edit = self.span.clone();
         match self.datapath.call(move |datapath| edit.in_scope(|| order.run(datapath))).await? {
@@ -190,7 +201,7 @@ impl Engine {
             return Ok(());
         }
         self.offered(provenance, desired).await?;
-        self.publish();
+        self.publish().await;
         Ok(())
     }
 

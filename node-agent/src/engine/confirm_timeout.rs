@@ -107,7 +107,7 @@ impl Engine {
             }
             Some(Confirmation::Rejected { .. }) | None => return Ok(()),
         }
-        self.publish();
+        self.publish().await;
         Ok(())
     }
 
@@ -136,7 +136,7 @@ impl Engine {
             }
             (other, _) => self.confirmation = other,
         }
-        self.publish();
+        self.publish().await;
         Ok(())
     }
 

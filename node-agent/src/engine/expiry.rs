@@ -36,7 +36,7 @@ impl Engine {
             self.expiry_retry_at = Instant::now() + FACTS_EVERY;
         }
         self.report_rollback();
-        self.publish();
+        self.publish().await;
         Ok(())
     }
 }

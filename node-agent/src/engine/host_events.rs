@@ -53,6 +53,9 @@ impl Engine {
         let told = self.sync_addresses(&plan).await?;
         if look || told || has_moved_backend {
             self.verify().await?;
+        } else {
+            // A redirect target may have gone up or down.
+            self.publish_verdicts().await;
         }
         Ok(())
     }
@@ -73,7 +76,7 @@ impl Engine {
     /// Reads back what is in force, repairs it, and says so.
     pub(super) async fn verify(&mut self) -> anyhow::Result<()> {
         self.reapply().await?;
-        self.publish();
+        self.publish().await;
         Ok(())
     }
 

@@ -11,12 +11,14 @@ use sluice_proto::v1::{BackendHealth, CounterSample};
 pub fn counters(counts: &BTreeMap<SlotKey, Counts>) -> Vec<CounterSample> {
     let samples = counts.iter().flat_map(|(key, counts)| {
         let Counts { pass, drop, next, audited, oversize, continued } = *counts;
+        // Rules count redirects where VIPs and backends count oversize packets. Only the latter have an address in their name.
+        let shared = if key.name.contains(['.', ':']) { "oversize" } else { "redirect" };
         let by_verdict = [
             ("pass", pass),
             ("drop", drop),
             ("next", next),
             ("audited", audited),
-            ("oversize", oversize),
+            (shared, oversize),
             ("continue", continued),
         ];
         by_verdict

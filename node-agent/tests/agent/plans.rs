@@ -66,6 +66,7 @@ fn filter(generation: i64, interface: &str, rule: &str, action: Action, matches:
         allow_established: false,
         expires: None,
         rollout: None,
+        steering: Vec::new(),
         rules: vec![rule],
     };
     compile(&ClassInput { filters: vec![&filter], ..ClassInput::default() }).expect("a sound class")

@@ -4,8 +4,7 @@ use std::collections::BTreeSet;
 
 use sluice_crds::{
     AttachMode as ApiAttach, DefaultAction, FilterRule, Hook as ApiHook, Kind, LaterFragments as ApiLater,
-    MAX_RULES, MalformedAction, Mark as ApiMark, Mode as ApiMode, RateLimit, RuleAction, XdpFilter,
-    XdpFilterSpec,
+    MAX_RULES, MalformedAction, Mark as ApiMark, Mode as ApiMode, RuleAction, XdpFilter, XdpFilterSpec,
 };
 use sluice_policy::{
     Action, AttachMode, Filter, Hook, LaterFragments, Malformed, Mark, Mode, ObjectRef, Rule,
@@ -13,7 +12,7 @@ use sluice_policy::{
 
 use crate::error::{ValidationError, Validator};
 use crate::expiry::moment;
-use crate::{limit, matching, rollout, selection};
+use crate::{limit, matching, rollout, selection, steering};
 
 /// # Errors
 /// Everything that is wrong with the object.
@@ -39,6 +38,7 @@ pub fn admit_filter(found: &XdpFilter) -> Result<Filter, Vec<ValidationError>> {
         allow_established,
         allow_cluster,
         rules,
+        steering,
         expires_at,
         rollout,
     } = &found.spec;
@@ -69,6 +69,7 @@ pub fn admit_filter(found: &XdpFilter) -> Result<Filter, Vec<ValidationError>> {
             ApiAttach::Auto => AttachMode::Auto,
             ApiAttach::Native => AttachMode::Native,
             ApiAttach::Generic => AttachMode::Generic,
+            ApiAttach::Offload => AttachMode::Offload,
         },
         hook: match attach.hook {
             ApiHook::Xdp => Hook::Xdp,
@@ -90,7 +91,14 @@ pub fn admit_filter(found: &XdpFilter) -> Result<Filter, Vec<ValidationError>> {
         rules: rules.iter().enumerate().map(|(index, found)| rule(found, index, &mut validator)).collect(),
         expires: moment(expires_at.as_ref(), "spec.expiresAt", &mut validator),
         rollout: rollout.as_ref().map(|found| rollout::admit(found, "spec.rollout", &mut validator)),
+        steering: steering::rules(steering, &mut validator),
     };
+    steering::check_placement(&filter, &mut validator);
+    validator.require(
+        filter.attach != AttachMode::Offload || !allow_cluster,
+        "spec.allowCluster",
+        "allowCluster cannot be offloaded: remove it, or use another attach.mode",
+    );
     if *allow_cluster {
         filter.rules.insert(0, Rule::allow_cluster(filter.hook));
     }
@@ -114,8 +122,7 @@ fn check_unique(rules: &[FilterRule], validator: &mut Validator) {
 
 fn rule(found: &FilterRule, index: usize, validator: &mut Validator) -> Rule {
     let path = format!("spec.rules[{index}]");
-    let FilterRule { name, action, rate_limit, mark, mode, later_fragments, matches, empty_fields: _ } =
-        found;
+    let FilterRule { name, mode, later_fragments, matches, .. } = found;
     validator.label(name, &format!("{path}.name"));
     if later_fragments.is_some() && !matches.has_l4_fields() {
         let message = "laterFragments has no effect in a rule without ports, tcpFlags, icmp, dns, p0f or a payload match from \
@@ -124,7 +131,7 @@ fn rule(found: &FilterRule, index: usize, validator: &mut Validator) -> Rule {
     }
     Rule {
         name: name.clone(),
-        action: admit_action(*action, (rate_limit.as_ref(), mark.as_ref()), &path, validator),
+        action: admit_action(found, &path, validator),
         mode: policy_mode(mode.unwrap_or_default()),
         later_fragments: match found.later_fragments() {
             ApiLater::MatchL3 => LaterFragments::MatchL3,
@@ -135,13 +142,19 @@ fn rule(found: &FilterRule, index: usize, validator: &mut Validator) -> Rule {
     }
 }
 
-/// With the settings in the sibling of its name.
-fn admit_action(
-    action: RuleAction,
-    (rate_limit, mark): (Option<&RateLimit>, Option<&ApiMark>),
-    path: &str,
-    validator: &mut Validator,
-) -> Action {
+/// Each action takes its settings from the field of its name.
+fn admit_action(found: &FilterRule, path: &str, validator: &mut Validator) -> Action {
+    let &FilterRule { action, ref rate_limit, ref mark, ref redirect, ref shape, .. } = found;
+    validator.require(
+        (action == RuleAction::Redirect) == redirect.is_some(),
+        path,
+        "action Redirect and the field redirect need each other: write both, or neither",
+    );
+    validator.require(
+        (action == RuleAction::Shape) == shape.is_some(),
+        path,
+        "action Shape and the field shape need each other: write both, or neither",
+    );
     if rate_limit.is_some() && action != RuleAction::RateLimit {
         let message =
             "rateLimit applies only to action RateLimit: write action: RateLimit, or remove rateLimit";
@@ -169,6 +182,12 @@ fn admit_action(
             Some(mark) => Action::Mark(admit_mark(mark, &format!("{path}.mark"), validator)),
             None => missing("action Mark requires a mark: add mark with value"),
         },
+        RuleAction::Redirect => redirect.as_ref().map_or(Action::Drop, |found| {
+            Action::Redirect(steering::redirect(found, &format!("{path}.redirect"), validator))
+        }),
+        RuleAction::Shape => shape.as_ref().map_or(Action::Drop, |found| {
+            Action::Shape(steering::shape(found, &format!("{path}.shape"), validator))
+        }),
     }
 }
 

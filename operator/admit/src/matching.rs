@@ -44,6 +44,7 @@ pub(crate) fn admit(found: &ApiMatch, path: &str, validator: &mut Validator) -> 
         dns,
         p0f,
         pcap,
+        queues,
     } = found;
     validator.at_most(ip_options.len(), MAX_ENTRIES, &format!("{path}.ipOptions"));
     validator.at_most(extension_headers.len(), MAX_ENTRIES, &format!("{path}.extensionHeaders"));
@@ -77,6 +78,7 @@ pub(crate) fn admit(found: &ApiMatch, path: &str, validator: &mut Validator) -> 
         payload: payloads(payload, &format!("{path}.payload"), validator),
         patterns: patterns(dns.as_ref(), p0f, pcap.as_deref(), path, validator),
     };
+    admitted.patterns.queues = few_ranges(queues, &format!("{path}.queues"), validator);
     header_words::add(&mut admitted, *tcp_window, *ip_id, path, validator);
     unsatisfiable::refuse(&admitted, path, validator);
     admitted

@@ -28,17 +28,19 @@ pub(crate) fn patterns(
         dns: dns.map(|found| dns_match(found, &format!("{path}.dns"), validator)),
         p0f: list(signatures, MAX_P0F_SIGNATURES, p0f::parse, &format!("{path}.p0f"), validator),
         pcap: pcap.and_then(|text| one(text, MAX_PCAP_LENGTH, expression, format!("{path}.pcap"), validator)),
+        queues: Vec::new(),
     }
 }
 
 /// Returns whether the filter could fit a node. It spares compiling a thousand expressions that would be rejected anyway.
 pub(crate) fn check_count(rules: &[FilterRule], validator: &mut Validator) -> bool {
-    let has_pattern =
-        |wanted: &Match| wanted.dns.is_some() || !wanted.p0f.is_empty() || wanted.pcap.is_some();
+    let has_pattern = |wanted: &Match| {
+        wanted.dns.is_some() || !wanted.p0f.is_empty() || wanted.pcap.is_some() || !wanted.queues.is_empty()
+    };
     let count = rules.iter().filter(|rule| has_pattern(&rule.matches)).count();
     if count > MAX_CHECKED_RULES {
         let message = format!(
-            "has {count} rules with dns, p0f or pcap, and the limit is {MAX_CHECKED_RULES}: merge rules that have the same action"
+            "has {count} rules with dns, p0f, pcap or queues, and the limit is {MAX_CHECKED_RULES}: merge rules that have the same action"
         );
         validator.reject("spec.rules", message);
     }

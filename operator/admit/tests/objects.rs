@@ -77,3 +77,41 @@ fn a_refusal_names_object_path_and_way_out() {
         assert!(refusal.contains(part), "{part:?} is missing in {refusal}");
     }
 }
+
+#[test]
+fn steering_that_the_hook_or_mode_cannot_do_names_the_field() {
+    use serde_json::json;
+
+    let rule = |action: &str, field: &str, value| json!([{"name": "a", "action": action, field: value}]);
+    let mixed =
+        json!([{"name": "a", "queue": 1, "protocol": "TCP", "source": "192.0.2.1", "destination": "::1"}]);
+    for (mut spec, expected) in [
+        (
+            json!({"rules": rule("Shape", "shape", json!({"rate": "1Mbit"}))}),
+            "spec.rules[0].action: Shape queues",
+        ),
+        (
+            json!({"attach": {"hook": "TcEgress"}, "rules": rule("Shape", "shape", json!({"rate": "1Mbps"}))}),
+            "spec.rules[0].shape.rate: \"1Mbps\" is not a rate",
+        ),
+        (
+            json!({"attach": {"hook": "TcIngress"}, "rules": rule("Redirect", "redirect", json!({"socket": "a"}))}),
+            "spec.rules[0].action: Redirect needs hook Xdp",
+        ),
+        (
+            json!({"attach": {"hook": "TcIngress"}, "rules": rule("Drop", "match", json!({"queues": ["1"]}))}),
+            "spec.rules[0].match.queues: queues needs hook Xdp",
+        ),
+        (
+            json!({"attach": {"mode": "Offload"}, "rules": rule("Drop", "match", json!({"queues": ["1"]}))}),
+            "spec.rules[0].match.queues",
+        ),
+        (json!({"steering": mixed}), "spec.steering[0]: source and destination are of different IP families"),
+    ] {
+        spec["interfaces"] = json!({"names": ["eth0"]});
+        let filter = sluice_crds::XdpFilter::new("edge", serde_json::from_value(spec).unwrap());
+        let errors: String =
+            sluice_admit::admit_filter(&filter).unwrap_err().iter().map(ToString::to_string).collect();
+        assert!(errors.contains(expected), "{errors}");
+    }
+}

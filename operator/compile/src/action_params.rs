@@ -33,7 +33,12 @@ pub fn settings(flat: &mut Flat) -> Settings {
                 entry.setting = settings.marks.len() as u16;
                 settings.marks.push(Mark { value: mark.value, mask: mark.mask });
             }
-            Action::Pass | Action::Drop | Action::Next | Action::Count => {}
+            Action::Pass
+            | Action::Drop
+            | Action::Next
+            | Action::Count
+            | Action::Redirect(_)
+            | Action::Shape(_) => {}
         }
         last = Some((owner, entry.setting));
     }

@@ -2,6 +2,7 @@
 
 use bytemuck::Pod;
 use sluice_abi::{Dimension, Entry, EntryAction, Pattern, Straight, dimension, entry_flags, features, tests};
+use sluice_plan::steering::Steering;
 use sluice_plan::{FilterTables, LargeTables, MatchPrograms};
 
 use crate::bitmaps::{EntrySet, Rows};
@@ -107,6 +108,7 @@ impl Tables {
             marks: Vec::new(),
             patterns: self.patterns,
             programs: MatchPrograms::default(),
+            steering: Steering::default(),
         }
     }
 }
@@ -125,7 +127,12 @@ fn entry_features(entries: &[Entry]) -> u64 {
     if entries.iter().any(|entry| entry.flags & entry_flags::CHECKED != 0) {
         bits |= features::CHECKS | features::CONTINUING;
     }
-    for (action, bit) in [(EntryAction::RateLimit, features::LIMITS), (EntryAction::Mark, features::MARKS)] {
+    for (action, bit) in [
+        (EntryAction::RateLimit, features::LIMITS),
+        (EntryAction::Mark, features::MARKS),
+        (EntryAction::Redirect, features::STEERING),
+        (EntryAction::Shape, features::STEERING),
+    ] {
         if entries.iter().any(|entry| entry.action == action as u8) {
             bits |= bit;
         }

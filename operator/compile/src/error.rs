@@ -43,7 +43,7 @@ pub enum CompileError {
     )]
     TooManyFilters { object: Box<ObjectRef>, total: usize, limit: usize },
     #[error(
-        "{kind}/{name}: brings the node to {total} non-terminal rules (action Count, RateLimit or Mark, or mode \
+        "{kind}/{name}: brings the node to {total} non-terminal rules (action Count, RateLimit, Mark or Shape, or mode \
          Audit), and the limit is {limit}: remove some, enforce those in Audit, or set their whole filter's mode \
          to Audit",
         kind = object.kind, name = object.name
@@ -80,6 +80,8 @@ pub enum CompileError {
     },
     #[error("{kind}/{name}: a pcap expression cannot be compiled: {problem}", kind = object.kind, name = object.name)]
     Untranslatable { object: Box<ObjectRef>, problem: String },
+    #[error("{kind}/{name}: {problem}", kind = object.kind, name = object.name)]
+    NotOffloadable { object: Box<ObjectRef>, problem: String },
     #[error(
         "{kind}/{namespace}/{name}: brings the node to {total} load balancers, and the limit is {limit}: merge \
          load balancers or select fewer nodes",
@@ -113,6 +115,7 @@ impl CompileError {
             | CompileError::TooManyContinuingRules { object, .. }
             | CompileError::TooManyMacRanges { object, .. }
             | CompileError::TooManyPatterns { object, .. }
+            | CompileError::NotOffloadable { object, .. }
             | CompileError::TooManyPrograms { object, .. }
             | CompileError::Untranslatable { object, .. }
             | CompileError::TooManySets { object, .. }

@@ -11,20 +11,23 @@ use crate::flatten::{Flat, flatten, ordered};
 use crate::inline::straight;
 use crate::programs::programs;
 use crate::sets::Split;
+use crate::steering::steering;
 use crate::{addresses, direct, extended, icmp, macs, payload, ports, sets, tree};
 
 /// The filters in evaluation order with their tables, and how many entries there are.
 pub fn filters(filters: &[&Filter]) -> Result<(Filters, usize), CompileError> {
-    let split: Vec<Split> = ordered(filters).into_iter().map(Split::new).collect();
+    let filters = ordered(filters);
+    let split: Vec<Split> = filters.iter().copied().map(Split::new).collect();
     let mut flat = flatten(&split)?;
     let Settings { limits, marks } = settings(&mut flat);
+    let steering = steering(&mut flat, &filters)?;
     let programs = programs(&flat)?;
     let tables = match straight(&flat) {
         Some(straight) => Tables::straight(&flat.entries, &straight),
         None if flat.entries.len() <= MAX_BITS => rows(&flat),
         None => tree::tables(&flat)?,
     };
-    let tables = FilterTables { limits: bytes(&limits), marks: bytes(&marks), programs, ..tables };
+    let tables = FilterTables { limits: bytes(&limits), marks: bytes(&marks), programs, steering, ..tables };
     Ok((Filters { parts: flat.parts, tables }, flat.entries.len()))
 }
 

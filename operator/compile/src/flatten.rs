@@ -72,7 +72,9 @@ pub fn flatten<'a>(filters: &'a [Split<'a>]) -> Result<Flat<'a>, CompileError> {
     let (mut continuing, mut mac_ranges, mut patterns) = (0, 0, BTreeSet::new());
     for split @ Split { filter, .. } in filters {
         let first = flat.entries.len();
-        add_filter(&mut flat, split);
+        if filter.attach != selection::AttachMode::Offload {
+            add_filter(&mut flat, split);
+        }
         // Of a rule in parts a packet meets one.
         continuing += filter.rules.iter().filter(|rule| rule.continues()).count();
         mac_ranges += filter.rules.iter().map(macs::ranges).sum::<usize>();
@@ -176,6 +178,8 @@ fn entry_action(action: Action) -> EntryAction {
         Action::Count => EntryAction::Count,
         Action::RateLimit(_) => EntryAction::RateLimit,
         Action::Mark(_) => EntryAction::Mark,
+        Action::Redirect(_) => EntryAction::Redirect,
+        Action::Shape(_) => EntryAction::Shape,
     }
 }
 
@@ -184,7 +188,7 @@ fn part(filter: &Filter, first: usize, end: usize) -> FilterPart {
         policy: filter_ref(filter),
         interfaces: interfaces(&filter.interfaces),
         attach: match filter.attach {
-            selection::AttachMode::Auto => sluice_plan::AttachMode::Auto,
+            selection::AttachMode::Auto | selection::AttachMode::Offload => sluice_plan::AttachMode::Auto,
             selection::AttachMode::Native => sluice_plan::AttachMode::Native,
             selection::AttachMode::Generic => sluice_plan::AttachMode::Generic,
         },

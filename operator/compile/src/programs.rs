@@ -1,9 +1,10 @@
-//! Compiles the `dns`, `p0f` and `pcap` matches of a node's entries to match programs.
+//! Compiles the `dns`, `p0f`, `pcap` and `queues` matches of a node's entries to match programs.
 
 use std::borrow::Cow;
+use std::ops::RangeInclusive;
 
 use sluice_abi::MAX_CHECKED_RULES;
-use sluice_match_program::MAX_SIZE;
+use sluice_match_program::{Builder, MAX_SIZE, Program, Relation, Var};
 use sluice_pattern::{MAX_MATCHES, classic, dns, p0f};
 use sluice_plan::{Check, EntryChecks, MatchProgram, MatchPrograms, ProgramKind};
 use sluice_policy::pattern::{DnsMatch, P0fSignature, PcapFilter};
@@ -57,7 +58,12 @@ fn compile(flat: &Flat, checked: &[(usize, &Patterns)]) -> Result<MatchPrograms,
     // A packet meets only one of the entries of a rule.
     let rule_of = |entry: usize| (flat.entries[entry].filter, flat.entries[entry].rule);
     let rules = checked.chunk_by(|(one, _), (next, _)| rule_of(*one) == rule_of(*next)).count();
-    within("rules with dns, p0f or pcap", rules, MAX_CHECKED_RULES, "merge rules that have the same action")?;
+    within(
+        "rules with dns, p0f, pcap or queues",
+        rules,
+        MAX_CHECKED_RULES,
+        "merge rules that have the same action",
+    )?;
     let mut distinct = Distinct::default();
     let entries = checked
         .iter()
@@ -79,6 +85,7 @@ enum Source<'a> {
     Dns,
     P0f,
     Pcap(&'a PcapFilter),
+    Queues(&'a [RangeInclusive<u16>]),
 }
 
 /// The programs and the matches within them, in the order of their first use.
@@ -90,8 +97,9 @@ struct Distinct<'a> {
 }
 
 impl<'a> Distinct<'a> {
-    fn add(&mut self, Patterns { dns, p0f, pcap }: &'a Patterns) -> Vec<Check> {
+    fn add(&mut self, Patterns { dns, p0f, pcap, queues }: &'a Patterns) -> Vec<Check> {
         let needed = [
+            (!queues.is_empty()).then_some((Source::Queues(queues), 0)),
             pcap.as_ref().map(|wanted| (Source::Pcap(wanted), 0)),
             dns.as_ref().map(|wanted| (Source::Dns, position(&mut self.dns, wanted))),
             (!p0f.is_empty()).then(|| (Source::P0f, position(&mut self.p0f, p0f))),
@@ -109,6 +117,7 @@ impl<'a> Distinct<'a> {
             Ok(match source {
                 Source::Dns => MatchProgram { kind: ProgramKind::Dns, code: dns::compile(&self.dns) },
                 Source::P0f => MatchProgram { kind: ProgramKind::P0f, code: p0f::compile(&self.p0f) },
+                Source::Queues(wanted) => MatchProgram { kind: ProgramKind::Queues, code: queues(wanted) },
                 Source::Pcap(wanted) => {
                     MatchProgram { kind: ProgramKind::Pcap, code: classic::translate(&wanted.instructions)? }
                 }
@@ -116,6 +125,20 @@ impl<'a> Distinct<'a> {
         };
         self.programs.iter().map(program).collect()
     }
+}
+
+fn queues(ranges: &[RangeInclusive<u16>]) -> Program {
+    const QUEUE: Var = Var(0);
+    let mut code = Builder::default();
+    for range in ranges {
+        let next = code.label();
+        code.jump_if(QUEUE, Relation::Below, u64::from(*range.start()), next);
+        code.jump_if(QUEUE, Relation::Above, u64::from(*range.end()), next);
+        code.exit(1);
+        code.bind(next);
+    }
+    code.exit(0);
+    code.finish()
 }
 
 /// Returns the position of an item, which it appends if it is new.

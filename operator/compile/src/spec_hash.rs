@@ -19,9 +19,14 @@ pub fn filter_hash(filter: &Filter) -> Hash {
         rules,
         expires: _,
         rollout: _,
+        steering,
     } = filter;
     let how = (nodes, interfaces, attach, hook, mode, priority);
-    Hash::of(&encode(&(how, default_action, malformed, allow_established, rules)))
+    let mut bytes = encode(&(how, default_action, malformed, allow_established, rules));
+    if !steering.is_empty() {
+        bytes.extend(encode(steering));
+    }
+    Hash::of(&bytes)
 }
 
 pub fn balancer_hash(balancer: &Balancer) -> Hash {

@@ -57,6 +57,7 @@ fn filter() -> Filter {
         allow_established: false,
         expires: None,
         rollout: None,
+        steering: Vec::new(),
         rules: (0..RULES).map(rule).collect(),
     }
 }

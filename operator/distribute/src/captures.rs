@@ -1,13 +1,13 @@
 //! Announces running packet captures to agent streams, and carries their packets back.
 //!
-//! A node runs one capture at a time: the oldest that selects it. A stream never waits for a reader. A batch that finds no room is
-//! discarded, and the totals in the next batch reveal the loss.
+//! A node runs one capture at a time: the oldest that selects it. A stream never waits for a reader. A batch that finds no room
+//! loses its packets, and its totals reveal the loss.
 
 mod lessor;
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
 
 use prost::Message;
 use sluice_proto::v1::{CaptureBatch, CaptureOrder};
@@ -29,12 +29,15 @@ pub struct Captures {
 
 type Readers = BTreeMap<u64, Reader>;
 type Queued = (String, CaptureBatch, OwnedSemaphorePermit);
+/// The totals of each node and capture whose latest batch found no room.
+type Discarded = Arc<Mutex<BTreeMap<(String, u64), CaptureBatch>>>;
 
 #[derive(Debug)]
 pub struct Reader {
     orders: Vec<CaptureOrder>,
     queue: mpsc::UnboundedSender<Queued>,
     room: Arc<Semaphore>,
+    discarded: Discarded,
 }
 
 /// Orders captures and receives their batches. Dropping it ends the captures.
@@ -43,6 +46,7 @@ pub struct CaptureFeed {
     captures: Captures,
     queue: (mpsc::UnboundedSender<Queued>, mpsc::UnboundedReceiver<Queued>),
     room: Arc<Semaphore>,
+    discarded: Discarded,
 }
 
 impl Captures {
@@ -52,6 +56,7 @@ impl Captures {
             captures: self.clone(),
             queue: mpsc::unbounded_channel(),
             room: Arc::new(Semaphore::new(QUEUE_BYTES)),
+            discarded: Discarded::default(),
         }
     }
 
@@ -78,9 +83,14 @@ impl Captures {
             return;
         };
         let bytes = batch.encoded_len() + OVERHEAD * (1 + batch.origins.len() + batch.packets.len());
-        if let Ok(room) = reader.room.clone().try_acquire_many_owned(u32::try_from(bytes).unwrap_or(u32::MAX))
-        {
-            _ = reader.queue.send((node.to_owned(), batch, room));
+        let mut discarded = reader.discarded.lock().unwrap_or_else(PoisonError::into_inner);
+        let key = (node.to_owned(), batch.id);
+        match reader.room.clone().try_acquire_many_owned(u32::try_from(bytes).unwrap_or(u32::MAX)) {
+            Ok(room) => {
+                discarded.remove(&key);
+                _ = reader.queue.send((key.0, batch, room));
+            }
+            Err(_) => _ = discarded.insert(key, without_packets(batch)),
         }
     }
 
@@ -96,21 +106,34 @@ impl CaptureFeed {
             if orders.is_empty() {
                 return readers.remove(&self.number).is_some();
             }
-            readers
-                .insert(self.number, Reader { orders, queue: self.queue.0.clone(), room: self.room.clone() });
+            readers.insert(
+                self.number,
+                Reader {
+                    orders,
+                    queue: self.queue.0.clone(),
+                    room: self.room.clone(),
+                    discarded: self.discarded.clone(),
+                },
+            );
             true
         });
     }
 
     /// Returns the next batch with its node. Nothing is lost if the call is cancelled.
     pub async fn next(&mut self) -> (String, CaptureBatch) {
+        if let Some(waiting) = self.try_next() {
+            return waiting;
+        }
         let (node, batch, _) = self.queue.1.recv().await.expect("the feed holds a sender of its queue");
         (node, batch)
     }
 
     /// Returns `None` if no batch is waiting.
     pub fn try_next(&mut self) -> Option<(String, CaptureBatch)> {
-        self.queue.1.try_recv().ok().map(|(node, batch, _)| (node, batch))
+        // The lock keeps totals from overtaking an earlier batch.
+        let mut discarded = self.discarded.lock().unwrap_or_else(PoisonError::into_inner);
+        let queued = self.queue.1.try_recv().ok().map(|(node, batch, _)| (node, batch));
+        queued.or_else(|| discarded.pop_first().map(|((node, _), totals)| (node, totals)))
     }
 }
 
@@ -118,6 +141,12 @@ impl Drop for CaptureFeed {
     fn drop(&mut self) {
         self.order(Vec::new());
     }
+}
+
+/// Returns a batch whose totals count the packets of this one as lost.
+pub fn without_packets(batch: CaptureBatch) -> CaptureBatch {
+    let sent_before = batch.sent_before.saturating_add(batch.packets.len() as u64);
+    CaptureBatch { sent_before, origins: Vec::new(), packets: Vec::new(), ..batch }
 }
 
 fn assigned<'a>(readers: &'a Readers, node: &str) -> Option<&'a CaptureOrder> {
@@ -179,5 +208,21 @@ mod tests {
             (0..5).for_each(|_| captures.publish("a", batch(1)));
             assert_eq!(std::iter::from_fn(|| feed.try_next()).count(), 3);
         }
+    }
+
+    #[test]
+    fn the_totals_of_the_last_discarded_batch_still_arrive() {
+        let captures = Captures::default();
+        let mut feed = start(&captures, 1, &[]);
+        let packets = vec![CapturedPacket { packet: vec![0; QUEUE_BYTES / 3], ..CapturedPacket::default() }];
+        for sent_before in 0..5 {
+            captures.publish(
+                "a",
+                CaptureBatch { id: 1, sent_before, packets: packets.clone(), ..CaptureBatch::default() },
+            );
+        }
+        let received =
+            std::iter::from_fn(|| feed.try_next()).map(|(_, batch)| (batch.sent_before, batch.packets.len()));
+        assert_eq!(received.collect::<Vec<_>>(), [(0, 1), (1, 1), (5, 0)]);
     }
 }

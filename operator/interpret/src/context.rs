@@ -21,6 +21,8 @@ pub struct NodeContext {
     pub filters: Vec<Filter>,
     /// Where packets are looked at: filters of other hooks have no part in it, nor has the balancer but in XDP.
     pub hook: Hook,
+    /// The receive queue on which packets arrive.
+    pub queue: u16,
     pub services: Vec<Service>,
     /// `None`: nothing is exempt from the rules.
     pub failsafe: Option<Failsafe>,

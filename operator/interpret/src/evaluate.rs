@@ -47,7 +47,7 @@ fn watched<'w>(
     mut arrival: Arrival<'_>,
     watch: &mut Watch<'w>,
 ) -> Outcome<'w> {
-    let packet = Packet::parse_at(world.hook, frame);
+    let packet = Packet::parse_at(world.hook, frame).on_queue(world.queue);
     let mut outcome = Outcome::passed_by_nothing(packet.malformed);
     if packet.evasive {
         outcome.verdict = Verdict::Drop;

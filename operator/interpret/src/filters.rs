@@ -2,7 +2,7 @@
 
 use std::cmp::Reverse;
 
-use sluice_policy::{Action, Filter, LaterFragments, Malformed, Mark, Mode, Rule};
+use sluice_policy::{Action, AttachMode, Filter, LaterFragments, Malformed, Mark, Mode, Rule};
 
 use crate::context::NodeContext;
 use crate::interfaces::selects;
@@ -24,7 +24,9 @@ pub(crate) fn run<'w>(
     let applies =
         |filter: &&Filter| filter.hook == world.hook && selects(&filter.interfaces, world, interface);
     let mut filters: Vec<&Filter> = world.filters.iter().filter(applies).collect();
-    filters.sort_by_key(|filter| (Reverse(filter.priority), &filter.object.name));
+    filters.sort_by_key(|filter| {
+        (filter.attach != AttachMode::Offload, Reverse(filter.priority), &filter.object.name)
+    });
     for filter in filters {
         let flow = match filter.mode {
             Mode::Enforce => enforce(world, filter, packet, arrival, outcome, watch),
@@ -56,7 +58,8 @@ fn enforce<'w>(
     let (verdict, counted) = match hit.action {
         Action::Pass => (Verdict::Pass, Counted::Pass),
         Action::Drop => (Verdict::Drop, Counted::Drop),
-        Action::Next | Action::Count | Action::RateLimit(_) | Action::Mark(_) => {
+        Action::Redirect(_) => (Verdict::Redirect, Counted::Redirect),
+        Action::Next | Action::Count | Action::RateLimit(_) | Action::Mark(_) | Action::Shape(_) => {
             outcome.count(filter, hit.name, Counted::Next);
             return Flow::NextFilter;
         }

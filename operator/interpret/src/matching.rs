@@ -46,6 +46,7 @@ pub enum Field {
     Dns,
     P0f,
     Pcap,
+    Queues,
 }
 
 /// A field that a rule restricts, held against a packet.
@@ -65,7 +66,7 @@ pub(crate) fn fields<'a>(
 }
 
 impl Field {
-    pub const ALL: [Field; 23] = [
+    pub const ALL: [Field; 24] = [
         Field::Sources,
         Field::Destinations,
         Field::SourceMacs,
@@ -89,6 +90,7 @@ impl Field {
         Field::Dns,
         Field::P0f,
         Field::Pcap,
+        Field::Queues,
     ];
 
     /// Whether the rule reads by it a header that a later fragment does not carry.
@@ -128,7 +130,7 @@ impl Field {
             ip_options,
             extension_headers,
             payload,
-            patterns: Patterns { dns, p0f, pcap },
+            patterns: Patterns { dns, p0f, pcap, queues },
         } = &rule.matches;
         let later = self.is_layer4(rule) && packet.is_later_fragment();
         // What a later fragment lacks may match in its first, if the rule says so.
@@ -184,13 +186,16 @@ impl Field {
             Field::P0f if later => given(p0f).map(|_| goes_on && packet.protocol == Some(protocol::TCP)),
             Field::P0f => given(p0f).map(|wanted| p0f::matches(wanted, packet)),
             Field::Pcap => pcap.as_ref().map(|wanted| pcap::matches(wanted, packet)),
+            Field::Queues => {
+                given(queues).map(|wanted| wanted.iter().any(|range| range.contains(&packet.queue)))
+            }
         }
     }
 }
 
 impl Packet<'_> {
     /// Returns the offset behind the last byte that can affect these patterns.
-    pub fn pattern_ends(&self, Patterns { dns, p0f, pcap }: &Patterns) -> usize {
+    pub fn pattern_ends(&self, Patterns { dns, p0f, pcap, queues: _ }: &Patterns) -> usize {
         let ends = [
             dns.as_ref().map(|_| dns::reads_up_to(self)),
             self.layers.payload.filter(|_| !p0f.is_empty() && self.protocol == Some(protocol::TCP)),

@@ -56,6 +56,8 @@ pub enum Verdict {
     Pass,
     Drop,
     Tx,
+    /// A rule redirects it. The interpreter assumes that the target exists.
+    Redirect,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -117,6 +119,7 @@ pub enum Counted {
     Audited,
     /// Went on with the next rule, as its action says.
     Continue,
+    Redirect,
 }
 
 impl Outcome<'_> {

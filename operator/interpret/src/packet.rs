@@ -33,6 +33,8 @@ pub mod protocol {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Packet<'f> {
     pub frame: &'f [u8],
+    /// The NIC's receive queue.
+    pub queue: u16,
     pub layers: Layers,
     /// `None` where the frame is too short for them and an EtherType.
     pub macs: Option<Macs>,
@@ -151,10 +153,16 @@ impl<'f> Packet<'f> {
         Packet::parse_at(Hook::Xdp, frame)
     }
 
+    #[must_use]
+    pub fn on_queue(self, queue: u16) -> Self {
+        Packet { queue, ..self }
+    }
+
     /// Parses a frame as this hook sees it. At the tc hooks, TCP with an IP length of 0 is a merged packet (TSO, BIG TCP).
     pub fn parse_at(hook: Hook, frame: &'f [u8]) -> Packet<'f> {
         let mut packet = Packet {
             frame,
+            queue: 0,
             layers: Layers::default(),
             macs: None,
             outer_vlan: None,

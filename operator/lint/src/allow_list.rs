@@ -23,7 +23,7 @@ pub(crate) fn warning(filter: &Filter, before: &[&Filter]) -> Option<Warning> {
     let unknown = || {
         let classes = missing(filter, before, |rule| rule.matches.patterns.is_empty())?;
         Some(format!(
-            "defaultAction is Drop, and at most a rule with dns, p0f or pcap passes {classes}: lint does not evaluate \
+            "defaultAction is Drop, and at most a rule with dns, p0f, pcap or queues passes {classes}: lint does not evaluate \
              patterns, so pass this traffic with other fields"
         ))
     };

@@ -2,7 +2,7 @@
 
 use ipnet::IpNet;
 use sluice_policy::{
-    Action, Filter, FragmentKind, Hook, Match, Mode, NodeSelector, PrefixSet, Rule, TcpFlags,
+    Action, AttachMode, Filter, FragmentKind, Hook, Match, Mode, NodeSelector, PrefixSet, Rule, TcpFlags,
 };
 
 use crate::match_space::{MatchSpace, Product, certain, field, of_rule};
@@ -54,7 +54,7 @@ pub fn cluster_warning(filter: &Filter, before: &[&Filter], cluster: &Cluster) -
     }
     let mut dropped = Vec::new();
     for rule in enforced(filter) {
-        if rule.action == Action::Drop {
+        if matches!(rule.action, Action::Drop | Action::Redirect(_)) {
             let reach = certain(&rule.matches, rule.later_fragments);
             dropped.extend(undecided.extract_if(.., |kind| kind.is_matched_by(&reach)));
         } else if matches!(rule.action, Action::Pass | Action::Next) {
@@ -68,10 +68,11 @@ pub fn cluster_warning(filter: &Filter, before: &[&Filter], cluster: &Cluster) -
     dropped.sort_by_key(|kind| kind.order);
     let mut names: Vec<&str> = dropped.iter().map(|kind| kind.name).collect();
     names.dedup();
-    let message = format!(
-        "drops Kubernetes traffic between nodes and pods ({}): set allowCluster: true",
-        names.join("; ")
-    );
+    let fix = match filter.attach {
+        AttachMode::Offload => "narrow the rules, or use another attach.mode with allowCluster: true",
+        _ => "set allowCluster: true",
+    };
+    let message = format!("drops Kubernetes traffic between nodes and pods ({}): {fix}", names.join("; "));
     if names.is_empty() { None } else { warning(message) }
 }
 
@@ -80,6 +81,7 @@ fn always_runs_before(earlier: &Filter, filter: &Filter) -> bool {
     (earlier.hook, earlier.mode) == (filter.hook, Mode::Enforce)
         && (earlier.nodes == filter.nodes || earlier.nodes == NodeSelector::default())
         && earlier.interfaces == filter.interfaces
+        && filter.attach != AttachMode::Offload
 }
 
 /// Leaves out rules with patterns. Lint cannot tell what they match, and assuming that they pass cluster traffic would hide a warning.

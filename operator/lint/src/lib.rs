@@ -22,7 +22,7 @@ use std::cmp::Reverse;
 use std::net::IpAddr;
 
 use sluice_plan::Failsafe;
-use sluice_policy::{Filter, Hook};
+use sluice_policy::{AttachMode, Filter, Hook};
 
 pub use cluster::{Cluster, cluster_warning};
 pub use empty_fields::empty_field_warnings;
@@ -76,6 +76,8 @@ pub fn lint_all(filters: &[&Filter], failsafe: &Failsafe, node_addresses: &[IpAd
 
 /// Returns the filters among `all` that run before `filter`.
 pub fn before<'a>(filter: &Filter, all: &[&'a Filter]) -> Vec<&'a Filter> {
-    let rank = |filter: &Filter| (Reverse(filter.priority), filter.object.name.clone());
+    let rank = |filter: &Filter| {
+        (filter.attach != AttachMode::Offload, Reverse(filter.priority), filter.object.name.clone())
+    };
     all.iter().copied().filter(|other| rank(other) < rank(filter)).collect()
 }

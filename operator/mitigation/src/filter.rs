@@ -79,6 +79,8 @@ fn rule(name: String, action: RuleAction, matches: Match) -> FilterRule {
         action,
         rate_limit: None,
         mark: None,
+        redirect: None,
+        shape: None,
         mode: None,
         later_fragments: None,
         matches,

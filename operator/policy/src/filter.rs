@@ -10,6 +10,7 @@ use crate::pattern::Patterns;
 use crate::payload::PayloadMatch;
 use crate::rollout::Rollout;
 use crate::selection::{AttachMode, Hook, Interfaces, NodeSelector, ObjectRef};
+use crate::steering::{Redirect, Shape, SteeringRule};
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Filter {
@@ -34,6 +35,8 @@ pub struct Filter {
     /// Without one a new version comes to all nodes at once.
     #[serde(default)]
     pub rollout: Option<Rollout>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub steering: Vec<SteeringRule>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -65,6 +68,10 @@ pub enum Action {
     RateLimit(RateLimit),
     /// Mark and go on with the next rule.
     Mark(Mark),
+    /// Ends the filters, and takes the packet from the balancer and the network stack.
+    Redirect(Redirect),
+    /// Chooses the packet's queue unless an earlier rule has, and continues.
+    Shape(Shape),
 }
 
 /// Bits of the mark that a packet has behind XDP.
@@ -110,8 +117,8 @@ impl Action {
     /// Whether the packet may go on with the next rule of the same filter, whatever the rule's mode.
     pub fn continues(self) -> bool {
         match self {
-            Action::Pass | Action::Drop | Action::Next => false,
-            Action::Count | Action::RateLimit(_) | Action::Mark(_) => true,
+            Action::Pass | Action::Drop | Action::Next | Action::Redirect(_) => false,
+            Action::Count | Action::RateLimit(_) | Action::Mark(_) | Action::Shape(_) => true,
         }
     }
 }

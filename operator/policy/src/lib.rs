@@ -13,6 +13,7 @@ pub mod payload;
 pub mod protection;
 pub mod rollout;
 pub mod selection;
+pub mod steering;
 
 pub use address_set::{Feed, ListFormat, ListRef, MaxGrowth, SetDefinition, SetEntry};
 pub use balancer::{Backend, Balancer, BalancerOptions, Draining, HealthCheck, Probe, Tunnel, VipPort};
@@ -27,3 +28,4 @@ pub use payload::{Layer, PayloadMatch};
 pub use protection::{Protection, ProtectionMode, Threshold};
 pub use rollout::{Gates, Rollout, Share, Step};
 pub use selection::{AttachMode, Hook, Interfaces, NodeSelector, ObjectRef, Requirement};
+pub use steering::{Redirect, RedirectTarget, Shape, SteeringRule};

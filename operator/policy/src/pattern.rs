@@ -1,10 +1,11 @@
-//! The match fields that compile to programs: `dns`, `p0f` and `pcap`.
+//! The match fields that compile to programs: `dns`, `p0f`, `pcap` and `queues`.
 
 mod dns;
 mod p0f;
 mod pcap;
 
 use serde::{Deserialize, Serialize};
+use std::ops::RangeInclusive;
 
 pub use dns::{DnsLabel, DnsMatch, DnsName};
 pub use p0f::*;
@@ -19,11 +20,13 @@ pub struct Patterns {
     /// Any of the signatures. They match only TCP.
     pub p0f: Vec<P0fSignature>,
     pub pcap: Option<PcapFilter>,
+    /// Receive queues. Validation allows them only at XDP.
+    pub queues: Vec<RangeInclusive<u16>>,
 }
 
 impl Patterns {
     pub fn is_empty(&self) -> bool {
-        !self.is_layer4() && self.pcap.is_none()
+        !self.is_layer4() && self.pcap.is_none() && self.queues.is_empty()
     }
 
     /// Whether a pattern needs the transport header. A `pcap` expression sees later fragments as they are.

@@ -62,6 +62,7 @@ impl Protection {
             rules: Vec::new(),
             expires: None,
             rollout: None,
+            steering: Vec::new(),
         }
     }
 }

@@ -100,6 +100,8 @@ pub enum AttachMode {
     Auto,
     Native,
     Generic,
+    /// In the NIC, before the filters of every other mode.
+    Offload,
 }
 
 #[cfg(test)]

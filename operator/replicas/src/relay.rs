@@ -91,7 +91,11 @@ async fn once(
                     continue;
                 }
             },
-            (node, batch) = captured.next() => Relayed { node, session: 0, kind: Some(Kind::Captured(batch)) },
+            (node, batch) = captured.next() => {
+                let is_congested = outgoing.capacity() + CAPTURE_BACKLOG < QUEUE;
+                let batch = if is_congested { sluice_distribute::without_packets(batch) } else { batch };
+                Relayed { node, session: 0, kind: Some(Kind::Captured(batch)) }
+            }
         };
         if outgoing.send(next).await.is_err() {
             return Ok(());
@@ -116,6 +120,8 @@ fn to_wire(event: AgentEvent) -> Relayed {
 }
 
 const QUEUE: usize = 256;
+/// Captured packets are discarded while more messages than this are queued, so that they do not delay agents' reports.
+const CAPTURE_BACKLOG: usize = 32;
 const AGAIN: Duration = Duration::from_millis(50);
 
 #[cfg(test)]

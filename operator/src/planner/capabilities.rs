@@ -7,7 +7,7 @@ use sluice_compile::CompileError;
 use sluice_crds::reason;
 use sluice_index::{Capabilities, Class, ObjectKey};
 use sluice_plan::{BalancerSettings, Balancers, Format, NodePlan, PolicyRef, Probe, Schema, Section};
-use sluice_policy::{Action, Filter, Hook, ObjectRef};
+use sluice_policy::{Action, AttachMode, Filter, Hook, ObjectRef};
 use sluice_sets::Contents;
 
 /// Why a node's plan is not its class's.
@@ -98,9 +98,11 @@ pub fn missing_capability(
     let contents = || without_contents(class, plan, sets);
     let balancer = || unreadable_balancer(&plan.balancers, node.format());
     let patterns = || class.filters.iter().find_map(|filter| unreadable_patterns(filter, node.format()));
+    let steering = || class.filters.iter().find_map(|filter| unreadable_steering(filter, node.format()));
     tcx()
         .or_else(confirm)
         .or_else(patterns)
+        .or_else(steering)
         .or_else(rules)
         .or_else(prefixes)
         .or_else(contents)
@@ -127,9 +129,25 @@ fn unreadable_patterns(filter: &Filter, format: Format) -> Option<MissingCapabil
     let (reason, lack) = lack_of(Section::Patterns, format)?;
     let ObjectRef { kind, name, uid, .. } = &filter.object;
     let message = format!(
-        "{kind}/{name}: rule {} uses dns, p0f or pcap, which needs {lack}: upgrade the agent, or select other nodes",
+        "{kind}/{name}: rule {} uses dns, p0f, pcap or queues, which needs {lack}: upgrade the agent, or select other nodes",
         rule.name
     );
+    Some(MissingCapability { uid: uid.clone(), reason, message })
+}
+
+/// An agent without the section would treat Redirect and Shape as Next, and enforce nothing of an offloaded filter.
+fn unreadable_steering(filter: &Filter, format: Format) -> Option<MissingCapability> {
+    let has = |is_wanted: fn(Action) -> bool| filter.rules.iter().any(|rule| is_wanted(rule.action));
+    let features = [
+        (has(|action| matches!(action, Action::Redirect(_))), "action Redirect"),
+        (has(|action| matches!(action, Action::Shape(_))), "action Shape"),
+        (!filter.steering.is_empty(), "steering"),
+        (filter.attach == AttachMode::Offload, "attach.mode Offload"),
+    ];
+    let (_, feature) = features.into_iter().find(|(is_used, _)| *is_used)?;
+    let (reason, lack) = lack_of(Section::Steering, format)?;
+    let ObjectRef { kind, name, uid, .. } = &filter.object;
+    let message = format!("{kind}/{name}: {feature} needs {lack}: upgrade the agent, or select other nodes");
     Some(MissingCapability { uid: uid.clone(), reason, message })
 }
 

@@ -104,8 +104,28 @@ fn a_filter_with_patterns_is_withheld_from_agents_that_cannot_run_them() {
         assert_eq!(operator.has(node), names(&["edge 1"]));
         let (reason, message) = operator.withheld(node, "names").unwrap();
         assert!(
-            reason == expected && message.contains("rule r1 uses dns, p0f or pcap"),
+            reason == expected && message.contains("rule r1 uses dns, p0f, pcap or queues"),
             "{reason}: {message}"
         );
+    }
+}
+
+#[test]
+fn a_filter_that_steers_is_withheld_from_agents_that_cannot_read_the_section() {
+    let release_0_2 = Capabilities { schema: Schema::V3, sections: Sections::NONE, ..ALL };
+    let redirect = json!([{"name": "r", "action": "Redirect", "redirect": {"socket": "dns"}}]);
+    for (field, value, feature) in [
+        ("rules", redirect, "action Redirect"),
+        ("steering", json!([{"name": "dns", "queue": 4, "protocol": "UDP"}]), "steering"),
+        ("attach", json!({"mode": "Offload"}), "attach.mode Offload"),
+    ] {
+        let mut operator = Operator::with(&[("new", ALL), ("old", release_0_2)]);
+        let mut steering = filter("steering", "Xdp", 1);
+        steering["spec"][field] = value;
+        operator.save(&[filter("edge", "Xdp", 1), steering]);
+        assert_eq!(operator.has("new"), names(&["edge 1", "steering 1"]), "{feature}");
+        assert_eq!(operator.has("old"), names(&["edge 1"]), "{feature}");
+        let (reason, message) = operator.withheld("old", "steering").unwrap();
+        assert!(reason == "UnknownSchema" && message.contains(feature), "{reason}: {message}");
     }
 }

@@ -9,7 +9,7 @@ use sluice_crds::Kind;
 use sluice_index::{Index, Snapshot};
 use sluice_lint::{Cluster, LintContext, Reason, Warning, cluster_warning, lint};
 use sluice_plan::Failsafe;
-use sluice_policy::{Action, Filter};
+use sluice_policy::{Action, AttachMode, Filter};
 
 #[derive(Debug, Default)]
 pub struct LintCache {
@@ -42,7 +42,9 @@ impl LintCache {
         };
         let mut filters: Vec<&Filter> =
             snapshot.filters.iter().map(AsRef::as_ref).filter(|filter| !is_derived(filter)).collect();
-        filters.sort_by_key(|filter| (Reverse(filter.priority), &filter.object.name));
+        filters.sort_by_key(|filter| {
+            (filter.attach != AttachMode::Offload, Reverse(filter.priority), &filter.object.name)
+        });
         let failsafe = &snapshot.fleet.failsafe;
         let node_addresses: Arc<[IpAddr]> = snapshot.node_addresses.iter().copied().collect();
         let mut known = std::mem::take(&mut self.cached);

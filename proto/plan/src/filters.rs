@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::steering::Steering;
 use crate::{Hash, MatchPrograms};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -104,6 +105,9 @@ pub struct FilterTables {
     /// Travels in [`Section::Patterns`](crate::Section::Patterns).
     #[serde(skip)]
     pub programs: MatchPrograms,
+    /// Travels in [`Section::Steering`](crate::Section::Steering).
+    #[serde(skip)]
+    pub steering: Steering,
 }
 
 /// What is there beside the rows where a node has more entries than a row has bits; otherwise all of it is empty.

@@ -37,13 +37,15 @@ pub enum ProgramKind {
     P0f,
     /// One expression.
     Pcap,
+    /// One list of queues. Its first input is the receive queue, and it reads no other.
+    Queues,
 }
 
 impl ProgramKind {
     /// Later fragments skip such a program, because the tables have applied `laterFragments`. At most one such program sees a
     /// packet, so its result is computed once.
     pub fn is_layer4(self) -> bool {
-        self != ProgramKind::Pcap
+        matches!(self, ProgramKind::Dns | ProgramKind::P0f)
     }
 }
 

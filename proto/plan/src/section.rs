@@ -22,6 +22,8 @@ pub enum Section {
     Balancing,
     /// [`FilterTables::programs`](crate::FilterTables::programs). The planner withholds the filters that need it instead of omitting it.
     Patterns,
+    /// [`FilterTables::steering`](crate::FilterTables::steering). The planner withholds the filters that need it, too.
+    Steering,
 }
 
 impl Section {
@@ -32,6 +34,7 @@ impl Section {
             Section::Sampling => ("sampling", 1),
             Section::Balancing => ("balancing", 1),
             Section::Patterns => ("patterns", 1),
+            Section::Steering => ("steering", 1),
         }
     }
 
@@ -43,14 +46,15 @@ impl Section {
             }
             Section::Sampling => "the fleet's sampling and sflow settings do not apply",
             Section::Balancing => "a backend change resets the connections whose ring slots move",
-            Section::Patterns => "rules cannot use dns, p0f or pcap",
+            Section::Patterns => "rules cannot use dns, p0f, pcap or queues",
+            Section::Steering => "filters cannot use Redirect, Shape, steering or Offload",
         }
     }
 
     /// Whether its omission concerns the policies of this kind.
     pub fn affects(self, part: Part) -> bool {
         match self {
-            Section::FailsafeExceptions | Section::Patterns => part == Part::Filter,
+            Section::FailsafeExceptions | Section::Patterns | Section::Steering => part == Part::Filter,
             Section::Sampling => part == Part::Protection,
             Section::Balancing => part == Part::Balancer,
         }
@@ -70,6 +74,10 @@ impl Section {
                     all.filter(|(_, settings)| **settings != BalancerSettings::default()).collect();
                 (!used.is_empty()).then(|| encode(&used))
             }
+            Section::Steering => {
+                let steering = &plan.filters.tables.steering;
+                (!steering.is_empty()).then(|| encode(steering))
+            }
             Section::Patterns => {
                 let programs = &plan.filters.tables.programs;
                 (!programs.entries.is_empty()).then(|| encode(programs))
@@ -82,6 +90,7 @@ impl Section {
             Section::FailsafeExceptions => plan.failsafe.disabled = Exception::from_bits(decode(bytes)?),
             Section::Sampling => plan.sampling = decode(bytes)?,
             Section::Patterns => plan.filters.tables.programs = decode(bytes)?,
+            Section::Steering => plan.filters.tables.steering = decode(bytes)?,
             Section::Balancing => {
                 for (position, settings) in decode::<Vec<(u32, BalancerSettings)>>(bytes)? {
                     let part = plan.balancers.parts.get_mut(position as usize);

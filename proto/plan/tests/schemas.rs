@@ -179,6 +179,7 @@ fn plan() -> NodePlan {
         records_v6: vec![7],
     };
     let tables = FilterTables {
+        steering: Default::default(),
         programs: Default::default(),
         features: 1 << 40 | 5,
         words: 3,
@@ -254,6 +255,39 @@ fn the_patterns_section_has_fixed_bytes() {
     let code = [0, 4, 2, 1, 1, 9, 1, 10, 1, 4, 1, 3, 2, 4, 6, 0, 2, 4, 3, 4, 4, 1, 1];
     let contents = [&[1, 2, 5][..], &code, &[1, 7, 1, 0, 8]].concat();
     let section = [&[1, 8][..], b"patterns", &[1, contents.len() as u8], &contents].concat();
+    assert_eq!(with.encode(), [plan().encode_as(Schema::V3), section].concat());
+    assert_eq!(NodePlan::decode(Schema::V4, &with.encode()).unwrap(), with);
+}
+
+#[test]
+fn the_steering_section_has_fixed_bytes() {
+    use sluice_plan::QueueRule;
+    use sluice_plan::steering::{Redirect, RedirectTarget, Shape, Steering};
+
+    let rule = QueueRule {
+        name: "q".into(),
+        queue: 4,
+        is_ipv6: false,
+        protocol: 17,
+        source: Some(([192, 0, 2, 0].into(), 24)),
+        destination: None,
+        source_port: Some(53),
+        destination_port: None,
+    };
+    let mut with = NodePlan { schema: Schema::V4, ..plan() };
+    with.filters.tables.steering = Steering {
+        redirects: vec![Redirect {
+            filter: 2,
+            target: RedirectTarget::Socket("s".into()),
+            fallback_drops: true,
+        }],
+        shapes: vec![Shape { filter: 3, bytes_per_second: 100, queue_bytes: 9 }],
+        queue_rules: vec![(5, vec![rule])],
+        offloads: vec![(6, Vec::new())],
+    };
+    let queue_rules = [1, 5, 1, 1, b'q', 4, 0, 17, 1, 0, 192, 0, 2, 0, 24, 0, 1, 53, 0];
+    let contents = [&[1, 2, 1, 1, b's', 1][..], &[1, 3, 100, 9], &queue_rules, &[1, 6, 0]].concat();
+    let section = [&[1, 8][..], b"steering", &[1, contents.len() as u8], &contents].concat();
     assert_eq!(with.encode(), [plan().encode_as(Schema::V3), section].concat());
     assert_eq!(NodePlan::decode(Schema::V4, &with.encode()).unwrap(), with);
 }

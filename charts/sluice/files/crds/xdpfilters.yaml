@@ -74,11 +74,12 @@ spec:
                     type: string
                   mode:
                     default: Auto
-                    description: "Native runs in the driver; a node without driver support rejects the filter. Generic runs in the network stack, works with any driver and is slower. Auto falls back from Native to Generic, and reports that in the status. Default: Auto."
+                    description: "Native runs in the driver; a node without driver support rejects the filter. Generic runs in the network stack, works with any driver and is slower. Auto falls back from Native to Generic, and reports that in the status. Offload programs plain Drop rules into the NIC as tc flower filters, and attaches no program. Default: Auto."
                     enum:
                     - Auto
                     - Native
                     - Generic
+                    - Offload
                     type: string
                 type: object
                 x-kubernetes-validations:
@@ -363,7 +364,7 @@ spec:
                   description: A match and the action for its packets.
                   properties:
                     action:
-                      description: "Drop: drop the packet. Pass: skip the remaining filters; the load balancer still sees the packet. Next: skip the rest of this filter, including its defaultAction. Count: count the packet and continue with the next rule. RateLimit: drop packets above rateLimit; the rest continue. Mark: set the mark for nftables, tc and routing rules, and continue."
+                      description: "Drop: drop the packet. Pass: skip the remaining filters; the load balancer still sees the packet. Next: skip the rest of this filter, including its defaultAction. Count: count the packet and continue with the next rule. RateLimit: drop packets above rateLimit; the rest continue. Mark: set the mark for nftables, tc and routing rules, and continue. Redirect: send the packet to an interface or an AF_XDP socket; needs hook Xdp. Shape: queue the packet so that the rule keeps to a rate, and continue; needs hook TcEgress."
                       enum:
                       - Drop
                       - Pass
@@ -371,6 +372,8 @@ spec:
                       - Count
                       - RateLimit
                       - Mark
+                      - Redirect
+                      - Shape
                       type: string
                     laterFragments:
                       description: "How a rule with ports, tcpFlags, icmp, dns, p0f or an L4 or Payload pattern treats later fragments, which lack those fields. MatchL3: match on the other fields. NoMatch: do not match. Drop: drop the fragment if the other fields match. Default: MatchL3 for Pass, otherwise NoMatch, because dropping the first fragment prevents reassembly."
@@ -738,6 +741,23 @@ spec:
                           maxItems: 64
                           type: array
                           x-kubernetes-list-type: atomic
+                        queues:
+                          description: >-
+                            The NIC's receive queues on which the packet arrived, `"4"` or `"4-7"`. Needs
+                            hook Xdp.
+                          items:
+                            maxLength: 9
+                            type: string
+                            x-kubernetes-validations:
+                            - messageExpression: "'\"' + self + '\" is not a queue or a range: write \"0\", \"4-7\" or \"8-\"'"
+                              rule: self.matches('^[0-9]{1,4}(-([0-9]{1,4})?)?$')
+                            - messageExpression: "'\"%s\" is a reversed range: write %s-%s'.format([self, self.substring(self.indexOf('-') + 1), self.substring(0, self.indexOf('-'))])"
+                              rule: "!self.matches('^[0-9]{1,4}(-([0-9]{1,4})?)?$') || (self.contains('-') && !self.endsWith('-') ? int(self.substring(0, self.indexOf('-'))) <= int(self.substring(self.indexOf('-') + 1)) : true)"
+                            - messageExpression: "'\"' + self + '\" exceeds the highest queue: write at most 4095'"
+                              rule: "!self.matches('^[0-9]{1,4}(-([0-9]{1,4})?)?$') || (self.endsWith('-') ? int(self.substring(0, self.indexOf('-'))) <= 4095 : self.contains('-') ? int(self.substring(self.indexOf('-') + 1)) <= 4095 && int(self.substring(0, self.indexOf('-'))) <= 4095 : int(self) <= 4095)"
+                          maxItems: 16
+                          type: array
+                          x-kubernetes-list-type: atomic
                         sourceMacs:
                           description: "Source MAC addresses: \"02:00:00:00:00:01\", or with a mask, \"02:00:5e:00:00:00/ff:ff:ff:00:00:00\". The address must have no bits outside the mask. The mask can have at most ten zero bits above its lowest one bit."
                           items:
@@ -1017,6 +1037,55 @@ spec:
                         rule: "!has(self.bytesPerSecond) || self.burst >= 1518"
                       - message: "prefix applies only to SourcePrefix: write per: SourcePrefix, or remove prefix"
                         rule: "!has(self.prefix) || (has(self.per) && self.per == 'SourcePrefix')"
+                    redirect:
+                      description: The target of action Redirect.
+                      nullable: true
+                      properties:
+                        fallback:
+                          description: "The action for a packet while its interface or socket is missing. Default: Pass."
+                          enum:
+                          - Pass
+                          - Drop
+                          type: string
+                        interface:
+                          description: The interface of the node that transmits the packet.
+                          maxLength: 63
+                          minLength: 1
+                          nullable: true
+                          type: string
+                        socket:
+                          description: >-
+                            The name under which an application registers its AF_XDP sockets with the
+                            agent, one for each receive queue.
+                          maxLength: 63
+                          minLength: 1
+                          nullable: true
+                          pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                          type: string
+                      type: object
+                      x-kubernetes-validations:
+                      - message: "a redirect needs one target: write either interface or socket"
+                        rule: has(self.interface) != has(self.socket)
+                    shape:
+                      description: The rate of action Shape. If several Shape rules match, the first applies.
+                      nullable: true
+                      properties:
+                        queueBytes:
+                          description: "The size of the queue. Packets are dropped when it is full. Default: 50 ms of the rate, and at least 128 KiB."
+                          maximum: 1073741824.0
+                          minimum: 65536.0
+                          nullable: true
+                          type: integer
+                        rate:
+                          description: >-
+                            Bits per second as tc writes them, such as 500kbit, 20Mbit or 2.5Gbit. The rate
+                            counts Ethernet frames.
+                          maxLength: 20
+                          minLength: 1
+                          type: string
+                      required:
+                      - rate
+                      type: object
                   required:
                   - action
                   - name
@@ -1030,6 +1099,10 @@ spec:
                     rule: self.action != 'Mark' || has(self.mark)
                   - message: "mark applies only to action Mark: write action: Mark, or remove mark"
                     rule: self.action == 'Mark' || !has(self.mark)
+                  - message: "action Redirect and the field redirect need each other: write both, or neither"
+                    rule: (self.action == 'Redirect') == has(self.redirect)
+                  - message: "action Shape and the field shape need each other: write both, or neither"
+                    rule: (self.action == 'Shape') == has(self.shape)
                   - message: "laterFragments has no effect in a rule without ports, tcpFlags, icmp, dns, p0f or a payload match from L4 or Payload: remove it"
                     rule: "!has(self.laterFragments) || (has(self.match) && (has(self.match.tcpFlags) || has(self.match.tcpWindow) || (has(self.match.sourcePorts) && self.match.sourcePorts.size() > 0) || (has(self.match.destinationPorts) && self.match.destinationPorts.size() > 0) || has(self.match.dns) || (has(self.match.p0f) && self.match.p0f.size() > 0) || (has(self.match.icmp) && self.match.icmp.size() > 0) || (has(self.match.payload) && self.match.payload.exists(p, p.from in ['L4', 'Payload']))))"
                 maxItems: 1000
@@ -1038,6 +1111,74 @@ spec:
                 x-kubernetes-validations:
                 - message: "rule names must be unique: rename one of the two"
                   rule: "self.transformMapEntry(i, r, {r.name: i}).size() == self.size()"
+              steering:
+                description: >-
+                  Rules by which the NIC chooses a receive queue, before any filter runs. A node
+                  whose driver refuses one rejects the filter with the driver's reason. They are
+                  not programmed in Audit mode.
+                items:
+                  description: >-
+                    Sends packets to one receive queue, with an ntuple filter in the NIC. A field
+                    that is not set matches everything.
+                  properties:
+                    destination:
+                      description: The destination address or prefix.
+                      maxLength: 43
+                      nullable: true
+                      type: string
+                      x-kubernetes-validations:
+                      - messageExpression: "'\"' + self + '\" is not a prefix: write an address and a length, such as 192.0.2.0/24'"
+                        rule: isCIDR(self) || isIP(self)
+                      - messageExpression: "'\"%s\" has host bits set: write %s'.format([self, string(cidr(self).masked())])"
+                        rule: "!isCIDR(self) || cidr(self).masked() == cidr(self)"
+                    destinationPort:
+                      description: The destination port.
+                      maximum: 65535.0
+                      minimum: 0.0
+                      nullable: true
+                      type: integer
+                    name:
+                      description: The name that messages use for this rule. Lower-case letters, digits and -.
+                      maxLength: 63
+                      minLength: 1
+                      pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                      type: string
+                    protocol:
+                      description: The transport protocol.
+                      enum:
+                      - TCP
+                      - UDP
+                      - SCTP
+                      type: string
+                    queue:
+                      description: The receive queue, counted from 0.
+                      maximum: 4095.0
+                      minimum: 0.0
+                      type: integer
+                    source:
+                      description: The source address or prefix. A rule without addresses applies to IPv4 and IPv6.
+                      maxLength: 43
+                      nullable: true
+                      type: string
+                      x-kubernetes-validations:
+                      - messageExpression: "'\"' + self + '\" is not a prefix: write an address and a length, such as 192.0.2.0/24'"
+                        rule: isCIDR(self) || isIP(self)
+                      - messageExpression: "'\"%s\" has host bits set: write %s'.format([self, string(cidr(self).masked())])"
+                        rule: "!isCIDR(self) || cidr(self).masked() == cidr(self)"
+                    sourcePort:
+                      description: The source port.
+                      maximum: 65535.0
+                      minimum: 0.0
+                      nullable: true
+                      type: integer
+                  required:
+                  - name
+                  - protocol
+                  - queue
+                  type: object
+                maxItems: 64
+                type: array
+                x-kubernetes-list-type: atomic
             required:
             - interfaces
             type: object

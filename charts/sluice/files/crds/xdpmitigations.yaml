@@ -628,6 +628,23 @@ spec:
                           maxItems: 64
                           type: array
                           x-kubernetes-list-type: atomic
+                        queues:
+                          description: >-
+                            The NIC's receive queues on which the packet arrived, `"4"` or `"4-7"`. Needs
+                            hook Xdp.
+                          items:
+                            maxLength: 9
+                            type: string
+                            x-kubernetes-validations:
+                            - messageExpression: "'\"' + self + '\" is not a queue or a range: write \"0\", \"4-7\" or \"8-\"'"
+                              rule: self.matches('^[0-9]{1,4}(-([0-9]{1,4})?)?$')
+                            - messageExpression: "'\"%s\" is a reversed range: write %s-%s'.format([self, self.substring(self.indexOf('-') + 1), self.substring(0, self.indexOf('-'))])"
+                              rule: "!self.matches('^[0-9]{1,4}(-([0-9]{1,4})?)?$') || (self.contains('-') && !self.endsWith('-') ? int(self.substring(0, self.indexOf('-'))) <= int(self.substring(self.indexOf('-') + 1)) : true)"
+                            - messageExpression: "'\"' + self + '\" exceeds the highest queue: write at most 4095'"
+                              rule: "!self.matches('^[0-9]{1,4}(-([0-9]{1,4})?)?$') || (self.endsWith('-') ? int(self.substring(0, self.indexOf('-'))) <= 4095 : self.contains('-') ? int(self.substring(self.indexOf('-') + 1)) <= 4095 && int(self.substring(0, self.indexOf('-'))) <= 4095 : int(self) <= 4095)"
+                          maxItems: 16
+                          type: array
+                          x-kubernetes-list-type: atomic
                         sourceMacs:
                           description: "Source MAC addresses: \"02:00:00:00:00:01\", or with a mask, \"02:00:5e:00:00:00/ff:ff:ff:00:00:00\". The address must have no bits outside the mask. The mask can have at most ten zero bits above its lowest one bit."
                           items:

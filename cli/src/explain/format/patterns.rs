@@ -1,4 +1,4 @@
-//! Describes the `dns`, `p0f` and `pcap` fields of packets and rules.
+//! Describes the `dns`, `p0f`, `pcap` and `queues` fields of packets and rules.
 
 use std::fmt::Display;
 
@@ -26,6 +26,7 @@ pub fn found(field: Field, packet: &Packet) -> Option<String> {
             p0f::of_packet(ip_packet).map(|signature| signature.to_string())
         }
         Field::Pcap => Some(format!("a frame of {} bytes", packet.frame.len())),
+        Field::Queues => Some(packet.queue.to_string()),
         _ => None,
     }
 }
@@ -36,6 +37,14 @@ pub fn wanted(field: Field, patterns: &Patterns) -> Vec<String> {
         Field::Dns => patterns.dns.iter().flat_map(dns).collect(),
         Field::P0f => shortened(&patterns.p0f),
         Field::Pcap => patterns.pcap.iter().map(|pcap| pcap.expression.trim().to_owned()).collect(),
+        Field::Queues => {
+            let ranges = patterns.queues.iter().map(|range| (range.start(), range.end()));
+            ranges
+                .map(
+                    |(first, last)| if first == last { first.to_string() } else { format!("{first}-{last}") },
+                )
+                .collect()
+        }
         _ => Vec::new(),
     }
 }

@@ -94,7 +94,8 @@ fn overview(sections: [Vec<Line>; 6], mut room: usize) -> Vec<Line> {
     let mut shares = [0; 6];
     shares[0] = sections[0].len().min(room / 3);
     room -= shares[0] + usize::from(shares[0] > 0);
-    for _ in 0..room {
+    let turns = room;
+    for _ in 0..turns {
         for (share, section) in shares.iter_mut().zip(&sections) {
             // A section starts with a blank line.
             let (more, cost) =

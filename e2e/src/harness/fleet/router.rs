@@ -66,6 +66,7 @@ fn passing(names: Vec<String>) -> Filter {
         allow_established: false,
         expires: None,
         rollout: None,
+        steering: Vec::new(),
         rules: Vec::new(),
     }
 }

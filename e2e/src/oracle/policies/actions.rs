@@ -1,8 +1,8 @@
 //! Test policies for rule actions and evaluation order.
 
 use sluice_policy::{
-    Action, Filter, FragmentKind, IcmpFamily, LaterFragments, LimitKey, Malformed, Mark, Match, Mode, Rate,
-    RateLimit, Rule,
+    Action, Filter, FragmentKind, IcmpFamily, LaterFragments, LimitKey, Malformed, Mark, Match, Mode,
+    Patterns, Rate, RateLimit, Redirect, RedirectTarget, Rule, Shape,
 };
 
 use crate::oracle::build::*;
@@ -22,6 +22,7 @@ pub fn sets() -> Vec<(&'static str, Vec<Filter>)> {
         ("audited rules in an audit filter", audited_twice()),
         ("counted on the way", counted_on_the_way()),
         ("marked on the way", marked()),
+        ("redirected and shaped", steered()),
         ("limited rates", limited_rates()),
         ("limited rates in audit", limited_rates_in_audit()),
         ("next and priorities", next_and_priorities()),
@@ -126,6 +127,31 @@ fn marked() -> Vec<Filter> {
     vec![
         Filter { mode: Mode::Audit, priority: 1, ..filter("audit", Action::Drop, rules.clone()) },
         filter("marks", Action::Next, rules),
+    ]
+}
+
+/// Test packets arrive on queue 0.
+fn steered() -> Vec<Filter> {
+    let redirect = |target| Action::Redirect(Redirect { target, fallback_drops: false });
+    let name = |name: &str| name.try_into().expect("a short name");
+    let (socket, interface) = (RedirectTarget::Socket(name("dns")), RedirectTarget::Interface(name("eth9")));
+    let on_queues =
+        |queues, matches| Match { patterns: Patterns { queues, ..Patterns::default() }, ..matches };
+    let rules = vec![
+        rule(
+            "shaped",
+            Action::Shape(Shape { bytes_per_second: 1 << 20, queue_bytes: 1 << 17 }),
+            protocols(&[6]),
+        ),
+        audited(rule("audited", redirect(interface), protocols(&[17]))),
+        rule("other-queues", Action::Drop, on_queues(vec![1..=3, 8..=8], all())),
+        later(LaterFragments::Drop, rule("dns", redirect(socket), destination_ports(&[(53, 53)]))),
+        rule("web", Action::Pass, destination_ports(&[(80, 80)])),
+        rule("this-queue", redirect(interface), on_queues(vec![4..=7, 0..=0], protocols(&[6]))),
+    ];
+    vec![
+        Filter { mode: Mode::Audit, priority: 1, ..filter("audit", Action::Drop, rules.clone()) },
+        filter("steering", Action::Next, rules),
     ]
 }
 

@@ -34,7 +34,10 @@ async fn a_token_becomes_a_certificate_and_hello_tells_who_is_there() {
     assert_eq!(hello.fleet_hash, fleet_hash([("plan", Hash::of(PLAN))]).0);
     assert!(hello.have.is_empty(), "the fleet hash says as much until somebody asks");
     assert_eq!(hello.plan_schemas, [4, 3, 2]);
-    assert_eq!(hello.plan_sections, ["failsafe-exceptions/1", "sampling/1", "balancing/1", "patterns/1"]);
+    assert_eq!(
+        hello.plan_sections,
+        ["failsafe-exceptions/1", "sampling/1", "balancing/1", "patterns/1", "steering/1"]
+    );
     assert_eq!(hello.signer, Hash::of(b"a certificate").0);
     assert_eq!((hello.boot_id.as_str(), hello.cluster_id.as_str()), ("boot", "store"));
     conversation.next(heartbeat).await;

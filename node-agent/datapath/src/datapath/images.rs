@@ -13,6 +13,7 @@ use crate::balancer::{BalancerSlots, Image, KernelImage};
 use crate::counter_names::CounterNames;
 use crate::error::{Context, Result};
 use crate::probes::ProbeRegistry;
+use crate::redirect_maps::RedirectMaps;
 
 impl Datapath {
     /// Sets how this node reaches each backend. Backends that are not listed are unresolved. If another interface now leads to a
@@ -47,6 +48,11 @@ impl Datapath {
             .filter(|(_, link)| link.program_id().is_ok_and(|id| programs.contains(&id)))
             .map(|((ifindex, _), _)| *ifindex)
             .collect()
+    }
+
+    /// Fails on a kernel without AF_XDP.
+    pub fn redirect_maps(&mut self) -> Result<RedirectMaps> {
+        self.pinned.redirect_maps()
     }
 
     pub fn probes(&self) -> Result<ProbeRegistry> {

@@ -8,11 +8,13 @@ use std::path::Path;
 use aya::maps::{MapData, MapError};
 use aya_obj::{EbpfSectionKind, Object};
 use sluice_abi::{Config, LIMIT_BUCKETS, VERDICTS, features};
+use sluice_plan::Hook;
 
 use super::pins::COUNTERS;
 use super::tables::{SETS, Table};
-use super::{BALANCER_STATE, LoadError, SHARED, counters_pin};
+use super::{BALANCER_STATE, LoadError, REDIRECT_STATE, SHARED, counters_pin, redirects};
 use crate::balancer::{IMAGE, new_outer_map};
+use crate::object::CAPTURE_MAPS;
 use crate::{bpf, sets};
 
 /// Size of the private ring of a program without the flow sampler, which nothing reads.
@@ -20,14 +22,16 @@ const SMALLEST_RING: u32 = 4096;
 
 pub fn create(
     object: &Object,
+    hook: Hook,
     config: &Config,
     tables: &[Table],
     pins: Option<&Path>,
     btf: BorrowedFd<'_>,
 ) -> Result<BTreeMap<String, MapData>, LoadError> {
     let mut maps = BTreeMap::new();
-    for (name, definition) in &object.maps {
-        let mut definition = definition.clone();
+    for (name, definition) in object.maps.iter().filter(|(name, _)| !CAPTURE_MAPS.contains(&name.as_str())) {
+        let mut definition = redirects::definition(name, redirects::is_used(hook, config))
+            .unwrap_or_else(|| definition.clone());
         let table = tables.iter().find(|table| table.name == name);
         if let Some(table) = table {
             definition.set_max_entries(table.max_entries());
@@ -38,7 +42,7 @@ pub fn create(
         let map = if name == IMAGE {
             let map = new_outer_map(config).map_err(|error| failed(name, "create", error))?;
             MapData::from_fd(map).map_err(|error| failed(name, "create", error))?
-        } else if let Some(pin) = pins.and_then(|pins| Some(pins.join(pin_name(name, config)?))) {
+        } else if let Some(pin) = pins.and_then(|pins| Some(pins.join(pin_name(name, hook, config)?))) {
             if name == COUNTERS {
                 definition.set_max_entries(config.slots * VERDICTS);
             }
@@ -58,11 +62,12 @@ pub fn create(
 }
 
 /// Returns the name of the map's pin, if this program shares the map with others.
-fn pin_name(name: &str, config: &Config) -> Option<String> {
+fn pin_name(name: &str, hook: Hook, config: &Config) -> Option<String> {
     if name == COUNTERS {
         return Some(counters_pin(config.slots));
     }
     let state = BALANCER_STATE.iter().filter(|_| config.features & features::BALANCER != 0);
+    let state = state.chain(REDIRECT_STATE.iter().filter(|_| redirects::is_used(hook, config)));
     SHARED.iter().chain(state).find(|(shared, _)| *shared == name).map(|(_, pin)| (*pin).to_owned())
 }
 
@@ -108,7 +113,7 @@ pub fn array(name: &'static str, values: &[u8], value_size: usize) -> Result<Map
     Ok(map)
 }
 
-fn open_or_pin(
+pub fn open_or_pin(
     name: &str,
     definition: aya_obj::Map,
     pin: &Path,

@@ -7,8 +7,8 @@ use std::path::Path;
 use aya::maps::{MapInfo, MapType};
 use sluice_abi::{
     Bucket, ControlPeer, Counter, FAILSAFE_BUCKETS, FullAt, LIMIT_BUCKETS, LIMIT_REGIONS, MAX_CONNECTIONS,
-    MAX_FRAGMENTED, MAX_HANDSHAKES, MAX_NODE_SET, MAX_PROBES, MAX_SLOTS, NodeAddress, ProbeKey, SAMPLE_RING,
-    STATS, Sampling, TapState, VERDICTS,
+    MAX_FRAGMENTED, MAX_HANDSHAKES, MAX_NODE_SET, MAX_PROBES, MAX_SLOTS, MAX_SOCKETS, MAX_TARGETS,
+    NodeAddress, ProbeKey, SAMPLE_RING, STATS, Sampling, TapState, TargetKey, VERDICTS,
 };
 
 use super::LoadError;
@@ -44,12 +44,21 @@ pub const SHARED: [(&str, &str); 12] = [
 pub const BALANCER_STATE: [(&str, &str); 3] =
     [("CONNECTIONS", "connections"), ("HANDSHAKES", "handshakes"), ("FRAGMENTS", "fragments")];
 
+/// Shared maps that only programs with a Redirect rule need. A kernel without AF_XDP cannot create them.
+pub const REDIRECT_STATE: [(&str, &str); 2] =
+    [("TARGETS", "redirect_targets"), ("SOCKETS", "redirect_sockets")];
+
 /// Name of the pin of a shared map.
 pub fn pin_of(map: &str) -> &str {
-    SHARED.iter().chain(&BALANCER_STATE).find(|(name, _)| *name == map).map_or(map, |(_, pin)| pin)
+    SHARED
+        .iter()
+        .chain(&BALANCER_STATE)
+        .chain(&REDIRECT_STATE)
+        .find(|(name, _)| *name == map)
+        .map_or(map, |(_, pin)| pin)
 }
 
-const BPF_F_NO_PREALLOC: u32 = 1;
+pub const BPF_F_NO_PREALLOC: u32 = 1;
 
 struct Shape {
     kind: MapType,
@@ -82,14 +91,19 @@ fn shape(name: &str) -> Shape {
         "HANDSHAKES" => array(Array, size_of::<u64>(), MAX_HANDSHAKES),
         "FRAGMENTS" => array(Array, size_of::<u64>(), MAX_FRAGMENTED),
         "PROBES" => Shape { entries: MAX_PROBES, ..set(size_of::<ProbeKey>()) },
+        "TARGETS" => Shape { value: size_of::<u32>(), entries: MAX_TARGETS, ..set(size_of::<TargetKey>()) },
+        "SOCKETS" => array(MapType::XskMap, size_of::<u32>(), MAX_SOCKETS),
         "NODE_ADDRS" => set(size_of::<NodeAddress>()),
         _ => set(size_of::<ControlPeer>()),
     }
 }
 
 pub fn check(directory: &Path) -> Result<(), LoadError> {
-    let shared =
-        SHARED.into_iter().chain(BALANCER_STATE).map(|(name, pin)| (directory.join(pin), shape(name)));
+    let shared = SHARED
+        .into_iter()
+        .chain(BALANCER_STATE)
+        .chain(REDIRECT_STATE)
+        .map(|(name, pin)| (directory.join(pin), shape(name)));
     let counters = COUNTER_CAPACITIES.map(|capacity| {
         let shape = array(MapType::PerCpuArray, size_of::<Counter>(), capacity * VERDICTS);
         (directory.join(counters_pin(capacity)), shape)

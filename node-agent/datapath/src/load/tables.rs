@@ -4,11 +4,11 @@ use std::mem::offset_of;
 use std::os::fd::BorrowedFd;
 
 use bytemuck::Pod;
-use sluice_abi::{Entry, Limit, MAX_ENTRIES, Mark, Pattern, Record, RecordV4, RecordV6};
+use sluice_abi::{Entry, Limit, MAX_ENTRIES, Mark, Pattern, Record, RecordV4, RecordV6, Redirect};
 use sluice_plan::NodePlan;
 
 use super::direct_tables::DirectTable;
-use super::{LoadError, LoadSpec};
+use super::{LoadError, LoadSpec, redirects};
 use crate::bpf;
 
 pub const ENTRY: &str = "ENTRIES";
@@ -62,6 +62,7 @@ pub fn tables(
     let mut tables = vec![
         Table::array(LIMITS, &filters.limits, size_of::<Limit>())?,
         Table::array("MARKS", &filters.marks, size_of::<Mark>())?,
+        Table::array("REDIRECTS", &redirects::table(&filters.steering), size_of::<Redirect>())?,
         Table::array("PATTERNS", &filters.patterns, size_of::<Pattern>())?,
         Table::array("REGIONS", bytemuck::cast_slice(&spec.limit_regions), size_of::<u32>())?,
     ];

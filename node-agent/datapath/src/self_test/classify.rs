@@ -221,7 +221,7 @@ impl Tables {
 
 /// Test runs without a time are within every rate.
 fn goes_on(entry: &Entry) -> bool {
-    let actions = [EntryAction::Count, EntryAction::RateLimit, EntryAction::Mark];
+    let actions = [EntryAction::Count, EntryAction::RateLimit, EntryAction::Mark, EntryAction::Shape];
     actions.iter().any(|action| entry.action == *action as u8)
 }
 

@@ -27,7 +27,11 @@ pub fn checks_hold(programs: &MatchPrograms, entry: usize, packet: &Packet) -> b
         let frame = packet.frame();
         let layers =
             Layers { network: ETHERNET, transport: ETHERNET + packet.network_header(), end: frame.len() };
-        programs.programs[usize::from(check.program)].code.run(&frame, layers) & check.bits == check.bits
+        let program = &programs.programs[usize::from(check.program)];
+        // Test runs arrive on queue 0.
+        let layers =
+            if program.kind == sluice_plan::ProgramKind::Queues { Layers::default() } else { layers };
+        program.code.run(&frame, layers) & check.bits == check.bits
     })
 }
 

@@ -52,6 +52,7 @@ pub fn filter(name: &str, interfaces: &[&str], rules: Vec<Rule>) -> Filter {
         allow_established: false,
         expires: None,
         rollout: None,
+        steering: Vec::new(),
         rules,
     }
 }

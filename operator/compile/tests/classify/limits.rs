@@ -210,7 +210,7 @@ fn the_filter_that_exceeds_a_pattern_limit_is_named() {
     let distinct = |number| vec![format!("{number}.example")];
     let costly = |_| (0..1_000).map(|number| format!("a?c{number}.example")).collect();
     for (over, expected) in [
-        (with_names("over", 1, 128, &same), "129 rules with dns, p0f or pcap, and the limit is 128"),
+        (with_names("over", 1, 128, &same), "129 rules with dns, p0f, pcap or queues, and the limit is 128"),
         (with_names("over", 1, 64, &distinct), "65 distinct dns matches, and the limit is 64"),
         (with_names("over", 1, 1, &costly), "pattern instructions, and the limit is 32000"),
     ] {

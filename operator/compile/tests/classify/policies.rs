@@ -257,6 +257,7 @@ pub fn empty(name: &str) -> Filter {
         allow_established: false,
         expires: None,
         rollout: None,
+        steering: Vec::new(),
         rules: Vec::new(),
     }
 }

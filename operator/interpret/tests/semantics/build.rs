@@ -113,6 +113,7 @@ pub fn filter(name: &str, rules: Vec<Rule>) -> Filter {
         allow_established: false,
         expires: None,
         rollout: None,
+        steering: Vec::new(),
         rules,
     }
 }

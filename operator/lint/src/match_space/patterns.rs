@@ -1,4 +1,4 @@
-//! Models the `dns`, `p0f` and `pcap` fields.
+//! Models the `dns`, `p0f`, `pcap` and `queues` fields.
 //!
 //! Each name pattern, signature and expression becomes an arbitrary number. One rule therefore covers another only if it lists
 //! everything that the other lists. Different numbers can still stand for the same packet.
@@ -18,9 +18,10 @@ const UNREADABLE: u128 = u128::MAX - 1;
 const LAST_READABLE: u128 = UNREADABLE - 1;
 
 pub fn narrow(product: &mut Product, patterns: &Patterns, case: Case) {
-    let Patterns { dns, p0f, pcap } = patterns;
-    if let Some(pcap) = pcap {
-        product.narrow(field::PCAP, &Ranges::numbers([token(&pcap.expression)]));
+    let Patterns { dns, p0f, pcap, queues } = patterns;
+    if pcap.is_some() || !queues.is_empty() {
+        let expression = pcap.as_ref().map(|pcap| &pcap.expression);
+        product.narrow(field::PCAP, &Ranges::numbers([token(&(expression, queues))]));
     }
     if let Some(dns) = dns {
         product.narrow(field::PROTOCOL, &Ranges::numbers([UDP]));

@@ -9,7 +9,7 @@ use sluice_abi::dimension::{self as d, payload_group};
 use sluice_abi::{
     ABSENT, Bound32, Bound128, Config, Entry, PATTERNS_OF_GROUP, Pattern, WORDS, features, ip_options, kind,
 };
-use sluice_plan::FilterTables;
+use sluice_plan::{FilterTables, ProgramKind};
 
 use super::from_inline::set_test;
 use super::rule::{Action, Field, NETWORK, Rule, Shape, Test};
@@ -87,6 +87,7 @@ impl Reader<'_> {
         let programs = &self.tables.programs;
         for &check in programs.checks_of(self.entry) {
             let program = programs.programs.get(usize::from(check.program));
+            let program = program.filter(|program| program.kind != ProgramKind::Queues);
             self.add(program.map(|program| Test::Program { check, is_layer4: program.kind.is_layer4() }));
         }
         Some(())

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use sluice_abi::{kind, packet_field as field};
-use sluice_plan::{Check, EntryChecks, Hook, MatchPrograms};
+use sluice_plan::{Check, EntryChecks, Hook, MatchPrograms, ProgramKind};
 
 use super::translate::data_offset;
 use crate::load::assembler::Operand::{Constant, Register};
@@ -13,6 +13,8 @@ use crate::load::instruction::op;
 const CONTEXT: u8 = 6;
 const PACKET: u8 = 7;
 const ENTRY: u8 = 3;
+/// The offset of `rx_queue_index` in `struct xdp_md`.
+const RX_QUEUE: i16 = 16;
 
 /// The two translations of a program.
 #[derive(Clone, Copy)]
@@ -58,18 +60,20 @@ impl Dispatcher<'_> {
     }
 
     fn check(&self, code: &mut Assembler, check: Check, fail: Label) {
-        let (skip, is_layer4) =
-            (code.label(), self.programs.programs[usize::from(check.program)].kind.is_layer4());
+        let program = self.programs.programs[usize::from(check.program)].kind;
+        let (skip, is_layer4) = (code.label(), program.is_layer4());
         if is_layer4 {
             code.load(4, 1, PACKET, field::FRAGMENT as i16);
             code.jump_if(Condition(1, AtLeast, Constant(kind::LATER)), skip);
         }
         let cache = is_layer4.then_some((PACKET, field::UNMATCHED as i16));
-        test_result(code, check.bits, cache, fail, |code| self.call(code, self.functions[&check.program]));
+        test_result(code, check.bits, cache, fail, |code| {
+            self.call(code, program, self.functions[&check.program])
+        });
         code.bind(skip);
     }
 
-    fn call(&self, code: &mut Assembler, functions: Functions) {
+    fn call(&self, code: &mut Assembler, program: ProgramKind, functions: Functions) {
         let (is_split, done) = (code.label(), code.label());
         code.load(4, 1, CONTEXT, data_offset(self.hook));
         code.load(4, 0, CONTEXT, data_offset(self.hook) + 4);
@@ -77,6 +81,9 @@ impl Dispatcher<'_> {
         code.compute(op::MOV, 1, Register(CONTEXT));
         for (register, input) in (2..).zip([field::NETWORK, field::TRANSPORT, field::END, field::LENGTH]) {
             code.load(4, register, PACKET, input as i16);
+        }
+        if program == ProgramKind::Queues {
+            code.load(4, 2, CONTEXT, RX_QUEUE);
         }
         code.jump_if(Condition(0, Below, Register(5)), is_split);
         code.call(functions.direct);

@@ -1,0 +1,184 @@
+//! Programs the offloaded filters into each NIC that they select, behind the failsafe's filters.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::time::{Duration, Instant};
+
+use sluice_datapath::{LocalInterface, reason};
+use sluice_plan::flower::FlowerFilter;
+use sluice_tc::{Placement, Tc};
+
+use super::findings::Findings;
+use super::node::Node;
+
+/// An attempt can drop packets for a moment before the driver refuses it, so refused rules are retried rarely.
+const RETRY: Duration = Duration::from_secs(60);
+
+/// The drop rules of each filter, by its UID.
+type Drops = BTreeMap<String, Vec<FlowerFilter>>;
+
+/// The interfaces that may have Sluice's flower filters.
+pub struct Offloads(BTreeMap<u32, Nic>);
+
+#[derive(Default)]
+struct Nic {
+    accepted: Drops,
+    refused: BTreeMap<String, Refusal>,
+}
+
+struct Refusal {
+    rules: Vec<FlowerFilter>,
+    at: Instant,
+    message: String,
+}
+
+impl Offloads {
+    pub fn new(owned: &BTreeSet<u32>) -> Offloads {
+        Offloads(owned.iter().map(|index| (*index, Nic::default())).collect())
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub async fn sync(&mut self, tc: &Tc, node: &Node<'_>, findings: &mut Findings) {
+        let mut before = std::mem::take(&mut self.0);
+        for interface in node.interfaces {
+            let own = node.on(interface, &node.steering().offloads);
+            let Some(mut nic) =
+                before.remove(&interface.ifindex).or_else(|| (!own.is_empty()).then(Nic::default))
+            else {
+                continue;
+            };
+            let uid = |filter: u16| &node.filter(filter).policy.uid;
+            let wanted: Drops =
+                own.iter().map(|(filter, rules)| (uid(*filter).clone(), rules.clone())).collect();
+            let set = |drops: Drops| async move {
+                let result =
+                    tc.set_flower(interface.ifindex, &with_failsafe(node, &drops), Placement::Hardware).await;
+                result.map_err(|error| error.to_string())
+            };
+            let failure = nic.reconcile(&wanted, Instant::now(), set).await.err();
+            for (filter, _) in &own {
+                findings.offload(node.filter(*filter), &interface.name);
+                let refusal = nic.refused.get(uid(*filter)).map(|refusal| &refusal.message);
+                if let Some(message) = refusal.or(failure.as_ref()) {
+                    findings.reject(node.filter(*filter), &interface.name, reason::OFFLOAD_REFUSED, message);
+                }
+            }
+            if let Some(error) = failure.as_ref().filter(|_| own.is_empty()) {
+                tracing::warn!(interface = interface.name, error, "cannot remove the flower filters");
+            }
+            count(tc, node, interface, &nic.accepted, findings).await;
+            if !own.is_empty() || failure.is_some() {
+                self.0.insert(interface.ifindex, nic);
+            }
+        }
+    }
+}
+
+impl Nic {
+    /// A filter that the driver refuses keeps its previous rules, and delays neither the other filters nor the failsafe.
+    async fn reconcile<F: Future<Output = Result<(), String>>>(
+        &mut self,
+        wanted: &Drops,
+        now: Instant,
+        set: impl Fn(Drops) -> F,
+    ) -> Result<(), String> {
+        self.accepted.retain(|uid, _| wanted.contains_key(uid));
+        self.refused
+            .retain(|uid, refusal| wanted.get(uid) == Some(&refusal.rules) && now < refusal.at + RETRY);
+        let is_due = |(uid, rules): &(&String, &Vec<FlowerFilter>)| {
+            self.accepted.get(*uid) != Some(rules) && !self.refused.contains_key(*uid)
+        };
+        let due: Drops =
+            wanted.iter().filter(is_due).map(|(uid, rules)| (uid.clone(), rules.clone())).collect();
+        // After a restart every filter is due. One attempt for all of them leaves the installed rules in place.
+        let all: Drops = self.accepted.clone().into_iter().chain(due.clone()).collect();
+        if due.len() > 1 && set(all.clone()).await.is_ok() {
+            self.accepted = all;
+            return Ok(());
+        }
+        for (uid, rules) in due {
+            let mut attempt = self.accepted.clone();
+            attempt.insert(uid.clone(), rules.clone());
+            match set(attempt.clone()).await {
+                Ok(()) => self.accepted = attempt,
+                Err(message) => _ = self.refused.insert(uid, Refusal { rules, at: now, message }),
+            }
+        }
+        set(self.accepted.clone()).await
+    }
+}
+
+/// Returns the pass filters that the drop rules need, and then the drop rules.
+fn with_failsafe(node: &Node<'_>, drops: &Drops) -> Vec<FlowerFilter> {
+    let drops: Vec<FlowerFilter> = drops.values().flatten().cloned().collect();
+    let addresses: Vec<IpAddr> = node.addresses.iter().copied().collect();
+    let passes = sluice_offload::failsafe(&node.plan.failsafe, &addresses, node.operators);
+    [sluice_offload::needed(passes, &drops), drops].concat()
+}
+
+async fn count(
+    tc: &Tc,
+    node: &Node<'_>,
+    interface: &LocalInterface,
+    accepted: &Drops,
+    findings: &mut Findings,
+) {
+    let drops: Vec<FlowerFilter> = accepted.values().flatten().cloned().collect();
+    let counters = tc.flower_counters(interface.ifindex, &drops).await.unwrap_or_default();
+    let owners = accepted.iter().flat_map(|(uid, rules)| rules.iter().map(move |rule| (uid, rule.rule)));
+    for ((uid, rule), counter) in owners.zip(counters) {
+        let part = node.plan.filters.parts.iter().find(|part| part.policy.uid == *uid);
+        if let Some((part, name)) = part.and_then(|part| Some((part, part.rules.get(usize::from(rule))?))) {
+            findings.count_drops(part, name, counter.packets, counter.bytes);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::RefCell;
+
+    use super::*;
+
+    const REFUSED: u16 = 99;
+
+    fn drops(filters: &[(&str, u16)]) -> Drops {
+        let rules = |rule| vec![FlowerFilter { rule, ..FlowerFilter::default() }];
+        filters.iter().map(|(uid, rule)| ((*uid).to_owned(), rules(*rule))).collect()
+    }
+
+    #[tokio::test]
+    async fn a_refused_filter_keeps_its_rules_and_delays_no_other() {
+        let (installed, refusals) = (RefCell::new(Drops::new()), RefCell::new(0));
+        let driver = |drops: Drops| {
+            let refuses = drops.values().flatten().any(|filter| filter.rule == REFUSED);
+            if refuses {
+                *refusals.borrow_mut() += 1;
+            } else {
+                installed.replace(drops);
+            }
+            std::future::ready(if refuses { Err("the table is full".to_owned()) } else { Ok(()) })
+        };
+        let (mut nic, start) = (Nic::default(), Instant::now());
+        for (seconds, wanted, expected, attempts) in [
+            (0, &[("a", 1), ("b", 1)][..], &[("a", 1), ("b", 1)][..], 0),
+            (5, &[("a", 1), ("b", REFUSED)], &[("a", 1), ("b", 1)], 1),
+            (10, &[("a", 2), ("b", REFUSED)], &[("a", 2), ("b", 1)], 1),
+            (15, &[("b", REFUSED)], &[("b", 1)], 1),
+            (70, &[("b", REFUSED)], &[("b", 1)], 2),
+            (75, &[], &[], 2),
+        ] {
+            let now = start + Duration::from_secs(seconds);
+            assert_eq!(nic.reconcile(&drops(wanted), now, driver).await, Ok(()));
+            assert_eq!(
+                (&*installed.borrow(), *refusals.borrow()),
+                (&drops(expected), attempts),
+                "at {seconds} s"
+            );
+            assert_eq!(nic.refused.contains_key("b"), wanted.contains(&("b", REFUSED)));
+        }
+    }
+}

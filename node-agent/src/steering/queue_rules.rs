@@ -1,0 +1,114 @@
+//! Programs steering rules as ntuple filters, and records which of a NIC's filters are Sluice's.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use serde::{Deserialize, Serialize};
+use sluice_datapath::{ntuple, reason};
+use sluice_netdev::Facts;
+use sluice_plan::QueueRule;
+use sluice_store::{Key, Store};
+
+use super::findings::Findings;
+use super::node::Node;
+use crate::host::capabilities::boot_id;
+
+const KEY: Key<InstalledRules> = Key::new("ntuple");
+/// Each attempt at a refused edit removes and restores the previous filters, so attempts are rarer than syncs.
+const RETRY_INTERVAL: Duration = Duration::from_secs(60);
+
+/// An ntuple filter carries no mark of its owner, so the agent stores the locations.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct InstalledRules {
+    /// A reboot clears the NICs, and others may then take the locations.
+    boot_id: String,
+    /// By interface index.
+    locations: BTreeMap<u32, Vec<u32>>,
+    /// By interface index, for interfaces that still have their previous filters.
+    #[serde(skip)]
+    refusals: BTreeMap<u32, Refusal>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct Refusal {
+    rules: Vec<QueueRule>,
+    message: String,
+    time: Instant,
+}
+
+impl InstalledRules {
+    pub(super) fn load(store: &Store) -> InstalledRules {
+        let (stored, boot_id) = (store.get(KEY).ok().flatten(), boot_id());
+        stored.filter(|stored| stored.boot_id == boot_id).unwrap_or(InstalledRules {
+            boot_id,
+            locations: BTreeMap::new(),
+            refusals: BTreeMap::new(),
+        })
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.locations.is_empty()
+    }
+
+    pub(super) fn sync(&mut self, store: &Store, node: &Node<'_>, findings: &mut Findings) {
+        let before = std::mem::take(&mut self.locations);
+        let mut refusals = std::mem::take(&mut self.refusals);
+        for interface in node.interfaces {
+            let own = node.on(interface, &node.steering().queue_rules);
+            let installed = before.get(&interface.ifindex).cloned().unwrap_or_default();
+            if own.is_empty() && installed.is_empty() {
+                continue;
+            }
+            let rules: Vec<QueueRule> = own.iter().flat_map(|(_, rules)| rules).cloned().collect();
+            let recent = refusals.remove(&interface.ifindex);
+            let recent =
+                recent.filter(|refusal| refusal.rules == rules && refusal.time.elapsed() < RETRY_INTERVAL);
+            let (locations, refusal) = match recent {
+                Some(refusal) => (installed, Some(refusal)),
+                None => program(&interface.name, rules, &installed),
+            };
+            if let Some(refusal) = refusal {
+                for (filter, _) in &own {
+                    findings.reject(
+                        node.filter(*filter),
+                        &interface.name,
+                        reason::STEERING_REFUSED,
+                        &refusal.message,
+                    );
+                }
+                self.refusals.extend((!locations.is_empty()).then_some((interface.ifindex, refusal)));
+            }
+            self.locations.extend((!locations.is_empty()).then_some((interface.ifindex, locations)));
+        }
+        if self.locations != before
+            && let Err(error) = store.put(KEY, self)
+        {
+            tracing::warn!(%error, "cannot store the locations of the ntuple filters");
+        }
+    }
+
+    pub(super) fn remove_all(self, store: &Store, facts: &Facts) -> anyhow::Result<()> {
+        for (index, locations) in &self.locations {
+            if let Some(nic) = facts.nic(*index) {
+                ntuple::set(&nic.name, &[], locations)?;
+            }
+        }
+        Ok(store.remove(KEY)?)
+    }
+}
+
+/// Returns the locations that Sluice owns afterwards. They can change even if the driver refuses.
+fn program(interface: &str, rules: Vec<QueueRule>, installed: &[u32]) -> (Vec<u32>, Option<Refusal>) {
+    match ntuple::set(interface, &rules, installed) {
+        Ok(locations) => (locations, None),
+        Err(error) => {
+            if rules.is_empty() {
+                tracing::warn!(interface, %error, "cannot remove the ntuple filters");
+            }
+            (
+                error.installed().to_vec(),
+                Some(Refusal { rules, message: error.to_string(), time: Instant::now() }),
+            )
+        }
+    }
+}

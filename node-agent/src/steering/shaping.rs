@@ -1,0 +1,39 @@
+//! Gives each interface the HTB classes of the Shape rules that select it.
+
+use std::collections::BTreeSet;
+
+use sluice_datapath::reason;
+use sluice_tc::{ShapeClass, Tc};
+
+use super::findings::Findings;
+use super::node::Node;
+
+const _: () = assert!(sluice_tc::HANDLE as u32 == sluice_abi::SHAPER_HANDLE as u32);
+
+/// `shaped` holds the interfaces that may have Sluice's qdisc.
+pub async fn sync(tc: &Tc, node: &Node<'_>, shaped: &mut BTreeSet<u32>, findings: &mut Findings) {
+    let before = std::mem::take(shaped);
+    for interface in node.interfaces {
+        let numbered = (1u16..).zip(&node.steering().shapes);
+        let own: Vec<_> = numbered.filter(|(_, shape)| node.selects(shape.filter, interface)).collect();
+        if own.is_empty() && !before.contains(&interface.ifindex) {
+            continue;
+        }
+        let classes = own.iter().map(|(minor, shape)| ShapeClass {
+            minor: *minor,
+            bytes_per_second: shape.bytes_per_second,
+            queue_bytes: shape.queue_bytes,
+        });
+        let result = tc.set_shaping(interface.ifindex, &classes.collect::<Vec<_>>()).await;
+        if !own.is_empty() || result.is_err() {
+            shaped.insert(interface.ifindex);
+        }
+        let Err(error) = result else { continue };
+        if own.is_empty() {
+            tracing::warn!(interface = interface.name, %error, "cannot remove the qdisc");
+        }
+        for (_, shape) in own {
+            findings.reject(node.filter(shape.filter), &interface.name, reason::SHAPING_REFUSED, &error);
+        }
+    }
+}

@@ -1,0 +1,103 @@
+//! Resolves the targets of Redirect rules, and reports those that are missing.
+
+use std::collections::BTreeMap;
+
+use sluice_abi::{ANY_QUEUE, TargetKey};
+use sluice_datapath::{LinkMode, LocalInterface, Problem, RedirectMaps, reason};
+use sluice_netdev::Nic;
+use sluice_plan::steering::RedirectTarget;
+
+use super::findings::Findings;
+use super::node::Node;
+
+/// The plan has not been validated yet. A failure here is repeated, and reported, by [`sync`].
+pub fn prepare(maps: &RedirectMaps, node: &Node<'_>) {
+    let redirects = node.steering().redirects.iter();
+    for redirect in redirects.filter(|redirect| usize::from(redirect.filter) < node.plan.filters.parts.len())
+    {
+        let RedirectTarget::Interface(name) = &redirect.target else { continue };
+        for from in node.interfaces.iter().filter(|from| node.selects(redirect.filter, from)) {
+            if let Ok(to) = resolve(node, from, name) {
+                let key = TargetKey { target: redirect.target.id(), ingress: from.ifindex, queue: ANY_QUEUE };
+                _ = maps.insert(&key, to.index);
+            }
+        }
+    }
+}
+
+pub fn sync(maps: &RedirectMaps, node: &Node<'_>, findings: &mut Findings) {
+    let redirects = &node.steering().redirects;
+    // The facts can be older than a registration, so the kernel has the last word on whether an interface is gone.
+    let exists = |index| node.facts.nic(index).is_some() || nix::net::if_::if_indextoname(index).is_ok();
+    let sockets = maps.sockets(exists).unwrap_or_default();
+    let mut interfaces = BTreeMap::new();
+    for redirect in redirects {
+        let (part, target) = (node.filter(redirect.filter), redirect.target.id());
+        let effect = if redirect.fallback_drops { "its packets are dropped" } else { "its packets pass" };
+        for from in node.interfaces.iter().filter(|from| node.selects(redirect.filter, from)) {
+            match &redirect.target {
+                RedirectTarget::Interface(name) => match resolve(node, from, name) {
+                    Ok(to) => {
+                        interfaces
+                            .insert(TargetKey { target, ingress: from.ifindex, queue: ANY_QUEUE }, to.index);
+                        if to.mtu < from.mtu {
+                            let detail = format!(
+                                "the redirect target {name} has MTU {}, so longer packets from {} are lost: raise it to {}",
+                                to.mtu, from.name, from.mtu
+                            );
+                            findings.warn(part, Problem::new(reason::REDIRECT_MTU, detail));
+                        }
+                    }
+                    Err((reason, problem, fix)) => {
+                        let detail = format!("the redirect target {name} {problem}, so {effect}: {fix}");
+                        findings.reject(part, &from.name, reason, detail);
+                    }
+                },
+                RedirectTarget::Socket(_)
+                    if sockets.iter().any(|key| (key.target, key.ingress) == (target, from.ifindex)) => {}
+                RedirectTarget::Socket(name) => {
+                    let detail = format!(
+                        "no application has registered the socket {name} on {}, so {effect}: start the application",
+                        from.name
+                    );
+                    findings.warn(part, Problem::new(reason::SOCKET_MISSING, detail));
+                }
+            }
+        }
+    }
+    if let Err(error) = maps.set_interfaces(&interfaces) {
+        for redirect in redirects {
+            for from in node.interfaces.iter().filter(|from| node.selects(redirect.filter, from)) {
+                let detail = format!("cannot write the redirect targets: {error}");
+                findings.reject(node.filter(redirect.filter), &from.name, reason::KERNEL_ERROR, detail);
+            }
+        }
+    }
+}
+
+/// A reason, the problem and the fix.
+type Obstacle = (&'static str, &'static str, &'static str);
+
+fn resolve<'a>(node: &Node<'a>, from: &LocalInterface, name: &str) -> Result<&'a Nic, Obstacle> {
+    let named =
+        node.facts.nics.iter().find(|nic| nic.name == name || nic.alt_names.iter().any(|alt| alt == name));
+    let missing = |problem, fix| (reason::REDIRECT_TARGET_MISSING, problem, fix);
+    let nic = named.ok_or(missing("does not exist", "create it, or correct redirect.interface"))?;
+    if !nic.up {
+        return Err(missing("is down", "bring it up"));
+    }
+    if nic.without_ethernet {
+        return Err((reason::NO_ETHERNET, "does not carry Ethernet frames", "name an Ethernet interface"));
+    }
+    let own = node.attached.iter().filter(|outcome| outcome.ifindex == from.ifindex);
+    let is_native =
+        own.filter_map(|outcome| outcome.attachment.as_ref()).any(|own| own.mode == LinkMode::Native);
+    if is_native && nic.forwards() == Some(false) {
+        let fix = match nic.driver.as_deref() {
+            Some("veth") => "run `ethtool -K PEER gro on` on its peer, or write attach.mode: Generic",
+            _ => "select it in an XdpFilter, which most drivers need, or write attach.mode: Generic",
+        };
+        return Err((reason::EGRESS_CLOSED, "does not accept frames from native XDP", fix));
+    }
+    Ok(nic)
+}

@@ -1,0 +1,93 @@
+//! Compiles redirects, shapes, queue rules and offloaded filters into the plan's steering section.
+
+use sluice_abi::MAX_REDIRECTS;
+use sluice_plan::QueueRule;
+use sluice_plan::steering::{Redirect, RedirectTarget, Shape, Steering};
+use sluice_policy::{self as policy, Action, AttachMode, Filter, Mode, SteeringRule};
+
+use crate::error::CompileError;
+use crate::flatten::{Flat, Matcher};
+
+/// `filters` are in the order of the plan. Sets `Entry::setting` of the entries that redirect or shape.
+pub fn steering(flat: &mut Flat, filters: &[&Filter]) -> Result<Steering, CompileError> {
+    let mut steering = actions(flat, filters);
+    if let Some(over) = steering.redirects.get(MAX_REDIRECTS) {
+        return Err(CompileError::TooManyPrograms {
+            object: Box::new(filters[usize::from(over.filter)].object.clone()),
+            what: "Redirect rules",
+            total: steering.redirects.len(),
+            limit: MAX_REDIRECTS,
+            fix: "merge rules that have the same target",
+        });
+    }
+    for (position, filter) in (0u16..).zip(filters) {
+        if filter.mode == Mode::Enforce && !filter.steering.is_empty() {
+            steering.queue_rules.push((position, filter.steering.iter().flat_map(queue_rules).collect()));
+        }
+        if filter.attach == AttachMode::Offload {
+            let flower =
+                sluice_offload::compile(filter).map_err(|unsupported| CompileError::NotOffloadable {
+                    object: Box::new(filter.object.clone()),
+                    problem: unsupported
+                        .iter()
+                        .map(|one| format!("{}: {}", one.path, one.message))
+                        .take(1)
+                        .collect(),
+                })?;
+            steering.offloads.push((position, flower));
+        }
+    }
+    Ok(steering)
+}
+
+fn actions(flat: &mut Flat, filters: &[&Filter]) -> Steering {
+    let (mut steering, mut previous) = (Steering::default(), None);
+    for (entry, matcher) in flat.entries.iter_mut().zip(&flat.matchers) {
+        let Matcher::Rule(rule) = matcher else { continue };
+        let filter = entry.filter;
+        if rule.mode == Mode::Audit || filters[usize::from(filter)].mode == Mode::Audit {
+            continue;
+        }
+        // The entries of one rule share its settings.
+        let is_new = previous.replace((filter, entry.rule)) != Some((filter, entry.rule));
+        match rule.action {
+            Action::Redirect(policy::Redirect { target, fallback_drops }) => {
+                steering.redirects.extend(is_new.then(|| Redirect {
+                    filter,
+                    target: owned(target),
+                    fallback_drops,
+                }));
+                entry.setting = steering.redirects.len() as u16 - 1;
+            }
+            Action::Shape(policy::Shape { bytes_per_second, queue_bytes }) => {
+                steering.shapes.extend(is_new.then_some(Shape { filter, bytes_per_second, queue_bytes }));
+                entry.setting = steering.shapes.len() as u16 - 1;
+            }
+            _ => {}
+        }
+    }
+    steering
+}
+
+fn owned(target: policy::RedirectTarget) -> RedirectTarget {
+    match target {
+        policy::RedirectTarget::Interface(name) => RedirectTarget::Interface(name.to_string()),
+        policy::RedirectTarget::Socket(name) => RedirectTarget::Socket(name.to_string()),
+    }
+}
+
+/// An ntuple filter has one IP family, so a rule without addresses needs two.
+fn queue_rules(rule: &SteeringRule) -> impl Iterator<Item = QueueRule> {
+    let family = rule.source.or(rule.destination).map(|net| net.addr().is_ipv6());
+    let families = [false, true].into_iter().filter(move |is_ipv6| family.is_none_or(|own| own == *is_ipv6));
+    families.map(|is_ipv6| QueueRule {
+        name: rule.name.clone(),
+        queue: rule.queue.into(),
+        is_ipv6,
+        protocol: rule.protocol,
+        source: rule.source.map(|net| (net.addr(), net.prefix_len())),
+        destination: rule.destination.map(|net| (net.addr(), net.prefix_len())),
+        source_port: rule.source_port,
+        destination_port: rule.destination_port,
+    })
+}
