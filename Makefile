@@ -1,7 +1,7 @@
 # Thin names for commands that can be run by hand just as well.
 # CARGO_TARGET_DIR, SLUICE_CACHE (see setup.sh) and the usual cargo variables are respected.
 .DEFAULT_GOAL := help
-.PHONY: help setup build demo demo-up demo-down build-tests test test-full test-dist test-kernels test-upgrade verify fix generate fuzz fuzz-decoders soak bench bench-protection bench-scale static image dist clean
+.PHONY: help setup build demo demo-up demo-down build-tests test test-full test-dist test-kernels test-upgrade verify fix generate fuzz fuzz-decoders soak bench bench-latency bench-protection bench-scale static image dist clean
 
 TARGET_DIR := $(or $(CARGO_TARGET_DIR),target)
 ARCH := $(shell uname -m)-unknown-linux-gnu
@@ -44,7 +44,7 @@ test: build-tests ## unit, property and differential tests, the real kernel, an 
 	cargo nextest run --workspace $(TESTS)
 
 test-full: build-tests ## also the long fault, upgrade and simulation suites, and a build of the Dockerfile
-	./setup.sh images
+	./setup.sh images browser
 	cargo nextest run --workspace --profile full $(TESTS)
 	cargo test --workspace --doc
 	packaging/tests/dockerfile.sh $(TARGET_DIR)/debug
@@ -110,6 +110,10 @@ bench: $(if $(BENCH),,bench-protection) ## also measure per-packet cost and upda
 	cargo build --release
 	e2e/scripts/former.sh $(FORMER) $(TARGET_DIR)/former
 	$(WITH_FORMER) cargo run -q --release --bin bench -- $(or $(BENCH),--write docs/performance)
+
+bench-latency: build ## draw latency against offered load under a flood, and update the docs (LATENCY='--policy FILE' writes latency.svg instead)
+	./setup.sh bench
+	cargo run -q --bin bench-latency -- $(or $(LATENCY),--write docs/performance)
 
 bench-scale: ## measure the operator with 5,000 agents, and update the docs (SCALE='--agents 500 --json' for a smaller run)
 	./setup.sh build

@@ -2,6 +2,7 @@
 
 pub mod bench;
 pub mod harness;
+pub mod latency;
 pub mod oracle;
 pub mod packets;
 pub mod protection;

@@ -1,5 +1,7 @@
 //! Generates live frames on an interface, as fast as the kernel can on one CPU.
 
+mod queue;
+
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 
 use aya::maps::MapData;
