@@ -47,7 +47,7 @@ pub fn random_node(rng: &mut impl Rng) -> anyhow::Result<Node> {
         // would be another.
         for (index, rule) in filter.rules.iter_mut().enumerate().filter(|(index, _)| index % 5 == 2) {
             rule.action = match (hook, rule.action) {
-                (Hook::Xdp, Action::Pass) if index < 20 => Action::Redirect(Redirect {
+                (Hook::Xdp, Action::Drop) if index < 20 => Action::Redirect(Redirect {
                     target: RedirectTarget::Socket(Default::default()),
                     fallback_drops: true,
                 }),

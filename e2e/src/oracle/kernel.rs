@@ -33,6 +33,8 @@ struct Live {
     ingress: u32,
     /// Staged packets that failsafe would have passed within its rate, which live ones are counted against apart.
     limited: u64,
+    /// A rule has redirected a staged packet. The test has no targets, so a live one would get the fallback.
+    has_redirected: bool,
 }
 
 /// What the kernel did with one packet.
@@ -57,8 +59,9 @@ impl Kernel {
         loaded.put_sets(plan, &node.world.sets)?;
         let parts = plan.balancers.parts.iter();
         let backends = parts.flat_map(|part| part.targets.iter().map(|target| target.backend)).collect();
-        let live =
-            is_stateless(&loaded).then(|| Ok::<_, anyhow::Error>(Live { ingress: interface()?, limited: 0 }));
+        let live = is_stateless(&loaded).then(|| {
+            Ok::<_, anyhow::Error>(Live { ingress: interface()?, limited: 0, has_redirected: false })
+        });
         Ok(Kernel { loaded, names: CounterNames::of(plan)?, backends, live: live.transpose()? })
     }
 
@@ -79,15 +82,22 @@ impl Kernel {
             malformed: trace.malformed != 0,
             mark: (trace.mark.value, trace.mark.mask),
         };
-        let live = self.run_live(frame, stage)?;
+        let live = self.run_live(frame, stage, outcome.verdict)?;
         Ok(Observation { seen, target, live })
     }
 
-    fn run_live(&mut self, frame: &[u8], stage: Stage) -> anyhow::Result<Option<XdpAction>> {
+    fn run_live(
+        &mut self,
+        frame: &[u8],
+        stage: Stage,
+        staged: XdpAction,
+    ) -> anyhow::Result<Option<XdpAction>> {
         let Some(live) = &mut self.live else { return Ok(None) };
         let limited = self.loaded.staged_stat(Stat::FailsafeLimited)?;
         let is_limited = std::mem::replace(&mut live.limited, limited) != limited;
-        if is_limited || stage == Stage::Failsafe {
+        let is_redirected = (stage, staged) == (Stage::Filter, XdpAction::Redirect);
+        live.has_redirected |= is_redirected;
+        if is_limited || is_redirected || stage == Stage::Failsafe {
             return Ok(None);
         }
         // The next hops of a test lead to no interface, which only a staged run takes for its own.
@@ -103,7 +113,7 @@ impl Kernel {
     /// What live runs counted, where that is the same.
     pub fn live_counts(&self) -> anyhow::Result<Option<Counts>> {
         match &self.live {
-            Some(Live { limited: 0, .. }) => {
+            Some(Live { limited: 0, has_redirected: false, .. }) => {
                 self.counts_of(|slot, kind| self.loaded.live_counter(slot, kind)).map(Some)
             }
             _ => Ok(None),
@@ -137,9 +147,12 @@ impl Kernel {
                     count.bytes += counter.bytes;
                 }
             }
-            // What no interpreter foretells: how much a next hop takes. Those of the test take every frame.
+            // The test's next hops take every frame. Rules count their redirects in this element.
             let oversize = counter(slot, AbiCounted::Oversize)?.packets;
-            ensure!(oversize == 0, "{name} counts {oversize} packets as too long");
+            ensure!(
+                oversize == 0 || (slot as usize) < entries.len(),
+                "{name} counts {oversize} packets as too long"
+            );
         }
         Ok(counts)
     }

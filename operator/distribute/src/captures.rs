@@ -206,7 +206,8 @@ mod tests {
         assert!(feed.try_next().is_none());
         for _ in 0..2 {
             (0..5).for_each(|_| captures.publish("a", batch(1)));
-            assert_eq!(std::iter::from_fn(|| feed.try_next()).count(), 3);
+            let sizes = std::iter::from_fn(|| feed.try_next()).map(|(_, batch)| batch.packets.len());
+            assert_eq!(sizes.collect::<Vec<_>>(), [1, 1, 1, 0]);
         }
     }
 
