@@ -183,6 +183,8 @@ fn no_planned_change_resets_a_connection() {
     test.set_backends(&[(4, 1), (5, 1)], 2);
     assert!(!test.verify("the operator restarts and a backend is removed", ADDED).contains_key(&3));
 
+    // The best candidate takes the VIP back 2 s after its restart. Only that node regains it after being deselected.
+    std::thread::sleep(Duration::from_secs(3));
     let leaving = test.owner();
     // Like kube-proxy, the node's stack resets connections that it does not know.
     let chain = "chain input { type filter hook prerouting priority 0; tcp dport 80 reject with tcp reset; }";
