@@ -203,7 +203,7 @@ fn a_steering_rule_is_rejected_with_the_drivers_reason() {
     for part in ["rule dns on eth1 (driver veth)", "Operation not supported", "remove spec.steering"] {
         assert!(failing.message.contains(part), "{}", failing.message);
     }
-    // The filter's other rules stay in force.
+    // The filter's other rules still apply.
     node.send(1000..1050, 9);
     node.assert_counted("discard", "drop", 50);
 

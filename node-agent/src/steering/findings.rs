@@ -1,4 +1,4 @@
-//! What a sync found out about each filter.
+//! The problems, warnings and counters that a sync collects for each filter.
 
 use std::collections::BTreeMap;
 

@@ -18,7 +18,7 @@ use crate::test_run::XdpAction;
 const BATCH_BYTES: usize = 64 << 10;
 /// This many batches hold a full ring.
 const MAX_BATCHES: usize = CAPTURE_RING as usize / BATCH_BYTES;
-/// What an origin adds to the size of a batch, as an estimate of its encoding.
+/// The estimated size of an encoded origin in a batch.
 const ORIGIN_BYTES: usize = 256;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

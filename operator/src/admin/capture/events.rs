@@ -11,7 +11,7 @@ pub struct Events {
     /// Packets until the caller's count is reached.
     remaining: u64,
     totals: HashMap<String, Totals>,
-    /// What the caller was last told about each node.
+    /// The coverage of each node that was last sent to the caller.
     coverage: HashMap<String, CaptureCoverage>,
     /// By uid. A policy keeps its name here after it is deleted.
     policies: HashMap<String, ObjectKey>,
