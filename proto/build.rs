@@ -9,6 +9,8 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         .bytes(".sluice.v1.Shard.bytes")
         .bytes(".sluice.v1.SetChange.shards")
         .bytes(".sluice.v1.Part.bytes")
+        // Captured packets are many and small, so they share allocations.
+        .bytes(".sluice.v1.CapturedPacket.packet")
         .compile_fds(descriptors)?;
     Ok(())
 }

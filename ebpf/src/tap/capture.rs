@@ -36,6 +36,8 @@ const OVER_RATE: u32 = 2;
 struct Pending {
     step: u32,
     captured: u32,
+    /// The coarse time at which the packet arrived.
+    now: u64,
     header: CapturedHeader,
     bytes: [u8; MAX_SNAP_LENGTH as usize],
 }
@@ -60,17 +62,12 @@ macro_rules! setting {
     };
 }
 
-/// Returns 0 unless the capture is running and its expression matches. The generated fast path calls this too.
+/// Returns 0 unless the capture is on and its expression matches. The generated fast path calls this too. It reads no clock:
+/// [`begin_capture`] ends an expired capture at the next packet that leaves the fast path.
 #[unsafe(no_mangle)]
 #[inline(never)]
 pub extern "C" fn is_captured(context: *mut Context) -> u64 {
-    let until = setting!(until);
-    if until == 0 || interface(context) == LOOPBACK {
-        return 0;
-    }
-    if coarse_time() >= until {
-        // SAFETY: an aligned word. If this overwrites a renewal, the next renewal repairs it.
-        unsafe { (&raw mut CAPTURE.until).write_volatile(0) };
+    if setting!(until) == 0 || interface(context) == LOOPBACK {
         return 0;
     }
     let frame = Frame::new(context);
@@ -86,13 +83,23 @@ pub extern "C" fn is_captured(context: *mut Context) -> u64 {
 #[unsafe(no_mangle)]
 #[inline(never)]
 pub extern "C" fn begin_capture(context: *mut Context) -> u64 {
+    let until = setting!(until);
+    if until == 0 {
+        return 0;
+    }
+    let now = coarse_time();
+    if now >= until {
+        // SAFETY: an aligned word. If this overwrites a renewal, the next renewal repairs it.
+        unsafe { (&raw mut CAPTURE.until).write_volatile(0) };
+        return 0;
+    }
     if is_captured(context) == 0 {
         return 0;
     }
     let (Some(pending), Some(bucket)) = (pending(), CAPTURE_TOKENS.get_ptr_mut(0)) else { return 0 };
     // SAFETY: an aligned word of the map.
     let full_at = unsafe { bucket.read_volatile() };
-    if full_at + setting!(interval) > coarse_time() + setting!(burst) {
+    if full_at + setting!(interval) > now + setting!(burst) {
         pending.step = OVER_RATE;
         return 0;
     }
@@ -100,7 +107,7 @@ pub extern "C" fn begin_capture(context: *mut Context) -> u64 {
     let length = frame.length();
     let captured = within_buffer(length.min(setting!(snap_length)));
     if frame.load(0, pending.bytes.as_mut_ptr(), captured) {
-        (pending.step, pending.captured) = (COPIED, captured);
+        (pending.step, pending.captured, pending.now) = (COPIED, captured, now);
         (pending.header.length, pending.header.interface) = (length, interface(context));
     } else {
         count(capture_count::LOST);
@@ -119,7 +126,7 @@ pub extern "C" fn finish_capture(origin: u64) -> u64 {
         return 0;
     }
     let Some(bucket) = CAPTURE_TOKENS.get_ptr_mut(0) else { return 0 };
-    if step != COPIED || !limit::take::<TRIES>(bucket, setting!(burst), setting!(interval), coarse_time()) {
+    if step != COPIED || !limit::take::<TRIES>(bucket, setting!(burst), setting!(interval), pending.now) {
         count(capture_count::SUPPRESSED);
         return 0;
     }

@@ -1,7 +1,5 @@
 //! Converts between the datapath's capture types and protobuf messages.
 
-use std::time::{SystemTime, UNIX_EPOCH};
-
 use sluice_abi::Stage;
 use sluice_datapath::test_run::XdpAction;
 use sluice_datapath::{CaptureCoverage, CaptureOptions, CapturedPacket, PacketOrigin};
@@ -62,10 +60,6 @@ pub fn origin(PacketOrigin { interface, hook, verdict, stage, owner }: PacketOri
     v1::PacketOrigin { interface, hook, verdict, stage, policy_uid, name, ..v1::PacketOrigin::default() }
 }
 
-pub fn packet(CapturedPacket { origin, time, length, bytes }: CapturedPacket) -> v1::CapturedPacket {
-    v1::CapturedPacket { origin: origin as u32, at: unix_nanos(time), length, packet: bytes }
-}
-
-pub fn unix_nanos(time: SystemTime) -> i64 {
-    time.duration_since(UNIX_EPOCH).map_or(0, |since| i64::try_from(since.as_nanos()).unwrap_or(i64::MAX))
+pub fn packet(CapturedPacket { origin, unix_nanos, length, bytes }: CapturedPacket) -> v1::CapturedPacket {
+    v1::CapturedPacket { origin: origin as u32, at: unix_nanos, length, packet: bytes }
 }

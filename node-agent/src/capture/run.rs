@@ -1,7 +1,7 @@
 //! One capture on this node: its lease, and the batches that report on it.
 
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::{Duration, UNIX_EPOCH};
 
 use sluice_datapath::{Capture, CaptureLosses, CapturedPackets};
 use sluice_proto::v1::{CaptureBatch, CaptureCoverage, CaptureLease};
@@ -32,7 +32,7 @@ impl Run {
         let capture = messages::options(lease.options.unwrap_or_default()).and_then(Capture::new);
         Run {
             id: lease.id,
-            started: messages::unix_nanos(SystemTime::now()).cast_unsigned(),
+            started: UNIX_EPOCH.elapsed().map_or(0, |since| since.as_nanos() as u64),
             capture: capture.map(Arc::new).inspect_err(|problem| tracing::warn!(problem, "cannot capture")),
             until: Instant::now(),
             sent: 0,

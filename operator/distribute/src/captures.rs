@@ -199,7 +199,7 @@ mod tests {
     fn a_reader_gets_only_the_batches_of_its_nodes_and_only_as_many_as_fit() {
         let captures = Captures::default();
         let mut feed = start(&captures, 1, &["a"]);
-        let packets = vec![CapturedPacket { packet: vec![0; QUEUE_BYTES / 4], ..Default::default() }];
+        let packets = vec![CapturedPacket { packet: vec![0; QUEUE_BYTES / 4].into(), ..Default::default() }];
         let batch = |id| CaptureBatch { id, packets: packets.clone(), ..CaptureBatch::default() };
         captures.publish("b", batch(1));
         captures.publish("a", batch(2));
@@ -215,7 +215,8 @@ mod tests {
     fn the_totals_of_the_last_discarded_batch_still_arrive() {
         let captures = Captures::default();
         let mut feed = start(&captures, 1, &[]);
-        let packets = vec![CapturedPacket { packet: vec![0; QUEUE_BYTES / 3], ..CapturedPacket::default() }];
+        let packets =
+            vec![CapturedPacket { packet: vec![0; QUEUE_BYTES / 3].into(), ..CapturedPacket::default() }];
         for sent_before in 0..5 {
             captures.publish(
                 "a",

@@ -3,9 +3,10 @@
 use std::collections::{HashMap, VecDeque};
 use std::io;
 use std::os::fd::BorrowedFd;
-use std::time::{Duration, SystemTime};
+use std::time::UNIX_EPOCH;
 
 use aya::maps::{Map, MapData, RingBuf};
+use bytes::{Bytes, BytesMut};
 use sluice_abi::{CAPTURE_RING, CapturedHeader, Stage, capture_hook};
 use sluice_plan::Hook;
 
@@ -14,7 +15,7 @@ use crate::slots::{SlotKey, SlotTable};
 use crate::tap::drops::{boot_time, interface_name};
 use crate::test_run::XdpAction;
 
-/// Bytes of each batch that is set aside.
+/// Bytes of each batch that is set aside, and of each allocation for packets.
 const BATCH_BYTES: usize = 64 << 10;
 /// This many batches hold a full ring.
 const MAX_BATCHES: usize = CAPTURE_RING as usize / BATCH_BYTES;
@@ -42,10 +43,11 @@ pub struct PacketOrigin {
 pub struct CapturedPacket {
     /// An index into [`CapturedPackets::origins`].
     pub origin: usize,
-    pub time: SystemTime,
+    pub unix_nanos: i64,
     /// Frame length.
     pub length: u32,
-    pub bytes: Vec<u8>,
+    /// Consecutive packets share one allocation.
+    pub bytes: Bytes,
 }
 
 pub(super) struct Reader {
@@ -53,13 +55,15 @@ pub(super) struct Reader {
     /// Packets that were read early, because their slots were about to change owners.
     waiting: VecDeque<CapturedPackets>,
     discarded: u64,
+    /// The unused rest of the latest allocation.
+    buffer: BytesMut,
 }
 
 impl Reader {
     pub fn new(ring: BorrowedFd<'_>) -> io::Result<Reader> {
         let map = MapData::from_fd(ring.try_clone_to_owned()?).and_then(Map::from_map_data);
         let ring = map.and_then(RingBuf::try_from).map_err(io::Error::other)?;
-        Ok(Reader { ring, waiting: VecDeque::new(), discarded: 0 })
+        Ok(Reader { ring, waiting: VecDeque::new(), discarded: 0, buffer: BytesMut::new() })
     }
 
     pub fn take(&mut self, slots: &SlotTable, bytes: usize) -> Result<CapturedPackets> {
@@ -88,7 +92,8 @@ impl Reader {
     }
 
     fn read(&mut self, slots: &SlotTable, limit: usize) -> Result<CapturedPackets> {
-        let (boot, mut batch, mut size) = (boot_time()?, CapturedPackets::default(), 0);
+        let boot = boot_time()?.duration_since(UNIX_EPOCH).map_or(0, |since| since.as_nanos() as u64);
+        let (mut batch, mut size) = (CapturedPackets::default(), 0);
         let (mut known, mut previous) = (HashMap::new(), None);
         while size < limit
             && let Some(element) = self.ring.next()
@@ -109,8 +114,13 @@ impl Reader {
             };
             previous = Some((key, origin));
             size += element.len();
-            let time = boot + Duration::from_nanos(header.time);
-            batch.packets.push(CapturedPacket { origin, time, length: header.length, bytes: bytes.to_vec() });
+            if self.buffer.capacity() < bytes.len() {
+                self.buffer.reserve(BATCH_BYTES);
+            }
+            self.buffer.extend_from_slice(bytes);
+            let (unix_nanos, bytes) =
+                (boot.wrapping_add(header.time).cast_signed(), self.buffer.split().freeze());
+            batch.packets.push(CapturedPacket { origin, unix_nanos, length: header.length, bytes });
         }
         Ok(batch)
     }

@@ -1,7 +1,7 @@
 //! The parts that a program needs for a packet capture: the expression and the maps of `ebpf/src/tap/capture.rs`.
 
 use std::collections::BTreeMap;
-use std::os::fd::{AsFd, AsRawFd, BorrowedFd, RawFd};
+use std::os::fd::{AsFd, BorrowedFd};
 
 use aya::maps::MapData;
 use sluice_abi::Config;
@@ -10,9 +10,6 @@ use sluice_plan::Hook;
 
 use super::{LoadError, elf_cache, maps};
 use crate::object::CAPTURE_MAPS;
-
-/// The kernel rejects a program that still refers to this descriptor after specialisation.
-const NO_MAP: RawFd = -1;
 
 /// All programs of one capture share it. Its maps are never pinned.
 #[derive(Debug)]
@@ -46,13 +43,6 @@ impl CaptureParts {
     pub(crate) fn map(&self, name: &str) -> BorrowedFd<'_> {
         self.maps[name].fd().as_fd()
     }
-}
-
-/// Returns the descriptor of each capture map for relocation. A program without a capture gets placeholders.
-pub fn descriptors(parts: Option<&CaptureParts>) -> impl Iterator<Item = (&str, RawFd)> {
-    CAPTURE_MAPS
-        .into_iter()
-        .map(move |name| (name, parts.map_or(NO_MAP, |parts| parts.map(name).as_raw_fd())))
 }
 
 fn create_maps() -> Result<BTreeMap<&'static str, MapData>, LoadError> {

@@ -4,7 +4,7 @@
 //! CO-RE relocations does not need it. The object is therefore parsed with aya-obj and loaded here.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
-use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
+use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd, RawFd};
 use std::sync::{LazyLock, OnceLock};
 
 use aya::maps::MapData;
@@ -15,9 +15,9 @@ use sluice_plan::{Hook, NodePlan};
 use super::fast_path::FastPath;
 use super::prog_load::ProgramKind;
 use super::specialise::{Constants, specialise};
-use super::{LoadError, LoadSpec, capture, maps, match_programs, metadata, prog_load, vlan_metadata};
+use super::{LoadError, LoadSpec, maps, match_programs, metadata, prog_load, vlan_metadata};
 use crate::object::RODATA;
-use crate::object::{BALANCE_PROGRAM, EXCEPTIONS_MAP, MARK_PROGRAM, TRACE_PROGRAMS, program};
+use crate::object::{BALANCE_PROGRAM, CAPTURE_MAPS, EXCEPTIONS_MAP, MARK_PROGRAM, TRACE_PROGRAMS, program};
 
 /// One for XDP, one for tcx.
 static SOURCES: [Source; 2] = [
@@ -96,7 +96,7 @@ pub fn load_program(
     let definitions = std::mem::take(&mut object.maps);
     let descriptors = maps.iter().map(|(name, map)| (name.as_str(), map.fd().as_fd().as_raw_fd()));
     let by_name = descriptors
-        .chain(capture::descriptors(spec.capture.as_deref()))
+        .chain(CAPTURE_MAPS.map(|name| (name, capture_descriptor(spec, name))))
         .filter_map(|(name, descriptor)| Some((name, descriptor, definitions.get(name)?)));
     let program = program(spec.hook);
     let balancer = object.programs.get(BALANCE_PROGRAM).map(aya_obj::Program::function_key);
@@ -196,4 +196,9 @@ pub fn load_one(
 
 fn broken(error: impl std::fmt::Display) -> LoadError {
     LoadError::Object(error.to_string())
+}
+
+/// A program without a capture gets an invalid descriptor. The kernel rejects it unless specialisation has removed every use.
+fn capture_descriptor(spec: &LoadSpec, name: &str) -> RawFd {
+    spec.capture.as_ref().map_or(-1, |parts| parts.map(name).as_raw_fd())
 }

@@ -2,7 +2,7 @@
 
 use std::net::UdpSocket;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use sluice_abi::Stage;
 use sluice_datapath::test_run::XdpAction;
@@ -54,7 +54,7 @@ fn taken(capture: &Capture) -> Vec<(XdpAction, String, Vec<u8>)> {
         for packet in batch.packets {
             let origin = &batch.origins[packet.origin];
             let name = origin.owner.as_ref().map(|owner| owner.name.clone());
-            all.push((origin.verdict, name.unwrap_or_default(), packet.bytes));
+            all.push((origin.verdict, name.unwrap_or_default(), packet.bytes.to_vec()));
         }
     }
     all
@@ -180,7 +180,13 @@ fn a_balanced_packet_is_captured_before_encapsulation_with_its_backend() {
         send(std::slice::from_ref(&frame));
         let batch = capture.take(usize::MAX).unwrap();
         let ([origin], [packet]) = (&batch.origins[..], &batch.packets[..]) else { panic!("{batch:?}") };
-        assert_eq!((origin.verdict, origin.stage, &packet.bytes), (XdpAction::Tx, Stage::Balancer, &frame));
+        assert_eq!(
+            (origin.verdict, origin.stage, &packet.bytes[..]),
+            (XdpAction::Tx, Stage::Balancer, &frame[..])
+        );
+        let age =
+            UNIX_EPOCH.elapsed().unwrap().abs_diff(Duration::from_nanos(packet.unix_nanos.cast_unsigned()));
+        assert!(age < MINUTE, "{age:?}");
         assert_eq!(origin.owner.as_ref().unwrap().name, "203.0.113.10:80/UDP>10.9.0.1");
     });
 }
