@@ -71,10 +71,11 @@ verify: ## check formatting, lints, licences, advisories, generated files, links
 	e2e/scripts/lint-scripts.sh
 	cargo clippy --workspace --all-targets -- -D warnings
 	cargo deny --log-level error check licenses bans sources
+	cargo update --quiet --manifest-path fuzz/Cargo.toml --workspace --locked
 	e2e/scripts/advisories.sh
 	e2e/scripts/generated.sh
 	e2e/scripts/check-links.py
-	RUSTDOCFLAGS="-D warnings" cargo doc --workspace --no-deps
+	RUSTDOC=$(abspath e2e/scripts/rustdoc-check.sh) RUSTDOCFLAGS="--deny warnings" cargo doc --workspace --no-deps
 
 fix: ## apply the automatic formatting and clippy fixes
 	cargo fmt --all

@@ -1,5 +1,4 @@
 //! Tests the warnings about rules with `dns`, `p0f` and `pcap`.
-#![expect(clippy::unwrap_used, reason = "the policies of a test are valid")]
 
 use sluice_lint::{LintContext, Reason, Warning, lint};
 
@@ -15,7 +14,7 @@ fn warnings(rules: &[String], reason: Reason) -> Vec<Warning> {
          spec: {{interfaces: {{names: [eth0]}}, rules: [{}]}}",
         rules.join(", ")
     );
-    let filter = sluice_admit::admit_filter(&serde_saphyr::from_str(&text).unwrap()).unwrap();
+    let filter = sluice_admit::filter_from_yaml(&text);
     let around = LintContext { failsafe: &Default::default(), node_addresses: &[], before: &[] };
     lint(&filter, &around).into_iter().filter(|warning| warning.reason == reason).collect()
 }
@@ -96,7 +95,7 @@ fn a_dropping_dns_rule_needs_a_port() {
 fn a_passing_expression_does_not_hide_that_the_node_is_cut_off() {
     let text = "{apiVersion: sluice.dev/v1alpha1, kind: XdpFilter, metadata: {name: f}, spec: {interfaces: {names: [eth0]}, \
                 defaultAction: Drop, rules: [{name: web, action: Pass, match: {pcap: tcp dst port 443}}]}}";
-    let filter = sluice_admit::admit_filter(&serde_saphyr::from_str(text).unwrap()).unwrap();
+    let filter = sluice_admit::filter_from_yaml(text);
     let found =
         lint(&filter, &LintContext { failsafe: &Default::default(), node_addresses: &[], before: &[] });
     assert!(

@@ -11,8 +11,7 @@ fn filter(name: &str, beside: &str, rules: &str) -> Filter {
         "apiVersion: sluice.dev/v1alpha1\nkind: XdpFilter\nmetadata: {{name: {name}}}\nspec:\n  interfaces: {{names: \
          [eth0]}}\n  {beside}\n  rules:{rules}\n"
     );
-    let object = serde_saphyr::from_str(&text).unwrap_or_else(|error| panic!("{error}\n{text}"));
-    sluice_admit::admit_filter(&object).unwrap()
+    sluice_admit::filter_from_yaml(&text)
 }
 
 fn warnings_of(filter: &Filter, before: &[&Filter], addresses: &[&str]) -> Vec<(String, Reason, String)> {
@@ -337,7 +336,7 @@ mod cluster_traffic {
         let yaml = format!(
             "{{apiVersion: sluice.dev/v1alpha1, kind: XdpFilter, metadata: {{name: edge}}, spec: {{interfaces: {{names: [eth0]}}, {spec}}}}}"
         );
-        sluice_admit::admit_filter(&serde_saphyr::from_str(&yaml).expect("YAML")).expect("a valid filter")
+        sluice_admit::filter_from_yaml(&yaml)
     }
 
     fn pods() -> Cluster {
@@ -400,6 +399,19 @@ mod cluster_traffic {
         assert_eq!(dropped("defaultAction: Drop", &[&filter("allowCluster: true")], &pods()), None);
         let elsewhere = filter("allowCluster: true, nodeSelector: {matchLabels: {zone: b}}");
         assert_eq!(dropped("defaultAction: Drop", &[&elsewhere], &pods()).as_deref(), Some(ALL));
+    }
+
+    #[test]
+    fn no_other_filter_can_pass_the_cluster_before_an_offloaded_one() {
+        let (passing, offloaded) = (
+            filter("priority: 9, allowCluster: true"),
+            filter(&format!("attach: {{mode: Offload}}, {BOGONS}")),
+        );
+        let all = [&passing, &offloaded];
+        assert!(sluice_lint::before(&offloaded, &all).is_empty());
+        assert_eq!(sluice_lint::before(&passing, &all), [&offloaded]);
+        let warning = cluster_warning(&offloaded, &[&passing], &pods()).expect("a warning");
+        assert!(warning.message.contains("use another attach.mode"), "{warning}");
     }
 
     #[test]

@@ -55,7 +55,7 @@ fn the_interpreter_drops_exactly_the_packets_that_match() {
             "apiVersion": sluice_crds::API_VERSION, "kind": "XdpFilter", "metadata": {"name": "flood"},
             "spec": {"interfaces": {"names": ["eth0"]}, "rules": [rule]},
         });
-        let filter = sluice_admit::admit_filter(&serde_json::from_value(filter).unwrap()).unwrap();
+        let filter = sluice_admit::filter_from_yaml(&filter.to_string());
         let node = NodeContext { filters: vec![filter], ..NodeContext::default() };
         for frame in &frames {
             let cut = frame[..random.random_range(0..frame.len().min(100))].to_vec();
