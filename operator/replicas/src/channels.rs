@@ -52,19 +52,37 @@ impl Channels {
         if let Some(found) = open.get(&key).filter(|open| Arc::ptr_eq(&open.shows, &own)) {
             return Ok(found.channel.clone());
         }
+        let channel = self.connect(lane, address, &own)?;
+        open.insert(key, Open { shows: own, channel: channel.clone() });
+        Ok(channel)
+    }
+
+    /// Returns a channel that shares its connection with nothing else. An unread stream uses up the HTTP/2 window of its
+    /// connection, so a stream whose reader can pause needs this.
+    ///
+    /// # Errors
+    /// The address is invalid.
+    pub fn dedicated(&self, address: &str) -> Result<Channel, tonic::transport::Error> {
+        self.connect(ChannelClass::Bulk, address, &self.own.pair())
+    }
+
+    fn connect(
+        &self,
+        class: ChannelClass,
+        address: &str,
+        own: &KeyAndCertificate,
+    ) -> Result<Channel, tonic::transport::Error> {
         let tls = ClientTlsConfig::new()
             .ca_certificate(Certificate::from_pem(self.own.authority().pem()))
             .domain_name(OPERATOR_NAME)
             .identity(Identity::from_pem(&own.certificate, &own.key));
-        let channel = Endpoint::from_shared(format!("https://{address}"))?
+        Ok(Endpoint::from_shared(format!("https://{address}"))?
             .tls_config(tls)?
             .connect_timeout(CONNECT)
             .http2_keep_alive_interval(SILENCE)
-            .keep_alive_timeout(if lane == ChannelClass::Bulk { BEHIND_BULK } else { SILENCE })
+            .keep_alive_timeout(if class == ChannelClass::Bulk { BEHIND_BULK } else { SILENCE })
             .keep_alive_while_idle(true)
-            .connect_with_connector_lazy(self.addresses.clone());
-        open.insert(key, Open { shows: own, channel: channel.clone() });
-        Ok(channel)
+            .connect_with_connector_lazy(self.addresses.clone()))
     }
 }
 

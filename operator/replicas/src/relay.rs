@@ -1,4 +1,4 @@
-//! From this replica's desk to the replica that decides.
+//! Relays the reports, samples and captured packets of this replica's agents to the leader.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures::StreamExt;
 use sluice_distribute::{AgentEvent, AgentEventKind, Captures, Drops, Flows};
 use sluice_proto::v1::relayed::Kind;
-use sluice_proto::v1::{Addressee, Ahead, Gone, Relayed};
+use sluice_proto::v1::{Addressee, Ahead, CaptureBatch, Gone, Relayed};
 use sluice_raft::Raft;
 use tokio::sync::{mpsc, watch};
 use tokio::time::sleep;
@@ -15,7 +15,7 @@ use tonic::Status;
 use crate::samples::Watched;
 use crate::{AgentEventRouter, RelayTransport};
 
-/// Relays to whichever other replica decides, for as long as it is polled.
+/// Relays to the current leader, unless that is this replica, for as long as it is polled.
 pub async fn relay(
     raft: &Raft,
     lines: &dyn RelayTransport,
@@ -37,7 +37,7 @@ pub async fn relay(
     }
 }
 
-/// Until the stream ends.
+/// Runs one relay stream until it ends.
 async fn once(
     raft: &Raft,
     lines: &dyn RelayTransport,
@@ -46,7 +46,7 @@ async fn once(
     flows: &Flows,
     captures: &Captures,
 ) -> Result<(), Status> {
-    // It leads and does not decide yet: its own desk will be heard without a relay, and not twice.
+    // A leader receives its own agents' events directly.
     let Some((decides, leader)) = raft.leader().filter(|(leader, _)| leader != raft.identity()) else {
         return Ok(());
     };
@@ -91,16 +91,19 @@ async fn once(
                     continue;
                 }
             },
-            (node, batch) = captured.next() => {
-                let is_congested = outgoing.capacity() + CAPTURE_BACKLOG < QUEUE;
-                let batch = if is_congested { sluice_distribute::without_packets(batch) } else { batch };
-                Relayed { node, session: 0, kind: Some(Kind::Captured(batch)) }
-            }
+            (node, batch) = captured.next() => of_capture(&outgoing, node, batch),
         };
         if outgoing.send(next).await.is_err() {
             return Ok(());
         }
     }
+}
+
+/// Keeps only the batch's totals while the relay is congested. The leader then counts its packets as lost.
+fn of_capture(outgoing: &mpsc::Sender<Relayed>, node: String, batch: CaptureBatch) -> Relayed {
+    let is_congested = outgoing.max_capacity() - outgoing.capacity() > CAPTURE_BACKLOG;
+    let batch = if is_congested { sluice_distribute::without_packets(batch) } else { batch };
+    Relayed { node, session: 0, kind: Some(Kind::Captured(batch)) }
 }
 
 fn to_wire(event: AgentEvent) -> Relayed {
@@ -155,6 +158,21 @@ mod tests {
         fn call(&self, _: &str, _: Bytes) -> BoxFuture<'static, Result<Bytes, Unreachable>> {
             async { Err(Unreachable("nobody is there".to_owned())) }.boxed()
         }
+    }
+
+    #[test]
+    fn a_congested_relay_counts_captured_packets_instead_of_queueing_them() {
+        let (outgoing, _queue) = mpsc::channel(QUEUE);
+        let batch =
+            CaptureBatch { sent_before: 10, packets: vec![Default::default(); 3], ..Default::default() };
+        let relayed = std::iter::repeat_with(|| {
+            let message = of_capture(&outgoing, "a".into(), batch.clone());
+            outgoing.try_send(message.clone()).expect("room in the queue");
+            let Some(Kind::Captured(batch)) = message.kind else { panic!("{message:?}") };
+            (batch.sent_before, batch.packets.len())
+        });
+        let relayed: Vec<_> = relayed.take(CAPTURE_BACKLOG + 2).collect();
+        assert_eq!(relayed[CAPTURE_BACKLOG..], [(10, 3), (13, 0)]);
     }
 
     /// Its own desk is heard without: what came both ways would end with the relay.

@@ -29,14 +29,25 @@ pub struct LeaderProxy {
     pub channels: Channels,
 }
 
+type Connect = fn(&Channels, &str) -> Result<Channel, tonic::transport::Error>;
+
 enum Target {
     Local,
     Leader(AdminClient<Channel>),
 }
 
 impl LeaderProxy {
-    /// Who answers; the request is made ready for that.
     async fn route<T>(&self, request: &mut Request<T>) -> Result<Target, Status> {
+        self.route_over(Channels::to, request).await
+    }
+
+    /// A stream gets its own connection, so that a client that stops reading cannot block other calls.
+    async fn route_stream<T>(&self, request: &mut Request<T>) -> Result<Target, Status> {
+        self.route_over(Channels::dedicated, request).await
+    }
+
+    /// Chooses the replica that answers, and marks the request if it is forwarded to the leader.
+    async fn route_over<T>(&self, connect: Connect, request: &mut Request<T>) -> Result<Target, Status> {
         let nobody = || {
             Status::unavailable(
                 "there is no leader: check that a majority of replicas is running, then try again",
@@ -47,7 +58,7 @@ impl LeaderProxy {
             return if knows { Ok(Target::Local) } else { Err(nobody()) };
         }
         let leader = self.local.raft.leader_address().ok_or_else(nobody)?;
-        // The replicas differ for a moment on who decides.
+        // Replicas can briefly disagree about the leader, so a request is forwarded only once.
         if request.metadata().contains_key(FORWARDED) {
             return Err(nobody());
         }
@@ -58,7 +69,8 @@ impl LeaderProxy {
         if administrator {
             metadata.insert(FOR_ADMINISTRATOR, MetadataValue::from_static("1"));
         }
-        let channel = self.channels.to(&leader).map_err(|error| Status::internal(error.to_string()))?;
+        let channel =
+            connect(&self.channels, &leader).map_err(|error| Status::internal(error.to_string()))?;
         Ok(Target::Leader(AdminClient::new(channel).max_decoding_message_size(MAX_ANSWER_BYTES)))
     }
 }
@@ -102,7 +114,7 @@ impl Admin for LeaderProxy {
         &self,
         mut request: Request<WatchDropsRequest>,
     ) -> Result<Response<DropStream>, Status> {
-        match self.route(&mut request).await? {
+        match self.route_stream(&mut request).await? {
             Target::Local => self.local.watch_drops(request).await,
             Target::Leader(mut leader) => {
                 let drops = leader.watch_drops(request).await?;
@@ -112,7 +124,7 @@ impl Admin for LeaderProxy {
     }
 
     async fn capture(&self, mut request: Request<CaptureRequest>) -> Result<Response<CaptureStream>, Status> {
-        match self.route(&mut request).await? {
+        match self.route_stream(&mut request).await? {
             Target::Local => self.local.capture(request).await,
             Target::Leader(mut leader) => {
                 let events = leader.capture(request).await?;

@@ -1,23 +1,31 @@
-//! Tests a capture whose client and agent are both connected to replicas that do not lead.
+//! Tests captures whose clients and agents are connected to followers.
 
+use std::fs::File;
 use std::net::SocketAddr;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
+use nix::sys::signal::Signal;
 use sluice_e2e::harness::fleet::{Fleet, Options};
-use sluice_e2e::harness::process::{Process, eventually, program};
+use sluice_e2e::harness::netns::mac;
+use sluice_e2e::harness::process::{Process, eventually, program, run};
+use sluice_e2e::packets::simple;
+use sluice_e2e::traffic::frame_sender::Sender;
 use sluice_proto::v1::ListRequest;
+use tempfile::TempDir;
 
-use super::{EDGE, finish, start};
-use crate::fleet::{PATIENCE, send};
+use super::{EDGE, finish, start, wait_for};
+use crate::fleet::{Cli, PATIENCE, send};
 
-#[test]
-fn followers_relay_a_capture() {
-    let directory = tempfile::tempdir().unwrap();
-    let mut fleet = Fleet::build(Options::unique("slcr", 1, directory.path())).unwrap();
+/// Longer than the interval and the timeout of the operator's keep-alives together.
+const PAUSE: Duration = Duration::from_secs(55);
+
+/// Starts three replicas, and agents that connect to one follower. Returns the address of the other follower too.
+fn start_fleet(prefix: &str, nodes: usize, directory: &TempDir) -> (Fleet, [Process; 3], String) {
+    let mut fleet = Fleet::build(Options::unique(prefix, nodes, directory.path())).unwrap();
     fleet.write_policy("edge.yaml", EDGE).unwrap();
     sluice_pki::Directory::open(&fleet.data(), SystemTime::now()).unwrap();
     let addresses = [9451, 9452, 9453].map(|port| format!("10.80.1.1:{port}"));
-    let _replicas = [0, 1, 2].map(|number| {
+    let replicas = [0, 1, 2].map(|number| {
         let (name, own) = (format!("replica-{number}"), addresses[number].as_str());
         let mut command = fleet.hub.command(program("sluice-operator").unwrap());
         command.arg("--source").arg(format!("dir:{}", fleet.policies().display()));
@@ -36,15 +44,80 @@ fn followers_relay_a_capture() {
     });
     let leader = leader.unwrap();
     let followers: Vec<&String> = addresses.iter().filter(|address| **address != leader).collect();
-    fleet.edges[0].operator.clone_from(followers[0]);
-    fleet.start_agent(0).unwrap();
-    fleet.wait_ready("edge", 1, "", PATIENCE).unwrap();
+    for edge in 0..nodes {
+        fleet.edges[edge].operator.clone_from(followers[0]);
+        fleet.start_agent(edge).unwrap();
+    }
+    fleet.wait_ready("edge", nodes as u32, "", PATIENCE).unwrap();
+    (fleet, replicas, followers[1].clone())
+}
 
-    let arguments = format!("--operator {} -c 50 udp", followers[1]);
+#[test]
+fn followers_relay_a_capture() {
+    let directory = tempfile::tempdir().unwrap();
+    let (fleet, _replicas, follower) = start_fleet("slcr", 1, &directory);
+    let arguments = format!("--operator {follower} -c 50 udp");
     let capture = start(&fleet, "relayed", &arguments, &["edge-1: capturing on eth0"]);
     send(&fleet, 0, 5353, 50);
     assert_eq!(finish(capture).matches("-- Drop: rule flood of edge\n").count(), 50);
     let agent = fleet.edges[0].agent.as_ref().unwrap();
     eventually(PATIENCE, || Ok(agent.log().contains("the capture has ended").then_some(()))).unwrap();
     assert!(!agent.log().contains("did not renew"), "the follower passes the end on");
+}
+
+/// Three unread streams exceed the HTTP/2 window of one connection.
+#[test]
+fn paused_readers_block_neither_other_commands_nor_signals() {
+    let directory = tempfile::tempdir().unwrap();
+    let (fleet, _replicas, follower) = start_fleet("slcw", 3, &directory);
+    let [(resumed, mut pipe), (mut interrupted, _second), _third] = [1, 2, 3].map(|node| {
+        let path = directory.path().join(format!("pipe-{node}")).display().to_string();
+        run("mkfifo", &[&path]).unwrap();
+        let arguments =
+            format!("--operator {follower} --node edge-{node} --rate 100000 --for 5m -w {path} udp");
+        let capture = start(&fleet, &format!("paused-{node}"), &arguments, &[]);
+        let pipe = File::open(path).unwrap();
+        wait_for(&fleet, &capture, "capturing on eth0");
+        (capture, pipe)
+    });
+    let floods = [0, 1, 2].map(|edge| send_8_megabytes(&fleet, edge));
+    floods.into_iter().for_each(|flood| assert_eq!(flood.finish().unwrap(), 6000));
+    std::thread::sleep(PAUSE);
+    let mut nodes = Cli(&fleet).command(&format!("nodes --operator {follower} --data"));
+    nodes.arg(fleet.data());
+    assert!(finish(Process::start("nodes", directory.path(), nodes).unwrap()).contains("edge-3"));
+
+    let file = directory.path().join("resumed.pcapng").display().to_string();
+    let mut output = File::create(&file).unwrap();
+    let reader = std::thread::spawn(move || std::io::copy(&mut pipe, &mut output));
+    let packets =
+        |expression: &str| run("tcpdump", &["-nqr", &file, expression]).map(|text| text.lines().count());
+    let continues = eventually(PATIENCE, || {
+        send(&fleet, 0, 5354, 1);
+        Ok(packets("port 5354").ok().filter(|count| *count > 0))
+    });
+    continues.unwrap_or_else(|error| panic!("{error}: {}", resumed.log()));
+    resumed.signal(Signal::SIGTERM).unwrap();
+    let log = finish(resumed);
+    reader.join().unwrap().unwrap();
+    assert!(log.contains(&format!("\n{} packets captured", packets("udp").unwrap())), "{log}");
+
+    // The first signal ends the capture, and the second gives up on the reader.
+    let ended = eventually(PATIENCE, || Ok(interrupted.stop(Duration::from_millis(200)).ok()));
+    assert_eq!(ended.unwrap().code(), Some(1));
+    assert!(
+        interrupted.log().contains("interrupted before all packets were written"),
+        "{}",
+        interrupted.log()
+    );
+}
+
+fn send_8_megabytes(fleet: &Fleet, edge: u8) -> Sender {
+    let (to, net) = (mac(&fleet.edges[usize::from(edge)].netns, "eth0").unwrap(), edge + 1);
+    let mut frame = simple::udp([2, 0, 0, 0, 0, 9], to, [10, 80, net, 1], [10, 80, net, 2], 4000, 5353);
+    frame.resize(1400, 0);
+    Sender::start(&fleet.hub, &format!("to-edge-{net}"), 1500, 6000, move |_, buffer| {
+        buffer[..frame.len()].copy_from_slice(&frame);
+        frame.len()
+    })
 }
