@@ -41,7 +41,7 @@ pub async fn run(connection: &Connection, args: &Capture) -> anyhow::Result<Exit
     if tally.is_empty() && (args.rule.is_some() || args.policy.is_some()) {
         eprintln!(
             "--policy and --rule select only packets that the policy or rule decides, and Audit mode, Count, Mark and Shape \
-             decide none: check the names with `kubectl sluice get counters`"
+             decide none: see `kubectl sluice get counters`"
         );
     }
     ended.context("the capture ended early, so more packets may be lost").and(finished)?;

@@ -72,8 +72,10 @@ fn packets_of_several_nodes_are_captured_with_their_verdicts() {
     let cli = Cli(&fleet);
     cli.run("capture --node edge-9").fails(1, &["there is no node edge-9"]);
     cli.run("capture --policy egde").fails(1, &["no policy is named \"egde\""]);
+    cli.run("capture --policy web --rule flood").fails(1, &["web has no rule named \"flood\""]);
     let empty = directory.path().join("empty.pcapng").display().to_string();
-    cli.run(&format!("capture --node edge-3 --for 500ms -w {empty}")).fails(1, &["no node has captured"]);
+    cli.run(&format!("capture --node edge-3 --rule 203.0.113.10:53/UDP --for 500ms -w {empty}"))
+        .fails(1, &["no node has captured"]);
     assert_eq!(run("tcpdump", &["-nr", &empty]).unwrap(), "");
 }
 
@@ -148,7 +150,7 @@ fn standard_output_feeds_tcpdump(fleet: &Fleet, directory: &Path) {
 }
 
 fn the_rate_holds_and_the_capture_ends_with_its_client(fleet: &Fleet) {
-    let mut first = start(fleet, "first", "--node edge-1 port 5353", &["capturing on"]);
+    let mut first = start(fleet, "first", "--node edge-1 --rule flood port 5353", &["capturing on"]);
     let busy = ["edge-1: another capture is running"];
     let second = start(fleet, "second", "--node edge-1 --rate 10 --verdict drop -o json", &busy);
     send(fleet, 0, 5353, 1);

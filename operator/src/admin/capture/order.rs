@@ -5,6 +5,7 @@ use std::hash::{BuildHasher, RandomState};
 use sluice_abi::{MAX_CAPTURE_RATE, MAX_SNAP_LENGTH};
 use sluice_index::ObjectKey;
 use sluice_proto::v1::{CaptureOptions, CaptureOrder, CaptureRequest, PacketVerdict};
+use sluice_status::{NodeCounts, StatusInput, counters_of};
 use tonic::Status;
 
 use crate::admin::responses::no_node;
@@ -12,6 +13,8 @@ use crate::fleet_status::FleetStatus;
 
 /// The longest capture: one hour.
 const MAX_DURATION_MS: u32 = 3_600_000;
+/// The counter of packets whose headers would evade the rules.
+const MALFORMED: &str = "_malformed";
 
 pub fn order(request: &CaptureRequest, fleet: &FleetStatus) -> Result<CaptureOrder, Status> {
     check_limits(request).map_err(Status::invalid_argument)?;
@@ -19,9 +22,11 @@ pub fn order(request: &CaptureRequest, fleet: &FleetStatus) -> Result<CaptureOrd
     if let Some(unknown) = request.nodes.iter().find(|node| !is_known(node)) {
         return Err(no_node(unknown));
     }
+    let policy_uid = policy_uid(request, fleet)?;
+    check_rule(request, &policy_uid, fleet)?;
     let options = CaptureOptions {
         program: program(&request.expression).map_err(Status::invalid_argument)?,
-        policy_uid: policy_uid(request, fleet)?,
+        policy_uid,
         rule: request.rule.clone(),
         verdicts: request.verdicts.clone(),
         snap_length: request.snap_length,
@@ -82,10 +87,26 @@ fn policy_uid(request: &CaptureRequest, fleet: &FleetStatus) -> Result<String, S
     }
 }
 
+/// Rejects a rule that no selected policy has. A VIP counts as a rule.
+fn check_rule(request: &CaptureRequest, policy_uid: &str, fleet: &FleetStatus) -> Result<(), Status> {
+    let CaptureRequest { rule, policy, .. } = request;
+    let is_named = |name: &str| name == rule || name.split_once('>').is_some_and(|(vip, _)| vip == rule);
+    let has_rule = |(key, (input, _)): (&ObjectKey, &(StatusInput, NodeCounts))| {
+        // Nodes can still count for the rules of an earlier version.
+        let counted = counters_of(&fleet.totals, &input.uid).map(|(name, ..)| name);
+        let mut names = fleet.counter_names(key).iter().map(|counter| counter.name.as_str()).chain(counted);
+        (policy_uid.is_empty() || policy_uid == input.uid) && names.any(is_named)
+    };
+    if rule.is_empty() || rule == MALFORMED || fleet.objects.iter().any(has_rule) {
+        return Ok(());
+    }
+    let owner = if policy.is_empty() { "no policy has a".to_owned() } else { format!("{policy} has no") };
+    Err(Status::not_found(format!("{owner} rule named {rule:?}: see `kubectl sluice get counters`")))
+}
+
 #[cfg(test)]
 mod tests {
     use sluice_crds::Kind;
-    use sluice_status::{NodeCounts, StatusInput};
 
     use super::*;
 
@@ -117,6 +138,7 @@ mod tests {
             (order_of(|request| request.verdicts = vec![7]), "verdict 7 is unknown"),
             (order_of(|request| request.expression = "udp prot 53".into()), "invalid expression: column"),
             (order_of(|request| request.nodes = vec!["edge-9".into()]), "there is no node edge-9"),
+            (order_of(|request| request.rule = "flod".into()), "no policy has a rule named \"flod\""),
             (order_of(|request| request.policy = "back".into()), "no policy is named \"back\""),
             (order_of(|request| request.policy = "front".into()), "write KIND/NAME or NAMESPACE/NAME"),
         ] {
