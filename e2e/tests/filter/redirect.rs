@@ -162,6 +162,52 @@ fn an_interface_gets_its_packets_and_the_fallbacks_apply_without_it() {
 }
 
 #[test]
+fn a_new_rule_finds_its_interface_from_its_first_packet() {
+    let node = Node::start("slrf", "\n  rules: [{name: before, action: Drop, match: {protocols: [UDP]}}]");
+    ip(node.netns(), "link add out type veth peer name in; link set in up; link set out up");
+    let ready = |before: &str| node.wait_for_status(|status| is_ready(status) && status.hash != before);
+    // This plan is Ready only once the agent knows the new interface.
+    let other = "{name: before, action: Redirect, redirect: {interface: in}, match: {protocols: [UDP]}}";
+    let first = ready("");
+    node.write(&format!("\n  attach: {{mode: Generic}}\n  rules: [{other}]"));
+    let second = ready(&first.hash);
+
+    let flood = node.flood(STRICT);
+    node.write(&rules("Generic", "interface: out"));
+    ready(&second.hash);
+    eventually(PATIENCE, || Ok((node.counted("strict", "redirect") > 0).then_some(()))).unwrap();
+    flood.stop().unwrap();
+    assert_eq!(node.counted("strict", "drop"), 0);
+}
+
+#[test]
+fn an_unsuitable_interface_is_reported_with_its_fix() {
+    let node = Node::start("slru", &rules("Native", "interface: out"));
+    let wait_for_rejection = |reason: &str, fix: &str| {
+        node.wait_for_status(|status| {
+            status.failing.iter().any(|node| node.reason == reason && node.message.contains(fix))
+        })
+    };
+    ip(node.netns(), "tuntap add out mode tun; link set out up");
+    wait_for_rejection("NoEthernet", "name an Ethernet interface");
+    ip(node.netns(), "link del out; link add out mtu 1400 type veth peer name in; link set in up");
+    wait_for_rejection("RedirectTargetMissing", "bring it up");
+    ip(node.netns(), "link set out up");
+    wait_for_rejection("EgressClosed", "ethtool -K PEER gro on");
+
+    assert!(node.netns().command("ethtool").args(["-K", "in", "gro", "on"]).status().unwrap().success());
+    let warns_of_mtu = |status: &PolicyStatus| {
+        status
+            .warnings
+            .iter()
+            .any(|text| text.contains("RedirectMtuTooSmall") && text.contains("raise it to 1500"))
+    };
+    node.wait_for_status(|status| is_ready(status) && warns_of_mtu(status));
+    ip(node.netns(), "link set out mtu 1500");
+    node.wait_for_status(|status| is_ready(status) && !warns_of_mtu(status));
+}
+
+#[test]
 fn the_queues_match_selects_the_packets_of_its_queues() {
     let spec = "
   rules:

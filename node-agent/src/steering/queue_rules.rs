@@ -36,6 +36,13 @@ struct Refusal {
     time: Instant,
 }
 
+impl Refusal {
+    /// Whether it is too early to offer these rules to the driver again.
+    fn applies_to(&self, rules: &[QueueRule], now: Instant) -> bool {
+        self.rules == rules && now < self.time + RETRY_INTERVAL
+    }
+}
+
 impl InstalledRules {
     pub(super) fn load(store: &Store) -> InstalledRules {
         let (stored, boot_id) = (store.get(KEY).ok().flatten(), boot_id());
@@ -61,12 +68,11 @@ impl InstalledRules {
             }
             let rules: Vec<QueueRule> = own.iter().flat_map(|(_, rules)| rules).cloned().collect();
             let recent = refusals.remove(&interface.ifindex);
-            let recent =
-                recent.filter(|refusal| refusal.rules == rules && refusal.time.elapsed() < RETRY_INTERVAL);
-            let (locations, refusal) = match recent {
-                Some(refusal) => (installed, Some(refusal)),
-                None => program(&interface.name, rules, &installed),
-            };
+            let (locations, refusal) =
+                match recent.filter(|refusal| refusal.applies_to(&rules, Instant::now())) {
+                    Some(refusal) => (installed, Some(refusal)),
+                    None => program(&interface.name, rules, &installed),
+                };
             if let Some(refusal) = refusal {
                 for (filter, _) in &own {
                     findings.reject(
@@ -110,5 +116,31 @@ fn program(interface: &str, rules: Vec<QueueRule>, installed: &[u32]) -> (Vec<u3
                 Some(Refusal { rules, message: error.to_string(), time: Instant::now() }),
             )
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn refused_rules_are_retried_after_an_edit_or_the_interval() {
+        let to_queue = |queue| {
+            vec![QueueRule {
+                name: "dns".into(),
+                queue,
+                is_ipv6: false,
+                protocol: 17,
+                source: None,
+                destination: None,
+                source_port: Some(53),
+                destination_port: None,
+            }]
+        };
+        let time = Instant::now();
+        let refusal = Refusal { rules: to_queue(9), message: String::new(), time };
+        assert!(refusal.applies_to(&to_queue(9), time + RETRY_INTERVAL / 2));
+        assert!(!refusal.applies_to(&to_queue(9), time + RETRY_INTERVAL));
+        assert!(!refusal.applies_to(&to_queue(1), time) && !refusal.applies_to(&[], time));
     }
 }

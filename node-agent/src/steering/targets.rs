@@ -83,11 +83,11 @@ fn resolve<'a>(node: &Node<'a>, from: &LocalInterface, name: &str) -> Result<&'a
         node.facts.nics.iter().find(|nic| nic.name == name || nic.alt_names.iter().any(|alt| alt == name));
     let missing = |problem, fix| (reason::REDIRECT_TARGET_MISSING, problem, fix);
     let nic = named.ok_or(missing("does not exist", "create it, or correct redirect.interface"))?;
-    if !nic.up {
-        return Err(missing("is down", "bring it up"));
-    }
     if nic.without_ethernet {
         return Err((reason::NO_ETHERNET, "does not carry Ethernet frames", "name an Ethernet interface"));
+    }
+    if !nic.up {
+        return Err(missing("is down", "bring it up, and check its carrier"));
     }
     let own = node.attached.iter().filter(|outcome| outcome.ifindex == from.ifindex);
     let is_native =

@@ -58,18 +58,27 @@ impl Node {
         found.unwrap_or_else(|_| panic!("the status stays {:?}{}", status(), self.fleet.log_tails()))
     }
 
+    pub fn counted(&self, rule: &str, verdict: &str) -> u64 {
+        let counters = self.fleet.counters().unwrap_or_default().into_iter().flat_map(|node| node.counters);
+        counters
+            .filter(|found| found.rule == rule && found.verdict == verdict)
+            .map(|found| found.packets)
+            .sum()
+    }
+
     #[track_caller]
     pub fn assert_counted(&self, rule: &str, verdict: &str, expected: u64) {
-        let counted = || -> u64 {
-            let counters =
-                self.fleet.counters().unwrap_or_default().into_iter().flat_map(|node| node.counters);
-            counters
-                .filter(|found| found.rule == rule && found.verdict == verdict)
-                .map(|found| found.packets)
-                .sum()
-        };
-        _ = eventually(PATIENCE, || Ok((counted() >= expected).then_some(())));
-        assert_eq!(counted(), expected, "{rule} {verdict}: {:?}", self.fleet.counters());
+        _ = eventually(PATIENCE, || Ok((self.counted(rule, verdict) >= expected).then_some(())));
+        assert_eq!(self.counted(rule, verdict), expected, "{rule} {verdict}: {:?}", self.fleet.counters());
+    }
+
+    /// Sends datagrams for at most a minute.
+    pub fn flood(&self, port: u16) -> Sender {
+        let frame = datagram(1000, port);
+        Sender::start(&self.fleet.hub, "wire", 10_000, 600_000, move |_, buffer| {
+            buffer[..frame.len()].copy_from_slice(&frame);
+            frame.len()
+        })
     }
 
     /// Sends one datagram from each source port.
