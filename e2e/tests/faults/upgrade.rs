@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use serde::Serialize;
 use sluice_e2e::harness::fleet::Fleet;
-use sluice_e2e::harness::process::{eventually, run};
+use sluice_e2e::harness::process::{Process, eventually, program, run};
 use sluice_plan::{Epoch, Hash};
 use sluice_store::{Key, PLAN, Store};
 
@@ -27,22 +27,35 @@ fn a_release_is_upgraded_and_taken_back_under_traffic() {
     let mut hash = fleet.wait_ready("edge", 2, "", PATIENCE).unwrap().hash;
     let watched = [0, 1].map(|edge| (Probes::new(&fleet, edge.try_into().unwrap()), start(&fleet, edge)));
 
-    let mut version = 0;
+    let (mut version, is_real_upgrade) = (0, former.is_some());
     for programs in [None, former] {
         fleet.programs = programs;
         for replaced in ["operator", "edge-1", "edge-2"] {
             replace(&mut fleet, replaced);
             version += 1;
+            // The capture runs through the edit.
+            let _capture = (version == 2).then(|| capture_in_a_mixed_fleet(&fleet, is_real_upgrade));
             fleet.write_policy("edge.yaml", &probes::policy(version)).unwrap();
             hash = fleet.wait_ready("edge", 2, &hash, PATIENCE).unwrap().hash;
             for (probes, traffic) in &watched {
                 probes.assert_newest(version);
                 flow(traffic);
             }
-            println!("{replaced} replaced, and version {version} is in force");
+            println!("{replaced} replaced, and version {version} is enforced");
         }
     }
     watched.into_iter().for_each(|(_, traffic)| finish(traffic));
+}
+
+/// Starts a capture after the operator and the first agent have been upgraded.
+fn capture_in_a_mixed_fleet(fleet: &Fleet, is_second_old: bool) -> Process {
+    let mut command = fleet.hub.command(program("kubectl-sluice").unwrap());
+    command.args(["capture", "--rate", "10", "--data"]).arg(fleet.data());
+    let capture = Process::start("capture", &fleet.options.directory, command).unwrap();
+    let second = if is_second_old { "is too old to capture" } else { "edge-2: capturing on" };
+    let has_started = || ["edge-1 eth0 ", second].iter().all(|text| capture.log().contains(text));
+    eventually(PATIENCE, || Ok(has_started().then_some(()))).unwrap_or_else(|_| panic!("{}", capture.log()));
+    capture
 }
 
 fn replace(fleet: &mut Fleet, program: &str) {

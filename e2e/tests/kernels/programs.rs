@@ -6,8 +6,8 @@ use rand::SeedableRng;
 use rand::rngs::StdRng;
 use serde_json::json;
 use sluice_abi::{dimension, features};
-use sluice_datapath::ProgramLimits;
-use sluice_datapath::load::{LoadSpec, load};
+use sluice_datapath::load::{LoadSpec, Loaded, load};
+use sluice_datapath::{Capture, CaptureOptions, ProgramLimits};
 use sluice_e2e::harness::cluster::output;
 use sluice_e2e::harness::process::program;
 use sluice_e2e::oracle::build::{admitted, filter, rule};
@@ -47,6 +47,15 @@ fn covering(mut nodes: Vec<(&'static str, Node)>) -> Vec<(&'static str, Node)> {
     }
 }
 
+fn load_with_capture(node: &Node) -> anyhow::Result<Loaded> {
+    let filter = sluice_pcap::compile("ip6 protochain 6 or (vlan and udp[8:4] = 7)").unwrap();
+    let expression = Some(sluice_pattern::classic::translate(&filter.instructions).unwrap());
+    let capture = Capture::new(CaptureOptions { expression, ..CaptureOptions::default() }).unwrap();
+    let (is_xdp, capture) = (node.world.hook == Hook::Xdp, Some(capture.parts()));
+    let hook = if is_xdp { sluice_plan::Hook::Xdp } else { sluice_plan::Hook::TcIngress };
+    Ok(load(&node.plan, &LoadSpec { hook, capture, samples: is_xdp, ..LoadSpec::everything(&node.plan) })?)
+}
+
 #[test]
 #[ignore = "runs in a guest: make test-kernels"]
 fn kernel_and_interpreter_agree_on_every_field() {
@@ -71,6 +80,7 @@ fn kernel_and_interpreter_agree_on_every_field() {
             load(&node.plan, &sampling)
                 .unwrap_or_else(|error| panic!("{name} with the flow sampler: {error}"));
         }
+        load_with_capture(&node).unwrap_or_else(|error| panic!("{name} with a capture: {error}"));
     }
 }
 
@@ -94,6 +104,7 @@ fn generated_code_loads_and_agrees() {
     };
     let nodes: Vec<_> = nodes.take(12).filter(has_fast_path).take(4).collect();
     assert_eq!(nodes.len(), 4);
+    assert!(load_with_capture(&nodes[0].1).unwrap().has_fast_path());
     for (seed, node) in nodes {
         let tally =
             compare(&node, &node.plan, &corpus()).unwrap_or_else(|error| panic!("seed {seed}: {error:#}"));
