@@ -12,12 +12,13 @@ use nix::sys::socket::{MsgFlags, recv, setsockopt, sockopt};
 use sluice_datapath::bench::attach;
 
 use super::counters::{Counters, Counts};
-use super::rows;
 use crate::bench::frames::{DESTINATION, MAC};
 use crate::harness::anonymous_netns::{self, Room};
 use crate::harness::netns::ip;
 use crate::harness::process::{Process, run};
 
+/// The UDP port of the socket.
+pub const PASSED: u16 = 60_000;
 /// Room for a chunk of frames, each in a page.
 const BUFFER: usize = 64 << 20;
 /// How long frames may stay on their way.
@@ -47,7 +48,7 @@ impl Receiver {
             }
             // Without a program in the driver, only this makes a veth take frames in batches, as XDP hands them over.
             run("ethtool", &["-K", "eth0", "gro", "on"])?;
-            let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, rows::PASSED))?;
+            let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, PASSED))?;
             setsockopt(&socket, sockopt::RcvBufForce, &BUFFER).context("a large receive buffer")?;
             Ok((Counters::open()?, socket))
         })?;

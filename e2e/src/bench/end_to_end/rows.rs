@@ -6,15 +6,14 @@ use sluice_datapath::bench::{Repeatable, pass};
 
 use super::counters::Counts;
 use super::observer::Observer;
-use super::receiver::Receiver;
+use super::receiver::{PASSED, Receiver};
 use super::sender::{Sender, Source};
 use crate::bench::cases::{self, Bar, Label, Objects, Reference};
 use crate::bench::frames::udp;
 use crate::harness::process::run;
 
-/// UDP ports: of frames that are dropped, and of the socket.
+/// The UDP port of frames that are dropped.
 pub const DROPPED: u16 = 1000;
-pub const PASSED: u16 = 60_000;
 
 /// Each half is the other's complement, as the generator wants it.
 const SOURCE: [u8; 4] = [64, 0, 191, 255];
