@@ -9,8 +9,6 @@ use serde_json::Value;
 use sluice_datapath::test_run::XdpAction;
 use sluice_e2e::bench::{cases, end_to_end};
 
-/// Any interface will do where nothing is timed.
-const LOOPBACK: u32 = 1;
 const REPEATED: u32 = 100;
 
 #[test]
@@ -18,9 +16,13 @@ fn every_row_gets_its_verdict_ours_and_those_of_others() {
     if skips_privileged() {
         return;
     }
-    let all = cases::all(LOOPBACK).unwrap();
+    let namespace = || std::fs::read_link("/proc/thread-self/ns/net").unwrap();
+    let host = namespace();
+    let all = cases::all().unwrap();
+    assert_ne!(namespace(), host, "the host's interfaces must not be used");
     for row in &all.rows {
-        let run = |program: &sluice_datapath::bench::Repeatable| program.run(&row.frame, REPEATED, LOOPBACK);
+        let run =
+            |program: &sluice_datapath::bench::Repeatable| program.run(&row.frame, REPEATED, all.ingress);
         assert_eq!(run(&row.program).unwrap(), row.expected, "{}", row.label.name);
         assert_eq!(run(&row.empty).unwrap(), XdpAction::Drop, "{}", row.label.name);
     }

@@ -24,7 +24,7 @@ use sluice_plan::Hook;
 
 use super::frames::{DESTINATION, MAC, udp};
 use super::programs::Facts;
-use crate::oracle::Node;
+use crate::oracle::{Node, live_interface};
 use crate::packets::place;
 
 pub use balancer::MISSING as RELEASE_MISSING;
@@ -96,15 +96,19 @@ struct Packet {
     references: Vec<Reference>,
 }
 
-/// All rows, what was loaded for them, and in words what could not be.
+/// All rows, the programs that were loaded for them, and a message for each that could not be loaded.
 pub struct All {
     pub rows: Vec<Row>,
     pub facts: Vec<Facts>,
     pub missing: Vec<String>,
+    /// The veth on which frames are to arrive. Programs treat frames on the loopback interface as tests.
+    pub ingress: u32,
 }
 
-pub fn all(ingress: u32) -> anyhow::Result<All> {
-    let mut all = All { rows: Vec::new(), facts: Vec::new(), missing: Vec::new() };
+/// Moves the calling thread into a new network namespace, because the released agent configures its `eth0`.
+pub fn all() -> anyhow::Result<All> {
+    let ingress = live_interface()?;
+    let mut all = All { rows: Vec::new(), facts: Vec::new(), missing: Vec::new(), ingress };
     let mut subjects = vec![wrapper()];
     subjects.extend(sluice::subjects()?);
     let released = balancer::released()?;

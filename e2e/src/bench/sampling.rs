@@ -11,7 +11,6 @@ use sluice_datapath::test_run::XdpAction;
 use super::cases::{self, Label, Row};
 use super::programs::Facts;
 use super::{SAME, median, uninterrupted};
-use crate::harness::anonymous_netns::{self, Room};
 
 /// Thread CPU time of one cell.
 const CELL: Duration = Duration::from_millis(8);
@@ -40,13 +39,9 @@ pub struct Ratio {
     pub net: f64,
 }
 
-/// In a network namespace of its own, as if all packets came in on a veth: on the loopback, programs count for tests.
+/// Measures every row. Moves the thread into a new network namespace.
 pub fn one_process(rounds: usize) -> anyhow::Result<Rounds> {
-    anonymous_netns::leave()?;
-    let other_end = Room::create()?;
-    other_end.connect("eth0", "02:00:00:00:00:01")?;
-    let ingress = anonymous_netns::index("eth0")?;
-    let cases::All { rows, facts, missing } = cases::all(ingress)?;
+    let cases::All { rows, facts, missing, ingress } = cases::all()?;
     let bench = Bench::new(ingress)?;
     let mut same = Vec::new();
     let mut alone = Vec::new();
