@@ -62,8 +62,8 @@ test-kernels: ## programs, NIC drivers and examples under Debian's 6.1 and 6.12 
 
 test-upgrade: build-tests ## upgrade from the programs of the previous release and roll back, under traffic (needs the git history)
 	e2e/scripts/former.sh $(FORMER) $(TARGET_DIR)/former
-	$(WITH_FORMER) cargo test --workspace --test cluster -- $(ALONE)
-	$(WITH_FORMER) cargo test --workspace --test faults -- upgrade:: $(ALONE)
+	$(WITH_FORMER) cargo test --workspace --test e2e -- cluster:: $(ALONE)
+	$(WITH_FORMER) cargo test --workspace --test e2e -- faults::upgrade:: $(ALONE)
 
 verify: ## check formatting, lints, licences, advisories, generated files, links and rustdoc
 	./setup.sh build verify
@@ -96,8 +96,8 @@ fuzz-decoders: ## fuzz every decoder of network input with libFuzzer (SECONDS=60
 soak: build ## run the longest tests (docs/development/soak-tests.md)
 	SLUICE_REPLACEMENTS=200 cargo test --workspace --test datapath -- replace:: --nocapture
 	SLUICE_SEEDS=$(or $(SEEDS),1000) cargo test --workspace --lib simulation:: -- --nocapture
-	SLUICE_MUTATIONS=$(or $(MUTATIONS),100000) cargo test --workspace --test decoders -- $(ALONE)
-	SLUICE_STEADY=600 SLUICE_API_AWAY=300 cargo test --workspace --test apiserver -- $(ALONE)
+	SLUICE_MUTATIONS=$(or $(MUTATIONS),100000) cargo test --workspace --test e2e -- decoders:: $(ALONE)
+	SLUICE_STEADY=600 SLUICE_API_AWAY=300 cargo test --workspace --test e2e -- apiserver:: $(ALONE)
 	SLUICE_AUTHORITY=1 $(MAKE) test-upgrade
 	$(MAKE) fuzz PACKETS=1000000
 

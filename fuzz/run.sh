@@ -11,7 +11,7 @@ place=$(readlink -f "${CARGO_TARGET_DIR:-../target}")/fuzz
 mapfile -t all < <(basename -s .rs fuzz_targets/*.rs)
 [ $# -gt 0 ] || set -- "${all[@]}"
 
-SLUICE_EXAMPLES=$place/seeds SLUICE_MUTATIONS=0 cargo test -q --manifest-path ../Cargo.toml --workspace --test decoders >/dev/null
+SLUICE_EXAMPLES=$place/seeds SLUICE_MUTATIONS=0 cargo test -q --manifest-path ../Cargo.toml --workspace --test e2e -- decoders:: >/dev/null
 
 export RUSTFLAGS="--cfg fuzzing -Cpasses=sancov-module -Cllvm-args=-sanitizer-coverage-level=4 \
   -Cllvm-args=-sanitizer-coverage-inline-8bit-counters -Cllvm-args=-sanitizer-coverage-pc-table \

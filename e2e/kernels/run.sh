@@ -1,14 +1,16 @@
 #!/usr/bin/env bash
-# Runs the `kernels` test binary in a guest of each Debian kernel. Usage: run.sh [TEST-FILTER]
+# Runs the tests of e2e/tests/kernels in a guest of each Debian kernel. Usage: run.sh [TEST-FILTER]
 #
 #   KERNELS   versions to boot (default "6.1 6.12")
 set -euo pipefail
 here=$(dirname "$(readlink -f "$0")")
 cd "$here/../.."
 
-binary=$(cargo build --workspace --bins --test kernels --message-format json-render-diagnostics |
-  sed -n 's|.*"executable":"\([^"]*/deps/kernels-[^"]*\)".*|\1|p')
+binary=$(cargo build --workspace --bins --test e2e --message-format json-render-diagnostics |
+  sed -n 's|.*"executable":"\([^"]*/deps/e2e-[^"]*\)".*|\1|p')
 binary=$(realpath "$binary")
+mapfile -t tests < <("$binary" --ignored --list "$@" | sed -n 's/^\(kernels::.*\): test$/\1/p')
+[ "${#tests[@]}" -gt 0 ] || { echo "no test in e2e/tests/kernels matches: $*" >&2; exit 2; }
 profile=$(dirname "$binary")/containerd.apparmor
 (cd e2e/cluster && CGO_ENABLED=0 go run -trimpath -gcflags=all=-dwarf=false ./apparmor containerd-default) >"$profile"
 
@@ -21,6 +23,6 @@ failed=0
 for version in ${KERNELS:-6.1 6.12}; do
   echo "==> Linux $version"
   "$here/boot.sh" "$version" env SLUICE_APPARMOR_PROFILE="$profile" \
-    "$binary" --ignored --test-threads=1 --nocapture "$@" || failed=1
+    "$binary" --ignored --test-threads=1 --nocapture --exact "${tests[@]}" || failed=1
 done
 exit "$failed"

@@ -14,7 +14,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Identity;
 use tonic::{Status, Streaming};
 
-use crate::server::Operator;
+use super::server::Operator;
 
 pub struct Agent<'a> {
     operator: &'a Operator,

@@ -15,8 +15,8 @@ use sluice_proto::v1::admin_client::AdminClient;
 use tonic::metadata::BinaryMetadataValue;
 use tonic::{Code, Request, Status};
 
-use crate::PATIENCE;
-use crate::server::{Operator, Server};
+use super::PATIENCE;
+use super::server::{Operator, Server};
 
 /// Lists the nodes as the holder of `user`, optionally impersonating a `UserInfo`.
 pub fn list_nodes(

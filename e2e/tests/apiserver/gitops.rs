@@ -11,8 +11,8 @@ use sluice_index::ObjectKey;
 use sluice_status::writer::kubernetes::KubernetesWriter;
 use tempfile::TempDir;
 
-use crate::server::Server;
-use crate::{BALANCER, FILTER, PATIENCE, PROTECTION, SET};
+use super::server::Server;
+use super::{BALANCER, FILTER, PATIENCE, PROTECTION, SET};
 
 const KINDS: &str = "xdpfilters,xdploadbalancers,xdpaddresssets,xdpprotections";
 

@@ -12,9 +12,9 @@ use sluice_plan::Hash;
 use tokio::runtime::Runtime;
 use tokio::sync::watch;
 
-use crate::server::{Operator, Server, ready};
-use crate::switch::Switch;
-use crate::{AUDIENCE, PATIENCE, status_writes};
+use super::server::{Operator, Server, ready};
+use super::switch::Switch;
+use super::{AUDIENCE, PATIENCE, status_writes};
 
 const NODE_A: &str = "nodeSelector: {matchLabels: {role: edge}}, interfaces: {names: [eth0]}";
 /// Samples from a switch count even for a protection that selects no node.

@@ -17,9 +17,9 @@ use sluice_e2e::harness::process::{Process, eventually, program};
 use sluice_e2e::traffic::{Route, Traffic};
 use tempfile::TempDir;
 
-use crate::fault_proxy::Wire;
-use crate::server::{NAMESPACE, Server, ready};
-use crate::{AUDIENCE, PATIENCE};
+use super::fault_proxy::Wire;
+use super::server::{NAMESPACE, Server, ready};
+use super::{AUDIENCE, PATIENCE};
 
 const FILTERS: &str = "/apis/sluice.dev/v1alpha1/xdpfilters";
 const NODE: &str = "edge-1";

@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 use serde_json::Value;
 use sluice_e2e::harness::process::eventually;
 
-use crate::PATIENCE;
-use crate::roles::Roles;
-use crate::server::{NAMESPACE, Server};
+use super::PATIENCE;
+use super::roles::Roles;
+use super::server::{NAMESPACE, Server};
 
 /// Verb, group and resource, as `list sluice.dev/xdpfilters`.
 type Rights = BTreeSet<String>;

@@ -7,16 +7,16 @@ use sluice_e2e::harness::client_certificate::ClientCertificate;
 use sluice_e2e::harness::process::eventually;
 use sluice_proto::v1::{Drift, Report};
 
-use crate::agent::{Agent, Stream};
-use crate::certificates::list_nodes;
-use crate::mitigations::{NO_NODE, mitigation_of};
-use crate::rbac_audit::{WITH_APPLY, refused};
-use crate::roles::{Line, Roles};
-use crate::server::{NAMESPACE, Operator, Server};
-use crate::status_writes::wait_for;
-use crate::switch::Switch;
-use crate::watcher::Watcher;
-use crate::{AUDIENCE, PATIENCE, services, taint};
+use super::agent::{Agent, Stream};
+use super::certificates::list_nodes;
+use super::mitigations::{NO_NODE, mitigation_of};
+use super::rbac_audit::{WITH_APPLY, refused};
+use super::roles::{Line, Roles};
+use super::server::{NAMESPACE, Operator, Server};
+use super::status_writes::wait_for;
+use super::switch::Switch;
+use super::watcher::Watcher;
+use super::{AUDIENCE, PATIENCE, services, taint};
 
 pub fn each_line_is_missed(server: &Server, operator: Operator) {
     let mut roles = Roles::read(server);

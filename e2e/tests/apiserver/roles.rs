@@ -6,8 +6,8 @@ use std::fmt;
 use serde_json::{Value, json};
 use sluice_e2e::harness::process::eventually;
 
-use crate::PATIENCE;
-use crate::server::{LISTS, NAMESPACE, Server};
+use super::PATIENCE;
+use super::server::{LISTS, NAMESPACE, Server};
 
 /// With the options that render() sets, each that the chart has.
 const ROLES: [Role; 2] = [

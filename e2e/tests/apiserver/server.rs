@@ -12,7 +12,7 @@ use sluice_proto::OPERATOR_NAME;
 use tempfile::TempDir;
 use tonic::transport::{Certificate, Channel, ClientTlsConfig, Endpoint, Identity};
 
-use crate::PATIENCE;
+use super::PATIENCE;
 
 pub const NAMESPACE: &str = "sluice-system";
 /// The only namespace whose ConfigMaps the operator may read.

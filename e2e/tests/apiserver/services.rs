@@ -7,10 +7,10 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use sluice_e2e::harness::process::eventually;
 
-use crate::PATIENCE;
-use crate::roles::Roles;
-use crate::server::Server;
-use crate::status_writes::writes;
+use super::PATIENCE;
+use super::roles::Roles;
+use super::server::Server;
+use super::status_writes::writes;
 
 /// Creates or changes a Service of Sluice's class. `fields` override its spec.
 pub fn apply(server: &Server, name: &str, fields: Value) {
@@ -142,7 +142,7 @@ fn an_address_is_shared_and_bad_requests_are_reported(server: &Server) {
 }
 
 fn a_users_balancer_is_published(server: &Server) {
-    let balancer = crate::BALANCER.replace("{static: [{address: 192.0.2.11}]}", "{service: {name: own}}");
+    let balancer = super::BALANCER.replace("{static: [{address: 192.0.2.11}]}", "{service: {name: own}}");
     server.cluster.apply(&balancer.replace("{name: shop}", "{name: front}")).unwrap();
     server.wait_for_condition("xdploadbalancer/front", "ServiceNotFound");
     expect_event(server, "front", "ServiceNotFound");
@@ -194,7 +194,7 @@ fn missing_permissions_and_an_old_crd_block_nothing_else() {
     apply(&server, "early", json!({}));
     let message = expect(&server, "early", None, "WriteFailed");
     assert!(message.contains("spec.backends.static: Required value"), "{message}");
-    server.cluster.apply(crate::BALANCER).unwrap();
+    server.cluster.apply(super::BALANCER).unwrap();
     server.wait_for_condition("xdploadbalancer/shop", "NoNodes");
     patch_crd(json!([{"op": "remove", "path": schema}]));
     let message = expect(&server, "early", Some("203.0.113.1"), "ServiceNotFound");

@@ -7,9 +7,9 @@ use serde_json::Value;
 use sluice_e2e::harness::process::eventually;
 use sluice_proto::v1::{Drift, Report};
 
-use crate::PATIENCE;
-use crate::agent::{Admitted, Agent, Stream};
-use crate::server::{NAMESPACE, Server, ready};
+use super::PATIENCE;
+use super::agent::{Admitted, Agent, Stream};
+use super::server::{NAMESPACE, Server, ready};
 
 /// How long nobody says anything: 10 s, or so many seconds as `SLUICE_STEADY` says.
 fn steady() -> Duration {

@@ -9,8 +9,8 @@ use sluice_frames::clients;
 use sluice_frames::floods::Flood;
 use sluice_sflow::{Encoder, FlowSample, Header, Output};
 
-use crate::PATIENCE;
-use crate::server::{Operator, Server};
+use super::PATIENCE;
+use super::server::{Operator, Server};
 
 const INTERVAL: Duration = Duration::from_millis(20);
 /// Samples in each interval, of the clients and of the flood.

@@ -3,9 +3,9 @@
 use serde_json::Value;
 use sluice_e2e::harness::process::eventually;
 
-use crate::agent::Agent;
-use crate::server::{Operator, Server};
-use crate::{AUDIENCE, PATIENCE};
+use super::agent::Agent;
+use super::server::{Operator, Server};
+use super::{AUDIENCE, PATIENCE};
 
 pub const KEY: &str = "sluice.dev/agent-not-ready";
 const LOST: &str = "node.kubernetes.io/unreachable:NoSchedule";

@@ -4,10 +4,10 @@ use sluice_e2e::harness::process::eventually;
 use sluice_proto::v1::{DropSample, SampleBatch};
 use tonic::{Code, Status};
 
-use crate::agent::{Agent, Stream};
-use crate::server::{Operator, Server};
-use crate::watcher::Watcher;
-use crate::{BALANCER, PATIENCE};
+use super::agent::{Agent, Stream};
+use super::server::{Operator, Server};
+use super::watcher::Watcher;
+use super::{BALANCER, PATIENCE};
 
 /// `ann` has the chart's role everywhere, `tom` in one namespace, which has no filters; `eve` has none.
 const USERS: &str = "

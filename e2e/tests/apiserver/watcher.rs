@@ -5,8 +5,8 @@ use sluice_proto::v1::{DropBatch, WatchDropsRequest};
 use tokio::runtime::Runtime;
 use tonic::{Request, Status, Streaming};
 
-use crate::PATIENCE;
-use crate::server::Operator;
+use super::PATIENCE;
+use super::server::Operator;
 
 pub struct Watcher {
     batches: Streaming<DropBatch>,

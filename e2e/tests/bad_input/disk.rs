@@ -7,7 +7,7 @@ use sluice_e2e::harness::fleet::Fleet;
 use sluice_e2e::harness::process::tail;
 use sluice_e2e::traffic::{Route, Traffic};
 
-use crate::{PATIENCE, assert_documented, fleet, policy, wait_message};
+use super::{PATIENCE, assert_documented, fleet, policy, wait_message};
 
 #[test]
 fn an_operator_whose_disk_is_full_says_so_and_comes_back_when_there_is_room() {

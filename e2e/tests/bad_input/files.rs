@@ -5,7 +5,7 @@ use std::os::unix::fs::symlink;
 
 use sluice_e2e::harness::process::eventually;
 
-use crate::{PATIENCE, assert_documented, fleet, policy, wait_message};
+use super::{PATIENCE, assert_documented, fleet, policy, wait_message};
 
 #[test]
 fn a_file_that_is_not_taken_is_named_with_place_and_way_out() {

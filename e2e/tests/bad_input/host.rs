@@ -5,7 +5,7 @@ use std::process::Command;
 
 use sluice_e2e::harness::process::{eventually, program, run};
 
-use crate::{PATIENCE, assert_documented, fleet, policy};
+use super::{PATIENCE, assert_documented, fleet, policy};
 
 #[test]
 fn an_agent_names_what_its_machine_lacks() {

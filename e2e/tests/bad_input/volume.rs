@@ -5,7 +5,7 @@ use std::fs;
 use anyhow::Context;
 use sluice_e2e::harness::process::{eventually, program};
 
-use crate::{PATIENCE, assert_documented, fleet, policy};
+use super::{PATIENCE, assert_documented, fleet, policy};
 
 #[test]
 fn a_lost_volume_is_recovered_from_while_agents_enforce() {

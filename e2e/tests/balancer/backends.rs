@@ -6,7 +6,7 @@ use std::net::{TcpListener, UdpSocket};
 use serde_json::{Value, json};
 use sluice_e2e::harness::netns::{End, connect};
 
-use crate::lan::{Lan, VIPS, backends, check, sh, v4, v6};
+use super::lan::{Lan, VIPS, backends, check, sh, v4, v6};
 
 fn health(lan: &Lan, address: &str) -> (String, String) {
     let status = lan.status("web");

@@ -4,7 +4,7 @@ use serde_json::Value;
 use sluice_e2e::harness::fleet::{Fleet, Options};
 use sluice_e2e::harness::process::eventually;
 
-use crate::fixture::PATIENCE;
+use super::fixture::PATIENCE;
 
 fn balancer(namespace: &str, name: &str, address: &str) -> String {
     format!(

@@ -5,8 +5,8 @@ use std::time::Duration;
 use sluice_e2e::harness::process::eventually;
 use sluice_e2e::traffic::clients::Clients;
 
-use crate::fixture::{CLIENT, PATIENCE, Shop, VIP4, WEIGHTS};
-use crate::traffic::to_vip;
+use super::fixture::{CLIENT, PATIENCE, Shop, VIP4, WEIGHTS};
+use super::traffic::to_vip;
 
 const FILTER: &str = "apiVersion: sluice.dev/v1alpha1
 kind: XdpFilter

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use sluice_e2e::harness::process::eventually;
 use sluice_e2e::traffic::clients::{Clients, ask};
 
-use crate::fixture::{FALL, INTERVAL, PATIENCE, RISE, Shop, VIP4, WEIGHTS};
+use super::fixture::{FALL, INTERVAL, PATIENCE, RISE, Shop, VIP4, WEIGHTS};
 
 /// From the last failed check to the last node's new ring: report, agreement, a program loaded and swapped. A tenth of it
 /// is usual; the rest is for a machine that does other things too.

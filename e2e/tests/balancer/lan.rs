@@ -10,8 +10,8 @@ use sluice_e2e::harness::fleet::{Fleet, Options, labelled};
 use sluice_e2e::harness::netns::{End, Netns, connect};
 use sluice_e2e::harness::process::eventually;
 
-use crate::echo::{self, Server};
-use crate::fixture::PATIENCE;
+use super::echo::{self, Server};
+use super::fixture::PATIENCE;
 
 pub const VIPS: [&str; 2] = ["192.0.2.200", "2001:db8:1::200"];
 const POOLS: &str = "addressPools: [{name: lan, prefixes: [192.0.2.192/26, \"2001:db8:1::200/120\"]}]\n";

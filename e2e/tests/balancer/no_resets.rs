@@ -12,9 +12,9 @@ use sluice_e2e::harness::netns::mac;
 use sluice_e2e::packets::{Ipv4, tcp};
 use sluice_e2e::traffic::frame_sender::Sender;
 
-use crate::echo::Connection;
-use crate::fixture::PATIENCE;
-use crate::lan::{Lan, VIPS, backends, check, sh, v4, v6};
+use super::echo::Connection;
+use super::fixture::PATIENCE;
+use super::lan::{Lan, VIPS, backends, check, sh, v4, v6};
 
 const FIRST: usize = 2_000;
 /// Opened after each change, so that later changes also meet connections that began in a draining slot.

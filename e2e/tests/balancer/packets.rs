@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::json;
 
-use crate::lan::{Lan, VIPS, backends, check, sh, v4, v6};
+use super::lan::{Lan, VIPS, backends, check, sh, v4, v6};
 
 const BACKEND: usize = 2;
 
@@ -32,7 +32,7 @@ fn every_packet_arrives_without_manual_setup() {
             "web",
             json!({"ports": ports, "backends": backends, "forwarding": forwarding, "draining": draining}),
         );
-        hash = lan.fleet.wait_ready("web", 1, &hash, crate::fixture::PATIENCE).unwrap().hash;
+        hash = lan.fleet.wait_ready("web", 1, &hash, super::fixture::PATIENCE).unwrap().hash;
         for vip in VIPS {
             lan.wait_served(vip, 8050, BACKEND);
             sh(&lan.client, "ip route flush cache; ip -6 route flush cache");

@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use sluice_e2e::harness::process::{program, run};
 use sluice_e2e::packets::{Ipv4, Ipv6, tcp, udp};
 
-use crate::fixture::{CLIENT, VIP4, VIP6};
+use super::fixture::{CLIENT, VIP4, VIP6};
 
 const SYN: u8 = 2;
 

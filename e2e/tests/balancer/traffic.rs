@@ -8,7 +8,7 @@ use sluice_e2e::packets::{Ipv4, udp};
 use sluice_e2e::traffic::capture::Capture;
 use sluice_e2e::traffic::clients::Clients;
 
-use crate::fixture::{BALANCER, CLIENT, PATIENCE, Shop, VIP4, WEIGHTS};
+use super::fixture::{BALANCER, CLIENT, PATIENCE, Shop, VIP4, WEIGHTS};
 
 /// Flows that the shares are counted with.
 const FLOWS: u64 = 20_000;

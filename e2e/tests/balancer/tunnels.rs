@@ -6,7 +6,7 @@ use std::time::Duration;
 use sluice_e2e::harness::process::eventually;
 use sluice_e2e::packets::{Ipv4, udp};
 
-use crate::fixture::{BALANCER, CLIENT, PATIENCE, Shop, VIP4, WEIGHTS};
+use super::fixture::{BALANCER, CLIENT, PATIENCE, Shop, VIP4, WEIGHTS};
 
 const BACKEND: Ipv4Addr = Ipv4Addr::new(10, 80, 2, 2);
 /// Few enough for a socket's buffer, where each takes a page.

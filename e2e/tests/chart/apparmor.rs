@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use serde_json::Value;
 
-use crate::{find, render};
+use super::{find, render};
 
 /// The profile denies writes below /sys except in /sys/fs/cgroup, and in most of /proc. All of /proc counts as denied here.
 fn denies_writes(path: &Path) -> bool {

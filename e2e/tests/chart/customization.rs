@@ -2,8 +2,8 @@
 
 use serde_json::{Value, json};
 
-use crate::values::{holds, pod, rendered};
-use crate::{find, render};
+use super::values::{holds, pod, rendered};
+use super::{find, render};
 
 const REQUIRED: &str = "requiredDuringSchedulingIgnoredDuringExecution";
 const OWNER: &str = "/spec/template/metadata/annotations/example.com~1owner";

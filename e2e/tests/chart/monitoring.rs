@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
 
-use crate::{find, render};
+use super::{find, render};
 
 const PAGE: &str = include_str!("../../../docs/reference/metrics.md");
 

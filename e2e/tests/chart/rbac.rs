@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use serde_json::Value;
 
-use crate::render;
+use super::render;
 
 /// Everything that makes the chart render a right.
 const OPTIONS: [&str; 3] = [

@@ -5,7 +5,7 @@ use std::process::Command;
 use serde_json::{Value, json};
 use sluice_e2e::harness::cluster::output;
 
-use crate::{KUBERNETES, PREVIOUS, chart, find, helm, parse, render};
+use super::{KUBERNETES, PREVIOUS, chart, find, helm, parse, render};
 
 /// Renders a copy of the chart in which `file` has the given content. A fixed CA makes the output reproducible.
 fn render_with_file(file: &str, content: &str) -> Vec<Value> {

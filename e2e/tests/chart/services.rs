@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::{find, render};
+use super::{find, render};
 
 fn variable(settings: &[&str], kind: &str, workload: &str, name: &str) -> Option<String> {
     let objects = render(settings).unwrap();

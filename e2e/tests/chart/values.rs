@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use serde_json::{Value, json};
 
-use crate::{KUBERNETES, chart, find, helm, parse, render};
+use super::{KUBERNETES, chart, find, helm, parse, render};
 
 const SETS: [&str; 10] = [
     "small",

@@ -6,7 +6,7 @@ use std::process::{Command, Output};
 
 use sluice_e2e::harness::process::program;
 
-use crate::run::quiet;
+use super::run::quiet;
 
 const WRITING_FILTERS: &str = include_str!("../../../docs/guides/writing-filters.md");
 const LIMITS: &str = include_str!("../../../docs/reference/limits.md");

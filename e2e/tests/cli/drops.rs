@@ -8,8 +8,8 @@ use serde_json::Value;
 use sluice_e2e::harness::fleet::Fleet;
 use sluice_e2e::harness::process::{Process, eventually, run};
 
-use crate::fleet::{Cli, PATIENCE, send};
-use crate::wireshark;
+use super::fleet::{Cli, PATIENCE, send};
+use super::wireshark;
 
 /// Samples of a rule in a second, and at once after a rest.
 const A_SECOND: usize = 20;

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use serde_json::{Value, json};
 
-use crate::run::{Said, cli};
+use super::run::{Said, cli};
 
 /// Packets that a node exchanges with any host, without their IP header.
 const WITH_ANY_HOST: [(&str, &str); 13] = [

@@ -6,9 +6,9 @@ use serde_json::Value;
 use sluice_e2e::packets::corpus;
 use sluice_e2e::packets::place::NODE4;
 
-use crate::captures::Format;
-use crate::run::{Said, cli};
-use crate::simulate::Bench;
+use super::captures::Format;
+use super::run::{Said, cli};
+use super::simulate::Bench;
 
 fn explain(bench: &Bench, flags: &[&str]) -> Said {
     let mut command = cli();

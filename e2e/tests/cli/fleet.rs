@@ -12,8 +12,8 @@ use sluice_e2e::harness::process::{eventually, program};
 use sluice_e2e::packets::simple;
 use sluice_e2e::traffic::frame_sender::Sender;
 
-use crate::run::{Said, quiet};
-use crate::{drops, metrics, promtool};
+use super::run::{Said, quiet};
+use super::{drops, metrics, promtool};
 
 pub const PATIENCE: Duration = Duration::from_secs(20);
 const EDGE: &str = "apiVersion: sluice.dev/v1alpha1
@@ -337,14 +337,14 @@ fn compile_is_deterministic_and_says_what_becomes_of_policies() {
         directory.path().join(name)
     };
     let compile = |files: &[&Path], flags: &[&str]| {
-        let mut command = crate::run::cli();
+        let mut command = super::run::cli();
         command.arg("compile").args(flags);
         files.iter().for_each(|file| {
             command.arg("-f").arg(file);
         });
         Said::of(&mut command)
     };
-    let (edge, all) = (file("edge.yaml", EDGE), file("all.yaml", crate::simulate::POLICIES));
+    let (edge, all) = (file("edge.yaml", EDGE), file("all.yaml", super::simulate::POLICIES));
     let both = compile(&[&edge, &all], &["-o", "json"]);
     // The same object twice in two files is one too many.
     both.fails(1, &["XdpFilter/edge"]);

@@ -1,7 +1,7 @@
 //! Tests the named warnings of `kubectl sluice lint` and its exit code for CI pipelines.
 
-use crate::run::{Said, cli};
-use crate::simulate::Bench;
+use super::run::{Said, cli};
+use super::simulate::Bench;
 
 const SHADOWED: &str = "
 apiVersion: sluice.dev/v1alpha1

@@ -13,9 +13,9 @@ use sluice_e2e::harness::process::{Process, eventually, program, run};
 use sluice_e2e::packets::simple;
 use sluice_e2e::traffic::frame_sender::Sender;
 
-use crate::fleet::{Cli, PATIENCE, send};
-use crate::run::{Said, cli};
-use crate::wireshark;
+use super::fleet::{Cli, PATIENCE, send};
+use super::run::{Said, cli};
+use super::wireshark;
 
 const EDGE: &str = "apiVersion: sluice.dev/v1alpha1
 kind: XdpFilter

@@ -13,8 +13,8 @@ use sluice_e2e::packets::build::{Ipv4, udp_carrying};
 use sluice_e2e::traffic::frame_sender::Sender;
 use tempfile::TempDir;
 
-use crate::fleet::{Cli, PATIENCE};
-use crate::run::{Said, quiet};
+use super::fleet::{Cli, PATIENCE};
+use super::run::{Said, quiet};
 
 const EDGE: &str = "apiVersion: sluice.dev/v1alpha1
 kind: XdpFilter

@@ -7,7 +7,7 @@ use sluice_e2e::harness::cluster::output;
 use sluice_e2e::harness::fleet::{Fleet, Options};
 use sluice_e2e::harness::netns::{End, Netns, connect};
 
-use crate::fleet::Cli;
+use super::fleet::Cli;
 
 const DIAGNOSIS: &str = "nodes edge-1 -o json";
 const FILTER: &str = "apiVersion: sluice.dev/v1alpha1

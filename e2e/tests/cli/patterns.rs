@@ -4,9 +4,9 @@ use serde_json::{Value, json};
 use sluice_e2e::packets::{Ipv4, tcp};
 use sluice_frames::udp_carrying;
 
-use crate::captures::Format;
-use crate::run::{Said, cli};
-use crate::simulate::Bench;
+use super::captures::Format;
+use super::run::{Said, cli};
+use super::simulate::Bench;
 
 const RULES: &str = r#"
   - {name: names, action: Drop, match: {destinationPorts: ["53"], dns: {names: ["*.www.example.uk"]}}}

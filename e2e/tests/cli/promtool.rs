@@ -9,7 +9,7 @@ use sluice_e2e::harness::fleet::Fleet;
 use sluice_e2e::harness::netns::Netns;
 use sluice_e2e::traffic::http;
 
-use crate::metrics;
+use super::metrics;
 
 pub fn accepts_the_metrics(fleet: &Fleet) {
     for (netns, port) in [(&fleet.hub, 9090), (&fleet.edges[0].netns, 9500)] {

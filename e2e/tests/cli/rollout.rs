@@ -5,7 +5,7 @@
 use serde_json::Value;
 use sluice_e2e::harness::fleet::{Fleet, Options};
 
-use crate::fleet::{Cli, PATIENCE, send};
+use super::fleet::{Cli, PATIENCE, send};
 
 /// Drops a port, on this interface.
 fn edge(port: u16, interface: &str, order: &str, hold: &str) -> String {

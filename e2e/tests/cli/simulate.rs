@@ -10,9 +10,9 @@ use sluice_e2e::harness::process::program;
 use sluice_e2e::packets::place::{CLIENT4, NODE4, VIP4};
 use sluice_e2e::packets::{Generator, Ipv4, Ipv6, corpus, ethernet, tcp, udp};
 
-use crate::captures::{Format, WIRELESS};
-use crate::run::{Said, cli, quiet};
-use crate::wireshark;
+use super::captures::{Format, WIRELESS};
+use super::run::{Said, cli, quiet};
+use super::wireshark;
 
 pub const POLICIES: &str = include_str!("policies.yaml");
 

@@ -19,8 +19,8 @@ use sluice_e2e::protection::{FLOOD_RATE, SERVER, protection};
 use sluice_e2e::traffic::frame_sender::Sender;
 use sluice_frames::floods::Flood;
 
-use crate::fleet::lone_netns;
-use crate::run::{Said, quiet};
+use super::fleet::lone_netns;
+use super::run::{Said, quiet};
 
 const PATIENCE: Duration = Duration::from_secs(20);
 const ALONE: &str = "umount -l /sys/fs/bpf; mount -t tmpfs tmpfs /var/lib && exec \"$@\"";

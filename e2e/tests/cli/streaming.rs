@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use sluice_e2e::packets::{Ipv4, udp};
 
-use crate::captures::Format;
-use crate::run::cli;
-use crate::simulate::Bench;
+use super::captures::Format;
+use super::run::cli;
+use super::simulate::Bench;
 
 const PATIENCE: Duration = Duration::from_secs(20);
 

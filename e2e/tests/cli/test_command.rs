@@ -2,9 +2,9 @@
 
 use std::path::Path;
 
-use crate::captures::Format;
-use crate::run::{Said, cli};
-use crate::simulate::Bench;
+use super::captures::Format;
+use super::run::{Said, cli};
+use super::simulate::Bench;
 
 const TESTS: &str = "
 tests:

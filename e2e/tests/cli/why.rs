@@ -8,7 +8,7 @@ use serde_json::Value;
 use sluice_e2e::harness::fleet::{Fleet, Options, labelled};
 use sluice_e2e::harness::process::eventually;
 
-use crate::fleet::{Cli, PATIENCE};
+use super::fleet::{Cli, PATIENCE};
 
 /// Drops on this interface of the nodes with this label.
 fn filter(name: &str, zone: &str, interface: &str, more: &str) -> String {

@@ -12,8 +12,8 @@ use sluice_e2e::harness::process::eventually;
 use sluice_e2e::packets::simple;
 use sluice_e2e::traffic::frame_sender::Sender;
 
-use crate::users::User;
-use crate::{NODES, PATIENCE, address};
+use super::users::User;
+use super::{NODES, PATIENCE, address};
 
 pub fn apply_examples(cluster: &Cluster) {
     let examples = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/examples");

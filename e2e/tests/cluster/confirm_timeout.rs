@@ -3,9 +3,9 @@
 use serde_json::Value;
 use sluice_e2e::harness::cluster::Cluster;
 
-use crate::disruptions::ready_everywhere;
-use crate::upgrades::is_ready;
-use crate::{NAMESPACE, NODES, PATIENCE};
+use super::disruptions::ready_everywhere;
+use super::upgrades::is_ready;
+use super::{NAMESPACE, NODES, PATIENCE};
 
 /// Failsafe knows the operator's port, but not the tunnel that its packets come in here.
 const CUT: &str = "

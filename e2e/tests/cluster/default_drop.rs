@@ -12,7 +12,7 @@ use sluice_e2e::harness::process::eventually;
 use sluice_e2e::traffic::http;
 use socket2::{Domain, Socket, Type};
 
-use crate::{NODES, PATIENCE, address};
+use super::{NODES, PATIENCE, address};
 
 const EXAMPLE: &str = include_str!("../../../docs/examples/xdpfilter-default-drop.yaml");
 const SERVICE: Ipv4Addr = Ipv4Addr::new(10, 96, 0, 80);

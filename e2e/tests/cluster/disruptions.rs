@@ -10,10 +10,10 @@ use sluice_e2e::harness::process::eventually;
 use sluice_e2e::traffic::http::ask;
 use sluice_e2e::traffic::{Route, Traffic};
 
-use crate::ready_checker::{Witness, an_edit_reaches_every_node};
-use crate::recovery::node_of;
-use crate::users::User;
-use crate::{NAMESPACE, NODES, PATIENCE, address};
+use super::ready_checker::{Witness, an_edit_reaches_every_node};
+use super::recovery::node_of;
+use super::users::User;
+use super::{NAMESPACE, NODES, PATIENCE, address};
 
 /// Status must tell of a silent node within this: if its agent was still on its way back to an operator that started anew,
 /// that waits 35 s for it.

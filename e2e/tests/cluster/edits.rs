@@ -11,7 +11,7 @@ use sluice_crds::XdpFilter;
 use sluice_e2e::harness::cluster::Cluster;
 use tokio::runtime::Runtime;
 
-use crate::{NAMESPACE, NODES, PATIENCE};
+use super::{NAMESPACE, NODES, PATIENCE};
 
 const EDITS: usize = 3;
 

@@ -9,8 +9,8 @@ use sluice_e2e::harness::netns::Netns;
 use sluice_e2e::harness::process::eventually;
 use sluice_e2e::traffic::http;
 
-use crate::upgrades::{is_real, previous_chart};
-use crate::{NAMESPACE, NODES, PATIENCE};
+use super::upgrades::{is_real, previous_chart};
+use super::{NAMESPACE, NODES, PATIENCE};
 
 /// A volume of a node, made by hand: this cluster provisions none.
 pub fn volume(node: &str) -> String {

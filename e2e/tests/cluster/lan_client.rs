@@ -8,7 +8,7 @@ use std::time::Duration;
 use sluice_e2e::harness::cluster::{Cluster, output};
 use sluice_e2e::harness::netns::{End, Netns, connect};
 
-use crate::NODES;
+use super::NODES;
 
 pub const CLIENT: Ipv4Addr = Ipv4Addr::new(172, 30, 0, 100);
 /// Allows for one lost SYN.

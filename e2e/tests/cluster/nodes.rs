@@ -6,11 +6,11 @@ use serde_json::Value;
 use sluice_e2e::harness::cluster::{Cluster, Release};
 use sluice_e2e::harness::process::eventually;
 
-use crate::disruptions::{Floods, TOLD, condition, ready_everywhere};
-use crate::recovery::node_of;
-use crate::upgrades::is_ready;
-use crate::users::User;
-use crate::{NAMESPACE, NODES, PATIENCE, install, users};
+use super::disruptions::{Floods, TOLD, condition, ready_everywhere};
+use super::recovery::node_of;
+use super::upgrades::is_ready;
+use super::users::User;
+use super::{NAMESPACE, NODES, PATIENCE, install, users};
 
 /// Its agent stays, and its replica has nowhere else to go.
 pub fn drained(cluster: &Cluster, node: &str, floods: &Floods, meanwhile: impl FnOnce()) {

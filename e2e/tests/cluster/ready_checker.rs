@@ -17,9 +17,9 @@ use sluice_e2e::harness::netns::Netns;
 use sluice_e2e::harness::process::eventually;
 use tokio::time::timeout;
 
-use crate::disruptions::ready_everywhere;
-use crate::upgrades::is_ready;
-use crate::{NODES, PATIENCE, address};
+use super::disruptions::ready_everywhere;
+use super::upgrades::is_ready;
+use super::{NODES, PATIENCE, address};
 
 /// The ports that edits add to those that the example drops begin here. Nobody takes one out while somebody watches.
 const FIRST: u16 = 20_100;

@@ -5,11 +5,11 @@ use std::time::Duration;
 use sluice_e2e::harness::cluster::Cluster;
 use sluice_e2e::harness::process::eventually;
 
-use crate::NAMESPACE;
-use crate::disruptions::{Floods, ready_everywhere, ready_within};
-use crate::doc_commands::{OPERATE, Terminal, commands};
-use crate::install::volume;
-use crate::ready_checker::{an_edit_reaches_every_node, close_another_port, nobody_knows_of};
+use super::NAMESPACE;
+use super::disruptions::{Floods, ready_everywhere, ready_within};
+use super::doc_commands::{OPERATE, Terminal, commands};
+use super::install::volume;
+use super::ready_checker::{an_edit_reaches_every_node, close_another_port, nobody_knows_of};
 
 const JOINED: Duration = Duration::from_secs(60);
 pub const DISK: &str = "/var/lib/sluice-operator";

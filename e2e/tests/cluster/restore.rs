@@ -3,12 +3,12 @@
 use sluice_e2e::harness::cluster::Cluster;
 use sluice_e2e::harness::process::eventually;
 
-use crate::disruptions::Floods;
-use crate::doc_commands::{OPERATE, SECURITY, Terminal, commands};
-use crate::install::volume;
-use crate::ready_checker::{an_edit_reaches_every_node, close_another_port};
-use crate::recovery::{DISK, nodes_take};
-use crate::{NAMESPACE, NODES, PATIENCE};
+use super::disruptions::Floods;
+use super::doc_commands::{OPERATE, SECURITY, Terminal, commands};
+use super::install::volume;
+use super::ready_checker::{an_edit_reaches_every_node, close_another_port};
+use super::recovery::{DISK, nodes_take};
+use super::{NAMESPACE, NODES, PATIENCE};
 
 /// In this order, so that each finds whom it asks.
 const CONTROL_PLANE: [&str; 5] =

@@ -4,9 +4,9 @@ use serde_json::Value;
 use sluice_e2e::harness::cluster::Cluster;
 use sluice_e2e::harness::process::eventually;
 
-use crate::doc_commands::Terminal;
-use crate::ready_checker::open_on;
-use crate::{NODES, PATIENCE};
+use super::doc_commands::Terminal;
+use super::ready_checker::open_on;
+use super::{NODES, PATIENCE};
 
 /// No other edits come to these.
 const PORTS: [u16; 2] = [20_051, 20_052];

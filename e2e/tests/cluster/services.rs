@@ -8,8 +8,8 @@ use serde_json::{Value, json};
 use sluice_e2e::harness::cluster::{Cluster, Release};
 use sluice_e2e::harness::process::eventually;
 
-use crate::lan_client::{CLIENT, Client, Connection};
-use crate::{NODES, PATIENCE, smoke};
+use super::lan_client::{CLIENT, Client, Connection};
+use super::{NODES, PATIENCE, smoke};
 
 /// Enough connections to reach each of six pods almost always.
 const CONNECTIONS: usize = 60;

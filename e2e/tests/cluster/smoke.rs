@@ -4,8 +4,8 @@
 
 use sluice_e2e::harness::cluster::{Cluster, Release};
 
-use crate::users::User;
-use crate::{NAMESPACE, NODES, checks, default_drop, install, services};
+use super::users::User;
+use super::{NAMESPACE, NODES, checks, default_drop, install, services};
 
 /// Installs one operator replica with a CA that the chart generates. The long test covers three replicas and an existing CA.
 pub fn install_with_defaults(cluster: &Cluster) {

@@ -9,10 +9,10 @@ use serde_json::Value;
 use sluice_e2e::harness::cluster::{Cluster, Release};
 use sluice_e2e::harness::process::eventually;
 
-use crate::disruptions::{Floods, ready_everywhere};
-use crate::install::{PATIENT_HELM, chart, values};
-use crate::ready_checker::{an_edit_reaches_every_node, close_another_port, open_on};
-use crate::{NAMESPACE, PATIENCE};
+use super::disruptions::{Floods, ready_everywhere};
+use super::install::{PATIENT_HELM, chart, values};
+use super::ready_checker::{an_edit_reaches_every_node, close_another_port, open_on};
+use super::{NAMESPACE, PATIENCE};
 
 /// The chart of release 0.2.0. Its filters have no `allowCluster`.
 pub fn previous_chart() -> String {

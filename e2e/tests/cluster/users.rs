@@ -12,7 +12,7 @@ use sluice_e2e::harness::client_certificate::ClientCertificate;
 use sluice_e2e::harness::cluster::{Cluster, output};
 use sluice_e2e::harness::process::{eventually, program};
 
-use crate::{NAMESPACE, PATIENCE};
+use super::{NAMESPACE, PATIENCE};
 
 /// `viewer` and `stranger` reach the operator by the chart's role for that; `viewer` may list filters and nodes, `stranger`
 /// nothing. `debugger` may run commands in the pods.

@@ -22,7 +22,7 @@ use sluice_proto::v1;
 use sluice_raft::{Command, Plan, State, fuzzing};
 use sluice_seal::PlanSignature;
 
-use crate::readers::{self, AUTHORITY, DAY, NODE, NOW, STATEMENT, TOKENS, WHO};
+use super::readers::{self, AUTHORITY, DAY, NODE, NOW, STATEMENT, TOKENS, WHO};
 
 pub struct Target {
     /// Of its fuzz target, too.

@@ -15,7 +15,7 @@ use sluice_e2e::packets::{Generator, Ipv4, Named, corpus, tcp};
 use sluice_plan::Drain;
 use sluice_policy::{Action, CLUSTER, Hook, Rule};
 
-use crate::skipped;
+use super::skipped;
 
 /// `SLUICE_SEEDS` overrides it.
 const SEEDS: u64 = 24;

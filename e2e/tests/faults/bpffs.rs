@@ -6,8 +6,8 @@ use std::process::Command;
 use sluice_e2e::harness::fleet::Fleet;
 use sluice_e2e::harness::process::{Process, eventually, run};
 
-use crate::probes;
-use crate::{PATIENCE, finish, flow, watch};
+use super::probes;
+use super::{PATIENCE, finish, flow, watch};
 
 /// As a pod has them: mounts of its own, with a bpf file system of its own.
 struct Mounts(Process);
@@ -45,7 +45,7 @@ impl Mounts {
 
 #[test]
 fn an_agent_whose_bpf_file_system_is_unmounted_says_so_and_pins_again_when_it_is_back() {
-    let (mut fleet, _directory) = crate::fleet("slfb", 1);
+    let (mut fleet, _directory) = super::fleet("slfb", 1);
     probes::write_objects(&fleet);
     fleet.write_policy("edge.yaml", &probes::policy(0)).unwrap();
     fleet.start_operator().unwrap();

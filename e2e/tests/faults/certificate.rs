@@ -8,7 +8,7 @@ use sluice_e2e::harness::process::{eventually, program, run};
 use sluice_pki::{CertificateAuthority, NodeName};
 use sluice_store::{IDENTITY, Identity, Store};
 
-use crate::{PATIENCE, enforcing, finish, flow, probes};
+use super::{PATIENCE, enforcing, finish, flow, probes};
 
 /// What is left of it when the agent starts.
 const LEFT: Duration = Duration::from_secs(5);

@@ -11,8 +11,8 @@ use sluice_e2e::harness::fleet::Fleet;
 use sluice_e2e::harness::process::eventually;
 use sluice_proto::v1::{ListRequest, PolicyStatus};
 
-use crate::probes::{self, SOURCES};
-use crate::{PATIENCE, enforcing, finish, flow};
+use super::probes::{self, SOURCES};
+use super::{PATIENCE, enforcing, finish, flow};
 
 const EDITS: u32 = 1_000;
 const EVERY: Duration = Duration::from_millis(10);

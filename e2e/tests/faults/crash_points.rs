@@ -21,8 +21,8 @@ use tracing_subscriber::layer::{Context, Layer, SubscriberExt};
 use tracing_subscriber::registry::LookupSpan;
 use tracing_subscriber::util::SubscriberInitExt;
 
-use crate::probes;
-use crate::{PATIENCE, finish, flow, watch};
+use super::probes;
+use super::{PATIENCE, finish, flow, watch};
 
 /// Names the file that names the step.
 const CRASH_FILE: &str = "SLUICE_TEST_CRASH_FILE";
@@ -72,7 +72,7 @@ fn an_agent_that_dies_after_any_step_of_a_set_reaches_it() {
 
 /// `edit` writes a version of the object; each drops what the source with its number sends.
 fn die_after_each(prefix: &str, steps: &[&str], object: &str, edit: impl Fn(&Fleet, u8)) {
-    let (mut fleet, directory) = crate::fleet(prefix, 1);
+    let (mut fleet, directory) = super::fleet(prefix, 1);
     probes::write_objects(&fleet);
     edit(&fleet, 0);
     fleet.start_operator().unwrap();
@@ -103,7 +103,7 @@ fn die_after_each(prefix: &str, steps: &[&str], object: &str, edit: impl Fn(&Fle
 
 fn start_agent(fleet: &mut Fleet, crash_file: &Path) {
     let own = std::env::current_exe().unwrap().display().to_string();
-    let through = [&own, "crash_points::agent_process", "--exact", "--ignored", "--nocapture", "--"];
+    let through = [&own, "faults::crash_points::agent_process", "--exact", "--ignored", "--nocapture", "--"];
     let mut command = fleet.agent_command(0, &through).unwrap();
     command.env(CRASH_FILE, crash_file);
     let agent = Process::start(&fleet.edges[0].name, &fleet.options.directory, command).unwrap();

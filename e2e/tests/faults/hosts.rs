@@ -8,8 +8,8 @@ use sluice_e2e::harness::netns::{End, Netns, connect};
 use sluice_e2e::harness::process::{Process, eventually, tail};
 use sluice_proto::v1::{ListRequest, ReplicaStatus};
 
-use crate::PATIENCE;
-use crate::fault_proxy::Cable;
+use super::PATIENCE;
+use super::fault_proxy::Cable;
 
 pub struct Hosts(pub [Host; 3]);
 

@@ -7,15 +7,15 @@ use sluice_e2e::protection::flood::Flooding;
 use sluice_e2e::protection::{PROTECTION, SERVER, protection};
 use sluice_frames::floods::Flood;
 
-use crate::PATIENCE;
-use crate::hosts::Hosts;
+use super::PATIENCE;
+use super::hosts::Hosts;
 
 /// Longer than the deadline that the first leader sets.
 const AFTER_FAILURE: Duration = Duration::from_secs(24);
 
 #[test]
 fn a_new_leader_renews_a_mitigation_and_detects_another_flood() {
-    let (mut fleet, _directory) = crate::fleet("slfm", 1);
+    let (mut fleet, _directory) = super::fleet("slfm", 1);
     let mut hosts = Hosts::build(&mut fleet);
     fleet.write_policy("protection.yaml", &protection(&["holdDown: 10s"])).unwrap();
     (0..3).for_each(|host| hosts.start(&fleet, host));

@@ -8,9 +8,9 @@ use sluice_e2e::harness::process::eventually;
 use sluice_e2e::traffic::Traffic;
 use sluice_proto::v1::PolicyStatus;
 
-use crate::fault_proxy::{ALL, Cable, LATER, NONE, Relay, THREE_OF_TEN};
-use crate::probes::{self, Probes};
-use crate::{PATIENCE, finish, flow, start};
+use super::fault_proxy::{ALL, Cable, LATER, NONE, Relay, THREE_OF_TEN};
+use super::probes::{self, Probes};
+use super::{PATIENCE, finish, flow, start};
 
 /// After its last word a node is unreachable; what the operator looks at seconds later is shown at once.
 const UNREACHABLE: Duration = Duration::from_secs(15);
@@ -19,7 +19,7 @@ const SHOWN: Duration = Duration::from_secs(2);
 /// A node whose cable loses everything, so that its stream stands half-open, and one whose cable loses three of ten.
 #[test]
 fn edits_reach_nodes_behind_a_silent_and_a_lossy_network() {
-    let (mut fleet, _directory) = crate::fleet("slfn", 2);
+    let (mut fleet, _directory) = super::fleet("slfn", 2);
     probes::write_objects(&fleet);
     fleet.write_policy("edge.yaml", &probes::policy(0)).unwrap();
     fleet.start().unwrap();
@@ -56,13 +56,13 @@ fn cable(fleet: &Fleet, edge: usize) -> Cable {
 /// Messages of a stream that stands, and a stream that is opened anew.
 #[test]
 fn edits_reach_a_node_to_which_every_message_takes_seconds() {
-    let (mut fleet, _directory) = crate::fleet("slfw", 1);
+    let (mut fleet, _directory) = super::fleet("slfw", 1);
     probes::write_objects(&fleet);
     fleet.write_policy("edge.yaml", &probes::policy(0)).unwrap();
     fleet.start_operator().unwrap();
     let relay = relay(&mut fleet, 0);
     fleet.start_agent(0).unwrap();
-    let (first, probes, traffic) = crate::watch(&fleet, "edge");
+    let (first, probes, traffic) = super::watch(&fleet, "edge");
 
     relay.slow_down();
     let begun = Instant::now();

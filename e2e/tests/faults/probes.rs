@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use sluice_e2e::harness::fleet::Fleet;
 
-use crate::DROPPED;
+use super::DROPPED;
 
 const PORT: u16 = 7100;
 /// A probe that nothing drops comes within this.

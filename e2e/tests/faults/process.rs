@@ -8,8 +8,8 @@ use std::path::{Path, PathBuf};
 use nix::libc::SIGKILL;
 use sluice_e2e::harness::process::{Process, tail};
 
-use crate::probes;
-use crate::{PATIENCE, enforcing, finish, flow, watch};
+use super::probes;
+use super::{PATIENCE, enforcing, finish, flow, watch};
 
 /// A memory cgroup of version 1 below our own, or of version 2.
 struct Memory {
@@ -66,7 +66,7 @@ const ROOM: u64 = 2 << 20;
 
 #[test]
 fn an_agent_that_runs_out_of_memory_leaves_what_it_enforced_and_comes_back() {
-    let (mut fleet, _directory) = crate::fleet("slfm", 1);
+    let (mut fleet, _directory) = super::fleet("slfm", 1);
     probes::write_objects(&fleet);
     fleet.write_policy("newest.txt", &probes::list(0)).unwrap();
     fleet.start_operator().unwrap();

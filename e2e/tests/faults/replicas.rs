@@ -8,15 +8,15 @@ use sluice_e2e::harness::fleet::Fleet;
 use sluice_e2e::harness::process::{eventually, tail};
 use sluice_e2e::traffic::Traffic;
 
-use crate::fault_proxy::{ALL, NONE};
-use crate::hosts::Hosts;
-use crate::probes::{self, Probes};
-use crate::{PATIENCE, finish, flow};
+use super::fault_proxy::{ALL, NONE};
+use super::hosts::Hosts;
+use super::probes::{self, Probes};
+use super::{PATIENCE, finish, flow};
 
 /// Nobody closes a connection: it has to be noticed.
 #[test]
 fn an_agent_whose_replica_loses_its_power_is_on_another_within_three_seconds() {
-    let (mut fleet, _directory) = crate::fleet("slfh", 1);
+    let (mut fleet, _directory) = super::fleet("slfh", 1);
     let mut hosts = Hosts::build(&mut fleet);
     let cables = hosts.0.each_ref().map(|host| host.cable(&fleet));
     let (mut hash, probes, traffic) = start(&mut fleet, &mut hosts);
@@ -49,7 +49,7 @@ fn an_agent_whose_replica_loses_its_power_is_on_another_within_three_seconds() {
 
 #[test]
 fn the_edit_that_finds_the_disk_of_the_leader_full_is_decided_by_the_others() {
-    let (mut fleet, _directory) = crate::fleet("slfd", 1);
+    let (mut fleet, _directory) = super::fleet("slfd", 1);
     let mut hosts = Hosts::build(&mut fleet);
     let disks = hosts.0.each_ref().map(|host| Disk::at(host.data.clone()).unwrap());
     let (first, probes, traffic) = start(&mut fleet, &mut hosts);
@@ -78,7 +78,7 @@ fn the_edit_that_finds_the_disk_of_the_leader_full_is_decided_by_the_others() {
 /// A megabyte for each of two others at 4 Mbit/s, as 25 MB are at 100 Mbit/s: twice as long as they wait for a silent leader.
 #[test]
 fn what_takes_seconds_to_reach_the_others_is_agreed_on_under_one_leader() {
-    let (mut fleet, _directory) = crate::fleet("slft", 1);
+    let (mut fleet, _directory) = super::fleet("slft", 1);
     let mut hosts = Hosts::build(&mut fleet);
     hosts.0.iter().for_each(|host| host.cable(&fleet).carries("4mbit"));
     let (first, probes, traffic) = start(&mut fleet, &mut hosts);
@@ -91,13 +91,13 @@ fn what_takes_seconds_to_reach_the_others_is_agreed_on_under_one_leader() {
     finish(traffic);
 }
 
-/// As [`crate::watch`], of the set.
+/// As [`super::watch`], of the set.
 fn start(fleet: &mut Fleet, hosts: &mut Hosts) -> (String, Probes, Traffic) {
     probes::write_objects(fleet);
     (0..3).for_each(|host| hosts.start(fleet, host));
     hosts.agree(fleet);
     fleet.start_agent(0).unwrap();
-    crate::watch(fleet, "newest")
+    super::watch(fleet, "newest")
 }
 
 /// A version of the set with so many more addresses; its hash once it is Ready.

@@ -9,8 +9,8 @@ use sluice_e2e::harness::process::{Process, eventually, program, run};
 use sluice_plan::{Epoch, Hash};
 use sluice_store::{Key, PLAN, Store};
 
-use crate::probes::{self, Probes};
-use crate::{PATIENCE, enforcing, finish, fleet, flow, start};
+use super::probes::{self, Probes};
+use super::{PATIENCE, enforcing, finish, fleet, flow, start};
 
 /// Names a directory with the programs of the version before; `make test-upgrade` builds it. Without it this version follows itself.
 const FORMER: &str = "SLUICE_FORMER";

@@ -9,7 +9,7 @@ use sluice_e2e::harness::process::run;
 use sluice_e2e::packets::simple;
 use sluice_e2e::packets::{Ipv4, udp};
 
-use crate::guest::{self, CLIENT_MAC, FRAMES, configure, received, send, wait_for_drops, wait_for_status};
+use super::guest::{self, CLIENT_MAC, FRAMES, configure, received, send, wait_for_drops, wait_for_status};
 
 const BLOCKED: u16 = 9;
 const OPEN: u16 = 10;

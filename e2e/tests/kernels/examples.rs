@@ -9,7 +9,7 @@ use sluice_e2e::harness::process::{Process, run};
 use sluice_e2e::packets::simple;
 use sluice_e2e::packets::{Extension, Ipv6, udp};
 
-use crate::guest::{
+use super::guest::{
     self, CLIENT_MAC, FRAMES, TIMEOUT, configure, received, send, wait_for_drops, wait_for_status,
 };
 

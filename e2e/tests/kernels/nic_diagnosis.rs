@@ -8,7 +8,7 @@ use sluice_e2e::harness::fleet::Fleet;
 use sluice_e2e::harness::process::{program, run};
 use sluice_e2e::packets::simple;
 
-use crate::guest::{self, CLIENT_MAC, FRAMES, configure, received, send, wait_for_drops, wait_for_status};
+use super::guest::{self, CLIENT_MAC, FRAMES, configure, received, send, wait_for_drops, wait_for_status};
 
 const BLOCKED: u16 = 9;
 const OPEN: u16 = 10;

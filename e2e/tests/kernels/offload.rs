@@ -9,7 +9,7 @@ mod reconcile;
 use sluice_e2e::harness::netns::mac;
 use sluice_e2e::packets::{Ipv4, udp};
 
-use crate::guest::{self, CLIENT_MAC, FRAMES};
+use super::guest::{self, CLIENT_MAC, FRAMES};
 
 const POLICY: &str = "
 apiVersion: sluice.dev/v1alpha1

@@ -6,7 +6,7 @@ use sluice_datapath::ntuple;
 use sluice_e2e::harness::netns::ip;
 use sluice_plan::QueueRule;
 
-use crate::guest;
+use super::guest;
 
 fn dns_replies(queue: u32) -> [QueueRule; 1] {
     [QueueRule {

@@ -8,7 +8,7 @@ use serde_json::Value;
 use sluice_e2e::harness::fleet::{Fleet, Options};
 use sluice_e2e::harness::netns::Netns;
 
-use crate::guest::{self, configure, poll};
+use super::guest::{self, configure, poll};
 
 const SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/examples/backend-without-agent.sh");
 const POOLS: &str = "addressPools: [{name: public, prefixes: [203.0.113.0/24, \"2001:db8:f::/64\"]}]\n";

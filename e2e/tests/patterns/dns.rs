@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use sluice_e2e::packets::build::{tag, udp_carrying};
 use sluice_e2e::packets::{Extension, Ipv4, Ipv6};
 
-use crate::harness::Matcher;
+use super::harness::Matcher;
 
 const ROUNDS: u64 = 10;
 const MESSAGES: usize = 10_000;

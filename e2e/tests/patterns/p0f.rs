@@ -11,7 +11,7 @@ use serde_json::json;
 use sluice_pattern::p0f::{of_packet, parse};
 use sluice_policy::pattern::{P0fSignature, P0fTtl, P0fWindow};
 
-use crate::harness::Matcher;
+use super::harness::Matcher;
 use reference::{P0f, shipped_signatures};
 use syn::Syn;
 

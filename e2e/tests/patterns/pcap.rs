@@ -11,7 +11,7 @@ use std::ops::RangeInclusive;
 use serde_json::json;
 use sluice_match_program::{Layers, MAX_SIZE, Program};
 
-use crate::harness::Matcher;
+use super::harness::Matcher;
 
 const RULES_PER_LOAD: usize = 60;
 /// The frame lengths that the kernel's test run accepts.

@@ -14,7 +14,7 @@ use sluice_e2e::protection::{PATIENCE, PROTECTION, protection};
 use sluice_e2e::traffic::frame_sender::Sender;
 use sluice_frames::{Ipv4, udp_carrying, udp_of};
 
-use crate::is_skipped;
+use super::is_skipped;
 
 /// The test's own socket records the third copy for tshark. The operator listens for the switch at 127.0.0.2.
 const FLEET: &str = "sampling: {maxSamplesPerSecond: 200}

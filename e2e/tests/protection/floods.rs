@@ -9,7 +9,7 @@ use sluice_e2e::protection::{FLOODS, REQUEST_RATE, SERVER, Site, protection, pro
 use sluice_frames::floods::Flood;
 use sluice_frames::{checksum, patched};
 
-use crate::{SECOND, assert_mitigated, site};
+use super::{SECOND, assert_mitigated, site};
 
 /// Mitigations must come before this Pass rule.
 const ALLOW_LIST: &str = "{apiVersion: sluice.dev/v1alpha1, kind: XdpFilter, metadata: {name: allow}, spec: {interfaces: \

@@ -13,7 +13,7 @@ use sluice_e2e::protection::flood::Flooding;
 use sluice_e2e::protection::{PATIENCE, SERVER, Site, protection};
 use sluice_frames::floods::Flood;
 
-use crate::{SECOND, assert_mitigated, site};
+use super::{SECOND, assert_mitigated, site};
 
 /// Nothing listens on the second port. The third webhook's address is not among the feedTargets.
 const FLEET: &str = "feedTargets: [{prefix: 127.0.0.1/32, ports: [8080, 8081]}]

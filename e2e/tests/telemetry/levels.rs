@@ -9,7 +9,7 @@ use serde_json::Value;
 use sluice_e2e::harness::fleet::Fleet;
 use sluice_e2e::harness::process::{eventually, program};
 
-use crate::{PATIENCE, filter, fleet};
+use super::{PATIENCE, filter, fleet};
 
 /// Runs `log-level` as this user. Returns the exit code and the output.
 fn level(program_name: &str, flag: &str, directory: &Path, line: &str, uid: u32) -> (i32, String) {

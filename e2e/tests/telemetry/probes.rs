@@ -11,7 +11,7 @@ use nix::unistd::Pid;
 use sluice_e2e::harness::netns::Netns;
 use sluice_e2e::harness::process::{eventually, run};
 
-use crate::{PATIENCE, filter, fleet, page};
+use super::{PATIENCE, filter, fleet, page};
 
 const OPERATOR: u16 = 9090;
 const AGENT: u16 = 9500;

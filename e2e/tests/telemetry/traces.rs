@@ -2,8 +2,8 @@
 
 use sluice_e2e::harness::process::eventually;
 
-use crate::collector::{Collector, PORT, Span};
-use crate::{PATIENCE, filter, fleet};
+use super::collector::{Collector, PORT, Span};
+use super::{PATIENCE, filter, fleet};
 
 const OPERATOR: &str = "sluice-operator";
 const AGENT: &str = "sluice-agent";

@@ -20,7 +20,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::{Certificate, Channel, ClientTlsConfig, Endpoint, Identity};
 use tonic::{Status, Streaming};
 
-use crate::operator::PATIENCE;
+use super::operator::PATIENCE;
 
 /// An operator's address, and the authority that it has.
 pub struct Port<'a> {

@@ -12,7 +12,7 @@ use sluice_proto::v1::{self, Capabilities, VerdictStage};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-use crate::operator::PATIENCE;
+use super::operator::PATIENCE;
 
 pub struct Agent {
     /// Name and generation of each filter of the last plan that it took.

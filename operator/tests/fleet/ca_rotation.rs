@@ -4,8 +4,8 @@ use std::time::SystemTime;
 
 use sluice_pki::{CertificateAuthority, KeyAndCertificate};
 
-use crate::agent::{NEW, has};
-use crate::operator::{Operator, filter};
+use super::agent::{NEW, has};
+use super::operator::{Operator, filter};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_new_authority_takes_over_and_no_node_needs_a_token() {

@@ -4,8 +4,8 @@ use sluice_plan::Epoch;
 use sluice_proto::v1::{Capabilities, Hello, WhyRequest, WhyResponse};
 use tokio::time::{Instant, sleep};
 
-use crate::agent::NEW;
-use crate::operator::{Operator, PATIENCE};
+use super::agent::NEW;
+use super::operator::{Operator, PATIENCE};
 
 const NODES: [&str; 3] = ["a", "b", "c"];
 

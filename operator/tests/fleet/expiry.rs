@@ -2,8 +2,8 @@
 
 use std::time::{Duration, SystemTime};
 
-use crate::agent::{NEW, has};
-use crate::operator::Operator;
+use super::agent::{NEW, has};
+use super::operator::Operator;
 
 fn filter(name: &str, at: SystemTime) -> String {
     let at = jiff::Timestamp::try_from(at).expect("a time of ours");

@@ -11,9 +11,9 @@ use tokio::runtime::{Builder, Runtime};
 use tokio::time::{Instant, timeout};
 use tonic::Code;
 
-use crate::agent::Agent;
-use crate::operator::{PATIENCE, filter};
-use crate::three_replicas::Trio;
+use super::agent::Agent;
+use super::operator::{PATIENCE, filter};
+use super::three_replicas::Trio;
 
 const CAPABILITIES: Capabilities = Capabilities {
     sampling: true,

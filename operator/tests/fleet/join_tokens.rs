@@ -4,8 +4,8 @@ use sluice_proto::v1::admin_client::AdminClient;
 use sluice_proto::v1::{EnrollResponse, JoinRequest};
 use tonic::{Code, Status};
 
-use crate::admin_client::request;
-use crate::operator::Operator;
+use super::admin_client::request;
+use super::operator::Operator;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_token_lets_its_node_in_once_also_over_a_restart() {

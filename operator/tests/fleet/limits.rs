@@ -2,8 +2,8 @@
 
 use sluice_proto::v1::Capabilities;
 
-use crate::agent::{NEW, has};
-use crate::operator::Operator;
+use super::agent::{NEW, has};
+use super::operator::Operator;
 
 fn filter(name: &str, hook: &str, matches: &str) -> String {
     format!(

@@ -5,8 +5,8 @@ use std::time::Duration;
 use sluice_proto::v1::{ListRequest, PolicyStatus, RecoverRequest};
 use tokio::time::{Instant, sleep};
 
-use crate::agent::NEW;
-use crate::operator::{Operator, PATIENCE, filter};
+use super::agent::NEW;
+use super::operator::{Operator, PATIENCE, filter};
 
 /// Whether a former node comes back or not, nothing is Ready without it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -14,8 +14,8 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
-use crate::admin_client::Port;
-use crate::agent::Agent;
+use super::admin_client::Port;
+use super::agent::Agent;
 
 pub const PATIENCE: Duration = Duration::from_secs(20);
 

@@ -5,9 +5,9 @@ use sluice_proto::v1::RevokeRequest;
 use tokio::time::{Instant, timeout};
 use tonic::{Code, Status};
 
-use crate::agent::{Agent, NEW, has};
-use crate::operator::{Operator, PATIENCE, filter};
-use crate::three_replicas::Trio;
+use super::agent::{Agent, NEW, has};
+use super::operator::{Operator, PATIENCE, filter};
+use super::three_replicas::Trio;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_revoked_node_keeps_what_it_has_and_joins_again_by_a_new_token() {

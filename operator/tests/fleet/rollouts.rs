@@ -7,11 +7,11 @@ use sluice_plan::Hash;
 use sluice_proto::v1::{CounterSample, ListRequest, RolloutStatus};
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::admin_client::Port;
-use crate::agent::{Agent, NEW};
-use crate::diagnose::why;
-use crate::operator::{Operator, PATIENCE};
-use crate::three_replicas::Trio;
+use super::admin_client::Port;
+use super::agent::{Agent, NEW};
+use super::diagnose::why;
+use super::operator::{Operator, PATIENCE};
+use super::three_replicas::Trio;
 
 const NODES: [&str; 5] = ["a", "b", "c", "d", "e"];
 

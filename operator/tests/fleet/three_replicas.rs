@@ -14,8 +14,8 @@ use tokio::runtime::Runtime;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
-use crate::admin_client::Port;
-use crate::operator::PATIENCE;
+use super::admin_client::Port;
+use super::operator::PATIENCE;
 
 pub struct Trio {
     place: TempDir,

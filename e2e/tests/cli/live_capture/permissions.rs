@@ -11,7 +11,7 @@ use sluice_proto::v1::admin_client::AdminClient;
 use tonic::transport::{Certificate, ClientTlsConfig, Endpoint};
 use tonic::{Code, Request};
 
-use crate::fleet::PATIENCE;
+use crate::cli::fleet::PATIENCE;
 
 const NAMESPACE: &str = "sluice-system";
 const ONE_NODE: &str = "

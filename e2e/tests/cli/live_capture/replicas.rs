@@ -14,7 +14,7 @@ use sluice_proto::v1::ListRequest;
 use tempfile::TempDir;
 
 use super::{EDGE, finish, start, wait_for};
-use crate::fleet::{Cli, PATIENCE, send};
+use crate::cli::fleet::{Cli, PATIENCE, send};
 
 /// Longer than the interval and the timeout of the operator's keep-alives together.
 const PAUSE: Duration = Duration::from_secs(55);

@@ -22,7 +22,7 @@ pub struct Bench {
 impl Bench {
     /// Runs the test on a thread of its own, which leaves the guest's namespace.
     pub fn run(test: fn(Bench)) {
-        crate::guest::assert_in_guest();
+        crate::kernels::guest::assert_in_guest();
         let thread = std::thread::spawn(move || {
             unshare(CloneFlags::CLONE_NEWNET).unwrap();
             std::fs::write("/proc/sys/net/ipv6/conf/default/disable_ipv6", "1").unwrap();

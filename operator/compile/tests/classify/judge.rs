@@ -8,8 +8,8 @@ use sluice_policy::{
     MacMatch, Malformed, Match, Mode, PayloadMatch, PortRange, PrefixSet, Rule,
 };
 
-use crate::packet::{Fragment, Layer4, Link, Network, Outcome, Packet};
-use crate::policies;
+use super::packet::{Fragment, Layer4, Link, Network, Outcome, Packet};
+use super::policies;
 
 pub fn ordered(filters: &[Filter]) -> Vec<&Filter> {
     let mut ordered: Vec<&Filter> = filters.iter().collect();

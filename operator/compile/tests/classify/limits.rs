@@ -8,8 +8,8 @@ use sluice_policy::{
     PrefixSet, Rate, RateLimit,
 };
 
-use crate::policies::everything_dropped;
-use crate::tables::elements;
+use super::policies::everything_dropped;
+use super::tables::elements;
 
 /// `rules` rules named after their number.
 fn filter(name: &str, priority: i32, rules: usize, mode: Mode) -> Filter {

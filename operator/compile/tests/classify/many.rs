@@ -10,11 +10,11 @@ use sluice_policy::{
     TcpFlags,
 };
 
-use crate::packet::{Fragment, Layer4, Packet};
-use crate::policies::{drop, empty, filters};
-use crate::probes::{Dice, random};
-use crate::tables::Tables;
-use crate::{disagreement, judge, plan};
+use super::packet::{Fragment, Layer4, Packet};
+use super::policies::{drop, empty, filters};
+use super::probes::{Dice, random};
+use super::tables::Tables;
+use super::{disagreement, judge, plan};
 
 /// Rules on other addresses than the random ones, so that there are more than bits.
 fn others() -> Filter {

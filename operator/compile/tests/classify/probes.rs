@@ -7,8 +7,8 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use sluice_address_set::AddressSet;
 use sluice_policy::{Filter, MacMatch, Match, PrefixSet};
 
-use crate::packet::{Fragment, Layer4, Link, Network, Packet};
-use crate::policies;
+use super::packet::{Fragment, Layer4, Link, Network, Packet};
+use super::policies;
 
 const PROTOCOLS: [u8; 9] = [1, 6, 17, 46, 47, 58, 132, 136, 33];
 

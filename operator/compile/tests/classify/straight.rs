@@ -6,9 +6,9 @@ use proptest::prelude::*;
 use sluice_abi::{MAX_STRAIGHT, Straight, features, tests};
 use sluice_policy::{Action, Filter};
 
-use crate::packet::Packet;
-use crate::tables::has_ports;
-use crate::{disagreement, plan, policies};
+use super::packet::Packet;
+use super::tables::has_ports;
+use super::{disagreement, plan, policies};
 
 pub fn matches(entry: &Straight, packet: &Packet) -> bool {
     let asks = |test: u16| entry.tests & test != 0;

@@ -11,10 +11,10 @@ use sluice_abi::{
 use sluice_address_set::AddressSet;
 use sluice_plan::{FilterPart, NodePlan};
 
-use crate::packet::{Fragment, Layer4, Network, Outcome, Packet};
-use crate::policies;
-use crate::straight;
-use crate::trees::Trees;
+use super::packet::{Fragment, Layer4, Network, Outcome, Packet};
+use super::policies;
+use super::straight;
+use super::trees::Trees;
 
 pub struct Tables {
     features: u64,

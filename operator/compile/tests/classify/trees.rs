@@ -8,8 +8,8 @@ use sluice_abi::{
 };
 use sluice_plan::LargeTables;
 
-use crate::packet::Packet;
-use crate::tables::elements;
+use super::packet::Packet;
+use super::tables::elements;
 
 /// A number that no port is: the packet has none.
 const SPECIAL: u64 = 1 << 31;

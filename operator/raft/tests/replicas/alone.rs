@@ -5,7 +5,7 @@ use std::time::Duration;
 use sluice_raft::{ForceNewClusterError, force_new_cluster, has_store};
 use tokio::time::{sleep, timeout};
 
-use crate::fleet::{Fleet, PATIENCE, all_vote, has, leader, plan, text};
+use super::fleet::{Fleet, PATIENCE, all_vote, has, leader, plan, text};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn who_outlived_the_others_goes_on_above_their_epochs_and_they_join_it_anew() {

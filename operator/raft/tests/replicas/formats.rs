@@ -10,7 +10,7 @@ use sluice_plan::Epoch;
 use sluice_raft::{Bytes, Command, OpenError, Options, Raft, State};
 use tokio::time::timeout;
 
-use crate::fleet::{Fleet, PATIENCE, all_vote, has, leader, plan, text};
+use super::fleet::{Fleet, PATIENCE, all_vote, has, leader, plan, text};
 
 fn restore(store: &str, fleet: &Fleet, index: usize) {
     let from =

@@ -3,7 +3,7 @@
 use sluice_policy::ListFormat;
 use sluice_sets::read_list;
 
-use crate::{assert_read, assert_rejected, shown};
+use super::{assert_read, assert_rejected, shown};
 
 const BOTH: &str = "192.0.2.0/24 2001:db8::/32";
 

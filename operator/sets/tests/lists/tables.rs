@@ -1,6 +1,6 @@
 //! Lists with several columns.
 
-use crate::{assert_read, assert_rejected};
+use super::{assert_read, assert_rejected};
 
 #[test]
 fn extra_columns_are_ignored() {

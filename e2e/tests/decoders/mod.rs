@@ -12,6 +12,7 @@ mod targets;
 use std::collections::BTreeSet;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::PathBuf;
+use std::process::Command;
 use std::time::{Duration, Instant};
 
 use mutate::mutated;
@@ -27,9 +28,24 @@ const MEMORY: u64 = 192 << 20;
 /// For one reading, on a machine that does other things as well.
 const PATIENCE: Duration = Duration::from_secs(2);
 
-/// One test, in a process of its own: the bound on memory is the process's, and whoever passes it ends.
+/// Marks the child process that runs the decoders.
+const IS_CHILD: &str = "SLUICE_DECODERS_CHILD";
+
+/// The memory limit applies to a whole process, which `cargo test` shares between tests. The test therefore runs itself as a child.
 #[test]
 fn what_is_nearly_right_is_refused_within_bounds() {
+    if std::env::var_os(IS_CHILD).is_some() {
+        return decode_mutations();
+    }
+    let name = "decoders::what_is_nearly_right_is_refused_within_bounds";
+    let mut child = Command::new(std::env::current_exe().unwrap());
+    let output = child.args([name, "--exact", "--nocapture"]).env(IS_CHILD, "1").output().unwrap();
+    let [stdout, stderr] = [&output.stdout, &output.stderr].map(|text| String::from_utf8_lossy(text));
+    print!("{stdout}");
+    assert!(stdout.contains("ok. 1 passed"), "{}: {stderr}", output.status);
+}
+
+fn decode_mutations() {
     let targets = targets();
     assert_eq!(
         targets.iter().map(|target| target.name).collect::<BTreeSet<_>>(),

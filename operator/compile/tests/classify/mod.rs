@@ -19,9 +19,9 @@ use sluice_compile::{ClassInput, compile};
 use sluice_plan::NodePlan;
 use sluice_policy::{Filter, Mode};
 
-use crate::packet::{Outcome, Packet};
-use crate::probes::probes;
-use crate::tables::Tables;
+use self::packet::{Outcome, Packet};
+use self::probes::probes;
+use self::tables::Tables;
 
 fn plan(filters: &[Filter]) -> NodePlan {
     compile(&ClassInput { filters: filters.iter().collect(), ..ClassInput::default() })

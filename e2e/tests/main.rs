@@ -1,0 +1,18 @@
+//! The crate's integration tests, linked as one binary. Each file or directory in `tests/` is a module.
+
+mod apiserver;
+mod bad_input;
+mod balancer;
+mod bench;
+mod chart;
+mod cli;
+mod cluster;
+mod decoders;
+mod differential;
+mod faults;
+mod filter;
+mod kernels;
+mod patterns;
+mod protection;
+mod scale;
+mod telemetry;

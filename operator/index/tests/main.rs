@@ -1,0 +1,6 @@
+//! The crate's integration tests, linked as one binary. Each file or directory in `tests/` is a module.
+
+mod index;
+mod rolling;
+mod services;
+mod turns;

@@ -1,0 +1,7 @@
+//! The crate's integration tests, linked as one binary. Each file or directory in `tests/` is a module.
+
+mod disk_full;
+mod large;
+mod replica;
+mod replicas;
+mod sets;
