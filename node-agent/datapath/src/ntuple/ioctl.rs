@@ -26,8 +26,8 @@ pub(super) const RX_CLS_LOC_SPECIAL: u32 = 0x8000_0000;
 pub(super) const DRVINFO_BYTES: usize = 196;
 /// The offset of `rule_locs`, which begins in the padding at the end of [`Command`].
 pub(super) const LOCATIONS_OFFSET: usize = 188;
-/// Room for filters that appear between counting and listing.
-const SPARE_LOCATIONS: u32 = 64;
+/// How often to count and list the filters. Accelerated RFS adds and removes filters between the two calls.
+const LIST_ATTEMPTS: usize = 4;
 
 /// `struct ethtool_rxnfc`.
 #[derive(Clone, Copy, Pod, Zeroable)]
@@ -102,6 +102,18 @@ impl Nic {
         Ok(command)
     }
 
+    /// Returns the driver's answer and up to `count` locations.
+    fn list(&self, count: u32) -> io::Result<(Command, Vec<u32>)> {
+        let mut buffer =
+            bytes_of(&Command { count, ..Command::new(ETHTOOL_GRXCLSRLALL, Filter::zeroed()) }).to_vec();
+        buffer.resize(size_of::<Command>() + 4 * count as usize, 0);
+        // SAFETY: the buffer holds the command and the `count` locations that the command allows the kernel to write.
+        unsafe { self.call(&mut buffer) }?;
+        let listed: Command = pod_read_unaligned(&buffer[..size_of::<Command>()]);
+        let locations = buffer[LOCATIONS_OFFSET..].chunks_exact(4).take(listed.count.min(count) as usize);
+        Ok((listed, locations.map(pod_read_unaligned::<u32>).collect()))
+    }
+
     /// # Safety
     /// `buffer` must begin with an ethtool command, and must have room for all that the kernel reads and writes for it.
     unsafe fn call(&self, buffer: &mut [u8]) -> io::Result<()> {
@@ -132,22 +144,7 @@ impl Driver for Nic {
     }
 
     fn table(&self) -> io::Result<Table> {
-        let counted = self.classify(ETHTOOL_GRXCLSRLCNT, Filter::zeroed())?;
-        let count = counted.count.saturating_add(SPARE_LOCATIONS);
-        let mut buffer =
-            bytes_of(&Command { count, ..Command::new(ETHTOOL_GRXCLSRLALL, Filter::zeroed()) }).to_vec();
-        buffer.resize(size_of::<Command>() + 4 * count as usize, 0);
-        // SAFETY: the buffer holds the command and the `count` locations that the command allows the kernel to write.
-        unsafe { self.call(&mut buffer) }?;
-        let listed: Command = pod_read_unaligned(&buffer[..size_of::<Command>()]);
-        let locations = buffer[LOCATIONS_OFFSET..].chunks_exact(4).take(listed.count as usize);
-        // Drivers report the size in either answer.
-        let size = |answer: &Command| answer.data as u32 & !RX_CLS_LOC_SPECIAL;
-        Ok(Table {
-            size: if size(&listed) == 0 { size(&counted) } else { size(&listed) },
-            driver_chooses: counted.data as u32 & RX_CLS_LOC_SPECIAL != 0,
-            used: locations.map(pod_read_unaligned::<u32>).collect(),
-        })
+        read_table(|| self.classify(ETHTOOL_GRXCLSRLCNT, Filter::zeroed()), |count| self.list(count))
     }
 
     fn read(&self, location: u32) -> io::Result<Filter> {
@@ -161,6 +158,31 @@ impl Driver for Nic {
     fn remove(&mut self, location: u32) -> io::Result<()> {
         self.classify(ETHTOOL_SRXCLSRLDEL, Filter::zeroed().at(location)).map(drop)
     }
+}
+
+/// Asks for exactly as many locations as the driver has counted. mlx5 answers a larger number with `EINVAL`, and Intel's drivers
+/// answer a smaller one with `EMSGSIZE`.
+pub(super) fn read_table(
+    count: impl Fn() -> io::Result<Command>,
+    list: impl Fn(u32) -> io::Result<(Command, Vec<u32>)>,
+) -> io::Result<Table> {
+    let is_stale = |error: &io::Error| matches!(error.raw_os_error(), Some(libc::EINVAL | libc::EMSGSIZE));
+    let mut attempts = 0;
+    let (counted, (listed, locations)) = loop {
+        attempts += 1;
+        let counted = count()?;
+        match list(counted.count) {
+            Err(error) if is_stale(&error) && attempts < LIST_ATTEMPTS => {}
+            answer => break (counted, answer?),
+        }
+    };
+    // Drivers report the size in either answer.
+    let size = |answer: &Command| answer.data as u32 & !RX_CLS_LOC_SPECIAL;
+    Ok(Table {
+        size: if size(&listed) == 0 { size(&counted) } else { size(&listed) },
+        driver_chooses: counted.data as u32 & RX_CLS_LOC_SPECIAL != 0,
+        used: locations.into_iter().collect(),
+    })
 }
 
 fn text(terminated: &[u8]) -> String {

@@ -3,6 +3,7 @@
 mod fake;
 mod kernel;
 mod reconcile;
+mod table;
 
 use sluice_plan::QueueRule;
 
