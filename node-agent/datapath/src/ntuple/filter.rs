@@ -68,6 +68,33 @@ impl Filter {
         })
     }
 
+    /// Restores the masks of a filter that i40e reported.
+    ///
+    /// That driver compares each field wholly or not at all. In both IP families, it reports the address masks at the offsets of
+    /// IPv6 and the port masks at those of IPv4. The source's mask then covers the ports' masks, so with a source address only
+    /// the values show which ports are compared, and port 0 counts as any port.
+    pub fn with_i40e_masks_restored(&self) -> Filter {
+        let width = self.address_width();
+        let is_reported = |offset: usize| self.masks[offset] != 0;
+        let has_port = |offset: usize| {
+            if is_reported(0) {
+                self.values[2 * width + offset..][..2] != [0; 2]
+            } else {
+                is_reported(8 + offset)
+            }
+        };
+        let mut masks = [0; 52];
+        for (offset, length, is_compared) in [
+            (0, width, is_reported(0)),
+            (width, width, is_reported(16)),
+            (2 * width, 2, has_port(0)),
+            (2 * width + 2, 2, has_port(2)),
+        ] {
+            masks[offset..][..length].fill(if is_compared { 0xff } else { 0 });
+        }
+        Filter { masks, ..*self }
+    }
+
     /// Returns whether both filters select the same packets, whatever they do with them.
     pub fn has_same_match(&self, other: &Filter) -> bool {
         let selection = |filter: &Filter| Filter { ring_cookie: 0, ..*filter }.normalized();
@@ -76,13 +103,17 @@ impl Filter {
 
     /// Returns whether the filter compares only a part of an address.
     pub fn has_partial_mask(&self) -> bool {
-        let is_ipv6 = FLOW_TYPES.iter().any(|&(.., ipv6)| ipv6 == self.flow_type);
-        let mut addresses = self.masks.chunks(if is_ipv6 { 16 } else { 4 }).take(2);
+        let mut addresses = self.masks.chunks(self.address_width()).take(2);
         addresses.any(|mask| mask.iter().any(|byte| *byte != 0) && mask.iter().any(|byte| *byte != 0xff))
     }
 
     pub fn at(self, location: u32) -> Filter {
         Filter { location, ..self }
+    }
+
+    fn address_width(&self) -> usize {
+        let is_ipv6 = FLOW_TYPES.iter().any(|&(.., ipv6)| ipv6 == self.flow_type & !EXTENSION_FLAGS);
+        if is_ipv6 { 16 } else { 4 }
     }
 
     fn masked_values(&self) -> [u8; 52] {

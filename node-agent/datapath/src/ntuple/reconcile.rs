@@ -82,11 +82,21 @@ fn encode(rules: &[QueueRule]) -> Result<Vec<Wanted<'_>>, Box<Failure>> {
     Ok(wanted)
 }
 
+/// Reads a filter with the masks that it was written with.
+fn read(driver: &impl Driver, location: u32) -> io::Result<Filter> {
+    let filter = driver.read(location)?;
+    Ok(if driver.name().is_ok_and(|name| name == "i40e") {
+        filter.with_i40e_masks_restored()
+    } else {
+        filter
+    })
+}
+
 /// Gives up a location that is empty, or that holds a kind of filter that Sluice never writes.
 fn read_owned(driver: &impl Driver, table: &Table, locations: &BTreeSet<u32>) -> io::Result<Owned> {
     let mut owned = Owned::new();
     for &location in locations.intersection(&table.used) {
-        owned.extend(driver.read(location)?.normalized().map(|filter| (location, filter)));
+        owned.extend(read(driver, location)?.normalized().map(|filter| (location, filter)));
     }
     Ok(owned)
 }
@@ -109,7 +119,7 @@ fn check_conflicts(
 ) -> Result<(), Box<Failure>> {
     for &location in table.used.iter().filter(|location| !owned.contains_key(location)) {
         // The filters of accelerated RFS expire at any time.
-        let Ok(foreign) = driver.read(location) else { continue };
+        let Ok(foreign) = read(driver, location) else { continue };
         if let Some((rule, _)) = wanted.iter().find(|(_, filter)| filter.has_same_match(&foreign)) {
             return Err(Cause::Conflict { location }.of(Some(&rule.name)));
         }

@@ -11,6 +11,8 @@ const FLOW_EXT: u32 = 0x8000_0000;
 /// A NIC with eight queues that rejects address masks and repeated matches.
 #[derive(Clone, Debug)]
 pub struct Fake {
+    /// With the name `i40e`, it reports masks as that driver does.
+    pub name: &'static str,
     pub filters: BTreeMap<u32, Filter>,
     pub size: u32,
     pub driver_chooses: bool,
@@ -24,7 +26,7 @@ pub struct Fake {
 impl Fake {
     pub fn new(size: u32, driver_chooses: bool) -> Fake {
         let (filters, failing_writes) = Default::default();
-        Fake { filters, size, driver_chooses, ntuple: Feature::On, writes: 0, failing_writes }
+        Fake { name: "fake", filters, size, driver_chooses, ntuple: Feature::On, writes: 0, failing_writes }
     }
 
     fn write(&mut self) -> io::Result<()> {
@@ -37,9 +39,30 @@ fn require(condition: bool, code: i32) -> io::Result<()> {
     if condition { Ok(()) } else { Err(io::Error::from_raw_os_error(code)) }
 }
 
+/// Follows `i40e_get_ethtool_fdir_entry` of Linux 6.12. Its flags for IPv4 and IPv6 addresses overlap, so it sets the masks of both.
+fn misplace_masks(filter: &mut Filter) {
+    let width = if filter.flow_type & !FLOW_EXT > 4 { 16 } else { 4 };
+    // The offset of `m_u` in `struct ethtool_rx_flow_spec`.
+    let masks = &mut bytemuck::bytes_of_mut(filter)[76..][..52];
+    let [source, destination, source_port, destination_port] =
+        [0, width, 2 * width, 2 * width + 2].map(|offset| masks[offset] != 0);
+    masks.fill(0);
+    for (is_set, range) in [
+        (source, 0..16),
+        (destination, 16..32),
+        (destination, 4..8),
+        (source_port, 8..10),
+        (destination_port, 10..12),
+    ] {
+        if is_set {
+            masks[range].fill(0xff);
+        }
+    }
+}
+
 impl Driver for Fake {
     fn name(&self) -> io::Result<String> {
-        Ok("fake".into())
+        Ok(self.name.into())
     }
 
     fn ntuple(&self) -> io::Result<Feature> {
@@ -62,6 +85,9 @@ impl Driver for Fake {
     fn read(&self, location: u32) -> io::Result<Filter> {
         let mut filter = self.filters.get(&location).ok_or(io::ErrorKind::NotFound)?.at(location);
         filter.flow_type |= FLOW_EXT;
+        if self.name == "i40e" {
+            misplace_masks(&mut filter);
+        }
         Ok(filter)
     }
 

@@ -34,6 +34,32 @@ fn appending_or_editing_a_rule_leaves_the_others_in_place() {
 }
 
 #[test]
+fn i40e_keeps_an_unchanged_filter_and_takes_every_edit() {
+    let mut nic = Fake { name: "i40e", ..Fake::new(16, false) };
+    let mut installed = Vec::new();
+    for (address, length) in [("192.0.2.1", 32), ("2001:db8::1", 128)] {
+        let host = (address.parse().unwrap(), length);
+        // Each bit selects one field. Counting down makes some edits only remove a field.
+        for fields in (0..16).rev() {
+            let has = |bit: u8| fields & (1 << bit) != 0;
+            let rules = [QueueRule {
+                is_ipv6: length == 128,
+                source: has(0).then_some(host),
+                destination: has(1).then_some(host),
+                source_port: has(2).then_some(53),
+                destination_port: has(3).then_some(if has(0) { 256 } else { 0 }),
+                ..rule(53, 1)
+            }];
+            installed = set(&mut nic, &rules, &installed).unwrap();
+            assert_eq!(nic.filters, [(8, Filter::encode(&rules[0]).unwrap())].into());
+            let writes = nic.writes;
+            set(&mut nic, &rules, &installed).unwrap();
+            assert_eq!(nic.writes, writes, "{rules:?}");
+        }
+    }
+}
+
+#[test]
 fn the_first_of_two_equal_matches_wins() {
     let mut nic = Fake::new(16, false);
     assert_eq!(set(&mut nic, &[rule(53, 1), rule(53, 2)], &[]).unwrap(), [8]);
