@@ -15,6 +15,11 @@ use sluice_plan::QueueRule;
 
 pub use error::NtupleError;
 
+/// Returns the name of the interface's driver, as `ethtool -i` prints it.
+pub fn driver_name(interface: &str) -> Option<String> {
+    driver::Driver::name(&ioctl::Nic::open(interface).ok()?).ok()
+}
+
 /// Makes `rules` the ntuple filters that Sluice owns on `interface`, and returns their locations in ascending order.
 ///
 /// `installed` is the previous result. Filters at other locations belong to other owners and stay as they are. An empty list of

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
-use sluice_datapath::{LocalInterface, reason};
+use sluice_datapath::{LocalInterface, ntuple, reason};
 use sluice_plan::flower::FlowerFilter;
 use sluice_tc::{Placement, Tc};
 
@@ -53,12 +53,16 @@ impl Offloads {
             let uid = |filter: u16| &node.filter(filter).policy.uid;
             let wanted: Drops =
                 own.iter().map(|(filter, rules)| (uid(*filter).clone(), rules.clone())).collect();
+            let driver = ntuple::driver_name(&interface.name).unwrap_or_default();
+            let check = |rules: &[FlowerFilter]| {
+                sluice_offload::check_driver(&driver, &with_failsafe(node, rules.to_vec()))
+            };
             let set = |drops: Drops| async move {
-                let result =
-                    tc.set_flower(interface.ifindex, &with_failsafe(node, &drops), Placement::Hardware).await;
+                let filters = with_failsafe(node, drops.into_values().flatten().collect());
+                let result = tc.set_flower(interface.ifindex, &filters, Placement::Hardware).await;
                 result.map_err(|error| error.to_string())
             };
-            let failure = nic.reconcile(&wanted, Instant::now(), set).await.err();
+            let failure = nic.reconcile(&wanted, Instant::now(), check, set).await.err();
             for (filter, _) in &own {
                 findings.offload(node.filter(*filter), &interface.name);
                 let refusal = nic.refused.get(uid(*filter)).map(|refusal| &refusal.message);
@@ -78,16 +82,23 @@ impl Offloads {
 }
 
 impl Nic {
-    /// A filter that the driver refuses keeps its previous rules, and delays neither the other filters nor the failsafe.
+    /// A filter that the driver refuses keeps its previous rules, and delays neither the other filters nor the failsafe. Rules that
+    /// fail `check` are never programmed, and are removed if a change of the failsafe makes them fail it.
     async fn reconcile<F: Future<Output = Result<(), String>>>(
         &mut self,
         wanted: &Drops,
         now: Instant,
+        check: impl Fn(&[FlowerFilter]) -> Result<(), String>,
         set: impl Fn(Drops) -> F,
     ) -> Result<(), String> {
-        self.accepted.retain(|uid, _| wanted.contains_key(uid));
+        self.accepted.retain(|uid, rules| wanted.contains_key(uid) && check(rules).is_ok());
         self.refused
             .retain(|uid, refusal| wanted.get(uid) == Some(&refusal.rules) && now < refusal.at + RETRY);
+        for (uid, rules) in wanted {
+            if let Err(message) = check(rules) {
+                self.refused.insert(uid.clone(), Refusal { rules: rules.clone(), at: now, message });
+            }
+        }
         let is_due = |(uid, rules): &(&String, &Vec<FlowerFilter>)| {
             self.accepted.get(*uid) != Some(rules) && !self.refused.contains_key(*uid)
         };
@@ -112,8 +123,7 @@ impl Nic {
 }
 
 /// Returns the pass filters that the drop rules need, and then the drop rules.
-fn with_failsafe(node: &Node<'_>, drops: &Drops) -> Vec<FlowerFilter> {
-    let drops: Vec<FlowerFilter> = drops.values().flatten().cloned().collect();
+fn with_failsafe(node: &Node<'_>, drops: Vec<FlowerFilter>) -> Vec<FlowerFilter> {
     let addresses: Vec<IpAddr> = node.addresses.iter().copied().collect();
     let passes = sluice_offload::failsafe(&node.plan.failsafe, &addresses, node.operators);
     [sluice_offload::needed(passes, &drops), drops].concat()
@@ -172,7 +182,7 @@ mod tests {
             (75, &[], &[], 2),
         ] {
             let now = start + Duration::from_secs(seconds);
-            assert_eq!(nic.reconcile(&drops(wanted), now, driver).await, Ok(()));
+            assert_eq!(nic.reconcile(&drops(wanted), now, |_| Ok(()), driver).await, Ok(()));
             assert_eq!(
                 (&*installed.borrow(), *refusals.borrow()),
                 (&drops(expected), attempts),
@@ -180,5 +190,21 @@ mod tests {
             );
             assert_eq!(nic.refused.contains_key("b"), wanted.contains(&("b", REFUSED)));
         }
+    }
+
+    #[tokio::test]
+    async fn rules_that_begin_to_endanger_the_failsafe_are_removed() {
+        let installed = RefCell::new(Drops::new());
+        let driver = |drops: Drops| {
+            installed.replace(drops);
+            std::future::ready(Ok(()))
+        };
+        let (mut nic, wanted, now) = (Nic::default(), drops(&[("a", 1), ("b", 2)]), Instant::now());
+        nic.reconcile(&wanted, now, |_| Ok(()), driver).await.unwrap();
+        assert_eq!(*installed.borrow(), wanted);
+        let check =
+            |rules: &[FlowerFilter]| if rules[0].rule == 2 { Err("overlap".to_owned()) } else { Ok(()) };
+        nic.reconcile(&wanted, now, check, driver).await.unwrap();
+        assert_eq!((&*installed.borrow(), &*nic.refused["b"].message), (&drops(&[("a", 1)]), "overlap"));
     }
 }

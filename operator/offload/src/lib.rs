@@ -5,6 +5,7 @@
 //!
 //! Flower reads fewer headers than the eBPF program. Where it cannot be exact, the filters pass the packet.
 
+mod drivers;
 mod failsafe;
 mod masks;
 mod overlap;
@@ -17,6 +18,7 @@ mod tests;
 use sluice_plan::flower::FlowerFilter;
 use sluice_policy::Filter;
 
+pub use drivers::check_driver;
 pub use failsafe::failsafe;
 pub use overlap::needed;
 

@@ -122,6 +122,17 @@ fn only_overlapping_pass_filters_are_needed() {
 }
 
 #[test]
+fn bnxt_is_refused_only_if_a_pass_filter_is_needed() {
+    let (mut config, node) = (Failsafe::default(), ["198.51.100.1".parse().unwrap()]);
+    let drops = compile(&filter([udp_from(123, 123)])).unwrap();
+    let all = |config: &Failsafe| [passes(config, &node, udp_from(123, 123)), drops.clone()].concat();
+    assert!(check_driver("bnxt_en", &all(&config)).unwrap_err().contains("bnxt_en ignores tc priorities"));
+    assert_eq!(check_driver("mlx5_core", &all(&config)), Ok(()));
+    config.disabled.insert(Exception::Bfd);
+    assert_eq!(check_driver("bnxt_en", &all(&config)), Ok(()));
+}
+
+#[test]
 fn many_node_addresses_share_one_filter_per_port() {
     let ssh = |count: u8| -> Vec<_> {
         let addresses: Vec<IpAddr> = (0..count).map(|host| [198, 51, 100, host].into()).collect();
