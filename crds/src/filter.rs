@@ -97,8 +97,8 @@ pub struct XdpFilterSpec {
         .message("rule names must be unique: rename one of the two"))]
     #[serde(deserialize_with = "crate::empty_fields::deserialize_rules")]
     pub rules: Vec<FilterRule>,
-    /// Rules by which the NIC chooses a receive queue, before any filter runs. A node whose driver refuses one rejects the
-    /// filter with the driver's reason. They are not programmed in Audit mode.
+    /// Experimental. Rules by which the NIC chooses a receive queue, before any filter runs. A node whose driver refuses one
+    /// rejects the filter with the driver's reason. They are not programmed in Audit mode.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = "MAX_STEERING_RULES"))]
     #[x_kube(merge_strategy = ListMerge::Atomic)]
@@ -128,7 +128,7 @@ impl XdpFilterSpec {
 pub struct Attach {
     /// Native runs in the driver; a node without driver support rejects the filter. Generic runs in the network stack, works
     /// with any driver and is slower. Auto falls back from Native to Generic, and reports that in the status. Offload
-    /// programs plain Drop rules into the NIC as tc flower filters, and attaches no program. Default: Auto.
+    /// (experimental) programs plain Drop rules into the NIC as tc flower filters, and attaches no program. Default: Auto.
     #[serde(default)]
     pub mode: AttachMode,
     /// Where the filter runs. Xdp: on ingress, in the driver. TcIngress: on ingress after XDP, with any driver, and slower.
