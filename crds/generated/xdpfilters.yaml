@@ -74,7 +74,7 @@ spec:
                     type: string
                   mode:
                     default: Auto
-                    description: "Native runs in the driver; a node without driver support rejects the filter. Generic runs in the network stack, works with any driver and is slower. Auto falls back from Native to Generic, and reports that in the status. Offload programs plain Drop rules into the NIC as tc flower filters, and attaches no program. Default: Auto."
+                    description: "Native runs in the driver; a node without driver support rejects the filter. Generic runs in the network stack, works with any driver and is slower. Auto falls back from Native to Generic, and reports that in the status. Offload (experimental) programs plain Drop rules into the NIC as tc flower filters, and attaches no program. Default: Auto."
                     enum:
                     - Auto
                     - Native
@@ -1113,9 +1113,9 @@ spec:
                   rule: "self.transformMapEntry(i, r, {r.name: i}).size() == self.size()"
               steering:
                 description: >-
-                  Rules by which the NIC chooses a receive queue, before any filter runs. A node
-                  whose driver refuses one rejects the filter with the driver's reason. They are
-                  not programmed in Audit mode.
+                  Experimental. Rules by which the NIC chooses a receive queue, before any filter
+                  runs. A node whose driver refuses one rejects the filter with the driver's
+                  reason. They are not programmed in Audit mode.
                 items:
                   description: >-
                     Sends packets to one receive queue, with an ntuple filter in the NIC. A field
