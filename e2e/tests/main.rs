@@ -14,5 +14,6 @@ mod filter;
 mod kernels;
 mod patterns;
 mod protection;
+mod releases;
 mod scale;
 mod telemetry;

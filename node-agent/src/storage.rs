@@ -3,3 +3,5 @@
 pub mod identity_store;
 pub mod keys;
 pub mod shard_store;
+#[cfg(test)]
+mod tests;

@@ -1,21 +1,25 @@
-//! Starts the current programs on the stores that release 0.2.0 wrote: see `e2e/fixtures/0.2.0`.
+//! Starts the current programs on the stores that earlier releases wrote: see `e2e/fixtures`.
 
 use std::time::Duration;
 
+use sluice_crds::XdpMitigation;
 use sluice_e2e::harness::fleet::{Fleet, Options};
 use sluice_e2e::harness::process::{eventually, run};
 use sluice_e2e::traffic::{Route, Traffic};
+use sluice_proto::v1::ListRequest;
+use tempfile::TempDir;
 
-const FIXTURE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/fixtures/0.2.0");
+use crate::releases::fixture;
+
 const PATIENCE: Duration = Duration::from_secs(30);
 
-#[test]
-fn agents_and_operator_resume_from_the_stores_of_release_0_2_0() {
+/// Starts two agents on the stores of a release, and sends traffic that the stored filter must pass and drop.
+fn agents_without_operator(prefix: &str, release: &str) -> (Fleet, TempDir, Traffic) {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().to_str().unwrap();
-    run("tar", &["xf", &format!("{FIXTURE}/stores.tar.xz"), "-C", path]).unwrap();
-    run("cp", &["-r", &format!("{FIXTURE}/policies"), path]).unwrap();
-    let mut fleet = Fleet::build(Options::unique("slrs", 2, directory.path())).unwrap();
+    run("tar", &["xf", &fixture(release, "stores.tar.xz"), "-C", path]).unwrap();
+    run("cp", &["-r", &fixture(release, "policies"), path]).unwrap();
+    let mut fleet = Fleet::build(Options::unique(prefix, 2, directory.path())).unwrap();
 
     // No operator runs yet, so the plan and its address sets can only come from the agents' stores.
     for edge in 0..2 {
@@ -27,7 +31,18 @@ fn agents_and_operator_resume_from_the_stores_of_release_0_2_0() {
     let route = Route { from, to, interface: "to-edge-1", address, passed: 7001, dropped: 7002 };
     let traffic = Traffic::start(route, 2_000).unwrap();
     traffic.flow(200, PATIENCE).unwrap();
+    (fleet, directory, traffic)
+}
 
+fn assert_no_wrong_verdict(traffic: Traffic) {
+    traffic.flow(200, PATIENCE).unwrap();
+    let tally = traffic.stop().unwrap();
+    assert_eq!(tally.wrong(), 0, "{tally:?}");
+}
+
+#[test]
+fn agents_and_operator_resume_from_the_stores_of_release_0_2_0() {
+    let (mut fleet, _directory, traffic) = agents_without_operator("slrs", "0.2.0");
     // The source holds an invalid `edge`, a paused rollout and a feed that nothing serves any more.
     fleet.start_operator().unwrap();
     for policy in ["fields", "web", "scanners"] {
@@ -39,8 +54,29 @@ fn agents_and_operator_resume_from_the_stores_of_release_0_2_0() {
     let rollout = status("staged").rollout.as_ref().unwrap();
     assert_eq!((&*rollout.phase, rollout.generation, rollout.updated, rollout.total), ("Paused", 2, 1, 2));
     assert_eq!(status("published").set.as_ref().unwrap().prefixes, 1);
+    assert_no_wrong_verdict(traffic);
+}
 
-    traffic.flow(200, PATIENCE).unwrap();
-    let tally = traffic.stop().unwrap();
-    assert_eq!(tally.wrong(), 0, "{tally:?}");
+/// The rule that drops the traffic is a match program. The mitigations and drains have passed their deadlines.
+#[test]
+fn agents_and_operator_resume_from_the_stores_of_release_0_3_0() {
+    let (mut fleet, _directory, traffic) = agents_without_operator("slrt", "0.3.0");
+    fleet.start_operator().unwrap();
+    for policy in ["edge", "egress", "web", "ddos", "scanners"] {
+        fleet.wait_ready(policy, 2, "", PATIENCE).unwrap();
+    }
+    let statuses = fleet.statuses().unwrap();
+    let rollout = statuses.iter().find(|status| status.name == "staged").unwrap().rollout.as_ref().unwrap();
+    assert_eq!((&*rollout.phase, rollout.generation, rollout.updated, rollout.total), ("Paused", 2, 1, 2));
+
+    let mitigations = fleet.ask(async |mut operator| {
+        Ok(operator.list_mitigations(ListRequest::default()).await?.into_inner().mitigations)
+    });
+    let rules = mitigations.unwrap().into_iter().flat_map(|mitigation| {
+        serde_json::from_str::<XdpMitigation>(&mitigation.object).unwrap().status.unwrap().rules
+    });
+    let matches: Vec<_> = rules.map(|rule| rule.matches).collect();
+    assert!(matches.iter().any(|one| one.dns.is_some()), "{matches:#?}");
+    assert!(matches.iter().any(|one| !one.p0f.is_empty()), "{matches:#?}");
+    assert_no_wrong_verdict(traffic);
 }

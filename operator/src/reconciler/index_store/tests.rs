@@ -1,24 +1,24 @@
-//! Tests that the stored index stays compatible across releases, using the raft store of release 0.2.0 in `e2e/fixtures/0.2.0`.
+//! Tests that the stored index and the records beside it stay compatible across releases, using the raft stores in `e2e/fixtures`.
 
 use std::process::Command;
 
 use serde_json::{Value, json};
-use sluice_crds::Kind;
+use sluice_crds::{Kind, MitigationPhase};
 use sluice_index::{IndexState, ObjectKey};
 use sluice_plan::{NodePlan, Schema};
 use sluice_raft::{Blob, Options, Raft, State, Successors};
 use sluice_rollout::Phase;
 
 use super::INDEX;
-use crate::planner::AllRings;
+use crate::planner::{AllDrains, AllRings};
 use crate::reconciler::feeds;
-use crate::revisions;
+use crate::{protection, revisions};
 
-async fn released_store() -> State {
+async fn released_store(release: &str) -> State {
     let directory = tempfile::tempdir().unwrap();
-    let archive = concat!(env!("CARGO_MANIFEST_DIR"), "/../e2e/fixtures/0.2.0/stores.tar.xz");
+    let archive = format!("{}/../e2e/fixtures/{release}/stores.tar.xz", env!("CARGO_MANIFEST_DIR"));
     let mut tar = Command::new("tar");
-    assert!(tar.args(["xf", archive, "operator/raft"]).current_dir(&directory).status().unwrap().success());
+    assert!(tar.args(["xf", &archive, "operator/raft"]).current_dir(&directory).status().unwrap().success());
     let options = Options::new(|reason| panic!("the store failed: {reason}"));
     let raft = Raft::open(&directory.path().join("operator/raft"), options).await.unwrap();
     let state = State::clone(&raft.state().borrow());
@@ -51,7 +51,7 @@ fn assert_contains(written: &Value, stored: &Value, path: &str) {
 
 #[tokio::test]
 async fn the_store_of_release_0_2_0_opens_whole() {
-    let store = released_store().await;
+    let store = released_store("0.2.0").await;
     let (index, problems) = IndexState::decode(&store.blobs[INDEX]);
     assert_eq!(problems, [""; 0]);
     assert_contains(&as_json(&index.encode()), &as_json(&store.blobs[INDEX]), "index");
@@ -83,8 +83,77 @@ async fn the_store_of_release_0_2_0_opens_whole() {
 }
 
 #[tokio::test]
+async fn the_index_and_sets_of_release_0_3_0_open_whole() {
+    let store = released_store("0.3.0").await;
+    let (index, problems) = IndexState::decode(&store.blobs[INDEX]);
+    assert_eq!(problems, [""; 0]);
+    assert_contains(&as_json(&index.encode()), &as_json(&store.blobs[INDEX]), "index");
+    assert_eq!((index.entries.len(), index.nodes.len()), (10, 2));
+    assert!(index.entries.values().all(|entry| entry.last_valid.is_some()));
+
+    let staged = &index.entries[&ObjectKey::new(Kind::XdpFilter, "", "staged")];
+    assert_eq!(staged.rollout.as_ref().unwrap().progress.phase, Phase::Paused);
+    assert_eq!(revisions::of(&store, &staged.uid).len(), 2);
+    let scanners = &feeds::contents(&store)["scanners"];
+    for (address, is_listed) in [("198.51.100.1", true), ("198.51.100.7", false), ("100.64.0.1", true)] {
+        assert_eq!(scanners.contains(address.parse().unwrap()), is_listed, "{address}");
+    }
+    assert_eq!(feeds::stored_feeds(&store).len(), 1);
+    assert!(sluice_seal::Signer::decode(store.signer().unwrap()).is_some());
+}
+
+#[tokio::test]
+async fn the_mitigations_of_release_0_3_0_open_whole() {
+    let store = released_store("0.3.0").await;
+    let mut mitigations = protection::store::read(&store);
+    for mitigation in &mitigations {
+        let (key, written) = protection::store::entry(mitigation);
+        assert_contains(&as_json(&written), &as_json(&store.blobs[&key]), &key);
+    }
+    mitigations.sort_by_key(|mitigation| mitigation.started);
+    let phases: Vec<_> = mitigations.iter().map(|mitigation| mitigation.phase).collect();
+    assert_eq!(phases, [MitigationPhase::Expired, MitigationPhase::Enforced]);
+    for (at, part) in [(0, "123"), (1, ".victim.example"), (1, ":ws,nop,mss,sok,ts:")] {
+        let matches: Vec<_> = mitigations[at].patterns.iter().map(|pattern| pattern.to_match()).collect();
+        let rules = serde_json::to_string(&matches).unwrap();
+        assert!(rules.contains(part), "{rules}");
+        assert!(!mitigations[at].evidence.is_empty(), "{rules}");
+    }
+}
+
+#[tokio::test]
+async fn the_drains_and_plans_of_release_0_3_0_open_whole() {
+    let store = released_store("0.3.0").await;
+    let rings = sluice_plan::decode::<AllRings>(&store.rings).unwrap();
+    let (uid, drains) = (rings.keys().next().unwrap(), AllDrains::of(&store));
+    assert_eq!(sluice_plan::encode(&drains), store.blobs[AllDrains::KEY]);
+    assert_eq!(drains.get(uid).len(), 2, "the TCP and the UDP port");
+    assert_eq!(drains.backends(uid), ["10.80.2.2".parse().unwrap()].into());
+
+    for node in ["edge-1", "edge-2"] {
+        let (_, stored) = store.plan_of(node).unwrap();
+        assert_eq!(store.schema_of(stored), 4);
+        let plan = NodePlan::decode(Schema::V4, &stored.bytes).unwrap();
+        assert_eq!(plan.hash(), stored.hash);
+        let sections = ["failsafe-exceptions/1", "sampling/1", "balancing/1", "patterns/1", "steering/1"];
+        assert_eq!(plan.sections().ids(), sections);
+        let steering = &plan.filters.tables.steering;
+        let lengths = [
+            steering.redirects.len(),
+            steering.shapes.len(),
+            steering.queue_rules.len(),
+            steering.offloads.len(),
+        ];
+        assert_eq!(lengths, [1; 4]);
+        let settings = &plan.balancers.parts[0].settings;
+        assert!(settings.is_gue && !settings.drains.is_empty(), "{settings:?}");
+        assert!(!store.succession(stored, 0).1.is_empty(), "the plans without the mitigation");
+    }
+}
+
+#[tokio::test]
 async fn data_of_a_later_release_is_written_back_and_costs_no_other_entry() {
-    let mut stored = as_json(&released_store().await.blobs[INDEX]);
+    let mut stored = as_json(&released_store("0.2.0").await.blobs[INDEX]);
     let key = json!({"kind": "XdpLater", "namespace": "", "name": "x"});
     stored["held"][2][1]["good"]["Filter"]["rules"][0]["action"] = json!("LaterAction");
     stored["held"].as_array_mut().unwrap().push(json!([key, {"good": {"Later": 1}}]));
