@@ -15,6 +15,8 @@ use std::process::Command;
 use serde_json::{Value, json};
 use sluice_e2e::harness::cluster::output;
 
+use crate::releases::{RELEASES, fixture};
+
 /// What Helm assumes of the cluster when it has none.
 const KUBERNETES: &str = "--kube-version=1.37.0";
 
@@ -61,12 +63,10 @@ fn it_asks_for_the_images_of_its_own_release() {
         let shown: Value = serde_saphyr::from_str(&helm(&["show", "chart", chart]).unwrap()).unwrap();
         ["version", "appVersion"].map(|field| shown[field].as_str().unwrap().to_owned())
     };
-    let (own, previous) = (version(&chart()), version(PREVIOUS));
+    let (own, previous) = (version(&chart()), version(&fixture(RELEASES[0], "chart.tgz")));
     assert_eq!(own[1], env!("CARGO_PKG_VERSION"));
     assert!(own.iter().zip(&previous).all(|(own, previous)| own != previous), "{own:?}");
 }
-
-const PREVIOUS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/fixtures/0.2.0/chart.tgz");
 
 #[test]
 fn agents_have_three_capabilities_and_no_account_to_read_with() {

@@ -5,7 +5,8 @@ use std::process::Command;
 use serde_json::{Value, json};
 use sluice_e2e::harness::cluster::output;
 
-use super::{KUBERNETES, PREVIOUS, chart, find, helm, parse, render};
+use super::{KUBERNETES, chart, find, helm, parse, render};
+use crate::releases::{RELEASES, fixture};
 
 /// Renders a copy of the chart in which `file` has the given content. A fixed CA makes the output reproducible.
 fn render_with_file(file: &str, content: &str) -> Vec<Value> {
@@ -23,8 +24,15 @@ fn render_with_file(file: &str, content: &str) -> Vec<Value> {
 /// `helm upgrade --reuse-values` replaces the new chart's defaults with those of the installed chart.
 #[test]
 fn values_of_the_previous_release_render_the_same_pods() {
-    let old = render_with_file("values.yaml", &helm(&["show", "values", PREVIOUS]).unwrap());
-    let new = render_with_file("values.yaml", &helm(&["show", "values", chart().as_str()]).unwrap());
+    let with_values_of =
+        |chart: &str| render_with_file("values.yaml", &helm(&["show", "values", chart]).unwrap());
+    let new = with_values_of(&chart());
+    for release in RELEASES {
+        assert_same_pods(&with_values_of(&fixture(release, "chart.tgz")), &new, release);
+    }
+}
+
+fn assert_same_pods(old: &[Value], new: &[Value], release: &str) {
     for (kind, name, pointer) in [
         ("StatefulSet", "sluice-operator", "/spec/template/spec"),
         ("DaemonSet", "sluice-agent", "/spec"),
@@ -32,9 +40,9 @@ fn values_of_the_previous_release_render_the_same_pods() {
         ("Pod", "sluice-test", "/spec"),
     ] {
         assert_eq!(
-            find(&old, kind, name).pointer(pointer),
-            find(&new, kind, name).pointer(pointer),
-            "{name}"
+            find(old, kind, name).pointer(pointer),
+            find(new, kind, name).pointer(pointer),
+            "{name} with the values of {release}"
         );
     }
 }

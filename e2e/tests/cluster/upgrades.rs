@@ -2,7 +2,6 @@
 //!
 //! Neither may disturb the active policies.
 
-use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use serde_json::Value;
@@ -13,42 +12,38 @@ use super::disruptions::{Floods, ready_everywhere};
 use super::install::{PATIENT_HELM, chart, values};
 use super::ready_checker::{an_edit_reaches_every_node, close_another_port, open_on};
 use super::{NAMESPACE, PATIENCE};
+use crate::releases::{fixture, former_programs, former_release};
 
-/// The chart of release 0.2.0. Its filters have no `allowCluster`.
 pub fn previous_chart() -> String {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("fixtures/0.2.0/chart.tgz").display().to_string()
+    fixture(former_release(), "chart.tgz")
 }
 
-/// Names a directory with the programs that went with that chart; `make test-upgrade` builds it. Without it those of this version go
-/// by their name.
-const FORMER: &str = "SLUICE_FORMER";
-
+/// Without the programs of the previous release, the current ones run under its version.
 pub fn previous_release() -> anyhow::Result<Release> {
-    let programs = std::env::var_os(FORMER).map(PathBuf::from);
     Ok(Release {
-        version: "0.2.0",
-        programs: programs.map_or_else(|| Release::this().map(|this| this.programs), Ok)?,
+        version: former_release(),
+        programs: former_programs().map_or_else(|| Release::this().map(|this| this.programs), Ok)?,
         // Nobody uninstalls it.
         images: &["operator", "agent"],
     })
 }
 
-/// Whether it is another version's operator that asks for rights before the upgrade.
+/// Whether the programs of the previous release run before the upgrade.
 pub fn is_real() -> bool {
-    std::env::var_os(FORMER).is_some()
+    former_programs().is_some()
 }
 
 const TAINTED: [&str; 2] = ["--set", "agent.readinessTaint=true"];
 
-fn schema(cluster: &Cluster) -> String {
-    cluster.kubectl(&["get", "crd", "xdpfilters.sluice.dev", "-o", "json"]).unwrap()
+fn schema(cluster: &Cluster) -> Value {
+    cluster.object("crd", "xdpfilters.sluice.dev").unwrap()["spec"]["versions"][0]["schema"].take()
 }
 
 /// Every pod of operator and agents is replaced, one after the other, and the schema of stored objects with them. Replicas of
 /// both versions agree on edits meanwhile.
 pub fn from_the_previous_chart(cluster: &Cluster, floods: &Floods) {
     let before = cluster.object("xdploadbalancer", "web").unwrap();
-    assert!(!schema(cluster).contains("allowCluster"), "the previous chart is in force");
+    let previous_schema = schema(cluster);
     let chart = chart();
     let upgrade = [&["upgrade", "sluice", &chart][..], &values(), &TAINTED].concat();
     let closed = std::thread::scope(|scope| {
@@ -65,7 +60,7 @@ pub fn from_the_previous_chart(cluster: &Cluster, floods: &Floods) {
         closed
     });
     floods.flow();
-    assert!(schema(cluster).contains("allowCluster"));
+    assert!(schema(cluster) != previous_schema, "the upgrade replaces the CRDs");
     ready_everywhere(cluster);
     an_edit_reaches_every_node(cluster);
     println!("{} edits while replicas of two versions agree on them", closed.len());

@@ -1,7 +1,6 @@
 //! Tests upgrading to another release and rolling back.
 
 use std::fs;
-use std::path::PathBuf;
 
 use serde::Serialize;
 use sluice_e2e::harness::fleet::Fleet;
@@ -11,14 +10,12 @@ use sluice_store::{Key, PLAN, Store};
 
 use super::probes::{self, Probes};
 use super::{PATIENCE, enforcing, finish, fleet, flow, start};
-
-/// Names a directory with the programs of the version before; `make test-upgrade` builds it. Without it this version follows itself.
-const FORMER: &str = "SLUICE_FORMER";
+use crate::releases::{former_programs, former_release};
 
 /// Each operator meets agents of both versions.
 #[test]
 fn a_release_is_upgraded_and_taken_back_under_traffic() {
-    let former = std::env::var_os(FORMER).map(PathBuf::from);
+    let former = former_programs();
     let (mut fleet, _directory) = fleet("slfu", 2);
     fleet.programs = former.clone();
     probes::write_objects(&fleet);
@@ -27,14 +24,14 @@ fn a_release_is_upgraded_and_taken_back_under_traffic() {
     let mut hash = fleet.wait_ready("edge", 2, "", PATIENCE).unwrap().hash;
     let watched = [0, 1].map(|edge| (Probes::new(&fleet, edge.try_into().unwrap()), start(&fleet, edge)));
 
-    let (mut version, is_real_upgrade) = (0, former.is_some());
+    let mut version = 0;
     for programs in [None, former] {
         fleet.programs = programs;
         for replaced in ["operator", "edge-1", "edge-2"] {
             replace(&mut fleet, replaced);
             version += 1;
             // The capture runs through the edit.
-            let _capture = (version == 2).then(|| capture_in_a_mixed_fleet(&fleet, is_real_upgrade));
+            let _capture = (version == 2).then(|| capture_in_a_mixed_fleet(&fleet));
             fleet.write_policy("edge.yaml", &probes::policy(version)).unwrap();
             hash = fleet.wait_ready("edge", 2, &hash, PATIENCE).unwrap().hash;
             for (probes, traffic) in &watched {
@@ -48,11 +45,11 @@ fn a_release_is_upgraded_and_taken_back_under_traffic() {
 }
 
 /// Starts a capture after the operator and the first agent have been upgraded.
-fn capture_in_a_mixed_fleet(fleet: &Fleet, is_second_old: bool) -> Process {
+fn capture_in_a_mixed_fleet(fleet: &Fleet) -> Process {
     let mut command = fleet.hub.command(program("kubectl-sluice").unwrap());
     command.args(["capture", "--rate", "10", "--data"]).arg(fleet.data());
     let capture = Process::start("capture", &fleet.options.directory, command).unwrap();
-    let second = if is_second_old { "is too old to capture" } else { "edge-2: capturing on" };
+    let second = if former_release() == "0.2.0" { "is too old to capture" } else { "edge-2: capturing on" };
     let has_started = || ["edge-1 eth0 ", second].iter().all(|text| capture.log().contains(text));
     eventually(PATIENCE, || Ok(has_started().then_some(()))).unwrap_or_else(|_| panic!("{}", capture.log()));
     capture
