@@ -17,3 +17,4 @@ mod protection;
 mod releases;
 mod scale;
 mod telemetry;
+mod workspace;

@@ -1,0 +1,43 @@
+//! Tests how the workspace builds and runs its tests.
+
+use std::fs;
+use std::os::unix::fs::symlink;
+use std::os::unix::process::parent_id;
+use std::path::Path;
+
+use serde_json::Value;
+use sluice_e2e::harness::netns::ip;
+use sluice_e2e::harness::process::run;
+
+const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
+
+/// This test creates no namespace itself, so it sees what every test begins with.
+#[test]
+fn a_test_begins_in_a_network_namespace_with_only_loopback() {
+    let links: Vec<Value> = serde_json::from_str(&ip(&["-j", "link", "show", "up"]).unwrap()).unwrap();
+    let names: Vec<&str> = links.iter().filter_map(|link| link["ifname"].as_str()).collect();
+    assert_eq!(names, ["lo"], "run tests through cargo, which uses e2e/scripts/test-runner.sh");
+    // The parent is cargo or nextest. From a user namespace, its link is unreadable.
+    let parent = fs::read_link(format!("/proc/{}/ns/net", parent_id())).ok();
+    assert_ne!(parent, Some(fs::read_link("/proc/self/ns/net").unwrap()));
+}
+
+#[test]
+fn the_runner_isolates_everything_except_the_programs_of_cargo_run() {
+    let own = fs::read_link("/proc/thread-self/ns/net").unwrap();
+    let target = tempfile::tempdir().unwrap();
+    for (folder, is_isolated) in [
+        ("debug", false),
+        ("release", false),
+        ("debug/deps", true),
+        ("release/deps", true),
+        ("doctest", true),
+    ] {
+        let program = target.path().join(folder).join("readlink");
+        fs::create_dir_all(program.parent().unwrap()).unwrap();
+        symlink("/bin/readlink", &program).unwrap();
+        let runner = format!("{ROOT}/e2e/scripts/test-runner.sh");
+        let namespace = run(&runner, &[program.to_str().unwrap(), "/proc/self/ns/net"]).unwrap();
+        assert_eq!(Path::new(namespace.trim()) != own, is_isolated, "{folder}");
+    }
+}
