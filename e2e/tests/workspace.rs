@@ -3,7 +3,7 @@
 use std::fs;
 use std::os::unix::fs::symlink;
 use std::os::unix::process::parent_id;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use serde_json::Value;
 use sluice_e2e::harness::netns::ip;
@@ -39,5 +39,28 @@ fn the_runner_isolates_everything_except_the_programs_of_cargo_run() {
         let runner = format!("{ROOT}/e2e/scripts/test-runner.sh");
         let namespace = run(&runner, &[program.to_str().unwrap(), "/proc/self/ns/net"]).unwrap();
         assert_eq!(Path::new(namespace.trim()) != own, is_isolated, "{folder}");
+    }
+}
+
+/// Cargo ignores a test file that `tests/main.rs` does not declare.
+#[test]
+fn each_crate_links_all_its_test_files_into_one_binary() {
+    let manifest = format!("--manifest-path={ROOT}/Cargo.toml");
+    let metadata = run(env!("CARGO"), &["metadata", "--no-deps", "--format-version=1", &manifest]).unwrap();
+    let metadata: Value = serde_json::from_str(&metadata).unwrap();
+    for package in metadata["packages"].as_array().unwrap() {
+        let tests =
+            package["targets"].as_array().unwrap().iter().filter(|target| target["kind"][0] == "test");
+        let roots: Vec<PathBuf> = tests.map(|target| target["src_path"].as_str().unwrap().into()).collect();
+        assert!(roots.len() <= 1, "declare these as modules of one tests/main.rs: {roots:?}");
+        let Some(root) = roots.first().filter(|root| root.ends_with("tests/main.rs")) else { continue };
+        let declarations = fs::read_to_string(root).unwrap();
+        for entry in fs::read_dir(root.parent().unwrap()).unwrap() {
+            let path = entry.unwrap().path();
+            let is_module = path.extension().is_some_and(|extension| extension == "rs")
+                || ["mod.rs", "main.rs"].iter().any(|file| path.join(file).exists());
+            let line = format!("mod {};", path.file_stem().unwrap().display());
+            assert!(!is_module || path == *root || declarations.contains(&line), "add `{line}` to {root:?}");
+        }
     }
 }
