@@ -73,7 +73,8 @@ pub fn install(cluster: &Cluster, directory: &Path) {
     let install = [&["install", "sluice", &chart][..], &values].concat();
     cluster.kubectl(&["create", "namespace", NAMESPACE]).unwrap();
     let early = format!("{:#}", cluster.helm(&install).unwrap_err());
-    assert!(early.contains("Helm can read no ca.crt in Secret sluice-system/own"), "{early}");
+    // The charts of the earlier releases word this error differently.
+    assert!(early.contains("ca.crt") && early.contains("Secret sluice-system/own"), "{early}");
     make_authority(cluster, directory);
     cluster.helm(&install).unwrap();
     cluster.helm(&[&["upgrade", "sluice", &chart][..], &values].concat()).unwrap();
