@@ -14,6 +14,7 @@ mod exclusion;
 mod foreign;
 mod gso;
 mod jumbo;
+mod kernel;
 mod limits;
 mod marks;
 mod modes;
