@@ -13,7 +13,7 @@ mod ping;
 use aya_ebpf::bindings::xdp_action::{XDP_ABORTED, XDP_DROP, XDP_PASS, XDP_TX};
 use aya_ebpf::bindings::xdp_md;
 use sluice_abi::{
-    AddressEntry, Counted, HopState, MAX_PREVIOUS, NO_BACKEND, Service, Stat, Target, features, kind, role,
+    AddressEntry, Counted, Feature, HopState, MAX_PREVIOUS, NO_BACKEND, Service, Stat, Target, kind, role,
     signal, target,
 };
 
@@ -35,7 +35,7 @@ pub extern "C" fn balance(context: *mut xdp_md, packet: *mut Packet) -> u64 {
     // SAFETY: the caller's packet, or null in the verifier's eyes.
     let Some(packet) = (unsafe { packet.as_mut() }) else { return 0 };
     // Older kernels verify this function whether it is called or not.
-    if !enabled(features::BALANCER) {
+    if !enabled(Feature::Balancer) {
         return 0;
     }
     choose(context, packet).unwrap_or(Choice::NONE).0

@@ -10,7 +10,7 @@ mod tree;
 
 use core::mem::MaybeUninit;
 
-use sluice_abi::{Counted, Entry, EntryAction, entry_flags, features};
+use sluice_abi::{Counted, Entry, EntryAction, Feature, entry_flags};
 
 use crate::barrier::opaque;
 use crate::constants::{enabled, mask, words};
@@ -36,7 +36,7 @@ pub extern "C" fn classify(context: *mut Context, packet: *mut Packet) -> u64 {
     // SAFETY: the caller's packet, or null in the verifier's eyes.
     let Some(packet) = (unsafe { packet.as_mut() }) else { return nothing() };
     // Older kernels verify this function whether it is called or not.
-    if !enabled(features::ENTRIES) {
+    if !enabled(Feature::Entries) {
         return nothing();
     }
     let mut place = MaybeUninit::uninit();
@@ -44,7 +44,7 @@ pub extern "C" fn classify(context: *mut Context, packet: *mut Packet) -> u64 {
     if rows.fill(packet).is_none() {
         return nothing();
     }
-    if enabled(features::CONTINUING) {
+    if enabled(Feature::Continuing) {
         checks::begin(packet);
         return non_terminal::decide(context, packet, rows);
     }
@@ -60,7 +60,7 @@ pub extern "C" fn classify(context: *mut Context, packet: *mut Packet) -> u64 {
 pub extern "C" fn classify_by_words(packet: *mut Packet) -> u64 {
     // SAFETY: the caller's packet, or null in the verifier's eyes.
     let Some(packet) = (unsafe { packet.as_ref() }) else { return nothing() };
-    if !enabled(features::ENTRIES) {
+    if !enabled(Feature::Entries) {
         return nothing();
     }
     let first = match words() {
@@ -84,7 +84,7 @@ fn first_of<const COUNT: usize>(packet: &Packet) -> Option<u32> {
 /// Whether [`classify_by_words`] is the one.
 #[inline(always)]
 pub fn has_few_words() -> bool {
-    !enabled(features::CONTINUING) && words() <= MOST_WORDS as u32
+    !enabled(Feature::Continuing) && words() <= MOST_WORDS as u32
 }
 
 #[inline(always)]

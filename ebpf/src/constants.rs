@@ -5,8 +5,8 @@ use core::ptr::read_volatile;
 
 use aya_ebpf::Global;
 use sluice_abi::{
-    Config, Dimension, FailsafePort, FailsafeSource, MAX_FAILSAFE_PORTS, MAX_FAILSAFE_SOURCES, MAX_SETS,
-    MAX_STRAIGHT, Straight, TREES, WORDS, dimension, failsafe_bit, family, table,
+    Config, Dimension, FailsafePort, FailsafeSource, Feature, MAX_FAILSAFE_PORTS, MAX_FAILSAFE_SOURCES,
+    MAX_SETS, MAX_STRAIGHT, Origin, Straight, TREES, WORDS, dimension, failsafe_bit, family, table,
 };
 
 use crate::barrier::opaque;
@@ -20,13 +20,32 @@ fn config() -> *const Config {
     (&raw const CONFIG).cast()
 }
 
-/// Of a constant: the compiler then reads the half that its bit is in, and one instruction tests it.
 #[inline(always)]
-pub fn enabled(feature: u64) -> bool {
+pub fn enabled(feature: Feature) -> bool {
+    // SAFETY: `CONFIG` holds a `Config`.
+    let word = unsafe {
+        match feature.origin() {
+            Origin::Plan => &raw const (*config()).features,
+            Origin::Node => &raw const (*config()).node_features,
+        }
+    };
+    has_any(word, feature.bits())
+}
+
+/// Whether the plan uses any of the dimensions, which are bits of `sluice_abi::features`.
+#[inline(always)]
+pub fn uses_any(dimensions: u64) -> bool {
+    // SAFETY: `CONFIG` holds a `Config`.
+    has_any(unsafe { &raw const (*config()).features }, dimensions)
+}
+
+/// Reads only the half of the word that holds `bits`, so that one instruction tests them.
+#[inline(always)]
+fn has_any(word: *const u64, bits: u64) -> bool {
     const { assert!(cfg!(target_endian = "little")) };
-    let (half, bit) = if feature >> 32 == 0 { (0, feature as u32) } else { (1, (feature >> 32) as u32) };
-    // SAFETY: `CONFIG` holds a `Config`, whose features are two halves.
-    (unsafe { read_volatile((&raw const (*config()).features).cast::<u32>().add(half)) }) & bit != 0
+    let (half, bits) = if bits >> 32 == 0 { (0, bits as u32) } else { (1, (bits >> 32) as u32) };
+    // SAFETY: the word is a field of `CONFIG`.
+    (unsafe { read_volatile(word.cast::<u32>().add(half)) }) & bits != 0
 }
 
 #[inline(always)]

@@ -9,7 +9,7 @@ use aya_ebpf::bindings::{
     BPF_F_CURRENT_NETNS, BPF_TCP_ESTABLISHED, BPF_TCP_LISTEN, BPF_TCP_NEW_SYN_RECV, bpf_sock,
 };
 use aya_ebpf::helpers::generated::{bpf_sk_lookup_udp, bpf_sk_release, bpf_skc_lookup_tcp};
-use sluice_abi::{dimension::ESTABLISHED, features, kind};
+use sluice_abi::{Feature, kind};
 
 use crate::constants::enabled;
 use crate::frame::{Context, Frame};
@@ -28,7 +28,7 @@ pub extern "C" fn look_up_connection(context: *mut Context, packet: *mut Packet)
     // SAFETY: the caller's packet, or null in the verifier's eyes.
     let Some(packet) = (unsafe { packet.as_mut() }) else { return 0 };
     // The sockets of whoever runs a test are not those of the node.
-    if !enabled(features::dimension(ESTABLISHED)) || packet.staged != 0 || packet.malformed != 0 {
+    if !enabled(Feature::Established) || packet.staged != 0 || packet.malformed != 0 {
         return 0;
     }
     let connection = if packet.icmp & SPECIAL == 0 {

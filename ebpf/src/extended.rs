@@ -13,7 +13,7 @@ mod sets;
 use sluice_abi::{Row, WORDS, dimension::*, features};
 
 use crate::classify::used;
-use crate::constants::{enabled, words};
+use crate::constants::{uses_any, words};
 use crate::frame::{Context, Frame};
 use crate::maps::{DETAILS, DIRECT, ROWS};
 use crate::packet::Packet;
@@ -25,7 +25,7 @@ pub extern "C" fn look_up(context: *mut Context, packet: *mut Packet) -> u32 {
     // SAFETY: the caller's packet, or null in the verifier's eyes.
     let Some(packet) = (unsafe { packet.as_ref() }) else { return 0 };
     // Older kernels verify this function whether it is called or not.
-    if !enabled(features::DETAILS) {
+    if !uses_any(features::DETAILS) {
         return 0;
     }
     let Some(row) = Details::all() else { return 0 };

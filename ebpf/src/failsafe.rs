@@ -5,7 +5,7 @@ mod protocols;
 mod rate;
 
 use sluice_abi::{
-    ControlPeer, MAX_FAILSAFE_PORTS, MAX_FAILSAFE_SOURCES, NodeAddress, Stat, exempt, failsafe_bit, features,
+    ControlPeer, Feature, MAX_FAILSAFE_PORTS, MAX_FAILSAFE_SOURCES, NodeAddress, Stat, exempt, failsafe_bit,
 };
 
 use crate::barrier::opaque;
@@ -23,7 +23,7 @@ pub fn may_be_failsafe(packet: &Packet) -> bool {
     match packet.protocol {
         protocol::TCP | protocol::UDP => {
             constants::may_be_failsafe(packet.destination_port)
-                || (enabled(features::EGRESS) && constants::may_be_failsafe(packet.source_port))
+                || (enabled(Feature::Egress) && constants::may_be_failsafe(packet.source_port))
                 || may_be_from_peer(packet)
         }
         _ => true,
@@ -34,14 +34,14 @@ pub fn may_be_failsafe(packet: &Packet) -> bool {
 #[inline(always)]
 fn may_be_from_peer(packet: &Packet) -> bool {
     packet.protocol == protocol::TCP
-        && (enabled(features::EGRESS) || packet.tcp_flags & ACK != 0)
+        && (enabled(Feature::Egress) || packet.tcp_flags & ACK != 0)
         && PEER_PORTS.get(0).is_some_and(|ports| *ports & failsafe_bit(remote(packet).1) != 0)
 }
 
 /// Address and port of this node's end, if it is one.
 #[inline(always)]
 fn local(packet: &Packet) -> ([u64; 2], u32) {
-    if enabled(features::EGRESS) {
+    if enabled(Feature::Egress) {
         (packet.source, packet.source_port)
     } else {
         (packet.destination, packet.destination_port)
@@ -51,7 +51,7 @@ fn local(packet: &Packet) -> ([u64; 2], u32) {
 /// Address and port of the other end.
 #[inline(always)]
 fn remote(packet: &Packet) -> ([u64; 2], u32) {
-    if enabled(features::EGRESS) {
+    if enabled(Feature::Egress) {
         (packet.destination, packet.destination_port)
     } else {
         (packet.source, packet.source_port)
@@ -65,7 +65,7 @@ pub extern "C" fn failsafe(context: *mut Context, packet: *mut Packet) -> u32 {
     // SAFETY: the caller's packet, or null in the verifier's eyes.
     let Some(packet) = (unsafe { packet.as_ref() }) else { return 0 };
     // Older kernels verify this function whether it is called or not.
-    if !enabled(features::FAILSAFE) || packet.malformed != 0 || packet.is_later() {
+    if !enabled(Feature::Failsafe) || packet.malformed != 0 || packet.is_later() {
         return 0;
     }
     let frame = Frame::new(context);
@@ -112,7 +112,7 @@ fn is_for_node(packet: &Packet) -> bool {
 /// Of the packet's source; what leaves has none.
 #[inline(always)]
 fn is_within_rate(packet: &Packet) -> bool {
-    if enabled(features::EGRESS) {
+    if enabled(Feature::Egress) {
         return true;
     }
     let within = rate::take(packet);

@@ -1,12 +1,14 @@
-//! The program's maps and its constants. Sizes given here are placeholders: the loader sets each table's from the plan.
+//! Defines the program's maps. The loader sizes the tables from the plan. A map that outlives the program also needs an entry in
+//! `ebpf/abi/src/shared_map.rs`.
 
 use aya_ebpf::btf_maps::{Array, ArrayOfMaps, HashMap, LruHashMap, PerCpuArray, RingBuf, XskMap};
 use aya_ebpf::macros::btf_map;
 use sluice_abi::{
     Bit, Bound32, Bound64, Bound128, Bucket, ControlPeer, Counter, Entry, FAILSAFE_BUCKETS, FullAt,
     LIMIT_BUCKETS, LIMIT_REGIONS, Limit, MAX_CONNECTIONS, MAX_FRAGMENTED, MAX_HANDSHAKES, MAX_NODE_SET,
-    MAX_PROBES, MAX_SLOTS, Mark, Node, NodeAddress, Pattern, ProbeKey, RecordV4, RecordV6, Redirect, Row,
-    SAMPLE_RING, SET_BLOCK, SET_PLACES, STAGED_OFFSET, STATS, Sample, TapState, TargetKey, Trace, table,
+    MAX_PROBES, MAX_SLOTS, MAX_SOCKETS, MAX_TARGETS, Mark, Node, NodeAddress, Pattern, ProbeKey, RecordV4,
+    RecordV6, Redirect, Row, SAMPLE_RING, SET_BLOCK, SET_PLACES, STAGED_OFFSET, STATS, Sample, TapState,
+    TargetKey, Trace, table,
 };
 
 use crate::balancer_scratch::Scratch;
@@ -86,11 +88,11 @@ pub static MARKS: Array<Mark, 1> = Array::new();
 
 #[btf_map]
 pub static REDIRECTS: Array<Redirect, 1> = Array::new();
-/// The node's redirect targets and AF_XDP sockets. The loader defines both maps.
+/// The node's redirect targets and AF_XDP sockets.
 #[btf_map]
-pub static TARGETS: HashMap<TargetKey, u32, 1> = HashMap::new();
+pub static TARGETS: HashMap<TargetKey, u32, { MAX_TARGETS as usize }, BPF_F_NO_PREALLOC> = HashMap::new();
 #[btf_map]
-pub static SOCKETS: XskMap<1> = XskMap::new();
+pub static SOCKETS: XskMap<{ MAX_SOCKETS as usize }> = XskMap::new();
 
 #[btf_map]
 pub static COUNTERS: PerCpuArray<Counter, SHARED_COUNTERS> = PerCpuArray::new();

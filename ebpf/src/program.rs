@@ -7,10 +7,10 @@ use core::mem::MaybeUninit;
 use aya_ebpf::bindings::xdp_action::{XDP_DROP, XDP_PASS};
 #[cfg(not(feature = "tc"))]
 use aya_ebpf::{macros::xdp, programs::XdpContext};
-use sluice_abi::{Stage, Stat, dimension::ESTABLISHED, features};
+use sluice_abi::{Feature, Stage, Stat, features};
 
 use crate::classify::{self, classify, classify_among_few, classify_among_many, classify_by_words, limit};
-use crate::constants::enabled;
+use crate::constants::{enabled, uses_any};
 use crate::count::count_stat;
 use crate::established::look_up_connection;
 use crate::extended::look_up;
@@ -35,7 +35,7 @@ use crate::{
 #[inline(always)]
 pub fn sluice_xdp(context: XdpContext) -> u32 {
     let context = context.ctx;
-    if enabled(features::CAPTURE) {
+    if enabled(Feature::Capture) {
         capture::begin_capture(context);
     }
     let is_sampled = flows::is_chosen();
@@ -48,10 +48,10 @@ pub fn sluice_xdp(context: XdpContext) -> u32 {
     if is_sampled {
         flows::finish_flow_sample(packet, outcome.origin());
     }
-    if enabled(features::CAPTURE) {
+    if enabled(Feature::Capture) {
         capture::finish_capture(outcome.origin());
     }
-    if enabled(features::MARKS) && outcome.verdict == XDP_PASS {
+    if enabled(Feature::Marks) && outcome.verdict == XDP_PASS {
         mark::leave(context, packet);
     }
     if outcome.verdict == XDP_DROP && drops::is_wanted() {
@@ -73,7 +73,7 @@ pub fn read(context: *mut Context, place: &mut MaybeUninit<Packet>) -> &mut Pack
     }
     #[cfg(not(feature = "tc"))]
     // SAFETY: the packet was just set.
-    if enabled(features::BALANCER) && may_be_tunnel(unsafe { place.assume_init_ref() }) {
+    if enabled(Feature::Balancer) && may_be_tunnel(unsafe { place.assume_init_ref() }) {
         let decapsulated = decapsulate(context, place.as_ptr());
         if decapsulated != 0 {
             Packet::unread(place, context);
@@ -84,7 +84,7 @@ pub fn read(context: *mut Context, place: &mut MaybeUninit<Packet>) -> &mut Pack
     }
     // SAFETY: as above.
     let packet = unsafe { place.assume_init_mut() };
-    count_stat(packet, if enabled(features::SAMPLING) { Stat::SamplePool } else { Stat::Packets });
+    count_stat(packet, if enabled(Feature::Sampling) { Stat::SamplePool } else { Stat::Packets });
     if packet.malformed != 0 {
         count_stat(packet, Stat::Malformed);
     }
@@ -97,33 +97,33 @@ pub fn evaluate(context: *mut Context, packet: &mut Packet) -> Outcome {
         return Outcome::of(XDP_DROP, Stage::None);
     }
     #[cfg(not(feature = "tc"))]
-    if enabled(features::BALANCER) && may_be_probe(packet) {
+    if enabled(Feature::Balancer) && may_be_probe(packet) {
         let verdict = handle_probe(context, packet);
         if verdict != NO_PROBE {
             return Outcome::of(verdict, Stage::Balancer);
         }
     }
-    if enabled(features::FAILSAFE) && may_be_failsafe(packet) && failsafe(context, packet) != 0 {
+    if enabled(Feature::Failsafe) && may_be_failsafe(packet) && failsafe(context, packet) != 0 {
         count_stat(packet, Stat::FailsafePassed);
         return Outcome::of(XDP_PASS, Stage::Failsafe);
     }
     let mut outcome = Outcome::of(XDP_PASS, Stage::None);
-    if enabled(features::ENTRIES) {
-        if enabled(features::SETS) {
+    if enabled(Feature::Entries) {
+        if enabled(Feature::Sets) {
             look_up_sets(packet);
         }
-        if enabled(features::dimension(ESTABLISHED)) {
+        if enabled(Feature::Established) {
             look_up_connection(context, packet);
         }
-        if enabled(features::DETAILS) && !enabled(features::STRAIGHT) {
+        if uses_any(features::DETAILS) && !enabled(Feature::Straight) {
             look_up(context, packet);
         }
-        if enabled(features::LIMITS) {
+        if enabled(Feature::Limits) {
             limit::read_key(context, packet);
         }
-        let decision = if enabled(features::STRAIGHT) {
+        let decision = if enabled(Feature::Straight) {
             classify_among_few(packet)
-        } else if enabled(features::LARGE) {
+        } else if enabled(Feature::Large) {
             classify_among_many(context, packet)
         } else if classify::has_few_words() {
             classify_by_words(packet)
@@ -136,7 +136,7 @@ pub fn evaluate(context: *mut Context, packet: &mut Packet) -> Outcome {
             return outcome;
         }
         #[cfg(not(feature = "tc"))]
-        if enabled(features::STEERING) {
+        if enabled(Feature::Steering) {
             outcome.verdict = redirect(context, packet, classify::decided_by(decision).into());
             if outcome.verdict != XDP_PASS {
                 return outcome;
@@ -144,7 +144,7 @@ pub fn evaluate(context: *mut Context, packet: &mut Packet) -> Outcome {
         }
     }
     #[cfg(not(feature = "tc"))]
-    if enabled(features::BALANCER) {
+    if enabled(Feature::Balancer) {
         let choice = Choice(balance(context, packet));
         if choice.is_made() {
             outcome = outcome.by_balancer(choice);

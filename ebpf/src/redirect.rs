@@ -5,7 +5,7 @@ use core::ptr::read_volatile;
 use aya_ebpf::bindings::xdp_action::{XDP_DROP, XDP_PASS, XDP_REDIRECT};
 use aya_ebpf::bindings::xdp_md;
 use aya_ebpf::helpers::generated::bpf_redirect;
-use sluice_abi::{ANY_QUEUE, Counted, EntryAction, Redirect, TargetKey, features};
+use sluice_abi::{ANY_QUEUE, Counted, EntryAction, Feature, Redirect, TargetKey};
 
 use crate::constants::enabled;
 use crate::count::count;
@@ -18,7 +18,7 @@ use crate::packet::Packet;
 pub extern "C" fn redirect(context: *mut xdp_md, packet: *const Packet, entry: u32) -> u32 {
     // SAFETY: the caller's packet, or null in the verifier's eyes.
     let Some(packet) = (unsafe { packet.as_ref() }) else { return XDP_PASS };
-    if !enabled(features::STEERING) || entry == u16::MAX as u32 {
+    if !enabled(Feature::Steering) || entry == u16::MAX as u32 {
         return XDP_PASS;
     }
     let entry = ENTRIES.get(entry);

@@ -4,7 +4,7 @@ mod address;
 mod blocks;
 
 use sluice_abi::{
-    CUT_BUCKET, SET_CELLS, SET_DEPTH, SET_SEARCH_STEPS, dimension::*, features, kind, set_place,
+    CUT_BUCKET, Feature, SET_CELLS, SET_DEPTH, SET_SEARCH_STEPS, dimension::*, kind, set_place,
 };
 
 use crate::classify::{lowest, used};
@@ -20,7 +20,7 @@ pub extern "C" fn look_up_sets(packet: *mut Packet) -> u32 {
     // SAFETY: the caller's packet, or null in the verifier's eyes.
     let Some(packet) = (unsafe { packet.as_mut() }) else { return 0 };
     // Older kernels verify this function whether it is called or not.
-    if !enabled(features::SETS) {
+    if !enabled(Feature::Sets) {
         return 0;
     }
     packet.source_sets = sets_of::<SOURCE_SETS>(packet.family, packet.source);
@@ -65,7 +65,7 @@ extern "C" fn is_in_v6(place: u32, high: u64, low: u64) -> u32 {
 
 #[inline(always)]
 fn bounds_up_to<A: Address>(place: u32, address: A) -> u32 {
-    if !enabled(features::SETS) {
+    if !enabled(Feature::Sets) {
         return 0;
     }
     // A set without an address of the family has no blocks.

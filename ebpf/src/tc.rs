@@ -6,7 +6,7 @@ use core::ptr::read_volatile;
 use aya_ebpf::bindings::{TC_ACT_SHOT, xdp_action::XDP_DROP};
 use aya_ebpf::macros::classifier;
 use aya_ebpf::programs::TcContext;
-use sluice_abi::{SHAPER_HANDLE, features};
+use sluice_abi::{Feature, SHAPER_HANDLE};
 
 use crate::constants::enabled;
 use crate::frame::{Context, pull};
@@ -22,17 +22,17 @@ const GO_ON: i32 = -1;
 #[inline(always)]
 pub fn sluice_tc(context: TcContext) -> i32 {
     let context = context.skb.skb;
-    if !enabled(features::EGRESS) {
+    if !enabled(Feature::Egress) {
         link_header::restore(context);
     }
     pull(context);
-    if enabled(features::CAPTURE) {
+    if enabled(Feature::Capture) {
         capture::begin_capture(context);
     }
     let mut place = MaybeUninit::uninit();
     let packet = read(context, &mut place);
     let outcome = evaluate(context, packet);
-    if enabled(features::CAPTURE) {
+    if enabled(Feature::Capture) {
         capture::finish_capture(outcome.origin());
     }
     if outcome.verdict == XDP_DROP && drops::is_wanted() {
@@ -44,10 +44,10 @@ pub fn sluice_tc(context: TcContext) -> i32 {
     if outcome.verdict == XDP_DROP {
         return TC_ACT_SHOT;
     }
-    if enabled(features::MARKS) && packet.mark_mask != 0 && packet.staged == 0 {
+    if enabled(Feature::Marks) && packet.mark_mask != 0 && packet.staged == 0 {
         mark(context, packet);
     }
-    if enabled(features::STEERING) && packet.class() != 0 {
+    if enabled(Feature::Steering) && packet.class() != 0 {
         // HTB takes a priority that names one of its classes as the packet's class.
         // SAFETY: the context is the one that the kernel gave.
         unsafe {

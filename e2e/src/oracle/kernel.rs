@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
-use sluice_abi::{Counted as AbiCounted, Counter, NO_TARGET, Stage as AbiStage, Stat, Trace, features};
+use sluice_abi::{Counted as AbiCounted, Counter, Feature, NO_TARGET, Stage as AbiStage, Stat, Trace};
 use sluice_datapath::load::{Layout, LoadError, LoadSpec, Loaded, Patch, load_patched};
 use sluice_datapath::test_run::XdpAction;
 use sluice_datapath::{CounterNames, SlotKey, mask};
@@ -180,7 +180,7 @@ impl Kernel {
 
 /// Whether a live run has the verdict of a staged one. Rate limits depend on the clock, which only a staged run can set.
 fn is_stateless(loaded: &Loaded) -> bool {
-    loaded.hook() == sluice_plan::Hook::Xdp && loaded.config().features & features::LIMITS == 0
+    loaded.hook() == sluice_plan::Hook::Xdp && !loaded.config().has(Feature::Limits)
 }
 
 /// Index of an interface that frames can come in by, in a network namespace of this thread's own.

@@ -51,7 +51,7 @@ fn verdicts_do_not_depend_on_how_a_frame_is_split() {
     let mut tally = Tally::default();
     for (name, node) in hand_made().expect("the policies compile") {
         // Repeating a packet multiplies its rate, and then sources that share a kernel bucket limit each other.
-        let limits_rates = node.plan.filters.tables.features & sluice_abi::features::LIMITS != 0;
+        let limits_rates = node.plan.filters.tables.features & sluice_abi::Feature::Limits.bits() != 0;
         for sizes in first_buffer_sizes.chunks(if limits_rates { 1 } else { first_buffer_sizes.len() }) {
             match compare_split(&node, sizes, &packets) {
                 Ok(agreed) => tally.add(&agreed),

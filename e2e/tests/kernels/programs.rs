@@ -5,7 +5,7 @@ use std::process::Command;
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 use serde_json::json;
-use sluice_abi::{dimension, features};
+use sluice_abi::{Feature, dimension, features};
 use sluice_datapath::load::{LoadSpec, Loaded, load};
 use sluice_datapath::{Capture, CaptureOptions, ProgramLimits};
 use sluice_e2e::harness::cluster::output;
@@ -62,11 +62,11 @@ fn kernel_and_interpreter_agree_on_every_field() {
     let all = hand_made().unwrap().into_iter().chain(hand_made_among_many().unwrap());
     let nodes = covering(all.chain(variations()).collect());
     let covered = nodes.iter().fold(0, |covered, (_, node)| covered | parts(node));
-    let stages = features::STRAIGHT
-        | features::LARGE
-        | features::LIMITS
-        | features::MARKS
-        | features::STEERING
+    let stages = Feature::Straight.bits()
+        | Feature::Large.bits()
+        | Feature::Limits.bits()
+        | Feature::Marks.bits()
+        | Feature::Steering.bits()
         | TC
         | BALANCES;
     let missing = ((features::dimension(dimension::COUNT) - 1) | stages) & !covered;

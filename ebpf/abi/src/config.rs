@@ -3,6 +3,7 @@
 use crate::classify::WORDS;
 use crate::count::MAX_SLOTS;
 use crate::failsafe::{FailsafePort, FailsafeSource, MAX_FAILSAFE_PORTS, MAX_FAILSAFE_SOURCES};
+use crate::feature::{Feature, Origin};
 use crate::large::{TREES, family, leaf};
 use crate::set::MAX_SETS;
 use crate::straight::{MAX_STRAIGHT, Straight};
@@ -102,47 +103,19 @@ pub mod dimension {
     }
 }
 
-/// Bits of [`Config::features`]; a clear bit removes the code. Bits 48 and up are reserved for the plan encoding.
+/// Bits of [`Config::features`] for the dimensions. [`Feature`] has those of the stages.
 pub mod features {
-    /// One bit per dimension, at the dimension's index; the stages' bits are above all of them.
+    use super::dimension::{COUNT, FIRST_DETAIL, PAYLOADS as FIRST_PAYLOAD, SOURCE_SETS};
+
+    /// Returns the bit of a dimension.
     pub const fn dimension(index: usize) -> u64 {
         1 << index
     }
-    /// Any of the groups of patterns.
-    pub const PAYLOADS: u64 =
-        dimension(super::dimension::SOURCE_SETS) - dimension(super::dimension::PAYLOADS);
-    /// Some entry asks for address sets.
-    pub const SETS: u64 =
-        dimension(super::dimension::SOURCE_SETS) | dimension(super::dimension::DESTINATION_SETS);
-    /// Any of the dimensions from [`dimension::FIRST_DETAIL`](super::dimension::FIRST_DETAIL) on.
-    pub const DETAILS: u64 = dimension(super::dimension::COUNT) - dimension(super::dimension::FIRST_DETAIL);
-    /// There is at least one entry.
-    pub const ENTRIES: u64 = 1 << 32;
-    /// Some entry may continue (Next, Count, RateLimit, Mark, Audit).
-    pub const CONTINUING: u64 = 1 << 33;
-    pub const FAILSAFE: u64 = 1 << 34;
-    /// The program has a balancer image: it balances, or its node is a backend.
-    pub const BALANCER: u64 = 1 << 35;
-    /// The program is loaded for a packet capture.
-    pub const CAPTURE: u64 = 1 << 36;
-    /// The entries are few and simple: `Config::straight` has them, and there are no rows.
-    pub const STRAIGHT: u64 = 1 << 37;
-    /// More entries than bits: trees beside the rows.
-    pub const LARGE: u64 = 1 << 38;
-    /// Some entry limits a rate.
-    pub const LIMITS: u64 = 1 << 39;
-    /// Some entry marks.
-    pub const MARKS: u64 = 1 << 40;
-    /// Packets leave by the interface: this node's end is their source.
-    pub const EGRESS: u64 = 1 << 41;
-    /// The program is bound to one NIC and asks its driver for the VLAN tag that the NIC stripped.
-    pub const VLAN_METADATA: u64 = 1 << 42;
-    /// The flow sampler runs on this interface.
-    pub const SAMPLING: u64 = 1 << 43;
-    /// Some entry has match programs. Such a plan also has [`CONTINUING`].
-    pub const CHECKS: u64 = 1 << 44;
-    /// Some entry redirects or shapes. Such a plan also has [`CONTINUING`].
-    pub const STEERING: u64 = 1 << 47;
+    pub const DIMENSIONS: u64 = dimension(COUNT) - 1;
+    /// All groups of payload patterns.
+    pub const PAYLOADS: u64 = dimension(SOURCE_SETS) - dimension(FIRST_PAYLOAD);
+    /// All dimensions from [`FIRST_DETAIL`] on.
+    pub const DETAILS: u64 = dimension(COUNT) - dimension(FIRST_DETAIL);
 }
 
 /// A helper number that no kernel has. The loader replaces calls to it with the kfunc `bpf_xdp_metadata_rx_vlan_tag`, whose id
@@ -154,7 +127,10 @@ pub const RX_VLAN_TAG_CALL: i32 = 0x7f00_0001;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "user", derive(bytemuck::Pod, bytemuck::Zeroable))]
 pub struct Config {
+    /// The dimensions in use, and the features of [`Origin::Plan`].
     pub features: u64,
+    /// The features of [`Origin::Node`].
+    pub node_features: u64,
     /// Seeds the hash of rate limits, so that nobody outside knows who shares a bucket. The same for all programs of a
     /// node, which share the buckets.
     pub limit_seed: u64,
@@ -175,7 +151,7 @@ pub struct Config {
     pub failsafe_filter: u64,
     /// The [`exempt`](crate::exempt) bits of the built-in exceptions that are turned off.
     pub failsafe_disabled: u64,
-    /// Where the features have `STRAIGHT`.
+    /// Where the features have [`Feature::Straight`].
     pub straight: [Straight; MAX_STRAIGHT],
     /// Failsafe packets per second of one source above which the rules apply again.
     pub failsafe_rate: u32,
@@ -197,6 +173,7 @@ impl Config {
     /// No entries, no failsafe, no balancer: everything passes.
     pub const EMPTY: Config = Config {
         features: 0,
+        node_features: 0,
         limit_seed: 0,
         words: 1,
         slots: MAX_SLOTS,
@@ -231,6 +208,25 @@ impl Config {
         set_places: [0; MAX_SETS],
         last: [0; crate::table::COUNT],
     };
+
+    pub fn has(&self, feature: Feature) -> bool {
+        let word = match feature.origin() {
+            Origin::Plan => self.features,
+            Origin::Node => self.node_features,
+        };
+        word & feature.bits() != 0
+    }
+
+    /// Yields the features that are on.
+    pub fn enabled(&self) -> impl Iterator<Item = Feature> {
+        Feature::ALL.iter().copied().filter(|feature| self.has(*feature))
+    }
+
+    /// Whether the plan has a bit that is neither a dimension nor a feature of this release.
+    pub fn has_unknown_features(&self) -> bool {
+        let known = Feature::ALL.iter().filter(|feature| feature.origin() == Origin::Plan);
+        self.features & !known.fold(features::DIMENSIONS, |bits, feature| bits | feature.bits()) != 0
+    }
 }
 
 impl Default for Config {

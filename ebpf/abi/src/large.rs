@@ -1,6 +1,6 @@
 //! The classifier's tables for more entries than a row has bits.
 //!
-//! *Bits.* With [`features::LARGE`](crate::features::LARGE) a bit of a row is no longer an entry. The first
+//! *Bits.* With [`Feature::Large`](crate::Feature::Large) a bit of a row is no longer an entry. The first
 //! [`Config::wide_words`](crate::Config::wide_words) words hold **wide** entries, in order: those that ask for neither
 //! addresses, protocol nor ports (defaults, malformed packets, ICMP …), and those that no tree could tell from others.
 //! The words behind hold **columns**: a column is what a filter's narrow entries ask for beside addresses, protocol and

@@ -11,6 +11,7 @@ mod config;
 mod count;
 mod exception;
 mod failsafe;
+mod feature;
 mod headers;
 mod large;
 mod limit;
@@ -19,6 +20,7 @@ mod payload;
 mod plan_rings;
 mod sample;
 mod set;
+mod shared_map;
 mod steering;
 mod straight;
 pub mod table;
@@ -48,6 +50,7 @@ pub use failsafe::{
     Bucket, ControlPeer, FAILSAFE_BUCKETS, FailsafePort, FailsafeSource, MAX_FAILSAFE_PORTS,
     MAX_FAILSAFE_SOURCES, MAX_NODE_SET, NodeAddress, PROTOCOL_PORTS, exempt, failsafe_bit,
 };
+pub use feature::{FastPathRole, Feature, Origin};
 pub use headers::{extension_headers, ip_options};
 pub use large::{
     Bit, MAX_CHILDREN, MAX_DEPTH, MAX_LEAF, MAX_RECORDS, MAX_SLICES, NO_ENTRY, NO_FILTER, Node, Record,
@@ -64,6 +67,7 @@ pub use set::{
     BucketV4, BucketV6, CUT_BUCKET, MAX_SETS, SET_BLOCK, SET_CELLS, SET_DEPTH, SET_PLACES, SET_SEARCH_STEPS,
     SetHead, SetNode, set_place,
 };
+pub use shared_map::{MapShape, Pinning, PrivateSize, SET_BLOCKS, SharedMap};
 pub use steering::{ANY_QUEUE, MAX_REDIRECTS, MAX_SOCKETS, MAX_TARGETS, Redirect, SHAPER_HANDLE, TargetKey};
 pub use straight::{MAX_STRAIGHT, Straight, tests};
 pub use trace::{Stage, Trace};

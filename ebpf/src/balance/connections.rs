@@ -8,7 +8,7 @@ use core::ptr::{read_volatile, write_volatile};
 
 use aya_ebpf::bindings::{BPF_TCP_LISTEN, BPF_TCP_TIME_WAIT, bpf_sock, xdp_md};
 use aya_ebpf::helpers::generated::bpf_tcp_check_syncookie;
-use sluice_abi::{MAX_HANDSHAKES, Target, features};
+use sluice_abi::{Feature, MAX_HANDSHAKES, Target};
 
 use super::hash::Flow;
 use crate::constants::{enabled, limit_seed};
@@ -43,7 +43,7 @@ pub extern "C" fn has_connection(context: *mut xdp_md, packet: *const Packet, ba
     // SAFETY: the caller's packet, or null in the verifier's eyes.
     let Some(packet) = (unsafe { packet.as_ref() }) else { return 0 };
     // Older kernels verify this function whether it is called or not.
-    if !enabled(features::BALANCER) {
+    if !enabled(Feature::Balancer) {
         return 0;
     }
     let key = key(&Flow::of(packet), backend ^ (packet.staged as u64) << 63);

@@ -3,7 +3,7 @@
 use core::ptr::{read_volatile, write_volatile};
 
 use aya_ebpf::bindings::xdp_md;
-use sluice_abi::{MAX_FRAGMENTED, features, kind};
+use sluice_abi::{Feature, MAX_FRAGMENTED, kind};
 
 use super::hash::Flow;
 use crate::constants::{enabled, limit_seed};
@@ -21,7 +21,7 @@ pub extern "C" fn identify_flow(context: *mut xdp_md, packet: *mut Packet) -> u3
     // SAFETY: the caller's packet, or null in the verifier's eyes.
     let Some(packet) = (unsafe { packet.as_mut() }) else { return 0 };
     // Older kernels verify this function whether it is called or not.
-    if !enabled(features::BALANCER) {
+    if !enabled(Feature::Balancer) {
         return 0;
     }
     let frame = Frame::new(context).by(Access::Helper);

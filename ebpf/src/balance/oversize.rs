@@ -6,7 +6,7 @@
 use aya_ebpf::bindings::xdp_action::{XDP_DROP, XDP_PASS, XDP_TX};
 use aya_ebpf::bindings::xdp_md;
 use aya_ebpf::helpers::generated::{bpf_xdp_adjust_head, bpf_xdp_adjust_tail};
-use sluice_abi::{Diverted, FRAGMENT_ETHER_TYPE, Target, features};
+use sluice_abi::{Diverted, FRAGMENT_ETHER_TYPE, Feature, Target};
 
 use super::ping::{ipv4_reply, ipv6_reply, swap_macs};
 use crate::balancer_scratch::{ICMP_BUCKETS, Scratch};
@@ -45,7 +45,7 @@ pub extern "C" fn handle_oversize(
         return XDP_DROP;
     };
     // Older kernels verify this function whether it is called or not.
-    let Some(scratch) = SCRATCH.get_ptr_mut(0).filter(|_| enabled(features::BALANCER)) else {
+    let Some(scratch) = SCRATCH.get_ptr_mut(0).filter(|_| enabled(Feature::Balancer)) else {
         return XDP_DROP;
     };
     // SAFETY: the element is this CPU's own while the program runs.

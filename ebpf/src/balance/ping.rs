@@ -2,7 +2,7 @@
 
 use aya_ebpf::bindings::xdp_action::{XDP_DROP, XDP_TX};
 use aya_ebpf::bindings::xdp_md;
-use sluice_abi::{features, kind};
+use sluice_abi::{Feature, kind};
 
 use crate::constants::enabled;
 use crate::frame::{Access, Frame};
@@ -30,7 +30,7 @@ pub extern "C" fn answer_ping(context: *mut xdp_md, packet: *const Packet) -> u3
     // SAFETY: the caller's packet, or null in the verifier's eyes.
     let Some(packet) = (unsafe { packet.as_ref() }) else { return XDP_DROP };
     // Older kernels verify this function whether it is called or not.
-    if !enabled(features::BALANCER) {
+    if !enabled(Feature::Balancer) {
         return XDP_DROP;
     }
     reply(Frame::new(context).by(Access::Helper), packet).map_or(XDP_DROP, |()| XDP_TX)

@@ -5,7 +5,7 @@ use core::mem::MaybeUninit;
 use sluice_abi::{ABSENT, Row, dimension::*, features, kind};
 
 use super::search::{search_v4, search32, search128};
-use crate::constants::{dimension as constants, enabled, mask};
+use crate::constants::{dimension as constants, mask, uses_any};
 use crate::maps::{
     DESTINATION_TRIE, DETAILS, DIRECT, DPORT, DST4, DST6, ICMP as ICMP_BOUNDS, ROWS, SOURCE_TRIE, SPORT,
     SRC4, SRC6,
@@ -80,7 +80,7 @@ pub fn each(packet: &Packet, mut add: impl FnMut(usize, *const Row)) -> Option<(
             },
         );
     }
-    if enabled(features::DETAILS) {
+    if uses_any(features::DETAILS) {
         add(DETAILS_SLOT, DETAILS.get_ptr(0)?);
     }
     Some(())
@@ -137,7 +137,7 @@ impl Rows {
             ($($dimension:ident),*) => { $(if used::<$dimension>() { bits &= of(slot($dimension)) })* };
         }
         and!(KIND, PROTOCOL, SOURCE_V4, DESTINATION_V4, SOURCE_PORT, DESTINATION_PORT, TCP_FLAGS, ICMP);
-        if enabled(features::DETAILS) {
+        if uses_any(features::DETAILS) {
             bits &= of(DETAILS_SLOT);
         }
         bits
@@ -146,7 +146,7 @@ impl Rows {
 
 #[inline(always)]
 pub fn used<const DIMENSION: usize>() -> bool {
-    enabled(features::dimension(DIMENSION))
+    uses_any(features::dimension(DIMENSION))
 }
 
 #[inline(always)]

@@ -4,7 +4,7 @@
 
 use core::mem::offset_of;
 
-use sluice_abi::{features, packet_field};
+use sluice_abi::{Feature, packet_field};
 
 use crate::barrier::opaque;
 use crate::constants::enabled;
@@ -24,7 +24,7 @@ const _: () = assert!(
 /// Clears the cached result. Call it after the address sets have been looked up.
 #[inline(always)]
 pub fn begin(packet: &mut Packet) {
-    if enabled(features::CHECKS) {
+    if enabled(Feature::Checks) {
         (packet.source_sets, packet.destination_sets) = (0, 0);
     }
 }

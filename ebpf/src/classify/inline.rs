@@ -3,7 +3,7 @@
 use core::mem::offset_of;
 use core::ptr::read_volatile;
 
-use sluice_abi::{Counted, EntryAction, MAX_STRAIGHT, Straight, features, kind, tests};
+use sluice_abi::{Counted, EntryAction, Feature, MAX_STRAIGHT, Straight, kind, tests};
 
 use super::{DROP, NOBODY, PASS, decision, nothing};
 use crate::constants::{enabled, straight};
@@ -17,7 +17,7 @@ use crate::packet::{FIELD_LATER, Packet};
 pub extern "C" fn classify_among_few(packet: *mut Packet) -> u64 {
     // SAFETY: the caller's packet, or null in the verifier's eyes.
     let Some(packet) = (unsafe { packet.as_ref() }) else { return nothing() };
-    if !enabled(features::STRAIGHT) {
+    if !enabled(Feature::Straight) {
         return nothing();
     }
     decide(packet)

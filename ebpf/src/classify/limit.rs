@@ -3,7 +3,7 @@
 use core::intrinsics::{AtomicOrdering, atomic_cxchg};
 
 use aya_ebpf::helpers::generated::{bpf_ktime_get_coarse_ns, bpf_ktime_get_ns};
-use sluice_abi::{COST_DIGITS, FullAt, LIMIT_BUCKETS, Limit, LimitKey, UNITS_PER_NS, features, kind};
+use sluice_abi::{COST_DIGITS, Feature, FullAt, LIMIT_BUCKETS, Limit, LimitKey, UNITS_PER_NS, kind};
 
 use crate::constants::{enabled, limit_seed};
 use crate::frame::{Context, Frame};
@@ -35,7 +35,7 @@ pub fn read_key(context: *mut Context, packet: &mut Packet) {
 /// Takes what the packet costs from its bucket; true if there is too little.
 #[inline(always)]
 pub fn is_above(packet: &Packet, setting: u16) -> bool {
-    if !enabled(features::LIMITS) {
+    if !enabled(Feature::Limits) {
         return false;
     }
     let (Some(limit), Some(region)) = (LIMITS.get(setting as u32), REGIONS.get(setting as u32)) else {

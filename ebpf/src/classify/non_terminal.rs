@@ -3,7 +3,7 @@
 use core::ffi::c_void;
 
 use aya_ebpf::helpers::generated::bpf_loop;
-use sluice_abi::{Counted, Entry, EntryAction, MAX_CHECKED_RULES, Mark, WORDS, entry_flags, features};
+use sluice_abi::{Counted, Entry, EntryAction, Feature, MAX_CHECKED_RULES, Mark, WORDS, entry_flags};
 
 use super::bitmaps::Rows;
 use super::checks::checks_hold;
@@ -138,7 +138,7 @@ impl Fate {
 
     #[inline(always)]
     fn look_at(&mut self, index: u32, entry: &Entry) -> Then {
-        let is_checked = enabled(features::CHECKS) && entry.flags & entry_flags::CHECKED != 0;
+        let is_checked = enabled(Feature::Checks) && entry.flags & entry_flags::CHECKED != 0;
         if is_checked && checks_hold(self.context, self.packet, index) == 0 {
             return Then::NextEntry;
         }
@@ -184,7 +184,7 @@ impl Fate {
 
     #[inline(always)]
     fn mark(&mut self, setting: u16) {
-        if enabled(features::MARKS)
+        if enabled(Feature::Marks)
             && let Some(Mark { value, mask }) = MARKS.get(setting as u32)
         {
             // SAFETY: the caller's packet.

@@ -9,7 +9,7 @@ mod records;
 
 use core::mem::MaybeUninit;
 
-use sluice_abi::{Counted, TREES, WORDS, features, kind, leaf};
+use sluice_abi::{Counted, Feature, TREES, WORDS, kind, leaf};
 
 use super::bitmaps::{self, Rows};
 use super::{DROP, NOBODY, PASS, checks, decide, decision, lowest, non_terminal, nothing};
@@ -65,7 +65,7 @@ pub mod first {
 pub extern "C" fn classify_among_many(context: *mut Context, packet: *mut Packet) -> u64 {
     // SAFETY: the caller's packet, or null in the verifier's eyes.
     let Some(packet) = (unsafe { packet.as_mut() }) else { return nothing() };
-    if !enabled(features::LARGE) {
+    if !enabled(Feature::Large) {
         return nothing();
     }
     let Some(found) = FOUND.get_ptr_mut(0) else { return nothing() };
@@ -78,7 +78,7 @@ pub extern "C" fn classify_among_many(context: *mut Context, packet: *mut Packet
     if packet.family != kind::FAMILY_NONE {
         found.descend(packet);
     }
-    if enabled(features::CONTINUING) {
+    if enabled(Feature::Continuing) {
         checks::begin(packet);
         return non_terminal::decide_among_many(context, packet, found);
     }
@@ -104,7 +104,7 @@ fn decide_first(packet: &Packet, first: u64) -> u64 {
 pub extern "C" fn match_bits(packet: *mut Packet, matched: *mut Matched) -> u64 {
     // SAFETY: the caller's, or null in the verifier's eyes.
     let (Some(packet), Some(matched)) = (unsafe { (packet.as_ref(), matched.as_mut()) }) else { return 0 };
-    if !enabled(features::LARGE) {
+    if !enabled(Feature::Large) {
         return 0;
     }
     let done = match words() {

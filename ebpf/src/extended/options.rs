@@ -8,7 +8,7 @@ use sluice_abi::{ABSENT, dimension::*, features, ip_options, kind};
 use super::Details;
 use crate::barrier::opaque;
 use crate::classify::{special, used};
-use crate::constants::enabled;
+use crate::constants::uses_any;
 use crate::frame::{Context, Frame};
 use crate::maps::DIRECT;
 use crate::packet::Packet;
@@ -50,7 +50,7 @@ pub fn fill(row: &Details, frame: Frame, packet: &Packet) {
 #[unsafe(no_mangle)]
 #[inline(never)]
 extern "C" fn options(context: *mut Context, start: u32, end: u32) -> u32 {
-    if !enabled(features::dimension(IP_OPTIONS)) || start + IPV4_HEADER >= end {
+    if !uses_any(features::dimension(IP_OPTIONS)) || start + IPV4_HEADER >= end {
         return ip_options::NONE;
     }
     let start = start as u64;

@@ -10,7 +10,7 @@ use sluice_abi::{
 use super::Details;
 use crate::barrier::opaque;
 use crate::classify::used;
-use crate::constants::{dimension, enabled};
+use crate::constants::{dimension, uses_any};
 use crate::frame::{Context, Frame, OFFSET_MASK};
 use crate::maps::{DIRECT, PATTERNS};
 use crate::packet::{Packet, SPECIAL, protocol};
@@ -26,7 +26,7 @@ const STOP: i64 = 1;
 
 #[inline(always)]
 pub fn fill(row: &Details, frame: Frame, packet: &Packet) {
-    if !enabled(features::PAYLOADS) {
+    if !uses_any(features::PAYLOADS) {
         return;
     }
     let held = held(frame.context(), (&raw const *packet).cast_mut());
@@ -49,7 +49,7 @@ pub fn fill(row: &Details, frame: Frame, packet: &Packet) {
 extern "C" fn held(context: *mut Context, packet: *mut Packet) -> u32 {
     // SAFETY: the caller's packet, or null in the verifier's eyes.
     let Some(packet) = (unsafe { packet.as_ref() }) else { return 0 };
-    if !enabled(features::PAYLOADS) {
+    if !uses_any(features::PAYLOADS) {
         return 0;
     }
     let frame = Frame::new(context);

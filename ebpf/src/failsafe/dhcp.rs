@@ -3,7 +3,7 @@
 //! A DHCP server may be anywhere behind a router, so the source address cannot identify it. A unicast message must carry
 //! the client's MAC address instead, which a remote sender does not know.
 
-use sluice_abi::{features, kind};
+use sluice_abi::{Feature, kind};
 
 use super::protocols::is_link_local;
 use crate::constants::enabled;
@@ -57,7 +57,7 @@ fn is_message(frame: Frame, packet: &Packet, start: u64) -> bool {
     if start == REPLY {
         return client == destination;
     }
-    enabled(features::EGRESS) && client == six_bytes(frame, SOURCE_MAC_OFFSET)
+    enabled(Feature::Egress) && client == six_bytes(frame, SOURCE_MAC_OFFSET)
 }
 
 /// Reads a big-endian number from any buffer of the frame. The caller has checked that the frame is long enough.

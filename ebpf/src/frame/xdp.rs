@@ -3,7 +3,7 @@
 use aya_ebpf::bindings::xdp_md;
 use aya_ebpf::helpers::bpf_xdp_get_buff_len;
 use aya_ebpf::helpers::generated::{bpf_xdp_load_bytes, bpf_xdp_store_bytes};
-use sluice_abi::{RX_VLAN_TAG_CALL, features};
+use sluice_abi::{Feature, RX_VLAN_TAG_CALL};
 
 use crate::constants::enabled;
 
@@ -39,7 +39,7 @@ pub fn interface(context: *mut Context) -> u32 {
 /// Returns the tag that the NIC stripped, if the driver offers it as XDP metadata and the plan needs it.
 #[inline(always)]
 pub fn outer_tag(context: *mut Context) -> Option<u16> {
-    if !enabled(features::VLAN_METADATA) {
+    if !enabled(Feature::VlanMetadata) {
         return None;
     }
     let (mut protocol, mut control) = (0u16, 0u16);

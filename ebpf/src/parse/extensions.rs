@@ -4,7 +4,7 @@
 use sluice_abi::{dimension, extension_headers, features, kind};
 
 use crate::barrier::opaque;
-use crate::constants::enabled;
+use crate::constants::uses_any;
 use crate::frame::{Access, Context, Frame, OFFSET_MASK};
 use crate::packet::UNKNOWN_PROTOCOL;
 
@@ -59,7 +59,7 @@ pub extern "C" fn walk(context: *mut Context, offset: u32, end: u32, number: u32
         if offset + length > end {
             return broken(fragment) | noted(headers);
         }
-        if enabled(features::dimension(dimension::EXTENSION_HEADERS)) {
+        if uses_any(features::dimension(dimension::EXTENSION_HEADERS)) {
             headers |= bit(number) ^ zero;
         }
         if number == FRAGMENT {

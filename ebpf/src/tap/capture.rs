@@ -10,8 +10,8 @@ use aya_ebpf::btf_maps::{Array, PerCpuArray, RingBuf};
 use aya_ebpf::helpers::generated::{bpf_ktime_get_coarse_ns, bpf_ktime_get_ns};
 use aya_ebpf::macros::btf_map;
 use sluice_abi::{
-    CAPTURE_RING, CAPTURE_SLOT_WORDS, CaptureSettings, CapturedHeader, FullAt, MAX_SNAP_LENGTH,
-    capture_count, capture_hook, features,
+    CAPTURE_RING, CAPTURE_SLOT_WORDS, CaptureSettings, CapturedHeader, Feature, FullAt, MAX_SNAP_LENGTH,
+    capture_count, capture_hook,
 };
 
 use super::slot;
@@ -188,7 +188,7 @@ fn within_buffer(length: u32) -> u32 {
 fn hook() -> u8 {
     match cfg!(feature = "tc") {
         false => capture_hook::XDP,
-        true if enabled(features::EGRESS) => capture_hook::TC_EGRESS,
+        true if enabled(Feature::Egress) => capture_hook::TC_EGRESS,
         true => capture_hook::TC_INGRESS,
     }
 }

@@ -3,10 +3,11 @@
 use core::ptr::read_volatile;
 
 use aya_ebpf::helpers::generated::bpf_ktime_get_ns;
-use sluice_abi::{Stat, UNITS_PER_NS};
+use sluice_abi::{Feature, Stat, UNITS_PER_NS};
 
 use super::{SAMPLING, copy_header, publish, slot, state};
 use crate::classify::limit;
+use crate::constants::enabled;
 use crate::count::count_stat;
 use crate::frame::Context;
 use crate::maps::SAMPLE_TOKENS;
@@ -15,7 +16,7 @@ use crate::packet::Packet;
 /// Whether the agent has turned the stream on. It may have timed out since.
 #[inline(always)]
 pub fn is_wanted() -> bool {
-    until() != 0
+    enabled(Feature::DropStream) && until() != 0
 }
 
 #[inline(always)]

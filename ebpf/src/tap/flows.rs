@@ -2,7 +2,7 @@
 
 use core::ptr::read_volatile;
 
-use sluice_abi::{Stat, features, sampling_hash};
+use sluice_abi::{Feature, Stat, sampling_hash};
 
 use super::{SAMPLING, copy_header, publish, slot, state};
 use crate::constants::enabled;
@@ -19,7 +19,7 @@ fn threshold() -> u64 {
 /// Whether the packet, which has not been counted yet, is to be sampled.
 #[inline(always)]
 pub fn is_chosen() -> bool {
-    enabled(features::SAMPLING)
+    enabled(Feature::Sampling)
         && STATISTICS.get(Stat::SamplePool as u32).is_some_and(|pool| sampling_hash(*pool) < threshold())
 }
 

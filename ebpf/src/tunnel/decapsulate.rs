@@ -2,7 +2,7 @@
 
 use aya_ebpf::bindings::xdp_md;
 use aya_ebpf::helpers::bpf_xdp_adjust_head;
-use sluice_abi::{GUE_PORT, HopState, NextHop, Stat, Target, features, kind, role, signal, target};
+use sluice_abi::{Feature, GUE_PORT, HopState, NextHop, Stat, Target, kind, role, signal, target};
 
 use super::{headers, shift};
 use crate::constants::enabled;
@@ -30,7 +30,7 @@ pub extern "C" fn decapsulate(context: *mut xdp_md, packet: *const Packet) -> u3
     // SAFETY: the caller's packet, or null in the verifier's eyes.
     let Some(packet) = (unsafe { packet.as_ref() }) else { return 0 };
     // Older kernels verify this function whether it is called or not.
-    if !enabled(features::BALANCER) || packet.fragment != kind::WHOLE || packet.malformed != 0 {
+    if !enabled(Feature::Balancer) || packet.fragment != kind::WHOLE || packet.malformed != 0 {
         return 0;
     }
     open(Frame::new(context), packet).unwrap_or(0)

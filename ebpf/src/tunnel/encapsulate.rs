@@ -3,7 +3,7 @@
 use aya_ebpf::bindings::xdp_action::{XDP_ABORTED, XDP_TX};
 use aya_ebpf::bindings::xdp_md;
 use aya_ebpf::helpers::{bpf_redirect, bpf_xdp_adjust_head};
-use sluice_abi::{Target, features, signal, target};
+use sluice_abi::{Feature, Target, signal, target};
 
 use super::headers::{self, ETHERNET, Inner};
 use crate::barrier::opaque;
@@ -29,7 +29,7 @@ pub extern "C" fn encapsulate(
         return XDP_ABORTED;
     };
     // Older kernels verify this function whether it is called or not.
-    if !enabled(features::BALANCER) {
+    if !enabled(Feature::Balancer) {
         return XDP_ABORTED;
     }
     let inner = Inner { is_v6: packet.is_v6(), size: packet.end - packet.network, class: 0, entropy, signal };

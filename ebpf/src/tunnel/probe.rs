@@ -5,7 +5,7 @@
 
 use aya_ebpf::bindings::xdp_action::{XDP_ABORTED, XDP_DROP, XDP_PASS};
 use aya_ebpf::bindings::xdp_md;
-use sluice_abi::{FIRST_PROBE_PORT, PROBE_ETHER_TYPE, ProbeKey, features, signal};
+use sluice_abi::{FIRST_PROBE_PORT, Feature, PROBE_ETHER_TYPE, ProbeKey, signal};
 
 use super::encapsulate::encapsulate;
 use crate::constants::enabled;
@@ -28,7 +28,7 @@ pub extern "C" fn handle_probe(context: *mut xdp_md, packet: *const Packet) -> u
     // SAFETY: the caller's packet, or null in the verifier's eyes.
     let Some(packet) = (unsafe { packet.as_ref() }) else { return NO_PROBE };
     // Older kernels verify this function whether it is called or not.
-    if !enabled(features::BALANCER) {
+    if !enabled(Feature::Balancer) {
         return NO_PROBE;
     }
     if packet.decapsulated == signal::PING {

@@ -4,7 +4,7 @@ use core::ffi::c_void;
 
 use aya_ebpf::bindings::xdp_md;
 use aya_ebpf::helpers::generated::{bpf_loop, bpf_xdp_adjust_tail};
-use sluice_abi::features;
+use sluice_abi::Feature;
 
 use crate::barrier::opaque;
 use crate::constants::enabled;
@@ -29,7 +29,7 @@ struct Shift {
 #[inline(never)]
 pub extern "C" fn remove_bytes(context: *mut xdp_md, offset: u32, count: u32) -> u32 {
     // Older kernels verify this function whether it is called or not.
-    if !enabled(features::BALANCER) {
+    if !enabled(Feature::Balancer) {
         return 0;
     }
     let end = Frame::new(context).length() as u64;

@@ -10,20 +10,21 @@ mod sampler;
 
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 
-use aya::maps::MapData;
-
+use sluice_abi::MapShape;
 use sluice_plan::Hook;
 
 use crate::bpf;
 use crate::load::{LoadError, Loaded};
-use crate::load::{
-    ProgramKind, ProgramRequest, load_program, new_array, new_program_array, prepared_btf, test_run,
-};
+use crate::load::{ProgramKind, ProgramRequest, load_program, prepared_btf, test_run};
 use crate::test_run::{RunError, XdpAction};
 
 pub use foreign::Foreign;
 pub use live::{FrameAction, Generator, attach, pass};
 pub use sampler::Sampler;
+
+/// Values of `enum bpf_map_type`.
+const ARRAY: u32 = 2;
+const PROG_ARRAY: u32 = 3;
 
 /// Bytes of a frame that a wrapper restores; a program under test may change no others.
 pub const RESTORED: usize = 64;
@@ -57,7 +58,7 @@ pub struct Flow {
 pub struct Repeatable {
     program: OwnedFd,
     /// What a wrapper calls; an array of programs empties with its last user.
-    _chain: Option<MapData>,
+    _chain: Option<OwnedFd>,
 }
 
 /// Maps of a wrapper, by descriptor.
@@ -115,21 +116,38 @@ fn wrap(program: BorrowedFd<'_>, frame: &[u8], flows: &Flows) -> Result<Repeatab
         let problem = format!("{} bytes, at least {SHORTEST} are needed", frame.len());
         return Err(LoadError::Object(format!("frame to restore: {problem}")));
     }
-    let chain = new_program_array()?;
+    let chain = new_map("chain", PROG_ARRAY, 4, 1)?;
     let failed = |source| LoadError::Map { name: "chain".into(), action: "write", source };
-    bpf::update(chain.fd().as_fd(), &0u32.to_ne_bytes(), &program.as_raw_fd().to_ne_bytes())
-        .map_err(failed)?;
+    bpf::update(chain.as_fd(), &0u32.to_ne_bytes(), &program.as_raw_fd().to_ne_bytes()).map_err(failed)?;
     let table = match flows {
         Flows::Some(flows) => Some(new_array("flows", bytemuck::cast_slice(flows), size_of::<Flow>())?),
         Flows::SomeV6(sources) => Some(new_array("flows", sources.as_flattened(), size_of::<[u8; 16]>())?),
         Flows::One | Flows::Many => None,
     };
     let maps = Maps {
-        chain: chain.fd().as_fd().as_raw_fd(),
-        flows: table.as_ref().map(|table| table.fd().as_fd().as_raw_fd()),
+        chain: chain.as_fd().as_raw_fd(),
+        flows: table.as_ref().map(|table| table.as_fd().as_raw_fd()),
     };
     let wrapper = load(&assembly::wrapper(frame, flows, &maps))?;
     Ok(Repeatable { program: wrapper, _chain: Some(chain) })
+}
+
+fn new_map(name: &str, kind: u32, value: usize, entries: u32) -> Result<OwnedFd, LoadError> {
+    let shape = MapShape { kind, key: 4, value: value as u32, entries, flags: 0, inner: None };
+    bpf::create_map(name, &shape).map_err(|source| LoadError::Map {
+        name: name.into(),
+        action: "create",
+        source,
+    })
+}
+
+/// Creates an array with these elements.
+fn new_array(name: &str, values: &[u8], value_size: usize) -> Result<OwnedFd, LoadError> {
+    let count = (values.len() / value_size) as u32;
+    let (map, keys) = (new_map(name, ARRAY, value_size, count)?, Vec::from_iter(0..count));
+    let filled = bpf::update_batch(map.as_fd(), bytemuck::cast_slice(&keys), values, count);
+    filled.map_err(|source| LoadError::Map { name: name.into(), action: "fill", source })?;
+    Ok(map)
 }
 
 fn load(instructions: &[aya_obj::generated::bpf_insn]) -> Result<OwnedFd, LoadError> {

@@ -13,8 +13,8 @@ pub use info::{
 };
 pub use link::{LinkMode, is_below_program, link_create, link_detach, link_update, raw_tracepoint_open};
 pub use map::{
-    MapShape, create_map, delete, freeze, holds, is_frozen, lookup, per_cpu_elements, read_all, update,
-    update_batch, update_per_cpu, zero_per_cpu,
+    create_map, delete, freeze, holds, is_frozen, lookup, per_cpu_elements, read_all, update, update_batch,
+    update_per_cpu, zero_per_cpu,
 };
 pub use tcx::{ATTACH_TCX_EGRESS, ATTACH_TCX_INGRESS, tcx_link_create, tcx_programs};
 

@@ -5,7 +5,7 @@
 //! [`Loaded::run`], reads back and freezes its maps, and then attaches it with a link.
 //!
 //! # Guarantees
-//! The table maps belong to a single load. The counters and the maps of [`SHARED`] are pinned in [`LoadSpec::pins`], so they
+//! The table maps belong to a single load. The counters and the other [shared maps](SharedMap) are pinned in [`LoadSpec::pins`], so they
 //! outlive the program. Without a pin directory they are private to the load.
 
 mod assembler;
@@ -21,7 +21,8 @@ mod maps;
 mod match_programs;
 mod metadata;
 mod mutation;
-mod pins;
+mod new_map;
+pub(crate) mod pins;
 mod prog_load;
 pub(crate) mod redirects;
 mod run;
@@ -37,7 +38,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use aya::maps::MapData;
-use sluice_abi::{BALANCER_WORDS, Config, Counted, Counter, SET_PLACES, VERDICTS, WORDS};
+use sluice_abi::{BALANCER_WORDS, Config, Counted, Counter, SET_PLACES, SharedMap, VERDICTS, WORDS};
 use sluice_address_set::AddressSet;
 use sluice_plan::{Hash, Hook, NodePlan};
 
@@ -49,15 +50,15 @@ use crate::{bpf, sets};
 
 pub use balancer_image::ImageNeeds;
 pub use capture::CaptureParts;
-pub(crate) use constants::{NODE_FEATURES, OPTIONAL_FEATURES, config_of, matches_on_field};
+pub(crate) use constants::{OPTIONAL_FEATURES, config_of, matches_on_field};
 pub(crate) use direct_tables::{DirectTable, addressed, element_size as addressed_element};
 pub(crate) use elf_cache::btf as prepared_btf;
 pub(crate) use elf_cache::{TracePrograms, load_mark_program, load_one, load_trace_programs};
 use fast_path::FastPath;
-pub(crate) use maps::{array as new_array, new as new_map, program_array as new_program_array};
+pub(crate) use maps::open_shared;
 pub use mutation::Patch;
-pub use pins::SHARED;
-pub(crate) use pins::{BALANCER_STATE, COUNTER_CAPACITIES, REDIRECT_STATE, counters_pin, pin_of};
+pub(crate) use new_map::new as new_map;
+pub(crate) use pins::{COUNTER_CAPACITIES, counters_pin};
 pub use prog_load::ProgramFacts;
 pub(crate) use prog_load::{ProgramKind, ProgramRequest, load as load_program, load_btf, program_facts};
 pub use run::Layout;
@@ -90,7 +91,7 @@ pub struct LoadSpec {
     pub samples: bool,
     /// Adds the code of this packet capture.
     pub capture: Option<Arc<CaptureParts>>,
-    /// Directory on bpffs with the pins of [`SHARED`]; they are made if missing. `None`: private maps.
+    /// Directory on bpffs with the pins of the [shared maps](SharedMap); they are made if missing. `None`: private maps.
     pub pins: Option<PathBuf>,
 }
 
@@ -141,7 +142,7 @@ pub fn load_patched(plan: &NodePlan, spec: &LoadSpec, patches: &[Patch]) -> Resu
     let mut object = elf_cache::object(spec.hook, &config)?;
     mutation::apply(&mut object, patches)?;
     let btf = elf_cache::btf(spec.hook)?;
-    let maps = maps::create(&object, spec.hook, &config, &tables, spec.pins.as_deref(), btf)?;
+    let maps = maps::create(&object, spec, &config, &tables, btf)?;
     let fast_path = FastPath::new(plan, spec, &config);
     let program = elf_cache::load_program(plan, spec, &mut object, &maps, btf, fast_path.as_ref())?;
     let (fingerprint, has_fast_path) = (fingerprint(plan, &config, fast_path.as_ref()), fast_path.is_some());
@@ -210,6 +211,10 @@ impl Loaded {
         Ok(self.maps.get(name).ok_or_else(missing)?.fd().as_fd())
     }
 
+    pub fn shared(&self, map: SharedMap) -> Result<BorrowedFd<'_>, LoadError> {
+        self.map_fd(map.name())
+    }
+
     /// Puts what is in the plan's address sets where this program looks them up. Only for private maps.
     pub fn put_sets(&self, plan: &NodePlan, contents: &BTreeMap<String, AddressSet>) -> Result<(), Error> {
         let mut made = KernelSets::new();
@@ -221,7 +226,7 @@ impl Loaded {
         // They are sorted, and so are the keys: every set gets the place that it was loaded with.
         let given = places.allocate(&keys, SET_PLACES);
         given.map_err(|wanted| Error::SetPlacesExhausted { wanted })?;
-        sets::SetSlots(self.map_fd("SETS")?).put(&sets::of_plan(plan, &made)?, &places)
+        sets::SetSlots(self.shared(SharedMap::Sets)?).put(&sets::of_plan(plan, &made)?, &places)
     }
 
     /// What test runs have counted in a slot, over all CPUs.
@@ -235,7 +240,7 @@ impl Loaded {
     }
 
     fn counter(&self, index: u32) -> Result<Counter, LoadError> {
-        let per_cpu: Vec<Counter> = self.per_cpu(pins::COUNTERS, index)?;
+        let per_cpu: Vec<Counter> = self.per_cpu(SharedMap::Counters, index)?;
         Ok(per_cpu.iter().fold(Counter::default(), |sum, one| Counter {
             packets: sum.packets + one.packets,
             bytes: sum.bytes + one.bytes,
@@ -244,11 +249,12 @@ impl Loaded {
 
     /// What test runs have counted in a statistic, over all CPUs.
     pub fn staged_stat(&self, stat: sluice_abi::Stat) -> Result<u64, LoadError> {
-        Ok(self.per_cpu::<u64>("STATS", sluice_abi::STATS + stat as u32)?.iter().sum())
+        Ok(self.per_cpu::<u64>(SharedMap::Statistics, sluice_abi::STATS + stat as u32)?.iter().sum())
     }
 
     /// `T` is the map's value and a multiple of 8 bytes long, which is the kernel's stride.
-    fn per_cpu<T: bytemuck::Pod>(&self, name: &str, index: u32) -> Result<Vec<T>, LoadError> {
+    fn per_cpu<T: bytemuck::Pod>(&self, map: SharedMap, index: u32) -> Result<Vec<T>, LoadError> {
+        let name = map.name();
         const { assert!(size_of::<T>().is_multiple_of(8)) };
         let failed = |source| LoadError::Map { name: name.into(), action: "read", source };
         let cpus = aya::util::nr_cpus().map_err(|(_, error)| failed(error))?;

@@ -13,8 +13,8 @@ use sluice_plan::{Exception, FilterTables, Hook, LargeTables, NodePlan};
 use crate::bpf;
 use crate::error::Mismatch;
 use crate::load::{
-    DirectTable, LoadError, LoadSpec, NODE_FEATURES, OPTIONAL_FEATURES, addressed, addressed_element,
-    entries_with_slots, redirects, with_slots,
+    DirectTable, LoadError, LoadSpec, OPTIONAL_FEATURES, addressed, addressed_element, entries_with_slots,
+    redirects, with_slots,
 };
 use crate::object::RODATA;
 use crate::program::{self, Program};
@@ -88,8 +88,8 @@ impl MapSnapshot {
                 *slot = if is_by_port(name) { self.ports(name, slot) } else { self.bytes(name, slot) };
             }
         }
-        let unused = self.config.features & !NODE_FEATURES == 0;
-        let here = self.config.features & !NODE_FEATURES | old.features & OPTIONAL_FEATURES;
+        let unused = self.config.features == 0;
+        let here = self.config.features | old.features & OPTIONAL_FEATURES;
         let dimensions: &[u8] = bytemuck::cast_slice(&self.config.dimensions);
         FilterTables {
             features: if unused { old.features } else { here },
@@ -216,6 +216,7 @@ fn config_difference(found: &Config, expected: &Config) -> Option<Mismatch> {
     // Without `..`, so that a new constant cannot be forgotten here.
     let Config {
         features,
+        node_features,
         words,
         dimensions,
         mask,
@@ -237,6 +238,7 @@ fn config_difference(found: &Config, expected: &Config) -> Option<Mismatch> {
     } = expected;
     let same = [
         ("features", found.features == *features),
+        ("node_features", found.node_features == *node_features),
         ("words", found.words == *words),
         ("dimensions", found.dimensions == *dimensions),
         ("mask", found.mask == *mask),

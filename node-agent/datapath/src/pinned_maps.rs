@@ -6,15 +6,13 @@ use std::collections::BTreeSet;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::path::{Path, PathBuf};
 
+use sluice_abi::SharedMap;
 use sluice_plan::NodePlan;
 
 use crate::bpf::{self, Kind};
 use crate::counters::CounterArrays;
 use crate::error::{Context, Error, Result};
-use crate::load::{
-    BALANCER_STATE, COUNTER_CAPACITIES, LoadError, LoadSpec, Loaded, REDIRECT_STATE, SHARED, load, pin_of,
-    redirects,
-};
+use crate::load::{LoadError, LoadSpec, Loaded, load, open_shared, pins};
 use crate::node_maps::Peers;
 use crate::pin;
 use crate::probes::ProbeRegistry;
@@ -61,43 +59,41 @@ impl PinnedMaps {
         SetSlots(self.sets.as_fd())
     }
 
-    /// Opens the pins; where some are missing or of another version, a program for an empty plan makes them.
+    /// Opens the pins. Loading a program for an empty plan first creates those that are missing or have another layout.
     pub fn open(root: &Path) -> Result<PinnedMaps> {
         let empty = NodePlan::default();
         let spec = LoadSpec { pins: Some(root.to_owned()), ..LoadSpec::default() };
         load_replacing_pins(&empty, &spec)?;
         let open = |map| open(root, map);
-        let pinned = |(map, pin): (&str, &str)| Ok((root.join(pin), self::open(root, map)?));
         let mut maps = PinnedMaps {
             counters: CounterArrays::open(root)?,
-            stats: open("STATS")?,
-            node_addresses: open("NODE_ADDRS")?,
-            peers: Peers { set: open("PEERS")?, ports: open("PEER_PORTS")? },
-            tokens: open("TOKENS")?,
+            stats: open(SharedMap::Statistics)?,
+            node_addresses: open(SharedMap::NodeAddresses)?,
+            peers: Peers { set: open(SharedMap::Peers)?, ports: open(SharedMap::PeerPorts)? },
+            tokens: open(SharedMap::Tokens)?,
             tap: Tap::open(root)?,
-            probes: open("PROBES")?,
+            probes: open(SharedMap::Probes)?,
             root: root.to_owned(),
-            sets: open("SETS")?,
-            pins: SHARED.into_iter().map(pinned).collect::<Result<_>>()?,
+            sets: open(SharedMap::Sets)?,
+            pins: Vec::new(),
         };
         maps.open_new()?;
-        ProbeRegistry(open("PROBES")?).clear().context(|| "clearing the health check map".into())?;
+        ProbeRegistry(open(SharedMap::Probes)?).clear().context(|| "clearing the health check map".into())?;
         Ok(maps)
     }
 
     /// Pins the maps if no program has needed them yet.
     pub fn redirect_maps(&mut self) -> Result<RedirectMaps> {
-        let [(targets, _), (sockets, _)] = REDIRECT_STATE;
-        let maps =
-            RedirectMaps::new(redirects::open(&self.root, targets)?, redirects::open(&self.root, sockets)?);
+        let open = |map| open_shared(&self.root, map);
+        let maps = RedirectMaps::new(open(SharedMap::RedirectTargets)?, open(SharedMap::RedirectSockets)?);
         self.open_new()?;
         Ok(maps)
     }
 
     /// Opens the maps that the loader has pinned since the last call.
     pub fn open_new(&mut self) -> Result<()> {
-        for (_, pin) in BALANCER_STATE.into_iter().chain(REDIRECT_STATE) {
-            let path = self.root.join(pin);
+        for map in SharedMap::ALL.iter().filter(|map| **map != SharedMap::Counters) {
+            let path = self.root.join(map.pin());
             if path.exists() && self.pins.iter().all(|(known, _)| *known != path) {
                 self.pins.push((path.clone(), open_pin(&path)?));
             }
@@ -106,8 +102,8 @@ impl PinnedMaps {
     }
 }
 
-fn open(root: &Path, map: &str) -> Result<OwnedFd> {
-    open_pin(&root.join(pin_of(map)))
+fn open(root: &Path, map: SharedMap) -> Result<OwnedFd> {
+    open_pin(&root.join(map.pin()))
 }
 
 fn open_pin(path: &Path) -> Result<OwnedFd> {
@@ -119,9 +115,9 @@ pub fn map_id(map: BorrowedFd<'_>, name: &str) -> Result<u32> {
     Ok(info.id)
 }
 
-/// Loads a program; a shared map of another shape, which only another version can have made, is made anew.
+/// Loads a program. Recreates each shared map whose pin has the layout of another release.
 pub fn load_replacing_pins(plan: &NodePlan, spec: &LoadSpec) -> Result<Loaded> {
-    for _ in 0..SHARED.len() + BALANCER_STATE.len() + REDIRECT_STATE.len() + COUNTER_CAPACITIES.len() {
+    for _ in pins::all() {
         match load(plan, spec) {
             Err(LoadError::Pin { path, field, found, expected }) => {
                 tracing::warn!(pin = %path.display(), field, found, expected, "recreating a shared map that has another version's layout");

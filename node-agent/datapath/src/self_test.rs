@@ -10,7 +10,7 @@ mod probe;
 mod sets;
 mod trees;
 
-use sluice_abi::{Entry, Stage, features};
+use sluice_abi::{Entry, Feature, Stage};
 use sluice_plan::{Exception, NodePlan};
 
 use crate::counter_names::entry_name;
@@ -95,7 +95,7 @@ impl Tables {
     fn new(plan: &NodePlan, sets: &KernelSets, config: &sluice_abi::Config) -> Result<Tables> {
         let tables = &plan.filters.tables;
         let entries: Vec<Entry> = elements("entries", &tables.entries)?;
-        let is_large = config.features & features::LARGE != 0;
+        let is_large = config.has(Feature::Large);
         Ok(Tables {
             config: *config,
             trees: if is_large { Some(Trees::new(&tables.large, entries.len())?) } else { None },

@@ -22,8 +22,6 @@ use crate::slots::{SlotKey, SlotTable};
 use blocks::Blocks;
 use layout::Layout;
 
-pub(crate) use blocks::new_places;
-
 /// An address set in the kernel.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SetOutcome {
@@ -32,9 +30,6 @@ pub struct SetOutcome {
     /// What it takes up in the kernel.
     pub kernel_bytes: u64,
 }
-
-/// Elements of the map of all sets, two for each place.
-pub(crate) const ELEMENTS: u32 = 2 * SET_PLACES;
 
 /// A set in the kernel, whether anybody looks it up yet or not.
 #[derive(Debug)]

@@ -13,12 +13,11 @@ use std::path::Path;
 use std::time::Duration;
 
 use aya::maps::{Map, MapData, MapError, RingBuf};
-use sluice_abi::{SAMPLE_RING, Sample, Sampling, Stat, TapState};
+use sluice_abi::{SAMPLE_RING, Sample, Sampling, SharedMap, Stat, TapState};
 
 use crate::bpf::{self, Kind};
 use crate::counters::{self, Stats};
 use crate::error::{Context, Result};
-use crate::load::pin_of;
 use crate::slots::{SlotKey, SlotTable};
 use drops::DropStream;
 
@@ -41,19 +40,19 @@ pub struct Tap {
 impl Tap {
     /// Opens the pins, turns the tap off and discards what an earlier process left in the ring.
     pub fn open(root: &Path) -> Result<Tap> {
-        let path = root.join(pin_of("SAMPLES"));
+        let path = root.join(SharedMap::Samples.pin());
         let open = || RingBuf::try_from(Map::from_map_data(MapData::from_pin(&path)?)?);
         let ring = open()
             .map_err(|error: MapError| io::Error::other(error))
             .context(|| format!("opening the ring {}", path.display()))?;
-        let open = |map| {
-            let path = root.join(pin_of(map));
+        let open = |map: SharedMap| {
+            let path = root.join(map.pin());
             bpf::get(&path, Kind::Map).context(|| format!("opening the pin {}", path.display()))
         };
         let mut tap = Tap {
             ring,
-            settings_map: open(".data.sampling")?,
-            state_map: open("TAP")?,
+            settings_map: open(SharedMap::Sampling)?,
+            state_map: open(SharedMap::Tap)?,
             settings: Sampling::default(),
             drops: DropStream::default(),
             flows: FlowSamples::default(),

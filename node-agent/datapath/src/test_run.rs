@@ -7,7 +7,7 @@ use std::io;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use sluice_abi::{NO_TARGET, Trace};
+use sluice_abi::{NO_TARGET, SharedMap, Trace};
 
 use sluice_plan::{Hook, NodePlan};
 
@@ -142,9 +142,9 @@ impl Loaded {
             site: Site { addresses: addresses.iter().copied().collect(), ..Site::default() },
             ..NodeMaps::default()
         };
-        let fd = |name| self.map_fd(name).expect("every program has the shared maps");
-        local.write_addresses(fd("NODE_ADDRS"))?;
-        let peers = Peers { set: fd("PEERS"), ports: fd("PEER_PORTS") };
+        let fd = |map| self.shared(map).expect("every program has the shared maps");
+        local.write_addresses(fd(SharedMap::NodeAddresses))?;
+        let peers = Peers { set: fd(SharedMap::Peers), ports: fd(SharedMap::PeerPorts) };
         local.write_peers(&peers, &plan.failsafe.control_endpoints)
     }
 

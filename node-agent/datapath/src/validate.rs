@@ -11,7 +11,7 @@ use std::net::IpAddr;
 
 use bytemuck::Pod;
 use sluice_abi::{
-    Address, BALANCER_WORDS, Bit, Bound32, Bound64, Bound128, Dimension, Entry, EntryAction, Limit,
+    Address, BALANCER_WORDS, Bit, Bound32, Bound64, Bound128, Dimension, Entry, EntryAction, Feature, Limit,
     MAX_BALANCERS, MAX_BITS, MAX_ENTRIES, MAX_PATTERNS, MAX_SERVICES, Mark, NO_TARGET, PATTERN_BYTES,
     Pattern, PatternLayer, Row, Vip, VipKey, WORDS, dimension, features, kind,
 };
@@ -64,7 +64,7 @@ const DIRECT: [(usize, std::ops::Range<u32>); 8 + dimension::PAYLOAD_GROUPS] = [
 /// Every index in the tables points into them.
 pub fn check(plan: &NodePlan) -> Result<()> {
     let entries = check_entries(plan)?;
-    let is_large = plan.filters.tables.features & features::LARGE != 0;
+    let is_large = plan.filters.tables.features & Feature::Large.bits() != 0;
     let bits = if is_large { trees::check(&plan.filters, entries)? } else { entries };
     check_rows(plan, bits)?;
     programs::check(&plan.filters.tables)?;
@@ -120,7 +120,7 @@ fn check_rows(plan: &NodePlan, bits: usize) -> Result<()> {
     let direct: Vec<u32> = elements("direct", &tables.direct)?;
     // A dimension that no entry uses is not looked up, nor is any for entries that are constants: what its part of the
     // table holds says nothing.
-    let looked_up = if tables.features & features::STRAIGHT != 0 { 0 } else { tables.features };
+    let looked_up = if tables.features & Feature::Straight.bits() != 0 { 0 } else { tables.features };
     let used = |index: usize| looked_up & features::dimension(index) != 0;
     for (_, part) in DIRECT.into_iter().filter(|(index, _)| used(*index)) {
         let whole = direct.get(part.start as usize..part.end as usize);
@@ -200,7 +200,7 @@ pub fn vips(plan: &NodePlan) -> Result<Vec<(VipKey, Vip)>> {
 pub fn mask(plan: &NodePlan, selected: impl Fn(usize) -> bool) -> [u64; WORDS] {
     let mut mask = [0; WORDS];
     let tables = &plan.filters.tables;
-    if tables.features & features::LARGE != 0 {
+    if tables.features & Feature::Large.bits() != 0 {
         let bits = tables.large.bits.chunks_exact(size_of::<Bit>()).take(MAX_BITS);
         let filters = bits.map(|bit| usize::from(bytemuck::pod_read_unaligned::<Bit>(bit).filter));
         let own =
@@ -234,7 +234,7 @@ mod tests {
         let entry = Entry { next_filter: 1, ..Entry::default() };
         let mut plan = NodePlan::default();
         let tables = &mut plan.filters.tables;
-        (tables.features, tables.words) = (features::ENTRIES, 1);
+        (tables.features, tables.words) = (Feature::Entries.bits(), 1);
         tables.entries = bytemuck::bytes_of(&entry).to_vec();
         tables.direct = vec![0; 4 * dimension::DIRECT_LEN as usize];
         assert!(check(&plan).is_ok());

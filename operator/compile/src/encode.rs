@@ -1,7 +1,9 @@
 //! The bytes of the classifier's maps.
 
 use bytemuck::Pod;
-use sluice_abi::{Dimension, Entry, EntryAction, Pattern, Straight, dimension, entry_flags, features, tests};
+use sluice_abi::{
+    Dimension, Entry, EntryAction, Feature, Pattern, Straight, dimension, entry_flags, features, tests,
+};
 use sluice_plan::steering::Steering;
 use sluice_plan::{FilterTables, LargeTables, MatchPrograms};
 
@@ -81,7 +83,7 @@ impl Tables {
             tables.used(dimension::ESTABLISHED);
         }
         FilterTables {
-            features: features::STRAIGHT | tables.features | entry_features(entries),
+            features: Feature::Straight.bits() | tables.features | entry_features(entries),
             words: 1,
             dimensions: bytes(&tables.dimensions),
             entries: bytes(entries),
@@ -92,7 +94,7 @@ impl Tables {
 
     /// `bits` are those of a row in use: as many as there are entries, or fewer beside `large`.
     pub fn encode(self, entries: &[Entry], bits: usize, large: LargeTables) -> FilterTables {
-        let trees = if large == LargeTables::default() { 0 } else { features::LARGE };
+        let trees = if large == LargeTables::default() { 0 } else { Feature::Large.bits() };
         FilterTables {
             features: self.features | entry_features(entries) | trees,
             words: if trees == 0 { bits.div_ceil(64).max(1) } else { bits.div_ceil(64).next_power_of_two() }
@@ -119,19 +121,19 @@ fn entry_features(entries: &[Entry]) -> u64 {
     let continues = |entry: &Entry| !decides.contains(&entry.action) || entry.flags & audit != 0;
     let mut bits = 0;
     if !entries.is_empty() {
-        bits |= features::ENTRIES;
+        bits |= Feature::Entries.bits();
     }
     if entries.iter().any(continues) {
-        bits |= features::CONTINUING;
+        bits |= Feature::Continuing.bits();
     }
     if entries.iter().any(|entry| entry.flags & entry_flags::CHECKED != 0) {
-        bits |= features::CHECKS | features::CONTINUING;
+        bits |= Feature::Checks.bits() | Feature::Continuing.bits();
     }
     for (action, bit) in [
-        (EntryAction::RateLimit, features::LIMITS),
-        (EntryAction::Mark, features::MARKS),
-        (EntryAction::Redirect, features::STEERING),
-        (EntryAction::Shape, features::STEERING),
+        (EntryAction::RateLimit, Feature::Limits.bits()),
+        (EntryAction::Mark, Feature::Marks.bits()),
+        (EntryAction::Redirect, Feature::Steering.bits()),
+        (EntryAction::Shape, Feature::Steering.bits()),
     ] {
         if entries.iter().any(|entry| entry.action == action as u8) {
             bits |= bit;

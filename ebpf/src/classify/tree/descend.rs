@@ -1,6 +1,6 @@
 //! From a root to a leaf.
 
-use sluice_abi::{MAX_DEPTH, features, leaf, word};
+use sluice_abi::{Feature, MAX_DEPTH, leaf, word};
 
 use crate::constants::enabled;
 use crate::maps::{CHILDREN, NODES};
@@ -16,7 +16,7 @@ const _: () = assert!(word::COUNT <= WORDS);
 pub extern "C" fn descend(packet: *mut Packet, root: u32) -> u32 {
     // SAFETY: the caller's packet, or null in the verifier's eyes.
     let Some(packet) = (unsafe { packet.as_ref() }) else { return leaf::EMPTY };
-    if !enabled(features::LARGE) {
+    if !enabled(Feature::Large) {
         return leaf::EMPTY;
     }
     let words: [u64; WORDS] = [

@@ -1,7 +1,7 @@
 //! The records of a leaf, in the order of their entries. Each is compared without branches: which field of which
 //! record differs, no processor can guess.
 
-use sluice_abi::{MAX_LEAF, Record, RecordV4, RecordV6, WORDS, features, leaf, record_flags};
+use sluice_abi::{Feature, MAX_LEAF, Record, RecordV4, RecordV6, WORDS, leaf, record_flags};
 
 use super::{Matched, first};
 use crate::barrier::opaque;
@@ -52,7 +52,7 @@ fn first_in<T: 'static, const TABLE: usize>(
 ) -> u64 {
     // SAFETY: the caller's, or null in the verifier's eyes.
     let (Some(packet), Some(matched)) = (unsafe { (packet.as_ref(), matched.as_ref()) }) else { return best };
-    if !enabled(features::LARGE) {
+    if !enabled(Feature::Large) {
         return best;
     }
     let (start, count) = (leaf::start(of), leaf::count(of));

@@ -5,11 +5,11 @@
 use std::io;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 
-use sluice_abi::{Config, IMAGE_SLACK};
+use sluice_abi::{Config, IMAGE_SLACK, MapShape};
 use sluice_plan::Hash;
 
 use super::BalancerSlots;
-use crate::bpf::{self, MapShape};
+use crate::bpf;
 
 /// The name of the program's map of maps.
 pub const IMAGE: &str = "IMAGE";
@@ -24,16 +24,13 @@ pub fn capacity_for(bytes: u32) -> u64 {
 }
 
 pub fn new_outer_map(config: &Config) -> io::Result<OwnedFd> {
-    let template = bpf::create_map("image", &shape(config), None)?;
-    bpf::create_map(
-        IMAGE,
-        &MapShape { kind: ARRAY_OF_MAPS, key: 4, value: 4, entries: 1, flags: 0 },
-        Some(template.as_fd()),
-    )
+    let inner = Some(&shape(config));
+    bpf::create_map(IMAGE, &MapShape { kind: ARRAY_OF_MAPS, key: 4, value: 4, entries: 1, flags: 0, inner })
 }
 
-fn shape(config: &Config) -> MapShape {
-    MapShape { kind: ARRAY, key: 4, value: config.image_mask as u32 + 1 + IMAGE_SLACK, entries: 1, flags: 0 }
+fn shape(config: &Config) -> MapShape<'static> {
+    let value = config.image_mask as u32 + 1 + IMAGE_SLACK;
+    MapShape { kind: ARRAY, key: 4, value, entries: 1, flags: 0, inner: None }
 }
 
 #[derive(Debug)]
@@ -52,7 +49,7 @@ impl KernelImage {
             return Err(io::Error::other(format!("{} bytes do not fit the program's image", bytes.len())));
         }
         let shape = shape(config);
-        let map = bpf::create_map("image", &shape, None)?;
+        let map = bpf::create_map("image", &shape)?;
         let mut value = bytes.to_vec();
         value.resize(shape.value as usize, 0);
         bpf::update(map.as_fd(), &FIRST, &value)?;

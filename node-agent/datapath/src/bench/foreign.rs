@@ -7,9 +7,10 @@ use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 use aya::maps::MapData;
 use aya_obj::Object;
 use ipnet::Ipv4Net;
+use sluice_abi::MapShape;
 
 use super::assembly;
-use crate::bpf::{self, MapShape};
+use crate::bpf;
 use crate::load::{LoadError, ProgramFacts, ProgramKind, load_btf, load_one, new_map, program_facts};
 use crate::test_run::{RunError, XdpAction};
 
@@ -53,8 +54,8 @@ impl Foreign {
         const LPM_TRIE: u32 = 11;
         const NO_PREALLOC: u32 = 1;
         let entries = prefixes.len() as u32;
-        let shape = MapShape { kind: LPM_TRIE, key: 8, value: 4, entries, flags: NO_PREALLOC };
-        let map = bpf::create_map(NAME, &shape, None).map_err(|source| failed(NAME, "create", source))?;
+        let shape = MapShape { kind: LPM_TRIE, key: 8, value: 4, entries, flags: NO_PREALLOC, inner: None };
+        let map = bpf::create_map(NAME, &shape).map_err(|source| failed(NAME, "create", source))?;
         let key =
             |net: &Ipv4Net| [u32::from(net.prefix_len()).to_ne_bytes(), net.network().octets()].concat();
         let keys: Vec<u8> = prefixes.iter().flat_map(key).collect();

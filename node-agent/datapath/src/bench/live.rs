@@ -4,11 +4,9 @@ mod queue;
 
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 
-use aya::maps::MapData;
-
-use super::{RESTORED, assembly, load};
+use super::{RESTORED, assembly, load, new_array};
 use crate::bpf::{self, LinkMode};
-use crate::load::{LoadError, live_run, new_array};
+use crate::load::{LoadError, live_run};
 
 /// What becomes of a frame that a generator has written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -25,7 +23,7 @@ pub enum FrameAction {
 pub struct Generator {
     program: OwnedFd,
     frame: Vec<u8>,
-    _number: MapData,
+    _number: OwnedFd,
 }
 
 impl Generator {
@@ -36,7 +34,7 @@ impl Generator {
             return Err(LoadError::Object(format!("frame to generate: {problem}")));
         }
         let number = new_array("number", &[0; 8], 8)?;
-        let program = load(&assembly::generator(frame, number.fd().as_fd(), fate == FrameAction::Sent))?;
+        let program = load(&assembly::generator(frame, number.as_fd(), fate == FrameAction::Sent))?;
         Ok(Generator { program, frame: frame.to_vec(), _number: number })
     }
 

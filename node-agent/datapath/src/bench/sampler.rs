@@ -4,7 +4,7 @@ use std::io;
 use std::os::fd::AsFd;
 
 use aya::maps::{Map, MapData, RingBuf};
-use sluice_abi::{SAMPLE_RING, Sample, Sampling};
+use sluice_abi::{SAMPLE_RING, Sample, Sampling, SharedMap};
 
 use crate::bpf;
 use crate::load::Loaded;
@@ -20,10 +20,11 @@ pub struct Sampler {
 impl Sampler {
     /// Makes `loaded` sample one in `rate` packets.
     pub fn start(loaded: &Loaded, rate: u32) -> io::Result<Sampler> {
-        let map = |name| loaded.map_fd(name).map_err(io::Error::other);
+        let map = |map| loaded.shared(map).map_err(io::Error::other);
         let settings = Sampling { threshold: u64::MAX / u64::from(rate.max(1)), ..Sampling::default() };
-        bpf::update(map(".data.sampling")?.as_fd(), &0u32.to_ne_bytes(), bytemuck::bytes_of(&settings))?;
-        let ring = MapData::from_fd(map("SAMPLES")?.try_clone_to_owned()?).and_then(Map::from_map_data);
+        bpf::update(map(SharedMap::Sampling)?.as_fd(), &0u32.to_ne_bytes(), bytemuck::bytes_of(&settings))?;
+        let ring =
+            MapData::from_fd(map(SharedMap::Samples)?.try_clone_to_owned()?).and_then(Map::from_map_data);
         Ok(Sampler { ring: ring.and_then(RingBuf::try_from).map_err(io::Error::other)?, rate })
     }
 

@@ -5,6 +5,8 @@
 use std::io;
 use std::os::fd::{AsRawFd, BorrowedFd, OwnedFd};
 
+use sluice_abi::MapShape;
+
 use super::{MapInfo, call, call_for_fd, map_info};
 
 const MAP_CREATE: libc::c_int = 0;
@@ -14,15 +16,6 @@ const DELETE_ELEM: libc::c_int = 3;
 const MAP_FREEZE: libc::c_int = 22;
 const LOOKUP_BATCH: libc::c_int = 24;
 const UPDATE_BATCH: libc::c_int = 26;
-
-/// What a map is to be; numbers are those of the kernel.
-pub struct MapShape {
-    pub kind: u32,
-    pub key: u32,
-    pub value: u32,
-    pub entries: u32,
-    pub flags: u32,
-}
 
 #[repr(C)]
 struct CreateAttr {
@@ -58,15 +51,16 @@ struct BatchAttr {
     flags: u64,
 }
 
-/// `inner`: for a map of maps, one like those that it will hold.
-pub fn create_map(name: &str, shape: &MapShape, inner: Option<BorrowedFd<'_>>) -> io::Result<OwnedFd> {
+pub fn create_map(name: &str, shape: &MapShape) -> io::Result<OwnedFd> {
+    // The kernel takes the shape of inner maps from a template.
+    let template = shape.inner.map(|inner| create_map(name, inner)).transpose()?;
     let mut attr = CreateAttr {
         kind: shape.kind,
         key: shape.key,
         value: shape.value,
         entries: shape.entries,
         flags: shape.flags,
-        inner: inner.map_or(0, |inner| inner.as_raw_fd() as u32),
+        inner: template.as_ref().map_or(0, |template| template.as_raw_fd() as u32),
         numa_node: 0,
         name: [0; 16],
     };

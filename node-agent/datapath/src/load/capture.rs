@@ -4,11 +4,10 @@ use std::collections::BTreeMap;
 use std::os::fd::{AsFd, BorrowedFd};
 
 use aya::maps::MapData;
-use sluice_abi::Config;
 use sluice_match_program::{MAX_SIZE, Program};
 use sluice_plan::Hook;
 
-use super::{LoadError, elf_cache, maps};
+use super::{LoadError, elf_cache, new_map};
 use crate::object::CAPTURE_MAPS;
 
 /// All programs of one capture share it. Its maps are never pinned.
@@ -46,11 +45,7 @@ impl CaptureParts {
 }
 
 fn create_maps() -> Result<BTreeMap<&'static str, MapData>, LoadError> {
-    let (mut object, btf) = (elf_cache::object(Hook::Xdp, &Config::EMPTY)?, elf_cache::btf(Hook::Xdp)?);
-    let create = |name: &'static str| {
-        let definition =
-            object.maps.remove(name).ok_or_else(|| LoadError::Object(format!("no map {name}")))?;
-        Ok((name, maps::new(name, definition, btf)?))
-    };
+    let btf = elf_cache::btf(Hook::Xdp)?;
+    let create = |name| Ok((name, new_map::new(name, elf_cache::definition(name)?, btf)?));
     CAPTURE_MAPS.into_iter().map(create).collect()
 }

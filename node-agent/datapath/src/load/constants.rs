@@ -2,24 +2,16 @@
 
 use bytemuck::Pod;
 use sluice_abi::{
-    Bit, Config, Dimension, Entry, Limit, MAX_BITS, MAX_SETS, MAX_SLOTS, MAX_STRAIGHT, Row, Straight, TREES,
-    WORDS, dimension, family, features, tests,
+    Bit, Config, Dimension, Entry, Feature, Limit, MAX_BITS, MAX_SETS, MAX_SLOTS, MAX_STRAIGHT, Row,
+    SharedMap, Straight, TREES, WORDS, dimension, family, features, tests,
 };
 use sluice_plan::{FilterTables, Hook, NodePlan};
 
 use super::direct_tables::{DirectTable, addressed};
 use super::failsafe;
-use super::tables::{ENTRY, LIMITS, SETS, array};
+use super::tables::{ENTRY, LIMITS, array};
 use super::{COUNTER_CAPACITIES, ImageNeeds, LoadError, LoadSpec};
 use crate::balancer::capacity_for;
-
-/// Features that this node adds to the plan's.
-pub const NODE_FEATURES: u64 = features::FAILSAFE
-    | features::BALANCER
-    | features::EGRESS
-    | features::VLAN_METADATA
-    | features::SAMPLING
-    | features::CAPTURE;
 
 /// Look-ups that a program omits if no entry of its interface needs them.
 pub const OPTIONAL_FEATURES: u64 = features::DETAILS & !features::PAYLOADS;
@@ -37,7 +29,7 @@ impl Counts {
     pub fn of(plan: &NodePlan) -> Counts {
         let tables = &plan.filters.tables;
         let entries = tables.entries.len() / size_of::<Entry>();
-        let is_large = tables.features & features::LARGE != 0;
+        let is_large = tables.features & Feature::Large.bits() != 0;
         Counts {
             entries,
             bits: if is_large { tables.large.bits.len() / size_of::<Bit>() } else { entries },
@@ -57,10 +49,11 @@ pub fn config(plan: &NodePlan, spec: &LoadSpec, addressed: &[DirectTable]) -> Re
     let count = Counts::of(plan);
     same_length(ENTRY, count.entries, spec.entry_slots.len())?;
     same_length(LIMITS, count.limits, spec.limit_regions.len())?;
-    same_length(SETS, count.sets, spec.set_places.len())?;
+    same_length(SharedMap::Sets.name(), count.sets, spec.set_places.len())?;
     let straight = straight(plan, spec)?;
     let mut config = Config {
-        features: features_of(plan, spec, count.bits, &straight),
+        features: plan_features(tables, spec, count.bits, &straight),
+        node_features: node_features(spec),
         words: words(plan, &count)?,
         mask: spec.mask,
         image_mask: image(spec).map_or(0, |needs| capacity_for(needs.bytes) - 1),
@@ -77,7 +70,7 @@ pub fn config(plan: &NodePlan, spec: &LoadSpec, addressed: &[DirectTable]) -> Re
         })?;
     }
     config.wide_words = config.words;
-    if tables.features & features::LARGE != 0 {
+    if tables.features & Feature::Large.bits() != 0 {
         config.wide_words = tables.large.wide_words;
         let roots: Vec<[u32; TREES]> = array("roots", &tables.large.roots)?;
         config.roots = roots.try_into().map_err(|found: Vec<_>| LoadError::Plan {
@@ -93,31 +86,36 @@ pub fn config(plan: &NodePlan, spec: &LoadSpec, addressed: &[DirectTable]) -> Re
     Ok(config)
 }
 
-fn features_of(plan: &NodePlan, spec: &LoadSpec, bits: usize, straight: &[Straight]) -> u64 {
-    let mut found = plan.filters.tables.features & !NODE_FEATURES;
+/// Returns the plan's features without those that no entry of this interface needs.
+fn plan_features(tables: &FilterTables, spec: &LoadSpec, bits: usize, straight: &[Straight]) -> u64 {
     let selected = |index: usize| spec.mask[index / 64] >> (index % 64) & 1 == 1;
     if !(0..bits.min(MAX_BITS)).any(selected) {
-        // No filter selects this interface: nothing of the classifier is needed.
-        found = 0;
+        return 0;
     }
-    found &= !unasked(&plan.filters.tables, &spec.mask, straight);
-    found |= features::FAILSAFE;
-    if spec.hook == Hook::TcEgress {
-        found |= features::EGRESS;
-    }
-    if image(spec).is_some() {
-        found |= features::BALANCER;
-    }
-    if spec.bound_to.is_some() {
-        found |= features::VLAN_METADATA;
-    }
-    if spec.samples {
-        found |= features::SAMPLING;
-    }
-    if spec.capture.is_some() {
-        found |= features::CAPTURE;
-    }
-    found
+    tables.features & !unasked(tables, &spec.mask, straight)
+}
+
+fn node_features(spec: &LoadSpec) -> u64 {
+    let is_on = |feature: &&Feature| match feature {
+        Feature::Failsafe | Feature::DropStream => true,
+        Feature::Balancer => image(spec).is_some(),
+        Feature::Capture => spec.capture.is_some(),
+        Feature::Egress => spec.hook == Hook::TcEgress,
+        Feature::VlanMetadata => spec.bound_to.is_some(),
+        Feature::Sampling => spec.samples,
+        // The plan decides on these.
+        Feature::Entries
+        | Feature::Continuing
+        | Feature::Straight
+        | Feature::Large
+        | Feature::Limits
+        | Feature::Marks
+        | Feature::Checks
+        | Feature::Steering
+        | Feature::Sets
+        | Feature::Established => false,
+    };
+    Feature::ALL.iter().filter(is_on).map(|feature| feature.bits()).sum()
 }
 
 /// Only XDP programs have a balancer.
@@ -221,7 +219,10 @@ fn straight(plan: &NodePlan, spec: &LoadSpec) -> Result<[Straight; MAX_STRAIGHT]
 
 fn set_places(spec: &LoadSpec) -> Result<[u32; MAX_SETS], LoadError> {
     let found = spec.set_places.len();
-    let problem = || LoadError::Plan { table: SETS, problem: format!("{found} sets, at most {MAX_SETS}") };
+    let problem = || LoadError::Plan {
+        table: SharedMap::Sets.name(),
+        problem: format!("{found} sets, at most {MAX_SETS}"),
+    };
     let mut places = [0; MAX_SETS];
     places.get_mut(..found).ok_or_else(problem)?.copy_from_slice(&spec.set_places);
     Ok(places)

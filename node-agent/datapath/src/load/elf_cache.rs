@@ -15,7 +15,7 @@ use sluice_plan::{Hook, NodePlan};
 use super::fast_path::FastPath;
 use super::prog_load::ProgramKind;
 use super::specialise::{Constants, specialise};
-use super::{LoadError, LoadSpec, maps, match_programs, metadata, prog_load, vlan_metadata};
+use super::{LoadError, LoadSpec, match_programs, metadata, new_map, prog_load, vlan_metadata};
 use crate::object::RODATA;
 use crate::object::{BALANCE_PROGRAM, CAPTURE_MAPS, EXCEPTIONS_MAP, MARK_PROGRAM, TRACE_PROGRAMS, program};
 
@@ -64,6 +64,12 @@ pub fn object(hook: Hook, config: &Config) -> Result<Object, LoadError> {
     let constants = HashMap::from([("CONFIG", (bytemuck::bytes_of(config), true))]);
     object.patch_map_data(constants).map_err(broken)?;
     Ok(object)
+}
+
+/// Returns the definition of a map in the XDP object.
+pub fn definition(name: &str) -> Result<aya_obj::Map, LoadError> {
+    let object = source(Hook::Xdp).parsed.as_ref().map_err(|error| LoadError::Object(error.clone()))?;
+    object.maps.get(name).cloned().ok_or_else(|| LoadError::Object(format!("no map {name}")))
 }
 
 /// The object's types in the kernel, which the verifier needs for functions that it checks on their own.
@@ -148,7 +154,7 @@ pub fn load_trace_programs() -> Result<TracePrograms, LoadError> {
     let text = parsed.functions.keys().map(|(section, _)| *section).collect();
     let definition = parsed.maps.remove(EXCEPTIONS_MAP);
     let definition = definition.ok_or_else(|| LoadError::Object(format!("no map {EXCEPTIONS_MAP}")))?;
-    let counts = maps::new(EXCEPTIONS_MAP, definition.clone(), btf(Hook::Xdp)?)?;
+    let counts = new_map::new(EXCEPTIONS_MAP, definition.clone(), btf(Hook::Xdp)?)?;
     let mut programs = Vec::new();
     for name in TRACE_PROGRAMS {
         let mut object = parsed.clone();

@@ -22,7 +22,7 @@ use aya::maps::MapData;
 use aya_obj::Function;
 use aya_obj::btf::{Btf, BtfKind};
 use aya_obj::generated::bpf_insn;
-use sluice_abi::Config;
+use sluice_abi::{Config, FastPathRole, SharedMap};
 use sluice_plan::{Hook, NodePlan};
 
 use super::instruction::Instruction;
@@ -39,7 +39,8 @@ pub struct FastPath {
 impl FastPath {
     /// Returns `None` if the fast path would defer every packet.
     pub fn new(plan: &NodePlan, spec: &LoadSpec, config: &Config) -> Option<FastPath> {
-        if spec.hook != Hook::Xdp {
+        let is_disabled = config.enabled().any(|feature| feature.fast_path() == FastPathRole::Disables);
+        if spec.hook != Hook::Xdp || is_disabled || config.has_unknown_features() {
             return None;
         }
         let rules = |shape| Some((shape, select::rules(plan, spec, config, shape)?));
@@ -73,7 +74,8 @@ impl FastPath {
         balancer: &[bpf_insn],
         programs: Positions,
     ) -> Result<(), LoadError> {
-        let map = |name: &str| {
+        let map = |map: SharedMap| {
+            let name = map.name();
             let map = maps.get(name).ok_or_else(|| LoadError::Object(format!("no map {name}")))?;
             Ok::<_, LoadError>(map.fd().as_fd().as_raw_fd())
         };
@@ -83,11 +85,11 @@ impl FastPath {
             Some(function.insn_off as usize)
         };
         let symbols = emit::Symbols {
-            counters: map("COUNTERS")?,
-            statistics: map("STATS")?,
-            sampling: map(".data.sampling")?,
-            peer_ports: map("PEER_PORTS")?,
-            sets: map("SETS")?,
+            counters: map(SharedMap::Counters)?,
+            statistics: map(SharedMap::Statistics)?,
+            sampling: map(SharedMap::Sampling)?,
+            peer_ports: map(SharedMap::PeerPorts)?,
+            sets: map(SharedMap::Sets)?,
             set_lookups: [function("is_in_v4"), function("is_in_v6")],
             balancer: balancer.iter().map(Instruction::from).collect(),
             programs: Some(programs),

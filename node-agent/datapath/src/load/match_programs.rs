@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use aya_obj::Function;
 use aya_obj::btf::{Btf, BtfKind};
 use aya_obj::generated::bpf_func_info;
-use sluice_abi::{Bit, Entry, features};
+use sluice_abi::{Bit, Entry, Feature};
 use sluice_plan::{EntryChecks, FilterTables};
 
 use super::assembler::Assembler;
@@ -97,7 +97,7 @@ fn starts(program: &Function, type_id: u32) -> impl Iterator<Item = usize> {
 /// Whether the entry's filter selects the interface.
 fn applies(tables: &FilterTables, spec: &LoadSpec, entry: usize) -> bool {
     let is_selected = |bit: usize| spec.mask.get(bit / 64).is_some_and(|word| word >> (bit % 64) & 1 == 1);
-    if tables.features & features::LARGE == 0 {
+    if tables.features & Feature::Large.bits() == 0 {
         return is_selected(entry);
     }
     let filter = element::<Entry>(&tables.entries, entry).map(|entry| entry.filter);

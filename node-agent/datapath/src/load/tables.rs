@@ -13,7 +13,6 @@ use crate::bpf;
 
 pub const ENTRY: &str = "ENTRIES";
 pub const LIMITS: &str = "LIMITS";
-pub const SETS: &str = "SETS";
 
 /// One map's contents. Arrays have their indices as keys.
 pub struct Table {

@@ -4,8 +4,8 @@ use std::net::IpAddr;
 
 use bytemuck::Pod;
 use sluice_abi::{
-    ABSENT, Bound32, Bound64, Bound128, Config, Entry, EntryAction, Pattern, Row, Straight, WORDS, dimension,
-    entry_flags, features, ip_options, kind,
+    ABSENT, Bound32, Bound64, Bound128, Config, Entry, EntryAction, Feature, Pattern, Row, Straight, WORDS,
+    dimension, entry_flags, features, ip_options, kind,
 };
 use sluice_plan::MatchPrograms;
 
@@ -55,7 +55,7 @@ impl Tables {
             Some(comparisons) => inline::matched(comparisons, &self.sets, packet),
             None => self.matched(packet),
         };
-        if self.config.features & features::ENTRIES == 0 {
+        if !self.config.has(Feature::Entries) {
             matched = [0; WORDS];
         }
         self.first_match(packet, &matched)
@@ -63,7 +63,7 @@ impl Tables {
 
     /// What the entries compare with, as constants, if that is the form of the plan.
     pub fn straight(&self) -> Option<&[Straight]> {
-        (self.config.features & features::STRAIGHT != 0).then_some(&self.config.straight)
+        (self.config.has(Feature::Straight)).then_some(&self.config.straight)
     }
 
     fn matched(&self, packet: &Packet) -> Row {

@@ -3,16 +3,10 @@
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 
-use sluice_abi::SET_BLOCK;
+use sluice_abi::{MapShape, SET_BLOCKS};
 
 use super::layout::Layout;
-use crate::bpf::{self, MapShape};
-
-const BPF_F_RDONLY_PROG: u32 = 1 << 7;
-/// As many blocks as the set takes: without it all maps of a map have as many elements.
-const BPF_F_INNER_MAP: u32 = 1 << 12;
-
-const MAP_TYPE_ARRAY: u32 = 2;
+use crate::bpf;
 
 #[derive(Debug)]
 pub struct Blocks {
@@ -71,24 +65,6 @@ impl Blocks {
     }
 }
 
-/// The map of all sets: one of `Blocks` at each place, or none.
-pub fn new_places(name: &str, places: u32) -> io::Result<OwnedFd> {
-    const MAP_TYPE_ARRAY_OF_MAPS: u32 = 12;
-    let like = new(1)?;
-    let number = size_of::<u32>() as u32;
-    let shape =
-        MapShape { kind: MAP_TYPE_ARRAY_OF_MAPS, key: number, value: number, entries: places, flags: 0 };
-    bpf::create_map(name, &shape, Some(like.as_fd()))
-}
-
 fn new(blocks: u32) -> io::Result<OwnedFd> {
-    let flags = BPF_F_RDONLY_PROG | BPF_F_INNER_MAP;
-    let shape = MapShape {
-        kind: MAP_TYPE_ARRAY,
-        key: size_of::<u32>() as u32,
-        value: SET_BLOCK as u32,
-        entries: blocks,
-        flags,
-    };
-    bpf::create_map("set", &shape, None)
+    bpf::create_map("set", &MapShape { entries: blocks, ..SET_BLOCKS })
 }

@@ -1,6 +1,6 @@
 //! Checks a plan's match programs before they are translated.
 
-use sluice_abi::{Entry, entry_flags, features};
+use sluice_abi::{Entry, Feature, entry_flags};
 use sluice_match_program::MAX_SIZE;
 use sluice_plan::FilterTables;
 
@@ -13,7 +13,7 @@ const TABLE: &str = "programs";
 pub fn check(tables: &FilterTables) -> Result<()> {
     let (all, entries) = (&tables.programs, elements::<Entry>("entries", &tables.entries)?);
     let flagged = (0..entries.len()).filter(|entry| entries[*entry].flags & entry_flags::CHECKED != 0);
-    let needed = features::CHECKS | features::CONTINUING;
+    let needed = Feature::Checks.bits() | Feature::Continuing.bits();
     let agree = flagged.eq(all.entries.iter().map(|checked| usize::from(checked.entry)))
         && (all.entries.is_empty() || tables.features & needed == needed);
     ensure(agree, TABLE, || "they do not match the entries".to_owned())?;

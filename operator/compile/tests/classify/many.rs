@@ -4,7 +4,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use ipnet::{Ipv4Net, Ipv6Net};
 use proptest::prelude::*;
-use sluice_abi::{MAX_BITS, features};
+use sluice_abi::{Feature, MAX_BITS};
 use sluice_policy::{
     Action, Filter, FragmentKind, LaterFragments, Malformed, Match, Mode, PortRange, PrefixSet, Rule,
     TcpFlags,
@@ -62,7 +62,7 @@ fn thousands_of_rules_decide_as_they_read() {
     for kind in &KINDS {
         let filters = many(kind, RULES);
         let plan = plan(&filters);
-        assert_ne!(plan.filters.tables.features & features::LARGE, 0);
+        assert_ne!(plan.filters.tables.features & Feature::Large.bits(), 0);
         let (tables, ordered) = (Tables::decode(&plan), judge::ordered(&filters));
         let mut decided = 0;
         for packet in random(&filters, 700).into_iter().chain(aimed(&filters, 1500)) {

@@ -72,7 +72,7 @@ fn a_flipped_bit_is_found() {
 fn a_dimension_that_no_rule_uses_costs_nothing() {
     let filters = policies::everything_dropped();
     let tables = plan(&filters).filters.tables;
-    assert_eq!(tables.features, sluice_abi::features::ENTRIES | sluice_abi::features::STRAIGHT);
+    assert_eq!(tables.features, sluice_abi::Feature::Entries.bits() | sluice_abi::Feature::Straight.bits());
     assert!(tables.bounds.iter().all(Vec::is_empty));
 }
 

@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 
 use proptest::prelude::*;
-use sluice_abi::{MAX_STRAIGHT, Straight, features, tests};
+use sluice_abi::{Feature, MAX_STRAIGHT, Straight, tests};
 use sluice_policy::{Action, Filter};
 
 use super::packet::Packet;
@@ -43,7 +43,7 @@ fn is_in(address: IpAddr, prefix: [u64; 2], mask: [u64; 2]) -> bool {
 }
 
 fn is_straight(filters: &[Filter]) -> bool {
-    plan(filters).filters.tables.features & features::STRAIGHT != 0
+    plan(filters).filters.tables.features & Feature::Straight.bits() != 0
 }
 
 proptest! {

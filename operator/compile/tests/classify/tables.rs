@@ -5,8 +5,8 @@ use std::net::IpAddr;
 use bytemuck::{Pod, pod_read_unaligned};
 use sluice_abi::{
     ABSENT, Bound32, Bound64, Bound128, DEFAULT_ENTRY, Dimension, ESTABLISHED_ENTRY, Entry, EntryAction,
-    LATER, MALFORMED_ENTRY, PATTERNS_OF_GROUP, Pattern, PatternLayer, Row, Straight, dimension, entry_flags,
-    features, kind,
+    Feature, LATER, MALFORMED_ENTRY, PATTERNS_OF_GROUP, Pattern, PatternLayer, Row, Straight, dimension,
+    entry_flags, features, kind,
 };
 use sluice_address_set::AddressSet;
 use sluice_plan::{FilterPart, NodePlan};
@@ -49,7 +49,7 @@ impl Tables {
             bounds: tables.bounds.iter().enumerate().map(|(index, bytes)| bounds(index, bytes)).collect(),
             parts: plan.filters.parts.clone(),
             sets: plan.sets.iter().map(|name| policies::set(name)).collect(),
-            trees: (tables.features & features::LARGE != 0).then(|| Trees::decode(&tables.large)),
+            trees: (tables.features & Feature::Large.bits() != 0).then(|| Trees::decode(&tables.large)),
         }
     }
 
@@ -110,7 +110,7 @@ impl Tables {
         let mut row = [0; sluice_abi::WORDS];
         let bits = self.trees.as_ref().map_or(self.entries.len(), |trees| trees.bits.len());
         (0..bits).for_each(|entry| row[entry / 64] |= 1 << (entry % 64));
-        if self.features & features::STRAIGHT != 0 {
+        if self.features & Feature::Straight.bits() != 0 {
             (0..self.entries.len())
                 .filter(|entry| self.comparison(*entry, packet).is_none())
                 .for_each(|entry| row[entry / 64] &= !(1 << (entry % 64)));

@@ -5,8 +5,9 @@ use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 use aya_obj::generated::bpf_insn;
 
 use crate::bench::Repeatable;
-use crate::bpf::{self, MapShape};
+use crate::bpf;
 use crate::load::LoadError;
+use sluice_abi::MapShape;
 
 const DEVMAP: u32 = 14;
 const CPUMAP: u32 = 16;
@@ -48,8 +49,9 @@ impl Repeatable {
 /// Creates a map with the same value for all keys.
 fn map(name: &str, kind: u32, keys: std::ops::Range<u32>, value: &[u32]) -> Result<OwnedFd, LoadError> {
     let failed = |action| move |source| LoadError::Map { name: name.into(), action, source };
-    let shape = MapShape { kind, key: 4, value: size_of_val(value) as u32, entries: keys.end, flags: 0 };
-    let map = bpf::create_map(name, &shape, None).map_err(failed("create"))?;
+    let shape =
+        MapShape { kind, key: 4, value: size_of_val(value) as u32, entries: keys.end, flags: 0, inner: None };
+    let map = bpf::create_map(name, &shape).map_err(failed("create"))?;
     for key in keys {
         bpf::update(map.as_fd(), &key.to_ne_bytes(), bytemuck::cast_slice(value)).map_err(failed("write"))?;
     }

@@ -1,6 +1,6 @@
 //! Chooses the rules that are worth generating code for.
 
-use sluice_abi::{Config, FIRST_PROBE_PORT, GUE_PORT, MAX_STRAIGHT, PROTOCOL_PORTS, features};
+use sluice_abi::{Config, FIRST_PROBE_PORT, Feature, GUE_PORT, MAX_STRAIGHT, PROTOCOL_PORTS};
 use sluice_plan::NodePlan;
 
 use super::rule::{Action, Rule, Shape, Test};
@@ -17,7 +17,7 @@ const MAX_COST: usize = 160;
 /// because a flood then makes up most of the packets.
 pub fn rules(plan: &NodePlan, spec: &LoadSpec, config: &Config, shape: Shape) -> Option<Vec<Rule>> {
     let mut rules = within_budget(candidates(plan, spec, config, shape));
-    if config.features & features::MARKS != 0 {
+    if config.has(Feature::Marks) {
         // The compiled program writes the mark of packets that pass.
         let passing = rules.iter_mut().filter(|(_, rule)| matches!(rule.action, Action::Pass(_)));
         passing.for_each(|(_, rule)| rule.action = Action::Defer);
@@ -39,11 +39,12 @@ fn candidates<'a>(
     config: &'a Config,
     shape: Shape,
 ) -> impl Iterator<Item = (usize, Rule)> + 'a {
-    let rules: Box<dyn Iterator<Item = (usize, Rule)>> = match config.features {
-        bits if bits & features::ENTRIES == 0 => Box::new(std::iter::empty()),
-        bits if bits & features::STRAIGHT != 0 => Box::new(from_inline::rules(config, shape)),
-        bits if bits & features::LARGE != 0 => Box::new(std::iter::once((0, Rule::always(Action::Defer)))),
-        _ => Box::new(from_tables::rules(&plan.filters.tables, &spec.entry_slots, config, shape)),
+    let rules: Box<dyn Iterator<Item = (usize, Rule)>> = if !config.has(Feature::Entries) {
+        Box::new(std::iter::empty())
+    } else if config.has(Feature::Straight) {
+        Box::new(from_inline::rules(config, shape))
+    } else {
+        Box::new(from_tables::rules(&plan.filters.tables, &spec.entry_slots, config, shape))
     };
     rules.chain([(usize::MAX, Rule::always(Action::Pass(None)))])
 }
@@ -72,7 +73,7 @@ fn within_budget(candidates: impl Iterator<Item = (usize, Rule)>) -> Vec<(usize,
 
 /// Defers packets to the ports that come before the rules: those of the failsafe, of GUE and of health check replies.
 fn special_ports(config: &Config, shape: Shape) -> Option<Rule> {
-    let has_balancer = config.features & features::BALANCER != 0;
+    let has_balancer = config.has(Feature::Balancer);
     let kept =
         config.failsafe_ports.iter().filter(|kept| kept.protocol == shape.protocol()).map(|kept| kept.port);
     let udp = PROTOCOL_PORTS.into_iter().chain(has_balancer.then_some(GUE_PORT)).filter(|_| !shape.is_tcp);

@@ -1,6 +1,6 @@
 //! When the kernel is asked for sockets.
 
-use sluice_abi::{EntryAction::*, Straight, dimension::*, features, tests};
+use sluice_abi::{EntryAction::*, Feature, Straight, dimension::*, features, tests};
 use sluice_datapath::load::LoadSpec;
 use sluice_datapath::test_run::XdpAction;
 use sluice_plan::NodePlan;
@@ -23,7 +23,7 @@ fn plans() -> [NodePlan; 2] {
         Straight { entry: LETS_BE as u16, action: Pass as u8, tests: connections, ..always },
         Straight { entry: CLOSED as u16, action: Drop as u8, ..always },
     ];
-    straight.filters.tables.features |= features::STRAIGHT | features::dimension(ESTABLISHED);
+    straight.filters.tables.features |= Feature::Straight.bits() | features::dimension(ESTABLISHED);
     straight.filters.tables.straight = bytemuck::cast_slice(&entries).to_vec();
     [rows.plan(), straight]
 }

@@ -1,7 +1,7 @@
 //! Tables of a plan by hand: each dimension as intervals with the entries that they satisfy.
 
 use sluice_abi::{
-    Bound32, Bound64, Bound128, Dimension, Entry, EntryAction, Limit, Pattern, Row, dimension,
+    Bound32, Bound64, Bound128, Dimension, Entry, EntryAction, Feature, Limit, Pattern, Row, dimension,
     dimension::COUNT, entry_flags, features,
 };
 use sluice_plan::{FilterTables, NodePlan};
@@ -40,9 +40,9 @@ impl Tables {
         let continuing = entries.iter().any(|entry| audited(entry) || !decides(entry));
         let limits = entries.iter().any(|entry| entry.action == EntryAction::RateLimit as u8);
         Tables {
-            features: features::ENTRIES
-                | if continuing { features::CONTINUING } else { 0 }
-                | if limits { features::LIMITS } else { 0 },
+            features: Feature::Entries.bits()
+                | if continuing { Feature::Continuing.bits() } else { 0 }
+                | if limits { Feature::Limits.bits() } else { 0 },
             dimensions: Default::default(),
             entries,
             rows: vec![[0; 16]],

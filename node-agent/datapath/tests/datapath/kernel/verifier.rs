@@ -3,8 +3,8 @@
 use nix::sys::resource::{UsageWho, getrusage};
 use nix::sys::time::TimeValLike;
 use sluice_abi::{
-    Bit, EntryAction, MAX_BITS, MAX_PATTERNS, MAX_STRAIGHT, Node, PATTERN_BYTES, Pattern, Straight, TREES,
-    WORDS, dimension::*, family, features, kind, leaf, tests,
+    Bit, EntryAction, Feature, MAX_BITS, MAX_PATTERNS, MAX_STRAIGHT, Node, PATTERN_BYTES, Pattern, Straight,
+    TREES, WORDS, dimension::*, family, features, kind, leaf, tests,
 };
 use sluice_datapath::ProgramLimits;
 use sluice_datapath::load::{LoadSpec, load};
@@ -125,7 +125,7 @@ fn entries_as_constants_are_verified() {
             ..Straight::default()
         };
         let mut plan = plan(MAX_STRAIGHT, false, 1, |_| false);
-        plan.filters.tables.features |= features::STRAIGHT | features::dimension(ESTABLISHED);
+        plan.filters.tables.features |= Feature::Straight.bits() | features::dimension(ESTABLISHED);
         plan.filters.tables.straight = bytemuck::cast_slice(&[straight; MAX_STRAIGHT]).to_vec();
         let most = verified(&plan);
         println!("{most} instructions verified");
@@ -139,7 +139,7 @@ fn plans_with_every_tree_are_verified() {
         for wide_words in [0, 1, WORDS as u32] {
             let mut plan = plan(MAX_BITS, continues, 1000, |_| true);
             let tables = &mut plan.filters.tables;
-            tables.features |= features::LARGE;
+            tables.features |= Feature::Large.bits();
             tables.large = LargeTables {
                 wide_words,
                 bits: vec![0; MAX_BITS * size_of::<Bit>()],

@@ -2,7 +2,7 @@
 
 use std::mem::offset_of;
 
-use sluice_abi::{Counter, DEFER, SAMPLING_MULTIPLIER, Sampling, Stat, features};
+use sluice_abi::{Counter, DEFER, Feature, SAMPLING_MULTIPLIER, Sampling, Stat};
 
 use super::{CONTEXT, Emitter, LENGTH};
 use crate::load::assembler::Operand::{Constant, Register};
@@ -19,7 +19,7 @@ const VERDICT: u8 = 9;
 impl Emitter<'_> {
     /// Counts the packet and returns. The first rule that needs an ending holds its code, and later rules jump there.
     pub(super) fn finish(&mut self, verdict: XdpAction, counter: Option<u32>) {
-        let is_balanced = verdict == XdpAction::Pass && self.config.features & features::BALANCER != 0;
+        let is_balanced = verdict == XdpAction::Pass && self.config.has(Feature::Balancer);
         let counter_key = if is_balanced { self.saved(0) } else { COUNTER_KEY };
         if let Some(index) = counter {
             self.code.store(4, STACK, counter_key, Constant(index));
@@ -48,7 +48,7 @@ impl Emitter<'_> {
 
     /// Leaves the address of the node's packet count in register 0, or defers if `sluice_abi::sampling_hash` chooses the packet.
     fn defer_if_sampled(&mut self) {
-        let samples = self.config.features & features::SAMPLING != 0;
+        let samples = self.config.has(Feature::Sampling);
         let statistic = if samples { Stat::SamplePool } else { Stat::Packets };
         let code = &mut self.code;
         code.store(4, STACK, STATISTIC_KEY, Constant(statistic as u32));

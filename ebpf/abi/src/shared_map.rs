@@ -1,0 +1,147 @@
+//! Declares each map that outlives a program and is shared by all programs of a node.
+//!
+//! The loader derives its pins, its checks of existing pins and the sizes of private copies from this list. A test compares the
+//! list with the definitions in `ebpf/src/maps.rs`.
+
+use crate::count::{Counter, MAX_SLOTS, STATS, VERDICTS};
+use crate::failsafe::{Bucket, ControlPeer, FAILSAFE_BUCKETS, MAX_NODE_SET, NodeAddress};
+use crate::limit::{FullAt, LIMIT_BUCKETS, LIMIT_REGIONS};
+use crate::sample::{SAMPLE_RING, Sampling, TapState};
+use crate::set::{SET_BLOCK, SET_PLACES};
+use crate::steering::{MAX_SOCKETS, MAX_TARGETS, TargetKey};
+use crate::tunnel::{MAX_CONNECTIONS, MAX_FRAGMENTED, MAX_HANDSHAKES, MAX_PROBES, ProbeKey};
+
+macro_rules! shared_maps {
+    ($($(#[$doc:meta])* $map:ident: $name:literal, $pin:literal, $pinning:ident, $shape:expr, $private:expr;)*) => {
+        /// A map that programs share through a pin.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+        pub enum SharedMap {
+            $($(#[$doc])* $map,)*
+        }
+
+        impl SharedMap {
+            pub const ALL: &[SharedMap] = &[$(SharedMap::$map),*];
+
+            /// Returns the map's name in the object file.
+            pub const fn name(self) -> &'static str {
+                match self { $(SharedMap::$map => $name,)* }
+            }
+
+            /// Returns the file name of the pin. Released names and shapes must not change.
+            pub const fn pin(self) -> &'static str {
+                match self { $(SharedMap::$map => $pin,)* }
+            }
+
+            pub const fn pinning(self) -> Pinning {
+                match self { $(SharedMap::$map => Pinning::$pinning,)* }
+            }
+
+            pub const fn shape(self) -> MapShape<'static> {
+                match self { $(SharedMap::$map => $shape,)* }
+            }
+
+            pub const fn private_size(self) -> PrivateSize {
+                use PrivateSize::*;
+                match self { $(SharedMap::$map => $private,)* }
+            }
+        }
+    };
+}
+
+shared_maps! {
+    /// This is the largest counter array. The loader pins smaller ones beside it. Test runs count in a second half.
+    Counters: "COUNTERS", "counters", Always, per_cpu::<Counter>(MAX_SLOTS * VERDICTS), PerSlot(2 * VERDICTS);
+    Statistics: "STATS", "stats", Always, per_cpu::<u64>(2 * STATS), Full;
+    NodeAddresses: "NODE_ADDRS", "node_addrs", Always, hash::<NodeAddress, u8>(MAX_NODE_SET), Full;
+    Peers: "PEERS", "peers", Always, hash::<ControlPeer, u8>(MAX_NODE_SET), Full;
+    PeerPorts: "PEER_PORTS", "peer_ports", Always, array::<u64>(1), Full;
+    FailsafeBuckets: "BUCKETS", "buckets", Always, array::<Bucket>(2 * FAILSAFE_BUCKETS), Full;
+    Tokens: "TOKENS", "tokens", Always, array::<FullAt>(LIMIT_REGIONS * LIMIT_BUCKETS), PerLimit(LIMIT_BUCKETS);
+    Samples: "SAMPLES", "samples", Always, ring(SAMPLE_RING), Full;
+    SampleTokens: "SAMPLE_TOKENS", "sample_tokens", Always, array::<FullAt>(MAX_SLOTS), PerSlot(1);
+    Sampling: ".data.sampling", "sampling", Always, array::<Sampling>(1), Full;
+    Tap: "TAP", "tap", Always, per_cpu::<TapState>(1), Full;
+    Sets: "SETS", "sets", Always, of_maps(2 * SET_PLACES, &SET_BLOCKS), Full;
+    Probes: "PROBES", "probes", Always, hash::<ProbeKey, u8>(MAX_PROBES), Entries(4096);
+    /// The balancer's three maps take about 11 MiB.
+    Connections: "CONNECTIONS", "connections", OnDemand, lru::<u64, u8>(MAX_CONNECTIONS), Entries(4096);
+    Handshakes: "HANDSHAKES", "handshakes", OnDemand, array::<u64>(MAX_HANDSHAKES), Full;
+    Fragments: "FRAGMENTS", "fragments", OnDemand, array::<u64>(MAX_FRAGMENTED), Full;
+    RedirectTargets: "TARGETS", "redirect_targets", OnDemand, hash::<TargetKey, u32>(MAX_TARGETS), Full;
+    /// A kernel without AF_XDP cannot create this map.
+    RedirectSockets: "SOCKETS", "redirect_sockets", OnDemand, sockets(MAX_SOCKETS), Full;
+}
+
+/// When the agent creates and pins a map.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Pinning {
+    /// At startup.
+    Always,
+    /// When it loads the first program with a [`Feature`](crate::Feature) that lists the map.
+    OnDemand,
+}
+
+/// The number of entries in a program that was loaded without pins, for tests or for `simulate`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PrivateSize {
+    Full,
+    Entries(u32),
+    /// This many for each counter slot of the plan.
+    PerSlot(u32),
+    /// This many for each rate limit of the plan.
+    PerLimit(u32),
+}
+
+/// The attributes with which the kernel creates a map.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct MapShape<'a> {
+    /// A value of `enum bpf_map_type`.
+    pub kind: u32,
+    pub key: u32,
+    pub value: u32,
+    pub entries: u32,
+    pub flags: u32,
+    /// The shape of the maps in a map of maps.
+    pub inner: Option<&'a MapShape<'a>>,
+}
+
+/// The blocks of an address set. `BPF_F_INNER_MAP` lets each set have its own number of them.
+pub const SET_BLOCKS: MapShape<'static> =
+    MapShape { flags: RDONLY_PROG | INNER_MAP, ..array::<[u8; SET_BLOCK]>(1) };
+
+const NO_PREALLOC: u32 = 1;
+const RDONLY_PROG: u32 = 1 << 7;
+const INNER_MAP: u32 = 1 << 12;
+
+const fn shape<Key, Value>(kind: u32, entries: u32) -> MapShape<'static> {
+    let (key, value) = (size_of::<Key>() as u32, size_of::<Value>() as u32);
+    MapShape { kind, key, value, entries, flags: 0, inner: None }
+}
+
+const fn hash<Key, Value>(entries: u32) -> MapShape<'static> {
+    MapShape { flags: NO_PREALLOC, ..shape::<Key, Value>(1, entries) }
+}
+
+const fn array<Value>(entries: u32) -> MapShape<'static> {
+    shape::<u32, Value>(2, entries)
+}
+
+const fn per_cpu<Value>(entries: u32) -> MapShape<'static> {
+    shape::<u32, Value>(6, entries)
+}
+
+const fn lru<Key, Value>(entries: u32) -> MapShape<'static> {
+    shape::<Key, Value>(9, entries)
+}
+
+const fn of_maps(entries: u32, inner: &'static MapShape<'static>) -> MapShape<'static> {
+    MapShape { inner: Some(inner), ..shape::<u32, u32>(12, entries) }
+}
+
+const fn sockets(entries: u32) -> MapShape<'static> {
+    shape::<u32, u32>(17, entries)
+}
+
+const fn ring(bytes: u32) -> MapShape<'static> {
+    shape::<(), ()>(27, bytes)
+}
