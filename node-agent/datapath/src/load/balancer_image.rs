@@ -3,9 +3,8 @@
 use sluice_abi::{BALANCER_WORDS, HopState, NextHop};
 use sluice_plan::{BalancerPart, NodePlan};
 
-use super::constants::Counts;
-use super::{LoadError, LoadSpec, Loaded};
-use crate::balancer::{BalancerSlots, IMAGE, Image, KernelImage, Site};
+use super::elements::Counts;
+use crate::balancer::{BalancerSlots, Image, Site};
 
 /// The least that a program must have room for. The loader adds some to spare.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,24 +30,13 @@ impl ImageNeeds {
     }
 }
 
-impl Loaded {
-    /// Replaces the image of a program with private maps. Such a program starts with a next hop without limits for each backend.
-    pub fn put_balancers(&self, plan: &NodePlan, spec: &LoadSpec, site: &Site) -> Result<(), LoadError> {
-        let slots = numbered_slots(plan);
-        let bytes = Image::build(&plan.balancers, &spec.balancers, &slots, site, 0);
-        let outer = self.map_fd(IMAGE)?;
-        let installed = KernelImage::new(&bytes, slots, self.config()).and_then(|image| image.install(outer));
-        installed.map_err(|source| LoadError::Map { name: IMAGE.into(), action: "write", source })
-    }
-}
-
 pub(super) fn test_site(plan: &NodePlan) -> Site {
     let hop = NextHop { mtu: u16::MAX, state: HopState::Resolved as u8, ..NextHop::default() };
     let targets = plan.balancers.parts.iter().flat_map(|part| &part.targets);
     Site { next_hops: targets.map(|target| (target.backend, hop)).collect(), ..Site::default() }
 }
 
-fn numbered_slots(plan: &NodePlan) -> BalancerSlots {
+pub(super) fn numbered_slots(plan: &NodePlan) -> BalancerSlots {
     let mut slots = Counts::of(plan).entries as u32..;
     let mut take = |count: fn(&BalancerPart) -> usize| {
         slots.by_ref().take(plan.balancers.parts.iter().map(count).sum()).collect()

@@ -7,7 +7,8 @@ use aya::maps::MapData;
 use sluice_match_program::{MAX_SIZE, Program};
 use sluice_plan::Hook;
 
-use super::{LoadError, elf_cache, new_map};
+use super::{elf_cache, new_map};
+use crate::error::LoadError;
 use crate::object::CAPTURE_MAPS;
 
 /// All programs of one capture share it. Its maps are never pinned.

@@ -1,43 +1,23 @@
 //! Computes the constants that specialise the program for one plan on one interface.
 
-use bytemuck::Pod;
 use sluice_abi::{
-    Bit, Config, Dimension, Entry, Feature, Limit, MAX_BITS, MAX_SETS, MAX_SLOTS, MAX_STRAIGHT, Row,
-    SharedMap, Straight, TREES, WORDS, dimension, family, features, tests,
+    Config, Dimension, Feature, MAX_BITS, MAX_SETS, MAX_SLOTS, MAX_STRAIGHT, Row, SharedMap, Straight, TREES,
+    WORDS, dimension, family, features, tests,
 };
 use sluice_plan::{FilterTables, Hook, NodePlan};
 
+use super::balancer_image::ImageNeeds;
 use super::direct_tables::{DirectTable, addressed};
+use super::elements::{Counts, array, element};
 use super::failsafe;
-use super::tables::{ENTRY, LIMITS, array};
-use super::{COUNTER_CAPACITIES, ImageNeeds, LoadError, LoadSpec};
+use super::pins::COUNTER_CAPACITIES;
+use super::spec::LoadSpec;
+use super::tables::{ENTRY, LIMITS};
 use crate::balancer::capacity_for;
+use crate::error::LoadError;
 
 /// Look-ups that a program omits if no entry of its interface needs them.
 pub const OPTIONAL_FEATURES: u64 = features::DETAILS & !features::PAYLOADS;
-
-/// How many elements the plan's tables have.
-pub struct Counts {
-    pub entries: usize,
-    /// Bits of a row in use.
-    pub bits: usize,
-    pub limits: usize,
-    pub sets: usize,
-}
-
-impl Counts {
-    pub fn of(plan: &NodePlan) -> Counts {
-        let tables = &plan.filters.tables;
-        let entries = tables.entries.len() / size_of::<Entry>();
-        let is_large = tables.features & Feature::Large.bits() != 0;
-        Counts {
-            entries,
-            bits: if is_large { tables.large.bits.len() / size_of::<Bit>() } else { entries },
-            limits: plan.filters.tables.limits.len() / size_of::<Limit>(),
-            sets: plan.sets.len(),
-        }
-    }
-}
 
 /// [`config`], where the tables are not needed themselves.
 pub fn config_of(plan: &NodePlan, spec: &LoadSpec) -> Result<Config, LoadError> {
@@ -164,10 +144,6 @@ fn unasked(tables: &FilterTables, mask: &[u64; WORDS], straight: &[Straight]) ->
     let fields = (dimension::FIRST_DETAIL..dimension::PAYLOADS)
         .filter(|field| !matches_on_field(tables, mask, *field));
     unasked.map(|(index, ..)| index).chain(fields).map(features::dimension).sum()
-}
-
-pub fn element<T: Pod>(bytes: &[u8], index: usize) -> Option<T> {
-    bytes.chunks_exact(size_of::<T>()).nth(index).map(bytemuck::pod_read_unaligned)
 }
 
 /// Capacity of the program's counter array: exact for a private array, else the smallest shared size that fits.

@@ -3,8 +3,10 @@
 use sluice_abi::{Bit, Bound32, Entry, MAX_BITS, Node, RecordV4, RecordV6, Row, dimension, table};
 use sluice_plan::{FilterTables, NodePlan};
 
-use super::tables::{array, entries_with_slots, with_slots};
-use super::{LoadError, LoadSpec, trie};
+use super::elements::{array, entries_with_slots, with_slots};
+use super::spec::LoadSpec;
+use super::trie;
+use crate::error::LoadError;
 use crate::validate::BOUNDS;
 
 /// As long as a power of two of its elements, the last ones zero.

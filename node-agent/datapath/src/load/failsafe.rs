@@ -9,7 +9,7 @@ use sluice_abi::{
 };
 use sluice_plan::{Exception, Failsafe, FailsafeEntry};
 
-use super::LoadError;
+use crate::error::LoadError;
 
 pub fn put(failsafe: &Failsafe, config: &mut Config) -> Result<(), LoadError> {
     let ports = &failsafe.ports;

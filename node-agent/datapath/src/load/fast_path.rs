@@ -20,14 +20,16 @@ use std::os::fd::{AsFd, AsRawFd};
 
 use aya::maps::MapData;
 use aya_obj::Function;
-use aya_obj::btf::{Btf, BtfKind};
+use aya_obj::btf::Btf;
 use aya_obj::generated::bpf_insn;
 use sluice_abi::{Config, FastPathRole, SharedMap};
 use sluice_plan::{Hook, NodePlan};
 
+use super::functions::{starts, type_of};
 use super::instruction::Instruction;
 use super::match_programs::Positions;
-use super::{LoadError, LoadSpec};
+use super::spec::LoadSpec;
+use crate::error::LoadError;
 use rule::{Rule, Shape};
 
 /// The rules of one interface for each shape of packet.
@@ -79,11 +81,7 @@ impl FastPath {
             let map = maps.get(name).ok_or_else(|| LoadError::Object(format!("no map {name}")))?;
             Ok::<_, LoadError>(map.fd().as_fd().as_raw_fd())
         };
-        let function = |name| {
-            let id = btf?.id_by_type_name_kind(name, BtfKind::Func).ok()?;
-            let function = program.func_info.func_info.iter().find(|function| function.type_id == id)?;
-            Some(function.insn_off as usize)
-        };
+        let function = |name| starts(program, type_of(btf, name)?).next();
         let symbols = emit::Symbols {
             counters: map(SharedMap::Counters)?,
             statistics: map(SharedMap::Statistics)?,

@@ -10,7 +10,7 @@ use aya_obj::generated::bpf_map_type::BPF_MAP_TYPE_ARRAY;
 use sluice_abi::{Config, Pinning, PrivateSize, SharedMap};
 use sluice_plan::Hook;
 
-use super::LoadSpec;
+use super::spec::LoadSpec;
 use super::tables::Table;
 use super::{elf_cache, new_map, pins};
 use crate::balancer::{IMAGE, new_outer_map};

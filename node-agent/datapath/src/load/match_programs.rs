@@ -10,16 +10,18 @@ mod translate;
 use std::collections::BTreeMap;
 
 use aya_obj::Function;
-use aya_obj::btf::{Btf, BtfKind};
+use aya_obj::btf::Btf;
 use aya_obj::generated::bpf_func_info;
 use sluice_abi::{Bit, Entry, Feature};
 use sluice_plan::{EntryChecks, FilterTables};
 
 use super::assembler::Assembler;
-use super::constants::element;
+use super::elements::element;
+use super::functions::{starts, type_of};
 use super::instruction::Code;
+use super::spec::LoadSpec;
 use super::specialise::remove_unreachable;
-use super::{LoadError, LoadSpec};
+use crate::error::LoadError;
 use checks::{Dispatcher, Functions};
 use translate::Access;
 
@@ -36,8 +38,9 @@ pub fn link(
     tables: &FilterTables,
     spec: &LoadSpec,
 ) -> Result<Positions, LoadError> {
-    let type_of = |name| btf.and_then(|btf| btf.id_by_type_name_kind(name, BtfKind::Func).ok());
-    let (Some(checks_type), Some(program_type)) = (type_of("checks_hold"), type_of("match_program")) else {
+    let (Some(checks_type), Some(program_type)) =
+        (type_of(btf, "checks_hold"), type_of(btf, "match_program"))
+    else {
         return Err(LoadError::Object("it has no placeholders for match programs".into()));
     };
     let Some(placeholder) = starts(program, checks_type).next() else { return Ok(Positions::new()) };
@@ -86,12 +89,6 @@ pub fn link(
     }
     remove_unreachable(program, all);
     Ok(functions.into_keys().zip(starts(program, program_type).step_by(2)).collect())
-}
-
-/// Returns the positions of the functions of one type.
-fn starts(program: &Function, type_id: u32) -> impl Iterator<Item = usize> {
-    let functions = program.func_info.func_info.iter().filter(move |function| function.type_id == type_id);
-    functions.map(|function| function.insn_off as usize)
 }
 
 /// Whether the entry's filter selects the interface.

@@ -2,7 +2,7 @@
 
 use aya_obj::Object;
 
-use super::LoadError;
+use crate::error::LoadError;
 
 /// Another constant in every instruction that has this opcode and this constant, in a function whose symbol ends so.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,15 +1,15 @@
 //! Builds the contents of the table maps from a plan.
 
-use std::mem::offset_of;
 use std::os::fd::BorrowedFd;
 
-use bytemuck::Pod;
-use sluice_abi::{Entry, Limit, MAX_ENTRIES, Mark, Pattern, Record, RecordV4, RecordV6, Redirect};
+use sluice_abi::{Entry, Limit, MAX_ENTRIES, Mark, Pattern, Redirect};
 use sluice_plan::NodePlan;
 
 use super::direct_tables::DirectTable;
-use super::{LoadError, LoadSpec, redirects};
+use super::redirects;
+use super::spec::LoadSpec;
 use crate::bpf;
+use crate::error::LoadError;
 
 pub const ENTRY: &str = "ENTRIES";
 pub const LIMITS: &str = "LIMITS";
@@ -78,37 +78,4 @@ pub fn tables(
         return Err(LoadError::Plan { table: ENTRY, problem });
     }
     Ok(tables)
-}
-
-/// The records with the counter slots of their entries, which are this node's; zero where there are none.
-pub fn with_slots(records: &[u8], size: usize, slots: &[u32]) -> Vec<u8> {
-    const { assert!(offset_of!(RecordV4, record) == 0 && offset_of!(RecordV6, record) == 0) };
-    let mut records = records.to_vec();
-    for one in records.chunks_exact_mut(size) {
-        let mut record: Record = bytemuck::pod_read_unaligned(&one[..size_of::<Record>()]);
-        let slot = slots.get(usize::from(record.entry)).copied().unwrap_or(0);
-        record.slot = slot as u16;
-        one[..size_of::<Record>()].copy_from_slice(bytemuck::bytes_of(&record));
-    }
-    records
-}
-
-/// As [`with_slots`], for the entries themselves.
-pub fn entries_with_slots(entries: &[u8], slots: &[u32]) -> Vec<u8> {
-    let mut entries = entries.to_vec();
-    for (number, one) in entries.chunks_exact_mut(size_of::<Entry>()).enumerate() {
-        let slot = slots.get(number).copied().unwrap_or(0);
-        let entry = Entry { slot: slot as u16, ..bytemuck::pod_read_unaligned(one) };
-        one.copy_from_slice(bytemuck::bytes_of(&entry));
-    }
-    entries
-}
-
-/// The bytes as elements, wherever they lie in memory.
-pub fn array<T: Pod>(table: &'static str, bytes: &[u8]) -> Result<Vec<T>, LoadError> {
-    if !bytes.len().is_multiple_of(size_of::<T>()) {
-        let problem = format!("{} bytes, not a multiple of {}", bytes.len(), size_of::<T>());
-        return Err(LoadError::Plan { table, problem });
-    }
-    Ok(bytes.chunks_exact(size_of::<T>()).map(bytemuck::pod_read_unaligned).collect())
 }

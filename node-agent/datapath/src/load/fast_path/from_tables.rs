@@ -13,7 +13,7 @@ use sluice_plan::{FilterTables, ProgramKind};
 
 use super::from_inline::set_test;
 use super::rule::{Action, Field, NETWORK, Rule, Shape, Test};
-use crate::load::constants::element;
+use crate::load::elements::element;
 
 /// Entries that are examined before giving up, which bounds the time that a load takes.
 const MAX_EXAMINED: usize = 96;

@@ -5,7 +5,7 @@ use sluice_plan::NodePlan;
 
 use super::rule::{Action, Rule, Shape, Test};
 use super::{from_inline, from_tables};
-use crate::load::LoadSpec;
+use crate::load::spec::LoadSpec;
 
 /// Beyond this many rules or comparisons, the table lookups of the compiled program are faster.
 const MAX_RULES: usize = MAX_STRAIGHT;

@@ -1,15 +1,16 @@
 //! Puts a capture's expression in place of the placeholders in `ebpf/src/tap/capture.rs`.
 
 use aya_obj::Function;
-use aya_obj::btf::{Btf, BtfKind};
+use aya_obj::btf::Btf;
 use aya_obj::generated::bpf_func_info;
 
-use super::starts;
 use super::translate::{self, Access};
+use crate::error::LoadError;
 use crate::load::assembler::Assembler;
+use crate::load::functions::{starts, type_of};
 use crate::load::instruction::Code;
+use crate::load::spec::LoadSpec;
 use crate::load::specialise::remove_unreachable;
-use crate::load::{LoadError, LoadSpec};
 
 const PLACEHOLDERS: [(&str, Access); 2] =
     [("capture_expression", Access::Direct), ("capture_split_expression", Access::Helper)];
@@ -19,8 +20,7 @@ pub fn link(program: &mut Function, btf: Option<&Btf>, spec: &LoadSpec) -> Resul
     let Some(capture) = &spec.capture else { return Ok(()) };
     for (name, access) in PLACEHOLDERS {
         let missing = || LoadError::Object(format!("it has no placeholder {name}"));
-        let type_id = btf.and_then(|btf| btf.id_by_type_name_kind(name, BtfKind::Func).ok());
-        let type_id = type_id.ok_or_else(missing)?;
+        let type_id = type_of(btf, name).ok_or_else(missing)?;
         let placeholder = starts(program, type_id).next().ok_or_else(missing)?;
 
         let mut code = Assembler::default();

@@ -1,0 +1,138 @@
+//! Holds a loaded program with its maps, and fills the private maps of a program that only runs test packets.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::sync::Arc;
+
+use aya::maps::MapData;
+use sluice_abi::{Config, Counted, Counter, SET_PLACES, SharedMap, VERDICTS};
+use sluice_address_set::AddressSet;
+use sluice_plan::{Hash, Hook, NodePlan};
+
+use super::balancer_image::numbered_slots;
+use super::prog_load::{self, ProgramFacts};
+use super::spec::LoadSpec;
+use crate::balancer::{IMAGE, Image, KernelImage, Site};
+use crate::error::{Error, LoadError};
+use crate::sets::{KernelSet, KernelSets};
+use crate::slots::SlotTable;
+use crate::{bpf, sets};
+
+/// A program in the kernel with its maps.
+#[derive(Debug)]
+pub struct Loaded {
+    pub(super) program: OwnedFd,
+    pub(super) maps: BTreeMap<String, MapData>,
+    pub(super) config: Config,
+    pub(super) fingerprint: Hash,
+    pub(super) has_fast_path: bool,
+    pub(super) hook: Hook,
+}
+
+impl Loaded {
+    pub fn program_fd(&self) -> BorrowedFd<'_> {
+        self.program.as_fd()
+    }
+
+    /// Id, tag and sizes of the program, asked by its descriptor (no CAP_SYS_ADMIN).
+    pub fn facts(&self) -> Result<ProgramFacts, LoadError> {
+        let failed =
+            |source| LoadError::Map { name: "program".into(), action: "query its properties", source };
+        prog_load::program_facts(self.program_fd()).map_err(failed)
+    }
+
+    pub fn hook(&self) -> Hook {
+        self.hook
+    }
+
+    /// The constants that the program was specialised by.
+    pub fn config(&self) -> &Config {
+        &self.config
+    }
+
+    /// A hash of the constants and the generated code. With the object file, they determine the program's instructions.
+    pub fn fingerprint(&self) -> Hash {
+        self.fingerprint
+    }
+
+    /// Whether generated code decides common packets before the compiled program runs.
+    pub fn has_fast_path(&self) -> bool {
+        self.has_fast_path
+    }
+
+    /// Every map by its name in the object (`ROWS`, `.rodata`, …).
+    pub fn maps(&self) -> &BTreeMap<String, MapData> {
+        &self.maps
+    }
+
+    pub fn map_fd(&self, name: &str) -> Result<BorrowedFd<'_>, LoadError> {
+        let missing = || LoadError::Map {
+            name: name.into(),
+            action: "look up",
+            source: io::Error::from(io::ErrorKind::NotFound),
+        };
+        Ok(self.maps.get(name).ok_or_else(missing)?.fd().as_fd())
+    }
+
+    pub fn shared(&self, map: SharedMap) -> Result<BorrowedFd<'_>, LoadError> {
+        self.map_fd(map.name())
+    }
+
+    /// Puts what is in the plan's address sets where this program looks them up. Only for private maps.
+    pub fn put_sets(&self, plan: &NodePlan, contents: &BTreeMap<String, AddressSet>) -> Result<(), Error> {
+        let mut made = KernelSets::new();
+        for (name, contents) in contents {
+            made.insert(name.clone(), Arc::new(KernelSet::make(Hash::default(), contents.clone())?));
+        }
+        let mut places = SlotTable::default();
+        let keys = plan.sets.iter().map(|name| sets::key(name)).collect();
+        // They are sorted, and so are the keys: every set gets the place that it was loaded with.
+        let given = places.allocate(&keys, SET_PLACES);
+        given.map_err(|wanted| Error::SetPlacesExhausted { wanted })?;
+        sets::SetSlots(self.shared(SharedMap::Sets)?).put(&sets::of_plan(plan, &made)?, &places)
+    }
+
+    /// Replaces the image of a program with private maps. Such a program starts with a next hop without limits for each backend.
+    pub fn put_balancers(&self, plan: &NodePlan, spec: &LoadSpec, site: &Site) -> Result<(), LoadError> {
+        let slots = numbered_slots(plan);
+        let bytes = Image::build(&plan.balancers, &spec.balancers, &slots, site, 0);
+        let outer = self.map_fd(IMAGE)?;
+        let installed = KernelImage::new(&bytes, slots, self.config()).and_then(|image| image.install(outer));
+        installed.map_err(|source| LoadError::Map { name: IMAGE.into(), action: "write", source })
+    }
+
+    /// What test runs have counted in a slot, over all CPUs.
+    pub fn staged_counter(&self, slot: u32, counted: Counted) -> Result<Counter, LoadError> {
+        self.counter((VERDICTS + counted as u32) * self.config.slots + slot)
+    }
+
+    /// The same of live packets, which test runs on an interface are, too ([`Loaded::repeat`]).
+    pub fn live_counter(&self, slot: u32, counted: Counted) -> Result<Counter, LoadError> {
+        self.counter(counted as u32 * self.config.slots + slot)
+    }
+
+    fn counter(&self, index: u32) -> Result<Counter, LoadError> {
+        let per_cpu: Vec<Counter> = self.per_cpu(SharedMap::Counters, index)?;
+        Ok(per_cpu.iter().fold(Counter::default(), |sum, one| Counter {
+            packets: sum.packets + one.packets,
+            bytes: sum.bytes + one.bytes,
+        }))
+    }
+
+    /// What test runs have counted in a statistic, over all CPUs.
+    pub fn staged_stat(&self, stat: sluice_abi::Stat) -> Result<u64, LoadError> {
+        Ok(self.per_cpu::<u64>(SharedMap::Statistics, sluice_abi::STATS + stat as u32)?.iter().sum())
+    }
+
+    /// `T` is the map's value and a multiple of 8 bytes long, which is the kernel's stride.
+    fn per_cpu<T: bytemuck::Pod>(&self, map: SharedMap, index: u32) -> Result<Vec<T>, LoadError> {
+        let name = map.name();
+        const { assert!(size_of::<T>().is_multiple_of(8)) };
+        let failed = |source| LoadError::Map { name: name.into(), action: "read", source };
+        let cpus = aya::util::nr_cpus().map_err(|(_, error)| failed(error))?;
+        let elements = bpf::per_cpu_elements(self.map_fd(name)?, index, 1, cpus).map_err(failed)?;
+        let values = elements.iter().flat_map(|element| element.chunks_exact(size_of::<T>()));
+        Ok(values.map(bytemuck::pod_read_unaligned).collect())
+    }
+}

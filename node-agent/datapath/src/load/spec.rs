@@ -1,0 +1,59 @@
+//! Describes the node's part of a load: the hook, the selected policies, the allocations and the pins.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use sluice_abi::{BALANCER_WORDS, WORDS};
+use sluice_plan::{Hook, NodePlan};
+
+use super::balancer_image::ImageNeeds;
+use super::capture::CaptureParts;
+use super::elements::Counts;
+
+/// The settings of a load that the plan leaves to the node.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct LoadSpec {
+    /// Where the program is to run.
+    pub hook: Hook,
+    /// Bits of the rows that belong to the filters that select this interface ([`crate::mask`]).
+    pub mask: [u64; WORDS],
+    /// Balancers of the plan that balance on this interface.
+    pub balancers: [u64; BALANCER_WORDS],
+    /// Counter slot of each entry.
+    pub entry_slots: Vec<u32>,
+    /// Set if the interface balances, or receives tunnels for a backend on this node.
+    pub image: Option<ImageNeeds>,
+    /// Where each limit of the plan keeps its buckets.
+    pub limit_regions: Vec<u32>,
+    /// Where each address set of the plan is.
+    pub set_places: Vec<u32>,
+    /// See [`Config::limit_seed`](sluice_abi::Config::limit_seed).
+    pub limit_seed: u64,
+    /// Binds the program to this interface, so that it can read stripped VLAN tags. The kernel runs such a program only there, in
+    /// native mode, and never on test frames.
+    pub bound_to: Option<u32>,
+    /// Runs the flow sampler.
+    pub samples: bool,
+    /// Adds the code of this packet capture.
+    pub capture: Option<Arc<CaptureParts>>,
+    /// Directory on bpffs with the pins of the [shared maps](sluice_abi::SharedMap); they are made if missing. `None`: private maps.
+    pub pins: Option<PathBuf>,
+}
+
+impl LoadSpec {
+    /// Returns the spec for test packets at XDP. Every filter and balancer applies, and the shared maps are private. Counter slots
+    /// are numbered from 0: entries, VIPs, targets, VIP addresses.
+    pub fn everything(plan: &NodePlan) -> LoadSpec {
+        let count = Counts::of(plan);
+        LoadSpec {
+            hook: Hook::Xdp,
+            mask: [u64::MAX; WORDS],
+            balancers: [u64::MAX; BALANCER_WORDS],
+            entry_slots: (0..count.entries as u32).collect(),
+            image: ImageNeeds::for_tests(plan),
+            limit_regions: (0..count.limits as u32).collect(),
+            set_places: (0..count.sets as u32).collect(),
+            ..LoadSpec::default()
+        }
+    }
+}
