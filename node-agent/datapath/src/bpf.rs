@@ -12,9 +12,11 @@ pub use info::{
     LINK_TYPE_TCX, MapInfo, PROG_TYPE_XDP, ProgramInfo, link_info, map_info, program_by_id, program_info,
 };
 pub use link::{LinkMode, is_below_program, link_create, link_detach, link_update, raw_tracepoint_open};
+#[cfg(feature = "bench")]
+pub use map::update_per_cpu;
 pub use map::{
     create_map, delete, freeze, holds, is_frozen, lookup, per_cpu_elements, read_all, update, update_batch,
-    update_per_cpu, zero_per_cpu,
+    zero_per_cpu,
 };
 pub use tcx::{ATTACH_TCX_EGRESS, ATTACH_TCX_INGRESS, tcx_link_create, tcx_programs};
 

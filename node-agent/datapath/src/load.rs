@@ -46,19 +46,25 @@ pub use capture::CaptureParts;
 pub(crate) use constants::{OPTIONAL_FEATURES, config_of, matches_on_field};
 pub(crate) use direct_tables::{DirectTable, addressed, element_size as addressed_element};
 pub(crate) use elements::{entries_with_slots, with_slots};
-pub(crate) use elf_cache::btf as prepared_btf;
 use fast_path::FastPath;
-pub(crate) use link::{TracePrograms, load_mark_program, load_one, load_trace_programs};
+pub(crate) use link::{TracePrograms, load_mark_program, load_trace_programs};
 pub use loaded::Loaded;
 pub(crate) use maps::open_shared;
 pub use mutation::Patch;
-pub(crate) use new_map::new as new_map;
 pub(crate) use pins::{COUNTER_CAPACITIES, counters_pin};
 pub use prog_load::ProgramFacts;
-pub(crate) use prog_load::{ProgramKind, ProgramRequest, load as load_program, load_btf, program_facts};
+pub(crate) use prog_load::program_facts;
 pub use run::Layout;
-pub(crate) use run::{live_run, test_run, test_run_as, test_run_behind_metadata};
+pub(crate) use run::{test_run, test_run_as, test_run_behind_metadata};
 pub use spec::LoadSpec;
+#[cfg(feature = "bench")]
+pub(crate) use {
+    elf_cache::btf as prepared_btf,
+    link::load_one,
+    new_map::new as new_map,
+    prog_load::{ProgramKind, ProgramRequest, load as load_program, load_btf},
+    run::live_run,
+};
 
 /// # Errors
 /// [`LoadError::Plan`] and [`LoadError::Pin`] before anything is made in the kernel; what the kernel made is gone with

@@ -124,6 +124,7 @@ pub fn zero_per_cpu(map: BorrowedFd<'_>, indices: &[u32], cpus: usize) -> io::Re
 }
 
 /// Sets elements of a map that is per CPU, each on all CPUs to the same value; `keys` are one after another.
+#[cfg(feature = "bench")]
 pub fn update_per_cpu(map: BorrowedFd<'_>, keys: &[u8], value: &[u8], cpus: usize) -> io::Result<()> {
     let info = map_info(map)?;
     check_len(value.len(), info.value_size)?;

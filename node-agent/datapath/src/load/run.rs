@@ -6,7 +6,6 @@ use std::os::fd::{AsRawFd, BorrowedFd};
 use crate::bpf::call;
 
 const PROG_TEST_RUN: libc::c_int = 10;
-const LIVE_FRAMES: u32 = 1 << 1;
 
 /// Result of a test run.
 #[derive(Clone, Copy, Debug)]
@@ -139,7 +138,9 @@ fn run<C>(
 
 /// Makes `count` real frames of which the program decides: `XDP_TX` sends one out of interface `egress`. A frame may come
 /// back as the program and the receiver left it. Since Linux 5.18.
+#[cfg(feature = "bench")]
 pub fn live_run(program: BorrowedFd<'_>, frame: &[u8], count: u32, egress: u32) -> io::Result<()> {
+    const LIVE_FRAMES: u32 = 1 << 1;
     let context = context(frame, egress);
     let mut attr = Attr {
         program: program.as_raw_fd() as u32,
