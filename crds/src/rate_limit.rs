@@ -39,8 +39,8 @@ pub struct RateLimit {
     #[schemars(range(min = 1))]
     pub burst: u64,
     /// The key that gets its own limit. Rule: all packets of the rule share one. SourcePrefix: each source network, as defined
-    /// by prefix. Default: Rule. A rule has 4,096 buckets on each node, and keys with the same hash share a bucket. Non-IP
-    /// packets share one bucket, except with SourceMac.
+    /// by prefix. Default: Rule. A rule tracks 65,536 keys on each node, and a key that finds no room passes. Non-IP
+    /// packets share one limit, except with SourceMac.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub per: Option<LimitKey>,
     /// The prefix lengths of per: SourcePrefix.

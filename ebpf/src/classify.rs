@@ -3,7 +3,7 @@
 mod bitmaps;
 mod checks;
 mod inline;
-pub mod limit;
+mod limit;
 mod non_terminal;
 mod search;
 mod tree;

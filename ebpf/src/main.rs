@@ -67,6 +67,8 @@ mod tap;
 #[cfg(all(target_arch = "bpf", feature = "tc"))]
 mod tc;
 #[cfg(target_arch = "bpf")]
+mod token_bucket;
+#[cfg(target_arch = "bpf")]
 mod trace;
 #[cfg(target_arch = "bpf")]
 mod tree_scratch;

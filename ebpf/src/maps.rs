@@ -4,11 +4,11 @@
 use aya_ebpf::btf_maps::{Array, ArrayOfMaps, HashMap, LruHashMap, PerCpuArray, RingBuf, XskMap};
 use aya_ebpf::macros::btf_map;
 use sluice_abi::{
-    Bit, Bound32, Bound64, Bound128, Bucket, ControlPeer, Counter, Entry, FAILSAFE_BUCKETS, FullAt,
-    LIMIT_BUCKETS, LIMIT_REGIONS, Limit, MAX_CONNECTIONS, MAX_FRAGMENTED, MAX_HANDSHAKES, MAX_NODE_SET,
-    MAX_PROBES, MAX_SLOTS, MAX_SOCKETS, MAX_TARGETS, Mark, Node, NodeAddress, Pattern, ProbeKey, RecordV4,
-    RecordV6, Redirect, Row, SAMPLE_RING, SET_BLOCK, SET_PLACES, STAGED_OFFSET, STATS, Sample, TapState,
-    TargetKey, Trace, table,
+    Bit, Bound32, Bound64, Bound128, Bucket, BucketGroup, ControlPeer, Counter, Entry, FAILSAFE_BUCKETS,
+    FullAt, LIMIT_BUCKETS, LIMIT_GROUPS, LIMIT_REGIONS, Limit, MAX_CONNECTIONS, MAX_FRAGMENTED,
+    MAX_HANDSHAKES, MAX_NODE_SET, MAX_PROBES, MAX_SLOTS, MAX_SOCKETS, MAX_TARGETS, Mark, Node, NodeAddress,
+    Pattern, ProbeKey, RecordV4, RecordV6, Redirect, Row, SAMPLE_RING, SET_BLOCK, SET_PLACES, STAGED_OFFSET,
+    STATS, Sample, TapState, TargetKey, Trace, table,
 };
 
 use crate::balancer_scratch::Scratch;
@@ -82,6 +82,10 @@ pub static LIMITS: Array<Limit, 1> = Array::new();
 pub static REGIONS: Array<u32, 1> = Array::new();
 #[btf_map]
 pub static TOKENS: Array<FullAt, SHARED_TOKENS> = Array::new();
+pub type LimitTable = Array<BucketGroup, { LIMIT_GROUPS as usize }>;
+/// The table of each region whose rule has keys.
+#[btf_map]
+pub static LIMIT_TABLES: ArrayOfMaps<LimitTable, { LIMIT_REGIONS as usize }> = ArrayOfMaps::new();
 
 #[btf_map]
 pub static MARKS: Array<Mark, 1> = Array::new();

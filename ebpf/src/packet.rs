@@ -86,8 +86,7 @@ pub struct Packet {
     pub ingress: u32,
     /// A test run: counts apart, leaves a trace.
     pub staged: u32,
-    /// 0, or for a packet that came out of a tunnel the outer header's signal or [`UNSIGNALLED`]. The tc program has no
-    /// tunnels, and keeps [`Packet::class`] here to save stack space.
+    /// 0, or for a packet that came out of a tunnel the outer header's signal or [`UNSIGNALLED`].
     pub decapsulated: u32,
     /// Whether a local socket is connected to the sender. It is 0 unless an entry asks.
     pub established: u32,
@@ -95,26 +94,20 @@ pub struct Packet {
     /// then reuses both as [`UNMATCHED`](sluice_abi::packet_field::UNMATCHED).
     pub source_sets: u32,
     pub destination_sets: u32,
-    /// Read where a rate is limited, else 0.
-    pub source_mac: u64,
+    /// The HTB class that a Shape rule chose, or 0.
+    pub class: u32,
+    pub reserved: u32,
     /// What rules made of the packet's mark, and which bits of it.
     pub mark: u32,
     pub mark_mask: u32,
 }
 
 impl Packet {
-    /// Returns the HTB class that a Shape rule chose, or 0.
-    #[cfg(feature = "tc")]
-    #[inline(always)]
-    pub fn class(&self) -> u32 {
-        self.decapsulated
-    }
-
     /// The first Shape rule that matches wins.
     #[inline(always)]
     pub fn choose_class(&mut self, class: u32) {
-        if self.decapsulated == 0 {
-            self.decapsulated = class;
+        if self.class == 0 {
+            self.class = class;
         }
     }
 
@@ -152,7 +145,7 @@ impl Packet {
         set!(source[0], source[1], destination[0], destination[1]);
         set!(length, ether_type, family, fragment, malformed, hop_limit, protocol);
         set!(source_port, destination_port, tcp_flags, icmp, network, transport, end, ingress, staged);
-        set!(decapsulated, source_sets, destination_sets, established, source_mac, mark, mark_mask);
+        set!(decapsulated, source_sets, destination_sets, established, class, reserved, mark, mark_mask);
     }
 
     /// Zero, which the verifier does not know. What begins as a known number it would follow through every value.

@@ -9,7 +9,7 @@ use aya_ebpf::bindings::xdp_action::{XDP_DROP, XDP_PASS};
 use aya_ebpf::{macros::xdp, programs::XdpContext};
 use sluice_abi::{Feature, Stage, Stat, features};
 
-use crate::classify::{self, classify, classify_among_few, classify_among_many, classify_by_words, limit};
+use crate::classify::{self, classify, classify_among_few, classify_among_many, classify_by_words};
 use crate::constants::{enabled, uses_any};
 use crate::count::count_stat;
 use crate::established::look_up_connection;
@@ -117,9 +117,6 @@ pub fn evaluate(context: *mut Context, packet: &mut Packet) -> Outcome {
         }
         if uses_any(features::DETAILS) && !enabled(Feature::Straight) {
             look_up(context, packet);
-        }
-        if enabled(Feature::Limits) {
-            limit::read_key(context, packet);
         }
         let decision = if enabled(Feature::Straight) {
             classify_among_few(packet)

@@ -48,7 +48,7 @@ features! {
     /// There are more entries than bits in a row, so the classifier also uses decision trees.
     Large: Plan 1 << 38, Disables, [];
     /// Some entry limits a rate.
-    Limits: Plan 1 << 39, Handled, [Tokens];
+    Limits: Plan 1 << 39, Handled, [Tokens, LimitTables];
     /// Some entry marks packets.
     Marks: Plan 1 << 40, Handled, [];
     /// Some entry has match programs. Such a plan also has [`Feature::Continuing`].

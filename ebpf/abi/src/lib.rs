@@ -56,7 +56,10 @@ pub use large::{
     Bit, MAX_CHILDREN, MAX_DEPTH, MAX_LEAF, MAX_RECORDS, MAX_SLICES, NO_ENTRY, NO_FILTER, Node, Record,
     RecordV4, RecordV6, TREES, family, leaf, record_flags, word,
 };
-pub use limit::{COST_DIGITS, FullAt, LIMIT_BUCKETS, LIMIT_REGIONS, Limit, LimitKey, UNITS_PER_NS};
+pub use limit::{
+    BucketGroup, COST_DIGITS, FullAt, LIMIT_BUCKETS, LIMIT_GROUPS, LIMIT_REGIONS, LIMIT_WAYS, Limit,
+    LimitKey, TaggedBucket, UNITS_PER_NS, limit_request,
+};
 pub use mark::{MARK_TAG, Mark, MarkMetadata};
 pub use payload::{MAX_PATTERNS, PATTERN_BYTES, PATTERNS_OF_GROUP, Pattern, PatternLayer};
 pub use plan_rings::{NO_TARGET, Vip, VipKey};
@@ -67,7 +70,7 @@ pub use set::{
     BucketV4, BucketV6, CUT_BUCKET, MAX_SETS, SET_BLOCK, SET_CELLS, SET_DEPTH, SET_PLACES, SET_SEARCH_STEPS,
     SetHead, SetNode, set_place,
 };
-pub use shared_map::{MapShape, Pinning, PrivateSize, SET_BLOCKS, SharedMap};
+pub use shared_map::{LIMIT_TABLE, MapShape, Pinning, PrivateSize, SET_BLOCKS, SharedMap};
 pub use steering::{ANY_QUEUE, MAX_REDIRECTS, MAX_SOCKETS, MAX_TARGETS, Redirect, SHAPER_HANDLE, TargetKey};
 pub use straight::{MAX_STRAIGHT, Straight, tests};
 pub use trace::{Stage, Trace};

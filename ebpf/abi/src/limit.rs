@@ -1,11 +1,15 @@
-//! Rate limits: what a rule of action RateLimit lets through, and the state that is kept of it.
+//! The settings and the token buckets of rate limits.
 //!
-//! A rule has a region of buckets; a packet takes from the bucket that the hash of its key (source, destination …) names.
-//! The number of buckets never changes, so a flood with forged sources costs no memory and evicts nobody: keys that share
-//! a bucket share its rate.
+//! A rule with one rate for all packets has one bucket. A rule with a rate per key (source, destination or MAC address) has a table of
+//! fixed size, in which each bucket is tagged with its key's hash. A key is only ever charged in its own bucket, so other keys cannot
+//! make it lose packets. A key that finds no free bucket passes.
 
-/// Buckets of one rule, a power of two.
+/// Words of the map `TOKENS` for each rule. A rule uses one of them. Released pins fix the number.
 pub const LIMIT_BUCKETS: u32 = 4096;
+/// Groups in the table of a rule with keys. The table takes 1 MiB.
+pub const LIMIT_GROUPS: u32 = 1 << 14;
+/// Buckets that a key can use.
+pub const LIMIT_WAYS: usize = 4;
 /// Rules that have a region: twice what a node enforces, because a plan's rules and the next one's take at the same time.
 pub const LIMIT_REGIONS: u32 = 128;
 
@@ -36,7 +40,34 @@ pub struct Limit {
     pub bytes: u32,
 }
 
-/// What a bucket is of.
+impl Limit {
+    /// Whether the rule has a bucket for each key, and therefore needs a table.
+    #[inline(always)]
+    pub const fn has_keys(&self) -> bool {
+        self.mask_v4 | self.mask[0] | self.mask[1] != 0
+    }
+}
+
+#[repr(C)]
+#[derive(Clone, Copy, Debug)]
+pub struct TaggedBucket {
+    /// The seeded hash of the key that owns the bucket.
+    pub tag: u64,
+    pub full_at: FullAt,
+}
+
+/// The buckets that one key can use. They fill one cache line.
+pub type BucketGroup = [TaggedBucket; LIMIT_WAYS];
+
+/// Flags in the first argument of the program's function `is_over_limit`. The low 16 bits hold the entry's setting.
+pub mod limit_request {
+    /// The key is an IPv4 address.
+    pub const IPV4: u32 = 1 << 16;
+    /// The packet is a test run, which brings its own time.
+    pub const STAGED: u32 = 1 << 17;
+}
+
+/// The field that selects a packet's bucket.
 #[repr(u32)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LimitKey {

@@ -5,7 +5,7 @@
 
 use crate::count::{Counter, MAX_SLOTS, STATS, VERDICTS};
 use crate::failsafe::{Bucket, ControlPeer, FAILSAFE_BUCKETS, MAX_NODE_SET, NodeAddress};
-use crate::limit::{FullAt, LIMIT_BUCKETS, LIMIT_REGIONS};
+use crate::limit::{BucketGroup, FullAt, LIMIT_BUCKETS, LIMIT_GROUPS, LIMIT_REGIONS};
 use crate::sample::{SAMPLE_RING, Sampling, TapState};
 use crate::set::{SET_BLOCK, SET_PLACES};
 use crate::steering::{MAX_SOCKETS, MAX_TARGETS, TargetKey};
@@ -57,6 +57,7 @@ shared_maps! {
     PeerPorts: "PEER_PORTS", "peer_ports", Always, array::<u64>(1), Full;
     FailsafeBuckets: "BUCKETS", "buckets", Always, array::<Bucket>(2 * FAILSAFE_BUCKETS), Full;
     Tokens: "TOKENS", "tokens", Always, array::<FullAt>(LIMIT_REGIONS * LIMIT_BUCKETS), PerLimit(LIMIT_BUCKETS);
+    LimitTables: "LIMIT_TABLES", "limit_tables", Always, of_maps(LIMIT_REGIONS, &LIMIT_TABLE), Full;
     Samples: "SAMPLES", "samples", Always, ring(SAMPLE_RING), Full;
     SampleTokens: "SAMPLE_TOKENS", "sample_tokens", Always, array::<FullAt>(MAX_SLOTS), PerSlot(1);
     Sampling: ".data.sampling", "sampling", Always, array::<Sampling>(1), Full;
@@ -109,8 +110,12 @@ pub struct MapShape<'a> {
 pub const SET_BLOCKS: MapShape<'static> =
     MapShape { flags: RDONLY_PROG | INNER_MAP, ..array::<[u8; SET_BLOCK]>(1) };
 
+/// The buckets of a rate limit with keys. `BPF_F_MMAPABLE` aligns the groups with cache lines.
+pub const LIMIT_TABLE: MapShape<'static> = MapShape { flags: MMAPABLE, ..array::<BucketGroup>(LIMIT_GROUPS) };
+
 const NO_PREALLOC: u32 = 1;
 const RDONLY_PROG: u32 = 1 << 7;
+const MMAPABLE: u32 = 1 << 10;
 const INNER_MAP: u32 = 1 << 12;
 
 const fn shape<Key, Value>(kind: u32, entries: u32) -> MapShape<'static> {

@@ -35,9 +35,13 @@ pub fn begin(packet: &mut Packet) {
 pub extern "C" fn checks_hold(context: *mut Context, packet: *mut Packet, entry: u32) -> u64 {
     // SAFETY: the caller's packet, or null in the verifier's eyes.
     let Some(packet) = (unsafe { packet.as_mut() }) else { return 0 };
-    packet.source_sets =
-        match_program(context, packet.source_mac, packet.source[0], packet.source[1], opaque(entry.into()))
-            as u32;
+    packet.source_sets = match_program(
+        context,
+        packet.destination[0],
+        packet.source[0],
+        packet.source[1],
+        opaque(entry.into()),
+    ) as u32;
     opaque(packet.source_sets.into())
 }
 

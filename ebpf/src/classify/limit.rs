@@ -1,89 +1,119 @@
-//! Rate limits: a token bucket for each hash of a packet's key, shared by all CPUs.
-
-use core::intrinsics::{AtomicOrdering, atomic_cxchg};
+//! Charges a packet to the token bucket of its rule and key. `ebpf/abi/src/limit.rs` describes the tables.
 
 use aya_ebpf::helpers::generated::{bpf_ktime_get_coarse_ns, bpf_ktime_get_ns};
-use sluice_abi::{COST_DIGITS, Feature, FullAt, LIMIT_BUCKETS, Limit, LimitKey, UNITS_PER_NS, kind};
+use sluice_abi::{
+    BucketGroup, COST_DIGITS, Feature, LIMIT_BUCKETS, LIMIT_GROUPS, LIMIT_WAYS, Limit, LimitKey,
+    TaggedBucket, UNITS_PER_NS, kind, limit_request,
+};
 
 use crate::constants::{enabled, limit_seed};
 use crate::frame::{Context, Frame};
 use crate::hash::mix;
-use crate::maps::{LIMITS, REGIONS, TOKENS, TRACE};
+use crate::maps::{LIMIT_TABLES, LIMITS, REGIONS, TOKENS, TRACE};
 use crate::packet::Packet;
+use crate::token_bucket::{debt, take};
 
-/// Its offset in the Ethernet header.
+/// The offset of the source address in the Ethernet header.
 const SOURCE_MAC: usize = 6;
-
-const MILLISECOND: u64 = 1_000_000 * UNITS_PER_NS;
-/// A bucket that is full within less wants the exact time. The coarse one is cheaper and moves by up to 10 ms, which
-/// only a bucket that holds more than that can bear.
-const FINE_BELOW: u64 = 50 * MILLISECOND;
-/// A bucket that needs longer than its whole burst, and this, was left by another rate: it begins anew. CPUs whose clocks
-/// were read in another order than they met here are apart by far less.
-const LEFT_OVER: u64 = 1000 * MILLISECOND;
-/// Another CPU that was faster has taken from the same bucket; that this happens so often in a row, with a rate that
-/// allows it, is beyond chance.
+/// A bucket that fills faster than this needs the exact clock. The coarse clock is cheaper, but advances by up to 10 ms at once.
+const FINE_BELOW: u64 = 50_000_000 * UNITS_PER_NS;
+/// A key within its rate does not lose this many races with other CPUs in a row.
 const TRIES: u32 = 4;
 
-/// Reads what the parser leaves alone and a bucket may be of.
+/// Charges a parsed packet. Returns true if it exceeds the rate.
 #[inline(always)]
-pub fn read_key(context: *mut Context, packet: &mut Packet) {
-    let Some(mac) = Frame::new(context).read::<[u16; 3]>(SOURCE_MAC) else { return };
-    packet.source_mac = (mac[0] as u64) << 32 | (mac[1] as u64) << 16 | mac[2] as u64;
-}
-
-/// Takes what the packet costs from its bucket; true if there is too little.
-#[inline(always)]
-pub fn is_above(packet: &Packet, setting: u16) -> bool {
+pub fn is_above(context: *mut Context, packet: &Packet, setting: u16) -> bool {
     if !enabled(Feature::Limits) {
         return false;
     }
-    let (Some(limit), Some(region)) = (LIMITS.get(setting as u32), REGIONS.get(setting as u32)) else {
-        return false;
+    let Some(limit) = LIMITS.get(setting as u32) else { return false };
+    let mut request = setting as u32 | packet.staged * limit_request::STAGED;
+    let [high, low] = if limit.key == LimitKey::SourceMac as u32 {
+        [0, Frame::new(context).read::<u64>(SOURCE_MAC).map_or(0, |bytes| u64::from_be(bytes) >> 16)]
+    } else {
+        request |= if packet.family == kind::FAMILY_V4 { limit_request::IPV4 } else { 0 };
+        if limit.key == LimitKey::Destination as u32 { packet.destination } else { packet.source }
     };
-    let Some(now) = now(packet, limit) else { return false };
-    let index = *region * LIMIT_BUCKETS + bucket(packet, limit);
-    match TOKENS.get_ptr_mut(index) {
-        Some(bucket) => !take::<TRIES>(bucket, limit.burst, cost(packet, limit), now),
-        None => false,
-    }
+    is_over_limit(request, high, low, packet.length) != 0
 }
 
-/// Takes the cost from a bucket that holds `burst`, all in units; false if there is too little.
+/// Charges a frame of `length` bytes with the key `high` and `low`. Returns 1 if it exceeds the rate. The generated fast path calls
+/// this function too.
+#[unsafe(no_mangle)]
+#[inline(never)]
+pub extern "C" fn is_over_limit(request: u32, high: u64, low: u64, length: u32) -> u32 {
+    (charge(request, high, low, length) == Some(false)) as u32
+}
+
+/// Returns whether the packet is within the rate, or `None` if that cannot be known.
 #[inline(always)]
-pub fn take<const TRIES: u32>(bucket: *mut FullAt, burst: u64, cost: u64, now: u64) -> bool {
-    let mut tries = 0;
-    while tries < TRIES {
-        // SAFETY: an aligned word of the map.
-        let full_at = unsafe { bucket.read_volatile() };
-        let missing = if full_at > now { full_at - now } else { 0 };
-        let missing = if missing > burst + LEFT_OVER { 0 } else { missing };
-        if missing + cost > burst {
-            return false;
+fn charge(request: u32, high: u64, low: u64, length: u32) -> Option<bool> {
+    let limit = LIMITS.get(request & 0xffff)?;
+    let (high, low) = if request & limit_request::IPV4 != 0 {
+        (0, low & limit.mask_v4)
+    } else {
+        (high & limit.mask[0], low & limit.mask[1])
+    };
+    let tag = mix(mix(limit_seed(), high), low);
+    let amount = if limit.bytes != 0 { length as u64 } else { 1 };
+    let cost = amount.wrapping_mul(limit.cost) >> COST_DIGITS;
+    let now = now(request, limit)?;
+    let region = *REGIONS.get(request & 0xffff)?;
+    let bucket = if limit.has_keys() {
+        let group =
+            LIMIT_TABLES.get(region)?.get_ptr_mut((tag >> (u64::BITS - LIMIT_GROUPS.ilog2())) as u32)?;
+        let Some(own) = owned(group, tag) else { return Some(admit(group, tag, limit.burst, cost, now)) };
+        // SAFETY: a field of a bucket in the group.
+        unsafe { &raw mut (*own).full_at }
+    } else {
+        // Released programs use the same word, so the bucket survives an upgrade.
+        TOKENS.get_ptr_mut(region * LIMIT_BUCKETS + (tag >> 32) as u32 % LIMIT_BUCKETS)?
+    };
+    Some(take::<TRIES>(bucket, limit.burst, cost, now))
+}
+
+#[inline(always)]
+fn buckets(group: *mut BucketGroup) -> impl Iterator<Item = *mut TaggedBucket> {
+    (0..LIMIT_WAYS).map(move |way| group.cast::<TaggedBucket>().wrapping_add(way))
+}
+
+#[inline(always)]
+fn owned(group: *mut BucketGroup, tag: u64) -> Option<*mut TaggedBucket> {
+    // SAFETY: an aligned word of the map, which other CPUs may overwrite.
+    buckets(group).find(|bucket| unsafe { (&raw const (**bucket).tag).read_volatile() } == tag)
+}
+
+/// Decides the first packet of a key, and gives the key the fullest bucket if that bucket lacks at most one such packet.
+///
+/// Forged sources send one packet each, so they displace each other and not the sources that keep sending. A displaced key loses
+/// only its debt. The stores need no lock for the same reason: a race forgives one packet.
+#[inline(always)]
+fn admit(group: *mut BucketGroup, tag: u64, burst: u64, cost: u64, now: u64) -> bool {
+    if cost > burst {
+        return false;
+    }
+    let (mut fullest, mut least) = (group.cast::<TaggedBucket>(), u64::MAX);
+    for bucket in buckets(group) {
+        // SAFETY: an aligned word of the map, which other CPUs may overwrite.
+        let debt = debt(unsafe { (&raw const (*bucket).full_at).read_volatile() }, burst, now);
+        if debt < least {
+            (fullest, least) = (bucket, debt);
         }
-        let next = now + missing + cost;
+    }
+    if least <= cost {
         // SAFETY: as above.
-        let (_, taken) = unsafe {
-            atomic_cxchg::<_, { AtomicOrdering::SeqCst }, { AtomicOrdering::SeqCst }>(bucket, full_at, next)
-        };
-        if taken {
-            return true;
+        unsafe {
+            (&raw mut (*fullest).tag).write_volatile(tag);
+            (&raw mut (*fullest).full_at).write_volatile(now + cost);
         }
-        tries += 1;
     }
-    false
+    true
 }
 
+/// Returns the time in units. A test run without a time of its own has none.
 #[inline(always)]
-fn cost(packet: &Packet, limit: &Limit) -> u64 {
-    let amount = if limit.bytes != 0 { packet.length as u64 } else { 1 };
-    amount.wrapping_mul(limit.cost) >> COST_DIGITS
-}
-
-/// In units. A test run has the time that it was given, or none.
-#[inline(always)]
-fn now(packet: &Packet, limit: &Limit) -> Option<u64> {
-    let ns = if packet.staged != 0 {
+fn now(request: u32, limit: &Limit) -> Option<u64> {
+    let ns = if request & limit_request::STAGED != 0 {
         TRACE.get(0).map(|trace| trace.now).filter(|now| *now != 0)?
     } else if limit.burst < FINE_BELOW {
         // SAFETY: a helper without arguments.
@@ -93,19 +123,4 @@ fn now(packet: &Packet, limit: &Limit) -> Option<u64> {
         unsafe { bpf_ktime_get_coarse_ns() }
     };
     Some(ns * UNITS_PER_NS)
-}
-
-#[inline(always)]
-fn bucket(packet: &Packet, limit: &Limit) -> u32 {
-    let [high, low] = if limit.key == LimitKey::SourceMac as u32 {
-        [0, packet.source_mac]
-    } else if limit.key == LimitKey::Destination as u32 {
-        packet.destination
-    } else {
-        packet.source
-    };
-    let is_v4 = packet.family == kind::FAMILY_V4 && limit.key != LimitKey::SourceMac as u32;
-    let [high, low] =
-        if is_v4 { [0, low & limit.mask_v4] } else { [high & limit.mask[0], low & limit.mask[1]] };
-    (mix(mix(limit_seed(), high), low) >> 32) as u32 % LIMIT_BUCKETS
 }

@@ -144,7 +144,7 @@ impl Fate {
         }
         let action = effective(self.packet(), entry);
         let limits = matches!(action, EntryAction::RateLimit);
-        let is_above = limits && limit::is_above(self.packet(), entry.setting);
+        let is_above = limits && limit::is_above(self.context, self.packet(), entry.setting);
         let drops = is_above || matches!(action, EntryAction::Drop);
         let marks = matches!(action, EntryAction::Mark);
         let shapes = matches!(action, EntryAction::Shape);

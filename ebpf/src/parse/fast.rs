@@ -132,7 +132,8 @@ fn packet<N>(context: *mut Context, network: Network, transport: &Udp) -> Option
         source_sets: 0,
         destination_sets: 0,
         established: 0,
-        source_mac: 0,
+        class: 0,
+        reserved: 0,
         mark: 0,
         mark_mask: 0,
     })

@@ -16,9 +16,9 @@ use sluice_abi::{
 
 use super::slot;
 use crate::barrier::opaque;
-use crate::classify::limit;
 use crate::constants::enabled;
 use crate::frame::{Context, Frame, interface};
+use crate::token_bucket;
 
 /// The agent's test frames arrive on this interface.
 const LOOPBACK: u32 = 1;
@@ -126,7 +126,9 @@ pub extern "C" fn finish_capture(origin: u64) -> u64 {
         return 0;
     }
     let Some(bucket) = CAPTURE_TOKENS.get_ptr_mut(0) else { return 0 };
-    if step != COPIED || !limit::take::<TRIES>(bucket, setting!(burst), setting!(interval), pending.now) {
+    if step != COPIED
+        || !token_bucket::take::<TRIES>(bucket, setting!(burst), setting!(interval), pending.now)
+    {
         count(capture_count::SUPPRESSED);
         return 0;
     }

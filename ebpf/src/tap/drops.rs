@@ -6,12 +6,12 @@ use aya_ebpf::helpers::generated::bpf_ktime_get_ns;
 use sluice_abi::{Feature, Stat, UNITS_PER_NS};
 
 use super::{SAMPLING, copy_header, publish, slot, state};
-use crate::classify::limit;
 use crate::constants::enabled;
 use crate::count::count_stat;
 use crate::frame::Context;
 use crate::maps::SAMPLE_TOKENS;
 use crate::packet::Packet;
+use crate::token_bucket;
 
 /// Whether the agent has turned the stream on. It may have timed out since.
 #[inline(always)]
@@ -43,7 +43,7 @@ pub extern "C" fn sample_drop(context: *mut Context, packet: *mut Packet, origin
         (read_volatile(&raw const SAMPLING.interval) as u64, read_volatile(&raw const SAMPLING.burst) as u64)
     };
     // Two CPUs that race may share one token.
-    if !limit::take::<1>(bucket, burst * UNITS_PER_NS, interval * UNITS_PER_NS, now * UNITS_PER_NS) {
+    if !token_bucket::take::<1>(bucket, burst * UNITS_PER_NS, interval * UNITS_PER_NS, now * UNITS_PER_NS) {
         count_stat(packet, Stat::SamplesSuppressed);
         return 0;
     }

@@ -89,8 +89,8 @@ pub fn load_patched(plan: &NodePlan, spec: &LoadSpec, patches: &[Patch]) -> Resu
     let program = link::load_program(plan, spec, &mut object, &maps, btf, fast_path.as_ref())?;
     let (fingerprint, has_fast_path) = (fingerprint(plan, &config, fast_path.as_ref()), fast_path.is_some());
     let loaded = Loaded { program, maps, config, fingerprint, has_fast_path, hook: spec.hook };
-    if spec.pins.is_none() && config.image_mask != 0 {
-        loaded.put_balancers(plan, spec, &balancer_image::test_site(plan))?;
+    if spec.pins.is_none() {
+        loaded.prepare_private_maps(plan, spec)?;
     }
     Ok(loaded)
 }

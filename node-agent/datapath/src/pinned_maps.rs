@@ -16,6 +16,7 @@ use crate::load::{LoadError, LoadSpec, Loaded, load, open_shared, pins};
 use crate::node_maps::Peers;
 use crate::pin;
 use crate::probes::ProbeRegistry;
+use crate::rate_limits::Buckets;
 use crate::redirect_maps::RedirectMaps;
 use crate::sets::SetSlots;
 use crate::tap::Tap;
@@ -25,11 +26,12 @@ pub struct PinnedMaps {
     pub stats: OwnedFd,
     pub node_addresses: OwnedFd,
     pub peers: Peers,
-    pub tokens: OwnedFd,
     pub tap: Tap,
     pub probes: OwnedFd,
     root: PathBuf,
     sets: OwnedFd,
+    tokens: OwnedFd,
+    limit_tables: OwnedFd,
     /// Every map but the counters, by its pin.
     pins: Vec<(PathBuf, OwnedFd)>,
 }
@@ -55,6 +57,10 @@ impl PinnedMaps {
         self.pins.iter().map(|(path, map)| (path.clone(), map.as_fd())).chain(self.counters.pins())
     }
 
+    pub fn buckets(&self) -> Buckets<'_> {
+        Buckets { tokens: self.tokens.as_fd(), tables: self.limit_tables.as_fd() }
+    }
+
     pub fn set_places(&self) -> SetSlots<'_> {
         SetSlots(self.sets.as_fd())
     }
@@ -71,6 +77,7 @@ impl PinnedMaps {
             node_addresses: open(SharedMap::NodeAddresses)?,
             peers: Peers { set: open(SharedMap::Peers)?, ports: open(SharedMap::PeerPorts)? },
             tokens: open(SharedMap::Tokens)?,
+            limit_tables: open(SharedMap::LimitTables)?,
             tap: Tap::open(root)?,
             probes: open(SharedMap::Probes)?,
             root: root.to_owned(),

@@ -1,18 +1,59 @@
-//! Resets the token buckets of a rate limit before their region is reused.
+//! Prepares and frees the token buckets of rate limits. `ebpf/abi/src/limit.rs` describes them.
 
-use std::os::fd::BorrowedFd;
+use std::collections::BTreeSet;
+use std::io;
+use std::os::fd::{AsRawFd, BorrowedFd, OwnedFd};
 
-use sluice_abi::{FullAt, LIMIT_BUCKETS};
+use sluice_abi::{FullAt, LIMIT_BUCKETS, LIMIT_REGIONS, LIMIT_TABLE, Limit};
+use sluice_plan::NodePlan;
 
 use crate::bpf;
-use crate::error::{Context, Result};
 
-/// Fills every bucket of a region for its next owner.
-pub fn clear(map: BorrowedFd<'_>, region: u32) -> Result<()> {
-    let first = region * LIMIT_BUCKETS;
-    let keys: Vec<u32> = (first..first + LIMIT_BUCKETS).collect();
-    let values = [FullAt::MIN; LIMIT_BUCKETS as usize];
-    let (keys, values) = (bytemuck::cast_slice(&keys), bytemuck::cast_slice(&values));
-    bpf::update_batch(map, keys, values, LIMIT_BUCKETS)
-        .context(|| format!("filling the buckets of region {region}"))
+/// The shared maps of all rate limits.
+pub struct Buckets<'a> {
+    pub tokens: BorrowedFd<'a>,
+    pub tables: BorrowedFd<'a>,
+}
+
+impl Buckets<'_> {
+    /// Fills the buckets of regions that have a new owner.
+    pub fn reset(&self, regions: &[u32]) -> io::Result<()> {
+        let full = [FullAt::MIN; LIMIT_BUCKETS as usize];
+        for region in regions {
+            let keys = Vec::from_iter(region * LIMIT_BUCKETS..(region + 1) * LIMIT_BUCKETS);
+            bpf::update_batch(
+                self.tokens,
+                bytemuck::cast_slice(&keys),
+                bytemuck::cast_slice(&full),
+                LIMIT_BUCKETS,
+            )?;
+            bpf::remove_inner(self.tables, *region)?;
+        }
+        Ok(())
+    }
+
+    /// Creates the missing tables of the plan's limits. `regions` has the region of each limit.
+    pub fn add_tables(&self, plan: &NodePlan, regions: &[u32]) -> io::Result<()> {
+        let limits = plan.filters.tables.limits.chunks_exact(size_of::<Limit>());
+        let (mut keys, mut tables): (Vec<u32>, Vec<OwnedFd>) = Default::default();
+        for (limit, region) in limits.map(bytemuck::pod_read_unaligned::<Limit>).zip(regions) {
+            if limit.has_keys() && bpf::inner_id(self.tables, *region)?.is_none() {
+                keys.push(*region);
+                tables.push(bpf::create_map("limit", &LIMIT_TABLE)?);
+            }
+        }
+        let values: Vec<i32> = tables.iter().map(AsRawFd::as_raw_fd).collect();
+        bpf::update_batch(
+            self.tables,
+            bytemuck::cast_slice(&keys),
+            bytemuck::cast_slice(&values),
+            keys.len() as u32,
+        )
+    }
+
+    /// Frees the tables of all other regions.
+    pub fn keep_tables(&self, regions: &BTreeSet<u32>) -> io::Result<()> {
+        let mut free = (0..LIMIT_REGIONS).filter(|region| !regions.contains(region));
+        free.try_for_each(|region| bpf::remove_inner(self.tables, region))
+    }
 }

@@ -1,5 +1,5 @@
-//! The state that earlier packets leave: token buckets and the ports of fragmented datagrams. It is exact, whereas keys in the
-//! kernel may share an entry.
+//! The state that earlier packets leave: token buckets and the ports of fragmented datagrams. It is exact, whereas the
+//! kernel's tables have a fixed size.
 
 use std::collections::HashMap;
 use std::net::{IpAddr, Ipv6Addr};

@@ -149,6 +149,24 @@ pub fn delete(map: BorrowedFd<'_>, key: &[u8]) -> io::Result<()> {
     element(DELETE_ELEM, map, key, 0)
 }
 
+/// Returns the id of the map at an index of an array of maps.
+pub fn inner_id(outer: BorrowedFd<'_>, index: u32) -> io::Result<Option<u32>> {
+    let mut id = [0; 4];
+    match lookup(outer, &index.to_ne_bytes(), &mut id) {
+        Ok(()) => Ok(Some(u32::from_ne_bytes(id))),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        Err(error) => Err(error),
+    }
+}
+
+/// Empties an index of an array of maps. Looking first saves the kernel's wait for running programs.
+pub fn remove_inner(outer: BorrowedFd<'_>, index: u32) -> io::Result<()> {
+    match inner_id(outer, index)?.map(|_| delete(outer, &index.to_ne_bytes())) {
+        Some(Err(error)) if error.kind() != io::ErrorKind::NotFound => Err(error),
+        _ => Ok(()),
+    }
+}
+
 /// From now on nobody in user space can change the map.
 pub fn freeze(map: BorrowedFd<'_>) -> io::Result<()> {
     let mut fd = map.as_raw_fd() as u32;

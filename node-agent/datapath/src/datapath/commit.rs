@@ -181,6 +181,8 @@ impl Datapath {
         self.pinned.tap.gather(&self.state.slots)?;
         self.pinned.counters.zero(&self.state.slots.retain(owners, &slots))?;
         self.state.regions.retain(limiting, &regions);
+        let kept = self.pinned.buckets().keep_tables(&self.state.regions.taken().collect());
+        kept.context(|| "freeing the buckets of rate limits".into())?;
         let sets = self.sets.keys().map(|name| sets::key(name)).collect();
         self.state.set_places.retain(&sets, &places);
         self.pinned.set_places().keep(&self.state.set_places)

@@ -1,7 +1,6 @@
 //! Stages a plan by loading it alongside the active one.
 
 use std::collections::BTreeSet;
-use std::os::fd::AsFd;
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -13,12 +12,11 @@ use super::exclusion::RejectedFilters;
 use super::loaded_program::{LoadParams, LoadedProgram, code_hash};
 use crate::balancer::KernelImage;
 use crate::counter_names::CounterNames;
-use crate::error::{Error, Result};
+use crate::error::{Context, Error, Result};
 use crate::link::Link;
 use crate::load::{ImageNeeds, LoadSpec, Loaded};
 use crate::pinned_maps::load_replacing_pins;
 use crate::program::Program;
-use crate::rate_limits;
 use crate::select::{Conflict, LocalInterface, Selection, Variant, select};
 use crate::sets::{self, KernelSets};
 use crate::slots::{SlotKey, SlotTable};
@@ -86,11 +84,7 @@ impl Datapath {
         let given = given.map_err(|wanted| Error::CounterSlotsExhausted { wanted })?;
         self.pinned.counters.zero(&given)?;
         let limiting = names.limiting();
-        let mut regions = self.state.regions.clone();
-        let given = regions.allocate(&limiting, LIMIT_REGIONS);
-        for region in given.map_err(|wanted| Error::LimitRegionsExhausted { wanted })? {
-            rate_limits::clear(self.pinned.tokens.as_fd(), region)?;
-        }
+        let regions = self.place_limits(plan, &names)?;
         let (sets, set_places) = self.place_sets(plan, &names)?;
         self.widen_peers(plan)?;
 
@@ -125,6 +119,17 @@ impl Datapath {
         }
         self.stage_images(&mut staged, &names)?;
         Ok(staged)
+    }
+
+    /// Gives each rate limit its buckets. A rule keeps those that it has.
+    fn place_limits(&self, plan: &NodePlan, names: &CounterNames) -> Result<SlotTable> {
+        let (mut regions, buckets) = (self.state.regions.clone(), self.pinned.buckets());
+        let given = regions.allocate(&names.limiting(), LIMIT_REGIONS);
+        let given = given.map_err(|wanted| Error::LimitRegionsExhausted { wanted })?;
+        let of_limits: Vec<u32> = names.limits.iter().filter_map(|key| regions.get(key)).collect();
+        let prepared = buckets.reset(&given).and_then(|()| buckets.add_tables(plan, &of_limits));
+        prepared.context(|| "preparing the buckets of rate limits".into())?;
+        Ok(regions)
     }
 
     /// At once: programs in force meet a set as it was or as it will be, and both are answers.

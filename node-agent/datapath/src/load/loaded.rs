@@ -10,11 +10,12 @@ use sluice_abi::{Config, Counted, Counter, SET_PLACES, SharedMap, VERDICTS};
 use sluice_address_set::AddressSet;
 use sluice_plan::{Hash, Hook, NodePlan};
 
-use super::balancer_image::numbered_slots;
+use super::balancer_image::{numbered_slots, test_site};
 use super::prog_load::{self, ProgramFacts};
 use super::spec::LoadSpec;
 use crate::balancer::{IMAGE, Image, KernelImage, Site};
 use crate::error::{Error, LoadError};
+use crate::rate_limits::Buckets;
 use crate::sets::{KernelSet, KernelSets};
 use crate::slots::SlotTable;
 use crate::{bpf, sets};
@@ -77,6 +78,15 @@ impl Loaded {
 
     pub fn shared(&self, map: SharedMap) -> Result<BorrowedFd<'_>, LoadError> {
         self.map_fd(map.name())
+    }
+
+    /// Adds what an agent would put into the shared maps: the buckets of rate limits, and a balancer image.
+    pub(super) fn prepare_private_maps(&self, plan: &NodePlan, spec: &LoadSpec) -> Result<(), LoadError> {
+        let (tokens, tables) = (self.shared(SharedMap::Tokens)?, self.shared(SharedMap::LimitTables)?);
+        let failed =
+            |source| LoadError::Map { name: SharedMap::LimitTables.name().into(), action: "fill", source };
+        Buckets { tokens, tables }.add_tables(plan, &spec.limit_regions).map_err(failed)?;
+        if self.config.image_mask == 0 { Ok(()) } else { self.put_balancers(plan, spec, &test_site(plan)) }
     }
 
     /// Puts what is in the plan's address sets where this program looks them up. Only for private maps.

@@ -1,8 +1,10 @@
-//! What a rate limit keeps, and what it costs.
+//! Tests the state of rate limits: its lifetime, its memory and its isolation between sources.
 
-use std::os::fd::{AsFd, AsRawFd};
+use std::process::Command;
+use std::time::Instant;
 
-use sluice_datapath::bench::{Flows, Repeatable};
+use sluice_abi::{Counted, SharedMap};
+use sluice_datapath::bench::{Flow, Flows, Repeatable};
 use sluice_datapath::load::{LoadSpec, Loaded, load};
 use sluice_datapath::test_run::XdpAction;
 use sluice_datapath::{InterfaceRejection, LocalInterface, SlotTable};
@@ -10,7 +12,7 @@ use sluice_plan::NodePlan;
 use sluice_policy::{Action, LimitKey, Match, PortRange, Rate, RateLimit, Rule};
 
 use crate::plans::{compile, drop_port, filter, rule};
-use crate::traffic::{passes, udp};
+use crate::traffic::{passes, udp, udp_from};
 use crate::world;
 
 /// Holds one large frame, and takes minutes for the next.
@@ -101,30 +103,79 @@ fn a_rate_is_that_of_all_interfaces() {
     });
 }
 
+const BURST: u64 = 10;
+
+fn per_source(burst: u64) -> Loaded {
+    let limit = RateLimit { rate: Rate::PacketsPerSecond(1), burst, per: LimitKey::Source };
+    let plan = plan(vec![Rule { action: Action::RateLimit(limit), ..slow("limit", LimitKey::Source) }]);
+    load(&plan, &LoadSpec::everything(&plan)).unwrap()
+}
+
+fn from(source: u32) -> Vec<u8> {
+    udp_from(source.to_be_bytes(), [198, 51, 100, 1], 9, &[0; 60])
+}
+
+/// Returns how many of `count` packets from the source pass.
+fn passed(loaded: &Loaded, source: u32, count: u64, ingress: u32) -> u64 {
+    let passes = |_: &u64| loaded.repeat(&from(source), 1, ingress).unwrap() == XdpAction::Pass;
+    (0..count).filter(passes).count() as u64
+}
+
 #[test]
-fn a_flood_of_a_million_sources_costs_no_memory() {
+fn a_million_forged_sources_harm_no_client_and_hide_no_heavy_source() {
     world::run(|world| {
-        let eth = world.veth("eth0");
-        let plan = plan(vec![slow("limit", LimitKey::Source)]);
-        let loaded = load(&plan, &LoadSpec::everything(&plan)).unwrap();
-        let frame = udp(9, &[0; 600]);
-        let flood = Repeatable::wrapped(loaded.program_fd(), &frame, &Flows::Many).unwrap();
-        let before = memory(&loaded);
-        assert_eq!(loaded.repeat(&frame, 1, eth.ifindex).unwrap(), XdpAction::Pass);
-        assert_eq!(flood.run(&frame, 1_000_000, eth.ifindex).unwrap(), XdpAction::Drop);
-        assert_eq!(memory(&loaded), before);
-        // What it costs instead: every bucket is shared with some of the million.
-        assert_eq!(loaded.repeat(&frame, 1, eth.ifindex).unwrap(), XdpAction::Drop);
+        let (eth, loaded) = (world.veth("eth0").ifindex, per_source(BURST));
+        let flood = Repeatable::wrapped(loaded.program_fd(), &from(0), &Flows::Many).unwrap();
+        let (early, late) = (0x0a00_0001, 0x0a00_0002);
+        let started = Instant::now();
+        assert_eq!(passed(&loaded, early, BURST, eth), BURST);
+        assert_eq!(flood.run(&from(0), 1_000_000, eth).unwrap(), XdpAction::Pass);
+
+        for client in 0xc0a8_0000..0xc0a8_0400 {
+            assert_eq!(passed(&loaded, client, BURST / 2, eth), BURST / 2, "{client:#x}");
+        }
+        let [early, late] = [early, late].map(|source| passed(&loaded, source, 1000, eth));
+        let earned = started.elapsed().as_secs() + 1;
+        assert!(early <= earned && (BURST..=BURST + earned).contains(&late), "{early} and {late}");
     });
 }
 
-/// Bytes of kernel memory of all maps.
-fn memory(loaded: &Loaded) -> u64 {
-    let of = |map: &aya::maps::MapData| -> u64 {
-        let info =
-            std::fs::read_to_string(format!("/proc/self/fdinfo/{}", map.fd().as_fd().as_raw_fd())).unwrap();
-        let bytes = info.lines().find_map(|line| line.strip_prefix("memlock:")).expect("a map's info");
-        bytes.trim().parse().unwrap()
-    };
-    loaded.maps().values().map(of).sum()
+#[test]
+fn more_heavy_sources_than_buckets_harm_no_client() {
+    world::run(|world| {
+        let (eth, loaded) = (world.veth("eth0").ifindex, per_source(2));
+        let flow = |source: u32| Flow {
+            source: source.to_be_bytes(),
+            source_port: [0, 1],
+            destination_port: [0, 9],
+        };
+        let heavy = Flows::Some((0x0b00_0000..0x0b00_0000 + 200_000).map(flow).collect());
+        let flood = Repeatable::wrapped(loaded.program_fd(), &from(0), &heavy).unwrap();
+        flood.run(&from(0), 2_000_000, eth).unwrap();
+        assert!(loaded.live_counter(0, Counted::Drop).unwrap().packets > 200_000);
+        for client in 0xc0a8_0000..0xc0a8_0400 {
+            assert_eq!(passed(&loaded, client, 2, eth), 2, "{client:#x}");
+        }
+    });
+}
+
+#[test]
+fn only_rules_with_keys_hold_a_table() {
+    world::run(|world| {
+        let (eth, mut datapath) = ([world.veth("eth0")], world.open());
+        let tables = || {
+            let mut dump = Command::new("bpftool");
+            dump.args(["-j", "map", "dump", "pinned"]).arg(world.root().join(SharedMap::LimitTables.pin()));
+            let dumped = String::from_utf8(dump.output().unwrap().stdout).unwrap();
+            dumped.matches(r#""value":["#).count()
+        };
+        let rules =
+            vec![slow("a", LimitKey::Source), slow("b", LimitKey::Rule), slow("c", LimitKey::SourceMac)];
+        datapath.apply(&plan(rules), &eth).unwrap();
+        assert_eq!(tables(), 2);
+        datapath.apply(&plan(vec![slow("b", LimitKey::Destination)]), &eth).unwrap();
+        assert_eq!(tables(), 1);
+        datapath.apply(&plan(vec![drop_port(9)]), &eth).unwrap();
+        assert_eq!(tables(), 0);
+    });
 }

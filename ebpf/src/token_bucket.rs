@@ -1,0 +1,43 @@
+//! A token bucket in one word, which all CPUs update by compare-and-swap. All times are in the units of `sluice_abi::UNITS_PER_NS`.
+
+use core::intrinsics::{AtomicOrdering, atomic_cxchg};
+
+use sluice_abi::{FullAt, UNITS_PER_NS};
+
+/// A bucket that needs this much longer than its burst to fill was left by another rate. CPUs that reach a bucket in another order
+/// than they read their clocks differ by far less.
+const LEFT_OVER: u64 = 1_000_000_000 * UNITS_PER_NS;
+
+/// Returns the time until a bucket is full. A bucket that another rate has left counts as full.
+#[inline(always)]
+pub fn debt(full_at: FullAt, burst: u64, now: u64) -> u64 {
+    let debt = if full_at > now { full_at - now } else { 0 };
+    if debt > burst + LEFT_OVER { 0 } else { debt }
+}
+
+/// Takes `cost` from a bucket that holds `burst`. Returns false if it has too little, or if other CPUs were faster `TRIES` times.
+#[inline(always)]
+pub fn take<const TRIES: u32>(bucket: *mut FullAt, burst: u64, cost: u64, now: u64) -> bool {
+    let mut tries = 0;
+    while tries < TRIES {
+        // SAFETY: an aligned word of the map.
+        let full_at = unsafe { bucket.read_volatile() };
+        let next = debt(full_at, burst, now) + cost;
+        if next > burst {
+            return false;
+        }
+        // SAFETY: as above.
+        let (_, taken) = unsafe {
+            atomic_cxchg::<_, { AtomicOrdering::SeqCst }, { AtomicOrdering::SeqCst }>(
+                bucket,
+                full_at,
+                now + next,
+            )
+        };
+        if taken {
+            return true;
+        }
+        tries += 1;
+    }
+    false
+}
