@@ -13,8 +13,13 @@ pub const MIN_BYTES_BURST: u64 = 1518;
 /// The rate limit. It applies to each node, across all of its CPUs.
 #[derive(KubeSchema, Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq)]
 #[serde(rename_all = "camelCase")]
-#[x_kube(validation = Rule::new("has(self.packetsPerSecond) != has(self.bytesPerSecond)")
-    .message("exactly one rate is required: write either packetsPerSecond or bytesPerSecond"))]
+#[x_kube(validation = Rule::new(
+    "[has(self.packetsPerSecond), has(self.packetsPerMinute), has(self.packetsPerHour), has(self.bytesPerSecond)].exists_one(x, x)",
+).message("exactly one rate is required: write packetsPerSecond, packetsPerMinute, packetsPerHour or bytesPerSecond"))]
+#[x_kube(validation = Rule::new("!has(self.packetsPerMinute) || self.burst <= 60 * self.packetsPerMinute")
+    .message("burst exceeds one hour of traffic: write at most 60 times packetsPerMinute"))]
+#[x_kube(validation = Rule::new("!has(self.packetsPerHour) || self.burst <= self.packetsPerHour")
+    .message("burst exceeds one hour of traffic: write at most packetsPerHour"))]
 #[x_kube(validation = Rule::new(
     "!has(self.packetsPerSecond) || self.burst <= 3600 * self.packetsPerSecond",
 ).message("burst exceeds one hour of traffic: write at most 3600 times packetsPerSecond"))]
@@ -30,6 +35,14 @@ pub struct RateLimit {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = "MAX_PACKETS_PER_SECOND"))]
     pub packets_per_second: Option<u64>,
+    /// Packets per minute, for rates below one per second.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1, max = "MAX_PACKETS_PER_SECOND"))]
+    pub packets_per_minute: Option<u64>,
+    /// Packets per hour.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1, max = "MAX_PACKETS_PER_SECOND"))]
+    pub packets_per_hour: Option<u64>,
     /// Bytes per second, counting whole frames including the Ethernet header.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = "MAX_BYTES_PER_SECOND"))]

@@ -1,4 +1,4 @@
-# expect: exactly one rate is required: write either packetsPerSecond or bytesPerSecond
+# expect: exactly one rate is required: write packetsPerSecond, packetsPerMinute, packetsPerHour or bytesPerSecond
 apiVersion: sluice.dev/v1alpha1
 kind: XdpFilter
 metadata:

@@ -216,7 +216,13 @@ fn rate_limit(rng: &mut impl Rng) -> RateLimit {
         let rate = Rate::BytesPerSecond([1, 1000, 100_000][rng.random_range(0..3)]);
         return RateLimit { rate, burst: rng.random_range(1518..5000), per };
     }
-    let rate = Rate::PacketsPerSecond([1, 10, 200, 1000][rng.random_range(0..4)]);
+    let rates = [
+        Rate::PacketsPerMinute(60),
+        Rate::PacketsPerHour(36_000),
+        Rate::PacketsPerSecond(200),
+        Rate::PacketsPerSecond(1000),
+    ];
+    let rate = rates[rng.random_range(0..4)];
     RateLimit { rate, burst: rng.random_range(1..20), per }
 }
 

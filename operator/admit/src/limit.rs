@@ -8,31 +8,39 @@ use sluice_policy::{LimitKey, Rate, RateLimit};
 
 use crate::error::Validator;
 
-/// Where something is refused, what comes back is of no use.
+/// The result is meaningless if the validator has rejected a field.
 pub(crate) fn admit(found: &ApiLimit, path: &str, validator: &mut Validator) -> RateLimit {
-    let ApiLimit { packets_per_second, bytes_per_second, burst, per, prefix } = found;
-    let (rate, per_second) = match (*packets_per_second, *bytes_per_second) {
-        (Some(packets), None) => {
-            let path = format!("{path}.packetsPerSecond");
-            in_range(packets, 1, MAX_PACKETS_PER_SECOND, &path, validator);
-            (Rate::PacketsPerSecond(packets), packets)
-        }
-        (None, Some(bytes)) => {
-            in_range(bytes, 1, MAX_BYTES_PER_SECOND, &format!("{path}.bytesPerSecond"), validator);
-            if *burst < MIN_BYTES_BURST {
-                let message =
-                    "burst is smaller than a full-size frame, which would never pass: write at least 1518";
-                validator.reject(path, message);
-            }
-            (Rate::BytesPerSecond(bytes), bytes)
-        }
-        _ => {
-            let message = "exactly one rate is required: write either packetsPerSecond or bytesPerSecond";
-            validator.reject(path, message);
-            (Rate::PacketsPerSecond(1), 1)
-        }
+    let ApiLimit {
+        packets_per_second,
+        packets_per_minute,
+        packets_per_hour,
+        bytes_per_second,
+        burst,
+        per,
+        prefix,
+    } = found;
+    let rates = [
+        ("packetsPerSecond", packets_per_second.map(Rate::PacketsPerSecond)),
+        ("packetsPerMinute", packets_per_minute.map(Rate::PacketsPerMinute)),
+        ("packetsPerHour", packets_per_hour.map(Rate::PacketsPerHour)),
+        ("bytesPerSecond", bytes_per_second.map(Rate::BytesPerSecond)),
+    ];
+    let given: Vec<(&str, Rate)> =
+        rates.into_iter().filter_map(|(field, rate)| Some((field, rate?))).collect();
+    let rate = if let [(field, rate)] = given[..] {
+        let most = if rate.counts_bytes() { MAX_BYTES_PER_SECOND } else { MAX_PACKETS_PER_SECOND };
+        in_range(rate.amount(), 1, most, &format!("{path}.{field}"), validator);
+        rate
+    } else {
+        let message = "exactly one rate is required: write packetsPerSecond, packetsPerMinute, packetsPerHour or bytesPerSecond";
+        validator.reject(path, message);
+        Rate::PacketsPerSecond(1)
     };
-    let most = per_second.saturating_mul(MAX_BURST_SECONDS).max(1);
+    if rate.counts_bytes() && *burst < MIN_BYTES_BURST {
+        let message = "burst is smaller than a full-size frame, which would never pass: write at least 1518";
+        validator.reject(path, message);
+    }
+    let most = rate.amount().saturating_mul(MAX_BURST_SECONDS / rate.seconds()).max(1);
     in_range(*burst, 1, most, &format!("{path}.burst"), validator);
     RateLimit { rate, burst: *burst, per: key(per.unwrap_or_default(), prefix.as_ref(), path, validator) }
 }

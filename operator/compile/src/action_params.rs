@@ -1,7 +1,7 @@
 //! What actions need to know: rates and marks.
 
 use sluice_abi::{COST_DIGITS, Limit, LimitKey as Key, Mark, UNITS_PER_NS};
-use sluice_policy::{Action, LimitKey, Rate, RateLimit};
+use sluice_policy::{Action, LimitKey, RateLimit};
 
 use crate::flatten::{Flat, Matcher};
 
@@ -46,12 +46,9 @@ pub fn settings(flat: &mut Flat) -> Settings {
 }
 
 fn limit(RateLimit { rate, burst, per }: &RateLimit) -> Limit {
-    let (per_second, bytes) = match rate {
-        Rate::PacketsPerSecond(packets) => (packets, 0),
-        Rate::BytesPerSecond(bytes) => (bytes, 1),
-    };
     let earned_in = |amount: u64, digits: u32| {
-        let units = (UNITS_PER_SECOND << digits) * u128::from(amount) / u128::from((*per_second).max(1));
+        let units = (UNITS_PER_SECOND << digits) * u128::from(amount) * u128::from(rate.seconds())
+            / u128::from(rate.amount().max(1));
         u64::try_from(units).unwrap_or(u64::MAX)
     };
     let (key, mask_v4, mask) = match *per {
@@ -67,7 +64,7 @@ fn limit(RateLimit { rate, burst, per }: &RateLimit) -> Limit {
         mask_v4,
         mask: [(mask >> 64) as u64, mask as u64],
         key: key as u32,
-        bytes,
+        bytes: rate.counts_bytes().into(),
     }
 }
 

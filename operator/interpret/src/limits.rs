@@ -6,7 +6,7 @@ use std::net::{IpAddr, Ipv6Addr};
 use std::time::Duration;
 
 use ipnet::IpNet;
-use sluice_policy::{Filter, LimitKey, Rate, RateLimit, Rule};
+use sluice_policy::{Filter, LimitKey, RateLimit, Rule};
 
 use crate::packet::{Packet, Ports};
 
@@ -39,19 +39,17 @@ impl<'l> Arrival<'l> {
         Arrival { taken, length: frame.len(), source_mac }
     }
 
-    /// Takes what the packet costs; true if there is too little.
+    /// Charges the packet. Returns true if it exceeds the rate.
     pub fn is_above(&mut self, filter: &Filter, rule: &Rule, limit: &RateLimit, packet: &Packet) -> bool {
         let key = self.key(limit.per, packet);
         let Some((limits, time)) = &mut self.taken else { return false };
-        let (per_second, amount) = match limit.rate {
-            Rate::PacketsPerSecond(packets) => (packets, 1),
-            Rate::BytesPerSecond(bytes) => (bytes, self.length),
-        };
-        let now = time.as_nanos() * u128::from(per_second);
+        let amount = if limit.rate.counts_bytes() { self.length } else { 1 };
+        let period = u128::from(limit.rate.seconds()) * SECOND;
+        let now = time.as_nanos() * u128::from(limit.rate.amount());
         let bucket = (filter.object.uid.clone(), rule.name.clone(), key);
         let full_at = limits.full_at.entry(bucket).or_default();
-        let next = (*full_at).max(now) + amount as u128 * SECOND;
-        if next - now > u128::from(limit.burst) * SECOND {
+        let next = (*full_at).max(now) + amount as u128 * period;
+        if next - now > u128::from(limit.burst) * period {
             return true;
         }
         *full_at = next;

@@ -75,13 +75,11 @@ fn overlap(before: &Limiting, rule: Limiting, deciding: &[Deciding]) -> Option<W
     Some(Warning { rule: Some(second.name.clone()), reason: Reason::OverlappingRateLimits, message })
 }
 
-/// Whether what the one lets through is always within the other.
+/// Whether all traffic that passes the first limit also passes the second.
 fn is_within(one: &RateLimit, other: &RateLimit) -> bool {
-    let rates = match (one.rate, other.rate) {
-        (Rate::PacketsPerSecond(one), Rate::PacketsPerSecond(other)) => one <= other,
-        (Rate::BytesPerSecond(one), Rate::BytesPerSecond(other)) => one <= other,
-        _ => false,
-    };
+    let scaled = |rate: Rate, by: Rate| u128::from(rate.amount()) * u128::from(by.seconds());
+    let rates = one.rate.counts_bytes() == other.rate.counts_bytes()
+        && scaled(one.rate, other.rate) <= scaled(other.rate, one.rate);
     rates && one.burst <= other.burst
 }
 

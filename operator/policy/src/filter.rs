@@ -96,6 +96,31 @@ pub enum Rate {
     PacketsPerSecond(u64),
     /// Of the frame, from the Ethernet header on, as counters count.
     BytesPerSecond(u64),
+    PacketsPerMinute(u64),
+    PacketsPerHour(u64),
+}
+
+impl Rate {
+    /// Returns the packets or bytes that are allowed in [`Rate::seconds`].
+    pub fn amount(self) -> u64 {
+        let (Rate::PacketsPerSecond(amount)
+        | Rate::BytesPerSecond(amount)
+        | Rate::PacketsPerMinute(amount)
+        | Rate::PacketsPerHour(amount)) = self;
+        amount
+    }
+
+    pub fn seconds(self) -> u64 {
+        match self {
+            Rate::PacketsPerSecond(_) | Rate::BytesPerSecond(_) => 1,
+            Rate::PacketsPerMinute(_) => 60,
+            Rate::PacketsPerHour(_) => 3600,
+        }
+    }
+
+    pub fn counts_bytes(self) -> bool {
+        matches!(self, Rate::BytesPerSecond(_))
+    }
 }
 
 /// What each has the rate of its own.

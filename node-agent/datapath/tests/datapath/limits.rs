@@ -1,11 +1,11 @@
 //! Tests the state of rate limits: its lifetime, its memory and its isolation between sources.
 
 use std::process::Command;
-use std::time::Instant;
+use std::time::Duration;
 
 use sluice_abi::{Counted, SharedMap};
 use sluice_datapath::bench::{Flow, Flows, Repeatable};
-use sluice_datapath::load::{LoadSpec, Loaded, load};
+use sluice_datapath::load::{Layout, LoadSpec, Loaded, load};
 use sluice_datapath::test_run::XdpAction;
 use sluice_datapath::{InterfaceRejection, LocalInterface, SlotTable};
 use sluice_plan::NodePlan;
@@ -106,7 +106,7 @@ fn a_rate_is_that_of_all_interfaces() {
 const BURST: u64 = 10;
 
 fn per_source(burst: u64) -> Loaded {
-    let limit = RateLimit { rate: Rate::PacketsPerSecond(1), burst, per: LimitKey::Source };
+    let limit = RateLimit { rate: Rate::PacketsPerHour(burst), burst, per: LimitKey::Source };
     let plan = plan(vec![Rule { action: Action::RateLimit(limit), ..slow("limit", LimitKey::Source) }]);
     load(&plan, &LoadSpec::everything(&plan)).unwrap()
 }
@@ -127,16 +127,13 @@ fn a_million_forged_sources_harm_no_client_and_hide_no_heavy_source() {
         let (eth, loaded) = (world.veth("eth0").ifindex, per_source(BURST));
         let flood = Repeatable::wrapped(loaded.program_fd(), &from(0), &Flows::Many).unwrap();
         let (early, late) = (0x0a00_0001, 0x0a00_0002);
-        let started = Instant::now();
         assert_eq!(passed(&loaded, early, BURST, eth), BURST);
         assert_eq!(flood.run(&from(0), 1_000_000, eth).unwrap(), XdpAction::Pass);
 
         for client in 0xc0a8_0000..0xc0a8_0400 {
             assert_eq!(passed(&loaded, client, BURST / 2, eth), BURST / 2, "{client:#x}");
         }
-        let [early, late] = [early, late].map(|source| passed(&loaded, source, 1000, eth));
-        let earned = started.elapsed().as_secs() + 1;
-        assert!(early <= earned && (BURST..=BURST + earned).contains(&late), "{early} and {late}");
+        assert_eq!([early, late].map(|source| passed(&loaded, source, 1000, eth)), [0, BURST]);
     });
 }
 
@@ -178,4 +175,16 @@ fn only_rules_with_keys_hold_a_table() {
         datapath.apply(&plan(vec![drop_port(9)]), &eth).unwrap();
         assert_eq!(tables(), 0);
     });
+}
+
+#[test]
+fn five_per_minute_earns_a_packet_every_twelve_seconds() {
+    let limit = RateLimit { rate: Rate::PacketsPerMinute(5), burst: 2, per: LimitKey::Source };
+    let plan = plan(vec![Rule { action: Action::RateLimit(limit), ..slow("limit", LimitKey::Source) }]);
+    let loaded = load(&plan, &LoadSpec::everything(&plan)).unwrap();
+    let passes = |second: &u64| {
+        let outcome = loaded.run_at(&from(1), Duration::from_secs(*second), Layout::Plain).unwrap();
+        outcome.verdict == XdpAction::Pass
+    };
+    assert_eq!(Vec::from_iter((0..50).filter(passes)), [0, 1, 12, 24, 36, 48]);
 }
