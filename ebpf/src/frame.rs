@@ -14,6 +14,9 @@ use core::ptr::read_volatile;
 pub use hook::pull;
 pub use hook::{Context, interface};
 
+/// The interface of test runs. No program is ever attached to it.
+pub const LOOPBACK: u32 = 1;
+
 /// Offsets of headers stay below it: 22 bytes of Ethernet and tags, an IP header and eight extension headers.
 pub const OFFSET_MASK: usize = 0x7fff;
 

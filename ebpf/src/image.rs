@@ -15,6 +15,12 @@ impl Image {
         IMAGE.get(0)?.get_ptr(0).map(|first| Image(first.cast()))
     }
 
+    /// Wraps the image that the generated fast path has looked up.
+    #[inline(always)]
+    pub fn at_address(first: *const u8) -> Image {
+        Image(first)
+    }
+
     #[inline(always)]
     pub fn header(self) -> &'static ImageHeader {
         // SAFETY: every image begins with its header.

@@ -1,6 +1,6 @@
 //! What the parser leaves for the other stages.
 
-use core::mem::MaybeUninit;
+use core::mem::{MaybeUninit, offset_of};
 
 use sluice_abi::{ABSENT, Address, LATER, kind};
 
@@ -94,12 +94,13 @@ pub struct Packet {
     /// then reuses both as [`UNMATCHED`](sluice_abi::packet_field::UNMATCHED).
     pub source_sets: u32,
     pub destination_sets: u32,
-    /// The HTB class that a Shape rule chose, or 0.
-    pub class: u32,
-    pub reserved: u32,
     /// What rules made of the packet's mark, and which bits of it.
     pub mark: u32,
     pub mark_mask: u32,
+    /// The HTB class that a Shape rule chose, or 0. The parser leaves this field and the next alone.
+    pub class: u32,
+    /// See [`sluice_abi::handover`].
+    pub handover: u32,
 }
 
 impl Packet {
@@ -111,11 +112,28 @@ impl Packet {
         }
     }
 
-    /// Nothing is known yet. Word by word and volatile: the compiler would call a loop over bytes.
+    /// Sets the fields that the parser leaves alone. Call it before [`Packet::unread`] or [`Packet::set`].
+    #[inline(always)]
+    pub fn hand_over(place: &mut MaybeUninit<Packet>, handover: u32) {
+        let packet = place.as_mut_ptr();
+        // SAFETY: fields of the packet.
+        unsafe {
+            (&raw mut (*packet).class).write_volatile(0);
+            (&raw mut (*packet).handover).write_volatile(handover);
+        }
+    }
+
+    /// Returns the first entry that the fast path has not applied to the packet.
+    #[inline(always)]
+    pub fn first_entry(&self) -> u32 {
+        if self.staged == 0 { self.handover } else { 0 }
+    }
+
+    /// Clears the parser's fields. The stores are volatile, or the compiler would call `memset`.
     #[inline(always)]
     pub fn unread(place: &mut MaybeUninit<Packet>, context: *mut Context) {
         let packet = place.as_mut_ptr();
-        for word in 0..size_of::<Packet>() / size_of::<u64>() {
+        for word in 0..offset_of!(Packet, class) / size_of::<u64>() {
             // SAFETY: within the packet.
             unsafe { packet.cast::<u64>().add(word).write_volatile(0) };
         }
@@ -145,7 +163,7 @@ impl Packet {
         set!(source[0], source[1], destination[0], destination[1]);
         set!(length, ether_type, family, fragment, malformed, hop_limit, protocol);
         set!(source_port, destination_port, tcp_flags, icmp, network, transport, end, ingress, staged);
-        set!(decapsulated, source_sets, destination_sets, established, class, reserved, mark, mark_mask);
+        set!(decapsulated, source_sets, destination_sets, established, mark, mark_mask);
     }
 
     /// Zero, which the verifier does not know. What begins as a known number it would follow through every value.

@@ -1,6 +1,6 @@
-//! The stages in order, and the XDP entry point. `tc.rs` has the one for tcx.
+//! Runs the stages in order, and defines the XDP entry point. `tc.rs` has the one for tcx.
 //!
-//! The agent generates a fast path and puts it in front of the XDP entry point (`node-agent/datapath/src/load/fast_path.rs`).
+//! `ebpf/abi/src/feature.rs` declares each stage.
 
 use core::mem::MaybeUninit;
 
@@ -30,11 +30,22 @@ use crate::{
     tunnel::probe::{NO_PROBE, handle_probe, may_be_probe},
 };
 
+/// A placeholder that gives the program its name and type. The agent replaces its body with the generated fast path, which falls
+/// through into [`pipeline`] (`node-agent/datapath/src/load/entry.rs`).
 #[cfg(not(feature = "tc"))]
 #[xdp(frags)]
 #[inline(always)]
 pub fn sluice_xdp(context: XdpContext) -> u32 {
-    let context = context.ctx;
+    pipeline(context.ctx, crate::barrier::opaque(0) as u32)
+}
+
+/// Decides any packet. `sluice_abi::handover` describes the second argument.
+#[cfg(not(feature = "tc"))]
+#[unsafe(no_mangle)]
+#[inline(never)]
+pub extern "C" fn pipeline(context: *mut Context, handover: u32) -> u32 {
+    let mut place = MaybeUninit::uninit();
+    Packet::hand_over(&mut place, handover);
     if enabled(Feature::Capture) {
         capture::begin_capture(context);
     }
@@ -42,7 +53,6 @@ pub fn sluice_xdp(context: XdpContext) -> u32 {
     if is_sampled {
         flows::begin_flow_sample(context);
     }
-    let mut place = MaybeUninit::uninit();
     let packet = read(context, &mut place);
     let outcome = evaluate(context, packet);
     if is_sampled {
@@ -55,7 +65,7 @@ pub fn sluice_xdp(context: XdpContext) -> u32 {
         mark::leave(context, packet);
     }
     if outcome.verdict == XDP_DROP && drops::is_wanted() {
-        drops::sample_drop(context, packet, outcome.origin());
+        drops::sample_drop(context, packet.length, outcome.origin());
     }
     if packet.staged != 0 {
         outcome.trace(packet);

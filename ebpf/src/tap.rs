@@ -11,18 +11,11 @@ use sluice_abi::{SAMPLE_BYTES, Sample, Sampling, TapState};
 use crate::barrier::opaque;
 use crate::frame::{Context, Frame};
 use crate::maps::{ENTRIES, SAMPLES, TAP};
-use crate::packet::Packet;
 
 /// Shared by all programs of the node. The loader sees an array of one element, the program an address.
 #[unsafe(no_mangle)]
 #[unsafe(link_section = ".data.sampling")]
 static mut SAMPLING: Sampling = Sampling { until: 0, threshold: 0, interval: 0, burst: 0 };
-
-/// Packs what decided a packet into one word, because a global function has few arguments.
-#[inline(always)]
-pub fn origin(stage: u8, verdict: u32, entry: u16, slot: u32) -> u64 {
-    stage as u64 | (verdict as u8 as u64) << 8 | (entry as u64) << 16 | (slot as u64) << 32
-}
 
 #[inline(always)]
 fn state() -> Option<&'static mut TapState> {
@@ -44,8 +37,8 @@ fn copy_header(context: *mut Context, length: u32, sample: &mut Sample) {
 
 /// Completes the sample and puts it into the ring. Returns false if the ring is full. The agent polls, so nobody is woken.
 #[inline(always)]
-fn publish(sample: &mut Sample, packet: &Packet, origin: u64) -> bool {
-    sample.ingress = packet.ingress;
+fn publish(sample: &mut Sample, ingress: u32, origin: u64) -> bool {
+    sample.ingress = ingress;
     sample.stage = origin as u8 as u16;
     sample.verdict = (origin >> 8) as u8 as u16;
     SAMPLES.output(&*sample, BPF_RB_NO_WAKEUP as u64).is_ok()

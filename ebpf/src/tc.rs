@@ -30,13 +30,14 @@ pub fn sluice_tc(context: TcContext) -> i32 {
         capture::begin_capture(context);
     }
     let mut place = MaybeUninit::uninit();
+    Packet::hand_over(&mut place, 0);
     let packet = read(context, &mut place);
     let outcome = evaluate(context, packet);
     if enabled(Feature::Capture) {
         capture::finish_capture(outcome.origin());
     }
     if outcome.verdict == XDP_DROP && drops::is_wanted() {
-        drops::sample_drop(context, packet, outcome.origin());
+        drops::sample_drop(context, packet.length, outcome.origin());
     }
     if packet.staged != 0 {
         outcome.trace(packet);

@@ -1,12 +1,12 @@
 //! What came of a packet, and its trace for test runs.
 
-use sluice_abi::{Mark, NO_SLOT, NO_TARGET, Stage, Trace};
+use sluice_abi::{Mark, NO_SLOT, NO_TARGET, Stage, Trace, sample_origin};
 
 #[cfg(not(feature = "tc"))]
 use crate::balance::choice::Choice;
+use crate::classify;
 use crate::maps::TRACE;
 use crate::packet::Packet;
-use crate::{classify, tap};
 
 pub struct Outcome {
     pub verdict: u32,
@@ -43,7 +43,7 @@ impl Outcome {
     pub fn origin(&self) -> u64 {
         // The balancer decides after a rule has passed the packet.
         let entry = if matches!(self.stage, Stage::Balancer) { u16::MAX } else { self.entry };
-        tap::origin(self.stage as u8, self.verdict, entry, self.slot)
+        sample_origin(self.stage as u8, self.verdict, entry, self.slot)
     }
 
     #[inline(always)]
@@ -56,7 +56,8 @@ impl Outcome {
                 malformed: packet.malformed as u8,
                 entry: self.entry,
                 audited: self.audited,
-                reserved: [0; 3],
+                reserved: 0,
+                handover: packet.handover,
                 target: self.target,
                 now: 0,
                 mark: Mark { value: packet.mark, mask: packet.mark_mask },

@@ -160,7 +160,7 @@ impl Subject {
                     load(&node.plan, &LoadSpec { samples: true, ..LoadSpec::everything(&node.plan) })?;
                 loaded.set_surroundings(&node.plan, &node.world.node_addresses)?;
                 loaded.put_sets(&node.plan, &node.world.sets)?;
-                sampler = Some(Rc::new(RefCell::new(Sampler::start(&loaded, rate)?)));
+                sampler = Some(Rc::new(RefCell::new(Sampler::start(&loaded, rate, false)?)));
                 all.facts.push(Facts::of(&name, &loaded.facts()?));
                 loaded.program_fd().try_clone_to_owned()?
             }

@@ -44,7 +44,7 @@ fn every_parser_branch_is_noticed() {
     let parse = |opcode, from, to| Patch { function: "parse", opcode, from, to };
     let walk = |opcode, from, to| Patch { function: "walk", opcode, from, to };
     // Where plain packets are read in one go.
-    let plain = |opcode, from, to| Patch { function: "sluice_xdp", opcode, from, to };
+    let plain = |opcode, from, to| Patch { function: "pipeline", opcode, from, to };
     let details = |opcode, from, to| Patch { function: "look_up", opcode, from, to };
     let option = |opcode, from, to| Patch { function: "7options4step", opcode, from, to };
     let branches = [

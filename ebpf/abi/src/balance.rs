@@ -32,6 +32,19 @@ pub struct ImageHeader {
     pub peers: AddressTable,
     /// See [`Diverted::cookie`](crate::Diverted::cookie).
     pub cookie: u64,
+    /// A bit for each hash of a VIP's last four bytes. The fast path passes a packet whose bit is clear without running the balancer.
+    pub vip_filter: [u64; 32],
+}
+
+/// The filter's hash multiplies the four bytes, read as a little-endian number, and keeps the highest bits.
+pub const VIP_FILTER_MULTIPLIER: u32 = 0x9e37_79b1;
+pub const VIP_FILTER_SHIFT: u32 = 21;
+
+impl ImageHeader {
+    pub fn add_to_filter(&mut self, [.., a, b, c, d]: Address) {
+        let bit = u32::from_le_bytes([a, b, c, d]).wrapping_mul(VIP_FILTER_MULTIPLIER) >> VIP_FILTER_SHIFT;
+        self.vip_filter[bit as usize / 64] |= 1 << (bit % 64);
+    }
 }
 
 /// A cuckoo hash table of [`AddressEntry`].

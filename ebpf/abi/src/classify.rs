@@ -123,6 +123,16 @@ pub enum EntryAction {
     Shape = 7,
 }
 
+impl EntryAction {
+    /// Decodes [`Entry::action`].
+    pub fn from_number(number: u8) -> Option<EntryAction> {
+        use EntryAction::*;
+        [Pass, Drop, Next, Count, RateLimit, Mark, Redirect, Shape]
+            .into_iter()
+            .find(|action| *action as u8 == number)
+    }
+}
+
 pub mod entry_flags {
     /// The rule is in Audit: it never decides; evaluation goes on with the next entry.
     pub const AUDIT_RULE: u8 = 1;

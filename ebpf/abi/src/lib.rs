@@ -12,6 +12,7 @@ mod count;
 mod exception;
 mod failsafe;
 mod feature;
+pub mod handover;
 mod headers;
 mod large;
 mod limit;
@@ -30,7 +31,8 @@ mod tunnel;
 
 pub use balance::{
     AddressEntry, AddressTable, BALANCER_WORDS, HopState, IMAGE_SLACK, ImageHeader, MAX_BALANCERS,
-    MAX_PREVIOUS, MAX_SERVICES, NO_BACKEND, NextHop, Service, Target, role, target,
+    MAX_PREVIOUS, MAX_SERVICES, NO_BACKEND, NextHop, Service, Target, VIP_FILTER_MULTIPLIER,
+    VIP_FILTER_SHIFT, role, target,
 };
 pub use capture::{
     CAPTURE_RING, CAPTURE_SLOT_WORDS, CaptureSettings, CapturedHeader, MAX_CAPTURE_RATE, MAX_SNAP_LENGTH,
@@ -64,7 +66,8 @@ pub use mark::{MARK_TAG, Mark, MarkMetadata};
 pub use payload::{MAX_PATTERNS, PATTERN_BYTES, PATTERNS_OF_GROUP, Pattern, PatternLayer};
 pub use plan_rings::{NO_TARGET, Vip, VipKey};
 pub use sample::{
-    NO_SLOT, SAMPLE_BYTES, SAMPLE_RING, SAMPLING_MULTIPLIER, Sample, Sampling, TapState, sampling_hash,
+    NO_SLOT, SAMPLE_BYTES, SAMPLE_RING, SAMPLING_MULTIPLIER, Sample, Sampling, TapState, sample_origin,
+    sampling_hash,
 };
 pub use set::{
     BucketV4, BucketV6, CUT_BUCKET, MAX_SETS, SET_BLOCK, SET_CELLS, SET_DEPTH, SET_PLACES, SET_SEARCH_STEPS,

@@ -31,6 +31,12 @@ pub const fn sampling_hash(packet_number: u64) -> u64 {
 /// 2^64 divided by the golden ratio.
 pub const SAMPLING_MULTIPLIER: u64 = 0x9e37_79b9_7f4a_7c15;
 
+/// Packs the stage, verdict, entry and slot of a decision into one word, because a global function has few arguments.
+#[inline(always)]
+pub const fn sample_origin(stage: u8, verdict: u32, entry: u16, slot: u32) -> u64 {
+    stage as u64 | (verdict as u8 as u64) << 8 | (entry as u64) << 16 | (slot as u64) << 32
+}
+
 /// Maximum bytes of a packet in a sample.
 pub const SAMPLE_BYTES: usize = 128;
 

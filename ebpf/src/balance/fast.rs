@@ -1,19 +1,18 @@
 //! The balancer's fast path. It is compiled as a program of its own, and the agent copies its instructions into the generated fast
 //! path (`node-agent/datapath/src/load/fast_path/`), so it must not call other functions of the object.
 //!
-//! The generated code has checked that the frame is untagged, unfragmented and well-formed TCP or UDP, and that filters pass it.
+//! The generated code has checked that the frame is unfragmented and well-formed TCP or UDP, and that filters pass it.
 
 mod network;
 
 use aya_ebpf::bindings::xdp_action::{XDP_DROP, XDP_PASS, XDP_TX};
 use aya_ebpf::helpers::{bpf_redirect, bpf_xdp_adjust_head};
-use aya_ebpf::{macros::xdp, programs::XdpContext};
 use sluice_abi::{Counted, DEFER, HopState, NO_BACKEND, Stat, Target, role, signal, target};
 
 use super::connections;
 use super::hash::Flow;
 use crate::count::{count_live, count_live_stat};
-use crate::frame::{Frame, interface};
+use crate::frame::{Context, Frame, interface};
 use crate::image::Image;
 use crate::packet::protocol;
 use crate::parse::{Ipv4, Ipv6};
@@ -29,29 +28,31 @@ struct Headers<Network, Transport> {
     transport: Transport,
 }
 
-/// Returns an XDP action, or `DEFER` having changed nothing.
-#[xdp(frags)]
-#[inline(always)]
-pub fn sluice_balance(context: XdpContext) -> u32 {
-    balance(Frame::new(context.ctx)).unwrap_or(DEFER)
+/// Returns an XDP action, or `DEFER` having changed nothing. `image` is the current balancer image.
+#[unsafe(no_mangle)]
+#[unsafe(link_section = "xdp.frags")]
+pub extern "C" fn sluice_balance(context: *mut Context, image: *const u8) -> u32 {
+    balance(Frame::new(context), Image::at_address(image)).unwrap_or(DEFER)
 }
 
 #[inline(always)]
-fn balance(frame: Frame) -> Option<u32> {
+fn balance(frame: Frame, image: Image) -> Option<u32> {
     // SAFETY: the headers lie within the frame, and they are packed.
     let v4 = unsafe { &mut *frame.header::<Headers<Ipv4, [u16; 2]>>(0)? };
     if v4.ether_type == headers::ether_type_of(false) {
-        return balance_as(frame, v4);
+        return balance_as(frame, image, v4);
     }
+    // The compiled pipeline balances frames with a VLAN tag.
+    (v4.ether_type == headers::ether_type_of(true)).then_some(())?;
     // SAFETY: as above.
-    balance_as(frame, unsafe { &mut *frame.header::<Headers<Ipv6, [u16; 2]>>(0)? })
+    balance_as(frame, image, unsafe { &mut *frame.header::<Headers<Ipv6, [u16; 2]>>(0)? })
 }
 
 #[inline(always)]
-fn balance_as<N: Network>(frame: Frame, packet: &mut Headers<N, [u16; 2]>) -> Option<u32> {
+fn balance_as<N: Network>(frame: Frame, image: Image, packet: &mut Headers<N, [u16; 2]>) -> Option<u32> {
     // SAFETY: both IP headers are packed, so the reference needs no alignment.
     let network = unsafe { &mut *(&raw mut packet.network) };
-    let (image, destination) = (Image::current()?, network.destination()?);
+    let destination = network.destination()?;
     let Some(vip) = image.vip(destination) else { return Some(XDP_PASS) };
     let [source_port, destination_port] = { packet.transport }.map(|port| u16::from_be(port) as u32);
     let protocol = network.protocol();

@@ -7,7 +7,7 @@ use sluice_abi::{
 };
 
 use crate::constants::{enabled, limit_seed};
-use crate::frame::{Context, Frame};
+use crate::frame::{Access, Context, Frame};
 use crate::hash::mix;
 use crate::maps::{LIMIT_TABLES, LIMITS, REGIONS, TOKENS, TRACE};
 use crate::packet::Packet;
@@ -29,7 +29,14 @@ pub fn is_above(context: *mut Context, packet: &Packet, setting: u16) -> bool {
     let Some(limit) = LIMITS.get(setting as u32) else { return false };
     let mut request = setting as u32 | packet.staged * limit_request::STAGED;
     let [high, low] = if limit.key == LimitKey::SourceMac as u32 {
-        [0, Frame::new(context).read::<u64>(SOURCE_MAC).map_or(0, |bytes| u64::from_be(bytes) >> 16)]
+        // The Ethernet header is always in the first buffer.
+        [
+            0,
+            Frame::new(context)
+                .by(Access::FirstBuffer)
+                .read::<u64>(SOURCE_MAC)
+                .map_or(0, |bytes| u64::from_be(bytes) >> 16),
+        ]
     } else {
         request |= if packet.family == kind::FAMILY_V4 { limit_request::IPV4 } else { 0 };
         if limit.key == LimitKey::Destination as u32 { packet.destination } else { packet.source }

@@ -51,13 +51,16 @@ struct Search<'p> {
     from: u64,
 }
 
+/// Visits the matching entries in order, from the one at which the fast path stopped.
 #[inline(always)]
 pub fn decide(context: *mut Context, packet: *mut Packet, rows: &Rows) -> u64 {
     let fate = Fate::open(context, packet);
-    let zero = fate.packet().zero();
-    let mut walk = Walk { fate, rows, bits: rows.and(0, mask(0) & !zero), word: zero & (WORDS as u64 - 1) };
-    // SAFETY: the callback's argument is the walk.
-    unsafe { bpf_loop(MOST_STEPS, step as *mut c_void, (&raw mut walk).cast(), 0) };
+    let first = fate.packet().first_entry() ^ fate.packet().zero() as u32;
+    let mut walk = Walk { fate, rows, bits: 0, word: 0 };
+    if walk.go_to(first / 64, u64::MAX << (first % 64)) == GO_ON {
+        // SAFETY: the callback's argument is the walk.
+        unsafe { bpf_loop(MOST_STEPS, step as *mut c_void, (&raw mut walk).cast(), 0) };
+    }
     walk.fate.decision()
 }
 

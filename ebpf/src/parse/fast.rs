@@ -133,7 +133,7 @@ fn packet<N>(context: *mut Context, network: Network, transport: &Udp) -> Option
         destination_sets: 0,
         established: 0,
         class: 0,
-        reserved: 0,
+        handover: 0,
         mark: 0,
         mark_mask: 0,
     })

@@ -17,11 +17,9 @@ use sluice_abi::{
 use super::slot;
 use crate::barrier::opaque;
 use crate::constants::enabled;
-use crate::frame::{Context, Frame, interface};
+use crate::frame::{Context, Frame, LOOPBACK, interface};
 use crate::token_bucket;
 
-/// The agent's test frames arrive on this interface.
-const LOOPBACK: u32 = 1;
 /// Attempts to take a token while other CPUs take some too.
 const TRIES: u32 = 4;
 

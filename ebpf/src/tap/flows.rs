@@ -42,7 +42,7 @@ pub extern "C" fn finish_flow_sample(packet: *mut Packet, origin: u64) -> u64 {
     let Some(packet) = (unsafe { packet.as_ref() }).filter(|packet| packet.staged == 0) else { return 0 };
     let Some(state) = state() else { return 0 };
     (state.sample.time, state.sample.slot) = (0, slot(origin));
-    if !publish(&mut state.sample, packet, origin) {
+    if !publish(&mut state.sample, packet.ingress, origin) {
         state.lost += 1;
         // SAFETY: an aligned word. A lost update costs one more lost sample at most.
         unsafe { (&raw mut SAMPLING.threshold).write_volatile(threshold() / 2) };

@@ -15,6 +15,7 @@ mod constants;
 pub mod direct_tables;
 mod elements;
 mod elf_cache;
+mod entry;
 pub(crate) mod failsafe;
 mod fast_path;
 mod functions;
@@ -32,6 +33,7 @@ pub(crate) mod redirects;
 mod run;
 mod spec;
 mod specialise;
+mod stack;
 mod tables;
 mod trie;
 pub(crate) mod vlan_metadata;
@@ -86,7 +88,14 @@ pub fn load_patched(plan: &NodePlan, spec: &LoadSpec, patches: &[Patch]) -> Resu
     let btf = elf_cache::btf(spec.hook)?;
     let maps = maps::create(&object, spec, &config, &tables, btf)?;
     let fast_path = FastPath::new(plan, spec, &config);
-    let program = link::load_program(plan, spec, &mut object, &maps, btf, fast_path.as_ref())?;
+    let linked = link::link(plan, spec, &mut object, &maps, fast_path.as_ref())?;
+    // Every test that loads a program checks this, whatever its plan and its kernel.
+    debug_assert_eq!(
+        maps::undeclared(&object.functions[&linked], &maps, &config),
+        [],
+        "no enabled Feature lists these maps"
+    );
+    let program = link::load_linked(&object, spec)?;
     let (fingerprint, has_fast_path) = (fingerprint(plan, &config, fast_path.as_ref()), fast_path.is_some());
     let loaded = Loaded { program, maps, config, fingerprint, has_fast_path, hook: spec.hook };
     if spec.pins.is_none() {

@@ -24,8 +24,8 @@ pub const CAPTURE_MAPS: [&str; 5] =
 /// For tcx ingress: gives packets the mark that the XDP program left for them.
 pub const MARK_PROGRAM: &str = "sluice_mark";
 
-/// The balancer's fast path. It is never loaded by itself.
-pub const BALANCE_PROGRAM: &str = "sluice_balance";
+/// Programs that are never loaded by themselves. The generator copies their instructions into the fast path.
+pub const SNIPPETS: [&str; 1] = ["sluice_balance"];
 
 pub fn object(hook: Hook) -> &'static [u8] {
     if hook == Hook::Xdp { OBJECT } else { TC_OBJECT }

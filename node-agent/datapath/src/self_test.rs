@@ -1,7 +1,8 @@
 //! Self-tests a loaded program with packets derived from its plan, before the program is attached.
 //!
 //! For a sample of the entries, the test builds a matching frame and evaluates the tables in userspace with a naive algorithm.
-//! The kernel must reach the same verdict through the same entry. Test runs count only in the staged half of the counters.
+//! The generated fast path and the compiled pipeline must each reach the same verdict through the same entry. Test runs
+//! count only in the staged half of the counters.
 
 mod classify;
 mod inline;
@@ -10,7 +11,7 @@ mod probe;
 mod sets;
 mod trees;
 
-use sluice_abi::{Entry, Feature, Stage};
+use sluice_abi::{Config, Counted, Entry, Feature, Stage, handover};
 use sluice_plan::{Exception, NodePlan};
 
 use crate::counter_names::entry_name;
@@ -29,8 +30,14 @@ pub use probe::unmatched_packets;
 /// Entries at each end of the list that are tried.
 const TRIED: usize = 8;
 
-/// [`Error::SelfTestFailed`] names the rule and what came of its packet.
-pub fn run(loaded: &Loaded, plan: &NodePlan, sets: &KernelSets, interface: &str) -> Result<()> {
+/// `slots` has the counter slot of each entry. [`Error::SelfTestFailed`] names the rule and the result of its packet.
+pub fn run(
+    loaded: &Loaded,
+    plan: &NodePlan,
+    slots: &[u32],
+    sets: &KernelSets,
+    interface: &str,
+) -> Result<()> {
     let failed = |detail: String| Error::SelfTestFailed { interface: interface.to_owned(), detail };
     let run = |frame: &[u8]| loaded.run(frame).map_err(|error| failed(error.to_string()));
     let arp = run(&probe::arp())?;
@@ -42,7 +49,8 @@ pub fn run(loaded: &Loaded, plan: &NodePlan, sets: &KernelSets, interface: &str)
         let Some(packet) = packet_for(&tables, entry) else { continue };
         let expected = tables.evaluate(&packet);
         let outcome = run(&packet.frame())?;
-        compare(&expected, &outcome).map_err(|found| {
+        let fast_path = || compare_fast_path(&expected, &outcome, slots, loaded.config());
+        compare(&expected, &outcome).and_then(|()| fast_path()).map_err(|found| {
             failed(format!("the packet for {} {found}", describe(plan, &tables.entries, entry)))
         })?;
     }
@@ -83,6 +91,27 @@ fn compare(expected: &Expected, outcome: &Outcome) -> std::result::Result<(), St
     Err(format!("gave {verdict:?} by entry {entry:?} (audited {audited:?}), the tables say {expected:?}"))
 }
 
+/// A test run goes through the fast path too, which reports the counter that it would have used for a live packet.
+fn compare_fast_path(
+    expected: &Expected,
+    outcome: &Outcome,
+    slots: &[u32],
+    config: &Config,
+) -> std::result::Result<(), String> {
+    let reported = outcome.trace.handover;
+    let counted = if expected.drops { Counted::Drop } else { Counted::Pass };
+    let counter =
+        expected.entry.map_or(handover::NO_RULE, |entry| counted as u32 * config.slots + slots[entry]);
+    let agrees = reported == counter | handover::DECIDED && outcome.trace.stage != Stage::Failsafe as u8;
+    if agrees || reported & handover::DECIDED == 0 {
+        return Ok(());
+    }
+    Err(format!(
+        "gave counter {:#x} in the fast path, the tables say {expected:?}",
+        reported & !handover::DECIDED
+    ))
+}
+
 fn describe(plan: &NodePlan, entries: &[Entry], entry: usize) -> String {
     let part = plan.filters.parts.get(usize::from(entries[entry].filter));
     match part.and_then(|part| Some((part, entry_name(part, &entries[entry])?))) {
@@ -92,7 +121,7 @@ fn describe(plan: &NodePlan, entries: &[Entry], entry: usize) -> String {
 }
 
 impl Tables {
-    fn new(plan: &NodePlan, sets: &KernelSets, config: &sluice_abi::Config) -> Result<Tables> {
+    fn new(plan: &NodePlan, sets: &KernelSets, config: &Config) -> Result<Tables> {
         let tables = &plan.filters.tables;
         let entries: Vec<Entry> = elements("entries", &tables.entries)?;
         let is_large = config.has(Feature::Large);

@@ -193,15 +193,13 @@ impl<'a> Image<'a> {
 
     fn finish(mut self, cookie: u64) -> Vec<u8> {
         self.plan.balancer_nodes.iter().for_each(|node| self.add_peer(*node, role::BALANCER));
+        let mut header = ImageHeader { cookie, ..ImageHeader::default() };
+        self.vips.keys().for_each(|vip| header.add_to_filter(address_bytes(*vip)));
         let vips = std::mem::take(&mut self.vips).into_iter();
         let vips = vips.map(|(address, (slot, services))| (address, self.vip(slot, services))).collect();
-        let [vips, peers] = [address_table::build(&vips), address_table::build(&self.peers)]
+        [header.vips, header.peers] = [address_table::build(&vips), address_table::build(&self.peers)]
             .map(|(table, entries)| AddressTable { offset: self.append(&entries), ..table });
-        self.bytes[..size_of::<ImageHeader>()].copy_from_slice(bytemuck::bytes_of(&ImageHeader {
-            vips,
-            peers,
-            cookie,
-        }));
+        self.bytes[..size_of::<ImageHeader>()].copy_from_slice(bytemuck::bytes_of(&header));
         self.bytes
     }
 

@@ -1,16 +1,20 @@
-//! Runs the flow sampler of a program that was loaded with private maps.
+//! Runs the packet tap of a program that was loaded with private maps.
 
 use std::io;
 use std::os::fd::AsFd;
+use std::time::Duration;
 
 use aya::maps::{Map, MapData, RingBuf};
 use sluice_abi::{SAMPLE_RING, Sample, Sampling, SharedMap};
 
 use crate::bpf;
 use crate::load::Loaded;
+use crate::tap::drops;
 
 /// The ring has a header of eight bytes for each sample.
 const CAPACITY: usize = SAMPLE_RING as usize / (size_of::<Sample>() + 8);
+/// Longer than any benchmark.
+const DAY: Duration = Duration::from_secs(86_400);
 
 pub struct Sampler {
     ring: RingBuf<MapData>,
@@ -18,23 +22,31 @@ pub struct Sampler {
 }
 
 impl Sampler {
-    /// Makes `loaded` sample one in `rate` packets.
-    pub fn start(loaded: &Loaded, rate: u32) -> io::Result<Sampler> {
+    /// Makes `loaded` sample one in `rate` packets, or none for 0. `watches_drops` also turns the drop stream on.
+    pub fn start(loaded: &Loaded, rate: u32, watches_drops: bool) -> io::Result<Sampler> {
         let map = |map| loaded.shared(map).map_err(io::Error::other);
-        let settings = Sampling { threshold: u64::MAX / u64::from(rate.max(1)), ..Sampling::default() };
+        let mut settings =
+            Sampling { threshold: u64::MAX.checked_div(rate.into()).unwrap_or(0), ..Sampling::default() };
+        drops::configure(&mut settings, if watches_drops { DAY } else { Duration::ZERO })
+            .map_err(io::Error::other)?;
         bpf::update(map(SharedMap::Sampling)?.as_fd(), &0u32.to_ne_bytes(), bytemuck::bytes_of(&settings))?;
         let ring =
             MapData::from_fd(map(SharedMap::Samples)?.try_clone_to_owned()?).and_then(Map::from_map_data);
         Ok(Sampler { ring: ring.and_then(RingBuf::try_from).map_err(io::Error::other)?, rate })
     }
 
-    /// The number of packets that fills half of the ring.
+    /// Returns the number of packets that fills half of the ring.
     pub fn max_packets(&self) -> u32 {
         (CAPACITY as u32 / 2).saturating_mul(self.rate)
     }
 
-    /// Empties the ring, and returns the number of packets that its samples stand for.
+    /// Empties the ring.
+    pub fn take(&mut self) -> Vec<Sample> {
+        std::iter::from_fn(|| self.ring.next().map(|sample| bytemuck::pod_read_unaligned(&sample))).collect()
+    }
+
+    /// Empties the ring, and returns the number of packets that its flow samples stand for.
     pub fn drain(&mut self) -> u64 {
-        std::iter::from_fn(|| self.ring.next().map(drop)).count() as u64 * u64::from(self.rate)
+        self.take().iter().map(|sample| u64::from(sample.rate)).sum()
     }
 }

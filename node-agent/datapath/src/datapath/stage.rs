@@ -218,7 +218,7 @@ impl Datapath {
         // The kernel runs no test frames through a bound program, so an unbound copy is tested in its place.
         let unbound = params.spec.bound_to.map(|_| LoadSpec { bound_to: None, ..params.spec.clone() });
         let copy = unbound.map(|spec| self.load_within_bounds(plan, &spec, interface)).transpose()?;
-        self_test::run(copy.as_ref().unwrap_or(&loaded), plan, sets, interface)?;
+        self_test::run(copy.as_ref().unwrap_or(&loaded), plan, &params.spec.entry_slots, sets, interface)?;
         Ok(LoadedProgram::new(program, Some(params)))
     }
 
@@ -246,6 +246,7 @@ impl Datapath {
             bound_to: variant.bound_to,
             samples: variant.samples,
             capture: None,
+            without_fast_path: false,
             pins: Some(self.root.clone()),
         }
     }

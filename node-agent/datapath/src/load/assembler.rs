@@ -1,16 +1,17 @@
 //! Assembles BPF instructions with symbolic jump targets (RFC 9669).
 
+use std::collections::BTreeMap;
 use std::os::fd::RawFd;
 
-use super::instruction::{BY_REGISTER, FRAME, Instruction, LDDW, LOCAL, MAP_VALUE, MODE_MEM, class, op};
+use super::instruction::{
+    BY_REGISTER, FRAME, Instruction, LDDW, LOCAL, MAP_FD, MAP_VALUE, MODE_MEM, class, op,
+};
 
-/// Marks the constant of a wide load as a map's file descriptor.
-const MAP_FD: u8 = 1;
 /// Makes a byte swap convert from big-endian.
 const BIG_ENDIAN: u8 = 0x08;
 const MAP_LOOKUP_ELEM: i32 = 1;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Label(usize);
 
 #[derive(Clone, Copy, Debug)]
@@ -50,17 +51,23 @@ impl std::ops::Not for Condition {
     }
 }
 
-/// Builds code for an existing program.
+/// Builds code for an existing program. All jumps go forward.
+///
+/// The verifier rejects unreachable instructions, so the assembler leaves them out.
 #[derive(Default)]
 pub struct Assembler {
     code: Vec<Instruction>,
     /// The position of each label, once it is bound.
     labels: Vec<Option<usize>>,
-    jumps: Vec<(usize, Label)>,
+    /// The jumps to each label that is not bound yet.
+    pending: BTreeMap<Label, Vec<usize>>,
     /// Each call with the position of its function in the existing program.
     calls: Vec<(usize, usize)>,
     /// Each call of a function in this code.
     own_calls: Vec<(usize, Label)>,
+    /// No instruction falls through or jumps to the next position.
+    is_unreachable: bool,
+    has_long_jump: bool,
 }
 
 impl Assembler {
@@ -71,7 +78,33 @@ impl Assembler {
 
     /// Makes the label name the next instruction.
     pub fn bind(&mut self, label: Label) {
+        let jumps = self.pending.remove(&label).unwrap_or_default();
+        self.resolve(&jumps);
         self.labels[label.0] = Some(self.code.len());
+    }
+
+    /// Starts a function that [`Assembler::call`] can name.
+    pub fn begin_function(&mut self, label: Label) {
+        self.bind(label);
+        self.is_unreachable = false;
+    }
+
+    /// Points the jumps at the next instruction.
+    fn resolve(&mut self, jumps: &[usize]) {
+        for at in jumps {
+            match i16::try_from(self.code.len() - at - 1) {
+                Ok(distance) => self.code[*at].off = distance,
+                Err(_) => self.has_long_jump = true,
+            }
+            self.is_unreachable = false;
+        }
+    }
+
+    /// Notes that the next instruction jumps to the label.
+    fn note_jump(&mut self, target: Label) {
+        if !self.is_unreachable {
+            self.pending.entry(target).or_default().push(self.code.len());
+        }
     }
 
     /// Computes `register = register OPERATION operand` in 64 bits. A constant must be below 2^31.
@@ -124,8 +157,9 @@ impl Assembler {
     }
 
     pub fn jump(&mut self, target: Label) {
-        self.jumps.push((self.code.len(), target));
+        self.note_jump(target);
         self.push(class::JMP | op::JA, 0, 0, 0, 0);
+        self.is_unreachable = true;
     }
 
     pub fn jump_if(&mut self, Condition(register, relation, operand): Condition, target: Label) {
@@ -138,13 +172,13 @@ impl Assembler {
             Relation::AtLeast => op::JGE,
         };
         let width = if matches!(operand, Operand::Constant(_)) { class::JMP32 } else { class::JMP };
-        self.jumps.push((self.code.len(), target));
+        self.note_jump(target);
         self.with_operand(width | operation, register, operand);
     }
 
     /// Tests all 64 bits, as the verifier requires for a pointer.
     pub fn jump_if_zero(&mut self, register: u8, is_zero: bool, target: Label) {
-        self.jumps.push((self.code.len(), target));
+        self.note_jump(target);
         self.push(class::JMP | if is_zero { op::JEQ } else { op::JNE }, register, 0, 0, 0);
     }
 
@@ -157,15 +191,21 @@ impl Assembler {
 
     /// Calls the function at this position of the existing program.
     pub fn call_function(&mut self, position: usize) {
-        self.calls.push((self.code.len(), position));
+        self.calls.extend((!self.is_unreachable).then_some((self.code.len(), position)));
         self.push(class::JMP | op::CALL, 0, LOCAL, 0, 0);
     }
 
     /// Copies a function that calls no other. Where it would return, the code continues behind the copy.
-    pub fn inline(&mut self, function: &[Instruction]) {
+    pub fn inline(&mut self, function: impl IntoIterator<Item = Instruction>) {
+        if self.is_unreachable {
+            return;
+        }
         let end = self.label();
         for one in function {
-            if one.is_exit() { self.jump(end) } else { self.code.push(*one) }
+            if one.is_exit() {
+                self.note_jump(end);
+            }
+            self.code.push(if one.is_exit() { Instruction::NOTHING } else { one });
         }
         self.bind(end);
     }
@@ -177,7 +217,7 @@ impl Assembler {
 
     /// Compares all 64 bits of a register with another, or with a constant that is sign-extended.
     pub fn jump_on(&mut self, operation: u8, register: u8, operand: Operand, target: Label) {
-        self.jumps.push((self.code.len(), target));
+        self.note_jump(target);
         self.with_operand(class::JMP | operation, register, operand);
     }
 
@@ -198,13 +238,14 @@ impl Assembler {
 
     /// Calls the function of this code that begins at the label.
     pub fn call(&mut self, function: Label) {
-        self.own_calls.push((self.code.len(), function));
+        self.own_calls.extend((!self.is_unreachable).then_some((self.code.len(), function)));
         self.push(class::JMP | op::CALL, 0, LOCAL, 0, 0);
     }
 
     /// Returns all 64 bits of register 0.
     pub fn exit_with_word(&mut self) {
         self.push(class::JMP | op::EXIT, 0, 0, 0, 0);
+        self.is_unreachable = true;
     }
 
     /// Returns the position of the next instruction.
@@ -212,10 +253,10 @@ impl Assembler {
         self.code.len()
     }
 
-    /// Resolves jumps and calls. Returns `None` if a label is unbound or too far away.
+    /// Resolves the calls. Returns `None` if a jump goes backward, to an unbound label or too far.
     pub fn finish(mut self) -> Option<Vec<Instruction>> {
-        for (at, label) in self.jumps {
-            self.code[at].off = i16::try_from(self.labels[label.0]?.checked_signed_diff(at + 1)?).ok()?;
+        if self.has_long_jump || !self.pending.is_empty() {
+            return None;
         }
         for (at, label) in self.own_calls {
             self.code[at].imm = i32::try_from(self.labels[label.0]?.checked_signed_diff(at + 1)?).ok()?;
@@ -239,7 +280,9 @@ impl Assembler {
     }
 
     fn push(&mut self, code: u8, dst: u8, src: u8, off: i16, imm: i32) {
-        self.code.push(Instruction { code, dst, src, off, imm });
+        if !self.is_unreachable {
+            self.code.push(Instruction { code, dst, src, off, imm });
+        }
     }
 }
 

@@ -63,6 +63,7 @@ const SIZE: u8 = 0x18;
 /// 64 bits at once, in two slots.
 pub const LDDW: u8 = 0x18;
 /// What the number of a [`LDDW`] means.
+pub const MAP_FD: u8 = 1;
 pub const MAP_VALUE: u8 = 2;
 const FUNCTION: u8 = 4;
 /// What the number of a call means.
@@ -125,6 +126,11 @@ impl Instruction {
     /// It takes two slots.
     pub fn is_wide(self) -> bool {
         self.code == LDDW
+    }
+
+    /// Returns the descriptor of the map that the instruction refers to.
+    pub fn map(self) -> Option<i32> {
+        (self.is_wide() && [MAP_FD, MAP_VALUE].contains(&self.src)).then_some(self.imm)
     }
 
     pub fn is_alu(self) -> bool {

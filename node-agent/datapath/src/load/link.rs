@@ -8,25 +8,24 @@ use aya_obj::Object;
 use sluice_plan::{Hook, NodePlan};
 
 use super::elf_cache::{btf, parsed};
-use super::fast_path::FastPath;
+use super::fast_path::{FastPath, Symbols};
+use super::instruction::Instruction;
 use super::prog_load::ProgramKind;
 use super::spec::LoadSpec;
 use super::specialise::{Constants, specialise};
-use super::{match_programs, metadata, new_map, prog_load, vlan_metadata};
+use super::{entry, match_programs, metadata, new_map, prog_load, vlan_metadata};
 use crate::error::LoadError;
-use crate::object::{
-    BALANCE_PROGRAM, CAPTURE_MAPS, EXCEPTIONS_MAP, MARK_PROGRAM, RODATA, TRACE_PROGRAMS, program,
-};
+use crate::object::{CAPTURE_MAPS, EXCEPTIONS_MAP, MARK_PROGRAM, RODATA, SNIPPETS, TRACE_PROGRAMS, program};
 
-/// Links the program to its maps, specialises it, adds the generated code and loads it.
-pub fn load_program(
+/// Links the program to its maps, specialises it and adds the generated code. Returns its key in `object.functions`.
+pub fn link(
     plan: &NodePlan,
     spec: &LoadSpec,
     object: &mut Object,
     maps: &BTreeMap<String, MapData>,
-    btf: BorrowedFd<'_>,
     fast_path: Option<&FastPath>,
-) -> Result<OwnedFd, LoadError> {
+) -> Result<(usize, u64), LoadError> {
+    let missing = |what: &str| LoadError::Object(format!("no {what}"));
     let text = object.functions.keys().map(|(section, _)| *section).collect();
     // The map definitions are looked up by section, so they must be the object's own.
     let definitions = std::mem::take(&mut object.maps);
@@ -34,34 +33,50 @@ pub fn load_program(
     let by_name = descriptors
         .chain(CAPTURE_MAPS.map(|name| (name, capture_descriptor(spec, name))))
         .filter_map(|(name, descriptor)| Some((name, descriptor, definitions.get(name)?)));
-    let program = program(spec.hook);
-    let balancer = object.programs.get(BALANCE_PROGRAM).map(aya_obj::Program::function_key);
-    object.programs.retain(|name, _| name == program);
+    let key = |name| object.programs.get(name).map(aya_obj::Program::function_key);
+    let (name, snippets) = (program(spec.hook), SNIPPETS.map(key));
+    let key = key(name).ok_or_else(|| missing(name))?;
+    object.programs.retain(|other, _| other == name);
     object.relocate_maps(by_name, &text).map_err(broken)?;
     object.relocate_calls(&text).map_err(broken)?;
-    let mut balancer = balancer.and_then(|key| object.functions.remove(&key));
-    if let (Some(map), Some(definition)) = (maps.get(RODATA), definitions.get(RODATA))
-        && let Some(function) = object.programs.get(program).map(aya_obj::Program::function_key)
-        && let Some(function) = object.functions.get_mut(&function)
-    {
-        let constants = Constants { map: map.fd().as_fd().as_raw_fd(), bytes: definition.data() };
-        specialise(function, &constants);
-        if spec.bound_to.is_some() {
-            vlan_metadata::link(&mut function.instructions);
-        }
-        match_programs::link_capture(function, object.btf.as_ref(), spec)?;
-        let programs = match_programs::link(function, object.btf.as_ref(), &plan.filters.tables, spec)?;
-        if let Some(fast_path) = fast_path {
-            balancer.iter_mut().for_each(|balancer| specialise(balancer, &constants));
-            let balancer = balancer.as_ref().map_or(&[][..], |balancer| &balancer.instructions);
-            fast_path.prepend(function, maps, object.btf.as_ref(), balancer, programs)?;
-        }
+
+    let (rodata, definition) =
+        maps.get(RODATA).zip(definitions.get(RODATA)).ok_or_else(|| missing(RODATA))?;
+    let constants = Constants { map: rodata.fd().as_fd().as_raw_fd(), bytes: definition.data() };
+    let snippets = snippets.map(|key| {
+        let Some(mut snippet) = fast_path.and_then(|_| object.functions.remove(&key?)) else {
+            return Vec::new();
+        };
+        specialise(&mut snippet, &constants);
+        snippet.instructions.iter().map(Instruction::from).collect()
+    });
+    let (function, btf) = (object.functions.get_mut(&key).ok_or_else(|| missing(name))?, object.btf.as_ref());
+    if spec.hook == Hook::Xdp {
+        entry::remove_placeholder(function, btf)?;
     }
+    specialise(function, &constants);
+    if spec.bound_to.is_some() {
+        vlan_metadata::link(&mut function.instructions);
+    }
+    match_programs::link_capture(function, btf, spec)?;
+    let programs = match_programs::link(function, btf, &plan.filters.tables, spec)?;
+    if spec.hook == Hook::Xdp {
+        let code = match fast_path {
+            Some(fast_path) => fast_path.code(&Symbols::of(function, btf, maps, snippets, programs)?)?,
+            None => entry::without_fast_path(),
+        };
+        entry::prepend(function, code);
+    }
+    Ok(key)
+}
+
+/// Loads the program that [`link`] has finished.
+pub fn load_linked(object: &Object, spec: &LoadSpec) -> Result<OwnedFd, LoadError> {
     let kind = match spec.hook {
         Hook::Xdp => spec.bound_to.map_or(ProgramKind::Xdp, ProgramKind::BoundXdp),
         Hook::TcIngress | Hook::TcEgress => ProgramKind::Tcx,
     };
-    load_one(object, program, kind, btf)
+    load_one(object, program(spec.hook), kind, btf(spec.hook)?)
 }
 
 /// The program behind XDP, which has no maps.

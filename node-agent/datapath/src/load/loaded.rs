@@ -135,6 +135,11 @@ impl Loaded {
         Ok(self.per_cpu::<u64>(SharedMap::Statistics, sluice_abi::STATS + stat as u32)?.iter().sum())
     }
 
+    /// Returns a statistic of live packets, over all CPUs.
+    pub fn live_stat(&self, stat: sluice_abi::Stat) -> Result<u64, LoadError> {
+        Ok(self.per_cpu::<u64>(SharedMap::Statistics, stat as u32)?.iter().sum())
+    }
+
     /// `T` is the map's value and a multiple of 8 bytes long, which is the kernel's stride.
     fn per_cpu<T: bytemuck::Pod>(&self, map: SharedMap, index: u32) -> Result<Vec<T>, LoadError> {
         let name = map.name();

@@ -1,15 +1,16 @@
 //! Creates the program's maps, sized and filled from the plan, or opens them from their pins.
 
 use std::collections::BTreeMap;
-use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 use std::path::Path;
 
 use aya::maps::MapData;
-use aya_obj::Object;
 use aya_obj::generated::bpf_map_type::BPF_MAP_TYPE_ARRAY;
+use aya_obj::{Function, Object};
 use sluice_abi::{Config, Pinning, PrivateSize, SharedMap};
 use sluice_plan::Hook;
 
+use super::instruction::Instruction;
 use super::spec::LoadSpec;
 use super::tables::Table;
 use super::{elf_cache, new_map, pins};
@@ -48,6 +49,18 @@ pub fn open_shared(pins: &Path, map: SharedMap) -> Result<OwnedFd, LoadError> {
     let opened = new_map::open_or_pin(name, definition, &pins.join(map.pin()), elf_cache::btf(Hook::Xdp)?)?;
     let failed = |source| LoadError::Map { name: name.into(), action: "open the pin", source };
     opened.fd().as_fd().try_clone_to_owned().map_err(failed)
+}
+
+/// Returns the shared maps that a linked program uses although none of its features lists them.
+pub fn undeclared(program: &Function, maps: &BTreeMap<String, MapData>, config: &Config) -> Vec<SharedMap> {
+    let instructions = program.instructions.iter().map(Instruction::from);
+    let used: Vec<i32> = instructions.filter_map(Instruction::map).collect();
+    let is_used = |map: &SharedMap| {
+        maps.get(map.name()).is_some_and(|map| used.contains(&map.fd().as_fd().as_raw_fd()))
+    };
+    let listed = config.enabled().flat_map(|feature| feature.maps().iter().copied());
+    let listed: Vec<SharedMap> = listed.chain([SharedMap::Counters, SharedMap::Statistics]).collect();
+    SharedMap::ALL.iter().copied().filter(|map| is_used(map) && !listed.contains(map)).collect()
 }
 
 fn filled(table: &Table, mut definition: aya_obj::Map, btf: BorrowedFd<'_>) -> Result<MapData, LoadError> {

@@ -68,7 +68,7 @@ pub fn link(
     for (number, Functions { direct, by_helper }) in &functions {
         for (label, access) in [(*direct, Access::Direct), (*by_helper, Access::Helper)] {
             declare(&code, program_type);
-            code.bind(label);
+            code.begin_function(label);
             translate::function(
                 &mut code,
                 &tables.programs.programs[usize::from(*number)].code,

@@ -36,6 +36,8 @@ pub struct LoadSpec {
     pub samples: bool,
     /// Adds the code of this packet capture.
     pub capture: Option<Arc<CaptureParts>>,
+    /// Leaves the generated fast path out, so that tests can compare the two.
+    pub without_fast_path: bool,
     /// Directory on bpffs with the pins of the [shared maps](sluice_abi::SharedMap); they are made if missing. `None`: private maps.
     pub pins: Option<PathBuf>,
 }

@@ -76,7 +76,7 @@ impl DropStream {
 }
 
 /// Makes the stream end after `duration`. Zero turns it off.
-pub(super) fn configure(settings: &mut Sampling, duration: Duration) -> Result<()> {
+pub(crate) fn configure(settings: &mut Sampling, duration: Duration) -> Result<()> {
     let until = if duration.is_zero() { Duration::ZERO } else { since_boot()? + duration };
     settings.until = u64::try_from(until.as_nanos()).unwrap_or(u64::MAX);
     settings.interval = SECOND_NS / SAMPLES_PER_SECOND as u32;

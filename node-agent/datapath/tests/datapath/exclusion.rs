@@ -120,9 +120,7 @@ fn an_edit_that_cannot_be_loaded_is_named_and_its_previous_version_stays() {
         let eth = [world.veth("eth0")];
         let edited = compile(&[dropping("a", 7), dropping_also("b", 9, routing_header())]);
         let mut datapath = too_small_for(&edited, world, &eth);
-        let expiring = Match { hop_limit: vec![0..=1], ..Match::default() };
-        let first =
-            datapath.apply(&compile(&[dropping("a", 7), dropping_also("b", 8, expiring)]), &eth).unwrap();
+        let first = datapath.apply(&compile(&[dropping("a", 7), dropping("b", 8)]), &eth).unwrap();
         assert_eq!(problems(&first, "b"), []);
         let error = datapath.apply(&edited, &eth).expect_err("an active filter is never left out");
         assert!(error.to_string().starts_with("XdpFilter/b: "), "{error}");

@@ -1,12 +1,12 @@
 //! The kernel program, by hand-made tables and frames. Needs root, or CAP_BPF, CAP_NET_ADMIN and CAP_PERFMON.
 
 mod balancer;
-mod balancer_node;
+pub mod balancer_node;
 mod draining;
 mod established;
 mod failsafe;
 mod filters;
-mod frames;
+pub mod frames;
 mod robustness;
 mod tables;
 mod tunnel;

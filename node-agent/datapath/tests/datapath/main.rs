@@ -19,6 +19,7 @@ mod limits;
 mod marks;
 mod modes;
 mod pins;
+mod pipeline;
 mod plans;
 mod replace;
 mod sampling;

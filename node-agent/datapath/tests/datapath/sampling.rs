@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use sluice_abi::{SAMPLE_BYTES, Stat};
 use sluice_datapath::{Datapath, FlowSamples, SampleVerdict};
-use sluice_policy::{Filter, Mode, Rule};
+use sluice_policy::{Action, Filter, Mark};
 
-use crate::plans::{compile, drop_port, filter, protection};
+use crate::plans::{compile, drop_port, filter, protection, rule};
 use crate::traffic::{Wire, passes, udp};
 use crate::world;
 
@@ -26,10 +26,10 @@ fn start(datapath: &mut Datapath, rate: u32) {
     datapath.flow_samples().unwrap();
 }
 
-/// The first filter takes the fast path. An audited rule for all packets keeps the second off it.
+/// The first filter takes the fast path. A Mark rule for all packets keeps the second off it.
 fn both_paths() -> [Filter; 2] {
-    let audited = Rule { mode: Mode::Audit, matches: Default::default(), ..drop_port(8) };
-    [vec![drop_port(9)], vec![audited, drop_port(9)]].map(|rules| filter("edge", &["eth0", "eth1"], rules))
+    let marking = rule("mark", Action::Mark(Mark { value: 1, mask: 1 }), Default::default());
+    [vec![drop_port(9)], vec![marking, drop_port(9)]].map(|rules| filter("edge", &["eth0", "eth1"], rules))
 }
 
 #[test]

@@ -4,16 +4,11 @@ use std::ops::RangeInclusive;
 
 use sluice_abi::{PATTERN_BYTES, Pattern, PatternLayer};
 
-use super::rule::{Field, NETWORK, Shape};
+use super::registers::{CONTEXT, DATA, DATA_END, FRAME};
+use super::shape::{Field, NETWORK, Shape, Transport};
 use crate::load::assembler::Operand::{Constant, Register};
 use crate::load::assembler::{Assembler, Condition, Label, Relation::*};
 use crate::load::instruction::op;
-
-/// Registers that hold the context and the start of the frame throughout.
-pub const CONTEXT: u8 = 6;
-pub const FRAME: u8 = 7;
-/// Offset of `data_end` in `struct xdp_md`.
-pub const DATA_END: i16 = 4;
 
 pub fn ranges(code: &mut Assembler, field: Field, ranges: &[RangeInclusive<u128>], fail: Label) {
     let Some((last, others)) = ranges.split_last() else { return code.jump(fail) };
@@ -109,33 +104,48 @@ pub fn pattern(code: &mut Assembler, shape: Shape, pattern: &Pattern, fail: Labe
     let layers = [(PatternLayer::L2, 0), (PatternLayer::L3, NETWORK), (PatternLayer::L4, shape.transport())];
     let start = layers.into_iter().find(|(layer, _)| is(*layer)).map(|(_, start)| start);
     // The TCP payload begins after a header of variable length, which register 2 then holds.
-    let is_variable = start.is_none() && shape.is_tcp;
+    let is_variable = start.is_none() && shape.transport == Transport::Tcp;
     let start = start.unwrap_or(if is_variable { shape.transport() } else { shape.headers() });
     let offset = start + pattern.offset as i16;
     let end = offset + length as i16;
     let mut base = FRAME;
-    if is_variable || end > shape.headers() {
+    if is(PatternLayer::L2) {
+        // The offset includes the VLAN tag, which `FRAME` has skipped.
+        base = 4;
+        code.load(4, base, CONTEXT, DATA);
+        require_bytes(code, base, end, fail);
+    } else if is_variable || end > shape.headers() {
         if is_variable {
             tcp_header_length(code, 2, shape);
         } else {
             code.compute(op::MOV, 2, Constant(0));
         }
-        if !is(PatternLayer::L2) {
-            let (field, counted_from) = shape.length();
-            code.load_big_endian(field.bytes, 1, FRAME, field.offset);
-            code.address(3, 2, (end - counted_from).into());
-            code.jump_if(Condition(3, Above, Register(1)), fail);
-        }
+        let (field, counted_from) = shape.length();
+        code.load_big_endian(field.bytes, 1, FRAME, field.offset);
+        code.address(3, 2, (end - counted_from).into());
+        code.jump_if(Condition(3, Above, Register(1)), fail);
         base = 4;
         code.compute(op::MOV, base, Register(FRAME));
         code.compute(op::ADD, base, Register(2));
-        code.address(1, base, end.into());
-        code.load(4, 3, CONTEXT, DATA_END);
-        code.jump_if(Condition(1, Above, Register(3)), fail);
+        require_bytes(code, base, end, fail);
     }
     let [mask, value] = [&pattern.mask, &pattern.value].map(|words| &bytemuck::bytes_of(words)[..length]);
     let holds = masked(code, base, offset, mask, value, fail);
     code.jump_if(!holds, fail);
+}
+
+fn require_bytes(code: &mut Assembler, base: u8, bytes: i16, fail: Label) {
+    code.address(1, base, bytes.into());
+    code.load(4, 3, CONTEXT, DATA_END);
+    code.jump_if(Condition(1, Above, Register(3)), fail);
+}
+
+/// Loads an address as the compiled functions take it: IPv4 into one register, and IPv6 into that one and the next.
+pub fn load_address(code: &mut Assembler, register: u8, field: Field) {
+    code.load_big_endian(field.bytes.min(8), register, FRAME, field.offset);
+    if field.bytes > 8 {
+        code.load_big_endian(8, register + 1, FRAME, field.offset + 8);
+    }
 }
 
 pub fn tcp_header_length(code: &mut Assembler, register: u8, shape: Shape) {

@@ -2,17 +2,17 @@
 //!
 //! The plan needs no second form of its rules, so this works with the plans of every operator release.
 
-use std::ops::RangeInclusive;
-
 use bytemuck::Pod;
 use sluice_abi::dimension::{self as d, payload_group};
 use sluice_abi::{
-    ABSENT, Bound32, Bound128, Config, Entry, PATTERNS_OF_GROUP, Pattern, WORDS, features, ip_options, kind,
+    ABSENT, Bound32, Bound128, Config, LATER, PATTERNS_OF_GROUP, Pattern, PatternLayer, WORDS,
+    extension_headers, features, ip_options,
 };
 use sluice_plan::{FilterTables, ProgramKind};
 
-use super::from_inline::set_test;
-use super::rule::{Action, Field, NETWORK, Rule, Shape, Test};
+use super::from_entry;
+use super::rule::{Action, Rule, Test, ranges};
+use super::shape::{Field, NETWORK, Shape, Transport, protocol, protocol_has_ports};
 use crate::load::elements::element;
 
 /// Entries that are examined before giving up, which bounds the time that a load takes.
@@ -22,22 +22,25 @@ const MAX_RANGES: usize = 32;
 /// Offsets of patterns that fit an instruction with room to spare.
 const MAX_PATTERN_OFFSET: u32 = 1 << 14;
 
+/// The ICMP dimension has the types of ICMPv6 this much higher.
+const ICMPV6_BIAS: u128 = 0x1_0000;
+
 pub fn rules<'a>(
     tables: &'a FilterTables,
     slots: &'a [u32],
     config: &'a Config,
     shape: Shape,
-) -> impl Iterator<Item = (usize, Rule)> + 'a {
+) -> impl Iterator<Item = Rule> + 'a {
     let applies =
         |entry: &usize| config.mask.get(entry / 64).is_some_and(|word| word >> (entry % 64) & 1 == 1);
     (0..slots.len()).filter(applies).enumerate().filter_map(move |(examined, entry)| {
         if examined >= MAX_EXAMINED {
-            return Some((entry, Rule::always(Action::Defer)));
+            return Some(Rule::always(entry as u16, Action::Defer));
         }
-        let action = Action::of(&element::<Entry>(&tables.entries, entry)?, slots[entry]);
-        let mut reader = Reader { tables, config, shape, entry, rule: Rule::always(action) };
+        let rule = from_entry::rule(tables, entry, slots[entry], shape);
+        let mut reader = Reader { tables, config, shape, entry, rule };
         reader.read()?;
-        Some((entry, reader.rule))
+        Some(reader.rule)
     })
 }
 
@@ -51,114 +54,152 @@ struct Reader<'a> {
 }
 
 impl Reader<'_> {
-    /// Adds the tests with the cheapest and most selective first.
+    /// Adds the tests, with the cheapest first.
     fn read(&mut self) -> Option<()> {
         const { assert!(d::COUNT == 27, "test the new dimension here, or add it to `untested`") };
         self.accepts_shape().then_some(())?;
         let shape = self.shape;
-        let (source, destination) =
-            if shape.is_v6 { (d::SOURCE_V6, d::DESTINATION_V6) } else { (d::SOURCE_V4, d::DESTINATION_V4) };
-        let (length, counted_from) = shape.length();
-        self.searched(d::DESTINATION_PORT, shape.destination_port(), 0)?;
-        self.searched(d::SOURCE_PORT, shape.source_port(), 0)?;
-        self.searched(destination, shape.destination(), 0)?;
-        self.searched(source, shape.source(), 0)?;
-        self.searched(d::LENGTH, length, (counted_from - NETWORK) as u128)?;
-        if self.restricts(d::HOP_LIMIT) {
-            let accepts = |limit: u32| (limit.into(), self.direct(d::DIRECT_HOP_LIMIT + limit));
-            self.add_ranges(shape.hop_limit(), ranges((0..256).map(accepts), u8::MAX.into()))?;
-        }
-        if self.restricts(d::TCP_FLAGS) {
-            let test =
-                self.required_bits(d::DIRECT_TCP_FLAGS).map(|(mask, value)| Test::tcp_flags(mask, value));
-            self.add(test);
-        }
-        (0..d::PAYLOAD_GROUPS).for_each(|group| self.patterns(group));
+        self.rule.tests = Test::protocols(shape, |number| self.accepts_protocol(number))?;
+        self.transport_fields()?;
+        self.network_fields()?;
+        (0..d::PAYLOAD_GROUPS).try_for_each(|group| self.patterns(group))?;
+        self.rule.tests.sort_by_key(Test::cost);
         self.sets(d::SOURCE_SETS, d::DIRECT_SOURCE_SETS, shape.source())?;
         self.sets(d::DESTINATION_SETS, d::DIRECT_DESTINATION_SETS, shape.destination())?;
         let untested = [d::TRAFFIC_CLASS, d::OUTER_VLAN, d::INNER_VLAN, d::SOURCE_MAC, d::DESTINATION_MAC];
         let needs_socket = self.uses(d::ESTABLISHED)
             && !(self.direct(d::DIRECT_ESTABLISHED) && self.direct(d::DIRECT_ESTABLISHED + 1));
         if needs_socket || untested.into_iter().any(|dimension| self.restricts(dimension)) {
+            // The pipeline runs the match programs, if the other fields match.
             self.add(None);
-            // The compiled program runs the match programs, if the other fields match.
-            return Some(());
-        }
-        let programs = &self.tables.programs;
-        for &check in programs.checks_of(self.entry) {
-            let program = programs.programs.get(usize::from(check.program));
-            let program = program.filter(|program| program.kind != ProgramKind::Queues);
-            self.add(program.map(|program| Test::Program { check, is_layer4: program.kind.is_layer4() }));
+        } else {
+            self.programs();
         }
         Some(())
     }
 
     /// Evaluates the dimensions whose value is the same for all packets of the shape.
     fn accepts_shape(&self) -> bool {
-        let Shape { is_v6, is_tcp } = self.shape;
         let ether_type = u128::from(self.shape.ether_type());
         let by_ether_type =
-            || self.intervals(d::ETHER_TYPE).take_while(|(start, _)| *start <= ether_type).last();
+            self.intervals(d::ETHER_TYPE).take_while(|(start, _)| *start <= ether_type).last();
+        let extensions = if self.shape.has_fragment_header() { extension_headers::FRAGMENT } else { 0 };
+        let (options, extensions) = if self.shape.is_v6 {
+            (self.ignores(d::IP_OPTIONS), self.direct(d::DIRECT_EXTENSION_HEADERS + extensions))
+        } else {
+            (self.direct(d::DIRECT_IP_OPTIONS + ip_options::NONE), self.ignores(d::EXTENSION_HEADERS))
+        };
         let answers = [
-            (d::KIND, self.direct(d::DIRECT_KIND + kind::of(self.shape.family(), kind::WHOLE, false))),
-            (d::PROTOCOL, self.direct(d::DIRECT_PROTOCOL + u32::from(self.shape.protocol()))),
-            (d::TCP_FLAGS, is_tcp || self.ignores(d::TCP_FLAGS)),
-            (d::ICMP, self.ignores(d::ICMP)),
-            (d::ETHER_TYPE, by_ether_type().is_some_and(|(_, accepted)| accepted)),
-            match is_v6 {
-                true => (d::IP_OPTIONS, self.ignores(d::IP_OPTIONS)),
-                false => (d::IP_OPTIONS, self.direct(d::DIRECT_IP_OPTIONS + ip_options::NONE)),
-            },
-            match is_v6 {
-                true => (d::EXTENSION_HEADERS, self.direct(d::DIRECT_EXTENSION_HEADERS)),
-                false => (d::EXTENSION_HEADERS, self.ignores(d::EXTENSION_HEADERS)),
-            },
+            (d::KIND, self.direct(d::DIRECT_KIND + self.shape.kind())),
+            (d::ETHER_TYPE, by_ether_type.is_some_and(|(_, accepted)| accepted)),
+            (d::IP_OPTIONS, options),
+            (d::EXTENSION_HEADERS, extensions),
         ];
         answers.into_iter().all(|(dimension, accepted)| accepted || !self.uses(dimension))
     }
 
-    /// Adds the test for a searched dimension, whose values are `bias` above the field's.
-    fn searched(&mut self, dimension: usize, field: Field, bias: u128) -> Option<()> {
+    /// Also evaluates the transport fields that this protocol lacks, or that are in the first fragment.
+    fn accepts_protocol(&self, number: u8) -> bool {
+        let fields = [
+            (d::SOURCE_PORT, protocol_has_ports(number)),
+            (d::DESTINATION_PORT, protocol_has_ports(number)),
+            (d::TCP_FLAGS, number == protocol::TCP),
+            (d::ICMP, number == self.shape.icmp_protocol()),
+        ];
+        let accepts = |(dimension, has_field): (usize, bool)| match (has_field, self.shape.is_later()) {
+            (false, _) => self.ignores(dimension),
+            (true, true) => self.is_in(self.config.dimensions[dimension].special + LATER),
+            (true, false) => true,
+        };
+        (!self.uses(d::PROTOCOL) || self.direct(d::DIRECT_PROTOCOL + u32::from(number)))
+            && fields.into_iter().filter(|(dimension, _)| self.uses(*dimension)).all(accepts)
+    }
+
+    fn transport_fields(&mut self) -> Option<()> {
+        let shape = self.shape;
+        if shape.has_ports() {
+            self.searched(d::DESTINATION_PORT, shape.destination_port(), 0, u16::MAX.into())?;
+            self.searched(d::SOURCE_PORT, shape.source_port(), 0, u16::MAX.into())?;
+        }
+        if shape.transport == Transport::Icmp {
+            let bias = if shape.is_v6 { ICMPV6_BIAS } else { 0 };
+            self.searched(d::ICMP, shape.icmp_type_and_code(), bias, bias + u128::from(u16::MAX))?;
+        }
+        if shape.transport == Transport::Tcp && self.restricts(d::TCP_FLAGS) {
+            let bits = required_bits(&self.accepted_bytes(d::DIRECT_TCP_FLAGS)?);
+            self.add(bits.map(|(mask, value)| Test::tcp_flags(mask, value)));
+        }
+        Some(())
+    }
+
+    fn network_fields(&mut self) -> Option<()> {
+        let shape = self.shape;
+        let (source, destination) =
+            if shape.is_v6 { (d::SOURCE_V6, d::DESTINATION_V6) } else { (d::SOURCE_V4, d::DESTINATION_V4) };
+        self.searched(destination, shape.destination(), 0, shape.destination().max())?;
+        self.searched(source, shape.source(), 0, shape.source().max())?;
+        // The pipeline gives longer packets the greatest length, so the interval of that length extends to the field's end.
+        let (length, counted_from) = shape.length();
+        self.searched(d::LENGTH, length, (counted_from - NETWORK) as u128, u16::MAX.into())?;
+        if self.restricts(d::HOP_LIMIT) {
+            let limits = self.accepted_bytes(d::DIRECT_HOP_LIMIT)?.into_iter().map(u16::from);
+            self.add(Test::any_of(shape.hop_limit(), limits).filter(|test| test.cost() <= MAX_RANGES));
+        }
+        Some(())
+    }
+
+    /// Adds the test for a searched dimension, whose values are `bias` above the field's and end at `last`.
+    fn searched(&mut self, dimension: usize, field: Field, bias: u128, last: u128) -> Option<()> {
         if !self.restricts(dimension) {
             return Some(());
         }
-        // The compiled program treats longer packets as having the greatest length, so no interval may begin above it.
-        let intervals = self
-            .intervals(dimension)
-            .take_while(|(start, _)| *start <= field.max())
-            .map(|(start, accepted)| (start.saturating_sub(bias), accepted));
-        self.add_ranges(field, ranges(intervals, field.max()))
+        let intervals = self.intervals(dimension).take_while(|(start, _)| *start <= last);
+        let intervals = intervals.map(|(start, accepted)| (start.saturating_sub(bias), accepted));
+        let accepted: Vec<_> = ranges(intervals, field.max()).take(MAX_RANGES + 1).collect();
+        (!accepted.is_empty()).then_some(())?;
+        if accepted != [0..=field.max()] {
+            self.add((accepted.len() <= MAX_RANGES).then_some(Test::Ranges(field, accepted)));
+        }
+        Some(())
     }
 
-    fn patterns(&mut self, group: usize) {
+    fn patterns(&mut self, group: usize) -> Option<()> {
         if !self.uses(d::PAYLOADS + group) {
-            return;
+            return Some(());
         }
-        let Some((required, _)) =
-            self.required_bits(payload_group(group)).filter(|(mask, value)| mask == value)
-        else {
-            return self.add(None);
+        let first = payload_group(group) + if self.shape.is_later() { d::PAYLOAD_LATER } else { 0 };
+        let bits = required_bits(&self.accepted_bytes(first)?);
+        let Some((required, _)) = bits.filter(|(mask, value)| mask == value) else {
+            self.add(None);
+            return Some(());
         };
+        // A later fragment has no transport header to count from.
+        let last_layer = if self.shape.is_later() { PatternLayer::L3 } else { PatternLayer::Payload } as u32;
         for bit in (0..PATTERNS_OF_GROUP).filter(|bit| required >> bit & 1 == 1) {
             let pattern = element::<Pattern>(&self.tables.patterns, group * PATTERNS_OF_GROUP + bit);
-            self.add(pattern.filter(|pattern| pattern.offset < MAX_PATTERN_OFFSET).map(Test::Bytes));
+            let is_testable =
+                |pattern: &Pattern| pattern.offset < MAX_PATTERN_OFFSET && pattern.layer <= last_layer;
+            self.add(pattern.filter(is_testable).map(Test::Bytes));
+        }
+        Some(())
+    }
+
+    fn programs(&mut self) {
+        let programs = &self.tables.programs;
+        for &check in programs.checks_of(self.entry) {
+            let kind = programs.programs.get(usize::from(check.program)).map(|program| program.kind);
+            // For a later fragment, the tables alone stand for the programs that read the transport header.
+            if !(self.shape.is_later() && kind.is_some_and(|kind| kind.is_layer4())) {
+                let kind = kind.filter(|kind| *kind != ProgramKind::Queues);
+                self.add(kind.map(|kind| Test::Program { check, is_layer4: kind.is_layer4() }));
+            }
         }
     }
 
     fn sets(&mut self, side: usize, first: u32, field: Field) -> Option<()> {
         if self.restricts(side) {
-            let test = set_test(self.config, side, field, |set| self.direct(first + set as u32))?;
+            let test = Test::sets(self.config, side, field, |set| self.direct(first + set as u32))?;
             self.add(Some(test));
-        }
-        Some(())
-    }
-
-    fn add_ranges(&mut self, field: Field, ranges: Vec<RangeInclusive<u128>>) -> Option<()> {
-        if ranges.is_empty() {
-            return None;
-        }
-        if ranges != [0..=field.max()] {
-            self.add((ranges.len() <= MAX_RANGES).then_some(Test::Ranges(field, ranges)));
         }
         Some(())
     }
@@ -167,16 +208,14 @@ impl Reader<'_> {
     fn add(&mut self, test: Option<Test>) {
         match test {
             Some(test) => self.rule.tests.push(test),
-            None => self.rule.action = Action::Defer,
+            None => self.rule.defer(),
         }
     }
 
-    /// Returns the mask and value that describe the accepted bytes of a directly indexed dimension, if there are such.
-    fn required_bits(&self, first: u32) -> Option<(u8, u8)> {
+    /// Returns the accepted values of a dimension that a byte indexes.
+    fn accepted_bytes(&self, first: u32) -> Option<Vec<u8>> {
         let accepted: Vec<u8> = (0..=u8::MAX).filter(|byte| self.direct(first + u32::from(*byte))).collect();
-        let value = *accepted.first()?;
-        let free = accepted.iter().fold(0, |free, byte| free | byte ^ value);
-        (accepted.len() == 1 << free.count_ones()).then_some((!free, value))
+        (!accepted.is_empty()).then_some(accepted)
     }
 
     /// Yields the start of each interval of a searched dimension, and whether the entry accepts it.
@@ -217,19 +256,9 @@ fn all<T: Pod>(bytes: &[u8]) -> impl Iterator<Item = T> {
     bytes.chunks_exact(size_of::<T>()).map(bytemuck::pod_read_unaligned)
 }
 
-/// Joins the accepted intervals, given by their starts, into ranges up to `max`. Stops after more than [`MAX_RANGES`].
-fn ranges(intervals: impl Iterator<Item = (u128, bool)>, max: u128) -> Vec<RangeInclusive<u128>> {
-    let (mut ranges, mut open) = (Vec::new(), None);
-    for (start, accepted) in intervals.take_while(|(start, _)| *start <= max) {
-        if accepted {
-            open = open.or(Some(start));
-        } else if let Some(first) = open.take().filter(|first| *first < start) {
-            ranges.push(first..=start - 1);
-        }
-        if ranges.len() > MAX_RANGES {
-            break;
-        }
-    }
-    ranges.extend(open.map(|first| first..=max));
-    ranges
+/// Returns the mask and value that describe exactly these bytes, if there are such.
+fn required_bits(accepted: &[u8]) -> Option<(u8, u8)> {
+    let value = *accepted.first()?;
+    let free = accepted.iter().fold(0, |free, byte| free | byte ^ value);
+    (accepted.len() == 1 << free.count_ones()).then_some((!free, value))
 }

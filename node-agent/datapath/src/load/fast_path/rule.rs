@@ -1,95 +1,58 @@
-//! Rules as the fast path evaluates them: tests on the bytes of one shape of packet.
+//! Rules as the fast path evaluates them: tests on the bytes of one shape of packet, and an action.
 
+use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 
-use sluice_abi::{Entry, EntryAction, Pattern, PatternLayer, entry_flags, kind};
+use sluice_abi::{Config, Counted, MAX_SETS, Pattern, PatternLayer};
 use sluice_plan::Check;
 
-/// Offset of the IP header.
-pub const NETWORK: i16 = 14;
+use super::shape::{Field, Shape};
 
-/// The IP version and transport protocol of a common packet, which fix the offsets of its fields.
+/// A packet that passes all tests, and exceeds the limit if there is one, gets the action.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Rule {
+    pub entry: u16,
+    /// The entry's counter slot.
+    pub slot: u32,
+    pub tests: Vec<Test>,
+    /// A packet within the limit is counted, and continues with the next rule.
+    pub limit: Option<Charge>,
+    pub action: Action,
+}
+
+/// The rate limit that a rule charges its packets to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Shape {
-    pub is_v6: bool,
-    pub is_tcp: bool,
+pub struct Charge {
+    pub setting: u16,
+    pub key: Field,
 }
 
-impl Shape {
-    /// In the order in which the code tries them. Most floods are UDP over IPv4.
-    pub const ALL: [Shape; 4] = [
-        Shape { is_v6: false, is_tcp: false },
-        Shape { is_v6: false, is_tcp: true },
-        Shape { is_v6: true, is_tcp: false },
-        Shape { is_v6: true, is_tcp: true },
-    ];
-
-    pub fn family(self) -> u32 {
-        if self.is_v6 { kind::FAMILY_V6 } else { kind::FAMILY_V4 }
-    }
-
-    pub fn ether_type(self) -> u16 {
-        if self.is_v6 { 0x86dd } else { 0x0800 }
-    }
-
-    pub fn protocol(self) -> u8 {
-        if self.is_tcp { 6 } else { 17 }
-    }
-
-    /// Offset of the transport header.
-    pub fn transport(self) -> i16 {
-        NETWORK + if self.is_v6 { 40 } else { 20 }
-    }
-
-    /// End of the transport header without options. Every packet of the shape is at least this long.
-    pub fn headers(self) -> i16 {
-        self.transport() + if self.is_tcp { 20 } else { 8 }
-    }
-
-    /// The IP header's length field, and the frame offset that it counts from.
-    pub fn length(self) -> (Field, i16) {
-        if self.is_v6 {
-            (Field::at(NETWORK + 4, 2), self.transport())
-        } else {
-            (Field::at(NETWORK + 2, 2), NETWORK)
-        }
-    }
-
-    pub fn hop_limit(self) -> Field {
-        Field::at(NETWORK + if self.is_v6 { 7 } else { 8 }, 1)
-    }
-
-    pub fn source(self) -> Field {
-        if self.is_v6 { Field::at(NETWORK + 8, 16) } else { Field::at(NETWORK + 12, 4) }
-    }
-
-    pub fn destination(self) -> Field {
-        if self.is_v6 { Field::at(NETWORK + 24, 16) } else { Field::at(NETWORK + 16, 4) }
-    }
-
-    pub fn source_port(self) -> Field {
-        Field::at(self.transport(), 2)
-    }
-
-    pub fn destination_port(self) -> Field {
-        Field::at(self.transport() + 2, 2)
-    }
-}
-
-/// A big-endian number in the frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Field {
-    pub offset: i16,
-    pub bytes: usize,
+pub enum Action {
+    Pass,
+    Drop,
+    /// Counts the packet and continues with the next rule.
+    Count(Counted),
+    /// Counts the packet and continues at this entry, which begins the next filter.
+    Skip(Counted, u16),
+    /// Passes the packet without counting it, because no entry has decided.
+    End,
+    /// Leaves the packet to the pipeline, from this entry on. The tests may accept more packets than the entry does.
+    Defer,
 }
 
-impl Field {
-    const fn at(offset: i16, bytes: usize) -> Field {
-        Field { offset, bytes }
+impl Rule {
+    pub fn always(entry: u16, action: Action) -> Rule {
+        Rule { entry, slot: 0, tests: Vec::new(), limit: None, action }
     }
 
-    pub fn max(self) -> u128 {
-        u128::MAX >> (128 - 8 * self.bytes)
+    pub fn defer(&mut self) {
+        (self.limit, self.action) = (None, Action::Defer);
+    }
+
+    /// Whether some packet goes on to the next rule.
+    pub fn falls_through(&self) -> bool {
+        !self.tests.is_empty() || self.limit.is_some() || matches!(self.action, Action::Count(_))
     }
 }
 
@@ -120,45 +83,60 @@ impl Test {
         })
     }
 
+    /// Tests for the values of a field of one or two bytes. Returns `None` if there are none.
+    pub fn any_of(field: Field, values: impl Iterator<Item = u16>) -> Option<Test> {
+        let values = Vec::from_iter(BTreeSet::from_iter(values.map(u128::from)));
+        let runs = values.chunk_by(|value, next| value + 1 == *next).map(|run| run[0]..=run[run.len() - 1]);
+        (!values.is_empty()).then(|| Test::Ranges(field, runs.collect()))
+    }
+
+    /// Returns the tests that restrict a shape to the accepted protocols, or `None` if the shape allows none of them.
+    pub fn protocols(shape: Shape, accepts: impl Fn(u8) -> bool) -> Option<Vec<Test>> {
+        let allowed = (0..=u8::MAX).filter(|number| shape.allows(*number));
+        let answers: Vec<(u128, bool)> = allowed.map(|number| (number.into(), accepts(number))).collect();
+        if answers.iter().all(|(_, accepted)| *accepted) {
+            return Some(Vec::new());
+        }
+        let accepted: Vec<_> = ranges(answers.into_iter(), u8::MAX.into()).collect();
+        (!accepted.is_empty()).then(|| vec![Test::Ranges(shape.protocol(), accepted)])
+    }
+
+    /// Tests for the wanted sets among those that the program looks up on this side. Returns `None` if there are none.
+    pub fn sets(
+        config: &Config,
+        side: usize,
+        field: Field,
+        is_wanted: impl Fn(usize) -> bool,
+    ) -> Option<Test> {
+        let used = config.dimensions[side].intervals;
+        let sets = (0..MAX_SETS).filter(|set| used >> set & 1 == 1 && is_wanted(*set));
+        let places: Vec<u32> = sets.map(|set| config.set_places[set]).collect();
+        (!places.is_empty()).then_some(Test::Sets(field, places))
+    }
+
     /// Estimates the cost, in comparisons.
     pub fn cost(&self) -> usize {
         match self {
             Test::Ranges(_, ranges) => ranges.len(),
             Test::Bytes(_) | Test::Program { .. } => 2,
-            Test::Sets(_, places) => 4 * places.len(),
+            Test::Sets(_, places) => 8 * places.len(),
         }
     }
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Action {
-    /// Counts the packet in this slot, if there is one, and passes it.
-    Pass(Option<u32>),
-    Drop(u32),
-    /// Leaves the packet to the compiled program.
-    Defer,
-}
-
-impl Action {
-    pub fn of(entry: &Entry, slot: u32) -> Action {
-        match entry.action {
-            _ if entry.flags & (entry_flags::AUDIT_RULE | entry_flags::AUDIT_FILTER) != 0 => Action::Defer,
-            action if action == EntryAction::Drop as u8 => Action::Drop(slot),
-            action if action == EntryAction::Pass as u8 => Action::Pass(Some(slot)),
-            _ => Action::Defer,
+/// Joins the accepted intervals, which are given by their starts, into ranges up to `max`.
+pub fn ranges(
+    intervals: impl Iterator<Item = (u128, bool)>,
+    max: u128,
+) -> impl Iterator<Item = RangeInclusive<u128>> {
+    let mut open = None;
+    let intervals = intervals.take_while(move |(start, _)| *start <= max).map(Some);
+    intervals.chain([None]).filter_map(move |interval| match interval {
+        Some((start, true)) => {
+            open = open.or(Some(start));
+            None
         }
-    }
-}
-
-/// A packet that passes all the tests gets the action. A rule that defers may match more packets than its entry does.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Rule {
-    pub tests: Vec<Test>,
-    pub action: Action,
-}
-
-impl Rule {
-    pub fn always(action: Action) -> Rule {
-        Rule { tests: Vec::new(), action }
-    }
+        Some((start, false)) => open.take().filter(|first| *first < start).map(|first| first..=start - 1),
+        None => open.map(|first| first..=max),
+    })
 }

@@ -1,87 +1,123 @@
 //! Chooses the rules that are worth generating code for.
 
-use sluice_abi::{Config, FIRST_PROBE_PORT, Feature, GUE_PORT, MAX_STRAIGHT, PROTOCOL_PORTS};
+use std::collections::BTreeSet;
+
+use sluice_abi::{Config, Feature, MAX_STRAIGHT, handover};
 use sluice_plan::NodePlan;
 
-use super::rule::{Action, Rule, Shape, Test};
+use super::rule::{Action, Rule, Test};
+use super::shape::{Shape, Transport};
+use super::stages::Stages;
 use super::{from_inline, from_tables};
 use crate::load::spec::LoadSpec;
 
-/// Beyond this many rules or comparisons, the table lookups of the compiled program are faster.
+/// Beyond this many rules or comparisons, the table lookups of the pipeline are faster.
 const MAX_RULES: usize = MAX_STRAIGHT;
 const MAX_COST: usize = 160;
+const END: u16 = handover::END as u16;
 
-/// Returns the rules for one shape of packet, of which the last matches everything. Returns `None` if all packets should defer.
+/// Returns the rules for one shape of packet. No packet gets past the last one. Returns `None` if all packets should defer.
 ///
 /// A packet that defers is parsed twice. If that would be the fate of ordinary traffic, only the rules of mitigations are kept,
-/// because a flood then makes up most of the packets.
-pub fn rules(plan: &NodePlan, spec: &LoadSpec, config: &Config, shape: Shape) -> Option<Vec<Rule>> {
-    let mut rules = within_budget(candidates(plan, spec, config, shape));
-    if config.has(Feature::Marks) {
-        // The compiled program writes the mark of packets that pass.
-        let passing = rules.iter_mut().filter(|(_, rule)| matches!(rule.action, Action::Pass(_)));
-        passing.for_each(|(_, rule)| rule.action = Action::Defer);
-    }
-    if rules.last()?.1.action == Action::Defer {
+/// because a flood then makes up most of the packets. Unusual shapes get code only for a flood too: one that a rule can drop.
+pub fn rules(
+    plan: &NodePlan,
+    spec: &LoadSpec,
+    config: &Config,
+    stages: &Stages,
+    shape: Shape,
+) -> Option<Vec<Rule>> {
+    let mut rules = reachable(candidates(plan, spec, config, shape), END);
+    let defers = rules.iter().any(|rule| rule.action == Action::Defer && rule.tests.is_empty());
+    if defers {
         let mitigations = plan.filters.parts.iter().filter(|part| part.is_mitigation());
-        let end = mitigations.map(|part| usize::from(part.end)).max().unwrap_or(0);
-        let last = rules.iter().rposition(|(entry, rule)| *entry < end && rule.action != Action::Defer)?;
-        rules.truncate(last + 1);
-        rules.push((end, Rule::always(Action::Defer)));
+        rules = reachable(rules.into_iter(), mitigations.map(|part| part.end).max().unwrap_or(0));
     }
-    Some(special_ports(config, shape).into_iter().chain(rules.into_iter().map(|(_, rule)| rule)).collect())
+    let drops = rules.iter().any(|rule| rule.action == Action::Drop);
+    (drops || (shape.is_ordinary() && !defers))
+        .then(|| before_rules(stages, shape).into_iter().chain(rules).collect())
 }
 
-/// Yields each rule that can match the shape, with the number of its entry. The last one matches everything.
+/// Yields each rule that can match the shape. The last one matches everything.
 fn candidates<'a>(
     plan: &'a NodePlan,
     spec: &'a LoadSpec,
     config: &'a Config,
     shape: Shape,
-) -> impl Iterator<Item = (usize, Rule)> + 'a {
-    let rules: Box<dyn Iterator<Item = (usize, Rule)>> = if !config.has(Feature::Entries) {
+) -> impl Iterator<Item = Rule> + 'a {
+    let rules: Box<dyn Iterator<Item = Rule>> = if !config.has(Feature::Entries) {
         Box::new(std::iter::empty())
     } else if config.has(Feature::Straight) {
         Box::new(from_inline::rules(config, shape))
     } else {
         Box::new(from_tables::rules(&plan.filters.tables, &spec.entry_slots, config, shape))
     };
-    rules.chain([(usize::MAX, Rule::always(Action::Pass(None)))])
+    rules.chain([Rule::always(END, Action::End)])
 }
 
-/// Takes rules up to the first that matches everything. A rule that defers replaces those that exceed the budget.
-fn within_budget(candidates: impl Iterator<Item = (usize, Rule)>) -> Vec<(usize, Rule)> {
-    let (mut rules, mut cost): (Vec<(usize, Rule)>, usize) = (Vec::new(), 0);
-    for (entry, rule) in candidates {
-        if rule.tests.is_empty() {
-            rules.push((entry, rule));
-            break;
-        }
-        // Every mitigation begins with the same rule for the cluster's addresses, and only the first can match.
-        if rules.iter().any(|(_, earlier)| earlier.tests == rule.tests) {
+/// Takes the rules that a packet can reach. From entry `end` on, and beyond the budget, it takes rules that defer in their place.
+fn reachable(candidates: impl Iterator<Item = Rule>, end: u16) -> Vec<Rule> {
+    let (mut rules, mut budget): (Vec<Rule>, Budget) = Default::default();
+    // The entries at which earlier rules continue.
+    let mut targets = BTreeSet::from([0]);
+    for mut rule in candidates {
+        let is_target = targets.first().is_some_and(|first| *first <= rule.entry);
+        targets.retain(|target| *target > rule.entry);
+        if !is_target && !rules.last().is_some_and(Rule::falls_through) {
+            if targets.is_empty() {
+                break;
+            }
             continue;
         }
-        cost += rule.tests.iter().map(Test::cost).sum::<usize>();
-        if rules.len() == MAX_RULES || cost > MAX_COST {
-            rules.push((entry, Rule::always(Action::Defer)));
-            break;
+        if rule.action != Action::End && (rule.entry >= end || !budget.admits(&rule, &rules)) {
+            rule = Rule::always(rule.entry, Action::Defer);
         }
-        rules.push((entry, rule));
+        if let Action::Skip(_, target) = rule.action {
+            targets.insert(target);
+        }
+        rules.push(rule);
     }
     rules
 }
 
-/// Defers packets to the ports that come before the rules: those of the failsafe, of GUE and of health check replies.
-fn special_ports(config: &Config, shape: Shape) -> Option<Rule> {
-    let has_balancer = config.has(Feature::Balancer);
-    let kept =
-        config.failsafe_ports.iter().filter(|kept| kept.protocol == shape.protocol()).map(|kept| kept.port);
-    let udp = PROTOCOL_PORTS.into_iter().chain(has_balancer.then_some(GUE_PORT)).filter(|_| !shape.is_tcp);
-    let probes = (FIRST_PROBE_PORT..=u16::MAX).filter(|_| has_balancer);
-    let mut ports: Vec<u128> = kept.chain(udp).chain(probes).map(u128::from).collect();
-    ports.sort_unstable();
-    ports.dedup();
-    let runs = ports.chunk_by(|port, next| port + 1 == *next).map(|run| run[0]..=run[run.len() - 1]);
-    let test = Test::Ranges(shape.destination_port(), runs.collect());
-    (!ports.is_empty()).then(|| Rule { tests: vec![test], action: Action::Defer })
+#[derive(Default)]
+struct Budget {
+    rules: usize,
+    cost: usize,
+}
+
+impl Budget {
+    fn admits(&mut self, rule: &Rule, earlier: &[Rule]) -> bool {
+        // Every mitigation begins with the same test for the cluster's addresses, whose result is cached.
+        let is_cached = matches!(rule.tests[..], [Test::Sets(..)])
+            && earlier.iter().any(|other| other.tests == rule.tests);
+        if is_cached {
+            self.cost += 1;
+        } else if rule.falls_through() {
+            self.rules += 1;
+            self.cost += rule.tests.iter().map(Test::cost).sum::<usize>();
+        }
+        self.rules <= MAX_RULES && self.cost <= MAX_COST
+    }
+}
+
+/// Defers the packets that a stage before the rules may take, and those whose protocol does not belong to the shape.
+fn before_rules(stages: &Stages, shape: Shape) -> Option<Rule> {
+    let test = match shape.transport {
+        Transport::Udp | Transport::Tcp => {
+            let ports = stages.ports.iter().filter(|(protocol, _)| shape.allows(*protocol));
+            Test::any_of(shape.destination_port(), ports.map(|(_, port)| *port))
+        }
+        Transport::Icmp => {
+            let types = stages.icmpv6_types.iter().filter(|_| shape.is_v6);
+            Test::any_of(shape.icmp_type(), types.map(|number| u16::from(*number)))
+        }
+        Transport::Other => {
+            let defers = |number: &u8| {
+                !shape.allows(*number) || (!shape.is_later() && stages.protocols.contains(number))
+            };
+            Test::any_of(shape.protocol(), (0..=u8::MAX).filter(defers).map(u16::from))
+        }
+    };
+    Some(Rule { tests: vec![test?], ..Rule::always(0, Action::Defer) })
 }

@@ -1,0 +1,105 @@
+//! Holds the state of the code generator, and emits the small steps that its parts share.
+
+use std::mem::offset_of;
+use std::os::fd::RawFd;
+
+use sluice_abi::{Counted, Counter, SharedMap};
+
+use super::registers::{CONTEXT, INGRESS, LENGTH, Stack};
+use super::stages::Stages;
+use super::symbols::Symbols;
+use crate::load::assembler::Operand::{Constant, Register};
+use crate::load::assembler::{Assembler, Condition, Label, Operand, Relation::*};
+use crate::load::instruction::{FRAME as STACK, Instruction, op};
+use crate::load::stack::frame_size;
+
+/// Test runs arrive on this interface.
+const LOOPBACK: u32 = 1;
+
+pub struct Emitter<'a> {
+    pub code: Assembler,
+    pub stages: &'a Stages,
+    pub symbols: &'a Symbols,
+    pub stack: Stack,
+    pub exits: Exits,
+    /// The capacity of the counter array.
+    slots: u32,
+}
+
+/// The labels of the code that all shapes share. `ending.rs` emits it.
+#[derive(Clone, Copy)]
+pub struct Exits {
+    /// Counts and passes the packet.
+    pub pass: Label,
+    /// Counts and drops the packet.
+    pub drop: Label,
+    /// Runs the balancer, with its image in register 0.
+    pub balance: Label,
+    /// Reports the decision of a test run to the pipeline.
+    pub report: Label,
+    /// Defers a packet that the rules have passed.
+    pub defer_passed: Label,
+    /// Defers a packet before any rule.
+    pub defer: Label,
+    /// Defers with the handover already in its register.
+    pub hand_over: Label,
+}
+
+impl<'a> Emitter<'a> {
+    pub fn new(stages: &'a Stages, symbols: &'a Symbols, slots: u32) -> Emitter<'a> {
+        let mut code = Assembler::default();
+        let [pass, drop, balance, report, defer_passed, defer, hand_over] =
+            std::array::from_fn(|_| code.label());
+        let exits = Exits { pass, drop, balance, report, defer_passed, defer, hand_over };
+        let stack = Stack::below(frame_size(&symbols.balancer));
+        Emitter { code, stages, symbols, stack, exits, slots }
+    }
+
+    pub fn counter_index(&self, counted: Counted, slot: u32) -> u32 {
+        counted as u32 * self.slots + slot
+    }
+
+    pub fn jump_if_test_run(&mut self, target: Label) {
+        self.code.load(4, 1, CONTEXT, INGRESS);
+        self.code.jump_if(Condition(1, Equal, Constant(LOOPBACK)), target);
+    }
+
+    /// Leaves the address of a map's element in register 0.
+    pub fn look_up(&mut self, map: RawFd, key: u32, missing: Label) {
+        self.code.store(4, STACK, self.stack.key, Constant(key));
+        self.code.load_map(1, map);
+        self.code.look_up(self.stack.key, missing);
+    }
+
+    /// Adds the packet to the counter whose index is at this stack offset.
+    pub fn count(&mut self, index: i16) {
+        let done = self.code.label();
+        self.code.load_map(1, self.symbols.map(SharedMap::Counters));
+        self.code.look_up(index, done);
+        self.add(offset_of!(Counter, packets), Constant(1));
+        self.add(offset_of!(Counter, bytes), Register(LENGTH));
+        self.code.bind(done);
+    }
+
+    /// Adds to a word of the map value in register 0.
+    pub fn add(&mut self, field: usize, amount: Operand) {
+        self.code.load(8, 1, 0, field as i16);
+        self.code.compute(op::ADD, 1, amount);
+        self.code.store(8, 0, field as i16, Register(1));
+    }
+
+    /// Copies a compiled function, which spares a call. It takes its arguments and leaves its result as in a call, and keeps the
+    /// `live` registers.
+    pub fn inline(&mut self, snippet: &[Instruction], live: &[u8]) {
+        // The compiler takes registers from 6 upwards. In reverse order, a small function needs only the spare one.
+        let reversed = |register: u8| if (6..=9).contains(&register) { 15 - register } else { register };
+        let renamed =
+            snippet.iter().map(|one| Instruction { dst: reversed(one.dst), src: reversed(one.src), ..*one });
+        let written = renamed.clone().fold(0, |written, one| written | one.writes());
+        let overwritten = live.iter().copied().filter(|register| written >> register & 1 == 1);
+        let saved: Vec<(u8, i16)> = overwritten.zip(self.stack.saved).collect();
+        saved.iter().for_each(|&(register, place)| self.code.store(8, STACK, place, Register(register)));
+        self.code.inline(renamed);
+        saved.iter().for_each(|&(register, place)| self.code.load(8, register, STACK, place));
+    }
+}

@@ -1,0 +1,137 @@
+//! Emits the end of the fast path: the balancer, the counters, the drop stream and the way into the pipeline.
+
+use std::mem::offset_of;
+
+use sluice_abi::{
+    Counted, DEFER, ImageHeader, Sampling, SharedMap, Stage, Stat, VIP_FILTER_MULTIPLIER, VIP_FILTER_SHIFT,
+    handover, sample_origin,
+};
+
+use super::emitter::Emitter;
+use super::registers::{CONTEXT, FRAME, LENGTH, SPARE};
+use super::shape::Shape;
+use crate::load::assembler::Operand::{Constant, Register};
+use crate::load::assembler::{Condition, Label, Relation::*};
+use crate::load::entry::HANDOVER;
+use crate::load::instruction::{FRAME as STACK, op};
+
+const XDP_DROP: u32 = 1;
+const XDP_PASS: u32 = 2;
+/// Holds the verdict while the packet is counted.
+const VERDICT: u8 = SPARE;
+
+/// Sends a packet that the rules have passed to the balancer, if its destination may be a VIP.
+pub fn leave_filters(emitter: &mut Emitter, shape: Shape) {
+    let exits = emitter.exits;
+    emitter.jump_if_test_run(exits.report);
+    if emitter.stages.balances {
+        emitter.look_up(emitter.symbols.image, 0, exits.pass);
+        let (code, destination) = (&mut emitter.code, shape.destination());
+        code.compute(op::MOV, 1, Register(0));
+        code.look_up(emitter.stack.key, exits.pass);
+        // This is `ImageHeader::add_to_filter`.
+        code.load(4, 1, FRAME, destination.offset + destination.bytes as i16 - 4);
+        code.compute32(op::MUL, 1, Constant(VIP_FILTER_MULTIPLIER));
+        code.compute32(op::RSH, 1, Constant(VIP_FILTER_SHIFT));
+        code.compute(op::MOV, 2, Register(1));
+        code.compute(op::RSH, 2, Constant(6));
+        code.compute(op::LSH, 2, Constant(3));
+        code.compute(op::ADD, 2, Register(0));
+        code.load(8, 2, 2, offset_of!(ImageHeader, vip_filter) as i16);
+        code.compute(op::AND, 1, Constant(63));
+        code.compute(op::RSH, 2, Register(1));
+        code.jump_on(
+            op::JSET,
+            2,
+            Constant(1),
+            if shape.is_ordinary() { exits.balance } else { exits.defer_passed },
+        );
+    }
+    emitter.code.jump(exits.pass);
+}
+
+/// Emits the code of all exits. It falls through into the pipeline.
+pub fn emit(emitter: &mut Emitter) -> Option<()> {
+    drop(emitter)?;
+    pass(emitter);
+    defer(emitter);
+    Some(())
+}
+
+fn drop(emitter: &mut Emitter) -> Option<()> {
+    emitter.code.bind(emitter.exits.drop);
+    emitter.jump_if_test_run(emitter.exits.report);
+    count_packet(emitter);
+    emitter.count(emitter.stack.counter);
+    if emitter.stages.streams_drops {
+        let (stream, first_counter) = (emitter.code.label(), emitter.counter_index(Counted::Drop, 0));
+        let code = &mut emitter.code;
+        code.load_map_value(1, emitter.symbols.map(SharedMap::Sampling));
+        code.load(8, 1, 1, offset_of!(Sampling, until) as i16);
+        code.jump_if_zero(1, false, stream);
+        code.exit(Constant(XDP_DROP));
+
+        code.bind(stream);
+        code.load(4, 3, STACK, emitter.stack.counter);
+        code.compute32(op::SUB, 3, Constant(first_counter));
+        code.compute(op::LSH, 3, Constant(32));
+        code.load_constant(1, sample_origin(Stage::Filter as u8, XDP_DROP, u16::MAX, 0));
+        code.compute(op::OR, 3, Register(1));
+        code.compute(op::MOV, 1, Register(CONTEXT));
+        code.compute(op::MOV, 2, Register(LENGTH));
+        code.call_function(emitter.symbols.sample_drop?);
+    }
+    emitter.code.exit(Constant(XDP_DROP));
+    Some(())
+}
+
+fn pass(emitter: &mut Emitter) {
+    let [decided, done]: [Label; 2] = std::array::from_fn(|_| emitter.code.label());
+    let (exits, symbols) = (emitter.exits, emitter.symbols);
+    emitter.code.bind(exits.balance);
+    emitter.code.compute(op::MOV, 1, Register(CONTEXT));
+    emitter.code.compute(op::MOV, 2, Register(0));
+    emitter.inline(&symbols.balancer, &[CONTEXT, LENGTH]);
+    emitter.code.compute32(op::MOV, VERDICT, Register(0));
+    emitter.code.jump_if(Condition(VERDICT, NotEqual, Constant(DEFER)), decided);
+    emitter.code.jump(exits.defer_passed);
+
+    emitter.code.bind(exits.pass);
+    emitter.code.compute32(op::MOV, VERDICT, Constant(XDP_PASS));
+    emitter.code.bind(decided);
+    count_packet(emitter);
+    emitter.code.load(4, 1, STACK, emitter.stack.counter);
+    emitter.code.jump_if(Condition(1, Equal, Constant(handover::NO_RULE)), done);
+    emitter.count(emitter.stack.counter);
+    emitter.code.bind(done);
+    emitter.code.exit(Register(VERDICT));
+}
+
+fn defer(emitter: &mut Emitter) {
+    let Emitter { code, exits, stack, stages, .. } = emitter;
+    code.bind(exits.report);
+    code.load(4, HANDOVER, STACK, stack.counter);
+    code.compute32(op::OR, HANDOVER, Constant(handover::DECIDED));
+    code.jump(exits.hand_over);
+    code.bind(exits.defer_passed);
+    if stages.resumes {
+        code.load(2, HANDOVER, STACK, stack.entry);
+        code.jump(exits.hand_over);
+    }
+    code.bind(exits.defer);
+    code.compute32(op::MOV, HANDOVER, Constant(0));
+    code.bind(exits.hand_over);
+    code.compute(op::MOV, 1, Register(CONTEXT));
+}
+
+/// Adds the packet to the node's total.
+fn count_packet(emitter: &mut Emitter) {
+    let done = emitter.code.label();
+    if emitter.stages.samples {
+        emitter.code.load(8, 0, STACK, emitter.stack.statistic);
+    } else {
+        emitter.look_up(emitter.symbols.map(SharedMap::Statistics), Stat::Packets as u32, done);
+    }
+    emitter.add(0, Constant(1));
+    emitter.code.bind(done);
+}

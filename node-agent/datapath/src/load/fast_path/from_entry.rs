@@ -1,0 +1,47 @@
+//! Translates an entry's action and flags. `ebpf/src/classify/non_terminal.rs` is the pipeline's counterpart.
+
+use sluice_abi::{Counted, Entry, EntryAction, Limit, LimitKey, entry_flags};
+use sluice_plan::FilterTables;
+
+use super::rule::{Action, Charge, Rule};
+use super::shape::Shape;
+use crate::load::elements::element;
+
+/// Returns the rule of the entry with this number, still without tests.
+pub fn rule(tables: &FilterTables, number: usize, slot: u32, shape: Shape) -> Rule {
+    let translated = element(&tables.entries, number).and_then(|entry| translate(tables, &entry, shape));
+    let (limit, action) = translated.unwrap_or((None, Action::Defer));
+    Rule { entry: number as u16, slot, tests: Vec::new(), limit, action }
+}
+
+/// Returns `None` if only the pipeline can apply the entry.
+fn translate(tables: &FilterTables, entry: &Entry, shape: Shape) -> Option<(Option<Charge>, Action)> {
+    let has = |flags: u8| entry.flags & flags != 0;
+    let drops_later = shape.is_later() && has(entry_flags::DROP_LATER);
+    let action = if drops_later { EntryAction::Drop } else { EntryAction::from_number(entry.action)? };
+    let limit =
+        if action == EntryAction::RateLimit { Some(charge(tables, entry.setting, shape)?) } else { None };
+    if has(entry_flags::AUDIT_RULE | entry_flags::AUDIT_FILTER) {
+        let continues = matches!(action, EntryAction::Count | EntryAction::Mark | EntryAction::Shape);
+        let stays = continues || has(entry_flags::AUDIT_RULE);
+        let audited = Counted::Audited;
+        return Some((
+            limit,
+            if stays { Action::Count(audited) } else { Action::Skip(audited, entry.next_filter) },
+        ));
+    }
+    let action = match action {
+        EntryAction::Pass => Action::Pass,
+        EntryAction::Drop | EntryAction::RateLimit => Action::Drop,
+        EntryAction::Next => Action::Skip(Counted::Next, entry.next_filter),
+        EntryAction::Count => Action::Count(Counted::Continue),
+        EntryAction::Mark | EntryAction::Redirect | EntryAction::Shape => return None,
+    };
+    Some((limit, action))
+}
+
+fn charge(tables: &FilterTables, setting: u16, shape: Shape) -> Option<Charge> {
+    let limit: Limit = element(&tables.limits, setting.into())?;
+    let keys = [(LimitKey::Source, shape.source()), (LimitKey::Destination, shape.destination())];
+    keys.into_iter().find(|(key, _)| *key as u32 == limit.key).map(|(_, key)| Charge { setting, key })
+}

@@ -1,0 +1,202 @@
+//! Emits the rules of one shape: their tests, their rate limits and their actions.
+
+use sluice_abi::{Counted, handover, limit_request};
+use sluice_plan::Check;
+
+use super::emitter::Emitter;
+use super::registers::{CACHED_SETS, CONTEXT, FRAME, LENGTH, SPARE};
+use super::rule::{Action, Charge, Rule, Test};
+use super::shape::{NETWORK, Shape};
+use super::{compare, sets};
+use crate::load::assembler::Operand::{Constant, Register};
+use crate::load::assembler::{Condition, Label, Relation::*};
+use crate::load::entry::HANDOVER;
+use crate::load::instruction::{FRAME as STACK, op};
+use crate::load::match_programs::test_result;
+
+/// The cached results of a set test. Neither is zero, because the verifier tracks stored zeros.
+const MEMBER: u32 = 1;
+const NO_MEMBER: u32 = 2;
+
+/// Packets that the rules pass jump to `pass`, or fall through. Returns `None` if a rule needs a function that the program lacks.
+pub fn emit(emitter: &mut Emitter, shape: Shape, rules: &[Rule], pass: Label) -> Option<()> {
+    let starts = rules.iter().map(|rule| (rule.entry, emitter.code.label())).collect();
+    let mut writer =
+        RuleWriter { emitter, shape, starts, pass, cached_sets: Vec::new(), caches_programs: false };
+    writer.prepare(rules)?;
+    rules.iter().enumerate().try_for_each(|(position, rule)| {
+        writer.emitter.code.bind(writer.starts[position].1);
+        writer.rule(rule)
+    })
+}
+
+struct RuleWriter<'a, 'b> {
+    emitter: &'a mut Emitter<'b>,
+    shape: Shape,
+    /// The entry and the first instruction of each rule.
+    starts: Vec<(u16, Label)>,
+    pass: Label,
+    /// The set tests whose results are on the stack.
+    cached_sets: Vec<&'a Test>,
+    caches_programs: bool,
+}
+
+impl<'a> RuleWriter<'a, '_> {
+    /// Stores the values that several rules need.
+    fn prepare(&mut self, rules: &'a [Rule]) -> Option<()> {
+        let tests = || rules.iter().flat_map(|rule| &rule.tests);
+        let Emitter { code, stack, .. } = &mut *self.emitter;
+        if tests().any(|test| matches!(test, Test::Program { .. })) {
+            code.store(1, STACK, stack.tag, Register(SPARE));
+        }
+        self.caches_programs =
+            tests().filter(|test| matches!(test, Test::Program { is_layer4: true, .. })).count() > 1;
+        if self.caches_programs {
+            code.store(8, STACK, stack.unmatched, Constant(0));
+        }
+        for test in tests().filter(|test| matches!(test, Test::Sets(..))) {
+            let is_repeated = tests().filter(|other| *other == test).count() > 1;
+            if is_repeated && !self.cached_sets.contains(&test) && self.cached_sets.len() < CACHED_SETS {
+                let (place, done) =
+                    (self.emitter.stack.sets + self.cached_sets.len() as i16, self.emitter.code.label());
+                self.emitter.code.store(1, STACK, place, Constant(NO_MEMBER));
+                self.test(test, done)?;
+                self.emitter.code.store(1, STACK, place, Constant(MEMBER));
+                self.emitter.code.bind(done);
+                self.cached_sets.push(test);
+            }
+        }
+        Some(())
+    }
+
+    fn rule(&mut self, rule: &Rule) -> Option<()> {
+        if let (Action::Defer, 0, [Test::Ranges(field, ranges)]) = (rule.action, rule.entry, &rule.tests[..])
+        {
+            // The usual packet then takes no jump.
+            compare::jump_if_any(&mut self.emitter.code, *field, ranges, self.emitter.exits.defer);
+            return Some(());
+        }
+        let next = self.emitter.code.label();
+        rule.tests.iter().try_for_each(|test| self.test(test, next))?;
+        if let Some(charge) = rule.limit {
+            self.charge(charge, rule.slot, next)?;
+        }
+        self.act(rule)?;
+        self.emitter.code.bind(next);
+        Some(())
+    }
+
+    fn test(&mut self, test: &Test, fail: Label) -> Option<()> {
+        let Emitter { code, stack, .. } = &mut *self.emitter;
+        if let Some(position) = self.cached_sets.iter().position(|cached| *cached == test) {
+            code.load(1, 1, STACK, stack.sets + position as i16);
+            code.jump_if(Condition(1, NotEqual, Constant(MEMBER)), fail);
+            return Some(());
+        }
+        match test {
+            Test::Ranges(field, ranges) => compare::ranges(code, *field, ranges, fail),
+            Test::Bytes(pattern) => compare::pattern(code, self.shape, pattern, fail),
+            Test::Sets(field, places) => sets::test(self.emitter, *field, places, fail)?,
+            Test::Program { check, is_layer4 } => self.run_program(*check, *is_layer4, fail)?,
+        }
+        Some(())
+    }
+
+    fn run_program(&mut self, check: Check, is_layer4: bool, fail: Label) -> Option<()> {
+        let Emitter { code, stack, symbols, .. } = &mut *self.emitter;
+        let (function, shape) = (symbols.program(check.program)?, self.shape);
+        let cache = (self.caches_programs && is_layer4).then_some((STACK, stack.unmatched));
+        test_result(code, check.bits, cache, fail, |code| {
+            // The program's offsets count from the start of the frame, so they include the tag.
+            let (length, counted_from) = shape.length();
+            code.load(1, 0, STACK, stack.tag);
+            code.compute(op::MOV, 1, Register(CONTEXT));
+            code.address(2, 0, NETWORK.into());
+            if shape.is_v6 && shape.is_later() {
+                // The parser gives these packets no transport offset.
+                code.compute(op::MOV, 3, Constant(0));
+            } else {
+                code.address(3, 0, shape.transport().into());
+            }
+            code.load_big_endian(length.bytes, 4, FRAME, length.offset);
+            code.compute(op::ADD, 4, Constant(counted_from as u32));
+            code.compute(op::ADD, 4, Register(0));
+            code.compute(op::MOV, 5, Register(LENGTH));
+            code.call_function(function);
+        });
+        Some(())
+    }
+
+    /// Falls through for a packet above the rate. A test run is within every rate.
+    fn charge(&mut self, Charge { setting, key }: Charge, slot: u32, within: Label) -> Option<()> {
+        self.emitter.jump_if_test_run(within);
+        let (above, code) = (self.emitter.code.label(), &mut self.emitter.code);
+        if self.shape.is_v6 {
+            code.compute32(op::MOV, 1, Constant(setting.into()));
+            compare::load_address(code, 2, key);
+        } else {
+            // The key is the address in its IPv6-mapped form.
+            code.compute32(op::MOV, 1, Constant(u32::from(setting) | limit_request::IPV4));
+            compare::load_address(code, 3, key);
+            code.load_constant(2, 0xffff << 32);
+            code.compute(op::OR, 3, Register(2));
+            code.compute(op::MOV, 2, Constant(0));
+        }
+        code.compute(op::MOV, 4, Register(LENGTH));
+        code.call_function(self.emitter.symbols.is_over_limit?);
+        code.jump_if(Condition(0, NotEqual, Constant(0)), above);
+        self.count(Counted::Continue, slot);
+        self.emitter.code.jump(within);
+        self.emitter.code.bind(above);
+        Some(())
+    }
+
+    fn act(&mut self, rule: &Rule) -> Option<()> {
+        let exits = self.emitter.exits;
+        match rule.action {
+            Action::Pass => {
+                self.decide(rule.entry, self.emitter.counter_index(Counted::Pass, rule.slot));
+                self.emitter.code.jump(self.pass);
+            }
+            Action::End => self.decide(rule.entry, handover::NO_RULE),
+            Action::Drop => {
+                let index = self.emitter.counter_index(Counted::Drop, rule.slot);
+                self.emitter.code.store(4, STACK, self.emitter.stack.counter, Constant(index));
+                self.emitter.code.jump(exits.drop);
+            }
+            Action::Count(counted) => self.count_live(counted, rule.slot),
+            Action::Skip(counted, entry) => {
+                self.count_live(counted, rule.slot);
+                let (_, start) = self.starts.iter().find(|(first, _)| *first >= entry)?;
+                self.emitter.code.jump(*start);
+            }
+            Action::Defer => {
+                self.emitter.code.compute32(op::MOV, HANDOVER, Constant(rule.entry.into()));
+                self.emitter.code.jump(exits.hand_over);
+            }
+        }
+        Some(())
+    }
+
+    /// Notes the entry that passes the packet. It is counted last, because the balancer may still defer.
+    fn decide(&mut self, entry: u16, counter: u32) {
+        let Emitter { code, stack, stages, .. } = &mut *self.emitter;
+        code.store(4, STACK, stack.counter, Constant(counter));
+        if stages.balances && stages.resumes {
+            code.store(2, STACK, stack.entry, Constant(entry.into()));
+        }
+    }
+
+    fn count_live(&mut self, counted: Counted, slot: u32) {
+        let done = self.emitter.code.label();
+        self.emitter.jump_if_test_run(done);
+        self.count(counted, slot);
+        self.emitter.code.bind(done);
+    }
+
+    fn count(&mut self, counted: Counted, slot: u32) {
+        let (index, key) = (self.emitter.counter_index(counted, slot), self.emitter.stack.key);
+        self.emitter.code.store(4, STACK, key, Constant(index));
+        self.emitter.count(key);
+    }
+}

@@ -1,0 +1,80 @@
+//! Finds the maps and functions that the fast path shares with the compiled program.
+
+use std::collections::BTreeMap;
+use std::os::fd::{AsFd, AsRawFd, RawFd};
+
+use aya::maps::MapData;
+use aya_obj::Function;
+use aya_obj::btf::Btf;
+use sluice_abi::SharedMap;
+
+use crate::balancer::IMAGE;
+use crate::error::LoadError;
+use crate::load::functions::{starts, type_of};
+use crate::load::instruction::Instruction;
+use crate::load::match_programs::Positions;
+use crate::object::SNIPPETS;
+
+/// Functions are given by their positions, and are `None` if specialisation has removed them.
+#[derive(Default)]
+pub struct Symbols {
+    shared: BTreeMap<SharedMap, RawFd>,
+    pub image: RawFd,
+    /// For IPv4 and IPv6.
+    pub set_lookups: [Option<usize>; 2],
+    pub is_captured: Option<usize>,
+    pub is_over_limit: Option<usize>,
+    pub sample_drop: Option<usize>,
+    /// The instructions of `ebpf/src/balance/fast.rs`.
+    pub balancer: Vec<Instruction>,
+    /// `None` for code that will not be loaded.
+    programs: Option<Positions>,
+}
+
+impl Symbols {
+    /// Takes a program that is linked and specialised.
+    pub fn of(
+        program: &Function,
+        btf: Option<&Btf>,
+        maps: &BTreeMap<String, MapData>,
+        [balancer]: [Vec<Instruction>; SNIPPETS.len()],
+        programs: Positions,
+    ) -> Result<Symbols, LoadError> {
+        let map = |name: &str| {
+            let map = maps.get(name).ok_or_else(|| LoadError::Object(format!("no map {name}")))?;
+            Ok::<_, LoadError>(map.fd().as_fd().as_raw_fd())
+        };
+        let shared = SharedMap::ALL.iter().map(|shared| Ok((*shared, map(shared.name())?)));
+        let function = |name| starts(program, type_of(btf, name)?).next();
+        Ok(Symbols {
+            shared: shared.collect::<Result<_, LoadError>>()?,
+            image: map(IMAGE)?,
+            set_lookups: ["is_in_v4", "is_in_v6"].map(function),
+            is_captured: function("is_captured"),
+            is_over_limit: function("is_over_limit"),
+            sample_drop: function("sample_drop"),
+            balancer,
+            programs: Some(programs),
+        })
+    }
+
+    /// Returns symbols that are all zero, for code that is only hashed.
+    pub fn unlinked() -> Symbols {
+        let zero = Some(0);
+        Symbols {
+            set_lookups: [zero; 2],
+            is_captured: zero,
+            is_over_limit: zero,
+            sample_drop: zero,
+            ..Symbols::default()
+        }
+    }
+
+    pub fn map(&self, map: SharedMap) -> RawFd {
+        self.shared.get(&map).copied().unwrap_or(0)
+    }
+
+    pub fn program(&self, number: u16) -> Option<usize> {
+        self.programs.as_ref().map_or(Some(0), |positions| positions.get(&number).copied())
+    }
+}
