@@ -2,11 +2,11 @@
 
 use aya_ebpf::helpers::generated::{bpf_ktime_get_coarse_ns, bpf_ktime_get_ns};
 use sluice_abi::{
-    BucketGroup, COST_DIGITS, Feature, LIMIT_BUCKETS, LIMIT_GROUPS, LIMIT_WAYS, Limit, LimitKey,
-    TaggedBucket, UNITS_PER_NS, kind, limit_request,
+    BucketGroup, COST_DIGITS, LIMIT_BUCKETS, LIMIT_GROUPS, LIMIT_WAYS, Limit, LimitKey, TaggedBucket,
+    UNITS_PER_NS, kind, limit_request,
 };
 
-use crate::constants::{enabled, limit_seed};
+use crate::constants::limit_seed;
 use crate::frame::{Access, Context, Frame};
 use crate::hash::mix;
 use crate::maps::{LIMIT_TABLES, LIMITS, REGIONS, TOKENS, TRACE};
@@ -20,14 +20,13 @@ const FINE_BELOW: u64 = 50_000_000 * UNITS_PER_NS;
 /// A key within its rate does not lose this many races with other CPUs in a row.
 const TRIES: u32 = 4;
 
-/// Charges a parsed packet. Returns true if it exceeds the rate.
-#[inline(always)]
-pub fn is_above(context: *mut Context, packet: &Packet, setting: u16) -> bool {
-    if !enabled(Feature::Limits) {
-        return false;
-    }
-    let Some(limit) = LIMITS.get(setting as u32) else { return false };
-    let mut request = setting as u32 | packet.staged * limit_request::STAGED;
+/// Charges a parsed packet. Returns 1 if it exceeds the rate. Inlined, it would enlarge a frame of the deepest call chain.
+#[unsafe(no_mangle)]
+#[inline(never)]
+pub extern "C" fn charge_packet(context: *mut Context, packet: *const Packet, setting: u32) -> u32 {
+    // SAFETY: the caller's packet, or null in the verifier's eyes.
+    let (Some(packet), Some(limit)) = (unsafe { packet.as_ref() }, LIMITS.get(setting)) else { return 0 };
+    let mut request = setting | packet.staged * limit_request::STAGED;
     let [high, low] = if limit.key == LimitKey::SourceMac as u32 {
         // The Ethernet header is always in the first buffer.
         [
@@ -41,7 +40,7 @@ pub fn is_above(context: *mut Context, packet: &Packet, setting: u16) -> bool {
         request |= if packet.family == kind::FAMILY_V4 { limit_request::IPV4 } else { 0 };
         if limit.key == LimitKey::Destination as u32 { packet.destination } else { packet.source }
     };
-    is_over_limit(request, high, low, packet.length) != 0
+    is_over_limit(request, high, low, packet.length)
 }
 
 /// Charges a frame of `length` bytes with the key `high` and `low`. Returns 1 if it exceeds the rate. The generated fast path calls

@@ -139,50 +139,69 @@ impl Fate {
         self.decided | self.audited << 32
     }
 
+    /// Applies a matching entry. It counts last and in one place, so that few values have to survive a call on the stack.
     #[inline(always)]
     fn look_at(&mut self, index: u32, entry: &Entry) -> Then {
         let is_checked = enabled(Feature::Checks) && entry.flags & entry_flags::CHECKED != 0;
         if is_checked && checks_hold(self.context, self.packet, index) == 0 {
             return Then::NextEntry;
         }
-        let action = effective(self.packet(), entry);
-        let limits = matches!(action, EntryAction::RateLimit);
-        let is_above = limits && limit::is_above(self.context, self.packet(), entry.setting);
-        let drops = is_above || matches!(action, EntryAction::Drop);
-        let marks = matches!(action, EntryAction::Mark);
-        let shapes = matches!(action, EntryAction::Shape);
-        let goes_on = marks || shapes || matches!(action, EntryAction::Count) || (limits && !is_above);
-        if entry.flags & (entry_flags::AUDIT_RULE | entry_flags::AUDIT_FILTER) != 0 {
-            // Within the rate it does in Audit what it does otherwise.
-            let counted = if limits && !is_above { Counted::Continue } else { Counted::Audited };
-            count(self.packet(), entry.slot as u32, counted);
-            if drops && self.audited == NOBODY {
-                self.audited = index as u64 ^ self.packet().zero();
-            }
-            let stays = goes_on || entry.flags & entry_flags::AUDIT_RULE != 0;
-            if stays { Then::NextEntry } else { Then::NextFilter }
-        } else if goes_on {
-            if marks {
-                self.mark(entry.setting);
-            }
-            if cfg!(feature = "tc") && shapes {
-                // SAFETY: the caller's packet.
-                unsafe { &mut *self.packet }.choose_class(entry.setting as u32 + 1);
-            }
-            count(self.packet(), entry.slot as u32, Counted::Continue);
-            Then::NextEntry
-        } else if matches!(action, EntryAction::Next) {
-            count(self.packet(), entry.slot as u32, Counted::Next);
-            Then::NextFilter
+        let action = match effective(self.packet(), entry) {
+            EntryAction::RateLimit if self.is_over_limit(entry) => EntryAction::Drop,
+            action => action,
+        };
+        let (counted, then) = if entry.flags & (entry_flags::AUDIT_RULE | entry_flags::AUDIT_FILTER) != 0 {
+            self.audit(index, entry, action)
         } else {
-            let (verdict, counted) = if drops { (DROP, Counted::Drop) } else { (PASS, Counted::Pass) };
-            // A redirect is counted once its target has been looked up.
-            if !matches!(action, EntryAction::Redirect) {
-                count(self.packet(), entry.slot as u32, counted);
-            }
-            self.decided = decision(verdict, index, 0);
-            Then::Nothing
+            self.enforce(index, entry, action)
+        };
+        if let Some(counted) = counted {
+            count(self.packet(), entry.slot as u32, counted);
         }
+        then
+    }
+
+    #[inline(always)]
+    fn is_over_limit(&self, entry: &Entry) -> bool {
+        enabled(Feature::Limits) && limit::charge_packet(self.context, self.packet, entry.setting.into()) != 0
+    }
+
+    /// `RateLimit` here means that the packet is within the rate.
+    #[inline(always)]
+    fn audit(&mut self, index: u32, entry: &Entry, action: EntryAction) -> (Option<Counted>, Then) {
+        if action == EntryAction::Drop && self.audited == NOBODY {
+            self.audited = index as u64 ^ self.packet().zero();
+        }
+        match action {
+            EntryAction::RateLimit => (Some(Counted::Continue), Then::NextEntry),
+            EntryAction::Count | EntryAction::Mark | EntryAction::Shape => {
+                (Some(Counted::Audited), Then::NextEntry)
+            }
+            _ if entry.flags & entry_flags::AUDIT_RULE != 0 => (Some(Counted::Audited), Then::NextEntry),
+            _ => (Some(Counted::Audited), Then::NextFilter),
+        }
+    }
+
+    #[inline(always)]
+    fn enforce(&mut self, index: u32, entry: &Entry, action: EntryAction) -> (Option<Counted>, Then) {
+        let (verdict, counted) = match action {
+            EntryAction::Drop => (DROP, Some(Counted::Drop)),
+            EntryAction::Pass => (PASS, Some(Counted::Pass)),
+            // A redirect is counted once its target has been looked up.
+            EntryAction::Redirect => (PASS, None),
+            EntryAction::Next => return (Some(Counted::Next), Then::NextFilter),
+            EntryAction::Count | EntryAction::RateLimit | EntryAction::Mark | EntryAction::Shape => {
+                if action == EntryAction::Mark {
+                    self.mark(entry.setting);
+                } else if cfg!(feature = "tc") && action == EntryAction::Shape {
+                    // SAFETY: the caller's packet.
+                    unsafe { &mut *self.packet }.choose_class(entry.setting as u32 + 1);
+                }
+                return (Some(Counted::Continue), Then::NextEntry);
+            }
+        };
+        self.decided = decision(verdict, index, 0);
+        (counted, Then::Nothing)
     }
 
     #[inline(always)]

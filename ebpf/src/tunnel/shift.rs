@@ -1,6 +1,7 @@
 //! Removes bytes from a frame whose headers are not in the first buffer, by moving the rest of the frame forward.
 
 use core::ffi::c_void;
+use core::mem::MaybeUninit;
 
 use aya_ebpf::bindings::xdp_md;
 use aya_ebpf::helpers::generated::{bpf_loop, bpf_xdp_adjust_tail};
@@ -50,8 +51,13 @@ unsafe extern "C" fn move_chunk(number: u64, shift: *mut Shift) -> i64 {
     }
     // The mask tells the verifier that the length is between 1 and CHUNK.
     let length = (opaque((shift.end - from).min(CHUNK) - 1) & (CHUNK - 1)) as u32 + 1;
-    let mut chunk = [0u64; CHUNK as usize / size_of::<u64>()];
-    let (frame, bytes) = (Frame::new(shift.context), (&raw mut chunk).cast::<u8>());
+    const WORDS: usize = CHUNK as usize / size_of::<u64>();
+    let mut chunk = MaybeUninit::<[u64; WORDS]>::uninit();
+    for word in 0..WORDS {
+        // SAFETY: a word of the chunk. Volatile, or the compiler would call `memset`, which takes another stack frame.
+        unsafe { chunk.as_mut_ptr().cast::<u64>().add(word).write_volatile(0) };
+    }
+    let (frame, bytes) = (Frame::new(shift.context), chunk.as_mut_ptr().cast::<u8>());
     if frame.load(from as u32, bytes, length) && frame.store(to as u32, bytes, length) {
         CONTINUE
     } else {

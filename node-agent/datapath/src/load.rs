@@ -59,6 +59,7 @@ pub(crate) use prog_load::program_facts;
 pub use run::Layout;
 pub(crate) use run::{test_run, test_run_as, test_run_behind_metadata};
 pub use spec::LoadSpec;
+pub use stack::{CallChain, STACK_BUDGET};
 #[cfg(feature = "bench")]
 pub(crate) use {
     elf_cache::btf as prepared_btf,
@@ -89,7 +90,9 @@ pub fn load_patched(plan: &NodePlan, spec: &LoadSpec, patches: &[Patch]) -> Resu
     let maps = maps::create(&object, spec, &config, &tables, btf)?;
     let fast_path = FastPath::new(plan, spec, &config);
     let linked = link::link(plan, spec, &mut object, &maps, fast_path.as_ref())?;
-    // Every test that loads a program checks this, whatever its plan and its kernel.
+    // Every test that loads a program checks these, whatever its plan and its kernel.
+    let stack = CallChain::deepest(&object.functions[&linked], &object);
+    debug_assert!(stack.bytes() <= STACK_BUDGET, "a call chain exceeds the BPF stack budget: {stack}");
     debug_assert_eq!(
         maps::undeclared(&object.functions[&linked], &maps, &config),
         [],
@@ -97,7 +100,7 @@ pub fn load_patched(plan: &NodePlan, spec: &LoadSpec, patches: &[Patch]) -> Resu
     );
     let program = link::load_linked(&object, spec)?;
     let (fingerprint, has_fast_path) = (fingerprint(plan, &config, fast_path.as_ref()), fast_path.is_some());
-    let loaded = Loaded { program, maps, config, fingerprint, has_fast_path, hook: spec.hook };
+    let loaded = Loaded { program, maps, config, fingerprint, has_fast_path, stack, hook: spec.hook };
     if spec.pins.is_none() {
         loaded.prepare_private_maps(plan, spec)?;
     }

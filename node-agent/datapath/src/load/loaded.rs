@@ -13,6 +13,7 @@ use sluice_plan::{Hash, Hook, NodePlan};
 use super::balancer_image::{numbered_slots, test_site};
 use super::prog_load::{self, ProgramFacts};
 use super::spec::LoadSpec;
+use super::stack::CallChain;
 use crate::balancer::{IMAGE, Image, KernelImage, Site};
 use crate::error::{Error, LoadError};
 use crate::rate_limits::Buckets;
@@ -28,6 +29,7 @@ pub struct Loaded {
     pub(super) config: Config,
     pub(super) fingerprint: Hash,
     pub(super) has_fast_path: bool,
+    pub(super) stack: CallChain,
     pub(super) hook: Hook,
 }
 
@@ -60,6 +62,11 @@ impl Loaded {
     /// Whether generated code decides common packets before the compiled program runs.
     pub fn has_fast_path(&self) -> bool {
         self.has_fast_path
+    }
+
+    /// Returns the call chain that takes the most BPF stack.
+    pub fn deepest_chain(&self) -> &CallChain {
+        &self.stack
     }
 
     /// Every map by its name in the object (`ROWS`, `.rodata`, …).

@@ -1,6 +1,71 @@
-//! Computes the BPF stack that a function needs.
+//! Computes the BPF stack that a linked program needs, by the rules of Linux 6.1.
+//!
+//! All functions of a call chain share 512 bytes. Linux 6.1 rounds each frame up to 32 bytes, and later kernels round less. A
+//! program that loads on a developer's kernel can therefore fail on the oldest supported one.
 
-use super::instruction::{FRAME, Instruction};
+use std::fmt;
+
+use aya_obj::{Function, Object};
+
+use super::instruction::{Code, FRAME, Instruction};
+
+/// The most that a chain may take. It leaves room for one more frame, in case another compiler version needs it.
+pub const STACK_BUDGET: u32 = 480;
+const GRANULE: u32 = 32;
+
+/// Functions that call each other, each with the size of its frame.
+#[derive(Clone, Debug, Default)]
+pub struct CallChain(Vec<(String, u32)>);
+
+impl CallChain {
+    /// Returns the chain of `program` that takes the most stack. `object` supplies the names of the functions.
+    pub fn deepest(program: &Function, object: &Object) -> CallChain {
+        let code = Code(program.instructions.iter().map(Into::into).collect());
+        let functions = &program.func_info.func_info;
+        let starts: Vec<usize> =
+            functions.iter().map(|one| one.insn_off as usize).chain([code.0.len()]).collect();
+        let name = |(number, bytes): (usize, u32)| {
+            let type_of = |function: &Function| function.func_info.func_info.first().map(|info| info.type_id);
+            let named = object
+                .functions
+                .values()
+                .find(|function| type_of(function) == Some(functions[number].type_id));
+            (named.map_or_else(|| format!("function {number}"), |function| function.name.clone()), bytes)
+        };
+        let chain = deepest_from(0, &code, &starts, &mut vec![None; functions.len()]);
+        CallChain(chain.into_iter().map(name).collect())
+    }
+
+    pub fn bytes(&self) -> u32 {
+        self.0.iter().map(|(_, bytes)| bytes).sum()
+    }
+}
+
+impl fmt::Display for CallChain {
+    fn fmt(&self, out: &mut fmt::Formatter) -> fmt::Result {
+        let frames: Vec<String> = self.0.iter().map(|(name, bytes)| format!("{name} ({bytes})")).collect();
+        write!(out, "{} bytes: {}", self.bytes(), frames.join(" > "))
+    }
+}
+
+/// The number and the frame of each function in a chain.
+type Frames = Vec<(usize, u32)>;
+
+/// BPF has no recursion. A callback counts as a call of the function that takes its address.
+fn deepest_from(function: usize, code: &Code, starts: &[usize], known: &mut [Option<Frames>]) -> Frames {
+    if let Some(chain) = &known[function] {
+        return chain.clone();
+    }
+    let places = starts[function]..starts[function + 1];
+    let targets = places.clone().filter(|place| code.calls(*place)).filter_map(|place| code.target(place));
+    let callees = targets.filter_map(|target| starts.binary_search(&target).ok());
+    let chains = callees.map(|callee| deepest_from(callee, code, starts, known));
+    let mut chain =
+        chains.max_by_key(|chain| chain.iter().map(|(_, bytes)| bytes).sum::<u32>()).unwrap_or_default();
+    chain.insert(0, (function, frame_size(&code.0[places]).max(1).next_multiple_of(GRANULE)));
+    known[function] = Some(chain.clone());
+    chain
+}
 
 /// Returns the bytes below the frame pointer that a function accesses or takes the address of.
 pub fn frame_size(function: &[Instruction]) -> u32 {
@@ -11,4 +76,30 @@ pub fn frame_size(function: &[Instruction]) -> u32 {
     };
     let addressed = function.windows(2).filter(is_address).map(|pair| pair[1].imm);
     accessed.chain(addressed).fold(0, i32::min).unsigned_abs()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::load::assembler::{Assembler, Operand::Constant};
+
+    #[test]
+    fn each_frame_of_the_deepest_chain_is_rounded_up() {
+        let (mut code, mut starts) = (Assembler::default(), vec![0]);
+        let [wide, narrow, leaf] = std::array::from_fn(|_| code.label());
+        code.store(8, FRAME, -40, Constant(0));
+        code.call(wide);
+        code.call(narrow);
+        code.exit(Constant(0));
+        for (function, bytes, callee) in [(wide, 64, None), (narrow, 33, Some(leaf)), (leaf, 0, None)] {
+            starts.push(code.position());
+            code.begin_function(function);
+            code.address(1, FRAME, -bytes);
+            callee.into_iter().for_each(|callee| code.call(callee));
+            code.exit(Constant(0));
+        }
+        starts.push(code.position());
+        let code = Code(code.finish().expect("all labels are bound"));
+        assert_eq!(deepest_from(0, &code, &starts, &mut vec![None; 4]), [(0, 64), (2, 64), (3, 32)]);
+    }
 }

@@ -8,6 +8,7 @@ mod failsafe;
 mod filters;
 pub mod frames;
 mod robustness;
+mod stack;
 mod tables;
 mod tunnel;
 mod verifier;

@@ -21,7 +21,7 @@ const MOST_MACHINE_CODE: u32 = 64 << 10;
 const MOST_VERIFIED_WITH_TREES: u32 = 120_000;
 
 /// All stages on; `entries` entries of which the first continues or not, and `intervals` in each searched dimension.
-fn plan(entries: usize, continues: bool, intervals: u32, used: impl Fn(usize) -> bool) -> NodePlan {
+pub fn plan(entries: usize, continues: bool, intervals: u32, used: impl Fn(usize) -> bool) -> NodePlan {
     let mut actions = vec![(EntryAction::Drop, 0); entries];
     if continues {
         actions[0].0 = EntryAction::RateLimit;
