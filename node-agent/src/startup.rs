@@ -37,7 +37,10 @@ pub async fn start(config: &Config) -> anyhow::Result<(Started, JoinHandle<()>)>
         let (epoch, hash, took_ms) =
             (restored.provenance.epoch, restored.schedule.current().hash, begun.elapsed().as_millis() as u64);
         match &restored.outcome {
-            Ok(_) => tracing::info!(%epoch, %hash, took_ms, "restored the stored plan"),
+            Ok(applied) => {
+                tracing::info!(%epoch, %hash, took_ms, "restored the stored plan");
+                log_problems(applied);
+            }
             Err(problem) => tracing::error!(%epoch, %hash, reason = problem.reason, "{}", problem.detail),
         }
     }
@@ -45,6 +48,16 @@ pub async fn start(config: &Config) -> anyhow::Result<(Started, JoinHandle<()>)>
     let confirmation =
         commit_confirm::read(&store, config)?.filter(|trial| restored.is_some() || trial.until().is_none());
     Ok((Started { datapath, store, netlink, facts, operators, restored, confirmation }, thread))
+}
+
+/// The operator may be unreachable, so the log is the only place where a policy that is not enforced shows.
+fn log_problems(applied: &Applied) {
+    for outcome in &applied.policies {
+        let (kind, name) = (&outcome.policy.kind, &outcome.policy.name);
+        for Problem { reason, detail } in &outcome.problems {
+            tracing::error!(reason, "{kind}/{name} of the stored plan is not fully enforced: {detail}");
+        }
+    }
 }
 
 /// However many backends there are, filters do not wait longer for the way to them.

@@ -49,6 +49,7 @@ pub(crate) use constants::{OPTIONAL_FEATURES, config_of, matches_on_field};
 pub(crate) use direct_tables::{DirectTable, addressed, element_size as addressed_element};
 pub(crate) use elements::{entries_with_slots, with_slots};
 use fast_path::FastPath;
+use instruction::{Code, MAX_JUMP};
 pub(crate) use link::{TracePrograms, load_mark_program, load_trace_programs};
 pub use loaded::Loaded;
 pub(crate) use maps::open_shared;
@@ -97,6 +98,10 @@ pub fn load_patched(plan: &NodePlan, spec: &LoadSpec, patches: &[Patch]) -> Resu
         maps::undeclared(&object.functions[&linked], &maps, &config),
         [],
         "no enabled Feature lists these maps"
+    );
+    debug_assert!(
+        Code::of(&object.functions[&linked]).longest_jump() <= MAX_JUMP,
+        "constant blinding would break a jump"
     );
     let program = link::load_linked(&object, spec)?;
     let (fingerprint, has_fast_path) = (fingerprint(plan, &config, fast_path.as_ref()), fast_path.is_some());

@@ -2,7 +2,7 @@
 
 use crate::{Instruction, Operand, Operation, Program, VARIABLES, Var};
 
-/// The limit on [`Program::size`] for all programs of a node together. A jump in eBPF reaches 32,767 instructions.
+/// The limit on [`Program::size`] for all programs of a node together.
 pub const MAX_SIZE: usize = 32_000;
 /// Variables that every translation keeps in registers.
 const IN_REGISTERS: u8 = 3;

@@ -4,12 +4,14 @@ use std::collections::BTreeMap;
 use std::os::fd::RawFd;
 
 use super::instruction::{
-    BY_REGISTER, FRAME, Instruction, LDDW, LOCAL, MAP_FD, MAP_VALUE, MODE_MEM, class, op,
+    BY_REGISTER, FRAME, Instruction, LDDW, LOCAL, MAP_FD, MAP_VALUE, MAX_JUMP, MODE_MEM, class, op,
 };
 
 /// Makes a byte swap convert from big-endian.
 const BIG_ENDIAN: u8 = 0x08;
 const MAP_LOOKUP_ELEM: i32 = 1;
+/// The rest of [`MAX_JUMP`] is for the code between two labels, and for the relaying jumps themselves.
+const RELAY_INTERVAL: usize = MAX_JUMP / 2;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Label(usize);
@@ -68,6 +70,8 @@ pub struct Assembler {
     /// No instruction falls through or jumps to the next position.
     is_unreachable: bool,
     has_long_jump: bool,
+    /// The position of the last [`Assembler::relay`].
+    relayed_at: usize,
 }
 
 impl Assembler {
@@ -78,6 +82,9 @@ impl Assembler {
 
     /// Makes the label name the next instruction.
     pub fn bind(&mut self, label: Label) {
+        if self.code.len() - self.relayed_at > RELAY_INTERVAL {
+            self.relay(label);
+        }
         let jumps = self.pending.remove(&label).unwrap_or_default();
         self.resolve(&jumps);
         self.labels[label.0] = Some(self.code.len());
@@ -87,6 +94,19 @@ impl Assembler {
     pub fn begin_function(&mut self, label: Label) {
         self.bind(label);
         self.is_unreachable = false;
+    }
+
+    /// Ends every pending jump at a new jump to its label, so that none exceeds [`MAX_JUMP`]. Other code continues at `next`.
+    fn relay(&mut self, next: Label) {
+        self.relayed_at = self.code.len();
+        let far: Vec<_> = self.pending.extract_if(.., |label, _| *label != next).collect();
+        if !far.is_empty() {
+            self.jump(next);
+        }
+        for (label, jumps) in far {
+            self.resolve(&jumps);
+            self.jump(label);
+        }
     }
 
     /// Points the jumps at the next instruction.
@@ -293,5 +313,38 @@ fn size(bytes: usize) -> u8 {
         2 => 0x08,
         4 => 0x00,
         _ => 0x18,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::load::instruction::Code;
+
+    #[test]
+    fn a_far_jump_reaches_its_label_in_short_hops() {
+        let mut code = Assembler::default();
+        let far = [code.label(), code.label()];
+        far.into_iter().for_each(|label| code.jump_if_zero(1, true, label));
+        for (result, label) in (1..).zip(far) {
+            for _ in 0..20_000 {
+                let step = code.label();
+                code.bind(step);
+                code.compute(op::ADD, 2, Operand::Constant(1));
+            }
+            code.bind(label);
+            code.compute(op::MOV, 0, Operand::Constant(result));
+        }
+        let code = Code(code.finish().expect("no jump is too long"));
+        assert!(code.longest_jump() <= MAX_JUMP);
+        for (branch, result) in [(0, 1), (1, 2)] {
+            let end = std::iter::successors(Some(branch), |place| code.target(*place)).last();
+            assert_eq!(end.map(|place| (code.0[place].dst, code.0[place].imm)), Some((0, result)));
+        }
+        let next =
+            |place: &usize| if code.0[*place].is_jump() { code.target(*place) } else { Some(place + 1) };
+        let straight =
+            std::iter::successors(Some(0), |place| next(place).filter(|next| *next < code.0.len()));
+        assert_eq!(straight.filter(|place| code.0[*place].dst == 2).count(), 40_000);
     }
 }

@@ -1,10 +1,14 @@
 //! Decodes the registers that a BPF instruction reads and writes, and its successors (RFC 9669).
 
+use aya_obj::Function;
 use aya_obj::generated::bpf_insn;
 
 pub const REGISTERS: usize = 11;
 /// The register with the address of the frame's end.
 pub const FRAME: u8 = 10;
+/// The longest jump that still fits its 16 bits after constant blinding. With `net.core.bpf_jit_harden=2`, the kernel turns an
+/// instruction with a constant into three, and a wide load into seven.
+pub const MAX_JUMP: usize = 9_000;
 /// Bytes of a register.
 pub const SLOT: i32 = 8;
 
@@ -239,6 +243,10 @@ impl Instruction {
 pub struct Code(pub Vec<Instruction>);
 
 impl Code {
+    pub fn of(program: &Function) -> Code {
+        Code(program.instructions.iter().map(Into::into).collect())
+    }
+
     pub fn slots(&self, place: usize) -> usize {
         1 + usize::from(self.0[place].is_wide())
     }
@@ -254,6 +262,11 @@ impl Code {
             return None;
         };
         place.checked_add_signed(1 + distance)
+    }
+
+    pub fn longest_jump(&self) -> usize {
+        let jumps = self.0.iter().filter(|one| one.is_jump() || one.is_branch());
+        jumps.map(|one| one.off.unsigned_abs().into()).max().unwrap_or(0)
     }
 
     pub fn retarget(&mut self, place: usize, distance: i64) {

@@ -18,7 +18,7 @@ pub use const_propagation::Constants;
 
 /// For a program whose maps and calls are relocated.
 pub fn specialise(program: &mut Function, constants: &Constants) {
-    let mut code = Code(program.instructions.iter().map(Into::into).collect());
+    let mut code = Code::of(program);
     // Numbers first: they decide what is reached, and only of that it matters what it reads.
     let reached = const_propagation::fold(&mut code, constants);
     let needed = liveness::needed(&code, &reached);

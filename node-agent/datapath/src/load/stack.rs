@@ -20,7 +20,7 @@ pub struct CallChain(Vec<(String, u32)>);
 impl CallChain {
     /// Returns the chain of `program` that takes the most stack. `object` supplies the names of the functions.
     pub fn deepest(program: &Function, object: &Object) -> CallChain {
-        let code = Code(program.instructions.iter().map(Into::into).collect());
+        let code = Code::of(program);
         let functions = &program.func_info.func_info;
         let starts: Vec<usize> =
             functions.iter().map(|one| one.insn_off as usize).chain([code.0.len()]).collect();

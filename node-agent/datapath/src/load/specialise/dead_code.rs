@@ -1,6 +1,6 @@
 //! Removes dead instructions and compacts the remaining code.
 
-use crate::load::instruction::{Code, Instruction};
+use crate::load::instruction::{Code, Instruction, MAX_JUMP};
 
 pub struct Compacted {
     pub instructions: Vec<Instruction>,
@@ -34,7 +34,7 @@ pub fn compact(mut code: Code, mut kept: Vec<bool>) -> Compacted {
     Compacted { instructions, places }
 }
 
-/// Where instructions lead, jumps that only lead to jumps left out. These are then no longer kept.
+/// Returns the target of each instruction, skipping jumps that only lead to another jump. Removes those from `kept`.
 fn thread(code: &Code, kept: &mut [bool]) -> Vec<Option<usize>> {
     let next = next_kept(kept);
     let mut targets: Vec<_> = (0..kept.len()).map(|place| code.target(place)).collect();
@@ -44,7 +44,7 @@ fn thread(code: &Code, kept: &mut [bool]) -> Vec<Option<usize>> {
         for _ in 0..code.0.len() {
             let found = next[target];
             match code.0.get(found).filter(|one| one.is_jump()).and_then(|_| code.target(found)) {
-                Some(further) if further.abs_diff(place) < i16::MAX as usize => target = further,
+                Some(further) if further.abs_diff(place) <= MAX_JUMP => target = further,
                 _ => break,
             }
         }
