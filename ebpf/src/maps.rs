@@ -71,6 +71,9 @@ pub type SetBlocks = Array<[u64; SET_BLOCK / size_of::<u64>()], 1>;
 /// The address sets of the node.
 #[btf_map]
 pub static SETS: ArrayOfMaps<SetBlocks, { 2 * SET_PLACES as usize }> = ArrayOfMaps::new();
+/// The front of each IPv4 set, at the same index. The loader sets the size of its one value.
+#[btf_map]
+pub static SET_FRONTS: ArrayOfMaps<Array<u64, 1>, { 2 * SET_PLACES as usize }> = ArrayOfMaps::new();
 
 #[btf_map]
 pub static FOUND: PerCpuArray<Found, 1> = PerCpuArray::new();

@@ -2,6 +2,8 @@
 
 mod address;
 mod blocks;
+#[cfg(not(feature = "tc"))]
+mod front;
 
 use sluice_abi::{
     CUT_BUCKET, Feature, SET_CELLS, SET_DEPTH, SET_SEARCH_STEPS, dimension::*, kind, set_place,

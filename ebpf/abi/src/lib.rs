@@ -70,10 +70,10 @@ pub use sample::{
     sampling_hash,
 };
 pub use set::{
-    BucketV4, BucketV6, CUT_BUCKET, MAX_SETS, SET_BLOCK, SET_CELLS, SET_DEPTH, SET_PLACES, SET_SEARCH_STEPS,
-    SetHead, SetNode, set_place,
+    BucketV4, BucketV6, CUT_BUCKET, MAX_SETS, NOT_IN_FRONT, SET_BLOCK, SET_CELLS, SET_DEPTH, SET_FRONT,
+    SET_PLACES, SET_SEARCH_STEPS, SetHead, SetNode, set_place,
 };
-pub use shared_map::{LIMIT_TABLE, MapShape, Pinning, PrivateSize, SET_BLOCKS, SharedMap};
+pub use shared_map::{LIMIT_TABLE, MapShape, Pinning, PrivateSize, SET_BLOCKS, SET_FRONT_MAP, SharedMap};
 pub use steering::{ANY_QUEUE, MAX_REDIRECTS, MAX_SOCKETS, MAX_TARGETS, Redirect, SHAPER_HANDLE, TargetKey};
 pub use straight::{MAX_STRAIGHT, Straight, tests};
 pub use trace::{Stage, Trace};

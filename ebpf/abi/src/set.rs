@@ -11,6 +11,9 @@
 //!
 //! All of it is in blocks: in block 0 the [`SetHead`] and, from there on as elements of the same size, the nodes; then
 //! the bits (32 for each bucket), the buckets, and the bounds of nodes that are searched.
+//!
+//! The kernel does not inline lookups in maps whose sizes differ, so each block costs a helper call. An IPv4 set therefore also has a
+//! *front*: a copy of its first blocks in a map of one fixed size. The fast path answers most lookups from it without a call.
 
 /// Most sets that the filters of a node name, each a bit of a word.
 pub const MAX_SETS: usize = 32;
@@ -18,6 +21,10 @@ pub const MAX_SETS: usize = 32;
 pub const SET_PLACES: u32 = 2 * MAX_SETS as u32;
 /// Bytes of a block, the value of a set's map.
 pub const SET_BLOCK: usize = 4096;
+/// Bytes of a front. It holds a whole set of about 13,000 addresses, and the cells of about 220,000.
+pub const SET_FRONT: usize = 256 << 10;
+/// The answer of a front that lacks the address's bucket. Its other answers are 0 and 1.
+pub const NOT_IN_FRONT: u32 = 2;
 /// Most nodes that a look-up goes through; the last searches among all of its bounds.
 pub const SET_DEPTH: u32 = 8;
 /// Steps of a search among the most bounds that a family has.

@@ -7,7 +7,7 @@ use crate::count::{Counter, MAX_SLOTS, STATS, VERDICTS};
 use crate::failsafe::{Bucket, ControlPeer, FAILSAFE_BUCKETS, MAX_NODE_SET, NodeAddress};
 use crate::limit::{BucketGroup, FullAt, LIMIT_BUCKETS, LIMIT_GROUPS, LIMIT_REGIONS};
 use crate::sample::{SAMPLE_RING, Sampling, TapState};
-use crate::set::{SET_BLOCK, SET_PLACES};
+use crate::set::{SET_BLOCK, SET_FRONT, SET_PLACES};
 use crate::steering::{MAX_SOCKETS, MAX_TARGETS, TargetKey};
 use crate::tunnel::{MAX_CONNECTIONS, MAX_FRAGMENTED, MAX_HANDSHAKES, MAX_PROBES, ProbeKey};
 
@@ -63,6 +63,7 @@ shared_maps! {
     Sampling: ".data.sampling", "sampling", Always, array::<Sampling>(1), Full;
     Tap: "TAP", "tap", Always, per_cpu::<TapState>(1), Full;
     Sets: "SETS", "sets", Always, of_maps(2 * SET_PLACES, &SET_BLOCKS), Full;
+    SetFronts: "SET_FRONTS", "set_fronts", Always, of_maps(2 * SET_PLACES, &SET_FRONT_MAP), Full;
     Probes: "PROBES", "probes", Always, hash::<ProbeKey, u8>(MAX_PROBES), Entries(4096);
     /// The balancer's three maps take about 11 MiB.
     Connections: "CONNECTIONS", "connections", OnDemand, lru::<u64, u8>(MAX_CONNECTIONS), Entries(4096);
@@ -109,6 +110,9 @@ pub struct MapShape<'a> {
 /// The blocks of an address set. `BPF_F_INNER_MAP` lets each set have its own number of them.
 pub const SET_BLOCKS: MapShape<'static> =
     MapShape { flags: RDONLY_PROG | INNER_MAP, ..array::<[u8; SET_BLOCK]>(1) };
+
+/// The front of an address set.
+pub const SET_FRONT_MAP: MapShape<'static> = MapShape { flags: RDONLY_PROG, ..array::<[u8; SET_FRONT]>(1) };
 
 /// The buckets of a rate limit with keys. `BPF_F_MMAPABLE` aligns the groups with cache lines.
 pub const LIMIT_TABLE: MapShape<'static> = MapShape { flags: MMAPABLE, ..array::<BucketGroup>(LIMIT_GROUPS) };

@@ -30,6 +30,7 @@ pub struct PinnedMaps {
     pub probes: OwnedFd,
     root: PathBuf,
     sets: OwnedFd,
+    set_fronts: OwnedFd,
     tokens: OwnedFd,
     limit_tables: OwnedFd,
     /// Every map but the counters, by its pin.
@@ -62,7 +63,7 @@ impl PinnedMaps {
     }
 
     pub fn set_places(&self) -> SetSlots<'_> {
-        SetSlots(self.sets.as_fd())
+        SetSlots { blocks: self.sets.as_fd(), fronts: self.set_fronts.as_fd() }
     }
 
     /// Opens the pins. Loading a program for an empty plan first creates those that are missing or have another layout.
@@ -82,6 +83,7 @@ impl PinnedMaps {
             probes: open(SharedMap::Probes)?,
             root: root.to_owned(),
             sets: open(SharedMap::Sets)?,
+            set_fronts: open(SharedMap::SetFronts)?,
             pins: Vec::new(),
         };
         maps.open_new()?;

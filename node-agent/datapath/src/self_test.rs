@@ -138,3 +138,58 @@ impl Tables {
         })
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use sluice_address_set::AddressSet;
+    use sluice_plan::Hash;
+    use sluice_policy::{Action, Filter, Hook, Rule};
+
+    use super::*;
+    use crate::load::{LoadSpec, Patch, load_patched};
+    use crate::sets::KernelSet;
+
+    /// Only the fast path reads a set's front, so the pipeline alone would pass this test.
+    #[test]
+    fn a_fault_in_generated_code_fails_the_self_test() {
+        if std::env::var_os("SLUICE_SKIP_PRIVILEGED").is_some_and(|value| value == "1") {
+            return;
+        }
+        let filter = Filter {
+            object: Default::default(),
+            nodes: Default::default(),
+            interfaces: Default::default(),
+            attach: Default::default(),
+            hook: Hook::Xdp,
+            mode: Default::default(),
+            priority: 0,
+            default_action: Action::Next,
+            malformed: Default::default(),
+            allow_established: false,
+            expires: None,
+            rollout: None,
+            steering: Vec::new(),
+            rules: vec![Rule { action: Action::Drop, ..Rule::allow_cluster(Hook::Xdp) }],
+        };
+        let plan = sluice_compile::compile(&sluice_compile::ClassInput {
+            filters: vec![&filter],
+            ..Default::default()
+        });
+        let plan = plan.expect("the filter compiles");
+        let contents = AddressSet::collect(["10.0.0.0/8".parse::<ipnet::IpNet>().expect("a prefix")]);
+        let set = KernelSet::make(Hash::default(), contents.clone()).expect("the kernel takes the set");
+        let (name, spec) = (plan.sets[0].clone(), LoadSpec::everything(&plan));
+        let sets = KernelSets::from([(name.clone(), Arc::new(set))]);
+        let tested = |patches: &[Patch]| {
+            let loaded = load_patched(&plan, &spec, patches).expect("the program loads");
+            loaded.put_sets(&plan, &[(name.clone(), contents.clone())].into()).expect("the set is installed");
+            run(&loaded, &plan, &spec.entry_slots, &sets, "eth0")
+        };
+        tested(&[]).expect("the program is sound");
+        let never_a_member = Patch { function: "sluice_set_front", opcode: 0x57, from: 1, to: 0 };
+        let error = tested(&[never_a_member]).expect_err("the fast path passes the packet").to_string();
+        assert!(error.contains("in the fast path"), "{error}");
+    }
+}

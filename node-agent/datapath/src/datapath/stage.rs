@@ -132,7 +132,7 @@ impl Datapath {
         Ok(regions)
     }
 
-    /// At once: programs in force meet a set as it was or as it will be, and both are answers.
+    /// Installs the sets at once. A running program sees either the old or the new contents of each.
     fn place_sets(&self, plan: &NodePlan, names: &CounterNames) -> Result<(KernelSets, SlotTable)> {
         let mut known = self.sets.clone();
         known.extend(self.offered.clone());

@@ -107,7 +107,8 @@ impl Loaded {
         // They are sorted, and so are the keys: every set gets the place that it was loaded with.
         let given = places.allocate(&keys, SET_PLACES);
         given.map_err(|wanted| Error::SetPlacesExhausted { wanted })?;
-        sets::SetSlots(self.shared(SharedMap::Sets)?).put(&sets::of_plan(plan, &made)?, &places)
+        let (blocks, fronts) = (self.shared(SharedMap::Sets)?, self.shared(SharedMap::SetFronts)?);
+        sets::SetSlots { blocks, fronts }.put(&sets::of_plan(plan, &made)?, &places)
     }
 
     /// Replaces the image of a program with private maps. Such a program starts with a next hop without limits for each backend.

@@ -1,9 +1,9 @@
-//! Stores one address family of a set in an immutable kernel map.
+//! Stores one address family of a set, or its front, in an immutable kernel map.
 
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 
-use sluice_abi::{MapShape, SET_BLOCKS};
+use sluice_abi::MapShape;
 
 use super::layout::Layout;
 use crate::bpf;
@@ -16,22 +16,32 @@ pub struct Blocks {
 }
 
 impl Blocks {
-    /// Makes, fills and freezes the map, and reads all of it back.
+    /// Creates a map with values of this shape, fills and freezes it, and reads all of it back.
     ///
     /// # Errors
-    /// Also `InvalidData` where the kernel gives back other bytes.
-    pub fn make(layout: &Layout) -> io::Result<Blocks> {
-        let map = new(layout.blocks())?;
-        let keys: Vec<u32> = (0..layout.blocks()).collect();
-        bpf::update_batch(map.as_fd(), bytemuck::cast_slice(&keys), layout.bytes(), layout.blocks())?;
-        // From now on nobody can change it: not user space, for it is frozen, and no program by its flags.
-        bpf::freeze(map.as_fd())?;
-        let id = bpf::map_info(map.as_fd())?.id;
-        let blocks = Blocks { map, id, bytes: layout.bytes().len() as u64 };
+    /// Returns `InvalidData` if the kernel returns other bytes.
+    pub fn make(layout: &Layout, shape: MapShape) -> io::Result<Blocks> {
+        let blocks = Blocks::make_open(layout, shape)?;
+        // User space cannot change a frozen map, and the shape's flags keep programs from writing it.
+        bpf::freeze(blocks.fd())?;
         if !blocks.holds(layout)? {
             return Err(io::Error::new(io::ErrorKind::InvalidData, "the contents in the kernel differ"));
         }
         Ok(blocks)
+    }
+
+    /// Creates and fills a map without freezing it.
+    pub fn make_open(layout: &Layout, shape: MapShape) -> io::Result<Blocks> {
+        let entries = layout.bytes().len() as u32 / shape.value;
+        let map = bpf::create_map("set", &MapShape { entries, ..shape })?;
+        bpf::update_batch(
+            map.as_fd(),
+            bytemuck::cast_slice(&Vec::from_iter(0..entries)),
+            layout.bytes(),
+            entries,
+        )?;
+        let id = bpf::map_info(map.as_fd())?.id;
+        Ok(Blocks { map, id, bytes: layout.bytes().len() as u64 })
     }
 
     /// Reads the whole map.
@@ -51,20 +61,4 @@ impl Blocks {
     pub fn bytes(&self) -> u64 {
         self.bytes
     }
-}
-
-#[cfg(test)]
-impl Blocks {
-    /// As a kernel would have it that does not keep a frozen map from being changed.
-    pub fn make_open(layout: &Layout) -> io::Result<Blocks> {
-        let map = new(layout.blocks())?;
-        let keys: Vec<u32> = (0..layout.blocks()).collect();
-        bpf::update_batch(map.as_fd(), bytemuck::cast_slice(&keys), layout.bytes(), layout.blocks())?;
-        let id = bpf::map_info(map.as_fd())?.id;
-        Ok(Blocks { map, id, bytes: layout.bytes().len() as u64 })
-    }
-}
-
-fn new(blocks: u32) -> io::Result<OwnedFd> {
-    bpf::create_map("set", &MapShape { entries: blocks, ..SET_BLOCKS })
 }

@@ -3,11 +3,9 @@
 //! The layout is defined in `ebpf/abi/src/set.rs`.
 
 use ipnet::{Ipv4Net, Ipv6Net};
-use sluice_abi::{BucketV4, BucketV6, SET_BLOCK, SetHead};
+use sluice_abi::{BucketV4, BucketV6, SET_BLOCK, SET_FRONT, SetHead};
 
 use super::parts::{Bucket, Parts};
-
-const WORDS_OF_BLOCK: usize = SET_BLOCK / size_of::<u64>();
 
 /// Whole blocks, one after the other.
 #[derive(Clone, PartialEq, Eq)]
@@ -63,8 +61,11 @@ impl Layout {
         Some(Layout { words })
     }
 
-    pub fn blocks(&self) -> u32 {
-        (self.words.len() / WORDS_OF_BLOCK) as u32
+    /// Returns the first blocks, padded to the size of a front. Returns `None` if the cells do not fit.
+    pub fn front(&self) -> Option<Layout> {
+        let head: SetHead = bytemuck::pod_read_unaligned(&self.bytes()[..size_of::<SetHead>()]);
+        let words = self.words.iter().copied().chain(std::iter::repeat(0)).take(SET_FRONT / size_of::<u64>());
+        (head.buckets as usize * SET_BLOCK <= SET_FRONT).then(|| Layout { words: words.collect() })
     }
 
     pub fn bytes(&self) -> &[u8] {

@@ -90,7 +90,8 @@ impl<'a, B: Bucket> Parts<'a, B> {
             bounds: bounds.len() as u32,
             ..SetNode::default()
         };
-        if level == SET_DEPTH || bounds.len() <= B::CAPACITY {
+        // Even a few bounds get buckets, because a search takes a map lookup for each step.
+        if level == SET_DEPTH || bounds.len() == 1 {
             self.searched.extend(bounds.iter().map(|bound| B::bound(*bound)));
             self.nodes.push(node);
             return number as u32;

@@ -56,7 +56,11 @@ fn a_set_changes_without_a_load() {
         let outcome = datapath.apply(&plan(), &eth).unwrap();
         assert_eq!(outcome.loaded, 0);
         assert_eq!(outcome.sets["bad"].hash, datapath.sets()["bad"].hash());
-        assert_eq!(outcome.sets["bad"].kernel_bytes, 4 * 4096, "two blocks for each family");
+        assert_eq!(
+            outcome.sets["bad"].kernel_bytes,
+            (6 * 4096 + sluice_abi::SET_FRONT) as u64,
+            "three blocks for each family, and a front"
+        );
         assert!(passes_from([203, 0, 113, 7]) && !passes_from([198, 51, 100, 7]));
         datapath.offer_sets(bad(&[]));
         datapath.apply(&plan(), &eth).unwrap();
@@ -184,6 +188,13 @@ fn another_map_at_the_place_of_a_set_is_found_and_replaced() {
     world::run(|world| {
         let (mut datapath, eth) = applied(world, &["203.0.113.0/24", "2001:db8::/32"]);
         assert_eq!(datapath.drift(&eth), []);
+        let fronts = world.root().join("set_fronts");
+        world::command(
+            "bpftool",
+            &["map", "delete", "pinned", fronts.to_str().unwrap(), "key", "0", "0", "0", "0"],
+        );
+        assert_eq!(datapath.drift(&eth), [Drift::OtherSet { set: "bad".into() }]);
+        assert!(!passes_from([203, 0, 113, 7]), "the blocks answer for a missing front");
         let other = places(world).get(&1, 0).unwrap();
         places(world).set(0, &other, 0).unwrap();
         assert_eq!(datapath.drift(&eth), [Drift::OtherSet { set: "bad".into() }]);

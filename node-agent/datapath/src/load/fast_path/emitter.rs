@@ -51,7 +51,7 @@ impl<'a> Emitter<'a> {
         let [pass, drop, balance, report, defer_passed, defer, hand_over] =
             std::array::from_fn(|_| code.label());
         let exits = Exits { pass, drop, balance, report, defer_passed, defer, hand_over };
-        let stack = Stack::below(frame_size(&symbols.balancer));
+        let stack = Stack::below(frame_size(&symbols.balancer).max(frame_size(&symbols.set_front)));
         Emitter { code, stages, symbols, stack, exits, slots }
     }
 

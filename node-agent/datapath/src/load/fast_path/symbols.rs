@@ -27,6 +27,8 @@ pub struct Symbols {
     pub sample_drop: Option<usize>,
     /// The instructions of `ebpf/src/balance/fast.rs`.
     pub balancer: Vec<Instruction>,
+    /// The instructions of `ebpf/src/sets/front.rs`.
+    pub set_front: Vec<Instruction>,
     /// `None` for code that will not be loaded.
     programs: Option<Positions>,
 }
@@ -37,7 +39,7 @@ impl Symbols {
         program: &Function,
         btf: Option<&Btf>,
         maps: &BTreeMap<String, MapData>,
-        [balancer]: [Vec<Instruction>; SNIPPETS.len()],
+        [balancer, set_front]: [Vec<Instruction>; SNIPPETS.len()],
         programs: Positions,
     ) -> Result<Symbols, LoadError> {
         let map = |name: &str| {
@@ -54,6 +56,7 @@ impl Symbols {
             is_over_limit: function("is_over_limit"),
             sample_drop: function("sample_drop"),
             balancer,
+            set_front,
             programs: Some(programs),
         })
     }

@@ -1,0 +1,59 @@
+//! Looks an IPv4 address up in a set's front. It is compiled as a program of its own, and the agent copies its instructions into the
+//! generated fast path, so it must not call other functions of the object.
+
+use sluice_abi::{BucketV4, CUT_BUCKET, NOT_IN_FRONT, SET_BLOCK, SET_CELLS, SET_FRONT, SetHead, SetNode};
+
+use super::address::{Address, V4};
+use crate::barrier::opaque;
+use crate::maps::{SET_FRONTS, SETS};
+
+/// Returns 1 if the address is in the set at this index of the maps, 0 if not, or [`NOT_IN_FRONT`].
+#[unsafe(no_mangle)]
+#[unsafe(link_section = "xdp.frags")]
+pub extern "C" fn sluice_set_front(element: u32, address: u32) -> u32 {
+    match SET_FRONTS.get(element).and_then(|front| front.get_ptr(0)) {
+        Some(front) => look_up(front.cast(), V4(address)),
+        None if SETS.get(element).is_some() => NOT_IN_FRONT,
+        None => 0,
+    }
+}
+
+/// Takes the first step of `descend`. A set has a front only if all of its cells fit.
+#[inline(always)]
+fn look_up(front: *const u8, address: V4) -> u32 {
+    // SAFETY: the front begins with the head and the first node, and nobody changes it.
+    let (head, node) =
+        unsafe { (&*front.cast::<SetHead>(), &*front.add(size_of::<SetHead>()).cast::<SetNode>()) };
+    if address.is_below(node.lowest) {
+        return 0;
+    }
+    if !address.is_below(node.highest) {
+        return node.bounds & 1;
+    }
+    let cell = address.above(node) * node.scale >> 32;
+    let number = cell / SET_CELLS as u64;
+    // SAFETY: `element` stays within the front.
+    if unsafe { *element::<u32>(front, offset::<u32>(head.cells, number)) } >> (cell % SET_CELLS as u64) & 1
+        == 0
+    {
+        return 0;
+    }
+    let offset = offset::<BucketV4>(head.buckets, number);
+    if offset >= SET_FRONT as u64 {
+        return NOT_IN_FRONT;
+    }
+    let bucket = element(front, offset);
+    let (below, count) = V4::head(bucket);
+    if count == CUT_BUCKET { NOT_IN_FRONT } else { (below + address.up_to(bucket).min(count)) & 1 }
+}
+
+#[inline(always)]
+fn offset<T>(first_block: u32, number: u64) -> u64 {
+    first_block as u64 * SET_BLOCK as u64 + number * size_of::<T>() as u64
+}
+
+/// The mask proves to the verifier that the element is inside the front.
+#[inline(always)]
+fn element<T>(front: *const u8, offset: u64) -> *const T {
+    front.wrapping_add(opaque(offset) as usize & (SET_FRONT - size_of::<T>())).cast()
+}

@@ -1,0 +1,101 @@
+//! Creates and audits the maps of one address set.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use sluice_abi::{MapShape, SET_BLOCKS, SET_FRONT_MAP};
+use sluice_address_set::AddressSet;
+use sluice_plan::Hash;
+
+use super::blocks::Blocks;
+use super::layout::Layout;
+use crate::error::{Context, Result};
+
+/// An address set in the kernel.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SetOutcome {
+    /// Names its contents.
+    pub hash: Hash,
+    /// What it takes up in the kernel.
+    pub kernel_bytes: u64,
+}
+
+/// A set in the kernel, whether anybody looks it up yet or not.
+#[derive(Debug)]
+pub struct KernelSet {
+    hash: Hash,
+    contents: AddressSet,
+    /// IPv4, IPv6 and the front of IPv4.
+    pub(super) maps: [Option<Blocks>; 3],
+}
+
+impl KernelSet {
+    /// Makes the maps of a set and reads them back. `hash` names the contents.
+    pub fn make(hash: Hash, contents: AddressSet) -> Result<KernelSet> {
+        let make = |(layout, shape): (Option<Layout>, MapShape)| {
+            let made = layout.map(|layout| Blocks::make(&layout, shape)).transpose();
+            made.context(|| format!("creating a set of {} prefixes in the kernel", contents.len()))
+        };
+        let [v4, v6, front] = layouts(&contents).map(make);
+        Ok(KernelSet { hash, maps: [v4?, v6?, front?], contents })
+    }
+
+    pub fn hash(&self) -> Hash {
+        self.hash
+    }
+
+    pub fn contents(&self) -> &AddressSet {
+        &self.contents
+    }
+
+    /// What its maps take up.
+    pub fn bytes(&self) -> u64 {
+        self.maps.iter().flatten().map(Blocks::bytes).sum()
+    }
+
+    /// Compares its maps with its contents, byte by byte.
+    pub(crate) fn is_intact(&self) -> Result<bool> {
+        for (blocks, (layout, _)) in self.maps.iter().zip(layouts(&self.contents)) {
+            let holds = match (blocks, layout) {
+                (Some(blocks), Some(layout)) => blocks.holds(&layout),
+                (blocks, layout) => Ok(blocks.is_none() && layout.is_none()),
+            };
+            if !holds.context(|| format!("reading a set of {} prefixes", self.contents.len()))? {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    pub(crate) fn outcome(&self) -> SetOutcome {
+        SetOutcome { hash: self.hash, kernel_bytes: self.bytes() }
+    }
+}
+
+/// Returns the contents and the shape of each map in [`KernelSet::maps`].
+fn layouts(contents: &AddressSet) -> [(Option<Layout>, MapShape<'static>); 3] {
+    let v4 = Layout::v4(contents.v4());
+    let front = v4.as_ref().and_then(Layout::front);
+    [(v4, SET_BLOCKS), (Layout::v6(contents.v6()), SET_BLOCKS), (front, SET_FRONT_MAP)]
+}
+
+#[cfg(test)]
+impl KernelSet {
+    /// Creates a set whose maps are not frozen.
+    pub(crate) fn make_open(hash: Hash, contents: AddressSet) -> std::io::Result<KernelSet> {
+        let make = |(layout, shape): (Option<Layout>, _)| {
+            layout.map(|layout| Blocks::make_open(&layout, shape)).transpose()
+        };
+        let [v4, v6, front] = layouts(&contents).map(make);
+        Ok(KernelSet { hash, contents, maps: [v4?, v6?, front?] })
+    }
+
+    /// Empties the first block.
+    pub(crate) fn alter(&self) -> std::io::Result<()> {
+        let blocks = self.maps[0].as_ref().expect("a set of IPv4 addresses");
+        crate::bpf::update(blocks.fd(), &0u32.to_ne_bytes(), &[0; sluice_abi::SET_BLOCK])
+    }
+}
+
+/// Sets by their names in plans.
+pub type KernelSets = BTreeMap<String, Arc<KernelSet>>;
