@@ -3,5 +3,6 @@
 pub mod decapsulate;
 pub mod encapsulate;
 pub mod headers;
+pub mod inner_sum;
 pub mod probe;
 mod shift;

@@ -17,6 +17,7 @@ use crate::image::Image;
 use crate::packet::protocol;
 use crate::parse::{Ipv4, Ipv6};
 use crate::tunnel::headers::{self, Inner};
+use crate::tunnel::inner_sum::implied_sum;
 use network::Network;
 
 #[repr(C, packed)]
@@ -84,7 +85,8 @@ fn balance_as<N: Network>(frame: Frame, image: Image, packet: &mut Headers<N, [u
     (hop.tag == 0 && size + target.overhead() <= hop.mtu as u32).then_some(())?;
     let class = network.forward()?;
     count_live(target.slot as u32, Counted::Pass, frame.first_length());
-    let inner = Inner { is_v6: N::IS_V6, size, class, entropy: hash as u32, signal };
+    let sum = implied_sum(frame, headers::ETHERNET, N::IS_V6, target);
+    let inner = Inner { is_v6: N::IS_V6, size, class, entropy: hash as u32, signal, sum };
     if encapsulate(frame, &inner, target).is_none() {
         count_live_stat(Stat::NoNextHop);
         return Some(XDP_DROP);
@@ -121,7 +123,7 @@ fn write<N>(frame: Frame, inner: &Inner, target: &Target, is_v6: bool, network: 
     (outer.first_macs, outer.last_macs) = headers::macs(target);
     (outer.ether_type, outer.network) = (headers::ether_type_of(is_v6), network);
     if target.flags & target::GUE != 0 {
-        outer.transport = inner.udp();
+        outer.transport = inner.udp(target);
     }
     Some(())
 }

@@ -6,6 +6,7 @@ use aya_ebpf::helpers::{bpf_redirect, bpf_xdp_adjust_head};
 use sluice_abi::{Feature, Target, signal, target};
 
 use super::headers::{self, ETHERNET, Inner};
+use super::inner_sum::implied_sum;
 use crate::barrier::opaque;
 use crate::constants::enabled;
 use crate::frame::{Access, Frame};
@@ -32,7 +33,8 @@ pub extern "C" fn encapsulate(
     if !enabled(Feature::Balancer) {
         return XDP_ABORTED;
     }
-    let inner = Inner { is_v6: packet.is_v6(), size: packet.end - packet.network, class: 0, entropy, signal };
+    let inner =
+        Inner { is_v6: packet.is_v6(), size: packet.end - packet.network, class: 0, entropy, signal, sum: 0 };
     let network = packet.network as usize & 0x1f;
     // Decided once: the verifier would otherwise walk every combination of direct and copied accesses.
     let frame = Frame::new(context);
@@ -53,6 +55,7 @@ pub extern "C" fn encapsulate(
 #[inline(always)]
 fn write(frame: Frame, network: usize, inner: Inner, target: &Target) -> Option<()> {
     let inner = Inner { class: forward(frame, network, &inner)?, ..inner };
+    let inner = Inner { sum: implied_sum(frame, network, inner.is_v6, target), ..inner };
     // The tags that the packet came with belong to the way from its client.
     let tag = target.hop.tag;
     let outer = if tag == 0 { ETHERNET } else { ETHERNET + TAG };
@@ -77,7 +80,7 @@ fn write(frame: Frame, network: usize, inner: Inner, target: &Target) -> Option<
         frame.write(outer, inner.ipv4(target))?;
         outer + 20
     };
-    if target.flags & target::GUE != 0 { frame.write(transport, inner.udp()) } else { Some(()) }
+    if target.flags & target::GUE != 0 { frame.write(transport, inner.udp(target)) } else { Some(()) }
 }
 
 /// Counts one hop in the inner header, unless a backend returns the packet. Returns the traffic class.

@@ -20,6 +20,8 @@ pub struct Inner {
     /// Bits of the flow's hash, by which routers and NICs spread the tunnel's flows.
     pub entropy: u32,
     pub signal: u32,
+    /// See [`implied_sum`](super::inner_sum::implied_sum).
+    pub sum: u32,
 }
 
 impl Inner {
@@ -56,11 +58,29 @@ impl Inner {
         [first, source[0], source[1], destination[0], destination[1]]
     }
 
-    /// The checksum is zero, which tunnels may use over IPv6 too (RFC 6935).
+    /// The checksum follows from the inner packet's own, so it is right only if that one is. A NIC that confirms it therefore confirms
+    /// the inner packet too. Without an inner checksum it is zero, which tunnels may use over IPv6 as well (RFC 6935).
     #[inline(always)]
-    pub fn udp(&self) -> u64 {
+    pub fn udp(&self, target: &Target) -> u64 {
         let source = FIRST_GUE_SOURCE_PORT as u32 | self.entropy & 0xffff;
-        (swapped(source) | swapped(GUE_PORT as u32) << 16) as u64 | (swapped(self.size + 8) as u64) << 32
+        let (ports, length) =
+            ((swapped(source) | swapped(GUE_PORT as u32) << 16) as u64, swapped(self.size + 8) as u64);
+        let header = ports | length << 32;
+        if self.sum == 0 {
+            return header;
+        }
+        let halves = |word: u64| (word >> 32) + (word & 0xffff_ffff);
+        let address = |[first, last]: [u64; 2]| {
+            if target.flags & target::IPV6 == 0 { last >> 32 } else { halves(first) + halves(last) }
+        };
+        let pseudo_header = address(words(&target.hop.source))
+            + address(words(&target.address))
+            + swapped(protocol::UDP) as u64
+            + length;
+        match checksum(pseudo_header + ports + length + self.sum as u64) {
+            0 => header | 0xffff << 48,
+            checksum => header | (checksum as u64) << 48,
+        }
     }
 }
 

@@ -7,6 +7,7 @@ mod established;
 mod failsafe;
 mod filters;
 pub mod frames;
+mod gue_checksum;
 mod robustness;
 mod stack;
 mod tables;

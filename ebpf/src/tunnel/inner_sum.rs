@@ -1,0 +1,48 @@
+//! Derives the one's complement sum of a whole IP packet from its headers, for the checksum of GUE.
+//!
+//! A TCP or UDP segment with a correct checksum adds up to the negative of its pseudo-header, and an IPv4 header adds up to zero.
+
+use sluice_abi::{Target, target};
+
+use super::headers::{checksum, swapped};
+use crate::frame::Frame;
+use crate::packet::protocol;
+
+/// Returns the sum of the packet at offset `network`, in network byte order. Returns 0 if the tunnel needs no sum, or if the packet is
+/// not plain TCP or UDP with a checksum. Call it after the last change to the packet.
+#[inline(always)]
+pub fn implied_sum(frame: Frame, network: usize, is_v6: bool, target: &Target) -> u32 {
+    if target.flags & target::GUE == 0 {
+        return 0;
+    }
+    let sum = if is_v6 { ipv6(frame, network) } else { ipv4(frame, network) };
+    // Folding a sum above zero never gives zero.
+    sum.map_or(0, |sum| checksum(sum) ^ 0xffff)
+}
+
+#[inline(always)]
+fn ipv4(frame: Frame, network: usize) -> Option<u64> {
+    let words = frame.header::<[u32; 7]>(network)?.cast::<u32>();
+    // SAFETY: the header and two more words lie within the frame.
+    let word = |number| unsafe { words.add(number).read_unaligned() };
+    let is_plain = word(0) & 0xff == 0x45 && word(1) & 0xff3f_0000 == 0;
+    let transport = transport(word(2) >> 8 & 0xff, swapped(word(0) >> 16).wrapping_sub(20), word(6));
+    Some(transport.filter(|_| is_plain)? + !word(3) as u64 + !word(4) as u64)
+}
+
+/// The addresses are in both the header and the pseudo-header, so they cancel out.
+#[inline(always)]
+fn ipv6(frame: Frame, network: usize) -> Option<u64> {
+    let words = frame.header::<[u32; 12]>(network)?.cast::<u32>();
+    // SAFETY: the header and two more words lie within the frame.
+    let word = |number| unsafe { words.add(number).read_unaligned() };
+    Some(transport(word(1) >> 16 & 0xff, swapped(word(1)), word(11))? + word(0) as u64 + word(1) as u64)
+}
+
+/// Returns the negative of the pseudo-header's protocol and length. In UDP, the `second` word holds the length and the checksum.
+#[inline(always)]
+fn transport(number: u32, length: u32, second: u32) -> Option<u64> {
+    let is_covered = number == protocol::TCP
+        || (number == protocol::UDP && second >> 16 != 0 && swapped(second) == length);
+    is_covered.then(|| !swapped(number) as u64 + !swapped(length) as u64)
+}
