@@ -15,7 +15,10 @@ use super::{SAME, median, uninterrupted};
 /// Thread CPU time of one cell.
 const CELL: Duration = Duration::from_millis(8);
 /// Repetitions to find out how many make a cell.
-const TRIAL: u32 = 10_000;
+const TRIAL: u32 = 30_000;
+const MAX_PACKETS: u32 = 1_000_000;
+/// Runs from which each round takes the fixed cost.
+const CALLS: usize = 9;
 
 /// What one process found, as medians over its rounds.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -42,17 +45,17 @@ pub struct Ratio {
 /// Measures every row. Moves the thread into a new network namespace.
 pub fn one_process(rounds: usize) -> anyhow::Result<Rounds> {
     let cases::All { rows, facts, missing, ingress } = cases::all()?;
-    let bench = Bench::new(ingress)?;
+    let mut bench = Bench::new(ingress)?;
     let mut same = Vec::new();
     let mut alone = Vec::new();
     let mut found = vec![(Vec::new(), Vec::new()); rows.len()];
     for _ in 0..rounds {
+        bench.calibrate()?;
         for _ in 0..SAME {
             same.push(bench.alone()? / bench.alone()?);
         }
         for (row, (total, net)) in rows.iter().zip(&mut found) {
-            let (unit, empty, full) =
-                (bench.alone()?, bench.cell(&row.empty, row, XdpAction::Drop)?, bench.row(row)?);
+            let (unit, empty, full) = (bench.alone()?, bench.wrapper(row)?, bench.row(row)?);
             total.push(full / unit);
             net.push(1.0 + (full - empty) / unit);
             alone.push(unit);
@@ -82,37 +85,52 @@ struct Bench {
 
 impl Bench {
     fn new(ingress: u32) -> anyhow::Result<Bench> {
-        let mut bench = Bench { ingress, empty: Repeatable::empty()?, frame: vec![0; 100], call: 0.0 };
+        Ok(Bench { ingress, empty: Repeatable::empty()?, frame: vec![0; 100], call: 0.0 })
+    }
+
+    /// Measures the fixed cost of a test run. It needs two repetitions: for more than one, the kernel also patches its XDP dispatcher
+    /// before and after the run, which takes as long as thousands of packets.
+    fn calibrate(&mut self) -> anyhow::Result<()> {
         let calls: anyhow::Result<Vec<f64>> =
-            (0..101).map(|_| bench.time(&bench.empty, &bench.frame, 1, XdpAction::Drop)).collect();
-        bench.call = median(calls?);
-        Ok(bench)
+            (0..CALLS).map(|_| self.time(&self.empty, &self.frame, 2, XdpAction::Drop)).collect();
+        self.call = median(calls?);
+        Ok(())
     }
 
     fn alone(&self) -> anyhow::Result<f64> {
-        self.mean(&self.empty, &self.frame, XdpAction::Drop)
+        Ok(self.cell(&self.empty, &self.frame, XdpAction::Drop, MAX_PACKETS)?.0)
+    }
+
+    fn wrapper(&self, row: &Row) -> anyhow::Result<f64> {
+        Ok(self.cell(&row.empty, &row.frame, XdpAction::Drop, MAX_PACKETS)?.0)
     }
 
     fn row(&self, row: &Row) -> anyhow::Result<f64> {
-        let Some(sampler) = &row.sampler else { return self.cell(&row.program, row, row.expected) };
         // A full ring would lower the sampling rate, and with it the cost.
-        let packets = sampler.borrow().max_packets();
-        let spent = self.time(&row.program, &row.frame, packets, row.expected)? - self.call;
-        let estimate = sampler.borrow_mut().drain();
-        ensure!(estimate >= u64::from(packets) / 2, "the samples stand for {estimate} of {packets} packets");
-        Ok(spent / f64::from(packets))
+        let most = row.sampler.as_ref().map_or(MAX_PACKETS, |sampler| sampler.borrow().max_packets());
+        let (cost, packets) = self.cell(&row.program, &row.frame, row.expected, most)?;
+        if let Some(sampler) = &row.sampler {
+            let estimate = sampler.borrow_mut().drain();
+            ensure!(
+                estimate >= u64::from(packets) / 2,
+                "the samples stand for {estimate} of {packets} packets"
+            );
+        }
+        Ok(cost)
     }
 
-    fn cell(&self, program: &Repeatable, row: &Row, expected: XdpAction) -> anyhow::Result<f64> {
-        self.mean(program, &row.frame, expected)
-    }
-
-    /// Nanoseconds of CPU for one packet, over a cell.
-    fn mean(&self, program: &Repeatable, frame: &[u8], expected: XdpAction) -> anyhow::Result<f64> {
+    /// Runs at most `most` packets for about [`CELL`]. Returns the nanoseconds of CPU for one packet, and the number of packets.
+    fn cell(
+        &self,
+        program: &Repeatable,
+        frame: &[u8],
+        expected: XdpAction,
+        most: u32,
+    ) -> anyhow::Result<(f64, u32)> {
         let trial = self.time(program, frame, TRIAL, expected)? - self.call;
-        let cell = CELL.as_nanos() as f64;
-        let repeat = (f64::from(TRIAL) * cell / trial.max(1.0)).clamp(f64::from(TRIAL), 5e6) as u32;
-        Ok((self.time(program, frame, repeat, expected)? - self.call) / f64::from(repeat))
+        let repeat = f64::from(TRIAL) * CELL.as_nanos() as f64 / trial.max(1.0);
+        let repeat = (repeat as u32).clamp(TRIAL, most);
+        Ok(((self.time(program, frame, repeat, expected)? - self.call) / f64::from(repeat), repeat))
     }
 
     /// Nanoseconds of CPU of this thread.
