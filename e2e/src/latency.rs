@@ -20,6 +20,7 @@ use std::time::Duration;
 use anyhow::Context;
 
 pub use curve::{Cliff, Curve, Point};
+pub use policy::example_filters;
 pub use report::Report;
 pub use traffic::{FloodKind, Traffic};
 

@@ -3,6 +3,7 @@
 //! The verdict confirms that the intended code path was measured.
 
 mod balancer;
+mod edge;
 mod patterns;
 mod protection;
 mod sets;
@@ -32,6 +33,9 @@ pub use patterns::dropping;
 pub use sluice::{one_port, ten_thousand};
 pub use xdp_filter::{MISSING, Objects};
 
+/// Rows with flow sampling take one in this many packets.
+const SAMPLING_RATE: u32 = 1000;
+
 /// A frame through a program.
 pub struct Row {
     pub label: Label,
@@ -51,7 +55,6 @@ pub struct Label {
     /// Sluice, and not what it is compared with.
     pub ours: bool,
     pub bar: Option<Bar>,
-    pub references: Vec<Reference>,
 }
 
 /// What a row must not exceed.
@@ -61,13 +64,8 @@ pub enum Bar {
     Empties(f64),
     /// So many times another row.
     Rows(f64, String),
-}
-
-/// What others took when they were measured in this way, in empty programs.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Reference {
-    pub name: String,
-    pub times: f64,
+    /// So many empty programs more than another row.
+    Above(f64, String),
 }
 
 /// A program and the packets that it is measured with.
@@ -80,8 +78,11 @@ struct Subject {
 enum Program {
     /// What an interface of this node would be given.
     Plan(Box<Node>),
-    /// The same on an interface that samples one in this many packets.
-    Sampled(Box<Node>, u32),
+    /// The same on an interface with flow sampling.
+    Sampled {
+        node: Box<Node>,
+        watches_drops: bool,
+    },
     Foreign(Foreign),
     /// The empty program, for what the wrapper costs.
     Empty,
@@ -93,7 +94,6 @@ struct Packet {
     flows: Flows,
     expected: XdpAction,
     bar: Option<Bar>,
-    references: Vec<Reference>,
 }
 
 /// All rows, the programs that were loaded for them, and a message for each that could not be loaded.
@@ -115,6 +115,7 @@ pub fn all() -> anyhow::Result<All> {
     all.missing.extend(released.is_none().then(|| balancer::MISSING.to_owned()));
     subjects.extend(balancer::subjects(released)?);
     subjects.extend(protection::subjects()?);
+    subjects.extend(edge::subjects()?);
     subjects.extend(patterns::subjects()?);
     subjects.extend(sets::subjects()?);
     match Objects::find() {
@@ -147,7 +148,7 @@ impl Subject {
 
     fn load(self, ingress: u32, all: &mut All) -> anyhow::Result<()> {
         let Subject { name, program, packets } = self;
-        let ours = matches!(program, Program::Plan(_) | Program::Sampled(..));
+        let ours = matches!(program, Program::Plan(_) | Program::Sampled { .. });
         let mut sampler = None;
         let program = match program {
             Program::Plan(node) => {
@@ -155,12 +156,13 @@ impl Subject {
                 all.facts.push(Facts::of(&name, &loaded.facts()?));
                 loaded.program_fd().try_clone_to_owned()?
             }
-            Program::Sampled(node, rate) => {
-                let loaded =
-                    load(&node.plan, &LoadSpec { samples: true, ..LoadSpec::everything(&node.plan) })?;
-                loaded.set_surroundings(&node.plan, &node.world.node_addresses)?;
-                loaded.put_sets(&node.plan, &node.world.sets)?;
-                sampler = Some(Rc::new(RefCell::new(Sampler::start(&loaded, rate, false)?)));
+            Program::Sampled { node, watches_drops } => {
+                let loaded = loaded_with(
+                    &node,
+                    LoadSpec { samples: true, ..LoadSpec::everything(&node.plan) },
+                    ingress,
+                )?;
+                sampler = Some(Rc::new(RefCell::new(Sampler::start(&loaded, SAMPLING_RATE, watches_drops)?)));
                 all.facts.push(Facts::of(&name, &loaded.facts()?));
                 loaded.program_fd().try_clone_to_owned()?
             }
@@ -170,9 +172,9 @@ impl Subject {
             }
             Program::Empty => Repeatable::empty()?.program_fd().try_clone_to_owned()?,
         };
-        for Packet { name: packet, frame, flows, expected, bar, references } in packets {
+        for Packet { name: packet, frame, flows, expected, bar } in packets {
             all.rows.push(Row {
-                label: Label { name: format!("{name}, {packet}"), ours, bar, references },
+                label: Label { name: format!("{name}, {packet}"), ours, bar },
                 program: Repeatable::wrapped(program.as_fd(), &frame, &flows)?,
                 empty: Repeatable::wrapped_empty(&frame, &flows)?,
                 frame,
@@ -186,7 +188,7 @@ impl Subject {
 
 impl Packet {
     fn new(name: &'static str, frame: Vec<u8>, flows: Flows, expected: XdpAction) -> Packet {
-        Packet { name, frame, flows, expected, bar: None, references: Vec::new() }
+        Packet { name, frame, flows, expected, bar: None }
     }
 
     fn at_most(self, empties: f64) -> Packet {
@@ -197,9 +199,8 @@ impl Packet {
         Packet { bar: Some(Bar::Rows(times, row.to_owned())), ..self }
     }
 
-    fn reference(mut self, name: &str, times: f64) -> Packet {
-        self.references.push(Reference { name: name.to_owned(), times });
-        self
+    fn at_most_above(self, empties: f64, row: &str) -> Packet {
+        Packet { bar: Some(Bar::Above(empties, row.to_owned())), ..self }
     }
 }
 
@@ -210,9 +211,12 @@ fn wrapper() -> Subject {
     Subject { name: "empty, in the wrapper".to_owned(), program: Program::Empty, packets }
 }
 
-/// As an agent would, with next hops that exist.
+/// Loads a node's plan as an agent would, with next hops that exist.
 pub fn loaded(node: &Node, ingress: u32) -> anyhow::Result<Loaded> {
-    let spec = LoadSpec::everything(&node.plan);
+    loaded_with(node, LoadSpec::everything(&node.plan), ingress)
+}
+
+fn loaded_with(node: &Node, spec: LoadSpec, ingress: u32) -> anyhow::Result<Loaded> {
     let loaded = load(&node.plan, &spec)?;
     loaded.set_surroundings(&node.plan, &node.world.node_addresses)?;
     loaded.put_sets(&node.plan, &node.world.sets)?;

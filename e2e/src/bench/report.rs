@@ -1,22 +1,27 @@
 //! Aggregates the results of all benchmark processes into a report, for output as a table or as JSON.
 
 mod chart;
+mod comparisons;
+mod spread;
 mod tables;
 mod write;
 
+pub use comparisons::{Comparison, Outcome, Target};
+pub use spread::Spread;
 pub use tables::Table;
 pub use write::replace_measured;
 
 use anyhow::ensure;
 use serde::Serialize;
 
-use super::cases::{Bar, Label};
+use super::cases::Label;
 use super::edits::Edits;
 use super::end_to_end::{self, Source, Wire};
 use super::median;
 use super::programs::Facts;
 use super::sampling::{Ratio, Rounds};
 use super::sets::SetTimes;
+use comparisons::Costs;
 
 #[derive(Debug, Serialize)]
 pub struct Report {
@@ -32,6 +37,7 @@ pub struct Report {
     pub empty_ns: f64,
     pub packets: Vec<Row>,
     pub wire: Cables,
+    pub comparisons: Vec<Comparison>,
     pub programs: Vec<Facts>,
     /// Rows that could not be measured, in words.
     pub missing: Vec<String>,
@@ -46,8 +52,7 @@ pub struct Report {
 pub struct Row {
     #[serde(flatten)]
     pub label: Label,
-    /// What must not be exceeded.
-    pub most: Option<f64>,
+    pub target: Option<Target>,
     pub total: Spread,
     /// Without what the wrapper costs.
     pub net: Spread,
@@ -69,38 +74,12 @@ pub struct Cables {
 pub struct CableRow {
     #[serde(flatten)]
     pub label: Label,
+    /// In empty programs that pass, for a row that passes.
+    pub target: Option<Target>,
     /// Times the empty program that drops.
     pub drops: Spread,
     /// Times the empty program that passes.
     pub passes: Option<Spread>,
-}
-
-impl CableRow {
-    /// Of the rows that pass, in empty programs that pass.
-    fn most(&self) -> Option<f64> {
-        match self.label.bar.as_ref()? {
-            Bar::Empties(times) => Some(*times),
-            Bar::Rows(..) => None,
-        }
-    }
-}
-
-/// Over the processes.
-#[derive(Clone, Copy, Debug, Serialize)]
-pub struct Spread {
-    pub median: f64,
-    pub least: f64,
-    pub most: f64,
-}
-
-impl Spread {
-    fn of(values: impl Iterator<Item = f64> + Clone) -> Spread {
-        Spread {
-            median: median(values.clone()),
-            least: values.clone().fold(f64::INFINITY, f64::min),
-            most: values.fold(0.0, f64::max),
-        }
-    }
 }
 
 /// Combines the results of several processes. Discards those in which the empty program differed from itself by more than
@@ -115,6 +94,7 @@ pub fn gather(
     let started = packets.len();
     let packets = even(packets, |one| one.same, uneven)?;
     let wire = even(wire, |one| one.same, uneven)?;
+    let costs = costs(&packets, &wire);
     Ok(Report {
         kernel: nix::sys::utsname::uname()?.release().to_string_lossy().into_owned(),
         machine: machine(),
@@ -124,8 +104,9 @@ pub fn gather(
         rounds,
         same: Spread::of(packets.iter().map(|one| one.same)),
         empty_ns: median(packets.iter().map(|one| one.empty_ns)),
-        packets: rows(&packets),
-        wire: cables(&wire),
+        packets: rows(&packets, &costs),
+        wire: cables(&wire, &costs),
+        comparisons: costs.comparisons(),
         programs: packets[0].programs.clone(),
         missing: packets[0].missing.iter().chain(&wire[0].missing).cloned().collect(),
         edits: None,
@@ -145,11 +126,23 @@ fn even<T>(all: Vec<T>, same: fn(&T) -> f64, uneven: f64) -> anyhow::Result<Vec<
     Ok(even)
 }
 
-fn cables(even: &[Wire]) -> Cables {
+fn costs<'a>(packets: &'a [Rounds], wire: &'a [Wire]) -> Costs<'a> {
+    let of_packets = packets[0].rows.iter().enumerate();
+    let of_packets = of_packets
+        .map(|(index, row)| (&row.label, packets.iter().map(|one| one.rows[index].total).collect()));
+    let cost = |row: &end_to_end::Ratio| row.passes.unwrap_or(row.drops);
+    let of_wire = wire[0].rows.iter().enumerate();
+    let of_wire =
+        of_wire.map(|(index, row)| (&row.label, wire.iter().map(|one| cost(&one.rows[index])).collect()));
+    Costs(of_packets.chain(of_wire).collect())
+}
+
+fn cables(even: &[Wire], costs: &Costs) -> Cables {
     let row = |(index, ratio): (usize, &end_to_end::Ratio)| {
         let passes: Vec<f64> = even.iter().filter_map(|one| one.rows[index].passes).collect();
         CableRow {
             label: ratio.label.clone(),
+            target: costs.target(&ratio.label),
             drops: Spread::of(even.iter().map(|one| one.rows[index].drops)),
             passes: (!passes.is_empty()).then(|| Spread::of(passes.into_iter())),
         }
@@ -164,30 +157,17 @@ fn cables(even: &[Wire]) -> Cables {
     }
 }
 
-fn rows(even: &[Rounds]) -> Vec<Row> {
+fn rows(even: &[Rounds], costs: &Costs) -> Vec<Row> {
     let values = |index: usize, value: fn(&Ratio) -> f64| {
         Spread::of(even.iter().map(move |one| value(&one.rows[index])))
     };
     let row = |(index, ratio): (usize, &Ratio)| Row {
         label: ratio.label.clone(),
-        most: None,
+        target: costs.target(&ratio.label),
         total: values(index, |ratio| ratio.total),
         net: values(index, |ratio| ratio.net),
     };
-    let mut rows: Vec<Row> = even[0].rows.iter().enumerate().map(row).collect();
-    let mosts: Vec<Option<f64>> = rows.iter().map(|row| most(row.label.bar.as_ref()?, &rows)).collect();
-    rows.iter_mut().zip(mosts).for_each(|(row, most)| row.most = most);
-    rows
-}
-
-fn most(bar: &Bar, rows: &[Row]) -> Option<f64> {
-    match bar {
-        Bar::Empties(times) => Some(*times),
-        Bar::Rows(times, name) => {
-            let other = rows.iter().find(|row| row.label.name == *name)?;
-            Some(times * other.total.median)
-        }
-    }
+    even[0].rows.iter().enumerate().map(row).collect()
 }
 
 pub fn machine() -> String {

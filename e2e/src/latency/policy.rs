@@ -31,6 +31,11 @@ pub fn read(file: Option<&Path>) -> anyhow::Result<Compiled> {
     compile(file, &std::fs::read_to_string(file).with_context(|| format!("read {}", file.display()))?)
 }
 
+/// Returns the filters of the example policy.
+pub fn example_filters() -> anyhow::Result<Vec<Filter>> {
+    Ok(read(None)?.node.world.filters)
+}
+
 fn compile(file: &Path, text: &str) -> anyhow::Result<Compiled> {
     let name = file.display();
     let joined = |problems: Vec<Problem>| {

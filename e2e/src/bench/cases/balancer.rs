@@ -12,7 +12,7 @@ use sluice_interpret::Service;
 use sluice_plan::Drain;
 use sluice_policy::Backend;
 
-use super::{Packet, Program, Subject};
+use super::{Bar, Packet, Program, Subject};
 use crate::bench::frames::{DESTINATION, tcp};
 use crate::harness::netns::ip;
 use crate::harness::process::{Process, eventually};
@@ -33,6 +33,7 @@ pub fn subjects(released: Option<Foreign>) -> anyhow::Result<Vec<Subject>> {
             |(packet, name): (Packet, &str)| packet.at_most_rows(0.65, &format!("{RELEASED}, {name}"));
         steady = steady.into_iter().zip(PACKETS).map(with_bar).collect();
     }
+    steady[0].bar = Some(Bar::Empties(2.1));
     let draining = |name| {
         Packet::new(name, tcp(place::VIP4.octets()), Flows::One, XdpAction::Tx)
             .at_most_rows(1.5, "balancer, hot flow")
@@ -64,7 +65,7 @@ fn backends() -> impl Iterator<Item = IpAddr> {
 }
 
 /// One IPv4 VIP with 80/TCP and the default ring.
-fn node() -> anyhow::Result<Node> {
+pub fn node() -> anyhow::Result<Node> {
     let mut balancer = balancer_alone()?.world.services.remove(0).balancer;
     (balancer.addresses, balancer.slots) = (vec![place::VIP4.into()], SLOTS);
     balancer.ports.truncate(1);

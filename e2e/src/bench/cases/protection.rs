@@ -11,18 +11,17 @@ use sluice_mine::{Options, mine};
 use sluice_policy::{Action, CLUSTER, Filter, Rule};
 
 use super::sluice::{miss, one_port, port};
-use super::{Packet, Program, Subject};
+use super::{Packet, Program, SAMPLING_RATE, Subject};
 use crate::oracle::{Node, as_mitigation};
 use crate::protection::SERVER;
 
-const RATE: u32 = 1000;
 /// The first day of the year 2100, in Unix milliseconds.
 const DEADLINE: i64 = 4_102_444_800_000;
 
 pub fn subjects() -> anyhow::Result<Vec<Subject>> {
     let sampled = |name: &str, node, packet| Subject {
-        name: format!("{name}, sampling 1:{RATE}"),
-        program: Program::Sampled(Box::new(node), RATE),
+        name: format!("{name}, sampling 1:{SAMPLING_RATE}"),
+        program: Program::Sampled { node: Box::new(node), watches_drops: false },
         packets: vec![packet],
     };
     let cluster = AddressSet::collect(["10.80.0.0/16".parse::<ipnet::IpNet>()?]);

@@ -47,16 +47,15 @@ pub fn subjects() -> anyhow::Result<Vec<Subject>> {
         packet_v6("random source, no match", strangers_v6(&mut rng, &v6), XdpAction::Pass).at_most(8.0),
     ];
     let ten_thousand_packets = [
-        hit.at_most_rows(0.7, "xdp-filter, 10,000 addresses, random hit"),
-        miss.at_most_rows(0.7, "xdp-filter, 10,000 addresses, random miss"),
+        hit.at_most_rows(0.5, "xdp-filter, 10,000 addresses, random hit"),
+        miss.at_most_rows(0.5, "xdp-filter, 10,000 addresses, random miss"),
     ];
     Ok(vec![
         subject("a set of 10,000 addresses", ten_thousand, ten_thousand_packets)?,
         subject(
             "a set of 1,000,000 prefixes",
             million,
-            [million_hit.at_most(24.0), million_miss.at_most(6.0)]
-                .map(|one| one.reference("LPM trie", 141.0)),
+            [million_hit.at_most(24.0), million_miss.at_most(6.0)],
         )?,
         subject("a set of 100,000 IPv6 prefixes", v6, v6_packets)?,
         tree,
@@ -115,7 +114,7 @@ fn members_v6(rng: &mut StdRng, set: &AddressSet) -> Vec<Ipv6Addr> {
     (0..FLOWS).map(|_| one()).collect()
 }
 
-fn strangers_v4(rng: &mut StdRng, set: &AddressSet) -> Vec<Ipv4Addr> {
+pub fn strangers_v4(rng: &mut StdRng, set: &AddressSet) -> Vec<Ipv4Addr> {
     let any = std::iter::repeat_with(|| Ipv4Addr::from(rng.random::<u32>()));
     any.filter(|address| !set.contains((*address).into())).take(FLOWS).collect()
 }

@@ -25,15 +25,12 @@ pub fn subjects() -> anyhow::Result<Vec<Subject>> {
                 miss().at_most_rows(1.0, "xdp-filter, UDP port, no match"),
             ],
         ),
+        // The difference between two copies of one program is the error of comparing programs.
+        Subject::new("1 rule, UDP port, second copy", one_port(port(0))?, vec![hit("hit", 0)]),
         Subject::new(
             "1 rule, source",
             alone(vec![rule("one", Action::Drop, address)])?,
-            vec![
-                hit("hit", 0)
-                    .at_most_rows(0.8, "xdp-filter, 1 address, hit")
-                    .reference("ingress-node-firewall", 4.7),
-                miss(),
-            ],
+            vec![hit("hit", 0).at_most_rows(0.8, "xdp-filter, 1 address, hit"), miss()],
         ),
     ];
     let rules = |number| alone((0..number).map(five_tuple).collect());
@@ -41,7 +38,7 @@ pub fn subjects() -> anyhow::Result<Vec<Subject>> {
     subjects.push(Subject::new("1 rule", rules(1)?, vec![hit("hit", 0).at_most(4.5), miss()]));
     subjects.push(Subject::new("10 rules", rules(10)?, packets(10)));
     let mut hundred = packets(100);
-    hundred[1] = hit("last", 99).at_most(5.0).reference("ingress-node-firewall", 72.0);
+    hundred[1] = hit("last", 99).at_most(5.0);
     subjects.push(Subject::new("100 rules", rules(100)?, hundred));
     subjects.push(Subject::new("10,000 rules", ten_thousand()?, ten_thousand_packets()));
     subjects.push(Subject::new("rate limit per source", limited()?, vec![many_sources().at_most(15.0)]));

@@ -8,7 +8,7 @@ use super::counters::Counts;
 use super::observer::Observer;
 use super::receiver::{PASSED, Receiver};
 use super::sender::{Sender, Source};
-use crate::bench::cases::{self, Bar, Label, Objects, Reference};
+use crate::bench::cases::{self, Bar, Label, Objects};
 use crate::bench::frames::udp;
 use crate::harness::process::run;
 
@@ -96,7 +96,7 @@ pub fn all(source: Source) -> anyhow::Result<Rows> {
         Some(objects) => {
             let program = objects.one_port(DROPPED)?;
             let row = dropped("xdp-filter, 1 port", false, cable()?.with_program(program.program_fd())?)?;
-            all.push(row.reference("xdp-filter", 1.39));
+            all.push(row);
         }
         None => missing.push(cases::MISSING.to_owned()),
     }
@@ -152,15 +152,12 @@ fn observed(source: Source, mut cable: impl FnMut() -> anyhow::Result<Receiver>)
 
 fn nft_ingress(source: Source, receiver: Receiver) -> anyhow::Result<Row> {
     let chain = "type filter hook ingress device eth0 priority 0;";
-    let row =
-        row(source, "nft, netdev ingress", false, Verdict::BeforeTheStack, nft(receiver, "netdev", chain)?)?;
-    Ok(row)
+    row(source, "nft, netdev ingress", false, Verdict::BeforeTheStack, nft(receiver, "netdev", chain)?)
 }
 
 fn nft_prerouting(source: Source, receiver: Receiver) -> anyhow::Result<Row> {
     let chain = "type filter hook prerouting priority raw;";
-    let row = row(source, "nft, prerouting", false, Verdict::InTheStack, nft(receiver, "ip", chain)?)?;
-    Ok(row.reference("nft", 4.5))
+    row(source, "nft, prerouting", false, Verdict::InTheStack, nft(receiver, "ip", chain)?)
 }
 
 /// Without a counter, which nft does not need.
@@ -177,9 +174,7 @@ fn iptables(source: Source, receiver: Receiver) -> anyhow::Result<Row> {
     let kind = version.split(['(', ')']).nth(1).unwrap_or("legacy");
     let rule = ["-t", "raw", "-A", "PREROUTING", "-p", "udp", "--dport", &DROPPED.to_string(), "-j", "DROP"];
     let receiver = receiver.with_tool("iptables", &rule)?;
-    let row =
-        row(source, &format!("iptables ({kind}), raw PREROUTING"), false, Verdict::InTheStack, receiver)?;
-    Ok(row.reference("iptables", 4.7))
+    row(source, &format!("iptables ({kind}), raw PREROUTING"), false, Verdict::InTheStack, receiver)
 }
 
 fn expression() -> String {
@@ -205,7 +200,7 @@ fn xt_bpf(source: Source, receiver: Receiver) -> anyhow::Result<Row> {
 fn row(source: Source, name: &str, ours: bool, verdict: Verdict, receiver: Receiver) -> anyhow::Result<Row> {
     let passes = verdict == Verdict::AtTheSocket;
     Ok(Row {
-        label: Label { name: name.to_owned(), ours, bar: None, references: Vec::new() },
+        label: Label { name: name.to_owned(), ours, bar: None },
         family: if passes { Family::Passes } else { Family::Drops },
         verdict,
         sender: Sender::new(source, frame(if passes { PASSED } else { DROPPED }), &receiver)?,
@@ -221,11 +216,6 @@ impl Row {
         let read = self.receiver.read(if self.family == Family::Passes { frames } else { 0 })?;
         self.observer.iter().try_for_each(Observer::read)?;
         Ok(read)
-    }
-
-    fn reference(mut self, name: &str, times: f64) -> Row {
-        self.label.references.push(Reference { name: name.to_owned(), times });
-        self
     }
 }
 

@@ -1,12 +1,12 @@
 //! Renders the benchmark report as an SVG bar chart.
 
-use super::{Report, Spread};
+use super::{Report, Spread, Target};
 use crate::bench::cases::Label;
 
 /// Pixels: where bars begin, how long the longest is, and how much text may stand behind it.
-const NAMES: f64 = 330.0;
+const NAMES: f64 = 400.0;
 const BARS: f64 = 420.0;
-const REMARKS: f64 = 350.0;
+const REMARKS: f64 = 180.0;
 const LINE: f64 = 22.0;
 const THICKNESS: f64 = 14.0;
 
@@ -24,11 +24,11 @@ struct Panel<'a> {
 struct Bar<'a> {
     label: &'a Label,
     times: Spread,
-    most: Option<f64>,
+    target: Option<Target>,
 }
 
 impl Report {
-    /// Bars for medians, whiskers for the spread, marks for what must not be exceeded and for what others took.
+    /// Bars for medians, whiskers for the spread, marks for targets.
     pub fn svg(&self) -> String {
         let (mut drawing, mut y) = (legend(LINE), 2.5 * LINE);
         for panel in self.panels() {
@@ -47,12 +47,12 @@ impl Report {
 
     fn panels(&self) -> Vec<Panel<'_>> {
         let packets =
-            self.packets.iter().map(|row| Bar { label: &row.label, times: row.total, most: row.most });
+            self.packets.iter().map(|row| Bar { label: &row.label, times: row.total, target: row.target });
         let cables = || self.wire.rows.iter();
         let dropped = cables().filter(|row| row.passes.is_none());
-        let dropped = dropped.map(|row| Bar { label: &row.label, times: row.drops, most: row.most() });
-        let passed =
-            cables().filter_map(|row| Some(Bar { label: &row.label, times: row.passes?, most: row.most() }));
+        let dropped = dropped.map(|row| Bar { label: &row.label, times: row.drops, target: row.target });
+        let passed = cables()
+            .filter_map(|row| Some(Bar { label: &row.label, times: row.passes?, target: row.target }));
         let panels = [
             Panel {
                 title: "a packet through a program, × an empty program that drops it",
@@ -67,8 +67,11 @@ impl Report {
 
 impl Panel<'_> {
     fn draw(&self, top: f64) -> String {
-        let longest =
-            self.bars.iter().map(|bar| bar.times.most.max(bar.most.unwrap_or(0.0))).fold(1.0, f64::max);
+        let longest = self
+            .bars
+            .iter()
+            .map(|bar| bar.times.most.max(bar.target.map_or(0.0, |target| target.most)))
+            .fold(1.0, f64::max);
         let lines = (1..).map(|number| top + LINE * f64::from(number));
         let bars = self.bars.iter().zip(lines).map(|(bar, y)| bar.draw(y, BARS / longest));
         let title = format!("<text x=\"{NAMES}\" y=\"{top}\" font-weight=\"bold\">{}</text>\n", self.title);
@@ -79,7 +82,7 @@ impl Panel<'_> {
 impl Bar<'_> {
     /// On the line that text of this bar stands on; `scale` is in pixels.
     fn draw(&self, y: f64, scale: f64) -> String {
-        let Bar { label, times, most } = self;
+        let Bar { label, times, target } = self;
         let at = |times: f64| NAMES + times * scale;
         let (fill, middle) = (if label.ours { OURS } else { OTHERS }, y - 4.5);
         let mut text = format!(
@@ -94,24 +97,17 @@ impl Bar<'_> {
             at(times.most),
         );
         let mut end = at(times.most);
-        if let Some(most) = most {
+        if let Some(Target { most, .. }) = target {
             text += &tick(at(*most), middle);
             end = end.max(at(*most));
-        }
-        for other in label.references.iter().filter(|other| other.times * scale <= BARS) {
-            text += &diamond(at(other.times), middle);
-            end = end.max(at(other.times) + 4.0);
         }
         let remark = self.remark();
         text + &format!("<text x=\"{:.1}\" y=\"{y:.1}\">{:.2}{remark}</text>\n", end + 6.0, times.median)
     }
 
     fn remark(&self) -> String {
-        let kept = |most: f64| if self.times.median > most { "missed: " } else { "" };
-        let bar = self.most.map(|most| format!("{}target {:.2}", kept(most), most));
-        let others = self.label.references.iter().map(|other| format!("◆ {} {}", other.name, other.times));
-        let remarks: Vec<String> = bar.into_iter().chain(others).map(|remark| escape(&remark)).collect();
-        format!("<tspan dx=\"8\" fill=\"{QUIET}\" font-size=\"11\">{}</tspan>", remarks.join(" · "))
+        let target = self.target.map(|target| format!("target {}", target.describe())).unwrap_or_default();
+        format!("<tspan dx=\"8\" fill=\"{QUIET}\" font-size=\"11\">{target}</tspan>")
     }
 }
 
@@ -131,8 +127,6 @@ fn legend(y: f64) -> String {
         text(NAMES + 120.0, "others, in the same rounds"),
         tick(NAMES + 320.0, middle),
         text(NAMES + 328.0, "target (upper bound)"),
-        diamond(NAMES + 500.0, middle),
-        text(NAMES + 510.0, "others, measured elsewhere"),
     ]
     .concat()
 }
@@ -140,10 +134,6 @@ fn legend(y: f64) -> String {
 fn tick(x: f64, middle: f64) -> String {
     let (top, bottom) = (middle - LINE / 2.0 + 1.0, middle + LINE / 2.0 - 1.0);
     format!("<path d=\"M{x:.1} {top:.1}V{bottom:.1}\" stroke=\"{MARK}\" stroke-width=\"2\"/>\n")
-}
-
-fn diamond(x: f64, middle: f64) -> String {
-    format!("<path d=\"M{x:.1} {:.1}l4 4l-4 4l-4 -4z\" fill=\"{QUIET}\"/>\n", middle - 4.0)
 }
 
 fn escape(text: &str) -> String {

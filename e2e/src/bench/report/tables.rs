@@ -2,8 +2,7 @@
 
 use comfy_table::{CellAlignment, ContentArrangement, presets};
 
-use super::{CableRow, Cables, Report, Row, Spread};
-use crate::bench::cases::Label;
+use super::{CableRow, Cables, Comparison, Outcome, Report, Row, Spread, Target};
 use crate::bench::end_to_end::Source;
 
 /// A load average below which nobody else counts.
@@ -61,7 +60,22 @@ impl Report {
     }
 
     fn tables(&self) -> Vec<Table> {
-        vec![self.packets(), end_to_end(&self.wire), self.programs()]
+        vec![self.comparisons(), self.packets(), end_to_end(&self.wire), self.programs()]
+    }
+
+    fn comparisons(&self) -> Table {
+        let row = |Comparison { name, ratio, error, outcome }: &Comparison| {
+            let result = match outcome {
+                Outcome::Lower => "cheaper",
+                Outcome::Tie => "tie",
+                Outcome::Higher => "costlier",
+            };
+            vec![(*name).to_owned(), format!("{ratio:.2}"), format!("±{error:.2}"), result.to_owned()]
+        };
+        Table {
+            heads: vec!["comparison", "ratio", "error", "result"],
+            rows: self.comparisons.iter().map(row).collect(),
+        }
     }
 
     fn packets(&self) -> Table {
@@ -69,21 +83,13 @@ impl Report {
             vec![
                 row.label.name.clone(),
                 format!("{:.2}", row.total.median),
-                format!("{:.2}–{:.2}", row.total.least, row.total.most),
-                bar(row.most, row.total.median),
+                format!("±{:.2}", row.total.error()),
+                row.target.as_ref().map(Target::describe).unwrap_or_default(),
                 format!("{:.2}", row.net.median),
-                references(&row.label),
             ]
         };
         Table {
-            heads: vec![
-                "packet",
-                "× empty",
-                "spread",
-                "target",
-                "without wrapper",
-                "peers, measured separately",
-            ],
+            heads: vec!["packet", "× empty", "error", "target", "without wrapper"],
             rows: self.packets.iter().map(row).collect(),
         }
     }
@@ -128,34 +134,14 @@ fn end_to_end(cables: &Cables) -> Table {
             row.label.name.clone(),
             format!("{:.2}", row.drops.median),
             row.passes.map_or(String::new(), |passes| format!("{:.2}", passes.median)),
-            format!("{:.2}–{:.2}", shown.least, shown.most),
-            bar(row.most(), shown.median),
-            references(&row.label),
+            format!("±{:.2}", shown.error()),
+            row.target.as_ref().map(Target::describe).unwrap_or_default(),
         ]
     };
     Table {
-        heads: vec![
-            "end to end",
-            "× empty drop",
-            "× empty pass",
-            "spread",
-            "target",
-            "peers, measured separately",
-        ],
+        heads: vec!["end to end", "× empty drop", "× empty pass", "error", "target"],
         rows: cables.rows.iter().map(row).collect(),
     }
-}
-
-/// With a word where it is not kept; to the second digit where the first would say nothing.
-fn bar(most: Option<f64>, found: f64) -> String {
-    let missed = if most.is_some_and(|most| found > most) { " missed" } else { "" };
-    most.map_or(String::new(), |most| format!("{most:.*}{missed}", if most < 2.0 { 2 } else { 1 }))
-}
-
-fn references(label: &Label) -> String {
-    let references = label.references.iter();
-    let texts: Vec<String> = references.map(|other| format!("{} {}", other.name, other.times)).collect();
-    texts.join(", ")
 }
 
 impl Table {
