@@ -1,4 +1,4 @@
-//! A named set of addresses: what it is made of.
+//! A validated XdpAddressSet and the sources of its addresses.
 
 use std::fmt;
 use std::time::Duration;
@@ -8,16 +8,16 @@ use serde::{Deserialize, Serialize};
 
 use crate::selection::ObjectRef;
 
-/// The addresses of its entries, lists and other sets, without the exceptions.
+/// The union of the entries, lists and other sets, minus the exceptions.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SetDefinition {
     pub object: ObjectRef,
     pub entries: Vec<SetEntry>,
     pub lists: Vec<ListRef>,
-    /// Names of other sets.
+    /// Names of the sets whose addresses are included.
     pub sets: Vec<String>,
     pub except: Vec<IpNet>,
-    /// Names of sets whose addresses are left out.
+    /// Names of the sets whose addresses are excluded.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub except_sets: Vec<String>,
     /// Country codes that select records of RIR delegation files, sorted and in upper case.
@@ -34,22 +34,22 @@ impl SetDefinition {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SetEntry {
-    /// Without host bits.
+    /// The host bits are zero.
     pub prefix: IpNet,
-    /// Unix milliseconds from which on it is no longer in the set.
+    /// Expiry time in Unix milliseconds.
     pub expires: Option<i64>,
 }
 
-/// A list of prefixes outside of the object.
+/// A prefix list that is stored outside the object.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum ListRef {
     ConfigMap {
         namespace: String,
         name: String,
-        /// `None`: all keys together.
+        /// `None` selects all keys.
         key: Option<String>,
     },
-    /// From the folder of the object's file on; below it.
+    /// A path relative to the directory of the object's file. It cannot leave that directory.
     File(String),
     Feed(Feed),
 }
@@ -60,13 +60,13 @@ pub struct Feed {
     pub url: String,
     pub format: ListFormat,
     pub interval: Duration,
-    /// Of a whole fetch, redirects included.
+    /// Limits a whole download, including redirects.
     pub timeout: Duration,
-    /// As sent, and unpacked.
+    /// Limits the body both before and after decompression.
     pub max_bytes: u64,
-    /// A reading with fewer is broken.
+    /// A download with fewer entries is rejected.
     pub min_entries: u64,
-    /// A reading that lost more than so many percent of the last good one's entries is broken.
+    /// A download is rejected if it lost more than this percentage of the last good download's entries.
     pub max_shrink: u8,
     /// Absent from indexes that release 0.2.0 stored.
     #[serde(default)]
@@ -99,7 +99,7 @@ pub enum ListFormat {
     /// Any form that the reader recognises from the contents.
     #[default]
     Plain,
-    /// A JSON object with `cidr` on each line, and one of the type `metadata`.
+    /// One JSON object with `cidr` per line, and one object of type `metadata`.
     SpamhausJson,
 }
 

@@ -1,4 +1,4 @@
-//! A layer-4 balancer: virtual addresses in front of weighted backends.
+//! A validated layer-4 load balancer.
 
 use std::net::IpAddr;
 use std::ops::RangeInclusive;
@@ -11,14 +11,14 @@ use crate::selection::{Interfaces, NodeSelector, ObjectRef};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Balancer {
     pub object: ObjectRef,
-    /// `metadata.creationTimestamp` in seconds: of two claims on one address the older wins.
+    /// `metadata.creationTimestamp` in Unix seconds. If two load balancers claim one address, the older one wins.
     pub created: i64,
     pub nodes: NodeSelector,
     pub interfaces: Interfaces,
     pub addresses: Vec<IpAddr>,
     pub ports: Vec<VipPort>,
     pub backends: Vec<Backend>,
-    /// Power of two.
+    /// The ring size, a power of two.
     pub slots: u32,
     pub health_check: Option<HealthCheck>,
     #[serde(default, skip_serializing_if = "is_default")]
@@ -76,7 +76,7 @@ impl Balancer {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VipPort {
     pub name: String,
-    /// 6 TCP, 17 UDP.
+    /// The IP protocol number: 6 for TCP or 17 for UDP.
     pub protocol: u8,
     pub port: u16,
     /// The last port of a range, above `port`.
@@ -93,7 +93,7 @@ impl VipPort {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Backend {
     pub address: IpAddr,
-    /// 0 takes no ring slot.
+    /// A backend with weight 0 gets no ring slots.
     pub weight: u16,
 }
 
@@ -102,15 +102,15 @@ pub struct HealthCheck {
     pub port: u16,
     pub interval: Duration,
     pub timeout: Duration,
-    /// Successes in a row that make a backend healthy.
+    /// Consecutive successes after which a backend is healthy.
     pub rise: u32,
-    /// Failures in a row that make it unhealthy.
+    /// Consecutive failures after which a backend is unhealthy.
     pub fall: u32,
     #[serde(default, skip_serializing_if = "is_default")]
     pub probe: Probe,
 }
 
-/// What one health check does.
+/// The protocol and request of a health check.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Probe {
     /// Opens a connection.

@@ -1,4 +1,4 @@
-//! The rule that `allowCluster` stands for, and the built-in address set that it names.
+//! The rule that `allowCluster` adds, and the built-in address set that the rule uses.
 
 use crate::filter::{Action, Filter, LaterFragments, Match, Mode, PrefixSet, Rule};
 use crate::selection::Hook;

@@ -1,4 +1,4 @@
-//! A packet filter: ordered rules, the first match decides.
+//! A validated packet filter. Its rules are evaluated in order.
 
 use std::ops::RangeInclusive;
 
@@ -21,18 +21,18 @@ pub struct Filter {
     #[serde(default)]
     pub hook: Hook,
     pub mode: Mode,
-    /// Filters run highest first, then by name.
+    /// Filters run in order of descending priority, then by name.
     pub priority: i32,
     pub default_action: Action,
     pub malformed: Malformed,
-    /// Before all rules, packets that connections of the node's own take pass.
+    /// Passes packets that belong to the node's own connections before any rule is evaluated.
     #[serde(default)]
     pub allow_established: bool,
     pub rules: Vec<Rule>,
-    /// Unix milliseconds from which on it is in force nowhere.
+    /// Expiry time in Unix milliseconds.
     #[serde(default)]
     pub expires: Option<i64>,
-    /// Without one a new version comes to all nodes at once.
+    /// If `None`, a new version is applied to all nodes at once.
     #[serde(default)]
     pub rollout: Option<Rollout>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -49,7 +49,7 @@ pub struct Rule {
 }
 
 impl Rule {
-    /// Whether packets may go on with the next rule of the same filter.
+    /// Whether a matching packet can continue to the next rule of the same filter.
     pub fn continues(&self) -> bool {
         self.mode == Mode::Audit || self.action.continues()
     }
@@ -57,27 +57,27 @@ impl Rule {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Action {
-    /// Ends the filters; the packet still goes to the balancer.
+    /// Skips all remaining filters. The packet still reaches the load balancer.
     Pass,
     Drop,
-    /// Leave this filter at once, its default action included.
+    /// Skips the rest of this filter, including its default action.
     Next,
-    /// Count and go on with the next rule. Like those below no filter's default.
+    /// Counts the packet and continues with the next rule. This action and those below cannot be a default action.
     Count,
-    /// Above the rate: Drop; within it: go on with the next rule.
+    /// Drops packets above the rate. The others continue with the next rule.
     RateLimit(RateLimit),
-    /// Mark and go on with the next rule.
+    /// Marks the packet and continues with the next rule.
     Mark(Mark),
-    /// Ends the filters, and takes the packet from the balancer and the network stack.
+    /// Sends the packet to the target. It bypasses the remaining filters, the load balancer and the network stack.
     Redirect(Redirect),
     /// Chooses the packet's queue unless an earlier rule has, and continues.
     Shape(Shape),
 }
 
-/// Bits of the mark that a packet has behind XDP.
+/// Bits to set in the packet's mark (`skb->mark`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Mark {
-    /// None outside of `mask`.
+    /// Has no bits outside `mask`.
     pub value: u32,
     pub mask: u32,
 }
@@ -114,7 +114,7 @@ pub enum LimitKey {
 }
 
 impl Action {
-    /// Whether the packet may go on with the next rule of the same filter, whatever the rule's mode.
+    /// Whether a matching packet can continue to the next rule of the same filter, even in Enforce mode.
     pub fn continues(self) -> bool {
         match self {
             Action::Pass | Action::Drop | Action::Next | Action::Redirect(_) => false,
@@ -137,8 +137,8 @@ pub enum Malformed {
     Drop,
 }
 
-/// What a rule with layer-4 fields does with a later fragment, which carries none.
-/// Already resolved here: the API's default is `MatchL3` for Pass and `NoMatch` for every other action.
+/// How a rule with layer-4 fields treats non-first fragments, which have no layer-4 header. Validation has already applied the
+/// API's default: `MatchL3` for Pass and `NoMatch` for every other action.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum LaterFragments {
     MatchL3,
@@ -147,7 +147,8 @@ pub enum LaterFragments {
     Drop,
 }
 
-/// All fields must match; `None` or an empty list matches everything; a list inside a field is "any of".
+/// The conditions of a rule. All fields must match. A list matches if any item does, and `None` or an empty list matches every
+/// packet.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Match {
@@ -155,11 +156,11 @@ pub struct Match {
     pub destinations: Option<PrefixSet>,
     pub source_macs: Vec<MacMatch>,
     pub destination_macs: Vec<MacMatch>,
-    /// Of the outer or only tag; [`NO_VLAN`] is a packet without one.
+    /// IDs of the outer or only tag. [`NO_VLAN`] matches an untagged packet.
     pub outer_vlan: Vec<RangeInclusive<u16>>,
-    /// Of the second tag; [`NO_VLAN`] is a packet without one.
+    /// IDs of the second tag. [`NO_VLAN`] matches a packet without a second tag.
     pub inner_vlan: Vec<RangeInclusive<u16>>,
-    /// Behind the tags, at least 0x0600.
+    /// The EtherType after the VLAN tags, at least 0x0600.
     pub ether_types: Vec<u16>,
     /// Upper-layer protocol numbers after IPv6 extension headers.
     pub protocols: Vec<u8>,
@@ -167,7 +168,8 @@ pub struct Match {
     pub destination_ports: Vec<PortRange>,
     pub tcp_flags: Option<TcpFlags>,
     pub icmp: Vec<IcmpMatch>,
-    /// Of the IP packet, its header included, as that says; an IPv6 jumbogram's is what the frame holds of it.
+    /// The IP packet's length according to its header, including that header. For an IPv6 jumbogram, the bytes present in the
+    /// frame count.
     pub length: Vec<RangeInclusive<u16>>,
     /// TTL or hop limit.
     pub hop_limit: Vec<RangeInclusive<u16>>,
@@ -176,17 +178,18 @@ pub struct Match {
     pub fragments: Vec<FragmentKind>,
     pub ip_options: Vec<IpOption>,
     pub extension_headers: Vec<ExtensionHeader>,
-    /// Not "any of": all of them must be there.
+    /// Unlike in the other lists, every item must match.
     pub payload: Vec<PayloadMatch>,
     /// Omitted if empty, which keeps the stored form and the hash of other rules as release 0.2.0 has them.
     #[serde(skip_serializing_if = "Patterns::is_empty")]
     pub patterns: Patterns,
 }
 
-/// A VLAN id that no tag has, for a packet without one.
+/// An out-of-range VLAN ID that stands for a missing tag.
 pub const NO_VLAN: u16 = 4096;
 
-/// In any prefix or any named set, and in no exception. Only `except` given: any address of either family but those.
+/// Matches an address that is in any prefix or named set, and in no exception. If only exceptions are given, it matches every
+/// other address of both families.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PrefixSet {
     pub v4: Vec<Ipv4Net>,
@@ -199,12 +202,11 @@ pub struct PrefixSet {
 }
 
 impl PrefixSet {
-    /// Names nothing to be in: any address will do that is no exception.
+    /// Whether the set has no prefixes and no named sets, and so matches every address except the exceptions.
     pub fn is_open(&self) -> bool {
         self.v4.is_empty() && self.v6.is_empty() && self.sets.is_empty()
     }
 
-    /// Addresses in this prefix are in it, too.
     pub fn push(&mut self, prefix: IpNet) {
         match prefix {
             IpNet::V4(prefix) => self.v4.push(prefix),
@@ -213,7 +215,7 @@ impl PrefixSet {
     }
 }
 
-/// Both ends included.
+/// An inclusive range.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PortRange {
     pub first: u16,
@@ -230,9 +232,9 @@ pub struct TcpFlags {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct IcmpMatch {
     pub family: IcmpFamily,
-    /// `None` = any type.
+    /// `None` matches any type.
     pub icmp_type: Option<u8>,
-    /// `None` = any code; never given without a type.
+    /// `None` matches any code. A code requires a type.
     pub code: Option<u8>,
 }
 
@@ -248,16 +250,16 @@ pub enum FragmentKind {
     None,
     First,
     Later,
-    /// A first fragment without its whole layer-4 header, or a later one at offset 1.
+    /// A first fragment with an incomplete layer-4 header, or a non-first fragment at offset 1.
     Tiny,
     /// Any fragment.
     Any,
 }
 
-/// What an IPv4 header has behind its first 20 bytes.
+/// An IPv4 header option.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum IpOption {
-    /// Anything, padding too.
+    /// Any option, including padding.
     Any,
     RecordRoute,
     Timestamp,
@@ -266,11 +268,11 @@ pub enum IpOption {
     StreamId,
     Ssrr,
     RouterAlert,
-    /// Any option but those above, and no padding.
+    /// Any option that is neither listed above nor padding.
     Other,
 }
 
-/// The IPv6 extension headers that are stepped over.
+/// The IPv6 extension headers that the parser skips.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ExtensionHeader {
     Any,
@@ -285,24 +287,24 @@ pub enum ExtensionHeader {
 }
 
 impl Filter {
-    /// Whether it has ended by `now`, in Unix milliseconds.
+    /// Whether the filter has expired at `now`, in Unix milliseconds.
     pub fn has_ended(&self, now: i64) -> bool {
         self.expires.is_some_and(|at| at <= now)
     }
 
-    /// Names of the address sets that its rules use, as often as they do.
+    /// Returns the names of the address sets that the rules use, with duplicates.
     pub fn sets(&self) -> impl Iterator<Item = &String> {
         self.rules.iter().flat_map(|rule| rule.matches.sets())
     }
 }
 
 impl Match {
-    /// Names of the address sets that either side is held against.
+    /// Returns the names of the address sets in `sources` and `destinations`.
     pub fn sets(&self) -> impl Iterator<Item = &String> {
         [&self.sources, &self.destinations].into_iter().flatten().flat_map(|side| &side.sets)
     }
 
-    /// Whether a field looks at layer 4, which a later fragment lacks.
+    /// Whether any field needs the layer-4 header, which non-first fragments lack.
     pub fn has_layer4_fields(&self) -> bool {
         !self.source_ports.is_empty()
             || !self.destination_ports.is_empty()

@@ -1,7 +1,7 @@
-//! The domain: policies as the compiler and the interpreter take them. Pure data with few methods, no I/O.
+//! Validated policies, the input of the compiler and the interpreter. The crate does no I/O.
 //!
-//! `sluice-admit` makes these values from API objects; what it lets through satisfies the bounds that each field states,
-//! and everything behind it relies on them.
+//! `sluice-admit` creates these values from API objects. It enforces the limits that each field documents, and all later stages
+//! rely on them.
 
 pub mod address_set;
 pub mod balancer;

@@ -1,6 +1,6 @@
 use serde::{Deserialize, Serialize};
 
-/// All Ethernet addresses that have the bits of `address` where the mask has ones; elsewhere it has zeros.
+/// Matches the MAC addresses that equal `address` under `mask`. `address` has no bits outside the mask.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MacMatch {
     pub address: [u8; 6],
@@ -8,27 +8,27 @@ pub struct MacMatch {
 }
 
 impl MacMatch {
-    /// How many ranges of consecutive addresses one may stand for.
+    /// The maximum number of address ranges that one match may expand to.
     pub const MOST_RANGES: u64 = 1024;
 
-    /// How many ranges of consecutive addresses it stands for: each free bit above the lowest one that counts doubles
-    /// them.
+    /// Returns the number of address ranges that this match expands to. Each wildcard bit above the mask's lowest set bit doubles
+    /// it.
     pub fn ranges(&self) -> u64 {
         1 << (48 - self.mask_bits().count_ones() - self.free_below())
     }
 
-    /// First and last address of each range, as numbers, ascending.
+    /// Returns the first and last address of each range as integers, in ascending order.
     pub fn spans(&self) -> impl Iterator<Item = (u64, u64)> + use<> {
         let within = (1u64 << self.free_below()) - 1;
         let free = !self.mask_bits() & ((1 << 48) - 1) & !within;
         let first = self.address_bits();
-        // Counts through the free bits alone: the others carry over.
+        // Increments only the wildcard bits. Setting the other bits to 1 makes the carry pass through them.
         let next =
             move |setting: &u64| Some((setting | !free).wrapping_add(1) & free).filter(|next| *next != 0);
         std::iter::successors(Some(0), next).map(move |setting| (first | setting, first | setting | within))
     }
 
-    /// Free bits below the lowest one that counts, which lie within each range.
+    /// Returns the number of wildcard bits below the mask's lowest set bit. These bits vary within a range.
     pub fn free_below(&self) -> u32 {
         self.mask_bits().trailing_zeros().min(48)
     }
@@ -42,7 +42,7 @@ impl MacMatch {
     }
 }
 
-/// An Ethernet address as the number that its octets make.
+/// Converts a MAC address to a big-endian integer.
 fn bits([a, b, c, d, e, f]: [u8; 6]) -> u64 {
     u64::from_be_bytes([0, 0, a, b, c, d, e, f])
 }
@@ -52,7 +52,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn masks_are_ranges_of_numbers() {
+    fn masks_expand_to_address_ranges() {
         let spans = |address, mask| MacMatch { address, mask }.spans().collect::<Vec<_>>();
         assert_eq!(spans([2, 0, 0, 0, 0, 1], [0xff; 6]), [(0x0200_0000_0001, 0x0200_0000_0001)]);
         let vendor = spans([2, 0, 0x5e, 0, 0, 0], [0xff, 0xff, 0xff, 0, 0, 0]);

@@ -1,34 +1,35 @@
-//! Bytes at a fixed place of a packet.
+//! Payload matches: an offset, a mask and a value.
 
 use serde::{Deserialize, Serialize};
 
-/// The packet's bytes at the place, masked, are `value`; none that the packet does not have.
+/// Matches if the packet's bytes at the offset equal `value` under `mask`. A packet that is too short does not match.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct PayloadMatch {
     pub from: Layer,
     /// In bytes, from the start of the layer.
     pub offset: u16,
-    /// 1 to 16 bytes, no bit outside of the mask.
+    /// 1 to 16 bytes, with no bits outside the mask.
     pub value: Vec<u8>,
-    /// As long as the value.
+    /// Has the same length as `value`.
     pub mask: Vec<u8>,
 }
 
-/// Each but the first ends where the IP packet does, whatever follows it in the frame.
+/// The origin of a payload offset. All layers except `L2` end with the IP packet, so they exclude frame padding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Layer {
-    /// The frame.
+    /// The start of the frame.
     L2,
-    /// Behind the VLAN tags.
+    /// After the VLAN tags.
     L3,
-    /// Behind the IP header and IPv6 extension headers.
+    /// After the IP header and any IPv6 extension headers.
     L4,
-    /// Behind a whole header of TCP, UDP, UDP-Lite, SCTP, DCCP, ICMP or ICMPv6 (8 bytes); of other protocols as `L4`.
+    /// After a complete TCP, UDP, UDP-Lite, SCTP, DCCP, ICMP or ICMPv6 header (8 bytes for ICMP). For other protocols, the same
+    /// as `L4`.
     Payload,
 }
 
 impl Layer {
-    /// A later fragment lacks it.
+    /// Whether the layer is missing from non-first fragments.
     pub fn is_layer4(self) -> bool {
         matches!(self, Layer::L4 | Layer::Payload)
     }

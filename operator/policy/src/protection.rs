@@ -31,7 +31,7 @@ pub enum ProtectionMode {
     Observe,
 }
 
-/// A flood exceeds one of the two rates, and the usual rate by the factor.
+/// Traffic counts as a flood if it exceeds either rate and also `baseline_factor` times the baseline.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Threshold {
     pub packets_per_second: u64,

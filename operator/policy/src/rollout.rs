@@ -1,4 +1,4 @@
-//! How a new version of a policy comes to its nodes.
+//! The settings of a staged rollout.
 
 use std::time::Duration;
 
@@ -6,31 +6,31 @@ use serde::{Deserialize, Serialize};
 
 use crate::selection::NodeSelector;
 
-/// The waves in which nodes get a version, and what ends them. After the last step come all other nodes.
+/// The waves and gates of a rollout. A final wave updates all nodes that remain after the last step.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Rollout {
-    /// Nodes that come first.
+    /// Selects the nodes of the first wave.
     pub canary: Option<NodeSelector>,
     pub steps: Vec<Step>,
     pub gates: Gates,
-    /// Nodes that may be silent, of all that the policy selects.
+    /// How many of the selected nodes may be unreachable.
     pub max_unreachable: Share,
-    /// Whether a gate that fails brings the former version back; otherwise the rollout stands still.
+    /// Whether a failed gate restores the previous version. Otherwise the rollout halts.
     pub auto_rollback: bool,
-    /// Within this a node that has it must hear of the operator, or it goes back by itself.
+    /// An agent rolls back by itself unless it has contact with the operator within this time after it applies the version.
     #[serde(default)]
     pub confirm_timeout: Option<Duration>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Step {
-    /// Nodes that have the version from this step on, those of the steps before included.
+    /// The cumulative share of nodes that have the version after this step.
     pub nodes: Share,
-    /// From the moment when they all have it.
+    /// How long to wait after all nodes of the step have the version.
     pub hold: Duration,
 }
 
-/// A part of the nodes that a policy selects.
+/// A share of the nodes that a policy selects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Share {
     Percent(u8),
@@ -39,20 +39,20 @@ pub enum Share {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Gates {
-    /// Nodes that may refuse the version.
+    /// How many nodes may reject the version.
     pub max_rejects: u32,
-    /// In millionths: how much more of a node's packets the version may drop than the former one does where it still is.
+    /// The allowed increase in the share of dropped packets, compared with nodes on the previous version, in parts per million.
     pub max_drop_ratio: Option<u32>,
-    /// In millionths: how much more of the packets to virtual addresses may fail to reach a backend.
+    /// The allowed increase in the share of VIP packets that reach no backend, in parts per million.
     #[serde(default)]
     pub max_balancer_error_ratio: Option<u32>,
-    /// What a plain packet may take on any node that has it.
+    /// The limit on the time to process a plain packet, on any updated node.
     #[serde(default)]
     pub max_ns_per_packet: Option<u32>,
 }
 
 impl Share {
-    /// Of so many nodes, at least so many.
+    /// Converts the share to a node count, rounding up.
     pub fn at_least(self, nodes: usize) -> usize {
         match self {
             Share::Percent(percent) => (nodes * usize::from(percent)).div_ceil(100),
@@ -60,7 +60,7 @@ impl Share {
         }
     }
 
-    /// Of so many nodes, no more than so many.
+    /// Converts the share to a node count, rounding down.
     pub fn at_most(self, nodes: usize) -> usize {
         match self {
             Share::Percent(percent) => nodes * usize::from(percent) / 100,

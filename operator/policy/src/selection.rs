@@ -1,4 +1,4 @@
-//! Which nodes and which interfaces a policy is for.
+//! Selection of the nodes, interfaces and hook to which a policy applies.
 
 use std::collections::BTreeMap;
 
@@ -7,18 +7,18 @@ use serde::{Deserialize, Serialize};
 /// The object that a policy came from.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct ObjectRef {
-    /// `XdpFilter` or `XdpLoadBalancer`.
+    /// The object's kind, such as `XdpFilter`.
     pub kind: String,
     /// Empty for cluster-scoped kinds.
     pub namespace: String,
     pub name: String,
-    /// `metadata.uid`; in directory mode derived from kind, namespace and name.
+    /// `metadata.uid`. Directory mode derives it from the kind, namespace and name.
     pub uid: String,
-    /// `metadata.generation`; in directory mode counted by the source whenever the spec changes.
+    /// `metadata.generation`. In directory mode, the source increments it whenever the spec changes.
     pub generation: i64,
 }
 
-/// A label selector; empty selects every node.
+/// A label selector. An empty one selects every node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeSelector {
     pub match_labels: BTreeMap<String, String>,
@@ -39,7 +39,7 @@ impl NodeSelector {
             && self.requirements.iter().all(|requirement| requirement.matches(labels))
     }
 
-    /// The first thing that it requires and the labels do not have, in words; none if it matches.
+    /// Describes the first requirement that `labels` fails, or returns `None` if the selector matches.
     pub fn mismatch(&self, labels: &BTreeMap<String, String>) -> Option<String> {
         let has = |key: &str| match labels.get(key) {
             Some(value) => format!("the node has {key}={value}"),
@@ -64,7 +64,7 @@ impl NodeSelector {
 }
 
 impl Requirement {
-    /// As Kubernetes does: `NotIn` also matches a node without the label.
+    /// As in Kubernetes, `NotIn` also matches a node without the label.
     fn matches(&self, labels: &BTreeMap<String, String>) -> bool {
         match self {
             Requirement::In { key, values } => labels.get(key).is_some_and(|value| values.contains(value)),
@@ -75,16 +75,16 @@ impl Requirement {
     }
 }
 
-/// Interfaces of a node: any of the names, any of the shell patterns, or those of the default routes.
+/// Selects the interfaces that have one of the names, match one of the patterns or carry a default route.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Interfaces {
     pub names: Vec<String>,
-    /// Shell patterns (`*`, `?`, `[…]`) on the whole name.
+    /// Shell patterns (`*`, `?`, `[…]`) that must match the whole name.
     pub patterns: Vec<String>,
     pub default_route: bool,
 }
 
-/// Where packets meet a filter.
+/// The kernel hook at which a filter runs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Hook {
     #[default]
@@ -95,12 +95,12 @@ pub enum Hook {
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AttachMode {
-    /// Native where the driver can, else generic, with the reason in the status.
+    /// Native XDP if the driver supports it. Otherwise generic XDP, and the status gives the reason.
     #[default]
     Auto,
     Native,
     Generic,
-    /// In the NIC, before the filters of every other mode.
+    /// Offloaded to the NIC, where it runs before the filters of every other mode.
     Offload,
 }
 
@@ -109,7 +109,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_does_not_fit_is_named_exactly_where_nothing_matches() {
+    fn mismatch_names_the_failed_requirement() {
         let labels = BTreeMap::from([("role", "edge"), ("zone", "a")]);
         let labels = labels.into_iter().map(|(key, value)| (key.to_owned(), value.to_owned())).collect();
         let key = || "zone".to_owned();

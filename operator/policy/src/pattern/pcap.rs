@@ -4,9 +4,9 @@ use serde::{Deserialize, Serialize};
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PcapFilter {
-    /// As the user wrote it.
+    /// The expression as the user wrote it.
     pub expression: String,
-    /// What libpcap compiled it to, for Ethernet frames.
+    /// The program that libpcap compiled for Ethernet frames.
     pub instructions: Vec<ClassicInstruction>,
 }
 
