@@ -1,25 +1,25 @@
-//! What somebody wants of a rollout. It stands in an annotation, because the CLI must not edit a spec that others keep in
-//! version control, and names the generation that it is about: what is left behind says nothing about the next.
+//! Rollout commands. They are stored in an annotation, because the CLI must not edit a spec that users keep in version control. A
+//! command names its generation, so a leftover annotation does not affect the next one.
 
 use std::fmt;
 use std::str::FromStr;
 
-/// `pause@3`
+/// The annotation's key. Its value has the form `pause@3`.
 pub const ANNOTATION: &str = "sluice.dev/rollout";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RolloutCommand {
-    /// Draws no more nodes in, as long as it stands.
+    /// Starts no further waves while the annotation is present.
     Pause,
     /// Ends a pause.
     Resume,
-    /// All nodes at once, whatever gates say, also of a version that was rolled back.
+    /// Updates all nodes at once and ignores the gates. This also applies to a version that was rolled back.
     Promote,
-    /// Back to the version before, also when all nodes have this one.
+    /// Restores the previous version, even if the rollout is complete.
     Abort,
 }
 
-/// An order and the generation that it is about.
+/// A command and the generation to which it applies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TargetedCommand {
     pub command: RolloutCommand,

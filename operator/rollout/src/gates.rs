@@ -1,4 +1,4 @@
-//! What takes a version back.
+//! The gates that halt or roll back a rollout.
 
 use std::fmt;
 
@@ -7,9 +7,9 @@ use serde::{Deserialize, Serialize};
 use crate::progress::RolloutContext;
 use crate::{Baseline, NodeObservation, NodePhase, Progress};
 
-/// Fewer packets a second say nothing of a ratio.
+/// The minimum packets per second for a meaningful ratio.
 const ENOUGH: f64 = 100.0;
-/// Nodes that a failure names.
+/// The maximum number of nodes that a message lists.
 const NAMED: usize = 3;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -21,14 +21,14 @@ pub enum Gate {
     NsPerPacket,
 }
 
-/// Shares of packets in which nodes that have the version are compared with those that have it not.
+/// A packet ratio that is compared between updated nodes and the other nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Compared {
     Drops,
     BalancerErrors,
 }
 
-/// A gate that does not hold, and what was found.
+/// A failed gate and a description of the observation that failed it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Failure {
     pub gate: Gate,
@@ -48,7 +48,7 @@ impl fmt::Display for Gate {
 }
 
 impl RolloutContext<'_> {
-    /// The first gate that fails. Refusals that are in doubt come last: whatever else fails is certain.
+    /// Returns the first gate that fails. Ambiguous rejections are checked last, because any other failure is certain.
     pub(crate) fn failure(&self, progress: &Progress, nodes: &[NodeObservation]) -> Option<Failure> {
         let reached: Vec<&NodeObservation> = self.reached(progress, nodes).collect();
         let failed = |gate, found: Option<String>| found.map(|found| Failure { gate, found });
@@ -79,14 +79,16 @@ impl RolloutContext<'_> {
             .then(|| format!("{count} of {} nodes rejected it: {}", reached.len(), named(&refusing)))
     }
 
-    /// Whether another version may be why nodes refuse this one. It is given the benefit of the doubt once.
+    /// Whether the rejections could be caused by another policy's new version. This is true at most once: a retried rollout is
+    /// never in doubt.
     pub(crate) fn is_in_doubt(&self, progress: &Progress, nodes: &[NodeObservation]) -> bool {
         let is_certain = |node: &&NodeObservation| matches!(node.state, NodePhase::Rejected(_));
         let certain = self.reached(progress, nodes).filter(is_certain).count();
         !progress.retried && certain <= self.rollout.gates.max_rejects as usize
     }
 
-    /// Those that were heard of after the wave began, and no more.
+    /// Checks `maxUnreachable`. Only nodes that were last seen after the wave began count, because the version cannot have cut
+    /// off the others.
     fn fell_silent(&self, progress: &Progress, reached: &[&NodeObservation], all: usize) -> Option<String> {
         let fell = |node: &&&NodeObservation| matches!(node.state, NodePhase::Unreachable(Some(last)) if last >= progress.since);
         let silent: Vec<String> = reached.iter().filter(fell).map(|node| node.name.to_owned()).collect();
@@ -126,7 +128,7 @@ impl RolloutContext<'_> {
         }
     }
 
-    /// Of the nodes that have it; what the others take is not its fault.
+    /// Checks `maxNsPerPacket` on the nodes that have programmed the new version.
     fn takes_long(&self, reached: &[&NodeObservation]) -> Option<String> {
         let bound = self.rollout.gates.max_ns_per_packet?;
         let has_it = reached.iter().filter(|node| node.state == NodePhase::Programmed);
@@ -137,7 +139,7 @@ impl RolloutContext<'_> {
             .then(|| format!("a packet takes more than {bound} ns on {} nodes: {}", slow.len(), named(&slow)))
     }
 
-    /// What is asked for and cannot be answered now.
+    /// Describes the first configured gate that cannot be evaluated for lack of data.
     pub(crate) fn blind(&self, progress: &Progress, nodes: &[NodeObservation]) -> Option<String> {
         let says_nothing = |what: Compared| {
             self.bound(what)?;
@@ -169,7 +171,7 @@ impl RolloutContext<'_> {
             .or_else(measures_nothing)
     }
 
-    /// What the others show before more nodes are drawn in.
+    /// Records the ratios of the nodes on the previous version, before a wave updates more of them.
     pub(crate) fn before(&self, progress: &Progress, nodes: &[NodeObservation]) -> Baseline {
         Baseline {
             drop_ratio_before: self.share_before(Compared::Drops, progress, nodes),
@@ -177,12 +179,13 @@ impl RolloutContext<'_> {
         }
     }
 
-    /// Of the nodes that have the new version, in millionths.
+    /// Returns the ratio on the updated nodes, in parts per million.
     fn share(&self, what: Compared, progress: &Progress, nodes: &[NodeObservation]) -> Option<u32> {
         what.share(self.reached(progress, nodes).filter(|node| node.state == NodePhase::Programmed))
     }
 
-    /// The same of the others or, once there are none, as it was last seen. Where nothing was before, nothing was dropped.
+    /// Returns the ratio on the nodes with the previous version, or the stored baseline if those nodes provide none. The previous
+    /// drop ratio of a new filter is 0.
     fn share_before(&self, what: Compared, progress: &Progress, nodes: &[NodeObservation]) -> Option<u32> {
         let last = match what {
             Compared::Drops if self.is_new => return Some(0),

@@ -1,9 +1,10 @@
-//! Which nodes have a new version of a policy, and what takes it on or back. Pure: times and what nodes say are passed in,
-//! so every replica decides the same, and what was met is the [`Progress`] that they agree on.
+//! The state machine of a staged rollout. The caller passes in the time and the node observations, so the result is
+//! deterministic. The only state is [`Progress`], which the leader commits.
 //!
 //! # Expected flow
-//! [`RolloutContext::begin`] when a version is to go out, [`RolloutContext::step`] whenever something was heard or a hold may be over. A
-//! step that draws nodes in is the last word on what they said before: the next one needs new words.
+//!
+//! Call [`RolloutContext::begin`] for a new version. Call [`RolloutContext::step`] whenever a node reports or a hold may have
+//! ended. A step that starts a wave invalidates the observations of that wave's nodes, so the next step needs new observations.
 
 mod command;
 mod gates;
@@ -17,41 +18,41 @@ pub use progress::{Baseline, Phase, Progress, RolloutContext};
 pub use summary::RolloutSummary;
 pub use waves::WaveCutoff;
 
-/// What is known of a node that the version before or the new one selects.
+/// The observed state of a node that the previous or the new version selects.
 #[derive(Clone, Debug, PartialEq)]
 pub struct NodeObservation<'a> {
     pub name: &'a str,
-    /// By the rollout's canary selector.
+    /// Whether the rollout's canary selector matches the node.
     pub canary: bool,
-    /// About what it is to have now: the new version where that reaches it, the one before elsewhere.
+    /// The state of the node's assigned version: the new one if a wave has reached the node, otherwise the previous one.
     pub state: NodePhase,
-    /// None where its agent said nothing of them lately.
+    /// `None` if the agent has not reported counters recently.
     pub packets: Option<PacketRates>,
-    /// What a plain packet takes there with what it has now; none where its agent did not measure it.
+    /// The time to process a plain packet with the node's current plan. `None` if the agent has not measured it.
     pub ns_per_packet: Option<u32>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum NodePhase {
-    /// Read back from its kernel.
+    /// The agent has read the version back from the kernel.
     Programmed,
     Pending,
     Rejected(String),
-    /// The same, and another version that is as new there may be why.
+    /// The node rejected a plan that also has a new version of another policy, which may be the cause.
     RejectedWithOthers(String),
-    /// When its agent was heard last, in Unix milliseconds; none if that was before this process knew it.
+    /// Holds the time of the agent's last message in Unix milliseconds, or `None` if this process has never received one.
     Unreachable(Option<i64>),
 }
 
-/// Packets a second of a node.
+/// A node's rates in packets per second.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct PacketRates {
-    /// That met any policy.
+    /// Packets that any policy evaluated.
     pub met: f64,
-    /// That this one dropped.
+    /// Packets that this policy dropped.
     pub dropped: f64,
-    /// To virtual addresses.
+    /// Packets to VIPs.
     pub balanced: f64,
-    /// Those of them that reached no backend.
+    /// Packets to VIPs that reached no backend.
     pub failed: f64,
 }

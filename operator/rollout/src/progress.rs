@@ -1,4 +1,4 @@
-//! The state machine of one version.
+//! The state machine that rolls out one version.
 
 use serde::{Deserialize, Serialize};
 use sluice_policy::Rollout;
@@ -8,60 +8,60 @@ use crate::gates::{Failure, Gate};
 use crate::waves::{Wave, waves};
 use crate::{NodeObservation, NodePhase, WaveCutoff};
 
-/// A version that goes out, and how.
+/// The inputs that describe the version being rolled out.
 #[derive(Clone, Copy, Debug)]
 pub struct RolloutContext<'a> {
     pub rollout: &'a Rollout,
-    /// Its uid: two policies begin with different nodes.
+    /// The policy's uid. It seeds the node order, so that different policies start on different nodes.
     pub policy: &'a str,
-    /// There was no version before.
+    /// The policy has no previous version.
     pub is_new: bool,
     /// The object was deleted, and the waves remove the filter.
     pub is_deletion: bool,
-    /// Of this very version.
+    /// The command that names this version's generation, if any.
     pub command: Option<RolloutCommand>,
-    /// Nodes have yet to say what they make of other versions. One that comes again waits for that.
+    /// Nodes have not yet reported on new versions of other policies. A retried rollout waits for those reports.
     pub others_turn: bool,
 }
 
-/// How far it is. Agreed on by all replicas.
+/// The state of a rollout. It is committed to the raft log as part of the index.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Progress {
     pub phase: Phase,
-    /// Counted from 0.
+    /// The zero-based index of the current wave.
     pub wave: usize,
     pub reach: WaveCutoff,
     /// When the wave began, in Unix milliseconds.
     pub since: i64,
-    /// Nodes refused it together with other versions that were as new there: it begins, or began, once more.
+    /// The rollout was restarted, because nodes rejected it together with new versions of other policies.
     #[serde(default, rename = "again")]
     pub retried: bool,
     #[serde(flatten)]
     pub baseline: Baseline,
 }
 
-/// What the version before did where it was last, in millionths.
+/// The last observed ratios of the previous version, in parts per million.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Baseline {
-    /// Of all packets, those that it dropped.
+    /// The share of all packets that the previous version dropped.
     pub drop_ratio_before: Option<u32>,
-    /// Of those to virtual addresses, those that reached no backend.
+    /// The share of VIP packets that reached no backend.
     pub balancer_error_ratio_before: Option<u32>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Phase {
-    /// The wave's nodes are getting it.
+    /// The wave's nodes are applying the version.
     Advancing,
-    /// They have had it since then, in Unix milliseconds.
+    /// The wave has been complete since this time, in Unix milliseconds.
     Holding {
         since: i64,
     },
     Paused,
-    /// The gate does not hold, and the rollout waits for it or for an order.
+    /// The gate failed and `auto_rollback` is off. The rollout waits for the gate to pass or for a command.
     Halted(Gate),
-    /// The version before is to be in force everywhere; none: by order.
+    /// All nodes are assigned the previous version. `None` means that a user aborted the rollout.
     RolledBack(Option<Failure>),
     Done,
 }
@@ -72,7 +72,7 @@ impl Progress {
         Progress { phase, wave: 0, reach, since: 0, retried: false, baseline }
     }
 
-    /// No node is to have it before its turn comes.
+    /// Whether the rollout is waiting to start its first wave, as it does before a retry.
     pub fn waits(&self) -> bool {
         self.reach == WaveCutoff::default() && !matches!(self.phase, Phase::RolledBack(_) | Phase::Done)
     }
@@ -84,15 +84,16 @@ impl Progress {
 }
 
 impl RolloutContext<'_> {
-    /// The first wave that has nodes. Where there are none at all it is over before it begins.
+    /// Starts the first wave that has nodes. Without any nodes, the rollout is done immediately.
     pub fn begin(&self, nodes: &[NodeObservation], now: i64) -> Progress {
         let nobody = Progress { reach: WaveCutoff::default(), ..Progress::done() };
         let begun = self.draw(&nobody, 0, nodes, now);
         if self.command == Some(RolloutCommand::Promote) { self.promote(&begun, nodes, now) } else { begun }
     }
 
-    /// Where a version stands that went out by other waves so far: at the last one that has nobody left to draw in. If even the first
-    /// has, that begins; it has all that were reached before. One that waits for its turn goes on waiting.
+    /// Maps existing progress to changed wave settings. The result is the last wave whose nodes have all been reached. If there
+    /// is none, the first wave starts, and it includes all nodes that were reached before. A rollout that is waiting to start
+    /// keeps waiting.
     pub fn resume(&self, progress: &Progress, nodes: &[NodeObservation], now: i64) -> Progress {
         let reached = progress.reach.count(self.policy, nodes);
         let is_drawn = |(kind, _): &&(Wave, i64)| {
@@ -107,7 +108,7 @@ impl RolloutContext<'_> {
         }
     }
 
-    /// What follows from what was heard; the same as before if nothing does.
+    /// Returns the progress that follows from the observations, which may be unchanged.
     pub fn step(&self, progress: &Progress, nodes: &[NodeObservation], now: i64) -> Progress {
         let turned = |phase: Phase| Progress { phase, ..progress.clone() };
         match (&progress.phase, self.command) {
@@ -130,7 +131,7 @@ impl RolloutContext<'_> {
         }
     }
 
-    /// Whether nodes that it has come to have yet to say what they make of it.
+    /// Whether any reached node has yet to report on the version.
     pub fn is_unanswered(&self, progress: &Progress, nodes: &[NodeObservation]) -> bool {
         self.reached(progress, nodes).any(|node| node.state == NodePhase::Pending)
     }
@@ -139,8 +140,8 @@ impl RolloutContext<'_> {
         progress.reach.covers(self.policy, node, canary)
     }
 
-    /// Which wave will draw a node in as things are now, counted from 1, and how many there are; none if one has, or if
-    /// it is not among these nodes.
+    /// Returns the one-based wave that will update `node`, and the number of waves. Returns `None` if the node has been reached
+    /// or is not in `nodes`.
     pub fn wave_of(
         &self,
         progress: &Progress,
@@ -174,7 +175,7 @@ impl RolloutContext<'_> {
         waves(self.rollout)
     }
 
-    /// When the hold of the wave is over, if it holds.
+    /// Returns the end of the current hold in Unix milliseconds, if the rollout is holding.
     pub fn holds_until(&self, progress: &Progress) -> Option<i64> {
         let Phase::Holding { since } = progress.phase else { return None };
         Some(since.saturating_add(self.hold(progress)))
@@ -184,7 +185,7 @@ impl RolloutContext<'_> {
         self.waves().get(progress.wave).map_or(0, |(_, hold)| *hold)
     }
 
-    /// Whether its next wave waits for others: if nodes refuse that, it is clear what they refuse.
+    /// Whether the next wave waits for other rollouts, so that a further rejection has only one possible cause.
     pub(crate) fn gives_way(&self, progress: &Progress) -> bool {
         progress.retried && self.others_turn
     }
@@ -192,22 +193,22 @@ impl RolloutContext<'_> {
     fn advance(&self, progress: &Progress, phase: &Phase, nodes: &[NodeObservation], now: i64) -> Progress {
         let complete = self.is_complete(progress, nodes);
         let since = match phase {
-            // A clock that was set back begins the hold anew instead of drawing it out.
+            // If the clock was set back, restart the hold rather than extend it.
             Phase::Holding { since } => (*since).min(now),
             _ if complete => now,
-            // That nodes are sent another plan says nothing of this version.
+            // Nodes also become pending when they receive an unrelated plan, which is no reason to leave the halt.
             Phase::Halted(_) => return progress.clone(),
             _ => return Progress { phase: Phase::Advancing, ..progress.clone() },
         };
         let over = since.saturating_add(self.hold(progress));
-        // Whoever comes to decide has to hear of all of them before it goes on.
+        // A new leader must have reports from the whole wave before it advances.
         if !complete || now < over || self.gives_way(progress) {
             return Progress { phase: Phase::Holding { since }, ..progress.clone() };
         }
         self.draw(progress, progress.wave + 1, nodes, now)
     }
 
-    /// Draws in the nodes of the first wave from this one on that has any of its own.
+    /// Starts the first wave at or after index `from` that adds any nodes. If there is none, the rollout is done.
     fn draw(&self, progress: &Progress, from: usize, nodes: &[NodeObservation], now: i64) -> Progress {
         let baseline = self.before(progress, nodes);
         let waves = self.waves();
@@ -238,7 +239,7 @@ impl RolloutContext<'_> {
         Progress { phase, reach: WaveCutoff::default(), since: now, ..progress.clone() }
     }
 
-    /// Every node of the wave that can be reached has it, and no more than allowed cannot.
+    /// Whether no reached node is pending, and the unreachable ones are within the limit.
     pub(crate) fn is_complete(&self, progress: &Progress, nodes: &[NodeObservation]) -> bool {
         let count =
             |is: fn(&NodePhase) -> bool| self.reached(progress, nodes).filter(|node| is(&node.state)).count();
@@ -247,7 +248,8 @@ impl RolloutContext<'_> {
             && silent <= self.may_be_silent(count(|_| true), nodes.len())
     }
 
-    /// Of those that it has `reached`: before it goes to others, at least one has to answer with it.
+    /// Returns how many of the `reached` nodes may be unreachable. At least one must respond before the rollout continues to
+    /// other nodes.
     pub(crate) fn may_be_silent(&self, reached: usize, all: usize) -> usize {
         let allowed = self.rollout.max_unreachable.at_most(all);
         if reached < all { allowed.min(reached.saturating_sub(1)) } else { allowed }

@@ -7,13 +7,13 @@ use crate::{NodeObservation, NodePhase};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RolloutSummary {
     pub phase: Phase,
-    /// Counted from 1, with how many there are.
+    /// The one-based current wave and the number of waves.
     pub wave: (usize, usize),
-    /// Nodes that have the version, and all that are to.
+    /// The number of updated nodes and the number of selected nodes.
     pub updated: (usize, usize),
-    /// What it waits for, or why it was taken back.
+    /// Describes what the rollout is waiting for, or why it was rolled back.
     pub message: String,
-    /// When the hold will be over, in Unix milliseconds.
+    /// The end of the current hold, in Unix milliseconds.
     pub until: Option<i64>,
 }
 

@@ -1,5 +1,6 @@
-//! Which nodes a wave has. Canaries come first; the others come by a hash of policy and node, and a wave reaches all up to
-//! some hash. That hash is chosen when the wave begins and agreed on, so a node that joins later moves no other.
+//! Assigns nodes to waves. Canaries come first. A hash of the policy and the node orders the other nodes, and a wave covers all
+//! hashes up to a cutoff. The cutoff is committed when the wave begins, so a node that joins later moves no other node between
+//! waves.
 
 use serde::{Deserialize, Serialize};
 use sluice_plan::Hash;
@@ -7,11 +8,11 @@ use sluice_policy::{Rollout, Share};
 
 use crate::NodeObservation;
 
-/// How far a version goes. Grows from wave to wave.
+/// The set of nodes that a rollout has reached. It grows with each wave.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct WaveCutoff {
     canaries: bool,
-    /// The highest place that it reaches.
+    /// The highest node hash that is covered.
     up_to: Option<u64>,
 }
 
@@ -22,7 +23,7 @@ impl WaveCutoff {
         (self.canaries && canary) || self.up_to.is_some_and(|up_to| place(policy, node) <= up_to)
     }
 
-    /// How many of these nodes it covers.
+    /// Counts the covered nodes.
     pub(crate) fn count(self, policy: &str, nodes: &[NodeObservation]) -> usize {
         nodes.iter().filter(|node| self.covers(policy, node.name, node.canary)).count()
     }
@@ -32,13 +33,12 @@ impl WaveCutoff {
     }
 }
 
-/// A node's place among those of a policy, the same wherever it is asked.
+/// Returns the hash that orders a policy's nodes. It is the same on every replica.
 fn place(policy: &str, node: &str) -> u64 {
     let Hash(bytes) = Hash::of(format!("{policy}\n{node}").as_bytes());
     bytes.iter().take(8).fold(0, |place, byte| place << 8 | u64::from(*byte))
 }
 
-/// What follows one after the other.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Wave {
     Canaries,
@@ -46,7 +46,7 @@ pub(crate) enum Wave {
     Rest,
 }
 
-/// The waves of a rollout, each with its hold in milliseconds.
+/// Returns the waves of a rollout in order, each with its hold in milliseconds.
 pub(crate) fn waves(rollout: &Rollout) -> Vec<(Wave, i64)> {
     let hold = |hold: std::time::Duration| i64::try_from(hold.as_millis()).unwrap_or(i64::MAX);
     let first = rollout.steps.first().map_or(0, |step| hold(step.hold));
@@ -59,7 +59,7 @@ pub(crate) fn waves(rollout: &Rollout) -> Vec<(Wave, i64)> {
 }
 
 impl Wave {
-    /// Beyond what was reached before.
+    /// Returns the cutoff of this wave, which includes everything that `before` covers.
     pub fn reach(self, policy: &str, nodes: &[NodeObservation], before: WaveCutoff) -> WaveCutoff {
         let reach = match self {
             Wave::Canaries => WaveCutoff { canaries: true, up_to: None },
@@ -70,7 +70,7 @@ impl Wave {
     }
 }
 
-/// The place of the last node of a share; none where the canaries are as many.
+/// Returns the hash of the last node within `share`, or `None` if the canaries alone fill it.
 fn up_to(share: Share, policy: &str, nodes: &[NodeObservation]) -> Option<u64> {
     let mut places: Vec<u64> =
         nodes.iter().filter(|node| !node.canary).map(|node| place(policy, node.name)).collect();
