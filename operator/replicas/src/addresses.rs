@@ -17,12 +17,13 @@ use tokio::time::timeout;
 use tonic::transport::Uri;
 use tower_service::Service;
 
-/// Within an election.
+/// The TCP connect timeout for each address. It is shorter than an election timeout.
 const CONNECT: Duration = Duration::from_millis(500);
-/// A name server has so long where an address is known from before. What it says later counts for the next connection.
+/// How long to wait for DNS if a fallback address exists. A later answer is used for the next connection.
 const RESOLVE: Duration = Duration::from_millis(200);
 
-/// By `HOST:PORT`, what was last said of each. It outlives the process in a file with a name and an address to a line.
+/// A connector that remembers the last address of each `HOST:PORT`. It persists them in a file with one name and address per
+/// line.
 #[derive(Clone)]
 pub struct Addresses {
     file: Arc<PathBuf>,
@@ -32,7 +33,7 @@ pub struct Addresses {
 
 impl Addresses {
     pub fn open(file: PathBuf) -> Addresses {
-        // Without it, or with less of it, replicas ask as if for the first time.
+        // The file is only a cache, so a missing file or an invalid line is ignored.
         let text = read_to_string(&file).unwrap_or_default();
         let line = |line: &str| {
             let (name, address) = line.split_once(' ')?;
@@ -79,7 +80,7 @@ impl Addresses {
     async fn ask(self, name: String) -> io::Result<Vec<SocketAddr>> {
         let found: Vec<SocketAddr> = lookup_host(&name).await?.collect();
         let last = self.last.lock().unwrap_or_else(PoisonError::into_inner).get(&name).copied();
-        // It has moved, and whoever asked may have gone on without the answer.
+        // The replica has moved. Store the new address here, because the caller may have stopped waiting for the answer.
         if let Some(first) = found.first()
             && last.is_some_and(|last| !found.contains(&last))
         {
@@ -138,7 +139,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_replica_is_found_where_it_was_while_nobody_knows_its_name() -> io::Result<()> {
+    async fn stored_address_is_used_when_the_name_does_not_resolve() -> io::Result<()> {
         let place = tempfile::tempdir()?;
         let file = place.path().join("replicas");
         let listener = TcpListener::bind("127.0.0.1:0").await?;

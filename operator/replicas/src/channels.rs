@@ -1,4 +1,4 @@
-//! Connections to other replicas, one for each address and lane.
+//! Connections to other replicas, one for each address and channel class.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -10,7 +10,7 @@ use tonic::transport::{Certificate, Channel, ClientTlsConfig, Endpoint, Identity
 
 use crate::Addresses;
 
-/// Opens connections when they are first used, and again when they break.
+/// A pool of channels that connect on first use and reconnect after a failure.
 #[derive(Clone)]
 pub struct Channels {
     own: Arc<Credentials>,
@@ -18,7 +18,7 @@ pub struct Channels {
     open: Arc<Mutex<HashMap<(String, ChannelClass), Open>>>,
 }
 
-/// Heartbeats must not wait behind megabytes in one connection.
+/// Large calls use a separate connection, so that they do not delay heartbeats.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) enum ChannelClass {
     Quick,
@@ -31,16 +31,17 @@ struct Open {
 }
 
 impl Channels {
-    /// `own` is what this replica shows to others.
+    /// `own` is the client certificate that this replica presents.
     pub fn new(own: Arc<Credentials>, addresses: Addresses) -> Channels {
         Channels { own, addresses, open: Arc::default() }
     }
 
-    /// A channel to the operator at `HOST:PORT`; a new one once this replica shows another certificate, beside calls that
-    /// go on over the former.
+    /// Returns a channel to the replica at `HOST:PORT`. After a certificate renewal it returns a new channel, and running calls
+    /// continue on the old one.
     ///
     /// # Errors
-    /// That is no address.
+    ///
+    /// The address is invalid.
     pub fn to(&self, address: &str) -> Result<Channel, tonic::transport::Error> {
         self.on(ChannelClass::Quick, address)
     }
@@ -86,9 +87,9 @@ impl Channels {
     }
 }
 
-/// With TLS; a host that is not there is given up much sooner.
+/// The connect timeout including the TLS handshake. The TCP timeout in `addresses.rs` detects an absent host much sooner.
 const CONNECT: Duration = Duration::from_secs(5);
-/// A replica that lost its power is noticed after twice this.
+/// The keepalive interval and timeout. A replica that lost power is detected after twice this time.
 const SILENCE: Duration = Duration::from_secs(1);
-/// For a ping that waits its turn behind what is sent.
+/// The keepalive timeout on bulk connections, where a ping can queue behind a large message.
 const BEHIND_BULK: Duration = Duration::from_secs(8);

@@ -1,13 +1,13 @@
-//! Large messages in parts.
+//! Splits large messages into chunks and reassembles them.
 
 use bytes::{Bytes, BytesMut};
 use futures::{Stream, StreamExt, stream};
 use sluice_proto::v1::Part;
 use tonic::{Status, Streaming};
 
-/// Far below what either side takes as one message.
+/// The chunk size in bytes, well below the gRPC message limit.
 const PART: usize = 1 << 20;
-/// More than any snapshot: a bound on what a replica that went mad can do to another.
+/// Limits the memory that a faulty replica can make another allocate. It exceeds the size of any snapshot.
 const LARGEST: usize = 1 << 30;
 
 pub fn parts(mut message: Bytes) -> impl Stream<Item = Part> + Send + 'static {
@@ -39,7 +39,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_message_is_cut_where_it_must_be() {
+    fn messages_are_split_at_the_chunk_size() {
         for (length, expected) in [(0, vec![0]), (PART, vec![PART]), (PART + 1, vec![PART, 1])] {
             let cut = parts(vec![7; length].into()).map(|part| part.bytes.len()).collect::<Vec<_>>();
             assert_eq!(futures::executor::block_on(cut), expected);

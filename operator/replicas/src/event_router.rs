@@ -1,4 +1,4 @@
-//! Where everything comes together that the agents of this replica say, and goes on to whoever decides.
+//! Routes the events of this replica's agents to the leader.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -9,19 +9,19 @@ use sluice_proto::v1::Hello;
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
-/// Whoever decides listens here, if anybody does.
+/// The local leader loop or the relay to a remote leader. `None` while there is no leader.
 type Subscriber = Option<mpsc::Sender<AgentEvent>>;
 
-/// Gives what agents say to the ear of the moment.
+/// Forwards agent events to the current subscriber.
 #[derive(Clone)]
 pub struct AgentEventRouter {
     subscriber: watch::Sender<Subscriber>,
-    /// When the last one ceased to listen.
+    /// The time at which the last subscription ended.
     left: Arc<Mutex<Option<Instant>>>,
 }
 
 impl AgentEventRouter {
-    /// Takes what the agents of this replica say from now on; `again` tells their streams to have it said again.
+    /// Starts forwarding `events`. Incrementing `again` makes every stream ask its agent to resend its state.
     pub fn open(events: mpsc::Receiver<AgentEvent>, again: watch::Sender<u64>) -> AgentEventRouter {
         let (subscriber, listened) = watch::channel(None);
         let clerk = EventForwarder { events, subscriber: listened, again, streams: BTreeMap::new() };
@@ -29,24 +29,26 @@ impl AgentEventRouter {
         AgentEventRouter { subscriber, left: Arc::default() }
     }
 
-    /// For how long nobody has listened: as long as no replica decided, about. None if nobody ever did.
+    /// Returns the time since the last subscription ended, which approximates the time without a leader. Returns `None` if none
+    /// has ended yet.
     pub fn leaderless_for(&self) -> Option<Duration> {
         self.left().map(|at| at.elapsed())
     }
 
     fn left(&self) -> MutexGuard<'_, Option<Instant>> {
-        // Nothing that can panic runs under the lock.
+        // No code that can panic runs under the lock.
         self.left.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// From now on it all goes to `ear`: first every open stream, then what their agents say again and anew.
+    /// Replaces the subscriber. It receives a `Connected` event for every open stream, then the agents' resent state and all new
+    /// events.
     pub fn listen(&self, subscriber: mpsc::Sender<AgentEvent>) -> Subscription<'_> {
         self.subscriber.send_replace(Some(subscriber));
         Subscription(self)
     }
 }
 
-/// Nobody listens any more once it is dropped.
+/// Unsubscribes when dropped.
 pub struct Subscription<'a>(&'a AgentEventRouter);
 
 impl Drop for Subscription<'_> {
@@ -60,7 +62,7 @@ struct EventForwarder {
     events: mpsc::Receiver<AgentEvent>,
     subscriber: watch::Receiver<Subscriber>,
     again: watch::Sender<u64>,
-    /// The newest stream of each node, and how it began.
+    /// The session number and `Hello` of each node's newest stream.
     streams: BTreeMap<String, (u64, Box<Hello>)>,
 }
 
@@ -85,13 +87,13 @@ impl EventForwarder {
     fn note(&mut self, event: &AgentEvent) {
         match &event.kind {
             AgentEventKind::Connected(hello) => {
-                // A stream that had to wait is told of after the one that took its place.
+                // A delayed `Connected` event can arrive after that of a newer stream.
                 if self.streams.get(&event.node).is_none_or(|(newest, _)| *newest < event.session) {
                     self.streams.insert(event.node.clone(), (event.session, hello.clone()));
                 }
             }
             AgentEventKind::Disconnected => {
-                // A restarted agent may be back before its old stream is seen to end.
+                // A restarted agent can reconnect before its old stream is seen to close.
                 if self.streams.get(&event.node).is_some_and(|(session, _)| *session == event.session) {
                     self.streams.remove(&event.node);
                 }
@@ -100,7 +102,7 @@ impl EventForwarder {
         }
     }
 
-    /// A new ear has heard nothing yet.
+    /// Replays the open streams to a new subscriber, and asks their agents to resend their state.
     async fn tell_all(&mut self) {
         if self.subscriber.borrow_and_update().is_none() {
             return;
@@ -113,14 +115,14 @@ impl EventForwarder {
         self.again.send_modify(|times| *times += 1);
     }
 
-    /// A slow ear slows the streams down instead of growing a queue; an ear that is gone loses nothing that its successor
-    /// is not told.
+    /// Waits for the subscriber, so that a slow one causes backpressure instead of a growing queue. The event is discarded if the
+    /// subscriber changes, because the next one gets a replay.
     async fn tell(&mut self, event: AgentEvent) {
         let Some(subscriber) = self.subscriber.borrow().clone() else { return };
         tokio::select! {
             biased;
             _ = subscriber.send(event) => {}
-            // The change is seen to in `run`: it must be noticed there again.
+            // Restore the change flag, so that `run` sees it too.
             _ = self.subscriber.changed() => self.subscriber.mark_changed(),
         }
     }
@@ -141,21 +143,21 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_new_ear_hears_of_every_open_stream_and_all_is_said_again() {
+    async fn new_subscriber_gets_open_streams_and_triggers_a_resync() {
         let (say, said) = mpsc::channel(8);
         let (again, mut asked) = watch::channel(0);
         let router = AgentEventRouter::open(said, again);
         say.send(connected("a", 1)).await.unwrap();
         say.send(connected("b", 2)).await.unwrap();
         say.send(connected("a", 3)).await.unwrap();
-        // An older stream that is told of late, and the late ends of older streams.
+        // A delayed older stream, and delayed disconnects of older streams.
         say.send(connected("a", 2)).await.unwrap();
         say.send(event("a", 2, AgentEventKind::Disconnected)).await.unwrap();
         say.send(event("a", 1, AgentEventKind::Disconnected)).await.unwrap();
         say.send(event("b", 2, AgentEventKind::Disconnected)).await.unwrap();
         say.send(connected("c", 4)).await.unwrap();
         let (subscriber, mut heard) = mpsc::channel(1);
-        // All of it was said before anybody listened.
+        // Wait until the router has consumed all events without a subscriber.
         while say.capacity() < 8 {
             tokio::task::yield_now().await;
         }
@@ -173,7 +175,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_ear_that_hears_nothing_more_holds_up_nobody_once_another_listens() {
+    async fn blocked_subscriber_does_not_delay_its_replacement() {
         let (say, said) = mpsc::channel(1);
         let router = AgentEventRouter::open(said, watch::Sender::default());
         let (deaf, _unread) = mpsc::channel(1);

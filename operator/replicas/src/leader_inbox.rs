@@ -1,24 +1,24 @@
-//! What whoever decides takes in from the other replicas.
+//! The leader's inputs from the other replicas.
 
 use sluice_distribute::{AgentEvent, Captures, Drops, Flows};
 use tokio::sync::mpsc;
 
-/// What reaches whoever decides.
+/// An event that reaches the leader.
 #[derive(Clone, Debug, PartialEq)]
 pub enum RelayedEvent {
-    /// An agent of a replica: 0 is this one, the others are numbered by their relays.
+    /// An agent's event. `replica` is 0 for the leader's own agents, and otherwise the number of the relay.
     Agent { replica: u64, event: AgentEvent },
-    /// Nothing more comes over this relay; the streams of its agents are not known any more.
+    /// This relay has closed, so the state of its agents' streams is unknown.
     RelayEnded(u64),
-    /// The certificates of this node are worth nothing any more: nobody waits for it until it joins again.
+    /// The node's certificates were revoked. The leader stops waiting for the node until it joins again.
     Revoked(String),
 }
 
-/// Open while this replica decides.
+/// Exists while this replica is the leader.
 #[derive(Clone, Debug)]
 pub struct LeaderInbox {
     pub events: mpsc::Sender<RelayedEvent>,
-    /// Where samples of the other replicas' agents are left.
+    /// Receives the drop samples of other replicas' agents.
     pub drops: Drops,
     pub flows: Flows,
     pub captures: Captures,

@@ -1,14 +1,13 @@
-//! What replicas of an operator say to each other, all over mutual TLS with operators' certificates: calls of the
-//! consensus, and what agents say to a replica that does not decide.
+//! Communication between operator replicas: raft RPCs, and the relay of agent reports from followers to the leader. Both use
+//! mutual TLS with operator certificates.
 //!
-//! Each replica serves agents; one decides. A [`AgentEventRouter`] takes in what the agents of this replica say and hands it to whoever
-//! decides: here, or over a relay to where that is.
+//! Every replica serves agents. An [`AgentEventRouter`] passes their events to the leader, either locally or over a relay.
 //!
 //! # Guarantees
-//! * Who decides hears of every open stream of every replica that it can reach, and each agent says again what it had said
-//!   to an earlier one.
-//! * Nothing queues while nobody decides.
-//! * The end of a relay is heard of: what was said over it is not known any more.
+//!
+//! * The leader learns of every open stream on every reachable replica, and each agent resends its state to a new leader.
+//! * No events are queued while there is no leader.
+//! * The leader is notified when a relay closes, because the state that it carried is then stale.
 
 mod addresses;
 mod channels;

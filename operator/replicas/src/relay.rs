@@ -140,7 +140,7 @@ mod tests {
     use super::*;
     use crate::relay_transport::Orders;
 
-    /// Whoever is called says so.
+    /// A transport that reports the address of each relay that is opened.
     struct Called(mpsc::Sender<String>);
 
     impl RelayTransport for Called {
@@ -175,9 +175,9 @@ mod tests {
         assert_eq!(relayed[CAPTURE_BACKLOG..], [(10, 3), (13, 0)]);
     }
 
-    /// Its own desk is heard without: what came both ways would end with the relay.
+    /// The leader receives its agents' events directly. If it also relayed them, the end of the relay would invalidate them.
     #[tokio::test]
-    async fn who_leads_relays_nothing_to_itself() {
+    async fn leader_does_not_relay_to_itself() {
         let (dir, (calls, mut called)) = (tempfile::tempdir().expect("a directory"), mpsc::channel(8));
         let transport = Arc::new(Called(calls.clone()));
         let peers = Peers { own: "a".to_owned(), all: vec!["a".to_owned()], transport };

@@ -1,4 +1,4 @@
-//! What relays go over.
+//! The transport of relays, as a trait so that the simulation can replace it.
 
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
@@ -11,9 +11,9 @@ use tonic::Status;
 
 use crate::Channels;
 
-/// Connections to other replicas that prove who is at both ends.
+/// Mutually authenticated connections to other replicas.
 pub trait RelayTransport: Send + Sync + 'static {
-    /// Opens a relay to the replica at `HOST:PORT`; it says what to relay besides.
+    /// Opens a relay to the leader at `HOST:PORT` and sends it the messages from `said`.
     fn relay(
         &self,
         leader: &str,
@@ -21,7 +21,7 @@ pub trait RelayTransport: Send + Sync + 'static {
     ) -> BoxFuture<'static, Result<Orders, Status>>;
 }
 
-/// Of who decides, until the relay ends.
+/// The leader's requests for drop samples and captures. The stream ends with the relay.
 pub type Orders = BoxStream<'static, Result<RelayOrder, Status>>;
 
 impl RelayTransport for Channels {

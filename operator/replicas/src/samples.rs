@@ -1,4 +1,4 @@
-//! Samples of drops that somebody watches at the replica that decides.
+//! Collects drop samples on a follower for clients that watch them on the leader.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -8,7 +8,7 @@ use sluice_distribute::{Drops, NodeBatch, Watcher};
 use sluice_proto::v1::SampleBatch;
 use tokio::sync::watch;
 
-/// Follows what is watched there, here.
+/// Local watchers for the nodes that the leader has requested.
 pub struct Watched {
     drops: Drops,
     wanted: watch::Receiver<BTreeSet<String>>,
@@ -20,7 +20,8 @@ impl Watched {
         Watched { drops, wanted, watchers: Vec::new() }
     }
 
-    /// The next batch, with what was missed before it counted in; never, once nobody can watch any more.
+    /// Returns the next batch, with missed samples added to its `lost` count. Never returns after the sender of `wanted` is
+    /// dropped.
     pub async fn next(&mut self) -> (String, SampleBatch) {
         loop {
             tokio::select! {
@@ -39,7 +40,7 @@ impl Watched {
 
     fn follow(&mut self) {
         let wanted = self.wanted.borrow_and_update().clone();
-        // Who watches all of them gets each sample once.
+        // The empty name selects all nodes. Further watchers would duplicate samples.
         let nodes = if wanted.contains("") { BTreeSet::from([String::new()]) } else { wanted };
         self.watchers = nodes.iter().filter_map(|node| self.drops.watch(node)).collect();
     }

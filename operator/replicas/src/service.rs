@@ -1,4 +1,4 @@
-//! The side that is called.
+//! The server side of raft RPCs and relays.
 
 use std::pin::Pin;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -17,7 +17,7 @@ use tonic::{Request, Response, Status, Streaming};
 use crate::chunking::{parts, whole};
 use crate::{LeaderInbox, RelayedEvent};
 
-/// Who answers calls of the consensus.
+/// Answers raft RPCs, even before this replica has a store.
 pub enum RaftHandler {
     WithoutStore,
     Replica(Raft),
@@ -25,7 +25,7 @@ pub enum RaftHandler {
 
 pub struct ReplicationService {
     pub handler: RaftHandler,
-    /// None while this replica does not decide.
+    /// `None` unless this replica is the leader.
     pub inbox: watch::Receiver<Option<LeaderInbox>>,
     relays: AtomicU64,
 }
@@ -35,10 +35,11 @@ impl ReplicationService {
         ReplicationService { handler, inbox, relays: AtomicU64::default() }
     }
 
-    /// Takes in what a replica relays, until that ends or this one decides no more.
+    /// Accepts a relay and forwards its messages until it closes or this replica loses leadership.
     ///
     /// # Errors
-    /// This replica does not decide. A relay that is for another ends with an error.
+    ///
+    /// This replica is not the leader. If the relay is addressed to another replica, the returned stream yields the error.
     pub fn take_in(
         &self,
         mut relayed: impl RelayStream,
@@ -54,7 +55,7 @@ impl ReplicationService {
         tokio::spawn(async move {
             match addressed(&own, &mut relayed).await {
                 Ok(()) => take_in(replica, open, inbox, relayed, orders).await,
-                // Whoever relays may have gone.
+                // The follower may have disconnected.
                 Err(status) => _ = orders.send(Err(status)).await,
             }
         });
@@ -97,12 +98,12 @@ fn require_operator<T>(request: &Request<T>) -> Result<(), Status> {
     }
 }
 
-/// What a replica relays.
+/// The messages that a follower relays.
 pub trait RelayStream: Stream<Item = Result<Relayed, Status>> + Send + Unpin + 'static {}
 
 impl<S: Stream<Item = Result<Relayed, Status>> + Send + Unpin + 'static> RelayStream for S {}
 
-/// Whether a relay is for this replica, as its first word says.
+/// Checks that the relay's first message names this replica.
 async fn addressed(own: &Identity, relayed: &mut impl RelayStream) -> Result<(), Status> {
     let first = relayed.next().await.transpose()?.and_then(|first| first.kind);
     match first {
@@ -117,7 +118,7 @@ async fn addressed(own: &Identity, relayed: &mut impl RelayStream) -> Result<(),
     }
 }
 
-/// Runs until the relay ends or this replica decides no more.
+/// Runs until the relay closes or this replica loses leadership.
 async fn take_in(
     replica: u64,
     open: LeaderInbox,
@@ -147,7 +148,7 @@ async fn take_in(
             break;
         }
     }
-    // If nobody hears it, nobody decides here any more.
+    // The send fails only if this replica is no longer the leader.
     _ = open.events.send(RelayedEvent::RelayEnded(replica)).await;
 }
 
@@ -158,7 +159,7 @@ async fn pass_on(replica: u64, open: &LeaderInbox, message: Relayed) -> bool {
         Some(Kind::Disconnected(_)) => AgentEventKind::Disconnected,
         Some(Kind::Ahead(ahead)) => AgentEventKind::Ahead {
             epoch: ahead.epoch.map(Into::into).unwrap_or_default(),
-            // A replica of the version before says only where the epoch is from.
+            // Older replicas send only the cluster id, without the `Hello`.
             hello: Box::new(
                 ahead.hello.unwrap_or(Hello { cluster_id: ahead.cluster_id, ..Hello::default() }),
             ),
@@ -177,7 +178,7 @@ async fn pass_on(replica: u64, open: &LeaderInbox, message: Relayed) -> bool {
             open.captures.publish(&node, batch);
             return true;
         }
-        // Of a newer version; whom it is for was said before.
+        // Ignore a repeated addressee, and message kinds of newer releases.
         Some(Kind::To(_)) | None => return true,
     };
     let event = AgentEvent { node, session, kind };
@@ -191,7 +192,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_relay_is_for_the_replica_that_it_names() {
+    async fn relay_must_be_addressed_to_this_replica() {
         let own = Identity { cluster_id: "a".to_owned(), node_id: 1 };
         let to =
             |cluster: &str, node_id| Some(Kind::To(Addressee { cluster_id: cluster.to_owned(), node_id }));

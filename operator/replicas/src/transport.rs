@@ -9,7 +9,7 @@ use crate::Channels;
 use crate::channels::ChannelClass;
 use crate::chunking::{parts, whole};
 
-/// Bytes of a request: 50 ms of 10 Mbit/s.
+/// Requests above this size in bytes use the bulk connection. It takes about 50 ms at 10 Mbit/s.
 const BULK: usize = 64 << 10;
 
 impl Transport for Channels {
