@@ -18,34 +18,34 @@ use crate::selector_index::SelectorIndex;
 use crate::sets::SetReferenceError;
 use crate::version_assignment::{Assigned, Versions};
 
-/// Stable while the same policies (by uid) select a node, whatever their contents; of one that rolls out, nodes with the
-/// former version are a class of their own, and so are nodes that are backends.
+/// Identifies a node class. It is stable while the same policies (by uid) select a node, whatever their contents. Nodes on the
+/// previous version of a rollout form a separate class, and so do nodes that are backends.
 pub type ClassKey = String;
 
 #[derive(Clone, Debug, Default)]
 pub struct Snapshot {
-    /// By which filters have ended or not, in Unix milliseconds.
+    /// The time against which expiries were evaluated, in Unix milliseconds.
     pub now: i64,
     pub fleet: Fleet,
     pub classes: BTreeMap<ClassKey, Class>,
     pub node_class: BTreeMap<String, ClassKey>,
-    /// By node.
+    /// The capabilities of each node, by name.
     pub capabilities: BTreeMap<String, Capabilities>,
-    /// Filters in the versions whose sets are there, whether they select a node or not. Of one that rolls out, the version
-    /// that all nodes are to have in the end.
+    /// The usable version of each filter, even if it selects no node. During a rollout, this is the version that all nodes will
+    /// end up with.
     pub filters: Vec<Arc<Filter>>,
-    /// By uid of a filter that was to be among `filters` and has ended, when it did, in Unix milliseconds.
+    /// The expiry time of each filter in `expired`, by uid, in Unix milliseconds.
     pub expired_at: BTreeMap<String, i64>,
-    /// Those versions: nobody has the one before any more either.
+    /// The versions that would be in `filters` if they had not expired.
     pub expired: Vec<Arc<Filter>>,
-    /// By uid of a filter that is on its way and by node, what each is to have of it now.
+    /// The version that each node is assigned during a rollout, by filter uid and node name.
     pub rolling: BTreeMap<String, BTreeMap<String, Assigned>>,
     /// Contents of address sets, by name.
     pub sets: BTreeMap<String, Arc<Contents>>,
-    /// Balancers that may have their addresses, each in the version that may, whether they select a node or not.
+    /// For each load balancer, the version that was granted its VIPs, even if it selects no node.
     pub balancers: Vec<Arc<Balancer>>,
-    /// By uid, why the newest version of an object is not in force. An earlier one may be among `balancers` or `filters`;
-    /// otherwise it is left out whole: half of a service answers its clients worse than none.
+    /// The reason why an object's newest version is not active, by uid. An earlier version may be in `balancers` or `filters`.
+    /// Otherwise the whole object is omitted, because a partly configured service is worse for clients than none.
     pub rejected: BTreeMap<String, Rejection>,
     /// Objects whose stored version this release cannot read, by uid. Nodes that enforce one must keep it.
     pub unreadable: BTreeMap<String, ObjectKey>,
@@ -53,13 +53,13 @@ pub struct Snapshot {
     pub balancer_nodes: BTreeMap<String, BTreeSet<IpAddr>>,
     /// By balancer uid, the backends that the committed rings and drains hold.
     pub held_backends: BTreeMap<String, BTreeSet<IpAddr>>,
-    /// Those of them that have left the balancer's spec.
+    /// The `held_backends` that are no longer in the load balancer's spec.
     pub leaving_backends: BTreeMap<String, BTreeSet<IpAddr>>,
     /// The nodes that have each backend's address. Several may report an address while it moves.
     pub backend_nodes: BTreeMap<IpAddr, Vec<String>>,
     /// Addresses of every node.
     pub node_addresses: BTreeSet<IpAddr>,
-    /// By uid of a policy, the nodes that it selects and that wait for their first agent.
+    /// By policy uid, the selected nodes from which no agent has ever connected.
     pub missing_agents: BTreeMap<String, Arc<[MissingAgent]>>,
 }
 
@@ -72,7 +72,7 @@ impl Snapshot {
     }
 }
 
-/// Why other objects keep a sound version from being in force.
+/// A conflict with other objects that keeps a valid version from becoming active.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Rejection {
     #[error("{0}")]
@@ -82,7 +82,7 @@ pub enum Rejection {
 }
 
 impl Rejection {
-    /// A reason of the conditions.
+    /// Returns the `reason` for the status conditions.
     pub fn reason(&self) -> &'static str {
         match self {
             Rejection::Claim(claim) => claim.reason(),
@@ -95,7 +95,7 @@ impl Rejection {
 pub struct Class {
     pub filters: Vec<Arc<Filter>>,
     pub balancers: Vec<ClassBalancer>,
-    /// The nodes are backends of some of these.
+    /// Whether the nodes are backends of any of `balancers`.
     pub has_backends: bool,
     pub nodes: BTreeSet<String>,
 }
@@ -103,7 +103,7 @@ pub struct Class {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClassBalancer {
     pub balancer: Arc<Balancer>,
-    /// The nodes balance for it; otherwise they only hold backends of it.
+    /// Whether the nodes run this load balancer. Otherwise they are only its backends.
     pub balances: bool,
 }
 

@@ -15,46 +15,47 @@ use sluice_sets::ListState;
 
 use crate::service::{Endpoints, ServiceKey};
 
-/// The state of a source at one moment.
+/// A snapshot of a source.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Desired {
-    /// False until everything was read once: nothing may be concluded from absence before.
+    /// False until the first complete read. Before that, a missing object does not imply a deletion.
     pub synced: bool,
     pub objects: BTreeMap<ObjectKey, Arc<Object>>,
-    /// Objects that are there and could not be read since this process started.
+    /// Objects that exist but have not been readable since this process started.
     pub unread: BTreeSet<ObjectKey>,
-    /// Kinds that the source may not list. Their known objects stay.
+    /// Kinds that the source has no permission to list. Their known objects are retained.
     pub unread_kinds: BTreeSet<Kind>,
-    /// A part of the source could not be read since this process started, and may hold any object.
+    /// Part of the source has not been readable since this process started, so any object may exist there.
     pub partial: bool,
-    /// What address sets draw from, but for feeds.
+    /// The ConfigMap and file lists that address sets refer to. Feeds are handled separately.
     pub lists: BTreeMap<ListRef, ListState>,
     /// The approval annotations of XdpMitigations, by name. True approves and false rejects.
     pub approvals: BTreeMap<String, bool>,
-    /// What could not be read; the objects concerned are those of the last good reading.
+    /// Read errors. The affected objects keep their last readable contents.
     pub problems: Vec<Problem>,
-    /// `None` if it could not be read since this process started.
+    /// `None` if the configuration has not been readable since this process started.
     pub fleet: Option<Fleet>,
-    /// Where the API server is could not be read since this process started: `fleet` lacks it.
+    /// The API server's endpoints have not been readable since this process started, so `fleet` lacks them.
     pub endpoints_unread: bool,
-    /// Addresses of the cluster's Services, which no VIP may take, and whose they are; `None` where that cannot be known.
+    /// The addresses of the cluster's Services and their owners. No VIP may use them. `None` if they are unknown.
     pub services: Option<BTreeMap<IpAddr, String>>,
-    /// The same of its pods, those in address pools only.
+    /// The addresses of pods that lie within an address pool, and their owners.
     pub pods: Option<BTreeMap<IpAddr, String>>,
     /// The Services that have the type LoadBalancer or a condition, or that a balancer names. `None` while they are unread.
     pub service_objects: Option<BTreeMap<ServiceKey, Arc<Service>>>,
     /// The endpoints of every Service that a balancer names, whether it exists or not. Empty while EndpointSlices are unread.
     pub endpoints: BTreeMap<ServiceKey, Endpoints>,
-    /// The cluster's nodes; `None` where agents name their own labels (directory mode).
+    /// The cluster's nodes. `None` in directory mode, where agents report their own labels.
     pub nodes: Option<BTreeMap<String, NodeObject>>,
-    /// The last request to list the objects anew that this follows; the highest number of a source that needs none.
+    /// The number of the last relist request that this state reflects. A source that never needs a relist uses the maximum.
     pub listed: u64,
-    /// Grows whenever the source is back from an outage: its store may be an older one then, statuses and all.
+    /// Counts the source's recoveries from outages. After one, the API server may have been restored from an older backup,
+    /// including the statuses.
     pub outages: u64,
 }
 
 impl Desired {
-    /// Whether the source has this object, readable or not, as far as it is known.
+    /// Whether the object may exist in the source, even if it is unreadable.
     pub(crate) fn names(&self, key: &ObjectKey) -> bool {
         self.partial
             || self.objects.contains_key(key)
@@ -62,7 +63,8 @@ impl Desired {
             || self.unread_kinds.contains(&key.kind)
     }
 
-    /// Of a source that may be behind: all but the objects and their addresses, of which those stay that are held.
+    /// Returns a copy without objects and addresses, for a source that may be stale. The copy is marked as partial, so the index
+    /// retains the objects that it has.
     #[must_use]
     pub fn without_objects(&self) -> Desired {
         let Desired { synced, fleet, nodes, listed, .. } = self.clone();
@@ -75,20 +77,20 @@ impl Desired {
         specs.flat_map(|(key, spec)| spec.empty_fields().map(move |field| (key, field)))
     }
 
-    /// Over the cluster's nodes and their labels.
+    /// Hashes the cluster's node names and labels.
     pub(crate) fn labels(&self) -> Option<Hash> {
         let labels: Vec<_> = self.nodes.as_ref()?.iter().map(|(name, node)| (name, &node.labels)).collect();
         Some(Hash::of(&encode(&labels)))
     }
 }
 
-/// A node as the cluster knows it.
+/// The relevant parts of a Kubernetes Node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NodeObject {
     pub labels: BTreeMap<String, String>,
-    /// When it was made, in Unix milliseconds.
+    /// The creation time in Unix milliseconds.
     pub since: i64,
-    /// Whether an agent is meant to run there, where that is known.
+    /// Whether the node should run an agent, or `None` if that is unknown.
     pub runs_agent: Option<bool>,
     /// The internal and external addresses in its status.
     pub addresses: Vec<IpAddr>,
@@ -140,10 +142,10 @@ impl fmt::Display for ObjectKey {
     }
 }
 
-/// Something in the source that is not in force, with where it is and what to do.
+/// A part of the source that could not be applied, with its location and a fix.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Problem {
-    /// File with line and column, or the object.
+    /// The file with line and column, or the object's name.
     pub place: String,
     pub message: String,
 }

@@ -12,7 +12,7 @@ use crate::desired::{Object, ObjectKey};
 use crate::rollout_state::RolloutState;
 use crate::service::generated_for;
 
-/// An admitted object.
+/// A validated object.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Policy {
     Filter(Filter),
@@ -35,37 +35,37 @@ impl Policy {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct IndexEntry {
     pub uid: String,
-    /// Newest generation that was looked at, good or not.
+    /// The newest generation that was validated, whether it passed or not.
     pub generation: i64,
-    /// With which update it came, counted from 1: its age where the source has no creation times.
+    /// The one-based number of the update that added the object. It orders objects by age if the source has no creation times.
     #[serde(default, rename = "since")]
     pub first_seen: i64,
-    /// Of the newest spec; tells a changed spec where the source has no generations of its own.
+    /// The hash of the newest spec. It detects changes if the source has no generations.
     pub spec: Hash,
-    /// The newest version that is sound: what is in force, unless it is a balancer that may not have its addresses, or a
-    /// filter whose sets are not there.
+    /// The newest valid version. It is active, unless it is a load balancer that was denied its VIPs or a filter whose sets are
+    /// missing.
     #[serde(rename = "good")]
     pub last_valid: Option<Policy>,
-    /// Of a balancer, the version that was last planned for.
+    /// For a load balancer, the version in the last committed plans.
     #[serde(default, rename = "in_force")]
     pub active_balancer: Option<Balancer>,
-    /// Of a filter.
+    /// For a filter, the version in the last committed plans.
     #[serde(default, rename = "planned")]
     pub(crate) active_filter: ActiveVersion,
-    /// Of a filter whose version in force goes out, or went out, in waves.
+    /// For a filter with a staged rollout, the state of the current or last rollout.
     #[serde(default, rename = "rolling")]
     pub rollout: Option<RolloutState>,
-    /// What the object's annotation wants of the rollout, as it stands there.
+    /// The unparsed value of the rollout annotation.
     #[serde(default, rename = "order")]
     pub rollout_command: Option<String>,
-    /// The source no longer has it: a set that is in force as long as a filter uses it, or a filter until waves have taken
-    /// it off all nodes.
+    /// The object was deleted from the source. A set remains while a filter uses it, and a filter remains until its rollout has
+    /// removed it from all nodes.
     #[serde(default, rename = "gone")]
     pub deleted: bool,
     /// The operator generated this balancer for a Service.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub generated: bool,
-    /// Why the newest generation is not in force; empty if it is.
+    /// The validation errors of the newest generation.
     #[serde(rename = "refusals")]
     pub errors: Vec<String>,
     /// The stored entry, if this release cannot read it. It stays until the object has a valid new generation or is deleted.
@@ -73,7 +73,7 @@ pub struct IndexEntry {
     pub(crate) unreadable: Option<Value>,
 }
 
-/// Which version of a filter was last planned for. Nearly always it is the newest, which is not stored twice.
+/// The version of a filter in the last committed plans. It is usually the newest one, which is not stored twice.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum ActiveVersion {
     #[default]
@@ -137,7 +137,7 @@ impl IndexEntry {
         }
     }
 
-    /// The versions of a filter that may be in force somewhere.
+    /// Returns the versions of a filter that may be active on any node.
     pub(crate) fn filters(&self) -> impl Iterator<Item = &Filter> {
         let good = self.last_valid.as_ref().and_then(|good| match good {
             Policy::Filter(filter) => Some(filter),
@@ -146,7 +146,7 @@ impl IndexEntry {
         [good, self.active_filter(), self.previous()].into_iter().flatten()
     }
 
-    /// The version that was last planned for, if it is a filter.
+    /// Returns the filter version in the last committed plans.
     pub(crate) fn active_filter(&self) -> Option<&Filter> {
         match (&self.active_filter, &self.last_valid) {
             (ActiveVersion::Newest, Some(Policy::Filter(filter))) => Some(filter),
@@ -162,7 +162,7 @@ impl IndexEntry {
         };
     }
 
-    /// What it asks for, if it is a balancer.
+    /// Returns a load balancer's claim on its VIPs.
     pub(crate) fn claim(&self) -> Option<Claim<'_>> {
         match &self.last_valid {
             Some(Policy::Balancer(newest)) => Some(Claim { newest, active: self.active_balancer.as_ref() }),
@@ -170,7 +170,7 @@ impl IndexEntry {
         }
     }
 
-    /// Puts it among the others by age.
+    /// Sets `first_seen` on a new entry, and uses it as the age of a load balancer without a creation time.
     pub(crate) fn first_seen_in(mut self, update: i64) -> IndexEntry {
         if self.first_seen == 0 {
             self.first_seen = update;
@@ -185,7 +185,7 @@ impl IndexEntry {
 }
 
 impl ActiveVersion {
-    /// Where a newer version takes the place of the good one.
+    /// Saves a copy of the active version when `newer` replaces the last valid version `good`.
     fn behind(self, good: Option<Policy>, newer: &Policy) -> ActiveVersion {
         match (self, good) {
             (ActiveVersion::Newest, Some(Policy::Filter(filter))) if !matches!(newer, Policy::Filter(new) if *new == filter) => {
@@ -227,8 +227,8 @@ fn admitted(object: &Object, uid: &str, generation: i64) -> Result<Policy, Vec<S
     }
 }
 
-/// An API server numbers its objects; a directory does not, so the uid follows from the name and the generation is
-/// counted whenever the spec changes.
+/// Returns the uid and generation. An API server assigns both. In directory mode, the uid is derived from the name and the
+/// generation increases whenever the spec changes.
 fn identity(
     previous: Option<&IndexEntry>,
     deleted: i64,

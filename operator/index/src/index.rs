@@ -43,7 +43,7 @@ impl Index {
         Index { state, ..Index::default() }
     }
 
-    /// With the contents of the address sets that were in force.
+    /// Restores the committed contents of the address sets.
     #[must_use]
     pub fn with_contents(self, contents: BTreeMap<String, AddressSet>) -> Index {
         Index { sets: Sets::restore(contents), ..self }
@@ -53,17 +53,17 @@ impl Index {
         &self.state
     }
 
-    /// As the source has it.
+    /// Returns the object as the source has it.
     pub fn object(&self, key: &ObjectKey) -> Option<&Object> {
         self.desired.objects.get(key).map(Arc::as_ref)
     }
 
-    /// Whether the object went with more others than may go without a word: it stays in force.
+    /// Whether the object is part of an unconfirmed mass deletion. It stays active until a user confirms the deletion.
     pub fn has_vanished(&self, key: &ObjectKey) -> bool {
         self.desired.synced && self.state.mass_deletion.is_some() && !self.desired.names(key)
     }
 
-    /// The labels of a node that selectors go by, whether an agent was ever heard of there or not.
+    /// Returns the labels against which selectors are matched, even if the node has never had an agent.
     pub fn labels(&self, node: &str) -> Option<&BTreeMap<String, String>> {
         match &self.desired.nodes {
             Some(nodes) => nodes.get(node).map(|node| &node.labels),
@@ -71,18 +71,18 @@ impl Index {
         }
     }
 
-    /// Nodes of the cluster on which no agent was ever heard of, but for those that are to have none.
+    /// Returns the cluster's nodes from which no agent has ever connected, except those known not to run one.
     pub fn without_agent(&self) -> impl Iterator<Item = (&String, &NodeObject)> {
         let nodes = self.desired.nodes.iter().flatten().filter(|(_, node)| node.runs_agent != Some(false));
         nodes.filter(|(name, _)| !self.state.nodes.contains_key(*name))
     }
 
-    /// Those of them that are meant to have one.
+    /// Returns the nodes of [`Index::without_agent`] that are known to need an agent.
     pub fn missing_agents(&self) -> impl Iterator<Item = (&String, &NodeObject)> {
         self.without_agent().filter(|(_, node)| node.runs_agent == Some(true))
     }
 
-    /// Since when the cluster has had a node that is meant to run an agent, in Unix milliseconds.
+    /// Returns the creation time of a node that should run an agent, in Unix milliseconds.
     pub fn due_since(&self, name: &str) -> Option<i64> {
         let node = self.desired.nodes.as_ref()?.get(name)?;
         (node.runs_agent == Some(true)).then_some(node.since)
@@ -92,13 +92,13 @@ impl Index {
         &self.desired.problems
     }
 
-    /// Whether a source that was not read anew has other nodes or labels than were agreed on: they may be older, and plans by them
-    /// would take filters off nodes.
+    /// Whether a partial source has other nodes or labels than the committed state. They may be older, and planning from them
+    /// could remove filters from nodes.
     pub fn is_stale(&self, desired: &Desired) -> bool {
         desired.partial && self.state.labels.zip(desired.labels()).is_some_and(|(agreed, own)| agreed != own)
     }
 
-    /// Takes over the newest desired state; false if nothing of it changes what is in force or what is said of it.
+    /// Applies a new desired state. Returns false if it affects neither the plans nor any status.
     pub fn update(&mut self, desired: Arc<Desired>) -> bool {
         let before = self.state.clone();
         let this = 1 + self.state.entries.values().map(|entry| entry.first_seen).max().unwrap_or_default();
@@ -118,7 +118,8 @@ impl Index {
         if let Some(fleet) = &desired.fleet {
             self.state.fleet = fleet.clone();
             if desired.endpoints_unread {
-                // Those that were known are nearer to the truth than none: without them a filter may cut nodes off.
+                // Keep the previously known endpoints. Without them in the failsafe, a filter could cut nodes off from the API
+                // server.
                 let endpoints = &mut self.state.fleet.failsafe.control_endpoints;
                 endpoints.extend(before.fleet.failsafe.control_endpoints.iter().cloned());
                 endpoints.sort_unstable();
@@ -126,7 +127,7 @@ impl Index {
             }
         }
         if let Some(services) = &desired.services {
-            // The others concern nobody, and there may be thousands that come and go.
+            // Only addresses in a pool can conflict with a VIP. There may be thousands of others, and they change often.
             let pools = &self.state.fleet.address_pools;
             let in_pool = |address: &IpAddr| pools.iter().any(|pool| pool.holds(*address));
             let found = services.iter().filter(|(address, _)| in_pool(address));
@@ -150,9 +151,9 @@ impl Index {
         changed
     }
 
-    /// Confirms that the objects which vanished together are really to go, and those that go in waves at once.
+    /// Confirms a mass deletion, and immediately completes all deletions that are rolling out. Returns true if anything changed.
     pub fn confirm_mass_deletion(&mut self) -> bool {
-        // Before the source is read whole nobody can say what has gone: that waits on.
+        // Until the source has been read completely, it is unknown which objects were deleted, so the guard stays.
         let is_whole = self.desired.synced && !self.desired.partial;
         let confirmed = is_whole && self.state.mass_deletion.take().is_some();
         if confirmed {
@@ -163,13 +164,13 @@ impl Index {
         confirmed || self.state.entries.len() < before
     }
 
-    /// What feeds gave; true if it changes anything.
+    /// Stores the results of the feeds. Returns true if any set changed.
     pub fn set_feeds(&mut self, feeds: Arc<Feeds>) -> bool {
         self.sets.feeds = feeds;
         self.resolve()
     }
 
-    /// The time by which filters and entries of sets expire, in Unix milliseconds; true if it changes anything.
+    /// Sets the time against which filters and set entries expire, in Unix milliseconds. Returns true if anything expired.
     pub fn set_time(&mut self, now: i64) -> bool {
         let is_due = |at: Option<i64>| at.is_some_and(|at| at <= now);
         let (sets, filters) = (is_due(self.sets.next_expiry()), is_due(self.next_end()));
@@ -177,24 +178,24 @@ impl Index {
         (sets && self.resolve()) || filters
     }
 
-    /// When the next filter or entry of a set expires.
+    /// Returns the next expiry time of any filter or set entry.
     pub fn next_expiry(&self) -> Option<i64> {
         [self.sets.next_expiry(), self.next_end()].into_iter().flatten().min()
     }
 
-    /// When the next version of a filter ends that may be in force somewhere.
+    /// Returns the next expiry time of any filter version that may be active.
     fn next_end(&self) -> Option<i64> {
         let ends =
             self.state.entries.values().flat_map(IndexEntry::filters).filter_map(|filter| filter.expires);
         ends.filter(|at| *at > self.sets.now).min()
     }
 
-    /// Feeds that sets draw from.
+    /// Returns the feeds that address sets refer to.
     pub fn feeds(&self) -> BTreeSet<Feed> {
         sets::feeds(&self.state.entries)
     }
 
-    /// Addresses of the fleet itself, as far as they are known: its nodes, Services and pods, and where the API server is.
+    /// Returns the known addresses of the fleet's nodes, Services, pods and API server.
     pub fn own_addresses(&self) -> BTreeSet<IpAddr> {
         let IndexState { fleet, services, pods, nodes, .. } = &self.state;
         let control = fleet.failsafe.control_endpoints.iter().map(|endpoint| &endpoint.address);
@@ -203,12 +204,12 @@ impl Index {
         control.chain(nodes).chain(services).chain(pods.keys()).copied().collect()
     }
 
-    /// What the feeds gave last.
+    /// Returns the latest result of each feed.
     pub fn feed_states(&self) -> &Feeds {
         &self.sets.feeds
     }
 
-    /// What became of each set, by name.
+    /// Returns the resolved state of each set, by name.
     pub fn sets(&self) -> &BTreeMap<String, Resolution> {
         &self.sets.resolved
     }
@@ -220,7 +221,7 @@ impl Index {
         self.desired.objects.get(&key)?.filter_spec().filter(|_| is_newest)
     }
 
-    /// Rules of a filter, each with a set that the source no longer has.
+    /// Returns the rule name and set name of each reference to a deleted set.
     pub fn deleted_sets<'a>(&self, filter: &'a Filter) -> Vec<(&'a str, &'a str)> {
         sets::gone(filter, &self.state.entries)
     }
@@ -230,7 +231,7 @@ impl Index {
         self.sets.update(&self.state.entries, lists)
     }
 
-    /// An agent's greeting or a change of its facts.
+    /// Records a node from its agent's `Hello` or updated facts. Returns true if the record changed.
     pub fn set_node(&mut self, name: &str, node: Node) -> bool {
         self.state.nodes.insert(name.to_owned(), node.clone()).as_ref() != Some(&node)
     }
@@ -244,9 +245,8 @@ impl Index {
         self.state.nodes.remove(name).is_some()
     }
 
-    /// Remembers which versions were planned for: those of balancers stay while newer ones may not have their addresses,
-    /// those of filters while the sets of newer ones are not there. Sets that are gone and that nothing uses any more are
-    /// let go of.
+    /// Records the versions in the committed plans. A load balancer falls back to that version while a newer one is denied its
+    /// VIPs, and a filter while a newer one's sets are missing. Also removes deleted sets that are no longer used.
     pub fn set_active<'a>(
         &mut self,
         balancers: impl IntoIterator<Item = &'a Balancer>,
@@ -336,7 +336,7 @@ impl Index {
     fn nodes(&self) -> impl Iterator<Item = KnownNode<'_>> {
         self.state.nodes.iter().filter_map(|(name, node)| {
             let labels = match &self.desired.nodes {
-                // Before the cluster's nodes are known the agents' own words are all there is.
+                // Without Node objects, use the labels that the agent reported.
                 None => &node.labels,
                 Some(nodes) => &nodes.get(name)?.labels,
             };
@@ -372,8 +372,8 @@ impl Index {
         }
     }
 
-    /// A set outlives its object as long as a filter uses it: without it the filter would be another. A filter that goes in
-    /// waves outlives it until the last.
+    /// Removes deleted objects. A deleted set remains while a filter uses it, because its removal would change the filter's
+    /// behavior. A filter with a rollout remains until the last wave.
     fn let_go(&mut self, desired: &Desired) {
         self.state.retain(|key, entry| {
             desired.names(key) || key.kind.is_referenced_by_filters() || entry.leaves_in_waves()

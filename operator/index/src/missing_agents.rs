@@ -13,7 +13,7 @@ use crate::selector_index::SelectorIndex;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MissingAgent {
     pub node: Arc<str>,
-    /// When the cluster came to have the node, in Unix milliseconds.
+    /// The node's creation time in Unix milliseconds.
     pub since: i64,
 }
 

@@ -6,19 +6,19 @@ use std::net::IpAddr;
 use serde::{Deserialize, Serialize};
 use sluice_plan::{Format, Schema, Sections};
 
-/// Known since its agent's first greeting; kept when the agent is gone, because a silent node is still one that a policy
-/// selects and that does not confirm.
+/// A node whose agent has connected at least once. The record remains after a disconnect, because policies still select the node
+/// and must report it as not programmed.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Node {
     /// The agent's own labels (directory mode).
     pub labels: BTreeMap<String, String>,
     pub addresses: BTreeSet<IpAddr>,
-    /// Stored under a name of its own: older versions had a text of another meaning in `capabilities`.
+    /// Stored as `takes`, because older stores have an unrelated string under `capabilities`.
     #[serde(default, rename = "takes")]
     pub capabilities: Capabilities,
 }
 
-/// A node with the labels that selectors go by.
+/// A node together with the labels against which selectors are matched.
 #[derive(Clone, Copy)]
 pub(crate) struct KnownNode<'a> {
     pub name: &'a str,
@@ -27,23 +27,23 @@ pub(crate) struct KnownNode<'a> {
 }
 
 impl<'a> KnownNode<'a> {
-    /// Its addresses, and whose they are.
+    /// Returns the node's addresses, each with a description of its owner.
     pub fn claims(&self) -> impl Iterator<Item = (IpAddr, String)> + use<'a> {
         let owner = format!("node {}", self.name);
         self.node.addresses.iter().map(move |address| (*address, owner.clone()))
     }
 }
 
-/// What a node can take, as far as plans ask for it.
+/// The features and limits of a node that affect its plan.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Capabilities {
-    /// Programs can be linked at tcx.
+    /// The kernel supports tcx links.
     pub tcx: bool,
-    /// Most entries of a plan.
+    /// The maximum number of flattened rules in a plan.
     pub entries: u64,
-    /// Most that a plan's address sets may weigh together.
+    /// The limit on the total weight of a plan's address sets.
     pub set_prefixes: u64,
-    /// The newest encoding of plans that its agent reads.
+    /// The newest plan schema that the agent reads.
     #[serde(default, with = "stored_schema")]
     pub schema: Schema,
     /// The plan sections that its agent reads.
@@ -57,7 +57,7 @@ impl Capabilities {
     }
 }
 
-/// Of an agent that does not say: what it cannot take, it refuses itself.
+/// An agent that reports no capabilities is assumed to have them all. It rejects any plan that it cannot load.
 impl Default for Capabilities {
     fn default() -> Self {
         Capabilities {
@@ -70,7 +70,7 @@ impl Default for Capabilities {
     }
 }
 
-/// As its number; one that only a later version knew is the newest here.
+/// Stores a schema as its number. An unknown number from a later release decodes as the newest schema.
 mod stored_schema {
     use serde::{Deserialize, Deserializer, Serialize, Serializer};
     use sluice_plan::Schema;

@@ -11,27 +11,27 @@ use sluice_rollout::{
 use crate::entry::IndexEntry;
 use crate::node::KnownNode;
 
-/// Generations count from 1.
+/// Generations start at 1.
 const NO_GENERATION: i64 = 0;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RolloutState {
-    /// Generation of the version that goes out; none once the object is gone.
+    /// The generation that is being rolled out. `None` if the rollout is a deletion.
     #[serde(rename = "to")]
     pub target: Option<i64>,
     pub progress: Progress,
     pub(crate) rollout: Rollout,
-    /// What nodes have that it does not reach; none if there was nothing before.
+    /// The version on the nodes that the rollout has not reached. `None` for a new filter.
     #[serde(rename = "former")]
     pub(crate) previous: Option<Box<Filter>>,
 }
 
 impl RolloutState {
-    /// Of an object that takes the place of another of its name: until its own version reaches a node, that keeps the
-    /// other's.
+    /// Returns the initial state of an object that was recreated under the same name. Nodes keep the old object's version until
+    /// the new rollout reaches them.
     pub(crate) fn in_place_of(other: &IndexEntry, uid: &str) -> Option<RolloutState> {
         let former = other.settled()?;
-        // Its generation says nothing here: the new object counts its own.
+        // The old generation is meaningless, because the new object starts counting again.
         let object = ObjectRef { uid: uid.to_owned(), generation: NO_GENERATION, ..former.object.clone() };
         Some(RolloutState {
             target: Some(NO_GENERATION),
@@ -45,7 +45,7 @@ impl RolloutState {
         })
     }
 
-    /// How far the version has come, by what nodes say.
+    /// Summarizes the rollout for the status.
     pub fn summary(
         &self,
         uid: &str,
@@ -56,13 +56,13 @@ impl RolloutState {
         RolloutContext { others_turn, ..self.going(uid, None) }.summary(&self.progress, seen, now)
     }
 
-    /// Which wave will draw a node in, counted from 1, and how many there are; none where that is not to be said.
+    /// Returns the one-based wave that will update `node`, and the number of waves. Returns `None` if the rollout has ended or
+    /// has reached the node.
     pub fn wave_of(&self, uid: &str, seen: &[NodeObservation], node: &str) -> Option<(usize, usize)> {
         let goes_on = !matches!(self.progress.phase, Phase::RolledBack(_) | Phase::Done);
         goes_on.then(|| self.going(uid, None).wave_of(&self.progress, seen, node)).flatten()
     }
 
-    /// Nodes that may be silent.
     pub fn max_unreachable(&self) -> Share {
         self.rollout.max_unreachable
     }
@@ -82,7 +82,7 @@ impl RolloutState {
 }
 
 impl IndexEntry {
-    /// The version that is, or goes on being, in force on all nodes that no newer one reaches.
+    /// Returns the version on the nodes that no unfinished rollout has reached.
     pub(crate) fn settled(&self) -> Option<&Filter> {
         match &self.rollout {
             Some(rollout_state) if rollout_state.progress.phase != Phase::Done => {
@@ -92,23 +92,24 @@ impl IndexEntry {
         }
     }
 
-    /// What an abort brings back.
+    /// Returns the version that an abort restores.
     pub(crate) fn previous(&self) -> Option<&Filter> {
         self.rollout.as_ref()?.previous.as_deref()
     }
 
-    /// Whether it stays in force without its object, until waves have taken it off all nodes.
+    /// Whether a deletion of this filter is rolled out in waves.
     pub(crate) fn leaves_in_waves(&self) -> bool {
         self.leaves_by().is_some()
     }
 
-    /// The version that nodes go back to may have had no rollout: then it is that of the last one that went out.
+    /// Returns the rollout settings for a deletion. After a rollback, the active version may have none, so the settings of the
+    /// last rollout apply.
     fn leaves_by(&self) -> Option<&Rollout> {
         let last = self.rollout.as_ref().map(|rollout_state| &rollout_state.rollout);
         self.active_filter()?.rollout.as_ref().or(last)
     }
 
-    /// The newest version is not to be tried again.
+    /// Whether the newest version was rolled back.
     pub(crate) fn is_rolled_back(&self) -> bool {
         let newest = self.last_valid.as_ref().map(|good| good.object().generation);
         self.rollout.as_ref().is_some_and(|rollout_state| {
@@ -123,13 +124,13 @@ impl IndexEntry {
             && self.rollout.as_ref().is_none_or(|rollout_state| rollout_state.progress.phase == Phase::Done)
     }
 
-    /// What the annotation of the object says, or what is wrong with it.
+    /// Parses the rollout annotation, if there is one.
     pub fn ordered(&self) -> Option<Result<TargetedCommand, String>> {
         self.rollout_command.as_ref().map(|text| text.parse())
     }
 
-    /// The rollout of the version that may be in force now: a new one where that is new. `newest` is none once the object
-    /// is gone.
+    /// Returns the rollout state for `newest`, starting a new rollout if that version is new. `newest` is `None` for a deleted
+    /// object.
     pub(crate) fn rolling_to(
         &self,
         newest: Option<&Filter>,
@@ -139,11 +140,11 @@ impl IndexEntry {
         let target = newest.map(|filter| filter.object.generation);
         let planned = self.active_filter();
         let rollout = newest.map_or(self.leaves_by(), |newest| newest.rollout.as_ref())?.clone();
-        // Without the object there is nobody to promote what was taken back.
+        // A deletion never rolls back, because no object is left on which a user could promote it.
         let rollout = Rollout { auto_rollback: rollout.auto_rollback && target.is_some(), ..rollout };
         match &self.rollout {
             Some(rollout_state) if rollout_state.target == target => return Some(rollout_state.clone()),
-            // Only how it goes out has changed. Other canaries are another beginning.
+            // Only the rollout settings changed, so keep the progress. A different canary selector restarts the rollout instead.
             Some(rollout_state)
                 if rollout_state.is_under_way()
                     && is_same(newest, planned)
@@ -177,7 +178,7 @@ impl IndexEntry {
         Some(rollout_state)
     }
 
-    /// All nodes are to have the version that goes out, unless there is one before it.
+    /// Marks the rollout as done if it has no previous version.
     pub(crate) fn assume_rolled_out(&mut self) {
         let Some(rollout_state) = &mut self.rollout else { return };
         if rollout_state.previous.is_none()
@@ -188,7 +189,7 @@ impl IndexEntry {
         }
     }
 
-    /// What was before it is not known, so it is what an abort goes back to.
+    /// Uses the target as the previous version if none is known, so that an abort keeps the filter active.
     pub(crate) fn assume_previous(&mut self) {
         let to = self
             .rollout
@@ -201,18 +202,18 @@ impl IndexEntry {
         }
     }
 
-    /// When it last came to more nodes, or was taken off them, in Unix milliseconds.
+    /// Returns the time of the last wave or rollback, in Unix milliseconds.
     pub(crate) fn moved_at(&self) -> Option<i64> {
         self.rollout.as_ref().map(|rollout_state| rollout_state.progress.since)
     }
 
-    /// Whether nodes that it has come to have yet to say what they make of it.
+    /// Whether any reached node has yet to report on the version.
     pub(crate) fn is_unanswered(&self, seen: &[NodeObservation]) -> bool {
         let Some(rollout_state) = &self.rollout else { return false };
         rollout_state.going(&self.uid, None).is_unanswered(&rollout_state.progress, seen)
     }
 
-    /// Takes the rollout on, or back. True if it moved.
+    /// Steps the rollout. Returns true if its progress changed.
     pub(crate) fn observe(&mut self, seen: &[NodeObservation], others_turn: bool, now: i64) -> bool {
         let order = self.ordered().and_then(Result::ok);
         let Some(rollout_state) = &mut self.rollout else { return false };
@@ -223,7 +224,7 @@ impl IndexEntry {
         moved
     }
 
-    /// When its hold is over, in Unix milliseconds.
+    /// Returns the end of the current hold, in Unix milliseconds.
     pub(crate) fn holds_until(&self) -> Option<i64> {
         let rollout_state = self.rollout.as_ref()?;
         rollout_state.going(&self.uid, None).holds_until(&rollout_state.progress)
@@ -231,7 +232,7 @@ impl IndexEntry {
 }
 
 impl RolloutState {
-    /// Whether the node is to have either version.
+    /// Whether either version selects the node.
     fn concerns(&self, newest: Option<&Filter>, node: &KnownNode) -> bool {
         let mut either = newest.into_iter().chain(self.previous.as_deref());
         either.any(|one| one.nodes.matches(node.labels))
@@ -252,7 +253,7 @@ fn unheard<'a>(node: &KnownNode<'a>, rollout: &Rollout) -> NodeObservation<'a> {
     }
 }
 
-/// Whether they do the same, however they go out.
+/// Whether two versions are equal apart from their metadata and rollout settings.
 fn is_same(one: Option<&Filter>, other: Option<&Filter>) -> bool {
     let bare = |filter: &Filter| Filter { object: ObjectRef::default(), rollout: None, ..filter.clone() };
     one.map(bare) == other.map(bare)

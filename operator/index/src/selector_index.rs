@@ -4,17 +4,17 @@ use std::collections::BTreeMap;
 
 use sluice_policy::NodeSelector;
 
-/// Positions of selectors.
+/// Maps labels to the positions of the selectors that may match them.
 #[derive(Default)]
 pub(crate) struct SelectorIndex<'a> {
-    /// By a label that they ask for.
+    /// Selectors with `matchLabels`, keyed by their first label.
     by_label: BTreeMap<(&'a str, &'a str), Vec<usize>>,
-    /// Of those that ask for no label with a certain value.
+    /// All other selectors, which are candidates for every node.
     others: Vec<usize>,
 }
 
 impl<'a> SelectorIndex<'a> {
-    /// `None` stands for what may match any node.
+    /// A `None` selector is a candidate for every node.
     pub fn of(selectors: impl Iterator<Item = Option<&'a NodeSelector>>) -> SelectorIndex<'a> {
         let mut candidates = SelectorIndex::default();
         for (position, selector) in selectors.enumerate() {
@@ -27,7 +27,7 @@ impl<'a> SelectorIndex<'a> {
         candidates
     }
 
-    /// In their order.
+    /// Returns the positions of the selectors that may match `labels`, in ascending order.
     pub fn on(&self, labels: &'a BTreeMap<String, String>) -> Vec<usize> {
         let with =
             |(key, value): (&'a String, &'a String)| self.by_label.get(&(key.as_str(), value.as_str()));
@@ -45,7 +45,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn whoever_matches_is_among_them_in_order() {
+    fn candidates_include_every_matching_selector_in_order() {
         let labels = |labels: &[(&str, &str)]| -> BTreeMap<String, String> {
             labels.iter().map(|&(key, value)| (key.to_owned(), value.to_owned())).collect()
         };

@@ -11,21 +11,21 @@ use sluice_sets::{Contents, ListState, Resolution, resolve};
 use crate::desired::ObjectKey;
 use crate::entry::{IndexEntry, Policy};
 
-/// What feeds gave, by feed.
+/// The latest result of each feed.
 pub type Feeds = BTreeMap<Feed, ListState>;
 
-/// Contents by name, as far as there are any.
+/// The resolved address sets, by name.
 #[derive(Debug, Default)]
 pub(crate) struct Sets {
     pub resolved: BTreeMap<String, Resolution>,
     pub feeds: Arc<Feeds>,
     /// The built-in set as it was committed before a restart.
     pub restored_cluster: Option<AddressSet>,
-    /// Unix milliseconds.
+    /// The time against which entries expire, in Unix milliseconds.
     pub now: i64,
 }
 
-/// A rule's set that cannot be used.
+/// A reference to an address set that is missing or has no contents yet.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{path}: {problem}")]
 pub struct SetReferenceError {
@@ -34,14 +34,14 @@ pub struct SetReferenceError {
 }
 
 impl Sets {
-    /// Contents that were agreed on before a restart.
+    /// Restores the contents that were committed before a restart.
     pub fn restore(mut contents: BTreeMap<String, AddressSet>) -> Sets {
         let restored_cluster = contents.remove(CLUSTER);
         let resolved = contents.into_iter().map(|(name, addresses)| (name, Resolution::in_force(addresses)));
         Sets { resolved: resolved.collect(), restored_cluster, ..Sets::default() }
     }
 
-    /// True if contents, or what is said of a set, changed.
+    /// Resolves all sets again. Returns true if the contents or the status of any set changed.
     pub fn update(
         &mut self,
         entry: &BTreeMap<ObjectKey, IndexEntry>,
@@ -52,10 +52,10 @@ impl Sets {
             other => lists.get(other).cloned(),
         };
         let mut resolved = resolve(&definitions(entry, false).collect(), &list, &self.resolved, self.now);
-        // Without their objects, since filters still use them. Nothing outside of them is followed, but their entries end.
+        // Deleted sets remain while filters use them. Their external lists are no longer updated, but their entries still expire.
         let gone = resolve(&definitions(entry, true).collect(), &|_, _| None, &self.resolved, self.now);
         resolved.extend(gone.into_iter().filter(|(_, found)| found.unresolved.is_none()));
-        // Those that cannot be made anew, or whose objects were never sound.
+        // Keep the old contents of sets that cannot be resolved again or that have no valid definition.
         for (name, old) in &self.resolved {
             if !resolved.contains_key(name) && entry.contains_key(&key(name)) {
                 resolved.insert(name.clone(), old.lasting());
@@ -67,12 +67,12 @@ impl Sets {
         changed
     }
 
-    /// When the next entry of any set leaves it.
+    /// Returns the next expiry time of any entry.
     pub fn next_expiry(&self) -> Option<i64> {
         self.resolved.values().filter_map(|resolution| resolution.next_expiry).min()
     }
 
-    /// The sets that the source has, and whether each has contents.
+    /// Returns the names of the sets in the source, and whether each has contents.
     pub fn known<'a>(&self, entry: &'a BTreeMap<ObjectKey, IndexEntry>) -> BTreeMap<&'a str, bool> {
         let is_set =
             |(key, entry): &(&ObjectKey, &IndexEntry)| key.kind == Kind::XdpAddressSet && !entry.deleted;
@@ -97,7 +97,7 @@ fn same(old: &Resolution, new: &Resolution) -> bool {
         && old.next_expiry == new.next_expiry
 }
 
-/// Those that the source has, or those that are gone.
+/// Returns the definitions of the deleted sets if `gone` is true, and of the existing sets otherwise.
 fn definitions(
     entry: &BTreeMap<ObjectKey, IndexEntry>,
     gone: bool,
@@ -110,7 +110,7 @@ fn definitions(
     })
 }
 
-/// Feeds that are to be fetched.
+/// Returns the feeds that existing sets refer to.
 pub(crate) fn feeds(entry: &BTreeMap<ObjectKey, IndexEntry>) -> BTreeSet<Feed> {
     let lists = definitions(entry, false).flat_map(|(_, definition)| &definition.lists);
     let feeds = lists.filter_map(|list| match list {
@@ -120,7 +120,8 @@ pub(crate) fn feeds(entry: &BTreeMap<ObjectKey, IndexEntry>) -> BTreeSet<Feed> {
     feeds.collect()
 }
 
-/// The version of a filter that may be in force, and why it is not the newest if it is not.
+/// Returns the newest version of a filter whose sets are available. If that is not the newest valid version, also returns the
+/// reason.
 pub(crate) fn usable<'a>(
     entry: &'a IndexEntry,
     known: &BTreeMap<&str, bool>,
@@ -128,7 +129,7 @@ pub(crate) fn usable<'a>(
     let Some(Policy::Filter(newest)) = entry.last_valid.as_ref().filter(|_| !entry.deleted) else {
         return (None, None);
     };
-    // What was planned for goes on with the sets that it has, even if their objects are gone.
+    // The active version keeps its sets, even if their objects were deleted.
     let in_force = entry.active_filter();
     if in_force.is_some_and(|known| known.object.generation == newest.object.generation) {
         return (Some(newest), None);
@@ -139,7 +140,7 @@ pub(crate) fn usable<'a>(
     }
 }
 
-/// The first set of a filter that cannot be used. `known` are the sets that are there, and whether each has contents.
+/// Returns an error for the first unusable set of a filter. `known` maps each existing set to whether it has contents.
 pub fn check_sets(filter: &Filter, known: &BTreeMap<&str, bool>) -> Option<SetReferenceError> {
     first_unusable(named(filter), known)
 }
@@ -201,7 +202,7 @@ pub(crate) fn in_use(entry: &BTreeMap<ObjectKey, IndexEntry>) -> BTreeSet<String
     versions.flat_map(Filter::sets).chain(protections.flat_map(|one| &one.never_drop_sets)).cloned().collect()
 }
 
-/// Rules of a filter with sets that the source no longer has.
+/// Returns the rule name and set name of each reference to a deleted set.
 pub(crate) fn gone<'a>(
     filter: &'a Filter,
     entry: &BTreeMap<ObjectKey, IndexEntry>,

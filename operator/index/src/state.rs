@@ -17,10 +17,10 @@ use crate::node::Node;
 
 const STRING_KEYS: &str = "the index has string keys only";
 
-/// Deleted objects that are remembered.
+/// The maximum number of deleted objects whose generation is remembered.
 const DELETED: usize = 1_000;
 
-/// What a restarted operator needs to serve the last valid versions before it has read its source.
+/// The state with which a restarted operator serves the last valid versions before it has read its source.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, remote = "Self")]
 pub struct IndexState {
@@ -28,18 +28,18 @@ pub struct IndexState {
     #[serde(skip)]
     pub entries: BTreeMap<ObjectKey, IndexEntry>,
     pub nodes: BTreeMap<String, Node>,
-    /// Over the cluster's nodes and their labels.
+    /// The hash of the cluster's node names and labels.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) labels: Option<Hash>,
     pub fleet: Fleet,
-    /// Addresses of Services, as far as an address pool has them.
+    /// The Service addresses that lie within an address pool, and their owners.
     pub services: BTreeMap<IpAddr, String>,
-    /// And of pods.
+    /// The pod addresses that lie within an address pool, and their owners.
     pub pods: BTreeMap<IpAddr, String>,
-    /// A source that lost more than half of its objects at once; they stay in force until it is confirmed.
+    /// The number of objects in an unconfirmed mass deletion. They stay active until a user confirms it.
     pub mass_deletion: Option<usize>,
-    /// The last generations of objects that left a directory, the oldest first. One that is written again has the same uid, and
-    /// counts on from there: a node that still enforces the old one must not pass for one that has the new.
+    /// The last generations of objects that were deleted from a directory, oldest first. A recreated object has the same uid and
+    /// continues from that generation, so a node that still enforces the old object does not count as programmed.
     #[serde(skip)]
     deleted: Vec<(ObjectKey, i64)>,
     #[serde(skip)]
@@ -90,7 +90,7 @@ impl IndexState {
         stored.to_string().into_bytes()
     }
 
-    /// Lets go of all other objects.
+    /// Removes the entries for which `stays` returns false, and remembers their generations in directory mode.
     pub(crate) fn retain(&mut self, mut stays: impl FnMut(&ObjectKey, &mut IndexEntry) -> bool) {
         let gone = self.entries.extract_if(.., |key, entry| !stays(key, entry));
         let counted = gone.filter(|(key, entry)| entry.uid == uid_by_name(key));
@@ -98,7 +98,7 @@ impl IndexState {
         self.deleted.drain(..self.deleted.len().saturating_sub(DELETED));
     }
 
-    /// The generation that an object had when it was deleted, or 0.
+    /// Removes and returns the generation that an object had when it was deleted, or 0.
     pub(crate) fn take_deleted(&mut self, key: &ObjectKey) -> i64 {
         let found = self.deleted.iter().position(|(deleted, _)| deleted == key);
         found.map_or(0, |at| self.deleted.remove(at).1)

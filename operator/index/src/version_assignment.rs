@@ -9,30 +9,30 @@ use crate::entry::IndexEntry;
 use crate::node::KnownNode;
 use crate::rollout_state::{RolloutState, is_canary};
 
-/// What a node is to have of a filter that rolls out.
+/// A node's assignment during the rollout of a filter.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Assigned {
-    /// None: nothing of it.
+    /// `None` if the node must not have the filter.
     pub generation: Option<i64>,
     pub canary: bool,
-    /// None where the node is not to have the newest version.
+    /// `None` if the rollout has not reached the node.
     pub newest: Option<Newest>,
 }
 
-/// By what a newest version is told from others that may be why a node refuses its plan.
+/// The facts that decide which rollout is blamed when a node rejects a plan with several new versions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Newest {
-    /// When its wave began, in Unix milliseconds.
+    /// The start of the current wave, in Unix milliseconds.
     pub since: i64,
-    /// It steps aside no more.
+    /// The rollout has already been retried, and will not be retried again.
     pub again: bool,
-    /// It is taken back if it is refused.
+    /// `autoRollback` is on.
     pub goes_back: bool,
-    /// It was refused, and stands.
+    /// The rollout is halted by `maxRejects`.
     pub halted: bool,
-    /// Since when all nodes that it has come to have had it, if they had.
+    /// The start of the current hold, if the wave is complete.
     pub held: Option<i64>,
-    /// So many nodes may refuse it.
+    /// How many nodes may reject the version.
     pub max_rejects: usize,
 }
 
@@ -52,10 +52,10 @@ impl Newest {
     }
 }
 
-/// The versions of one filter that nodes are to have.
+/// The versions of one filter that are assigned to nodes.
 #[derive(Clone, Debug)]
 pub(crate) enum Versions<'a> {
-    /// One for all.
+    /// All nodes get the same version.
     One(Arc<Filter>),
     Two {
         uid: &'a str,
@@ -66,7 +66,7 @@ pub(crate) enum Versions<'a> {
 }
 
 impl<'a> Versions<'a> {
-    /// `newest` is none once the object is gone.
+    /// `newest` is `None` for a deleted object.
     pub fn of(entry: &'a IndexEntry, newest: Option<&Filter>) -> Option<Versions<'a>> {
         let shared = |filter: &Filter| Arc::new(filter.clone());
         match &entry.rollout {
@@ -80,7 +80,7 @@ impl<'a> Versions<'a> {
         }
     }
 
-    /// The version that all nodes are to have in the end.
+    /// Returns the version that all nodes will end up with.
     pub fn aim(&self) -> Option<&Arc<Filter>> {
         match self {
             Versions::One(filter) => Some(filter),
@@ -93,7 +93,7 @@ impl<'a> Versions<'a> {
         }
     }
 
-    /// What a node must match to have any of it, where that is one selector.
+    /// Returns the node selector, unless two versions with their own selectors are active.
     pub fn selector(&self) -> Option<&NodeSelector> {
         match self {
             Versions::One(filter) => Some(&filter.nodes),
@@ -101,7 +101,8 @@ impl<'a> Versions<'a> {
         }
     }
 
-    /// The version that a node is to have at `now`, and whether it is the former. One that has ended is none.
+    /// Returns the version that the node must enforce at `now`, and whether it is the previous version. Returns `None` if that
+    /// version has expired or does not select the node.
     pub fn on(&self, node: &KnownNode, now: i64) -> Option<(&Arc<Filter>, bool)> {
         let (filter, is_former) = match self {
             Versions::One(filter) => (filter, false),
@@ -117,7 +118,7 @@ impl<'a> Versions<'a> {
         selects.then_some((filter, is_former))
     }
 
-    /// With the uid, if it rolls out and either version selects the node.
+    /// Returns the uid and the node's assignment, if a rollout is running and either version selects the node.
     pub fn assigned(&self, node: &KnownNode, now: i64) -> Option<(&'a str, Assigned)> {
         let Versions::Two { uid, newest, former, rolling: rollout_state } = self else { return None };
         let selects = |filter: &Arc<Filter>| filter.nodes.matches(node.labels);

@@ -8,19 +8,19 @@ use super::Index;
 use crate::entry::IndexEntry;
 use crate::sets;
 
-/// So long after the last change a version that comes again waits for nodes that have not said what they make of others, in
-/// milliseconds: some may never answer.
+/// How long a retried rollout waits for nodes to report on other rollouts, in milliseconds since the last wave began. The wait is
+/// limited because some nodes may never report.
 const TURN_MS: i64 = 60_000;
 
 impl Index {
-    /// Sees to it that what may be in force now goes out as its rollout says, before plans are made of it. Filters without
-    /// an object that no node has any more are let go of.
+    /// Starts a rollout for each filter that has a new usable version. Call it before planning. Also removes deleted filters that
+    /// no node has any more.
     pub fn begin_rollouts(&mut self, now: i64) {
         let nodes: Vec<_> = self.nodes().collect();
         let known = self.sets.known(&self.state.entries);
         let rollout_state = |entry: &IndexEntry| match sets::usable(entry, &known) {
             (None, _) if !entry.deleted => entry.rollout.clone(),
-            // That its sets are away is no reason to try it again once they are back.
+            // A rolled-back version must not be retried just because its sets disappear and return.
             (_, Some(_)) if entry.is_rolled_back() => entry.rollout.clone(),
             (newest, _) => entry.rolling_to(newest, &nodes, now),
         };
@@ -31,18 +31,20 @@ impl Index {
         self.state.retain(|key, entry| key.kind.is_referenced_by_filters() || !entry.has_left());
     }
 
-    /// Nodes have had filters from a store that was lost: one of which this store knows no version before counts as being on
-    /// all of them, or the first wave would take it off the others.
+    /// Completes the rollouts of filters without a known previous version, after recovery from a lost store. Nodes already
+    /// enforce these filters, and the first wave would remove them from all other nodes.
     pub fn assume_rolled_out(&mut self) {
         self.state.entries.values_mut().for_each(IndexEntry::assume_rolled_out);
     }
 
-    /// This store knows nothing of what the lost one had: an abort that still stands in an object would take its filter off all nodes.
+    /// Makes each filter its own previous version if it has none, after recovery from a lost store. Otherwise a leftover abort
+    /// annotation would remove the filter from all nodes.
     pub fn assume_previous(&mut self) {
         self.state.entries.values_mut().for_each(IndexEntry::assume_previous);
     }
 
-    /// Takes rollouts on, or back, by what nodes say of each filter (by uid). True if the plans have to follow.
+    /// Steps each rollout with the node observations, which are keyed by filter uid. Returns true if the plans must be
+    /// recomputed.
     pub fn observe_rollouts(&mut self, seen: &BTreeMap<String, Vec<NodeObservation>>, now: i64) -> bool {
         let (mut others_turn, mut moved) = (self.others_turn(seen, now), false);
         for entry in self.state.entries.values_mut() {
@@ -53,16 +55,16 @@ impl Index {
         moved
     }
 
-    /// Whether a version that comes again has to wait: others have changed, and nodes have yet to say what they make of that.
+    /// Whether retried rollouts must wait: a wave began recently, and some reached nodes have not reported yet.
     pub fn others_turn(&self, seen: &BTreeMap<String, Vec<NodeObservation>>, now: i64) -> bool {
         let all = || self.state.entries.values();
-        // Moments to come are of a replica whose clock is ahead.
+        // A time in the future comes from a replica whose clock is ahead.
         let has_moved = |at: i64| (0..TURN_MS).contains(&now.saturating_sub(at));
         all().filter_map(IndexEntry::moved_at).any(has_moved)
             && all().any(|entry| entry.is_unanswered(heard(seen, entry)))
     }
 
-    /// When the next wave may begin after this moment although no node says anything, in Unix milliseconds.
+    /// Returns the next time after `now` at which a wave can start without a new report, in Unix milliseconds.
     pub fn next_wave(&self, now: i64) -> Option<i64> {
         let all = || self.state.entries.values();
         let turns = all().filter_map(IndexEntry::moved_at).map(|at| at.saturating_add(TURN_MS));
