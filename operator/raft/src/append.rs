@@ -1,8 +1,9 @@
-//! Entries on their way to one follower, however long that takes.
+//! Sends log entries to one follower, even if the transfer outlasts openraft's RPC timeout.
 //!
-//! openraft gives a call as long as a heartbeat takes and then makes it again, and while entries are due it sends no heartbeat.
-//! A large command on a slow link would never arrive, and the follower would take the leader for dead. So what was begun goes on
-//! over such calls, and heartbeats go beside it, each answered as "nothing more has arrived yet".
+//! openraft cancels and repeats a call after one heartbeat interval, and sends no heartbeats while entries are pending. On a slow
+//! link, a large command would never arrive and the follower would start an election. This module therefore continues a transfer
+//! across repeated calls and sends heartbeats in parallel. It reports each heartbeat to openraft as a partial success with no new
+//! entries.
 
 use std::time::Duration;
 
@@ -13,10 +14,10 @@ use tokio_util::task::AbortOnDropHandle;
 use crate::config::{LogId, TypeConfig, Vote};
 
 pub type Request = AppendEntriesRequest<TypeConfig>;
-/// Or why there is none.
+/// The follower's response, or the transport error.
 pub type Answer = Result<AppendEntriesResponse<u64>, String>;
 
-/// Between heartbeats beside entries. With a round trip it is within what openraft gives a call.
+/// The heartbeat interval during a transfer. This plus one round trip must fit into openraft's RPC timeout.
 const BEAT: Duration = Duration::from_millis(100);
 
 #[derive(Default)]
@@ -26,7 +27,7 @@ pub struct Appends {
 }
 
 struct Sending {
-    /// The leader, and the position before the entries.
+    /// The leader's vote and the log id that precedes the entries.
     from: (Vote, Option<LogId>),
     last: Option<LogId>,
     beat_at: Instant,
@@ -34,7 +35,7 @@ struct Sending {
 }
 
 impl Appends {
-    /// May be dropped at any time: the next call goes on with what `send` has begun.
+    /// Cancel-safe: the next call resumes the transfer that `send` started.
     pub async fn append<F>(&mut self, request: Request, send: impl Fn(Request) -> F) -> Answer
     where
         F: Future<Output = Answer> + Send + 'static,
@@ -56,14 +57,15 @@ impl Appends {
                 *self = Appends::default();
                 up_to(last, answer.map_err(|error| error.to_string())?)
             }
-            // openraft knows no success up to nothing, and who has nothing has no vote.
+            // openraft cannot represent a partial success without a log id. A follower with an empty log is not a voter, so skip
+            // its heartbeat.
             answer = beside, if before.is_some() => up_to(before, answer),
         }
     }
 }
 
 impl Sending {
-    /// What is on its way if the request begins with that, or else the request.
+    /// Returns the running transfer if it is a prefix of `request`. Otherwise starts sending `request`.
     fn resume<F>(slot: &mut Option<Sending>, request: Request, send: impl Fn(Request) -> F) -> &mut Sending
     where
         F: Future<Output = Answer> + Send + 'static,
@@ -87,7 +89,7 @@ where
     answer.map_err(|error| error.to_string())?
 }
 
-/// A success is one of what was sent, which may be less than openraft asks about.
+/// Limits a success to the entries that were sent, which may be fewer than openraft's latest request has.
 fn up_to(sent: Option<LogId>, answer: Answer) -> Answer {
     match answer {
         Ok(AppendEntriesResponse::Success) => Ok(AppendEntriesResponse::PartialSuccess(sent)),
@@ -129,7 +131,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_transfer_goes_on_while_the_log_grows_and_counts_for_what_it_carried() {
+    async fn transfer_continues_while_the_log_grows_and_acknowledges_only_sent_entries() {
         let (mut appends, begun) = (Appends::default(), Instant::now());
         for last in 5..54 {
             assert_eq!(appends.append(request(4, last), slowly).await, Ok(PartialSuccess(Some(at(4)))));
@@ -140,7 +142,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn the_answer_to_other_entries_does_not_count() {
+    async fn response_to_different_entries_is_ignored() {
         for (before, last) in [(3, 6), (4, 5)] {
             let mut appends = Appends::default();
             appends.append(request(4, 6), slowly).await.unwrap();

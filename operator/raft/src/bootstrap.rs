@@ -1,4 +1,4 @@
-//! How a replica with an empty directory gets its name: from the cluster that is there, or by founding one.
+//! Gives a replica with an empty data directory its identity, by joining a cluster or bootstrapping one.
 
 use std::path::Path;
 use std::time::Duration;
@@ -10,24 +10,25 @@ use crate::rpc::{Call, Reply};
 use crate::store::Location;
 use crate::{Identity, OpenError, force_new_cluster, store};
 
-/// Whether DIR has a store; does what [`force_new_cluster`](crate::force_new_cluster()) left to be done to it.
+/// Returns whether `dir` has a store, after completing any pending [`force_new_cluster`](crate::force_new_cluster()).
 ///
-/// To be asked before anybody is told that there is none: others found a cluster by that word, beside the one that this
-/// store is of.
+/// Call this before answering other replicas. If this replica wrongly reported that it has no store, they could bootstrap a
+/// second cluster.
 pub fn has_store(dir: &Path, own: &str) -> Result<bool, OpenError> {
     std::fs::create_dir_all(dir).map_err(|source| OpenError::Io { path: dir.to_owned(), source })?;
     force_new_cluster::finish(dir, own)?;
     Ok(dir.join(store::FILE).exists() || Identity::read(dir)?.is_some())
 }
 
-/// Returns once DIR has a store. One that is there already is left as it is.
+/// Returns once `dir` has a store. An existing store is left unchanged.
 ///
-/// Until then the replica answers others with [`answer_without_store`](crate::answer_without_store), unless it
-/// [has one](has_store).
+/// Meanwhile, the caller answers other replicas with [`answer_without_store`](crate::answer_without_store), unless [`has_store`]
+/// is true.
 ///
 /// # Guarantees
-/// * A cluster is founded by the first of `all` only, and only if every other replica says that it has no store.
-/// * An id is never used again: who lost its store gets another.
+///
+/// * Only the first replica in `peers.all` bootstraps a cluster, and only after all others report that they have no store.
+/// * A node id is never reused. A replica that lost its store gets a new one.
 pub async fn bootstrap_or_join(dir: &Path, peers: &Peers) -> Result<(), OpenError> {
     if has_store(dir, &peers.own)? {
         return Ok(());
@@ -65,7 +66,7 @@ pub(crate) async fn identity(peers: &Peers) -> Identity {
     }
 }
 
-/// Follows the words of the replicas to the leader.
+/// Asks to join, following redirects to the leader.
 async fn join(peers: &Peers, first: String) -> Option<Identity> {
     let mut address = first;
     for _ in 0..HOPS {

@@ -1,4 +1,4 @@
-//! A command that is too large for an entry of the log: its parts are agreed on before it, as blobs.
+//! Commits a command that is too large for one log entry. Its chunks are committed first, as blobs.
 
 use std::collections::BTreeSet;
 
@@ -7,9 +7,9 @@ use sluice_plan::{Hash, encode};
 
 use crate::{Applied, Command, ProposeError, Raft, State};
 
-/// Of one entry, so that heartbeats get through between them.
+/// The chunk size in bytes. It is small enough for heartbeats to pass between chunks.
 const PART: usize = Command::MAX_BYTES / 4;
-/// More than replicas hand each other as one state.
+/// The size limit of a chunked command, in bytes.
 const LARGEST: usize = 512 << 20;
 const PARTS: &str = "part/";
 
@@ -23,7 +23,7 @@ impl Raft {
         if bytes.len() > LARGEST {
             return Err(ProposeError::TooLarge { found: bytes.len(), limit: LARGEST });
         }
-        // What another one left that was not agreed on to its end is forgotten, so there is one at a time.
+        // Only one chunked command runs at a time, so any existing chunks belong to an interrupted one and can be removed.
         let _turn = self.inner.in_parts.lock().await;
         let left = self.state().borrow().parts();
         for key in left {
@@ -44,14 +44,15 @@ impl State {
         parts.take_while(|key| key.starts_with(PARTS)).cloned().collect()
     }
 
-    /// The command that these parts make up, if none is missing, and whether there were any; they are forgotten.
+    /// Removes the chunks and reassembles their command. Returns the command if it is complete and valid, and whether any chunks
+    /// were removed.
     pub(crate) fn take_whole(
         &mut self,
         of: Hash,
         parts: u32,
         touched: &mut BTreeSet<String>,
     ) -> (Option<Command>, bool) {
-        // As far as they are there: any number may be named.
+        // Stop at the first missing chunk, because `parts` can be arbitrarily large.
         let (keys, found): (Vec<String>, Vec<&[u8]>) = (0..parts)
             .map_while(|number| self.blobs.get_key_value(&key(of, number)))
             .map(|(key, part)| (key.clone(), &**part))
@@ -59,7 +60,7 @@ impl State {
         let whole = (found.len() == parts as usize).then(|| found.concat());
         let command = whole.filter(|bytes| Hash::of(bytes) == of);
         let command = command.and_then(|bytes| postcard::from_bytes(&bytes).ok());
-        // One that holds others could be nested until its reader has no stack left.
+        // Reject nesting, which could overflow the stack.
         let command = command.filter(|command| !matches!(command, Command::Whole { .. }));
         (command, self.remove(keys, touched))
     }
@@ -70,7 +71,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_command_in_parts_counts_once_and_as_a_whole() {
+    fn chunked_command_applies_once_and_atomically() {
         let command =
             Command::PutBlob { key: "key".into(), bytes: Bytes::from_static(b"value") }.fenced_to(3);
         let bytes = Bytes::from(encode(&command));

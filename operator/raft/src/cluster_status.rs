@@ -1,30 +1,30 @@
-//! What is to be said of the replicas.
+//! The status of the raft cluster, for metrics and the admin API.
 
 use crate::Raft;
 use crate::leadership::leads;
 
-/// What one replica knows of itself.
+/// A replica's own status.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Report {
-    /// It decides.
+    /// The replica is the leader and holds a valid lease.
     pub leads: bool,
     pub term: u64,
-    /// Of the last log entry that is in its state.
+    /// The index of the last applied log entry.
     pub applied: u64,
     pub voters: usize,
 }
 
-/// A replica as the one that decides sees it.
+/// A cluster member as the leader sees it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Member {
     pub node_id: u64,
-    /// Empty of one that was never told its own.
+    /// Empty for a replica that was started without peers.
     pub address: String,
     pub leads: bool,
     pub votes: bool,
-    /// Log entries that it is not known to have.
+    /// The number of log entries that the member has not acknowledged.
     pub behind: u64,
-    /// What was sent to it last did not arrive.
+    /// The last append to the member failed.
     pub silent: bool,
 }
 
@@ -40,7 +40,7 @@ impl Raft {
         }
     }
 
-    /// Of the replica that decides.
+    /// Lists the members. The replication fields are only meaningful on the leader.
     pub fn members(&self) -> Vec<Member> {
         let metrics = self.inner.raft.metrics();
         let metrics = metrics.borrow();

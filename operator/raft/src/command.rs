@@ -1,4 +1,4 @@
-//! What can be agreed on.
+//! The commands of the raft log.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -13,18 +13,18 @@ use crate::state::token_key;
 /// A change of the [`State`](crate::State).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {
-    /// As [`Command::PutFleet`], for plans that use no address sets; logs of versions that knew none have it.
+    /// Like [`Command::PutFleet`], without address sets. It occurs in the logs of older stores.
     PutPlans {
         /// Encoded `NodePlan` of each class.
         classes: BTreeMap<ClassKey, Bytes>,
         /// Class of each node.
         node_class: BTreeMap<String, ClassKey>,
-        /// The ring of each VIP, opaque here: the next repair starts from them.
+        /// The ring of each VIP, opaque to this crate. The next rebalance starts from them.
         rings: Bytes,
-        /// Values that must not be agreed on without these plans, nor these plans without them: what they were made of.
+        /// Values that must be committed atomically with the plans, such as the index from which they were compiled.
         blobs: BTreeMap<String, Bytes>,
     },
-    /// Sets a value that has no epoch.
+    /// Sets a value without changing the epoch.
     PutBlob {
         key: String,
         bytes: Bytes,
@@ -32,77 +32,75 @@ pub enum Command {
     RemoveBlob {
         key: String,
     },
-    /// Moves every later epoch above those of a store that was lost.
+    /// Raises the incarnation, so that all later epochs exceed those of a lost store.
     Recover {
         seen_incarnation: u64,
     },
-    /// Replaces the plans of the whole fleet and the address sets that they use; shards that no set is made of any more
-    /// go with it.
+    /// Replaces the plans of the whole fleet and the address sets that they use. Also removes unreferenced shards.
     PutFleet {
         classes: BTreeMap<ClassKey, ClassPlan>,
         node_class: BTreeMap<String, ClassKey>,
         rings: Bytes,
         blobs: BTreeMap<String, Bytes>,
-        /// Encoded manifest of each set that a class uses. Its shards are agreed on before.
+        /// The encoded manifest of each set that a class uses. Its shards must already be committed.
         sets: BTreeMap<String, Bytes>,
     },
-    /// Sets many values that have no epoch: shards.
+    /// Sets many values, such as shards, without changing the epoch.
     PutBlobs {
         blobs: BTreeMap<String, Bytes>,
     },
-    /// The command within, if it comes to stand in the log in the term that it was decided in; else nothing: another
-    /// replica may have decided otherwise meanwhile.
+    /// Applies the inner command only if it enters the log in `term`. In any other term it has no effect, because another leader
+    /// may have committed in between.
     TermFenced {
         term: u64,
-        /// Encoded, and no other of this kind: a command that holds commands could be nested until its reader has no
-        /// stack left.
+        /// The encoded command. It must not contain further commands, because deep nesting could overflow the stack.
         command: Bytes,
     },
-    /// Takes a token, or nothing if another took it before: who did and heard no answer may ask again. Tokens that are
-    /// over are forgotten.
+    /// Marks a join token as used. It has no effect if a different request has used the token, but the same request may be
+    /// retried. Also removes expired tokens.
     TakeToken {
         number: [u8; 16],
-        /// Of what was asked for with it.
+        /// The hash of the request that uses the token.
         by: Hash,
-        /// Unix seconds.
+        /// The token's expiry time in Unix seconds.
         until: u64,
         now: u64,
     },
-    /// The command whose encoding has this hash and is in so many parts, which were agreed on before; they go with it.
-    /// Replicas of versions that do not know it agree on nothing after it: it is only made of what they could not agree
-    /// on either.
+    /// Applies the command whose encoding has the hash `of` and was committed in `parts` chunks, and removes the chunks. A
+    /// replica that predates this variant cannot replicate past it, so it is used only for commands that such a replica could not
+    /// commit either.
     Whole {
         of: Hash,
         parts: u32,
     },
 }
 
-/// What the nodes of a class are to enforce.
+/// The plan of one node class.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClassPlan {
     /// Encoded `NodePlan`.
     pub plan: Bytes,
-    /// Names of the address sets that it uses.
+    /// Names of the address sets that the plan uses.
     pub sets: Vec<String>,
 }
 
 impl Command {
-    /// Of an entry of the log: entries are held in memory and sent whole to other replicas. What is larger goes in parts.
+    /// The size limit of a log entry, because entries are held in memory and replicated whole. Larger commands are chunked.
     pub const MAX_BYTES: usize = 16 << 20;
 
-    /// This one, as decided in a term.
+    /// Wraps the command so that it takes effect only in `term`.
     pub(crate) fn fenced_to(self, term: u64) -> Command {
         Command::TermFenced { term, command: encode(&self).into() }
     }
 
-    /// What it comes to where it was agreed on in a term; none if it was decided in another.
+    /// Unwraps a fenced command that was committed in the term `agreed`. Returns `None` if it was fenced to another term.
     pub(crate) fn committed_in(self, agreed: u64) -> Option<Command> {
         let Command::TermFenced { term, command } = self else { return Some(self) };
         let inner = (term == agreed).then(|| postcard::from_bytes(&command).ok())?;
         inner.filter(|inner| !matches!(inner, Command::TermFenced { .. } | Command::Whole { .. }))
     }
 
-    /// Whether it takes what was taken.
+    /// Whether the command uses a token that a different request has already used.
     pub(crate) fn is_void(&self, state: &State) -> bool {
         match self {
             Command::TakeToken { number, by, .. } => {
@@ -113,7 +111,7 @@ impl Command {
         }
     }
 
-    /// What is in it, in bytes.
+    /// Returns the approximate payload size in bytes.
     pub(crate) fn size(&self) -> usize {
         let nodes = |nodes: &BTreeMap<String, ClassKey>| {
             nodes.iter().map(|(node, class)| node.len() + class.0.len()).sum::<usize>()
@@ -142,7 +140,7 @@ impl Command {
     }
 }
 
-/// Names the nodes that share one plan.
+/// Identifies the nodes that share one plan.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct ClassKey(pub String);
 
@@ -158,10 +156,10 @@ impl From<&str> for ClassKey {
     }
 }
 
-/// The state's epoch once a command is agreed and on disk.
+/// The result of a command that is committed and on disk.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Applied {
     pub epoch: Epoch,
-    /// The command was decided in another term, or took what was taken before, and changed nothing.
+    /// The command had no effect: it was fenced to another term, lacked a chunk or reused a token.
     pub void: bool,
 }

@@ -1,4 +1,4 @@
-//! Types and timing that openraft runs with.
+//! The types and timing configuration of openraft.
 
 use bytes::Bytes;
 use openraft::{BasicNode, Config, SnapshotPolicy};
@@ -29,16 +29,16 @@ pub type Membership = openraft::StoredMembership<u64, BasicNode>;
 pub type SnapshotMeta = openraft::SnapshotMeta<u64, BasicNode>;
 pub type StorageError = openraft::StorageError<u64>;
 
-/// Above this, the log is cut at the next command, however few entries it has.
+/// A log larger than this is compacted after the next command, however few entries it has.
 pub const LOG_BYTES: usize = 16 << 20;
 
-/// What takes longer begins anew, so this is for a large state over a slow link. A replica that fell silent is noticed by its
-/// connection.
+/// The timeout for installing a snapshot, after which the transfer restarts. It allows for a large state on a slow link.
+/// Connection keepalives detect an unreachable replica sooner.
 const SNAPSHOT_MS: u64 = 60_000;
 
-/// openraft's own defaults suit one room; these tolerate a busy disk and a slow link. A follower waits the longest
-/// election time and then its own before it stands: a leader that died is followed by another after 2 to 2.5 seconds.
-/// Agents with a plan on trial count on less than 3.
+/// openraft's defaults suit a fast LAN. These values tolerate a busy disk and a slow link. A follower waits for the maximum
+/// election timeout plus its own random timeout, so a failed leader is replaced after 2 to 2.5 seconds. Agents that await a
+/// commit-confirm rely on this taking less than 3 seconds.
 pub fn config(cluster_id: &str) -> Result<Config, OpenError> {
     Config {
         cluster_name: cluster_id.to_owned(),

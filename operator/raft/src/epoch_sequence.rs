@@ -1,7 +1,6 @@
-//! Whether an epoch was missed.
+//! Lets readers of the state detect that they skipped an epoch.
 
-/// Counts the epochs that this process has seen, one by one; where some may be missing, those as well. It is the process' own
-/// and no part of what is agreed on, so it is equal to every other.
+/// Counts the epochs that this process has seen. The counter is local and not replicated, so all values compare equal.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Step(u64);
 
@@ -14,17 +13,17 @@ impl PartialEq for Step {
 impl Eq for Step {}
 
 impl Step {
-    /// Whether there was no other epoch between `before` and this.
+    /// Whether no other epoch lies between `before` and this one.
     pub fn follows(self, before: Step) -> bool {
         self.0 <= before.0 + 1
     }
 
-    /// Another epoch.
+    /// Advances by one epoch.
     pub fn next(self) -> Step {
         Step(self.0 + 1)
     }
 
-    /// Nobody knows how many.
+    /// Advances by an unknown number of epochs.
     pub(crate) fn leap(self) -> Step {
         Step(self.0 + 2)
     }

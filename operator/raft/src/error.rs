@@ -1,6 +1,6 @@
 use std::path::PathBuf;
 
-/// Why a store cannot be opened.
+/// An error while opening a store.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
     #[error("{path}: {source}; it must be a directory that this process can write")]
@@ -28,7 +28,7 @@ pub enum OpenError {
     Start(String),
 }
 
-/// Why a command is not agreed.
+/// An error while committing a command.
 #[derive(Debug, thiserror::Error)]
 pub enum ProposeError {
     #[error(
@@ -38,12 +38,12 @@ pub enum ProposeError {
     TooLarge { found: usize, limit: usize },
     #[error("no leader within {0:?}: check that a majority of replicas is running and can reach each other")]
     NoLeader(std::time::Duration),
-    /// It is reached there, if anybody leads.
+    /// Holds the leader's address, if it is known.
     #[error("another replica is the leader")]
     Elsewhere(Option<String>),
     #[error("leadership was lost before the commit")]
     NotLeader,
-    /// The command may be agreed on all the same.
+    /// The command may have been committed anyway.
     #[error("the leader at {leader} did not respond: {reason}")]
     Unreachable { leader: String, reason: String },
     #[error(

@@ -1,6 +1,6 @@
-//! Going on after most replicas were lost for good: the one that is left becomes a cluster of its own, which others join.
+//! Quorum-loss recovery: the surviving replica becomes a new single-member cluster, which others can join.
 //!
-//! Nobody but a person can know that the others will not come back, so nothing here happens by itself.
+//! Only an administrator can know that the other replicas will not return, so this never happens automatically.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -14,7 +14,7 @@ use crate::rpc::{Call, Reply};
 use crate::store::{self, Location};
 use crate::{Identity, OpenError, Raft};
 
-/// Why a replica does not go on alone.
+/// The reason why forcing a new cluster would be unsafe.
 #[derive(Debug, thiserror::Error)]
 pub enum ForceNewClusterError {
     #[error("this replica has no peers that could be lost")]
@@ -30,15 +30,15 @@ pub enum ForceNewClusterError {
 }
 
 impl Raft {
-    /// Whether `lost` are all others, and neither a leader nor any of them with its store is to be found. Those that are
-    /// cut off and not lost cannot be told from here: they would go on beside this one.
+    /// Checks that `lost` names exactly the other replicas, that there is no leader, and that none of them answers with this
+    /// cluster's store. A partitioned replica looks the same as a lost one, and would continue as a separate cluster.
     pub async fn stands_alone(&self, lost: &[String]) -> Result<(), ForceNewClusterError> {
         let peers = self.peers().ok_or(ForceNewClusterError::NoOthers)?;
         let others: BTreeSet<&String> = peers.others().collect();
         if others != lost.iter().collect() {
             return Err(ForceNewClusterError::OtherNames { others: others.into_iter().cloned().collect() });
         }
-        // A leader whom nobody answers any more goes by that name until it hears of another.
+        // A leader without a quorum still names itself until it learns of a successor, so also check its lease.
         if let Some(leader) = self.leader_address().filter(|_| self.is_led()) {
             return Err(ForceNewClusterError::Led(leader));
         }
@@ -55,15 +55,15 @@ impl Raft {
     }
 }
 
-/// Has the replica of DIR, which is `former`, come back as the first of a new cluster when it is started next, with all that
-/// it has and under a higher incarnation. What the others agreed on and it never heard of is lost.
+/// Marks the replica `former` in `dir` to start as a new single-member cluster, with its current data and a higher incarnation.
+/// Commits that never reached this replica are lost.
 pub fn force_new_cluster(dir: &Path, former: &Identity) -> Result<(), OpenError> {
     let path = dir.join(FILE);
     let text = serde_json::to_vec_pretty(former).expect("two plain fields always encode");
     write_durably(&path, &text, 0o666).map_err(|source| OpenError::Io { path, source })
 }
 
-/// Does what [`go_on_alone`] left to be done, if anything. Whatever it was interrupted by, it can be called again.
+/// Completes a pending [`force_new_cluster`], if there is one. It is safe to call again after an interruption.
 pub(crate) fn finish(dir: &Path, own: &str) -> Result<(), OpenError> {
     let path = dir.join(FILE);
     let Ok(text) = fs::read(&path) else { return Ok(()) };

@@ -1,4 +1,4 @@
-//! What another replica sent, as bytes: for those who look what becomes of it when it is damaged.
+//! Entry points for fuzzing the decoders of messages from other replicas.
 
 use crate::State;
 use crate::rpc::{Reply, decode};

@@ -1,5 +1,5 @@
-//! Who this replica is. Kept twice, in a readable file and in the log's own file: a node id that comes back with
-//! another log, or with none, could vote twice in one term.
+//! The identity of this replica. It is stored both in `identity.json` and in the log's file, because a node id that returned with
+//! a different or empty log could vote twice in one term.
 
 use std::fmt;
 use std::fs;
@@ -14,7 +14,7 @@ use crate::OpenError;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Identity {
-    /// 32 hex digits, drawn when the store is made.
+    /// 32 random hex digits, chosen when the cluster is bootstrapped.
     pub cluster_id: String,
     pub node_id: u64,
 }
@@ -61,5 +61,5 @@ impl fmt::Display for Identity {
 }
 
 const FILE: &str = "identity.json";
-/// Others are given the position of a log entry, which is above it.
+/// The node id of the replica that bootstraps the cluster. The others get a log index, which is always higher.
 const FOUNDER: u64 = 1;

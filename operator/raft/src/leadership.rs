@@ -1,4 +1,4 @@
-//! The time in which this replica decides.
+//! The leader lease.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,25 +10,25 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::{Applied, Command, ProposeError, Raft};
 
-/// One replica has it at a time, and has seen all that was agreed before.
+/// Proof that this replica is the leader and has applied all earlier commits. At most one replica holds a valid one.
 #[derive(Clone)]
 pub struct Leadership {
     raft: Raft,
     term: u64,
-    /// Milliseconds in which it had lapsed and was renewed.
+    /// The total time in milliseconds that was spent renewing an expired lease.
     lapses: Arc<AtomicU64>,
 }
 
 impl Raft {
-    /// Waits until this replica leads: a quorum has said so after it began to wait, and what earlier leaders decided is in
-    /// the state.
+    /// Waits until a quorum has confirmed this replica as leader, and all commits of earlier leaders are applied.
     ///
     /// # Errors
+    ///
     /// The store failed.
     pub async fn lead(&self) -> Result<Leadership, ProposeError> {
         let mut metrics = self.inner.raft.metrics();
         loop {
-            // The guard must be gone before the next await: it would block the core.
+            // Drop the borrow before the next await, because it would block openraft's core task.
             let term = metrics.wait_for(|metrics| metrics.state == ServerState::Leader).await;
             let term = term.map(|metrics| metrics.current_term).map_err(|_| ended())?;
             if self.is_confirmed(term).await {
@@ -41,15 +41,15 @@ impl Raft {
         }
     }
 
-    /// A leader that restarted, or that nobody reaches, believes in itself until a quorum is asked. What an earlier lead of this
-    /// replica had begun to agree on comes before this, and so into the state that the next starts from.
+    /// Commits an empty command in `term`. A restarted or partitioned leader still considers itself the leader until it asks a
+    /// quorum. The commit also orders any unfinished proposals of an earlier `Leadership` before the new one starts.
     async fn is_confirmed(&self, term: u64) -> bool {
         let nothing = Command::PutBlobs { blobs: BTreeMap::new() };
         let agreed = self.write(nothing.fenced_to(term)).await;
         agreed.is_ok_and(|applied| !applied.void) && holds(&self.inner.raft.metrics().borrow(), term)
     }
 
-    /// As far as it knows.
+    /// Checks only the local state, without asking a quorum.
     fn leads_in(&self, term: u64) -> bool {
         let metrics = self.inner.raft.metrics();
         let metrics = metrics.borrow();
@@ -58,10 +58,11 @@ impl Raft {
 }
 
 impl Leadership {
-    /// Agrees on `command` only if this replica has decided without a break.
+    /// Commits `command` if this replica has been the leader without interruption.
     ///
     /// # Errors
-    /// [`ProposeError::NotLeader`] if another one may have decided meanwhile.
+    ///
+    /// [`ProposeError::NotLeader`] if another replica may have been the leader in between.
     pub async fn propose(&self, command: Command) -> Result<Applied, ProposeError> {
         match self.raft.write(command.fenced_to(self.term)).await {
             Ok(applied) if applied.void => Err(ProposeError::NotLeader),
@@ -70,7 +71,7 @@ impl Leadership {
         }
     }
 
-    /// Waits until another replica may decide: no quorum confirmed this one for too long, or it leads no more.
+    /// Waits until the lease expires or this replica is deposed.
     pub async fn lapsed(&self) {
         let mut metrics = self.raft.inner.raft.metrics();
         loop {
@@ -78,16 +79,16 @@ impl Leadership {
             let Some(left) = left else { return };
             tokio::select! {
                 biased;
-                // A store that closed has no leader either.
+                // The store has closed, which also ends the leadership.
                 changed = metrics.changed() => if changed.is_err() { return },
-                // What is known of the quorum gets older without a word.
+                // The lease also expires while no metrics arrive.
                 () = sleep(left) => return,
             }
         }
     }
 
-    /// Waits for a quorum that confirms this replica in the same term: then nobody else has decided meanwhile, and it may go
-    /// on. False once it leads no more, or when another will have been elected.
+    /// Waits for a quorum to confirm this replica in the same term, which proves that no other replica has led in between.
+    /// Returns false if it is deposed, or after enough time for another election.
     pub async fn renewed(&self) -> bool {
         let begun = Instant::now();
         let confirmed = async {
@@ -105,7 +106,7 @@ impl Leadership {
         is_renewed
     }
 
-    /// The time until now in which it had lapsed.
+    /// Returns the total time during which the lease was expired.
     pub fn lapses(&self) -> Duration {
         Duration::from_millis(self.lapses.load(Ordering::Relaxed))
     }
@@ -119,12 +120,12 @@ impl Leadership {
     }
 }
 
-/// Whether a leader of this term was confirmed by a quorum so lately that there can be no other.
+/// Whether this replica holds a valid lease in `term`.
 fn holds(metrics: &RaftMetrics<u64, BasicNode>, term: u64) -> bool {
     metrics.current_term == term && leads(metrics)
 }
 
-/// For how long a leader of this term may go on without another word of a quorum.
+/// Returns the time that remains of the lease in `term`.
 fn left(metrics: &RaftMetrics<u64, BasicNode>, term: u64) -> Option<Duration> {
     if !holds(metrics, term) {
         return None;
@@ -144,10 +145,10 @@ fn ended() -> ProposeError {
     ProposeError::Stopped("raft has stopped".to_owned())
 }
 
-/// Shorter than what a follower waits before it votes for another, see `config`.
+/// The lease duration. It is shorter than the time that a follower waits before it votes for another leader; see `config`.
 const LEASE_MS: u64 = 1000;
-/// So long after a lead lapsed another replica has been elected, if a quorum could.
+/// If a quorum exists, it has elected another leader within this time after the lease expired.
 const ELECTED: Duration = Duration::from_millis(1500);
-/// A lone replica asks nobody.
+/// The lease of a single voter never expires.
 const FOR_EVER: Duration = Duration::MAX;
 const AGAIN: Duration = Duration::from_millis(50);

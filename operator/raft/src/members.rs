@@ -1,5 +1,5 @@
-//! Who is a member: changed by the leader alone, one step after the other. Two changes at once could leave the cluster
-//! between two memberships.
+//! Membership changes. Only the leader makes them, one at a time, because concurrent changes could leave the cluster in a joint
+//! configuration.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -13,12 +13,12 @@ use crate::peers::Peers;
 use crate::rpc::Reply;
 use crate::{Command, Identity};
 
-/// An address that wants to be a member, and where the answer goes.
+/// The address of a replica that asks to join, and the channel for the reply.
 pub type Join = (String, oneshot::Sender<Reply>);
 type Raft = openraft::Raft<TypeConfig>;
 type Metrics = RaftMetrics<u64, BasicNode>;
 
-/// Runs as long as `joins` is open.
+/// Runs until `joins` is closed.
 pub async fn run(raft: Raft, cluster_id: String, peers: Peers, mut joins: mpsc::Receiver<Join>) {
     let mut ticks = interval(PACE);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -28,7 +28,7 @@ pub async fn run(raft: Raft, cluster_id: String, peers: Peers, mut joins: mpsc::
             join = joins.recv() => {
                 let Some((address, reply)) = join else { return };
                 let answer = admit(&raft, &cluster_id, address).await;
-                // It asks again if it hung up.
+                // A caller that disconnected will ask again.
                 _ = reply.send(answer);
             }
             _ = ticks.tick() => {
@@ -42,7 +42,7 @@ pub async fn run(raft: Raft, cluster_id: String, peers: Peers, mut joins: mpsc::
     }
 }
 
-/// Gives a replica without a store an id that no replica ever had: the position of a command in the log.
+/// Adds a replica without a store as a learner. Its id is the index of a new log entry, so no id is ever reused.
 async fn admit(raft: &Raft, cluster_id: &str, address: String) -> Reply {
     let written = raft.client_write(Command::PutBlobs { blobs: BTreeMap::new() });
     let Some(position) = within(written).await else { return Reply::Elsewhere(leader(raft)) };
@@ -59,14 +59,14 @@ fn leader(raft: &Raft) -> Option<String> {
     leader_address(&raft.metrics().borrow())
 }
 
-/// Where the leader is reached, as far as this replica knows.
+/// Returns the leader's address, as far as this replica knows it.
 pub fn leader_address(metrics: &Metrics) -> Option<String> {
     let leader = metrics.current_leader?;
     let node = metrics.membership_config.membership().get_node(&leader)?;
     Some(node.addr.clone()).filter(|address| !address.is_empty())
 }
 
-/// One step towards a membership whose voters are the newest replica of each address in `all`.
+/// Returns the next step towards a membership whose voters are the newest replica at each address in `all`.
 fn next_change(metrics: &Metrics, own: &str, all: &[String]) -> Option<ChangeMembers<u64, BasicNode>> {
     if metrics.state != ServerState::Leader {
         return None;
@@ -85,7 +85,7 @@ fn next_change(metrics: &Metrics, own: &str, all: &[String]) -> Option<ChangeMem
         .or_else(|| promoted(metrics, members, voters))
 }
 
-/// Ids that an address was given before its last: it never came to use them.
+/// Removes learners whose address has since joined again under a newer id.
 fn superseded(members: &Membership<u64, BasicNode>) -> Option<ChangeMembers<u64, BasicNode>> {
     let newest =
         |address: &str| members.nodes().filter(|(_, node)| node.addr == address).map(|(id, _)| *id).max();
@@ -97,8 +97,8 @@ fn superseded(members: &Membership<u64, BasicNode>) -> Option<ChangeMembers<u64,
     (!old.is_empty()).then_some(ChangeMembers::RemoveNodes(old))
 }
 
-/// Voters at other addresses than `all` go once each of these has a vote. Who joined after all of them stays: this leader's
-/// list may be older.
+/// Removes voters whose address is not in `all`, once every address in `all` has a voter. A voter that joined after all of those
+/// stays, because this leader's list may be outdated.
 fn replaced(
     members: &Membership<u64, BasicNode>,
     voters: &BTreeSet<u64>,
@@ -112,7 +112,7 @@ fn replaced(
     (left != *voters).then_some(ChangeMembers::ReplaceAllVoters(left))
 }
 
-/// A replica that has caught up votes, in the place of the one that was there before.
+/// Promotes a learner that has caught up. It replaces any voter at the same address.
 fn promoted(
     metrics: &Metrics,
     members: &Membership<u64, BasicNode>,
@@ -130,7 +130,7 @@ fn promoted(
     Some(ChangeMembers::ReplaceAllVoters(voters))
 }
 
-/// None where it fails or takes too long: it is tried again, perhaps by another leader.
+/// Returns `None` if the change fails or times out. It is then retried, possibly by another leader.
 async fn within<T, E: std::fmt::Display>(change: impl Future<Output = Result<T, E>>) -> Option<T> {
     match timeout(LONGEST, change).await {
         Ok(Ok(done)) => Some(done),
@@ -149,7 +149,7 @@ async fn within<T, E: std::fmt::Display>(change: impl Future<Output = Result<T, 
 
 const PACE: Duration = Duration::from_millis(200);
 const LONGEST: Duration = Duration::from_secs(5);
-/// Entries that a replica may lack and still count as there.
+/// A learner has caught up if it lacks at most this many entries.
 const BEHIND: u64 = 16;
 
 #[cfg(test)]
@@ -158,7 +158,7 @@ mod tests {
 
     use super::*;
 
-    /// What replica 1 knows as leader: configs of voters, addresses, and how far each has got in a log of 100 entries.
+    /// Builds the metrics of leader 1 from voter configurations, addresses, and each replica's position in a log of 100 entries.
     fn metrics(configs: &[&[u64]], nodes: &[(u64, &str)], reached: &[(u64, u64)]) -> Metrics {
         let configs = configs.iter().map(|voters| voters.iter().copied().collect()).collect();
         let nodes: BTreeMap<u64, BasicNode> =
@@ -173,13 +173,13 @@ mod tests {
     }
 
     #[test]
-    fn a_change_that_was_left_half_done_is_finished_before_anything_else() {
+    fn joint_configuration_is_completed_first() {
         let half = metrics(&[&[1, 2], &[1, 2, 7]], &[(1, "a"), (2, "b"), (7, "c"), (9, "d")], &[(9, 100)]);
         assert_eq!(next_change(&half, "a", &[]), Some(ChangeMembers::ReplaceAllVoters([1, 2, 7].into())));
     }
 
     #[test]
-    fn a_replica_votes_once_it_has_caught_up_and_in_the_place_of_who_was_there() {
+    fn caught_up_learner_replaces_the_voter_at_its_address() {
         let nodes = [(1, "a"), (2, "b"), (3, "c"), (40, "c")];
         let behind = metrics(&[&[1, 2, 3]], &nodes, &[(40, 100 - BEHIND - 1)]);
         assert_eq!(next_change(&behind, "a", &[]), None);
@@ -188,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn who_was_replaced_at_another_address_votes_until_all_others_do() {
+    fn voter_at_a_removed_address_stays_until_all_others_vote() {
         let nodes = [(1, "a"), (3, "b"), (5, "c"), (40, "d")];
         let (former, all) = (["a", "b", "c"].map(String::from), ["a", "d", "c"].map(String::from));
         let joining = metrics(&[&[1, 3, 5]], &nodes, &[(40, 100)]);
@@ -201,13 +201,13 @@ mod tests {
     }
 
     #[test]
-    fn an_id_that_its_replica_never_came_to_use_goes() {
+    fn superseded_learner_is_removed() {
         let twice = metrics(&[&[1, 2]], &[(1, "a"), (2, "b"), (7, "c"), (9, "c")], &[(7, 100), (9, 100)]);
         assert_eq!(next_change(&twice, "a", &[]), Some(ChangeMembers::RemoveNodes([7].into())));
     }
 
     #[test]
-    fn a_leader_that_moved_says_where_it_is() {
+    fn leader_updates_its_own_address() {
         let moved = metrics(&[&[1]], &[(1, "")], &[]);
         assert_eq!(
             next_change(&moved, "a", &[]),
@@ -218,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_but_the_leader_changes_anything() {
+    fn follower_changes_no_membership() {
         let mut follower = metrics(&[&[1]], &[(1, "")], &[]);
         follower.state = ServerState::Follower;
         assert_eq!(next_change(&follower, "a", &[]), None);

@@ -1,4 +1,4 @@
-//! openraft's calls to other replicas.
+//! Implements openraft's network traits on top of a [`Transport`](crate::Transport).
 
 use std::collections::BTreeSet;
 use std::io;
@@ -23,15 +23,15 @@ use crate::config::{TypeConfig, Vote};
 use crate::peers::Peers;
 use crate::rpc::{Call, Reply};
 
-/// Makes a client for each member.
+/// Creates a client for each member.
 pub struct Network {
     pub cluster_id: String,
-    /// None where this replica is to stay alone.
+    /// `None` for a single replica.
     pub peers: Option<Peers>,
     pub silent: Silent,
 }
 
-/// Members that the last entries did not reach.
+/// The members to which the last append failed.
 #[derive(Clone, Default)]
 pub struct Silent(Arc<Mutex<BTreeSet<u64>>>);
 
@@ -41,7 +41,7 @@ pub struct Client {
     silent: Silent,
 }
 
-/// Who is called, and by what.
+/// The target of the calls, and the transport that reaches it.
 struct Member {
     to: Identity,
     address: String,
@@ -82,7 +82,7 @@ impl Member {
 }
 
 impl Client {
-    /// Once for each change: openraft itself says it five times a second.
+    /// Logs only changes of reachability. openraft itself would log the failure five times per second.
     fn tell(&self, failed: Option<&String>) {
         let Member { to, address, .. } = &self.member;
         let changed = self.silent.set(to.node_id, failed.is_some());
@@ -103,7 +103,7 @@ impl Silent {
         self.lock().contains(&node_id)
     }
 
-    /// Whether that is new.
+    /// Returns true if the member's state changed.
     fn set(&self, node_id: u64, silent: bool) -> bool {
         let mut members = self.lock();
         if silent { members.insert(node_id) } else { members.remove(&node_id) }
@@ -176,7 +176,7 @@ fn reason(answer: Result<Reply, String>) -> String {
     answer.map_or_else(|reason| reason, |reply| format!("unexpected reply {reply:?}"))
 }
 
-/// Of one call, however slow the link is.
+/// The timeout of one append, long enough for a slow link.
 const LONGEST: Duration = Duration::from_secs(30);
-/// Before a replica that could not be reached is called again.
+/// The delay before an unreachable replica is called again.
 const AGAIN: Duration = Duration::from_millis(200);

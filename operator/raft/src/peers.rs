@@ -1,4 +1,4 @@
-//! Where the other replicas are, and what carries calls to them.
+//! The addresses of the other replicas, and the transport that reaches them.
 
 use std::fmt;
 use std::sync::Arc;
@@ -11,24 +11,24 @@ use tokio::time::timeout;
 use crate::Identity;
 use crate::rpc::{Call, Reply, Request, decode, encode};
 
-/// The replicas of a cluster, as this one is told of them.
+/// The configured replicas of a cluster.
 #[derive(Clone)]
 pub struct Peers {
-    /// Where the others reach this replica; one of `all`.
+    /// This replica's address, which is one of `all`.
     pub own: String,
-    /// Every replica, in the same order everywhere: the first founds the cluster.
+    /// The addresses of all replicas, in the same order on each. The first one bootstraps the cluster.
     pub all: Vec<String>,
     pub transport: Arc<dyn Transport>,
 }
 
-/// Carries calls between replicas, over connections that prove who is at both ends.
+/// Carries RPCs between replicas over mutually authenticated connections.
 pub trait Transport: Send + Sync + 'static {
-    /// Hands `request` to [`Raft::answer`](crate::Raft::answer) of the replica at `address`, and its answer back.
-    /// How long an answer may take is the caller's: it drops the future.
+    /// Passes `request` to [`Raft::answer`](crate::Raft::answer) on the replica at `address` and returns the answer. The caller
+    /// applies its own timeout by dropping the future.
     fn call(&self, address: &str, request: Bytes) -> BoxFuture<'static, Result<Bytes, Unreachable>>;
 }
 
-/// Whether the replica has seen the request is not known.
+/// A failed RPC. The replica may or may not have received the request.
 #[derive(Clone, Debug, thiserror::Error)]
 #[error("{0}")]
 pub struct Unreachable(pub String);
@@ -38,7 +38,7 @@ impl Peers {
         self.all.iter().filter(|address| **address != self.own)
     }
 
-    /// Asks the replica at `address`; with `to`, that one and no other that may be there.
+    /// Calls the replica at `address`. If `to` is set, a replica with another identity does not execute the call.
     pub(crate) async fn ask(
         &self,
         address: &str,

@@ -1,4 +1,4 @@
-//! The running replica.
+//! A running raft replica.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -19,14 +19,13 @@ use crate::rpc::{Call, Reply};
 use crate::store::{self, Location, LogStore, Stop, Store};
 use crate::{Applied, Command, Identity, OpenError, ProposeError, State};
 
-/// How a replica runs.
 pub struct Options {
-    /// Called once, with the reason, when the store fails. Nothing can be agreed any more; the process should end so
-    /// that a new one starts from what is on disk. The last state stays readable until then.
+    /// Called once with the reason if the store fails. No further commits are possible, so the process should exit and restart
+    /// from disk. The last state remains readable until then.
     pub on_fatal: Box<dyn FnOnce(String) + Send>,
     /// How long a proposal waits for a leader.
     pub propose_timeout: Duration,
-    /// None: this replica is alone.
+    /// `None` for a single replica.
     pub peers: Option<Peers>,
 }
 
@@ -36,7 +35,7 @@ impl Options {
     }
 }
 
-/// A handle; all clones are the same replica.
+/// A handle to the replica. Clones refer to the same replica.
 #[derive(Clone)]
 pub struct Raft {
     pub(crate) inner: Arc<Inner>,
@@ -50,18 +49,18 @@ pub(crate) struct Inner {
     stop: std::sync::Mutex<Option<Stop>>,
     propose_timeout: Duration,
     peers: Option<Peers>,
-    /// Held while the parts of a command are agreed on.
+    /// Held while a chunked command is being committed.
     pub in_parts: Mutex<()>,
     pub silent: Silent,
-    /// Replicas that want to be members; none where this one is alone.
+    /// Join requests from other replicas. `None` for a single replica.
     pub joins: Option<mpsc::Sender<Join>>,
 }
 
 impl Raft {
-    /// Opens DIR, or makes a one-voter cluster in it when it is empty; of several replicas each calls
-    /// [`bootstrap_or_join`](crate::bootstrap_or_join) before.
+    /// Opens the store in `dir`, or creates a single-voter cluster if `dir` is empty. With several replicas, call
+    /// [`bootstrap_or_join`](crate::bootstrap_or_join) first.
     ///
-    /// The state of the disk is there when this returns, before there is a leader.
+    /// The stored state is readable as soon as this returns, even before a leader is elected.
     pub async fn open(dir: &Path, options: Options) -> Result<Raft, OpenError> {
         std::fs::create_dir_all(dir).map_err(|source| OpenError::Io { path: dir.to_owned(), source })?;
         let expected = identify(dir)?;
@@ -69,7 +68,7 @@ impl Raft {
             store::make(&Location::Directory(dir), &Identity::new_cluster())?;
         }
         let store = store::open(&Location::Directory(dir), expected.as_ref())?;
-        // After the log's own copy: a crash in between leaves a log that still names itself.
+        // Write the file after the log's own copy, so that a crash in between leaves a log that knows its identity.
         if expected.is_none() {
             store.identity.write(dir)?;
         }
@@ -113,10 +112,11 @@ impl Raft {
         })
     }
 
-    /// Agrees on `command`, on whichever replica it is asked; it is on the disks of most of them when this returns.
+    /// Commits `command`, forwarding it to the leader if necessary. It is on a majority of disks when this returns.
     ///
     /// # Errors
-    /// After [`ProposeError::Unreachable`] it may be agreed on all the same.
+    ///
+    /// After [`ProposeError::Unreachable`], the command may have been committed anyway.
     pub async fn propose(&self, command: Command) -> Result<Applied, ProposeError> {
         let deadline = Instant::now() + self.inner.propose_timeout;
         loop {
@@ -132,7 +132,7 @@ impl Raft {
         }
     }
 
-    /// Agrees on `command` if this replica leads.
+    /// Commits `command` if this replica is the leader.
     pub(crate) async fn write(&self, command: Command) -> Result<Applied, ProposeError> {
         match command.size() {
             0..=Command::MAX_BYTES => self.write_one(command).await,
@@ -140,7 +140,7 @@ impl Raft {
         }
     }
 
-    /// As one entry of the log.
+    /// Commits `command` as a single log entry.
     pub(crate) async fn write_one(&self, command: Command) -> Result<Applied, ProposeError> {
         match self.inner.raft.client_write(command).await {
             Ok(response) => {
@@ -154,7 +154,7 @@ impl Raft {
         }
     }
 
-    /// None where nobody leads, or whoever is there does not.
+    /// Sends `command` to the leader. Returns `None` if no leader is known, or if the called replica is not the leader.
     async fn forward(&self, command: &Command, deadline: Instant) -> Result<Option<Applied>, ProposeError> {
         let (Some((to, leader)), Some(peers)) = (self.leader(), &self.inner.peers) else { return Ok(None) };
         let unreached = |reason: String| ProposeError::Unreachable { leader: leader.clone(), reason };
@@ -172,7 +172,7 @@ impl Raft {
         self.inner.peers.as_ref()
     }
 
-    /// Who decides, and where it is reached.
+    /// Returns the leader's identity and address.
     pub fn leader(&self) -> Option<(Identity, String)> {
         let metrics = self.inner.raft.metrics();
         let metrics = metrics.borrow();
@@ -180,7 +180,7 @@ impl Raft {
         Some((Identity { cluster_id, node_id: metrics.current_leader? }, leader_address(&metrics)?))
     }
 
-    /// Where the replica that decides is reached, as far as this one knows; none where it is alone.
+    /// Returns the leader's address, as far as this replica knows it. A single replica has no address.
     pub fn leader_address(&self) -> Option<String> {
         leader_address(&self.inner.raft.metrics().borrow())
     }
@@ -189,13 +189,13 @@ impl Raft {
     pub async fn leader_changed(&self) {
         let mut metrics = self.inner.raft.metrics();
         let before = metrics.borrow_and_update().current_leader;
-        // Where consensus ended nothing changes any more.
+        // After raft has stopped, the leader never changes again.
         if metrics.wait_for(|metrics| metrics.current_leader != before).await.is_err() {
             std::future::pending().await
         }
     }
 
-    /// Where the other replicas are reached.
+    /// Returns the addresses of the other members.
     pub fn others(&self) -> Vec<String> {
         let metrics = self.inner.raft.metrics();
         let metrics = metrics.borrow();
@@ -204,18 +204,18 @@ impl Raft {
         others.map(|(_, node)| node.addr.clone()).collect()
     }
 
-    /// Whether this replica has a vote.
+    /// Whether this replica is a voter.
     pub fn votes(&self) -> bool {
         self.voters().contains(&self.inner.identity.node_id)
     }
 
-    /// Waits until this replica has all that was agreed on before it was called.
+    /// Waits until this replica has applied everything that was committed before the call.
     pub async fn caught_up(&self) {
         loop {
             if let Some(index) = self.agreed().await {
                 let mut metrics = self.inner.raft.metrics();
                 let applied = metrics.wait_for(|metrics| metrics.last_applied.map(|at| at.index) >= index);
-                // Where consensus ended nothing is waited for any more.
+                // An error means that raft has stopped, so there is nothing to wait for.
                 drop(applied.await);
                 return;
             }
@@ -223,7 +223,7 @@ impl Raft {
         }
     }
 
-    /// Up to where the log is agreed on, as whoever leads says, if somebody does.
+    /// Asks the leader for its commit index. The outer `None` means that no leader answered.
     async fn agreed(&self) -> Option<Option<u64>> {
         if let Ok(position) = self.inner.raft.ensure_linearizable().await {
             return Some(position.map(|position| position.index));
@@ -235,22 +235,22 @@ impl Raft {
         }
     }
 
-    /// The agreed state, on disk before it is shown here.
+    /// Subscribes to the committed state. Each state is on disk before it is published.
     pub fn state(&self) -> watch::Receiver<Arc<State>> {
         self.inner.state.clone()
     }
 
-    /// Who has a vote, by node id.
+    /// Returns the node ids of the voters.
     pub fn voters(&self) -> BTreeSet<u64> {
         self.inner.raft.metrics().borrow().membership_config.membership().voter_ids().collect()
     }
 
-    /// Whether this replica decides, and writes status.
+    /// Whether this replica is the leader and holds a valid lease.
     pub fn is_leader(&self) -> bool {
         leads(&self.inner.raft.metrics().borrow())
     }
 
-    /// Whether this replica decides, or hears of the one that does.
+    /// Whether this replica holds a valid lease or knows of another leader.
     pub fn is_led(&self) -> bool {
         let metrics = self.inner.raft.metrics();
         let metrics = metrics.borrow();
@@ -261,7 +261,7 @@ impl Raft {
         &self.inner.identity
     }
 
-    /// Ends the replica; the directory can be opened again when this returns.
+    /// Stops the replica. The directory can be opened again when this returns.
     pub async fn shutdown(&self) {
         if let Err(error) = self.inner.raft.shutdown().await {
             tracing::error!(%error, "raft did not shut down cleanly");
@@ -274,17 +274,17 @@ impl Raft {
         }
     }
 
-    /// Waits for a leader, this replica or another.
+    /// Waits until any replica is the leader.
     async fn somebody_leads(&self, deadline: Instant) -> Result<(), ProposeError> {
-        // Metrics may run ahead of the core's own view by a moment, and a leader may just have gone: do not spin.
+        // Avoid a busy loop: the metrics can be briefly ahead of openraft's core, or the leader may just have failed.
         sleep(AGAIN).await;
         let nobody = || ProposeError::NoLeader(self.inner.propose_timeout);
-        // One that is known and not found where it was would be known for ever.
+        // A known leader that is no longer at its address would satisfy the wait below forever.
         if Instant::now() >= deadline {
             return Err(nobody());
         }
         let mut metrics = self.inner.raft.metrics();
-        // The guard must be gone before the next await: it would block the core.
+        // Drop the borrow before the next await, because it would block openraft's core task.
         let found = timeout_at(deadline, metrics.wait_for(|metrics| metrics.current_leader.is_some())).await;
         match found.map(|found| found.map(drop)) {
             Ok(Ok(())) => Ok(()),
@@ -297,7 +297,7 @@ impl Raft {
         self.inner.raft.metrics().borrow().running_state.is_err()
     }
 
-    /// Snapshots are due by number of entries; entries of a megabyte each must not wait for that.
+    /// Triggers a snapshot if the log is large. openraft's own policy counts only entries, and each can have megabytes.
     pub(crate) async fn cut_a_large_log(&self) {
         if self.inner.log.bytes() > LOG_BYTES
             && let Err(error) = self.inner.raft.trigger().snapshot().await
@@ -307,7 +307,7 @@ impl Raft {
     }
 }
 
-/// What the readable file says; see [`Identity`].
+/// Reads `identity.json`, and fails if the log that belongs to it is missing.
 fn identify(dir: &Path) -> Result<Option<Identity>, OpenError> {
     let identity = Identity::read(dir)?;
     match identity {
@@ -318,7 +318,7 @@ fn identify(dir: &Path) -> Result<Option<Identity>, OpenError> {
     }
 }
 
-/// Does nothing on a store that has been initialized.
+/// Initializes a single-voter cluster. Does nothing if the store is already initialized.
 async fn initialize(
     raft: &openraft::Raft<TypeConfig>,
     node_id: u64,
@@ -346,7 +346,7 @@ async fn tell_when_failed(
     }
 }
 
-/// Before somebody is asked again what nobody could say.
+/// The interval at which `caught_up` asks again while no leader answers.
 const SLOWLY: Duration = Duration::from_millis(100);
-/// Before a leader is looked for again.
+/// The delay before a proposal looks for a leader again.
 const AGAIN: Duration = Duration::from_millis(5);

@@ -1,4 +1,4 @@
-//! Starting over after the volume was lost.
+//! Disaster recovery after the store's volume was lost.
 
 use std::path::Path;
 
@@ -14,13 +14,13 @@ pub enum RecoverError {
 }
 
 impl Raft {
-    /// Opens DIR with epochs above all of `seen_incarnation`, the highest that agents report.
+    /// Opens `dir` with an incarnation above `seen_incarnation`, which is the highest that agents report.
     ///
-    /// Where the log is gone, a new store is made; where one is (a fresh one that was started on an empty volume, or an
-    /// old copy), its plans stay and only their number moves. A running operator raises its own with [`Raft::raise`].
+    /// If the log is missing, this creates a new store. An existing store, such as a fresh one or an old backup, keeps its plans
+    /// and only gets a new epoch. A running operator uses [`Raft::raise`] instead.
     pub async fn recover(dir: &Path, seen_incarnation: u64, options: Options) -> Result<Raft, RecoverError> {
         if !dir.join(store::FILE).exists() {
-            // Never under the old name: a voter that forgot its votes must not come back as itself.
+            // Discard the old identity, because a voter that lost its votes must not return under the same id.
             Identity::remove(dir)?;
         }
         let raft = Raft::open(dir, options).await?;
@@ -28,7 +28,7 @@ impl Raft {
         Ok(raft)
     }
 
-    /// Moves every epoch, the current one included, above those of `seen_incarnation`. Never lowers one.
+    /// Raises the incarnation above both `seen_incarnation` and its current value.
     pub async fn raise(&self, seen_incarnation: u64) -> Result<Applied, ProposeError> {
         self.propose(Command::Recover { seen_incarnation }).await
     }

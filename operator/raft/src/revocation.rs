@@ -1,4 +1,4 @@
-//! Nodes whose former certificates are worth nothing: agreed on beside the plans, so that every replica refuses them.
+//! Revocations of node certificates. They are committed to the store, so that every replica enforces them.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -6,34 +6,34 @@ use sluice_plan::encode;
 
 use crate::{Command, State};
 
-/// Of all certificates of a node that are of an earlier series.
+/// Revokes all of a node's certificates from earlier series.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Revocation {
-    /// Above all that the node's certificates were of.
+    /// The first valid series, which is higher than that of any certificate issued so far.
     pub series: u64,
-    /// Unix seconds. Replicas of the version before forget it then.
+    /// The time in Unix seconds after which older releases discard the revocation.
     pub until: u64,
 }
 
 impl Revocation {
-    /// Has it agreed on. The one before it, of the same node, is contained in it.
+    /// Returns the command that commits this revocation. It supersedes the node's previous one.
     pub fn command(self, node: &str) -> Command {
         Command::PutBlob { key: key(node), bytes: encode(&self).into() }
     }
 
     fn decode(bytes: &Bytes) -> Revocation {
-        // Of a later version, or damaged: until somebody reads it, the node is kept out.
+        // Fail closed: a damaged value or one from a later release locks the node out.
         sluice_plan::decode(bytes).unwrap_or(Revocation { series: u64::MAX, until: u64::MAX })
     }
 }
 
 impl State {
-    /// The series of a node's certificates that are good; 0 where nothing was revoked.
+    /// Returns the first valid certificate series of a node, or 0 if nothing was revoked.
     pub fn series(&self, node: &str) -> u64 {
         self.blobs.get(&key(node)).map_or(0, |bytes| Revocation::decode(bytes).series)
     }
 
-    /// By node.
+    /// Returns each revocation with its node's name.
     pub fn revocations(&self) -> impl Iterator<Item = (&str, Revocation)> {
         let all = self.blobs.range(REVOKED.to_owned()..);
         all.map_while(|(key, bytes)| Some((key.strip_prefix(REVOKED)?, Revocation::decode(bytes))))
@@ -51,7 +51,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_revocation_is_of_one_node() {
+    fn revocation_affects_only_its_node() {
         let revoked = |series| Revocation { series, until: series + 10 };
         let mut state = State::default();
         let commands = [
@@ -70,7 +70,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_read_keeps_the_node_out() {
+    fn undecodable_revocation_locks_the_node_out() {
         let put = Command::PutBlob { key: key("edge-1"), bytes: Bytes::from_static(&[0xff]) };
         assert_eq!(State::default().after(put, 1, 1).series("edge-1"), u64::MAX);
     }

@@ -1,5 +1,5 @@
-//! What replicas say to each other. Each call names the cluster and the replica that it is meant for: addresses are given
-//! to others, names of a store are not.
+//! The RPCs between replicas. A request names its target cluster and replica, because an address can be reused by another replica
+//! but an identity cannot.
 
 use bytes::Bytes;
 use openraft::raft::{
@@ -13,16 +13,16 @@ use crate::{Applied, Command, Identity};
 
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Request {
-    /// None: whichever replica is there.
+    /// `None` addresses whichever replica answers.
     pub to: Option<Identity>,
     pub call: Call,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
 pub enum Call {
-    /// Which replica are you?
+    /// Asks for the replica's identity.
     Who,
-    /// The caller has no store yet and is reached there.
+    /// Asks to join the cluster. The caller has no store yet and listens at `address`.
     Join {
         address: String,
     },
@@ -34,30 +34,30 @@ pub enum Call {
         state: Bytes,
     },
     Propose(Command),
-    /// How far has the log been agreed on, as a quorum says?
+    /// Asks for the commit index, confirmed by a quorum.
     Agreed,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
 pub enum Reply {
-    /// It has no store yet.
+    /// The replica has no store yet.
     Empty,
-    /// It is this one; also where a call was meant for another.
+    /// The replica's identity. This is also the reply to a request that was addressed to another replica.
     Is(Identity),
-    /// The caller is this one from now on.
+    /// The identity that was assigned to the caller.
     Joined(Identity),
     Append(AppendEntriesResponse<u64>),
     Vote(VoteResponse<u64>),
     Snapshot(SnapshotResponse<u64>),
     Proposed(Applied),
-    /// Up to this entry, if there is one.
+    /// The commit index, or `None` if the log is empty.
     Agreed(Option<u64>),
-    /// Ask there, or again where nobody leads.
+    /// Redirects to the leader's address. `None` means that there is no leader and the caller should retry.
     Elsewhere(Option<String>),
     Refused(String),
 }
 
-/// First byte of every message: the layout of what follows.
+/// The format version, which is the first byte of every message.
 const LAYOUT: u8 = 1;
 
 pub fn encode(message: &impl Serialize) -> Bytes {
@@ -86,9 +86,9 @@ mod tests {
     use crate::ClassPlan;
     use crate::config::{Entry, LogId};
 
-    /// While replicas are upgraded one by one, each version must read what the other says.
+    /// During a rolling upgrade, each release must read the other's messages.
     #[test]
-    fn words_of_the_version_before_are_as_they_were() {
+    fn encoding_matches_the_previous_release() {
         let said = words().into_iter().map(hex::encode).collect::<Vec<_>>().join("\n");
         assert_eq!(
             said.trim(),
@@ -136,7 +136,7 @@ mod tests {
         ]
     }
 
-    /// One of each kind.
+    /// Returns one command of each kind.
     fn commands() -> Vec<Command> {
         let blobs = || BTreeMap::from([("key".to_owned(), Bytes::from_static(b"value"))]);
         let nodes = || BTreeMap::from([("node".to_owned(), "a".into())]);

@@ -1,4 +1,4 @@
-//! What a replica answers to the others.
+//! Handles RPCs from other replicas.
 
 use bytes::Bytes;
 use openraft::Snapshot;
@@ -8,7 +8,7 @@ use tokio::sync::oneshot;
 use crate::rpc::{Call, Reply, Request, decode, encode};
 use crate::{ProposeError, Raft};
 
-/// The answer of a replica that has no store yet.
+/// Answers an RPC on a replica that has no store yet.
 pub fn answer_without_store(request: &[u8]) -> Bytes {
     encode(&match decode::<Request>(request) {
         Ok(_) => Reply::Empty,
@@ -17,8 +17,8 @@ pub fn answer_without_store(request: &[u8]) -> Bytes {
 }
 
 impl Raft {
-    /// Answers a call that another replica's [`Transport`](crate::Transport) carried here; who is at the other end must
-    /// be known to be a replica.
+    /// Answers an RPC from another replica's [`Transport`](crate::Transport). The caller must have authenticated the peer as a
+    /// replica.
     pub async fn answer(&self, request: &[u8]) -> Bytes {
         let reply = match decode::<Request>(request) {
             Ok(Request { to: Some(to), .. }) if to != *self.identity() => Reply::Is(self.identity().clone()),
@@ -37,7 +37,7 @@ impl Raft {
             Call::Append(rpc) => {
                 let is_heartbeat = rpc.entries.is_empty();
                 let answer = raft.append_entries(rpc).await;
-                // The last entries stay in the log, however large they are: a heartbeat is no reason to try again.
+                // The last entries stay in the log however large they are, so do not retry the compaction on every heartbeat.
                 if !is_heartbeat && answer.as_ref().is_ok_and(AppendEntriesResponse::is_success) {
                     self.cut_a_large_log().await;
                 }

@@ -1,4 +1,4 @@
-//! In which encoding each plan is: agreed on beside the plans, so that every replica says the same of their bytes.
+//! The schema of each plan. It is committed with the plans, so that every replica labels their bytes identically.
 
 use std::collections::BTreeMap;
 
@@ -7,8 +7,8 @@ use sluice_plan::{Hash, Schema};
 
 use crate::{Blob, Plan, State};
 
-/// Numbers of the encodings, by the hash of the plan: a leader of a version that says none leaves none behind that is
-/// wrong of its own plans.
+/// Schema numbers by plan hash. Keying by hash means that stale entries cannot mislabel the plans of an older leader, which does
+/// not write this blob.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Schemas(BTreeMap<Hash, u32>);
 
@@ -23,7 +23,7 @@ impl Schemas {
 }
 
 impl State {
-    /// Number of the encoding of a plan.
+    /// Returns the number of the plan's schema.
     pub fn schema_of(&self, plan: &Plan) -> u32 {
         let number = self.blob::<Schemas>().and_then(|schemas| schemas.0.get(&plan.hash).copied());
         number.unwrap_or(Schema::IMPLICIT.number())
@@ -38,7 +38,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_plan_of_which_nothing_is_said_is_in_the_encoding_before() {
+    fn plan_without_an_entry_has_the_implicit_schema() {
         let [new, old] = [&b"new"[..], b"old"].map(|bytes| Plan::new(Bytes::from_static(bytes)));
         let mut state = State::default();
         assert_eq!(state.schema_of(&new), Schema::IMPLICIT.number());

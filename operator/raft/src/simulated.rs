@@ -1,4 +1,4 @@
-//! For simulations: replicas on disks of memory, in one thread, whose elections draw from a seed.
+//! Support for simulations: replicas with in-memory disks on one thread, and seeded election timeouts.
 
 use std::cell::RefCell;
 use std::time::Duration;
@@ -12,7 +12,7 @@ pub use crate::store::disk::Disk;
 use crate::store::{self, Location};
 use crate::{OpenError, Options, Raft, bootstrap};
 
-/// As [`found_or_join`](crate::found_or_join).
+/// Like [`bootstrap_or_join`](crate::bootstrap_or_join), on a simulated disk.
 pub async fn found_or_join(disk: &Disk, peers: &Peers) -> Result<(), OpenError> {
     if disk.is_empty() {
         let identity = bootstrap::identity(peers).await;
@@ -21,12 +21,12 @@ pub async fn found_or_join(disk: &Disk, peers: &Peers) -> Result<(), OpenError> 
     Ok(())
 }
 
-/// As [`Raft::open`].
+/// Like [`Raft::open`], on a simulated disk.
 pub async fn open(disk: &Disk, options: Options) -> Result<Raft, OpenError> {
     Raft::start(store::open(&Location::Simulated(disk.clone()), None)?, options).await
 }
 
-/// From here on what this thread's elections draw follows from `seed`.
+/// Seeds the random numbers of all elections on this thread.
 pub fn seed(seed: u64) {
     DRAWN.with_borrow_mut(|drawn| *drawn = Some(SmallRng::seed_from_u64(seed)));
 }
@@ -35,11 +35,11 @@ thread_local! {
     static DRAWN: RefCell<Option<SmallRng>> = const { RefCell::new(None) };
 }
 
-/// tokio, but for what is drawn.
+/// The tokio runtime with a seeded random number generator.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Runtime;
 
-/// From the thread's seed; anything where there is none.
+/// The thread's seeded generator, or an unseeded one if [`seed`] was not called.
 pub struct Drawn;
 
 impl RngCore for Drawn {

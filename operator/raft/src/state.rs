@@ -1,4 +1,4 @@
-//! The state machine itself: pure, so that every replica computes the same.
+//! The raft state machine. It is deterministic, so every replica computes the same state.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -12,15 +12,15 @@ use sluice_plan::{Epoch, Hash};
 use crate::command::ClassPlan;
 use crate::{Blob, BlobCache, ClassKey, Command, Step};
 
-/// What all replicas agree on. Parts are shared between versions, so a clone is cheap.
+/// The committed state. Versions share their unchanged parts, so a clone is cheap.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct State {
-    /// `term` and `index` of the last change of the plans; index 0 before the first.
+    /// `term` and `index` are those of the last change to the plans. The index is 0 before the first change.
     pub epoch: Epoch,
     pub classes: Arc<BTreeMap<ClassKey, Plan>>,
     pub node_class: Arc<BTreeMap<String, ClassKey>>,
     pub rings: Bytes,
-    /// With the shards of the sets, see [`shard_key`].
+    /// The key-value table, which includes the shards of address sets; see [`shard_key`].
     pub blobs: Blobs,
     /// Address sets in use, by name.
     pub sets: Arc<BTreeMap<String, SetManifest>>,
@@ -30,28 +30,28 @@ pub struct State {
     pub read: BlobCache,
 }
 
-/// What a command came to.
+/// The result of applying a command.
 pub(crate) struct Outcome {
-    /// It was decided in another term, or takes what was taken.
+    /// The command had no effect: it was fenced to another term, lacked a chunk or reused a token.
     pub void: bool,
-    /// The state is another.
+    /// The state changed.
     pub changed: bool,
 }
 
-/// Values by key, of which another version costs what is changed: there may be a token of each node, and each is taken by a
-/// command of its own.
+/// A persistent map, so that a new version costs only its changes. It can hold a token for every node, and each token is added by
+/// a separate command.
 pub type Blobs = RedBlackTreeMapSync<String, Bytes>;
 
-/// An encoded `NodePlan`, with the hash that names it.
+/// An encoded `NodePlan` and its hash.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Plan {
     pub hash: Hash,
     pub bytes: Bytes,
-    /// Names of the address sets that it uses.
+    /// Names of the address sets that the plan uses.
     pub sets: Vec<String>,
 }
 
-/// An encoded `Manifest`, with the hash that names the set.
+/// An encoded `Manifest` and its hash, which identifies the set's contents.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SetManifest {
     pub hash: Hash,
@@ -64,7 +64,7 @@ impl State {
         self.blobs.get(T::KEY).map(|bytes| self.read.get(bytes))
     }
 
-    /// None as long as the node has no class.
+    /// Returns the node's class and plan, or `None` if it has no class yet.
     pub fn plan_of(&self, node: &str) -> Option<(&ClassKey, &Plan)> {
         let key = self.node_class.get(node)?;
         Some((key, self.classes.get(key)?))
@@ -75,18 +75,17 @@ impl State {
         plan.sets.iter().filter_map(|name| Some((name.as_str(), self.sets.get(name)?)))
     }
 
-    /// The bytes of a shard that is agreed on.
+    /// Returns the bytes of a committed shard.
     pub fn shard(&self, hash: Hash) -> Option<&Bytes> {
         self.blobs.get(&shard_key(hash))
     }
 
-    /// The encoded `Signer` of the plans, as long as there is one.
+    /// Returns the encoded `Signer`, if one has been committed.
     pub fn signer(&self) -> Option<&Bytes> {
         self.blobs.get(SIGNER)
     }
 
-    /// Becomes the state after `command`, agreed at this place of the log. The keys of blobs that were put or removed are
-    /// added to `touched`.
+    /// Applies `command`, which was committed at `term` and `index`. Adds the keys of all written or removed blobs to `touched`.
     pub(crate) fn apply(
         &mut self,
         command: Command,
@@ -136,7 +135,7 @@ impl State {
                     replace(&mut self.sets, sets),
                     std::mem::replace(&mut self.rings, rings.clone()) != rings,
                 ];
-                // The same plans keep their epoch: an operator that compiles anew after a restart moves nobody.
+                // Unchanged plans keep their epoch, so recompiling after a restart sends no updates.
                 let is_news = changes.contains(&true) || self.epoch.index == 0;
                 if is_news {
                     self.epoch = Epoch { term, index, ..self.epoch };
@@ -154,7 +153,7 @@ impl State {
                 true
             }
             Command::TakeToken { number, by, until, now } => {
-                // To look at all of them costs more the more there are: the rarer it is.
+                // The scan for expired tokens is linear, so run it less often as the table grows.
                 let is_due = index.is_multiple_of(1 + self.blobs.size() as u64 / 32);
                 let is_over =
                     |taken: &Bytes| taken.first_chunk().is_none_or(|until| u64::from_be_bytes(*until) <= now);
@@ -169,7 +168,7 @@ impl State {
         }
     }
 
-    /// True if any of them is another, or new.
+    /// Returns true if any blob is new or changed.
     fn put(&mut self, mut blobs: BTreeMap<String, Bytes>, touched: &mut BTreeSet<String>) -> bool {
         blobs.retain(|key, bytes| self.blobs.get(key) != Some(bytes));
         let changes = !blobs.is_empty();
@@ -180,7 +179,7 @@ impl State {
         changes
     }
 
-    /// True if any of them was there.
+    /// Returns true if any of the keys existed.
     pub(crate) fn remove(&mut self, mut keys: Vec<String>, touched: &mut BTreeSet<String>) -> bool {
         keys.retain(|key| self.blobs.remove_mut(key));
         let changes = !keys.is_empty();
@@ -188,7 +187,7 @@ impl State {
         changes
     }
 
-    /// Forgets the shards that no set is made of; true if there were any.
+    /// Removes the shards that no manifest refers to. Returns true if there were any.
     fn drop_shards(&mut self, touched: &mut BTreeSet<String>) -> bool {
         if !self.blobs.keys().any(|key| key.starts_with(SHARD)) {
             return false;
@@ -202,7 +201,7 @@ impl State {
     }
 }
 
-/// True if it is another. Two states share what they have in common, and so does what is written of them.
+/// Replaces the value only if it differs, and returns whether it did. The store skips writing values that are pointer-equal.
 fn replace<T: PartialEq>(shared: &mut Arc<T>, value: T) -> bool {
     let differs = **shared != value;
     if differs {
@@ -211,22 +210,22 @@ fn replace<T: PartialEq>(shared: &mut Arc<T>, value: T) -> bool {
     differs
 }
 
-/// Key of a shard among the blobs.
+/// Returns the blob key of a shard.
 pub fn shard_key(hash: Hash) -> String {
     format!("{SHARD}{}", hash.to_hex())
 }
 
-/// Key of a token that was taken; its value is when it ends, in big-endian Unix seconds, and what it was taken for.
+/// Returns the blob key of a used token. The value is the expiry time in big-endian Unix seconds, followed by the request's hash.
 pub(crate) fn token_key(number: &[u8; 16]) -> String {
     format!("{TOKEN}{}", hex::encode(number))
 }
 
 const TOKEN: &str = "token/";
 
-/// Blobs that are encoded manifests: sets that are not in use, and whose shards stay.
+/// The key prefix for manifests of sets that no plan uses, but whose shards must be retained.
 pub const KEPT_SET: &str = "kept-set/";
 
-/// Blob of the key that signs plans. With it every replica signs alike; it is as secret as the store's file.
+/// The blob key of the plan signing key, which all replicas share. Only the permissions of the store's file protect it.
 pub const SIGNER: &str = "signer";
 
 const SHARD: &str = "shard/";
@@ -263,7 +262,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_token_is_taken_once_and_forgotten_when_it_is_over() {
+    fn token_is_single_use_and_removed_after_expiry() {
         let take = |number, by, now| Command::TakeToken {
             number: [number; 16],
             by: Hash([by; 32]),
@@ -282,7 +281,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_decided_in_another_term_is_void() {
+    fn command_fenced_to_another_term_is_void() {
         let put = Command::PutBlob { key: "key".to_owned(), bytes: Bytes::from_static(b"value") };
         let decided = |term| put.clone().fenced_to(term);
         let before = State::default();

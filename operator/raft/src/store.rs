@@ -1,5 +1,5 @@
-//! One file, one writer: the log, the vote, the state and its snapshot live in `raft.redb`, and a single thread
-//! writes them in the order in which they were asked for. Reads are answered from memory.
+//! The raft store. The log, vote, state and snapshot share the file `raft.redb`. A single thread writes them in request order,
+//! and reads are served from memory.
 
 #[cfg(feature = "simulation")]
 pub mod disk;
@@ -29,7 +29,7 @@ pub use writer::Stop;
 
 use crate::{Identity, OpenError, State};
 
-/// What openraft runs on, and what is read beside it.
+/// The storage for openraft, and the handles that the rest of the crate needs.
 pub struct Store {
     pub log: LogStore,
     pub machine: StateMachine,
@@ -39,18 +39,16 @@ pub struct Store {
 }
 
 pub const FILE: &str = "raft.redb";
-/// Directory of a file that is being made.
+/// The temporary directory in which a new store is created.
 const BEGUN: &str = "begun";
 
-/// Where a store is.
 pub enum Location<'a> {
     Directory(&'a Path),
     #[cfg(feature = "simulation")]
     Simulated(disk::Disk),
 }
 
-/// Reads everything into memory and starts the writer. A file that has no identity yet is given the expected or a new
-/// one.
+/// Loads the store into memory and starts the writer. A file without an identity gets `expected` or a new one.
 pub fn open(place: &Location, expected: Option<&Identity>) -> Result<Store, OpenError> {
     let (db, loaded) = read(place, expected)?;
     let (writer, stop) = match place {
@@ -83,14 +81,14 @@ fn read(place: &Location, expected: Option<&Identity>) -> Result<(Database, Load
     Ok((db, loaded))
 }
 
-/// Reads the file, and finishes what a crash interrupted.
+/// Loads the file, and completes a snapshot installation that a crash interrupted.
 fn load(db: &Database, expected: Option<&Identity>) -> Result<Loaded, tables::Error> {
     let loaded = tables::load(db, expected)?;
     if tables::install_received(db, &loaded)? { tables::load(db, expected) } else { Ok(loaded) }
 }
 
 impl Location<'_> {
-    /// Of its file, for messages.
+    /// Returns the file's path, for messages.
     fn path(&self) -> PathBuf {
         match self {
             Location::Directory(dir) => dir.join(FILE),
@@ -125,8 +123,8 @@ impl Location<'_> {
     }
 }
 
-/// Makes the file of a replica that was given its identity: all of it, or nothing where it fails. Half a file would be taken
-/// for a replica's, and have no name.
+/// Atomically creates the store of a replica with this identity. A partial file would be mistaken for a store and would have no
+/// identity.
 pub fn make(place: &Location, identity: &Identity) -> Result<(), OpenError> {
     match place {
         Location::Directory(dir) => {
@@ -142,7 +140,7 @@ pub fn make(place: &Location, identity: &Identity) -> Result<(), OpenError> {
     }
 }
 
-/// Makes the replica that was `former` the only one of a new cluster, if it is not that yet.
+/// Makes the replica `former` the only member of a new cluster, unless that has already happened.
 pub fn stand_alone(place: &Location, former: &Identity, own: &str) -> Result<Identity, OpenError> {
     let db = place.open()?;
     load(&db, Some(former))
@@ -158,7 +156,7 @@ fn unreadable(path: &Path, error: &tables::Error) -> OpenError {
     }
 }
 
-/// Whatever an earlier attempt left there.
+/// Creates the directory, removing the remains of an earlier attempt.
 fn make_empty(dir: &Path) -> io::Result<()> {
     match fs::remove_dir_all(dir) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
@@ -166,11 +164,11 @@ fn make_empty(dir: &Path) -> io::Result<()> {
     }
 }
 
-/// The key that signs plans is in it; versions before made a file that everybody could read.
+/// Restricts the file to its owner, because it holds the plan signing key. Older releases created it world-readable.
 fn make_private(path: &Path) -> io::Result<()> {
     let file = OpenOptions::new().write(true).create(true).truncate(false).mode(0o600).open(path)?;
     file.set_permissions(Permissions::from_mode(0o600))
 }
 
-/// Everything is in our own memory already; redb's cache only serves the pages that a commit touches.
+/// The store is already in memory, so redb's cache only needs the pages that a commit touches.
 const CACHE_BYTES: usize = 1 << 20;

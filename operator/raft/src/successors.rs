@@ -1,5 +1,4 @@
-//! Which plans follow each other by themselves: agreed on beside the plans, of which each successor is one. No node has its
-//! class before the moment comes.
+//! The plans that take over when filters expire. Each successor is committed as an ordinary plan of a class without nodes.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +7,7 @@ use sluice_plan::Hash;
 
 use crate::{Blob, ClassKey, Plan, State};
 
-/// By the hash of a plan, the class of each plan that takes its place, and when, in Unix milliseconds; the first first.
+/// For each plan hash, the activation time in Unix milliseconds and the class of each successor, in time order.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Successors(BTreeMap<Hash, Vec<(i64, ClassKey)>>);
 
@@ -27,11 +26,11 @@ impl Successors {
 }
 
 impl State {
-    /// What a plan has come to at `now`, and what takes its place after that, and when, in Unix milliseconds.
+    /// Returns the plan that is active at `now`, and its remaining successors with their activation times in Unix milliseconds.
     pub fn succession<'a>(&'a self, plan: &'a Plan, now: i64) -> (&'a Plan, Vec<(i64, &'a Plan)>) {
         let Some(all) = self.blob::<Successors>() else { return (plan, Vec::new()) };
         let named = all.0.get(&plan.hash).map_or(&[][..], Vec::as_slice);
-        // A leader of a version that knows none leaves them without their classes.
+        // An older leader that does not know successors removes their classes but leaves this blob.
         let known = named.iter().map_while(|(at, class)| Some((*at, self.classes.get(class)?)));
         let (over, ahead): (Vec<_>, Vec<_>) = known.partition(|(at, _)| *at <= now);
         (over.last().map_or(plan, |(_, successor)| successor), ahead)
@@ -47,7 +46,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_plan_comes_to_its_successors_one_after_the_other() {
+    fn successors_take_over_in_time_order() {
         let plans = ["both", "one", "none"].map(|text| Plan::new(Bytes::from_static(text.as_bytes())));
         let [both, one, none] = &plans;
         let mut successors = Successors::default();

@@ -1,4 +1,4 @@
-//! Which traces an update continues: agreed on beside the plans, so that every replica hands them on.
+//! The trace contexts of edits. They are committed with the plans, so that every replica can pass them to its agents.
 
 use std::collections::BTreeMap;
 
@@ -7,12 +7,12 @@ use sluice_plan::Hash;
 
 use crate::{Blob, ClassKey, State};
 
-/// Edits that are on their way to the nodes of each class.
+/// The traces of the edits that are propagating to each class.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Traces {
-    /// As W3C writes trace contexts.
+    /// W3C `traceparent` values by class.
     classes: BTreeMap<ClassKey, Vec<String>>,
-    /// The highest place of a node that is traced.
+    /// Nodes whose name hashes to at most this value are traced.
     up_to: u64,
 }
 
@@ -21,7 +21,7 @@ impl Blob for Traces {
 }
 
 impl Traces {
-    /// Of the nodes of a fleet so many are traced, the same ones each time.
+    /// Selects about `traced` of the fleet's `nodes`, always the same ones.
     pub fn new(classes: BTreeMap<ClassKey, Vec<String>>, traced: usize, nodes: usize) -> Traces {
         let share = u64::MAX / nodes.max(1) as u64;
         let up_to = if traced >= nodes { u64::MAX } else { share.saturating_mul(traced as u64) };
@@ -41,7 +41,7 @@ impl Traces {
 }
 
 impl State {
-    /// Traces that an update of this node continues.
+    /// Returns the trace contexts for an update to this node.
     pub fn traces(&self, node: &str) -> Vec<String> {
         let Some(traces) = self.blob::<Traces>() else { return Vec::new() };
         self.node_class.get(node).map(|class| traces.of(class, node)).unwrap_or_default()
@@ -58,7 +58,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn about_as_many_nodes_are_traced_as_are_wanted_and_all_of_a_small_fleet() {
+    fn traced_node_count_approximates_the_limit() {
         let class = ClassKey("c".to_owned());
         let traced = |wanted: usize, nodes: usize| {
             let classes = BTreeMap::from([(class.clone(), vec!["trace".to_owned()])]);

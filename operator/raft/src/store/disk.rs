@@ -1,5 +1,5 @@
-//! A disk of memory, as bad as a real one may be: of what was not synced any part may be gone when the power goes off, and it
-//! may be full, slow or broken.
+//! An in-memory disk with the faults of a real one. A power loss can drop any part of the unsynced writes, and the disk can be
+//! full, slow or broken.
 
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -10,10 +10,10 @@ use redb::{Database, StorageBackend};
 
 use crate::simulated::Drawn;
 
-/// Bytes that are written together or not at all.
+/// The unit of atomic writes, in bytes.
 const SECTOR: usize = 512;
 
-/// Outlives whoever writes on it.
+/// A disk that outlives the replica that uses it.
 #[derive(Clone, Debug, Default)]
 pub struct Disk(Arc<Mutex<Image>>);
 
@@ -21,20 +21,20 @@ pub struct Disk(Arc<Mutex<Image>>);
 struct Image {
     cached: Vec<u8>,
     synced: Vec<u8>,
-    /// Written since the last sync, and where.
+    /// The offset and data of each write since the last sync.
     unsynced: Vec<(usize, Vec<u8>)>,
     syncs: usize,
-    /// Fails for good after so many syncs.
+    /// The disk fails until the next reboot after this many syncs.
     fails_after: Option<usize>,
-    /// Of what each commit takes.
+    /// The duration of each commit.
     delay: Duration,
     full: bool,
     opens: u64,
-    /// Who has it open. One at a time, as a file's lock has it, and nobody any more once the power went off.
+    /// The handle that has the disk open. Like a file lock, it is exclusive and a power loss releases it.
     holder: Option<u64>,
 }
 
-/// The disk as one process has it open.
+/// An open handle to the disk.
 #[derive(Debug)]
 struct Open {
     disk: Disk,
@@ -46,7 +46,7 @@ impl Disk {
         self.lock().cached.is_empty()
     }
 
-    /// The power goes off, and comes back.
+    /// Simulates a power loss and a restart.
     pub fn reboot(&self) {
         let mut image = self.lock();
         image.tear();
@@ -55,18 +55,18 @@ impl Disk {
         image.syncs = 0;
     }
 
-    /// Another one in its place.
+    /// Replaces the disk with an empty one.
     pub fn replace(&self) {
         let mut image = self.lock();
         *image = Image { opens: image.opens, ..Image::default() };
     }
 
-    /// Nothing fits any more.
+    /// Makes the disk full, or frees it again.
     pub fn fill(&self, full: bool) {
         self.lock().full = full;
     }
 
-    /// Each commit takes as long from now on.
+    /// Sets the duration of each later commit.
     pub fn slow(&self, delay: Duration) {
         self.lock().delay = delay;
     }
@@ -105,7 +105,7 @@ impl Disk {
 }
 
 impl Image {
-    /// Of what was not synced, the new length and each sector are there or not, whichever came first.
+    /// Keeps or drops the unsynced length and each unsynced sector at random, regardless of their order.
     fn tear(&mut self) {
         if Drawn.gen_bool(0.5) {
             self.synced.resize(self.cached.len(), 0);

@@ -1,5 +1,5 @@
-//! openraft's log on the writer. The log is short (it is cut by snapshots), so it is kept in memory as well: entries
-//! can be read as soon as `append` returns, and readers never wait for the disk.
+//! openraft's log storage. Snapshots keep the log short, so a copy is held in memory. Entries are readable as soon as `append`
+//! returns, and readers never wait for the disk.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
@@ -16,13 +16,13 @@ use super::tables::encode;
 use super::writer::{Done, Op, Writer};
 use crate::config::{Entry, LogId, SnapshotMeta, StorageError, TypeConfig, Vote};
 
-/// Bytes.
+/// The size limit of one replication batch, in bytes.
 const BATCH: usize = 4 << 20;
 
 #[derive(Default)]
 pub struct Log {
     pub entries: BTreeMap<u64, Entry>,
-    /// Encoded size of what was appended since the last purge, or of all that was loaded.
+    /// The encoded size of the entries that were loaded or appended since the last purge.
     pub bytes: usize,
     pub vote: Option<Vote>,
     pub purged: Option<LogId>,
@@ -43,11 +43,12 @@ impl LogStore {
         self.lock().bytes
     }
 
-    /// Keeps a snapshot that is to be installed. openraft cuts the log to it before it is, and a crash between the two would
-    /// leave neither the entries nor what follows from them.
+    /// Persists a received snapshot before it is installed. openraft purges the log first, so a crash between the two steps would
+    /// otherwise lose both the entries and their result.
     ///
     /// # Errors
-    /// It is of a later version, or cannot be written.
+    ///
+    /// The snapshot is from a later release, or the write fails.
     pub async fn receive(&self, meta: SnapshotMeta, bytes: Bytes) -> io::Result<()> {
         let snapshot = StoredSnapshot { meta, bytes };
         snapshot.machine().map_err(io::Error::other)?;
@@ -72,7 +73,7 @@ impl RaftLogReader<TypeConfig> for LogStore {
         Ok(self.lock().entries.range(bounds).map(|(_, entry)| entry.clone()).collect())
     }
 
-    /// What goes to a follower in one call, which has only so long: the first entry, and as many more as [`BATCH`] allows.
+    /// Returns the entries for one append call: the first entry, and as many more as fit into [`BATCH`].
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Result<Vec<Entry>, StorageError> {
         let (log, mut bytes) = (self.lock(), 0);
         let fitting = log.entries.range(start..end).take_while(|(index, entry)| {

@@ -1,5 +1,5 @@
-//! openraft's state machine on the writer. `apply` returns once data, position and membership are on disk in one
-//! transaction, so a restart never goes back in time and no committed position has to be kept beside it.
+//! openraft's state machine. `apply` writes the data, the log position and the membership in one transaction before it returns. A
+//! restart therefore never goes back in time, and the commit index need not be stored separately.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -15,7 +15,7 @@ use super::writer::{Op, Writer};
 use crate::config::{Entry, LogId, Membership, SnapshotMeta, StorageError, TypeConfig};
 use crate::{Applied, State};
 
-/// Taken and replaced as a whole.
+/// The applied state with its log position and membership.
 #[derive(Clone, Default)]
 pub struct Machine {
     pub applied: Option<LogId>,
@@ -23,12 +23,12 @@ pub struct Machine {
     pub state: Arc<State>,
 }
 
-/// What some entries of the log make of a state.
+/// The changes that a batch of entries makes to the state.
 #[derive(Default)]
 struct Changes {
-    /// It becomes another.
+    /// The state changed.
     any: bool,
-    /// Keys of blobs that were put or removed.
+    /// The keys of all written or removed blobs.
     blobs: BTreeSet<String>,
 }
 
@@ -56,7 +56,7 @@ impl StateMachine {
         StateMachine { writer, machine, snapshot: Arc::new(Mutex::new(snapshot)), publish }
     }
 
-    /// Only what is on disk is shown.
+    /// Publishes a state. Call it only after the state is on disk.
     fn take_over(&mut self, machine: Machine) {
         let state = machine.state.clone();
         self.machine = machine;
@@ -109,7 +109,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         let (mut after, mut changes) = (self.machine.clone(), Changes::default());
         let applied = entries.into_iter().map(|entry| after.apply(entry, &mut changes)).collect();
         if !changes.any {
-            // Readers are woken by another one only.
+            // Keep the same `Arc`, so that readers are not woken.
             after.state = self.machine.state.clone();
         }
         let (before, blobs) = (self.machine.state.clone(), changes.blobs);
@@ -142,7 +142,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         };
         let snapshot = StoredSnapshot { meta: meta.clone(), bytes: *snapshot };
         let mut machine = snapshot.machine().map_err(|error| failed(&error))?;
-        // What came in between is not known.
+        // The snapshot may skip any number of epochs.
         Arc::make_mut(&mut machine.state).step = self.machine.state.step.leap();
         let op = Op::Install { machine: machine.clone(), snapshot: snapshot.clone() };
         self.writer.write(op).await.map_err(|error| failed(&error))?;
@@ -157,7 +157,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     }
 }
 
-/// Holds its own view of the machine: `apply` goes on while it works.
+/// Holds its own copy of the machine, so that `apply` can continue while a snapshot is built.
 pub struct SnapshotBuilder {
     writer: Writer,
     machine: Machine,

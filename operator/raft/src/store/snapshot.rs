@@ -1,4 +1,4 @@
-//! The bytes of a state, as snapshots carry them.
+//! The snapshot encoding of a state.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use super::tables::{self, Error};
 use crate::state::{Plan, State};
 use crate::{BlobCache, ClassKey, Step};
 
-/// The first version had no number and begins with an incarnation, which is never 0.
+/// Version 1 has no prefix and begins with an incarnation, which is never 0.
 const VERSION: [u8; 2] = [0, 2];
 
 pub fn encode(state: &State) -> Vec<u8> {
@@ -25,7 +25,7 @@ pub fn decode(bytes: &[u8]) -> Result<State, Error> {
     }
 }
 
-/// Before there were address sets.
+/// Version 1, which predates address sets.
 #[derive(Deserialize)]
 #[cfg_attr(test, derive(serde::Serialize))]
 struct First {
@@ -70,13 +70,13 @@ mod tests {
     }
 
     #[test]
-    fn a_snapshot_comes_back() {
+    fn snapshot_round_trips() {
         assert_eq!(decode(&encode(&state())).unwrap(), state());
         assert!(decode(&[0, 3]).is_err(), "of a later version");
     }
 
     #[test]
-    fn one_without_sets_is_still_read() {
+    fn version_1_snapshot_is_readable() {
         let State { epoch, classes, node_class, rings, blobs, sets: _, .. } = state();
         let first = First {
             epoch,

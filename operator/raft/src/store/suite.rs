@@ -1,4 +1,4 @@
-//! openraft's own contract tests.
+//! Runs openraft's storage test suite.
 
 use openraft::testing::{StoreBuilder, Suite};
 use tempfile::TempDir;
@@ -8,7 +8,7 @@ use crate::config::{StorageError, TypeConfig};
 
 struct Builder;
 
-/// Dropped after the store: stops the writer, then removes the files.
+/// Dropped after the store. It stops the writer and then removes the files.
 struct Guard {
     stop: Option<Stop>,
     _dir: TempDir,
@@ -29,6 +29,6 @@ impl StoreBuilder<TypeConfig, LogStore, StateMachine, Guard> for Builder {
 }
 
 #[test]
-fn the_store_keeps_openrafts_contract() {
+fn store_passes_the_openraft_suite() {
     Suite::test_all(Builder).unwrap();
 }

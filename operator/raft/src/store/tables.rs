@@ -1,4 +1,4 @@
-//! The layout of the file.
+//! The tables of the redb file.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,12 +22,12 @@ const META: TableDefinition<&str, &[u8]> = TableDefinition::new("meta");
 const CLASSES: TableDefinition<&str, &[u8]> = TableDefinition::new("classes");
 const NODES: TableDefinition<&str, &str> = TableDefinition::new("nodes");
 const BLOBS: TableDefinition<&str, &[u8]> = TableDefinition::new("blobs");
-/// Files of versions without address sets have neither of these.
+/// Stores that predate address sets lack this table and the next.
 const SETS: TableDefinition<&str, &[u8]> = TableDefinition::new("sets");
 const CLASS_SETS: TableDefinition<&str, &[u8]> = TableDefinition::new("class-sets");
 
-/// Of the file's layout and of what its tables and log entries hold. A version that writes what the one before cannot read
-/// counts it up; files of the first versions do not say it and are 1.
+/// The format version of the tables and log entries. Increment it when a release writes data that the previous one cannot read. A
+/// file without a version has format 1.
 const FORMAT: u32 = 1;
 
 #[derive(Debug, thiserror::Error)]
@@ -53,7 +53,7 @@ pub struct Loaded {
     pub snapshot: Option<StoredSnapshot>,
 }
 
-/// Reads the file; a new one is given its identity first.
+/// Reads the whole file. A new file is first given its identity.
 pub fn load(db: &Database, expected: Option<&Identity>) -> Result<Loaded, Error> {
     let identity = identify(db, expected)?;
     let txn = db.begin_read()?;
@@ -123,7 +123,8 @@ pub fn purge(txn: &WriteTransaction, upto: LogId) -> Result<(), Error> {
     put(txn, "purged", &Some(upto))
 }
 
-/// Writes what differs, of blobs those with these keys; data, position and membership are one transaction's.
+/// Writes the differences between two states, comparing only the listed `blobs`. The data, position and membership share one
+/// transaction.
 pub fn put_machine<'k>(
     txn: &WriteTransaction,
     before: &State,
@@ -137,7 +138,7 @@ pub fn put_machine<'k>(
     if before.rings != state.rings {
         txn.open_table(META)?.insert("rings", &*state.rings)?;
     }
-    // Most commands change one of these, and it may be large.
+    // These maps can be large and most commands leave them unchanged, so compare pointers first.
     if !Arc::ptr_eq(&before.classes, &state.classes) {
         let plans = |state: &State| -> BTreeMap<String, Bytes> {
             state.classes.iter().map(|(key, plan)| (key.0.clone(), plan.bytes.clone())).collect()
@@ -167,7 +168,7 @@ pub fn put_machine<'k>(
     Ok(())
 }
 
-/// Writes another's data, of which none is there; no key of the former outlives it.
+/// Replaces all state machine data. No key of the old state remains.
 pub fn replace_machine(txn: &WriteTransaction, machine: &Machine) -> Result<(), Error> {
     clear_machine(txn)?;
     put_machine(txn, &State::default(), machine, machine.state.blobs.keys())
@@ -186,14 +187,15 @@ fn clear_machine(txn: &WriteTransaction) -> Result<(), Error> {
     Ok(())
 }
 
-/// Puts a snapshot in force that was received and is ahead of the machine, as far as that was not done.
+/// Installs a received snapshot that is ahead of the state machine, after a crash interrupted the installation. Returns true if
+/// there was one.
 pub fn install_received(db: &Database, found: &Loaded) -> Result<bool, Error> {
     let Some(snapshot) = &found.snapshot else { return Ok(false) };
     let Some(last) = snapshot.meta.last_log_id.filter(|last| Some(*last) > found.machine.applied) else {
         return Ok(false);
     };
     let txn = db.begin_write()?;
-    // What follows an entry that was not agreed on was not either.
+    // The log conflicts with the snapshot here, so none of its later entries were committed either.
     if found.log.entries.get(&last.index).is_some_and(|entry| entry.log_id != last) {
         truncate(&txn, 0)?;
     }
@@ -203,13 +205,13 @@ pub fn install_received(db: &Database, found: &Loaded) -> Result<bool, Error> {
     Ok(true)
 }
 
-/// Agrees alone, after all that is in the log: that nobody else is a member, and on a higher incarnation.
+/// Appends two entries that make this replica the only member and raise the incarnation. Returns the new identity.
 pub fn stand_alone(db: &Database, former: &Identity, own: &str) -> Result<Identity, Error> {
     let Loaded { identity, log, machine, .. } = load(db, Some(former))?;
     if identity != *former {
         return Ok(identity);
     }
-    // A node id of its own needs no other here: nobody of the new cluster ever knew the old one.
+    // The node id can stay, because the new cluster id makes the identity unique.
     let identity = Identity { node_id: former.node_id, ..Identity::new_cluster() };
     let (id, term) = (identity.node_id, log.vote.map_or(0, |vote| vote.leader_id.term) + 1);
     let last =
@@ -233,7 +235,7 @@ pub fn stand_alone(db: &Database, former: &Identity, own: &str) -> Result<Identi
     Ok(identity)
 }
 
-/// A later one stays: it may be what the log was cut to.
+/// Stores the snapshot unless a later one exists, because the log may have been purged up to that one.
 pub fn put_snapshot(txn: &WriteTransaction, snapshot: &StoredSnapshot) -> Result<(), Error> {
     let stored = txn.open_table(META)?.get("snapshot-meta")?.map(|value| value.value().to_vec());
     let stored: SnapshotMeta = decode_or(stored, "snapshot-meta", SnapshotMeta::default())?;
@@ -253,7 +255,7 @@ pub fn decode<T: DeserializeOwned>(key: &str, bytes: &[u8]) -> Result<T, Error> 
     postcard::from_bytes(bytes).map_err(|source| Error::Decode { key: key.to_owned(), source })
 }
 
-/// Writes only into a new file: one that is full, or on a full disk, must stay readable.
+/// Returns the stored identity. It writes only to a new file, so that an existing store stays readable on a full disk.
 fn identify(db: &Database, expected: Option<&Identity>) -> Result<Identity, Error> {
     let txn = db.begin_read()?;
     match txn.open_table(META) {
@@ -297,7 +299,7 @@ fn put_strings(
     after: &BTreeMap<String, Bytes>,
 ) -> Result<(), Error> {
     let mut table = txn.open_table(definition)?;
-    // Both are sorted: one walk beside each other, not a search for each key.
+    // Both maps are sorted, so merge them in one pass.
     let mut former = before.iter().peekable();
     for (key, bytes) in after {
         while let Some((gone, _)) = former.next_if(|(other, _)| *other < key) {
@@ -329,7 +331,7 @@ fn put_nodes(
     Ok(())
 }
 
-/// Nothing where the table is not there.
+/// Returns an empty map if the table does not exist.
 fn strings(
     txn: &ReadTransaction,
     definition: TableDefinition<&'static str, &'static [u8]>,

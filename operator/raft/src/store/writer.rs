@@ -1,5 +1,5 @@
-//! The one ordered writer. A later change is never durable before an earlier one: a vote that overtook an append, or
-//! the other way round, can lose committed entries.
+//! The single ordered writer. A later change never becomes durable before an earlier one, because reordering a vote and an append
+//! can lose committed entries.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -20,14 +20,14 @@ use crate::config::{LogId, TypeConfig, Vote};
 pub enum Op {
     Vote(Vote),
     Append(Vec<(u64, Vec<u8>)>),
-    /// This index and all above.
+    /// Removes this index and all later ones.
     Truncate(u64),
-    /// This position and all below.
+    /// Removes this position and all earlier ones.
     Purge(LogId),
     Apply {
         before: Arc<State>,
         after: Machine,
-        /// Keys of the blobs that may differ.
+        /// The keys of the blobs that may have changed.
         blobs: BTreeSet<String>,
     },
     Snapshot(StoredSnapshot),
@@ -47,14 +47,14 @@ pub enum Done {
 pub struct Writer(UnboundedSender<(Op, Done)>);
 
 impl Writer {
-    /// Returns once it is on disk.
+    /// Returns once `op` is on disk.
     pub async fn write(&self, op: Op) -> io::Result<()> {
         let (done, written) = oneshot::channel();
         self.send(op, Done::Written(done));
         written.await.unwrap_or_else(|_| Err(stopped()))
     }
 
-    /// Queues it; `done` is told once it is on disk.
+    /// Queues `op`, and notifies `done` once it is on disk.
     pub fn send(&self, op: Op, done: Done) {
         if let Err(refused) = self.0.send((op, done)) {
             refused.0.1.tell(Err(&stopped()));
@@ -62,10 +62,10 @@ impl Writer {
     }
 }
 
-/// Ends the writer, so that the file is free again when this returns.
+/// Stops the writer and releases the file.
 pub struct Stop {
     writer: Writer,
-    /// None where it is a task.
+    /// `None` for a simulated writer, which is a task.
     thread: Option<JoinHandle<()>>,
 }
 
@@ -98,7 +98,7 @@ pub fn start(db: Database) -> (Writer, Stop) {
     (writer.clone(), Stop { writer, thread: Some(thread) })
 }
 
-/// As a task that takes the disk's time.
+/// Starts the writer as a task that sleeps for the disk's delay before each commit.
 #[cfg(feature = "simulation")]
 pub fn start_simulated(db: Database, disk: super::disk::Disk) -> (Writer, Stop) {
     let (queue, mut jobs) = unbounded_channel();
@@ -116,13 +116,13 @@ pub fn start_simulated(db: Database, disk: super::disk::Disk) -> (Writer, Stop) 
     (writer.clone(), Stop { writer, thread: None })
 }
 
-/// Group commit: whatever waits shares one fsync. False once the writer is to end.
+/// Group commit: all queued operations share one fsync. Returns false when the writer must stop.
 fn write(store: &mut Option<Database>, jobs: &mut UnboundedReceiver<(Op, Done)>, first: (Op, Done)) -> bool {
     let mut group = vec![first];
     group.extend(std::iter::from_fn(|| jobs.try_recv().ok()).take(GROUP - 1));
     let stop = group.iter().position(|(op, _)| matches!(op, Op::Stop));
     let late = stop.map(|at| group.split_off(at)).unwrap_or_default();
-    // After one failure the file may lack what later changes build on, so nothing more is written.
+    // After a failure, the file may lack data that later changes depend on, so nothing more is written.
     let written = match store {
         Some(db) => commit(db, &group).map_err(io::Error::other),
         None => Err(stopped()),
@@ -172,7 +172,7 @@ impl Done {
         let result = result.map_err(|error| io::Error::new(error.kind(), error.to_string()));
         match self {
             Done::Flushed(callback) => callback.log_io_completed(result),
-            // Whoever asked is gone; that the change was made is not lost with them.
+            // The caller may have stopped waiting, which does not affect the write.
             Done::Written(waiter) => drop(waiter.send(result)),
         }
     }
@@ -182,10 +182,10 @@ fn stopped() -> io::Error {
     io::Error::other("the store is closed")
 }
 
-/// Where many wait to be agreed on, the next entry is there so soon after the one before is applied, and both share an fsync,
-/// which takes far longer.
+/// The delay before an apply is written. Under load the next append arrives within this time, so both share one fsync, which
+/// takes far longer.
 const FOLLOWS: Duration = Duration::from_micros(200);
-/// Changes that share one commit, at most.
+/// The maximum number of operations in one commit.
 const GROUP: usize = 256;
 
 #[cfg(test)]

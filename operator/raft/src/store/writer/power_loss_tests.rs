@@ -1,4 +1,4 @@
-//! The power goes off: only what was synced is there afterwards.
+//! Power-loss tests. Only synced data is guaranteed to survive.
 
 use std::sync::Arc;
 
@@ -16,7 +16,7 @@ use crate::store::tables::{self, Loaded, encode};
 use crate::{Bytes, Command};
 
 #[tokio::test]
-async fn what_was_confirmed_survives_and_nothing_later_without_it() {
+async fn acknowledged_writes_survive_in_order() {
     for syncs in 0..12 {
         let disk = failing(syncs);
         let mut confirmed = 0;
@@ -47,7 +47,7 @@ async fn what_was_confirmed_survives_and_nothing_later_without_it() {
 }
 
 #[tokio::test]
-async fn position_and_data_are_one() {
+async fn applied_position_and_data_are_atomic() {
     for syncs in 0..12 {
         let disk = failing(syncs);
         if let Ok((writer, stop)) = disk.start() {
@@ -73,7 +73,7 @@ async fn position_and_data_are_one() {
 }
 
 #[tokio::test]
-async fn an_installed_snapshot_leaves_no_key_of_before() {
+async fn installed_snapshot_leaves_no_old_keys() {
     let disk = Disk::default();
     let (writer, stop) = disk.start().unwrap();
     let old =
@@ -95,9 +95,9 @@ async fn an_installed_snapshot_leaves_no_key_of_before() {
     assert!(found.snapshot.is_some());
 }
 
-/// openraft cuts the log to a snapshot that it has yet to install, and goes on with the entries after it.
+/// openraft purges the log up to a snapshot before it installs the snapshot, and appends later entries meanwhile.
 #[tokio::test]
-async fn a_snapshot_that_was_not_yet_installed_when_the_log_was_cut_to_it_is_installed_later() {
+async fn snapshot_is_installed_after_a_crash_that_follows_the_purge() {
     for syncs in 0..12 {
         let disk = failing(syncs);
         let (old, new) = (step(&Machine::default(), 3), step(&Machine::default(), 20));
@@ -137,7 +137,7 @@ async fn a_snapshot_that_was_not_yet_installed_when_the_log_was_cut_to_it_is_ins
 }
 
 #[tokio::test]
-async fn a_snapshot_takes_the_place_of_entries_that_others_never_had() {
+async fn snapshot_replaces_conflicting_entries() {
     let disk = Disk::default();
     let (writer, stop) = disk.start().unwrap();
     let (_, new) = step(&Machine::default(), 20);
@@ -155,7 +155,7 @@ async fn a_snapshot_takes_the_place_of_entries_that_others_never_had() {
 }
 
 #[tokio::test]
-async fn waiting_changes_share_a_sync_and_keep_their_order() {
+async fn queued_writes_share_a_sync_and_keep_their_order() {
     let disk = Disk::default();
     let (writer, stop) = disk.start().unwrap();
     let before = disk.syncs();
@@ -186,10 +186,10 @@ fn at(index: u64) -> LogId {
     LogId::new(CommittedLeaderId::new(1, 1), index)
 }
 
-/// The machine that the disk is in.
+/// Starts and reboots a store on a disk.
 trait Powered {
     fn start(&self) -> Result<(Writer, super::Stop), String>;
-    /// None where not even the formatting was synced.
+    /// Reboots and loads the store. Returns `None` if not even the file's header was synced.
     fn found(&self) -> Option<Loaded>;
 }
 
@@ -210,7 +210,7 @@ impl Powered for Disk {
     }
 }
 
-/// One that fails for good once it has synced so many times.
+/// Returns a disk that fails after `after` syncs.
 fn failing(after: usize) -> Disk {
     let disk = Disk::default();
     disk.fail_after(after);
