@@ -1,5 +1,5 @@
-//! Samples of dropped packets, from the streams to whoever watches. They go beside the events, and whoever is slow loses
-//! some and is told how many, so that no flood of them holds up anything.
+//! Carries samples of dropped packets from agent streams to watching clients. Samples bypass the event channel. A slow watcher
+//! misses samples and is told how many, so a flood of them blocks nothing.
 
 mod sample_lease;
 
@@ -11,15 +11,15 @@ use tokio::sync::{broadcast, watch};
 
 pub(crate) use sample_lease::SampleLease;
 
-/// Batches of all nodes that wait for a watcher.
+/// The number of batches, from all nodes, that can wait for a watcher.
 const WAITING: usize = 256;
-/// Each has what it watches sent to it: a bound on memory and on the network.
+/// The maximum number of watchers. Each gets its own copy of the samples, which costs memory and bandwidth.
 const WATCHERS: usize = 32;
 
-/// Where streams leave samples and watchers find them.
+/// The hub to which streams publish samples and watchers subscribe.
 #[derive(Clone, Debug)]
 pub struct Drops {
-    /// The node that each watches; empty for all of them.
+    /// The node that each watcher selected. An empty name selects all nodes.
     watchers: watch::Sender<HashMap<u64, String>>,
     feed: broadcast::Sender<Arc<NodeBatch>>,
     count: Arc<Mutex<Count>>,
@@ -35,24 +35,24 @@ struct Count {
 pub struct NodeBatch {
     pub node: String,
     pub batch: SampleBatch,
-    /// Samples that were published before it, those of all nodes.
+    /// The number of samples that all nodes published before this batch.
     before: u64,
 }
 
-/// While it lives, the nodes are asked for samples.
+/// A subscription to samples. Its nodes are asked to sample until it is dropped.
 pub struct Watcher {
     id: u64,
     node: String,
     drops: Drops,
     feed: broadcast::Receiver<Arc<NodeBatch>>,
-    /// Samples that were published, as far as it has seen.
+    /// The number of published samples that this watcher has accounted for.
     seen: u64,
-    /// Of those, what it has not got and was not told of yet.
+    /// Missed samples that have not been reported to the watcher yet.
     missed: u64,
 }
 
 impl NodeBatch {
-    /// One that was never published.
+    /// Creates a batch without publishing it.
     pub fn new(node: &str, batch: SampleBatch) -> NodeBatch {
         NodeBatch { node: node.to_owned(), batch, before: 0 }
     }
@@ -66,7 +66,7 @@ impl Default for Drops {
 }
 
 impl Drops {
-    /// Begins to watch a node, or all of them; `None` if too many do.
+    /// Starts watching a node, or all nodes if `node` is empty. Returns `None` if there are too many watchers.
     pub fn watch(&self, node: &str) -> Option<Watcher> {
         let (id, seen, feed) = self.count(|count| {
             count.watchers += 1;
@@ -82,22 +82,22 @@ impl Drops {
         is_in.then(|| Watcher { id, node: node.to_owned(), drops: self.clone(), feed, seen, missed: 0 })
     }
 
-    /// The nodes that are watched, by watcher; empty for all of them.
+    /// Returns the node that each watcher selected. An empty name selects all nodes.
     pub fn watched(&self) -> watch::Receiver<HashMap<u64, String>> {
         self.watchers.subscribe()
     }
 
-    /// Gives samples of a node to whoever watches it.
+    /// Sends a node's samples to its watchers.
     pub fn publish(&self, node: &str, batch: SampleBatch) {
         self.count(|count| {
             let before = count.samples;
             count.samples += batch.samples.len() as u64;
-            // Without a watcher nobody misses it.
+            // The send fails only if there is no watcher.
             _ = self.feed.send(Arc::new(NodeBatch { node: node.to_owned(), batch, before }));
         });
     }
 
-    /// What the agent of a node is to be told.
+    /// Returns the sample lease for a node's stream.
     pub(crate) fn asking(&self, node: &str) -> SampleLease {
         SampleLease::new(node, self.watchers.subscribe())
     }
@@ -109,7 +109,8 @@ impl Drops {
 }
 
 impl Watcher {
-    /// The next batch of its node, and how many samples it missed before that: of any node, if it was too slow.
+    /// Returns the next batch of the watched node, and the number of samples that this watcher missed by being slow. That number
+    /// includes other nodes' samples.
     pub async fn next(&mut self) -> (Arc<NodeBatch>, u64) {
         loop {
             match self.feed.recv().await {
@@ -120,7 +121,7 @@ impl Watcher {
                         return (batch, std::mem::take(&mut self.missed));
                     }
                 }
-                // The next batch says how many samples that were.
+                // The next batch reveals how many samples were missed.
                 Err(broadcast::error::RecvError::Lagged(_)) => {}
                 Err(broadcast::error::RecvError::Closed) => {
                     unreachable!("a watcher holds a sender of its feed")
@@ -147,7 +148,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_slow_watcher_holds_up_nobody_and_learns_what_it_missed() {
+    async fn slow_watcher_blocks_nothing_and_counts_missed_samples() {
         let drops = Drops::default();
         drops.publish("edge-1", batch(7));
         let mut watcher = drops.watch("edge-2").unwrap();
@@ -165,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn only_so_many_watch_at_a_time() {
+    fn watcher_count_is_limited() {
         let drops = Drops::default();
         let mut watchers: Vec<_> = (0..WATCHERS).map(|_| drops.watch("").unwrap()).collect();
         assert!(drops.watch("").is_none());

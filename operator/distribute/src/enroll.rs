@@ -1,4 +1,4 @@
-//! Token in, certificate out.
+//! Enrollment, which exchanges a token for a client certificate.
 
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -13,19 +13,19 @@ use tonic::{Request, Response, Status};
 
 use crate::service::admits;
 
-/// Who a token belongs to: directory mode's own tokens, or the API server's TokenReview.
+/// Maps a token to its node, by checking a join token in directory mode or with a TokenReview in Kubernetes.
 #[tonic::async_trait]
 pub trait TokenCheck: Send + Sync + 'static {
-    /// `request` is the certificate request that comes with it.
+    /// `request` is the certificate signing request that accompanies the token.
     async fn node_of(&self, token: &str, request: &[u8]) -> Result<NodeName, TokenRefused>;
 }
 
 #[derive(Debug, thiserror::Error)]
 pub enum TokenRefused {
-    /// Says why; the agent's log shows it.
+    /// The token is invalid. The reason appears in the agent's log.
     #[error("{0}")]
     Denied(String),
-    /// Nobody can tell now; the agent tries again.
+    /// The token cannot be checked now. The agent retries.
     #[error("{0}")]
     Unavailable(String),
 }
@@ -33,19 +33,20 @@ pub enum TokenRefused {
 pub struct Enroller {
     pub authority: Arc<CertificateAuthority>,
     pub tokens: Arc<dyn TokenCheck>,
-    /// Whose certificates were revoked.
+    /// The committed state, which has the revocations.
     pub state: watch::Receiver<Arc<State>>,
     pub clock: fn() -> SystemTime,
-    /// Of tokens that are looked at.
+    /// Limits concurrent token checks.
     pub admission: Semaphore,
-    /// So long a token waits for its turn.
+    /// How long a request waits for an `admission` permit.
     pub turn: Duration,
-    /// Life of a certificate.
+    /// The lifetime of issued certificates.
     pub valid: Duration,
 }
 
 impl Enroller {
-    /// A valid certificate renews itself, so that a reconnecting agent needs no API server.
+    /// Authenticates the node. A valid certificate suffices for a renewal, so a reconnecting agent does not depend on the API
+    /// server.
     async fn name(&self, request: &Request<EnrollRequest>) -> Result<NodeName, Status> {
         let token = &request.get_ref().token;
         if token.is_empty() {

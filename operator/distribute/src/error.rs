@@ -1,4 +1,4 @@
-/// Why the port is not served (any more).
+/// The reason why the server stopped.
 #[derive(Debug, thiserror::Error)]
 pub enum ServeError {
     #[error("the listener failed: {0}")]

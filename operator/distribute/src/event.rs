@@ -1,13 +1,13 @@
 use sluice_plan::Epoch;
 use sluice_proto::v1::{Hello, Report, Verdicts};
 
-/// What an agent said, or what became of it.
+/// A message from an agent, or a change of its connection.
 #[derive(Clone, Debug, PartialEq)]
 pub struct AgentEvent {
-    /// From the client certificate.
+    /// The node's name, taken from the client certificate.
     pub node: String,
-    /// Grows with each stream of this process. A node's `Disconnected` counts only if no later session connected: a
-    /// restarted agent may be back before the old stream is seen to end.
+    /// Increases with each stream of this process. Ignore a node's `Disconnected` if a later session has connected, because a
+    /// restarted agent can reconnect before its old stream is seen to close.
     pub session: u64,
     pub kind: AgentEventKind,
 }
@@ -17,8 +17,8 @@ pub enum AgentEventKind {
     Connected(Box<Hello>),
     Verdicts(Verdicts),
     Report(Box<Report>),
-    /// Refused: it enforces what this store never agreed on. The volume was lost or replaced by an older copy; after
-    /// a look at why, `recover` with the highest incarnation seen here moves our epochs above it.
+    /// The stream was rejected because the node enforces an epoch that this store never committed. The store's volume was lost or
+    /// restored from an older copy. `recover` raises the store's incarnation above the highest one reported here.
     Ahead {
         epoch: Epoch,
         hello: Box<Hello>,

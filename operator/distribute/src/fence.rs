@@ -1,14 +1,14 @@
-//! No time travel: whether our epochs come after what a node enforces.
+//! Epoch fencing, which keeps a replica from serving an epoch older than the one that a node enforces.
 
 use sluice_plan::Epoch;
 use sluice_proto::v1;
 
-/// The epoch that we cannot follow.
+/// The node's epoch, which is ahead of this store or belongs to another store.
 #[derive(Debug, PartialEq, Eq)]
 pub struct EpochAhead(pub Epoch);
 
-/// Within one incarnation only epochs of one store can be compared; a new incarnation is above all earlier ones,
-/// whichever store they come from.
+/// Checks that `ours` may follow the enforced epoch. Within an incarnation, only epochs of the same store are comparable. A
+/// higher incarnation follows all lower ones, from any store.
 pub fn check(
     enforced: Option<Epoch>,
     enforced_of: &str,
@@ -36,7 +36,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_epoch_follows_only_what_it_can_be_compared_with() {
+    fn epochs_are_comparable_only_within_a_store_or_across_incarnations() {
         let ours = (1, 2, 10);
         let refused = |epoch| Err(EpochAhead(at(epoch)));
         for (enforced, cluster, ours, expected) in [
@@ -47,7 +47,7 @@ mod tests {
             (Some((1, 2, 11)), "a", ours, refused((1, 2, 11))),
             (Some((1, 3, 1)), "a", ours, refused((1, 3, 1))),
             (Some((2, 0, 0)), "a", ours, refused((2, 0, 0))),
-            // Another store's number that happens to be lower says nothing.
+            // A lower epoch of another store is not comparable.
             (Some((1, 2, 3)), "b", ours, refused((1, 2, 3))),
             (Some((1, 9, 99)), "b", (2, 1, 4), Ok(())),
             (Some((2, 1, 4)), "b", (2, 1, 4), refused((2, 1, 4))),

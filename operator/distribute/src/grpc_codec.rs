@@ -1,6 +1,6 @@
-//! `Distribution.Sync` as HTTP carries it. The library has one buffer each way for all messages of a stream, which stays as large as
-//! the largest of them was: with thousands of streams that is most of what a plan, a shard or an answer costs. Here each message
-//! has a buffer of its own, and that is gone once it is sent or read.
+//! A minimal gRPC codec for `Distribution.Sync`. tonic keeps one buffer per direction and stream, which stays as large as the
+//! largest message. With thousands of streams, those buffers would dominate the memory use. This codec gives each message its own
+//! buffer and frees it after use.
 
 use std::convert::Infallible;
 use std::future::ready;
@@ -26,9 +26,9 @@ use tonic::Status;
 use crate::service::{Answers, Streams};
 
 const SYNC: &str = "/sluice.v1.Distribution/Sync";
-/// A byte that says that nothing is compressed, and the length of what follows, highest byte first.
+/// The size of the gRPC frame header: a compression flag and a big-endian length.
 const HEAD: usize = 5;
-/// Of a message of an agent, in bytes.
+/// The size limit of an agent's message, in bytes.
 const MOST: usize = 4 << 20;
 
 pub fn routes(streams: Streams) -> Router {
@@ -43,10 +43,10 @@ fn respond(streams: &Streams, request: Request) -> Response {
     }
 }
 
-/// What an agent says.
+/// The stream of an agent's messages.
 pub(crate) struct Messages {
     body: Body,
-    /// Of messages that are not read yet.
+    /// Received bytes that have not been decoded yet.
     come: BytesMut,
 }
 
@@ -60,14 +60,14 @@ impl Stream for Messages {
             }
             match ready!(Pin::new(&mut self.body).poll_frame(context)) {
                 Some(Ok(frame)) => self.come.extend_from_slice(&frame.into_data().unwrap_or_default()),
-                // It was cut off, or hung up.
+                // The connection failed or the agent closed the stream.
                 Some(Err(_)) | None => return Poll::Ready(None),
             }
         }
     }
 }
 
-/// The first message, if it has come whole.
+/// Decodes the first message, if it has arrived completely.
 fn next(come: &mut BytesMut) -> Result<Option<AgentMessage>, Status> {
     let Some((&[compressed, length @ ..], rest)) = come.split_first_chunk::<HEAD>() else { return Ok(None) };
     let length = u32::from_be_bytes(length) as usize;
@@ -87,7 +87,7 @@ fn next(come: &mut BytesMut) -> Result<Option<AgentMessage>, Status> {
     message.map(Some).map_err(|error| Status::invalid_argument(format!("invalid message: {error}")))
 }
 
-/// Whatever comes after the first status is not sent.
+/// Encodes the response. The first trailers end the body, so nothing after an error is sent.
 fn body(answers: Answers) -> Body {
     let frames = answers.map(|answer| match answer {
         Ok(message) => Frame::data(framed(&message)),
@@ -124,7 +124,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn nothing_of_a_message_stays_with_its_stream() {
+    async fn stream_retains_no_memory_of_a_sent_message() {
         let shard = Shard { hash: vec![1; 32], bytes: vec![7; 1 << 20].into() };
         let message = ServerMessage { kind: Some(Kind::Shards(Shards { shards: vec![shard] })) };
         let (sender, receiver) = mpsc::channel(1);
@@ -143,7 +143,7 @@ mod tests {
         AgentMessage { kind: Some(Word::Heartbeat(Heartbeat { at })) }
     }
 
-    /// What is said in these frames, and what is held after each message.
+    /// Decodes the frames, and returns each message with the buffer capacity that remains after it.
     async fn said(frames: Vec<Vec<u8>>) -> Vec<(Result<AgentMessage, tonic::Code>, usize)> {
         let frames = frames.into_iter().map(|frame| Ok::<_, Infallible>(Frame::data(Bytes::from(frame))));
         let body = Body::new(StreamBody::new(stream::iter(frames)));
@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn messages_are_read_however_they_are_cut_and_leave_nothing() {
+    async fn messages_decode_across_any_frame_boundary_and_free_the_buffer() {
         let both = [framed(&heartbeat(1)), framed(&heartbeat(i64::MAX))].concat();
         for length in 1..=both.len() {
             let heard = said(both.chunks(length).map(<[u8]>::to_vec).collect()).await;
@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_is_no_message_ends_the_stream_before_it_takes_memory() {
+    async fn invalid_frame_ends_the_stream_before_allocating() {
         use tonic::Code::{InvalidArgument, OutOfRange, Unimplemented};
         for (frame, code) in [
             (vec![1, 0, 0, 0, 1], Unimplemented),

@@ -3,30 +3,30 @@ use std::time::Duration;
 use rand::Rng;
 use sluice_pki::CertificateAuthority;
 
-/// What keeps many agents from hurting each other.
+/// Limits and timeouts that protect the operator from its agents, and agents from each other.
 #[derive(Clone, Debug)]
 pub struct Limits {
-    /// Agents that may be between their connect and their first update.
+    /// The maximum number of agents between connecting and receiving their first update.
     pub joining: usize,
-    /// Enrollments at once; each may cost a call to the API server.
+    /// The maximum number of concurrent enrollments. Each may cost a call to the API server.
     pub enrolling: usize,
-    /// Connections without a certificate, and calls on all of them together.
+    /// The maximum number of connections without a client certificate, and of calls across all of them.
     pub unauthenticated: usize,
-    /// So long agents wait for their turn at either before they are sent away: another handshake costs more than a wait.
+    /// How long an agent waits to join or enroll before it is turned away. Waiting costs less than another TLS handshake.
     pub turn: Duration,
-    /// A stream's first message must come within this, and so must a request without a certificate.
+    /// The timeout for a stream's first message, and for the body of a request without a client certificate.
     pub hello: Duration,
-    /// An agent that enforces a later epoch than this replica's waits this long for it to catch up.
+    /// How long an agent with a later epoch waits for this replica to catch up.
     pub catch_up: Duration,
-    /// An update without a final verdict ends the stream after this.
+    /// The stream is closed if an update gets no final result within this time.
     pub verdict: Duration,
-    /// A stream is moved on after this, give or take a fifth, so that load spreads over replicas.
+    /// The maximum age of a stream, with 20% jitter. Reconnecting spreads the load over the replicas.
     pub age: Duration,
-    /// Agents that are sent away come back over this time.
+    /// The interval over which agents that were turned away spread their reconnects.
     pub spread: Duration,
-    /// Life of an agent's certificate, which it renews at half of it.
+    /// The lifetime of an agent's certificate. The agent renews it after half of that time.
     pub certificate: Duration,
-    /// Streams that have not ended this long after a drain began are cut.
+    /// Streams that are still open this long after a drain began are closed.
     pub drain: Duration,
 }
 

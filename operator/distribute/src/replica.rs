@@ -1,13 +1,13 @@
-/// What the replica that serves knows of itself and the others.
+/// The role of the serving replica, and the addresses of the others.
 pub trait Replica: Send + Sync + 'static {
-    /// Where agents reach the other replicas.
+    /// Returns the addresses at which agents reach the other replicas.
     fn others(&self) -> Vec<String>;
 
-    /// Whether it decides, and so has all that was ever agreed on; others may be a little behind.
+    /// Whether this replica is the leader, and so has every commit. A follower may lag.
     fn decides(&self) -> bool;
 
-    /// Whether it decides or hears of the one that does. One that is cut off from the others tells its agents nothing that
-    /// they could take for the operator's word.
+    /// Whether this replica is the leader or knows of one. A partitioned replica sends no heartbeats, because agents would take
+    /// them as confirmation of a plan.
     fn is_led(&self) -> bool;
 }
 
@@ -25,7 +25,7 @@ impl Replica for sluice_raft::Raft {
     }
 }
 
-/// The only one.
+/// A replica without peers, which is always the leader.
 #[derive(Clone, Copy, Debug)]
 pub struct SingleReplica;
 

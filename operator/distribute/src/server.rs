@@ -1,4 +1,4 @@
-//! The port.
+//! The TLS server on the operator's port.
 
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -22,19 +22,19 @@ use crate::signers::Signers;
 use crate::unauthenticated::{LARGEST_REQUEST, few_calls, few_connections};
 use crate::{AgentEvent, Captures, Drops, Flows, Limits, Replica, ServeError, TokenCheck, grpc_codec};
 
-/// Everything that serving agents takes.
+/// The inputs and outputs of the server.
 pub struct Distributor {
     pub state: watch::Receiver<Arc<State>>,
-    /// Of [`sluice_raft::Identity`]: which store the epochs come from.
+    /// The cluster id from [`sluice_raft::Identity`], which identifies the store that the epochs belong to.
     pub cluster_id: String,
     pub replica: Arc<dyn Replica>,
     pub authority: Arc<CertificateAuthority>,
     pub tokens: Arc<dyn TokenCheck>,
-    /// Must be read as long as the port is served: streams wait for room in it.
+    /// Must be consumed for as long as the server runs, because streams block while it is full.
     pub events: mpsc::Sender<AgentEvent>,
-    /// Each change has every agent say again what it said: whoever listens to the events has heard none of it.
+    /// Each change makes all agents resend their state, for a new consumer of `events`.
     pub again: watch::Receiver<u64>,
-    /// Samples of dropped packets, for those who watch them.
+    /// The hub for samples of dropped packets.
     pub drops: Drops,
     pub flows: Flows,
     pub captures: Captures,
@@ -43,10 +43,10 @@ pub struct Distributor {
 }
 
 impl Distributor {
-    /// Serves enrollment, distribution and `others` until `drain` is cancelled; then agents are told to come back over
-    /// [`Limits::spread`], and the port closes once they are gone or [`Limits::drain`] is over.
+    /// Serves enrollment, distribution and `others` until `drain` is cancelled. Agents are then told to reconnect within
+    /// [`Limits::spread`], and the port closes when they have left or after [`Limits::drain`].
     ///
-    /// `tls` comes from [`sluice_pki::server_tls`]; `others` decide on callers themselves, with
+    /// `tls` comes from [`sluice_pki::server_tls`]. The routes in `others` must authorize their own callers with
     /// [`sluice_pki::Peer::of`].
     pub async fn serve(
         self,
@@ -82,7 +82,7 @@ impl Distributor {
         others.merge(grpc_codec::routes(self.streams(drain))).into()
     }
 
-    /// For who brings connections of its own.
+    /// Returns the stream handler without a server, for callers that supply their own connections.
     pub fn streams(self, drain: &CancellationToken) -> Streams {
         let Distributor {
             state,
@@ -122,8 +122,8 @@ impl Distributor {
     }
 }
 
-/// The state, seen anew only when it has news for agents: thousands of streams are not woken for anything else. And what
-/// changed of address sets.
+/// Derives a state channel that notifies only of changes that affect agents, so that other commits do not wake thousands of
+/// streams. Also maintains the cache of address set deltas.
 fn news(
     mut state: watch::Receiver<Arc<State>>,
 ) -> (watch::Receiver<Arc<State>>, watch::Receiver<SetDeltaCache>) {
@@ -148,6 +148,6 @@ fn news(
     (plans, changes)
 }
 
-/// An agent that hangs is noticed after both; one whose host is gone, by the kernel, see [`accept`]. Agents are heard more
-/// often than that, so that the first hardly ever passes and nothing is asked of those that are well.
+/// The HTTP/2 keepalive interval and timeout, which detect a hung agent. The kernel detects a lost host; see [`accept`].
+/// Heartbeats are more frequent than the interval, so healthy agents are rarely pinged.
 const KEEPALIVE: (Duration, Duration) = (Duration::from_secs(35), Duration::from_secs(15));

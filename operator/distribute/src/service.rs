@@ -1,4 +1,4 @@
-//! `Distribution`: who may open a stream.
+//! Authorizes and opens the streams of the `Distribution` service.
 
 use std::sync::Arc;
 use std::time::SystemTime;
@@ -19,21 +19,21 @@ use crate::signers::Signers;
 use crate::stream::AgentMessageStream;
 use crate::{AgentEvent, Captures, Drops, Flows, Limits, Replica, stream};
 
-/// What all streams share.
+/// The state that all streams share.
 pub struct Shared {
-    /// Seen anew only when it has news for agents. There is no other here: who was let in by a newer one could be sent an
-    /// older one.
+    /// Notifies only of changes that affect agents. Use no other copy of the state here: an agent that was admitted against a
+    /// newer copy could be sent an older one.
     pub state: watch::Receiver<Arc<State>>,
-    /// At least as new as that state.
+    /// Always at least as new as `state`.
     pub changes: watch::Receiver<SetDeltaCache>,
     pub signers: Signers,
     pub cluster_id: String,
     pub replica: Arc<dyn Replica>,
     pub events: mpsc::Sender<AgentEvent>,
-    /// Changes when agents are to say again what they said.
+    /// Changes when agents must resend their state.
     pub again: watch::Receiver<u64>,
     pub limits: Limits,
-    /// Streams that have not said Hello.
+    /// Streams that have not sent `Hello` yet.
     pub arrivals: Sessions,
     pub sessions: Sessions,
     pub drops: Drops,
@@ -41,18 +41,18 @@ pub struct Shared {
     pub captures: Captures,
     pub admission: Arc<Semaphore>,
     pub drain: CancellationToken,
-    /// Of this machine: what ends by it is over.
+    /// The wall clock against which expiries are evaluated.
     pub clock: fn() -> SystemTime,
 }
 
 impl Shared {
-    /// Whether a node's certificate counts: it was not revoked, as far as this replica has heard.
+    /// Rejects a certificate that was revoked, according to this replica's state.
     pub fn admits(&self, holder: &NodeIdentity) -> Result<(), Status> {
         admits(&self.state.borrow(), holder)
     }
 }
 
-/// As [`Shared::admits`], for who has a state.
+/// Like [`Shared::admits`], for a given state.
 pub fn admits(state: &State, NodeIdentity { node, series }: &NodeIdentity) -> Result<(), Status> {
     if *series >= state.series(node) {
         return Ok(());
@@ -64,25 +64,25 @@ pub fn admits(state: &State, NodeIdentity { node, series }: &NodeIdentity) -> Re
     Err(Status::unauthenticated(reason))
 }
 
-/// What is on its way to an agent: a pointer, because a channel of one has room for 32.
+/// A message to an agent. It is boxed, because tokio allocates 32 slots even for a channel of capacity 1.
 pub type Answer = Box<Result<ServerMessage, Status>>;
-/// What an agent is answered.
+/// The stream of messages to an agent.
 pub type Answers = Map<ReceiverStream<Answer>, fn(Answer) -> Result<ServerMessage, Status>>;
 
-/// Opens the streams of agents that are known to be who they say.
+/// Opens streams for authenticated agents.
 #[derive(Clone)]
 pub struct Streams(pub(crate) Arc<Shared>);
 
 impl Streams {
-    /// Hears `said` until the stream ends; what is answered comes out.
+    /// Serves the agent's messages in `said`, and returns the stream of responses.
     pub fn open(&self, holder: NodeIdentity, said: impl AgentMessageStream) -> Answers {
-        // One: whoever reads slowly holds up itself, and only the newest state is made into a message.
+        // With capacity 1, a slow reader delays only itself, and only the newest state becomes a message.
         let (sender, receiver) = mpsc::channel(1);
         tokio::spawn(stream::run(self.0.clone(), holder, said, sender));
         ReceiverStream::new(receiver).map(|answer| *answer)
     }
 
-    /// Of who calls.
+    /// Authenticates the caller and opens its stream.
     pub(crate) fn sync(&self, request: Request<impl AgentMessageStream>) -> Result<Answers, Status> {
         let holder = match Peer::of(&request) {
             Ok(Some(Peer::Node(holder))) => holder,
@@ -101,7 +101,7 @@ impl Streams {
             }
             Err(error) => return Err(Status::unauthenticated(error.to_string())),
         };
-        // Here, too: an agent that is told so before its stream begins has heard nothing of the operator.
+        // Also check before the stream opens, so that the agent does not count the rejection as contact with the operator.
         self.0.admits(&holder)?;
         Ok(self.open(holder, request.into_inner()))
     }

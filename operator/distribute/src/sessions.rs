@@ -1,4 +1,5 @@
-//! Which stream is a node's. The newest wins: an agent that restarted is back before its old stream is seen to end.
+//! Tracks the current stream of each node. The newest one wins, because a restarted agent can reconnect before its old stream is
+//! seen to close.
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
@@ -15,7 +16,7 @@ struct Table {
     current: HashMap<String, (u64, CancellationToken)>,
 }
 
-/// A node's place; leaves it when dropped.
+/// The registration of a node's stream. Dropping it unregisters the stream.
 pub struct Session {
     pub id: u64,
     /// Cancelled when a newer stream of the node takes over.
@@ -57,7 +58,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_newest_stream_of_a_node_wins() {
+    fn newest_stream_of_a_node_wins() {
         let sessions = Sessions::default();
         let old = sessions.enter("edge-1");
         let other = sessions.enter("edge-2");

@@ -1,4 +1,4 @@
-//! What changed of address sets, for nodes that have the contents before: worked out once for thousands of streams.
+//! Deltas of address sets for nodes that have the previous contents. Each delta is computed once for all streams.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,15 +8,15 @@ use sluice_proto::splices;
 use sluice_proto::v1::SetChange;
 use sluice_raft::{SetManifest, State};
 
-/// Of new shards: of more, a node is sent those that it asks for.
+/// The limit on the new shards in a delta, in bytes. Above it, the node gets the manifest and requests shards.
 const MOST: usize = 256 << 10;
 
-/// By the hashes of the contents before and after.
+/// Deltas keyed by the hashes of the old and the new contents.
 #[derive(Debug, Default)]
 pub struct SetDeltaCache(BTreeMap<(Hash, Hash), SetChange>);
 
 impl SetDeltaCache {
-    /// Those that lead to what `after` has; `self` are those to what `before` has.
+    /// Returns the deltas that lead to the sets of `after`. `self` holds those that lead to the sets of `before`.
     pub fn next(&self, before: &State, after: &State) -> SetDeltaCache {
         let is_there = |hash: &Hash| after.sets.values().any(|set| set.hash == *hash);
         let mut changes: BTreeMap<_, _> = self

@@ -1,4 +1,4 @@
-//! Shards on their way to one agent: a few at a time, out of the state that its update was made of.
+//! Sends shards to one agent, a few at a time, from the state that its update was built from.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -7,9 +7,9 @@ use sluice_plan::Hash;
 use sluice_proto::v1::{Shard, Shards};
 use sluice_raft::State;
 
-/// Of the shards in one message, so that heartbeats get through between two of them.
+/// The size limit of the shards in one message, so that heartbeats can pass between messages.
 const MESSAGE_BYTES: usize = 1 << 20;
-/// What a shard takes up besides its bytes.
+/// The encoding overhead of a shard, in bytes.
 const FRAME: usize = 48;
 
 pub struct ShardTransfer {
@@ -22,7 +22,7 @@ impl ShardTransfer {
         ShardTransfer { state, wanted: VecDeque::new() }
     }
 
-    /// Hashes that the state does not know are nobody's shards.
+    /// Queues the requested shards. Unknown hashes are ignored.
     pub fn ask(&mut self, hashes: &[Vec<u8>]) {
         let known = |hash: &Hash| self.state.shard(*hash).is_some();
         self.wanted = hashes.iter().filter_map(|hash| Hash::from_slice(hash)).filter(known).collect();

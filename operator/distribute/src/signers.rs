@@ -1,4 +1,4 @@
-//! The key that signs, read once for all streams.
+//! Caches the decoded plan signing key for all streams.
 
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -9,7 +9,7 @@ use sluice_seal::Signer;
 pub struct Signers(Mutex<Option<(Bytes, Option<Arc<Signer>>)>>);
 
 impl Signers {
-    /// `None` as long as the state has none, or one of a later version.
+    /// Returns `None` if the state has no signing key, or one that this release cannot decode.
     pub fn of(&self, state: &State) -> Option<Arc<Signer>> {
         let stored = state.signer()?;
         // No code that can panic runs under the lock.

@@ -1,4 +1,4 @@
-//! One agent's stream, from its Hello to its end.
+//! Serves one agent's stream, from its `Hello` until it closes.
 
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -25,16 +25,16 @@ type Outgoing = mpsc::Sender<Answer>;
 
 const NEWER: &str = "replaced by a newer stream from this node";
 
-/// Why a stream ends.
+/// The reason why a stream closes.
 enum End {
-    /// The agent hung up.
+    /// The agent closed the stream.
     Gone,
-    /// It should come again, perhaps elsewhere.
+    /// The agent should reconnect, possibly to another replica.
     Away(&'static str),
     Refused(Status),
 }
 
-/// Short words that go before updates and shards, as soon as there is room.
+/// Pending control messages, which are sent before updates and shards.
 #[derive(Default)]
 struct Owed {
     say_again: bool,
@@ -50,13 +50,13 @@ impl Owed {
     }
 }
 
-/// What an agent says, or why that is no message.
+/// The messages from an agent, or decoding errors.
 pub trait AgentMessageStream: Stream<Item = Result<AgentMessage, Status>> + Send + Unpin + 'static {}
 
 impl<S: Stream<Item = Result<AgentMessage, Status>> + Send + Unpin + 'static> AgentMessageStream for S {}
 
-/// The same in memory of its own: a task is as large as the largest that it may hold, and there are thousands that hold
-/// nothing.
+/// An [`AgentMessageStream`] with boxed messages. A task is as large as the largest value that it can hold, and thousands of
+/// these tasks are idle.
 trait Incoming: Stream<Item = Result<Box<AgentMessage>, Status>> + Send + Unpin {}
 
 impl<S: Stream<Item = Result<Box<AgentMessage>, Status>> + Send + Unpin> Incoming for S {}
@@ -87,7 +87,7 @@ pub async fn run(
             Box::new(Err(status))
         }
     };
-    // An agent that does not read its last message is cut off by the connection's keepalive.
+    // If the agent does not read its last message, the connection's keepalive closes it.
     drop(timeout(shared.limits.drain, outgoing.send(last)).await);
 }
 
@@ -106,13 +106,13 @@ async fn serve(
     ended
 }
 
-/// Up to where updates may be sent.
+/// Admits the agent, reads its `Hello` and checks its epoch.
 async fn greet(
     shared: &Shared,
     node: &str,
     incoming: &mut impl Incoming,
 ) -> Result<(Session, SyncState, OwnedSemaphorePermit), End> {
-    // A node has one place among those that come, however many streams it opens.
+    // A node occupies at most one place in the admission queue, however many streams it opens.
     let arrival = shared.arrivals.enter(node);
     let (permit, hello) = tokio::select! {
         biased;
@@ -145,7 +145,7 @@ async fn greet(
     Ok((session, sync, permit))
 }
 
-/// Its turn, and its first message.
+/// Waits for an admission permit and the first message.
 async fn arrive(
     shared: &Shared,
     node: &str,
@@ -159,7 +159,7 @@ async fn arrive(
     Ok((permit, hello(shared, node, incoming).await?))
 }
 
-/// Whether the node can follow this replica, which may have to hear of the node's epoch first.
+/// Checks the node's epoch. A follower first waits a short time for its own state to catch up.
 async fn caught_up(shared: &Shared, hello: &Hello) -> Result<(), fence::EpochAhead> {
     let enforced = hello.last_epoch.map(fence::from_wire);
     let follows = |ours: Epoch| fence::check(enforced, &hello.cluster_id, ours, &shared.cluster_id);
@@ -175,7 +175,7 @@ async fn caught_up(shared: &Shared, hello: &Hello) -> Result<(), fence::EpochAhe
     }
 }
 
-/// The first message, which must be for the certificate's node.
+/// Reads the first message, which must be a `Hello` for the certificate's node.
 async fn hello(shared: &Shared, node: &str, incoming: &mut impl Incoming) -> Result<Hello, End> {
     let first = timeout(shared.limits.hello, incoming.try_next()).await;
     let first = first.map_err(|_| End::Refused(Status::deadline_exceeded("timed out waiting for Hello")))?;
@@ -202,7 +202,7 @@ async fn follow(
     let (node, mut joining) = (holder.node.as_str(), Some(joining));
     let mut state = shared.state.clone();
     let age = sleep_until(Instant::now() + shared.limits.jittered_age());
-    // Once: to begin and to end waiting takes a lock that all streams share.
+    // Create this future once, because registering and dropping it takes a lock that all streams share.
     let drain = shared.drain.cancelled();
     tokio::pin!(age, drain);
     let mut answer_due = Instant::now();
@@ -211,16 +211,16 @@ async fn follow(
     let mut again = shared.again.clone();
     again.mark_unchanged();
     let mut owed = Owed::default();
-    // Of the update in flight.
+    // The span of the update in flight.
     let mut sending = Span::none();
     loop {
         let signer = shared.signers.of(&state.borrow_and_update());
         admits(&state.borrow(), holder).map_err(End::Refused)?;
         sync.set_time(unix_millis(shared.clock));
-        // A new store has no signer for a moment.
+        // A new store briefly has no signing key.
         let due = signer.as_ref().is_some_and(|signer| sync.is_due(&state.borrow(), signer));
         if !due {
-            // Its first update is on its way, or it has to wait for others: room for the next agent.
+            // The first update has been sent or none is due, so admit the next agent.
             drop(joining.take());
         }
         tokio::select! {
@@ -228,7 +228,7 @@ async fn follow(
             () = &mut drain => return Err(End::Away("the operator is restarting")),
             () = session.superseded.cancelled() => return Err(End::Away(NEWER)),
             said = incoming.try_next() => {
-                // What it takes to hear is not kept while nothing is said.
+                // Boxed, so that this future does not enlarge the idle task.
                 Box::pin(hear(shared, node, session, sync, said, &mut owed)).await?;
                 if !sync.waits_for_answer() {
                     drop(std::mem::replace(&mut sending, Span::none()));
@@ -275,13 +275,12 @@ async fn follow(
     }
 }
 
-/// The step of the edits that the update brings which lasts until the agent has answered: what the agent does is a part of
-/// it.
+/// Starts the trace span that lasts until the agent answers the update. The agent's spans become its children.
 fn traced(node: &str, update: &mut Update) -> Span {
     let span = step("send", &update.traces);
     span.record("node", node);
     span.record("epoch", display(update.epoch.map(fence::from_wire).unwrap_or_default()));
-    // Where this replica traces nothing, the agent is a part of the edit itself.
+    // If this replica does not trace, the agent's spans stay children of the edit's span.
     if let Some(own) = traceparent(&span) {
         update.traces = vec![own];
     }
@@ -330,12 +329,12 @@ async fn hear(
             owed.heartbeat = shared.replica.is_led();
             Ok(())
         }
-        // A kind of message that is newer than we are is no reason to hang up.
+        // Ignore message kinds from newer agents.
         None => Ok(()),
     }
 }
 
-/// A slow reader of events slows the streams down instead of growing a queue.
+/// Sends an event. A slow consumer causes backpressure on the streams instead of a growing queue.
 async fn tell(shared: &Shared, node: &str, session: u64, kind: AgentEventKind) -> Result<(), End> {
     let event = AgentEvent { node: node.to_owned(), session, kind };
     shared.events.send(event).await.map_err(|_| End::Away("the operator is shutting down"))
@@ -359,9 +358,9 @@ mod tests {
         size_of::<F>()
     }
 
-    /// Times the agents of a replica; what is in messages lives elsewhere.
+    /// A replica has one such task per agent. Message contents are allocated separately.
     #[test]
-    fn a_stream_that_waits_takes_little() {
+    fn idle_stream_task_is_small() {
         let task = |shared, holder, said: Messages| run(shared, holder, said, mpsc::channel(1).0);
         let bytes = size(task);
         assert!(bytes <= 2_560, "{bytes}");

@@ -1,4 +1,4 @@
-//! What one agent is sent next: pure, one per stream.
+//! The state of one stream, which decides what the agent is sent next. It does no I/O.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -19,34 +19,34 @@ use crate::shard_transfer::ShardTransfer;
 pub struct SyncState {
     node: String,
     cluster_id: String,
-    /// Over what the node enforces, as long as it has not said which resources these are.
+    /// The fleet hash of the node's resources, while their individual versions are unknown.
     unnamed: Option<Hash>,
-    /// They were asked for, and no answer came yet.
+    /// An `AskHave` is unanswered.
     asked: bool,
-    /// What it enforces, as far as it has said so.
+    /// The resource versions that the node has reported.
     held: BTreeMap<String, Hash>,
-    /// Numbers of the encodings of plans that it reads.
+    /// The numbers of the plan schemas that the agent reads.
     schemas: Vec<u32>,
-    /// How many successors of its plan it keeps.
+    /// The number of successors that the agent stores.
     keeps: usize,
-    /// Whether it takes an address set as what changed of it.
+    /// Whether the agent accepts address set deltas.
     takes_changes: bool,
     now: i64,
-    /// Hash of the signer's certificate that it has.
+    /// The hash of the signer's certificate that the agent has.
     knows: Option<Hash>,
-    /// The last state that was sent or changed nothing here.
+    /// The last state that was sent, or that was skipped because it did not affect this node.
     last_sent: Option<SentUpdate>,
     in_flight: Option<InFlight>,
-    /// What was sent last, or that it is to stay as it is.
+    /// The node rejected the last update.
     rejected: bool,
-    /// The last epoch that did not add up for the node, and was sent once more as a whole.
+    /// The last epoch that was resent in full after a hash mismatch.
     repeated: Option<Epoch>,
-    /// Counts from the moment of the dial, in nanoseconds of the node's boot: no two streams of an agent have one in common, so
-    /// what it says late of an update of the last stream is no answer on this one.
+    /// The number of the last update. It starts at the agent's dial time in nanoseconds since boot, so no two streams of an agent
+    /// share a number. A late result from the previous stream therefore matches no update on this one.
     nonce: u64,
 }
 
-/// Which state it was, and whose signature it got.
+/// Identifies a state and the key that signed it.
 #[derive(Clone, Copy)]
 struct SentUpdate {
     epoch: Epoch,
@@ -62,10 +62,10 @@ impl SentUpdate {
 
 struct InFlight {
     nonce: u64,
-    /// Sent, and without a final verdict.
+    /// The keys of the resources that have no final result yet.
     open: BTreeSet<String>,
     shards: ShardTransfer,
-    /// It says what changed of something that the node has.
+    /// The update contains a delta.
     builds: bool,
 }
 
@@ -91,20 +91,21 @@ impl SyncState {
         }
     }
 
-    /// By which plans have come to their successors, in Unix milliseconds.
+    /// Sets the time that selects the active successor, in Unix milliseconds.
     pub fn set_time(&mut self, now: i64) {
         self.now = now;
     }
 
-    /// Whether [`SyncState::next`] would give anything: the first of a stream, so that the node confirms what it enforces, and
-    /// from then on what is news to it.
+    /// Whether [`SyncState::next`] would return a message. A stream's first update is always due, so that the node confirms its
+    /// state.
     ///
-    /// An epoch that changes other nodes only is passed over, so that an edit costs the nodes that it concerns. If there
-    /// was another in between that this stream did not see, the node is told, though: it may have been meant to enforce
-    /// something else then, and a replica that lags behind must not bring that back.
+    /// An epoch that affects only other nodes is skipped, so the cost of an edit depends on its scope. If the stream may have
+    /// missed an epoch, the update is sent anyway. The missed epoch may have had another plan for this node, and a lagging
+    /// replica must not deliver that plan later.
     ///
-    /// What a node refused is offered again once another key signs: it may have refused the former one. It is told of the next
-    /// epoch, too, where that is what it enforces: it may yet find room for what it refused.
+    /// A rejected update is resent after a key rotation, because the node may have rejected the old key. After a rejection, the
+    /// node also gets the next epoch even if it already has that plan. Otherwise it could still apply the rejected update once it
+    /// has disk space.
     pub fn is_due(&mut self, state: &State, signer: &Signer) -> bool {
         let now = SentUpdate::of(state, signer);
         let same = self.last_sent.filter(|told| told.epoch == now.epoch);
@@ -131,7 +132,7 @@ impl SyncState {
             && sets().all(|(name, set)| has(&set_key(name), &set.hash))
     }
 
-    /// The plan that the node is to have now, and the successors that it keeps.
+    /// Returns the plan that the node must enforce now, and the successors that it can store.
     fn succession<'a>(&self, state: &'a State, plan: &'a Plan) -> (&'a Plan, Vec<(i64, &'a Plan)>) {
         let (plan, mut next) = state.succession(plan, self.now);
         next.truncate(self.keeps);
@@ -142,15 +143,15 @@ impl SyncState {
         self.asked || self.in_flight.is_some()
     }
 
-    /// The newest state for this node, or first the question of what it has. Plan and sets only go to a node that does not
-    /// enforce them, and so does the signer's certificate.
+    /// Returns an update to the newest state, or an `AskHave` if the node's versions are needed first. The update includes only
+    /// the plans, sets and signer certificate that the node lacks.
     pub fn next(&mut self, state: &Arc<State>, signer: &Signer) -> Option<Kind> {
         if !self.is_due(state, signer) {
             return None;
         }
         let schema = state.plan_of(&self.node).map_or(0, |(_, plan)| state.schema_of(plan));
         if !self.schemas.contains(&schema) {
-            // Until there is another for it.
+            // Wait for a later state, which may have a plan that the agent can read.
             self.last_sent = Some(SentUpdate::of(state, signer));
             return None;
         }
@@ -167,13 +168,13 @@ impl SyncState {
         }
         let named: BTreeSet<&str> = wanted.iter().map(|resource| resource.key.as_str()).collect();
         let removed = self.held.keys().filter(|key| !named.contains(key.as_str())).cloned().collect();
-        // What the node keeps as a successor need not be sent for it to turn to.
+        // The node can switch to a stored successor without receiving it again.
         let mut held = self.held.clone();
         wanted.first().inspect(|plan| turn(&mut held, plan.hash));
         let differs = |resource: &&Wanted| held.get(&resource.key) != Some(&resource.hash);
         let set: Vec<Resource> = wanted.iter().filter(differs).map(Wanted::resource).collect();
         let brings = !set.is_empty();
-        // An agent may say that it dialled at any time.
+        // The initial value comes from the agent and can be anything.
         self.nonce = self.nonce.wrapping_add(1);
         self.last_sent = Some(SentUpdate::of(state, signer));
         let open = set.iter().map(|resource| resource.key.clone()).chain([PLAN.to_owned()]).collect();
@@ -199,7 +200,7 @@ impl SyncState {
         }))
     }
 
-    /// Address sets that the node has with other contents go as what changed of them.
+    /// Replaces each address set in `update` with a delta, if one exists from the node's version.
     pub fn shorten(&mut self, update: &mut Update, changes: &SetDeltaCache) {
         for resource in update.set.iter_mut().filter(|_| self.takes_changes) {
             let versions = self.held.get(&resource.key).zip(Hash::from_slice(&resource.hash));
@@ -210,7 +211,7 @@ impl SyncState {
         }
     }
 
-    /// All resources of the node, whose plan is in the encoding `schema`.
+    /// Returns all resources that the node must have. Its plans are encoded in `schema`.
     fn wanted(&self, state: &State, schema: u32) -> Vec<Wanted> {
         let Some((_, plan)) = state.plan_of(&self.node) else { return Vec::new() };
         let (plan, next) = self.succession(state, plan);
@@ -227,13 +228,13 @@ impl SyncState {
         [of_plan(PLAN.to_owned(), plan)].into_iter().chain(next).chain(sets).collect()
     }
 
-    /// The node says which resources it enforces. Unasked, it could not follow a change in the update in flight, which is made
-    /// anew from what it says.
+    /// Handles the node's list of resource versions. An unsolicited list means that the node could not apply a delta in the
+    /// update in flight, so the update is rebuilt from the list.
     pub fn have(&mut self, have: &Have) {
         if std::mem::take(&mut self.asked) {
             self.unnamed = None;
         } else if self.in_flight.take_if(|current| current.builds).is_some() {
-            // Where one set cannot be followed, others may not be either.
+            // If one delta failed, others may fail too, so disable them on this stream.
             (self.last_sent, self.takes_changes) = (None, false);
         } else {
             return;
@@ -241,7 +242,7 @@ impl SyncState {
         self.held = resources(&have.resources);
     }
 
-    /// The node has not got all of the sets in the update in flight.
+    /// Handles a request for missing shards of the update in flight.
     pub fn want(&mut self, want: &Want) {
         if let Some(current) = self.in_flight.as_mut().filter(|current| current.nonce == want.nonce) {
             current.shards.ask(&want.hashes);
@@ -252,13 +253,13 @@ impl SyncState {
         self.in_flight.as_ref().is_some_and(|current| current.shards.is_open())
     }
 
-    /// The next of what the node wants.
+    /// Returns the next batch of requested shards.
     pub fn shards(&mut self) -> Option<Shards> {
         self.in_flight.as_mut()?.shards.next()
     }
 
-    /// Final verdicts on all of the update in flight make room for the next. What was rejected leaves the node on what
-    /// it had, so the next epoch offers it whole again.
+    /// Handles apply results. The update in flight completes when all its resources have a final result. A rejected resource
+    /// leaves the node on its old version, so the next epoch sends it again.
     pub fn hear(&mut self, verdicts: &Verdicts) {
         if verdicts.resources.iter().any(|resource| resource.lost) {
             self.unnamed = Some(Hash::default());
@@ -272,7 +273,7 @@ impl SyncState {
                 (VerdictStage::Programmed | VerdictStage::Accepted, Some(hash)) => {
                     self.held.insert(resource.key.clone(), hash);
                 }
-                // It could not make sense of the whole, so nothing is known of its parts.
+                // The fleet hash did not match, so the versions of the individual resources are unknown.
                 _ if resource.reason == "HashMismatch" => {
                     self.held.insert(resource.key.clone(), Hash::default());
                     if let Some(told) = self.last_sent.take_if(|told| self.repeated != Some(told.epoch)) {
@@ -282,11 +283,11 @@ impl SyncState {
                 _ => {}
             }
         }
-        // Its sets may be fewer than those that were sent.
+        // A successor may use fewer sets than were sent.
         if has_turned(verdicts) {
             current.open.retain(|key| !key.starts_with(SET));
         }
-        // A node that refuses the plan need not say more of the sets that came for it.
+        // A node that rejects the plan need not report on the plan's sets.
         let refused = |resource: &ResourceVerdict| {
             resource.key == PLAN && is_final(resource) && resource.stage() != VerdictStage::Programmed
         };
@@ -298,12 +299,12 @@ impl SyncState {
         }
     }
 
-    /// What is no answer to an update.
+    /// Handles results that do not answer the update in flight.
     fn hear_news(&mut self, verdicts: &Verdicts) {
         let Some((_, plan)) = programmed(verdicts).find(|(key, _)| *key == PLAN) else { return };
-        // It may have turned to a successor by itself,
+        // The node may have switched to a successor by itself.
         turn(&mut self.held, plan);
-        // or have found room for what it had refused: it is asked what it has before it is sent anything else.
+        // It may also have applied a rejected update after gaining disk space. Ask for its versions before the next update.
         if self.rejected && programmed(verdicts).any(|(key, hash)| self.held.get(key) != Some(&hash)) {
             self.unnamed = Some(Hash::default());
         }
@@ -314,7 +315,7 @@ fn resources(said: &HashMap<String, Vec<u8>>) -> BTreeMap<String, Hash> {
     said.iter().filter_map(|(key, hash)| Some((key.clone(), Hash::from_slice(hash)?))).collect()
 }
 
-/// What is held once the plan has come to the successor with this hash, if it is one that is held.
+/// Updates `held` for a switch to the successor with the hash `plan`, if that is a stored successor.
 fn turn(held: &mut BTreeMap<String, Hash>, plan: Hash) {
     let moments = held.iter().filter(|(_, hash)| **hash == plan).filter_map(|(key, _)| moment_of(key));
     let Some(moment) = moments.min().filter(|_| held.get(PLAN) != Some(&plan)) else { return };
@@ -327,7 +328,7 @@ fn programmed(verdicts: &Verdicts) -> impl Iterator<Item = (&str, Hash)> {
     programmed.filter_map(|one| Some((one.key.as_str(), Hash::from_slice(&one.hash)?)))
 }
 
-/// Whether the plan in force is a successor.
+/// Whether the programmed plan is one of the successors.
 fn has_turned(verdicts: &Verdicts) -> bool {
     let mut successors = verdicts.resources.iter().filter(|one| moment_of(&one.key).is_some());
     successors.any(|next| programmed(verdicts).any(|(key, hash)| key == PLAN && next.hash == hash.0))
@@ -336,7 +337,7 @@ fn has_turned(verdicts: &Verdicts) -> bool {
 fn is_final(verdict: &ResourceVerdict) -> bool {
     match verdict.stage() {
         VerdictStage::Programmed | VerdictStage::Rejected | VerdictStage::RolledBack => true,
-        // Its turn in the kernel comes without a word.
+        // A successor is final once it is stored, because it is only loaded at its activation time.
         VerdictStage::Accepted => moment_of(&verdict.key).is_some(),
         VerdictStage::Unspecified => false,
     }
@@ -346,7 +347,7 @@ struct Wanted {
     key: String,
     hash: Hash,
     bytes: Bytes,
-    /// Of a plan.
+    /// The schema number of a plan, or 0 for a set.
     schema: u32,
 }
 

@@ -1,5 +1,5 @@
-//! Callers without a certificate: nodes that join, the CLI in a cluster, and anybody else who reaches the port. What they can have
-//! the operator hold is bounded, and they take nothing from those who have one.
+//! Limits callers without a client certificate: enrolling nodes, the CLI in a cluster, and anyone else who can reach the port.
+//! Their resource use is bounded and separate from that of authenticated callers.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
@@ -20,12 +20,13 @@ use tokio_stream::{Stream, StreamExt};
 use tonic::Status;
 use tonic::transport::server::{Connected, TcpConnectInfo, TlsConnectInfo};
 
-/// In bytes, for services that strangers may call: a request is read whole before anybody asks whose it is.
+/// The size limit in bytes for services that accept unauthenticated calls. A request is read completely before it is
+/// authenticated.
 pub const LARGEST_REQUEST: usize = 16 << 10;
 
 type Handshake = TlsConnectInfo<TcpConnectInfo>;
 
-/// Strangers have at `most` so many calls without an answer, and `patience` to say what they want.
+/// Allows `most` concurrent calls without a client certificate. Each must send its request within `patience`.
 pub fn few_calls(routes: Router, most: usize, patience: Duration) -> Router {
     let places = Arc::new(Semaphore::new(most));
     routes.layer(from_fn(move |request, next| call(places.clone(), patience, request, next)))
@@ -50,7 +51,7 @@ fn until(body: Body, deadline: Instant) -> Body {
     }))
 }
 
-/// Strangers have at `most` so many connections; further ones are hung up on.
+/// Allows `most` connections without a client certificate, and closes further ones.
 pub fn few_connections<C: Connected<ConnectInfo = Handshake>>(
     incoming: impl Stream<Item = io::Result<C>>,
     most: usize,
@@ -64,7 +65,7 @@ pub fn few_connections<C: Connected<ConnectInfo = Handshake>>(
     incoming.filter_map(move |connection| connection.map(&count).transpose())
 }
 
-/// A connection that keeps its place as long as it stands.
+/// A connection that holds its permit until it closes.
 pub struct LimitedConnection<C> {
     connection: C,
     _place: Option<OwnedSemaphorePermit>,

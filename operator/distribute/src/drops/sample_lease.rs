@@ -1,4 +1,5 @@
-//! When an agent is told to sample: while somebody watches, again and again, so that it stops by itself if we vanish.
+//! Decides when an agent is asked to sample drops. The request is a lease that is renewed while a client watches, so the agent
+//! stops by itself if the operator disappears.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -7,16 +8,16 @@ use sluice_proto::v1::SampleRequest;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 
-/// How long an agent samples without hearing again, and how often it hears.
+/// The lease duration. `ASK_EVERY` is the renewal interval.
 const ASK_FOR: Duration = Duration::from_secs(15);
 const ASK_EVERY: Duration = Duration::from_secs(5);
-/// Another message was on its way to the agent.
+/// The delay before a retry when the stream's queue is full.
 const TRY_AGAIN: Duration = Duration::from_millis(100);
 
 pub struct SampleLease {
     node: String,
     watchers: watch::Receiver<HashMap<u64, String>>,
-    /// It samples for us, as far as we know.
+    /// The last request asked the agent to sample.
     asked: bool,
     renew: Instant,
     not_before: Instant,
@@ -28,7 +29,7 @@ impl SampleLease {
         SampleLease { node: node.to_owned(), watchers, asked: false, renew: now, not_before: now }
     }
 
-    /// Waits until there is something to tell.
+    /// Waits until a request must be sent, and returns it.
     pub async fn due(&mut self) -> SampleRequest {
         loop {
             let wanted = self.is_wanted();
@@ -57,7 +58,7 @@ impl SampleLease {
         self.renew = Instant::now() + ASK_EVERY;
     }
 
-    /// It could not be told now.
+    /// Delays a request that could not be sent.
     pub fn postpone(&mut self) {
         self.not_before = Instant::now() + TRY_AGAIN;
     }
@@ -70,7 +71,7 @@ impl SampleLease {
 
 async fn changed(watchers: &mut watch::Receiver<HashMap<u64, String>>) {
     if watchers.changed().await.is_err() {
-        // Nobody can watch any more.
+        // The sender is gone, so there will be no more watchers.
         std::future::pending().await
     }
 }
@@ -84,7 +85,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn an_agent_is_asked_while_somebody_watches_its_node() {
+    async fn sampling_is_leased_while_the_node_is_watched() {
         let drops = Drops::default();
         let (mut watched, mut other) = (drops.asking("edge-1"), drops.asking("edge-2"));
         let watcher = drops.watch("edge-1").unwrap();

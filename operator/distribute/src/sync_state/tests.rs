@@ -16,7 +16,7 @@ mod previous;
 mod successors;
 
 #[test]
-fn a_node_without_a_class_waits_for_one() {
+fn node_without_a_class_gets_no_update() {
     let mut offer = offer(&[]);
     let unnamed = State { node_class: Arc::default(), ..State::clone(&state(1, "one")) };
     assert_eq!(offer.next(&Arc::new(unnamed), signer()), None);
@@ -24,7 +24,7 @@ fn a_node_without_a_class_waits_for_one() {
 }
 
 #[test]
-fn a_node_that_enforces_the_plan_hears_the_epoch_alone() {
+fn node_with_the_right_plan_gets_only_the_epoch() {
     let enforced = fleet_hash([(PLAN, Hash::of(b"one"))]);
     let mut offer = offer(&enforced.0);
     let update = update(offer.next(&state(7, "one"), signer()));
@@ -37,7 +37,7 @@ fn a_node_that_enforces_the_plan_hears_the_epoch_alone() {
 }
 
 #[test]
-fn an_epoch_that_changes_nothing_here_is_passed_over_unless_another_may_have() {
+fn unrelated_epoch_is_skipped_unless_an_epoch_was_missed() {
     let mut offer = offer(&[]);
     offer.next(&state(1, "one"), signer());
     assert_eq!(offer.next(&state(2, "one"), signer()), None, "in flight");
@@ -54,7 +54,7 @@ fn an_epoch_that_changes_nothing_here_is_passed_over_unless_another_may_have() {
 }
 
 #[test]
-fn one_update_is_in_flight_and_the_newest_follows_it() {
+fn one_update_is_in_flight_and_the_newest_follows() {
     let mut offer = offer(&[]);
     assert_eq!(sent(offer.next(&state(1, "one"), signer())), "1 one");
     for (epoch, plan) in [(2, "two"), (3, "three")] {
@@ -68,9 +68,9 @@ fn one_update_is_in_flight_and_the_newest_follows_it() {
     assert_eq!(sent(offer.next(&state(3, "three"), signer())), "3 three");
 }
 
-/// An agent is busy with an update for a while, and its next stream begins meanwhile.
+/// An agent can reconnect while it is still applying an update from its previous stream.
 #[test]
-fn an_answer_to_an_update_of_another_stream_is_none() {
+fn result_for_a_previous_stream_is_ignored() {
     let dialled = |dialled| {
         let hello = Hello { dialled, plan_schemas: Schema::numbers(), ..Hello::default() };
         SyncState::new("edge-1".into(), "cluster".into(), &hello)
@@ -83,7 +83,7 @@ fn an_answer_to_an_update_of_another_stream_is_none() {
 }
 
 #[test]
-fn a_rejected_plan_is_not_repeated_within_its_epoch() {
+fn rejected_plan_is_not_resent_in_the_same_epoch() {
     for stage in [VerdictStage::Rejected, VerdictStage::RolledBack] {
         let mut sync = have(&[("plan", "good")]);
         assert_eq!(sent(sync.next(&state(2, "bad"), signer())), "2 bad");
@@ -105,9 +105,9 @@ fn a_rejected_plan_is_not_repeated_within_its_epoch() {
     }
 }
 
-/// Its disk was full, and then it was not.
+/// This happens when a full disk gains space.
 #[test]
-fn a_node_that_took_what_it_had_refused_is_asked_what_it_has() {
+fn node_that_applies_a_rejected_plan_later_is_asked_for_its_versions() {
     let mut sync = have(&[("plan", "good")]);
     sync.next(&with_sets(2, "late", &[("a", "a1")], &[]), signer());
     sync.hear(&verdict(1, VerdictStage::Rejected, "late"));
@@ -118,9 +118,9 @@ fn a_node_that_took_what_it_had_refused_is_asked_what_it_has() {
     assert_eq!(all(sync.next(&state(3, "good"), signer())), "3 plan=good -set/a");
 }
 
-/// The clock of whoever made the key may have been ahead.
+/// The first key may have been issued by a replica whose clock was ahead.
 #[test]
-fn what_was_refused_is_offered_again_once_another_key_signs() {
+fn rejected_update_is_resent_after_a_key_rotation() {
     let next = authority().issue_signer("cluster", SystemTime::now()).unwrap();
     let cases = [
         (offer(&[]), VerdictStage::Rejected, Some("1 one")),
@@ -137,7 +137,7 @@ fn what_was_refused_is_offered_again_once_another_key_signs() {
 }
 
 #[test]
-fn a_kernel_that_holds_something_else_is_sent_the_plan_again() {
+fn plan_is_resent_if_the_read_back_differs() {
     let mut offer = offer(&[]);
     offer.next(&state(1, "one"), signer());
     offer.hear(&verdict(1, VerdictStage::Programmed, "altered"));
@@ -153,7 +153,7 @@ fn streams_share_the_bytes_of_a_class() {
 }
 
 #[test]
-fn a_set_that_changes_moves_alone() {
+fn only_changed_sets_are_sent() {
     let mut offer = offer(&[]);
     assert_eq!(
         all(offer.next(&with_sets(1, "p", &[("a", "a1"), ("b", "b1")], &[]), signer())),
@@ -171,7 +171,7 @@ fn a_set_that_changes_moves_alone() {
 }
 
 #[test]
-fn a_node_that_comes_back_says_what_it_has() {
+fn reconnecting_node_gets_only_what_it_lacks() {
     let state = with_sets(9, "p", &[("a", "a2")], &[]);
     assert_eq!(
         all(have(&[("plan", "p"), ("set/a", "a1"), ("set/b", "b1")]).next(&state, signer())),
@@ -181,7 +181,7 @@ fn a_node_that_comes_back_says_what_it_has() {
 }
 
 #[test]
-fn a_node_whose_fleet_hash_is_not_what_it_should_have_is_asked_what_it_has() {
+fn node_with_an_unexpected_fleet_hash_is_asked_for_its_versions() {
     let resources = [("plan", "p"), ("set/a", "a1"), ("set/b", "b1")];
     let greeted = fleet_hash(resources.iter().map(|(key, bytes)| (*key, Hash::of(bytes.as_bytes()))));
     let mut offer = offer(&greeted.0);
@@ -197,12 +197,12 @@ fn a_node_whose_fleet_hash_is_not_what_it_should_have_is_asked_what_it_has() {
 }
 
 #[test]
-fn a_node_that_has_nothing_is_not_asked() {
+fn empty_node_is_not_asked_for_its_versions() {
     assert_eq!(all(offer(&[]).next(&with_sets(1, "p", &[("a", "a1")], &[]), signer())), "1 plan=p set/a=a1");
 }
 
 #[test]
-fn a_set_that_is_rejected_is_offered_again_and_does_not_hold_up_the_rest() {
+fn rejected_set_is_resent_and_does_not_block_the_stream() {
     let mut offer = offer(&[]);
     offer.next(&with_sets(1, "p", &[("a", "a1")], &[]), signer());
     let mut verdicts = holds(1, &[("plan", "p"), ("set/a", "a1")]);
@@ -213,7 +213,7 @@ fn a_set_that_is_rejected_is_offered_again_and_does_not_hold_up_the_rest() {
 }
 
 #[test]
-fn a_refused_plan_ends_the_wait_for_its_sets() {
+fn rejected_plan_ends_the_wait_for_its_sets() {
     let mut offer = offer(&[]);
     offer.next(&with_sets(1, "p", &[("a", "a1")], &[]), signer());
     offer.hear(&verdict(1, VerdictStage::Rejected, "p"));
@@ -222,7 +222,7 @@ fn a_refused_plan_ends_the_wait_for_its_sets() {
 }
 
 #[test]
-fn an_update_that_does_not_add_up_is_followed_by_the_whole() {
+fn hash_mismatch_triggers_one_full_update() {
     let mut offer = offer(&[]);
     offer.next(&with_sets(1, "p", &[("a", "a1")], &[]), signer());
     let mut verdicts = holds(1, &[("plan", "p"), ("set/a", "a1"), ("set/old", "o")]);
@@ -239,7 +239,7 @@ fn an_update_that_does_not_add_up_is_followed_by_the_whole() {
 }
 
 #[test]
-fn a_node_that_lost_its_plan_is_asked_what_it_has() {
+fn node_that_lost_its_plan_is_asked_for_its_versions() {
     let mut sync = have(&[("plan", "p"), ("set/a", "a1")]);
     let mut lost = verdict(0, VerdictStage::Rejected, "p");
     lost.resources[0].lost = true;
@@ -248,7 +248,7 @@ fn a_node_that_lost_its_plan_is_asked_what_it_has() {
 }
 
 #[test]
-fn a_node_that_found_room_for_a_set_is_asked_what_it_has() {
+fn node_that_stores_a_rejected_set_later_is_asked_for_its_versions() {
     let mut sync = have(&[("plan", "p"), ("set/a", "a1")]);
     sync.next(&with_sets(2, "p", &[("a", "a2")], &[]), signer());
     let mut refusal = holds(1, &[("plan", "p"), ("set/a", "a1")]);
@@ -259,7 +259,7 @@ fn a_node_that_found_room_for_a_set_is_asked_what_it_has() {
 }
 
 #[test]
-fn shards_go_out_in_messages_that_are_not_too_large() {
+fn shard_messages_respect_the_size_limit() {
     let mut offer = offer(&[]);
     let sizes = [400_000, 500_000, 600_000, 2_000_000, 7];
     offer.next(&with_sets(1, "p", &[("a", "a1")], &sizes), signer());
@@ -277,7 +277,7 @@ fn shards_go_out_in_messages_that_are_not_too_large() {
 }
 
 #[test]
-fn a_node_that_cannot_read_our_plans_is_sent_none() {
+fn plan_in_an_unsupported_schema_is_not_sent() {
     let hello = Hello { plan_schemas: vec![7], ..Hello::default() };
     let mut sync = SyncState::new("edge-1".into(), "cluster".into(), &hello);
     assert_eq!(sync.next(&state(1, "one"), signer()), None);
@@ -291,7 +291,7 @@ fn a_node_that_cannot_read_our_plans_is_sent_none() {
 }
 
 #[test]
-fn what_is_sent_is_signed_for_its_node_and_the_certificate_goes_once() {
+fn updates_are_signed_per_node_and_the_certificate_is_sent_once() {
     let trust = authority().trust().unwrap();
     let believed = |update: &Update, certificate: &[u8], node: &str| {
         let fleet_hash = Hash::from_slice(&update.fleet_hash).unwrap();
@@ -318,7 +318,7 @@ fn what_is_sent_is_signed_for_its_node_and_the_certificate_goes_once() {
 }
 
 #[test]
-fn a_node_that_names_the_certificate_is_not_sent_it() {
+fn known_signer_certificate_is_not_sent() {
     let signer_id = signer().id().0.to_vec();
     let hello = Hello { plan_schemas: Schema::numbers(), signer: signer_id, ..Hello::default() };
     let mut sync = SyncState::new("edge-1".into(), "cluster".into(), &hello);
@@ -338,7 +338,7 @@ fn signer() -> &'static Signer {
 }
 
 #[test]
-fn a_node_that_cannot_follow_a_change_is_sent_the_whole() {
+fn node_that_cannot_apply_a_delta_gets_the_full_set() {
     let [before, after] = [1, 2].map(|epoch| {
         let manifest = Manifest { v4: epoch, ..Manifest::default() }.encode();
         let sets = [("a".to_owned(), SetManifest::new(manifest.into()))];
@@ -358,7 +358,7 @@ fn a_node_that_cannot_follow_a_change_is_sent_the_whole() {
     };
     let change = sent(&mut sync).change.unwrap();
     assert_eq!(change.from, before.sets["a"].hash.0);
-    // It may have been another set that was not found: then each would be refused in turn, for ever.
+    // The missing base may belong to another set. Further deltas could then fail in turn indefinitely.
     sync.have(&Have { resources: have });
     let whole = sent(&mut sync);
     assert_eq!((whole.change, whole.bytes), (None, after.sets["a"].bytes.clone()));
@@ -374,7 +374,7 @@ fn hashes(resources: &[(&str, &str)]) -> HashMap<String, Vec<u8>> {
     resources.iter().map(hash).collect()
 }
 
-/// To a node whose Hello names what it has.
+/// Returns the stream state of a node whose `Hello` lists its resources.
 fn have(resources: &[(&str, &str)]) -> SyncState {
     let hello = Hello { have: hashes(resources), plan_schemas: Schema::numbers(), ..Hello::default() };
     SyncState::new("edge-1".into(), "cluster".into(), &hello)
@@ -397,7 +397,7 @@ fn state(index: u64, plan: &'static str) -> Arc<State> {
     })
 }
 
-/// With sets, each as its name and what stands for its manifest; shards are as many zeros as their first byte says.
+/// Returns a state with sets, each given as a name and placeholder manifest, and with zero-filled shards of the given sizes.
 fn with_sets(
     index: u64,
     plan: &'static str,
@@ -418,7 +418,7 @@ fn with_sets(
     })
 }
 
-/// `EPOCH KEY=BYTES… -KEY…`
+/// Formats an update as `EPOCH KEY=BYTES… -KEY…`.
 fn all(next: Option<Kind>) -> String {
     let update = update(next);
     let mut words = vec![update.epoch.unwrap().index.to_string()];
@@ -429,7 +429,7 @@ fn all(next: Option<Kind>) -> String {
     words.join(" ")
 }
 
-/// Programmed, all of it.
+/// Returns results that report every resource as programmed.
 fn holds(nonce: u64, resources: &[(&str, &str)]) -> Verdicts {
     let one = |(key, bytes): &(&str, &str)| ResourceVerdict {
         key: (*key).to_owned(),
@@ -440,7 +440,7 @@ fn holds(nonce: u64, resources: &[(&str, &str)]) -> Verdicts {
     Verdicts { nonce, epoch: None, resources: resources.iter().map(one).collect() }
 }
 
-/// `EPOCH PLAN`, where `-` is no plan.
+/// Formats an update as `EPOCH PLAN`, with `-` for no plan.
 fn sent(next: Option<Kind>) -> String {
     let update = update(next);
     let plan = update.set.first().map_or("-".into(), |resource| String::from_utf8_lossy(&resource.bytes));

@@ -1,4 +1,4 @@
-//! An agent of the version before, by what it says and by what its operator said to it: see `proto/previous`.
+//! Tests against the recorded messages of an older agent and its operator; see `proto/previous`.
 
 use prost::Message;
 use sluice_proto::v1::agent_message::Kind as Said;
@@ -20,7 +20,7 @@ fn heard(kind: Heard) -> Vec<u8> {
     ServerMessage { kind: Some(kind) }.encode_to_vec()
 }
 
-/// The recorded plan and its sets, agreed on as one for agents of the version before.
+/// Returns a state with the recorded plan and sets, in the older agent's schema.
 fn state(index: u64) -> Arc<State> {
     let plan = Plan { sets: vec!["bad".into(), "worse".into()], ..Plan::new(word("plan").into()) };
     let mut schemas = Schemas::default();
@@ -34,17 +34,17 @@ fn state(index: u64) -> Arc<State> {
         node_class: Arc::new([("edge-1".to_owned(), "c".into())].into()),
         sets: Arc::new(["bad", "worse"].map(set).into()),
         blobs: [shard("shard-bad"), shard("shard-worse"), said].into_iter().collect(),
-        // With another before each: the agent is told although nothing changes for it.
+        // Skip an epoch each time, so that the agent gets an update although its plan is unchanged.
         step: (0..2 * index).fold(Step::default(), |step, _| step.next()),
         ..State::default()
     })
 }
 
 #[test]
-fn an_agent_of_the_version_before_is_sent_what_it_was_sent_before() {
+fn older_agent_receives_the_recorded_messages() {
     let signer = Signer::decode(&word("signer")).unwrap();
     let Said::Hello(hello) = said("says-hello") else { panic!("a Hello") };
-    // What was recorded counts updates from 1.
+    // The recording numbers its updates from 1.
     let hello = Hello { dialled: 0, ..hello };
     let mut sync = SyncState::new(hello.node.clone(), hello.cluster_id.clone(), &hello);
     let first = update(sync.next(&state(7), &signer));

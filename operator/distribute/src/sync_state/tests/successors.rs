@@ -1,4 +1,4 @@
-//! Plans that come to others by themselves.
+//! Tests of successors, the plans that take over when filters expire.
 
 use sluice_proto::successor_key;
 use sluice_proto::v1::Capabilities;
@@ -6,7 +6,7 @@ use sluice_raft::{Blob, Successors};
 
 use super::*;
 
-/// A plan of this name, which comes to each of these at its moment.
+/// Returns a state with `plan` and the successors in `next`, each with its activation time.
 fn coming_to(index: u64, plan: &'static str, next: &[(i64, &'static str)]) -> Arc<State> {
     let plan_of = |text: &'static str| Plan::new(Bytes::from_static(text.as_bytes()));
     let key = |at: &i64| format!("c-until-{at}").as_str().into();
@@ -20,7 +20,7 @@ fn coming_to(index: u64, plan: &'static str, next: &[(i64, &'static str)]) -> Ar
     })
 }
 
-/// To a node that keeps so many, and has these.
+/// Returns the stream state of a node that stores this many successors and has these resources.
 fn keeps(successors: u32, resources: &[(&str, &str)]) -> SyncState {
     let capabilities = Some(Capabilities { successors, ..Capabilities::default() });
     let fleet = fleet_hash(resources.iter().map(|(key, text)| (*key, Hash::of(text.as_bytes()))));
@@ -30,7 +30,7 @@ fn keeps(successors: u32, resources: &[(&str, &str)]) -> SyncState {
     SyncState::new("edge-1".into(), "cluster".into(), &hello)
 }
 
-/// The plan read back from the kernel, its successors kept.
+/// Returns results that report the plan as programmed and its successors as stored.
 fn says(nonce: u64, plan: &str, next: &[(i64, &str)]) -> Verdicts {
     let mut verdicts = holds(nonce, &[(PLAN, plan)]);
     let kept = next.iter().flat_map(|(at, text)| holds(nonce, &[(&successor_key(*at), text)]).resources);
@@ -42,7 +42,7 @@ fn says(nonce: u64, plan: &str, next: &[(i64, &str)]) -> Verdicts {
 const NEXT: [(i64, &str); 2] = [(1000, "one"), (2000, "none")];
 
 #[test]
-fn a_node_is_sent_as_many_successors_as_it_keeps() {
+fn node_gets_only_as_many_successors_as_it_stores() {
     let state = coming_to(1, "both", &NEXT);
     let sent = |successors| all(keeps(successors, &[]).next(&state, signer()));
     assert_eq!(sent(0), "1 plan=both", "as the version before");
@@ -51,7 +51,7 @@ fn a_node_is_sent_as_many_successors_as_it_keeps() {
 }
 
 #[test]
-fn what_a_node_came_to_by_itself_is_not_sent_again() {
+fn activated_successor_is_not_resent() {
     let mut sync = keeps(4, &[]);
     sync.next(&coming_to(1, "both", &NEXT), signer());
     sync.hear(&holds(1, &[(PLAN, "both")]));
@@ -60,14 +60,14 @@ fn what_a_node_came_to_by_itself_is_not_sent_again() {
     assert!(!sync.waits_for_answer());
     sync.hear(&says(0, "one", &NEXT));
     assert_eq!(sync.next(&coming_to(2, "one", &NEXT[1..]), signer()), None, "it has said so");
-    // This time the operator is the first, and a node's clock may be behind by any time.
+    // This time the operator reaches the expiry first, because the node's clock is behind.
     assert_eq!(all(sync.next(&coming_to(3, "none", &[]), signer())), "3 -successor/2000");
     sync.hear(&says(2, "none", &[]));
     assert_eq!(sync.next(&coming_to(4, "none", &[]), signer()), None);
 }
 
 #[test]
-fn a_state_that_is_older_than_a_moment_is_read_as_of_now() {
+fn stale_state_is_advanced_past_its_expiries() {
     let state = coming_to(1, "both", &NEXT);
     let mut sync = keeps(4, &[(PLAN, "one"), ("successor/2000", "none")]);
     sync.set_time(1999);
@@ -78,7 +78,7 @@ fn a_state_that_is_older_than_a_moment_is_read_as_of_now() {
 }
 
 #[test]
-fn a_node_whose_clock_is_ahead_is_sent_what_it_turned_from_once() {
+fn update_completes_if_the_node_already_switched_to_a_successor() {
     let mut sync = keeps(4, &[]);
     sync.next(&coming_to(1, "both", &NEXT), signer());
     sync.hear(&says(1, "one", &NEXT));
@@ -86,7 +86,7 @@ fn a_node_whose_clock_is_ahead_is_sent_what_it_turned_from_once() {
 }
 
 #[test]
-fn no_word_is_awaited_on_a_set_of_what_is_over() {
+fn no_result_is_awaited_for_sets_of_an_expired_plan() {
     let (mut state, using) =
         (State::clone(&coming_to(1, "both", &NEXT)), with_sets(1, "both", &[("a", "a1")], &[]));
     Arc::make_mut(&mut state.classes).extend((*using.classes).clone());
