@@ -4,23 +4,23 @@ use std::collections::BTreeMap;
 
 use sluice_plan::{Epoch, Hash, Schema, fleet_hash};
 
-/// The last confirmed state.
+/// The state that the agent has applied.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AppliedVersion {
     pub cluster_id: String,
     /// `None` on a node that never had a plan.
     pub epoch: Option<Epoch>,
-    /// Enforced resources by key, with the successors that are kept.
+    /// The hash of each resource by key, including stored successors.
     pub resources: BTreeMap<String, Hash>,
-    /// What was signed last and, one after the other, what it comes to by itself; empty where nothing follows.
+    /// The resources of the last signed update, followed by the resources after each expiry. Empty if there are no successors.
     pub steps: Vec<BTreeMap<String, Hash>>,
-    /// Which of them `resources` are.
+    /// The index of `resources` in `steps`.
     pub step: usize,
-    /// Of the plan among them.
+    /// The schema of the plan in `resources`.
     pub schema: Schema,
-    /// Certificate of the key that signed them.
+    /// The certificate of the key that signed the resources.
     pub signer: Vec<u8>,
-    /// A word of the operator decides whether the plan stays.
+    /// The plan is rolled back unless contact with the operator confirms it.
     pub awaits_confirmation: bool,
 }
 

@@ -17,14 +17,14 @@ impl Backoff {
         Backoff { least, most, attempts: 0 }
     }
 
-    /// Uniform from `least` to a bound that doubles with each attempt up to `most`.
+    /// Returns a uniformly random delay between `least` and a limit that doubles with each attempt, up to `most`.
     pub fn next(&mut self, random: &mut impl Rng) -> Duration {
         let doubled = self.least.saturating_mul(2u32.saturating_pow(self.attempts + 1));
         self.attempts = self.attempts.saturating_add(1).min(30);
         random.random_range(self.least..=doubled.min(self.most).max(self.least))
     }
 
-    /// A connection held: the next failure is a new one.
+    /// Restarts the backoff after a successful connection.
     pub fn reset(&mut self) {
         self.attempts = 0;
     }
@@ -38,7 +38,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn waits_grow_to_the_bound_and_stay_within() {
+    fn delays_grow_to_the_limit_and_stay_within_it() {
         let (least, most) = (Duration::from_millis(200), Duration::from_secs(30));
         let mut random = StdRng::seed_from_u64(1);
         let mut longest = [Duration::ZERO; 40];

@@ -13,25 +13,25 @@ use crate::dial::connect_any;
 use crate::enroll::{Request, enroll, token};
 use crate::{ClientError, Config, Identity, IdentityStore};
 
-/// When a renewal failed, while the certificate is still good.
+/// The retry delay after a failed renewal.
 const RENEW_AGAIN: Duration = Duration::from_secs(60);
-/// However short a certificate's life is.
+/// The minimum interval between renewals, however short the certificate's lifetime is.
 const LEAST_WAIT: Duration = Duration::from_secs(1);
 
 pub(crate) struct CertManager {
     store: Arc<dyn IdentityStore>,
     identity: Option<Identity>,
-    /// An operator did not take it. It may be that one alone, by its clock or its authority.
+    /// An operator rejected the certificate. The fault may lie with that replica's clock or CA.
     rejected: bool,
-    /// Next try of a renewal that failed.
+    /// The time of the next attempt after a failed renewal.
     renew_at: Option<SystemTime>,
-    /// Sent with a token, and again with it until there is an answer: a token is good for one request.
+    /// The pending certificate request. Retries reuse it, because a token is valid for only one request.
     request: Option<Request>,
 }
 
 impl CertManager {
     pub fn new(store: Arc<dyn IdentityStore>, node: &str) -> CertManager {
-        // A node may have been renamed, or its disk be a copy of another's: no operator hears it by that one's name.
+        // Ignore a certificate for another name, which remains after a node is renamed or its disk is cloned.
         let identity = store.load().filter(|identity| identity.is_of(node));
         CertManager { store, identity, rejected: false, renew_at: None, request: None }
     }
@@ -40,12 +40,13 @@ impl CertManager {
         self.identity.as_ref()
     }
 
-    /// The operator does not take it: a token is tried next, and then again this one, with whoever else is there.
+    /// Records that an operator rejected the certificate. The next attempt enrolls with the token. If that fails, the certificate
+    /// is tried again, possibly with another replica.
     pub fn mark_rejected(&mut self) {
         self.rejected = true;
     }
 
-    /// Sees to it that there is a certificate, and to a fresh one from half-life on.
+    /// Obtains a certificate if there is no valid one, and renews it after half of its lifetime.
     pub async fn ensure_certificate(
         &mut self,
         config: &Config,
@@ -58,7 +59,7 @@ impl CertManager {
             return Ok(());
         }
         let fresh = if valid && !refused {
-            // Needs no token and nobody who could judge one.
+            // A renewal needs neither a token nor the API server.
             match renew(endpoints, config, self.identity.as_ref()).await {
                 Err(error) if error.is_unauthenticated() => self.join(endpoints, config).await,
                 other => other,
@@ -82,12 +83,12 @@ impl CertManager {
         Ok(())
     }
 
-    /// As long as a stream lives, which the next one follows with the newest certificate.
+    /// Renews the certificate while a stream is open. The next stream uses the new certificate.
     pub async fn renew_in_background(&mut self, config: &Config, endpoints: &[SocketAddr]) -> Infallible {
         loop {
             let left = self.renewal().duration_since(SystemTime::now()).unwrap_or_default();
             let life = self.identity.as_ref().and_then(Identity::life).unwrap_or_default();
-            // Clocks are set, and machines sleep.
+            // Check at least once a minute, because the clock can be set and the machine can be suspended.
             sleep(left.clamp(least_wait(life), RENEW_AGAIN)).await;
             if let Err(error) = self.ensure_certificate(config, endpoints).await {
                 tracing::warn!(%error, "the certificate has expired and is not renewed yet");
@@ -114,7 +115,7 @@ impl CertManager {
     }
 }
 
-/// Between two requests. By a clock that is ahead every certificate is due at once, however new it is.
+/// Returns the minimum interval between renewals. If the node's clock is ahead, even a new certificate is due at once.
 fn least_wait(life: Duration) -> Duration {
     (life / 8).clamp(LEAST_WAIT, RENEW_AGAIN)
 }
@@ -135,7 +136,7 @@ mod tests {
 
     use super::*;
 
-    /// What is on a disk.
+    /// A store with a fixed identity.
     struct Kept(Identity);
 
     impl IdentityStore for Kept {
@@ -146,14 +147,14 @@ mod tests {
     }
 
     #[test]
-    fn no_clock_has_an_agent_ask_without_a_pause() {
+    fn renewals_have_a_minimum_interval() {
         for (life, wait) in [(0, 1), (5, 1), (80, 10), (86_400, 60)] {
             assert_eq!(least_wait(Duration::from_secs(life)), Duration::from_secs(wait), "{life} s");
         }
     }
 
     #[test]
-    fn a_certificate_that_names_another_node_is_none() {
+    fn certificate_for_another_node_is_ignored() {
         let key = KeyPair::generate().expect("a key");
         let mut params = CertificateParams::default();
         params.distinguished_name.push(DnType::CommonName, "edge-1");

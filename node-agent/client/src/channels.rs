@@ -17,28 +17,29 @@ use crate::AppliedVersion;
 use crate::Update;
 
 pub struct ClientChannels {
-    /// What is enforced now. Hello tells it, and updates are verified against it.
+    /// The applied state. The `Hello` reports it, and updates are verified against it.
     pub applied: watch::Receiver<AppliedVersion>,
-    /// The state of each resource; sent after Hello and whenever it changes.
+    /// The apply result of each resource. It is sent after the `Hello` and whenever it changes.
     pub verdicts: watch::Receiver<v1::Verdicts>,
     pub telemetry: watch::Receiver<Telemetry>,
-    /// Verified updates whose shards are on the shelf, newest wins: a full channel holds the stream back.
+    /// Verified updates whose shards are stored. The stream blocks while this channel is full.
     pub updates: mpsc::Sender<Update>,
     pub shards: Arc<dyn ShardStore>,
-    /// Asked before each connection, so that the data plane lets the operator's answers in.
+    /// Announces the operator's addresses before each connection, so that the failsafe passes its replies.
     pub dialling: mpsc::Sender<Dialling>,
     pub link: watch::Sender<LinkState>,
-    /// Grows by the bytes of each message that the operator sends, before encryption.
+    /// The total bytes of the messages received from the operator, excluding TLS overhead.
     pub received: Arc<AtomicU64>,
-    /// The same of what it is sent.
+    /// The total bytes of the messages sent to the operator, excluding TLS overhead.
     pub sent: Arc<AtomicU64>,
-    /// Notified when the network changed: a wait for the next attempt has lost its reason.
+    /// Notified when the network configuration changes, which ends the backoff early.
     pub network: Arc<Notify>,
-    /// What the operator asked for last, from its arrival on.
+    /// The operator's latest request for drop samples. Its duration counts from its arrival.
     pub sampling: watch::Sender<v1::SampleRequest>,
-    /// When the last heartbeat came: all else is sent by a replica that is cut off from the others, too.
+    /// The time of the operator's last heartbeat. Only heartbeats prove contact with a quorum, because a partitioned replica
+    /// still sends other messages.
     pub last_heartbeat: watch::Sender<Instant>,
-    /// For the operator that asked; those of another are not sent.
+    /// Drop samples. Batches that were queued for a previous stream are discarded.
     pub samples: mpsc::Receiver<v1::SampleBatch>,
     /// Batches that wait while there is no stream are discarded, because the operator would count them as current.
     pub flows: mpsc::Receiver<v1::FlowBatch>,
@@ -47,44 +48,44 @@ pub struct ClientChannels {
     pub captured: mpsc::Receiver<v1::CaptureBatch>,
 }
 
-/// Where address sets are kept, on disk. Its calls may block.
+/// The on-disk store of address sets. Its methods may block.
 pub trait ShardStore: Send + Sync {
-    /// Those of `shards` that are not there. All of them are kept until the next call, whether a set in force is made of
-    /// them or not.
+    /// Returns the `shards` that are not stored. All of `shards` are retained until the next call, even if no active set uses
+    /// them.
     fn missing(&self, shards: &[Hash]) -> Result<Vec<Hash>, String>;
 
-    /// The encoded manifest of the address set with this hash, if it is in force.
+    /// Returns the encoded manifest of the active address set with this hash.
     fn manifest(&self, set: Hash) -> Result<Option<Vec<u8>>, String>;
 
-    /// Returns once they are on disk.
+    /// Returns once the shards are on disk.
     fn put(&self, shards: &[(Hash, Bytes)]) -> Result<(), String>;
 }
 
-/// What the node measured last; absolute values.
+/// The node's latest measurements, as absolute values.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Telemetry {
     pub counters: Vec<v1::CounterSample>,
     pub backends: Vec<v1::BackendHealth>,
     pub stats: BTreeMap<String, u64>,
     pub facts: v1::NodeFacts,
-    /// What XDP failed at, by reason; stays on the node.
+    /// XDP exception counts by reason. They are not sent to the operator.
     pub exceptions: BTreeMap<String, u64>,
-    /// What others did to interfaces, programs, pins and sets of this node, by what it was.
+    /// External changes to the node's interfaces, programs, pins and sets, by kind.
     pub drift: BTreeMap<String, DriftCount>,
 }
 
-/// Something that was not as the agent had left it.
+/// The occurrences of one kind of drift.
 #[derive(Clone, Debug, PartialEq)]
 pub struct DriftCount {
-    /// Times since the agent started.
+    /// The number of occurrences since the agent started.
     pub count: u64,
-    /// Of the last time: interface or address set, empty of what belongs to the whole node.
+    /// The interface or address set of the last occurrence. Empty if it concerned the whole node.
     pub place: String,
     pub repaired: bool,
     pub at: Instant,
 }
 
-/// Endpoints that will be connected to; answered when their replies get in.
+/// The endpoints that the client is about to dial. `allowed` is signalled once the failsafe passes their replies.
 #[derive(Debug)]
 pub struct Dialling {
     pub endpoints: Vec<SocketAddr>,
@@ -97,6 +98,6 @@ pub enum LinkState {
     Connecting,
     /// The stream is open.
     Connected(SocketAddr),
-    /// Waiting for the next attempt; why the last one ended.
+    /// Waiting for the next attempt. Holds the reason why the last one ended.
     Waiting(String),
 }

@@ -7,19 +7,18 @@ use std::time::Duration;
 
 use sluice_proto::v1::Capabilities;
 
-/// What does not change while the agent runs.
 #[derive(Clone, Debug)]
 pub struct Config {
     pub node: String,
-    /// `HOST:PORT`, or several with commas between; a host with several addresses stands for as many replicas.
+    /// One or more `HOST:PORT`, separated by commas. Each address of a host counts as a replica.
     pub operator: String,
-    /// Where the operator was before, for when its name cannot be resolved.
+    /// The operator's last known addresses, used while its name cannot be resolved.
     pub known: Vec<SocketAddr>,
     /// Directory in which the operator's replicas publish their addresses; used while the name cannot be resolved.
     pub published: Option<PathBuf>,
-    /// PEM certificates of the operator's CA; read anew for each connection.
+    /// The PEM file of the operator's CA. It is read again for each connection.
     pub ca: PathBuf,
-    /// Shown once for a certificate; read anew each time, since bound tokens rotate.
+    /// The file with the enrollment token. It is read again for each enrollment, because bound tokens rotate.
     pub token: PathBuf,
     pub labels: BTreeMap<String, String>,
     pub version: String,
@@ -28,22 +27,22 @@ pub struct Config {
     pub intervals: Intervals,
 }
 
-/// How often and how patiently.
+/// The client's intervals and timeouts.
 #[derive(Clone, Copy, Debug)]
 pub struct Intervals {
     pub report: Duration,
-    /// Only for a process that hangs: a host that is gone the kernels notice.
+    /// The heartbeat interval. Heartbeats only need to detect a hung process, because TCP keepalives detect a lost host.
     pub heartbeat: Duration,
-    /// In place of it while the node waits for something: the operator's word on a plan on trial, or room on its disk.
+    /// The heartbeat interval while the node waits for the confirmation of a plan or for disk space.
     pub waiting: Duration,
-    /// Bounds of the waits between attempts to connect.
+    /// The minimum and maximum delay between connection attempts.
     pub backoff: (Duration, Duration),
-    /// For one TCP handshake, at first: it doubles after each that took longer.
+    /// The initial timeout of a TCP handshake. It doubles after each timeout.
     pub connect: Duration,
-    /// So much more until TLS is agreed on as well: an operator that thousands come to at once takes one after the other, and
-    /// who begins anew has lost its turn.
+    /// The additional time for the TLS handshake. An operator handles thousands of simultaneous handshakes in order, and a retry
+    /// would start at the back of that queue.
     pub handshake: Duration,
-    /// A host that acknowledges nothing counts as gone after this, at first as well.
+    /// The initial time after which a host that acknowledges nothing counts as lost.
     pub dead_peer: Duration,
 }
 

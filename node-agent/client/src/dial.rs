@@ -19,13 +19,13 @@ use tower::ServiceExt;
 
 use crate::{ClientError, Config, Identity, Intervals};
 
-/// A process that does not answer any more counts as gone after both. It is heard more often than that, so that nothing is
-/// asked of one that is well.
+/// The HTTP/2 keepalive interval and timeout, which detect a hung operator. Heartbeats are more frequent than the interval, so a
+/// healthy operator is not pinged.
 const KEEP_ALIVE: (Duration, Duration) = (Duration::from_secs(35), Duration::from_secs(15));
-/// The kernel asks a host that is quiet this often.
+/// The TCP keepalive interval.
 const PROBE: Duration = Duration::from_secs(1);
 
-/// Every address behind `HOST:PORT`, of which commas may separate several: those whose name is known.
+/// Resolves a comma-separated list of `HOST:PORT`. Names that fail to resolve are skipped, unless all of them fail.
 pub(crate) async fn resolve(operators: &str) -> Result<Vec<SocketAddr>, ClientError> {
     let (mut found, mut failed) = (Vec::new(), None);
     for operator in operators.split(',') {
@@ -83,7 +83,7 @@ pub(crate) async fn connect_any(
     }
 }
 
-/// Over TLS against the operator's own CA; with the identity if there is one.
+/// Opens a TLS channel that trusts only the operator's CA. Presents `identity` as the client certificate, if given.
 async fn connect(
     endpoint: SocketAddr,
     config: &Config,
@@ -98,7 +98,7 @@ async fn connect(
     let failed = |source| ClientError::Connect { endpoint: endpoint.to_string(), source };
     let (opened, socket) = mpsc::channel();
     let tcp = connector(&config.intervals).map_response(move |stream: TokioIo<TcpStream>| {
-        // Nobody waits for one that the channel opens later, by itself.
+        // The receiver is gone when the channel reconnects by itself later.
         _ = opened.send(SockRef::from(stream.inner()).try_clone());
         stream
     });
@@ -112,8 +112,8 @@ async fn connect(
         .connect_with_connector(tcp)
         .await
         .map_err(failed)?;
-    // The kernel counts from the first thing that is not acknowledged, and on a stream that is sent up to a probe's time after
-    // the host fell silent.
+    // The user timeout starts at the first unacknowledged segment, which can be sent up to one keepalive interval after the host
+    // failed.
     let left = config.intervals.dead_peer.saturating_sub(PROBE).max(PROBE);
     if let Err(error) = socket.try_iter().try_for_each(|socket| socket?.set_tcp_user_timeout(Some(left))) {
         tracing::debug!(%error, "cannot set the socket's timeout; detecting an operator host failure will take longer");
@@ -132,7 +132,7 @@ fn connector(intervals: &Intervals) -> HttpConnector {
     tcp
 }
 
-/// Whose signature on plans counts: the same authority's.
+/// Loads the CA certificates against which plan signatures are verified.
 pub(crate) async fn trust(config: &Config) -> Result<TrustAnchors, ClientError> {
     let trust = TrustAnchors::from_pem(&read(&config.ca).await?);
     trust.map_err(|source| ClientError::Authority { path: config.ca.clone(), source })
@@ -148,7 +148,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn an_address_without_a_port_is_named() {
+    async fn address_without_a_port_is_rejected() {
         for bad in ["operator", "operator:", ":9443", "operator:https"] {
             let error = resolve(bad).await.expect_err("no HOST:PORT");
             assert_eq!(error.to_string(), format!("operator address `{bad}` is not in the form HOST:PORT"));

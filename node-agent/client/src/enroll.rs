@@ -8,7 +8,7 @@ use tonic::transport::Channel;
 
 use crate::{ClientError, Config, Identity, dial};
 
-/// A new key, which never leaves this node, and the request to have it certified.
+/// A new private key, which never leaves this node, and its certificate signing request.
 pub(crate) struct Request {
     key: KeyPair,
     csr: Vec<u8>,
@@ -23,10 +23,11 @@ impl Request {
     }
 }
 
-/// The token of this moment; they are replaced where the cluster makes them.
+/// Reads the current token. Kubernetes rotates it.
 ///
 /// # Errors
-/// It is another node's: the operator would take it, and that node could not join by it any more.
+///
+/// The token belongs to another node. Sending it would use it up, and that node could no longer join.
 pub(crate) async fn token(config: &Config) -> Result<String, ClientError> {
     let token = dial::read(&config.token).await?.trim().to_owned();
     match named_by(&token) {
@@ -35,7 +36,8 @@ pub(crate) async fn token(config: &Config) -> Result<String, ClientError> {
     }
 }
 
-/// The node that a join token is for. Tokens of a cluster end in a signature, which is not in hexadecimal digits.
+/// Returns the node that a join token is for. Kubernetes tokens return `None`, because they end in a signature that is not
+/// hexadecimal.
 fn named_by(token: &str) -> Option<&str> {
     let (node, rest) = token.rsplit_once('.')?;
     rest.bytes().all(|byte| byte.is_ascii_hexdigit()).then_some(node)
@@ -45,10 +47,12 @@ fn of_another(found: &str, config: &Config) -> ClientError {
     ClientError::Certificate(format!("the token is for node `{found}`, but this node is `{}`", config.node))
 }
 
-/// Has the key certified for a token; for the certificate that the channel shows if that is empty.
+/// Requests a certificate. An empty `token` authenticates with the channel's client certificate instead.
 ///
 /// # Errors
-/// [`ClientError::Enroll`] carries the operator's words; [`ClientError::Certificate`] if it certified another node.
+///
+/// [`ClientError::Enroll`] if the operator rejects the request, and [`ClientError::Certificate`] if it issues the certificate for
+/// another node.
 pub(crate) async fn enroll(
     channel: Channel,
     config: &Config,

@@ -29,16 +29,15 @@ pub enum ClientError {
 }
 
 impl ClientError {
-    /// The operator does not take this certificate: another token exchange may mend it, waiting does not.
+    /// Whether the operator rejected the certificate. Enrolling again may fix that, but waiting does not.
     ///
-    /// With TLS 1.3 a server refuses the client's certificate only after the handshake, so the alert breaks the stream. On
-    /// its way here it lost its type; what is left is the kind that TLS faults have and broken networks do not.
+    /// In TLS 1.3, the server rejects a client certificate only after the handshake, so the alert arrives as a stream error. The
+    /// alert's type is lost by then. What remains is `InvalidData`, which TLS errors have and network errors do not.
     pub(crate) fn is_unauthenticated(&self) -> bool {
         let (ClientError::Stream(status) | ClientError::Enroll(status)) = self else { return false };
         status.code() == tonic::Code::Unauthenticated || is_caused_by(status, io::ErrorKind::InvalidData)
     }
 
-    /// Nothing came for too long.
     pub(crate) fn is_timeout(&self) -> bool {
         is_caused_by(self, io::ErrorKind::TimedOut)
     }
@@ -55,10 +54,10 @@ fn is_caused_by(error: &(dyn std::error::Error + 'static), kind: io::ErrorKind) 
     false
 }
 
-/// What TLS says of a certificate that is good, but not now. Operators replace theirs long before.
+/// The TLS errors for a certificate outside its validity period. Operators renew theirs early, so these indicate a wrong clock.
 const UNTIMELY: [&str; 2] = ["certificate not valid yet", "certificate expired"];
 
-/// The way out where there is one besides waiting.
+/// Appends a fix to errors that waiting does not resolve.
 fn explain(cause: &str) -> String {
     if UNTIMELY.iter().any(|words| cause.contains(words)) {
         format!("{cause}: compare this node's clock with the operator's")
@@ -69,7 +68,7 @@ fn explain(cause: &str) -> String {
     }
 }
 
-/// tonic says "transport error" and keeps the cause to itself.
+/// Formats the whole chain of causes, because tonic's own message is only "transport error".
 fn chain(error: &tonic::transport::Error) -> String {
     let mut text = error.to_string();
     let mut next = error.source();
@@ -85,7 +84,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_wrong_clock_is_not_taken_for_another_authority() {
+    fn clock_errors_and_ca_errors_get_different_hints() {
         for (cause, way_out) in [
             ("certificate not valid yet: verification time 7 (UNIX), but certificate is …", "clock"),
             ("certificate expired: verification time 9 (UNIX), but certificate is …", "clock"),

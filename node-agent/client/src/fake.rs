@@ -18,7 +18,7 @@ use crate::{
     ShardStore, Telemetry, Update,
 };
 
-/// A recent kernel with plenty of memory.
+/// The capabilities of a recent kernel with plenty of memory.
 pub const CAPABILITIES: Capabilities = Capabilities {
     kernel: String::new(),
     tcx: true,
@@ -45,7 +45,7 @@ pub fn config(node: String, operator: String, ca: PathBuf, token: PathBuf) -> Co
     }
 }
 
-/// What a fake node claims to enforce.
+/// The state that a fake node reports.
 #[derive(Clone, Debug, Default)]
 pub struct FakeNode {
     pub applied: AppliedVersion,
@@ -95,7 +95,8 @@ pub fn plan_of(update: &Update) -> Option<(Hash, &[u8])> {
 }
 
 /// # Panics
-/// If the bytes are no plan.
+///
+/// If the bytes are not a valid plan.
 pub fn policies_of(schema: Schema, plan: &[u8]) -> Arc<Vec<PolicyRef>> {
     let plan = NodePlan::decode(schema, plan).expect("the operator sends valid plans");
     Arc::new(plan.filters.parts.into_iter().map(|part| part.policy).collect())

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-/// Agents that beat at one pace do so at this many moments of it, which they share.
+/// The number of shared time slots in one heartbeat interval.
 const MOMENTS: i64 = 30;
 
-/// From `now` (Unix milliseconds) until the next heartbeat: the pace, or up to a thirtieth of it less. An operator that wakes for
-/// one agent then hears hundreds.
+/// Returns the time from `now`, in Unix milliseconds, until the next heartbeat. It is `interval`, shortened by up to a thirtieth
+/// to hit a slot. The operator then handles hundreds of heartbeats per wakeup.
 pub(crate) fn until_next(interval: Duration, now: i64) -> Duration {
     let interval = interval.as_millis() as i64;
     let step = (interval / MOMENTS).max(1);
@@ -18,7 +18,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn agents_beat_together_and_never_late() {
+    fn heartbeats_align_to_slots_and_are_never_late() {
         let interval = Duration::from_secs(30);
         for now in [0, 1, 999, 1_000, 1_766_000_123_456, -5] {
             let wait = until_next(interval, now);

@@ -6,22 +6,22 @@ use x509_parser::pem::parse_x509_pem;
 
 use crate::ClientError;
 
-/// PEM, as shown to the operator.
+/// A client certificate and its private key, both in PEM.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Identity {
-    /// Leaf first.
+    /// The certificate chain, leaf first.
     pub certificate: String,
     pub private_key: String,
 }
 
 impl std::fmt::Debug for Identity {
-    /// Without the key: this ends in logs.
+    /// Omits the private key, because this output reaches logs.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Identity").field("validity", &self.validity()).finish_non_exhaustive()
     }
 }
 
-/// Where the identity is kept over restarts, so that an agent comes back while nobody can judge its token.
+/// Persists the identity, so that a restarted agent can connect while its token cannot be checked.
 pub trait IdentityStore: Send + Sync + 'static {
     fn load(&self) -> Option<Identity>;
     fn save(&self, identity: &Identity);
@@ -32,7 +32,8 @@ pub(crate) type Validity = (SystemTime, SystemTime);
 
 impl Identity {
     /// # Errors
-    /// When the text holds no certificate.
+    ///
+    /// The text contains no certificate.
     pub(crate) fn validity(&self) -> Result<Validity, ClientError> {
         let damaged = |error: &dyn std::fmt::Display| ClientError::Certificate(error.to_string());
         let (_, pem) = parse_x509_pem(self.certificate.as_bytes()).map_err(|error| damaged(&error))?;
@@ -64,7 +65,7 @@ impl Identity {
         end.duration_since(start).ok()
     }
 
-    /// The moment at half of its life, when a new one is asked for.
+    /// Returns the midpoint of the validity period, when renewal is due.
     pub(crate) fn half_life(&self) -> Option<SystemTime> {
         let (start, end) = self.validity().ok()?;
         Some(start + end.duration_since(start).ok()? / 2)
@@ -95,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn the_key_stays_out_of_logs() {
+    fn debug_output_omits_the_private_key() {
         let identity = identity();
         assert!(!format!("{identity:?}").contains("PRIVATE"));
     }

@@ -6,25 +6,25 @@ use sluice_proto::v1;
 
 use crate::{DriftCount, Telemetry};
 
-/// What the operator was told on one stream.
+/// The values that were last reported on a stream.
 #[derive(Default)]
 pub(crate) struct Deltas {
     counters: HashMap<(String, String, String), (u64, u64)>,
     backends: Vec<v1::BackendHealth>,
     stats: BTreeMap<String, u64>,
     facts: Option<v1::NodeFacts>,
-    /// Count of each.
+    /// The reported count of each kind of drift.
     drift: BTreeMap<String, u64>,
 }
 
 impl Deltas {
-    /// Facts that went with Hello need not be sent again.
+    /// The facts in the `Hello` need not be sent again.
     pub fn after_hello(facts: v1::NodeFacts) -> Deltas {
         Deltas { facts: Some(facts), ..Deltas::default() }
     }
 
-    /// Only what changed since the last call; `None` if nothing did. The first counters on a stream have no delta: what was
-    /// counted before is in their absolute values.
+    /// Returns the changes since the last call, or `None` if there are none. A stream's first counters have zero deltas, because
+    /// their absolute values include earlier traffic.
     pub fn report(&mut self, telemetry: &Telemetry) -> Option<v1::Report> {
         let counters: Vec<_> = telemetry.counters.iter().filter_map(|sample| self.counter(sample)).collect();
         let stats = telemetry.stats.iter().filter(|(name, value)| self.stats.get(*name) != Some(value));
@@ -51,7 +51,7 @@ impl Deltas {
         })
     }
 
-    /// Whether a backend came up or went down, or somebody meddled with the node.
+    /// Whether a backend's health changed or there is new drift.
     pub fn is_urgent(&self, telemetry: &Telemetry) -> bool {
         self.backends != telemetry.backends
             || telemetry.drift.iter().any(|drifted| self.is_unreported(drifted))
@@ -79,12 +79,12 @@ impl Deltas {
     fn counter(&mut self, sample: &v1::CounterSample) -> Option<v1::CounterSample> {
         let key = (sample.policy_uid.clone(), sample.name.clone(), sample.verdict.clone());
         let former = self.counters.insert(key, (sample.packets, sample.bytes));
-        // Statistics come with counters: one that was not among the first began at 0 since.
+        // Statistics accompany every sample of counters. A counter that first appears after them started at 0.
         let is_first = self.stats.is_empty();
         let unknown = if is_first { (sample.packets, sample.bytes) } else { (0, 0) };
         let (packets, bytes) = former.unwrap_or(unknown);
         let unchanged = former == Some((sample.packets, sample.bytes));
-        // A slot that was given to the same name again starts at 0.
+        // A counter slot that was reassigned to the same name restarts at 0.
         let delta = |now: u64, before: u64| now.checked_sub(before).unwrap_or(now);
         (!unchanged).then(|| v1::CounterSample {
             packets_delta: delta(sample.packets, packets),
@@ -94,7 +94,7 @@ impl Deltas {
     }
 }
 
-/// Losses that only count up are no reason to send all facts each second; they go along when something else changed.
+/// Ignores the NIC loss counters, which would cause a resend of all facts every second. They are sent along with other changes.
 fn differs(told: &v1::NodeFacts, now: &v1::NodeFacts) -> bool {
     steady(told) != steady(now)
 }
@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_sample_of_a_stream_is_absolute_only() {
+    fn first_counters_of_a_stream_have_no_delta() {
         let mut deltas = Deltas::after_hello(v1::NodeFacts::default());
         let first = deltas.report(&telemetry(10)).expect("a report");
         assert_eq!((first.counters[0].packets, first.counters[0].packets_delta), (10, 0));
@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn a_rule_that_begins_to_count_on_a_stream_counts_from_its_first_packet() {
+    fn new_counter_reports_its_full_value_as_delta() {
         let mut deltas = Deltas::after_hello(v1::NodeFacts::default());
         let with = |telemetry, packets| {
             let stats = [("packets".to_owned(), packets)].into();
@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn facts_go_out_on_change_only() {
+    fn facts_are_sent_only_when_they_change() {
         let nic = |up, rx_dropped| v1::NodeFacts {
             nics: vec![v1::Nic { name: "eth0".into(), up, rx_dropped, ..v1::Nic::default() }],
             ..v1::NodeFacts::default()
@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn drift_goes_out_once_on_each_stream() {
+    fn drift_is_sent_once_per_stream() {
         let drifted = |count| DriftCount {
             count,
             place: "eth0".into(),
@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn backends_go_out_on_change_only() {
+    fn backends_are_sent_only_when_they_change() {
         let healthy =
             v1::BackendHealth { address: "192.0.2.7".into(), healthy: true, ..v1::BackendHealth::default() };
         let mut deltas = Deltas::after_hello(v1::NodeFacts::default());

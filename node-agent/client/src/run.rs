@@ -18,18 +18,19 @@ use crate::session::{CloseReason, Session};
 use crate::timeout::AdaptiveTimeout;
 use crate::{ClientChannels, ClientError, Config, Dialling, IdentityStore, LinkState, dial};
 
-/// How long a data plane may take to let the operator's answers in before the connection is tried anyway.
+/// How long to wait for the failsafe to list the operator's addresses before connecting anyway.
 const ALLOW: Duration = Duration::from_secs(2);
-/// A name server has so long where addresses are known from before: a filter may drop its answers. The second is for when nobody
-/// was there.
+/// The DNS timeouts when fallback addresses exist, because a filter may drop DNS replies. The second applies after those
+/// addresses have failed.
 const RESOLVE: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(5));
 /// Number of previously known addresses that are dialled beside the published ones: one for each replica.
 const MAX_UNPUBLISHED: usize = 3;
 
-/// Keeps the agent connected for as long as the rest of it lives.
+/// Keeps the agent connected until its engine stops.
 ///
 /// # Errors
-/// Only [`ClientError::Ended`]; everything else is waited out.
+///
+/// Only [`ClientError::Ended`]. All other errors are retried.
 pub async fn run(
     config: Config,
     identity_store: Arc<dyn IdentityStore>,
@@ -66,7 +67,7 @@ pub async fn run(
             Ok(CloseReason::GoAway(go_away)) => sleep(client.on_go_away(go_away)).await,
             Err(ClientError::Ended) => return Err(ClientError::Ended),
             Err(error) => {
-                // Agents notice a lost host each at a moment of its own, and have waited long enough by then.
+                // Reconnect at once after losing a host. Detection already took a while, and its timing differs between agents.
                 let is_lost = heard && error.is_timeout();
                 let pause = if is_lost { Duration::ZERO } else { backoff.next(&mut rand::rng()) };
                 let pause = if client.awaits_confirmation() { pause.min(intervals.waiting) } else { pause };
@@ -83,20 +84,21 @@ struct Client {
     config: Config,
     channels: ClientChannels,
     certificates: CertManager,
-    /// Resolved last: an operator must be reachable while the name server is not.
+    /// The last resolved addresses, which keep the operator reachable while DNS is down.
     known: Vec<SocketAddr>,
-    /// They were dialled since, and nobody was there.
+    /// The last attempt to connect to `known` failed.
     known_failed: bool,
-    /// Named by the operator that said goodbye; tried first, once.
+    /// The addresses from the last `GoAway`. They are tried first, once.
     redirects: Vec<String>,
-    /// Where it was connected last; after a failure tried after all others.
+    /// The address of the last connection. It is tried after all others.
     last: Option<SocketAddr>,
-    /// The next stream says what the node has without being asked.
+    /// The next `Hello` lists the node's resource versions.
     sends_versions: bool,
 }
 
 impl Client {
-    /// Then no wait grows: a plan that was taken back comes again, for good, unless the operator is reached soon without it.
+    /// While this is true, delays and the connect timeout do not grow. After a rollback, the agent restores the unconfirmed plan
+    /// permanently unless it reaches the operator soon without it.
     fn awaits_confirmation(&self) -> bool {
         self.channels.applied.borrow().awaits_confirmation
     }
@@ -172,24 +174,24 @@ impl Client {
         self.channels.link.send_replace(LinkState::Waiting(go_away.reason));
         self.redirects = go_away.others;
         let least = Duration::from_millis(go_away.retry_after_ms.into());
-        // Not earlier than asked, and not all at the same moment.
+        // Wait at least as long as requested, plus jitter.
         least + rand::rng().random_range(Duration::ZERO..=self.config.intervals.backoff.0)
     }
 
     fn failed(&mut self, error: &ClientError, pause: Duration) {
         tracing::warn!(%error, retry_ms = pause.as_millis() as u64, "no connection to the operator");
         self.channels.link.send_replace(LinkState::Waiting(error.to_string()));
-        // A token that is refused says nothing of the certificate.
+        // Only stream errors count, because a rejected token does not mean that the certificate is bad.
         if matches!(error, ClientError::Stream(_)) && error.is_unauthenticated() {
             self.certificates.mark_rejected();
         }
     }
 }
 
-/// Whether the network changed meanwhile; at least the shortest wait passes, whatever changes.
+/// Waits for `pause` or until the network changes, but at least for `least`. Returns true if the network changed.
 async fn wait(network: &Notify, pause: Duration, least: Duration) -> bool {
     let least = pause.min(least);
-    // Made before the shortest wait, so that it learns of what changes during that.
+    // Register before the minimum wait, so that a change during it is not missed.
     let changed = network.notified();
     sleep(least).await;
     tokio::select! {
@@ -205,7 +207,7 @@ mod tests {
     const PAUSE: Duration = Duration::from_secs(6);
     const LEAST: Duration = Duration::from_millis(200);
 
-    /// How long the wait was and what ended it, where the network changes after `at`.
+    /// Returns how long `wait` took and its result, if the network changes after `at`.
     async fn waited(at: Duration) -> (Duration, bool) {
         let (network, begun) = (Notify::new(), Instant::now());
         let changes = async {
@@ -218,7 +220,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_change_of_the_network_ends_a_wait_whenever_it_comes() {
+    async fn network_change_ends_the_backoff() {
         assert_eq!(waited(LEAST / 2).await, (LEAST, true));
         assert_eq!(waited(2 * LEAST).await, (2 * LEAST, true));
         assert_eq!(waited(2 * PAUSE).await, (PAUSE, false));

@@ -24,47 +24,48 @@ use crate::shard_fetch::{self, Open, ShardFetch, Shards};
 use crate::verify::{UpdateError, UpdateVerifier};
 use crate::{ClientChannels, ClientError, Config};
 
-/// Why a stream ended without a fault.
+/// The reason why a stream closed without an error.
 #[derive(Debug)]
 pub(crate) enum CloseReason {
     GoAway(v1::GoAway),
-    /// What found no room on the disk has some now: a new stream brings the update again.
+    /// Shards that did not fit on the disk fit now. A new stream delivers the update again.
     DiskSpaceFreed,
-    /// The operator does not know what the node has, and does not ask: versions before did not.
+    /// The operator does not know the node's versions and did not ask for them, as older releases do not.
     VersionsUnknown,
 }
 
-/// A plan of a node is far below this; the library's default of 4 MiB is not.
+/// The size limit of a received message. A plan is far smaller, but can exceed tonic's default of 4 MiB.
 const LARGEST_MESSAGE: usize = 256 << 20;
-/// Messages that wait for the network; nothing else queues.
+/// The capacity of the only outgoing queue, in messages.
 const OUTGOING: usize = 4;
 
 pub(crate) struct Session<'a> {
     pub config: &'a Config,
     pub channels: &'a mut ClientChannels,
-    /// Set once the operator has said anything: the connection is good.
+    /// Set when the first message from the operator arrives.
     pub heard: &'a mut bool,
     outgoing: mpsc::Sender<AgentMessage>,
     trust: TrustAnchors,
-    /// Certificate of the key that signs on this stream, as it came last.
+    /// The latest certificate of the key that signs this stream's updates.
     signer: Vec<u8>,
     deltas: Deltas,
-    /// Of the last update on this stream that went on from here: what is said before is no answer to it.
+    /// The nonce of the last update that was passed to the engine. Results with another nonce do not answer it.
     nonce: u64,
-    /// There is telemetry that was not reported.
+    /// There is unreported telemetry.
     pending: bool,
-    /// Samples of drops that found no room since the last that did.
+    /// The drop samples that were discarded since the last batch was sent.
     lost_samples: u64,
-    /// The operator was told what is held, or knew it.
+    /// The operator knows the node's resource versions.
     versions_sent: bool,
-    /// The update whose shards are on their way.
+    /// The update whose shards are being fetched.
     fetching: Option<(Open, v1::Update)>,
-    /// Shards of the last update that could not be kept, if some could not.
+    /// The shards of the last update that could not be stored, if storing failed.
     unsaved_shards: Option<Shards>,
 }
 
 impl<'a> Session<'a> {
-    /// Runs until the stream ends. With `names` its Hello says what the node has; else the operator asks for it.
+    /// Runs until the stream closes. If `names` is true, the `Hello` lists the node's resource versions. Otherwise the operator
+    /// asks for them if necessary.
     pub async fn run(
         channel: Channel,
         trust: TrustAnchors,
@@ -112,7 +113,7 @@ impl<'a> Session<'a> {
     ) -> Result<CloseReason, ClientError> {
         let mut report = ticks(self.config.intervals.report);
         let mut beat = (Instant::now(), now_ms());
-        // Agents that came back together do not beat together.
+        // Randomize the first heartbeat, so that agents that reconnect together use different slots.
         let mut part = rand::random::<f32>();
         let outgoing = self.outgoing.clone();
         loop {
@@ -148,7 +149,7 @@ impl<'a> Session<'a> {
                 changed = self.channels.telemetry.changed() => {
                     changed.map_err(|_| ClientError::Ended)?;
                     self.pending = true;
-                    // Clients of a backend that is down wait for the operator to hear of it.
+                    // Report at once, because a failed backend keeps receiving connections until the operator knows.
                     let urgent = self.deltas.is_urgent(&self.channels.telemetry.borrow_and_update());
                     if urgent {
                         self.report().await?;
@@ -178,13 +179,12 @@ impl<'a> Session<'a> {
         }
     }
 
-    /// Between two heartbeats.
     fn heartbeat_interval(&self) -> Duration {
         let waits = self.unsaved_shards.is_some() || self.channels.applied.borrow().awaits_confirmation;
         if waits { self.config.intervals.waiting } else { self.config.intervals.heartbeat }
     }
 
-    /// Whoever decides now has heard nothing of this node yet.
+    /// Resends the node's whole state, for a new leader.
     fn resync(&mut self) {
         self.deltas = Deltas::default();
         self.channels.verdicts.mark_changed();
@@ -215,17 +215,17 @@ impl<'a> Session<'a> {
         self.advance(fetch, update).await.map(|()| None)
     }
 
-    /// What is held under this key cannot be found, so no change of it leads anywhere.
+    /// Requests a full copy of a resource whose stored version is missing, so that no delta can be applied to it.
     async fn ask_for_all_of(&self, key: &str) -> Result<(), ClientError> {
         tracing::warn!(key, "the active plan is not on disk; requesting a full update");
         let mut resources = have(self.channels);
-        // Of nothing that is known there. Without the key the operator would not have it removed.
+        // Report an unknown hash instead of omitting the key. Without the key, the operator would never remove the resource.
         resources.insert(key.to_owned(), Hash::default().0.to_vec());
         self.send(Out::Have(v1::Have { resources })).await
     }
 
     async fn shards(&mut self, shards: v1::Shards) -> Result<(), ClientError> {
-        // Late ones, of an update that was refused meanwhile.
+        // Ignore late shards of an update that has been rejected.
         let Some((mut open, update)) = self.fetching.take() else { return Ok(()) };
         let fetch = match open.take(shards) {
             Ok(taken) => self.persist(taken).await.map(|()| open.settle()),
@@ -240,7 +240,7 @@ impl<'a> Session<'a> {
         kept
     }
 
-    /// Whether shards were refused for want of room that can be kept now.
+    /// Retries storing the shards that did not fit on the disk. Returns true if that succeeds.
     async fn disk_space_freed(&mut self) -> bool {
         match self.unsaved_shards.take() {
             Some(shards) => self.persist(shards).await.is_ok(),
@@ -248,7 +248,7 @@ impl<'a> Session<'a> {
         }
     }
 
-    /// Passes an update on once its shards are there; until then they are asked for.
+    /// Passes an update to the engine once its shards are stored. Until then, requests the missing shards.
     async fn advance(
         &mut self,
         fetch: Result<ShardFetch, UpdateError>,
@@ -279,7 +279,7 @@ impl<'a> Session<'a> {
         if verdicts.resources.is_empty() {
             return Ok(());
         }
-        // News about what another stream sent is no answer on this one.
+        // A result for another stream's update must not look like an answer on this stream.
         if verdicts.nonce != self.nonce {
             verdicts.nonce = 0;
         }
@@ -295,7 +295,7 @@ impl<'a> Session<'a> {
         }
     }
 
-    /// Without waiting: what the operator decides by goes first.
+    /// Sends drop samples without waiting. They are discarded if the queue is full, so that they never delay reports.
     fn samples(&mut self, mut batch: v1::SampleBatch) {
         batch.lost += self.lost_samples;
         let (number, lost) = (batch.samples.len() as u64, batch.lost);
@@ -326,7 +326,7 @@ async fn next_batch<'a, T>(
     Some((batches.recv().await?, room))
 }
 
-/// Hash of each resource that is enforced now.
+/// Returns the hash of each applied resource.
 fn have(channels: &ClientChannels) -> HashMap<String, Vec<u8>> {
     let applied = channels.applied.borrow();
     applied.resources.iter().map(|(key, hash)| (key.clone(), hash.0.to_vec())).collect()
@@ -359,7 +359,7 @@ fn ticks(period: Duration) -> tokio::time::Interval {
     ticks
 }
 
-/// Nanoseconds, also of a node that slept.
+/// Returns the nanoseconds since boot, including suspended time.
 fn since_boot() -> u64 {
     let now = clock_gettime(ClockId::CLOCK_BOOTTIME).expect("every kernel that has XDP has this clock");
     u64::try_from(Duration::from(now).as_nanos()).unwrap_or(u64::MAX)

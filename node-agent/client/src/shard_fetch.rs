@@ -11,12 +11,12 @@ use tokio::task::spawn_blocking;
 
 use crate::{ShardStore, Update, UpdateError};
 
-/// Shards whose bytes have their hashes.
+/// Shards whose hashes have been verified.
 pub(crate) type Shards = Vec<(Hash, Bytes)>;
 
-/// How far an update has come.
+/// The progress of fetching an update's shards.
 pub(crate) enum ShardFetch {
-    /// All of its shards are on the shelf.
+    /// All shards are stored.
     Done(Update),
     Open(Open),
 }
@@ -28,7 +28,7 @@ pub(crate) struct Open {
 }
 
 impl ShardFetch {
-    /// `sent` is what the update was verified from.
+    /// `sent` is the message from which `update` was verified.
     pub async fn begin(
         update: Update,
         sent: &v1::Update,
@@ -44,7 +44,7 @@ impl ShardFetch {
 }
 
 impl Open {
-    /// `changes` are those that resources of the update were sent as. What they bring is put on the shelf.
+    /// `changes` holds the delta of each resource that was sent as one. The shards in the deltas are stored.
     fn new(
         mut update: Update,
         changes: Vec<Option<v1::SetChange>>,
@@ -66,26 +66,26 @@ impl Open {
         let missing = shard_store.missing(&needed).map_err(UpdateError::NotPersisted)?;
         let mut open = Open { update, missing: missing.into_iter().collect(), asked: false };
         brought.retain(|(hash, _)| open.missing.remove(hash));
-        // What finds no room is asked for, and then waits for it as all shards do.
+        // If the disk is full, request these shards like any other missing ones, so that the usual retry applies.
         if !brought.is_empty() && shard_store.put(&brought).is_err() {
             open.missing.extend(brought.iter().map(|(hash, _)| *hash));
         }
         Ok(open)
     }
 
-    /// What to ask for, once.
+    /// Returns the hashes to request on the first call, and `None` afterwards.
     pub fn ask(&mut self) -> Option<Vec<Vec<u8>>> {
         let asked = std::mem::replace(&mut self.asked, true);
         (!asked).then(|| self.missing.iter().map(|hash| hash.0.to_vec()).collect())
     }
 
-    /// Those of the shards that were asked for.
+    /// Verifies the shards and returns those that were missing.
     pub fn take(&mut self, shards: v1::Shards) -> Result<Shards, UpdateError> {
         let shards = shards.shards.into_iter().map(verified).collect::<Result<Vec<_>, _>>()?;
         Ok(shards.into_iter().filter(|(hash, _)| self.missing.remove(hash)).collect())
     }
 
-    /// What was taken is on the shelf.
+    /// Call this after storing the shards from `take`.
     pub fn settle(self) -> ShardFetch {
         if self.missing.is_empty() { ShardFetch::Done(self.update) } else { ShardFetch::Open(self) }
     }
@@ -95,7 +95,7 @@ pub(crate) async fn keep(shards: Shards, shard_store: &Arc<dyn ShardStore>) -> R
     on(shard_store, move |shard_store| shard_store.put(&shards).map_err(UpdateError::NotPersisted)).await
 }
 
-/// The manifest with this hash, by what changed of the one in force.
+/// Applies a delta to the active manifest, and checks that the result has `hash`.
 fn followed(
     key: &str,
     hash: Hash,
@@ -114,7 +114,7 @@ fn verified(shard: v1::Shard) -> Result<(Hash, Bytes), UpdateError> {
     if shard.hash == hash.0 { Ok((hash, shard.bytes)) } else { Err(UpdateError::AlteredShard(hash)) }
 }
 
-/// Where waiting for a disk keeps nobody else waiting.
+/// Runs disk I/O on a blocking thread.
 async fn on<T: Send + 'static>(
     shard_store: &Arc<dyn ShardStore>,
     work: impl FnOnce(&dyn ShardStore) -> Result<T, UpdateError> + Send + 'static,

@@ -8,12 +8,12 @@ use std::time::Duration;
 use crate::ClientError;
 use crate::config::Intervals;
 
-/// Doubled at most so often.
+/// The maximum number of times that a timeout doubles.
 const DOUBLINGS: u32 = 3;
-/// A stream that held for so long shows that its time was enough.
+/// A stream that lasts this long resets the timeouts.
 const HELD: Duration = Duration::from_secs(60);
 
-/// Doublings of the times that [`Intervals`] gives.
+/// How many times each timeout of [`Intervals`] has doubled.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct AdaptiveTimeout {
     connect: u32,
@@ -27,7 +27,7 @@ impl AdaptiveTimeout {
         Intervals { connect, dead_peer, ..*intervals }
     }
 
-    /// From an attempt that ended after a while; `heard` if the operator said anything in it.
+    /// Adjusts the timeouts after an attempt. `heard` is true if the operator sent any message.
     pub fn learn(&mut self, failed: Option<&ClientError>, heard: bool, lasted: Duration) {
         let timed_out = failed.is_some_and(ClientError::is_timeout);
         if heard && lasted >= HELD {
@@ -59,7 +59,7 @@ mod tests {
     }
 
     #[test]
-    fn who_timed_out_waits_longer_the_next_time() {
+    fn timeout_doubles_after_each_expiry() {
         let (connecting, streaming) = ((ErrorKind::TimedOut, false, SOON), (ErrorKind::TimedOut, true, SOON));
         assert_eq!(after(&[]), (5, 2));
         assert_eq!(after(&[connecting]), (10, 2));
@@ -69,7 +69,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refusal_is_no_slow_network_and_a_stream_that_held_was_given_enough() {
+    fn other_errors_keep_the_timeouts_and_a_long_stream_resets_them() {
         assert_eq!(
             after(&[(ErrorKind::ConnectionRefused, false, SOON), (ErrorKind::ConnectionReset, true, SOON)]),
             (5, 2)

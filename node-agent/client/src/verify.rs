@@ -13,26 +13,26 @@ use sluice_seal::{PlanSignature, SignatureError, SignedPayload, TrustAnchors};
 
 use crate::AppliedVersion;
 
-/// An update whose signature and hashes hold.
+/// An update whose signature and hashes have been verified.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Update {
     pub nonce: u64,
     pub epoch: Epoch,
     pub cluster_id: String,
-    /// Proves the whole that is held after it.
+    /// Covers all resources that the node has after the update.
     pub signature: PlanSignature,
-    /// Of the plan, whether it is among `set` or was held before.
+    /// The schema of the plan, whether it is in `set` or was applied earlier.
     pub schema: Schema,
-    /// Key, hash and bytes of each resource that differs from what is held.
+    /// The key, hash and bytes of each changed resource.
     pub set: Vec<(String, Hash, Bytes)>,
     pub removed: Vec<String>,
-    /// Which of [`AppliedVersion::steps`] it goes by: how many successors took their turn before it.
+    /// The index in [`AppliedVersion::steps`] on which the update is based, which is the number of expiries before it.
     pub step: usize,
-    /// Trace contexts of the edits that it brings.
+    /// The trace contexts of the edits in this update.
     pub traces: Vec<String>,
 }
 
-/// Why an update is not taken.
+/// The reason why an update is rejected.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum UpdateError {
     #[error("the update has no epoch")]
@@ -66,7 +66,7 @@ pub enum UpdateError {
 }
 
 impl UpdateError {
-    /// As conditions have it.
+    /// Returns the `reason` for the status conditions.
     pub fn reason(&self) -> &'static str {
         match self {
             UpdateError::NoEpoch => "InvalidUpdate",
@@ -86,8 +86,8 @@ impl UpdateError {
         }
     }
 
-    /// The answer to the operator: every resource is rejected, what is enforced stays. An update that sets none is
-    /// about those that are held.
+    /// Returns the results to send to the operator. They reject every resource in the update and every applied one, so that an
+    /// update without resources is answered too. The applied state does not change.
     pub(crate) fn verdicts(&self, update: &v1::Update, applied: &AppliedVersion) -> v1::Verdicts {
         let set = update.set.iter().map(|resource| (resource.key.clone(), resource.hash.clone()));
         let applied = applied.resources.iter().map(|(key, hash)| (key.clone(), hash.0.to_vec()));
@@ -108,17 +108,17 @@ impl UpdateError {
     }
 }
 
-/// By which an update is judged.
+/// The context in which updates are verified.
 pub(crate) struct UpdateVerifier<'a> {
     pub node: &'a str,
     pub trust: &'a TrustAnchors,
-    /// Certificate of updates that bring none.
+    /// The signer's certificate for updates that include none.
     pub signer: &'a [u8],
     pub now: SystemTime,
 }
 
 impl UpdateVerifier<'_> {
-    /// The signature first: nothing else of what a stranger sent is worth a look.
+    /// Checks the signature first, so that no other unauthenticated content is processed.
     pub fn verify(&self, update: &v1::Update, applied: &AppliedVersion) -> Result<Update, UpdateError> {
         let epoch = update.epoch.map(Epoch::from).ok_or(UpdateError::NoEpoch)?;
         let number = schema(update, applied);
@@ -128,7 +128,7 @@ impl UpdateVerifier<'_> {
         let set = update.set.iter().map(resource).collect::<Result<Vec<_>, _>>()?;
         let keys: BTreeSet<&str> = set.iter().map(|(key, ..)| key.as_str()).collect();
         if keys.len() != set.len() {
-            // The fleet hash proves one of each.
+            // The fleet hash covers only one resource per key.
             return Err(UpdateError::FleetHash);
         }
         let step = step(update, &set, applied).ok_or(UpdateError::FleetHash)?;
@@ -163,7 +163,7 @@ impl UpdateVerifier<'_> {
     }
 }
 
-/// Epochs of one store are ordered; another store must have taken a higher incarnation.
+/// Rejects an older epoch. An epoch from another store must have a higher incarnation.
 fn check_epoch(update: &v1::Update, offered: Epoch, applied: &AppliedVersion) -> Result<(), UpdateError> {
     let Some(now) = applied.epoch else { return Ok(()) };
     let other = !applied.cluster_id.is_empty() && applied.cluster_id != update.cluster_id;
@@ -177,14 +177,14 @@ fn check_epoch(update: &v1::Update, offered: Epoch, applied: &AppliedVersion) ->
     Ok(())
 }
 
-/// Number of the encoding of the plan that is in force after the update.
+/// Returns the schema number of the plan that is active after the update.
 fn schema(update: &v1::Update, applied: &AppliedVersion) -> u32 {
     let plan = update.set.iter().find(|resource| resource.key == PLAN);
     plan.map_or(applied.schema.number(), |plan| plan.schema)
 }
 
-/// From where the update leads to the fleet hash that it names. The operator may not have heard yet that a successor took its
-/// turn, or may say so before the node's own clock does.
+/// Finds the step of the expiry schedule from which the update leads to its fleet hash. The operator may reach an expiry earlier
+/// or later than this node does.
 fn step(update: &v1::Update, set: &[(String, Hash, Bytes)], applied: &AppliedVersion) -> Option<usize> {
     let leads = |resources: &BTreeMap<String, Hash>| {
         let mut after = resources.clone();
@@ -195,7 +195,7 @@ fn step(update: &v1::Update, set: &[(String, Hash, Bytes)], applied: &AppliedVer
     if leads(&applied.resources) { Some(applied.step) } else { applied.steps.iter().position(leads) }
 }
 
-/// What a change of an address set leads to is compared once it is known. Nothing else comes as a change.
+/// Checks a resource's hash. Only address sets may arrive as deltas, and their hash is checked after the delta is applied.
 fn resource(resource: &v1::Resource) -> Result<(String, Hash, Bytes), UpdateError> {
     let hash = match &resource.change {
         Some(_) if resource.key.starts_with(SET) => Hash::from_slice(&resource.hash),

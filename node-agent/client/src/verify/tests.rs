@@ -9,7 +9,7 @@ use sluice_seal::Signer;
 use super::*;
 
 const NODE: &str = "edge-1";
-/// Some time in the life of the certificates below.
+/// A time within the validity of the certificates below.
 static NOW: LazyLock<SystemTime> = LazyLock::new(SystemTime::now);
 static AUTHORITY: LazyLock<CertificateAuthority> =
     LazyLock::new(|| CertificateAuthority::generate(*NOW).expect("an authority").0);
@@ -83,7 +83,7 @@ fn verify_at(now: SystemTime, update: &v1::Update, applied: &AppliedVersion) -> 
 }
 
 #[test]
-fn a_whole_and_newer_update_is_taken() {
+fn complete_newer_update_is_accepted() {
     let taken = verify(&update(at(1, 6)), &held(at(1, 5))).expect("a good update");
     assert_eq!((taken.nonce, taken.epoch, taken.set[0].0.as_str()), (7, at(1, 6), "plan"));
     assert_eq!(taken.signature.certificate, SIGNER.certificate());
@@ -95,7 +95,7 @@ fn a_whole_and_newer_update_is_taken() {
 }
 
 #[test]
-fn what_the_operator_did_not_sign_is_refused() {
+fn update_without_a_valid_signature_is_rejected() {
     let refused = |update: &v1::Update| verify(update, &held(at(1, 5))).expect_err("refused").reason();
     let good = update(at(1, 6));
     assert_eq!(refused(&v1::Update { signature: Vec::new(), ..good.clone() }), "Unsigned");
@@ -112,7 +112,7 @@ fn what_the_operator_did_not_sign_is_refused() {
 }
 
 #[test]
-fn a_signer_must_be_the_authoritys_and_for_this() {
+fn signer_must_be_issued_by_the_ca_for_this_store() {
     let reason = |update: &v1::Update| verify(update, &held(at(1, 5))).expect_err("refused").reason();
     let (stranger, _) = CertificateAuthority::generate(*NOW).expect("an authority");
     assert_eq!(reason(&signed(&signer(&stranger, "a"), NODE, update(at(1, 6)))), "ForeignSigner");
@@ -128,7 +128,7 @@ fn a_signer_must_be_the_authoritys_and_for_this() {
 }
 
 #[test]
-fn keys_follow_each_other_and_overlap() {
+fn old_and_new_signing_keys_overlap() {
     let half = *NOW + CertificateAuthority::SIGNER_VALIDITY / 2;
     let next = AUTHORITY.issue_signer("a", half).expect("a signer");
     let by_next = signed(&next, NODE, update(at(1, 7)));
@@ -143,7 +143,7 @@ fn keys_follow_each_other_and_overlap() {
 }
 
 #[test]
-fn an_older_epoch_is_refused_and_named() {
+fn older_epoch_is_rejected() {
     let refusal = verify(&update(at(1, 4)), &held(at(1, 5))).expect_err("older");
     assert_eq!(refusal, UpdateError::StaleEpoch { offered: at(1, 4), held: at(1, 5) });
     let verdicts = refusal.verdicts(&update(at(1, 4)), &held(at(1, 5)));
@@ -163,23 +163,23 @@ fn another_store_needs_a_higher_incarnation() {
 }
 
 #[test]
-fn altered_bytes_are_refused() {
+fn altered_bytes_are_rejected() {
     let mut altered = update(at(1, 6));
     altered.set[0].bytes = Bytes::from_static(b"neW");
     assert_eq!(verify(&altered, &held(at(1, 5))), Err(UpdateError::Altered { key: "plan".into() }));
 }
 
 #[test]
-fn a_plan_that_says_it_is_a_change_is_compared_all_the_same() {
+fn plan_marked_as_a_delta_is_still_hashed() {
     let mut altered = update(at(1, 6));
     altered.set[0].bytes = Bytes::from_static(b"evil");
     altered.set[0].change = Some(v1::SetChange::default());
     assert_eq!(verify(&altered, &held(at(1, 5))), Err(UpdateError::Altered { key: "plan".into() }));
 }
 
-/// The signature is of the last; whoever looks for the plan finds the first.
+/// The signature would cover the last copy, but a lookup would find the first.
 #[test]
-fn nothing_comes_twice_in_one_update() {
+fn duplicate_resource_key_is_rejected() {
     let mut twice = update(at(1, 6));
     let unsigned = Bytes::from_static(b"no operator's");
     let resource =
@@ -189,7 +189,7 @@ fn nothing_comes_twice_in_one_update() {
 }
 
 #[test]
-fn a_plan_in_another_encoding_is_refused() {
+fn plan_in_an_unknown_schema_is_rejected() {
     let mut later = update(at(1, 6));
     later.set[0].schema = 5;
     let refusal = verify(&later, &held(at(1, 5))).expect_err("not what was signed");
@@ -204,7 +204,7 @@ fn a_plan_in_another_encoding_is_refused() {
 }
 
 #[test]
-fn the_whole_is_checked_too() {
+fn fleet_hash_is_verified() {
     let mut partial = update(at(1, 6));
     partial.removed.clear();
     assert_eq!(verify(&partial, &held(at(1, 5))), Err(UpdateError::FleetHash));
@@ -213,7 +213,7 @@ fn the_whole_is_checked_too() {
 mod previous;
 
 #[test]
-fn an_update_may_go_by_any_turn_of_what_was_signed() {
+fn update_may_build_on_any_step_of_the_signed_schedule() {
     let hash = |text: &str| Hash::of(text.as_bytes());
     let resources = |all: &[(&str, &str)]| -> BTreeMap<String, Hash> {
         all.iter().map(|(key, text)| ((*key).to_owned(), hash(text))).collect()

@@ -5,7 +5,7 @@ use sluice_plan::NodePlan;
 
 use super::*;
 
-/// Some time in the life of the recorded certificates.
+/// A time within the validity of the recorded certificates.
 fn then() -> SystemTime {
     SystemTime::UNIX_EPOCH + Duration::from_secs(1_796_090_000)
 }
@@ -23,7 +23,7 @@ fn heard(name: &str) -> v1::Update {
     }
 }
 
-/// As the recorded Hello says.
+/// Returns the state that the recorded `Hello` reports.
 fn before() -> AppliedVersion {
     let Some(v1::agent_message::Kind::Hello(hello)) =
         v1::AgentMessage::decode(&*word("says-hello")).expect("a message").kind
@@ -44,7 +44,7 @@ fn before() -> AppliedVersion {
 }
 
 #[test]
-fn updates_of_the_version_before_are_taken_in_its_encoding() {
+fn recorded_updates_verify_in_their_own_schema() {
     let trust =
         TrustAnchors::from_pem(include_str!("../../../../../proto/previous/ca.crt")).expect("an authority");
     let judge = |update: &v1::Update, applied: &AppliedVersion, signer: &[u8]| {
