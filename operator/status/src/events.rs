@@ -8,24 +8,24 @@ use sluice_index::ObjectKey;
 
 use crate::nodes::node::{DriftOnNode, NodeState};
 
-/// Room that the API gives a note.
+/// The API's size limit for an Event's note.
 const NOTE_BYTES: usize = 1024;
 
-/// About one object.
+/// An event about one object.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Event {
     pub object: ObjectKey,
     pub uid: String,
-    /// Somebody may want to look.
+    /// The type is Warning rather than Normal.
     pub warning: bool,
-    /// One word for programs.
+    /// A machine-readable identifier.
     pub reason: String,
     /// Distinguishes Events of one reason. An object's Events with the same reason, action and note form a series.
     pub action: String,
     pub note: String,
 }
 
-/// Makes the notices of one object.
+/// Builds the events of one object.
 pub struct EventBuilder<'a> {
     object: &'a ObjectKey,
     uid: &'a str,
@@ -37,7 +37,7 @@ impl<'a> EventBuilder<'a> {
         EventBuilder { object, uid, made: Vec::new() }
     }
 
-    /// What a status says that the one before did not.
+    /// Returns the events for a change from the status `before` to `now`.
     pub fn of_change(mut self, before: Option<&Value>, now: &Value) -> Vec<Event> {
         let nothing = Value::Null;
         let before = before.unwrap_or(&nothing);
@@ -69,7 +69,7 @@ impl<'a> EventBuilder<'a> {
         self.made
     }
 
-    /// What others did on a node since `told`.
+    /// Returns the events for new drift on a node. `told` gives the count that was already reported for each kind.
     pub fn of_drift(mut self, node: &NodeState, told: impl Fn(&str) -> u64) -> Vec<Event> {
         for (what, drift) in &node.drift {
             let times = drift.times.saturating_sub(told(what));
@@ -161,7 +161,7 @@ struct Condition<'a> {
 }
 
 impl Condition<'_> {
-    /// Empty where there is none.
+    /// Returns empty fields if the status lacks the condition.
     fn of<'a>(status: &'a Value, kind: &str) -> Condition<'a> {
         let conditions = status["conditions"].as_array();
         let Some(found) = conditions.into_iter().flatten().find(|one| one["type"] == kind) else {
@@ -198,7 +198,7 @@ impl Cause<'_> {
     }
 }
 
-/// Why the first of the nodes that refuse it does so, if any does.
+/// Returns the reason of the first failing node, or else that of the Stalled condition.
 fn worst<'a>(status: &'a Value, stalled: &Condition<'a>) -> &'a str {
     status["nodes"]["failing"][0]["reason"].as_str().unwrap_or(stalled.reason)
 }

@@ -62,15 +62,15 @@ impl Default for Detail {
     }
 }
 
-/// What a node must hold for the object's newest generation to be enforced there: a plan, or the contents of a set.
-/// There is one for each object on each node, so it is small.
+/// The plan or set contents that a node must have to enforce the object. Keep it small, because there is one for every object on
+/// every node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Expected {
     pub node: Arc<str>,
     pub plan: Hash,
-    /// The version of the object that the plan has; none of a set, and where the plan has none.
+    /// The object's generation in that plan. `None` for a set, and if the plan lacks the object.
     pub generation: Option<i64>,
-    /// (reason, message): why the node is sent no newer version of the object than it has, if any.
+    /// The reason and message if the newer version is withheld from the node.
     pub withheld: Option<Box<(String, String)>>,
     /// Plan sections that concern the object and that the node's agent cannot read.
     pub omitted: Sections,

@@ -17,10 +17,10 @@ use crate::nodes::counters::counters_of;
 use crate::nodes::node::{JOINING_MS, NodeState, RATE_MS, SetOnNode};
 use crate::nodes::registry::NodeRegistry;
 
-/// Of a node that is meant to run an agent.
+/// The message for a node that should run an agent.
 const NO_AGENT_MESSAGE: &str = "no agent has ever connected from this node, so nothing is enforced on it; if it \
      should not run an agent, exclude it with the Helm value agent.nodeSelector";
-/// Failing nodes that a status names.
+/// The maximum number of failing nodes that a status lists.
 const MAX_NAMED_NODES: usize = 10;
 
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -29,32 +29,32 @@ pub struct NodeCounts {
     pub programmed: u32,
     pub rejected: u32,
     pub unreachable: u32,
-    /// Nodes that enforce a filter that has ended: those that answer, and the others by their last word.
+    /// The reachable nodes that still enforce an expired filter. The next field counts unreachable ones by their last report.
     pub expired_but_active: u32,
     pub expired_but_unreachable: u32,
-    /// Of all these nodes together, those that are missing with them.
+    /// The selected interfaces of all nodes, including missing interfaces.
     pub interfaces_desired: u32,
-    /// Where this generation is in force, by the word of a node that answers.
+    /// The interfaces on reachable nodes that have this generation.
     pub interfaces_ready: u32,
     /// Nodes whose last report has some generation of the object on at least one interface.
     pub running: u32,
     /// (node, reason, message), at most ten.
     pub failing: Vec<(String, String, String)>,
-    /// What nodes that enforce it say of it, by reason.
+    /// Warnings from the nodes that enforce the object, by reason.
     pub notes: BTreeMap<String, NodeNote>,
     pub dropped_packets: u64,
     pub dropped_per_second: f64,
     pub oversize: u64,
-    /// Of an address set, on the node where it takes most.
+    /// For an address set, the largest kernel memory use on any node.
     pub kernel_bytes: u64,
 }
 
-/// What some nodes say of a policy that they enforce, in the words of the first of them.
+/// A warning from one or more nodes, with the first node's message.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NodeNote {
     pub node: String,
     pub detail: String,
-    /// Nodes that say the same of themselves beside the first.
+    /// The number of other nodes with the same reason.
     pub others: u32,
 }
 
@@ -77,7 +77,7 @@ pub(crate) enum NodeProgress {
 }
 
 impl NodeProgress {
-    /// Of a balancer in its newest version: that is not all of it where the node gets no newer plan.
+    /// Explains that a node with the newest load balancer version still uses old backends, because it gets no newer plan.
     fn with_former_backends(self) -> NodeProgress {
         let stays = "unhealthy backends are not removed on this node until this is fixed";
         match self {
@@ -103,7 +103,7 @@ pub fn count_nodes(input: &StatusInput, registry: &NodeRegistry, now: i64) -> No
             state.kernel_bytes =
                 state.kernel_bytes.max(node.sets.get(&set.name).map_or(0, |set| set.kernel_bytes));
         }
-        // One that confirmed any plan is a member, and what comes after is for it too.
+        // A node that has confirmed any plan is a member, and counts for all later plans.
         let member = node.plan.is_some() || now - node.joined >= JOINING_MS;
         if !matches!(found, NodeProgress::Programmed) && !member {
             joining += 1;
@@ -114,7 +114,7 @@ pub fn count_nodes(input: &StatusInput, registry: &NodeRegistry, now: i64) -> No
         state.count_interfaces(input, node, now);
         state.add(&expected.node, found);
     }
-    // Joiners do not take Ready away from a fleet that has it; on their own they are the fleet.
+    // Joining nodes do not clear Ready for a fleet that is otherwise programmed. If all nodes are joining, they count.
     if joining > 0
         && state.programmed > 0
         && state.programmed + joining == state.desired
@@ -156,7 +156,7 @@ impl NodeCounts {
     }
 
     fn count_expired(&mut self, uid: &str, registry: &NodeRegistry, now: i64) {
-        // What is refused on one interface may be in force on another.
+        // A policy that was rejected on one interface may still be enforced on another.
         let enforces = |node: &&NodeState| node.policies.get(uid).is_some();
         for node in registry.nodes().values().map(AsRef::as_ref).filter(enforces) {
             let count = if node.is_unreachable(now) {
@@ -173,7 +173,7 @@ impl NodeCounts {
         let Some(known) = node.policies.get(&input.uid) else { return };
         let ready = u32::try_from(known.interfaces.len()).unwrap_or(u32::MAX);
         self.running += u32::from(ready > 0 || known.stage() == VerdictStage::Programmed);
-        // An agent of the version before does not say how many there are.
+        // Older agents do not report the number of selected interfaces.
         self.interfaces_desired += known.selected_interfaces.max(ready);
         if known.generation == input.generation && !node.is_unreachable(now) {
             self.interfaces_ready += ready;
@@ -226,7 +226,7 @@ fn unreachable(node: &NodeState, now: i64) -> Option<NodeProgress> {
     if let Some(why) = &node.ahead {
         return Some(NodeProgress::Rejected(reason::EPOCH_AHEAD.to_owned(), why.clone()));
     }
-    // Since when is said by its XdpNode: words that count on would be written again and again.
+    // The message has no duration, because that would cause a status write every second. The XdpNode has the time.
     let words = || {
         "its agent is not responding; the node keeps enforcing its last plan unless it was detached"
             .to_owned()
@@ -250,7 +250,7 @@ fn rejected((_, reason, detail): &(Hash, String, String)) -> NodeProgress {
     NodeProgress::Rejected(reason.clone(), detail.clone())
 }
 
-/// What became of an object on a node that is to have it.
+/// Returns the progress of an object on a node that it selects.
 pub(crate) fn node_progress(
     input: &StatusInput,
     expected: &Expected,
@@ -282,9 +282,9 @@ fn on_node(input: &StatusInput, expected: &Expected, node: &NodeState, now: i64)
     let is_ours = has_plan || node.epoch.is_none_or(|epoch| epoch.incarnation >= input.incarnation);
     let known = node.policies.get(&input.uid).filter(|_| is_ours);
     let is_newest = |verdict: &&PolicyVerdict| verdict.generation == input.generation;
-    // Also in an older plan, and where a newer one is refused: what that changes is another object's.
+    // The generation also counts in an older plan, or if a newer plan was rejected, because those differ only in other objects.
     if known.filter(is_newest).is_some_and(|verdict| verdict.stage() == VerdictStage::Programmed) {
-        // Whatever it refused last: each backend that dies makes another plan of it.
+        // Any rejected plan counts here, because each failed backend produces a new plan.
         let refuses = || node.rejected.as_ref().filter(|_| !has_plan).map(rejected);
         let checked = input.balancer().is_some_and(|balancer| balancer.checked);
         let stays = if checked { refuses().or_else(|| expected.withheld()) } else { None };
@@ -297,12 +297,12 @@ fn on_node(input: &StatusInput, expected: &Expected, node: &NodeState, now: i64)
         Some(verdict) if is_newest(&verdict) && verdict.stage() == VerdictStage::Rejected => {
             NodeProgress::Rejected(verdict.reason.clone(), verdict.detail.clone())
         }
-        // Of a plan that says nothing of it, it is not known to be in force.
+        // The node's plan does not report this generation, so it is not known to be enforced.
         _ => expected.withheld().unwrap_or_else(|| pending(node)),
     }
 }
 
-/// On its way, unless the node's agent cannot read what is sent: then nothing is.
+/// Returns `Pending`, or `Rejected` if the agent reads none of this operator's plan schemas.
 pub(crate) fn pending(node: &NodeState) -> NodeProgress {
     if !node.greeted || Schema::newest_of(&node.plan_schemas).is_some() {
         return NodeProgress::Pending;

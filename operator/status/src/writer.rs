@@ -7,10 +7,10 @@ pub mod directory;
 pub mod kubernetes;
 pub(crate) mod rate_limit;
 
-/// A status that was written before.
+/// A status that an earlier write left.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ExistingStatus {
-    /// Of the object; files have none.
+    /// The object's uid. Empty in directory mode.
     pub uid: String,
     pub status: Value,
 }

@@ -7,20 +7,19 @@ use sluice_index::ObjectKey;
 
 use crate::events::Event;
 
-/// Of one object within [`WINDOW`]; what is more is left out, for its status says how things are.
+/// The limit of events for one object within [`WINDOW`]. Further ones are dropped, because the status shows the current state.
 const PER_OBJECT: usize = 10;
 const WINDOW: Duration = Duration::from_secs(600);
 const PER_SECOND: usize = 10;
-/// That wait; the oldest make way.
+/// The queue's capacity. When it is full, the oldest event is dropped.
 const WAITING: usize = 500;
 
-/// What is to be told.
 #[derive(Debug, Default)]
 pub struct EventQueue {
     waiting: VecDeque<Event>,
-    /// When notices of an object were taken in.
+    /// The times at which each object's recent events were queued.
     objects: BTreeMap<ObjectKey, VecDeque<Instant>>,
-    /// When notices left within the last second.
+    /// The times at which events were emitted within the last second.
     sent: VecDeque<Instant>,
     dropped: u64,
 }
@@ -48,7 +47,7 @@ impl EventQueue {
         }
     }
 
-    /// The next that may be told now.
+    /// Returns the next event, if the rate limit allows one.
     pub fn next(&mut self, now: Instant) -> Option<Event> {
         forget(&mut self.sent, now, Duration::from_secs(1));
         if self.sent.len() >= PER_SECOND {
@@ -60,7 +59,7 @@ impl EventQueue {
         Some(next)
     }
 
-    /// Notices that nobody was told, and that from now on count as known.
+    /// Returns and resets the number of dropped events.
     pub fn take_dropped(&mut self) -> u64 {
         std::mem::take(&mut self.dropped)
     }
@@ -90,7 +89,7 @@ mod tests {
     }
 
     #[test]
-    fn an_object_that_changes_all_the_time_is_told_of_a_few_times() {
+    fn events_of_one_object_are_limited() {
         let (mut queue, begun) = (EventQueue::default(), Instant::now());
         let mut told = 0;
         for second in 0..600 {
@@ -105,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn a_fleet_that_falls_silent_is_told_of_at_a_pace() {
+    fn burst_of_events_is_emitted_at_the_rate_limit() {
         let (mut queue, begun) = (EventQueue::default(), Instant::now());
         (0..5_000).for_each(|node| queue.add(notice(node, "Ready"), begun));
         assert_eq!(queue.take_dropped(), 5_000 - WAITING as u64);
@@ -118,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn what_waits_is_told_once_in_its_newest_words() {
+    fn queued_event_is_replaced_by_its_newest_note() {
         let (mut queue, now) = (EventQueue::default(), Instant::now());
         queue.add(notice(0, "Ready"), now);
         queue.add(Event { note: "newer".into(), ..notice(0, "Ready") }, now);

@@ -20,7 +20,7 @@ fn reasons(kind: Kind, before: Option<&Value>, now: &Value) -> Vec<(bool, String
 }
 
 #[test]
-fn what_was_said_is_not_told_again() {
+fn unchanged_condition_emits_no_event() {
     let states = [
         status(&[("Ready", "True", "Programmed")]),
         status(&[("Ready", "False", "Rejected"), ("Stalled", "True", "Rejected")]),
@@ -38,7 +38,7 @@ fn what_was_said_is_not_told_again() {
 }
 
 #[test]
-fn another_refusal_is_told() {
+fn new_rejection_reason_emits_an_event() {
     let refused = |why: &str| {
         let mut status = status(&[("Ready", "False", "Rejected"), ("Stalled", "True", "Rejected")]);
         status["nodes"] = json!({"failing": [{"node": "edge-1", "reason": why}]});
@@ -52,7 +52,7 @@ fn another_refusal_is_told() {
 }
 
 #[test]
-fn waves_are_told_as_they_begin_and_the_end() {
+fn rollout_emits_an_event_per_wave_and_at_the_end() {
     let at = |phase: &str, wave: &str| json!({"rollout": {"phase": phase, "wave": wave, "total": 9, "message": "m"}});
     let way = [
         at("Advancing", "1/2"),
@@ -73,7 +73,7 @@ fn waves_are_told_as_they_begin_and_the_end() {
 }
 
 #[test]
-fn a_silent_node_and_a_foreign_program_are_told_once() {
+fn unreachable_node_and_foreign_program_emit_one_event_each() {
     let node = |ready: (&str, &str), foreign: Option<u64>| {
         let mut status = status(&[("Ready", ready.0, ready.1)]);
         status["nics"] = json!([{"name": "eth0"}]);
@@ -96,7 +96,7 @@ fn a_silent_node_and_a_foreign_program_are_told_once() {
 }
 
 #[test]
-fn drift_is_told_with_place_and_outcome() {
+fn drift_event_has_the_location_and_outcome() {
     let drift = DriftOnNode { times: 3, place: "eth0".into(), repaired: true, ..DriftOnNode::default() };
     let node = NodeState { drift: [("program_detached".to_owned(), drift)].into(), ..NodeState::default() };
     let key = key(Kind::XdpNode);

@@ -4,9 +4,9 @@
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct SetInfo {
     pub name: String,
-    /// Before and after they are collapsed; `None` while it has no contents.
+    /// The set's size before and after its prefixes are merged. `None` while it has no contents.
     pub size: Option<SetSize>,
-    /// Faults of lists, each with its list, whose last good reading is in force.
+    /// Errors of lists whose last valid version is in use. Each message names its list.
     pub errors: Vec<String>,
     pub feeds: Vec<FeedInfo>,
 }
@@ -21,13 +21,14 @@ pub struct SetSize {
 pub struct FeedInfo {
     pub url: String,
     pub entries: Option<u64>,
-    /// Unix milliseconds.
+    /// The time of the last successful fetch, in Unix milliseconds.
     pub fetched: Option<i64>,
     pub error: Option<String>,
 }
 
 impl SetInfo {
-    /// The fetch that is longest ago, in Unix milliseconds; `None` where there is no feed, or one was never fetched.
+    /// Returns the oldest of the feeds' last fetch times, in Unix milliseconds. Returns `None` if there is no feed, or if one was
+    /// never fetched.
     pub fn last_fetch(&self) -> Option<i64> {
         let fetches: Option<Vec<i64>> = self.feeds.iter().map(|feed| feed.fetched).collect();
         fetches?.into_iter().min()

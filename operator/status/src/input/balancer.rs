@@ -8,7 +8,7 @@ use crate::progress::NodeCounts;
 
 #[derive(Clone, Debug, Default)]
 pub struct BalancerInfo {
-    /// Names of its ports, which all share the backends.
+    /// The names of the ports, which all share the backends.
     pub ports: Vec<String>,
     pub backends: Vec<BackendInfo>,
     /// Backends that have left the spec and are still draining. The status lists them, but does not count them.
@@ -27,12 +27,12 @@ pub struct BalancerInfo {
 pub struct BackendInfo {
     pub address: IpAddr,
     pub health: BackendHealth,
-    /// Why it is unhealthy, or until when it drains; otherwise empty.
+    /// The reason why the backend is unhealthy, or the end of its drain. Otherwise empty.
     pub message: String,
 }
 
 impl BackendInfo {
-    /// Says that the backend drains until `deadline`, in Unix milliseconds. The reason of an unhealthy backend stays.
+    /// Sets the message of a backend that drains until `deadline`, in Unix milliseconds. An unhealthy backend keeps its reason.
     #[must_use]
     pub fn draining(self, deadline: i64) -> BackendInfo {
         if self.health == BackendHealth::Unhealthy {

@@ -17,19 +17,19 @@ pub struct FilterInfo {
     pub rollout: Option<RolloutInfo>,
 }
 
-/// A rollout as the status has it.
+/// The state of a rollout for the status.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RolloutInfo {
-    /// Of the version that goes out, or went out last; none once the object is gone.
+    /// The generation of the current or last rollout. `None` for a deletion.
     pub generation: Option<i64>,
     pub summary: RolloutSummary,
-    /// What is wrong with the annotation.
+    /// The parse error of the rollout annotation.
     pub command_error: Option<String>,
     pub max_unreachable: Share,
 }
 
 impl RolloutInfo {
-    /// A reason of the conditions, and the message, unless the version is on all nodes.
+    /// Returns the condition reason and message of a rollout that is not done.
     pub(crate) fn abnormal(&self) -> Option<(&'static str, String)> {
         let reason = match self.summary.phase {
             Phase::Advancing | Phase::Holding { .. } => reason::ROLLING_OUT,

@@ -12,11 +12,11 @@ pub type Counters = BTreeMap<CounterKey, Total>;
 pub struct Total {
     pub packets: u64,
     pub bytes: u64,
-    /// Over the last report's interval.
+    /// The rate over the last report's interval.
     pub packets_per_second: f64,
 }
 
-/// Those of one policy, by name and verdict.
+/// Returns the name, verdict and total of each counter of one policy.
 pub fn counters_of<'a>(
     counters: &'a Counters,
     uid: &str,
@@ -26,16 +26,16 @@ pub fn counters_of<'a>(
     of_policy.map(|((_, name, verdict), total)| (name.as_str(), verdict.as_str(), total))
 }
 
-/// What came to a count. One that was made anew began at 0.
+/// Returns a counter's increase. A lower value means that the counter restarted at 0.
 pub(crate) fn since(before: u64, now: u64) -> u64 {
     now.checked_sub(before).unwrap_or(now)
 }
 
-/// What all nodes counted since this replica decides. It does not fall when one of them restarts or leaves: whoever draws rates
-/// from it would take that for a reset, and all that is left for new packets.
+/// The fleet's totals since this replica became leader. They do not decrease when a node restarts or leaves, because Prometheus
+/// would treat that as a counter reset and count the remainder as new packets.
 #[derive(Debug, Default)]
 pub(crate) struct Sums {
-    /// Without rates. Views share them.
+    /// The totals without rates. Status snapshots share them.
     totals: Arc<Counters>,
     /// How many nodes have each counter.
     nodes: BTreeMap<CounterKey, usize>,
@@ -46,12 +46,12 @@ impl Sums {
         &self.totals
     }
 
-    /// One more node has this counter.
+    /// Records that another node has this counter.
     pub fn join(&mut self, key: &CounterKey) {
         *self.nodes.entry(key.clone()).or_default() += 1;
     }
 
-    /// A node has this counter no more. What none has is forgotten.
+    /// Records that a node no longer has this counter, and removes the total once no node has it.
     pub fn leave(&mut self, key: &CounterKey) {
         let Some(nodes) = self.nodes.get_mut(key) else { return };
         *nodes -= 1;
@@ -62,7 +62,7 @@ impl Sums {
     }
 
     pub fn add(&mut self, key: &CounterKey, packets: u64, bytes: u64) {
-        // Views share what does not change.
+        // Avoid copying totals that a snapshot shares if nothing changed.
         if packets > 0 {
             let total = Arc::make_mut(&mut self.totals).entry(key.clone()).or_default();
             total.packets += packets;
@@ -78,7 +78,7 @@ mod tests {
     use super::*;
     use crate::nodes::registry::NodeRegistry;
 
-    /// Packets in all, and those that each rule dropped: since it was made, and as far as the agent knows since the last report.
+    /// Builds a report from the total packet count and each rule's name, dropped packets and delta.
     fn report(packets: u64, dropped: &[(&str, u64, u64)]) -> Report {
         let sample = |&(name, packets, packets_delta): &(&str, u64, u64)| CounterSample {
             policy_uid: "u".to_owned(),
@@ -92,7 +92,7 @@ mod tests {
         Report { counters: dropped.iter().map(sample).collect(), stats, ..Report::default() }
     }
 
-    /// The first of a stream.
+    /// Builds the first report of a stream, which includes unchanged statistics.
     fn first(packets: u64, dropped: &[(&str, u64, u64)]) -> Report {
         let mut report = report(packets, dropped);
         report.stats.insert("malformed".to_owned(), 0);
@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_comes_back_dropped_as_much_of_its_packets_as_before() {
+    fn drop_ratio_survives_a_reconnect() {
         let mut registry = NodeRegistry::default();
         registry.connected("a", &hello("boot"), 0);
         registry.report("a", &first(1_000, &[("flood", 100, 0)]), 1_000);
@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_was_away_for_an_hour_counts_once() {
+    fn rates_after_a_long_disconnect_cover_the_whole_gap() {
         let mut registry = NodeRegistry::default();
         registry.connected("a", &hello("boot"), 0);
         registry.report("a", &first(1_000, &[("flood", 100, 0)]), 1_000);
@@ -135,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn a_counter_that_is_gone_is_forgotten_with_the_next_stream() {
+    fn removed_counter_is_forgotten_on_the_next_stream() {
         let mut registry = NodeRegistry::default();
         for node in ["a", "b"] {
             registry.connected(node, &hello("boot"), 0);
@@ -153,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn what_all_nodes_counted_does_not_fall_with_a_node() {
+    fn fleet_totals_do_not_decrease_when_a_node_reboots_or_leaves() {
         let mut registry = NodeRegistry::default();
         let sum =
             |registry: &NodeRegistry| registry.totals().values().map(|total| total.packets).sum::<u64>();

@@ -8,95 +8,94 @@ use sluice_proto::v1::{self, CounterSample, NodeFacts, Report, VerdictStage};
 use crate::nodes::counters::{Counters, Sums, Total, since};
 use crate::nodes::policy_results::PolicyResults;
 
-/// Without a word for this long a node is unreachable; a reconnect takes less.
+/// A node is unreachable after this long without a connection. A normal reconnect is faster.
 pub const UNREACHABLE_MS: i64 = 5_000;
-/// So long a node may take to come back to operators of which none was there for it: the longest wait of an agent between two
-/// attempts is 30 s.
+/// The time that a node gets to reconnect after an operator outage. An agent waits up to 30 s between attempts.
 pub const RECONNECT_MS: i64 = 30_000 + UNREACHABLE_MS;
-/// Without a report for this long nothing is counted any more: an agent sends none when nothing has changed.
+/// A node's rates count as zero after this long without a report, because an agent sends none while nothing changes.
 pub(crate) const RATE_MS: i64 = 3_000;
-/// A node that joins a running fleet counts once it confirmed its first plan, or after this long.
+/// A node that joins a running fleet is counted once it has confirmed its first plan, or after this long.
 pub const JOINING_MS: i64 = 60_000;
-/// Drift of longer ago was told to whoever decided then.
+/// Older drift is ignored, because an earlier leader has reported it.
 const RECENT_MS: i64 = 60_000;
 
 #[derive(Clone, Debug, Default)]
 pub struct NodeState {
     pub connected: bool,
-    /// Greeted since this operator began to listen.
+    /// The agent has sent a `Hello` since this replica became leader.
     pub greeted: bool,
-    /// And said what it enforces.
+    /// The agent has also reported what it enforces.
     pub reported: bool,
-    /// By uid, policies on their way that its silence is held against; none before that was judged.
+    /// The uids of the rollouts to which the node's unreachability is attributed. `None` until that is determined.
     pub cut_off_by: Option<BTreeSet<String>>,
-    /// Why it is not served: it enforces what this operator's store never agreed on.
+    /// The reason why the node is not served, if its epoch is ahead of this store.
     pub ahead: Option<String>,
-    /// Of the boot that its agent spoke in last.
+    /// The boot id in the agent's last `Hello`.
     pub boot_id: String,
-    /// Unix milliseconds.
+    /// The time at which the node joined, in milliseconds, or 0 for an existing member.
     pub joined: i64,
     pub last_seen: i64,
-    /// Without a connection it is silent after this.
+    /// Without a connection, the node is unreachable after this time.
     pub reconnect_deadline: i64,
     pub last_report: i64,
     pub version: String,
-    /// Encodings of plans that its agent reads.
+    /// The plan schemas that the agent reads.
     pub plan_schemas: Vec<u32>,
-    /// `None` of an agent that does not say.
+    /// `None` if the agent reports no capabilities.
     pub capabilities: Option<v1::Capabilities>,
     pub facts: NodeFacts,
     pub epoch: Option<Epoch>,
-    /// Hash of the plan that the kernel holds, and how far it came.
+    /// The hash and stage of the plan in the kernel.
     pub plan: Option<(Hash, VerdictStage)>,
-    /// What came into force since then the node may yet take back by itself. Unix milliseconds.
+    /// The start of a pending commit-confirm, in milliseconds. The node may still roll back anything that it applied since then.
     pub unconfirmed_since: Option<i64>,
-    /// What the largest of its programs takes.
+    /// The size and cost of the node's largest program.
     pub program: Option<v1::ProgramSize>,
-    /// Of the newest plan that was refused.
+    /// The hash, reason and detail of the last rejected plan.
     pub rejected: Option<(Hash, String, String)>,
     /// Address sets, by name.
     pub sets: BTreeMap<String, SetOnNode>,
     pub policies: PolicyResults,
     pub counters: Counters,
     pub stats: BTreeMap<String, u64>,
-    /// That met any policy, over the last report's interval.
+    /// The rate of packets that any policy evaluated, over the last report's interval.
     pub packets_per_second: f64,
-    /// To virtual addresses, and those of them that reached no backend; over the same interval.
+    /// The rate of packets to VIPs over the same interval. `failed_per_second` counts those that reached no backend.
     pub balanced_per_second: f64,
     pub failed_per_second: f64,
-    /// By policy uid and backend address.
+    /// Health check results by policy uid and backend address.
     pub backends: BackendReports,
-    /// What others did on the node, by what it was.
+    /// External changes on the node, by kind.
     pub drift: BTreeMap<String, DriftOnNode>,
 }
 
 type BackendReports = BTreeMap<(String, String), v1::BackendHealth>;
 
-/// Something that was found otherwise than the agent had left it.
+/// The occurrences of one kind of drift on a node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DriftOnNode {
-    /// Since this operator heard of the node.
+    /// The number of occurrences that this leader has seen.
     pub times: u64,
-    /// The last time: where, and whether all was as it was again.
+    /// The location of the last occurrence. `repaired` tells whether the agent repaired it.
     pub place: String,
     pub repaired: bool,
     pub(crate) at: i64,
-    /// As the agent counts.
+    /// The agent's own count.
     pub(crate) counted: u64,
 }
 
 /// An address set in a node's kernel.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SetOnNode {
-    /// Hash of what was read back.
+    /// The hash of the contents that were read back.
     pub programmed: Option<Hash>,
     pub kernel_bytes: u64,
-    /// Of the newest contents that were refused: hash, reason and detail.
+    /// The hash, reason and detail of the last rejected contents.
     pub rejected: Option<(Hash, String, String)>,
 }
 
 impl NodeState {
-    /// Without a connection, and for longer than coming back takes.
+    /// Whether the node has been disconnected for longer than its reconnect deadline.
     pub fn is_unreachable(&self, now: i64) -> bool {
         !self.connected && now > self.reconnect_deadline
     }
@@ -106,36 +105,37 @@ impl NodeState {
         let healthy =
             |words: &BackendReports| words.iter().map(|(key, word)| (key.clone(), word.healthy)).collect();
         let before: Vec<_> = healthy(&self.backends);
-        // It names all that it has judged: what was recalled and it does not repeat was never its own.
+        // A report lists every result that the agent has. Drop restored failures, which have no detail, unless the agent repeats
+        // them.
         self.backends.retain(|_, word| word.healthy || !word.detail.is_empty());
         let key = |word: &v1::BackendHealth| (word.policy_uid.clone(), word.address.clone());
         self.backends.extend(words.iter().map(|word| (key(word), word.clone())));
         before != healthy(&self.backends)
     }
 
-    /// The first moments at which it is silent, its rates are over, and it counts although it never had a plan.
+    /// Returns the times at which the node becomes unreachable, its rates expire, and its joining period ends.
     pub(crate) fn deadlines(&self) -> impl Iterator<Item = i64> {
         let silent = (!self.connected).then_some(self.reconnect_deadline + 1);
         silent.into_iter().chain([self.last_report + RATE_MS + 1, self.joined + JOINING_MS])
     }
 
-    /// Takes the counters of a report, before its statistics.
+    /// Records the counters of a report. Call it before the report's statistics are stored.
     pub(crate) fn count(&mut self, report: &Report, seconds: f64, sums: &mut Sums) {
         let key =
             |sample: &CounterSample| (sample.policy_uid.clone(), sample.name.clone(), sample.verdict.clone());
         let samples: BTreeMap<_, _> = report.counters.iter().map(|sample| (key(sample), sample)).collect();
-        // A statistic that stands still is in the first report of a stream alone, and that names every counter that there is.
+        // Only a stream's first report includes unchanged statistics, and that report lists every counter.
         let names_all = report.stats.iter().any(|(name, value)| self.stats.get(name) == Some(value));
         if names_all {
             let gone = self.counters.extract_if(.., |key, _| !samples.contains_key(key));
             gone.for_each(|(key, _)| sums.leave(&key));
         }
-        // What is not reported has not changed.
+        // Counters that the report omits are unchanged.
         self.counters.values_mut().for_each(|total| total.packets_per_second = 0.0);
         for (key, sample) in samples {
             let (packets, bytes) = match self.counters.get(&key) {
                 Some(before) => (since(before.packets, sample.packets), since(before.bytes, sample.bytes)),
-                // Since when it counts its agent knows, if anybody does.
+                // Only the agent can know how much of a new counter is recent, so use its delta.
                 None => {
                     sums.join(&key);
                     (sample.packets_delta, sample.bytes_delta)
@@ -150,12 +150,12 @@ impl NodeState {
 }
 
 impl DriftOnNode {
-    /// An agent says on each stream what it counted before, and begins at 1 when it starts.
+    /// Records reported drift. An agent repeats its count on each stream, and starts at 1 again after a restart.
     pub(crate) fn take(&mut self, said: &v1::Drift, now: i64) {
         let age = i64::try_from(said.age_ms).unwrap_or(i64::MAX);
         let at = now.saturating_sub(age);
         let counted_on = said.count.checked_sub(self.counted).filter(|more| self.counted > 0 && *more > 0);
-        // The moment is told within what a message takes on its way.
+        // Allow for network delay in the reported time.
         let is_new = counted_on.is_some() || at > self.at + 500;
         if is_new && age <= RECENT_MS {
             self.times += counted_on.unwrap_or(1);

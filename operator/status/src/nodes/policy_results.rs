@@ -10,10 +10,9 @@ use sluice_proto::v1::{PolicyVerdict, ResourceVerdict, VerdictStage};
 
 #[derive(Clone, Debug, Default)]
 pub struct PolicyResults {
-    /// In the order of their uids.
+    /// Sorted by uid.
     verdicts: Arc<[PolicyVerdict]>,
-    /// For each of them, since when the node has said so of this generation, as far as this process has heard it. Unix
-    /// milliseconds.
+    /// For each result, the time in milliseconds at which this process first saw its generation and stage.
     since: Box<[i64]>,
 }
 
@@ -22,7 +21,7 @@ impl PolicyResults {
         self.at(uid).map(|index| &self.verdicts[index])
     }
 
-    /// Uids of those that something is in the way of.
+    /// Returns the uids of the rejected policies.
     pub fn rejected(&self) -> impl Iterator<Item = &str> {
         let refused = self.verdicts.iter().filter(|verdict| verdict.stage() == VerdictStage::Rejected);
         refused.map(|verdict| verdict.uid.as_str())
@@ -36,7 +35,7 @@ impl PolicyResults {
         self.verdicts.binary_search_by(|verdict| verdict.uid.as_str().cmp(uid)).ok()
     }
 
-    /// None of them is known to be in force any more, for this reason.
+    /// Marks every policy as rejected, because the node lost its plan.
     pub(crate) fn lost(&self, why: &ResourceVerdict, now: i64) -> PolicyResults {
         let lost = |verdict: &PolicyVerdict| PolicyVerdict {
             stage: VerdictStage::Rejected.into(),
@@ -48,7 +47,7 @@ impl PolicyResults {
         self.next(self.verdicts.iter().map(lost).collect(), now)
     }
 
-    /// The same node's next word.
+    /// Returns the node's new results. Unchanged ones keep their times.
     pub(crate) fn next(&self, verdicts: Arc<[PolicyVerdict]>, now: i64) -> PolicyResults {
         let is_same = |one: &PolicyVerdict, other: &PolicyVerdict| {
             (one.generation, one.stage()) == (other.generation, other.stage())
@@ -61,7 +60,7 @@ impl PolicyResults {
     }
 }
 
-/// By plan, what a node with it said last.
+/// The latest results for each plan, shared between nodes.
 #[derive(Debug, Default)]
 pub(crate) struct ResultInterner(BTreeMap<Hash, Weak<[PolicyVerdict]>>);
 
@@ -95,7 +94,7 @@ mod tests {
     }
 
     #[test]
-    fn what_nodes_with_one_plan_say_alike_is_held_once() {
+    fn identical_results_are_stored_once() {
         let (mut sayings, plan) = (ResultInterner::default(), Hash::of(b"plan"));
         let one = sayings.share(plan, &said(&[("a", 1), ("b", 1)]));
         let other = sayings.share(plan, &said(&[("b", 1), ("a", 1)]));
@@ -107,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn a_generation_is_in_force_since_it_was_said_first() {
+    fn unchanged_result_keeps_its_first_time() {
         let first = PolicyResults::default().next(said(&[("a", 1), ("b", 1)]).into(), 5);
         let second = first.next(said(&[("a", 1), ("b", 2), ("c", 1)]).into(), 9);
         assert_eq!(["a", "b", "c", "d"].map(|uid| second.since(uid)), [Some(5), Some(9), Some(9), None]);

@@ -12,16 +12,16 @@ use crate::nodes::counters::{Counters, Sums, Total, since};
 use crate::nodes::node::{JOINING_MS, NodeState, RECONNECT_MS, UNREACHABLE_MS};
 use crate::nodes::policy_results::{PolicyResults, ResultInterner};
 
-/// Kinds of drift that a node is believed to know.
+/// The maximum number of drift kinds that are recorded for one node.
 const KINDS: usize = 32;
 
-/// The statistic of every packet that met a program.
+/// The statistic that counts every packet that a program saw.
 const PACKETS: &str = "packets";
-/// Those of what befell packets to virtual addresses: a backend got it, or none did.
+/// The statistic for VIP packets that were sent to a backend. `FAILED` lists those for packets that reached none.
 const TRANSMITTED: &str = "transmitted";
 const FAILED: [&str; 3] = ["no_backend", "no_next_hop", "oversize"];
 
-/// The nodes' last words. Times are Unix milliseconds and passed in. Views share what has not changed since.
+/// The latest state of each node. The caller passes in all times, in milliseconds. Status snapshots share unchanged nodes.
 #[derive(Debug, Default)]
 pub struct NodeRegistry {
     nodes: BTreeMap<String, Arc<NodeState>>,
@@ -34,14 +34,14 @@ impl NodeRegistry {
         &self.nodes
     }
 
-    /// By all nodes together, since this replica decides.
+    /// Returns the fleet's totals since this replica became leader.
     pub fn totals(&self) -> &Arc<Counters> {
         self.sums.totals()
     }
 
-    /// A node that another replica knew, or this one before a restart, and that its agent has yet to speak for. It does not
-    /// join, so it is never left out of what must be programmed. `unheard` is for how long nobody was there for it, where that
-    /// is known: about as long an agent waits until it tries again.
+    /// Adds a node that a previous leader knew and whose agent has not reconnected yet. It is not treated as joining, so it
+    /// always counts as desired. `unheard` is the time without a leader, if known. The agent's backoff has grown to about that
+    /// long.
     pub fn await_reconnect(&mut self, name: &str, unheard: Option<Duration>, now: i64) {
         let waits =
             unheard.and_then(|unheard| i64::try_from(unheard.as_millis()).ok()).unwrap_or(RECONNECT_MS);
@@ -51,23 +51,23 @@ impl NodeRegistry {
         });
     }
 
-    /// What it said of backends before this process began.
+    /// Restores the backend health that the node reported to a previous leader.
     pub fn restore_backend_health(&mut self, name: &str, backends: &[v1::BackendHealth]) {
         let Some(node) = self.node(name) else { return };
         let key = |one: &v1::BackendHealth| (one.policy_uid.clone(), one.address.clone());
         node.backends.extend(backends.iter().map(|one| (key(one), one.clone())));
     }
 
-    /// What it said of other backends than these is over.
+    /// Removes the node's results for all backends that `stands` rejects.
     pub fn retain_backends(&mut self, name: &str, stands: impl Fn(&(String, String)) -> bool) {
         let is_over = |node: &Arc<NodeState>| !node.backends.keys().all(&stands);
-        // Views share what does not change.
+        // Avoid copying a node that a snapshot shares if nothing changes.
         if let Some(node) = self.nodes.get_mut(name).filter(|node| is_over(node)) {
             Arc::make_mut(node).backends.retain(|key, _| stands(key));
         }
     }
 
-    /// Its agent dials and is sent away, until somebody has the store go on from there.
+    /// Records that the node's epoch is ahead. Its agent is rejected until an administrator runs `recover`.
     pub fn ahead(&mut self, name: &str, why: String, now: i64) {
         self.await_reconnect(name, None, now);
         if let Some(node) = self.node(name) {
@@ -79,17 +79,18 @@ impl NodeRegistry {
         self.nodes.get_mut(name).map(Arc::make_mut)
     }
 
-    /// True once every known node has said what it enforces, or why it cannot, or has been silent for too long.
+    /// Whether every known node has reported, is ahead of the store, or is unreachable.
     pub fn settled(&self, now: i64) -> bool {
         self.nodes.values().all(|node| node.reported || node.ahead.is_some() || node.is_unreachable(now))
     }
 
-    /// When the passing of time alone changes next what is to be said of these nodes, if it does.
+    /// Returns the next time at which a node's status changes without a new report.
     pub fn next_deadline(&self, now: i64) -> Option<i64> {
         self.nodes.values().flat_map(|node| node.deadlines()).filter(|at| *at > now).min()
     }
 
-    /// For so long until now nobody was heard: that is no node's silence.
+    /// Extends the reconnect deadlines after the leader was paused for `milliseconds`, so that the pause does not count against
+    /// nodes.
     pub fn extend_deadlines(&mut self, milliseconds: i64, now: i64) {
         for node in self.nodes.values_mut() {
             if !node.connected && node.reconnect_deadline >= now - milliseconds {
@@ -111,7 +112,7 @@ impl NodeRegistry {
             .or_insert_with(|| Arc::new(NodeState { joined: joined(hello, now), ..NodeState::default() }));
         let node = Arc::make_mut(node);
         if node.boot_id != hello.boot_id {
-            // Its kernel is another: it holds nothing until its agent says so, and counts from 0.
+            // The node rebooted, so its kernel has no plan and its counters restart at 0.
             (node.plan, node.reported) = (None, false);
             node.policies = PolicyResults::default();
             node.sets.clear();
@@ -123,7 +124,7 @@ impl NodeRegistry {
         node.greeted = true;
         node.cut_off_by = None;
         node.ahead = None;
-        // Who enforces nothing need not say so.
+        // An agent without a plan has nothing to report.
         node.reported |= hello.last_epoch.is_none();
         node.last_seen = now;
         node.epoch = hello.last_epoch.map(Epoch::from).or(node.epoch);
@@ -133,15 +134,15 @@ impl NodeRegistry {
         node.facts = hello.facts.clone().unwrap_or_default();
     }
 
-    /// Its silence is held against these and, as long as it lasts, against no others.
+    /// Attributes the node's unreachability to these rollouts. The first attribution stays until the node reconnects.
     pub fn cut_off(&mut self, name: &str, by: BTreeSet<String>) {
-        // Views share what does not change.
+        // Avoid copying a node that a snapshot shares if nothing changes.
         if let Some(node) = self.nodes.get_mut(name).filter(|node| node.cut_off_by.is_none()) {
             Arc::make_mut(node).cut_off_by = Some(by);
         }
     }
 
-    /// It should have been there long ago: from now on it counts like any other.
+    /// Ends the node's joining period, because its agent was expected long ago.
     pub fn overdue(&mut self, name: &str) {
         if let Some(node) = self.node(name) {
             node.joined = 0;
@@ -160,7 +161,7 @@ impl NodeRegistry {
         node.last_seen = now;
         node.reported = true;
         let epoch = verdicts.epoch.map(Epoch::from);
-        // They name everything that is enforced, and what was refused.
+        // The results list every resource that is enforced or rejected.
         let named: BTreeSet<&str> = verdicts.resources.iter().map(|resource| resource.key.as_str()).collect();
         node.sets.retain(|name, _| named.contains(format!("set/{name}").as_str()));
         let refuses = verdicts.resources.iter().any(|resource| {
@@ -180,7 +181,7 @@ impl NodeRegistry {
                 VerdictStage::Programmed => {
                     node.plan = Some((hash, VerdictStage::Programmed));
                     node.rejected = None;
-                    // They come under that of what was refused.
+                    // If the results include a rejection, their epoch is that of the rejected update.
                     if !refuses {
                         node.epoch = epoch;
                     }
@@ -191,7 +192,7 @@ impl NodeRegistry {
                 VerdictStage::Rejected | VerdictStage::RolledBack => {
                     node.rejected = Some((hash, resource.reason.clone(), resource.detail.clone()));
                     if resource.lost {
-                        // It had a plan, so it is no newcomer that Ready goes on without.
+                        // The node had a plan, so it must not be treated as joining and left out of Ready.
                         (node.plan, node.joined) = (None, node.joined.min(now - JOINING_MS));
                         node.policies = node.policies.lost(resource, now);
                     }
@@ -201,14 +202,14 @@ impl NodeRegistry {
         }
     }
 
-    /// True if the node finds other backends healthy or ill than before.
+    /// Records a report. Returns true if the health of any backend changed.
     pub fn report(&mut self, name: &str, report: &Report, now: i64) -> bool {
         let Some(node) = self.nodes.get_mut(name).map(Arc::make_mut) else { return false };
         node.last_seen = now;
         let seconds = ((now - node.last_report).max(100)) as f64 / 1000.0;
         node.last_report = now;
         node.count(report, seconds, &mut self.sums);
-        // Of what a node says for the first time it is not known since when.
+        // A statistic has no rate until its second report.
         let more = |name: &str| {
             let (before, now) = node.stats.get(name).zip(report.stats.get(name))?;
             Some(since(*before, *now))
@@ -232,7 +233,7 @@ impl NodeRegistry {
     }
 }
 
-/// One that enforces something is no newcomer, but news to this store.
+/// Returns the join time. A node that already has a plan is an existing member, even if this store does not know it.
 fn joined(hello: &Hello, now: i64) -> i64 {
     if hello.last_epoch.is_some() { 0 } else { now }
 }
@@ -242,7 +243,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nothing_is_said_otherwise_between_two_turns() {
+    fn deadlines_cover_every_time_based_change() {
         let mut registry = NodeRegistry::default();
         registry.await_reconnect("away", None, 0);
         registry.connected("a", &Hello::default(), 1_000);
@@ -261,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn who_could_not_be_heard_was_not_silent() {
+    fn leader_pause_extends_reconnect_deadlines() {
         let mut registry = NodeRegistry::default();
         for (name, lost) in [("a", 1_000), ("long ago", -9_000)] {
             registry.connected(name, &Hello::default(), lost);
@@ -273,7 +274,7 @@ mod tests {
     }
 
     #[test]
-    fn who_comes_back_and_thinks_as_before_changes_nothing() {
+    fn repeated_backend_health_is_not_a_change() {
         let word = |address: &str, healthy, detail: &str| v1::BackendHealth {
             address: address.into(),
             healthy,
@@ -294,7 +295,7 @@ mod tests {
     }
 
     #[test]
-    fn drift_is_news_once_whichever_stream_tells_it() {
+    fn drift_is_counted_once_across_streams() {
         let mut registry = NodeRegistry::default();
         let hear = |registry: &mut NodeRegistry, count: u64, age_ms: u64, now: i64| {
             let drift = v1::Drift { what: "pin_removed".into(), count, age_ms, ..v1::Drift::default() };

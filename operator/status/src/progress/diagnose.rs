@@ -7,15 +7,15 @@ use crate::input::{Detail, Expected, RolloutInfo, StatusInput};
 use crate::nodes::node::NodeState;
 use crate::progress::{NodeProgress, node_progress};
 
-/// An object and a node, with all that is known of the two. Pure: times are Unix milliseconds and passed in.
+/// The facts about an object and a node. Times are in milliseconds.
 pub struct DiagnoseInput<'a> {
     pub input: &'a StatusInput,
     pub name: &'a str,
-    /// None of a node whose agent was never heard of.
+    /// `None` if the node's agent has never connected.
     pub node: Option<&'a NodeState>,
-    /// What the object's selector asks for and the node's labels do not have.
+    /// The requirement of the object's selector that the node's labels fail.
     pub mismatch: Option<String>,
-    /// The wave of the rollout that will draw the node in, and how many there are.
+    /// The wave that will update the node, and the number of waves.
     pub wave: Option<(usize, usize)>,
     pub now: i64,
 }
@@ -25,14 +25,14 @@ pub struct NodeDiagnosis {
     /// The newest generation was read back from the node's kernel.
     pub programmed: bool,
     pub by: ReportedBy,
-    /// As conditions have it; besides NotSelected and NoAgent.
+    /// A condition reason, `NotSelected` or `NoAgent`.
     pub reason: String,
     pub message: String,
-    /// The generation that the node is known to enforce, and since when it has said so.
+    /// The generation that the node enforces, and the time at which it first reported that.
     pub enforced: Option<(i64, i64)>,
 }
 
-/// Whose word it is.
+/// The component that reported the result.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum ReportedBy {
     #[default]
@@ -48,7 +48,7 @@ pub fn diagnose(asked: &DiagnoseInput) -> NodeDiagnosis {
     NodeDiagnosis { programmed, by, reason, message: message + &stays.unwrap_or_default(), enforced }
 }
 
-/// Whether it is programmed, who says so, reason and message.
+/// The fields `programmed`, `by`, `reason` and `message` of a diagnosis.
 type Finding = (bool, ReportedBy, String, String);
 
 fn found_for(asked: &DiagnoseInput) -> Finding {
@@ -73,7 +73,7 @@ fn enforced(asked: &DiagnoseInput) -> Option<(i64, i64)> {
     Some((known.generation, policies.since(uid)?))
 }
 
-/// Before any node is asked. What is held against a deletion is in force as ever.
+/// Reports a rejection by the operator. An unconfirmed mass deletion does not count, because the object stays active.
 fn refused(asked: &DiagnoseInput) -> Option<Finding> {
     let (why, message) = asked.input.rejection.as_ref().filter(|(why, _)| why != reason::MASS_DELETION)?;
     Some(not(ReportedBy::Operator, why, message.clone()))
@@ -130,7 +130,7 @@ fn rolling_out(asked: &DiagnoseInput) -> Option<Finding> {
     Some(not(ReportedBy::Operator, why, turn.unwrap_or_default() + &message))
 }
 
-/// A version before the newest is what the node is to have.
+/// Reports the rollout if the node is still assigned an earlier generation.
 fn older_meant(asked: &DiagnoseInput, expected: &Expected) -> Option<Finding> {
     let older = expected.generation.is_some_and(|generation| generation != asked.input.generation);
     if older { rolling_out(asked) } else { None }

@@ -9,7 +9,7 @@ use crate::nodes::counters::counters_of;
 use crate::nodes::node::{NodeState, RATE_MS};
 use crate::progress::{NodeProgress, pending};
 
-/// What a node says of the version of a policy that it is to have, whichever is to blame.
+/// Returns a node's state for its assigned version of a policy. The caller decides which rollout is to blame for a rejection.
 pub fn observe<'a>(
     uid: &str,
     expected: &'a Expected,
@@ -26,7 +26,7 @@ pub fn observe<'a>(
     }
 }
 
-/// Since when the node has had that version, as far as this process has heard it. Unix milliseconds.
+/// Returns the time in milliseconds at which this process first saw the node's assigned version as programmed and confirmed.
 pub fn programmed_since(uid: &str, expected: &Expected, node: &NodeState) -> Option<i64> {
     let verdict = node.policies.get(uid)?;
     let has_it =
@@ -34,7 +34,7 @@ pub fn programmed_since(uid: &str, expected: &Expected, node: &NodeState) -> Opt
     node.policies.since(uid).filter(|_| has_it && !is_unconfirmed(uid, node))
 }
 
-/// A version that has stood its trial is not tried again with what comes after it.
+/// Whether the version awaits confirmation. A version that was confirmed earlier stays so while a later plan is pending.
 fn is_unconfirmed(uid: &str, node: &NodeState) -> bool {
     node.unconfirmed_since.is_some_and(|trial| node.policies.since(uid).is_none_or(|since| since >= trial))
 }
@@ -45,10 +45,11 @@ fn node_state(uid: &str, expected: &Expected, node: &NodeState, now: i64) -> Nod
         return NodePhase::Unreachable((node.greeted && may_be_why).then_some(node.last_seen));
     }
     let refused = node.rejected.as_ref().filter(|(hash, ..)| *hash == expected.plan);
-    // What was withheld from the node is not in the plan.
+    // A withheld version is not in the plan, so it cannot have caused the plan's rejection.
     let refused = refused.filter(|_| expected.withheld.is_none());
     reported_state(uid, expected, node)
-        // Its word gets out where nothing comes in any more.
+        // An unconfirmed version stays pending, because a node can still send reports while its filter drops the operator's
+        // replies.
         .map(|word| {
             if word == NodePhase::Programmed && is_unconfirmed(uid, node) { NodePhase::Pending } else { word }
         })
@@ -56,14 +57,14 @@ fn node_state(uid: &str, expected: &Expected, node: &NodeState, now: i64) -> Nod
         .unwrap_or_else(|| without_verdict(expected, node))
 }
 
-/// Of this version, whatever else is in the plan.
+/// Returns the reported state of this version, regardless of the rest of the plan.
 fn reported_state(uid: &str, expected: &Expected, node: &NodeState) -> Option<NodePhase> {
     let has_plan = node.plan == Some((expected.plan, VerdictStage::Programmed));
     match (expected.generation, node.policies.get(uid)) {
-        // Also in an older plan, and where a newer one is refused: what that changes is another policy's.
+        // The version also counts in an older plan, or if a newer plan was rejected, because those differ only in other policies.
         (Some(generation), Some(verdict)) if verdict.generation == generation => match verdict.stage() {
             VerdictStage::Programmed => Some(NodePhase::Programmed),
-            // Not in an older one: what was in its way may be gone from the newest.
+            // A rejection counts only in the current plan, because its cause may be gone from that one.
             VerdictStage::Rejected if has_plan => {
                 Some(NodePhase::Rejected(format!("{}: {}", verdict.reason, verdict.detail)))
             }

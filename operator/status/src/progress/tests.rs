@@ -34,7 +34,7 @@ fn book(nodes: &[&str]) -> NodeRegistry {
     registry
 }
 
-/// The plan is in force, and this is of its policy.
+/// Returns a programmed plan with this policy result.
 fn in_force(verdict: PolicyVerdict) -> ResourceVerdict {
     ResourceVerdict {
         key: "plan".to_owned(),
@@ -78,7 +78,7 @@ fn only_the_exact_generation_counts() {
 }
 
 #[test]
-fn a_node_that_never_had_its_agent_counts_once_it_had_time_to_join() {
+fn node_without_an_agent_counts_after_the_joining_period() {
     let mut book = book(&["a"]);
     say(&mut book, "a", VerdictStage::Programmed, 2, VerdictStage::Programmed);
     let counted = |at| {
@@ -92,9 +92,9 @@ fn a_node_that_never_had_its_agent_counts_once_it_had_time_to_join() {
     assert_eq!((&*failing[0].0, &*failing[0].1, failing.len()), ("lonely", "NoAgent", 1));
 }
 
-/// In directory mode generations are the store's own, and a lost store began with 1 as well.
+/// In directory mode the store assigns generations, and a lost store also started at 1.
 #[test]
-fn a_generation_of_a_lost_store_is_another_version() {
+fn generation_of_a_lost_store_does_not_count() {
     let mut book = book(&["a"]);
     let stage = VerdictStage::Programmed.into();
     let verdict = PolicyVerdict { uid: "u".to_owned(), generation: 2, stage, ..Default::default() };
@@ -114,9 +114,9 @@ fn a_generation_of_a_lost_store_is_another_version() {
     assert_eq!(programmed(&book, Hash([8; 32])), 1, "in an older plan of this store");
 }
 
-/// What it said of the boot before is no word about this one; a stream that was opened anew in the same boot is.
+/// A reboot invalidates the node's reports. A new stream in the same boot does not.
 #[test]
-fn a_node_that_boots_holds_nothing_until_it_says_so() {
+fn rebooted_node_is_not_programmed_until_it_reports() {
     let mut book = book(&["a"]);
     let programmed = |book: &NodeRegistry| count_nodes(&placed(&["a"]), book, JOINING_MS).programmed;
     let boot = |boot: &str| Hello { boot_id: boot.to_owned(), ..hello() };
@@ -130,9 +130,9 @@ fn a_node_that_boots_holds_nothing_until_it_says_so() {
     assert_eq!(programmed(&book), 1);
 }
 
-/// A node that could not be given it stays on a plan that says nothing of it.
+/// A node from which the policy was withheld stays on a plan that lacks it.
 #[test]
-fn a_plan_without_a_word_of_the_policy_does_not_show_it_in_force() {
+fn plan_without_the_policy_does_not_count() {
     let mut book = book(&["a"]);
     hear(&mut book, "a", PolicyVerdict { uid: "another".to_owned(), generation: 2, ..Default::default() });
     let state = count_nodes(&placed(&["a"]), &book, JOINING_MS);
@@ -140,7 +140,7 @@ fn a_plan_without_a_word_of_the_policy_does_not_show_it_in_force() {
 }
 
 #[test]
-fn an_agent_that_cannot_read_the_plan_is_not_waited_for() {
+fn agent_without_a_common_schema_counts_as_rejected() {
     let mut book = book(&["a"]);
     say(&mut book, "a", VerdictStage::Programmed, 2, VerdictStage::Programmed);
     let older = Hello { plan_schemas: vec![1], version: "0.0.9".to_owned(), ..Hello::default() };
@@ -153,7 +153,7 @@ fn an_agent_that_cannot_read_the_plan_is_not_waited_for() {
 }
 
 #[test]
-fn an_edit_of_another_object_takes_nothing_away() {
+fn edit_of_another_object_keeps_the_count() {
     let mut book = book(&["a", "b"]);
     say(&mut book, "a", VerdictStage::Programmed, 2, VerdictStage::Programmed);
     say(&mut book, "b", VerdictStage::Programmed, 1, VerdictStage::Programmed);
@@ -163,9 +163,9 @@ fn an_edit_of_another_object_takes_nothing_away() {
     assert_eq!((state.desired, state.programmed), (2, 1), "b has an older generation");
 }
 
-/// The plan that the node refuses brings another object's new version; what it has of this one is the newest.
+/// The rejected plan has another object's new version. The node already has the newest version of this object.
 #[test]
-fn a_plan_that_is_refused_takes_nothing_from_what_is_in_force() {
+fn rejected_plan_does_not_affect_programmed_policies() {
     let mut book = book(&["a"]);
     say(&mut book, "a", VerdictStage::Programmed, 2, VerdictStage::Programmed);
     let refused = ResourceVerdict {
@@ -183,7 +183,7 @@ fn a_plan_that_is_refused_takes_nothing_from_what_is_in_force() {
     placed.generation = 3;
     let state = count_nodes(&placed, &book, JOINING_MS);
     assert_eq!((state.programmed, state.rejected, state.failing[0].1.as_str()), (0, 1, "TooLarge"));
-    // The plan would also take out backends that died.
+    // For a load balancer, the rejected plan would also have removed failed backends.
     let balancer = StatusInput {
         generation: 2,
         detail: Detail::Balancer(BalancerInfo { checked: true, ..BalancerInfo::default() }),
@@ -195,7 +195,7 @@ fn a_plan_that_is_refused_takes_nothing_from_what_is_in_force() {
 }
 
 #[test]
-fn a_refused_plan_and_a_refused_policy_name_the_node() {
+fn plan_and_policy_rejections_name_the_node() {
     let mut book = book(&["a", "b"]);
     say(&mut book, "a", VerdictStage::Rejected, 2, VerdictStage::Rejected);
     say(&mut book, "b", VerdictStage::Programmed, 2, VerdictStage::Rejected);
@@ -205,7 +205,7 @@ fn a_refused_plan_and_a_refused_policy_name_the_node() {
 }
 
 #[test]
-fn a_plan_that_a_node_lost_is_not_programmed_and_one_that_it_keeps_is() {
+fn only_a_lost_plan_stops_counting_as_programmed() {
     for (lost, counts) in [(false, (2, 2, 0)), (true, (2, 1, 1))] {
         let mut book = book(&["a", "b"]);
         let counted = |book: &NodeRegistry| {
@@ -230,10 +230,10 @@ fn a_plan_that_a_node_lost_is_not_programmed_and_one_that_it_keeps_is() {
 }
 
 #[test]
-fn a_rollout_waits_for_a_node_whose_plan_is_on_trial() {
+fn rollout_waits_for_an_unconfirmed_plan() {
     use sluice_rollout::NodePhase;
     let (mut book, placed) = (book(&["a"]), placed(&["a"]));
-    // The last is of something else.
+    // The last unconfirmed plan changes another policy.
     for (now, on_trial, word) in [
         (1, true, NodePhase::Pending),
         (2, true, NodePhase::Pending),
@@ -256,7 +256,7 @@ fn a_rollout_waits_for_a_node_whose_plan_is_on_trial() {
 }
 
 #[test]
-fn what_a_node_notes_is_told_until_it_notes_it_no_more() {
+fn node_notes_are_shown_until_withdrawn() {
     let mut book = book(&["a", "b"]);
     let note = |book: &mut NodeRegistry, node: &str, interfaces: &[&str]| {
         let of = |name: &&str| Note {
@@ -288,7 +288,7 @@ fn what_a_node_notes_is_told_until_it_notes_it_no_more() {
 }
 
 #[test]
-fn a_flood_that_has_ended_drops_nothing_any_more() {
+fn drop_rate_falls_to_zero_after_a_flood() {
     let mut book = book(&["a"]);
     let sample = |name: &str, packets| CounterSample {
         policy_uid: "u".to_owned(),
@@ -311,9 +311,9 @@ fn a_flood_that_has_ended_drops_nothing_any_more() {
     assert_eq!(rate(&book, 60_000), 0.0, "an agent without news sends no report");
 }
 
-/// The bound is far above what it takes, so that a busy machine does not fail it, and a look at all of the node's counters does.
+/// The limit is far above the normal duration, so a busy machine passes. A scan of all the node's counters would fail it.
 #[test]
-fn a_policy_costs_no_more_for_what_others_count() {
+fn counting_is_independent_of_other_policies_counters() {
     let sample = |number: u32| CounterSample {
         policy_uid: format!("other-{}", number % 64),
         name: format!("rule-{number}"),
@@ -330,7 +330,7 @@ fn a_policy_costs_no_more_for_what_others_count() {
 }
 
 #[test]
-fn a_set_is_on_a_node_when_the_node_has_read_back_its_very_contents() {
+fn set_is_programmed_only_with_its_current_contents() {
     let mut placed = placed(&["a", "b", "c"]);
     placed.detail = Detail::Set(SetInfo { name: "bad".to_owned(), ..SetInfo::default() });
     let mut book = book(&["a", "b", "c"]);
@@ -356,7 +356,7 @@ fn a_set_is_on_a_node_when_the_node_has_read_back_its_very_contents() {
 }
 
 #[test]
-fn only_packets_that_were_too_long_for_its_own_backends_are_a_balancers() {
+fn oversize_count_includes_only_the_balancers_own_packets() {
     let sample = |uid: &str, verdict: &str, packets| CounterSample {
         policy_uid: uid.to_owned(),
         name: "203.0.113.10:80/TCP".to_owned(),
@@ -376,7 +376,7 @@ fn only_packets_that_were_too_long_for_its_own_backends_are_a_balancers() {
 }
 
 #[test]
-fn silence_makes_unreachable_only_after_a_while() {
+fn disconnected_node_becomes_unreachable_after_a_delay() {
     let mut book = book(&["a"]);
     say(&mut book, "a", VerdictStage::Programmed, 2, VerdictStage::Programmed);
     book.disconnected("a", 100_000);
@@ -386,7 +386,7 @@ fn silence_makes_unreachable_only_after_a_while() {
 }
 
 #[test]
-fn a_joining_node_does_not_take_ready_away() {
+fn joining_node_does_not_clear_ready() {
     let mut book = book(&["a"]);
     say(&mut book, "a", VerdictStage::Programmed, 2, VerdictStage::Programmed);
     book.connected("b", &hello(), 100_000);
@@ -397,7 +397,7 @@ fn a_joining_node_does_not_take_ready_away() {
 }
 
 #[test]
-fn a_node_that_has_just_become_a_member_is_waited_for() {
+fn node_counts_after_its_first_plan() {
     let mut book = book(&["a", "b"]);
     say(&mut book, "a", VerdictStage::Programmed, 2, VerdictStage::Programmed);
     say(&mut book, "b", VerdictStage::Programmed, 1, VerdictStage::Programmed);
@@ -406,11 +406,11 @@ fn a_node_that_has_just_become_a_member_is_waited_for() {
 }
 
 #[test]
-fn a_node_known_from_before_a_restart_does_not_join() {
+fn node_known_before_a_restart_is_not_joining() {
     let mut book = book(&["a"]);
     say(&mut book, "a", VerdictStage::Programmed, 2, VerdictStage::Programmed);
     book.await_reconnect("b", None, 100_000);
-    // An agent that missed its operator for half a minute waits as long between two attempts.
+    // After a 30 s outage, an agent may wait that long between attempts.
     for now in [101_000, 130_000] {
         assert!(!book.settled(now), "b may greet yet");
         let state = count_nodes(&placed(&["a", "b"]), &book, now);
@@ -425,20 +425,20 @@ fn a_node_known_from_before_a_restart_does_not_join() {
 }
 
 #[test]
-fn a_node_that_went_with_the_replica_that_decided_is_told_of_soon() {
+fn reconnect_deadline_follows_the_time_without_a_leader() {
     let mut registry = NodeRegistry::default();
-    // Another decides after seconds.
+    // A new leader is elected within seconds.
     registry.await_reconnect("b", Some(Duration::from_secs(2)), 100_000);
     assert!(!registry.settled(105_000), "it is on its way from the replica that is gone");
     assert!(registry.settled(105_001));
     assert_eq!(count_nodes(&placed(&["b"]), &registry, 105_001).unreachable, 1);
-    // Whoever tried in vain for longer takes as long to try again.
+    // After a longer outage, the agent's backoff is longer too.
     registry.await_reconnect("c", Some(Duration::from_secs(20)), 100_000);
     assert!(!registry.settled(120_000) && registry.settled(120_001));
 }
 
 #[test]
-fn a_silent_node_is_unreachable_after_the_stated_time_and_said_so_in_the_same_words() {
+fn unreachable_status_starts_at_the_deadline_and_stays_constant() {
     let mut book = book(&["a", "b"]);
     say(&mut book, "a", VerdictStage::Programmed, 2, VerdictStage::Programmed);
     say(&mut book, "b", VerdictStage::Programmed, 2, VerdictStage::Programmed);
@@ -452,7 +452,7 @@ fn a_silent_node_is_unreachable_after_the_stated_time_and_said_so_in_the_same_wo
 }
 
 #[test]
-fn one_interface_of_one_node_takes_ready_away() {
+fn one_failing_interface_clears_ready() {
     let mut book = book(&["a", "b"]);
     say(&mut book, "a", VerdictStage::Programmed, 2, VerdictStage::Programmed);
     // Its other interfaces have the policy.

@@ -38,13 +38,13 @@ fn short(text: String) -> String {
     text.chars().take(MESSAGE_CHARS).collect()
 }
 
-/// RFC 3339, to the second.
+/// Formats Unix milliseconds as RFC 3339, in whole seconds.
 fn timestamp(at: i64) -> Option<String> {
     Some(jiff::Timestamp::from_second(at / 1000).ok()?.to_string())
 }
 
 impl Conditions<'_> {
-    /// As of policies; a set that nobody uses is as ready as it can be.
+    /// Like `of_policy`, except that an unused set is Ready.
     pub fn of_set(mut self, input: &StatusInput, info: &SetInfo, state: &NodeCounts) -> Vec<Condition> {
         if let Some((why, message)) = &input.rejection {
             let has_contents = info.size.is_some();
@@ -96,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn a_set_is_ready_when_nobody_uses_it_and_otherwise_when_the_nodes_hold_it() {
+    fn set_is_ready_when_unused_or_programmed() {
         let mut input = StatusInput { detail: Detail::Set(SetInfo::default()), ..StatusInput::default() };
         let idle = NodeCounts::default();
         assert_eq!(said(&input, &idle)[2], triple("Ready", "True", "Unused"));
@@ -110,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn faults_and_refusals_say_what_is_in_force() {
+    fn errors_and_rejections_state_which_contents_are_active() {
         let size = Some(SetSize { entries: 3, prefixes: 2 });
         let feed = |url: &str, fetched| FeedInfo { url: url.to_owned(), fetched, ..FeedInfo::default() };
         let info = SetInfo {

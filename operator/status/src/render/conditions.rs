@@ -8,10 +8,10 @@ use sluice_policy::Share;
 use crate::input::{Detail, RolloutInfo, StatusInput};
 use crate::progress::NodeCounts;
 
-/// Rules that a condition's message names.
+/// The maximum number of rules that a condition's message lists.
 const NAMED_RULES: usize = 10;
 
-/// The conditions of one object in the making; `previous` lends the transition times.
+/// Builds the conditions of one object. `previous` supplies the transition times of unchanged conditions.
 pub struct Conditions<'a> {
     previous: &'a [Condition],
     generation: i64,
@@ -28,7 +28,6 @@ impl<'a> Conditions<'a> {
         self.push(kind, if status { "True" } else { "False" }, reason, message);
     }
 
-    /// Nobody can say whether it holds.
     pub fn set_unknown(&mut self, kind: &str, reason: &str, message: String) {
         self.push(kind, "Unknown", reason, message);
     }
@@ -50,7 +49,7 @@ impl<'a> Conditions<'a> {
         self.made
     }
 
-    /// Accepted, Programmed, Ready, and while abnormal Reconciling and Stalled, as kstatus reads them.
+    /// Returns Accepted, Programmed and Ready. Reconciling and Stalled are present only while true, as kstatus expects.
     pub fn of_policy(mut self, input: &StatusInput, state: &NodeCounts) -> Vec<Condition> {
         if let Some((why, message)) = &input.rejection {
             let held = match input.active_generation {
@@ -79,11 +78,11 @@ impl<'a> Conditions<'a> {
         self.of_nodes(input, state)
     }
 
-    /// Programmed, Ready and what goes with them of an object that is accepted.
+    /// Adds the conditions that depend on the nodes, for an accepted object.
     pub(crate) fn of_nodes(mut self, input: &StatusInput, state: &NodeCounts) -> Vec<Condition> {
         let (ready, why, message) = readiness(input, state);
         let all = state.desired > 0 && state.programmed == state.desired;
-        // Backends have no part in this one: the tables are in the kernel whether anybody answers or not.
+        // Programmed ignores backend health, because the tables are in the kernel either way.
         let (programmed_why, programmed) =
             if all { (reason::PROGRAMMED, enforcing(input, state)) } else { (why, message.clone()) };
         self.set(condition_type::PROGRAMMED, all, programmed_why, programmed);
@@ -97,7 +96,8 @@ impl<'a> Conditions<'a> {
     }
 }
 
-/// Also of what is in force: a drop that failsafe traffic does not heed is a surprise on the day that it counts.
+/// Returns the reason and message of Accepted. It names the rules that the failsafe overrides, so that users learn of them before
+/// an incident.
 fn acceptance(input: &StatusInput) -> (&'static str, String) {
     let shadowed = input.warnings().iter().filter(|warning| warning.reason == Reason::ShadowedByFailsafe);
     let rules: Vec<&str> = shadowed.filter_map(|warning| warning.rule.as_deref()).collect();
@@ -111,7 +111,7 @@ fn acceptance(input: &StatusInput) -> (&'static str, String) {
     (reason::SHADOWED_BY_FAILSAFE, message)
 }
 
-/// Those that are not named.
+/// Formats the number of items that a list omits.
 fn and_more(others: usize) -> String {
     if others == 0 { String::new() } else { format!(" and {others} more") }
 }
@@ -120,8 +120,8 @@ fn claim_refused(why: &str) -> bool {
     [reason::CONFLICT, reason::ADDRESS_NOT_GRANTED, reason::ADDRESS_IN_USE].contains(&why)
 }
 
-/// Whether no node has anything of what is refused and has no earlier generation. What goes over a bound on some nodes may be in
-/// force on others; and one with a rollout, deleted and made anew, leaves nodes the former until its own turn comes.
+/// Whether no node has any version of a rejected object without an active generation. An object that exceeds a limit on some
+/// nodes may be active on others. A recreated object with a rollout leaves its predecessor on the nodes.
 fn is_nowhere(input: &StatusInput, why: &str) -> bool {
     // Nodes keep an object whose stored version is unreadable.
     why != reason::UNKNOWN_SCHEMA
@@ -202,7 +202,7 @@ fn readiness(input: &StatusInput, state: &NodeCounts) -> (bool, &'static str, St
     (true, reason::PROGRAMMED, programmed)
 }
 
-/// Ready: all that was asked for has come about. Not as long as a node may still enforce it.
+/// Returns the readiness of an expired filter. It is Ready once no node can still be enforcing it.
 fn ended(at: i64, state: &NodeCounts) -> (bool, &'static str, String) {
     let at = jiff::Timestamp::from_millisecond(at).map(|at| format!(" at {at}")).unwrap_or_default();
     let ended = format!("it expired{at} (spec.expiresAt)");
@@ -252,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn what_has_ended_is_ready_once_no_node_has_it() {
+    fn expired_filter_is_ready_once_no_node_has_it() {
         let input = StatusInput {
             generation: 4,
             detail: Detail::Filter(FilterInfo { expired_at: Some(1_000), ..FilterInfo::default() }),
@@ -272,7 +272,7 @@ mod tests {
     }
 
     #[test]
-    fn drops_that_the_failsafe_lets_through_are_named() {
+    fn rules_shadowed_by_the_failsafe_are_named() {
         let warning = |rule: &str, reason| sluice_lint::Warning {
             rule: Some(rule.to_owned()),
             reason,
@@ -291,7 +291,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refused_generation_is_told_from_the_one_that_stays_in_force() {
+    fn rejection_names_the_generation_that_stays_active() {
         let said = |active_generation| {
             let rejection = Some((reason::ADDRESS_IN_USE.to_owned(), "203.0.113.7: belongs to…".to_owned()));
             let input = StatusInput { generation: 4, rejection, active_generation, ..StatusInput::default() };
@@ -307,7 +307,7 @@ mod tests {
     }
 
     #[test]
-    fn nodes_keep_nothing_of_what_was_never_in_force() {
+    fn rejection_without_an_earlier_version_reports_none_active() {
         let said = |why: &str, hash| {
             let rejection = Some((why.to_owned(), String::new()));
             let input = StatusInput { generation: 1, hash, rejection, ..StatusInput::default() };
@@ -325,7 +325,7 @@ mod tests {
     }
 
     #[test]
-    fn a_transition_time_stays_while_the_status_does() {
+    fn transition_time_changes_only_with_the_status() {
         let first = jiff::Timestamp::from_second(100).expect("a time");
         let later = jiff::Timestamp::from_second(200).expect("a time");
         let input = StatusInput { generation: 1, ..StatusInput::default() };

@@ -60,7 +60,8 @@ fn phase(phase: &Phase) -> RolloutPhase {
     }
 }
 
-/// What nodes say comes first: nothing else tells it. The last place is for the number of those that have none.
+/// Lists the nodes' warnings first, because they appear nowhere else. If the list overflows, its last item counts the omitted
+/// ones.
 pub(super) fn warnings(found: &[Warning], notes: &BTreeMap<String, NodeNote>) -> Vec<FilterWarning> {
     let room = MAX_WARNINGS.saturating_sub(notes.len());
     let shown = if found.len() > room { room.saturating_sub(1) } else { found.len() };
@@ -88,7 +89,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn warnings_without_room_are_counted() {
+    fn omitted_warnings_are_counted() {
         let warning = |index: usize| Warning {
             rule: Some(format!("r{index}")),
             reason: Reason::Shadowed,

@@ -11,7 +11,7 @@ use sluice_proto::v1;
 use crate::nodes::node::NodeState;
 use crate::render::conditions::Conditions;
 
-/// `steady` is the moment by the clock of the book.
+/// `steady` is the current time on the registry's monotonic clock.
 pub fn node_status(
     node: &NodeState,
     previous: &[Condition],
@@ -36,7 +36,7 @@ pub fn node_status(
         kernel: node.capabilities.as_ref().and_then(|takes| known(&takes.kernel)),
         agent_version: known(&node.version),
         nics: node.facts.nics.iter().take(MAX_NICS).map(nic).collect(),
-        // Counters are metrics; only a number that says something is broken belongs here.
+        // Counters belong in metrics. The status includes them only when they indicate a fault.
         softnet: (node.facts.softnet_dropped > 0).then_some(Softnet {
             dropped: node.facts.softnet_dropped,
             time_squeeze: node.facts.softnet_time_squeeze,
@@ -100,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn who_is_silent_for_the_stated_time_is_unknown_and_never_ready() {
+    fn unreachable_node_has_ready_unknown() {
         let unknown = ("Unknown".to_owned(), "Unreachable".to_owned());
         let mut registry = NodeRegistry::default();
         registry.connected("a", &Hello::default(), 0);
@@ -114,7 +114,7 @@ mod tests {
         for later in [1, 1_000_000_000] {
             assert_eq!(ready(&registry, 60_000 + UNREACHABLE_MS + later), unknown);
         }
-        // Known from before a restart of the operator, and not heard of since.
+        // A node that was known before an operator restart and has not reconnected.
         let mut registry = NodeRegistry::default();
         registry.await_reconnect("a", None, 0);
         assert!(!registry.settled(RECONNECT_MS), "nothing is said of it yet");

@@ -2,12 +2,12 @@
 
 use serde_json::Value;
 
-/// In the order of their weight.
+/// Ordered by significance.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum StatusDiff {
-    /// But for the moment at which something was observed.
+    /// Equal apart from observation times.
     None,
-    /// Numbers that count on, which may wait.
+    /// Only counters changed, so the write can wait.
     Counters,
     Significant,
 }
@@ -59,7 +59,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_same_said_later_is_no_change() {
+    fn new_observation_time_is_no_change() {
         let dropped =
             |packets: u64, at: &str| json!({"hash": "a", "dropped": {"packets": packets, "observedAt": at}});
         let before = dropped(7, "2026-01-01T00:00:00Z");
@@ -69,7 +69,7 @@ mod tests {
     }
 
     #[test]
-    fn losses_of_a_card_count_on_and_its_flaps_do_not() {
+    fn nic_losses_are_counters_and_link_flaps_are_significant() {
         let nic =
             |rx: u64, flaps: u64| json!({"nics": [{"name": "eth0", "rxDropped": rx, "linkFlaps": flaps}]});
         assert_eq!(StatusDiff::between(&nic(1, 1), &nic(2, 1)), StatusDiff::Counters);

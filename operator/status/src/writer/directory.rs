@@ -22,7 +22,7 @@ impl DirectoryWriter {
         Ok(DirectoryWriter { path })
     }
 
-    /// What an earlier process wrote; a file that is no status is none.
+    /// Reads the statuses that an earlier process wrote. Other files are ignored.
     pub fn existing(&self) -> io::Result<BTreeMap<ObjectKey, ExistingStatus>> {
         let mut found = BTreeMap::new();
         for path in self.files("yaml")? {
@@ -38,7 +38,7 @@ impl DirectoryWriter {
         Ok(found)
     }
 
-    /// Removes all statuses, and what is said of the source.
+    /// Removes all statuses and `problems.txt`.
     pub fn clear(&self) -> io::Result<()> {
         self.write_problems(&[])?;
         self.files("yaml")?.into_iter().try_for_each(fs::remove_file)
@@ -69,7 +69,7 @@ impl DirectoryWriter {
         }
     }
 
-    /// What is wrong with the source, for people who look at files only; removed when nothing is.
+    /// Writes the source's errors to `problems.txt`, or removes the file if there are none.
     pub fn write_problems(&self, problems: &[String]) -> io::Result<()> {
         let file = self.path.join("problems.txt");
         if problems.is_empty() {

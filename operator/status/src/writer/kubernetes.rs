@@ -17,15 +17,15 @@ use tokio::time::timeout;
 use super::ExistingStatus;
 use crate::events::Event;
 
-/// Of the API server's answer to a field that the definition of a kind does not have.
+/// Part of the API server's error for a field that the CRD lacks.
 const UNDECLARED: &str = ": field not declared in schema";
 const FIELD_MANAGER: &str = "sluice-operator";
-/// The client has no timeout of its own for calls that are no watch.
+/// The timeout of each call. The client has none for calls other than watches.
 const CALL: Duration = Duration::from_secs(5);
 
-/// As Events name who tells.
+/// The `reportingController` of Events.
 const CONTROLLER: &str = "sluice.dev/operator";
-/// Objects that are listed at once.
+/// The page size of list calls.
 const PAGE: u32 = 500;
 /// A `Recorder` ends a series after this long without an Event.
 const SERIES_TTL: Duration = Duration::from_secs(6 * 60);
@@ -50,7 +50,7 @@ impl KubernetesWriter {
         KubernetesWriter { client, recorders: Arc::default() }
     }
 
-    /// Every status that the API server holds.
+    /// Lists the statuses of all Sluice objects.
     pub async fn existing(&self) -> Result<BTreeMap<ObjectKey, ExistingStatus>, WriteError> {
         let mut all = BTreeMap::new();
         for &kind in Kind::ALL {
@@ -113,9 +113,8 @@ impl KubernetesWriter {
         recorder.clone()
     }
 
-    /// False if the object is gone, which is no error. What definitions of an earlier version do not know is left out: they may
-    /// be upgraded later than the operator, and the rest of the status is true without it. An empty `uid` is whichever object has
-    /// the name.
+    /// Writes a status, and returns false if the object no longer exists. Fields that the installed CRD lacks are omitted,
+    /// because CRDs may be upgraded after the operator. An empty `uid` matches any object with the name.
     pub async fn write(&self, key: &ObjectKey, uid: &str, status: &Value) -> Result<bool, WriteError> {
         let mut metadata = json!({"name": key.name});
         if !uid.is_empty() {
@@ -136,10 +135,10 @@ impl KubernetesWriter {
         }
     }
 
-    /// What is said of an object must not come to one that was made anew under its name. The API server pays no heed to a uid in
-    /// a status of a custom resource, but it does to a version.
+    /// Returns the object's `resourceVersion` if it still has this uid. This keeps a status from reaching a recreated object: the
+    /// API server ignores the uid in a custom resource's status patch, but checks the version.
     async fn version_of(&self, key: &ObjectKey, uid: &str) -> Result<Option<String>, WriteError> {
-        // A list takes no right that the watch has not.
+        // Use a list, because it needs no RBAC permission beyond those of the watch.
         let named = ListParams::default().fields(&format!("metadata.name={}", key.name));
         let found = timeout(CALL, self.api(key).list_metadata(&named)).await??;
         let same = found.into_iter().find(|object| object.metadata.uid.as_deref() == Some(uid));
@@ -192,7 +191,7 @@ impl KubernetesWriter {
     }
 }
 
-/// Whether what was asked for was done; not if the object is gone.
+/// Maps a 404 response to false.
 fn is_there(result: Result<(), kube::Error>) -> Result<bool, WriteError> {
     match result {
         Ok(()) => Ok(true),
@@ -201,11 +200,11 @@ fn is_there(result: Result<(), kube::Error>) -> Result<bool, WriteError> {
     }
 }
 
-/// JSON pointer, within the status, to the first field that the API server does not know.
+/// Returns the JSON pointer, relative to the status, of the undeclared field that an error message names.
 fn undeclared(message: &str) -> Option<String> {
     let (before, _) = message.split_once(UNDECLARED)?;
     let (_, path) = before.rsplit_once(".status.")?;
-    // Those of an item of a list are named by the item's keys.
+    // Paths into lists use item keys, which a JSON pointer cannot express.
     (!path.contains('[')).then(|| format!("/{}", path.replace('.', "/")))
 }
 
@@ -217,7 +216,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_field_that_the_definition_lacks_is_found_in_the_answer() {
+    fn undeclared_field_is_parsed_from_the_error() {
         let said = |path: &str| {
             format!(
                 "failed to create typed patch object (/plain; sluice.dev/v1alpha1, Kind=XdpFilter): {path}: field not declared in schema"

@@ -7,12 +7,12 @@ use sluice_index::ObjectKey;
 
 const SECOND: Duration = Duration::from_secs(1);
 
-/// Lets an object be written once a second, and all of them so often in any second. Attempts that fail count.
+/// Allows one write per object and `per_second` writes in total in any second. Failed attempts count.
 #[derive(Debug)]
 pub struct WriteRateLimiter {
     per_second: usize,
     objects: BTreeMap<ObjectKey, Instant>,
-    /// Of the last second.
+    /// The times of the writes in the last second.
     recent: VecDeque<Instant>,
 }
 
@@ -21,7 +21,7 @@ impl WriteRateLimiter {
         WriteRateLimiter { per_second, objects: BTreeMap::new(), recent: VecDeque::new() }
     }
 
-    /// Whether the object may be written now; then it counts as written.
+    /// Returns whether the object may be written now, and records the write if so.
     pub fn take(&mut self, key: &ObjectKey, now: Instant) -> bool {
         let within = |at: &Instant| now.duration_since(*at) < SECOND;
         while self.recent.front().is_some_and(|at| !within(at)) {
@@ -31,7 +31,7 @@ impl WriteRateLimiter {
             return false;
         }
         self.recent.push_back(now);
-        // Whoever was not written for a second may be written, known or not.
+        // Entries older than a second have no effect, so prune them.
         if self.objects.len() > 2 * self.per_second {
             self.objects.retain(|_, at| within(at));
         }
@@ -52,7 +52,7 @@ mod tests {
         }
     }
 
-    /// What was let through by whom, at steps of 10 ms.
+    /// Tries to write every object each 10 ms. Returns the time and object of each allowed write.
     fn run(limiter: &mut WriteRateLimiter, objects: usize, seconds: u64) -> Vec<(u64, usize)> {
         let begun = Instant::now();
         let steps = (0..seconds * 100).flat_map(|step| (0..objects).map(move |object| (step * 10, object)));
@@ -60,7 +60,7 @@ mod tests {
     }
 
     #[test]
-    fn an_object_is_written_once_a_second_however_often_it_changes() {
+    fn object_is_written_at_most_once_per_second() {
         let written = run(&mut WriteRateLimiter::new(50), 1, 10);
         assert_eq!(
             written.iter().map(|(at, _)| *at).collect::<Vec<_>>(),
@@ -69,7 +69,7 @@ mod tests {
     }
 
     #[test]
-    fn no_second_has_more_writes_than_the_budget_and_nobody_starves() {
+    fn total_rate_reaches_but_never_exceeds_the_budget() {
         let written = run(&mut WriteRateLimiter::new(50), 500, 20);
         for (at, _) in &written {
             let second = written.iter().filter(|(other, _)| (*at..at + 1000).contains(other)).count();

@@ -13,7 +13,7 @@ use crate::nodes::registry::NodeRegistry;
 
 const PLAN: Hash = Hash([7; 32]);
 
-/// Generation 2 of a filter, which node `a` is to have in this version.
+/// Returns generation 2 of a filter. Node `a` is assigned `generation`.
 fn placed(generation: Option<i64>) -> StatusInput {
     let expected = generation.map(|generation| Expected {
         node: "a".into(),
@@ -29,7 +29,7 @@ fn placed(generation: Option<i64>) -> StatusInput {
     }
 }
 
-/// Node `a`, whose agent greeted at 0.
+/// Returns a registry with node `a`, which connected at time 0.
 fn book() -> NodeRegistry {
     let mut registry = NodeRegistry::default();
     registry.connected("a", &Hello { plan_schemas: Schema::numbers(), ..Hello::default() }, 0);
@@ -81,21 +81,21 @@ fn says_why(asked: &DiagnoseInput, by: ReportedBy, reason: &str, parts: &[&str])
 }
 
 #[test]
-fn what_was_read_back_is_in_force_since_it_was_said_first() {
+fn programmed_time_is_that_of_the_first_read_back() {
     let (placed, mut book) = (placed(Some(2)), book());
     says(&mut book, VerdictStage::Programmed, VerdictStage::Programmed, 1, 100);
     says(&mut book, VerdictStage::Programmed, VerdictStage::Programmed, 2, 200);
     says(&mut book, VerdictStage::Programmed, VerdictStage::Programmed, 2, 300);
     let found = diagnose(&asked(&placed, &book, 400));
     assert_eq!((found.programmed, found.by, found.enforced), (true, ReportedBy::Agent, Some((2, 200))));
-    // What vanished with many others stays in force, and it is said why.
+    // An object in an unconfirmed mass deletion stays programmed, and the message mentions the deletion.
     let held = Some((reason::MASS_DELETION.to_owned(), "9 objects vanished".to_owned()));
     let found = diagnose(&asked(&StatusInput { rejection: held, ..placed }, &book, 400));
     assert!(found.programmed && found.message.ends_with("; 9 objects vanished"), "{found:?}");
 }
 
 #[test]
-fn a_refused_version_is_told_before_anything_of_the_node() {
+fn operator_rejection_precedes_the_node_state() {
     let (placed, mut book) = (placed(Some(1)), book());
     says(&mut book, VerdictStage::Programmed, VerdictStage::Programmed, 1, 100);
     let rejection = Some(("Invalid".to_owned(), "spec.rules[0]: bad".to_owned()));
@@ -109,7 +109,7 @@ fn a_refused_version_is_told_before_anything_of_the_node() {
 }
 
 #[test]
-fn a_node_that_is_not_meant_is_told_by_which_label() {
+fn unselected_node_is_explained_by_its_label() {
     let (placed, book) = (placed(None), book());
     let mismatch = Some("it requires role=core, the node has role=edge".to_owned());
     let unselected = DiagnoseInput { mismatch, ..asked(&placed, &book, 0) };
@@ -120,7 +120,7 @@ fn a_node_that_is_not_meant_is_told_by_which_label() {
 }
 
 #[test]
-fn a_rollout_names_the_nodes_turn() {
+fn rollout_names_the_wave_of_the_node() {
     let mut book = book();
     says(&mut book, VerdictStage::Programmed, VerdictStage::Programmed, 1, 100);
     for (phase, reason) in
@@ -134,7 +134,7 @@ fn a_rollout_names_the_nodes_turn() {
         let parts = ["this node is in wave 2/3", "words", "; the node enforces generation 1"];
         says_why(&asked, ReportedBy::Operator, reason, &parts);
     }
-    // Nothing of a new one yet; and the newest, which has come to this node, is not held up by the others.
+    // A new filter has not reached the node yet. Once it has, the node is programmed regardless of the other nodes.
     let new = StatusInput {
         detail: Detail::Filter(FilterInfo { rollout: rolling(Phase::Advancing), ..FilterInfo::default() }),
         ..placed(None)
@@ -149,7 +149,7 @@ fn a_rollout_names_the_nodes_turn() {
 }
 
 #[test]
-fn silence_is_counted_and_an_agent_that_never_came_is_told_from_it() {
+fn unreachable_agent_is_distinguished_from_a_missing_one() {
     let (placed, mut book) = (placed(Some(2)), book());
     book.disconnected("a", 1_000);
     says_why(&asked(&placed, &book, 91_000), ReportedBy::Operator, "Unreachable", &["for 90 s"]);
@@ -163,7 +163,7 @@ fn silence_is_counted_and_an_agent_that_never_came_is_told_from_it() {
 }
 
 #[test]
-fn the_agents_refusals_are_its_own_and_what_is_not_sent_is_the_operators() {
+fn rejections_are_attributed_to_the_agent_or_the_operator() {
     let (placed, mut book) = (placed(Some(2)), book());
     says_why(&asked(&placed, &book, 0), ReportedBy::Operator, "Pending", &["has not confirmed a plan yet"]);
     says(&mut book, VerdictStage::Programmed, VerdictStage::Rejected, 2, 100);
