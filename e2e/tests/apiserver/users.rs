@@ -1,5 +1,6 @@
 //! Tests the permissions of CLI users with and without the chart's user role, and that agents have none.
 
+use etherparse::PacketBuilder;
 use sluice_e2e::harness::process::eventually;
 use sluice_proto::v1::{DropSample, SampleBatch};
 use tonic::{Code, Status};
@@ -9,7 +10,7 @@ use super::server::{Operator, Server};
 use super::watcher::Watcher;
 use super::{BALANCER, PATIENCE};
 
-/// `ann` has the chart's role everywhere, `tom` in one namespace, which has no filters; `eve` has none.
+/// `ann` has the chart's view and capture roles everywhere. `tom` has the view role in one namespace, and `eve` has no role.
 const USERS: &str = "
 apiVersion: v1
 kind: ServiceAccount
@@ -22,6 +23,12 @@ metadata: {name: tom, namespace: sluice-system}
 apiVersion: v1
 kind: ServiceAccount
 metadata: {name: eve, namespace: sluice-system}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRoleBinding
+metadata: {name: ann-payloads}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: sluice-capture}
+subjects: [{kind: ServiceAccount, name: ann, namespace: sluice-system}]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding
@@ -67,26 +74,37 @@ pub fn drops_are_shown_to_who_may_list_their_policies(
     agent.send_samples(stream, samples(server));
     let seen = [&mut ann, &mut tom].map(|watcher| {
         let batch = watcher.next();
+        let packet = batch.drops[0].sample.clone().unwrap().packet;
         let policies: Vec<String> = batch.drops.into_iter().map(|drop| drop.policy).collect();
-        (batch.node, policies, batch.suppressed)
+        (batch.node, policies, batch.suppressed, packet)
     });
-    let of = |policies: &[&str], suppressed| {
+    let of = |policies: &[&str], suppressed, packet: &[u8]| {
         let policies = policies.iter().map(|&policy| policy.to_owned()).collect::<Vec<_>>();
-        ("node-a".to_owned(), policies, suppressed)
+        ("node-a".to_owned(), policies, suppressed, packet.to_vec())
     };
     assert_eq!(
         seen,
-        [of(&["nowhere", "shop"], 9), of(&["shop"], 0)],
-        "how much is dropped is a node's matter"
+        [of(&["nowhere", "shop"], 9, &datagram()), of(&["shop"], 0, &datagram()[..UDP_END])],
+        "totals need permission to list nodes, and payloads need permission to capture"
     );
     server.kubectl(&["delete", "xdploadbalancer", "shop"]);
+}
+
+/// The length of the Ethernet, IPv4 and UDP headers.
+const UDP_END: usize = 42;
+
+fn datagram() -> Vec<u8> {
+    let headers = PacketBuilder::ethernet2([2; 6], [4; 6]).ipv4([192, 0, 2, 1], [192, 0, 2, 2], 64);
+    let mut frame = Vec::new();
+    headers.udp(4000, 161).write(&mut frame, b"secret").unwrap();
+    frame
 }
 
 fn samples(server: &Server) -> SampleBatch {
     let sample = |(kind, name)| {
         let object = server.cluster.object(kind, name).unwrap();
         let policy_uid = object["metadata"]["uid"].as_str().unwrap().to_owned();
-        DropSample { policy_uid, ..DropSample::default() }
+        DropSample { policy_uid, packet: datagram(), ..DropSample::default() }
     };
     let samples = [("xdpfilter", "nowhere"), ("xdploadbalancer", "shop")].map(sample);
     SampleBatch { samples: samples.into(), suppressed: 9, ..SampleBatch::default() }

@@ -1,5 +1,7 @@
 //! Streams samples of dropped packets to one caller, limited to the policies that the caller requested and may see.
 
+mod headers;
+
 use std::collections::HashMap;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -9,16 +11,17 @@ use futures::Stream;
 use sluice_crds::Kind;
 use sluice_distribute::{NodeBatch, Watcher};
 use sluice_index::ObjectKey;
-use sluice_proto::v1::{Drop, DropBatch, WatchDropsRequest};
+use sluice_proto::v1::{Drop, DropBatch, DropSample, WatchDropsRequest};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
-use tonic::Status;
+use tonic::{Code, Status};
 
+use self::headers::headers;
 use crate::admin::auth::Principal;
 use crate::admin::visibility::Visibility;
 use crate::fleet_status::{FleetStatus, wait_for_leadership};
 
-/// What a caller may see is asked again while it watches.
+/// How often a watching caller's permissions are checked again.
 pub const REVIEW_EVERY: Duration = Duration::from_secs(60);
 
 pub type DropStream = Pin<Box<dyn Stream<Item = Result<DropBatch, Status>> + Send>>;
@@ -27,33 +30,53 @@ pub struct DropWatch {
     fleet_status: watch::Receiver<Arc<FleetStatus>>,
     principal: Principal,
     visibility: Visibility,
-    sees_nodes: bool,
+    access: Access,
     wanted: WatchDropsRequest,
     review: Instant,
-    /// Ends once this replica decides no more.
+    /// Completes when this replica loses its leadership.
     deposed: Pin<Box<dyn Future<Output = ()> + Send>>,
+}
+
+/// The caller's permissions beyond listing policies.
+#[derive(Clone, Copy)]
+struct Access {
+    sees_nodes: bool,
+    sees_payloads: bool,
+}
+
+impl Access {
+    /// Payloads need the same permission as a capture on the watched node, or on all nodes if `node` is empty.
+    async fn of(principal: &Principal, node: &str) -> Result<Access, Status> {
+        let nodes = if node.is_empty() { Vec::new() } else { vec![node.to_owned()] };
+        let sees_payloads = match principal.require_capture(&nodes).await {
+            Ok(()) => true,
+            Err(status) if status.code() == Code::PermissionDenied => false,
+            Err(status) => return Err(status),
+        };
+        Ok(Access { sees_nodes: principal.may("list", Kind::XdpNode, None).await?, sees_payloads })
+    }
 }
 
 impl DropWatch {
     /// # Errors
-    /// The API server cannot be asked.
+    /// The access review failed.
     pub async fn new(
         fleet_status: watch::Receiver<Arc<FleetStatus>>,
         principal: Principal,
         visibility: Visibility,
         wanted: WatchDropsRequest,
     ) -> Result<DropWatch, Status> {
-        let sees_nodes = principal.may("list", Kind::XdpNode, None).await?;
+        let access = Access::of(&principal, &wanted.node).await?;
         let (review, deposed) = (Instant::now() + REVIEW_EVERY, Box::pin(deposed(fleet_status.clone())));
-        Ok(DropWatch { fleet_status, principal, visibility, sees_nodes, wanted, review, deposed })
+        Ok(DropWatch { fleet_status, principal, visibility, access, wanted, review, deposed })
     }
 
-    /// That it watches; empty for all.
+    /// Returns the watched node, or an empty name for all nodes.
     pub fn node(&self) -> &str {
         &self.wanted.node
     }
 
-    /// Until the caller hangs up, or may see nothing any more, or another replica decides.
+    /// The stream ends when the caller disconnects or may no longer list any policy, or when the leader changes.
     pub fn stream(self, watcher: Watcher) -> DropStream {
         let next = |state: Option<(DropWatch, Watcher)>| async move {
             let (mut watching, mut watcher) = state?;
@@ -75,14 +98,13 @@ impl DropWatch {
                 () = sleep_until(self.review) => {
                     let fleet_status = self.fleet_status.borrow().clone();
                     self.visibility = Visibility::of(&self.principal, &fleet_status).await?;
-                    self.sees_nodes = self.principal.may("list", Kind::XdpNode, None).await?;
+                    self.access = Access::of(&self.principal, &self.wanted.node).await?;
                     self.review = Instant::now() + REVIEW_EVERY;
                     continue;
                 }
             };
             let fleet_status = self.fleet_status.borrow().clone();
-            let visible =
-                visible(&fleet_status, &self.visibility, self.sees_nodes, &self.wanted, &batch, missed);
+            let visible = visible(&fleet_status, &self.visibility, self.access, &self.wanted, &batch, missed);
             if visible.drops.len() as u64 + visible.lost + visible.suppressed > 0 {
                 return Ok(visible);
             }
@@ -90,7 +112,7 @@ impl DropWatch {
     }
 }
 
-/// Without a view no sample is of a policy that anybody may see, and the stream would be silent for ever.
+/// Waits until this replica has lost its leadership. A follower knows no policies, so its stream would stay empty forever.
 pub async fn deposed(mut fleet_status: watch::Receiver<Arc<FleetStatus>>) {
     while fleet_status.wait_for(|fleet_status| !fleet_status.is_leader).await.is_ok() {
         if !wait_for_leadership(&mut fleet_status).await {
@@ -102,7 +124,7 @@ pub async fn deposed(mut fleet_status: watch::Receiver<Arc<FleetStatus>>) {
 fn visible(
     fleet_status: &FleetStatus,
     visibility: &Visibility,
-    sees_nodes: bool,
+    access: Access,
     wanted: &WatchDropsRequest,
     found: &NodeBatch,
     missed: u64,
@@ -118,28 +140,33 @@ fn visible(
             kind: key.kind.to_string(),
             namespace: key.namespace.clone(),
             policy: key.name.clone(),
-            sample: Some(sample.clone()),
+            sample: Some(if access.sees_payloads { sample.clone() } else { without_payload(sample) }),
         })
     });
     DropBatch {
         node: found.node.clone(),
         drops: chosen.collect(),
         lost: found.batch.lost + missed,
-        suppressed: if sees_nodes { found.batch.suppressed } else { 0 },
+        suppressed: if access.sees_nodes { found.batch.suppressed } else { 0 },
     }
+}
+
+fn without_payload(sample: &DropSample) -> DropSample {
+    DropSample { packet: headers(&sample.packet).to_vec(), ..sample.clone() }
 }
 
 #[cfg(test)]
 mod tests {
     use futures::StreamExt;
     use sluice_distribute::Drops;
-    use sluice_proto::v1::{DropSample, SampleBatch};
+    use sluice_proto::v1::SampleBatch;
     use sluice_status::{NodeCounts, StatusInput};
     use tokio::time::timeout;
-    use tonic::Code;
 
     use super::*;
     use crate::fleet_status::LEADERSHIP_TIMEOUT;
+
+    const FULL: Access = Access { sees_nodes: true, sees_payloads: true };
 
     fn view() -> FleetStatus {
         let object = |kind, namespace, name: &str| {
@@ -169,7 +196,7 @@ mod tests {
     }
 
     fn names(visibility: &Visibility, wanted: WatchDropsRequest) -> Vec<String> {
-        let batch = visible(&view(), visibility, true, &wanted, &found(), 0);
+        let batch = visible(&view(), visibility, FULL, &wanted, &found(), 0);
         let name = |drop: Drop| format!("{}/{}", drop.policy, drop.sample.unwrap_or_default().name);
         batch.drops.into_iter().map(name).collect()
     }
@@ -190,8 +217,14 @@ mod tests {
     #[test]
     fn a_caller_that_may_not_list_nodes_is_not_told_how_much_was_dropped() {
         let told = |sees_nodes| {
-            let batch =
-                visible(&view(), &Visibility::all(), sees_nodes, &WatchDropsRequest::default(), &found(), 3);
+            let batch = visible(
+                &view(),
+                &Visibility::all(),
+                Access { sees_nodes, ..FULL },
+                &WatchDropsRequest::default(),
+                &found(),
+                3,
+            );
             (batch.lost, batch.suppressed)
         };
         assert_eq!((told(true), told(false)), ((5, 9), (5, 0)));
