@@ -122,10 +122,11 @@ bench-scale: ## measure the operator with 5,000 agents, and update the docs (SCA
 	# Agents keep their memory, as each would on a machine of its own; the operator's process is not told.
 	ulimit -n 20000 && _RJEM_MALLOC_CONF=dirty_decay_ms:10000 cargo run -q --release --bin bench-scale -- $(or $(SCALE),--write docs/performance)
 
-static: ## build the operator, agent and CLI as static release programs
+static: ## build the operator, agent and CLI as static release programs, with their licence notices
 	./setup.sh build
 	RUSTFLAGS="-C target-feature=+crt-static" CARGO_PROFILE_RELEASE_DEBUG=false \
 		cargo build --locked --release --target $(ARCH) --bin sluice-operator --bin sluice-agent --bin kubectl-sluice
+	packaging/notices.py $(STATIC)/NOTICES.txt
 
 image: static ## build the operator, agent and CLI images in TARGET/images, without a container engine
 	e2e/cluster/images.py $(STATIC) $(TARGET_DIR)/images

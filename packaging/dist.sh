@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# dist.sh BIN OUT: packages the static programs in the directory BIN, and writes the result to the directory OUT.
+# dist.sh BIN OUT: packages the programs and NOTICES.txt from the directory BIN, and writes the result to the directory OUT.
 #
 # DIST_URL is the address under which you will publish the files. The krew manifest links to the tarball there.
 set -euo pipefail
@@ -31,13 +31,13 @@ done
 install -D -m 644 -t "$tree/systemd" packaging/systemd/*
 install -D -m 644 -t "$tree/examples" docs/examples/*
 chmod 755 "$tree"/examples/*.sh
-install -m 644 LICENSE "$tree"
-# The operator and the CLI contain libpcap, whose licence must accompany them.
-install -m 644 /usr/share/doc/libpcap0.8-dev/copyright "$tree/LICENSE.libpcap"
+install -m 644 LICENSE "$bin/NOTICES.txt" "$tree"
 
 tar --create --gzip --sort=name --owner=0 --group=0 --numeric-owner --file "$out/$NAME.tar.gz" --directory "$scratch" "$NAME"
 packaging/deb/build.sh "$tree" "$out"
-"$(command -v helm || echo e2e/cluster/helm)" package charts/sluice --destination "$out" >/dev/null
+cp -r charts/sluice "$scratch/chart"
+cp LICENSE "$scratch/chart"
+"$(command -v helm || echo e2e/cluster/helm)" package "$scratch/chart" --destination "$out" >/dev/null
 SHA256=$(sha256sum <"$out/$NAME.tar.gz" | cut -d' ' -f1) envsubst <packaging/krew.yaml >"$out/sluice.yaml"
 (cd "$out" && sha256sum -- *) >"$scratch/SHA256SUMS"
 

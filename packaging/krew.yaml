@@ -17,5 +17,5 @@ spec:
     files:
     - {from: ${NAME}/bin/kubectl-sluice, to: .}
     - {from: ${NAME}/LICENSE, to: .}
-    - {from: ${NAME}/LICENSE.libpcap, to: .}
+    - {from: ${NAME}/NOTICES.txt, to: .}
     bin: kubectl-sluice

@@ -5,7 +5,7 @@ Builds the Dockerfile's stages (all of them unless named) into OUT-DIR/STAGE.tar
 programs in BIN-DIR. Images are called $REGISTRY/PROGRAM:$TAG (default: localhost, and the workspace's version).
 
 A static program stands alone, as in the Dockerfile. One that is not, such as a debug build that tests need not make
-a second time, takes the libraries that its loader names along.
+a second time, takes the libraries that its loader names along. Such a test image needs no licence notices.
 """
 import json
 import os
@@ -55,7 +55,14 @@ def libraries(program: str) -> list[str]:
 def build(stage: dict, out: str, reference: str) -> None:
     with tempfile.TemporaryDirectory() as scratch:
         files = {}
+        program = stage["config"]["Entrypoint"][0]
         for target, source in stage["files"].items():
+            if target != program:
+                if os.path.exists(source):
+                    files[target] = source
+                elif not libraries(stage["files"][program]):
+                    sys.exit(f"images.py: {source} is missing: run `make static`")
+                continue
             if not os.access(source, os.X_OK):
                 sys.exit(f"images.py: {source} is not built")
             files[target] = os.path.join(scratch, os.path.basename(target))

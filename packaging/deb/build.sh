@@ -17,8 +17,7 @@ install -d "$root/etc/sluice/policies"
 install -D -m 644 "$tree/completions/kubectl-sluice.bash" "$root/usr/share/bash-completion/completions/kubectl-sluice"
 install -D -m 644 "$tree/completions/kubectl-sluice.zsh" "$root/usr/share/zsh/vendor-completions/_kubectl-sluice"
 install -D -m 644 -t "$root/usr/share/fish/vendor_completions.d" "$tree/completions/kubectl-sluice.fish"
-install -D -m 644 "$tree/LICENSE" "$root/usr/share/doc/sluice/copyright"
-install -m 644 "$tree/LICENSE.libpcap" "$root/usr/share/doc/sluice"
+install -D -m 644 "$tree/NOTICES.txt" "$root/usr/share/doc/sluice/copyright"
 install -D -m 644 -t "$root/usr/share/doc/sluice/examples" "$tree"/examples/*
 
 size=$(du -sk --apparent-size "$root" | cut -f1)

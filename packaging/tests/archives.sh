@@ -25,8 +25,12 @@ for program in kubectl-sluice sluice-operator sluice-agent; do
   ! grep -E '\.symtab|\.debug_info' <<<"$headers" || fail "$program is not stripped"
   [ "$("$bin/$program" --version)" = "$program $version" ] || fail "$program is not version $version"
 done
+for component in 'Sluice ' 'Debian source package glibc ' 'Debian source package libpcap ' 'tokio ' 'aya-ebpf '; do
+  grep -q "^$component" "$bin/../NOTICES.txt" || fail "the tarball has no licence notice for $component"
+done
 "$here/standalone.sh" "$bin/kubectl-sluice"
 
 "$helm" template sluice "sluice-$version.tgz" --kube-version 1.33.0 >"$scratch/rendered.yaml"
 grep -qF "sluice-agent:$version" "$scratch/rendered.yaml" || fail "the chart does not use the images of version $version"
+tar --list --file "sluice-$version.tgz" sluice/LICENSE >/dev/null || fail "the chart has no licence"
 echo "ok: the tarball, the krew manifest and the chart"

@@ -26,9 +26,10 @@ test_stage() {
   fi
   container=$(buildah from --pull-never "$2")
   buildah run "${libraries[@]}" "$container" -- "/$2" --version | grep "^$2 " || fail "$1 does not run"
+  cmp "$programs/NOTICES.txt" "$(buildah mount "$container")/licenses/NOTICES.txt" || fail "$1 has no licence notices"
 }
 
-# Copies the whole context into an image, which must then contain only the programs.
+# Copies the whole context into an image, which must then contain only the programs and their notices.
 test_dockerignore() {
   local root files
   mkdir "$programs/deps"
@@ -36,13 +37,14 @@ test_dockerignore() {
   printf 'FROM scratch\nCOPY . /\n' >"$scratch/everything"
   buildah build --quiet --file "$scratch/everything" --tag everything "$context" >/dev/null
   root=$(buildah mount "$(buildah from --pull-never everything)")
-  files=$(find "$root" -type f -printf '%f\n' | sort | xargs)
-  [ "$files" = "kubectl-sluice sluice-agent sluice-operator" ] || fail ".dockerignore admits: $files"
+  files=$(find "$root" -type f -printf '%f\n' | LC_ALL=C sort | xargs)
+  [ "$files" = "NOTICES.txt kubectl-sluice sluice-agent sluice-operator" ] || fail ".dockerignore admits: $files"
 }
 
 mkdir -p "$programs"
 cp "$checkout"/{Dockerfile,.dockerignore} "$context"
 for program in sluice-operator sluice-agent kubectl-sluice; do strip -o "$programs/$program" "$bin/$program"; done
+"$checkout/packaging/notices.py" "$programs/NOTICES.txt"
 
 test_stage operator sluice-operator 65532:65532
 test_stage agent sluice-agent ""

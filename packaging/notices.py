@@ -1,0 +1,126 @@
+#!/usr/bin/env python3
+"""notices.py OUT: writes the licences of Sluice and of everything that its static programs contain to the file OUT.
+
+The texts come from the crates' sources and from this machine's Debian packages, so run it where the programs are built.
+"""
+
+import json
+import platform
+import re
+import subprocess
+import sys
+import textwrap
+from collections.abc import Iterator
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+ROOT = Path(__file__).resolve().parents[1]
+PROGRAMS = ("sluice-operator", "sluice-agent", "kubectl-sluice", "sluice-ebpf")
+TARGETS = (f"{platform.machine()}-unknown-linux-gnu", "bpfel-unknown-none")
+# Searched at any depth, because crates bundle other projects, such as jemalloc.
+LICENCE_FILE = re.compile(r"((un)?licen[sc]e|copying|copyright|notice)(?!.*\.(rs|ya?ml)$)", re.IGNORECASE)
+COMMON = Path("/usr/share/common-licenses")
+RULE = "=" * 120
+
+Package = dict[str, Any]
+
+
+@dataclass
+class Component:
+    title: str
+    texts: list[str]
+
+
+def read(path: Path) -> str:
+    return path.read_text(encoding="utf-8", errors="replace").strip("\n")
+
+
+def run(*command: str) -> str:
+    return subprocess.check_output(command, cwd=ROOT, text=True)
+
+
+def mit(holder: str) -> str:
+    return f"Copyright (c) {holder}\n\n{read(ROOT / 'packaging/LICENSE-MIT')}"
+
+
+def linked_crates() -> list[Package]:
+    """Returns the third-party crates that the programs depend on, without build tools, macros and test dependencies."""
+    platforms = (f"--filter-platform={target}" for target in TARGETS)
+    metadata = json.loads(run("cargo", "metadata", "--format-version=1", "--locked", *platforms))
+    packages = {package["id"]: package for package in metadata["packages"]}
+    dependencies = {node["id"]: node["deps"] for node in metadata["resolve"]["nodes"]}
+    by_name = {package["name"]: package["id"] for package in packages.values()}
+    pending = [by_name[program] for program in PROGRAMS]
+    found: dict[str, Package] = {}
+    while pending:
+        package = packages[pending.pop()]
+        if package["id"] in found or any("proc-macro" in target["kind"] for target in package["targets"]):
+            continue
+        found[package["id"]] = package
+        for dependency in dependencies[package["id"]]:
+            if any(use["kind"] is None for use in dependency["dep_kinds"]):
+                pending.append(dependency["pkg"])
+    return sorted((crate for crate in found.values() if crate["source"]), key=lambda crate: crate["id"])
+
+
+def standard_text(crate: Package) -> str:
+    """Returns the text for a crate that declares a licence but ships no file with it."""
+    choices = re.split(r" OR |/", crate["license"] or "")
+    if "Apache-2.0" in choices:
+        return read(ROOT / "LICENSE")
+    if "MIT" in choices:
+        return mit(", ".join(crate["authors"]) or f"the authors of {crate['name']}")
+    sys.exit(f"notices.py: {crate['name']} has no licence file: add the text of {crate['license']} to standard_text")
+
+
+def crate_component(crate: Package) -> Component:
+    files = sorted(Path(crate["manifest_path"]).parent.rglob("*"))
+    texts = [read(file) for file in files if file.is_file() and LICENCE_FILE.match(file.name)]
+    return Component(f"{crate['name']} {crate['version']} ({crate['license']})", texts or [standard_text(crate)])
+
+
+def debian_component(package: str, licence: str, *common: str) -> Component:
+    source = run("dpkg-query", "--show", "--showformat=${source:Package} ${source:Version}", package)
+    files = [Path("/usr/share/doc", package, "copyright"), *(COMMON / name for name in common)]
+    return Component(f"Debian source package {source}, linked statically ({licence})", [read(file) for file in files])
+
+
+def components() -> Iterator[Component]:
+    apache = read(ROOT / "LICENSE")
+    yield Component("Sluice (Apache-2.0)", [apache])
+    yield Component("Sluice's eBPF program (MIT OR GPL-2.0-only)", [mit("the Sluice authors"), read(COMMON / "GPL-2")])
+    yield debian_component("libc6-dev", "LGPL-2.1-or-later and others", "LGPL-2.1")
+    yield debian_component("libpcap0.8-dev", "BSD-3-Clause and others")
+    yield Component(f"Rust standard library {run('rustc', '--version').split()[1]} (MIT OR Apache-2.0)", [apache])
+    yield from map(crate_component, linked_crates())
+
+
+def render(listed: list[Component]) -> str:
+    """Lists the components, and then each distinct text once. Texts that differ only in white space are the same."""
+    numbers: dict[str, int] = {}
+    index, texts = [], []
+    for component in listed:
+        used = set()
+        for text in component.texts:
+            key = " ".join(text.split())
+            if key not in numbers:
+                numbers[key] = len(numbers) + 1
+                texts.append(f"{RULE}\nText {numbers[key]}\n\n{text}\n")
+            used.add(numbers[key])
+        index.append(f"{component.title}: text {', '.join(map(str, sorted(used)))}")
+    introduction = (
+        "Licences of sluice-operator, sluice-agent and kubectl-sluice. Each program contains some of these components. "
+        "To link the programs with another version of glibc, run `make static` in Sluice's source code."
+    )
+    return "\n".join([textwrap.fill(introduction, len(RULE)), "", *index, "", *texts])
+
+
+def main() -> None:
+    if len(sys.argv) != 2:
+        sys.exit(__doc__)
+    Path(sys.argv[1]).write_text(render(list(components())), encoding="utf-8")
+
+
+if __name__ == "__main__":
+    main()
