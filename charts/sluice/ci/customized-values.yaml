@@ -33,7 +33,7 @@ agent:
   podAnnotations: {example.com/owner: agent}
   podLabels: {tier: agent}
   podSecurityContext: {supplementalGroups: [1000]}
-  securityContext: {seLinuxOptions: {type: spc_t}}
+  securityContext: {seLinuxOptions: {type: sluice_agent_t}}
   affinity:
     nodeAffinity:
       requiredDuringSchedulingIgnoredDuringExecution:

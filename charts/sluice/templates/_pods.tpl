@@ -49,13 +49,15 @@ runAsGroup: 65532
 fsGroup: 65532
 {{- end }}
 
-{{- /* The agent runs as uid 0 because another user would need file capabilities, which images lose. */}}
+{{- /* The agent runs as uid 0 because another user would need file capabilities, which images lose. SELinux denies
+       bpf() and the host paths to the default type container_t. Nodes without SELinux ignore the type. */}}
 {{- define "sluice.agentContainer" -}}
 runAsUser: 0
 privileged: false
 allowPrivilegeEscalation: false
 readOnlyRootFilesystem: true
 seccompProfile: {type: RuntimeDefault}
+seLinuxOptions: {type: spc_t}
 capabilities: {drop: [ALL], add: [BPF, NET_ADMIN, NET_RAW, PERFMON]}
 {{- end }}
 

@@ -64,7 +64,7 @@ fn security_contexts_are_merged_over_the_defaults() {
     operator("containers/0/securityContext/readOnlyRootFilesystem", json!(false));
     let agent = |path: &str, value: Value| check("DaemonSet", "sluice-agent", path, value);
     agent("securityContext/supplementalGroups", json!([1000]));
-    agent("containers/0/securityContext/seLinuxOptions/type", json!("spc_t"));
+    agent("containers/0/securityContext/seLinuxOptions/type", json!("sluice_agent_t"));
     agent("containers/0/securityContext/capabilities/add", json!(["BPF", "NET_ADMIN", "NET_RAW", "PERFMON"]));
 
     let objects = render(&[r#"operator.podSecurityContext={"runAsUser": null}"#]).unwrap();

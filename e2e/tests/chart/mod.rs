@@ -83,6 +83,7 @@ fn agents_have_three_capabilities_and_no_account_to_read_with() {
         "allowPrivilegeEscalation": false,
         "readOnlyRootFilesystem": true,
         "seccompProfile": {"type": "RuntimeDefault"},
+        "seLinuxOptions": {"type": "spc_t"},
         "capabilities": {"drop": ["ALL"], "add": ["BPF", "NET_ADMIN", "NET_RAW", "PERFMON"]}
     });
     assert_eq!(pod["containers"][0]["securityContext"], expected);

@@ -6,7 +6,9 @@ use serde_json::{Value, json};
 
 use super::{KUBERNETES, chart, find, helm, parse, render};
 
-const SETS: [&str; 10] = [
+const SETS: [&str; 12] = [
+    "openshift",
+    "talos",
     "small",
     "three-replicas",
     "own-authority",
@@ -79,6 +81,25 @@ fn small() {
     for kind in ["PodDisruptionBudget", "PodMonitor", "ServiceMonitor", "PrometheusRule"] {
         assert_eq!(has(&objects, kind), 0, "{kind}");
     }
+}
+
+/// The SCC `hostnetwork-v2` assigns the user and groups from the namespace's range.
+#[test]
+fn openshift() {
+    let objects = rendered("openshift");
+    let context = json!({"runAsNonRoot": true, "seccompProfile": {"type": "RuntimeDefault"}});
+    for (kind, name) in [("StatefulSet", "sluice-operator"), ("Job", "sluice-uninstall")] {
+        holds(&objects, kind, name, &[(&*pod("securityContext"), context.clone())]);
+    }
+}
+
+#[test]
+fn talos() {
+    let objects = rendered("talos");
+    let fleet = find(&objects, "ConfigMap", "sluice-fleet")["data"]["fleet.yaml"].as_str().unwrap();
+    let fleet: sluice_plan::Fleet = serde_saphyr::from_str(fleet).unwrap();
+    let ports: Vec<u16> = fleet.failsafe.ports.iter().map(|entry| entry.port).collect();
+    assert_eq!(ports, [50000, 50001, 10250, 9443, 6443, 2379, 2380]);
 }
 
 #[test]
