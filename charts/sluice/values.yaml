@@ -258,6 +258,8 @@ serviceMonitor:
 # A PrometheusRule with Sluice's alerts.
 prometheusRule:
   enabled: false
+  # URL at which you host docs/operations/alerts.md. Each alert links to its section there. Empty: the path in the repository.
+  runbookUrl: ""
   labels: {}
   annotations: {}
 

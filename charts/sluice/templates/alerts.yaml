@@ -10,5 +10,13 @@ metadata:
   {{- end }}
 spec:
   {{- /* Read as a file, so that Helm leaves the Prometheus templates in the annotations alone. */}}
-  {{- .Files.Get "files/monitoring/alerts.yaml" | fromYaml | toYaml | nindent 2 }}
+  {{- $alerts := .Files.Get "files/monitoring/alerts.yaml" | fromYaml }}
+  {{- with $url := .Values.prometheusRule.runbookUrl }}
+  {{- range $alerts.groups }}
+  {{- range .rules }}
+  {{- $_ := set .annotations "runbook_url" (printf "%s#%s" $url (lower .alert)) }}
+  {{- end }}
+  {{- end }}
+  {{- end }}
+  {{- toYaml $alerts | nindent 2 }}
 {{- end }}

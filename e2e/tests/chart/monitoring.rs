@@ -100,6 +100,24 @@ fn alerts_ask_for_series_that_are_there() {
 }
 
 #[test]
+fn every_alert_links_to_its_runbook() {
+    let runbooks = include_str!("../../../docs/operations/alerts.md");
+    let headings: Vec<&str> = runbooks.lines().filter_map(|line| line.strip_prefix("### ")).collect();
+    let hosted = "https://docs.example/alerts.html";
+    for (value, page) in [("", "docs/operations/alerts.md"), (hosted, hosted)] {
+        let url = format!("prometheusRule.runbookUrl={value:?}");
+        let objects = render(&["prometheusRule.enabled=true", &url]).unwrap();
+        let mut names = Vec::new();
+        for alert in alerts(&objects) {
+            let name = alert["alert"].as_str().unwrap();
+            assert_eq!(alert["annotations"]["runbook_url"], format!("{page}#{}", name.to_lowercase()));
+            names.push(name);
+        }
+        assert_eq!(names, headings, "the runbooks follow the alerts, in their order");
+    }
+}
+
+#[test]
 fn the_dashboard_shows_series_that_are_there() {
     let objects = render(&["dashboard.enabled=true"]).unwrap();
     let json = find(&objects, "ConfigMap", "sluice-dashboard")["data"]["sluice.json"].as_str().unwrap();

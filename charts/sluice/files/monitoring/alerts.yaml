@@ -8,6 +8,7 @@ groups:
     labels: {severity: critical}
     annotations:
       summary: The Sluice operator has no leader
+      runbook_url: docs/operations/alerts.md#sluicenobodydecides
       description: >-
         Nodes keep enforcing their current policies, but changes are not applied and statuses are not updated. Check the operator pods
         and run "kubectl sluice replicas".
@@ -17,6 +18,7 @@ groups:
     labels: {severity: warning}
     annotations:
       summary: A Sluice operator replica is down
+      runbook_url: docs/operations/alerts.md#sluicereplicamissing
       description: >-
         If another replica fails, the operator loses its quorum. Run "kubectl sluice replicas" to find the replica, then check its pod.
   - alert: SluiceReplicaBehind
@@ -25,6 +27,7 @@ groups:
     labels: {severity: warning}
     annotations:
       summary: Operator replica {{ $labels.pod }} is {{ $value }} log entries behind
+      runbook_url: docs/operations/alerts.md#sluicereplicabehind
       description: Agents connected to this replica receive updates late. Check the replica's log and the latency of its disk.
   - alert: SluiceNodesNotReached
     expr: sum(sluice_nodes) - sum(sluice_agents_connected) > 0
@@ -32,6 +35,7 @@ groups:
     labels: {severity: warning}
     annotations:
       summary: '{{ $value }} nodes have no connected agent'
+      runbook_url: docs/operations/alerts.md#sluicenodesnotreached
       description: >-
         These nodes keep enforcing their last policies but receive no updates. Run "kubectl sluice nodes" to find them, then check the
         nodes and their agent pods.
@@ -41,6 +45,7 @@ groups:
     labels: {severity: warning}
     annotations:
       summary: '{{ $value }} nodes have never run an agent'
+      runbook_url: docs/operations/alerts.md#sluicenodeswithoutagent
       description: >-
         No policy is enforced on these nodes. Run "kubectl sluice nodes" to find them, then check their agent pods. If they should not
         run an agent, exclude them with the Helm value agent.nodeSelector. If agent.tolerations or agent.affinity excludes them, silence
@@ -51,6 +56,7 @@ groups:
     labels: {severity: critical}
     annotations:
       summary: '{{ $value }} nodes rejected {{ $labels.kind }} {{ $labels.namespace }}/{{ $labels.policy }}'
+      runbook_url: docs/operations/alerts.md#sluicepolicyrejected
       description: These nodes keep the previous version of the policy, if there is one. Run "kubectl sluice status" to see the reason.
   - alert: SluicePolicyNotInForce
     expr: >-
@@ -61,6 +67,7 @@ groups:
     labels: {severity: warning}
     annotations:
       summary: '{{ $labels.kind }} {{ $labels.namespace }}/{{ $labels.policy }} is not programmed on {{ $value }} nodes'
+      runbook_url: docs/operations/alerts.md#sluicepolicynotinforce
       description: >-
         The nodes are unreachable, they rejected the policy, or its rollout has stopped. Run "kubectl sluice status" to see the cause.
   - alert: SluiceObjectNotInForce
@@ -69,6 +76,7 @@ groups:
     labels: {severity: warning}
     annotations:
       summary: '{{ $value }} objects or files could not be applied'
+      runbook_url: docs/operations/alerts.md#sluiceobjectnotinforce
       description: >-
         The last valid version of each stays active, if there is one. Run "kubectl sluice status" to see the errors, then correct the
         objects.
@@ -80,6 +88,7 @@ groups:
     labels: {severity: warning}
     annotations:
       summary: The agent at {{ $labels.instance }} cannot connect to the operator
+      runbook_url: docs/operations/alerts.md#sluiceagentwithoutoperator
       description: >-
         The node keeps enforcing its last policies but receives no updates. Check the agent's log, and that the node can reach the
         operator on port 9443.
@@ -89,12 +98,14 @@ groups:
     labels: {severity: critical}
     annotations:
       summary: The agent at {{ $labels.instance }} rejected its latest plan
+      runbook_url: docs/operations/alerts.md#sluiceplanrejected
       description: The node keeps enforcing its previous plan. Run "kubectl sluice nodes" to see the reason.
   - alert: SluiceMeddledWith
     expr: increase(sluice_agent_drift_total{what!~"interface_.*"}[10m]) > 0
     labels: {severity: warning}
     annotations:
       summary: Another process changed Sluice's programs or maps at {{ $labels.instance }} ({{ $labels.what }})
+      runbook_url: docs/operations/alerts.md#sluicemeddledwith
       description: >-
         The agent normally repairs such a change within a second. Check the agent's log and the Events of its XdpNode to see what
         changed, then stop the process that changes it.
@@ -104,6 +115,7 @@ groups:
     labels: {severity: critical}
     annotations:
       summary: An XDP program at {{ $labels.instance }} is aborting and dropping packets
+      runbook_url: docs/operations/alerts.md#sluiceprogramaborted
       description: Sluice's program never returns XDP_ABORTED. Run "bpftool net" on the node to find other XDP programs.
   - alert: SluiceFramesNotSent
     expr: >-
@@ -112,6 +124,7 @@ groups:
     labels: {severity: warning}
     annotations:
       summary: XDP fails to transmit {{ $value }} frames per second at {{ $labels.instance }}
+      runbook_url: docs/operations/alerts.md#sluiceframesnotsent
       description: >-
         The NIC driver cannot transmit load-balanced packets. Look up the reason label of sluice_xdp_exceptions_total in
         docs/reference/metrics.md.
@@ -121,6 +134,7 @@ groups:
     labels: {severity: critical}
     annotations:
       summary: Packets for a virtual IP have no backend at {{ $labels.instance }}
+      runbook_url: docs/operations/alerts.md#sluicenobackend
       description: >-
         All backends of a port are unhealthy or were removed. Run "kubectl get xdploadbalancers --all-namespaces" to find the load
         balancer, then check its backends.
@@ -130,6 +144,7 @@ groups:
     labels: {severity: warning}
     annotations:
       summary: More than half of the backends fail the health checks from {{ $labels.instance }}
+      runbook_url: docs/operations/alerts.md#sluicebackendsunhealthy
       description: The backends are down, or this node cannot reach them. Check the backends and the routes from the node.
   - alert: SluiceFailsafeLimited
     expr: rate(sluice_agent_data_plane_total{stat="failsafe_limited"}[5m]) > 0
@@ -137,6 +152,7 @@ groups:
     labels: {severity: warning}
     annotations:
       summary: A source exceeds the failsafe rate limit at {{ $labels.instance }}
+      runbook_url: docs/operations/alerts.md#sluicefailsafelimited
       description: >-
         The filter rules apply to packets above the limit and may drop them. If the traffic is legitimate, raise the Helm value
         fleet.failsafe.packetsPerSecond.
@@ -146,6 +162,7 @@ groups:
     labels: {severity: warning}
     annotations:
       summary: Interface {{ $labels.interface }} at {{ $labels.instance }} receives corrupt frames
+      runbook_url: docs/operations/alerts.md#sluiceinterfaceerrors
       description: Frames arrive with checksum (FCS) errors. Check the cable, the transceiver and the NIC.
 - name: sluice-protection
   rules:
@@ -154,6 +171,7 @@ groups:
     labels: {severity: info}
     annotations:
       summary: XdpProtection {{ $labels.protection }} enforces {{ $value }} mitigations
+      runbook_url: docs/operations/alerts.md#sluicefloodmitigated
       description: >-
         Nodes drop a flood, and each mitigation ends by itself after its flood does. Run "kubectl sluice mitigations" to list them. If
         one drops legitimate traffic, annotate its XdpMitigation with sluice.dev/approval=rejected.
@@ -162,6 +180,7 @@ groups:
     labels: {severity: critical}
     annotations:
       summary: '{{ $value }} mitigations of XdpProtection {{ $labels.protection }} await approval'
+      runbook_url: docs/operations/alerts.md#sluicemitigationawaitingapproval
       description: >-
         The flood passes until you approve. Run "kubectl sluice mitigations" to find the mitigation and review its rules, then annotate
         its XdpMitigation with sluice.dev/approval=approved or sluice.dev/approval=rejected.
@@ -171,6 +190,7 @@ groups:
     labels: {severity: warning}
     annotations:
       summary: XdpProtection {{ $labels.protection }} has no safe rule for {{ $value }} floods
+      runbook_url: docs/operations/alerts.md#sluicefloodunmitigated
       description: >-
         The traffic passes. It may look like ordinary clients, or the protection may have reached spec.maxMitigations. Run
         "kubectl describe xdpmitigations" to see the reason. If it is an attack, write an XdpFilter or a rate limit for it.
@@ -182,6 +202,7 @@ groups:
     labels: {severity: warning}
     annotations:
       summary: Flow samples do not reach Sluice's flood detector
+      runbook_url: docs/operations/alerts.md#sluicesampleslost
       description: >-
         The detector underestimates traffic and may miss a flood. Check the CPU use of the agents and the operator, or lower the limits
         in the Helm value fleet.sampling. If samples are rejected, check the sampling rate of the switches that send sFlow.
@@ -190,6 +211,7 @@ groups:
     labels: {severity: warning}
     annotations:
       summary: Sluice could not notify a webhook of a mitigation
+      runbook_url: docs/operations/alerts.md#sluicewebhookfailing
       description: >-
         Mitigations still work, but the message is lost. Search the leader's log for "was not notified" to see the reason. A webhook at
         a private address must be listed in the Helm value fleet.feedTargets.
