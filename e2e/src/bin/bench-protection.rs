@@ -5,7 +5,7 @@
 use std::path::PathBuf;
 
 use clap::Parser;
-use sluice_e2e::bench::report::{machine, replace_measured};
+use sluice_e2e::bench::report::{Table, machine, replace_measured};
 use sluice_e2e::bench::{detector, floods, scale};
 
 const MARKS: (&str, &str) =
@@ -24,6 +24,13 @@ struct Arguments {
     write: Option<PathBuf>,
 }
 
+/// Removes a last column of targets. They are for developers, who see them in the terminal.
+fn without_targets(table: &Table) -> Table {
+    let columns = table.heads.len() - usize::from(matches!(table.heads.last(), Some(&("target" | "budget"))));
+    let rows = table.rows.iter().map(|row| row[..columns].to_vec());
+    Table { heads: table.heads[..columns].to_vec(), rows: rows.collect() }
+}
+
 fn main() -> anyhow::Result<()> {
     let arguments = Arguments::parse();
     eprintln!("detector");
@@ -37,7 +44,8 @@ fn main() -> anyhow::Result<()> {
     let build = if cfg!(debug_assertions) { "debug" } else { "release" };
     let conditions = format!("Linux {kernel}, {}, {build} build.", machine());
     if let Some(directory) = &arguments.write {
-        let measured: String = tables.iter().map(|table| format!("\n{}", table.markdown())).collect();
+        let measured: String =
+            tables.iter().map(|table| format!("\n{}", without_targets(table).markdown())).collect();
         replace_measured(&directory.join("protection.md"), MARKS, &format!("{conditions}\n{measured}"))?;
     }
     if arguments.json {

@@ -14,6 +14,7 @@ use crate::bench::report::{Table, replace_measured};
 const NOISY_PERCENT: f64 = 10.0;
 const PAGE: &str = "latency.md";
 const CHART: &str = "latency.svg";
+const POINTS: &str = "latency.csv";
 const MARKS: (&str, &str) =
     ("<!-- measured: from here on written by `make bench-latency` -->\n", "<!-- measured: to here -->\n");
 
@@ -35,9 +36,10 @@ impl Report {
         Chart::new(&self.curves).svg(&self.conditions())
     }
 
-    /// Replaces the chart and the measured part of the page in a directory.
+    /// Replaces the chart, the data file and the measured part of the page in a directory.
     pub fn write(&self, documentation: &Path) -> anyhow::Result<()> {
         replace_measured(&documentation.join(PAGE), MARKS, &self.markdown())?;
+        std::fs::write(documentation.join(POINTS), self.csv())?;
         Ok(std::fs::write(documentation.join(CHART), self.svg())?)
     }
 
@@ -63,11 +65,19 @@ impl Report {
             self.curves.iter().map(|curve| format!("* **{}**, {}.\n", curve.name, curve.cliff)).collect();
         format!(
             "![Latency and loss against offered load]({CHART})\n\n{cliffs}\n```text\n{}\n\n{}\n```\n\n\
-             <details><summary>All points</summary>\n\n{}\n</details>\n",
+             [{POINTS}]({POINTS}) has all points.\n",
             self.conditions().join("\n"),
             self.nftables_ruleset.trim_end(),
-            self.table().markdown()
         )
+    }
+
+    /// No cell contains a comma or a quote, so none needs quoting.
+    fn csv(&self) -> String {
+        let Table { heads, rows } = self.table();
+        std::iter::once(heads.join(","))
+            .chain(rows.iter().map(|row| row.join(",")))
+            .map(|line| line + "\n")
+            .collect()
     }
 
     fn table(&self) -> Table {
