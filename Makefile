@@ -1,7 +1,7 @@
 # Thin names for commands that can be run by hand just as well.
 # CARGO_TARGET_DIR, SLUICE_CACHE (see setup.sh) and the usual cargo variables are respected.
 .DEFAULT_GOAL := help
-.PHONY: help setup build demo demo-up demo-down build-tests test test-full test-dist test-kernels test-upgrade verify fix generate fuzz fuzz-decoders soak bench bench-latency bench-protection bench-scale static image dist clean
+.PHONY: help setup build demo demo-up demo-down build-tests test test-full test-dist test-kernels test-upgrade verify docs fix generate fuzz fuzz-decoders soak bench bench-latency bench-protection bench-scale static image dist clean
 
 TARGET_DIR := $(or $(CARGO_TARGET_DIR),target)
 ARCH := $(shell uname -m)-unknown-linux-gnu
@@ -65,7 +65,7 @@ test-upgrade: build-tests ## upgrade from the programs of the previous release a
 	$(WITH_FORMER) cargo test --workspace --test e2e -- cluster:: $(ALONE)
 	$(WITH_FORMER) cargo test --workspace --test e2e -- faults::upgrade:: $(ALONE)
 
-verify: ## check formatting, lints, licences, advisories, generated files, links and rustdoc
+verify: ## check formatting, lints, licences, advisories, generated files, links, the README's figures and rustdoc
 	./setup.sh build verify
 	cargo fmt --all --check
 	e2e/scripts/lint-scripts.sh
@@ -75,7 +75,12 @@ verify: ## check formatting, lints, licences, advisories, generated files, links
 	e2e/scripts/advisories.sh
 	e2e/scripts/generated.sh
 	e2e/scripts/check-links.py
+	e2e/scripts/check-figures.py
 	RUSTDOC=$(abspath e2e/scripts/rustdoc-check.sh) RUSTDOCFLAGS="--deny warnings" cargo doc --workspace --no-deps
+
+docs: ## build the manual as a searchable site in TARGET/site, and check its links
+	./setup.sh docs
+	e2e/scripts/build-site.py $(TARGET_DIR)/site
 
 fix: ## apply the automatic formatting and clippy fixes
 	cargo fmt --all

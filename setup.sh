@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Everything that building and testing Sluice needs on a Debian 12 machine with rustup.
 #
-#   ./setup.sh [build|test|verify|generate|kernels|bench|fuzz|dist|images|browser|packages]…      default: the first three
+#   ./setup.sh [build|test|verify|generate|kernels|bench|fuzz|dist|images|browser|packages|docs]…      default: the first three
 #
 #     build    Rust for the kernel side (a compiler with the sources of core, LLVM, bpf-linker), libpcap, network tools
 #     test     build, cargo-nextest, promtool, tshark, sFlow collectors, BIRD, and a real Kubernetes with runc and CNI plugins
@@ -14,13 +14,14 @@
 #     images   buildah, to test the Dockerfile
 #     browser  Chromium, to test the live page
 #     packages the tools that test packages: systemd-analyze, ping, git
+#     docs     mdBook and the link checker lychee
 #
 # Safe to run again: what is there is left alone, and then nothing needs root or the network.
 # What is expensive to make is kept outside the tree, in ${SLUICE_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/sluice}.
 set -euo pipefail
 ROOT=$(dirname "$(readlink -f "$0")")
 CACHE=${SLUICE_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/sluice}
-RUST_MIN=1.95 GO_MIN=1.26.6 BPF_LINKER=0.13.0 CARGO_DENY=0.19.0 NEXTEST=0.9.132
+RUST_MIN=1.95 GO_MIN=1.26.6 BPF_LINKER=0.13.0 CARGO_DENY=0.19.0 NEXTEST=0.9.132 MDBOOK=0.5.2 LYCHEE=0.23.0
 PYTHON_TOOLS=(ruff==0.16.9 mypy==2.3.0 PyYAML==6.0.3 types-PyYAML==6.0.12.20261223)
 LLVM=(llvm-22-dev libpolly-22-dev libzstd-dev zlib1g-dev)
 # Debian's second Rust brings the sources of core, which rustup's stable cannot be relied on to have.
@@ -140,11 +141,11 @@ go_toolchain() {
   export PATH=$CACHE/go/go/bin:$PATH
 }
 
-# cargo_tool NAME VERSION: installs `cargo NAME`, at least that version. conda-forge's build takes seconds, a local one minutes.
+# cargo_tool NAME VERSION: installs the program NAME, at least that version. conda-forge's build takes seconds, a local one minutes.
 cargo_tool() {
-  local name=cargo-$1 found
-  found=$(cargo "$1" --version 2>/dev/null | awk 'NR == 1 {print $2}') || true
-  if [ -n "$found" ] && at_least "$found" "$2"; then return; fi
+  local name=$1 found
+  found=$("$name" --version 2>/dev/null | awk 'NR == 1 {print $2}') || true
+  if [ -n "$found" ] && at_least "${found#v}" "$2"; then return; fi
   step "$name $2"
   if command -v micromamba >/dev/null; then
     rm -rf "$CACHE/tools/$name"
@@ -197,7 +198,7 @@ cluster_binaries() {
 
 setup_test() {
   setup_build
-  cargo_tool nextest $NEXTEST
+  cargo_tool cargo-nextest $NEXTEST
   if on_debian; then
     packages "a real Kubernetes" "${TEST_PACKAGES[@]}"
     sflow_collectors
@@ -221,7 +222,7 @@ setup_generate() {
 
 setup_verify() {
   rust
-  cargo_tool deny $CARGO_DENY
+  cargo_tool cargo-deny $CARGO_DENY
   if on_debian; then packages "checking scripts" shellcheck; else commands shellcheck; fi
   setup_generate
 }
@@ -261,13 +262,18 @@ setup_packages() {
   if on_debian; then packages "testing packages" systemd iputils-ping git; else commands systemd-analyze ping git; fi
 }
 
+setup_docs() {
+  cargo_tool mdbook $MDBOOK
+  cargo_tool lychee $LYCHEE
+}
+
 main() {
   local parts=("$@") part
   [ $# -gt 0 ] || parts=(test verify)
   for part in "${parts[@]}"; do
     case $part in
-      build | test | verify | generate | kernels | bench | fuzz | dist | images | browser | packages) ;;
-      *) sed -n '2,19s/^# \{0,1\}//p' "$0" >&2; exit 2 ;;
+      build | test | verify | generate | kernels | bench | fuzz | dist | images | browser | packages | docs) ;;
+      *) sed -n '2,20s/^# \{0,1\}//p' "$0" >&2; exit 2 ;;
     esac
   done
   mkdir -p "$CACHE"
