@@ -19,11 +19,13 @@ fn each_right_has_its_reason_and_none_is_a_wildcard() {
     let (mut said, mut reasons) = (BTreeSet::new(), 0);
     for row in page.lines().filter(|row| row.starts_with("| sluice-")) {
         let cells: Vec<&str> = row.trim_matches('|').split('|').map(str::trim).collect();
-        let [role, verb, resources, reason, missed] = cells[..] else { panic!("{row}: five cells") };
+        let [role, verbs, resources, reason, missed] = cells[..] else { panic!("{row}: five cells") };
         assert!(!reason.is_empty() && !missed.is_empty(), "{row}: what for, and what is missed without it?");
-        for resource in resources.split(", ") {
-            assert!(said.insert(format!("{role} {verb} {resource}")), "{row}: twice");
-            reasons += 1;
+        for verb in verbs.split(", ") {
+            for resource in resources.split(", ") {
+                assert!(said.insert(format!("{role} {verb} {resource}")), "{row}: twice");
+                reasons += 1;
+            }
         }
     }
     let granted = granted();
