@@ -1,4 +1,4 @@
-//! The rest of an agent, as channels that the test holds.
+//! Runs the client, with channels that let the test act as the rest of the agent.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -48,7 +48,7 @@ impl IdentityStore for Memory {
     }
 }
 
-/// Shards and manifests in memory.
+/// An in-memory shard store.
 #[derive(Default)]
 pub struct Boards {
     pub manifests: Mutex<Vec<Bytes>>,

@@ -1,4 +1,4 @@
-//! The client against a hand-driven operator over real mutual TLS.
+//! Tests the client against a scripted operator over real mutual TLS.
 
 mod agent;
 mod operator;
@@ -22,7 +22,7 @@ use tonic::Status;
 const PLAN: &[u8] = b"a plan";
 
 #[tokio::test]
-async fn a_token_becomes_a_certificate_and_hello_tells_who_is_there() {
+async fn client_enrolls_with_a_token_and_describes_the_node_in_hello() {
     let dir = TempDir::new().expect("a directory");
     let mut operator = Operator::start(dir.path()).await;
     let agent = Agent::start(dir.path(), &operator, held(epoch(5)), Arc::default());
@@ -70,9 +70,9 @@ async fn new_agent_finds_the_operator_without_dns_once_its_address_is_published(
     assert_eq!(*agent.allowed.lock().expect("no panic"), [vec![operator.address]], "the failsafe admits it");
 }
 
-/// Its file was copied to the wrong node.
+/// This happens when a token file is copied to the wrong node.
 #[tokio::test]
-async fn a_token_of_another_node_stays_good_for_that_one() {
+async fn token_of_another_node_is_not_sent_to_the_operator() {
     let dir = TempDir::new().expect("a directory");
     let operator = Operator::start(dir.path()).await;
     operator.write_token(dir.path(), "edge-2");
@@ -84,7 +84,7 @@ async fn a_token_of_another_node_stays_good_for_that_one() {
 }
 
 #[tokio::test]
-async fn what_the_node_has_is_told_when_it_is_asked_for() {
+async fn resource_versions_are_sent_on_request() {
     let dir = TempDir::new().expect("a directory");
     let mut operator = Operator::start(dir.path()).await;
     let _agent = Agent::start(dir.path(), &operator, held(epoch(5)), Arc::default());
@@ -93,15 +93,15 @@ async fn what_the_node_has_is_told_when_it_is_asked_for() {
     conversation.send(Server::AskHave(v1::AskHave {})).await;
     let have = conversation.next(|kind| if let Kind::Have(have) = kind { Some(have) } else { None }).await;
     assert_eq!(have.resources, [("plan".to_owned(), Hash::of(PLAN).0.to_vec())].into());
-    // Who knows it and is wrong is told so.
+    // The operator now knows the node's resources, so the client rejects a wrong fleet hash.
     conversation.update(v1::Update { fleet_hash: vec![7; 32], ..update(epoch(6), 1) }).await;
     let refused = conversation.next(verdicts).await;
     assert_eq!((refused.nonce, refused.resources[0].reason.as_str()), (1, "HashMismatch"));
 }
 
-/// One of the version before cannot ask: what it leaves to be removed it was not told of.
+/// An older operator cannot request the resource versions, so it does not know which resources to remove.
 #[tokio::test]
-async fn an_operator_that_does_not_ask_is_told_by_the_next_stream() {
+async fn next_hello_lists_resources_if_the_operator_did_not_request_them() {
     let dir = TempDir::new().expect("a directory");
     let mut operator = Operator::start(dir.path()).await;
     let mut before = held(epoch(5));
@@ -118,7 +118,7 @@ async fn an_operator_that_does_not_ask_is_told_by_the_next_stream() {
 }
 
 #[tokio::test]
-async fn an_update_goes_through_and_its_verdict_comes_back() {
+async fn update_is_delivered_and_its_result_is_reported() {
     let dir = TempDir::new().expect("a directory");
     let mut operator = Operator::start(dir.path()).await;
     let mut agent = Agent::start(dir.path(), &operator, AppliedVersion::default(), Arc::default());
@@ -133,7 +133,7 @@ async fn an_update_goes_through_and_its_verdict_comes_back() {
 }
 
 #[tokio::test]
-async fn what_is_not_signed_older_or_altered_never_reaches_the_data_plane() {
+async fn unsigned_stale_or_altered_updates_are_rejected() {
     let dir = TempDir::new().expect("a directory");
     let mut operator = Operator::start(dir.path()).await;
     let mut agent = Agent::start(dir.path(), &operator, held(epoch(5)), Arc::default());
@@ -154,13 +154,13 @@ async fn what_is_not_signed_older_or_altered_never_reaches_the_data_plane() {
 }
 
 #[tokio::test]
-async fn a_restarted_operator_is_found_again_with_the_same_certificate() {
+async fn client_reconnects_to_a_restarted_operator_with_the_same_certificate() {
     let dir = TempDir::new().expect("a directory");
     let mut operator = Operator::start(dir.path()).await;
     let agent = Agent::start(dir.path(), &operator, AppliedVersion::default(), Arc::default());
     let mut conversation = operator.conversation().await;
     conversation.next(hello).await;
-    // Without a token: coming back must need nobody who could judge one.
+    // Reconnecting must not depend on a token, or on a service that validates tokens.
     std::fs::remove_file(dir.path().join("token")).expect("removed");
     drop(conversation);
     let mut operator = operator.restart().await;
@@ -175,7 +175,7 @@ async fn a_restarted_operator_is_found_again_with_the_same_certificate() {
 }
 
 #[tokio::test]
-async fn a_certificate_is_renewed_beside_its_stream() {
+async fn certificate_is_renewed_while_the_stream_stays_open() {
     let dir = TempDir::new().expect("a directory");
     let life = Duration::from_secs(4);
     let mut operator = Operator::start_with_life(dir.path(), life).await;
@@ -184,7 +184,7 @@ async fn a_certificate_is_renewed_beside_its_stream() {
     let mut conversation = operator.conversation().await;
     conversation.next(hello).await;
     operator.certifies().await;
-    // Whatever comes now is by the certificate alone.
+    // From here on, only the certificate can authenticate the client.
     std::fs::remove_file(dir.path().join("token")).expect("removed");
     while begun.elapsed() < 2 * life {
         operator.certifies().await;
@@ -196,7 +196,7 @@ async fn a_certificate_is_renewed_beside_its_stream() {
 }
 
 #[tokio::test]
-async fn a_new_process_uses_the_certificate_that_was_kept() {
+async fn restarted_client_uses_the_stored_certificate() {
     let dir = TempDir::new().expect("a directory");
     let mut operator = Operator::start(dir.path()).await;
     let identity_store = Arc::<Memory>::default();
@@ -209,7 +209,7 @@ async fn a_new_process_uses_the_certificate_that_was_kept() {
 }
 
 #[tokio::test]
-async fn a_certificate_of_another_authority_is_exchanged() {
+async fn certificate_of_another_ca_is_replaced() {
     let dir = TempDir::new().expect("a directory");
     let identity_store = Arc::<Memory>::default();
     let mut former = Operator::start(dir.path()).await;
@@ -224,9 +224,9 @@ async fn a_certificate_of_another_authority_is_exchanged() {
     assert_ne!(*agent.vault.0.lock().expect("no panic"), stale);
 }
 
-/// Its clock may be wrong, or a volume of another cluster was put under it.
+/// An operator may reject a valid certificate because its clock is wrong or it has another cluster's volume.
 #[tokio::test]
-async fn a_certificate_that_one_operator_refuses_is_good_for_the_next() {
+async fn rejected_certificate_is_used_again_on_the_next_connection() {
     let dir = TempDir::new().expect("a directory");
     let mut operator = Operator::start(dir.path()).await;
     let agent = Agent::start(dir.path(), &operator, AppliedVersion::default(), Arc::default());
@@ -239,7 +239,7 @@ async fn a_certificate_that_one_operator_refuses_is_good_for_the_next() {
 }
 
 #[tokio::test]
-async fn an_operator_of_another_authority_is_not_talked_to() {
+async fn operator_with_another_ca_is_not_trusted() {
     let dir = TempDir::new().expect("a directory");
     let other = TempDir::new().expect("a directory");
     let mut imposter = Operator::start(dir.path()).await;
@@ -255,7 +255,7 @@ async fn an_operator_of_another_authority_is_not_talked_to() {
 }
 
 #[tokio::test]
-async fn go_away_leads_to_the_named_other_after_the_asked_pause() {
+async fn go_away_redirects_the_client_after_the_requested_delay() {
     let dir = TempDir::new().expect("a directory");
     let mut operator = Operator::start(dir.path()).await;
     let mut other = operator.twin().await;
@@ -272,7 +272,7 @@ async fn go_away_leads_to_the_named_other_after_the_asked_pause() {
 }
 
 #[tokio::test]
-async fn a_broken_stream_is_opened_again() {
+async fn client_reopens_a_failed_stream() {
     let dir = TempDir::new().expect("a directory");
     let mut operator = Operator::start(dir.path()).await;
     let _agent = Agent::start(dir.path(), &operator, AppliedVersion::default(), Arc::default());
@@ -285,7 +285,7 @@ async fn a_broken_stream_is_opened_again() {
 }
 
 #[tokio::test]
-async fn reports_carry_what_changed() {
+async fn reports_contain_counter_deltas() {
     let dir = TempDir::new().expect("a directory");
     let mut operator = Operator::start(dir.path()).await;
     let agent = Agent::start(dir.path(), &operator, AppliedVersion::default(), Arc::default());
@@ -301,7 +301,7 @@ async fn reports_carry_what_changed() {
 }
 
 #[tokio::test]
-async fn everything_is_said_again_to_whoever_has_not_heard_it() {
+async fn resync_request_repeats_results_and_counters() {
     let dir = TempDir::new().expect("a directory");
     let mut operator = Operator::start(dir.path()).await;
     let agent = Agent::start(dir.path(), &operator, AppliedVersion::default(), Arc::default());
@@ -316,13 +316,13 @@ async fn everything_is_said_again_to_whoever_has_not_heard_it() {
     conversation.next(confirmed).await;
     let again = conversation.next(report).await.counters;
     assert_eq!((again[0].packets, again[0].packets_delta), (100, 0), "a whole, not a difference");
-    // Of two streams it can be told which is the later one.
+    // The dial counter tells the operator which of two streams is newer.
     conversation.fail(Status::unavailable("busy")).await;
     assert!(operator.conversation().await.next(hello).await.dialled > dialled);
 }
 
 #[tokio::test]
-async fn a_backend_that_goes_down_is_told_at_once() {
+async fn backend_failure_is_reported_immediately() {
     let dir = TempDir::new().expect("a directory");
     let mut operator = Operator::start(dir.path()).await;
     let agent = Agent::with_reports_every(Duration::from_secs(3600), dir.path(), &operator);
@@ -335,7 +335,7 @@ async fn a_backend_that_goes_down_is_told_at_once() {
 }
 
 #[tokio::test]
-async fn samples_are_asked_for_and_sent() {
+async fn drop_samples_are_sent_on_request() {
     let dir = TempDir::new().expect("a directory");
     let mut operator = Operator::start(dir.path()).await;
     let mut agent = Agent::start(dir.path(), &operator, AppliedVersion::default(), Arc::default());
@@ -363,9 +363,9 @@ fn counted(packets: u64) -> Telemetry {
     Telemetry { counters: vec![sample], ..Telemetry::default() }
 }
 
-/// A replica that is cut off from the others sends updates, too.
+/// Updates prove nothing, because a replica without a leader also sends them.
 #[tokio::test]
-async fn the_operator_is_heard_of_by_its_heartbeats_alone() {
+async fn only_heartbeats_count_as_contact_with_the_operator() {
     let dir = TempDir::new().expect("a directory");
     let mut operator = Operator::start(dir.path()).await;
     let mut agent = Agent::start(dir.path(), &operator, AppliedVersion::default(), Arc::default());
@@ -377,9 +377,9 @@ async fn the_operator_is_heard_of_by_its_heartbeats_alone() {
     timeout(WITHIN, agent.heard.changed()).await.expect("in time").expect("the client runs");
 }
 
-/// Or it would sleep through the time in which the plan before has to show that it is better.
+/// A long backoff could outlast the period in which the agent tests whether the previous plan restores the connection.
 #[tokio::test]
-async fn with_a_plan_on_trial_it_does_not_back_off() {
+async fn client_does_not_back_off_while_a_plan_awaits_confirmation() {
     let dir = TempDir::new().expect("a directory");
     let mut operator = Operator::start(dir.path()).await;
     let intervals = Intervals { backoff: (1_000 * WITHIN, 1_000 * WITHIN), ..Intervals::default() };

@@ -1,4 +1,4 @@
-//! A hand-driven operator: real TLS with the real authority, answers made by the test.
+//! A scripted operator. It uses real TLS and the real CA, and the test supplies its messages.
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
@@ -52,7 +52,7 @@ struct Shared {
     tokens: Tokens,
     enrolled: Arc<Mutex<VecDeque<String>>>,
     certified: Arc<Notify>,
-    /// Life of agents' certificates.
+    /// The validity period of agent certificates.
     valid: Duration,
     streams: UnboundedSender<Conversation>,
 }
@@ -63,7 +63,7 @@ impl Operator {
         Operator::start_with_life(dir, CertificateAuthority::NODE_VALIDITY).await
     }
 
-    /// Agents' certificates are good for as long as `valid`.
+    /// Like `start`, but agent certificates expire after `valid`.
     pub async fn start_with_life(dir: &Path, valid: Duration) -> Operator {
         let (authority, _) = CertificateAuthority::generate(SystemTime::now()).expect("an authority");
         let address = "127.0.0.1:0".parse().expect("an address");
@@ -97,7 +97,7 @@ impl Operator {
         self.write_token(dir, "edge-1");
     }
 
-    /// Writes `token`, by which this node joins.
+    /// Writes a join token for `node` to the file `token`.
     pub fn write_token(&self, dir: &Path, node: &str) {
         let node = NodeName::parse(node).expect("a name");
         let token = self.shared.tokens.token(&node, SystemTime::now() + Tokens::VALIDITY);
@@ -108,28 +108,28 @@ impl Operator {
         timeout(WITHIN, self.streams.recv()).await.expect("a stream in time").expect("the operator runs")
     }
 
-    /// Nodes that exchanged a token, in order.
+    /// Returns the nodes that received a certificate, in order.
     pub fn enrolled(&self) -> Vec<String> {
         self.shared.enrolled.lock().expect("no panic").iter().cloned().collect()
     }
 
-    /// Once another certificate is issued, or was since the last call.
+    /// Waits until the operator has issued a certificate since the last call.
     pub async fn certifies(&self) {
         timeout(WITHIN, self.shared.certified.notified()).await.expect("a request in time");
     }
 
-    /// Another operator of the same authority.
+    /// Starts a second operator with the same CA.
     pub async fn twin(&self) -> Operator {
         let address = "127.0.0.1:0".parse().expect("an address");
         Operator::listen(self.shared.authority.clone(), address, self.shared.valid).await
     }
 
-    /// No agent has opened a stream since the last one.
+    /// Asserts that no agent has opened another stream.
     pub fn shut_out(&mut self) {
         assert!(self.streams.try_recv().is_err());
     }
 
-    /// Stops, and starts again at the same address with the same authority.
+    /// Restarts the operator at the same address with the same CA.
     pub async fn restart(mut self) -> Operator {
         self.streams.close();
         while self.streams.recv().await.is_some() {}
@@ -140,7 +140,7 @@ impl Operator {
 }
 
 impl Conversation {
-    /// The next message of the wanted kind; others are passed over.
+    /// Returns the next message that `pick` accepts, and skips the others.
     pub async fn next<T>(&mut self, pick: impl Fn(Kind) -> Option<T>) -> T {
         let wanted = async {
             loop {
@@ -157,7 +157,7 @@ impl Conversation {
         self.to_agent.send(Ok(ServerMessage { kind: Some(kind) })).await.expect("the stream is open");
     }
 
-    /// Signed, whatever is in it.
+    /// Signs and sends the update without validating it.
     pub async fn update(&self, update: Update) {
         let fleet_hash = Hash::from_slice(&update.fleet_hash).expect("a hash");
         let epoch = update.epoch.expect("an epoch").into();

@@ -1,4 +1,4 @@
-//! Address sets: their shards come when they are asked for.
+//! Tests how the client fetches the shards of address sets.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -21,7 +21,7 @@ use crate::operator::{Operator, WITHIN};
 use crate::{PLAN, epoch, update, verdicts};
 
 #[tokio::test]
-async fn only_what_is_not_on_the_shelf_is_asked_for() {
+async fn only_missing_shards_are_requested() {
     let dir = TempDir::new().expect("a directory");
     let mut operator = Operator::start(dir.path()).await;
     let mut agent = Agent::start(dir.path(), &operator, AppliedVersion::default(), Arc::default());
@@ -47,7 +47,7 @@ async fn only_what_is_not_on_the_shelf_is_asked_for() {
 }
 
 #[tokio::test]
-async fn a_stream_that_broke_is_gone_on_with_where_it_was() {
+async fn shard_transfer_resumes_on_a_new_stream() {
     let dir = TempDir::new().expect("a directory");
     let mut operator = Operator::start(dir.path()).await;
     let mut agent = Agent::start(dir.path(), &operator, AppliedVersion::default(), Arc::default());
@@ -66,9 +66,9 @@ async fn a_stream_that_broke_is_gone_on_with_where_it_was() {
     assert_eq!(agent.update().await.set.len(), 2);
 }
 
-/// Nobody has to edit anything for it.
+/// The client recovers without a new update from the user.
 #[tokio::test]
-async fn what_found_no_room_is_asked_for_again_once_there_is_some() {
+async fn shards_are_requested_again_when_disk_space_is_freed() {
     let dir = TempDir::new().expect("a directory");
     let mut operator = Operator::start(dir.path()).await;
     let mut agent = Agent::start(dir.path(), &operator, AppliedVersion::default(), Arc::default());
@@ -94,7 +94,7 @@ async fn what_found_no_room_is_asked_for_again_once_there_is_some() {
 }
 
 #[tokio::test]
-async fn an_altered_shard_and_a_manifest_that_is_none_refuse_the_update() {
+async fn altered_shard_or_invalid_manifest_rejects_the_update() {
     let dir = TempDir::new().expect("a directory");
     let mut operator = Operator::start(dir.path()).await;
     let mut agent = Agent::start(dir.path(), &operator, AppliedVersion::default(), Arc::default());
@@ -107,7 +107,7 @@ async fn an_altered_shard_and_a_manifest_that_is_none_refuse_the_update() {
     let refused = conversation.next(verdicts).await;
     assert_eq!((refused.nonce, refused.resources[1].reason.as_str()), (1, "HashMismatch"));
     assert!(agent.shelf.shards.lock().expect("no panic").is_empty());
-    // A shard that nobody waits for any more.
+    // The client ignores shards of an update that it has rejected.
     conversation.send(message(&shards)).await;
 
     let (mut nonsense, _) = self::with_set(2, set(0..100));
@@ -125,7 +125,7 @@ async fn an_altered_shard_and_a_manifest_that_is_none_refuse_the_update() {
 }
 
 #[tokio::test]
-async fn a_set_that_is_held_is_followed_by_what_changed() {
+async fn stored_set_is_updated_from_a_delta() {
     let dir = TempDir::new().expect("a directory");
     let mut operator = Operator::start(dir.path()).await;
     let (first, _) = with_set(1, set(0..9_000));
@@ -154,7 +154,7 @@ async fn a_set_that_is_held_is_followed_by_what_changed() {
 }
 
 #[tokio::test]
-async fn a_change_that_finds_no_room_waits_for_it() {
+async fn delta_is_applied_when_disk_space_is_freed() {
     let dir = TempDir::new().expect("a directory");
     let mut operator = Operator::start(dir.path()).await;
     let (first, _) = with_set(1, set(0..9_000));
@@ -173,7 +173,7 @@ async fn a_change_that_finds_no_room_waits_for_it() {
     assert_eq!(agent.update().await.set.len(), 2);
 }
 
-/// One that enforces what an update brought. Its shards are not looked at.
+/// Starts an agent that has applied `brought`. Its store has the manifest but no shards.
 fn agent_with(brought: &v1::Update, dir: &Path, operator: &Operator) -> Agent {
     let applied =
         brought.set.iter().map(|one| (one.key.clone(), Hash::from_slice(&one.hash).expect("a hash")));
@@ -183,7 +183,7 @@ fn agent_with(brought: &v1::Update, dir: &Path, operator: &Operator) -> Agent {
     agent
 }
 
-/// The set of an update, given that the node has what `before` brought.
+/// Returns `whole` with its set encoded as a delta from the set in `before`.
 fn changed(whole: &v1::Update, before: &v1::Update) -> v1::Update {
     let [from, to] = [before, whole].map(|update| &update.set[1]);
     let new = set(0..9_001).shards().1.into_iter().filter(|new| shard(0..9_000, new.hash).is_none());
@@ -205,7 +205,7 @@ fn set(range: std::ops::Range<u32>) -> AddressSet {
     range.map(host).collect()
 }
 
-/// The plan and the set `bad`.
+/// Returns an update with the plan and the set `bad`, and the set's shards.
 fn with_set(nonce: u64, set: AddressSet) -> (v1::Update, Vec<Shard>) {
     let (manifest, shards) = set.shards();
     let plain = update(epoch(1), nonce);
