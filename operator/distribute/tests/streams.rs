@@ -1,4 +1,4 @@
-//! The port with real clients over mutual TLS.
+//! Tests the distribution server with real clients over mutual TLS.
 #![allow(clippy::unwrap_used, reason = "a helper's panic is the test's failure")]
 
 #[path = "streams/agent.rs"]
@@ -33,7 +33,7 @@ use tonic::Code;
 type Push = watch::Sender<Arc<State>>;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn two_agents_get_each_state_once() {
+async fn each_agent_receives_each_state_once() {
     let (push, mut operator) = start(state(1, "one"), Limits::default()).await;
     let mut agents = [Stream::fresh(&operator, "edge-1").await, Stream::fresh(&operator, "edge-2").await];
     for agent in &mut agents {
@@ -62,7 +62,7 @@ async fn two_agents_get_each_state_once() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn samples_come_while_somebody_watches_and_not_among_the_events() {
+async fn drop_samples_go_to_watchers_and_not_to_the_event_queue() {
     let (_push, mut operator) = start(state(1, "one"), Limits::default()).await;
     let mut agent = Stream::fresh(&operator, "edge-1").await;
     let update = agent.update().await;
@@ -94,7 +94,7 @@ async fn samples_come_while_somebody_watches_and_not_among_the_events() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_reconnect_with_nothing_changed_costs_no_bytes_of_the_plan() {
+async fn reconnect_does_not_resend_an_unchanged_plan() {
     let plan = "p".repeat(1 << 20);
     let (_push, operator) = start(state(4, &plan), Limits::default()).await;
     let identity = join(&operator, "edge-1").await;
@@ -128,7 +128,7 @@ async fn a_slow_agent_skips_to_the_newest_state() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_stream_speaks_for_the_node_of_its_certificate_only() {
+async fn stream_must_belong_to_the_node_in_its_certificate() {
     let (_push, operator) = start(state(1, "one"), Limits::default()).await;
     let identity = join(&operator, "edge-1").await;
     let mut other = Stream::open(&operator, Some(&identity), hello("edge-2")).await.unwrap();
@@ -147,12 +147,12 @@ async fn a_stream_speaks_for_the_node_of_its_certificate_only() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_certificate_of_another_authority_does_not_get_through_tls() {
+async fn certificate_of_another_ca_fails_the_tls_handshake() {
     let (_push, operator) = start(state(1, "one"), Limits::default()).await;
     let (foreign, _) = CertificateAuthority::generate(SystemTime::now()).unwrap();
     let identity = foreign.issue_admin("admin", SystemTime::now()).unwrap();
     let refused = tokio::time::timeout(PATIENCE, async {
-        // TLS 1.3 lets a client believe that it is connected until it reads.
+        // With TLS 1.3, the client sees the rejection only on its first read.
         let mut stream = Stream::open(&operator, Some(&identity), hello("edge-1")).await?;
         stream.hear().await.map(|_| ())
     });
@@ -161,7 +161,7 @@ async fn a_certificate_of_another_authority_does_not_get_through_tls() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn enrollment_takes_tokens_and_renews_certificates() {
+async fn enrollment_accepts_tokens_and_renews_certificates() {
     let (_push, operator) = start(state(1, "one"), Limits::default()).await;
     let key = KeyPair::generate().unwrap();
     for forged in ["", "edge-1", "edge-1.00", "../edge.00"] {
@@ -180,7 +180,7 @@ async fn enrollment_takes_tokens_and_renews_certificates() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn certificates_are_renewed_however_many_nodes_join() {
+async fn enrollment_limit_does_not_block_renewals() {
     let (_push, operator) = start(state(1, "one"), Limits::default()).await;
     let identity = join(&operator, "edge-1").await;
     let full = Limits { enrolling: 0, turn: Duration::from_millis(50), ..Limits::default() };
@@ -194,7 +194,7 @@ async fn certificates_are_renewed_however_many_nodes_join() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_the_state_does_not_name_waits_and_keeps_what_it_has() {
+async fn node_missing_from_the_state_keeps_its_plan() {
     let unnamed = |index| {
         let mut state = State::clone(&state(index, "one"));
         state.node_class = Arc::default();
@@ -219,7 +219,7 @@ async fn a_node_that_the_state_does_not_name_waits_and_keeps_what_it_has() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_agent_that_is_ahead_is_not_taken_back() {
+async fn agent_with_a_newer_epoch_is_not_rolled_back() {
     let (push, mut operator) = start(state(3, "one"), Limits::default()).await;
     let identity = join(&operator, "edge-1").await;
     let ahead = Epoch { incarnation: 1, term: 1, index: 9 };
@@ -245,7 +245,7 @@ async fn an_agent_that_is_ahead_is_not_taken_back() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_newest_stream_of_a_node_takes_over() {
+async fn newest_stream_of_a_node_replaces_the_older_one() {
     let (_push, mut operator) = start(state(1, "one"), Limits::default()).await;
     let identity = join(&operator, "edge-1").await;
     let mut old = Stream::open(&operator, Some(&identity), hello("edge-1")).await.unwrap();
@@ -269,7 +269,7 @@ async fn the_newest_stream_of_a_node_takes_over() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn streams_end_by_drain_age_silence_and_admission() {
+async fn drain_age_timeout_and_overload_close_streams() {
     let short = Duration::from_millis(50);
     let limits = Limits { age: short, ..Limits::default() };
     for (limits, confirm, reason) in [
@@ -304,18 +304,18 @@ async fn streams_end_by_drain_age_silence_and_admission() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_joined_agent_makes_room_for_the_next() {
+async fn synced_agent_releases_its_join_slot() {
     let (_push, operator) = start(state(1, "one"), Limits { joining: 1, ..Limits::default() }).await;
     let mut first = Stream::fresh(&operator, "edge-1").await;
     first.update().await;
-    // The update is seen here a moment before its sender is past it, and the next waits that long.
+    // The server releases the slot shortly after it sends the update, so the second agent waits briefly.
     Stream::fresh(&operator, "edge-2").await.update().await;
     operator.stop().await;
 }
 
-/// Whoever has a node's key could keep all others out otherwise, by streams that say nothing.
+/// Otherwise one node's key would be enough to occupy all join slots with idle streams.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn silent_streams_of_a_node_hold_up_no_other() {
+async fn idle_streams_of_one_node_do_not_block_other_nodes() {
     let (_push, operator) = start(state(1, "one"), Limits { joining: 2, ..Limits::default() }).await;
     let identity = join(&operator, "edge-1").await;
     let mut silent = Vec::new();

@@ -1,4 +1,4 @@
-//! An agent that says what a test has it say.
+//! A scripted agent.
 
 use std::time::SystemTime;
 
@@ -72,7 +72,7 @@ pub async fn try_channel(
 }
 
 impl Stream {
-    /// Enrolls, connects and says Hello as a node that enforces nothing.
+    /// Enrolls, connects and sends the Hello of a node that has no plan.
     pub async fn fresh(operator: &Operator, node: &str) -> Stream {
         let identity = join(operator, node).await;
         Stream::open(operator, Some(&identity), hello(node)).await.unwrap()
@@ -86,7 +86,7 @@ impl Stream {
         Stream::begin(operator, identity, Some(hello)).await
     }
 
-    /// Connects and says nothing.
+    /// Connects without sending a Hello.
     pub async fn silent(operator: &Operator, identity: &KeyAndCertificate) -> Stream {
         Stream::begin(operator, Some(identity), None).await.unwrap()
     }
@@ -105,7 +105,7 @@ impl Stream {
         Ok(Stream { say, heard })
     }
 
-    /// The next message, heartbeats included.
+    /// Returns the next message, including heartbeats.
     pub async fn next(&mut self) -> Kind {
         self.message().await.unwrap().expect("the stream goes on")
     }
@@ -115,7 +115,7 @@ impl Stream {
         Ok(heard?.and_then(|message| message.kind))
     }
 
-    /// The next message that is no heartbeat.
+    /// Returns the next message that is not a heartbeat.
     pub async fn hear(&mut self) -> Result<Option<Kind>, Status> {
         loop {
             match self.message().await? {
@@ -132,7 +132,7 @@ impl Stream {
         }
     }
 
-    /// What it has, which is `plan`.
+    /// Expects a request for the node's resource versions, and answers with the hash of `plan`.
     pub async fn is_asked(&mut self, plan: &str) {
         let asked = self.hear().await.unwrap();
         assert!(matches!(asked, Some(Kind::AskHave(_))), "{asked:?}");
@@ -140,7 +140,7 @@ impl Stream {
         self.say.send(AgentMessage { kind: Some(Said::Have(Have { resources })) }).await.unwrap();
     }
 
-    /// The status that the stream ends with.
+    /// Returns the error status that closes the stream.
     pub async fn refusal(&mut self) -> Status {
         self.hear().await.expect_err("the stream is refused")
     }
@@ -165,7 +165,7 @@ pub fn hello(node: &str) -> Hello {
     Hello { node: node.into(), plan_schemas: Schema::numbers(), ..Default::default() }
 }
 
-/// As of a node that enforces `plan`.
+/// Returns the Hello of a node that enforces `plan`.
 pub fn hello_with(node: &str, plan: &str, epoch: Epoch, cluster_id: &str) -> Hello {
     let Epoch { incarnation, term, index } = epoch;
     Hello {
@@ -176,7 +176,7 @@ pub fn hello_with(node: &str, plan: &str, epoch: Epoch, cluster_id: &str) -> Hel
     }
 }
 
-/// `EPOCH PLAN`; `-` for no bytes.
+/// Formats an update as `EPOCH PLAN`, with `-` if it contains no plan.
 pub fn brief(update: &Update) -> String {
     let plan = update.set.first().map_or("-".into(), |resource| String::from_utf8_lossy(&resource.bytes));
     format!("{} {plan}", update.epoch.unwrap().index)

@@ -1,4 +1,4 @@
-//! A served port with a hand-driven state.
+//! A running distribution server whose state the test controls.
 
 use std::net::SocketAddr;
 use std::sync::{Arc, LazyLock};
@@ -25,12 +25,12 @@ pub struct Operator {
     pub events: mpsc::Receiver<AgentEvent>,
     pub drain: CancellationToken,
     pub drops: Drops,
-    /// Has the agents say again what they said.
+    /// Asks all agents to resend their reports.
     pub again: watch::Sender<u64>,
     pub served: JoinHandle<Result<(), ServeError>>,
 }
 
-/// As long as a real one.
+/// A cluster ID of the real length.
 pub const CLUSTER: &str = "0123456789abcdef0123456789abcdef";
 
 impl Operator {
@@ -95,10 +95,10 @@ impl Operator {
     }
 }
 
-/// A deadline, never a wait: everything that is awaited is an event.
+/// The timeout for any awaited event. Passing tests never reach it.
 pub const PATIENCE: Duration = Duration::from_secs(20);
 
-/// Edge-1 and edge-2 share the class whose plan is `plan`.
+/// Returns a state in which edge-1 and edge-2 belong to one class with the plan `plan`.
 pub fn state(index: u64, plan: &str) -> Arc<State> {
     let nodes = ["edge-1", "edge-2"].map(|node| (node.to_owned(), "edge".into()));
     Arc::new(State {
@@ -110,7 +110,7 @@ pub fn state(index: u64, plan: &str) -> Arc<State> {
     })
 }
 
-/// Of no matter whom: the agents of these tests look at no signature.
+/// Returns a signing key from an unrelated CA. The scripted agents do not verify signatures.
 pub fn signer() -> Bytes {
     static SIGNER: LazyLock<Bytes> = LazyLock::new(|| {
         let (authority, _) = CertificateAuthority::generate(SystemTime::now()).unwrap();
@@ -119,7 +119,7 @@ pub fn signer() -> Bytes {
     SIGNER.clone()
 }
 
-/// That a token is taken once is decided elsewhere.
+/// Accepts a token any number of times. Single use is enforced outside this crate.
 struct AnyTimes(Tokens);
 
 #[tonic::async_trait]

@@ -1,4 +1,4 @@
-//! A port of one replica among others.
+//! Tests the server as one of several replicas.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -15,7 +15,7 @@ use tokio::sync::watch;
 use crate::agent::{Stream, brief, hello_with, join};
 use crate::operator::{CLUSTER, Operator, state};
 
-/// Others decide, if anybody does.
+/// A follower, with or without a leader.
 struct Follower {
     led: AtomicBool,
 }
@@ -41,7 +41,7 @@ impl Replica for Follower {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_replica_that_is_behind_waits_and_then_names_the_others() {
+async fn lagging_replica_waits_and_then_redirects_the_agent() {
     let (push, states) = watch::channel(state(3, "old"));
     let authority = Arc::new(CertificateAuthority::generate(SystemTime::now()).unwrap().0);
     let limits = Limits { catch_up: Duration::from_millis(200), ..Limits::default() };
@@ -64,7 +64,7 @@ async fn a_replica_that_is_behind_waits_and_then_names_the_others() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_replica_that_is_cut_off_is_no_sign_of_the_operator() {
+async fn replica_without_a_leader_does_not_answer_heartbeats() {
     let (_push, states) = watch::channel(state(1, "one"));
     let authority = Arc::new(CertificateAuthority::generate(SystemTime::now()).unwrap().0);
     let follower = Follower::new(false);
@@ -75,7 +75,7 @@ async fn a_replica_that_is_cut_off_is_no_sign_of_the_operator() {
     let heartbeat = || AgentMessage { kind: Some(Said::Heartbeat(Heartbeat::default())) };
     agent.say.send(heartbeat()).await.unwrap();
     agent.say.send(AgentMessage { kind: Some(Said::Report(Report::default())) }).await.unwrap();
-    // The heartbeat came before.
+    // Once the report has arrived, the server has also read the heartbeat.
     while !matches!(operator.event().await.kind, AgentEventKind::Report(_)) {}
     operator.again.send_modify(|times| *times += 1);
     assert!(matches!(agent.next().await, Kind::SayAgain(_)), "and was not answered");
@@ -86,12 +86,12 @@ async fn a_replica_that_is_cut_off_is_no_sign_of_the_operator() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn agents_say_again_what_they_said_when_another_listens() {
+async fn server_asks_agents_to_resync_on_request() {
     let (_push, states) = watch::channel(state(1, "one"));
     let operator = Operator::start(states, Limits::default()).await;
     let mut agent = Stream::fresh(&operator, "edge-1").await;
     let update = agent.update().await;
-    // Also while an update waits for its verdict.
+    // The request is sent even while an update is unacknowledged.
     operator.again.send_modify(|times| *times += 1);
     assert!(matches!(agent.hear().await.unwrap(), Some(Kind::SayAgain(_))));
     agent.confirm(&update, "one").await;

@@ -1,4 +1,4 @@
-//! Address sets on the wire.
+//! Tests the transfer of address sets.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,11 +19,11 @@ use sluice_raft::{Bytes, Plan, SetManifest, State, shard_key};
 use super::agent::{Stream, hello, join};
 use super::operator::{Operator, state};
 
-/// Of a set with a million prefixes: to a node that takes changes, and to others.
+/// The most bytes that adding one prefix to a million may cost, with and without delta support on the node.
 const ONE_PREFIX: [usize; 2] = [12 << 10, 64 << 10];
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn one_prefix_added_to_a_million_costs_one_shard() {
+async fn adding_one_prefix_to_a_million_transfers_one_shard() {
     let mut nets: Vec<IpNet> = (0..1_000_000).map(net).collect();
     let before = AddressSet::collect(nets.clone());
     assert_eq!(before.len(), 1_000_000, "none of them collapse");
@@ -49,7 +49,7 @@ async fn one_prefix_added_to_a_million_costs_one_shard() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_set_that_changed_while_its_shards_were_on_their_way_is_sent_as_it_was_offered() {
+async fn shard_transfer_completes_when_the_set_changes_meanwhile() {
     let sets = [net, |i| net(i + 50_000)].map(|net| (0..10_000).map(net).collect::<AddressSet>());
     let (push, states) = tokio::sync::watch::channel(with_set(1, &sets[0]));
     let operator = Operator::start(states, Limits::default()).await;
@@ -61,9 +61,9 @@ async fn a_set_that_changed_while_its_shards_were_on_their_way_is_sent_as_it_was
     operator.stop().await;
 }
 
-/// A plan on trial goes back without that answer.
+/// Without the answer, the agent would roll back a plan that awaits confirmation.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_heartbeat_is_answered_between_shards() {
+async fn heartbeat_is_answered_during_a_shard_transfer() {
     let set: AddressSet = (0..2_000_000).map(net).collect();
     let (_push, states) = tokio::sync::watch::channel(with_set(1, &set));
     let mut operator = Operator::start(states, Limits::default()).await;
@@ -72,7 +72,7 @@ async fn a_heartbeat_is_answered_between_shards() {
     let hashes =
         Manifest::decode(&update.set[1].bytes).unwrap().shards.iter().map(|hash| hash.0.to_vec()).collect();
     agent.say(Said::Want(Want { nonce: update.nonce, hashes })).await;
-    // Nothing is read meanwhile, so the way to the agent fills up.
+    // The agent reads nothing during this loop, so the server's send buffer fills up.
     for _ in 0..100 {
         agent.say(Said::Verdicts(Verdicts::default())).await;
         operator.event().await;
@@ -83,11 +83,11 @@ async fn a_heartbeat_is_answered_between_shards() {
     while !matches!(agent.stream.next().await, Kind::Heartbeat(_)) {}
 }
 
-/// Does with sets what the real one does.
+/// A scripted agent that assembles sets like the real one.
 struct Agent {
     stream: Stream,
     shards: BTreeMap<Hash, Bytes>,
-    /// Of the set that it has.
+    /// The manifest of its current set.
     manifest: Vec<u8>,
 }
 
@@ -96,7 +96,7 @@ impl Agent {
         Agent { stream, shards: BTreeMap::new(), manifest: Vec::new() }
     }
 
-    /// Takes the next update in; the set, and the bytes of all messages.
+    /// Applies the next update. Returns the set and the total size of the messages.
     async fn follow(&mut self) -> (AddressSet, usize) {
         let update = self.stream.update().await;
         self.complete(update).await
@@ -143,7 +143,7 @@ impl Agent {
     }
 }
 
-/// Prefixes of /24 to /32 that are neither neighbours nor overlap.
+/// Returns the `i`th prefix of a series of /24 to /32 prefixes that neither touch nor overlap.
 fn net(i: u32) -> IpNet {
     let at = 0x2000_0000 + (i << 10);
     Ipv4Net::new((at ^ (i & 0xff)).into(), 32 - (i % 9) as u8).unwrap().trunc().into()

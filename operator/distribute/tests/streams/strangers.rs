@@ -1,4 +1,4 @@
-//! What those can have of the port who have no certificate, or none that is good any more.
+//! Tests the limits on clients that have no valid certificate.
 
 use std::future::poll_fn;
 use std::time::Duration;
@@ -21,7 +21,7 @@ use super::agent::{Stream, channel, enroll, hello, join, try_channel};
 use super::operator::{PATIENCE, state};
 use super::start;
 
-/// What comes of a request that is to have so many bytes, none of which follow.
+/// Announces a request of `length` bytes, sends none of them, and returns the status code.
 async fn unfinished(mut channel: Channel, length: u32) -> Code {
     let head = Bytes::from([&[0][..], &length.to_be_bytes()].concat());
     let body = StreamBody::new(stream::iter([Ok::<_, Status>(Frame::data(head))]).chain(stream::pending()));
@@ -39,7 +39,7 @@ async fn renewal(channel: Channel) -> Code {
 }
 
 #[tokio::test]
-async fn a_request_is_small_and_comes_in_time() {
+async fn oversized_and_unfinished_requests_are_rejected() {
     let limits = Limits { hello: Duration::from_secs(1), ..Limits::default() };
     let (_push, operator) = start(state(1, "one"), limits).await;
     let stranger = channel(&operator, None).await;
@@ -48,7 +48,7 @@ async fn a_request_is_small_and_comes_in_time() {
 }
 
 #[tokio::test]
-async fn strangers_have_few_calls_and_nodes_are_served_beside_them() {
+async fn unauthenticated_call_limit_does_not_affect_nodes() {
     let (_push, operator) = start(state(1, "one"), Limits { unauthenticated: 2, ..Limits::default() }).await;
     let identity = join(&operator, "edge-1").await;
     let stranger = channel(&operator, None).await;
@@ -58,14 +58,14 @@ async fn strangers_have_few_calls_and_nodes_are_served_beside_them() {
 }
 
 #[tokio::test]
-async fn strangers_have_few_connections_and_nodes_are_served_beside_them() {
+async fn unauthenticated_connection_limit_does_not_affect_nodes() {
     let (_push, operator) = start(state(1, "one"), Limits { unauthenticated: 1, ..Limits::default() }).await;
     let identity = join(&operator, "edge-1").await;
     let answered = async || {
         let stranger = try_channel(&operator, None).await.ok()?;
         (renewal(stranger.clone()).await == Code::Unauthenticated).then_some(stranger)
     };
-    // Nothing tells when the connection by which the node joined has made room.
+    // Poll, because no event signals that the enrollment connection has released its slot.
     let first = async {
         loop {
             if let Some(stranger) = answered().await {
@@ -79,12 +79,12 @@ async fn strangers_have_few_connections_and_nodes_are_served_beside_them() {
 }
 
 #[tokio::test]
-async fn a_certificate_ends_on_a_connection_that_stands() {
+async fn certificate_expires_on_an_open_connection() {
     let certificate = Duration::from_secs(4);
     let (_push, operator) = start(state(1, "one"), Limits { certificate, ..Limits::default() }).await;
     let standing = channel(&operator, Some(&join(&operator, "edge-1").await)).await;
     assert_eq!(renewal(standing.clone()).await, Code::Ok);
-    // Its last second counts whole.
+    // A certificate is valid until the end of its last second.
     sleep(certificate + Duration::from_secs(1)).await;
     assert_eq!(renewal(standing).await, Code::Unauthenticated);
 }
