@@ -1,4 +1,4 @@
-//! What is in force after a source said this and that.
+//! Tests which policies are active after a sequence of source updates.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use sluice_index::{
 use sluice_plan::{AddressPool, ControlEndpoint, Failsafe, Fleet};
 
 #[test]
-fn a_refused_version_leaves_the_last_good_one_in_force() {
+fn rejected_version_leaves_the_last_valid_one_active() {
     let mut index = Index::default();
     index.update(desired([filter("edge", "192.0.2.0/24")]));
     index.update(desired([filter("edge", "192.0.2.1/24")]));
@@ -27,7 +27,7 @@ fn a_refused_version_leaves_the_last_good_one_in_force() {
 }
 
 #[test]
-fn a_generation_counts_changes_of_the_spec_only_and_survives_a_restart() {
+fn generation_counts_only_spec_changes_and_survives_a_restart() {
     let mut index = Index::default();
     index.update(desired([filter("edge", "192.0.2.0/24")]));
     let mut labelled = filter("edge", "192.0.2.0/24");
@@ -42,7 +42,7 @@ fn a_generation_counts_changes_of_the_spec_only_and_survives_a_restart() {
 }
 
 #[test]
-fn a_file_that_is_written_again_has_no_generation_that_a_node_may_still_enforce() {
+fn recreated_file_does_not_reuse_a_generation() {
     let mut index = Index::default();
     for (generation, cidr) in (1..).zip(["192.0.2.0/24", "198.51.100.0/24", "203.0.113.0/24"]) {
         index.update(desired([filter("edge", cidr)]));
@@ -54,7 +54,7 @@ fn a_file_that_is_written_again_has_no_generation_that_a_node_may_still_enforce(
 }
 
 #[test]
-fn a_policy_that_was_stored_before_a_field_was_known_is_still_known() {
+fn stored_policy_without_newer_fields_is_read() {
     let mut index = Index::default();
     index.update(desired([filter("edge", "192.0.2.0/24")]));
     let known = held(&index, "edge");
@@ -70,7 +70,7 @@ fn a_policy_that_was_stored_before_a_field_was_known_is_still_known() {
 }
 
 #[test]
-fn a_version_in_force_is_stored_once_and_outlives_refused_ones() {
+fn active_version_is_stored_once_and_outlives_rejected_versions() {
     let planned = |index: &mut Index| {
         let filters = index.snapshot().filters;
         index.set_active([], filters.iter().map(AsRef::as_ref));
@@ -97,7 +97,7 @@ fn a_version_in_force_is_stored_once_and_outlives_refused_ones() {
 }
 
 #[test]
-fn an_object_made_anew_under_an_old_name_does_not_inherit() {
+fn recreated_object_does_not_inherit_the_last_valid_version() {
     let mut index = Index::default();
     index.update(desired([with_uid(filter("edge", "192.0.2.0/24"), "one")]));
     index.update(desired([with_uid(filter("edge", "not a prefix"), "two")]));
@@ -105,7 +105,7 @@ fn an_object_made_anew_under_an_old_name_does_not_inherit() {
 }
 
 #[test]
-fn absence_means_nothing_before_the_source_was_read() {
+fn nothing_is_deleted_before_the_source_is_synced() {
     let mut index = Index::default();
     index.update(desired([filter("edge", "192.0.2.0/24")]));
     let unread = Desired { synced: false, ..Desired::default() };
@@ -114,7 +114,7 @@ fn absence_means_nothing_before_the_source_was_read() {
 }
 
 #[test]
-fn what_was_not_read_since_the_start_is_not_taken_for_deleted() {
+fn unreadable_objects_are_not_deleted_after_a_restart() {
     let mut before = Index::default();
     let all = ["a", "b"].map(|name| filter(name, "192.0.2.0/24"));
     before.update(Arc::new(Desired { fleet: Some(fleet()), ..(*desired(all)).clone() }));
@@ -132,7 +132,7 @@ fn what_was_not_read_since_the_start_is_not_taken_for_deleted() {
 }
 
 #[test]
-fn where_the_api_server_was_is_known_until_it_is_read_again() {
+fn api_server_endpoints_are_retained_until_they_are_read_again() {
     let with = |addresses: &[&str]| {
         let endpoint =
             |address: &&str| ControlEndpoint { address: address.parse().expect("an address"), port: 6443 };
@@ -153,7 +153,7 @@ fn where_the_api_server_was_is_known_until_it_is_read_again() {
 }
 
 #[test]
-fn one_deletion_takes_effect_at_once() {
+fn single_deletion_takes_effect_immediately() {
     let mut index = Index::default();
     index.update(desired(["a", "b", "c", "d"].map(|name| filter(name, "192.0.2.0/24"))));
     assert!(index.update(desired(["a", "b", "c"].map(|name| filter(name, "192.0.2.0/24")))));
@@ -161,14 +161,14 @@ fn one_deletion_takes_effect_at_once() {
 }
 
 #[test]
-fn a_source_that_loses_most_objects_at_once_waits_for_a_person() {
+fn mass_deletion_waits_for_confirmation() {
     let mut index = Index::default();
     index.update(desired(["a", "b", "c", "d"].map(|name| filter(name, "192.0.2.0/24"))));
     index.update(desired([filter("a", "192.0.2.0/24")]));
     assert_eq!(names(&index), ["a", "b", "c", "d"]);
     assert_eq!(index.state().mass_deletion, Some(3));
 
-    // New objects do not make the loss a small one.
+    // New objects do not reduce the deleted share.
     let others = ["a", "e", "f", "g", "h", "i"].map(|name| filter(name, "192.0.2.0/24"));
     index.update(desired(others));
     assert_eq!(index.state().mass_deletion, Some(3));
@@ -178,7 +178,7 @@ fn a_source_that_loses_most_objects_at_once_waits_for_a_person() {
 }
 
 #[test]
-fn nothing_is_confirmed_before_the_source_is_read_whole() {
+fn mass_deletion_cannot_be_confirmed_before_the_source_is_fully_read() {
     let mut index = Index::default();
     index.update(desired(["a", "b", "c", "d"].map(|name| filter(name, "192.0.2.0/24"))));
     index.update(desired([filter("a", "192.0.2.0/24")]));
@@ -190,7 +190,7 @@ fn nothing_is_confirmed_before_the_source_is_read_whole() {
 }
 
 #[test]
-fn the_loss_of_all_policies_waits_however_many_sets_stay() {
+fn remaining_sets_do_not_dilute_the_mass_deletion_guard() {
     let with_sets = |desired: Arc<Desired>| {
         let mut desired = Desired::clone(&desired);
         for name in ["a", "b", "c", "d", "e", "f"] {
@@ -212,7 +212,7 @@ fn the_loss_of_all_policies_waits_however_many_sets_stay() {
 }
 
 #[test]
-fn objects_that_come_back_end_the_wait() {
+fn restored_objects_cancel_a_pending_mass_deletion() {
     let mut index = Index::default();
     let all = ["a", "b", "c", "d"].map(|name| filter(name, "192.0.2.0/24"));
     index.update(desired(all.clone()));
@@ -223,7 +223,7 @@ fn objects_that_come_back_end_the_wait() {
 }
 
 #[test]
-fn nodes_that_the_same_policies_select_are_one_class() {
+fn nodes_selected_by_the_same_policies_share_a_class() {
     let mut index = Index::default();
     let mut core = filter("core", "192.0.2.0/24");
     core["spec"]["nodeSelector"] = json!({"matchLabels": {"role": "core"}});
@@ -231,7 +231,7 @@ fn nodes_that_the_same_policies_select_are_one_class() {
     for (name, role) in [("a", "edge"), ("b", "edge"), ("c", "core")] {
         index.set_node(name, node(role));
     }
-    // What a node can take makes no class: the plan is compiled once.
+    // Different capabilities do not split a class, so the plan is compiled once.
     let capabilities = Capabilities { tcx: false, ..Capabilities::default() };
     index.set_node("b", Node { capabilities, ..node("edge") });
     let snapshot = index.snapshot();
@@ -252,7 +252,7 @@ fn a_class_keeps_its_name_when_a_policy_is_edited() {
 }
 
 #[test]
-fn the_state_survives_its_encoding() {
+fn state_round_trips_through_json() {
     let mut index = Index::default();
     index.update(desired([filter("edge", "192.0.2.0/24")]));
     index.set_node("a", node("edge"));
@@ -267,7 +267,7 @@ fn the_state_survives_its_encoding() {
 }
 
 #[test]
-fn a_node_that_is_to_run_an_agent_and_never_had_one_is_awaited_by_who_selects_it() {
+fn policies_list_the_selected_nodes_whose_agent_never_connected() {
     let node = |role: &str, runs_agent: bool| NodeObject {
         labels: BTreeMap::from([("role".to_owned(), role.to_owned())]),
         since: 7,
@@ -309,7 +309,7 @@ fn desired<const N: usize>(filters: [Value; N]) -> Arc<Desired> {
     })
 }
 
-/// One that is not the default.
+/// Returns fleet settings that differ from the default.
 fn fleet() -> Fleet {
     let pool = AddressPool { name: "public".to_owned(), ..AddressPool::default() };
     Fleet { address_pools: vec![pool], ..Fleet::default() }
@@ -352,7 +352,7 @@ fn sources(entry: &IndexEntry) -> String {
 }
 
 #[test]
-fn a_filter_that_has_ended_is_in_force_nowhere() {
+fn expired_filter_is_removed_from_all_classes() {
     let mut index = Index::default();
     index.set_node("edge-1", Node::default());
     let mut brief = filter("brief", "192.0.2.0/24");

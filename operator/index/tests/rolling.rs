@@ -1,4 +1,4 @@
-//! Which nodes have which version of a filter with a rollout.
+//! Tests which nodes are assigned which version of a filter during a rollout.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -52,7 +52,7 @@ impl World {
         self.plan();
     }
 
-    /// As the operator does it, and another one after it.
+    /// Plans as the reconciler does, then restores the index as a new leader would.
     fn plan(&mut self) {
         self.index.begin_rollouts(self.now);
         let snapshot = self.index.snapshot();
@@ -61,7 +61,7 @@ impl World {
         self.index.begin_rollouts(self.now);
     }
 
-    /// Every node has what it is to have, and all holds are over.
+    /// Reports that every node has programmed its assigned version, and lets the hold elapse.
     fn all_have_it(&mut self) {
         for _ in 0..2 {
             self.now += 3_600_000;
@@ -80,7 +80,7 @@ impl World {
         self.plan();
     }
 
-    /// How many nodes have each generation.
+    /// Returns the number of nodes that are assigned each generation.
     fn counts(&self) -> BTreeMap<i64, usize> {
         let mut counts = BTreeMap::new();
         for class in self.index.snapshot().classes.values() {
@@ -98,7 +98,7 @@ impl World {
 }
 
 #[test]
-fn an_edit_in_the_middle_begins_anew_from_what_was_everywhere() {
+fn edit_during_a_rollout_restarts_from_the_last_complete_version() {
     let mut world = World::new();
     world.save([filter(1, 1)]);
     assert_eq!(world.counts(), [(1, 3)].into(), "before it there was nothing");
@@ -113,7 +113,7 @@ fn an_edit_in_the_middle_begins_anew_from_what_was_everywhere() {
 }
 
 #[test]
-fn how_it_goes_out_may_change_on_the_way() {
+fn rollout_settings_can_change_during_a_rollout() {
     let mut world = World::new();
     world.save([filter(1, 1)]);
     world.spread();
@@ -129,7 +129,7 @@ fn how_it_goes_out_may_change_on_the_way() {
 }
 
 #[test]
-fn other_steps_on_the_way_draw_nobody_in_by_themselves() {
+fn changed_steps_resume_at_the_matching_wave() {
     let mut world = World::new();
     let stepping = |port, generation, steps: Value| {
         let mut filter = filter(port, generation);
@@ -151,7 +151,7 @@ fn other_steps_on_the_way_draw_nobody_in_by_themselves() {
 }
 
 #[test]
-fn other_canaries_on_the_way_begin_anew() {
+fn changed_canaries_restart_the_rollout() {
     let mut world = World::new();
     let canary = Node { labels: [("canary".to_owned(), "yes".to_owned())].into(), ..Node::default() };
     world.index.set_node("a", canary);
@@ -166,7 +166,7 @@ fn other_canaries_on_the_way_begin_anew() {
 }
 
 #[test]
-fn nodes_go_by_the_selector_of_the_version_that_they_have() {
+fn each_version_uses_its_own_node_selector() {
     let mut world = World::new();
     let role = |role: &str| Node { labels: [("role".to_owned(), role.to_owned())].into(), ..Node::default() };
     for (name, label) in [("a", "old"), ("b", "old"), ("c", "old"), ("d", "new"), ("e", "new"), ("f", "new")]
@@ -190,9 +190,9 @@ fn nodes_go_by_the_selector_of_the_version_that_they_have() {
     assert_eq!(world.counts(), [(2, 3)].into());
 }
 
-/// Waves would take it off the nodes that they have not come to.
+/// A new rollout would remove the filter from the nodes outside the first wave.
 #[test]
-fn a_filter_that_nodes_have_from_a_lost_store_is_on_all_of_them() {
+fn filter_is_assumed_rolled_out_after_store_recovery() {
     let mut world = World::new();
     world.save([filter(1, 1)]);
     assert_eq!(world.counts(), [(1, 3)].into());
@@ -205,7 +205,7 @@ fn a_filter_that_nodes_have_from_a_lost_store_is_on_all_of_them() {
 }
 
 #[test]
-fn a_deletion_keeps_the_last_version_where_it_has_not_come_to() {
+fn staged_deletion_keeps_the_filter_on_nodes_of_later_waves() {
     let mut world = World::new();
     world.save([filter(1, 1)]);
     world.spread();
@@ -218,7 +218,7 @@ fn a_deletion_keeps_the_last_version_where_it_has_not_come_to() {
 }
 
 #[test]
-fn a_deletion_goes_in_waves_although_the_version_before_had_none() {
+fn deletion_is_staged_even_if_the_previous_version_had_no_rollout() {
     for order in ["pause@2", "abort@2"] {
         let mut world = World::new();
         let (mut plain, mut next, mut anew) = (filter(1, 1), filter(2, 2), filter(3, 1));
@@ -237,7 +237,7 @@ fn a_deletion_goes_in_waves_although_the_version_before_had_none() {
 }
 
 #[test]
-fn a_deletion_that_a_person_confirms_does_not_wait() {
+fn confirmed_deletion_skips_the_waves() {
     let mut world = World::new();
     world.save([filter(1, 1)]);
     world.spread();
@@ -248,7 +248,7 @@ fn a_deletion_that_a_person_confirms_does_not_wait() {
 }
 
 #[test]
-fn what_never_came_far_goes_at_once() {
+fn deletion_during_the_first_rollout_is_immediate() {
     let mut world = World::new();
     world.save([filter(1, 1)]);
     assert_eq!(world.counts(), [(1, 3)].into());
@@ -256,9 +256,9 @@ fn what_never_came_far_goes_at_once() {
     assert_eq!(world.counts(), BTreeMap::new());
 }
 
-/// `kubectl replace --force` deletes and makes anew, and must not open the nodes that the first wave leaves out.
+/// `kubectl replace --force` deletes and recreates the object. Nodes outside the first wave must stay filtered.
 #[test]
-fn an_object_made_anew_goes_out_from_the_version_of_the_old_one() {
+fn recreated_object_rolls_out_from_the_version_of_the_deleted_one() {
     let mut world = World::new();
     world.save([filter(1, 5)]);
     world.spread();
@@ -271,7 +271,7 @@ fn an_object_made_anew_goes_out_from_the_version_of_the_old_one() {
 }
 
 #[test]
-fn a_version_without_a_rollout_comes_to_all_at_once() {
+fn version_without_a_rollout_reaches_all_nodes_at_once() {
     let mut world = World::new();
     let mut plain = filter(1, 1);
     plain["spec"].as_object_mut().expect("a spec").remove("rollout");
@@ -284,7 +284,7 @@ fn a_version_without_a_rollout_comes_to_all_at_once() {
 }
 
 #[test]
-fn what_has_ended_does_not_come_back_when_it_is_deleted() {
+fn deleting_an_expired_filter_does_not_reactivate_it() {
     let mut world = World::new();
     world.save([filter(1, 1)]);
     world.spread();
@@ -305,7 +305,7 @@ fn what_has_ended_does_not_come_back_when_it_is_deleted() {
 }
 
 #[test]
-fn each_version_ends_at_its_own_moment() {
+fn each_version_has_its_own_expiry_time() {
     let ending = |port, generation, at: &str| {
         let mut filter = filter(port, generation);
         filter["spec"]["expiresAt"] = json!(at);

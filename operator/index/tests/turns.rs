@@ -1,4 +1,4 @@
-//! Versions of several filters that are on their way at once.
+//! Tests concurrent rollouts of several filters.
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use sluice_rollout::{NodeObservation, NodePhase};
 const NODES: [&str; 7] = ["n1", "n2", "n3", "n4", "n5", "n6", "n7"];
 const FILTERS: [&str; 3] = ["a", "b", "c"];
 
-/// Filters that come to three nodes first and hold for so long there.
+/// Starts three rollouts. Each has a first wave of three nodes and the given hold.
 fn begin(holds: [&str; 3]) -> Index {
     let mut index = Index::default();
     NODES.iter().for_each(|name| _ = index.set_node(name, Node::default()));
@@ -32,7 +32,7 @@ fn begin(holds: [&str; 3]) -> Index {
     index
 }
 
-/// How many nodes are to have each filter after those that were to have it said this.
+/// Reports one state per filter from its updated nodes. Returns the number of nodes that are then assigned each filter.
 fn say(index: &mut Index, now: i64, words: [NodePhase; 3]) -> [usize; 3] {
     let rollout_state = index.snapshot().rolling;
     let said = FILTERS.into_iter().zip(words).map(|(uid, state)| {
@@ -51,9 +51,9 @@ fn refuses() -> NodePhase {
     NodePhase::RejectedWithOthers("no".to_owned())
 }
 
-/// Which of two versions nodes refuse is told by the other alone.
+/// Retrying one version at a time shows which of them the nodes reject.
 #[test]
-fn what_was_refused_with_another_comes_again_once_nodes_have_answered_to_that() {
+fn jointly_rejected_version_is_retried_after_nodes_report_on_the_others() {
     let mut index = begin(["1h"; 3]);
     assert_eq!(say(&mut index, 1_000, [NodePhase::Pending, refuses(), NodePhase::Programmed]), [3, 0, 3]);
     assert_eq!(
@@ -73,7 +73,7 @@ fn what_was_refused_with_another_comes_again_once_nodes_have_answered_to_that() 
 }
 
 #[test]
-fn nobody_else_waits_for_others() {
+fn only_retried_rollouts_wait_for_other_rollouts() {
     let mut index = begin(["1h", "1h", "1ms"]);
     assert_eq!(say(&mut index, 1_000, [NodePhase::Pending, refuses(), NodePhase::Programmed]), [3, 0, 3]);
     assert_eq!(
@@ -82,9 +82,9 @@ fn nobody_else_waits_for_others() {
     );
 }
 
-/// Two that have waited for a minute would be refused together again, and the sound one taken back.
+/// If two retries started together, nodes would reject them together again, and the valid version would be rolled back.
 #[test]
-fn of_those_that_wait_for_an_answer_that_never_comes_one_begins_a_minute_after_the_last_change() {
+fn retries_start_one_minute_apart_if_nodes_never_report() {
     let mut index = begin(["1h"; 3]);
     let pending = || [NodePhase::Pending, NodePhase::Pending, NodePhase::Pending];
     assert_eq!(say(&mut index, 1_000, [refuses(), NodePhase::Pending, NodePhase::Pending]), [0, 3, 3]);
@@ -100,9 +100,9 @@ fn of_those_that_wait_for_an_answer_that_never_comes_one_begins_a_minute_after_t
     }
 }
 
-/// On a quiet fleet nothing else wakes the operator in time.
+/// On an idle fleet, only this deadline wakes the reconciler.
 #[test]
-fn a_wave_that_is_held_up_hides_no_later_one() {
+fn overdue_wave_does_not_hide_later_deadlines() {
     let mut index = begin(["1s", "10s", "1h"]);
     say(&mut index, 0, [NodePhase::Programmed, NodePhase::Programmed, NodePhase::Programmed]);
     let a_minute = "whoever is tried again waits no longer";
