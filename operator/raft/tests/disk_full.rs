@@ -1,4 +1,4 @@
-//! A disk that runs full, on a small file system of its own.
+//! Tests the store on a small tmpfs that fills up.
 #![allow(clippy::unwrap_used, reason = "a helper's panic is the test's failure")]
 
 use std::fs;
@@ -16,19 +16,19 @@ use sluice_raft::{
 };
 
 #[test]
-fn a_full_disk_ends_agreement_and_leaves_the_last_state() {
+fn full_disk_stops_commits_and_preserves_the_last_state() {
     on_a_small_disk(fill_and_free);
 }
 
 #[test]
-fn a_store_that_could_not_be_made_is_made_under_the_name_that_it_is_given() {
+fn replica_joins_the_existing_cluster_after_a_full_disk_is_freed() {
     on_a_small_disk(join_again);
 }
 
 fn on_a_small_disk<F: Future<Output = ()>>(run: impl FnOnce(PathBuf) -> F + Send + 'static) {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().to_owned();
-    // The mount is this thread's, and is gone with it.
+    // The mount namespace belongs to this thread and disappears with it.
     let entered = thread::spawn(move || {
         enter(&path)?;
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
@@ -100,7 +100,7 @@ async fn join_again(mount: PathBuf) {
     first.shutdown().await;
 }
 
-/// The other replica, if it is there.
+/// A transport to the other replica, if one is running.
 struct To(Option<Raft>);
 
 impl Transport for To {

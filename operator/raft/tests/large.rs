@@ -1,11 +1,11 @@
-//! Plans of a fleet that no single entry of the log has room for.
+//! Tests commands that exceed the size limit of a log entry.
 #![allow(clippy::unwrap_used, reason = "a helper's panic is the test's failure")]
 
 use std::path::Path;
 
 use sluice_raft::{Bytes, ClassPlan, Command, Options, ProposeError, Raft};
 
-/// So many classes, whose plans have a megabyte each.
+/// Returns a command with `classes` plans of 1 MiB each.
 fn fleet(classes: u8, version: u8) -> Command {
     let class = |class: u8| {
         let plan = Bytes::from([vec![class], vec![version; 1 << 20]].concat());
@@ -26,7 +26,7 @@ async fn open(dir: &Path) -> Raft {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_is_too_large_for_an_entry_is_agreed_on_all_the_same() {
+async fn command_larger_than_a_log_entry_is_committed() {
     let dir = tempfile::tempdir().unwrap();
     let raft = open(dir.path()).await;
     let leadership = raft.lead().await.unwrap();

@@ -1,4 +1,4 @@
-//! A replica on a real directory.
+//! Tests a single replica on a real directory.
 #![allow(clippy::unwrap_used, reason = "a helper's panic is the test's failure")]
 
 use std::collections::BTreeMap;
@@ -28,7 +28,7 @@ async fn a_restart_serves_the_same_epoch_before_there_is_a_leader() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_is_agreed_on_is_for_nobody_else_to_read() {
+async fn store_is_readable_only_by_its_owner() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("raft.redb");
     let mode = || std::fs::metadata(&file).unwrap().permissions().mode() & 0o777;
@@ -40,7 +40,7 @@ async fn what_is_agreed_on_is_for_nobody_else_to_read() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn epochs_grow_with_the_plans_and_only_with_them() {
+async fn epoch_advances_only_when_plans_change() {
     let dir = tempfile::tempdir().unwrap();
     let raft = open(dir.path()).await;
     let first = raft.propose(plans(&[("a", "one")])).await.unwrap().epoch;
@@ -62,7 +62,7 @@ async fn epochs_grow_with_the_plans_and_only_with_them() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_a_command_leaves_out_is_gone_after_a_restart_too() {
+async fn removed_entries_stay_removed_after_a_restart() {
     let dir = tempfile::tempdir().unwrap();
     let raft = open(dir.path()).await;
     raft.propose(plans(&[("a", "one"), ("b", "one")])).await.unwrap();
@@ -80,7 +80,7 @@ async fn what_a_command_leaves_out_is_gone_after_a_restart_too() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_lost_log_is_noticed_and_recovered_above_what_was_seen() {
+async fn lost_log_is_detected_and_recovered_with_a_higher_incarnation() {
     let dir = tempfile::tempdir().unwrap();
     let raft = open(dir.path()).await;
     let lost = raft.propose(plans(&[("a", "one")])).await.unwrap().epoch;
@@ -102,7 +102,7 @@ async fn a_lost_log_is_noticed_and_recovered_above_what_was_seen() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_finds_a_damaged_store_is_told_of_other_replicas_first() {
+async fn damaged_store_error_suggests_rejoining_first() {
     let dir = tempfile::tempdir().unwrap();
     std::fs::write(dir.path().join("raft.redb"), "of another program").unwrap();
     let refused = Raft::open(dir.path(), options()).await.map(|_| ()).unwrap_err();
@@ -113,7 +113,7 @@ async fn who_finds_a_damaged_store_is_told_of_other_replicas_first() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_fresh_store_that_was_started_on_an_empty_volume_is_raised_in_place() {
+async fn recovering_an_intact_store_raises_its_incarnation_and_keeps_its_plans() {
     let dir = tempfile::tempdir().unwrap();
     let raft = open(dir.path()).await;
     raft.propose(plans(&[("a", "one")])).await.unwrap();
@@ -130,7 +130,7 @@ async fn a_fresh_store_that_was_started_on_an_empty_volume_is_raised_in_place() 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_directory_has_one_operator_and_one_identity() {
+async fn data_directory_is_locked_and_bound_to_one_identity() {
     let dir = tempfile::tempdir().unwrap();
     let raft = open(dir.path()).await;
     let refused = Raft::open(dir.path(), options()).await.map(|_| ()).unwrap_err();
@@ -152,7 +152,7 @@ async fn a_directory_has_one_operator_and_one_identity() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_long_log_is_cut_and_the_state_survives_it() {
+async fn log_compaction_preserves_the_state() {
     let dir = tempfile::tempdir().unwrap();
     let raft = open(dir.path()).await;
     let big = "x".repeat(1 << 20);
@@ -170,7 +170,7 @@ async fn a_long_log_is_cut_and_the_state_survives_it() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn readers_are_woken_by_every_change_and_by_nothing_else() {
+async fn watchers_are_notified_only_of_changes() {
     let dir = tempfile::tempdir().unwrap();
     let raft = open(dir.path()).await;
     let mut state = raft.state();
@@ -190,7 +190,7 @@ fn options() -> Options {
     Options::new(|reason| panic!("the store failed: {reason}"))
 }
 
-/// One node per class, `node-CLASS`.
+/// Returns a command with these plans and one node per class, named `node-CLASS`.
 fn plans(classes: &[(&str, &str)]) -> Command {
     Command::PutPlans {
         classes: classes

@@ -1,4 +1,4 @@
-//! Address sets and their shards on a real directory.
+//! Tests the storage of address sets and their shards on a real directory.
 #![allow(clippy::unwrap_used, reason = "a helper's panic is the test's failure")]
 
 use std::collections::BTreeMap;
@@ -9,7 +9,7 @@ use sluice_address_set::AddressSet;
 use sluice_raft::{Bytes, ClassPlan, Command, KEPT_SET, Options, Raft, State, shard_key};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_set_moves_the_epoch_and_leaves_the_plan() {
+async fn set_change_advances_the_epoch_without_changing_the_plan() {
     let dir = tempfile::tempdir().unwrap();
     let raft = open(dir.path()).await;
     let epoch = put(&raft, &[("bad", set(0..5_000))]).await;
@@ -29,7 +29,7 @@ async fn a_set_moves_the_epoch_and_leaves_the_plan() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn shards_stay_as_long_as_a_set_is_made_of_them() {
+async fn shards_are_retained_while_a_set_references_them() {
     let dir = tempfile::tempdir().unwrap();
     let raft = open(dir.path()).await;
     put(&raft, &[("bad", set(0..5_000)), ("worse", set(9_000..9_100))]).await;
@@ -39,7 +39,7 @@ async fn shards_stay_as_long_as_a_set_is_made_of_them() {
     assert_eq!(rebuilt(&raft, "bad"), set(0..5_001));
     assert_eq!(shards(&raft.state().borrow()), set(0..5_001).shards().1.len());
 
-    // Out of use, and kept: its shards must still be there when it comes back.
+    // No plan uses the set, but a retained manifest keeps its shards for later use.
     let manifest = Bytes::from(set(0..5_001).shards().0.encode());
     let key = format!("{KEPT_SET}feed");
     raft.propose(Command::PutBlob { key: key.clone(), bytes: manifest }).await.unwrap();
@@ -55,7 +55,7 @@ async fn shards_stay_as_long_as_a_set_is_made_of_them() {
     raft.shutdown().await;
 }
 
-/// Written by the version before address sets: a log entry with plans.
+/// A log entry with plans, in the format that predates address sets.
 const FIRST: &[u8] = &[0, 1, 1, b'a', 1, b'p', 1, 6, b'n', b'o', b'd', b'e', b'-', b'1', 1, b'a', 0, 0];
 
 #[test]
@@ -74,7 +74,7 @@ async fn open(dir: &Path) -> Raft {
     Raft::open(dir, Options::new(|reason| panic!("the store failed: {reason}"))).await.unwrap()
 }
 
-/// `192.0.0.0` and every other address after it.
+/// Returns every second address from `192.0.0.0`, so that no prefixes merge.
 fn set(range: std::ops::Range<u32>) -> AddressSet {
     let host = |i: u32| IpNet::from(Ipv4Net::new((0xc000_0000 + 2 * i).into(), 32).unwrap());
     range.map(host).collect()

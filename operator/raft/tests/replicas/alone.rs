@@ -1,4 +1,4 @@
-//! What is left of three goes on alone, when it is told that the others are lost.
+//! Tests recovery from quorum loss, in which one of three replicas forces a new cluster.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use tokio::time::{sleep, timeout};
 use super::fleet::{Fleet, PATIENCE, all_vote, has, leader, plan, text};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_outlived_the_others_goes_on_above_their_epochs_and_they_join_it_anew() {
+async fn survivor_forces_a_new_cluster_and_empty_replicas_join_it() {
     let (fleet, mut rafts) = Fleet::founded(3).await;
     let (leads, leadership) = leader(&rafts.iter().collect::<Vec<_>>()).await;
     let before = leadership.propose(plan("before")).await.unwrap().epoch;
@@ -22,7 +22,7 @@ async fn who_outlived_the_others_goes_on_above_their_epochs_and_they_join_it_ane
     let former = rafts[left].identity().clone();
     force_new_cluster(&fleet.dir(left), &former).unwrap();
     fleet.stop(left, &rafts[left]).await;
-    // Who is told that there is none founds another cluster.
+    // If this returned false, the caller would bootstrap another cluster.
     assert!(has_store(&fleet.dir(left), &Fleet::address(left)).unwrap());
 
     rafts[left] = timeout(PATIENCE, fleet.start(left)).await.unwrap().unwrap();
@@ -36,7 +36,7 @@ async fn who_outlived_the_others_goes_on_above_their_epochs_and_they_join_it_ane
         has(&rafts[*lost], after).await;
     }
     all_vote(&rafts).await;
-    // What was done is not done again.
+    // Another restart does not repeat the recovery.
     let identity = rafts[left].identity().clone();
     fleet.stop(left, &rafts[left]).await;
     rafts[left] = timeout(PATIENCE, fleet.start(left)).await.unwrap().unwrap();
@@ -47,7 +47,7 @@ async fn who_outlived_the_others_goes_on_above_their_epochs_and_they_join_it_ane
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nobody_goes_on_alone_beside_others_that_are_there() {
+async fn forcing_a_new_cluster_fails_while_another_replica_is_reachable() {
     let (fleet, rafts) = Fleet::founded(3).await;
     let address = Fleet::address;
     let (leads, leadership) = leader(&rafts.iter().collect::<Vec<_>>()).await;
@@ -60,7 +60,7 @@ async fn nobody_goes_on_alone_beside_others_that_are_there() {
     drop(leadership);
 
     fleet.stop(leads, &rafts[leads]).await;
-    // Cut off from each other they cannot elect; one that answers is no lost one.
+    // With both peers stopped, the replica loses its leader. A peer that answers again does not count as lost.
     fleet.stop(b, &rafts[b]).await;
     let gone = async {
         while rafts[a].leader_address().is_some() {
@@ -81,7 +81,7 @@ async fn nobody_goes_on_alone_beside_others_that_are_there() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_that_outlived_the_others_may_go_on_alone() {
+async fn surviving_leader_can_force_a_new_cluster() {
     let (fleet, rafts) = Fleet::founded(3).await;
     let (leads, leadership) = leader(&rafts.iter().collect::<Vec<_>>()).await;
     let others = [(leads + 1) % 3, (leads + 2) % 3];
@@ -89,7 +89,7 @@ async fn a_leader_that_outlived_the_others_may_go_on_alone() {
         fleet.stop(other, &rafts[other]).await;
     }
     timeout(PATIENCE, leadership.lapsed()).await.unwrap();
-    // It says so with its next word of itself.
+    // The replica still reports itself as the leader until its next metrics update.
     let lost = others.map(Fleet::address);
     let alone = async {
         while let Err(refused) = rafts[leads].stands_alone(&lost).await {

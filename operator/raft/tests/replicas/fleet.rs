@@ -1,4 +1,4 @@
-//! Replicas of one process, on real directories, with a network that can be cut.
+//! Runs replicas in one process, on real directories, with a simulated network that can be partitioned.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::path::PathBuf;
@@ -18,7 +18,7 @@ use tokio::time::{sleep, timeout};
 
 pub const PATIENCE: Duration = Duration::from_secs(20);
 
-/// Addresses `r0`, `r1` …
+/// Replicas with the addresses `r0`, `r1` and so on.
 pub struct Fleet {
     net: Net,
     dirs: Vec<TempDir>,
@@ -29,7 +29,7 @@ struct Net(Arc<Mutex<Wires>>);
 
 #[derive(Default)]
 struct Wires {
-    /// No store yet, or a replica.
+    /// The running replicas by address. `None` is a replica that has no store yet.
     there: HashMap<String, Option<Raft>>,
     cut: BTreeSet<String>,
     delay: Duration,
@@ -46,7 +46,7 @@ impl Fleet {
         Fleet { net: Net::default(), dirs }
     }
 
-    /// Starts all, and waits until each votes.
+    /// Starts all replicas and waits until they are voters.
     pub async fn founded(size: usize) -> (Fleet, Vec<Raft>) {
         let fleet = Fleet::new(size);
         let starting: Vec<_> = (0..size).map(|index| fleet.start(index)).collect();
@@ -75,7 +75,7 @@ impl Fleet {
         }
     }
 
-    /// Runs on by itself: a replica without a store waits for the others.
+    /// Starts a replica in a task, because a replica without a store waits for its peers.
     pub fn start(&self, index: usize) -> JoinHandle<Raft> {
         let (net, dir, peers) = (self.net.clone(), self.dir(index), self.peers(index));
         tokio::spawn(async move {
@@ -91,13 +91,13 @@ impl Fleet {
         })
     }
 
-    /// Ends it; the others find nobody there.
+    /// Stops a replica and makes its address unreachable.
     pub async fn stop(&self, index: usize, raft: &Raft) {
         self.net.wires(|wires| wires.there.remove(&Self::address(index)));
         raft.shutdown().await;
     }
 
-    /// How many entries the log of a replica has that was shut down.
+    /// Returns the number of log entries of a stopped replica.
     pub fn log_entries(&self, index: usize) -> u64 {
         let database = redb::Database::open(self.dir(index).join("raft.redb")).expect("a store");
         let log = redb::TableDefinition::<u64, &[u8]>::new("log");
@@ -109,7 +109,7 @@ impl Fleet {
         std::fs::remove_dir_all(self.dir(index)).expect("removed");
     }
 
-    /// Somebody else's replica takes over an address.
+    /// Gives the address of replica `index` to a replica of another cluster.
     pub fn take_over(&self, index: usize, by: &Raft) {
         self.net.wires(|wires| wires.there.insert(Self::address(index), Some(by.clone())));
     }
@@ -122,12 +122,12 @@ impl Fleet {
         self.net.wires(|wires| wires.cut.clear());
     }
 
-    /// Each call takes as long from now on.
+    /// Delays every later call by `delay`.
     pub fn delay(&self, delay: Duration) {
         self.net.wires(|wires| wires.delay = delay);
     }
 
-    /// Calls by an address what is meant for another replica.
+    /// Swaps the addresses of two replicas.
     pub fn swap(&self, a: usize, b: usize) {
         self.net.wires(|wires| {
             let (first, second) =
@@ -162,7 +162,7 @@ impl Transport for Wire {
     }
 }
 
-/// Waits until each of these replicas, and nobody else, has a vote, as all of them know.
+/// Waits until each of these replicas reports exactly these replicas as the voters.
 pub async fn all_vote(rafts: &[Raft]) {
     let ids = ids(rafts);
     let counted = async {
@@ -173,7 +173,7 @@ pub async fn all_vote(rafts: &[Raft]) {
     timeout(PATIENCE, counted).await.expect("every replica votes in time");
 }
 
-/// Whichever of them comes to decide, and its place.
+/// Waits until one of the replicas becomes leader. Returns its index and its leadership.
 pub async fn leader(rafts: &[&Raft]) -> (usize, Leadership) {
     let each = rafts.iter().map(|raft| raft.lead().boxed());
     let first = timeout(PATIENCE, futures::future::select_all(each)).await.expect("one leads in time");
@@ -181,14 +181,14 @@ pub async fn leader(rafts: &[&Raft]) -> (usize, Leadership) {
     (index, leadership.expect("its store works"))
 }
 
-/// Waits until a replica has what `epoch` names.
+/// Waits until the replica has applied `epoch`.
 pub async fn has(raft: &Raft, epoch: sluice_plan::Epoch) {
     let mut state = raft.state();
     let reached = state.wait_for(|state| state.epoch == epoch);
     timeout(PATIENCE, reached).await.expect("it catches up in time").expect("it runs");
 }
 
-/// One class whose plan is `plan`.
+/// Returns a command with one class whose plan is `plan`.
 pub fn plan(plan: &str) -> Command {
     Command::PutFleet {
         classes: [(

@@ -1,4 +1,4 @@
-//! Stores of versions before, as they were left on disk: see `tests/formats`.
+//! Tests the stores of earlier releases in `tests/formats`.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -22,7 +22,7 @@ fn restore(store: &str, fleet: &Fleet, index: usize) {
     io::copy(&mut packed, &mut File::create(dir.join("raft.redb")).unwrap()).unwrap();
 }
 
-/// What every fixture was left with: blobs 0 to 2 of four, each as it was written last.
+/// Asserts the contents of a fixture. `last` has the final values of blobs 0 to 2; blob 3 was removed.
 fn is_as_it_was_left(state: &State, index: u64, last: [&str; 3]) {
     assert_eq!(state.epoch, Epoch { incarnation: 1, term: 1, index });
     let (class, plan) = state.plan_of("node-a").unwrap();
@@ -39,13 +39,13 @@ fn is_as_it_was_left(state: &State, index: u64, last: [&str; 3]) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn three_stores_of_the_version_before_go_on_and_are_restarted_one_by_one() {
+async fn three_stores_of_an_earlier_release_open_and_survive_a_rolling_restart() {
     let fleet = Fleet::new(3);
     let mut rafts = Vec::new();
     for index in 0..3 {
         restore("three", &fleet, index);
         rafts.push(timeout(PATIENCE, fleet.start(index)).await.unwrap().unwrap());
-        // From the disk, before there is a leader.
+        // The state comes from the disk, before a leader is elected.
         is_as_it_was_left(&rafts[index].state().borrow(), 542, ["528", "529", "526"]);
     }
     all_vote(&rafts).await;
@@ -71,7 +71,7 @@ async fn three_stores_of_the_version_before_go_on_and_are_restarted_one_by_one()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_store_of_the_one_replica_before_becomes_three() {
+async fn single_store_of_an_earlier_release_grows_to_three_replicas() {
     let fleet = Fleet::new(3);
     restore("one", &fleet, 0);
     let mut rafts = vec![timeout(PATIENCE, fleet.start(0)).await.unwrap().unwrap()];
@@ -89,7 +89,7 @@ async fn a_store_of_the_one_replica_before_becomes_three() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_store_of_a_later_version_is_left_alone() {
+async fn store_with_a_newer_format_is_rejected() {
     let dir = tempfile::tempdir().unwrap();
     let open = || Raft::open(dir.path(), Options::new(|reason| panic!("{reason}")));
     open().await.unwrap().shutdown().await;

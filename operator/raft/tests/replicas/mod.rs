@@ -1,4 +1,4 @@
-//! Three replicas: what its users know to go wrong with raft, each by name.
+//! Tests three replicas against known failure modes of Raft deployments.
 #![allow(clippy::unwrap_used, reason = "a helper's panic is the test's failure")]
 
 mod alone;
@@ -12,13 +12,13 @@ use sluice_raft::{ProposeError, Raft};
 use tokio::time::{Instant, sleep, timeout};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn replicas_found_one_cluster_and_serve_the_same_epoch() {
+async fn replicas_bootstrap_one_cluster_and_serve_the_same_epoch() {
     let (_fleet, rafts) = Fleet::founded(3).await;
     assert_eq!(ids(&rafts).len(), 3, "each has an id of its own");
     let clusters: std::collections::BTreeSet<_> =
         rafts.iter().map(|raft| fleet::cluster(raft.identity())).collect();
     assert_eq!(clusters.len(), 1);
-    // Asked on any of them.
+    // Every replica accepts proposals.
     for (index, raft) in rafts.iter().enumerate() {
         let applied = raft.propose(plan(&format!("plan {index}"))).await.unwrap();
         for other in &rafts {
@@ -30,7 +30,7 @@ async fn replicas_found_one_cluster_and_serve_the_same_epoch() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_dead_leader_is_followed_within_four_seconds_and_nothing_is_lost() {
+async fn failover_takes_under_four_seconds_and_loses_nothing() {
     let (fleet, rafts) = Fleet::founded(3).await;
     let (dead, leadership) = leader(&all(&rafts)).await;
     let before = leadership.propose(plan("before")).await.unwrap().epoch;
@@ -44,7 +44,7 @@ async fn a_dead_leader_is_followed_within_four_seconds_and_nothing_is_lost() {
     assert!(after > before, "{after} after {before}");
     assert!(next.term() > leadership.term());
 
-    // Back from its own disk, under its own name.
+    // The old leader restarts from its disk with the same identity.
     let again = timeout(PATIENCE, fleet.start(dead)).await.unwrap().unwrap();
     assert_eq!(again.identity(), rafts[dead].identity());
     has(&again, after).await;
@@ -55,10 +55,10 @@ async fn a_dead_leader_is_followed_within_four_seconds_and_nothing_is_lost() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_lost_its_disk_comes_back_under_an_id_that_nobody_ever_had() {
+async fn replica_that_lost_its_disk_rejoins_with_a_new_id() {
     let (fleet, mut rafts) = Fleet::founded(3).await;
     let before = rafts[0].propose(plan("kept")).await.unwrap().epoch;
-    // The founder too: it must not found another cluster.
+    // Replica 0 bootstrapped the cluster, and must not bootstrap a second one.
     for lost in [2, 0] {
         let (had, old) = (ids(&rafts), rafts[lost].identity().clone());
         fleet.stop(lost, &rafts[lost]).await;
@@ -68,21 +68,21 @@ async fn who_lost_its_disk_comes_back_under_an_id_that_nobody_ever_had() {
         assert_eq!(new.cluster_id, old.cluster_id);
         assert!(had.iter().all(|id| *id < new.node_id), "{new} is new beside {had:?}");
         has(&rafts[lost], before).await;
-        // The one that it was before has no vote any more.
+        // The replica's old ID is no longer a voter.
         all_vote(&rafts).await;
     }
     shut(rafts).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_that_nobody_reaches_may_not_decide() {
+async fn partitioned_leader_cannot_commit() {
     let (fleet, rafts) = Fleet::founded(3).await;
     let (alone, leadership) = leader(&all(&rafts)).await;
     leadership.propose(plan("before")).await.unwrap();
     fleet.cut(alone);
     timeout(PATIENCE, leadership.lapsed()).await.unwrap();
     assert!(!leadership.renewed().await, "nobody reaches it yet");
-    // The consensus says so a moment after the clock did.
+    // openraft reports the loss of leadership shortly after the lease expires.
     let noticed = async {
         while rafts[alone].is_leader() {
             sleep(Duration::from_millis(20)).await;
@@ -92,7 +92,7 @@ async fn a_leader_that_nobody_reaches_may_not_decide() {
     let rest = others(&rafts, alone);
     let (_, next) = leader(&rest).await;
     let decided = next.propose(plan("by the others")).await.unwrap().epoch;
-    // It waits for a quorum while it is alone, and finds out that it was overtaken.
+    // The old leader's proposal waits for a quorum, and fails when the partition heals.
     let late = tokio::spawn(async move { leadership.propose(plan("by the one alone")).await });
     sleep(Duration::from_millis(300)).await;
     fleet.heal();
@@ -103,14 +103,14 @@ async fn a_leader_that_nobody_reaches_may_not_decide() {
     shut(rafts).await;
 }
 
-/// A busy machine, or a disk that takes its time.
+/// A busy machine or a slow disk can cause such a gap.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_that_nobody_reached_for_a_moment_goes_on() {
+async fn leader_survives_a_short_partition() {
     let (fleet, rafts) = Fleet::founded(3).await;
     let (leads, leadership) = leader(&all(&rafts)).await;
     fleet.cut(leads);
     timeout(PATIENCE, leadership.lapsed()).await.unwrap();
-    // Before the others elect one of them.
+    // The partition heals before the followers elect a new leader.
     fleet.heal();
     assert!(leadership.renewed().await);
     assert!(timeout(Duration::from_secs(2), leadership.lapsed()).await.is_err(), "it is well");
@@ -119,7 +119,7 @@ async fn a_leader_that_nobody_reached_for_a_moment_goes_on() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_restarted_leader_decides_only_once_a_quorum_has_answered() {
+async fn restarted_leader_leads_only_after_a_quorum_responds() {
     let (fleet, rafts) = Fleet::founded(3).await;
     let (first, leadership) = leader(&all(&rafts)).await;
     let before = leadership.propose(plan("before")).await.unwrap().epoch;
@@ -136,14 +136,14 @@ async fn a_restarted_leader_decides_only_once_a_quorum_has_answered() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_call_for_another_replica_changes_nothing() {
+async fn rpc_addressed_to_another_replica_is_rejected() {
     let (fleet, rafts) = Fleet::founded(3).await;
     let (leads, leadership) = leader(&all(&rafts)).await;
     let before = leadership.propose(plan("before")).await.unwrap().epoch;
     for raft in &rafts {
         has(raft, before).await;
     }
-    // Pods take over each other's addresses.
+    // Restarted pods can receive each other's addresses.
     let (a, b) = ((leads + 1) % 3, (leads + 2) % 3);
     fleet.swap(a, b);
     timeout(PATIENCE, leadership.lapsed()).await.unwrap();
@@ -157,7 +157,7 @@ async fn a_call_for_another_replica_changes_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_proposal_is_for_the_leader_of_this_cluster_and_for_nobody_at_its_address() {
+async fn leader_of_another_cluster_rejects_a_forwarded_proposal() {
     let (fleet, rafts) = Fleet::founded(3).await;
     let (leads, leadership) = leader(&all(&rafts)).await;
     leadership.propose(plan("before")).await.unwrap();
@@ -174,10 +174,10 @@ async fn a_proposal_is_for_the_leader_of_this_cluster_and_for_nobody_at_its_addr
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_takes_longer_than_a_heartbeat_arrives_all_the_same() {
+async fn rpc_slower_than_the_heartbeat_interval_succeeds() {
     let (fleet, rafts) = Fleet::founded(3).await;
     let (_, leadership) = leader(&all(&rafts)).await;
-    // Above the time that openraft gives a call, below the leader's lease.
+    // The delay is longer than openraft's RPC timeout and shorter than the leader lease.
     fleet.delay(Duration::from_millis(450));
     let applied = timeout(PATIENCE, leadership.propose(plan("slow"))).await.unwrap().unwrap();
     fleet.delay(Duration::ZERO);
@@ -188,7 +188,7 @@ async fn what_takes_longer_than_a_heartbeat_arrives_all_the_same() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_was_away_for_long_catches_up_by_a_snapshot_that_leaves_no_old_key() {
+async fn lagging_replica_catches_up_from_a_snapshot_without_stale_keys() {
     let (fleet, mut rafts) = Fleet::founded(3).await;
     let (leads, leadership) = leader(&all(&rafts)).await;
     let away = (leads + 1) % 3;
@@ -210,7 +210,7 @@ async fn who_was_away_for_long_catches_up_by_a_snapshot_that_leaves_no_old_key()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn large_entries_are_cut_from_every_log() {
+async fn large_entries_trigger_compaction_on_every_replica() {
     let (fleet, rafts) = Fleet::founded(3).await;
     let (_, leadership) = leader(&all(&rafts)).await;
     let big = "x".repeat(1 << 20);
@@ -226,7 +226,7 @@ async fn large_entries_are_cut_from_every_log() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nobody_founds_a_cluster_beside_replicas_that_cannot_be_asked() {
+async fn bootstrap_waits_until_all_replicas_are_reachable() {
     let fleet = Fleet::new(3);
     let founder = fleet.start(0);
     sleep(Duration::from_millis(700)).await;
