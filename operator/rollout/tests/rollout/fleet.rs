@@ -1,4 +1,4 @@
-//! Nodes that say what a test has them say.
+//! A simulated fleet whose node states the test controls.
 
 use std::time::Duration;
 
@@ -26,7 +26,7 @@ struct Node {
     ns_per_packet: Option<u32>,
 }
 
-/// Steps, each with its hold in seconds.
+/// Builds rollout settings from steps, each with its hold in seconds.
 pub fn rollout(steps: &[(&str, u64)]) -> Rollout {
     let share = |text: &str| match text.strip_suffix('%') {
         Some(percent) => Share::Percent(percent.parse().expect("a number")),
@@ -79,7 +79,7 @@ impl Fleet {
         self.progress = self.going().begin(&self.seen(), 0);
     }
 
-    /// It goes on by these waves.
+    /// Continues the rollout with new settings.
     pub fn resume(&mut self, settings: Rollout, now: i64) {
         self.settings = settings;
         self.progress = self.going().resume(&self.progress, &self.seen(), now);
@@ -102,7 +102,7 @@ impl Fleet {
         node.expect("a node").word = word;
     }
 
-    /// What each node with the version counts, and each of the others.
+    /// Sets the packet rates of the updated nodes to `version`, and those of the other nodes to `before`.
     pub fn count(&mut self, version: Option<PacketRates>, before: Option<PacketRates>) {
         let reached = self.reached();
         for node in &mut self.nodes {

@@ -1,4 +1,4 @@
-//! Versions that do harm without a refusal.
+//! Tests the gates that detect harm from a version that nodes accept.
 
 use sluice_policy::{Gates, Rollout};
 use sluice_rollout::{PacketRates, Phase};
@@ -6,7 +6,7 @@ use sluice_rollout::{PacketRates, Phase};
 use crate::fleet::{Fleet, rollout};
 
 #[test]
-fn a_version_that_drops_more_than_the_one_before_goes_back() {
+fn higher_drop_ratio_rolls_the_version_back() {
     let gates = Gates { max_drop_ratio: Some(50_000), ..Gates::default() };
     let settings = Rollout { gates, ..rollout(&[("20%", 30)]) };
     let packets = |met: f64, dropped: f64| Some(PacketRates { met, dropped, ..PacketRates::default() });
@@ -39,7 +39,7 @@ fn a_version_that_drops_more_than_the_one_before_goes_back() {
 }
 
 #[test]
-fn a_version_with_which_balancers_lose_packets_goes_back() {
+fn higher_balancer_error_ratio_rolls_the_version_back() {
     let gates = Gates { max_balancer_error_ratio: Some(10_000), ..Gates::default() };
     let packets = |balanced: f64, failed: f64| {
         Some(PacketRates { met: 1e6, balanced, failed, ..PacketRates::default() })
@@ -53,7 +53,7 @@ fn a_version_with_which_balancers_lose_packets_goes_back() {
         (fleet.phase(), fleet.standing().message)
     };
     let holds = Phase::Holding { since: 1_000 };
-    // Also of a new filter: balancers were there before.
+    // The gate also compares a new filter with the other nodes, because the balancers existed before it.
     for is_new in [false, true] {
         assert_eq!(judged(is_new, packets(1_000.0, 25.0), packets(1_000.0, 20.0)).0, holds, "0.5 % more");
         let (phase, words) = judged(is_new, packets(1_000.0, 40.0), packets(1_000.0, 20.0));
@@ -70,14 +70,14 @@ fn a_version_with_which_balancers_lose_packets_goes_back() {
 }
 
 #[test]
-fn a_version_that_makes_packets_dear_goes_back() {
+fn excessive_time_per_packet_rolls_the_version_back() {
     let gates = Gates { max_ns_per_packet: Some(500), ..Gates::default() };
     let settings = Rollout { gates, ..rollout(&[("20%", 30)]) };
     let mut fleet = Fleet::new(10, settings);
     let first = fleet.reached()[0].clone();
     let other = (0..10).map(|index| format!("node-{index}")).find(|name| !fleet.reached().contains(name));
     fleet.takes(&other.expect("the wave is not all"), 9_000);
-    // What it takes now is the version before.
+    // The node has not programmed the version yet, so this measurement belongs to the previous one.
     fleet.takes(&first, 700);
     fleet.step(500);
     assert_eq!(fleet.phase(), Phase::Advancing);
@@ -98,7 +98,7 @@ fn a_version_that_makes_packets_dear_goes_back() {
 }
 
 #[test]
-fn the_last_wave_is_compared_with_what_was_before() {
+fn last_wave_is_compared_with_the_stored_baseline() {
     let gates = Gates { max_drop_ratio: Some(50_000), ..Gates::default() };
     let mut fleet = Fleet::new(10, Rollout { gates, ..rollout(&[("20%", 0), ("100%", 30)]) });
     fleet.all_have_it();
@@ -113,7 +113,7 @@ fn the_last_wave_is_compared_with_what_was_before() {
 }
 
 #[test]
-fn where_nothing_was_before_nothing_was_dropped() {
+fn new_filter_has_a_baseline_drop_ratio_of_zero() {
     let gates = Gates { max_drop_ratio: Some(50_000), ..Gates::default() };
     let mut fleet = Fleet::new(10, Rollout { gates, ..rollout(&[("20%", 30)]) });
     fleet.is_new = true;

@@ -1,4 +1,4 @@
-//! What becomes of a version, given what nodes say.
+//! Tests how a rollout progresses for given node states.
 
 mod fleet;
 mod gates;
@@ -16,7 +16,7 @@ fn names(reached: &[String]) -> BTreeSet<&str> {
 }
 
 #[test]
-fn waves_go_on_when_their_nodes_have_it_and_the_hold_is_over() {
+fn wave_advances_when_its_nodes_are_updated_and_the_hold_has_elapsed() {
     let mut fleet = Fleet::new(10, rollout(&[("20%", 30), ("5", 0)]));
     assert_eq!((fleet.updated(), fleet.phase()), (2, Phase::Advancing));
     fleet.step(1_000);
@@ -37,7 +37,7 @@ fn waves_go_on_when_their_nodes_have_it_and_the_hold_is_over() {
 }
 
 #[test]
-fn a_node_is_drawn_in_by_the_wave_that_was_foretold() {
+fn node_is_updated_in_its_predicted_wave() {
     let mut fleet = Fleet::new(10, rollout(&[("20%", 0), ("5", 0)]));
     let node = |index: usize| format!("node-{index}");
     let foretold: Vec<_> = (0..10).map(|index| fleet.wave_of(&node(index))).collect();
@@ -58,7 +58,7 @@ fn a_node_is_drawn_in_by_the_wave_that_was_foretold() {
 }
 
 #[test]
-fn a_clock_that_is_set_back_begins_a_hold_anew() {
+fn backward_clock_step_restarts_the_hold() {
     let mut fleet = Fleet::new(10, rollout(&[("20%", 30)]));
     fleet.all_have_it();
     fleet.step(3_600_000);
@@ -69,7 +69,7 @@ fn a_clock_that_is_set_back_begins_a_hold_anew() {
 }
 
 #[test]
-fn a_hold_does_not_end_before_all_nodes_were_heard() {
+fn hold_does_not_end_while_a_node_is_pending() {
     let mut fleet = Fleet::new(10, rollout(&[("20%", 30)]));
     fleet.all_have_it();
     fleet.step(0);
@@ -85,7 +85,7 @@ fn a_hold_does_not_end_before_all_nodes_were_heard() {
 }
 
 #[test]
-fn canaries_come_first_and_count_in_the_shares() {
+fn canaries_come_first_and_count_toward_the_steps() {
     let mut fleet = Fleet::new(10, rollout(&[("20%", 1), ("50%", 0)]));
     fleet.canaries(&["node-3", "node-7", "node-8"]);
     fleet.begin();
@@ -100,7 +100,7 @@ fn canaries_come_first_and_count_in_the_shares() {
 }
 
 #[test]
-fn a_share_is_rounded_up_and_a_node_that_joins_moves_nobody() {
+fn share_is_rounded_up_and_new_nodes_do_not_displace_updated_ones() {
     let small = Fleet::new(3, rollout(&[("10%", 60)]));
     assert_eq!(small.updated(), 1);
     let mut fleet = Fleet::new(40, rollout(&[("25%", 60)]));
@@ -113,7 +113,7 @@ fn a_share_is_rounded_up_and_a_node_that_joins_moves_nobody() {
 }
 
 #[test]
-fn two_policies_begin_with_different_nodes_and_two_replicas_with_the_same() {
+fn node_order_is_deterministic_and_differs_between_policies() {
     let of = |policy: &str| {
         let mut fleet = Fleet::new(100, rollout(&[("10%", 60)]));
         fleet.policy = policy.to_owned();
@@ -125,7 +125,7 @@ fn two_policies_begin_with_different_nodes_and_two_replicas_with_the_same() {
 }
 
 #[test]
-fn a_version_that_is_refused_goes_back() {
+fn rejected_version_is_rolled_back() {
     let mut fleet = Fleet::new(10, rollout(&[("20%", 30)]));
     let first = fleet.reached()[0].clone();
     fleet.all_have_it();
@@ -144,7 +144,7 @@ fn a_version_that_is_refused_goes_back() {
 }
 
 #[test]
-fn refusals_that_are_allowed_hold_nothing_up() {
+fn rejections_within_the_limit_do_not_stop_the_rollout() {
     let gates = Gates { max_rejects: 1, ..Gates::default() };
     let mut fleet = Fleet::new(10, Rollout { gates, ..rollout(&[("20%", 0)]) });
     let first = fleet.reached()[0].clone();
@@ -155,7 +155,7 @@ fn refusals_that_are_allowed_hold_nothing_up() {
 }
 
 #[test]
-fn without_automatic_rollback_a_gate_stops_until_it_holds_again() {
+fn without_auto_rollback_a_failed_gate_halts_until_it_passes() {
     let mut fleet = Fleet::new(10, Rollout { auto_rollback: false, ..rollout(&[("20%", 30)]) });
     let first = fleet.reached()[0].clone();
     fleet.all_have_it();
@@ -163,7 +163,7 @@ fn without_automatic_rollback_a_gate_stops_until_it_holds_again() {
     fleet.step(1_000);
     assert_eq!((fleet.phase(), fleet.updated()), (Phase::Halted(Gate::Rejects), 2));
     assert!(fleet.standing().message.contains("1 of 2 nodes rejected it"), "{}", fleet.standing().message);
-    // They are sent a plan with a change of another policy.
+    // The node becomes pending again because another policy changed its plan.
     fleet.says(&first, NodePhase::Pending);
     fleet.step(1_500);
     assert_eq!(fleet.phase(), Phase::Halted(Gate::Rejects));
@@ -174,7 +174,7 @@ fn without_automatic_rollback_a_gate_stops_until_it_holds_again() {
 }
 
 #[test]
-fn a_node_that_falls_silent_after_the_change_takes_it_back_and_one_before_stops_it() {
+fn unreachable_node_causes_a_rollback_only_if_it_was_lost_after_the_change() {
     for (last, phase) in [(Some(500), "RolledBack"), (Some(-1), "Advancing"), (None, "Advancing")] {
         let mut fleet = Fleet::new(10, rollout(&[("20%", 0)]));
         let first = fleet.reached()[0].clone();
@@ -201,7 +201,7 @@ fn a_node_that_falls_silent_after_the_change_takes_it_back_and_one_before_stops_
 }
 
 #[test]
-fn a_wave_of_which_no_node_answers_vouches_for_nothing() {
+fn wave_with_no_reachable_node_does_not_advance() {
     for (last, phase, cause) in [
         (Some(500), "RolledBack", "became unreachable"),
         (None, "Advancing", "waiting for unreachable nodes"),
@@ -217,14 +217,14 @@ fn a_wave_of_which_no_node_answers_vouches_for_nothing() {
 }
 
 #[test]
-fn where_there_are_no_nodes_it_is_over_before_it_begins() {
+fn rollout_without_nodes_is_done_immediately() {
     let fleet = Fleet::new(0, rollout(&[("20%", 30)]));
     assert_eq!(fleet.phase(), Phase::Done);
 }
 
-/// A replica of the version before agreed on it.
+/// A leader that ran an earlier release may have committed it.
 #[test]
-fn progress_of_the_version_before_is_read() {
+fn stored_progress_without_newer_fields_is_read() {
     let baseline = Baseline { drop_ratio_before: Some(12_000), balancer_error_ratio_before: None };
     let now = Progress { phase: Phase::Holding { since: 7 }, wave: 1, baseline, ..Progress::done() };
     let mut words = serde_json::to_value(&now).expect("plain fields");

@@ -1,11 +1,11 @@
-//! What somebody wants of a rollout.
+//! Tests the commands pause, resume, promote and abort.
 
 use sluice_rollout::{NodePhase, Phase, RolloutCommand, TargetedCommand};
 
 use crate::fleet::{Fleet, rollout};
 
 #[test]
-fn a_pause_holds_as_long_as_it_stands_and_gates_go_on() {
+fn pause_lasts_until_resumed_and_gates_still_apply() {
     let mut fleet = Fleet::new(10, rollout(&[("20%", 30)]));
     fleet.all_have_it();
     fleet.order = Some(RolloutCommand::Pause);
@@ -25,7 +25,7 @@ fn a_pause_holds_as_long_as_it_stands_and_gates_go_on() {
 }
 
 #[test]
-fn what_was_taken_back_comes_again_only_by_promotion() {
+fn only_promote_restores_a_rolled_back_version() {
     let mut fleet = Fleet::new(10, rollout(&[("20%", 30)]));
     fleet.order = Some(RolloutCommand::Abort);
     fleet.step(1_000);
@@ -49,7 +49,7 @@ fn what_was_taken_back_comes_again_only_by_promotion() {
 }
 
 #[test]
-fn an_order_names_the_generation_that_it_is_about() {
+fn command_names_its_generation() {
     let order: TargetedCommand = "abort@12".parse().expect("an order");
     assert_eq!(order, TargetedCommand { command: RolloutCommand::Abort, generation: 12 });
     assert_eq!(order.to_string(), "abort@12");

@@ -1,11 +1,11 @@
-//! Versions that nodes refuse together with others.
+//! Tests versions that nodes reject together with other changes.
 
 use sluice_rollout::{Gate, NodePhase, Phase};
 
 use crate::fleet::{Fleet, rollout};
 
 #[test]
-fn what_was_refused_with_others_comes_again_alone_and_once() {
+fn jointly_rejected_version_is_retried_alone_once() {
     let mut fleet = Fleet::new(10, rollout(&[("20%", 0), ("50%", 30)]));
     fleet.all_have_it();
     fleet.step(1_000);
@@ -42,7 +42,7 @@ fn what_was_refused_with_others_comes_again_alone_and_once() {
 }
 
 #[test]
-fn what_also_does_harm_for_certain_is_not_tried_again() {
+fn version_that_also_fails_another_gate_is_not_retried() {
     let mut fleet = Fleet::new(10, rollout(&[("20%", 0)]));
     let [one, other] = [0, 1].map(|at| fleet.reached()[at].clone());
     fleet.says(&one, NodePhase::RejectedWithOthers("no".to_owned()));
@@ -52,9 +52,9 @@ fn what_also_does_harm_for_certain_is_not_tried_again() {
     assert_eq!(failure.gate, Gate::Heartbeats, "{}", failure.found);
 }
 
-/// Other waves are no other version.
+/// Changing the steps does not create a new version.
 #[test]
-fn an_edit_of_the_steps_gives_no_third_try() {
+fn editing_the_steps_does_not_grant_another_retry() {
     let refused = |fleet: &mut Fleet, now| {
         let one = fleet.reached()[0].clone();
         fleet.says(&one, NodePhase::RejectedWithOthers("no".to_owned()));
