@@ -991,6 +991,18 @@ spec:
                           minimum: 1.0
                           nullable: true
                           type: integer
+                        packetsPerHour:
+                          description: Packets per hour.
+                          maximum: 100000000.0
+                          minimum: 1.0
+                          nullable: true
+                          type: integer
+                        packetsPerMinute:
+                          description: Packets per minute, for rates below one per second.
+                          maximum: 100000000.0
+                          minimum: 1.0
+                          nullable: true
+                          type: integer
                         packetsPerSecond:
                           description: Packets per second.
                           maximum: 100000000.0
@@ -998,7 +1010,7 @@ spec:
                           nullable: true
                           type: integer
                         per:
-                          description: "The key that gets its own limit. Rule: all packets of the rule share one. SourcePrefix: each source network, as defined by prefix. Default: Rule. A rule has 4,096 buckets on each node, and keys with the same hash share a bucket. Non-IP packets share one bucket, except with SourceMac."
+                          description: "The key that gets its own limit. Rule: all packets of the rule share one. SourcePrefix: each source network, as defined by prefix. Default: Rule. A rule tracks 65,536 keys on each node, and a key that finds no room passes. Non-IP packets share one limit, except with SourceMac."
                           enum:
                           - Rule
                           - Source
@@ -1027,8 +1039,12 @@ spec:
                       - burst
                       type: object
                       x-kubernetes-validations:
-                      - message: "exactly one rate is required: write either packetsPerSecond or bytesPerSecond"
-                        rule: has(self.packetsPerSecond) != has(self.bytesPerSecond)
+                      - message: "exactly one rate is required: write packetsPerSecond, packetsPerMinute, packetsPerHour or bytesPerSecond"
+                        rule: "[has(self.packetsPerSecond), has(self.packetsPerMinute), has(self.packetsPerHour), has(self.bytesPerSecond)].exists_one(x, x)"
+                      - message: "burst exceeds one hour of traffic: write at most 60 times packetsPerMinute"
+                        rule: "!has(self.packetsPerMinute) || self.burst <= 60 * self.packetsPerMinute"
+                      - message: "burst exceeds one hour of traffic: write at most packetsPerHour"
+                        rule: "!has(self.packetsPerHour) || self.burst <= self.packetsPerHour"
                       - message: "burst exceeds one hour of traffic: write at most 3600 times packetsPerSecond"
                         rule: "!has(self.packetsPerSecond) || self.burst <= 3600 * self.packetsPerSecond"
                       - message: "burst exceeds one hour of traffic: write at most 3600 times bytesPerSecond"
