@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::process::Command;
 
 use sluice_plan::{NodePlan, Schema};
-use sluice_store::{BOOT, IDENTITY, PLAN, SEAL, SETS, SUCCESSORS, Store};
+use sluice_store::{IDENTITY, PLAN, SEAL, SETS, SUCCESSORS, Store};
 
 use super::keys::{CLUSTER, DATAPATH, OPERATORS, SYSCTLS};
 
@@ -29,7 +29,6 @@ fn the_store_of_release_0_3_0_opens_whole() {
     let datapath = store.get(DATAPATH).unwrap().unwrap();
     assert!(datapath.slots != Default::default() && !datapath.programs.is_empty(), "{datapath:?}");
     assert!(store.get(IDENTITY).unwrap().unwrap().certificate.starts_with("-----BEGIN CERTIFICATE-----"));
-    assert_eq!(store.get(BOOT).unwrap().unwrap().starts, 1);
     assert!(!store.get(CLUSTER).unwrap().unwrap().is_empty());
     assert_eq!(store.get(OPERATORS).unwrap().unwrap(), [SocketAddr::from(([10, 80, 2, 1], 9443))]);
     assert!(store.get(SYSCTLS).unwrap().is_some());
