@@ -223,9 +223,11 @@ impl Assembler {
         let end = self.label();
         for one in function {
             if one.is_exit() {
-                self.note_jump(end);
+                self.pending.entry(end).or_default().push(self.code.len());
             }
             self.code.push(if one.is_exit() { Instruction::NOTHING } else { one });
+            // Only the last value counts. A function ends with an exit or a jump, so nothing falls out of the copy.
+            self.is_unreachable = true;
         }
         self.bind(end);
     }
@@ -320,6 +322,25 @@ fn size(bytes: usize) -> u8 {
 mod tests {
     use super::*;
     use crate::load::instruction::Code;
+
+    #[test]
+    fn a_relay_after_an_inlined_function_leaves_no_unreachable_jump() {
+        let mut function = Assembler::default();
+        (0..RELAY_INTERVAL).for_each(|_| function.compute(op::ADD, 2, Operand::Constant(1)));
+        function.exit(Operand::Constant(0));
+        let mut code = Assembler::default();
+        let far = code.label();
+        code.jump_if_zero(1, true, far);
+        code.inline(function.finish().expect("it has no jumps"));
+        code.compute(op::MOV, 0, Operand::Constant(1));
+        code.bind(far);
+        code.exit_with_word();
+        let code = Code(code.finish().expect("all labels are bound"));
+        let targets: Vec<usize> = (0..code.0.len()).filter_map(|place| code.target(place)).collect();
+        for place in (1..code.0.len()).filter(|place| code.0[place - 1].is_jump()) {
+            assert!(targets.contains(&place), "instruction {place} is unreachable");
+        }
+    }
 
     #[test]
     fn a_far_jump_reaches_its_label_in_short_hops() {
