@@ -119,9 +119,10 @@ fn load_once(request: &ProgramRequest<'_>, log: &mut [u8]) -> io::Result<OwnedFd
 }
 
 fn last_lines(log: &[u8]) -> String {
-    // The kernel takes back what it wrote of functions that it then accepted: only the first string counts.
+    // The kernel truncates the log after each function that it accepts, so only the first string is valid.
     let text = String::from_utf8_lossy(log.split(|byte| *byte == 0).next().unwrap_or_default());
-    let lines: Vec<&str> = text.lines().collect();
+    // Newer kernels append one line of statistics for each function, which would push the reason out.
+    let lines: Vec<&str> = text.lines().filter(|line| !line.contains(" insns_self ")).collect();
     lines[lines.len().saturating_sub(40)..].join("\n")
 }
 
@@ -195,4 +196,16 @@ pub fn program_facts(program: BorrowedFd<'_>) -> io::Result<ProgramFacts> {
         translated_size: info.translated_size,
         verified_instructions: info.verified_instructions,
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_reason_survives_the_statistics_of_many_functions() {
+        let statistics = "subprog 1 (parse) global insns_self 0 insns_total 0 stack 0\n".repeat(50);
+        let log = format!("unreachable insn 7\n{statistics}processed 0 insns\n");
+        assert_eq!(last_lines(log.as_bytes()), "unreachable insn 7\nprocessed 0 insns");
+    }
 }
