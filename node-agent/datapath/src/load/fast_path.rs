@@ -1,4 +1,4 @@
-//! Generates the fast path: straight-line BPF code that decides common packets before the compiled pipeline runs.
+//! Generates the fast path: straight-line BPF code that handles common packets before the compiled pipeline runs.
 //!
 //! A common packet is well-formed IP without options, behind at most one VLAN tag. Its [shape](shape::Shape) fixes the offsets of
 //! its fields, so each rule becomes a few comparisons with the frame's bytes.

@@ -120,7 +120,7 @@ impl Loaded {
         installed.map_err(|source| LoadError::Map { name: IMAGE.into(), action: "write", source })
     }
 
-    /// What test runs have counted in a slot, over all CPUs.
+    /// Returns a slot's counter for test runs, summed over all CPUs.
     pub fn staged_counter(&self, slot: u32, counted: Counted) -> Result<Counter, LoadError> {
         self.counter((VERDICTS + counted as u32) * self.config.slots + slot)
     }
@@ -138,7 +138,7 @@ impl Loaded {
         }))
     }
 
-    /// What test runs have counted in a statistic, over all CPUs.
+    /// Returns a statistic for test runs, summed over all CPUs.
     pub fn staged_stat(&self, stat: sluice_abi::Stat) -> Result<u64, LoadError> {
         Ok(self.per_cpu::<u64>(SharedMap::Statistics, sluice_abi::STATS + stat as u32)?.iter().sum())
     }

@@ -14,13 +14,13 @@ use crate::error::{Context, Result};
 /// An address set in the kernel.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SetOutcome {
-    /// Names its contents.
+    /// The hash of the set's contents.
     pub hash: Hash,
-    /// What it takes up in the kernel.
+    /// The kernel memory of the set's maps.
     pub kernel_bytes: u64,
 }
 
-/// A set in the kernel, whether anybody looks it up yet or not.
+/// The kernel maps of a set, which may not be installed yet.
 #[derive(Debug)]
 pub struct KernelSet {
     hash: Hash,
@@ -30,7 +30,7 @@ pub struct KernelSet {
 }
 
 impl KernelSet {
-    /// Makes the maps of a set and reads them back. `hash` names the contents.
+    /// Creates the maps of a set and reads them back. `hash` is the hash of the contents.
     pub fn make(hash: Hash, contents: AddressSet) -> Result<KernelSet> {
         let make = |(layout, shape): (Option<Layout>, MapShape)| {
             let made = layout.map(|layout| Blocks::make(&layout, shape)).transpose();
@@ -48,7 +48,7 @@ impl KernelSet {
         &self.contents
     }
 
-    /// What its maps take up.
+    /// Returns the kernel memory of the set's maps.
     pub fn bytes(&self) -> u64 {
         self.maps.iter().flatten().map(Blocks::bytes).sum()
     }
