@@ -3,6 +3,7 @@
 //! `make test-kernels` runs these tests in qemu guests, whose NICs they take over.
 #![allow(clippy::unwrap_used, reason = "a panic is how a test fails")]
 
+mod bond;
 mod drivers;
 mod examples;
 mod guest;

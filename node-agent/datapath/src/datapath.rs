@@ -215,10 +215,11 @@ impl Datapath {
         counters::read_stats(self.pinned.stats.as_fd())
     }
 
-    /// Whether some interface has come to leave packets without their mark. Policies that mark there get a note when the plan
-    /// is applied the next time.
+    /// Returns whether another interface has begun to leave packets unmarked. The next apply adds a warning to the policies that
+    /// mark there.
     pub fn find_unmarked(&mut self) -> Result<bool> {
-        self.mark_headroom.look(self.pinned.stats.as_fd(), running_xdp(&self.links))
+        let attached = attached_interface(&self.links, &self.interfaces);
+        self.mark_headroom.look(self.pinned.stats.as_fd(), attached, running_xdp(&self.links))
     }
 
     /// Samples dropped packets for `duration` from now. Zero stops it.
@@ -243,7 +244,10 @@ impl Datapath {
     /// Returns the flow samples since the previous call.
     pub fn flow_samples(&mut self) -> Result<FlowSamples> {
         let stats = self.stats()?;
-        self.pinned.tap.take_flows(&self.state.slots, &stats)
+        let mut flows = self.pinned.tap.take_flows(&self.state.slots, &stats)?;
+        let attached = attached_interface(&self.links, &self.interfaces);
+        flows.samples.iter_mut().for_each(|sample| sample.ifindex = attached(sample.ifindex));
+        Ok(flows)
     }
 
     /// Returns the indexes of the interfaces that an XdpProtection selects.
@@ -315,6 +319,19 @@ fn make_dirs(root: &Path) -> Result<()> {
         fs::create_dir_all(&dir).context(|| format!("creating {}", dir.display()))?;
     }
     Ok(())
+}
+
+/// Returns a function from a packet's interface to the interface whose XDP program saw it. They differ for the member of a bond.
+fn attached_interface(
+    links: &BTreeMap<AttachPoint, Link>,
+    interfaces: &[LocalInterface],
+) -> impl Fn(u32) -> u32 {
+    move |ingress| {
+        if links.contains_key(&(ingress, Hook::Xdp)) {
+            return ingress;
+        }
+        interfaces.iter().find(|bond| bond.members.contains(&ingress)).map_or(ingress, |bond| bond.ifindex)
+    }
 }
 
 /// What each interface runs in front of the network stack, by its index.

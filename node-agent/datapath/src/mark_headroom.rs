@@ -32,15 +32,22 @@ impl MarkHeadroom {
         Ok(MarkHeadroom { counted: read_stat(stats, Stat::Unmarked)?, found: BTreeMap::new() })
     }
 
-    /// Looks where packets stayed without their mark since the last look; whether some place is news.
-    pub fn look(&mut self, stats: BorrowedFd<'_>, running: impl Fn(u32) -> Option<Running>) -> Result<bool> {
+    /// Records the interfaces that left packets unmarked since the previous call. Returns whether one of them is new.
+    ///
+    /// `attached` maps a packet's interface to the one that the program is attached to.
+    pub fn look(
+        &mut self,
+        stats: BorrowedFd<'_>,
+        attached: impl Fn(u32) -> u32,
+        running: impl Fn(u32) -> Option<Running>,
+    ) -> Result<bool> {
         let counted = read_stat(stats, Stat::Unmarked)?;
         let places = read_stat(stats, Stat::UnmarkedAt)?;
         let before = std::mem::replace(&mut self.counted, counted);
         let grown = self.counted.iter().zip(before).zip(places).filter(|((now, before), _)| **now > *before);
         let mut news = false;
         for ((_, _), ifindex) in grown {
-            let ifindex = ifindex as u32;
+            let ifindex = attached(ifindex as u32);
             let Some(program) = running(ifindex) else { continue };
             news |= self.found.insert(ifindex, program) != Some(program);
         }

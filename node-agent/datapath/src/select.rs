@@ -35,11 +35,18 @@ pub struct LocalInterface {
     pub backend_addresses: Vec<IpAddr>,
     /// Indexes of the interfaces that carry the same packets: its bond or bridge, its members, its VLAN devices and their parent.
     pub related: Vec<u32>,
+    /// For a bond, the indexes of its members. A native XDP program on the bond sees the member as a packet's interface.
+    pub members: Vec<u32>,
     /// Why nothing may be attached to it: what the card does to packets.
     pub rejection: Option<InterfaceRejection>,
 }
 
 impl LocalInterface {
+    /// Returns every index that a program on this interface may see as a packet's interface.
+    pub fn ingress_indexes(&self) -> impl Iterator<Item = u32> {
+        std::iter::once(self.ifindex).chain(self.members.iter().copied())
+    }
+
     fn has_name(&self, name: &str) -> bool {
         self.name == name || self.alt_names.iter().any(|alt_name| alt_name == name)
     }

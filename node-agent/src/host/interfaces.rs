@@ -84,9 +84,17 @@ fn interface(nic: &Nic, all: &[Nic], plan: &NodePlan) -> LocalInterface {
         has_vlan_metadata: nic.xdp_features.is_some_and(|features| features.vlan_tag()),
         backend_addresses: Vec::new(),
         related: Vec::new(),
+        members: bond_members(nic, all),
         rejection: None,
     };
     LocalInterface { rejection: balancer_rejection(nic, &interface, plan), ..interface }
+}
+
+fn bond_members(nic: &Nic, all: &[Nic]) -> Vec<u32> {
+    if nic.driver.as_deref() != Some("bond") {
+        return Vec::new();
+    }
+    all.iter().filter(|other| other.controller == Some(nic.index)).map(|member| member.index).collect()
 }
 
 /// Rejects a balancer on a trunk whose NIC strips VLAN tags: the frames that it sends back out would lose their tag.
@@ -154,6 +162,20 @@ mod tests {
             found,
             [(vec![], vec![3]), (vec![ip("192.0.2.7")], vec![2, 4]), (vec![], vec![3]), (vec![], vec![])]
         );
+    }
+
+    #[test]
+    fn only_a_bond_receives_packets_under_the_indexes_of_its_members() {
+        let nic = |index, driver: &str, controller| Nic {
+            index,
+            driver: Some(driver.into()),
+            controller,
+            ..Nic::default()
+        };
+        let nics = vec![nic(2, "ice", Some(3)), nic(3, "bond", Some(4)), nic(4, "bridge", None)];
+        let described = interfaces(&Facts { nics, ..Facts::default() }, &plan(false));
+        let found: Vec<Vec<u32>> = described.iter().map(|one| one.ingress_indexes().collect()).collect();
+        assert_eq!(found, [vec![2], vec![3, 2], vec![4]]);
     }
 
     #[test]

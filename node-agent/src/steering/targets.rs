@@ -18,8 +18,7 @@ pub fn prepare(maps: &RedirectMaps, node: &Node<'_>) {
         let RedirectTarget::Interface(name) = &redirect.target else { continue };
         for from in node.interfaces.iter().filter(|from| node.selects(redirect.filter, from)) {
             if let Ok(to) = resolve(node, from, name) {
-                let key = TargetKey { target: redirect.target.id(), ingress: from.ifindex, queue: ANY_QUEUE };
-                _ = maps.insert(&key, to.index);
+                keys(&redirect.target, from).for_each(|key| _ = maps.insert(&key, to.index));
             }
         }
     }
@@ -35,11 +34,13 @@ pub fn sync(maps: &RedirectMaps, node: &Node<'_>, findings: &mut Findings) {
         let (part, target) = (node.filter(redirect.filter), redirect.target.id());
         let effect = if redirect.fallback_drops { "its packets are dropped" } else { "its packets pass" };
         for from in node.interfaces.iter().filter(|from| node.selects(redirect.filter, from)) {
+            let serves = |key: &TargetKey| {
+                key.target == target && from.ingress_indexes().any(|own| own == key.ingress)
+            };
             match &redirect.target {
                 RedirectTarget::Interface(name) => match resolve(node, from, name) {
                     Ok(to) => {
-                        interfaces
-                            .insert(TargetKey { target, ingress: from.ifindex, queue: ANY_QUEUE }, to.index);
+                        interfaces.extend(keys(&redirect.target, from).map(|key| (key, to.index)));
                         if to.mtu < from.mtu {
                             let detail = format!(
                                 "the redirect target {name} has MTU {}, so longer packets from {} are lost: raise it to {}",
@@ -53,8 +54,7 @@ pub fn sync(maps: &RedirectMaps, node: &Node<'_>, findings: &mut Findings) {
                         findings.reject(part, &from.name, reason, detail);
                     }
                 },
-                RedirectTarget::Socket(_)
-                    if sockets.iter().any(|key| (key.target, key.ingress) == (target, from.ifindex)) => {}
+                RedirectTarget::Socket(_) if sockets.iter().any(serves) => {}
                 RedirectTarget::Socket(name) => {
                     let detail = format!(
                         "no application has registered the socket {name} on {}, so {effect}: start the application",
@@ -73,6 +73,12 @@ pub fn sync(maps: &RedirectMaps, node: &Node<'_>, findings: &mut Findings) {
             }
         }
     }
+}
+
+/// Returns the keys under which the program on `from` looks an interface target up.
+fn keys(target: &RedirectTarget, from: &LocalInterface) -> impl Iterator<Item = TargetKey> {
+    let target = target.id();
+    from.ingress_indexes().map(move |ingress| TargetKey { target, ingress, queue: ANY_QUEUE })
 }
 
 /// A reason, the problem and the fix.

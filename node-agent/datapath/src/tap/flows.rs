@@ -10,7 +10,7 @@ const XDP_PASS: u16 = 2;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FlowSample {
-    /// Index of the receiving interface.
+    /// Index of the sampled interface. On a bond, this is the bond and not its member.
     pub ifindex: u32,
     /// The sample stands for this many packets.
     pub rate: u32,
