@@ -1,5 +1,6 @@
 //! Tests that the guest kernel's verifier accepts the programs and that their verdicts match the interpreter's.
 
+use std::ops::Range;
 use std::process::Command;
 
 use rand::SeedableRng;
@@ -150,15 +151,40 @@ fn patterns_load_and_agree_at_every_hook() {
     }
 }
 
-#[test]
-#[ignore = "runs in a guest: make test-kernels"]
-fn a_thousand_names_and_every_signature_stay_within_the_limits() {
+fn dns_names(numbers: Range<usize>) -> Vec<String> {
     let forms =
         ["_.example", "*._.example", "**._.example", "**._.co.uk", "*{8-12}.www._.uk", "_.**", "www._.*"];
     let name = |number: usize| {
         forms[number % forms.len()].replace('_', &format!("{}{number}", "x".repeat(number % 37)))
     };
-    let names: Vec<String> = (0..1_000).map(name).collect();
+    numbers.map(name).collect()
+}
+
+/// Constant blinding, the default of Talos, makes jumps up to three times as long.
+#[test]
+#[ignore = "runs in a guest: make test-kernels"]
+fn large_programs_load_with_a_hardened_jit() {
+    const HARDEN: &str = "/proc/sys/net/core/bpf_jit_harden";
+    super::guest::assert_in_guest();
+    let names = |first: usize| (first..first + 1024).map(|number| format!("**.zone{number}.example"));
+    let rules = [0, 1024, 2048].map(|first| {
+        let matches = admitted(json!({"dns": {"names": names(first).collect::<Vec<_>>()}}));
+        rule(&format!("from-{first}"), Action::Drop, matches)
+    });
+    let long_names = rule("long", Action::Drop, admitted(json!({"dns": {"names": dns_names(0..1_000)}})));
+    let nodes = [rules.into(), vec![long_names]]
+        .map(|rules| Node::new(vec![filter("many", Action::Pass, rules)], Vec::new()).unwrap());
+
+    std::fs::write(HARDEN, "2").unwrap();
+    let loaded = nodes.map(|node| load(&node.plan, &LoadSpec::everything(&node.plan)).map(drop));
+    std::fs::write(HARDEN, "0").unwrap();
+    loaded.into_iter().for_each(Result::unwrap);
+}
+
+#[test]
+#[ignore = "runs in a guest: make test-kernels"]
+fn a_thousand_names_and_every_signature_stay_within_the_limits() {
+    let names = dns_names(0..1_000);
     let file = std::fs::read_to_string("/etc/p0f/p0f.fp").unwrap();
     let requests =
         file.lines().skip_while(|line| *line != "[tcp:request]").take_while(|line| *line != "[tcp:response]");
