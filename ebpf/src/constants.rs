@@ -159,6 +159,12 @@ pub fn limit_seed() -> u64 {
     unsafe { read_volatile(&raw const (*config()).limit_seed) }
 }
 
+#[inline(always)]
+pub fn tick_ns() -> u64 {
+    // SAFETY: `CONFIG` holds a `Config`.
+    unsafe { read_volatile(&raw const (*config()).tick_ns) }
+}
+
 /// Place of a set of the plan.
 #[inline(always)]
 pub fn set_place(set: u32) -> u32 {

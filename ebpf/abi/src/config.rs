@@ -134,6 +134,8 @@ pub struct Config {
     /// Seeds the hash of rate limits, so that nobody outside knows who shares a bucket. The same for all programs of a
     /// node, which share the buckets.
     pub limit_seed: u64,
+    /// Nanoseconds between two increments of the kernel's `jiffies`, or 0 if that is unknown.
+    pub tick_ns: u64,
     /// Words of a row in use, 1..=WORDS.
     pub words: u32,
     /// Capacity of the counter array in slots, at most `MAX_SLOTS`.
@@ -175,6 +177,7 @@ impl Config {
         features: 0,
         node_features: 0,
         limit_seed: 0,
+        tick_ns: 0,
         words: 1,
         slots: MAX_SLOTS,
         dimensions: [Dimension { intervals: 0, special: 0 }; crate::dimension::COUNT],

@@ -18,8 +18,9 @@ pub const UNITS_PER_NS: u64 = 16;
 /// Binary digits of [`Limit::cost`] below that unit.
 pub const COST_DIGITS: u32 = 12;
 
-/// A bucket: when it will be full again, in units of CLOCK_MONOTONIC (the "theoretical arrival time" of the generic cell
-/// rate algorithm, ITU-T I.371). One word, so that CPUs share it by compare-and-swap.
+/// A bucket, as the time at which it is full again (the "theoretical arrival time" of the generic cell rate algorithm, ITU-T I.371).
+/// It is one word, so that CPUs can share it by compare-and-swap. The clock is CLOCK_MONOTONIC, or `jiffies` in a [`TaggedBucket`]
+/// that fills slowly.
 pub type FullAt = u64;
 
 #[repr(C)]

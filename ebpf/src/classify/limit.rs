@@ -1,12 +1,12 @@
 //! Charges a packet to the token bucket of its rule and key. `ebpf/abi/src/limit.rs` describes the tables.
 
-use aya_ebpf::helpers::generated::{bpf_ktime_get_coarse_ns, bpf_ktime_get_ns};
+use aya_ebpf::helpers::generated::{bpf_jiffies64, bpf_ktime_get_coarse_ns, bpf_ktime_get_ns};
 use sluice_abi::{
     BucketGroup, COST_DIGITS, LIMIT_BUCKETS, LIMIT_GROUPS, LIMIT_WAYS, Limit, LimitKey, TaggedBucket,
     UNITS_PER_NS, kind, limit_request,
 };
 
-use crate::constants::limit_seed;
+use crate::constants::{limit_seed, tick_ns};
 use crate::frame::{Access, Context, Frame};
 use crate::hash::mix;
 use crate::maps::{LIMIT_TABLES, LIMITS, REGIONS, TOKENS, TRACE};
@@ -48,6 +48,14 @@ pub extern "C" fn charge_packet(context: *mut Context, packet: *const Packet, se
 #[unsafe(no_mangle)]
 #[inline(never)]
 pub extern "C" fn is_over_limit(request: u32, high: u64, low: u64, length: u32) -> u32 {
+    (charge(request, high, low, length) == Some(false)) as u32
+}
+
+/// The same as a program of its own. The agent copies its instructions into the generated fast path, which spares the call.
+#[cfg(not(feature = "tc"))]
+#[unsafe(no_mangle)]
+#[unsafe(link_section = "xdp.frags")]
+pub extern "C" fn sluice_limit(request: u32, high: u64, low: u64, length: u32) -> u32 {
     (charge(request, high, low, length) == Some(false)) as u32
 }
 
@@ -124,6 +132,11 @@ fn now(request: u32, limit: &Limit) -> Option<u64> {
     } else if limit.burst < FINE_BELOW {
         // SAFETY: a helper without arguments.
         unsafe { bpf_ktime_get_ns() }
+    } else if limit.has_keys() && tick_ns() != 0 {
+        // This is the coarse clock from another origin, and the verifier replaces the call with a load. A rule without keys cannot use
+        // it, because released programs share that rule's bucket.
+        // SAFETY: as above.
+        tick_ns() * unsafe { bpf_jiffies64() }
     } else {
         // SAFETY: as above.
         unsafe { bpf_ktime_get_coarse_ns() }

@@ -233,6 +233,7 @@ fn config_difference(found: &Config, expected: &Config) -> Option<Mismatch> {
         roots,
         failsafe_open,
         limit_seed,
+        tick_ns,
         set_places,
         last,
     } = expected;
@@ -255,6 +256,7 @@ fn config_difference(found: &Config, expected: &Config) -> Option<Mismatch> {
         ("wide_words", found.wide_words == *wide_words),
         ("roots", found.roots == *roots),
         ("limit_seed", found.limit_seed == *limit_seed),
+        ("tick_ns", found.tick_ns == *tick_ns),
         ("set_places", found.set_places == *set_places),
         ("last", found.last == *last),
     ];

@@ -25,7 +25,7 @@ pub const CAPTURE_MAPS: [&str; 5] =
 pub const MARK_PROGRAM: &str = "sluice_mark";
 
 /// Programs that are never loaded by themselves. The generator copies their instructions into the fast path.
-pub const SNIPPETS: [&str; 2] = ["sluice_balance", "sluice_set_front"];
+pub const SNIPPETS: [&str; 3] = ["sluice_balance", "sluice_set_front", "sluice_limit"];
 
 pub fn object(hook: Hook) -> &'static [u8] {
     if hook == Hook::Xdp { OBJECT } else { TC_OBJECT }

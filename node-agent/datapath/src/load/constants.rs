@@ -1,5 +1,8 @@
 //! Computes the constants that specialise the program for one plan on one interface.
 
+use std::time::Duration;
+
+use nix::time::{ClockId, clock_getres};
 use sluice_abi::{
     Config, Dimension, Feature, MAX_BITS, MAX_SETS, MAX_SLOTS, MAX_STRAIGHT, Row, SharedMap, Straight, TREES,
     WORDS, dimension, family, features, tests,
@@ -39,6 +42,7 @@ pub fn config(plan: &NodePlan, spec: &LoadSpec, addressed: &[DirectTable]) -> Re
         image_mask: image(spec).map_or(0, |needs| capacity_for(needs.bytes) - 1),
         slots: slots(spec),
         limit_seed: spec.limit_seed,
+        tick_ns: tick_ns(),
         straight,
         ..Config::EMPTY
     };
@@ -64,6 +68,11 @@ pub fn config(plan: &NodePlan, spec: &LoadSpec, addressed: &[DirectTable]) -> Re
         *last = table.last();
     }
     Ok(config)
+}
+
+/// The resolution of the coarse clock is the length of a jiffy.
+fn tick_ns() -> u64 {
+    clock_getres(ClockId::CLOCK_MONOTONIC_COARSE).map_or(0, |tick| Duration::from(tick).as_nanos() as u64)
 }
 
 /// Returns the plan's features without those that no entry of this interface needs.

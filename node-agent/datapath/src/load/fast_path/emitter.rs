@@ -51,7 +51,8 @@ impl<'a> Emitter<'a> {
         let [pass, drop, balance, report, defer_passed, defer, hand_over] =
             std::array::from_fn(|_| code.label());
         let exits = Exits { pass, drop, balance, report, defer_passed, defer, hand_over };
-        let stack = Stack::below(frame_size(&symbols.balancer).max(frame_size(&symbols.set_front)));
+        let frames = [&symbols.balancer, &symbols.set_front, &symbols.limit].map(|one| frame_size(one));
+        let stack = Stack::below(frames.into_iter().fold(0, u32::max));
         Emitter { code, stages, symbols, stack, exits, slots }
     }
 

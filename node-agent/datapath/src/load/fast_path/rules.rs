@@ -17,12 +17,22 @@ use crate::load::match_programs::test_result;
 /// The cached results of a set test. Neither is zero, because the verifier tracks stored zeros.
 const MEMBER: u32 = 1;
 const NO_MEMBER: u32 = 2;
+/// This many rate limits of a TCP or UDP shape get a copy of the compiled function. The others call it, which keeps the code small.
+const INLINED_LIMITS: usize = 2;
 
 /// Packets that the rules pass jump to `pass`, or fall through. Returns `None` if a rule needs a function that the program lacks.
 pub fn emit(emitter: &mut Emitter, shape: Shape, rules: &[Rule], pass: Label) -> Option<()> {
     let starts = rules.iter().map(|rule| (rule.entry, emitter.code.label())).collect();
-    let mut writer =
-        RuleWriter { emitter, shape, starts, pass, cached_sets: Vec::new(), caches_programs: false };
+    let limits_to_inline = if shape.is_ordinary() { INLINED_LIMITS } else { 0 };
+    let mut writer = RuleWriter {
+        emitter,
+        shape,
+        starts,
+        pass,
+        cached_sets: Vec::new(),
+        caches_programs: false,
+        limits_to_inline,
+    };
     writer.prepare(rules)?;
     rules.iter().enumerate().try_for_each(|(position, rule)| {
         writer.emitter.code.bind(writer.starts[position].1);
@@ -39,6 +49,7 @@ struct RuleWriter<'a, 'b> {
     /// The set tests whose results are on the stack.
     cached_sets: Vec<&'a Test>,
     caches_programs: bool,
+    limits_to_inline: usize,
 }
 
 impl<'a> RuleWriter<'a, '_> {
@@ -143,8 +154,14 @@ impl<'a> RuleWriter<'a, '_> {
             code.compute(op::MOV, 2, Constant(0));
         }
         code.compute(op::MOV, 4, Register(LENGTH));
-        code.call_function(self.emitter.symbols.is_over_limit?);
-        code.jump_if(Condition(0, NotEqual, Constant(0)), above);
+        let symbols = self.emitter.symbols;
+        if self.limits_to_inline > 0 {
+            self.limits_to_inline -= 1;
+            self.emitter.inline(&symbols.limit, &[CONTEXT, FRAME, LENGTH]);
+        } else {
+            self.emitter.code.call_function(symbols.is_over_limit?);
+        }
+        self.emitter.code.jump_if(Condition(0, NotEqual, Constant(0)), above);
         self.count(Counted::Continue, slot);
         self.emitter.code.jump(within);
         self.emitter.code.bind(above);

@@ -29,6 +29,8 @@ pub struct Symbols {
     pub balancer: Vec<Instruction>,
     /// The instructions of `ebpf/src/sets/front.rs`.
     pub set_front: Vec<Instruction>,
+    /// The instructions of `sluice_limit` in `ebpf/src/classify/limit.rs`.
+    pub limit: Vec<Instruction>,
     /// `None` for code that will not be loaded.
     programs: Option<Positions>,
 }
@@ -39,7 +41,7 @@ impl Symbols {
         program: &Function,
         btf: Option<&Btf>,
         maps: &BTreeMap<String, MapData>,
-        [balancer, set_front]: [Vec<Instruction>; SNIPPETS.len()],
+        [balancer, set_front, limit]: [Vec<Instruction>; SNIPPETS.len()],
         programs: Positions,
     ) -> Result<Symbols, LoadError> {
         let map = |name: &str| {
@@ -57,6 +59,7 @@ impl Symbols {
             sample_drop: function("sample_drop"),
             balancer,
             set_front,
+            limit,
             programs: Some(programs),
         })
     }
