@@ -12,8 +12,6 @@ PYTHON := $(or $(SLUICE_CACHE),$(or $(XDG_CACHE_HOME),$(HOME)/.cache)/sluice)/to
 ALONE := --test-threads=1 --nocapture
 # The previous release, 0.3.0. Its chart and stores are in e2e/fixtures. FORMER=00ae517 upgrades from 0.2.0.
 FORMER ?= d70f07cb
-# The benchmark compares the load balancer with that of release 0.2.0.
-BENCH_FORMER := 00ae517
 WITH_FORMER := SLUICE_FORMER=$(abspath $(TARGET_DIR)/former/debug)
 
 help: ## this list
@@ -116,7 +114,7 @@ bench-protection: ## measure how soon floods are dropped, and the detector, and 
 bench: $(if $(BENCH),,bench-protection) ## also measure per-packet cost and update latency, and update the docs (BENCH='-o json' prints JSON instead)
 	./setup.sh bench
 	cargo build --release
-	e2e/scripts/former.sh $(BENCH_FORMER) $(TARGET_DIR)/former
+	e2e/scripts/former.sh $(FORMER) $(TARGET_DIR)/former
 	$(WITH_FORMER) cargo run -q --release --bin bench -- $(or $(BENCH),--write docs/performance)
 
 bench-latency: build ## draw latency against offered load under a flood, and update the docs (LATENCY='--policy FILE' writes latency.svg instead)

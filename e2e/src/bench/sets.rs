@@ -1,6 +1,5 @@
 //! Measures the time to load a large address set from a list into the kernel, and to add one prefix to it.
 
-use std::fmt;
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -132,31 +131,18 @@ fn ms(start: Instant) -> f64 {
     start.elapsed().as_secs_f64() * 1e3
 }
 
-impl fmt::Display for SetTimes {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let SetTimes {
-            prefixes,
-            read_ms,
-            cut_ms,
-            join_ms,
-            kernel_ms,
-            kernel_bytes,
-            one_more_ms,
-            first_ms,
-            saved_ms,
-        } = self;
-        writeln!(f, "An address set of {prefixes} prefixes, {} KiB in the kernel:", kernel_bytes / 1024)?;
-        for (what, took) in [
-            ("operator: a list to a set", read_ms),
-            ("operator: a set to its shards", cut_ms),
-            ("agent: all shards to the set", join_ms),
-            ("agent: the set into the kernel and read back", kernel_ms),
-            ("agent: one prefix more, to the new set in the kernel", one_more_ms),
-            ("from starting operator and agent to the node's confirmation", first_ms),
-            ("from saving a list with one line more to the node's confirmation", saved_ms),
-        ] {
-            writeln!(f, "  {took:>8.1} ms  {what}")?;
-        }
-        Ok(())
+impl SetTimes {
+    /// Returns each step's name and milliseconds.
+    pub fn steps(&self) -> [(String, f64); 7] {
+        let (prefixes, mebibytes) = (self.prefixes, self.kernel_bytes >> 20);
+        [
+            (format!("list of {prefixes} prefixes, from startup until the node confirms it"), self.first_ms),
+            ("of that, the operator parses the list".to_owned(), self.read_ms),
+            ("of that, the operator shards it".to_owned(), self.cut_ms),
+            ("of that, the agent assembles the shards".to_owned(), self.join_ms),
+            (format!("of that, the agent loads and reads back {mebibytes} MiB"), self.kernel_ms),
+            ("one more line in that list, until the node confirms it".to_owned(), self.saved_ms),
+            ("of that, the agent adds the prefix".to_owned(), self.one_more_ms),
+        ]
     }
 }

@@ -27,7 +27,7 @@ struct Arguments {
     /// Edits of a policy; 0 leaves them out.
     #[arg(long, default_value_t = 50)]
     edits: usize,
-    /// A directory whose benchmarks.md and benchmarks.svg are to carry what came out.
+    /// Write the results to benchmarks.md, its chart and its data files in this directory.
     #[arg(long)]
     write: Option<PathBuf>,
     /// Prefixes of a large address set; 0 leaves it out.
@@ -87,10 +87,7 @@ fn main() -> anyhow::Result<()> {
         report.write(documentation)?;
     }
     match arguments.output {
-        Output::Table => {
-            report.print();
-            report.sets.iter().for_each(|sets| println!("{sets}"));
-        }
+        Output::Table => report.print(),
         Output::Json => println!("{}", serde_json::to_string_pretty(&report)?),
     }
     Ok(())

@@ -1,4 +1,4 @@
-//! Benchmark cases for a load balancer with 100 backends, beside the program of release 0.2.0.
+//! Benchmark cases for a load balancer with 100 backends, beside the program of the previous release.
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::Path;
@@ -20,9 +20,9 @@ use crate::oracle::{Node, balancer_alone};
 use crate::packets::place;
 
 pub const MISSING: &str =
-    "the load balancer of release 0.2.0: set SLUICE_FORMER to the directory with its programs";
+    "the load balancer of the previous release: set SLUICE_FORMER to the directory with its programs";
 
-const RELEASED: &str = "balancer of 0.2.0";
+const RELEASED: &str = "balancer of the previous release";
 const SLOTS: u32 = 65_536;
 const PACKETS: [&str; 3] = ["hot flow", "new flow each", "no VIP"];
 
@@ -30,7 +30,7 @@ pub fn subjects(released: Option<Foreign>) -> anyhow::Result<Vec<Subject>> {
     let mut steady = packets();
     if released.is_some() {
         let with_bar =
-            |(packet, name): (Packet, &str)| packet.at_most_rows(0.65, &format!("{RELEASED}, {name}"));
+            |(packet, name): (Packet, &str)| packet.at_most_rows(1.0, &format!("{RELEASED}, {name}"));
         steady = steady.into_iter().zip(PACKETS).map(with_bar).collect();
     }
     steady[0].bar = Some(Bar::Empties(2.1));
@@ -42,6 +42,11 @@ pub fn subjects(released: Option<Foreign>) -> anyhow::Result<Vec<Subject>> {
         Subject::new("balancer", node()?, steady),
         Subject::new("balancer, draining slot", with_drains(true)?, vec![draining("backend with agent")]),
         Subject::new("balancer, draining slot", with_drains(false)?, vec![draining("backend without agent")]),
+        Subject {
+            name: "only room for a tunnel header".into(),
+            program: Program::Foreign(Foreign::growing()?),
+            packets: packets().into_iter().take(1).collect(),
+        },
     ];
     subjects.extend(released.map(|program| Subject {
         name: RELEASED.into(),

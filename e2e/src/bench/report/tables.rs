@@ -1,9 +1,10 @@
-//! Renders the benchmark report as aligned terminal tables or as Markdown for the documentation.
+//! Renders the benchmark report as aligned terminal tables, or as Markdown and CSV for the documentation.
 
 use comfy_table::{CellAlignment, ContentArrangement, presets};
 
 use super::{CableRow, Cables, Comparison, Outcome, Report, Row, Spread, Target};
 use crate::bench::end_to_end::Source;
+use crate::bench::sets::SetTimes;
 
 /// A load average below which nobody else counts.
 const QUIET: f64 = 1.5;
@@ -17,17 +18,19 @@ pub struct Table {
 impl Report {
     pub fn print(&self) {
         println!("Linux {}, {}\n{}\n", self.kernel, self.machine, self.circumstances());
-        for table in self.tables() {
+        let raw = self.raw_tables().map(|(_, table)| table);
+        for table in [self.comparisons()].into_iter().chain(raw).chain(self.updates()) {
             println!("{}\n", table.aligned());
         }
-        self.words().iter().for_each(|line| println!("{line}"));
+        self.missing().for_each(|line| println!("{line}"));
     }
 
-    /// The part of docs/performance/benchmarks.md that is not written by hand.
+    /// Returns the generated part of docs/performance/benchmarks.md.
     pub fn markdown(&self) -> String {
         let mut text = format!("Linux {}, {}. {}\n", self.kernel, self.machine, self.circumstances());
-        self.tables().iter().for_each(|table| text += &format!("\n{}", table.markdown()));
-        self.words().iter().for_each(|line| text += &format!("\n{line}\n"));
+        let tables = [self.comparisons(), self.edge()].into_iter().chain(self.updates());
+        tables.for_each(|table| text += &format!("\n{}", table.markdown()));
+        self.missing().for_each(|line| text += &format!("\n{line}\n"));
         text
     }
 
@@ -59,8 +62,21 @@ impl Report {
         )
     }
 
-    fn tables(&self) -> Vec<Table> {
-        vec![self.comparisons(), self.packets(), end_to_end(&self.wire), self.programs()]
+    /// Returns the tables with every row and its target, each with the name of its data file.
+    pub(super) fn raw_tables(&self) -> [(&'static str, Table); 3] {
+        [
+            ("packets.csv", self.packets()),
+            ("end-to-end.csv", end_to_end(&self.wire)),
+            ("programs.csv", self.programs()),
+        ]
+    }
+
+    fn edge(&self) -> Table {
+        let rows = self.packets.iter().filter(|row| row.label.name.starts_with("edge"));
+        let row = |Row { label, total, .. }: &Row| {
+            vec![label.name.clone(), format!("{:.2}", total.median), format!("±{:.2}", total.error())]
+        };
+        Table { heads: vec!["packet", "× empty", "error"], rows: rows.map(row).collect() }
     }
 
     fn comparisons(&self) -> Table {
@@ -109,21 +125,23 @@ impl Report {
         }
     }
 
-    /// What is no table.
-    fn words(&self) -> Vec<String> {
-        let edits = self.edits.iter().map(|edits| {
-            format!(
-                "Edit to last of {} nodes programmed: median {:.0} ms of {} edits ({:.0} to {:.0}; with a new feature {:.0}), target 150.",
-                edits.nodes,
-                edits.median_ms,
-                edits.edits,
-                edits.fastest_ms,
-                edits.slowest_ms,
-                edits.new_features_ms
-            )
+    /// Returns `None` if the run measured no update.
+    fn updates(&self) -> Option<Table> {
+        let edits = self.edits.iter().flat_map(|edits| {
+            let (count, nodes) = (edits.edits, edits.nodes);
+            [
+                (format!("edit until {nodes} nodes confirm it, median of {count}"), edits.median_ms),
+                ("the slowest of those edits".to_owned(), edits.slowest_ms),
+                ("edit that changes the match fields, median".to_owned(), edits.new_features_ms),
+            ]
         });
-        let missing = self.missing.iter().map(|missing| format!("MISSING: {missing}."));
-        edits.chain(missing).collect()
+        let steps = edits.chain(self.sets.iter().flat_map(SetTimes::steps));
+        let rows: Vec<_> = steps.map(|(step, ms)| vec![step, format!("{ms:.0}")]).collect();
+        (!rows.is_empty()).then(|| Table { heads: vec!["update", "ms"], rows })
+    }
+
+    fn missing(&self) -> impl Iterator<Item = String> {
+        self.missing.iter().map(|missing| format!("MISSING: {missing}."))
     }
 }
 
@@ -163,5 +181,18 @@ impl Table {
         let mut text = line(&heads) + "|---" + &"|---:".repeat(heads.len() - 1) + "|\n";
         self.rows.iter().for_each(|row| text += &line(row));
         text
+    }
+
+    pub fn csv(&self) -> String {
+        let field = |cell: &str| {
+            if cell.contains([',', '"']) {
+                format!("\"{}\"", cell.replace('"', "\"\""))
+            } else {
+                cell.to_owned()
+            }
+        };
+        let heads: Vec<String> = self.heads.iter().map(|head| field(head)).collect();
+        let rows = self.rows.iter().map(|row| row.iter().map(|cell| field(cell)).collect());
+        std::iter::once(heads).chain(rows).map(|fields: Vec<String>| fields.join(",") + "\n").collect()
     }
 }

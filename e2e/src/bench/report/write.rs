@@ -13,10 +13,12 @@ const MARKS: (&str, &str) =
     ("<!-- measured: from here on written by `make bench` -->\n", "<!-- measured: to here -->\n");
 
 impl Report {
-    /// Writes the chart, and the page's measured part anew.
+    /// Rewrites the page's generated part, the chart and the data files.
     pub fn write(&self, documentation: &Path) -> anyhow::Result<()> {
-        let measured = format!("![Cost per packet]({CHART})\n\n{}", self.markdown());
-        replace_measured(&documentation.join(PAGE), MARKS, &measured)?;
+        replace_measured(&documentation.join(PAGE), MARKS, &self.markdown())?;
+        for (file, table) in self.raw_tables() {
+            std::fs::write(documentation.join(file), table.csv())?;
+        }
         Ok(std::fs::write(documentation.join(CHART), self.svg())?)
     }
 }

@@ -63,6 +63,13 @@ pub fn pass() -> Vec<bpf_insn> {
     always(XDP_PASS).to_vec()
 }
 
+/// Makes room for an IPv4 header and transmits the frame.
+pub fn grow() -> Vec<bpf_insn> {
+    let mut code = vec![one(MOVE_CONSTANT, 2, 0, 0, -20), one(CALL, 0, 0, 0, ADJUST_HEAD)];
+    code.extend(always(XDP_TX));
+    code
+}
+
 fn always(action: i32) -> [bpf_insn; 2] {
     [one(MOVE_CONSTANT, 0, 0, 0, action), one(EXIT, 0, 0, 0, 0)]
 }

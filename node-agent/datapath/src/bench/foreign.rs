@@ -48,6 +48,11 @@ impl Foreign {
         Ok(Foreign { program, maps: BTreeMap::new() })
     }
 
+    /// Only makes room for a tunnel header, which is the least that any balancer must do.
+    pub fn growing() -> Result<Foreign, LoadError> {
+        Ok(Foreign { program: super::load(&assembly::grow())?, maps: BTreeMap::new() })
+    }
+
     /// Drops what comes from these prefixes, by the kernel's own tree for them.
     pub fn trie(prefixes: &[Ipv4Net]) -> Result<Foreign, LoadError> {
         const NAME: &str = "trie";
