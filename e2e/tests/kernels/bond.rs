@@ -2,6 +2,7 @@
 
 use std::net::UdpSocket;
 
+use nix::sys::socket::{setsockopt, sockopt::RcvBufForce};
 use sluice_e2e::harness::cluster::output;
 use sluice_e2e::harness::fleet::{Fleet, Options};
 use sluice_e2e::harness::netns::mac;
@@ -70,6 +71,8 @@ fn every_member_redirects_and_samples_name_the_bond() {
     fleet.write_policy("policies.yaml", POLICIES).unwrap();
     let bind = |address| fleet.hub.spawn(move || UdpSocket::bind(address)).join().unwrap().unwrap();
     let (sink, collector) = (bind(("10.7.0.1", PORT)), bind(("10.80.1.1", 6343)));
+    // Each redirected frame takes a page.
+    setsockopt(&sink, RcvBufForce, &(4 << 20)).unwrap();
     fleet.start().unwrap();
     for policy in ["mirror", "watch"] {
         wait_for_status(&fleet, policy, |status| status.ready == "True");
