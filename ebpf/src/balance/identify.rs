@@ -13,6 +13,8 @@ use crate::maps::FRAGMENTS;
 use crate::packet::{Packet, SPECIAL, protocol};
 
 const FRAGMENT_HEADER: u8 = 44;
+/// The entries of one group in the table of fragmented datagrams. A datagram stays until this many newer ones have come to its group.
+const WAYS: u32 = 8;
 
 /// Rewrites the parsed packet to look like one that the flow's client sent. Returns 0 if it has no flow. Filters have already run.
 #[unsafe(no_mangle)]
@@ -53,18 +55,43 @@ fn fragment(frame: Frame, packet: &mut Packet) -> Option<()> {
     let datagram =
         (identification(frame, packet)? as u64) << 32 | (packet.staged << 8 | packet.protocol) as u64;
     let hash = Flow::of(packet).hash(datagram ^ limit_seed());
-    let (entry, fingerprint) = (FRAGMENTS.get_ptr_mut(hash as u32 % MAX_FRAGMENTED)?, hash >> 32 | 1);
+    let (first, fingerprint) = ((hash as u32 % MAX_FRAGMENTED) & !(WAYS - 1), hash >> 32 | 1);
     if packet.fragment == kind::FIRST {
         let ports = packet.source_port << 16 | packet.destination_port;
-        // SAFETY: an aligned word, which other CPUs may overwrite.
-        unsafe { write_volatile(entry, fingerprint << 32 | ports as u64) };
-        return Some(());
+        return remember(first, fingerprint << 32 | ports as u64);
+    }
+    let entry = recall(first, fingerprint)?;
+    (packet.source_port, packet.destination_port) = ((entry >> 16) as u16 as u32, entry as u16 as u32);
+    Some(())
+}
+
+/// Puts the entry in front of its group, and forgets the group's oldest one. Each entry is copied before it is overwritten, so
+/// [`recall`] on another CPU does not miss it.
+#[inline(always)]
+fn remember(first: u32, entry: u64) -> Option<()> {
+    let mut later = FRAGMENTS.get_ptr_mut(first + WAYS - 1)?;
+    for way in (0..WAYS - 1).rev() {
+        let earlier = FRAGMENTS.get_ptr_mut(first + way)?;
+        // SAFETY: aligned words, which other CPUs may overwrite.
+        unsafe { write_volatile(later, read_volatile(earlier)) };
+        later = earlier;
     }
     // SAFETY: as above.
-    let entry = unsafe { read_volatile(entry) };
-    (entry >> 32 == fingerprint).then(|| {
-        (packet.source_port, packet.destination_port) = ((entry >> 16) as u16 as u32, entry as u16 as u32);
-    })
+    unsafe { write_volatile(later, entry) };
+    Some(())
+}
+
+/// Returns the group's newest entry with the fingerprint.
+#[inline(always)]
+fn recall(first: u32, fingerprint: u64) -> Option<u64> {
+    for way in 0..WAYS {
+        // SAFETY: an aligned word, which other CPUs may overwrite.
+        let entry = unsafe { read_volatile(FRAGMENTS.get_ptr(first + way)?) };
+        if entry >> 32 == fingerprint {
+            return Some(entry);
+        }
+    }
+    None
 }
 
 /// In IPv6 the fragment header must be the first extension header.

@@ -156,6 +156,18 @@ fn icmp_errors_and_fragments_reach_the_backend_of_their_flow() {
 }
 
 #[test]
+fn a_thousand_datagrams_can_be_between_their_fragments() {
+    let node = Node::balancer(&plan(), hop(), &[]);
+    for (fragment, payload) in [(MORE_FRAGMENTS, udp(4711, 53, &[0; 8])), (2, vec![0xff; 16])] {
+        let frame = V4 { protocol: 17, fragment, ..to_vip() }.frame(&payload);
+        for id in 0..1000u16 {
+            let frame = [&frame[..18], &id.to_be_bytes(), &frame[20..]].concat();
+            assert_eq!(run(&node.loaded, &frame).verdict, XdpAction::Tx, "datagram {id}");
+        }
+    }
+}
+
+#[test]
 fn a_vip_offers_its_listed_ports_only() {
     let unlisted = [
         to_vip().frame(&tcp(1, 22, SYN)),
