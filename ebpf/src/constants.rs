@@ -160,6 +160,12 @@ pub fn limit_seed() -> u64 {
 }
 
 #[inline(always)]
+pub fn limit_multiplier<const WORD: usize>() -> u64 {
+    // SAFETY: `CONFIG` holds a `Config`.
+    unsafe { read_volatile(&raw const (*config()).limit_multipliers[WORD]) }
+}
+
+#[inline(always)]
 pub fn tick_ns() -> u64 {
     // SAFETY: `CONFIG` holds a `Config`.
     unsafe { read_volatile(&raw const (*config()).tick_ns) }

@@ -134,6 +134,8 @@ pub struct Config {
     /// Seeds the hash of rate limits, so that nobody outside knows who shares a bucket. The same for all programs of a
     /// node, which share the buckets.
     pub limit_seed: u64,
+    /// Secret multipliers for the four 32-bit words of a rate limit's key. They are derived from `limit_seed`.
+    pub limit_multipliers: [u64; 4],
     /// Nanoseconds between two increments of the kernel's `jiffies`, or 0 if that is unknown.
     pub tick_ns: u64,
     /// Words of a row in use, 1..=WORDS.
@@ -177,6 +179,7 @@ impl Config {
         features: 0,
         node_features: 0,
         limit_seed: 0,
+        limit_multipliers: [0; 4],
         tick_ns: 0,
         words: 1,
         slots: MAX_SLOTS,

@@ -52,7 +52,7 @@ impl Limit {
 #[repr(C)]
 #[derive(Clone, Copy, Debug)]
 pub struct TaggedBucket {
-    /// The seeded hash of the key that owns the bucket.
+    /// The seeded hash of the key that owns the bucket. The lowest bit says that the key has exceeded the rate.
     pub tag: u64,
     pub full_at: FullAt,
 }

@@ -6,7 +6,8 @@ use sluice_abi::{
     UNITS_PER_NS, kind, limit_request,
 };
 
-use crate::constants::{limit_seed, tick_ns};
+use crate::barrier::{computed, opaque};
+use crate::constants::{limit_multiplier, limit_seed, tick_ns};
 use crate::frame::{Access, Context, Frame};
 use crate::hash::mix;
 use crate::maps::{LIMIT_TABLES, LIMITS, REGIONS, TOKENS, TRACE};
@@ -19,6 +20,9 @@ const SOURCE_MAC: usize = 6;
 const FINE_BELOW: u64 = 50_000_000 * UNITS_PER_NS;
 /// A key within its rate does not lose this many races with other CPUs in a row.
 const TRIES: u32 = 4;
+/// The bit of a tag that says that its key has exceeded the rate.
+const EXCEEDED: u64 = 1;
+const WAYS: u64 = LIMIT_WAYS as u64;
 
 /// Charges a parsed packet. Returns 1 if it exceeds the rate. Inlined, it would enlarge a frame of the deepest call chain.
 #[unsafe(no_mangle)]
@@ -63,27 +67,50 @@ pub extern "C" fn sluice_limit(request: u32, high: u64, low: u64, length: u32) -
 #[inline(always)]
 fn charge(request: u32, high: u64, low: u64, length: u32) -> Option<bool> {
     let limit = LIMITS.get(request & 0xffff)?;
-    let (high, low) = if request & limit_request::IPV4 != 0 {
-        (0, low & limit.mask_v4)
-    } else {
-        (high & limit.mask[0], low & limit.mask[1])
-    };
-    let tag = mix(mix(limit_seed(), high), low);
     let amount = if limit.bytes != 0 { length as u64 } else { 1 };
     let cost = amount.wrapping_mul(limit.cost) >> COST_DIGITS;
     let now = now(request, limit)?;
     let region = *REGIONS.get(request & 0xffff)?;
-    let bucket = if limit.has_keys() {
-        let group =
-            LIMIT_TABLES.get(region)?.get_ptr_mut((tag >> (u64::BITS - LIMIT_GROUPS.ilog2())) as u32)?;
-        let Some(own) = owned(group, tag) else { return Some(admit(group, tag, limit.burst, cost, now)) };
-        // SAFETY: a field of a bucket in the group.
-        unsafe { &raw mut (*own).full_at }
-    } else {
+    if !limit.has_keys() {
         // Released programs use the same word, so the bucket survives an upgrade.
-        TOKENS.get_ptr_mut(region * LIMIT_BUCKETS + (tag >> 32) as u32 % LIMIT_BUCKETS)?
+        let word = (mix(mix(limit_seed(), 0), 0) >> 32) as u32 % LIMIT_BUCKETS;
+        return Some(take::<TRIES>(
+            TOKENS.get_ptr_mut(region * LIMIT_BUCKETS + word)?,
+            limit.burst,
+            cost,
+            now,
+        ));
+    }
+    let tag = tag(request, limit, high, low);
+    let group = LIMIT_TABLES.get(region)?.get_ptr_mut((tag >> (u64::BITS - LIMIT_GROUPS.ilog2())) as u32)?;
+    let Some(own) = owned(group, tag) else { return Some(admit(group, tag, limit.burst, cost, now)) };
+    // SAFETY: aligned words of the map, which other CPUs may overwrite.
+    let (own_tag, full_at) = unsafe { (&raw mut (*own).tag, &raw mut (*own).full_at) };
+    let is_within = take::<TRIES>(full_at, limit.burst, cost, now);
+    // SAFETY: as above. A flood writes only once, so that the CPUs can share the cache line.
+    unsafe {
+        if !is_within && own_tag.read_volatile() == tag {
+            own_tag.write_volatile(tag | EXCEEDED);
+        }
+    }
+    Some(is_within)
+}
+
+/// Hashes a key by multiplying each of its words with a secret. Whoever chooses two keys cannot make them collide.
+#[inline(always)]
+fn tag(request: u32, limit: &Limit, high: u64, low: u64) -> u64 {
+    let last = |low: u64| (low as u32 as u64).wrapping_mul(limit_multiplier::<3>());
+    let sum = if request & limit_request::IPV4 != 0 {
+        // The addend separates an IPv4 address from every IPv6 address. It is inverted, because the seed of a test run is 0.
+        last(low & limit.mask_v4).wrapping_add(!limit_seed())
+    } else {
+        let (high, low) = (high & limit.mask[0], low & limit.mask[1]);
+        last(low)
+            .wrapping_add((low >> 32).wrapping_mul(limit_multiplier::<2>()))
+            .wrapping_add((high as u32 as u64).wrapping_mul(limit_multiplier::<1>()))
+            .wrapping_add((high >> 32).wrapping_mul(limit_multiplier::<0>()))
     };
-    Some(take::<TRIES>(bucket, limit.burst, cost, now))
+    mix(sum >> 32, sum) & !EXCEEDED
 }
 
 #[inline(always)]
@@ -94,27 +121,33 @@ fn buckets(group: *mut BucketGroup) -> impl Iterator<Item = *mut TaggedBucket> {
 #[inline(always)]
 fn owned(group: *mut BucketGroup, tag: u64) -> Option<*mut TaggedBucket> {
     // SAFETY: an aligned word of the map, which other CPUs may overwrite.
-    buckets(group).find(|bucket| unsafe { (&raw const (**bucket).tag).read_volatile() } == tag)
+    buckets(group).find(|bucket| unsafe { (&raw const (**bucket).tag).read_volatile() } & !EXCEEDED == tag)
 }
 
 /// Decides the first packet of a key, and gives the key the fullest bucket if that bucket lacks at most one such packet.
 ///
-/// Forged sources send one packet each, so they displace each other and not the sources that keep sending. A displaced key loses
-/// only its debt. The stores need no lock for the same reason: a race forgives one packet.
+/// Forged sources send one packet each, so they displace each other and not the sources that keep sending. A key that has exceeded
+/// the rate keeps its bucket until that is full, which matters when the burst is one packet. A displaced key loses only its debt.
+/// The stores need no lock for the same reason: a race forgives one packet.
 #[inline(always)]
 fn admit(group: *mut BucketGroup, tag: u64, burst: u64, cost: u64, now: u64) -> bool {
     if cost > burst {
         return false;
     }
-    let (mut fullest, mut least) = (group.cast::<TaggedBucket>(), u64::MAX);
-    for bucket in buckets(group) {
-        // SAFETY: an aligned word of the map, which other CPUs may overwrite.
-        let debt = debt(unsafe { (&raw const (*bucket).full_at).read_volatile() }, burst, now);
-        if debt < least {
-            (fullest, least) = (bucket, debt);
-        }
+    // The least debt, with the number of its bucket in the lowest bits.
+    let mut least = u64::MAX;
+    for (way, bucket) in buckets(group).enumerate() {
+        // SAFETY: aligned words of the map, which other CPUs may overwrite.
+        let (owner, full_at) = unsafe {
+            ((&raw const (*bucket).tag).read_volatile(), (&raw const (*bucket).full_at).read_volatile())
+        };
+        let debt = debt(full_at, burst, now);
+        // This has no branch, which would multiply the verifier's work.
+        let debt = debt + cost * (owner & EXCEEDED & opaque(debt.wrapping_neg()) >> 63);
+        least = computed(least.min(debt * WAYS + way as u64));
     }
-    if least <= cost {
+    if least / WAYS <= cost {
+        let fullest = group.cast::<TaggedBucket>().wrapping_add((least % WAYS) as usize);
         // SAFETY: as above.
         unsafe {
             (&raw mut (*fullest).tag).write_volatile(tag);

@@ -14,7 +14,7 @@ use crate::packet::{Packet, Ports};
 #[derive(Clone, Debug, Default)]
 pub struct Limits {
     /// When the bucket of a policy's rule and a key will be full again, in ns times the rate, so that nothing is rounded.
-    full_at: HashMap<(String, String, u128), u128>,
+    full_at: HashMap<(String, String, Key), u128>,
     fragmented: HashMap<Datagram, Ports>,
 }
 
@@ -63,27 +63,33 @@ impl<'l> Arrival<'l> {
         limits.fragmented.get(&datagram).copied()
     }
 
-    fn key(&self, per: LimitKey, packet: &Packet) -> u128 {
+    fn key(&self, per: LimitKey, packet: &Packet) -> Key {
         let (source, destination) = packet.ip.map(|ip| (ip.source, ip.destination)).unzip();
         match per {
-            LimitKey::Rule => 0,
-            LimitKey::Source => number(source),
-            LimitKey::Destination => number(destination),
+            LimitKey::Rule => Key::Rule,
+            LimitKey::Source => Key::of(source),
+            LimitKey::Destination => Key::of(destination),
             LimitKey::SourcePrefix { v4, v6 } => {
                 let length = if source.is_some_and(|source| source.is_ipv4()) { v4 } else { v6 };
                 let network = source.and_then(|source| IpNet::new(source, length).ok());
-                number(network.map(|network| network.network()))
+                Key::of(network.map(|network| network.network()))
             }
-            LimitKey::SourceMac => self.source_mac,
+            LimitKey::SourceMac => Key::Mac(self.source_mac),
         }
     }
 }
 
-/// An IPv4 address is its IPv6-mapped one; 0 where there is none.
-fn number(address: Option<IpAddr>) -> u128 {
-    match address {
-        Some(IpAddr::V4(v4)) => v4.to_ipv6_mapped().to_bits(),
-        Some(IpAddr::V6(v6)) => v6.to_bits(),
-        None => Ipv6Addr::UNSPECIFIED.to_bits(),
+/// What selects a rule's bucket.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+enum Key {
+    Rule,
+    Address(IpAddr),
+    Mac(u128),
+}
+
+impl Key {
+    /// Packets without an address share the bucket of `::`.
+    fn of(address: Option<IpAddr>) -> Key {
+        Key::Address(address.unwrap_or(Ipv6Addr::UNSPECIFIED.into()))
     }
 }

@@ -7,7 +7,7 @@ use sluice_abi::{
     Config, Dimension, Feature, MAX_BITS, MAX_SETS, MAX_SLOTS, MAX_STRAIGHT, Row, SharedMap, Straight, TREES,
     WORDS, dimension, family, features, tests,
 };
-use sluice_plan::{FilterTables, Hook, NodePlan};
+use sluice_plan::{FilterTables, Hash, Hook, NodePlan};
 
 use super::balancer_image::ImageNeeds;
 use super::direct_tables::{DirectTable, addressed};
@@ -42,6 +42,7 @@ pub fn config(plan: &NodePlan, spec: &LoadSpec, addressed: &[DirectTable]) -> Re
         image_mask: image(spec).map_or(0, |needs| capacity_for(needs.bytes) - 1),
         slots: slots(spec),
         limit_seed: spec.limit_seed,
+        limit_multipliers: limit_multipliers(spec.limit_seed),
         tick_ns: tick_ns(),
         straight,
         ..Config::EMPTY
@@ -68,6 +69,10 @@ pub fn config(plan: &NodePlan, spec: &LoadSpec, addressed: &[DirectTable]) -> Re
         *last = table.last();
     }
     Ok(config)
+}
+
+fn limit_multipliers(seed: u64) -> [u64; 4] {
+    bytemuck::cast(Hash::of(&[&b"rate limits"[..], &seed.to_ne_bytes()].concat()).0)
 }
 
 /// The resolution of the coarse clock is the length of a jiffy.

@@ -1,8 +1,10 @@
 //! Tests the state of rate limits: its lifetime, its memory and its isolation between sources.
 
+use std::net::Ipv6Addr;
 use std::process::Command;
 use std::time::Duration;
 
+use etherparse::PacketBuilder;
 use sluice_abi::{Counted, SharedMap};
 use sluice_datapath::bench::{Flow, Flows, Repeatable};
 use sluice_datapath::load::{Layout, LoadSpec, Loaded, load};
@@ -134,6 +136,44 @@ fn a_million_forged_sources_harm_no_client_and_hide_no_heavy_source() {
             assert_eq!(passed(&loaded, client, BURST / 2, eth), BURST / 2, "{client:#x}");
         }
         assert_eq!([early, late].map(|source| passed(&loaded, source, 1000, eth)), [0, BURST]);
+    });
+}
+
+#[test]
+fn forged_sources_do_not_refill_a_burst_of_one() {
+    world::run(|world| {
+        let (eth, loaded) = (world.veth("eth0").ifindex, per_source(1));
+        let flood = Repeatable::wrapped(loaded.program_fd(), &from(0), &Flows::Many).unwrap();
+        let sources = || 0x0a00_0000..0x0a00_0040;
+        assert!(sources().all(|source| passed(&loaded, source, 2, eth) == 1));
+        flood.run(&from(0), 1_000_000, eth).unwrap();
+        assert_eq!(sources().map(|source| passed(&loaded, source, 1, eth)).sum::<u64>(), 0);
+    });
+}
+
+/// The first pair collides in a hash that only seeds its state, whatever the seed.
+#[test]
+fn related_addresses_do_not_share_a_bucket() {
+    let v6 = |source: &str| {
+        let source: Ipv6Addr = source.parse().unwrap();
+        let header = PacketBuilder::ethernet2([2; 6], [4; 6]).ipv6(source.octets(), [0x20; 16], 64);
+        let mut frame = Vec::new();
+        header.udp(4000, 9).write(&mut frame, &[0; 60]).unwrap();
+        frame
+    };
+    let frames = [
+        v6("2001:db8::1"),
+        v6("a001:db8::8000:0:8000:1"),
+        from(0x0a09_0001),
+        v6("::ffff:10.9.0.1"),
+        v6("::10.9.0.1"),
+    ];
+    world::run(move |world| {
+        let (eth, loaded) = (world.veth("eth0").ifindex, per_source(1));
+        for (number, frame) in frames.iter().enumerate() {
+            let verdicts = [(); 2].map(|()| loaded.repeat(frame, 1, eth).unwrap());
+            assert_eq!(verdicts, [XdpAction::Pass, XdpAction::Drop], "frame {number}");
+        }
     });
 }
 

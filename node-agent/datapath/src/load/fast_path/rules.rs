@@ -146,11 +146,8 @@ impl<'a> RuleWriter<'a, '_> {
             code.compute32(op::MOV, 1, Constant(setting.into()));
             compare::load_address(code, 2, key);
         } else {
-            // The key is the address in its IPv6-mapped form.
             code.compute32(op::MOV, 1, Constant(u32::from(setting) | limit_request::IPV4));
             compare::load_address(code, 3, key);
-            code.load_constant(2, 0xffff << 32);
-            code.compute(op::OR, 3, Register(2));
             code.compute(op::MOV, 2, Constant(0));
         }
         code.compute(op::MOV, 4, Register(LENGTH));
