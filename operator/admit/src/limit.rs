@@ -41,7 +41,9 @@ pub(crate) fn admit(found: &ApiLimit, path: &str, validator: &mut Validator) -> 
         validator.reject(path, message);
     }
     let most = rate.amount().saturating_mul(MAX_BURST_SECONDS / rate.seconds()).max(1);
-    in_range(*burst, 1, most, &format!("{path}.burst"), validator);
+    if rate.amount() != 0 {
+        in_range(*burst, 1, most, &format!("{path}.burst"), validator);
+    }
     RateLimit { rate, burst: *burst, per: key(per.unwrap_or_default(), prefix.as_ref(), path, validator) }
 }
 
