@@ -7,6 +7,7 @@
 
 mod agent_events;
 mod agent_sessions;
+mod deletions;
 mod feeds;
 pub(crate) mod index_store;
 mod known_nodes;
@@ -204,7 +205,9 @@ impl Reconciler {
                     self.known_nodes.set_listed(!nodes.is_empty());
                     self.await_known_nodes(&nodes)
                 }
-                Some(()) = inputs.confirm_deletion.recv(), if self.synced => self.index.confirm_mass_deletion(),
+                Some(()) = inputs.confirm_deletion.recv(), if self.synced => {
+                    deletions::logged(&mut self.index, Index::confirm_mass_deletion)
+                }
                 // Until the source is read, nothing is committed, so a finding would be reported without a plan.
                 Some(event) = monitor.recv(), if self.synced => {
                     self.mitigations.on_event(event, &self.index, &self.fleet_status.borrow())
@@ -254,7 +257,7 @@ impl Reconciler {
         let forgot = self.forget_deleted_nodes();
         let before = versions(&self.index);
         let decided = self.mitigations.apply_approvals(&desired.approvals);
-        let changed = self.index.update(desired) || forgot || decided;
+        let changed = deletions::logged(&mut self.index, |index| index.update(desired)) || forgot || decided;
         if is_first {
             self.note_all_overdue();
         }

@@ -27,6 +27,8 @@ pub struct Desired {
     pub unread_kinds: BTreeSet<Kind>,
     /// Part of the source has not been readable since this process started, so any object may exist there.
     pub partial: bool,
+    /// The objects that are known to be deleted although the snapshot is partial.
+    pub removed: BTreeSet<ObjectKey>,
     /// The ConfigMap and file lists that address sets refer to. Feeds are handled separately.
     pub lists: BTreeMap<ListRef, ListState>,
     /// The approval annotations of XdpMitigations, by name. True approves and false rejects.
@@ -55,9 +57,14 @@ pub struct Desired {
 }
 
 impl Desired {
+    /// Whether some objects that the snapshot lacks are known to be deleted.
+    pub(crate) fn shows_deletions(&self) -> bool {
+        self.synced && (!self.partial || !self.removed.is_empty())
+    }
+
     /// Whether the object may exist in the source, even if it is unreadable.
     pub(crate) fn names(&self, key: &ObjectKey) -> bool {
-        self.partial
+        self.partial && !self.removed.contains(key)
             || self.objects.contains_key(key)
             || self.unread.contains(key)
             || self.unread_kinds.contains(&key.kind)

@@ -111,7 +111,7 @@ impl Index {
                 self.state.entries.insert(key.clone(), entry);
             }
         }
-        if desired.synced && !desired.partial {
+        if desired.shows_deletions() {
             self.remove_absent(&desired);
         }
         let sets_changed = self.sets.update(&self.state.entries, &desired.lists);
@@ -154,8 +154,7 @@ impl Index {
     /// Confirms a mass deletion, and immediately completes all deletions that are rolling out. Returns true if anything changed.
     pub fn confirm_mass_deletion(&mut self) -> bool {
         // Until the source has been read completely, it is unknown which objects were deleted, so the guard stays.
-        let is_whole = self.desired.synced && !self.desired.partial;
-        let confirmed = is_whole && self.state.mass_deletion.take().is_some();
+        let confirmed = self.desired.shows_deletions() && self.state.mass_deletion.take().is_some();
         if confirmed {
             self.let_go(&self.desired.clone());
         }

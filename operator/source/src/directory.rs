@@ -1,8 +1,8 @@
-//! A directory of YAML or JSON files, watched.
+//! Reads and watches a directory of YAML or JSON files.
 //!
 //! # Guarantees
-//! A file that cannot be read or parsed leaves the objects of its last good reading in force and is reported with line
-//! and column; so is an object that another file already names. A list is read once whoever writes it has closed it.
+//! A file that is unreadable, invalid or empty keeps the objects of its last valid version, and the status reports it. A file is
+//! read only after its writer has closed it.
 
 mod file;
 mod lists;
@@ -12,6 +12,7 @@ mod scan;
 mod schema;
 mod skipped;
 mod watch;
+mod watch_list;
 
 pub use file::{MAX_FILE_BYTES, read_limited};
 pub use lists::Lists;

@@ -12,19 +12,26 @@ use sluice_sets::to_utf8;
 /// The size limit of a YAML file. An API server accepts 1.5 MB for each object.
 pub const MAX_FILE_BYTES: u64 = 4 << 20;
 
-/// Of a reading: another means read again.
+/// Identifies one version of a file. The change time also reveals a `chmod`, and a copy that preserves the modification time.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Stamp {
     modified: Option<SystemTime>,
+    changed: (i64, i64),
     bytes: u64,
     inode: u64,
 }
 
 impl Stamp {
-    /// `None` for a file that is not there.
+    /// Returns `None` if the file does not exist.
     pub fn of(file: &Path) -> Option<Stamp> {
         let metadata = fs::metadata(file).ok()?;
-        Some(Stamp { modified: metadata.modified().ok(), bytes: metadata.len(), inode: metadata.ino() })
+        let changed = (metadata.ctime(), metadata.ctime_nsec());
+        Some(Stamp {
+            modified: metadata.modified().ok(),
+            changed,
+            bytes: metadata.len(),
+            inode: metadata.ino(),
+        })
     }
 }
 

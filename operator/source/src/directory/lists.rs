@@ -35,8 +35,10 @@ impl Lists {
         for file in wanted {
             let (stamp, state) = self.files.entry(file.to_owned()).or_default();
             let path = folder.join(file);
-            if !self.unfinished.has(&path) {
-                read(&path, stamp, state);
+            match self.unfinished.read_changed(&path, stamp, || read_file(&path)) {
+                Some(Ok(list)) => *state = ListState { good: Some(Arc::new(list)), ..ListState::default() },
+                Some(Err(fault)) => state.fault = Some(fault),
+                None => {}
             }
             states.insert(ListRef::File(file.to_owned()), state.clone());
         }
@@ -50,10 +52,9 @@ impl Lists {
         states
     }
 
-    /// Folders in which a file may change, besides `folder` itself.
-    pub fn folders(&self, folder: &Path) -> BTreeSet<PathBuf> {
-        let parents = self.files.keys().filter_map(|file| folder.join(file).parent().map(Path::to_owned));
-        parents.filter(|parent| parent != folder).collect()
+    /// Returns the paths of the lists that were read last.
+    pub fn paths(&self, folder: &Path) -> impl Iterator<Item = PathBuf> {
+        self.files.keys().map(move |file| folder.join(file))
     }
 
     pub fn problems(&self, folder: &Path) -> Vec<Problem> {
@@ -69,24 +70,6 @@ fn set(object: &Object) -> Option<&XdpAddressSet> {
     match object {
         Object::Set(set) => Some(set),
         Object::Filter(_) | Object::Balancer(_) | Object::Protection(_) => None,
-    }
-}
-
-fn read(file: &Path, known: &mut Option<Stamp>, state: &mut ListState) {
-    let stamp = Stamp::of(file);
-    if stamp.is_some() && stamp == *known {
-        return;
-    }
-    *known = stamp;
-    let found = read_file(file);
-    if Stamp::of(file) != *known {
-        // Somebody writes it just now. It is read again with the next event, or before long.
-        *known = None;
-        return;
-    }
-    match found {
-        Ok(list) => *state = ListState { good: Some(Arc::new(list)), ..ListState::default() },
-        Err(fault) => state.fault = Some(fault),
     }
 }
 
@@ -141,7 +124,7 @@ mod tests {
         let good = states[&key("lists/a.txt")].good.clone().expect("read");
         assert_eq!((good.entries, &states[&key("lists/a.txt")].fault), (2, &None));
         assert!(states[&key("missing.txt")].fault.is_some());
-        assert_eq!(lists.folders(folder), [folder.join("lists")].into());
+        assert!(lists.paths(folder).any(|path| path == file));
         fs::write(&file, "192.0.2.0/24\nnonsense\n").expect("written");
         let states = lists.read(folder, objects.iter());
         let state = &states[&key("lists/a.txt")];

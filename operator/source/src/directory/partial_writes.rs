@@ -1,17 +1,19 @@
-//! Files that somebody is still writing: half a list is a list, too.
+//! Tracks the files that a writer still has open, because the first half of a file is often valid on its own.
 
 use std::collections::BTreeMap;
-use std::path::{self, Path, PathBuf};
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use notify::event::{AccessKind, AccessMode, ModifyKind};
 use notify::{Event, EventKind};
 
-/// A writer may think for long between two lines. Who has written nothing for so long keeps the file open for good.
+use super::file::Stamp;
+
+/// A writer that has been idle for this long probably never closes the file.
 const FORGOTTEN: Duration = Duration::from_secs(600);
 
-/// By path, when each was written to last.
+/// The time of the last write to each open file, by canonical path.
 #[derive(Clone, Debug, Default)]
 pub struct PartialWrites(Arc<Mutex<BTreeMap<PathBuf, Instant>>>);
 
@@ -36,9 +38,29 @@ impl PartialWrites {
         true
     }
 
-    pub fn has(&self, file: &Path) -> bool {
-        // Events name whole paths.
-        let file = path::absolute(file).unwrap_or_default();
+    /// Calls `read` if the file is complete and differs from `known`, and updates `known`.
+    ///
+    /// Discards the result if the file changed meanwhile. The writer's next event then causes another attempt.
+    pub fn read_changed<T>(
+        &self,
+        file: &Path,
+        known: &mut Option<Stamp>,
+        read: impl FnOnce() -> T,
+    ) -> Option<T> {
+        let stamp = Stamp::of(file);
+        if stamp.is_some() && stamp == *known || self.is_open(file) {
+            return None;
+        }
+        let found = read();
+        if Stamp::of(file) != stamp || self.is_open(file) {
+            return None;
+        }
+        *known = stamp;
+        Some(found)
+    }
+
+    fn is_open(&self, file: &Path) -> bool {
+        let Ok(file) = file.canonicalize() else { return false };
         self.files().get(&file).is_some_and(|written| written.elapsed() < FORGOTTEN)
     }
 

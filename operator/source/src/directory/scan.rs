@@ -1,4 +1,4 @@
-//! Reading the whole directory, file by file, with the memory of each file's last good reading.
+//! Reads the whole directory, and remembers the last valid version of each file.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use sluice_index::{Desired, Object, ObjectKey, Problem};
 use sluice_plan::Fleet;
+use sluice_sets::is_blank;
 
 use super::file::{MAX_FILE_BYTES, Stamp, read_text};
 use super::lists::Lists;
@@ -18,6 +19,9 @@ use crate::yaml::Origin;
 
 /// Of a directory, what is no policy but the fleet configuration.
 pub const FLEET_FILE: &str = "fleet.yaml";
+
+const EMPTY: &str = "the file is empty, as after a failed script, so its last valid version stays active: delete the \
+                     file, or write a comment, such as # none";
 
 /// A directory and what was last read of it.
 #[derive(Debug)]
@@ -30,15 +34,18 @@ pub struct Directory {
     fleet: Option<Fleet>,
     /// Set by the first reading: files that break or come later hold nothing that was in force before.
     started: bool,
+    /// The objects that this process has read. It is filled only while some file is unread.
+    seen: BTreeSet<ObjectKey>,
 }
 
 #[derive(Debug, Default)]
 struct FileState {
-    /// Modification time, length and inode of the reading; another means read again.
     stamp: Option<Stamp>,
     good: Vec<(ObjectKey, Arc<Object>, Origin)>,
-    /// It was broken when this process started, so what it holds in force is not known.
+    /// The file has been invalid or empty since this process started, so its objects are unknown.
     unread: bool,
+    /// The file has lost its contents. This is no problem for offline commands, which have no earlier version.
+    is_emptied: bool,
     problems: Vec<Problem>,
 }
 
@@ -51,6 +58,7 @@ impl Directory {
             skipped: SkippedFiles::default(),
             fleet: None,
             started: false,
+            seen: BTreeSet::new(),
         }
     }
 
@@ -61,32 +69,47 @@ impl Directory {
     pub fn read(&mut self) -> io::Result<Desired> {
         let found = policy_files(&self.path)?;
         self.files.retain(|file, _| found.contains(file));
-        let mut problems = Vec::new();
         if !found.iter().any(|file| is_fleet(file)) {
             self.fleet = Some(Fleet::default());
         }
         for file in found {
-            if is_fleet(&file) {
-                problems.extend(self.read_fleet(&file));
-            } else {
-                let state = self.files.entry(file.clone()).or_default();
-                state.read(&file);
-                state.unread |= !self.started && !state.problems.is_empty();
-            }
+            self.read_file(&file);
         }
         self.started = true;
         let (objects, duplicates) = self.merge();
-        problems.extend(self.files.values().flat_map(|state| state.problems.iter().cloned()));
+        let mut problems: Vec<Problem> =
+            self.files.values().flat_map(|state| state.problems.clone()).collect();
         problems.extend(duplicates);
         let lists = self.lists.read(&self.path, objects.values().map(AsRef::as_ref));
         problems.extend(self.lists.problems(&self.path));
         let partial = self.files.values().any(|state| state.unread);
+        let removed = if partial { self.removed(&objects) } else { BTreeSet::new() };
         let fleet = self.fleet.clone();
         let listed = u64::MAX;
-        Ok(Desired { synced: true, objects, lists, partial, problems, fleet, listed, ..Desired::default() })
+        Ok(Desired {
+            synced: true,
+            objects,
+            lists,
+            partial,
+            removed,
+            problems,
+            fleet,
+            listed,
+            ..Desired::default()
+        })
     }
 
-    /// Like [`Directory::read`], and also reports skipped files and blocked deletions, for the operator's status.
+    /// Returns the objects that this process has seen disappear, unless they may have moved into an unreadable file. An empty
+    /// placeholder file therefore does not block deletions.
+    fn removed(&mut self, objects: &BTreeMap<ObjectKey, Arc<Object>>) -> BTreeSet<ObjectKey> {
+        self.seen.extend(objects.keys().cloned());
+        if self.files.values().any(FileState::blocks_deletions) {
+            return BTreeSet::new();
+        }
+        self.seen.iter().filter(|key| !objects.contains_key(key)).cloned().collect()
+    }
+
+    /// Like [`Directory::read`], and also reports skipped files, empty files and blocked deletions, for the operator's status.
     pub(super) fn read_for_status(&mut self) -> io::Result<Desired> {
         let mut desired = self.read()?;
         let blocks_deletions = |(file, _): (&PathBuf, _)| {
@@ -97,7 +120,14 @@ impl Directory {
                 .to_owned(),
         }
         };
-        desired.problems.extend(self.files.iter().filter(|(_, state)| state.unread).map(blocks_deletions));
+        let emptied = |(file, _): (&PathBuf, _)| Problem {
+            place: file.display().to_string(),
+            message: EMPTY.to_owned(),
+        };
+        desired.problems.extend(self.files.iter().filter(|(_, state)| state.is_emptied).map(emptied));
+        desired
+            .problems
+            .extend(self.files.iter().filter(|(_, state)| state.blocks_deletions()).map(blocks_deletions));
         desired.problems.extend(self.skipped_files());
         Ok(desired)
     }
@@ -118,25 +148,42 @@ impl Directory {
             .collect()
     }
 
-    /// For whoever follows the directory to note which lists are being written.
+    /// Returns the tracker that the watcher feeds with file events.
     pub(super) fn unfinished(&self) -> PartialWrites {
         self.lists.unfinished.clone()
     }
 
-    /// Folders other than its own in which files that address sets name may change.
-    pub fn list_folders(&self) -> BTreeSet<PathBuf> {
-        self.lists.folders(&self.path)
+    pub(super) fn path(&self) -> &Path {
+        &self.path
     }
 
-    fn read_fleet(&mut self, file: &Path) -> Vec<Problem> {
-        let read = read_text(file, MAX_FILE_BYTES).map_err(|problem| vec![problem]);
-        match read.and_then(|text| parse_fleet(file, &text)) {
-            Ok(fleet) => {
-                self.fleet = Some(fleet);
-                Vec::new()
+    /// Returns the policy files, the fleet file and the lists.
+    pub(super) fn files(&self) -> impl Iterator<Item = PathBuf> {
+        self.files.keys().cloned().chain(self.lists.paths(&self.path))
+    }
+
+    /// Whether a policy file or the fleet file has disappeared since the last call of [`Directory::read`].
+    pub(super) fn lacks_a_file(&self) -> bool {
+        self.files.keys().any(|file| file.symlink_metadata().is_err())
+    }
+
+    fn read_file(&mut self, file: &Path) {
+        let state = self.files.entry(file.to_owned()).or_default();
+        let read = || read_text(file, MAX_FILE_BYTES).map_err(|problem| vec![problem]);
+        let Some(text) = self.lists.unfinished.read_changed(file, &mut state.stamp, read) else { return };
+        state.is_emptied = false;
+        let result = text.and_then(|text| match is_fleet(file) {
+            true if is_empty(&text) => {
+                state.is_emptied = true;
+                Ok(())
             }
-            Err(problems) => problems,
-        }
+            true => parse_fleet(file, &text).map(|fleet| self.fleet = Some(fleet)),
+            false => {
+                parse_documents(file, &text).map(|documents| state.accept(documents, &text, self.started))
+            }
+        });
+        state.problems = result.err().unwrap_or_default();
+        state.unread |= !self.started && !is_fleet(file) && !state.problems.is_empty();
     }
 
     /// One object of one name: the first file in order has it, a later one is reported.
@@ -160,25 +207,27 @@ impl Directory {
 }
 
 impl FileState {
-    fn read(&mut self, file: &Path) {
-        let stamp = Stamp::of(file);
-        if stamp.is_some() && stamp == self.stamp {
-            return;
-        }
-        self.stamp = stamp;
-        let parsed = read_text(file, MAX_FILE_BYTES)
-            .map_err(|problem| vec![problem])
-            .and_then(|text| parse_documents(file, &text));
-        match parsed {
-            Ok(documents) => {
-                let shared = |Document { key, object, origin }| (key, Arc::new(object), origin);
-                self.good = documents.into_iter().map(shared).collect();
-                self.problems.clear();
-                self.unread = false;
-            }
-            Err(problems) => self.problems = problems,
+    fn blocks_deletions(&self) -> bool {
+        self.unread && !self.is_emptied
+    }
+
+    /// Takes the file's new objects. A file loses all its objects only if a comment shows that this is intended.
+    fn accept(&mut self, documents: Vec<Document>, text: &str, started: bool) {
+        if is_empty(text) && (self.unread || !started) {
+            (self.is_emptied, self.unread) = (true, true);
+        } else if documents.is_empty() && !text.contains('#') && !self.good.is_empty() {
+            self.is_emptied = true;
+        } else {
+            let shared = |Document { key, object, origin }| (key, Arc::new(object), origin);
+            self.good = documents.into_iter().map(shared).collect();
+            self.unread = false;
         }
     }
+}
+
+/// Whether the text has nothing but white space and YAML document markers.
+fn is_empty(text: &str) -> bool {
+    text.lines().all(|line| matches!(line.trim(), "---" | "...") || is_blank(line.as_bytes()))
 }
 
 fn is_fleet(file: &Path) -> bool {
@@ -276,5 +325,80 @@ mod tests {
         let problems = Directory::new(place.path()).read().expect("listed").problems;
         assert!(problems[0].message.contains("10 MiB"), "{problems:?}");
         assert!(problems[1].message.contains("symbolic link loop"), "{problems:?}");
+    }
+
+    #[test]
+    fn an_emptied_file_keeps_its_objects_until_it_has_a_comment() {
+        let place = tempfile::tempdir().expect("a directory");
+        let file = place.path().join("a.yaml");
+        fs::write(&file, filter("edge")).expect("written");
+        let mut directory = Directory::new(place.path());
+        directory.read().expect("listed");
+        for text in ["", "\n \n", "---\n", "null\n", "{apiVersion: v1, kind: List, items: []}\n"] {
+            fs::write(&file, text).expect("written");
+            let desired = directory.read_for_status().expect("listed");
+            assert_eq!(names(&desired), ["edge"], "{text:?}");
+            assert!(desired.problems[0].message.starts_with("the file is empty"), "{text:?}");
+        }
+        fs::write(&file, "# none\n").expect("written");
+        fs::write(place.path().join("new.yaml"), "").expect("written");
+        let desired = directory.read_for_status().expect("listed");
+        assert!(desired.objects.is_empty() && desired.problems.is_empty() && !desired.partial, "{desired:?}");
+    }
+
+    #[test]
+    fn a_file_that_is_empty_at_the_start_deletes_nothing() {
+        let place = tempfile::tempdir().expect("a directory");
+        for name in ["a.yaml", FLEET_FILE] {
+            fs::write(place.path().join(name), "").expect("written");
+        }
+        let offline = Directory::new(place.path()).read().expect("listed");
+        assert!(offline.partial && offline.fleet.is_none() && offline.problems.is_empty(), "{offline:?}");
+    }
+
+    #[test]
+    fn an_empty_placeholder_keeps_only_the_objects_that_this_process_never_read() {
+        let place = tempfile::tempdir().expect("a directory");
+        let (placeholder, other) = (place.path().join("a.yaml"), place.path().join("b.yaml"));
+        fs::write(&placeholder, filter("earlier")).expect("written");
+        fs::write(&other, filter("other")).expect("written");
+        let mut index = sluice_index::Index::default();
+        index.update(Arc::new(Directory::new(place.path()).read().expect("listed")));
+        fs::write(&placeholder, "").expect("written");
+        let mut restarted = Directory::new(place.path());
+        index.update(Arc::new(restarted.read().expect("listed")));
+        fs::remove_file(&other).expect("removed");
+        index.update(Arc::new(restarted.read().expect("listed")));
+        let kept: Vec<_> = index.state().entries.keys().map(|key| key.name.as_str()).collect();
+        assert_eq!(kept, ["earlier"]);
+    }
+
+    #[test]
+    fn an_empty_placeholder_does_not_keep_a_mass_deletion_from_being_confirmed() {
+        let place = tempfile::tempdir().expect("a directory");
+        let many: Vec<_> = (0..20).map(|number| filter(&format!("f{number}"))).collect();
+        fs::write(place.path().join("placeholder.yaml"), "").expect("written");
+        fs::write(place.path().join("many.yaml"), many.join("---\n")).expect("written");
+        let (mut directory, mut index) = (Directory::new(place.path()), sluice_index::Index::default());
+        index.update(Arc::new(directory.read().expect("listed")));
+        fs::remove_file(place.path().join("many.yaml")).expect("removed");
+        index.update(Arc::new(directory.read().expect("listed")));
+        assert_eq!(index.state().entries.len(), 20);
+        assert!(index.confirm_mass_deletion());
+        assert!(index.state().entries.is_empty());
+    }
+
+    #[test]
+    fn an_emptied_fleet_file_keeps_its_configuration() {
+        let place = tempfile::tempdir().expect("a directory");
+        let (file, mut directory) = (place.path().join(FLEET_FILE), Directory::new(place.path()));
+        for (text, problems) in [("failsafe: {burst: 7}\n", 0), ("", 1)] {
+            fs::write(&file, text).expect("written");
+            let desired = directory.read_for_status().expect("listed");
+            assert_eq!(
+                (desired.fleet.expect("a fleet").failsafe.burst, desired.problems.len()),
+                (7, problems)
+            );
+        }
     }
 }

@@ -1,21 +1,25 @@
-//! Following the directory with inotify.
+//! Watches the directory with inotify, and publishes its contents after each change.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use notify::{RecursiveMode, Watcher};
 use sluice_index::{Desired, Problem};
 use tokio::sync::{mpsc, watch};
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use super::scan::Directory;
+use super::watch_list::WatchList;
 use crate::debounce::debounce;
 
-/// An editor's burst (write, rename, chmod) becomes one reading.
+/// Events within this time, such as an editor's write, rename and chmod, cause one scan.
 const QUIET: Duration = Duration::from_millis(10);
-/// Readings are also made without an event: a file system may not have any (NFS).
+/// Editors, `git checkout` and `install` remove a file before they write it again. A deletion waits this long for the new file.
+const DELETION_GRACE: Duration = Duration::from_millis(250);
+/// The interval of scans without an event. Some file systems, such as NFS, have no events.
 const POLL: Duration = Duration::from_secs(10);
 
 #[derive(Debug, thiserror::Error)]
@@ -28,44 +32,50 @@ pub enum WatchError {
     Watch { path: String, source: notify::Error },
 }
 
-/// Reads the directory once and follows it until the receiver is gone.
+/// Reads the directory, and watches it until the receiver is dropped.
 pub async fn watch(path: &Path) -> Result<watch::Receiver<Arc<Desired>>, WatchError> {
-    let shown = path.display().to_string();
+    let shown = || path.display().to_string();
     let mut directory = Directory::new(path);
     let unfinished = directory.unfinished();
     let (event, events) = mpsc::channel(1);
+    let (list, current) = watch::channel(WatchList::new(path, std::iter::empty()));
     let mut watcher = notify::recommended_watcher(move |found: notify::Result<notify::Event>| {
-        if found.is_ok_and(|found| unfinished.note(&found)) {
-            // Full means that a reading is due already.
+        let matters = |found: &notify::Event| {
+            found.need_rescan() || found.paths.iter().any(|path| current.borrow().concerns(path))
+        };
+        if found.is_ok_and(|found| matters(&found) && unfinished.note(&found)) {
+            // A full channel means that a scan is due already.
             let _ = event.try_send(());
         }
     })
-    .map_err(|source| WatchError::Watch { path: shown.clone(), source })?;
+    .map_err(|source| WatchError::Watch { path: shown(), source })?;
+    let canonical = path.canonicalize().map_err(|source| WatchError::Read { path: shown(), source })?;
     watcher
-        .watch(path, RecursiveMode::NonRecursive)
-        .map_err(|source| WatchError::Watch { path: shown.clone(), source })?;
-    let first = directory.read_for_status().map_err(|source| WatchError::Read { path: shown, source })?;
+        .watch(&canonical, RecursiveMode::NonRecursive)
+        .map_err(|source| WatchError::Watch { path: shown(), source })?;
+    let first = directory.read_for_status().map_err(|source| WatchError::Read { path: shown(), source })?;
     let (sender, receiver) = watch::channel(Arc::new(first));
-    let followed = Followed { directory, watcher, folders: BTreeSet::new() };
+    let mut followed = Followed { directory, watcher, list, folders: BTreeMap::new() };
+    followed.refresh(&sender);
     tokio::spawn(followed.follow(events, sender));
     Ok(receiver)
 }
 
-/// The directory, and those folders in which files lie that address sets name.
+/// The inode and creation time of a folder. They change if another folder takes its path.
+type FolderId = (u64, Option<SystemTime>);
+
+/// The directory with its inotify watches.
 struct Followed {
     directory: Directory,
     /// Dropping it ends the events.
     watcher: notify::RecommendedWatcher,
-    folders: BTreeSet<PathBuf>,
+    list: watch::Sender<WatchList>,
+    folders: BTreeMap<PathBuf, FolderId>,
 }
 
 impl Followed {
     async fn follow(mut self, mut events: mpsc::Receiver<()>, sender: watch::Sender<Arc<Desired>>) {
         loop {
-            // What changed before a folder was followed must not wait for the next change.
-            while self.follow_folders() {
-                publish(&mut self.directory, &sender);
-            }
             tokio::select! {
                 () = sender.closed() => return,
                 event = timeout(POLL, events.recv()) => {
@@ -75,25 +85,39 @@ impl Followed {
                 }
             }
             debounce(&mut events, QUIET).await;
-            publish(&mut self.directory, &sender);
+            if self.directory.lacks_a_file() {
+                sleep(DELETION_GRACE).await;
+            }
+            self.refresh(&sender);
         }
     }
 
-    /// True if one was not followed before. One that cannot be, because it is not there yet, is read every so often all
-    /// the same.
-    fn follow_folders(&mut self) -> bool {
-        let wanted = self.directory.list_folders();
-        for old in self.folders.difference(&wanted) {
+    /// Scans the directory. Scans again after adding a watch, because that folder may have changed in between.
+    fn refresh(&mut self, sender: &watch::Sender<Arc<Desired>>) {
+        publish(&mut self.directory, sender);
+        while self.update_watches() {
+            publish(&mut self.directory, sender);
+        }
+    }
+
+    /// Returns true if a watch was added. A folder that cannot be watched is still polled.
+    fn update_watches(&mut self) -> bool {
+        let list = WatchList::new(self.directory.path(), self.directory.files());
+        let identify = |folder: &Path| {
+            let metadata = folder.metadata().ok()?;
+            Some((folder.to_owned(), (metadata.ino(), metadata.created().ok())))
+        };
+        let mut wanted: BTreeMap<PathBuf, FolderId> =
+            list.watched_folders().into_iter().filter_map(identify).collect();
+        self.list.send_replace(list);
+        for (old, _) in self.folders.iter().filter(|(folder, id)| wanted.get(*folder) != Some(id)) {
             let _ = self.watcher.unwatch(old);
         }
-        self.folders.retain(|folder| wanted.contains(folder));
-        let before = self.folders.len();
-        for new in wanted {
-            if !self.folders.contains(&new) && self.watcher.watch(&new, RecursiveMode::NonRecursive).is_ok() {
-                self.folders.insert(new);
-            }
-        }
-        self.folders.len() > before
+        // Existing watches are renewed too, because notify drops the watch of a folder that was moved away and back.
+        wanted.retain(|folder, _| self.watcher.watch(folder, RecursiveMode::NonRecursive).is_ok());
+        let has_new = wanted.iter().any(|(folder, id)| self.folders.get(folder) != Some(id));
+        self.folders = wanted;
+        has_new
     }
 }
 
@@ -125,6 +149,7 @@ fn publish(directory: &mut Directory, sender: &watch::Sender<Arc<Desired>>) {
 mod tests {
     use std::fs::{self, File};
     use std::io::Write;
+    use std::os::unix::fs::symlink;
 
     use sluice_policy::ListRef;
 
@@ -160,5 +185,73 @@ mod tests {
         drop(writer);
         let whole = timeout(PATIENCE, desired.wait_for(|desired| entries(desired) == Some(3))).await;
         assert!(whole.is_ok_and(|found| found.is_ok()), "closed, it is read at once");
+    }
+
+    fn filter(name: &str) -> String {
+        let head = "apiVersion: sluice.dev/v1alpha1\nkind: XdpFilter\n";
+        format!("{head}metadata: {{name: {name}}}\nspec: {{interfaces: {{names: [eth0]}}}}\n")
+    }
+
+    /// Waits for less than the poll interval until `name` appears. Returns the names of all objects at that moment.
+    async fn names_with(desired: &mut watch::Receiver<Arc<Desired>>, name: &str) -> Vec<String> {
+        let has_it = |desired: &Arc<Desired>| desired.objects.keys().any(|key| key.name == name);
+        let found = timeout(PATIENCE, desired.wait_for(has_it)).await.expect(name).expect("watched");
+        found.objects.keys().map(|key| key.name.clone()).collect()
+    }
+
+    #[tokio::test]
+    async fn a_policy_file_keeps_its_objects_until_its_writer_closes_it() {
+        for is_link in [false, true] {
+            let (place, elsewhere) =
+                (tempfile::tempdir().expect("created"), tempfile::tempdir().expect("created"));
+            let file = place.path().join("filters.yaml");
+            if is_link {
+                symlink(elsewhere.path().join("target"), &file).expect("linked");
+            }
+            fs::write(&file, format!("{}---\n{}", filter("a"), filter("b"))).expect("written");
+            let mut desired = watch(place.path()).await.expect("watched");
+
+            let mut writer = File::create(&file).expect("emptied");
+            writer.write_all(filter("a").as_bytes()).expect("written");
+            fs::write(place.path().join("other.yaml"), filter("other")).expect("written");
+            assert_eq!(names_with(&mut desired, "other").await, ["a", "b", "other"]);
+            writer.write_all(format!("---\n{}", filter("c")).as_bytes()).expect("written");
+            drop(writer);
+            assert_eq!(names_with(&mut desired, "c").await, ["a", "c", "other"]);
+        }
+    }
+
+    #[tokio::test]
+    async fn a_file_that_is_removed_and_written_again_is_no_deletion() {
+        let place = tempfile::tempdir().expect("a directory");
+        let file = place.path().join("a.yaml");
+        fs::write(&file, filter("a")).expect("written");
+        let mut desired = watch(place.path()).await.expect("watched");
+        fs::remove_file(&file).expect("removed");
+        sleep(5 * QUIET).await;
+        fs::write(&file, filter("b")).expect("written");
+        timeout(PATIENCE, desired.changed()).await.expect("in time").expect("watched");
+        assert_eq!(desired.borrow().objects.len(), 1);
+    }
+
+    #[tokio::test]
+    async fn a_swapped_link_or_folder_is_followed_at_once() {
+        let place = tempfile::tempdir().expect("a directory");
+        let path = |name: &str| place.path().join(name);
+        for name in ["one", "two", "three"] {
+            fs::create_dir(path(name)).expect("created");
+            fs::write(path(name).join("a.yaml"), filter(name)).expect("written");
+        }
+        symlink("one", path("current")).expect("linked");
+        let mut desired = watch(&path("current")).await.expect("watched");
+
+        symlink("two", path("next")).expect("linked");
+        fs::rename(path("next"), path("current")).expect("swapped");
+        assert_eq!(names_with(&mut desired, "two").await, ["two"]);
+        fs::rename(path("two"), path("old")).expect("moved");
+        fs::rename(path("three"), path("two")).expect("moved");
+        assert_eq!(names_with(&mut desired, "three").await, ["three"]);
+        fs::write(path("current/b.yaml"), filter("four")).expect("written");
+        assert_eq!(names_with(&mut desired, "four").await, ["four", "three"]);
     }
 }
