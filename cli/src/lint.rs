@@ -1,7 +1,9 @@
-//! `kubectl sluice lint`: what is valid and yet hardly meant.
+//! `kubectl sluice lint`: warns about valid policies that are probably mistakes.
 
+mod claims;
 mod limits;
 
+use std::net::IpAddr;
 use std::process::ExitCode;
 
 use serde::Serialize;
@@ -10,7 +12,7 @@ use sluice_lint::{Cluster, Warning, cluster_warning};
 
 use crate::args::{Lint, Output};
 use crate::output::{Head, print_line, print_structured, print_table, table, wide_table};
-use crate::policies;
+use crate::policies::{self, Policies};
 
 #[derive(Serialize)]
 struct Report {
@@ -28,16 +30,7 @@ struct Line {
 
 pub fn run(args: &Lint) -> anyhow::Result<ExitCode> {
     let policies = policies::read(&args.policies)?;
-    let filters: Vec<_> = policies.filters.iter().collect();
-    let found = sluice_lint::lint_all(&filters, &policies.fleet.failsafe, &args.node_address);
-    let cluster = Cluster { pods: policies.fleet.cluster_networks.clone(), ..Cluster::default() };
-    let lines = filters.iter().zip(found).flat_map(|(filter, mut warnings)| {
-        if !args.no_kubernetes {
-            warnings.extend(cluster_warning(filter, &sluice_lint::before(filter, &filters), &cluster));
-        }
-        warnings.into_iter().map(|warning| (filter.object.name.clone(), warning))
-    });
-    let lines = lines.chain(policies.warnings.iter().cloned()).chain(limits::warnings(&policies));
+    let lines = warnings(&policies, &args.node_address, !args.no_kubernetes).into_iter();
     let line =
         |(policy, Warning { rule, reason, message })| Line { policy, rule, reason: reason.as_str(), message };
     let report = Report { warnings: lines.map(line).collect() };
@@ -46,6 +39,25 @@ pub fn run(args: &Lint) -> anyhow::Result<ExitCode> {
         Output::Table | Output::Wide => print(&report, args.output)?,
     }
     Ok(if report.warnings.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+}
+
+/// Returns each warning with the name of its object.
+pub fn warnings(
+    policies: &Policies,
+    node_addresses: &[IpAddr],
+    is_kubernetes: bool,
+) -> Vec<(String, Warning)> {
+    let filters: Vec<_> = policies.filters.iter().collect();
+    let found = sluice_lint::lint_all(&filters, &policies.fleet.failsafe, node_addresses);
+    let cluster = Cluster { pods: policies.fleet.cluster_networks.clone(), ..Cluster::default() };
+    let of_filters = filters.iter().zip(found).flat_map(|(filter, mut warnings)| {
+        if is_kubernetes {
+            warnings.extend(cluster_warning(filter, &sluice_lint::before(filter, &filters), &cluster));
+        }
+        warnings.into_iter().map(|warning| (filter.object.name.clone(), warning))
+    });
+    let others = [policies.warnings.clone(), limits::warnings(policies), claims::warnings(policies)];
+    of_filters.chain(others.into_iter().flatten()).collect()
 }
 
 fn print(report: &Report, output: Output) -> std::io::Result<()> {
@@ -60,4 +72,53 @@ fn print(report: &Report, output: Output) -> std::io::Result<()> {
         );
     }
     print_table(&rows)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::args::PolicyFiles;
+
+    /// Lints objects, given as kind and spec. Returns the error, or the reasons of the warnings.
+    fn lint(objects: &[(&str, &str)]) -> String {
+        let place = tempfile::tempdir().unwrap();
+        let object = |(number, (kind, spec)): (usize, &(&str, &str))| {
+            format!(
+                "---\n{{apiVersion: sluice.dev/v1alpha1, kind: {kind}, metadata: {{name: o{number}}}, spec: {{{spec}}}}}\n"
+            )
+        };
+        let file = place.path().join("a.yaml");
+        std::fs::write(&file, objects.iter().enumerate().map(object).collect::<String>()).unwrap();
+        match policies::read(&PolicyFiles { files: vec![file], fleet: None, fetch: false }) {
+            Ok(policies) => {
+                warnings(&policies, &[], true).iter().map(|(_, one)| one.reason.as_str()).collect()
+            }
+            Err(error) => error.to_string(),
+        }
+    }
+
+    #[test]
+    fn a_protection_gets_the_checks_of_a_filter() {
+        let misspelt = [
+            ("XdpAddressSet", ""),
+            ("XdpProtection", "interfaces: {names: [eth0]}, neverDrop: {sets: [o00]}"),
+        ];
+        assert!(
+            lint(&misspelt)
+                .starts_with("XdpProtection/o1: spec.neverDrop.sets[0]: there is no XdpAddressSet")
+        );
+        assert_eq!(lint(&[("XdpProtection", "interfaces: {names: ['eth*']}")]), "PatternInNames");
+        let mut full = vec![("XdpFilter", "interfaces: {names: [eth0]}"); sluice_compile::MAX_FILTERS];
+        assert_eq!(lint(&full), "");
+        full.push(("XdpProtection", "interfaces: {names: [eth0]}"));
+        assert_eq!(lint(&full), "ExceedsLimit");
+    }
+
+    #[test]
+    fn two_load_balancers_cannot_have_one_port() {
+        let spec = "interfaces: {names: [eth0]}, addresses: [203.0.113.7], ports: [{name: http, protocol: TCP, port: 80}], \
+                    backends: {static: [{address: 192.0.2.11}]}";
+        assert_eq!(lint(&[("XdpLoadBalancer", spec)]), "");
+        assert_eq!(lint(&[("XdpLoadBalancer", spec); 2]), "AddressRejected");
+    }
 }

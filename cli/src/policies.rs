@@ -1,5 +1,7 @@
 //! Policies from files, without an operator.
 
+#[cfg(test)]
+mod extreme_values;
 mod sets;
 mod text;
 
@@ -9,7 +11,7 @@ use std::path::Path;
 use anyhow::{Context, bail};
 use sluice_address_set::AddressSet;
 use sluice_crds::printable;
-use sluice_index::{IndexEntry, ObjectKey, Policy, check_sets};
+use sluice_index::{IndexEntry, ObjectKey, Policy, check_never_drop_sets, check_sets};
 use sluice_lint::{Warning, empty_field_warnings};
 use sluice_plan::Fleet;
 use sluice_policy::{Balancer, CLUSTER, Filter, ListRef, Protection};
@@ -82,6 +84,10 @@ pub fn read(args: &PolicyFiles) -> anyhow::Result<Policies> {
     let known = sets.names().map(|name| (name, true)).collect();
     let refused = policies.filters.iter().filter_map(|filter| Some((filter, check_sets(filter, &known)?)));
     problems.extend(refused.map(|(filter, refused)| format!("XdpFilter/{}: {refused}", filter.object.name)));
+    for protection in &policies.protections {
+        let error = check_never_drop_sets(protection, &known);
+        problems.extend(error.map(|error| format!("XdpProtection/{}: {error}", protection.object.name)));
+    }
     if !problems.is_empty() {
         bail!("{}", problems.iter().map(|problem| printable(problem)).collect::<Vec<_>>().join("\n"));
     }
@@ -110,7 +116,8 @@ fn name_warnings(policy: &Policy) -> Vec<Warning> {
     let mut warnings = match policy {
         Policy::Filter(_) => return Vec::new(),
         Policy::Balancer(balancer) => sluice_lint::interface_name_warnings(&balancer.interfaces),
-        _ => Vec::new(),
+        Policy::Protection(protection) => sluice_lint::interface_name_warnings(&protection.interfaces),
+        Policy::Set(_) => Vec::new(),
     };
     warnings.extend(sluice_lint::object_name_warning(policy.object()));
     warnings

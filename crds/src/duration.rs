@@ -16,10 +16,37 @@ text_type! {
     }
 }
 
+/// Go's units with their nanoseconds. `ms` comes before `m`, which is its prefix.
+const UNITS: [(&str, f64); 8] = [
+    ("ns", 1.0),
+    ("us", 1e3),
+    ("\u{b5}s", 1e3),
+    ("\u{3bc}s", 1e3),
+    ("ms", 1e6),
+    ("s", 1e9),
+    ("m", 6e10),
+    ("h", 3.6e12),
+];
+
 impl Duration {
-    /// None where the text is no length of time, which the schema refuses.
+    /// Returns `None` if the text is not a duration or is negative. A duration that is too long for Go becomes Go's maximum,
+    /// 292 years, so that the caller reports its own limit.
     pub fn to_std(&self) -> Option<std::time::Duration> {
-        let parsed: kube::core::Duration = self.0.parse().ok()?;
-        (!parsed.is_negative()).then(|| parsed.into())
+        // The parser of the kube crate panics on overflow.
+        let mut rest = self.0.strip_prefix('+').unwrap_or(&self.0);
+        if rest == "0" {
+            return Some(std::time::Duration::ZERO);
+        }
+        let mut nanoseconds = 0.0;
+        loop {
+            let (number, tail) = rest.split_at(rest.find(|char| !matches!(char, '0'..='9' | '.'))?);
+            let (tail, unit) =
+                UNITS.iter().find_map(|(name, unit)| Some((tail.strip_prefix(name)?, unit)))?;
+            nanoseconds += (number.parse::<f64>().ok()? * unit).round();
+            if tail.is_empty() {
+                return Some(std::time::Duration::from_nanos((nanoseconds as i64).unsigned_abs()));
+            }
+            rest = tail;
+        }
     }
 }

@@ -45,8 +45,14 @@ fn lengths_of_time_are_read_as_go_writes_them() {
     let read = |text: &str| Duration::from(text).to_std();
     assert_eq!(read("500ms"), Some(time::Duration::from_millis(500)));
     assert_eq!(read("1m30s"), Some(time::Duration::from_secs(90)));
-    assert_eq!(read("-1s"), None);
-    assert_eq!(read("soon"), None);
+    assert_eq!(read("1.5h"), Some(time::Duration::from_secs(5400)));
+    assert_eq!(read("0"), Some(time::Duration::ZERO));
+    for text in ["-1s", "soon", "", "60", "s", "1d", "1..5s", "1s ", "1e3s"] {
+        assert_eq!(read(text), None, "{text}");
+    }
+    for text in ["9999999999999999h".to_owned(), "9".repeat(400) + "s", "999999999999999h".repeat(9)] {
+        assert_eq!(read(&text), Some(time::Duration::from_nanos(i64::MAX.unsigned_abs())), "{text}");
+    }
 }
 
 #[test]

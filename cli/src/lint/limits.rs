@@ -2,7 +2,7 @@
 
 use sluice_compile::{ClassInput, compile};
 use sluice_lint::{Reason, Warning};
-use sluice_policy::{Filter, NodeSelector};
+use sluice_policy::{Filter, NodeSelector, Protection};
 
 use crate::policies::Policies;
 
@@ -10,7 +10,10 @@ use crate::policies::Policies;
 /// name of the filter that passes the limit, and the warning.
 pub fn warnings(policies: &Policies) -> Vec<(String, Warning)> {
     let (mut selectors, mut found) = (Vec::new(), Vec::new());
-    for filter in &policies.filters {
+    // A protection takes the place of one filter on its nodes.
+    let sampling: Vec<Filter> = policies.protections.iter().map(Protection::sampling_filter).collect();
+    let filters = || policies.filters.iter().chain(&sampling);
+    for filter in filters() {
         if !selectors.contains(&&filter.nodes) {
             selectors.push(&filter.nodes);
         }
@@ -19,7 +22,7 @@ pub fn warnings(policies: &Policies) -> Vec<(String, Warning)> {
         let shares_node =
             |filter: &&Filter| filter.nodes == *selector || filter.nodes == NodeSelector::default();
         let input = ClassInput {
-            filters: policies.filters.iter().filter(shares_node).collect(),
+            filters: filters().filter(shares_node).collect(),
             balancers: Vec::new(),
             failsafe: policies.fleet.failsafe.clone(),
             balancer_nodes: Default::default(),

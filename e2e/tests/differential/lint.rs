@@ -131,6 +131,7 @@ fn silent(filter: &Filter, warnings: &[Warning]) -> BTreeSet<String> {
             | Reason::PatternInNames
             | Reason::InvalidName
             | Reason::ExceedsLimit
+            | Reason::AddressRejected
             | Reason::DnsWithoutPort
             | Reason::SetGone => {}
         }

@@ -151,9 +151,21 @@ pub(crate) fn check_never_drop(
     sets: &Sets,
     known: &BTreeMap<&str, bool>,
 ) -> Option<SetReferenceError> {
+    let missing = never_drop(protection).filter(|(_, name)| sets.contents().all(|(known, _)| known != *name));
+    first_unusable(missing, known)
+}
+
+/// Like [`check_sets`], for the `neverDrop` sets of a protection.
+pub fn check_never_drop_sets(
+    protection: &Protection,
+    known: &BTreeMap<&str, bool>,
+) -> Option<SetReferenceError> {
+    first_unusable(never_drop(protection), known)
+}
+
+fn never_drop(protection: &Protection) -> impl Iterator<Item = (String, &String)> {
     let names = protection.never_drop_sets.iter().enumerate();
-    let missing = names.filter(|(_, name)| sets.contents().all(|(known, _)| known != *name));
-    first_unusable(missing.map(|(index, name)| (format!("spec.neverDrop.sets[{index}]"), name)), known)
+    names.map(|(index, name)| (format!("spec.neverDrop.sets[{index}]"), name))
 }
 
 fn first_unusable<'a>(

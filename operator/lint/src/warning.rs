@@ -40,6 +40,8 @@ pub enum Reason {
     InvalidName,
     /// The policies of one node exceed a limit of the compiler.
     ExceedsLimit,
+    /// A load balancer's address is outside its pools, or conflicts with another load balancer.
+    AddressRejected,
 }
 
 impl Reason {
@@ -60,6 +62,7 @@ impl Reason {
             Reason::PatternInNames => "PatternInNames",
             Reason::InvalidName => "InvalidName",
             Reason::ExceedsLimit => "ExceedsLimit",
+            Reason::AddressRejected => "AddressRejected",
         }
     }
 }

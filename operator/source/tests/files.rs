@@ -142,6 +142,20 @@ fn errors_name_the_line_the_field_and_the_fix() {
 }
 
 #[test]
+fn a_duration_without_a_unit_is_told_the_unit() {
+    for (kind, spec) in [
+        ("XdpProtection", "interfaces: {names: [eth0]}, holdDown: 90"),
+        ("XdpAddressSet", "feeds: [{url: 'https://feeds.example/', interval: 90}]"),
+    ] {
+        let text = format!(
+            "{{apiVersion: sluice.dev/v1alpha1, kind: {kind}, metadata: {{name: a}}, spec: {{{spec}}}}}"
+        );
+        let found = problems(&text);
+        assert!(found.ends_with("found the number 90: write a duration with a unit, such as 90s"), "{found}");
+    }
+}
+
+#[test]
 fn lines_are_counted_across_documents_and_list_items() {
     let broken = FILTER.replace("Drop", "Deny");
     assert!(problems(&format!("{FILTER}---\n---\n{broken}")).starts_with("a.yaml:22: "));

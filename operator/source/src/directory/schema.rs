@@ -131,6 +131,9 @@ fn advice(value: &Value, schema: &Value, path: &str) -> String {
         "string" if schema["enum"].is_array() => {
             format!("one of {}", texts(&schema["enum"]).collect::<Vec<_>>().join(", "))
         }
+        "string" if is_duration(schema) => {
+            format!("a duration with a unit, such as {}s", value.as_u64().unwrap_or(60))
+        }
         "string" if schema["type"].is_null() => "a whole number, or text in quotes".to_owned(),
         "string" if value.is_number() || value.is_boolean() => "the value in quotes".to_owned(),
         "string" => "a single value".to_owned(),
@@ -148,6 +151,11 @@ fn advice(value: &Value, schema: &Value, path: &str) -> String {
         "array" => format!("{field}: [...], or one item on each line after a -"),
         _ => mapping_advice(schema, field),
     }
+}
+
+fn is_duration(schema: &Value) -> bool {
+    let mut rules = schema["x-kubernetes-validations"].as_array().into_iter().flatten();
+    rules.any(|rule| rule["rule"].as_str().is_some_and(|rule| rule.contains("duration(self)")))
 }
 
 /// Shows the likeliest key, and lists the others.
