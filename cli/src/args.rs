@@ -2,6 +2,7 @@
 
 mod capture;
 mod drops;
+mod duration;
 mod live;
 mod log_level;
 mod mitigations;
@@ -16,7 +17,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, CommandFactory, Parser, Subcommand, ValueEnum};
-use sluice_agent::args::{label, wait};
+use sluice_agent::args::label;
 use sluice_telemetry::TelemetryArgs;
 
 pub use capture::*;
@@ -157,6 +158,7 @@ pub enum Get {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub enum Output {
     #[default]
+    #[value(alias = "text")]
     Table,
     Wide,
     Json,
@@ -175,7 +177,7 @@ READY is True when the selected nodes have read the current generation back from
 #[command(after_help = STATUS_HELP)]
 pub struct Status {
     /// Keep running, and print the status again after each change
-    #[arg(short, long)]
+    #[arg(short, long, short_alias = 'f', visible_alias = "follow")]
     pub watch: bool,
     #[arg(short, long, value_enum, default_value_t)]
     pub output: Output,
@@ -237,7 +239,7 @@ pub struct Detach {
     #[arg(long, required = true)]
     pub all: bool,
     /// Give up if no node makes progress for this long, such as 60s or 2m
-    #[arg(long, default_value = "60s", value_parser = wait)]
+    #[arg(long, default_value = "60s", value_parser = duration::duration)]
     pub timeout: Duration,
     /// Exit with 0 even if a node is unreachable
     #[arg(long)]
@@ -271,9 +273,9 @@ pub struct Recover {
 pub struct Join {
     /// Node name, as passed to the agent's --node
     pub node: String,
-    /// Lifetime of the token in minutes
-    #[arg(long = "valid-for", value_name = "MINUTES", default_value_t = 15, value_parser = clap::value_parser!(u32).range(1..=1440))]
-    pub valid_minutes: u32,
+    /// Lifetime of the token, from 1m to 24h; a bare number counts minutes
+    #[arg(long = "valid-for", value_name = "TIME", default_value = "15m", value_parser = duration::token_lifetime)]
+    pub valid_seconds: u32,
 }
 
 #[derive(Clone, Debug, Args)]
@@ -392,6 +394,34 @@ mod tests {
     }
 
     #[test]
+    fn sibling_commands_accept_the_same_words() {
+        let listing =
+            ["status", "nodes", "drops", "capture", "top", "lint -f a", "explain -f a ip", "test -f a b"];
+        let offline = ["simulate -f a --pcap b", "pattern --attack a"];
+        for (commands, flags) in [
+            (&[&listing[..], &offline].concat()[..], &["-o table", "-o text", "-o json"][..]),
+            (&["status", "top", "drops"], &["--watch", "--follow", "-f"]),
+            (&["drops", "capture"], &["--node a,b", "--node a --node b", "--nodes a"]),
+            (&["drops", "capture", "simulate -f a --pcap b", "mitigations export a"], &["-w -", "--write a"]),
+            (
+                &[
+                    "drops --for",
+                    "log-level operator debug --for",
+                    "join a --valid-for",
+                    "detach --all --timeout",
+                ],
+                &["1d"],
+            ),
+        ] {
+            for line in
+                commands.iter().flat_map(|command| flags.iter().map(move |flag| format!("{command} {flag}")))
+            {
+                assert!(parse(&line).is_ok(), "{line}");
+            }
+        }
+    }
+
+    #[test]
     fn wrong_usage_says_what_to_write_and_exits_with_2() {
         for (line, says) in [
             ("status --operator edge", "write HOST:PORT"),
@@ -408,7 +438,7 @@ mod tests {
             ("why edge-1", "<POLICY>"),
             ("why edge-1 /edge", "write edge"),
             ("log-level edge-1 debug", "write operator, or node/NAME"),
-            ("log-level operator debug --for soon", "write 90s"),
+            ("log-level operator debug --for soon", "write 60s"),
             ("stats", "similar subcommand"),
         ] {
             let error = parse(line).expect_err(line);

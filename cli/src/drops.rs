@@ -17,18 +17,20 @@ use crate::args::{Connection, Drops, DropsOutput};
 use crate::connect::{Operator, Outage, answer, connect, refusal};
 use crate::counters::check_name;
 use crate::output::{print_json_line, print_line};
+use crate::pcap::Writer;
 use file::File;
 
 const AGAIN: Duration = Duration::from_secs(1);
 
 pub async fn run(connection: &Connection, args: &Drops) -> anyhow::Result<ExitCode> {
+    let is_piped = args.write.as_deref().map_or(Ok(false), Writer::is_standard_output)?;
     let mut operator = connect(connection).await?;
     if let Some(wanted) = &args.policy {
         check_name(&mut operator, wanted).await?;
     }
     let batches = answer(operator.watch_drops(request(args)).await)?;
     let file = args.write.as_deref().map(File::create).transpose()?;
-    let mut watch = Watch { args, file, seen: 0, suppressed: BTreeMap::new() };
+    let mut watch = Watch { args, file, is_piped, seen: 0, suppressed: BTreeMap::new() };
     let ended = tokio::select! {
         _ = tokio::signal::ctrl_c() => Ok(()),
         () = sleep(args.time), if !args.follow => Ok(()),
@@ -40,9 +42,10 @@ pub async fn run(connection: &Connection, args: &Drops) -> anyhow::Result<ExitCo
 }
 
 fn request(args: &Drops) -> WatchDropsRequest {
-    let text = |value: &Option<String>| value.clone().unwrap_or_default();
     let policy = args.policy.as_ref().map(|wanted| wanted.name.clone()).unwrap_or_default();
-    WatchDropsRequest { policy, rule: text(&args.rule), node: text(&args.node) }
+    // The operator selects one node or all. `Watch::take` selects several.
+    let node = if let [only] = &args.nodes[..] { only.clone() } else { String::new() };
+    WatchDropsRequest { policy, rule: args.rule.clone().unwrap_or_default(), node }
 }
 
 /// Waits for an operator that lets it watch. What is dropped meanwhile nobody sees.
@@ -72,6 +75,8 @@ async fn again(
 struct Watch<'a> {
     args: &'a Drops,
     file: Option<File>,
+    /// The file is standard output, which therefore gets no lines.
+    is_piped: bool,
     seen: u64,
     /// By node.
     suppressed: BTreeMap<String, u64>,
@@ -106,6 +111,9 @@ impl Watch<'_> {
     /// Whether that is enough.
     fn take(&mut self, batch: &DropBatch) -> anyhow::Result<bool> {
         let args = self.args;
+        if !args.selects_node(&batch.node) && !batch.node.is_empty() {
+            return Ok(false);
+        }
         let is_wanted = |drop: &&Drop| {
             let wanted = args.policy.as_ref();
             wanted.is_none_or(|wanted| wanted.is(&drop.kind, &drop.namespace, &drop.policy))
@@ -132,6 +140,7 @@ impl Watch<'_> {
     fn show(&mut self, node: &str, drop: &Drop) -> anyhow::Result<()> {
         let sample = drop.sample.as_ref().context("the operator sent a drop without its packet")?;
         match self.args.output {
+            _ if self.is_piped => {}
             DropsOutput::Text => print_line(line::text(node, drop, sample))?,
             DropsOutput::Json => print_json_line(&line::structured(node, drop, sample))?,
         }
@@ -143,6 +152,7 @@ impl Watch<'_> {
 
     fn lost(&self, node: &str, lost: u64) -> anyhow::Result<()> {
         match self.args.output {
+            _ if self.is_piped => eprintln!("{node}: {lost} samples lost"),
             DropsOutput::Text => print_line(format_args!("{node}: {lost} samples lost"))?,
             DropsOutput::Json => print_json_line(&serde_json::json!({"node": node, "lost": lost}))?,
         }

@@ -31,10 +31,11 @@ pub fn run(args: &Simulate) -> anyhow::Result<()> {
             eprintln!("note: --interpret writes balanced packets without their tunnel headers");
         }
     }
-    let mut printer = Printer::new(args.output, &policies);
-    let outcome = run_packets(&mut frames, &judge, &mut printer, writer.as_mut());
-    // Also after an error: what was judged so far holds.
-    printer.finish()?;
+    let is_piped = args.write.as_deref().map_or(Ok(false), Writer::is_standard_output)?;
+    let mut printer = (!is_piped).then(|| Printer::new(args.output, &policies));
+    let outcome = run_packets(&mut frames, &judge, printer.as_mut(), writer.as_mut());
+    // The verdicts so far stay valid after an error.
+    printer.map(Printer::finish).transpose()?;
     judge.report_rejected_frames();
     writer.map(Writer::finish).transpose()?;
     outcome.with_context(|| args.pcap.display().to_string())
@@ -50,13 +51,15 @@ fn is_one_file(capture: &Path, write: &Path) -> bool {
 fn run_packets(
     frames: &mut Frames,
     judge: &Judge,
-    printer: &mut Printer,
+    mut printer: Option<&mut Printer>,
     mut writer: Option<&mut Writer>,
 ) -> anyhow::Result<()> {
     let mut clock = Clock::default();
     while let Some((number, frame)) = frames.next_numbered()? {
         let (decision, transmitted) = judge.decide(&frame, clock.since_first(frame.time))?;
-        printer.print(number, &decision)?;
+        if let Some(printer) = &mut printer {
+            printer.print(number, &decision)?;
+        }
         if let Some(writer) = &mut writer {
             writer.write(0, &rewritten(frame, transmitted), &decision)?;
         }

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use clap::{Args, ValueEnum, value_parser};
 use sluice_abi::{MAX_CAPTURE_RATE, MAX_SNAP_LENGTH};
-use sluice_agent::args::wait;
 
+use super::duration::duration;
 use super::{DropsOutput, PolicyName};
 
 const HELP: &str = "Examples:
@@ -27,7 +27,7 @@ pub struct Capture {
     #[arg(value_name = "EXPRESSION")]
     pub expression: Vec<String>,
     /// Only these nodes; repeat the flag or separate names with commas
-    #[arg(long = "node", value_name = "NODE", value_delimiter = ',')]
+    #[arg(long = "node", alias = "nodes", value_name = "NODE", value_delimiter = ',')]
     pub nodes: Vec<String>,
     /// Only packets that this policy decided: NAME, NAMESPACE/NAME, KIND/NAME or KIND/NAMESPACE/NAME
     #[arg(long)]
@@ -45,7 +45,7 @@ pub struct Capture {
     #[arg(short, long, value_name = "PACKETS")]
     pub count: Option<NonZeroU64>,
     /// Exit after this time, such as 30s or 10m; at most 1h
-    #[arg(long = "for", value_name = "TIME", default_value = "1m", value_parser = wait)]
+    #[arg(long = "for", value_name = "TIME", default_value = "1m", value_parser = duration)]
     pub time: Duration,
     /// Most packets per second from each node
     #[arg(long, value_name = "PACKETS", default_value_t = 1000)]

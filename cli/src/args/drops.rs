@@ -5,9 +5,9 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
-use sluice_agent::args::wait;
 
 use super::PolicyName;
+use super::duration::duration;
 
 const HELP: &str = "Examples:
   kubectl sluice drops                            (watch for 5 seconds)
@@ -22,10 +22,10 @@ and backend. The command reports lost samples. Nodes sample only while this comm
 #[command(after_help = HELP)]
 pub struct Drops {
     /// Stream until interrupted, and reconnect if the operator restarts
-    #[arg(short, long, conflicts_with = "time")]
+    #[arg(short, long, visible_alias = "watch", conflicts_with = "time")]
     pub follow: bool,
     /// How long to watch without --follow, such as 5s or 1m
-    #[arg(long = "for", value_name = "TIME", default_value = "5s", value_parser = wait)]
+    #[arg(long = "for", value_name = "TIME", default_value = "5s", value_parser = duration)]
     pub time: Duration,
     /// Exit after this many packets
     #[arg(short, long, value_name = "PACKETS")]
@@ -36,20 +36,27 @@ pub struct Drops {
     /// Only this rule, or _default, _malformed or VIP:PORT/PROTOCOL>BACKEND
     #[arg(long)]
     pub rule: Option<String>,
-    /// Only this node
-    #[arg(long)]
-    pub node: Option<String>,
-    /// Also write the packets to a pcapng file, each annotated with the rule that dropped it
-    #[arg(long, value_name = "FILE")]
+    /// Only these nodes; repeat the flag or separate names with commas
+    #[arg(long = "node", alias = "nodes", value_name = "NODE", value_delimiter = ',')]
+    pub nodes: Vec<String>,
+    /// Also write the packets to a pcapng file, each with the rule that dropped it; - writes pcapng instead of lines
+    #[arg(short, long, value_name = "FILE")]
     pub write: Option<PathBuf>,
     #[arg(short, long, value_enum, default_value_t)]
     pub output: DropsOutput,
+}
+
+impl Drops {
+    pub fn selects_node(&self, node: &str) -> bool {
+        self.nodes.is_empty() || self.nodes.iter().any(|wanted| wanted == node)
+    }
 }
 
 /// The JSON format prints one object per line.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub enum DropsOutput {
     #[default]
+    #[value(alias = "table")]
     Text,
     Json,
 }

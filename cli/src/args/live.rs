@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
-use sluice_agent::args::wait;
+
+use super::duration::duration;
 
 const TOP_HELP: &str = "Examples:
   kubectl sluice top                              (full screen; q quits)
@@ -21,7 +22,7 @@ pub struct Top {
     #[arg(long, conflicts_with = "watch")]
     pub once: bool,
     /// Print a report after each interval instead of using the full screen; JSON is one object per line
-    #[arg(short, long)]
+    #[arg(short, long, short_alias = 'f', visible_alias = "follow")]
     pub watch: bool,
     #[arg(short, long, value_enum, default_value_t)]
     output: TopOutput,
@@ -38,6 +39,7 @@ impl Top {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 enum TopOutput {
     #[default]
+    #[value(alias = "table")]
     Text,
     Json,
 }
@@ -71,6 +73,6 @@ pub struct Refresh {
 
 fn interval(text: &str) -> Result<Duration, String> {
     let allowed = Duration::from_secs(1)..=Duration::from_secs(60);
-    let interval = wait(text).ok().filter(|interval| allowed.contains(interval));
+    let interval = duration(text).ok().filter(|interval| allowed.contains(interval));
     interval.ok_or_else(|| format!("`{text}` is not an interval from 1s to 1m: write 2s or 30s"))
 }

@@ -5,6 +5,8 @@ use std::str::FromStr;
 use clap::Args;
 use sluice_telemetry::LevelArgs;
 
+use super::duration::positive_duration;
+
 const LEVEL_HELP: &str = "Examples:
   kubectl sluice log-level operator
   kubectl sluice log-level node/edge-1 debug
@@ -15,7 +17,7 @@ In a cluster, you need the RBAC permission for pods/exec in Sluice's namespace.
 In directory mode, the command reaches only the local operator. For an agent, run `sluice-agent log-level` on its node.";
 
 #[derive(Clone, Debug, Args)]
-#[command(after_help = LEVEL_HELP)]
+#[command(after_help = LEVEL_HELP, mut_arg("lasts", |time| time.value_parser(positive_duration)))]
 pub struct LogLevel {
     /// `operator` for all operator replicas, or node/NAME for a node's agent
     pub target: Target,

@@ -63,7 +63,7 @@ pub struct Export {
     /// The name of the XdpFilter [default: that of the mitigation]
     #[arg(long)]
     pub name: Option<String>,
-    /// Write the sampled packets to this pcapng file instead
-    #[arg(long, value_name = "FILE", conflicts_with = "name")]
+    /// Write the sampled packets to this pcapng file instead, or to standard output for -
+    #[arg(short = 'w', long, alias = "write", value_name = "FILE", conflicts_with = "name")]
     pub evidence: Option<PathBuf>,
 }

@@ -30,8 +30,8 @@ pub struct NodeArgs {
     /// Only policies that select a node with these labels, such as role=edge,zone=a; may be repeated [default: all]
     #[arg(long, value_name = "KEY=VALUE", value_delimiter = ',', value_parser = label)]
     pub node_labels: Option<Vec<(String, String)>>,
-    /// An address of the node, to which the failsafe ports apply; may be repeated
-    #[arg(long, value_name = "ADDRESS")]
+    /// An address of the node, to which the failsafe ports apply; repeat the flag or use commas
+    #[arg(long, value_name = "ADDRESS", value_delimiter = ',')]
     pub node_address: Vec<IpAddr>,
     /// Only filters at this hook; tc-egress handles outgoing packets, and load balancers run only at xdp
     #[arg(long, value_enum, default_value_t)]
@@ -114,8 +114,8 @@ The operator writes the same warnings to status.warnings of each XdpFilter.";
 pub struct Lint {
     #[command(flatten)]
     pub policies: PolicyFiles,
-    /// A node address, to check drop rules against the failsafe; may be repeated
-    #[arg(long, value_name = "ADDRESS")]
+    /// A node address, to check drop rules against the failsafe; repeat the flag or use commas
+    #[arg(long, value_name = "ADDRESS", value_delimiter = ',')]
     pub node_address: Vec<IpAddr>,
     /// The policies are for machines outside Kubernetes: do not warn about pod and overlay traffic
     #[arg(long)]
@@ -128,6 +128,7 @@ pub struct Lint {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub enum LineOutput {
     #[default]
+    #[value(alias = "text")]
     Table,
     Json,
 }
@@ -195,6 +196,7 @@ Exit codes: 0 all tests passed, 1 a test failed or none could run, 2 usage error
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub enum TestOutput {
     #[default]
+    #[value(alias = "text")]
     Table,
     Json,
     Junit,
@@ -236,8 +238,9 @@ pub struct Simulate {
     pub interpret: bool,
     #[command(flatten)]
     pub place: NodeArgs,
-    /// Write the packets to a pcapng file, each annotated with its verdict and rule; balanced packets are written as they leave the node
-    #[arg(long, value_name = "FILE")]
+    /// Write the packets to a pcapng file, each with its verdict and rule; balanced packets are written as they leave the node. `-` writes
+    /// pcapng instead of lines
+    #[arg(short, long, value_name = "FILE")]
     pub write: Option<PathBuf>,
     #[arg(short, long, value_enum, default_value_t)]
     pub output: LineOutput,

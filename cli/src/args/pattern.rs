@@ -38,6 +38,7 @@ pub struct Pattern {
 pub enum PatternOutput {
     /// Each pattern with its evidence
     #[default]
+    #[value(alias = "table")]
     Text,
     /// An XdpFilter that is ready to apply
     Yaml,

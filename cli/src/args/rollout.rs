@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use sluice_agent::args::wait;
 
 use super::Output;
+use super::duration::duration;
 
 #[derive(Debug, Subcommand)]
 pub enum Rollout {
@@ -39,7 +39,7 @@ pub struct RolloutStatus {
     /// Only this XdpFilter
     pub filter: Option<String>,
     /// Wait up to this long for the rollout to finish, such as 30m
-    #[arg(long, value_name = "TIME", value_parser = wait, requires = "filter")]
+    #[arg(long, value_name = "TIME", value_parser = duration, requires = "filter")]
     pub wait: Option<Duration>,
     #[arg(short, long, value_enum, default_value_t)]
     pub output: Output,

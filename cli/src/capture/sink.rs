@@ -1,11 +1,9 @@
 //! Writes captured packets as text lines, JSON lines or pcapng.
 
 use std::collections::HashMap;
-use std::io::{self, IsTerminal};
-use std::path::Path;
 use std::time::Duration;
 
-use anyhow::{Context, ensure};
+use anyhow::Context;
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use serde_json::{Value, json};
@@ -18,8 +16,6 @@ use crate::drops::packet::summary;
 use crate::output::{print_json_line, print_line};
 use crate::pcap::{Frame, Writer};
 
-const STANDARD_OUTPUT: &str = "-";
-
 pub enum Sink {
     Text(TimeZone),
     Json,
@@ -30,18 +26,13 @@ pub enum Sink {
 impl Sink {
     /// Refuses to write packets' bytes to a terminal.
     pub fn check(args: &Capture) -> anyhow::Result<()> {
-        ensure!(
-            args.write.as_deref() != Some(Path::new(STANDARD_OUTPUT)) || !io::stdout().is_terminal(),
-            "-w - would write binary data to the terminal: pipe it to `tcpdump -nr -`, or omit -w"
-        );
-        Ok(())
+        args.write.as_deref().map(Writer::is_standard_output).transpose().map(drop)
     }
 
     pub fn open(args: &Capture) -> anyhow::Result<Sink> {
         let writer = match (&args.write, args.output) {
             (None, DropsOutput::Text) => return Ok(Sink::Text(TimeZone::system())),
             (None, DropsOutput::Json) => return Ok(Sink::Json),
-            (Some(path), _) if path == Path::new(STANDARD_OUTPUT) => Writer::to_standard_output()?,
             (Some(path), _) => Writer::create_private(path)?,
         };
         Ok(Sink::Pcapng(Box::new(writer), HashMap::new()))
@@ -70,12 +61,7 @@ impl Sink {
     }
 
     pub fn finish(self) -> anyhow::Result<()> {
-        let Sink::Pcapng(mut writer, interfaces) = self else { return Ok(()) };
-        // libpcap rejects a file without an interface.
-        if interfaces.is_empty() {
-            writer.interface("", "no packets were captured")?;
-        }
-        writer.finish()
+        if let Sink::Pcapng(writer, _) = self { writer.finish() } else { Ok(()) }
     }
 }
 
@@ -91,7 +77,7 @@ fn describe(
         return Ok(*number);
     }
     let description = format!("{} of node {node}", place(origin));
-    let number = writer.interface(&printable(&name), &printable(&description))?;
+    let number = writer.interface(&name, &description)?;
     interfaces.insert(name, number);
     Ok(number)
 }

@@ -1,11 +1,11 @@
 //! Packets with their verdicts, as pcapng.
 
 use std::fs::File;
-use std::io::{self, BufWriter, Write};
+use std::io::{self, BufWriter, IsTerminal, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, anyhow};
+use anyhow::{Context, anyhow, ensure};
 use byteorder_slice::LittleEndian;
 use pcap_file::pcapng::PcapNgWriter;
 use pcap_file::pcapng::blocks::PcapNgBlock;
@@ -15,6 +15,7 @@ use pcap_file::pcapng::blocks::interface_description::{
 };
 use pcap_file::pcapng::blocks::{ENHANCED_PACKET_BLOCK, RawBlock};
 use pcap_file::{DataLink, Endianness, PcapError};
+use sluice_crds::printable;
 
 use super::Frame;
 use crate::evaluate::Decision;
@@ -35,19 +36,34 @@ pub struct Writer {
 }
 
 impl Writer {
+    /// Whether `path` is `-`.
+    ///
+    /// # Errors
+    /// Standard output is meant, and it is a terminal.
+    pub fn is_standard_output(path: &Path) -> anyhow::Result<bool> {
+        let is_meant = path == Path::new("-");
+        ensure!(
+            !is_meant || !io::stdout().is_terminal(),
+            "-w - would write binary data to the terminal: pipe it to `tcpdump -nr -`, or omit -w"
+        );
+        Ok(is_meant)
+    }
+
     pub fn create(path: &Path) -> anyhow::Result<Writer> {
-        let file = File::create(path).with_context(|| path.display().to_string())?;
-        Writer::new(path, Box::new(file))
+        Writer::with_mode(path, 0o666)
     }
 
     /// A new file is readable only by its owner.
     pub fn create_private(path: &Path) -> anyhow::Result<Writer> {
-        let file = File::options().write(true).create(true).truncate(true).mode(0o600).open(path);
-        Writer::new(path, Box::new(file.with_context(|| path.display().to_string())?))
+        Writer::with_mode(path, 0o600)
     }
 
-    pub fn to_standard_output() -> anyhow::Result<Writer> {
-        Writer::new(Path::new("standard output"), Box::new(io::stdout()))
+    fn with_mode(path: &Path, mode: u32) -> anyhow::Result<Writer> {
+        if Writer::is_standard_output(path)? {
+            return Writer::new(Path::new("standard output"), Box::new(io::stdout()));
+        }
+        let file = File::options().write(true).create(true).truncate(true).mode(mode).open(path);
+        Writer::new(path, Box::new(file.with_context(|| path.display().to_string())?))
     }
 
     fn new(path: &Path, out: Box<dyn Write>) -> anyhow::Result<Writer> {
@@ -60,10 +76,10 @@ impl Writer {
         let number = self.out.interfaces().len() as u32;
         let mut interface = InterfaceDescriptionBlock::new(DataLink::ETHERNET, 0);
         if !name.is_empty() {
-            interface.options.push(InterfaceDescriptionOption::IfName(name.to_owned().into()));
+            interface.options.push(InterfaceDescriptionOption::IfName(printable(name)));
         }
         interface.options.extend([
-            InterfaceDescriptionOption::IfDescription(description.to_owned().into()),
+            InterfaceDescriptionOption::IfDescription(printable(description)),
             InterfaceDescriptionOption::IfTsResol(NANOSECONDS),
         ]);
         self.out.write_block(&interface.into_block()).map_err(|error| failed(&self.path, error))?;
@@ -81,7 +97,7 @@ impl Writer {
         decision: &Decision,
         comment: String,
     ) -> anyhow::Result<()> {
-        let block = packet_block(interface, frame, vec![EnhancedPacketOption::Comment(comment.into())]);
+        let block = packet_block(interface, frame, vec![EnhancedPacketOption::Comment(printable(&comment))]);
         let mut body = Vec::new();
         block.write_to::<LittleEndian, _>(&mut body)?;
         // The library knows no verdicts: this one goes in front of the end of the options.
@@ -108,7 +124,11 @@ impl Writer {
         self.out.get_mut().flush().with_context(|| self.path.display().to_string())
     }
 
-    pub fn finish(self) -> anyhow::Result<()> {
+    pub fn finish(mut self) -> anyhow::Result<()> {
+        // libpcap rejects a file without an interface.
+        if self.out.interfaces().is_empty() {
+            self.interface("", "no packets were captured")?;
+        }
         self.out.into_inner().flush().with_context(|| self.path.display().to_string())
     }
 }
