@@ -76,7 +76,7 @@ pub fn read(args: &PolicyFiles) -> anyhow::Result<Policies> {
             Err(found) => problems.extend(found.iter().map(ToString::to_string)),
         }
     }
-    policies.sets = sets.contents(args.fetch, &policies.fleet, &mut problems)?;
+    policies.sets = sets.contents(args.fetch, &policies.fleet, &mut problems, &mut policies.warnings)?;
     if policies.filters.iter().any(Filter::allows_cluster) {
         policies.sets.insert(CLUSTER.to_owned(), policies.fleet.cluster_prefixes().collect());
     }

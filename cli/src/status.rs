@@ -225,7 +225,7 @@ fn structured_policy(policy: &PolicyStatus) -> Value {
         return json!({
             "kind": policy.kind, "name": policy.name, "uid": policy.uid, "generation": policy.generation,
             "hash": policy.hash, "entries": set.entries, "prefixes": set.prefixes, "kernelBytes": set.kernel_bytes,
-            "lastFetch": fetched(set), "error": set.error,
+            "lastFetch": fetched(set), "error": set.error, "warnings": policy.warnings,
             "nodes": {
                 "desired": policy.desired, "programmed": policy.programmed, "rejected": policy.rejected,
                 "unreachable": policy.unreachable, "failing": failing,

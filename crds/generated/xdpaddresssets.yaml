@@ -59,6 +59,15 @@ spec:
               An XdpAddressSet is a named set of up to two million IPv4 and IPv6 prefixes for
               filter rules to match. Changing it does not recompile or reload any filter.
             properties:
+              columns:
+                description: "The columns or JSON keys that hold the addresses, in every file, ConfigMap and feed of this set. A column is a name from the header, or a number from 1. Default: the only column with addresses, or the usual JSON keys."
+                items:
+                  maxLength: 128
+                  minLength: 1
+                  type: string
+                maxItems: 16
+                type: array
+                x-kubernetes-list-type: atomic
               configMaps:
                 description: >-
                   ConfigMaps that contain address lists, in any form of the feed format Plain.
@@ -188,6 +197,12 @@ spec:
                       x-kubernetes-validations:
                       - messageExpression: "'\"' + self + '\" is not a growth limit: write 0% to 999999%, or Unlimited'"
                         rule: self.matches('^((0|[1-9][0-9]{0,5})%|Unlimited)$')
+                    maxInvalidLines:
+                      description: "Skips up to this many invalid lines, and counts them in the status. A download with more is rejected. Default: 0."
+                      maximum: 10000000.0
+                      minimum: 0.0
+                      nullable: true
+                      type: integer
                     maxShrink:
                       description: "Rejects a download that lost more than this percentage of the last valid version's entries. Default: 50%."
                       maxLength: 4
@@ -344,6 +359,11 @@ spec:
                       maxLength: 64
                       nullable: true
                       type: string
+                    skippedLines:
+                      description: Invalid lines that were skipped in that download.
+                      minimum: 0.0
+                      nullable: true
+                      type: integer
                     url:
                       description: The feed's URL in spec.
                       maxLength: 1024

@@ -18,6 +18,8 @@ pub const MAX_SET_NAMES: usize = 16;
 pub const MAX_SET_EXCEPT: usize = 256;
 /// How many countries a set may choose.
 pub const MAX_SET_COUNTRIES: usize = 256;
+/// How many columns or JSON keys a set may choose.
+pub const MAX_SET_COLUMNS: usize = 16;
 
 /// An XdpAddressSet is a named set of up to two million IPv4 and IPv6 prefixes for filter rules to match. Changing it does not
 /// recompile or reload any filter.
@@ -92,6 +94,18 @@ pub struct XdpAddressSetSpec {
     #[schemars(length(max = "MAX_SET_COUNTRIES"))]
     #[x_kube(merge_strategy = ListMerge::Atomic)]
     pub countries: Vec<CountryCode>,
+    /// The columns or JSON keys that hold the addresses, in every file, ConfigMap and feed of this set. A column is a name from
+    /// the header, or a number from 1. Default: the only column with addresses, or the usual JSON keys.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = "MAX_SET_COLUMNS"))]
+    #[x_kube(merge_strategy = ListMerge::Atomic)]
+    pub columns: Vec<ColumnName>,
+}
+
+impl XdpAddressSetSpec {
+    pub fn column_names(&self) -> Vec<String> {
+        self.columns.iter().map(ToString::to_string).collect()
+    }
 }
 
 /// A prefix of a set.
@@ -165,4 +179,9 @@ text_type! {
             "messageExpression": "'\"' + self + '\" is not a country code: write two letters, such as NL'"
         }]
     }
+}
+
+text_type! {
+    /// The name or number of a column, or a JSON key.
+    ColumnName, { "type": "string", "minLength": 1, "maxLength": 128 }
 }

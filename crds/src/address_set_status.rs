@@ -55,6 +55,9 @@ pub struct FeedStatus {
     /// Entries in the last valid download.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub entries: Option<u64>,
+    /// Invalid lines that were skipped in that download.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub skipped_lines: Option<u64>,
     /// When the feed was last fetched or found unchanged (RFC 3339).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 64))]

@@ -41,6 +41,10 @@ pub struct Feed {
     /// family. A smaller list counts as one IPv4 /16 and one IPv6 /24. Unlimited turns the guard off. Default: 400%.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max_growth: Option<Growth>,
+    /// Skips up to this many invalid lines, and counts them in the status. A download with more is rejected. Default: 0.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 0, max = 10_000_000))]
+    pub max_invalid_lines: Option<u32>,
 }
 
 /// The format of a feed.

@@ -53,9 +53,9 @@ mod text;
 mod unknown;
 
 pub use address_set::{
-    ConfigMapList, CountryCode, ListFile, MAX_SET_CONFIG_MAPS, MAX_SET_COUNTRIES, MAX_SET_ENTRIES,
-    MAX_SET_EXCEPT, MAX_SET_FEEDS, MAX_SET_FILES, MAX_SET_NAMES, PointInTime, SetEntry, SetName,
-    XdpAddressSet, XdpAddressSetSpec,
+    ColumnName, ConfigMapList, CountryCode, ListFile, MAX_SET_COLUMNS, MAX_SET_CONFIG_MAPS,
+    MAX_SET_COUNTRIES, MAX_SET_ENTRIES, MAX_SET_EXCEPT, MAX_SET_FEEDS, MAX_SET_FILES, MAX_SET_NAMES,
+    PointInTime, SetEntry, SetName, XdpAddressSet, XdpAddressSetSpec,
 };
 pub use address_set_status::{FeedStatus, XdpAddressSetStatus};
 pub use backends::{Backends, MAX_BACKENDS, MAX_WEIGHT, ServiceBackends, StaticBackend};

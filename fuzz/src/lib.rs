@@ -56,6 +56,9 @@ pub fn shard(bytes: &[u8]) -> bool {
 }
 
 pub fn plain_list(bytes: &[u8]) -> bool {
+    for column in ["ip", "2"] {
+        _ = sluice_sets::read_columns(bytes, &[column.to_owned()]);
+    }
     sluice_sets::read_list(bytes, ListFormat::Plain).is_ok()
 }
 

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use sluice_address_set::AddressSet;
 use sluice_feed::{FeedState, Fetcher, Targets, fetch_once};
+use sluice_lint::{Reason, Warning};
 use sluice_plan::Fleet;
 use sluice_policy::{Feed, ListRef, SetDefinition};
 use sluice_sets::{ListState, resolve};
@@ -31,7 +32,7 @@ impl SetFiles {
         self.definitions.keys().map(String::as_str)
     }
 
-    /// What is in each set; whatever is wrong with any of them is a problem.
+    /// Returns the contents of each set. Adds their errors to `problems`, and their warnings to `warnings`.
     ///
     /// # Errors
     /// Nothing can be fetched at all on this machine.
@@ -40,6 +41,7 @@ impl SetFiles {
         fetch: bool,
         fleet: &Fleet,
         problems: &mut Vec<String>,
+        warnings: &mut Vec<(String, Warning)>,
     ) -> anyhow::Result<BTreeMap<String, AddressSet>> {
         let fetched = if fetch { self.fetch(fleet)? } else { BTreeMap::new() };
         let unfetched = || ListState {
@@ -61,6 +63,9 @@ impl SetFiles {
                     problems.push(format!("XdpAddressSet/{name}: {fault}"));
                 }
             }
+            let warning =
+                |message| (name.clone(), Warning { rule: None, reason: Reason::ListPartlyRead, message });
+            warnings.extend(resolution.warnings.into_iter().map(warning));
             if let Some(contents) = resolution.contents {
                 sets.insert(name, contents.addresses.clone());
             }
@@ -73,10 +78,7 @@ impl SetFiles {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let fetcher = Fetcher::default();
         let lists = self.definitions.values().flat_map(|definition| &definition.lists);
-        let feeds = lists.filter_map(|list| match list {
-            ListRef::Feed(feed) => Some(feed),
-            ListRef::ConfigMap { .. } | ListRef::File(_) => None,
-        });
+        let feeds = lists.filter_map(ListRef::feed);
         let fetch = |feed: &Feed| {
             let known = FeedState::default();
             let now = jiff::Timestamp::now().as_millisecond();

@@ -132,6 +132,7 @@ fn silent(filter: &Filter, warnings: &[Warning]) -> BTreeSet<String> {
             | Reason::InvalidName
             | Reason::ExceedsLimit
             | Reason::AddressRejected
+            | Reason::ListPartlyRead
             | Reason::DnsWithoutPort
             | Reason::SetGone => {}
         }

@@ -7,9 +7,9 @@ use std::time::Duration;
 use ipnet::IpNet;
 use sluice_crds::{
     ConfigMapList, CountryCode, Feed as ApiFeed, FeedFormat, FeedInterval, FeedUrl, Growth, Kind, ListFile,
-    MAX_FEED_BYTES, MAX_SET_CONFIG_MAPS, MAX_SET_COUNTRIES, MAX_SET_ENTRIES, MAX_SET_EXCEPT, MAX_SET_FEEDS,
-    MAX_SET_FILES, MAX_SET_NAMES, Percent, PrefixOrSet, SetEntry as ApiEntry, SetName, XdpAddressSet,
-    XdpAddressSetSpec,
+    MAX_FEED_BYTES, MAX_SET_COLUMNS, MAX_SET_CONFIG_MAPS, MAX_SET_COUNTRIES, MAX_SET_ENTRIES, MAX_SET_EXCEPT,
+    MAX_SET_FEEDS, MAX_SET_FILES, MAX_SET_NAMES, Percent, PrefixOrSet, SetEntry as ApiEntry, SetName,
+    XdpAddressSet, XdpAddressSetSpec,
 };
 use sluice_policy::{Feed, ListFormat, ListRef, MaxGrowth, ObjectRef, SetDefinition, SetEntry};
 
@@ -32,7 +32,8 @@ pub fn admit_address_set(found: &XdpAddressSet) -> Result<SetDefinition, Vec<Val
     let mut validator = Validator::new(object.clone());
     check_name(&object.name, &mut validator);
     // Without `..`: a new field does not compile until it is looked at.
-    let XdpAddressSetSpec { entries, config_maps, files, feeds, sets, except, countries } = &found.spec;
+    let XdpAddressSetSpec { entries, config_maps, files, feeds, sets, except, countries, columns } =
+        &found.spec;
     validator.at_most(entries.len(), MAX_SET_ENTRIES, "spec.entries");
     validator.at_most(config_maps.len(), MAX_SET_CONFIG_MAPS, "spec.configMaps");
     validator.at_most(files.len(), MAX_SET_FILES, "spec.files");
@@ -42,6 +43,17 @@ pub fn admit_address_set(found: &XdpAddressSet) -> Result<SetDefinition, Vec<Val
     unique(feeds.iter().map(|feed| feed.url.as_str()), "spec.feeds", &mut validator);
     unique(sets.iter().map(SetName::as_str), "spec.sets", &mut validator);
     let countries = country_codes(countries, &mut validator);
+    validator.at_most(columns.len(), MAX_SET_COLUMNS, "spec.columns");
+    let columns = found.spec.column_names();
+    for (index, name) in columns.iter().enumerate() {
+        let message =
+            "is not a column: write a name or a JSON key of 1 to 128 characters, or a number from 1";
+        validator.require(
+            (1..=128).contains(&name.chars().count()),
+            &format!("spec.columns[{index}]"),
+            message,
+        );
+    }
     let mut lists = Vec::new();
     for (index, wanted) in config_maps.iter().enumerate() {
         lists.push(config_map(wanted, &format!("spec.configMaps[{index}]"), &mut validator));
@@ -58,7 +70,7 @@ pub fn admit_address_set(found: &XdpAddressSet) -> Result<SetDefinition, Vec<Val
     let definition = SetDefinition {
         object,
         entries: entries.filter_map(|(index, found)| entry(found, index, &mut validator)).collect(),
-        lists,
+        lists: lists.into_iter().map(|list| list.with_columns(&columns)).collect(),
         sets: set_names(sets, "spec.sets", &mut validator),
         except,
         except_sets,
@@ -167,7 +179,17 @@ fn file(found: &ListFile, path: &str, validator: &mut Validator) -> Option<ListR
 }
 
 fn feed(found: &ApiFeed, path: &str, validator: &mut Validator) -> Feed {
-    let ApiFeed { url, format, interval, timeout, max_bytes, min_entries, max_shrink, max_growth } = found;
+    let ApiFeed {
+        url,
+        format,
+        interval,
+        timeout,
+        max_bytes,
+        min_entries,
+        max_shrink,
+        max_growth,
+        max_invalid_lines,
+    } = found;
     check_url(url, &format!("{path}.url"), validator);
     let bytes = max_bytes.unwrap_or(ApiFeed::DEFAULT_MAX_BYTES);
     if bytes == 0 || bytes > MAX_FEED_BYTES {
@@ -193,6 +215,8 @@ fn feed(found: &ApiFeed, path: &str, validator: &mut Validator) -> Feed {
             .and_then(|found| growth(found, &format!("{path}.maxGrowth"), validator))
             .unwrap_or_default(),
         countries: Vec::new(),
+        columns: Vec::new(),
+        max_invalid_lines: *max_invalid_lines,
     }
 }
 

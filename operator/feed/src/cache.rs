@@ -21,6 +21,10 @@ pub struct FeedCache(BTreeMap<String, FeedState>);
 pub struct CachedFeed {
     pub entries: u64,
     pub normalised: u64,
+    #[serde(default)]
+    pub skipped: u64,
+    #[serde(default)]
+    pub warnings: Vec<String>,
     pub fetched: Option<i64>,
     pub validators: Validators,
     /// Hash of the addresses' manifest.
@@ -35,7 +39,8 @@ impl CachedFeed {
             ListFormat::SpamhausJson => "spamhaus",
         };
         let countries: String = feed.countries.iter().map(|country| format!(" {country}")).collect();
-        Hash::of(format!("{format} {}{countries}", feed.url).as_bytes()).to_hex()[..32].to_owned()
+        let columns: String = feed.columns.iter().map(|column| format!(" {column:?}")).collect();
+        Hash::of(format!("{format} {}{countries}{columns}", feed.url).as_bytes()).to_hex()[..32].to_owned()
     }
 
     /// `set` is the hash of the addresses' manifest.
@@ -43,6 +48,8 @@ impl CachedFeed {
         CachedFeed {
             entries: list.entries,
             normalised: list.normalised,
+            skipped: list.skipped,
+            warnings: list.warnings.clone(),
             fetched: known.state.fetched,
             validators: known.validators.clone(),
             set: set.to_hex(),
@@ -64,8 +71,8 @@ impl FromIterator<(String, FeedState)> for FeedCache {
 
 /// What was kept, with its addresses.
 pub fn read_kept(kept: CachedFeed, addresses: AddressSet) -> FeedState {
-    let CachedFeed { entries, normalised, fetched, validators, set: _ } = kept;
-    let list = AddressList { addresses, entries, normalised, ..AddressList::default() };
+    let CachedFeed { entries, normalised, skipped, warnings, fetched, validators, set: _ } = kept;
+    let list = AddressList { addresses, entries, normalised, skipped, warnings, ..AddressList::default() };
     FeedState {
         state: ListState { good: Some(Arc::new(list)), fault: None, fetched },
         validators,

@@ -184,7 +184,8 @@ impl Follower {
 }
 
 fn same_list(one: &Feed, other: &Feed) -> bool {
-    (&one.url, one.format) == (&other.url, other.format)
+    (&one.url, one.format, &one.countries, &one.columns)
+        == (&other.url, other.format, &other.countries, &other.columns)
 }
 
 /// The task of one feed.

@@ -94,6 +94,7 @@ fn same(old: &Resolution, new: &Resolution) -> bool {
     contents
         && old.unresolved == new.unresolved
         && old.faults == new.faults
+        && old.warnings == new.warnings
         && old.next_expiry == new.next_expiry
 }
 
@@ -113,11 +114,7 @@ fn definitions(
 /// Returns the feeds that existing sets refer to.
 pub(crate) fn feeds(entry: &BTreeMap<ObjectKey, IndexEntry>) -> BTreeSet<Feed> {
     let lists = definitions(entry, false).flat_map(|(_, definition)| &definition.lists);
-    let feeds = lists.filter_map(|list| match list {
-        ListRef::Feed(feed) => Some(feed.clone()),
-        ListRef::ConfigMap { .. } | ListRef::File(_) => None,
-    });
-    feeds.collect()
+    lists.filter_map(ListRef::feed).cloned().collect()
 }
 
 /// Returns the newest version of a filter whose sets are available. If that is not the newest valid version, also returns the

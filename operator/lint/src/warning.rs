@@ -42,6 +42,8 @@ pub enum Reason {
     ExceedsLimit,
     /// A load balancer's address is outside its pools, or conflicts with another load balancer.
     AddressRejected,
+    /// A part of an address list has no effect.
+    ListPartlyRead,
 }
 
 impl Reason {
@@ -63,6 +65,7 @@ impl Reason {
             Reason::InvalidName => "InvalidName",
             Reason::ExceedsLimit => "ExceedsLimit",
             Reason::AddressRejected => "AddressRejected",
+            Reason::ListPartlyRead => "ListPartlyRead",
         }
     }
 }

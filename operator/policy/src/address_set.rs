@@ -52,6 +52,27 @@ pub enum ListRef {
     /// A path relative to the directory of the object's file. It cannot leave that directory.
     File(String),
     Feed(Feed),
+    /// Chosen columns or JSON keys of a ConfigMap or a file.
+    Columns {
+        list: Box<ListRef>,
+        columns: Vec<String>,
+    },
+}
+
+impl ListRef {
+    /// Narrows the list to these columns or JSON keys. Without any, the reader finds the addresses itself.
+    #[must_use]
+    pub fn with_columns(self, columns: &[String]) -> ListRef {
+        match self {
+            list if columns.is_empty() => list,
+            ListRef::Feed(feed) => ListRef::Feed(Feed { columns: columns.to_vec(), ..feed }),
+            list => ListRef::Columns { list: Box::new(list), columns: columns.to_vec() },
+        }
+    }
+
+    pub fn feed(&self) -> Option<&Feed> {
+        if let ListRef::Feed(feed) = self { Some(feed) } else { None }
+    }
 }
 
 /// A list that is fetched over HTTP or HTTPS.
@@ -74,6 +95,11 @@ pub struct Feed {
     /// A copy of [`SetDefinition::countries`].
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub countries: Vec<String>,
+    /// The columns or JSON keys that hold the addresses.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub columns: Vec<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub max_invalid_lines: Option<u32>,
 }
 
 /// Limits the increase in covered addresses from one download of a feed to the next.
@@ -112,6 +138,7 @@ impl fmt::Display for ListRef {
             }
             ListRef::File(path) => f.write_str(path),
             ListRef::Feed(feed) => f.write_str(&feed.url),
+            ListRef::Columns { list, .. } => list.fmt(f),
         }
     }
 }

@@ -13,6 +13,10 @@ pub struct AddressList {
     pub entries: u64,
     /// The number of prefixes that had host bits set, which were cleared.
     pub normalised: u64,
+    /// The number of invalid lines that a feed's `maxInvalidLines` allowed.
+    pub skipped: u64,
+    /// Describes the parts of the list that have no effect.
+    pub warnings: Vec<String>,
     /// The records of an RIR delegation file, by country code. `addresses` is empty until [`Self::select`] has chosen.
     pub by_country: BTreeMap<String, AddressList>,
 }
@@ -46,7 +50,9 @@ impl AddressList {
         AddressList {
             addresses: AddressSet::collect(lists.clone().flat_map(|list| list.addresses.iter())),
             entries: lists.clone().map(|list| list.entries).sum(),
-            normalised: lists.map(|list| list.normalised).sum(),
+            normalised: lists.clone().map(|list| list.normalised).sum(),
+            skipped: lists.clone().map(|list| list.skipped).sum(),
+            warnings: lists.flat_map(|list| list.warnings.clone()).collect(),
             by_country: BTreeMap::new(),
         }
     }

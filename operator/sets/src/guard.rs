@@ -104,6 +104,8 @@ mod tests {
             max_shrink: 50,
             max_growth: MaxGrowth::default(),
             countries: Vec::new(),
+            columns: Vec::new(),
+            max_invalid_lines: None,
         }
     }
 

@@ -1,6 +1,7 @@
 //! Reads address lists in the forms in which they are published, and recognises the form from the contents.
 
 mod cells;
+mod choice;
 mod collector;
 mod columns;
 mod delegation;
@@ -11,6 +12,7 @@ mod ipset;
 mod json;
 mod lines;
 mod neighbor;
+mod role;
 mod table;
 
 use sluice_policy::{Feed, ListFormat};
@@ -20,48 +22,82 @@ use crate::text::{to_utf8, with_line_feeds};
 pub use error::ListError;
 use lines::Line;
 
-/// Reads a list that may have been cut short, such as a file.
+/// What the user has said about a list.
+#[derive(Clone, Copy, Default)]
+struct Options<'a> {
+    /// The columns or JSON keys that hold the addresses.
+    columns: &'a [String],
+    max_invalid_lines: u32,
+}
+
+/// Reads a list that may have been cut short.
 ///
 /// # Errors
 /// The first line that cannot be read or is ambiguous, or a sign that the end of the list is missing.
 pub fn read_list(bytes: &[u8], format: ListFormat) -> Result<AddressList, ListError> {
-    let text = with_line_feeds(to_utf8(bytes));
-    match format {
-        ListFormat::Plain => read_any_form(&text),
-        ListFormat::SpamhausJson => json::read_spamhaus(&text),
-    }
+    read(bytes, format, Options::default())
+}
+
+/// Like [`read_list`], but takes the addresses from these columns or JSON keys, if any are given.
+///
+/// # Errors
+/// Those of [`read_list`], or a missing column.
+pub fn read_columns(bytes: &[u8], columns: &[String]) -> Result<AddressList, ListError> {
+    read(bytes, ListFormat::Plain, Options { columns, ..Options::default() })
 }
 
 /// Reads a list that is known to be complete even if its last line has no line break, such as a ConfigMap value.
 ///
 /// # Errors
-/// The first line that cannot be read or is ambiguous.
-pub fn read_complete_list(bytes: &[u8]) -> Result<AddressList, ListError> {
+/// The first line that cannot be read or is ambiguous, or a missing column.
+pub fn read_complete_list(bytes: &[u8], columns: &[String]) -> Result<AddressList, ListError> {
     let mut text = with_line_feeds(to_utf8(bytes)).into_owned();
     text.push(b'\n');
-    read_any_form(&text)
+    read_any_form(&text, Options { columns, ..Options::default() })
 }
 
 /// Reads a feed's download and keeps only the feed's countries.
 ///
 /// # Errors
-/// Those of [`read_list`] and [`AddressList::check_countries`].
+/// Those of [`read_columns`] and [`AddressList::check_countries`].
 pub fn read_download(bytes: &[u8], feed: &Feed) -> Result<AddressList, String> {
     // A download from Spamhaus must have its closing line, whichever format the feed declares.
     let format = if json::is_spamhaus(bytes) { ListFormat::SpamhausJson } else { feed.format };
-    let list = read_list(bytes, format).map_err(|error| error.to_string())?;
+    let options = Options { columns: &feed.columns, max_invalid_lines: feed.max_invalid_lines.unwrap_or(0) };
+    let list = read(bytes, format, options).map_err(|error| error.to_string())?;
     list.check_countries(&feed.countries)?;
     Ok(if list.by_country.is_empty() { list } else { list.select(&feed.countries) })
 }
 
-fn read_any_form(text: &[u8]) -> Result<AddressList, ListError> {
+fn read(bytes: &[u8], format: ListFormat, options: Options) -> Result<AddressList, ListError> {
+    let text = with_line_feeds(to_utf8(bytes));
+    match format {
+        ListFormat::Plain => read_any_form(&text, options),
+        ListFormat::SpamhausJson if options.columns.is_empty() => {
+            json::read_spamhaus(&text, options.max_invalid_lines)
+        }
+        ListFormat::SpamhausJson => Err(ListError::NoColumns),
+    }
+}
+
+fn read_any_form(
+    text: &[u8],
+    Options { columns, max_invalid_lines }: Options,
+) -> Result<AddressList, ListError> {
     if text.starts_with(b"\x1f\x8b") || text.starts_with(b"PK\x03\x04") {
         return Err(ListError::Compressed);
     }
-    match lines::with_content(text).next() {
-        Some(Line { text: first, .. }) if first.starts_with(['{', '[']) => json::read(text),
-        Some(Line { text: first, .. }) if ipset::is_command(&first) => ipset::read(text),
-        Some(Line { text: first, .. }) if delegation::is_line(&first) => delegation::read(text),
-        _ => table::read(text),
+    let first = lines::with_content(text).next().map(|Line { text, .. }| text).unwrap_or_default();
+    let (is_ipset, is_delegation) = (ipset::is_command(&first), delegation::is_line(&first));
+    if first.starts_with(['{', '[']) {
+        json::read(text, columns, max_invalid_lines)
+    } else if !is_ipset && !is_delegation {
+        table::read(text, columns, max_invalid_lines)
+    } else if !columns.is_empty() {
+        Err(ListError::NoColumns)
+    } else if is_ipset {
+        ipset::read(text, max_invalid_lines)
+    } else {
+        delegation::read(text)
     }
 }

@@ -19,6 +19,8 @@ pub struct Resolution {
     pub unresolved: Option<Unresolved>,
     /// Faults of lists whose last good reading is in force, each with its list.
     pub faults: Vec<String>,
+    /// Parts of lists that have no effect, each with its list.
+    pub warnings: Vec<String>,
     /// When the next entry leaves it, in Unix milliseconds.
     pub next_expiry: Option<i64>,
     parts: Option<Parts>,
@@ -114,7 +116,7 @@ impl Work<'_> {
             countries: definition.countries.clone(),
             ..Parts::default()
         };
-        let gathered = self.gather(name, definition, &mut parts, &mut made.faults);
+        let gathered = self.gather(name, definition, &mut parts, &mut made);
         match gathered.and_then(|()| remake(&old, parts)) {
             Ok((contents, parts)) => {
                 made.contents = Some(contents);
@@ -130,7 +132,7 @@ impl Work<'_> {
         name: &str,
         definition: &SetDefinition,
         parts: &mut Parts,
-        faults: &mut Vec<String>,
+        made: &mut Resolution,
     ) -> Result<(), Unresolved> {
         if let Some(cycle) = self.cycle(name) {
             return Err(Unresolved::Cycle(cycle));
@@ -138,7 +140,7 @@ impl Work<'_> {
         for wanted in &definition.lists {
             let state = (self.list)(definition, wanted).unwrap_or_default();
             if let (Some(fault), Some(_)) = (&state.fault, &state.good) {
-                faults.push(format!("{wanted}: {fault}"));
+                made.faults.push(format!("{wanted}: {fault}"));
             }
             let unread = || Unresolved::UnreadList {
                 list: wanted.to_string(),
@@ -150,6 +152,7 @@ impl Work<'_> {
                 let mismatch = |why| Unresolved::UnreadList { list: wanted.to_string(), why };
                 list.check_countries(&definition.countries).map_err(mismatch)?;
             }
+            made.warnings.extend(list.warnings.iter().map(|warning| format!("{wanted}: {warning}")));
             parts.lists.push(list);
         }
         let contents =

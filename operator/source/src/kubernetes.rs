@@ -238,13 +238,18 @@ fn lists(desired: &Desired, config_maps: &mut ConfigMaps) -> BTreeMap<ListRef, L
         Object::Set(set) => Some(&set.spec),
         Object::Filter(_) | Object::Balancer(_) | Object::Protection(_) => None,
     });
-    let (mut wanted, mut files) = (BTreeSet::<ConfigMapList>::new(), BTreeMap::new());
+    let (mut wanted, mut files) = (BTreeSet::<(ConfigMapList, Vec<String>)>::new(), BTreeMap::new());
     for set in sets {
-        wanted.extend(set.config_maps.iter().cloned());
+        let columns = set.column_names();
+        wanted.extend(set.config_maps.iter().map(|list| (list.clone(), columns.clone())));
         let fault =
             "files are not available in a cluster: put the list into a ConfigMap and add it to configMaps";
         let state = ListState { fault: Some(fault.to_owned()), ..ListState::default() };
-        files.extend(set.files.iter().map(|file| (ListRef::File(file.as_str().to_owned()), state.clone())));
+        files.extend(
+            set.files
+                .iter()
+                .map(|file| (ListRef::File(file.to_string()).with_columns(&columns), state.clone())),
+        );
     }
     let mut lists = config_maps.states(&wanted);
     lists.extend(files);

@@ -2,6 +2,7 @@
 
 use sluice_crds::{MitigationPhase, RolloutStatus};
 use sluice_index::ObjectKey;
+use sluice_lint::Reason;
 use sluice_policy::Mode;
 use sluice_proto::v1::{self, FailingNode, NamedCounter, PolicyStatus, SetStatus, WhyRequest, WhyResponse};
 use sluice_status::{
@@ -135,7 +136,12 @@ pub fn policy(key: &ObjectKey, input: &StatusInput, state: &NodeCounts) -> Polic
             let (backends_healthy, backends_total) = balancer.backend_counts(state);
             PolicyStatus { backends_healthy, backends_total, ..common }
         }
-        Detail::Set(info) => PolicyStatus { set: Some(set(info, state)), ..common },
+        Detail::Set(info) => {
+            let of_lists =
+                info.warnings.iter().map(|warning| format!("{}: {warning}", Reason::ListPartlyRead));
+            let warnings = common.warnings.iter().cloned().chain(of_lists).collect();
+            PolicyStatus { set: Some(set(info, state)), warnings, ..common }
+        }
         Detail::Protection(info) => PolicyStatus {
             mode: info.mode.map(|mode| format!("{mode:?}")).unwrap_or_default(),
             active_mitigations: info.active_mitigations,

@@ -180,6 +180,7 @@ impl<'a> InputBuilder<'a> {
                 prefixes: u32::try_from(contents.addresses.len()).unwrap_or(u32::MAX),
             });
             info.errors = resolution.map(|found| found.faults.clone()).unwrap_or_default();
+            info.warnings = resolution.map(|found| found.warnings.clone()).unwrap_or_default();
             info.feeds = definition.lists.iter().filter_map(|list| feed_info(list, self.index)).collect();
             if let Some(unresolved) = resolution.and_then(|found| found.unresolved.as_ref()) {
                 input
@@ -203,8 +204,15 @@ fn unresolved_reason(unresolved: &Unresolved) -> &'static str {
 fn feed_info(list: &ListRef, index: &Index) -> Option<FeedInfo> {
     let ListRef::Feed(feed) = list else { return None };
     let state = index.feed_states().get(feed).cloned().unwrap_or_default();
-    let entries = state.good.map(|good| good.entries);
-    Some(FeedInfo { url: feed.url.clone(), entries, fetched: state.fetched, error: state.fault })
+    let entries = state.good.as_ref().map(|good| good.entries);
+    let skipped_lines = state.good.map(|good| good.skipped).filter(|lines| *lines > 0);
+    Some(FeedInfo {
+        url: feed.url.clone(),
+        entries,
+        skipped_lines,
+        fetched: state.fetched,
+        error: state.fault,
+    })
 }
 
 fn rejection(entry: &IndexEntry, fleet_plan: &FleetPlan, in_force: Option<i64>) -> Option<(String, String)> {

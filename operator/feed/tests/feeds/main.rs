@@ -26,6 +26,8 @@ fn feed(server: &Server, path: &str) -> Feed {
         url: format!("http://{}{path}", server.address),
         format: ListFormat::Plain,
         countries: Vec::new(),
+        columns: Vec::new(),
+        max_invalid_lines: None,
         interval: Duration::from_millis(50),
         timeout: Duration::from_secs(10),
         max_bytes: 10_000,

@@ -17,11 +17,58 @@ pub struct Collector {
     entries: u64,
     normalised: u64,
     prefixes_of_ranges: usize,
+    max_invalid_lines: u32,
+    skipped: Occurrences,
+    unread: Occurrences,
+    mapped: Occurrences,
+}
+
+/// Counts one kind of doubtful input, and describes its first occurrence.
+#[derive(Default)]
+struct Occurrences {
+    count: u64,
+    first: Option<String>,
+}
+
+impl Occurrences {
+    fn add(&mut self, describe: impl FnOnce() -> String) {
+        self.count += 1;
+        self.first.get_or_insert_with(describe);
+    }
+
+    fn warning(self) -> Option<String> {
+        let more =
+            if self.count > 1 { format!(" ({} such lines in all)", self.count) } else { String::new() };
+        Some(self.first? + &more)
+    }
 }
 
 impl Collector {
+    pub fn skipping(max_invalid_lines: u32) -> Collector {
+        Collector { max_invalid_lines, ..Collector::default() }
+    }
+
+    /// Returns the number of entries so far, including the skipped ones.
     pub fn entries(&self) -> u64 {
-        self.entries
+        self.entries + self.skipped.count
+    }
+
+    /// # Errors
+    /// The line is invalid, and no more lines may be skipped.
+    pub fn add_or_skip(&mut self, entry: Result<Entry, ListError>) -> Result<(), ListError> {
+        match (entry, self.max_invalid_lines) {
+            (Ok(entry), _) => self.add(entry),
+            (Err(error), 0) => return Err(error),
+            (Err(error), limit) if self.skipped.count == u64::from(limit) => {
+                return Err(ListError::TooManyInvalid { limit, last: Box::new(error) });
+            }
+            (Err(error), _) => self.skipped.add(|| format!("skipped {error}")),
+        }
+        Ok(())
+    }
+
+    pub fn warn_of_unread(&mut self, problem: impl FnOnce() -> ListError) {
+        self.unread.add(|| problem().to_string());
     }
 
     pub fn add_prefix(&mut self, net: IpNet) {
@@ -46,19 +93,39 @@ impl Collector {
         }
     }
 
+    /// A dual-stack server logs IPv4 clients as `::ffff:192.0.2.7`, so such an address counts as IPv4. Mapped prefixes stay IPv6:
+    /// lists of IPv6 bogons contain them, and `::ffff:0:0/96` must not block all of IPv4.
     fn push(&mut self, net: IpNet) {
         match net {
             IpNet::V4(net) => self.v4.push(net),
-            IpNet::V6(net) => self.v6.push(net),
+            IpNet::V6(net) => match (net.addr().to_ipv4_mapped(), net.prefix_len()) {
+                (Some(address), 128) => self.v4.push(address.into()),
+                (Some(address), length @ 97..) => {
+                    let ipv4 = length - 96;
+                    self.mapped.add(|| {
+                        format!("{net} matches no IPv4 packet: if IPv4 is meant, write {address}/{ipv4}")
+                    });
+                    self.v6.push(net);
+                }
+                _ => self.v6.push(net),
+            },
         }
     }
 
     pub fn finish(self) -> Result<AddressList, ListError> {
-        let Collector { v4, v6, entries, normalised, prefixes_of_ranges } = self;
-        if prefixes_of_ranges > MAX_PREFIXES_OF_RANGES {
+        if self.prefixes_of_ranges > MAX_PREFIXES_OF_RANGES {
             return Err(ListError::TooManyRanges { limit: MAX_PREFIXES_OF_RANGES });
         }
-        let addresses = AddressSet::of_families(v4, v6);
-        Ok(AddressList { addresses, entries, normalised, ..AddressList::default() })
+        Ok(AddressList {
+            addresses: AddressSet::of_families(self.v4, self.v6),
+            entries: self.entries,
+            normalised: self.normalised,
+            skipped: self.skipped.count,
+            warnings: [self.skipped, self.unread, self.mapped]
+                .into_iter()
+                .filter_map(Occurrences::warning)
+                .collect(),
+            ..AddressList::default()
+        })
     }
 }

@@ -10,13 +10,23 @@ use super::error::ListError;
 use super::header::{Column, Header};
 use super::lines::Line;
 use super::neighbor::{Neighbors, SEVERAL_ADDRESSES};
+use crate::text::is_space;
 
 const NOT_A_PREFIX_LENGTH: &str = "has a length that does not fit its address as a prefix length: write the first address of the \
     network, or rename the column if it is something else, such as a packet size";
 
+const IN_COMMENT: &str =
+    "has a second address that counts as a comment: move it to its own line, or begin the comment with #";
+const IN_OTHER_COLUMN: &str =
+    "has a second address in a column that is not read: name the columns to read in spec.columns";
+
 #[derive(Default)]
 pub struct Columns {
     pub header: Option<Header>,
+    /// The user has chosen the columns, so addresses in the others do not matter.
+    pub are_chosen: bool,
+    /// Describes an address of the last row that was not read.
+    pub unread: Option<&'static str>,
     neighbors: Neighbors,
 }
 
@@ -44,8 +54,29 @@ impl Columns {
                 (entry, used) = (completed, Some(index));
             }
         }
-        if self.has_other_entry(row, entry, |index| index == column || Some(index) == used) {
-            return Err(error(SEVERAL_ADDRESSES));
+        if self.are_chosen {
+            return Ok(entry);
+        }
+        let others =
+            row.cells.iter().enumerate().filter(|(index, _)| *index != column && Some(*index) != used);
+        let is_all_entries =
+            || row.cells.len() > 2 && row.cells.iter().all(|cell| Entry::parse(cell).is_some());
+        let header = self.header.as_ref().filter(|header| header.names_addresses());
+        for (index, cell) in others {
+            let is_ambiguous = || match header {
+                Some(header) => header.competes(index, column),
+                None => row.separator != Separator::Comment || is_all_entries(),
+            };
+            let first_word = cell.split(is_space).next().unwrap_or_default();
+            let is_whole_cell = self.is_other_entry(entry, cell);
+            if header.is_some_and(|header| header.is_remark(index)) {
+                continue;
+            } else if is_whole_cell && is_ambiguous() {
+                return Err(error(SEVERAL_ADDRESSES));
+            } else if is_whole_cell || first_word.len() < cell.len() && self.is_other_entry(entry, first_word)
+            {
+                self.unread = Some(if header.is_some() { IN_OTHER_COLUMN } else { IN_COMMENT });
+            }
         }
         Ok(entry)
     }
@@ -57,12 +88,16 @@ impl Columns {
         row: &Row,
         (column, address): (usize, IpAddr),
     ) -> Result<Option<(usize, Entry)>, ListError> {
+        let is_mask = |cell: &str| ["255.", "0.", "/"].iter().any(|start| cell.starts_with(start));
+        let mut may_complete = row.cells.get(column + 1).is_some_and(|cell| is_mask(cell));
+        let mut is_complete = self.are_chosen;
         if let Some(header) = &self.header {
             let named = |wanted| {
                 let index = header.find(wanted, column)?;
                 Some((index, row.cells.get(index).filter(|cell| !cell.is_empty())?))
             };
             if let Some((index, last)) = named(Column::End)
+                && (!self.are_chosen || header.column(column) == Column::Start)
                 && let Ok(last) = last.parse()
             {
                 let range = Range::new(address, last).map(Entry::Range);
@@ -82,12 +117,11 @@ impl Columns {
                 }
                 return Ok(Some((index, Entry::require(line.number, &text)?)));
             }
-            let is_mask = |cell: &str| ["255.", "0.", "/"].iter().any(|start| cell.starts_with(start));
-            let may_complete = header.may_complete(column + 1)
-                || row.cells.get(column + 1).is_some_and(|cell| is_mask(cell));
-            if header.column(column) == Column::Address && !may_complete {
-                return Ok(None);
-            }
+            may_complete |= header.may_complete(column + 1);
+            is_complete |= header.column(column) == Column::Address;
+        }
+        if is_complete && !may_complete {
+            return Ok(None);
         }
         let Some((index, next)) =
             row.cells.iter().enumerate().skip(column + 1).find(|(_, cell)| !cell.is_empty())
@@ -98,13 +132,8 @@ impl Columns {
         Ok(self.neighbors.combine(address, (next, row.separator), &error).map(|entry| (index, entry)))
     }
 
-    /// Whether another cell holds addresses that the author may have meant to list too.
-    fn has_other_entry(&self, row: &Row, entry: Entry, is_used: impl Fn(usize) -> bool) -> bool {
-        let is_all_entries = row.cells.len() > 2 && row.cells.iter().all(|cell| Entry::parse(cell).is_some());
-        let is_meant = |index| match &self.header {
-            Some(header) if header.names_addresses() => header.column(index) != Column::Other,
-            _ => row.separator != Separator::Comment || is_all_entries,
-        };
+    /// Whether `text` holds addresses that do more than repeat `entry`.
+    fn is_other_entry(&self, entry: Entry, text: &str) -> bool {
         let repeats_entry = |other| match (entry, other) {
             (Entry::Prefix(net), Entry::Address(address)) => {
                 net.contains(&address) || net.netmask() == address
@@ -113,8 +142,6 @@ impl Columns {
             (Entry::Address(address), Entry::Prefix(net)) => self.header.is_some() && net.contains(&address),
             _ => entry == other,
         };
-        let others = row.cells.iter().enumerate().filter(|(index, _)| !is_used(*index) && is_meant(*index));
-        let mut others = others.filter_map(|(_, cell)| Entry::parse(cell.trim_matches(['-', '(', ')', ';'])));
-        others.any(|other| !repeats_entry(other))
+        Entry::parse(text.trim_matches(['-', '(', ')', ';', ','])).is_some_and(|other| !repeats_entry(other))
     }
 }

@@ -66,6 +66,16 @@ impl Entry {
         net.map(Entry::Prefix)
     }
 
+    pub fn overlaps(self, other: Entry) -> bool {
+        let ends = |entry| match entry {
+            Entry::Address(address) => (address, address),
+            Entry::Prefix(net) => (net.network(), net.broadcast()),
+            Entry::Range(Range(first, last)) => (first, last),
+        };
+        let ((first, last), (other_first, other_last)) = (ends(self), ends(other));
+        first <= other_last && other_first <= last
+    }
+
     /// Like [`Entry::parse`], with an error that names the cause.
     pub fn require(line: usize, text: &str) -> Result<Entry, ListError> {
         Entry::parse(text).ok_or_else(|| rejection(line, text))

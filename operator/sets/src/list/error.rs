@@ -29,6 +29,20 @@ pub enum ListError {
     Compressed,
     #[error("its ranges need more than {limit} prefixes: split the list")]
     TooManyRanges { limit: usize },
+    #[error("{0} is not a prefix or an address: write \"192.0.2.0/24\" or \"192.0.2.7\"")]
+    JsonEntry(String),
+    #[error("{last}; that exceeds maxInvalidLines {limit}")]
+    TooManyInvalid { limit: u32, last: Box<ListError> },
+    #[error(
+        "has addresses under {0}, which may or may not belong to the list: name the keys to read in spec.columns"
+    )]
+    OtherKeys(String),
+    #[error("has no column or JSON key \"{0}\": correct spec.columns")]
+    MissingColumn(String),
+    #[error(
+        "has a fixed format, so spec.columns does not apply: move it to another set and name that set in spec.sets"
+    )]
+    NoColumns,
 }
 
 impl ListError {

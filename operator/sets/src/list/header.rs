@@ -1,6 +1,7 @@
 //! Recognises the column names of a table.
 
 use super::cells::{Row, Separator};
+use super::role::Role;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Column {
@@ -19,6 +20,9 @@ pub struct Header {
     columns: Vec<Column>,
     /// For each column, whether its name suggests the size or the end of a network.
     suggests_extent: Vec<bool>,
+    /// For each column, whether its name shows that an address in it only describes the entry.
+    is_remark: Vec<bool>,
+    roles: Vec<Role>,
     pub delimiter: Option<char>,
 }
 
@@ -29,14 +33,34 @@ impl Header {
         if row.cells.iter().any(|cell| is_data(cell)) {
             return None;
         }
+        let header = Header::of(row);
+        (header.names_addresses() || header.columns.len() > 1).then_some(header)
+    }
+
+    /// Reads a row that is known to be the header.
+    pub fn of(row: &Row) -> Header {
         let delimiter = match row.separator {
             Separator::Delimiter(delimiter) if row.cells.len() > 1 => Some(delimiter),
             _ => None,
         };
-        let columns = row.cells.iter().map(|cell| column(cell)).collect();
-        let suggests_extent = row.cells.iter().map(|cell| suggests_extent(cell)).collect();
-        let header = Header { columns, suggests_extent, delimiter };
-        (header.names_addresses() || header.columns.len() > 1).then_some(header)
+        let names = || row.cells.iter().map(AsRef::as_ref);
+        Header {
+            columns: names().map(column).collect(),
+            suggests_extent: names().map(suggests_extent).collect(),
+            is_remark: names().map(is_remark).collect(),
+            roles: names().map(Role::of).collect(),
+            delimiter,
+        }
+    }
+
+    pub fn is_remark(&self, index: usize) -> bool {
+        self.is_remark.get(index) == Some(&true)
+    }
+
+    /// Whether the author may have meant the addresses in column `other`, and not or not only those in `column`.
+    pub fn competes(&self, other: usize, column: usize) -> bool {
+        let role = |index: usize| self.roles.get(index).copied().unwrap_or_default();
+        self.column(other) != Column::Other || role(other).competes_with(role(column))
     }
 
     pub fn names_addresses(&self) -> bool {
@@ -60,6 +84,14 @@ impl Header {
     pub fn find(&self, wanted: Column, entries: usize) -> Option<usize> {
         (0..self.columns.len()).find(|index| *index != entries && self.columns[*index] == wanted)
     }
+}
+
+/// Whether a column or JSON key of this name describes an entry, and never holds one.
+pub fn is_remark(name: &str) -> bool {
+    let name = name.strip_suffix(['s', 'S']).unwrap_or(name);
+    ["note", "comment", "description", "reason", "reporter"]
+        .iter()
+        .any(|word| word.eq_ignore_ascii_case(name))
 }
 
 fn suggests_extent(name: &str) -> bool {

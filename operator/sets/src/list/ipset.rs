@@ -13,8 +13,8 @@ pub fn is_command(line: &str) -> bool {
         && line.contains(' ')
 }
 
-pub fn read(text: &[u8]) -> Result<AddressList, ListError> {
-    let mut collector = Collector::default();
+pub fn read(text: &[u8], max_invalid_lines: u32) -> Result<AddressList, ListError> {
+    let mut collector = Collector::skipping(max_invalid_lines);
     // An ipset holds one family, so a list may consist of one set for IPv4 and one for IPv6.
     let mut set_names: [Option<String>; 2] = [None, None];
     // The members of a set with a netmask are networks, written without their length.
@@ -47,8 +47,12 @@ pub fn read(text: &[u8]) -> Result<AddressList, ListError> {
             return error("is an exception: remove the line and write the prefix in spec.except");
         }
         let entry = match netmasks.get(name).filter(|_| !member.contains(['/', '-'])) {
-            Some(netmask) => Entry::require(number, &format!("{member}/{netmask}"))?,
-            None => Entry::require(number, member)?,
+            Some(netmask) => Entry::require(number, &format!("{member}/{netmask}")),
+            None => Entry::require(number, member),
+        };
+        let Ok(entry) = entry else {
+            collector.add_or_skip(entry)?;
+            continue;
         };
         let is_v6 = member.contains(':');
         let first_name = set_names[usize::from(is_v6)].get_or_insert_with(|| name.to_owned());

@@ -11,8 +11,8 @@ use super::cells::Separator;
 use super::entry::{Entry, Range, bits, with_netmask};
 use super::error::ListError;
 
-pub const SEVERAL_ADDRESSES: &str = "has more than one address: write one entry on each line, a range as \
-    192.0.2.1-192.0.2.9, or a header with the columns start and end";
+pub const SEVERAL_ADDRESSES: &str = "has more than one address: choose a column with spec.columns, or write one \
+    entry on each line, a range as 192.0.2.1-192.0.2.9, or a header with the columns start and end";
 const MAYBE_LENGTH: &str = "has a number after the address that may be a prefix length or a size: write \
     192.0.2.0/24, or add a header with the columns network and length, or ip and count";
 

@@ -1,10 +1,11 @@
 //! Reads a list with one entry on each line, with optional further columns and a header.
 
 use super::cells::{Row, Separator, closing_quote};
+use super::choice;
 use super::collector::Collector;
 use super::columns::Columns;
 use super::entry::{Entry, rejection};
-use super::error::ListError;
+use super::error::{ListError, quote};
 use super::header::{Column, Header};
 use super::lines::{self, Line};
 use crate::address_list::AddressList;
@@ -14,10 +15,13 @@ use crate::fast_parse::plain_v4;
 const MAX_PREAMBLE: usize = 6;
 const OPEN_QUOTE: &str = "has an open quote: close it";
 
-pub fn read(text: &[u8]) -> Result<AddressList, ListError> {
-    let mut table = Table::default();
+/// `names` are the columns that the user has chosen, if any.
+pub fn read(text: &[u8], names: &[String], max_invalid_lines: u32) -> Result<AddressList, ListError> {
+    let mut table = Table { collector: Collector::skipping(max_invalid_lines), names, ..Table::default() };
     for (number, bytes) in lines::numbered(text) {
-        match plain_v4(bytes).filter(|_| table.column == Some(0) && table.unfinished.is_none()) {
+        let is_among_entries =
+            table.column == Some(0) && table.preamble.is_empty() && table.unfinished.is_none();
+        match plain_v4(bytes).filter(|_| is_among_entries) {
             Some(net) => table.collector.add_prefix(net.into()),
             None => table.read_line(Line::new(number, bytes))?,
         }
@@ -26,9 +30,12 @@ pub fn read(text: &[u8]) -> Result<AddressList, ListError> {
     if let Some(line) = table.unfinished {
         return Err(ListError::at(line.number, &line.text, OPEN_QUOTE));
     }
+    if let Some(name) = table.missing_name {
+        return Err(ListError::MissingColumn(quote(name)));
+    }
     if let Some(Line { number, text, .. }) = table.preamble.first() {
         let problem = "is a header without entries: for an empty list, write a comment, such as # none";
-        let is_header = table.preamble.len() == 1 && table.has_named_columns();
+        let is_header = table.preamble.len() == 1 && table.has_named_columns() || table.column.is_some();
         return Err(if is_header { ListError::at(*number, text, problem) } else { rejection(*number, text) });
     }
     if table.column.is_none() {
@@ -44,6 +51,11 @@ struct Table<'a> {
     columns: Columns,
     /// The column of the entries, which the first row with an entry decides.
     column: Option<usize>,
+    names: &'a [String],
+    /// The indexes of `names`, once they are known. `column` is then the highest of them.
+    chosen: Vec<usize>,
+    /// A name that no row has had so far.
+    missing_name: Option<&'a str>,
     /// The lines before the first entry. They are an error unless the last of them is a header.
     preamble: Vec<Line<'a>>,
     /// A row whose quoted cell continues on the next line.
@@ -90,39 +102,79 @@ impl<'a> Table<'a> {
         if row.cells.iter().all(|cell| cell.is_empty()) {
             return Ok(());
         }
-        if self.column.is_none() {
-            self.column = self.find_column(&line, &row)?;
+        if self.column.is_none() && !self.find_columns(&line, &row)? {
+            self.preamble.push(line);
+            return Ok(());
         }
-        match self.column {
-            Some(column) => self.collector.add(self.columns.entry(&line, &row, column)?),
-            None => self.preamble.push(line),
+        self.add_row(&line, &row)
+    }
+
+    fn add_row(&mut self, line: &Line, row: &Row) -> Result<(), ListError> {
+        if self.column.is_none() {
+            return Ok(());
+        }
+        self.preamble.clear();
+        let is_filled = |column: &usize| row.cells.get(*column).is_some_and(|cell| !cell.is_empty());
+        // Of several chosen columns, such as one for each address family, a row needs only one.
+        let has_any = self.chosen.iter().any(is_filled);
+        let filled = self.chosen.iter().copied().filter(is_filled);
+        for column in filled.chain(self.column.filter(|_| !has_any)) {
+            self.collector.add_or_skip(self.columns.entry(line, row, column))?;
+        }
+        if let Some(problem) = self.columns.unread.take() {
+            self.collector.warn_of_unread(|| ListError::at(line.number, &line.text, problem));
         }
         Ok(())
     }
 
-    /// Returns `None` for a title or a header.
-    fn find_column(&mut self, line: &Line, row: &Row) -> Result<Option<usize>, ListError> {
-        let first = self.preamble.first().unwrap_or(line);
-        let header = self.columns.header.as_ref();
-        let Some(column) = entry_column(row, header) else {
-            if self.has_named_columns()
-                || header.is_some() && row.cells.iter().any(|cell| looks_like_entry(cell))
-            {
-                return Err(rejection(line.number, &line.text));
-            }
-            if self.preamble.len() == MAX_PREAMBLE || row.cells.iter().any(|cell| looks_like_entry(cell)) {
-                return Err(rejection(first.number, &first.text));
-            }
-            self.columns.header = Header::parse(row);
-            return Ok(None);
-        };
-        // Without a known column name, only the number of columns shows that the previous line was a header.
-        let fits = |header: &Header| header.names_addresses() || header.width() == row.cells.len();
-        if !self.preamble.is_empty() && !header.is_some_and(fits) {
-            return Err(rejection(first.number, &first.text));
+    /// Looks for the columns of the entries. Returns false if the row is a title or a header.
+    fn find_columns(&mut self, line: &Line, row: &Row) -> Result<bool, ListError> {
+        if !self.names.is_empty() {
+            return Ok(self.find_chosen(row));
         }
-        self.preamble.clear();
-        Ok(Some(column))
+        let header = self.columns.header.as_ref();
+        self.column = entry_column(row, header);
+        let has_broken_entry = row.cells.iter().any(|cell| looks_like_entry(cell));
+        if self.column.is_some() {
+            // Without a known column name, only the number of columns shows that the previous line was a header.
+            if !header.is_some_and(|header| header.names_addresses() || header.width() == row.cells.len()) {
+                self.reject_preamble()?;
+            }
+        } else if self.has_named_columns() || header.is_some() && has_broken_entry {
+            self.collector.add_or_skip(Err(rejection(line.number, &line.text)))?;
+        } else if self.preamble.len() == MAX_PREAMBLE || has_broken_entry {
+            self.reject_preamble()?;
+            self.collector.add_or_skip(Err(rejection(line.number, &line.text)))?;
+        } else {
+            self.columns.header = Header::parse(row);
+            return Ok(false);
+        }
+        Ok(true)
+    }
+
+    /// Returns false if the row is a title or a header.
+    fn find_chosen(&mut self, row: &Row) -> bool {
+        match choice::indexes(self.names, row) {
+            Ok(indexes) => (self.chosen, self.missing_name) = (indexes, None),
+            Err(name) => {
+                // A long list without this header would otherwise fill the preamble.
+                self.preamble.clear();
+                self.missing_name.get_or_insert(name);
+                return false;
+            }
+        }
+        (self.column, self.columns.are_chosen) = (self.chosen.iter().copied().max(), true);
+        let is_data = |cell: &str| Entry::parse(cell).is_some() || looks_like_entry(cell);
+        let is_header = choice::needs_header(self.names) || !row.cells.iter().any(|cell| is_data(cell));
+        self.columns.header = is_header.then(|| Header::of(row));
+        !is_header
+    }
+
+    /// Counts the lines before the first entry as invalid, because no header ends them.
+    fn reject_preamble(&mut self) -> Result<(), ListError> {
+        self.columns.header = None;
+        let mut lines = self.preamble.drain(..);
+        lines.try_for_each(|line| self.collector.add_or_skip(Err(rejection(line.number, &line.text))))
     }
 }
 

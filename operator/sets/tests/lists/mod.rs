@@ -1,5 +1,7 @@
 //! Tests the forms of address lists, the errors for ambiguous ones, and the signs of truncation.
 
+mod chosen;
+mod partial;
 mod published;
 mod tables;
 
@@ -51,7 +53,7 @@ fn encoding_and_line_ends_do_not_change_the_result() {
                 text.chars().flat_map(|char| u32::from(char).to_le_bytes()).collect(),
             ] {
                 assert_eq!(read(&bytes), "192.0.2.0/24 2001:db8::/32", "{bytes:?}");
-                assert_eq!(shown(&read_complete_list(&bytes).expect("a list")), read(&bytes));
+                assert_eq!(shown(&read_complete_list(&bytes, &[]).expect("a list")), read(&bytes));
             }
         }
         assert!(read(format!("192.0.2.1{end}{end}x{end}")).starts_with("line 3:"));
@@ -117,6 +119,6 @@ fn last_line_that_may_continue_is_rejected() {
         ("0.0.0.0/0", true),
     ] {
         assert_eq!(!read(text).contains("may be cut short"), is_whole, "{text}");
-        assert!(read_complete_list(text.as_bytes()).is_ok(), "{text}");
+        assert!(read_complete_list(text.as_bytes(), &[]).is_ok(), "{text}");
     }
 }

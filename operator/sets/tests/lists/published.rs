@@ -24,6 +24,38 @@ fn json_forms_are_read() {
 }
 
 #[test]
+fn range_files_of_other_providers_are_read() {
+    let files = [
+        // Azure, Oracle Cloud, GitHub, ipverse, Atlassian and Microsoft 365.
+        r#"{"changeNumber": 1, "values": [{"name": "A", "properties": {"regionId": 0, "addressPrefixes": [V4, V6],
+            "networkFeatures": null}}]}"#,
+        r#"{"regions": [{"region": "a", "cidrs": [{"cidr": V4, "tags": ["OCI"]}, {"cidr": V6}]}]}"#,
+        r#"{"verifiable_password_authentication": false, "ssh_keys": ["a"], "hooks": [V4], "web": [V6],
+            "domains": {"website": ["*.example"]}}"#,
+        r#"{"countryCode": "XX", "prefixes": {"ipv4": [V4], "ipv6": [V6]}}"#,
+        r#"{"items": [{"network": "192.0.2.0", "mask_len": 24, "cidr": V4, "mask": "255.255.255.0"}, {"cidr": V6}]}"#,
+        r#"[{"serviceArea": "a", "ips": [V4, V6]}, {"serviceArea": "b", "urls": ["a.example"]}]"#,
+        r#"{"regions": ["north"], "prefixes": [V4, V6]}"#,
+    ];
+    for file in files {
+        assert_read(&[(&file.replace("V4", "\"192.0.2.0/24\"").replace("V6", "\"2001:db8::/32\""), BOTH)]);
+    }
+}
+
+#[test]
+fn addresses_under_unknown_keys_are_rejected_if_they_may_be_the_list() {
+    assert_rejected(&[
+        (r#"{"allow": ["192.0.2.7"], "deny": ["192.0.2.9"]}"#, r#"under "allow", "deny", which may"#),
+        (r#"{"ip": "203.0.113.1", "attacker": "192.0.2.7"}"#, r#"under "attacker","#),
+        (r#"{"values": ["192.0.2.7", "x"]}"#, r#"under "values","#),
+    ]);
+    assert_read(&[(
+        r#"{"cidr": "192.0.2.0/24", "gateway": "192.0.2.1", "reporter": "203.0.113.1"}"#,
+        "192.0.2.0/24",
+    )]);
+}
+
+#[test]
 fn broken_json_is_rejected() {
     assert_rejected(&[
         ("{\"prefixes\": [{\"ip_prefix\": \"192.0.2.0/24\"}", "cut short"),

@@ -6,16 +6,16 @@ use std::sync::Arc;
 
 use sluice_crds::{ConfigMapList, MAX_FEED_BYTES, XdpAddressSet};
 use sluice_index::{Object, Problem};
-use sluice_policy::{ListFormat, ListRef};
-use sluice_sets::{AddressList, ListState, is_blank, read_list};
+use sluice_policy::ListRef;
+use sluice_sets::{AddressList, ListState, is_blank, read_columns};
 
 use super::file::{Stamp, read_bytes};
 use super::partial_writes::PartialWrites;
 
-/// What was last read of each file.
+/// The last version of each list, by file name and chosen columns.
 #[derive(Debug, Default)]
 pub struct Lists {
-    files: BTreeMap<String, (Option<Stamp>, ListState)>,
+    files: BTreeMap<(String, Vec<String>), (Option<Stamp>, ListState)>,
     /// These are read once they are whole.
     pub(super) unfinished: PartialWrites,
 }
@@ -28,41 +28,45 @@ impl Lists {
         objects: impl Iterator<Item = &'a Object>,
     ) -> BTreeMap<ListRef, ListState> {
         let sets: Vec<&XdpAddressSet> = objects.filter_map(set).collect();
-        let wanted: BTreeSet<&str> =
-            sets.iter().flat_map(|set| &set.spec.files).map(|file| file.as_str()).collect();
-        self.files.retain(|file, _| wanted.contains(file.as_str()));
+        let of_set = |set: &&XdpAddressSet| -> Vec<_> {
+            set.spec.files.iter().map(|file| (file.to_string(), set.spec.column_names())).collect()
+        };
+        let wanted: BTreeSet<_> = sets.iter().flat_map(of_set).collect();
+        self.files.retain(|key, _| wanted.contains(key));
         let mut states = BTreeMap::new();
-        for file in wanted {
-            let (stamp, state) = self.files.entry(file.to_owned()).or_default();
-            let path = folder.join(file);
-            match self.unfinished.read_changed(&path, stamp, || read_file(&path)) {
+        for (file, columns) in wanted {
+            let (stamp, state) = self.files.entry((file.clone(), columns.clone())).or_default();
+            let path = folder.join(&file);
+            match self.unfinished.read_changed(&path, stamp, || read_file(&path, &columns)) {
                 Some(Ok(list)) => *state = ListState { good: Some(Arc::new(list)), ..ListState::default() },
                 Some(Err(fault)) => state.fault = Some(fault),
                 None => {}
             }
-            states.insert(ListRef::File(file.to_owned()), state.clone());
+            states.insert(ListRef::File(file).with_columns(&columns), state.clone());
         }
-        for list in sets.iter().flat_map(|set| &set.spec.config_maps) {
-            let ConfigMapList { namespace, name, key } = list.clone();
-            let fault =
-                "ConfigMaps are not available in directory mode: save the list to a file and add it to files";
-            let state = ListState { fault: Some(fault.to_owned()), ..ListState::default() };
-            states.insert(ListRef::ConfigMap { namespace, name, key }, state);
+        for set in sets {
+            for ConfigMapList { namespace, name, key } in set.spec.config_maps.iter().cloned() {
+                let fault = "ConfigMaps are not available in directory mode: save the list to a file and add it to files";
+                let state = ListState { fault: Some(fault.to_owned()), ..ListState::default() };
+                states.insert(
+                    ListRef::ConfigMap { namespace, name, key }.with_columns(&set.spec.column_names()),
+                    state,
+                );
+            }
         }
         states
     }
 
     /// Returns the paths of the lists that were read last.
     pub fn paths(&self, folder: &Path) -> impl Iterator<Item = PathBuf> {
-        self.files.keys().map(move |file| folder.join(file))
+        self.files.keys().map(move |(file, _)| folder.join(file))
     }
 
     pub fn problems(&self, folder: &Path) -> Vec<Problem> {
-        let problem = |(file, (_, state)): (&String, &(Option<Stamp>, ListState))| {
-            let message = state.fault.clone()?;
-            Some(Problem { place: folder.join(file).display().to_string(), message })
-        };
-        self.files.iter().filter_map(problem).collect()
+        let problems = self.files.iter().filter_map(|((file, _), (_, state))| {
+            Some(Problem { place: folder.join(file).display().to_string(), message: state.fault.clone()? })
+        });
+        problems.collect()
     }
 }
 
@@ -73,13 +77,13 @@ fn set(object: &Object) -> Option<&XdpAddressSet> {
     }
 }
 
-fn read_file(file: &Path) -> Result<AddressList, String> {
+fn read_file(file: &Path, columns: &[String]) -> Result<AddressList, String> {
     let bytes = read_bytes(file, MAX_FEED_BYTES).map_err(|problem| problem.message)?;
     // A full disk, a crash or a failed download leaves such a file.
     if is_blank(&bytes) {
         return Err("the file is empty: for an empty list, write a comment, such as # none".to_owned());
     }
-    let list = read_list(&bytes, ListFormat::Plain).map_err(|fault| fault.to_string())?;
+    let list = read_columns(&bytes, columns).map_err(|fault| fault.to_string())?;
     // A comment or an empty ipset shows that the list is meant to be empty. `[]` may be the result of a failed download.
     let is_intended = bytes.iter().any(|byte| b"#;".contains(byte)) || bytes.starts_with(b"create ");
     if list.entries == 0 && list.by_country.is_empty() && !is_intended {
@@ -108,7 +112,7 @@ mod tests {
             [("[]", false), (r#"{"prefixes":[]}"#, false), (",,\n", false), ("# none\n", true)]
         {
             fs::write(&file, text).expect("written");
-            assert_eq!(read_file(&file).is_ok(), is_read, "{text}");
+            assert_eq!(read_file(&file, &[]).is_ok(), is_read, "{text}");
         }
     }
 

@@ -21,13 +21,15 @@ use super::short_watches;
 
 /// Namespace and name.
 type Name = (String, String);
+/// A list, and the columns that its set has chosen.
+type Wanted = (ConfigMapList, Vec<String>);
 
 pub struct ConfigMaps {
     client: Client,
     changed: mpsc::Sender<()>,
     asked: watch::Receiver<u64>,
     followed: BTreeMap<Name, Followed>,
-    lists: BTreeMap<ConfigMapList, (Found, ListState)>,
+    lists: BTreeMap<Wanted, (Found, ListState)>,
 }
 
 /// What is known of one.
@@ -66,8 +68,8 @@ impl ConfigMaps {
     }
 
     /// The state of each list; from now on these are followed, and no others.
-    pub fn states(&mut self, wanted: &BTreeSet<ConfigMapList>) -> BTreeMap<ListRef, ListState> {
-        let name = |list: &ConfigMapList| (list.namespace.clone(), list.name.clone());
+    pub fn states(&mut self, wanted: &BTreeSet<Wanted>) -> BTreeMap<ListRef, ListState> {
+        let name = |(list, _): &Wanted| (list.namespace.clone(), list.name.clone());
         let names: BTreeSet<Name> = wanted.iter().map(name).collect();
         self.followed.retain(|name, _| names.contains(name));
         self.lists.retain(|list, _| wanted.contains(list));
@@ -83,9 +85,9 @@ impl ConfigMaps {
                 *before = found;
             }
         }
-        let state = |(list, (_, state)): (&ConfigMapList, &(Found, ListState))| {
+        let state = |((list, columns), (_, state)): (&Wanted, &(Found, ListState))| {
             let ConfigMapList { namespace, name, key } = list.clone();
-            (ListRef::ConfigMap { namespace, name, key }, state.clone())
+            (ListRef::ConfigMap { namespace, name, key }.with_columns(columns), state.clone())
         };
         self.lists.iter().map(state).collect()
     }
@@ -103,15 +105,15 @@ impl Found {
 }
 
 /// A fault keeps the last good list.
-fn read(found: &Found, wanted: &ConfigMapList, state: &mut ListState) {
-    match list(found, wanted.key.as_deref()) {
+fn read(found: &Found, (wanted, columns): &Wanted, state: &mut ListState) {
+    match list(found, wanted.key.as_deref(), columns) {
         Ok(list) => *state = ListState { good: Some(Arc::new(list)), ..ListState::default() },
         Err(fault) => state.fault = Some(fault),
     }
 }
 
 /// Reads one key, or each key on its own, since they may have different forms.
-fn list(found: &Found, key: Option<&str>) -> Result<AddressList, String> {
+fn list(found: &Found, key: Option<&str>, columns: &[String]) -> Result<AddressList, String> {
     let data = match found {
         Found::Unread => return Err("has not been read yet".to_owned()),
         Found::Unreadable(why) => return Err(why.clone()),
@@ -131,7 +133,7 @@ fn list(found: &Found, key: Option<&str>) -> Result<AddressList, String> {
     }
     let read = |(name, bytes): (&String, &Vec<u8>)| {
         let place = if key.is_none() && data.len() > 1 { format!("key {name}: ") } else { String::new() };
-        read_complete_list(bytes).map_err(|error| format!("{place}{error}"))
+        read_complete_list(bytes, columns).map_err(|error| format!("{place}{error}"))
     };
     let lists: Vec<AddressList> = values.into_iter().map(read).collect::<Result<_, _>>()?;
     Ok(AddressList::union(lists.iter()))
@@ -203,9 +205,9 @@ fn data(object: ConfigMap) -> Found {
 mod tests {
     use super::*;
 
-    fn wanted(key: Option<&str>) -> ConfigMapList {
+    fn wanted(key: Option<&str>) -> Wanted {
         let key = key.map(str::to_owned);
-        ConfigMapList { namespace: "security".to_owned(), name: "lists".to_owned(), key }
+        (ConfigMapList { namespace: "security".to_owned(), name: "lists".to_owned(), key }, Vec::new())
     }
 
     fn found(entries: &[(&str, &str)]) -> Found {

@@ -8,6 +8,8 @@ pub struct SetInfo {
     pub size: Option<SetSize>,
     /// Errors of lists whose last valid version is in use. Each message names its list.
     pub errors: Vec<String>,
+    /// Parts of lists that have no effect.
+    pub warnings: Vec<String>,
     pub feeds: Vec<FeedInfo>,
 }
 
@@ -21,6 +23,7 @@ pub struct SetSize {
 pub struct FeedInfo {
     pub url: String,
     pub entries: Option<u64>,
+    pub skipped_lines: Option<u64>,
     /// The time of the last successful fetch, in Unix milliseconds.
     pub fetched: Option<i64>,
     pub error: Option<String>,

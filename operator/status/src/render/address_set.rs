@@ -30,8 +30,14 @@ pub fn set_status(
 }
 
 fn feed_status(feed: FeedInfo) -> FeedStatus {
-    let FeedInfo { url, entries, fetched, error } = feed;
-    FeedStatus { url, entries, last_fetch: fetched.and_then(timestamp), error: error.map(short) }
+    let FeedInfo { url, entries, skipped_lines, fetched, error } = feed;
+    FeedStatus {
+        url,
+        entries,
+        skipped_lines,
+        last_fetch: fetched.and_then(timestamp),
+        error: error.map(short),
+    }
 }
 
 fn short(text: String) -> String {
@@ -62,6 +68,10 @@ impl Conditions<'_> {
         let faults = info.error();
         let (accepted, message) = match faults {
             Some(faults) => (reason::LAST_GOOD, format!("using the last valid version of {faults}")),
+            None if !info.warnings.is_empty() => (
+                reason::ACCEPTED,
+                short(format!("the set is valid, with warnings: {}", info.warnings.join("; "))),
+            ),
             None => (reason::ACCEPTED, "the set is valid, and all of its lists were read".to_owned()),
         };
         self.set(condition_type::ACCEPTED, true, accepted, message);
@@ -117,6 +127,7 @@ mod tests {
             name: "bad".to_owned(),
             size,
             errors: vec!["a.txt: line 7: \"x\" is not a prefix".to_owned()],
+            warnings: Vec::new(),
             feeds: vec![feed("a", Some(9_000)), feed("b", Some(5_000))],
         };
         let mut input = StatusInput { detail: Detail::Set(info), ..StatusInput::default() };

@@ -2,12 +2,18 @@
 
 use serde_json::Value;
 
+use crate::list::entry::Entry;
+use crate::list::role::Role;
+
 /// Keys whose value holds further entries.
 #[rustfmt::skip]
-pub const LIST_KEYS: [&str; 14] = [
+pub const LIST_KEYS: [&str; 18] = [
     "prefixes", "ipv4prefixes", "ipv6prefixes", "addresses", "ipv4addresses", "ipv6addresses", "cidrs", "ipv4cidrs",
-    "ipv6cidrs", "ips", "networks", "ranges", "data", "result",
+    "ipv6cidrs", "ips", "networks", "ranges", "data", "result", "addressprefixes", "ipranges", "prefixesipv4",
+    "prefixesipv6",
 ];
+/// Keys under which Azure, Oracle Cloud, Atlassian and ipverse nest their lists. Other files use them for other things.
+pub const CONTAINER_KEYS: [&str; 5] = ["values", "properties", "regions", "items", "subnets"];
 /// Keys with an entry. Only the first group that an object has counts: next to `ip`, `network` describes the address.
 const ENTRY_KEYS: [&[&str]; 4] = [
     &["cidr"],
@@ -18,49 +24,92 @@ const ENTRY_KEYS: [&[&str]; 4] = [
 /// Keys whose value is the prefix length or netmask of a bare address.
 const LENGTH_KEYS: [&str; 5] = ["mask", "netmask", "prefixlength", "prefixlen", "masklen"];
 
+/// Addresses, with the key under which they stand.
+type Others = Vec<(String, Vec<Entry>)>;
+
 #[derive(Default)]
 pub struct Record {
-    /// Each with the index of its key's group.
-    pub entries: Vec<(usize, String)>,
+    /// Each with the index of its key's group, and the key.
+    entries: Vec<(usize, String, String)>,
     length: Option<String>,
+    others: Others,
     pub has_list: bool,
     /// Spamhaus's closing line, which has the number of `records` before it.
     pub is_metadata: bool,
     pub records: Option<u64>,
 }
 
-fn group(key: &str) -> Option<usize> {
-    ENTRY_KEYS.iter().position(|keys| keys.contains(&key))
+pub fn normalize(key: &str) -> String {
+    key.replace(['_', '-'], "").to_lowercase()
+}
+
+fn group(name: &str) -> Option<usize> {
+    ENTRY_KEYS.iter().position(|keys| keys.contains(&name))
 }
 
 impl Record {
-    pub fn wants(key: &str) -> bool {
-        matches!(key, "type" | "records") || LENGTH_KEYS.contains(&key) || group(key).is_some()
+    pub fn wants(name: &str) -> bool {
+        matches!(name, "type" | "records" | "servicearea")
+            || LENGTH_KEYS.contains(&name)
+            || Record::is_entry_key(name)
     }
 
-    pub fn set(&mut self, key: &str, value: Value) {
-        match (key, group(key), value) {
+    pub fn is_entry_key(name: &str) -> bool {
+        group(name).is_some()
+    }
+
+    pub fn has_entry(&self) -> bool {
+        !self.entries.is_empty()
+    }
+
+    /// Returns the role of the key that holds the entry.
+    pub fn role(&self) -> Option<Role> {
+        self.entries.iter().min_by_key(|(group, ..)| *group).map(|(_, key, _)| Role::of(key))
+    }
+
+    pub fn is_empty(&self) -> bool {
+        !self.has_entry() && !self.has_list && self.others.is_empty()
+    }
+
+    /// `name` is the normalized `key`.
+    pub fn set(&mut self, name: &str, key: String, value: Value) {
+        match (name, group(name), value) {
             ("type", _, value) => self.is_metadata = value == "metadata",
             ("records", _, value) => self.records = value.as_u64(),
+            // An endpoint set of Microsoft 365 may have only host names.
+            ("servicearea", ..) => self.has_list = true,
             ("cidr" | "prefix", _, Value::Number(length)) | (_, None, Value::Number(length)) => {
                 self.length = Some(length.to_string());
             }
             (_, None, Value::String(length)) => self.length = Some(length),
-            (_, Some(group), Value::String(entry)) => self.entries.push((group, entry)),
+            (_, Some(group), Value::String(entry)) => self.entries.push((group, key, entry)),
             _ => {}
         }
     }
 
-    pub fn into_entries(self) -> Result<Vec<String>, &'static str> {
-        let Record { entries, length, has_list, .. } = self;
-        let best = entries.iter().map(|(group, _)| *group).min();
-        if best.is_none() && !has_list {
-            return Err("a JSON object has no address: write it under the key cidr, ip, prefix or network");
+    pub fn set_aside(&mut self, key: String, found: Vec<Entry>) {
+        if !found.is_empty() {
+            self.others.push((key, found));
         }
-        let complete = |(_, entry): (usize, String)| match &length {
-            Some(length) if !entry.contains('/') => format!("{entry}/{length}"),
-            _ => entry,
-        };
-        Ok(entries.into_iter().filter(|(group, _)| Some(*group) == best).map(complete).collect())
+    }
+
+    /// Returns the entries, and the other addresses. Omits those that overlap an entry, such as its network or its gateway.
+    pub fn into_entries(self) -> (Vec<String>, Others) {
+        let Record { entries, length, mut others, .. } = self;
+        let best = entries.iter().map(|(group, ..)| *group).min();
+        let mut texts = Vec::new();
+        for (group, key, text) in entries {
+            match &length {
+                _ if Some(group) != best => others.push((key, Entry::parse(&text).into_iter().collect())),
+                Some(length) if !text.contains('/') => texts.push(format!("{text}/{length}")),
+                _ => texts.push(text),
+            }
+        }
+        others.retain_mut(|(_, found)| {
+            let own: Vec<Entry> = texts.iter().filter_map(|text| Entry::parse(text)).collect();
+            found.retain(|other| !own.iter().any(|entry| entry.overlaps(*other)));
+            !found.is_empty()
+        });
+        (texts, others)
     }
 }

@@ -1,0 +1,43 @@
+//! Lists whose columns or JSON keys the user has chosen.
+
+use sluice_sets::read_columns;
+
+use crate::shown;
+
+fn read(text: &str, columns: &[&str]) -> String {
+    let columns: Vec<String> = columns.iter().map(ToString::to_string).collect();
+    read_columns(text.as_bytes(), &columns).map_or_else(|error| error.to_string(), |list| shown(&list))
+}
+
+#[test]
+fn only_the_chosen_columns_are_read() {
+    for (text, columns, expected) in [
+        ("host,attacker\n203.0.113.1,192.0.2.7\n", &["Attacker"][..], "192.0.2.7/32"),
+        ("Report\n\nsource.ip;to\n192.0.2.7;203.0.113.1\n", &["source.ip"], "192.0.2.7/32"),
+        ("host,attacker\n203.0.113.1,192.0.2.7\n", &["2"], "192.0.2.7/32"),
+        ("192.0.2.7 203.0.113.1\n192.0.2.9 203.0.113.1\n", &["1"], "192.0.2.7/32 192.0.2.9/32"),
+        ("v4,v6\n192.0.2.7,\n,2001:db8::1\n", &["v4", "v6"], "192.0.2.7/32 2001:db8::1/128"),
+        ("peer,network,netmask\n203.0.113.1,192.0.2.0,255.255.255.0\n", &["network"], "192.0.2.0/24"),
+        ("ip\n192.0.2.7\n", &["ip"], "192.0.2.7/32"),
+        ("# none\n", &["ip"], ""),
+        (r#"{"allow": ["203.0.113.1"], "deny": ["192.0.2.7"]}"#, &["deny"], "192.0.2.7/32"),
+        (r#"[{"ip": "203.0.113.1", "attacker": "192.0.2.7"}]"#, &["attacker"], "192.0.2.7/32"),
+        (r#"{"a": {"ips": ["203.0.113.1"]}, "b": {"ips": ["192.0.2.7"]}}"#, &["b"], "192.0.2.7/32"),
+    ] {
+        assert_eq!(read(text, columns), expected, "{text:?}");
+    }
+}
+
+#[test]
+fn a_wrong_choice_is_an_error() {
+    for (text, column, expected) in [
+        ("host,attacker\n203.0.113.1,192.0.2.7\n", "atacker", "no column or JSON key \"atacker\""),
+        (r#"{"deny": ["192.0.2.7"]}"#, "block", "no column or JSON key \"block\""),
+        ("host,attacker\n203.0.113.1,\n", "attacker", "line 2:"),
+        ("host,attacker\n", "attacker", "header without entries"),
+        ("192.0.2.7,x\n", "3", "line 1:"),
+        ("add bad 192.0.2.7\n", "1", "fixed format"),
+    ] {
+        assert!(read(text, &[column]).contains(expected), "{text:?}: {}", read(text, &[column]));
+    }
+}
