@@ -49,7 +49,8 @@ pub fn warnings(
 ) -> Vec<(String, Warning)> {
     let filters: Vec<_> = policies.filters.iter().collect();
     let found = sluice_lint::lint_all(&filters, &policies.fleet.failsafe, node_addresses);
-    let cluster = Cluster { pods: policies.fleet.cluster_networks.clone(), ..Cluster::default() };
+    let cluster = Cluster { pods: policies.fleet.cluster_networks.clone(), ..Cluster::default() }
+        .with_sets(policies.sets.iter());
     let of_filters = filters.iter().zip(found).flat_map(|(filter, mut warnings)| {
         if is_kubernetes {
             warnings.extend(cluster_warning(filter, &sluice_lint::before(filter, &filters), &cluster));

@@ -1,6 +1,9 @@
 //! Warns about filters that drop a Kubernetes cluster's own traffic.
 
+use std::collections::BTreeMap;
+
 use ipnet::IpNet;
+use sluice_address_set::AddressSet;
 use sluice_policy::{
     Action, AttachMode, Filter, FragmentKind, Hook, Match, Mode, NodeSelector, PrefixSet, Rule, TcpFlags,
 };
@@ -27,10 +30,68 @@ pub struct Cluster {
     pub pods: Vec<IpNet>,
     /// The cluster is known, and nothing says which addresses its pods have.
     pub lacks_pod_ranges: bool,
+    /// By name of an address set, its prefixes that overlap the nodes or pods.
+    pub in_sets: BTreeMap<String, Vec<IpNet>>,
+}
+
+impl Cluster {
+    /// Looks the cluster's addresses up in these sets.
+    #[must_use]
+    pub fn with_sets<'a>(mut self, sets: impl Iterator<Item = (&'a String, &'a AddressSet)>) -> Cluster {
+        for (name, set) in sets {
+            let mut found: Vec<_> =
+                self.pods.iter().chain(&self.nodes).filter_map(|own| set.overlap(*own)).collect();
+            found.dedup();
+            if !found.is_empty() {
+                self.in_sets.insert(name.clone(), found);
+            }
+        }
+        self
+    }
 }
 
 /// Returns a warning if `filter` drops some kind of traffic between nodes and pods. `before` are the filters that run earlier.
 pub fn cluster_warning(filter: &Filter, before: &[&Filter], cluster: &Cluster) -> Option<Warning> {
+    rule_warning(filter, before, cluster).or_else(|| cluster_set_warning(filter, before, cluster))
+}
+
+/// Like [`cluster_warning`], but only for traffic that `filter` drops because of the contents of an address set.
+pub fn cluster_set_warning(filter: &Filter, before: &[&Filter], cluster: &Cluster) -> Option<Warning> {
+    if filter.allows_cluster() {
+        return None;
+    }
+    // Each candidate replaces the dropping rules of the filter, so that no other rule causes the warning.
+    let is_dropping = |rule: &Rule| matches!(rule.action, Action::Drop | Action::Redirect(_));
+    filter.rules.iter().enumerate().filter(|(_, rule)| is_dropping(rule)).find_map(|(index, rule)| {
+        let (set, prefixes) = rule.matches.sets().find_map(|name| cluster.in_sets.get_key_value(name))?;
+        let earlier = filter.rules[..index].iter().filter(|rule| !is_dropping(rule)).cloned();
+        let rules = earlier.chain([with_set_contents(rule, cluster)]).collect();
+        let warning = rule_warning(&Filter { rules, default_action: Action::Next, ..filter.clone() }, before, cluster)?;
+        let message = format!(
+            "drops traffic between nodes or pods, because the set {set} contains {}: set allowCluster: true, or list \
+             your own networks in the set's except",
+            prefixes.first()?
+        );
+        Some(Warning { rule: Some(rule.name.clone()), message, ..warning })
+    })
+}
+
+/// Adds the cluster's addresses in the rule's sets to its own prefixes.
+fn with_set_contents(rule: &Rule, cluster: &Cluster) -> Rule {
+    let mut rule = rule.clone();
+    for side in [&mut rule.matches.sources, &mut rule.matches.destinations].into_iter().flatten() {
+        let names = side.sets.clone();
+        names
+            .iter()
+            .filter_map(|name| cluster.in_sets.get(name))
+            .flatten()
+            .for_each(|prefix| side.push(*prefix));
+    }
+    rule
+}
+
+/// Assumes that address sets are empty.
+fn rule_warning(filter: &Filter, before: &[&Filter], cluster: &Cluster) -> Option<Warning> {
     let warning = |message| Some(Warning { rule: None, reason: Reason::ClusterTrafficDropped, message });
     if filter.mode == Mode::Audit {
         return None;

@@ -24,7 +24,7 @@ use std::net::IpAddr;
 use sluice_plan::Failsafe;
 use sluice_policy::{AttachMode, Filter, Hook};
 
-pub use cluster::{Cluster, cluster_warning};
+pub use cluster::{Cluster, cluster_set_warning, cluster_warning};
 pub use empty_fields::empty_field_warnings;
 pub use names::{interface_name_warnings, object_name_warning};
 pub use warning::{Reason, Warning};

@@ -341,7 +341,7 @@ mod cluster_traffic {
 
     fn pods() -> Cluster {
         let prefixes = |text: &str| vec![text.parse().expect("a prefix")];
-        Cluster { nodes: prefixes("10.0.0.1/32"), pods: prefixes("10.244.0.0/16"), lacks_pod_ranges: false }
+        Cluster { nodes: prefixes("10.0.0.1/32"), pods: prefixes("10.244.0.0/16"), ..Cluster::default() }
     }
 
     /// Returns the kinds of traffic that the warning names.
@@ -419,5 +419,34 @@ mod cluster_traffic {
         let cluster = Cluster { lacks_pod_ranges: true, ..pods() };
         let warning = cluster_warning(&filter("allowCluster: true"), &[], &cluster).expect("a warning");
         assert!(warning.message.contains("fleet.clusterNetworks"), "{warning}");
+    }
+
+    #[test]
+    fn a_set_that_contains_pods_is_named() {
+        let message = |spec: &str, prefix: &str| {
+            let (name, set) = ("listed".to_owned(), [prefix.parse().unwrap()].into_iter().collect());
+            let cluster = pods().with_sets([(&name, &set)].into_iter());
+            cluster_warning(&filter(spec), &[], &cluster).map(|warning| warning.message)
+        };
+        let drop = "{name: r, action: Drop, match: {sources: {sets: [listed]}}}";
+        let plain = format!("rules: [{drop}]");
+        for prefix in ["10.0.0.0/8", "10.244.3.0/24", "10.0.0.1/32"] {
+            assert!(
+                message(&plain, prefix)
+                    .expect(prefix)
+                    .contains(&format!("the set listed contains {prefix}:"))
+            );
+        }
+        assert_eq!(message(&plain, "10.245.0.0/16"), None);
+        for harmless in [
+            format!("allowCluster: true, {plain}"),
+            format!("mode: Audit, {plain}"),
+            plain.replace("[listed]", "[listed], except: [10.0.0.0/8]"),
+            format!(
+                "rules: [{{name: own, action: Pass, match: {{sources: {{cidrs: [10.0.0.0/8]}}}}}}, {drop}]"
+            ),
+        ] {
+            assert_eq!(message(&harmless, "10.0.0.0/8"), None, "{harmless}");
+        }
     }
 }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use sluice_crds::Kind;
 use sluice_index::{Index, Snapshot};
-use sluice_lint::{Cluster, LintContext, Reason, Warning, cluster_warning, lint};
+use sluice_lint::{Cluster, LintContext, Reason, Warning, cluster_set_warning, cluster_warning, lint};
 use sluice_plan::Failsafe;
 use sluice_policy::{Action, AttachMode, Filter};
 
@@ -66,7 +66,7 @@ impl LintCache {
         }
         let mut all: BTreeMap<String, Vec<Warning>> =
             self.cached.iter().map(|(uid, (_, warnings))| (uid.clone(), warnings.clone())).collect();
-        for (uid, warning) in self.cluster_warnings(index, &filters) {
+        for (uid, warning) in self.cluster_warnings(index, snapshot, &filters) {
             all.entry(uid).or_default().push(warning);
         }
         for filter in filters {
@@ -78,10 +78,23 @@ impl LintCache {
     }
 
     /// Returns the warnings about the cluster's own traffic, by filter uid. `filters` are in evaluation order.
-    fn cluster_warnings(&mut self, index: &Index, filters: &[&Filter]) -> Vec<(String, Warning)> {
+    fn cluster_warnings(
+        &mut self,
+        index: &Index,
+        snapshot: &Snapshot,
+        filters: &[&Filter],
+    ) -> Vec<(String, Warning)> {
         let mut known = std::mem::take(&mut self.of_cluster);
-        let Some((nodes, pods)) = index.kubernetes_addresses() else { return Vec::new() };
-        let cluster = Cluster { lacks_pod_ranges: pods.is_empty(), nodes, pods };
+        let kubernetes = index.kubernetes_addresses();
+        // Without Kubernetes there is no overlay to protect, but a public list can still contain a node's address.
+        let check = if kubernetes.is_some() { cluster_warning } else { cluster_set_warning };
+        let (nodes, pods) = kubernetes.unwrap_or_else(|| {
+            let nodes = index.cluster_addresses().iter().collect();
+            (nodes, snapshot.fleet.cluster_networks.clone())
+        });
+        let sets = snapshot.sets.iter().map(|(name, contents)| (name, &contents.addresses));
+        let cluster =
+            Cluster { lacks_pod_ranges: pods.is_empty(), nodes, pods, ..Cluster::default() }.with_sets(sets);
         if cluster != self.cluster {
             self.cluster = cluster;
             known.clear();
@@ -92,7 +105,7 @@ impl LintCache {
             let inputs: Vec<_> = inputs.map(|one| (one.object.uid.clone(), one.object.generation)).collect();
             let warning = match known.remove(&filter.object.uid) {
                 Some((known, warning)) if known == inputs => warning,
-                _ => cluster_warning(filter, &passing, &self.cluster),
+                _ => check(filter, &passing, &self.cluster),
             };
             self.of_cluster.insert(filter.object.uid.clone(), (inputs, warning));
             if filter.default_action == Action::Pass
@@ -203,5 +216,33 @@ mod tests {
         assert_eq!(cause(&everywhere, "192.0.2.1"), cause(&everywhere, "192.0.2.2"));
         let aimed = json!({"destinations": {"cidrs": ["192.0.2.0/24"]}});
         assert_ne!(cause(&aimed, "192.0.2.1"), cause(&aimed, "192.0.2.2"));
+    }
+
+    #[test]
+    fn a_set_that_contains_a_node_is_reported_until_it_changes() {
+        let (mut index, mut lints) = (Index::default(), LintCache::default());
+        index.set_node(
+            "edge-1",
+            Node { addresses: [IpAddr::from([192, 168, 1, 5])].into(), ..Node::default() },
+        );
+        let rules = json!([{"name": "listed", "action": "Drop", "match": {"sources": {"sets": ["listed"]}}}]);
+        for (cidr, expected) in
+            [("192.168.0.0/16", &[Reason::ClusterTrafficDropped][..]), ("192.0.2.0/24", &[])]
+        {
+            let mut set = sluice_crds::XdpAddressSet::new("listed", Default::default());
+            set.spec.entries = vec![sluice_crds::SetEntry { cidr: cidr.into(), ..Default::default() }];
+            let edge = serde_json::from_value(filter("edge", json!({}), rules.clone())).expect("a filter");
+            let objects = [
+                (ObjectKey::new(Kind::XdpAddressSet, "", "listed"), Arc::new(Object::Set(set))),
+                (ObjectKey::new(Kind::XdpFilter, "", "edge"), Arc::new(Object::Filter(edge))),
+            ];
+            index.update(Arc::new(Desired { synced: true, objects: objects.into(), ..Desired::default() }));
+            let warnings = lints.of(&index, &index.snapshot());
+            assert_eq!(
+                warnings.values().flatten().map(|one| one.reason).collect::<Vec<_>>(),
+                expected,
+                "{cidr}"
+            );
+        }
     }
 }

@@ -73,6 +73,19 @@ impl AddressSet {
         }
     }
 
+    /// Returns the first prefix of the set that shares an address with `net`.
+    pub fn overlap(&self, net: IpNet) -> Option<IpNet> {
+        let candidate = match net {
+            IpNet::V4(net) => {
+                IpNet::V4(*self.v4.get(self.v4.partition_point(|own| own.broadcast() < net.network()))?)
+            }
+            IpNet::V6(net) => {
+                IpNet::V6(*self.v6.get(self.v6.partition_point(|own| own.broadcast() < net.network()))?)
+            }
+        };
+        (candidate.network() <= net.broadcast()).then_some(candidate)
+    }
+
     #[must_use]
     pub fn union(&self, other: &AddressSet) -> AddressSet {
         AddressSet::collect(self.iter().chain(other.iter()))
