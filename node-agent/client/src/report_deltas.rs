@@ -1,6 +1,6 @@
 //! Reduces telemetry to the values that changed since the last report on the current stream.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 
 use sluice_proto::v1;
 
@@ -23,11 +23,17 @@ impl Deltas {
         Deltas { facts: Some(facts), ..Deltas::default() }
     }
 
-    /// Returns the changes since the last call, or `None` if there are none. A stream's first counters have zero deltas, because
-    /// their absolute values include earlier traffic.
+    /// Returns what changed since the last call, or `None` if nothing did. The first counters on a stream have no delta, because
+    /// their absolute values hold the earlier counts.
+    ///
+    /// After a counter has disappeared, the report has all counters and statistics. The operator recognises such a report by
+    /// an unchanged statistic, and forgets the counters that it omits.
     pub fn report(&mut self, telemetry: &Telemetry) -> Option<v1::Report> {
-        let counters: Vec<_> = telemetry.counters.iter().filter_map(|sample| self.counter(sample)).collect();
-        let stats = telemetry.stats.iter().filter(|(name, value)| self.stats.get(*name) != Some(value));
+        let is_full = self.forget_removed_counters(telemetry);
+        let counters: Vec<_> =
+            telemetry.counters.iter().filter_map(|sample| self.counter(sample, is_full)).collect();
+        let stats =
+            telemetry.stats.iter().filter(|(name, value)| is_full || self.stats.get(*name) != Some(value));
         let stats: HashMap<_, _> = stats.map(|(name, value)| (name.clone(), *value)).collect();
         let backends = (self.backends != telemetry.backends).then(|| telemetry.backends.clone());
         let facts = self.facts.as_ref().is_none_or(|told| differs(told, &telemetry.facts));
@@ -76,7 +82,19 @@ impl Deltas {
         self.drift.get(what) != Some(&drifted.count)
     }
 
-    fn counter(&mut self, sample: &v1::CounterSample) -> Option<v1::CounterSample> {
+    /// Returns true if there were any.
+    fn forget_removed_counters(&mut self, telemetry: &Telemetry) -> bool {
+        let current: HashSet<_> = telemetry
+            .counters
+            .iter()
+            .map(|sample| (&sample.policy_uid, &sample.name, &sample.verdict))
+            .collect();
+        let before = self.counters.len();
+        self.counters.retain(|(uid, name, verdict), _| current.contains(&(uid, name, verdict)));
+        self.counters.len() < before
+    }
+
+    fn counter(&mut self, sample: &v1::CounterSample, even_if_unchanged: bool) -> Option<v1::CounterSample> {
         let key = (sample.policy_uid.clone(), sample.name.clone(), sample.verdict.clone());
         let former = self.counters.insert(key, (sample.packets, sample.bytes));
         // Statistics accompany every sample of counters. A counter that first appears after them started at 0.
@@ -86,7 +104,7 @@ impl Deltas {
         let unchanged = former == Some((sample.packets, sample.bytes));
         // A counter slot that was reassigned to the same name restarts at 0.
         let delta = |now: u64, before: u64| now.checked_sub(before).unwrap_or(now);
-        (!unchanged).then(|| v1::CounterSample {
+        (!unchanged || even_if_unchanged).then(|| v1::CounterSample {
             packets_delta: delta(sample.packets, packets),
             bytes_delta: delta(sample.bytes, bytes),
             ..sample.clone()
@@ -143,6 +161,18 @@ mod tests {
         deltas.report(&with(Telemetry::default(), 1)).expect("a report");
         let begun = deltas.report(&with(telemetry(10), 11)).expect("a report");
         assert_eq!((begun.counters[0].packets_delta, begun.counters[0].bytes_delta), (10, 600));
+    }
+
+    #[test]
+    fn a_removed_counter_causes_one_full_report() {
+        let mut deltas = Deltas::after_hello(v1::NodeFacts::default());
+        let after = Telemetry { stats: [("malformed".to_owned(), 0)].into(), ..telemetry(10) };
+        let mut before = after.clone();
+        before.counters.push(v1::CounterSample { name: "removed".into(), ..after.counters[0].clone() });
+        deltas.report(&before).expect("a report");
+        let full = deltas.report(&after).expect("a report");
+        assert_eq!((full.counters, full.stats.len()), (after.counters.clone(), 1));
+        assert_eq!(deltas.report(&after), None);
     }
 
     #[test]

@@ -124,7 +124,7 @@ impl NodeState {
         let key =
             |sample: &CounterSample| (sample.policy_uid.clone(), sample.name.clone(), sample.verdict.clone());
         let samples: BTreeMap<_, _> = report.counters.iter().map(|sample| (key(sample), sample)).collect();
-        // Only a stream's first report includes unchanged statistics, and that report lists every counter.
+        // Only a full report has an unchanged statistic. An agent sends one on each new stream, and after it removes a counter.
         let names_all = report.stats.iter().any(|(name, value)| self.stats.get(name) == Some(value));
         if names_all {
             let gone = self.counters.extract_if(.., |key, _| !samples.contains_key(key));
