@@ -347,6 +347,23 @@ impl Cli {
         }
         Ok(self)
     }
+
+    /// Returns the note for a `-n` that has no meaning because there is no cluster.
+    ///
+    /// # Errors
+    /// The flag has probably taken a word of a tcpdump expression, as in `capture -n icmp`.
+    pub fn ignored_namespace(&self) -> Result<String, clap::Error> {
+        let word = sluice_crds::printable(&self.connection.namespace);
+        let note =
+            format!("-n takes \"{word}\" as Sluice's namespace, which has no effect without a cluster");
+        if let Command::Capture(capture) = &self.command
+            && sluice_pcap::compile(&format!("{word} {}", capture.expression.join(" "))).is_ok()
+        {
+            let message = format!("{note}: remove -n, because capture never resolves names\n");
+            return Err(Cli::command().error(clap::error::ErrorKind::ArgumentConflict, message));
+        }
+        Ok(note)
+    }
 }
 
 fn host_port(text: &str) -> Result<String, String> {
@@ -419,6 +436,16 @@ mod tests {
                 assert!(parse(&line).is_ok(), "{line}");
             }
         }
+    }
+
+    #[test]
+    fn dash_n_never_swallows_a_capture_expression() {
+        let result = |line| parse(line).expect(line).ignored_namespace().map_err(|error| error.to_string());
+        assert!(result("capture -n icmp").expect_err("refused").contains("remove -n"));
+        assert!(result("capture -n not icmp").is_err());
+        assert!(result("capture -nn icmp").is_ok());
+        assert!(result("capture -n edge-system").is_ok() && result("capture -n edge-system icmp").is_ok());
+        assert!(result("get counters -n web").expect("a note").contains("\"web\" as Sluice's namespace"));
     }
 
     #[test]

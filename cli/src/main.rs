@@ -34,10 +34,11 @@ mod why;
 
 use std::process::ExitCode;
 
+use clap::parser::ValueSource;
 use clap::{CommandFactory, FromArgMatches};
 
 use crate::args::{Cli, Command, Get};
-use crate::output::is_closed_pipe;
+use crate::output::{for_terminal, is_closed_pipe};
 
 fn main() -> ExitCode {
     match parse_and_run() {
@@ -45,7 +46,7 @@ fn main() -> ExitCode {
         // A closed pipe (`| head`) is no failure of ours.
         Err(error) if is_closed_pipe(&error) => ExitCode::SUCCESS,
         Err(error) => {
-            eprintln!("error: {error:#}");
+            eprintln!("error: {}", for_terminal(&format!("{error:#}"), false));
             ExitCode::FAILURE
         }
     }
@@ -62,7 +63,13 @@ fn parse_and_run() -> anyhow::Result<ExitCode> {
         return completion::run(definition(), args).map(|()| ExitCode::SUCCESS);
     }
     let cli = Cli::from_arg_matches(&matches).map_err(|error| error.format(&mut definition()));
-    run(cli.and_then(Cli::check).unwrap_or_else(|error| error.exit()))
+    let cli = cli.and_then(Cli::check).unwrap_or_else(|error| error.exit());
+    if matches.value_source("namespace") == Some(ValueSource::CommandLine)
+        && !connect::is_cluster(&cli.connection)
+    {
+        eprintln!("note: {}", cli.ignored_namespace().unwrap_or_else(|error| error.exit()));
+    }
+    run(cli)
 }
 
 fn run(cli: Cli) -> anyhow::Result<ExitCode> {

@@ -89,7 +89,7 @@ pub fn print_line(line: impl std::fmt::Display) -> io::Result<()> {
 }
 
 /// Escapes control characters from names and messages. Keeps line breaks and tabs, and colour codes if they are in use.
-fn for_terminal(text: &str, keeps_colours: bool) -> String {
+pub fn for_terminal(text: &str, keeps_colours: bool) -> String {
     let is_colour = |rest: &str| {
         let code = rest.strip_prefix("\u{1b}[");
         code.is_some_and(|code| {
