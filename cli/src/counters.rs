@@ -31,7 +31,23 @@ pub async fn run(connection: &Connection, args: &Counters) -> anyhow::Result<Exi
         }
         Output::Table | Output::Wide => print(&nodes, args.output == Output::Wide)?,
     }
+    for node in silent_nodes(&mut operator).await.unwrap_or_default() {
+        eprintln!("{node}: its agent is not connected, so its counters are out of date");
+    }
     Ok(ExitCode::SUCCESS)
+}
+
+/// Returns the nodes whose agent has disconnected, or `None` if the caller cannot list nodes.
+pub async fn silent_nodes(operator: &mut Operator) -> Option<Vec<String>> {
+    let nodes = operator.list_nodes(ListRequest::default()).await.ok()?.into_inner().nodes;
+    // A node without facts has never had an agent, and enforces nothing.
+    Some(
+        nodes
+            .into_iter()
+            .filter(|node| !node.connected && node.facts.is_some())
+            .map(|node| node.name)
+            .collect(),
+    )
 }
 
 /// Nothing would ever come of a name that nobody has.

@@ -1,5 +1,6 @@
 //! `kubectl sluice drops`: dropped packets as they come.
 
+mod coverage;
 mod file;
 mod line;
 pub mod packet;
@@ -10,7 +11,8 @@ use std::time::Duration;
 
 use anyhow::{Context, anyhow};
 use sluice_proto::v1::{Drop, DropBatch, WatchDropsRequest};
-use tokio::time::sleep;
+use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
 use tonic::{Code, Streaming};
 
 use crate::args::{Connection, Drops, DropsOutput};
@@ -18,9 +20,14 @@ use crate::connect::{Operator, Outage, answer, connect, refusal};
 use crate::counters::check_name;
 use crate::output::{print_json_line, print_line};
 use crate::pcap::Writer;
+use coverage::Coverage;
 use file::File;
 
 const AGAIN: Duration = Duration::from_secs(1);
+/// The interval at which the command looks for disconnected agents.
+const CHECK_NODES: Duration = Duration::from_secs(3);
+/// The limit for the checks at the end, which must not delay Ctrl-C.
+const LAST_CHECKS: Duration = Duration::from_secs(2);
 
 pub async fn run(connection: &Connection, args: &Drops) -> anyhow::Result<ExitCode> {
     let is_piped = args.write.as_deref().map_or(Ok(false), Writer::is_standard_output)?;
@@ -29,16 +36,36 @@ pub async fn run(connection: &Connection, args: &Drops) -> anyhow::Result<ExitCo
         check_name(&mut operator, wanted).await?;
     }
     let batches = answer(operator.watch_drops(request(args)).await)?;
+    let mut coverage = Coverage::start(&mut operator, args).await?;
     let file = args.write.as_deref().map(File::create).transpose()?;
-    let mut watch = Watch { args, file, is_piped, seen: 0, suppressed: BTreeMap::new() };
+    let mut watch = Watch { args, file, is_piped, seen: 0, has_lost: false, suppressed: BTreeMap::new() };
+    let (reconnected, current) = watch::channel(operator);
+    let check_nodes = async {
+        loop {
+            sleep(CHECK_NODES).await;
+            let mut operator = current.borrow().clone();
+            coverage.check(&mut operator).await;
+        }
+    };
     let ended = tokio::select! {
         _ = tokio::signal::ctrl_c() => Ok(()),
         () = sleep(args.time), if !args.follow => Ok(()),
-        ended = watch.follow(connection, &mut operator, batches) => ended,
+        ended = watch.follow(connection, &reconnected, batches) => ended,
+        never = check_nodes => never,
     };
-    // Also after an error: what was seen so far holds.
+    // The packets so far stay valid after an error.
+    let (is_empty, has_lost) = (watch.seen == 0, watch.has_lost);
     watch.finish()?;
-    ended.map(|()| ExitCode::SUCCESS)
+    ended?;
+    let mut operator = current.borrow().clone();
+    let last_checks = async {
+        coverage.check(&mut operator).await;
+        if is_empty && args.output == DropsOutput::Text {
+            eprintln!("{}", coverage.without_samples(&mut operator, has_lost).await);
+        }
+    };
+    _ = timeout(LAST_CHECKS, last_checks).await;
+    Ok(ExitCode::SUCCESS)
 }
 
 fn request(args: &Drops) -> WatchDropsRequest {
@@ -51,7 +78,7 @@ fn request(args: &Drops) -> WatchDropsRequest {
 /// Waits for an operator that lets it watch. What is dropped meanwhile nobody sees.
 async fn again(
     connection: &Connection,
-    operator: &mut Operator,
+    reconnected: &watch::Sender<Operator>,
     args: &Drops,
     ended: &anyhow::Error,
 ) -> anyhow::Result<Streaming<DropBatch>> {
@@ -60,7 +87,8 @@ async fn again(
     loop {
         sleep(AGAIN).await;
         let dialled = async {
-            *operator = connect(connection).await?;
+            let mut operator = connect(connection).await?;
+            reconnected.send_replace(operator.clone());
             anyhow::Ok(operator.watch_drops(request(args)).await)
         };
         match dialled.await {
@@ -78,6 +106,8 @@ struct Watch<'a> {
     /// The file is standard output, which therefore gets no lines.
     is_piped: bool,
     seen: u64,
+    /// A node or an interrupted stream has lost samples.
+    has_lost: bool,
     /// By node.
     suppressed: BTreeMap<String, u64>,
 }
@@ -87,7 +117,7 @@ impl Watch<'_> {
     async fn follow(
         &mut self,
         connection: &Connection,
-        operator: &mut Operator,
+        reconnected: &watch::Sender<Operator>,
         mut batches: Streaming<DropBatch>,
     ) -> anyhow::Result<()> {
         loop {
@@ -104,7 +134,8 @@ impl Watch<'_> {
             if !self.args.follow {
                 return Err(ended);
             }
-            batches = again(connection, operator, self.args, &ended).await?;
+            batches = again(connection, reconnected, self.args, &ended).await?;
+            self.has_lost = true;
         }
     }
 
@@ -114,10 +145,7 @@ impl Watch<'_> {
         if !args.selects_node(&batch.node) && !batch.node.is_empty() {
             return Ok(false);
         }
-        let is_wanted = |drop: &&Drop| {
-            let wanted = args.policy.as_ref();
-            wanted.is_none_or(|wanted| wanted.is(&drop.kind, &drop.namespace, &drop.policy))
-        };
+        let is_wanted = |drop: &&Drop| args.selects_policy(&drop.kind, &drop.namespace, &drop.policy);
         for drop in batch.drops.iter().filter(is_wanted) {
             self.show(&batch.node, drop)?;
             self.seen += 1;
@@ -126,6 +154,7 @@ impl Watch<'_> {
             }
         }
         if batch.lost > 0 {
+            self.has_lost = true;
             self.lost(&batch.node, batch.lost)?;
         }
         if batch.suppressed > 0 {
@@ -167,9 +196,6 @@ impl Watch<'_> {
             eprintln!(
                 "{node}: {number} more packets were dropped but not sampled (limit: 20 samples per second per rule)"
             );
-        }
-        if self.seen == 0 && self.args.output == DropsOutput::Text {
-            eprintln!("no packet was dropped");
         }
         Ok(())
     }

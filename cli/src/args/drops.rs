@@ -47,6 +47,10 @@ pub struct Drops {
 }
 
 impl Drops {
+    pub fn selects_policy(&self, kind: &str, namespace: &str, name: &str) -> bool {
+        self.policy.as_ref().is_none_or(|wanted| wanted.is(kind, namespace, name))
+    }
+
     pub fn selects_node(&self, node: &str) -> bool {
         self.nodes.is_empty() || self.nodes.iter().any(|wanted| wanted == node)
     }

@@ -18,6 +18,8 @@ const FLOOD: u64 = 2000;
 pub fn are_seen_one_by_one(fleet: &Fleet, directory: &Path) {
     let cli = Cli(fleet);
     cli.run("drops --policy egde").fails(1, &["no policy is named \"egde\"", "kubectl sluice status"]);
+    cli.run("drops --rule flod").fails(1, &["no selected policy has a rule \"flod\""]);
+    cli.run("drops --node edge-1,egde-2").fails(1, &["there is no node egde-2"]);
     let nothing = cli.run("drops --for 1s --rule quiet");
     assert!(nothing.err.contains("no packet was dropped"), "{nothing:?}");
     assert_eq!(nothing.well(), "");
