@@ -2,18 +2,20 @@
 
 mod describe;
 mod export;
+pub mod state;
 
 use std::process::ExitCode;
 
 use anyhow::Context;
 use comfy_table::Cell;
 use serde_json::json;
-use sluice_crds::{MitigationPhase, XdpMitigation, XdpMitigationStatus};
+use sluice_crds::{XdpMitigation, XdpMitigationStatus};
 use sluice_proto::v1::{DecideMitigationRequest, ListRequest, Mitigation};
 
 use crate::args::{Connection, MitigationCommand, Mitigations, Output};
 use crate::connect::{answer, connect};
-use crate::output::{Head, Tone, print_line, print_structured, print_table, short, table, toned, wide_table};
+use crate::output::{Head, print_line, print_structured, print_table, short, table, toned, wide_table};
+use state::Dropping;
 
 pub async fn run(connection: &Connection, args: &Mitigations) -> anyhow::Result<ExitCode> {
     let is_structured = matches!(args.output, Output::Json | Output::Yaml);
@@ -97,7 +99,7 @@ fn print_list(objects: &[XdpMitigation], wide: bool) -> anyhow::Result<()> {
             Cell::new(object.metadata.name.as_deref().unwrap_or_default()),
             Cell::new(&status.target),
             Cell::new(&status.vector),
-            phase_cell(status.phase),
+            phase_cell(&status),
             Cell::new(status.nodes.as_ref().map_or("-", |nodes| &nodes.summary)),
             Cell::new(short(status.peak.packets_per_second as f64)),
             Cell::new(short(status.dropped.as_ref().map_or(0, |dropped| dropped.packets) as f64)),
@@ -115,14 +117,11 @@ fn print_list(objects: &[XdpMitigation], wide: bool) -> anyhow::Result<()> {
     Ok(print_table(&rows)?)
 }
 
-fn phase_cell(phase: MitigationPhase) -> Cell {
-    match phase {
-        MitigationPhase::Enforced => toned(phase.to_string(), Tone::Good),
-        MitigationPhase::Unmitigated => toned(phase.to_string(), Tone::Bad),
-        MitigationPhase::AwaitingApproval | MitigationPhase::Observed => {
-            toned(phase.to_string(), Tone::Doubtful)
-        }
-        MitigationPhase::Rejected | MitigationPhase::Expired => Cell::new(phase),
+/// The column NODES is beside it, so only the colour shows whether the nodes have the rules.
+fn phase_cell(status: &XdpMitigationStatus) -> Cell {
+    match Dropping::of(status).label(status.phase) {
+        (_, Some(tone)) if status.ended_at.is_none() => toned(status.phase.to_string(), tone),
+        _ => Cell::new(status.phase),
     }
 }
 

@@ -5,6 +5,8 @@
 use serde::Serialize;
 use sluice_crds::{MitigationPhase, MitigationRule, TrafficRate};
 
+use crate::mitigations::state::Dropping;
+
 #[derive(Clone, Debug, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct View {
@@ -99,6 +101,8 @@ pub struct Attack {
     pub target: String,
     pub vector: String,
     pub phase: MitigationPhase,
+    /// On how many of its nodes the flood is dropped.
+    pub dropping: Dropping,
     pub message: Option<String>,
     pub started_ms: Option<i64>,
     pub ended_ms: Option<i64>,

@@ -7,6 +7,7 @@ use sluice_proto::v1::Mitigation;
 
 use super::rates::Counters;
 use crate::live::view::{Attack, Cause, Notice, Part};
+use crate::mitigations::state::Dropping;
 
 const MAX_ENDED: usize = 5;
 
@@ -38,6 +39,7 @@ fn attack(object: XdpMitigation, counters: &Counters) -> Attack {
     let matched_pps = matched.filter_map(|(_, counter)| counter.pps).reduce(|a, b| a + b);
     Attack {
         name,
+        dropping: Dropping::of(&status),
         target: status.target,
         vector: status.vector,
         phase: status.phase,

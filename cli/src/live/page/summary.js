@@ -4,8 +4,13 @@ import { clock, duration, el, percent, pill, short, sum } from "./dom.js";
 
 const PART_NAMES = { policies: "Policies", nodes: "Nodes", counters: "Counters", attacks: "Attacks", sources: "Sources" };
 const CAUSES = { failed: "out of date", late: "incomplete" };
+// The phase Enforced only means that nodes should load the rules.
+const ENFORCED = {
+  everywhere: ["Dropping", "good"],
+  partly: ["Dropping on some nodes", "warn"],
+  nowhere: ["No node drops it", "bad"],
+};
 const PHASES = {
-  Enforced: ["Dropping", "good"],
   AwaitingApproval: ["Awaiting approval", "warn"],
   Observed: ["Observing only", "warn"],
   Unmitigated: ["Not mitigated", "bad"],
@@ -42,8 +47,8 @@ export function tiles(view) {
   const ratio = (good, all, note, tone = "bad") => [`${good} / ${all}`, note, good < all ? tone : "plain"];
   const count = (items, test) => items.filter(test).length;
   const attacks = activeAttacks(view);
-  const open = count(attacks, (attack) => attack.phase !== "Enforced");
-  const attackNote = open ? `${open} not being dropped` : attacks.length ? "rules are enforced" : "none detected";
+  const open = count(attacks, (attack) => attack.dropping !== "everywhere");
+  const attackNote = open ? `${open} not fully dropped` : attacks.length ? "rules are enforced" : "none detected";
   const { receivedPps, droppedPps, droppedBps } = view.traffic ?? {};
   const share = receivedPps > 0 ? `${percent(Math.min(droppedPps / receivedPps, 1))} · ` : "";
   const rollouts = count(view.policies, (policy) => policy.rollout);
@@ -65,13 +70,13 @@ export function tiles(view) {
 }
 
 export function attackCard(attack, nowMs) {
-  const [phase, tone] = PHASES[attack.phase] ?? [attack.phase, "plain"];
+  const [phase, tone] = (attack.phase === "Enforced" ? ENFORCED[attack.dropping] : PHASES[attack.phase]) ?? [attack.phase, "plain"];
   const fact = (name, value) => el("div", el("dt", name), el("dd", value));
   const command = attack.phase === "AwaitingApproval" ? "approve" : "describe";
   return el(`section.attack.${tone}`,
     el("header", el("h2", attack.vector, el("span.muted", " on "), attack.target), pill(phase, tone)),
     el("dl",
-      fact(attack.phase === "Enforced" ? "Dropping" : "Matching", `${short(attack.matchedPps)} packets/s`),
+      fact(attack.dropping === "nowhere" ? "Matching" : "Dropping", `${short(attack.matchedPps)} packets/s`),
       fact("Peak", `${short(attack.peak.packetsPerSecond)} packets/s · ${short(attack.peak.bitsPerSecond)} bit/s`),
       fact("Usual", `${short(attack.usual.packetsPerSecond)} packets/s`),
       fact("Nodes", attack.nodes ?? "–"),

@@ -47,7 +47,7 @@ export function rules(view, filter) {
 
 export function sources(view, filter, grouping) {
   const items = view.sources[grouping];
-  return table(items, filter, emptyText(view, "sources", "No IP packet was dropped in the last 10 seconds."), [
+  return table(items, filter, emptyText(view, "sources", "No dropped IP packet was sampled in the last 10 seconds."), [
     ["Source and latest packet", (source) => [el("code", source.source), clipped(source.packet)], "stretch"],
     ["Rule", (source) => source.rule],
     ["≈ Packets/s", (source) => rateWithMeter(source.estimatedPps, items[0].estimatedPps, "bad"), "number"],

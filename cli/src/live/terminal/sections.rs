@@ -36,15 +36,10 @@ pub fn attacks(view: &View, detail: Detail) -> Vec<Line> {
     let heads =
         [Text("ATTACK ON"), Text("PHASE"), Number("PPS"), Number("PEAK"), Text("NODES"), Text("VECTOR")];
     let rows = shown.iter().map(|attack| {
-        let tone = match attack.phase {
-            MitigationPhase::Enforced => Some(Tone::Good),
-            MitigationPhase::Unmitigated | MitigationPhase::Rejected => Some(Tone::Bad),
-            MitigationPhase::AwaitingApproval | MitigationPhase::Observed => Some(Tone::Doubtful),
-            MitigationPhase::Expired => None,
-        };
+        let (phase, tone) = attack.dropping.label(attack.phase);
         vec![
             Span::new(&attack.target),
-            Span::toned(attack.phase.to_string(), tone),
+            Span::toned(phase, tone),
             rate(attack.matched_pps),
             rate(attack.peak.packets_per_second as f64),
             Span::new(attack.nodes.as_deref().unwrap_or("-")),

@@ -1,0 +1,63 @@
+//! Decides whether a mitigation really drops its flood. The phase Enforced only means that nodes should load its rules.
+
+use serde::Serialize;
+use sluice_crds::{MitigationPhase, XdpMitigationStatus};
+
+use crate::output::Tone;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub enum Dropping {
+    Everywhere,
+    Partly,
+    Nowhere,
+}
+
+impl Dropping {
+    pub fn of(status: &XdpMitigationStatus) -> Dropping {
+        match status
+            .nodes
+            .as_ref()
+            .filter(|nodes| status.phase == MitigationPhase::Enforced && nodes.programmed > 0)
+        {
+            Some(nodes) if nodes.programmed >= nodes.desired => Dropping::Everywhere,
+            Some(_) => Dropping::Partly,
+            None => Dropping::Nowhere,
+        }
+    }
+
+    /// Returns the phase as a table shows it, and its colour.
+    pub fn label(self, phase: MitigationPhase) -> (String, Option<Tone>) {
+        let (remark, tone) = match (phase, self) {
+            (MitigationPhase::Enforced, Dropping::Everywhere) => ("", Some(Tone::Good)),
+            (MitigationPhase::Enforced, Dropping::Partly) => (" (partly)", Some(Tone::Doubtful)),
+            (MitigationPhase::Enforced, Dropping::Nowhere) => (" (on no node)", Some(Tone::Bad)),
+            (MitigationPhase::Unmitigated | MitigationPhase::Rejected, _) => ("", Some(Tone::Bad)),
+            (MitigationPhase::AwaitingApproval | MitigationPhase::Observed, _) => ("", Some(Tone::Doubtful)),
+            (MitigationPhase::Expired, _) => ("", None),
+        };
+        (format!("{phase}{remark}"), tone)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use sluice_crds::NodeSummary;
+
+    use super::*;
+
+    #[test]
+    fn only_a_mitigation_on_every_node_is_green() {
+        for (programmed, desired, label, tone) in [
+            (2, 2, "Enforced", Tone::Good),
+            (1, 2, "Enforced (partly)", Tone::Doubtful),
+            (0, 1, "Enforced (on no node)", Tone::Bad),
+            (0, 0, "Enforced (on no node)", Tone::Bad),
+        ] {
+            let nodes = Some(NodeSummary { programmed, desired, ..NodeSummary::default() });
+            let status =
+                XdpMitigationStatus { phase: MitigationPhase::Enforced, nodes, ..Default::default() };
+            assert_eq!(Dropping::of(&status).label(status.phase), (label.to_owned(), Some(tone)));
+        }
+    }
+}
