@@ -5,6 +5,8 @@ mod decision;
 mod interpreted;
 mod kernel;
 
+use std::net::IpAddr;
+
 use sluice_crds::printable;
 use sluice_policy::{Filter, Interfaces};
 
@@ -46,6 +48,13 @@ pub fn note_connections(policies: &Policies) {
             "note: nodes and pods are not known here: allowCluster passes only the clusterNetworks of --fleet"
         );
     }
+}
+
+/// Words the note for a packet that the failsafe passes if `address` is the node's own.
+pub fn failsafe_note(address: IpAddr, flag: &str) -> String {
+    format!(
+        "if {address} is the node's own address, the failsafe passes this packet before every rule: check with {flag}"
+    )
 }
 
 /// Leaves out what does not select the place; the rest then selects the simulated interface.

@@ -6,6 +6,7 @@ mod line;
 use anyhow::{Context, anyhow};
 use sluice_crds::printable;
 use sluice_interpret::packet::Packet;
+use sluice_policy::Action;
 
 use crate::args::{Explain, LineOutput};
 use crate::evaluate::{self, Decision, Explanation, Interpreter};
@@ -40,6 +41,14 @@ fn explain(interpreter: &Interpreter, output: LineOutput, number: u64, frame: &F
     match output {
         LineOutput::Json => print_json_line(&Line::new(number, &packet, &explanation))?,
         LineOutput::Table => print(number, &packet, &explanation)?,
+    }
+    let is_affected = explanation.decision.verdict != "Pass"
+        || explanation
+            .considered
+            .iter()
+            .any(|one| one.matches() && !matches!(one.rule.action, Action::Pass | Action::Next));
+    if is_affected && let Some(address) = interpreter.failsafe_address(&frame.bytes) {
+        eprintln!("note: {}", evaluate::failsafe_note(address, &format!("--node-address {address}")));
     }
     Ok(())
 }

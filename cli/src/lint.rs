@@ -17,6 +17,9 @@ use crate::policies::{self, Policies};
 #[derive(Serialize)]
 struct Report {
     warnings: Vec<Line>,
+    /// These do not affect the exit code.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    notes: Vec<&'static str>,
 }
 
 #[derive(Serialize)]
@@ -33,10 +36,14 @@ pub fn run(args: &Lint) -> anyhow::Result<ExitCode> {
     let lines = warnings(&policies, &args.node_address, !args.no_kubernetes).into_iter();
     let line =
         |(policy, Warning { rule, reason, message })| Line { policy, rule, reason: reason.as_str(), message };
-    let report = Report { warnings: lines.map(line).collect() };
+    let notes = sluice_lint::ssh_note(&policies.filters, &policies.fleet.failsafe).into_iter().collect();
+    let report = Report { warnings: lines.map(line).collect(), notes };
     match args.output {
         Output::Json | Output::Yaml => print_structured(&report, args.output)?,
-        Output::Table | Output::Wide => print(&report, args.output)?,
+        Output::Table | Output::Wide => {
+            print(&report, args.output)?;
+            report.notes.iter().for_each(|note| eprintln!("note: {note}"));
+        }
     }
     Ok(if report.warnings.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }

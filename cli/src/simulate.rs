@@ -54,9 +54,16 @@ fn run_packets(
     mut printer: Option<&mut Printer>,
     mut writer: Option<&mut Writer>,
 ) -> anyhow::Result<()> {
-    let mut clock = Clock::default();
+    let (mut clock, mut has_noted) = (Clock::default(), false);
     while let Some((number, frame)) = frames.next_numbered()? {
         let (decision, transmitted) = judge.decide(&frame, clock.since_first(frame.time))?;
+        if !has_noted
+            && decision.verdict != "Pass"
+            && let Some(address) = judge.interpreter.failsafe_address(&frame.bytes)
+        {
+            eprintln!("note: packet {number}: {}", evaluate::failsafe_note(address, "--node-address"));
+            has_noted = true;
+        }
         if let Some(printer) = &mut printer {
             printer.print(number, &decision)?;
         }

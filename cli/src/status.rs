@@ -73,6 +73,9 @@ fn print_tables(found: &ListPoliciesResponse, wide: bool) -> anyhow::Result<()> 
     for problem in &found.problems {
         print_line(format_args!("\nnot applied: {problem}"))?;
     }
+    for note in &found.notes {
+        print_line(format_args!("\nnote: {note}"))?;
+    }
     Ok(())
 }
 
@@ -212,7 +215,7 @@ fn name(policy: &PolicyStatus) -> String {
 fn structured(found: &ListPoliciesResponse) -> Value {
     let policies: Vec<Value> = found.policies.iter().map(structured_policy).collect();
     let epoch = found.epoch.map(|epoch| sluice_plan::Epoch::from(epoch).to_string());
-    json!({"epoch": epoch, "policies": policies, "problems": found.problems})
+    json!({"epoch": epoch, "policies": policies, "problems": found.problems, "notes": found.notes})
 }
 
 fn structured_policy(policy: &PolicyStatus) -> Value {

@@ -40,7 +40,15 @@ pub fn run(args: &Test) -> anyhow::Result<ExitCode> {
 fn try_one(places: &mut Places, path: &Path, case: Case) -> anyhow::Result<Tried> {
     let frame = frame(path, &case)
         .with_context(|| format!("{}: test \"{}\"", path.display(), printable(&case.name)))?;
-    let decision = places.at(&case.place()).decide(&frame);
+    let interpreter = places.at(&case.place());
+    let decision = interpreter.decide(&frame);
+    if let Some(address) = interpreter.failsafe_address(&frame).filter(|_| decision.verdict != "Pass") {
+        eprintln!(
+            "note: test \"{}\": {}",
+            printable(&case.name),
+            evaluate::failsafe_note(address, "nodeAddresses")
+        );
+    }
     let found = Found::of(&decision);
     let differences = case.expect.differences(&found);
     Ok(Tried {

@@ -130,7 +130,14 @@ impl Admin for AdminService {
             .filter(|_| visibility.allows_all(Kind::XdpFilter))
             .map(ToString::to_string)
             .collect();
-        Ok(Response::new(ListPoliciesResponse { epoch: Some(fleet_status.epoch.into()), policies, problems }))
+        let note = fleet_status.ssh_note.filter(|_| visibility.allows_all(Kind::XdpFilter));
+        let notes = note.map(str::to_owned).into_iter().collect();
+        Ok(Response::new(ListPoliciesResponse {
+            epoch: Some(fleet_status.epoch.into()),
+            policies,
+            problems,
+            notes,
+        }))
     }
 
     async fn list_nodes(&self, request: Request<ListRequest>) -> Result<Response<ListNodesResponse>, Status> {

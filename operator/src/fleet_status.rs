@@ -62,6 +62,8 @@ pub struct FleetStatus {
     /// By class, the plan that each of its nodes is to hold.
     pub(crate) class_plans: BTreeMap<String, Hash>,
     pub problems: Vec<Problem>,
+    /// Set if bans do not cover SSH.
+    pub ssh_note: Option<&'static str>,
     /// Nodes that enforce what this store never agreed on, with their epochs.
     pub ahead: BTreeMap<String, Epoch>,
     counter_names: BTreeMap<ObjectKey, Vec<CounterName>>,
@@ -164,6 +166,7 @@ pub fn build(
             .collect(),
         class_plans: fleet_plan.hashes.iter().map(|(class, hash)| (class.0.clone(), *hash)).collect(),
         problems: problems(index).chain(ahead.iter().map(lost)).collect(),
+        ssh_note: expected.ssh_note,
         ahead: ahead.clone(),
         counter_names,
         unhealthy: votes.unhealthy,

@@ -11,7 +11,7 @@ use sluice_interpret::{
     AtVip, Considered, ControlPeer, DEFAULT_NAME, ESTABLISHED_NAME, Failsafe, FailsafePort, FailsafeReason,
     Limits, MALFORMED_NAME, NodeContext, Outcome, Service, Stage, Verdict, evaluate, evaluate_at, explain,
 };
-use sluice_policy::Balancer;
+use sluice_policy::{Balancer, Hook};
 
 use super::INTERFACE;
 use super::balanced::{Balanced, ring_and_flow};
@@ -93,6 +93,22 @@ impl Interpreter {
             .zip(outcome.at_vip)
             .map(|(balancer, at_vip)| Balanced::of(balancer, at_vip, &self.rings));
         Explanation { kept: outcome.kept, decision: self.decision(outcome), considered, balanced }
+    }
+
+    /// Returns the address that the node would need to have for the failsafe to pass this frame. Returns `None` if the user has
+    /// named the node's addresses, so that nothing is in doubt.
+    pub fn failsafe_address(&self, frame: &[u8]) -> Option<IpAddr> {
+        let NodeContext { hook, services, failsafe, node_addresses, .. } = &self.world;
+        let ip = self.parse(frame).ip.filter(|_| node_addresses.is_empty())?;
+        let own = if *hook == Hook::TcEgress { ip.source } else { ip.destination };
+        let node = NodeContext {
+            hook: *hook,
+            services: services.clone(),
+            failsafe: failsafe.clone(),
+            node_addresses: vec![own],
+            ..NodeContext::default()
+        };
+        evaluate(&node, INTERFACE, frame).kept.map(|_| own)
     }
 
     /// Returns the offset after the last byte that can affect the verdict. That covers the headers, the bytes that rules read,

@@ -112,3 +112,23 @@ fn one_packet_of_a_capture_or_a_word_on_why_not() {
     explain(&bench, &["ip / tcpp dport=1"]).fails(1, &["packet: tcpp: no such layer", "did you mean tcp?"]);
     explain(&bench, &[]).fails(2, &["<PACKET|--pcap"]);
 }
+
+#[test]
+fn a_banned_address_is_told_to_reach_ssh_unless_admin_networks_are_set() {
+    let bench = Bench::new();
+    let ban = "{apiVersion: sluice.dev/v1alpha1, kind: XdpFilter, metadata: {name: edge}, spec: {interfaces: {names: [eth0]}, \
+               rules: [{name: ban, action: Drop, match: {sources: {cidrs: [192.0.2.7]}}}]}}";
+    let (ban, fleet) =
+        (bench.file("ban.yaml", ban), bench.file("admins.yaml", "adminNetworks: [203.0.113.0/24]"));
+    let notes = |port: u16, flags: &[&str]| {
+        let packet = format!("ip src=192.0.2.7 dst=192.0.2.2 / tcp dport={port}");
+        let said = Said::of(cli().args(["explain", &packet, "-f"]).arg(&ban).args(flags));
+        assert!(said.out.ends_with("Drop: rule ban of edge\n"), "{said:?}");
+        said.err
+    };
+    assert!(notes(22, &[]).contains("if 192.0.2.2 is the node's own address, the failsafe passes"));
+    assert_eq!(notes(80, &[]), "");
+    assert_eq!(notes(22, &["--fleet", fleet.to_str().unwrap()]), "");
+    let linted = Said::of(cli().args(["lint", "-f"]).arg(&ban));
+    assert!(linted.code == 0 && linted.err.contains("still reach SSH"), "{linted:?}");
+}

@@ -1,6 +1,6 @@
 //! The fleet configuration: a mistake here would shut nodes off or leave balancers without addresses.
 
-use sluice_plan::{AddressPool, Failsafe, FeedTarget, Fleet};
+use sluice_plan::{AddressPool, Failsafe, FailsafeEntry, FeedTarget, Fleet};
 use sluice_policy::ObjectRef;
 
 use crate::address_set::is_name;
@@ -18,6 +18,7 @@ pub fn admit_fleet(mut found: Fleet) -> Result<Fleet, Vec<ValidationError>> {
     let object =
         ObjectRef { kind: "Fleet".to_owned(), name: "configuration".to_owned(), ..ObjectRef::default() };
     let mut validator = Validator::new(object);
+    restrict_ssh(&mut found, &mut validator);
     check_failsafe(&found.failsafe, &mut validator);
     for (index, pool) in found.address_pools.iter().enumerate() {
         check_pool(pool, &format!("addressPools[{index}]"), &mut validator);
@@ -34,6 +35,29 @@ pub fn admit_fleet(mut found: Fleet) -> Result<Fleet, Vec<ValidationError>> {
         }
     }
     validator.finish(found)
+}
+
+/// Makes `adminNetworks` the sources of the failsafe's SSH port, in addition to any that it lists itself.
+fn restrict_ssh(fleet: &mut Fleet, validator: &mut Validator) {
+    let Fleet { admin_networks, failsafe, .. } = fleet;
+    if admin_networks.is_empty() {
+        return;
+    }
+    if !failsafe.ports.iter().any(FailsafeEntry::is_ssh) {
+        let message = "has no effect, because failsafe.ports lacks TCP port 22: add that port, or write these prefixes \
+                       as the sources of your SSH port";
+        validator.reject("adminNetworks", message);
+    }
+    for (index, net) in admin_networks.iter().enumerate() {
+        if let Err(message) = prefix(&net.to_string()) {
+            validator.reject(format!("adminNetworks[{index}]"), message);
+            continue;
+        }
+        for entry in failsafe.ports.iter_mut().filter(|entry| entry.is_ssh() && !entry.sources.contains(net))
+        {
+            entry.sources.push(*net);
+        }
+    }
 }
 
 fn check_feed_target(found: &FeedTarget, path: &str, validator: &mut Validator) {

@@ -1,18 +1,18 @@
-//! Drops that failsafe traffic does not heed.
+//! Warns about rules that cannot act on some of their packets, because the failsafe passes those first.
 
 use std::net::IpAddr;
 
 use ipnet::IpNet;
-use sluice_plan::{Exception, Failsafe};
-use sluice_policy::{Action, Filter, IcmpFamily, Match, Mode, PrefixSet};
+use sluice_plan::{Exception, Failsafe, FailsafeEntry};
+use sluice_policy::{Action, Filter, Hook, IcmpFamily, Match, Mode, PortRange, PrefixSet, Rule};
 
 use crate::LintContext;
-use crate::match_space::{CASES, MatchSpace, Product, everything, field};
+use crate::match_space::{CASES, MatchSpace, Product, and, everything, field, is_nothing, of_rule};
 use crate::shadow::{covers, decides};
 use crate::traffic_class::{TCP, TrafficClass, UDP, acknowledged, icmp, ports, protocol};
 use crate::warning::{Reason, Warning};
 
-/// `certain` is what the rules match at least. Of rules alone: that a default action leaves failsafe traffic be is what it is documented to do.
+/// `certain` is what the rules match at least. Default actions get no warning, because they are meant to spare the failsafe.
 pub(crate) fn warnings(filter: &Filter, certain: &[MatchSpace], around: &LintContext) -> Vec<Warning> {
     if filter.mode == Mode::Audit {
         return Vec::new();
@@ -20,19 +20,68 @@ pub(crate) fn warnings(filter: &Filter, certain: &[MatchSpace], around: &LintCon
     let (network, node) = (network_classes(around.failsafe), node_classes(around.failsafe));
     let mut warnings = Vec::new();
     for (index, (rule, reach)) in filter.rules.iter().zip(certain).enumerate() {
-        if rule.action != Action::Drop || rule.mode == Mode::Audit {
-            continue;
-        }
-        let earlier = earlier(filter, certain, index);
+        let Some(verb) = verb(rule.action).filter(|_| rule.mode == Mode::Enforce) else { continue };
+        // A limit or a counter for all of UDP works as intended although it misses DHCP.
+        let is_affected = |class: &TrafficClass, aside: &[usize]| {
+            is_within(reach, &class.reach, aside)
+                || rule.action == Action::Drop && takes_all(reach, &class.reach, aside)
+        };
         let destinations = rule.matches.destinations.as_ref();
         let to_node =
             destinations.is_none_or(|set| around.node_addresses.iter().any(|address| holds(set, *address)));
-        let shadowed = network.iter().filter(|class| is_about(reach, &class.reach, &[]));
-        let node_shadowed =
-            node.iter().filter(|class| to_node && is_about(reach, &class.reach, &[field::DESTINATION]));
-        warnings.extend(warning(&rule.name, shadowed.chain(node_shadowed), &earlier));
+        // `node` begins with the classes of the failsafe ports, in their order.
+        let of_node = node.iter().enumerate().filter(|(at, class)| {
+            let is_named = around.failsafe.ports.get(*at).is_some_and(|port| names_port(rule, port, class));
+            to_node && (is_named || is_affected(class, &[field::DESTINATION]))
+        });
+        let classes =
+            network.iter().filter(|class| is_affected(class, &[])).chain(of_node.map(|(_, class)| class));
+        warnings.extend(warning(&rule.name, verb, classes, &earlier(filter, certain, index)));
     }
     warnings
+}
+
+/// Returns a note if a rule bans or limits source addresses while the failsafe keeps SSH open to everybody. It is no warning,
+/// because nearly every block list would have it.
+pub fn ssh_note<'a>(
+    filters: impl IntoIterator<Item = &'a Filter>,
+    failsafe: &Failsafe,
+) -> Option<&'static str> {
+    let is_ban = |rule: &Rule| {
+        let only_sources = Match { sources: rule.matches.sources.clone(), ..Match::default() };
+        rule.mode == Mode::Enforce
+            && matches!(rule.action, Action::Drop | Action::RateLimit(_) | Action::Redirect(_))
+            && rule.matches.sources.is_some()
+            && rule.matches == only_sources
+    };
+    let has_ban = |filter: &Filter| {
+        filter.mode == Mode::Enforce && filter.hook != Hook::TcEgress && filter.rules.iter().any(is_ban)
+    };
+    let is_open = failsafe.ports.iter().any(|entry| entry.is_ssh() && entry.sources.is_empty());
+    (is_open && filters.into_iter().any(has_ban)).then_some(SSH_NOTE)
+}
+
+pub const SSH_NOTE: &str = "blocked addresses still reach SSH, which the failsafe passes first: to change that, set adminNetworks in the fleet \
+     configuration";
+
+/// Returns `None` for the actions that the failsafe does not defeat.
+fn verb(action: Action) -> Option<&'static str> {
+    match action {
+        Action::Pass | Action::Next => None,
+        Action::Drop => Some("drop"),
+        Action::Count => Some("count"),
+        Action::RateLimit(_) => Some("limit"),
+        Action::Mark(_) => Some("mark"),
+        Action::Redirect(_) => Some("redirect"),
+        Action::Shape(_) => Some("shape"),
+    }
+}
+
+/// Whether the rule lists this port by its number, and the failsafe keeps the port open to everybody.
+fn names_port(rule: &Rule, entry: &FailsafeEntry, class: &TrafficClass) -> bool {
+    entry.sources.is_empty()
+        && rule.matches.destination_ports.contains(&PortRange { first: entry.port, last: entry.port })
+        && !is_nothing(&and(&of_rule(&rule.matches, rule.later_fragments), &class.reach))
 }
 
 fn earlier<'a>(filter: &Filter, reaches: &'a [MatchSpace], end: usize) -> Vec<&'a MatchSpace> {
@@ -44,9 +93,10 @@ fn earlier<'a>(filter: &Filter, reaches: &'a [MatchSpace], end: usize) -> Vec<&'
         .collect()
 }
 
-/// What an earlier rule decides whole is none of this one's.
+/// Omits the classes that an earlier rule decides completely.
 fn warning<'a>(
     name: &str,
+    verb: &str,
     classes: impl Iterator<Item = &'a TrafficClass>,
     earlier: &[&MatchSpace],
 ) -> Option<Warning> {
@@ -56,7 +106,7 @@ fn warning<'a>(
         .collect();
     left.dedup();
     let message = format!(
-        "does not drop {}: that is failsafe traffic, which passes before every rule",
+        "does not {verb} {}: that is failsafe traffic, which passes before every rule",
         left.join(", ")
     );
     (!left.is_empty()).then(|| Warning {
@@ -66,24 +116,30 @@ fn warning<'a>(
     })
 }
 
-/// Whether a rule takes all of the class in a family, or nothing else; some fields set aside. The failsafe has no part in
-/// later fragments.
-fn is_about(reach: &MatchSpace, class: &MatchSpace, aside: &[usize]) -> bool {
-    let within = |outer: &Product, inner: &Product| {
-        (0..field::COUNT).all(|field| aside.contains(&field) || outer.0[field].covers(&inner.0[field]))
-    };
-    let pairs = || CASES.iter().zip(reach.iter().zip(class)).filter(|(case, _)| !case.is_later());
-    let takes_all = |rule: &Option<Product>, class: &Option<Product>| {
-        rule.as_ref().zip(class.as_ref()).is_some_and(|(rule, class)| within(rule, class))
-    };
-    let no_more = |rule: &Option<Product>, class: &Option<Product>| match (rule, class) {
-        (None, _) => true,
-        (Some(_), None) => false,
-        (Some(rule), Some(class)) => within(class, rule),
-    };
-    let is_somewhere = pairs().any(|(_, (rule, _))| rule.is_some());
-    pairs().any(|(_, (rule, class))| takes_all(rule, class))
-        || is_somewhere && pairs().all(|(_, (rule, class))| no_more(rule, class))
+/// Whether a rule matches all of the class in some address family. Ignores the fields in `aside`.
+fn takes_all(reach: &MatchSpace, class: &MatchSpace, aside: &[usize]) -> bool {
+    cases(reach, class)
+        .any(|(rule, class)| rule.zip(class).is_some_and(|(rule, class)| contains(rule, class, aside)))
+}
+
+/// Whether a rule matches some of the class and nothing else. Ignores the fields in `aside`.
+fn is_within(reach: &MatchSpace, class: &MatchSpace, aside: &[usize]) -> bool {
+    let mut matched = cases(reach, class).filter_map(|(rule, class)| Some((rule?, class))).peekable();
+    matched.peek().is_some()
+        && matched.all(|(rule, class)| class.is_some_and(|class| contains(class, rule, aside)))
+}
+
+/// Pairs the cases of a rule and a class. Omits later fragments, which the failsafe never passes.
+fn cases<'a>(
+    reach: &'a MatchSpace,
+    class: &'a MatchSpace,
+) -> impl Iterator<Item = (Option<&'a Product>, Option<&'a Product>)> {
+    let pairs = CASES.iter().zip(reach.iter().zip(class)).filter(|(case, _)| !case.is_later());
+    pairs.map(|(_, (rule, class))| (rule.as_ref(), class.as_ref()))
+}
+
+fn contains(outer: &Product, inner: &Product, aside: &[usize]) -> bool {
+    (0..field::COUNT).all(|field| aside.contains(&field) || outer.0[field].covers(&inner.0[field]))
 }
 
 /// What is in a named set is not known here.
@@ -150,7 +206,7 @@ fn link_class(failsafe: &Failsafe) -> Option<TrafficClass> {
 
 /// Returns the exempt traffic to the node's own addresses.
 fn node_classes(failsafe: &Failsafe) -> Vec<TrafficClass> {
-    let port = |entry: &sluice_plan::FailsafeEntry| {
+    let port = |entry: &FailsafeEntry| {
         let name = if entry.protocol == TCP { "TCP" } else { "UDP" };
         let matches = ports(entry.protocol, None, Some((entry.port, entry.port)));
         let sources = (!entry.sources.is_empty()).then(|| {

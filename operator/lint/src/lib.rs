@@ -26,6 +26,7 @@ use sluice_policy::{AttachMode, Filter, Hook};
 
 pub use cluster::{Cluster, cluster_set_warning, cluster_warning};
 pub use empty_fields::empty_field_warnings;
+pub use failsafe::{SSH_NOTE, ssh_note};
 pub use names::{interface_name_warnings, object_name_warning};
 pub use warning::{Reason, Warning};
 

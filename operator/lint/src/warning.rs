@@ -18,7 +18,7 @@ pub enum Reason {
     MatchesEverything,
     /// No packet has all that the rule asks for.
     NeverMatches,
-    /// The rule drops what passes before every rule.
+    /// The rule cannot act on some of its packets, because the failsafe passes them first.
     ShadowedByFailsafe,
     /// The rule limits packets that another one limits already, by the same key.
     OverlappingRateLimits,

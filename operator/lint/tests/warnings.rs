@@ -266,6 +266,39 @@ fn drops_of_failsafe_traffic_are_named() {
 }
 
 #[test]
+fn every_action_on_a_failsafe_port_is_reported() {
+    let limit = "RateLimit, rateLimit: {packetsPerSecond: 1, burst: 6, per: Source}";
+    let found = |action: &str, matches: &str| {
+        said(&format!("\n- {{name: r, action: {action}, match: {{{matches}}}}}"), Reason::ShadowedByFailsafe)
+    };
+    for (action, verb) in
+        [("Drop", "drop"), ("Count", "count"), (limit, "limit"), ("Mark, mark: {value: 1}", "mark")]
+    {
+        for matches in [
+            "protocols: [TCP], destinationPorts: ['22'], tcpFlags: {set: [SYN], unset: [ACK]}",
+            "destinationPorts: ['22', '2222'], tcpFlags: {set: [SYN]}",
+            "sources: {sets: [banned]}, destinationPorts: ['22']",
+        ] {
+            let found = found(action, matches);
+            assert!(found[0].1.starts_with(&format!("does not {verb} TCP port 22 to nodes")), "{found:?}");
+        }
+        assert_eq!(found(action, "protocols: [UDP], destinationPorts: ['22']"), []);
+    }
+    assert_eq!(found(limit, "protocols: [UDP]"), []);
+}
+
+#[test]
+fn a_ban_has_a_note_while_ssh_is_open_to_everybody() {
+    let ban = filter("f", "", "\n- {name: r, action: Drop, match: {sources: {sets: [banned]}}}");
+    let other = filter("f", "", "\n- {name: r, action: Drop, match: {protocols: [UDP]}}");
+    let mut failsafe = sluice_plan::Failsafe::default();
+    assert!(sluice_lint::ssh_note([&ban], &failsafe).is_some());
+    assert!(sluice_lint::ssh_note([&other], &failsafe).is_none());
+    failsafe.ports[0].sources.push("192.0.2.0/24".parse().unwrap());
+    assert!(sluice_lint::ssh_note([&ban], &failsafe).is_none());
+}
+
+#[test]
 fn packets_that_are_limited_twice_are_told() {
     let limit = |name: &str, matches: &str, rate: &str| {
         format!("\n- {{name: {name}, action: RateLimit, match: {{{matches}}}, rateLimit: {{{rate}}}}}")

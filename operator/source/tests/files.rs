@@ -175,6 +175,22 @@ fn fleet_takes_protocol_names_bare_addresses_and_exponents() {
 }
 
 #[test]
+fn admin_networks_restrict_only_the_ssh_port() {
+    let fleet =
+        parse_fleet(Path::new("fleet.yaml"), "adminNetworks: [192.0.2.7, 10.0.0.0/8]").expect("a fleet");
+    for entry in &fleet.failsafe.ports {
+        assert_eq!(entry.sources, if entry.port == 22 { &fleet.admin_networks[..] } else { &[] });
+    }
+    for (text, expected) in [
+        ("adminNetworks: [10.0.0.1/8]", "adminNetworks[0]: \"10.0.0.1/8\" has host bits set"),
+        ("{adminNetworks: [10.0.0.1], failsafe: {ports: []}}", "lacks TCP port 22"),
+    ] {
+        let found = parse_fleet(Path::new("fleet.yaml"), text).expect_err(text)[0].to_string();
+        assert!(found.contains(expected), "{found}");
+    }
+}
+
+#[test]
 fn fleet_errors_name_the_line_the_field_and_the_fix() {
     for (text, expected) in [
         ("# a\nfailsafe:\n  burst: 0\n", "fleet.yaml:3: failsafe.burst: 0 blocks all failsafe traffic"),

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use sluice_crds::Kind;
-use sluice_lint::Warning;
+use sluice_lint::{Warning, ssh_note};
 use sluice_plan::{Hash, Part};
 use sluice_status::Expected;
 
@@ -22,17 +22,20 @@ pub struct ExpectedState {
     pub rollouts: RolloutTargets,
     /// Lint warnings, by filter uid.
     pub warnings: BTreeMap<String, Vec<Warning>>,
+    pub ssh_note: Option<&'static str>,
 }
 
 impl ExpectedState {
     pub fn of(fleet_plan: &FleetPlan, warnings: BTreeMap<String, Vec<Warning>>) -> ExpectedState {
         let set = |(name, hash): (&String, &Hash)| (name.clone(), holders(name, *hash, fleet_plan));
         let sets = fleet_plan.set_hashes.iter().map(set).collect();
+        let snapshot = &fleet_plan.snapshot;
         ExpectedState {
             policies: policies(fleet_plan),
             sets,
             rollouts: RolloutTargets::of(fleet_plan),
             warnings,
+            ssh_note: ssh_note(snapshot.filters.iter().map(AsRef::as_ref), &snapshot.fleet.failsafe),
         }
     }
 

@@ -122,7 +122,7 @@ impl LintCache {
 }
 
 fn is_aimed(filter: &Filter) -> bool {
-    filter.rules.iter().any(|rule| rule.action == Action::Drop && rule.matches.destinations.is_some())
+    filter.rules.iter().any(|rule| rule.action != Action::Pass && rule.matches.destinations.is_some())
 }
 
 fn set_gone((rule, set): (&str, &str)) -> Warning {

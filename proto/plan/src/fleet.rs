@@ -20,6 +20,10 @@ pub struct Fleet {
     /// release 0.2.0 rejects unknown fields.
     #[serde(skip_serializing_if = "Vec::is_empty", deserialize_with = "fleet_text::prefixes")]
     pub cluster_networks: Vec<IpNet>,
+    /// The administrators' own addresses. If set, the failsafe keeps SSH open only for them, so that rules apply to SSH from
+    /// everywhere else. Validation copies them into the failsafe.
+    #[serde(skip_serializing_if = "Vec::is_empty", deserialize_with = "fleet_text::prefixes")]
+    pub admin_networks: Vec<IpNet>,
     #[serde(skip_serializing_if = "is_default")]
     pub sampling: SamplingBudget,
     #[serde(skip_serializing_if = "is_default")]
@@ -92,6 +96,16 @@ pub struct FailsafeEntry {
 }
 
 impl FailsafeEntry {
+    pub const SSH_PORT: u16 = 22;
+
+    pub fn is_ssh(&self) -> bool {
+        (self.port, self.protocol) == (FailsafeEntry::SSH_PORT, 6)
+    }
+
+    pub fn is_open_to(&self, address: IpAddr) -> bool {
+        self.sources.is_empty() || self.sources.iter().any(|prefix| prefix.contains(&address))
+    }
+
     /// Reached by everybody.
     pub fn open(port: u16, protocol: u8) -> FailsafeEntry {
         FailsafeEntry { port, protocol, sources: Vec::new() }
