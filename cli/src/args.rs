@@ -90,7 +90,7 @@ pub const DEFAULT_NAMESPACE: &str = "sluice-system";
 pub enum Command {
     /// List policies with their mode, rules, programmed nodes, drops and readiness
     Status(Status),
-    /// Explain why a policy is or is not enforced on a node
+    /// Explain why an address is blocked, or why a policy is or is not enforced on a node
     Why(Why),
     /// List nodes with their agent, kernel, NICs and XDP modes, or diagnose the NICs of one node
     Nodes(Nodes),
@@ -330,7 +330,7 @@ pub struct Standalone {
 
 impl Cli {
     /// # Errors
-    /// What clap cannot see: one standard input cannot be two things.
+    /// The mistakes that clap cannot see, such as two uses of standard input.
     pub fn check(self) -> Result<Cli, clap::Error> {
         let files = match &self.command {
             Command::Compile(args) => args.policies.files.iter().collect(),
@@ -339,6 +339,10 @@ impl Cli {
             Command::Simulate(args) => args.policies.files.iter().chain([&args.pcap]).collect(),
             Command::Pattern(args) => args.baseline.iter().chain([&args.attack]).collect(),
             Command::Test(args) => args.policies.files.iter().chain(&args.tests).collect::<Vec<_>>(),
+            Command::Why(args) if args.policy.is_none() && args.address().is_none() => {
+                let message = "write one IP address, or a node and a <POLICY>, as in `why 192.0.2.7` or `why edge-1 edge`\n";
+                return Err(Cli::command().error(clap::error::ErrorKind::MissingRequiredArgument, message));
+            }
             _ => return Ok(self),
         };
         if files.into_iter().filter(|file| file.as_os_str() == "-").count() > 1 {

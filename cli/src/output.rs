@@ -134,6 +134,20 @@ pub fn short(value: f64) -> String {
     }
 }
 
+/// Formats a number of seconds with at most two units, such as 45s, 59m58s, 3h10m or 6d23h.
+pub fn time_span(seconds: i64) -> String {
+    let (large, small, names) = match seconds.max(0) {
+        seconds @ ..60 => return format!("{seconds}s"),
+        60..3_600 => (60, 1, ["m", "s"]),
+        3_600..86_400 => (3_600, 60, ["h", "m"]),
+        _ => (86_400, 3_600, ["d", "h"]),
+    };
+    match seconds % large / small {
+        0 => format!("{}{}", seconds / large, names[0]),
+        rest => format!("{}{}{rest}{}", seconds / large, names[0], names[1]),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -158,5 +172,13 @@ mod tests {
     #[test]
     fn large_numbers_are_short() {
         assert_eq!([999.4, 12_345.0, 1_234_567.0, 2e9].map(short), ["999", "12.3k", "1.2M", "2.0G"]);
+    }
+
+    #[test]
+    fn time_spans_have_two_units() {
+        assert_eq!(
+            [-5, 59, 3_598, 3_600, 11_430, 604_000].map(time_span),
+            ["0s", "59s", "59m58s", "1h", "3h10m", "6d23h"]
+        );
     }
 }

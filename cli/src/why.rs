@@ -1,7 +1,10 @@
 //! `kubectl sluice why`.
 
+pub mod address;
+
 use std::process::ExitCode;
 
+use anyhow::Context;
 use serde_json::{Value, json};
 use sluice_plan::Epoch;
 use sluice_proto::v1::{InterfaceState, WhyRequest, WhyResponse};
@@ -12,7 +15,10 @@ use crate::output::{Tone, print_line, print_structured, style};
 
 pub async fn run(connection: &Connection, args: &Why) -> anyhow::Result<ExitCode> {
     let mut operator = connect(connection).await?;
-    let PolicyName { kind, namespace, name } = args.policy.clone();
+    let Some(PolicyName { kind, namespace, name }) = args.policy.clone() else {
+        return address::run(&mut operator, args.address().context("the address is invalid")?, args.output)
+            .await;
+    };
     let request = WhyRequest { node: args.node.clone(), policy: name, kind, namespace };
     let why = answer(operator.why(request).await)?;
     match args.output {

@@ -2,6 +2,7 @@
 //!
 //! The commands include decisions that the operator leaves to a person, such as confirming a mass deletion or a recovery.
 
+mod addresses;
 pub mod auth;
 mod capture;
 mod drop_watch;
@@ -228,6 +229,22 @@ impl Admin for AdminService {
             Ok(Err(_)) => Err(stopping()),
             Err(_) => Err(Status::unavailable("the operator is committing plans: try again")),
         }
+    }
+
+    async fn look_up_addresses(
+        &self,
+        request: Request<v1::LookUpAddressesRequest>,
+    ) -> Result<Response<v1::LookUpAddressesResponse>, Status> {
+        let (fleet_status, principal, visibility) = self.authorize_read(&request).await?;
+        // An answer without one of these kinds could wrongly call an address unblocked.
+        for kind in [Kind::XdpFilter, Kind::XdpAddressSet, Kind::XdpNode] {
+            principal.require("list", kind).await?;
+        }
+        let look_up = move || addresses::look_up(&fleet_status, &visibility, request.get_ref());
+        let reports = tokio::task::spawn_blocking(look_up)
+            .await
+            .map_err(|error| Status::internal(error.to_string()))?;
+        reports.map(|addresses| Response::new(v1::LookUpAddressesResponse { addresses }))
     }
 
     async fn list_mitigations(

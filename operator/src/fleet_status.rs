@@ -1,5 +1,6 @@
 //! A point-in-time status of every object and node, from which object statuses, CLI responses and metrics are derived.
 
+pub mod address_facts;
 pub mod backend_health;
 mod balancer_info;
 pub mod counters;
@@ -23,6 +24,7 @@ use tokio::time::timeout;
 
 use crate::change_trace::{ChangeTrace, outcome};
 use crate::clock::Timestamps;
+use crate::fleet_status::address_facts::AddressFacts;
 use crate::fleet_status::backend_health::{HealthVotes, Unhealthy};
 use crate::fleet_status::counters::CounterName;
 use crate::fleet_status::expected::ExpectedState;
@@ -74,6 +76,7 @@ pub struct FleetStatus {
     /// The last valid version of each protection, by uid.
     pub protections: BTreeMap<String, Protection>,
     pub protection_counters: Arc<ProtectionCounters>,
+    pub addresses: Arc<AddressFacts>,
 }
 
 impl FleetStatus {
@@ -173,6 +176,7 @@ pub fn build(
         changes: Vec::new(),
         protections: index.protections().map(|one| (one.object.uid.clone(), one.clone())).collect(),
         protection_counters: protection.counters.clone(),
+        addresses: Arc::default(),
     }
 }
 

@@ -34,6 +34,7 @@ use tokio::time::{Instant, sleep_until};
 
 use crate::change_trace::{ChangeTracker, versions};
 use crate::clock::{Timestamps, monotonic_ms, now};
+use crate::fleet_status::address_facts::AddressFacts;
 use crate::fleet_status::backend_health::{self, HealthVotes, Unhealthy};
 use crate::fleet_status::diagnose::DiagnoseRequest;
 use crate::fleet_status::expected::ExpectedState;
@@ -78,6 +79,7 @@ pub struct Reconciler {
     fleet_plan: FleetPlan,
     /// Derived from `fleet_plan`.
     expected: ExpectedState,
+    addresses: Arc<AddressFacts>,
     /// Backends that the plans leave out, by balancer uid.
     unhealthy: Unhealthy,
     lints: LintCache,
@@ -143,6 +145,7 @@ impl Reconciler {
             leadership,
             leaderless_for,
             lapses: Duration::ZERO,
+            addresses: Arc::new(AddressFacts::of(&index, &fleet_plan.snapshot)),
             fleet_plan,
             expected,
             unhealthy: Unhealthy::new(),
@@ -326,6 +329,7 @@ impl Reconciler {
         // Lint runs after the commit, so that nodes do not wait for it.
         let warnings = self.lints.of(&self.index, &self.fleet_plan.snapshot);
         self.expected = ExpectedState::of(&self.fleet_plan, warnings);
+        self.addresses = Arc::new(AddressFacts::of(&self.index, &self.fleet_plan.snapshot));
         tracing::info!(epoch = %applied.epoch, classes = self.fleet_plan.classes.len(), "plans committed");
         Ok(self.publish_status() || self.fleet_plan.has_released_backends())
     }
@@ -362,6 +366,7 @@ impl Reconciler {
         let epoch = self.leadership.raft().state().borrow().epoch;
         let seen = self.expected.rollouts.observations(&self.registry, now);
         let mut shown = fleet_status::build(&self.sources(), &seen, epoch, at);
+        shown.addresses = self.addresses.clone();
         shown.settled &= self.known_nodes.is_listed();
         // Before a plan, selectors may be held against labels that nobody said yet.
         shown.all_known = self.has_planned && self.known_nodes.all_known(now);

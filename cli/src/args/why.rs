@@ -1,6 +1,7 @@
 //! `kubectl sluice why`.
 
 use std::fmt;
+use std::net::IpAddr;
 use std::str::FromStr;
 
 use clap::Args;
@@ -9,9 +10,13 @@ use sluice_crds::Kind;
 use super::Output;
 
 const WHY_HELP: &str = "Examples:
-  kubectl sluice why edge-1 edge
+  kubectl sluice why 192.0.2.7                    (why is this address blocked?)
+  kubectl sluice why edge-1 edge                  (why is this policy enforced on this node, or not?)
   kubectl sluice why edge-1 XdpLoadBalancer/web/shop
   kubectl sluice why edge-1 edge -o json | jq -r .reason
+
+For an address, the output names each rule, set, list and mitigation that applies, with its expiry. \
+The exit code is 0 if a rule drops or limits packets because of the address, and 1 otherwise.
 
 For an enforced policy, the output shows the epoch and the time it was applied. Otherwise it gives the reason, such as \
 a label mismatch, a rejection, a later rollout wave or an unreachable agent.
@@ -20,12 +25,23 @@ The exit code is 0 if the node enforces the latest generation, and 1 otherwise."
 #[derive(Clone, Debug, Args)]
 #[command(after_help = WHY_HELP)]
 pub struct Why {
-    /// Name of the node
+    /// An IP address, or the name of a node
+    #[arg(value_name = "ADDRESS|NODE")]
     pub node: String,
-    /// NAME, NAMESPACE/NAME, KIND/NAME or KIND/NAMESPACE/NAME of a policy or address set
-    pub policy: PolicyName,
+    /// After a node: NAME, NAMESPACE/NAME, KIND/NAME or KIND/NAMESPACE/NAME of a policy or address set
+    pub policy: Option<PolicyName>,
     #[arg(short, long, value_enum, default_value_t)]
     pub output: Output,
+}
+
+impl Why {
+    pub fn address(&self) -> Option<IpAddr> {
+        let text = self
+            .node
+            .strip_suffix(if self.node.contains(':') { "/128" } else { "/32" })
+            .unwrap_or(&self.node);
+        text.parse::<IpAddr>().ok().map(|address| address.to_canonical())
+    }
 }
 
 /// Which object is meant; what is empty is any.

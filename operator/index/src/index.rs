@@ -53,6 +53,10 @@ impl Index {
         &self.state
     }
 
+    pub fn desired(&self) -> &Arc<Desired> {
+        &self.desired
+    }
+
     /// Returns the object as the source has it.
     pub fn object(&self, key: &ObjectKey) -> Option<&Object> {
         self.desired.objects.get(key).map(Arc::as_ref)

@@ -7,8 +7,9 @@ use sluice_proto::v1::admin_server::Admin;
 use sluice_proto::v1::{
     CaptureRequest, DecideMitigationRequest, DecideMitigationResponse, JoinRequest, JoinResponse,
     ListCountersResponse, ListMitigationsResponse, ListNodesResponse, ListPoliciesResponse,
-    ListReplicasResponse, ListRequest, ListRevisionsResponse, RecoverRequest, RecoverResponse, RevokeRequest,
-    RevokeResponse, VersionResponse, WatchDropsRequest, WhyRequest, WhyResponse,
+    ListReplicasResponse, ListRequest, ListRevisionsResponse, LookUpAddressesRequest,
+    LookUpAddressesResponse, RecoverRequest, RecoverResponse, RevokeRequest, RevokeResponse, VersionResponse,
+    WatchDropsRequest, WhyRequest, WhyResponse,
 };
 use sluice_replicas::Channels;
 use tonic::metadata::MetadataValue;
@@ -147,6 +148,16 @@ impl Admin for LeaderProxy {
         match self.route(&mut request).await? {
             Target::Local => self.local.why(request).await,
             Target::Leader(mut leader) => leader.why(request).await,
+        }
+    }
+
+    async fn look_up_addresses(
+        &self,
+        mut request: Request<LookUpAddressesRequest>,
+    ) -> Result<Response<LookUpAddressesResponse>, Status> {
+        match self.route(&mut request).await? {
+            Target::Local => self.local.look_up_addresses(request).await,
+            Target::Leader(mut leader) => leader.look_up_addresses(request).await,
         }
     }
 

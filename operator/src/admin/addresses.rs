@@ -1,0 +1,73 @@
+//! Looks addresses up for the admin API: whether they are the fleet's own, and which sets and rules apply to them.
+
+mod listings;
+mod rules;
+#[cfg(test)]
+mod tests;
+
+use std::net::IpAddr;
+
+use ipnet::IpNet;
+use sluice_crds::MAX_SET_ENTRIES;
+use sluice_index::ObjectKey;
+use sluice_proto::v1::{AddressReport, AddressRule, LookUpAddressesRequest};
+use tonic::Status;
+
+use super::visibility::Visibility;
+use crate::fleet_status::FleetStatus;
+
+pub fn look_up(
+    status: &FleetStatus,
+    visibility: &Visibility,
+    request: &LookUpAddressesRequest,
+) -> Result<Vec<AddressReport>, Status> {
+    if request.prefixes.len() > MAX_SET_ENTRIES {
+        return Err(Status::invalid_argument(format!("name at most {MAX_SET_ENTRIES} addresses at once")));
+    }
+    let report = |text: &String| {
+        let prefix: IpNet =
+            text.parse().map_err(|_| Status::invalid_argument(format!("{text:?} is not a prefix")))?;
+        let (facts, address) = (&status.addresses, prefix.addr());
+        let open = facts.fleet.failsafe.ports.iter().filter(|entry| entry.is_open_to(address));
+        let rules = rules::of(facts, address, request.all_rules).into_iter();
+        Ok(AddressReport {
+            own: own(status, prefix).unwrap_or_default(),
+            open_ports: open
+                .map(|entry| format!("{} {}", if entry.protocol == 6 { "TCP" } else { "UDP" }, entry.port))
+                .collect(),
+            listings: listings::of(facts, address),
+            rules: rules.filter_map(|rule| with_nodes(status, visibility, rule)).collect(),
+        })
+    };
+    request.prefixes.iter().map(report).collect()
+}
+
+/// Returns `None` if the caller may not see the rule, or its policy selects no node.
+fn with_nodes(status: &FleetStatus, visibility: &Visibility, rule: AddressRule) -> Option<AddressRule> {
+    let key = ObjectKey::new(rule.kind.parse().ok()?, "", &rule.policy);
+    let (_, nodes) =
+        status.objects.get(&key).filter(|(_, nodes)| nodes.desired > 0 && visibility.allows(&key))?;
+    Some(AddressRule { programmed: nodes.programmed, desired: nodes.desired, ..rule })
+}
+
+/// Describes one of the fleet's own addresses within `prefix`.
+fn own(status: &FleetStatus, prefix: IpNet) -> Option<String> {
+    let facts = &status.addresses;
+    let is_within = |address: &IpAddr| prefix.contains(address);
+    if let Some(net) = facts.cluster.overlap(prefix) {
+        let of_node = status.nodes.iter().find_map(|(name, node)| {
+            let address = node.facts.addresses.iter().filter_map(|text| text.parse().ok()).find(is_within)?;
+            Some(format!("the address {address} of node {name}"))
+        });
+        return of_node
+            .or_else(|| Some(format!("{net}, which belongs to the cluster's nodes, pods or control plane")));
+    }
+    let admins = facts.fleet.admin_networks.iter().find(|net| net.contains(&prefix) || prefix.contains(*net));
+    let vip =
+        || status.balancers.iter().flat_map(|balancer| balancer.addresses.iter().copied()).find(is_within);
+    let service =
+        || facts.desired.services.iter().flat_map(|services| services.keys().copied()).find(is_within);
+    admins.map(|net| format!("{net} of adminNetworks")).or_else(|| {
+        vip().or_else(service).map(|address| format!("the address {address} of a Service or load balancer"))
+    })
+}

@@ -1,0 +1,115 @@
+//! Walks the filters in their order, and finds the rules that can decide packets of one address.
+
+use std::net::IpAddr;
+
+use ipnet::{IpNet, Ipv4Net, Ipv6Net};
+use serde_json::{Value, json};
+use sluice_policy::{Action, Filter, Hook, Match, Mode, NodeSelector, PrefixSet, Rule};
+use sluice_proto::v1::AddressRule;
+
+use super::listings::contains;
+use crate::fleet_status::address_facts::AddressFacts;
+
+/// With `all_rules`, includes the rules that match some packets of every address.
+pub fn of(facts: &AddressFacts, address: IpAddr, all_rules: bool) -> Vec<AddressRule> {
+    let (mut found, mut passing) = (Vec::new(), Vec::<&Filter>::new());
+    for filter in &facts.filters {
+        if passing.iter().any(|earlier| covers(earlier, filter)) {
+            continue;
+        }
+        if filter.allow_established && all_rules {
+            let conditions = vec!["established connections".to_owned()];
+            found.push(AddressRule { conditions, ..describe(filter, "_established", "Pass") });
+        }
+        let mut last_action = filter.default_action;
+        let has_ended = filter.rules.iter().any(|rule| {
+            let Some(hit) = matching(facts, filter, rule, address) else { return false };
+            let takes_all = hit.conditions.is_empty();
+            let ends = takes_all && !rule.continues();
+            found.extend((all_rules || hit.by_address || takes_all).then_some(hit));
+            last_action = if ends { rule.action } else { last_action };
+            ends
+        });
+        if !has_ended && last_action == Action::Drop {
+            found.push(describe(filter, "_default", "Drop"));
+        }
+        if last_action == Action::Pass && filter.mode == Mode::Enforce {
+            passing.push(filter);
+        }
+    }
+    found
+}
+
+/// Whether `earlier` runs on every node and interface of `filter`, at the same hook.
+fn covers(earlier: &Filter, filter: &Filter) -> bool {
+    (earlier.hook, &earlier.interfaces) == (filter.hook, &filter.interfaces)
+        && (earlier.nodes == filter.nodes || earlier.nodes == NodeSelector::default())
+}
+
+fn describe(filter: &Filter, rule: &str, action: &str) -> AddressRule {
+    AddressRule {
+        kind: filter.object.kind.clone(),
+        policy: filter.object.name.clone(),
+        rule: rule.to_owned(),
+        action: action.to_owned(),
+        audited: filter.mode == Mode::Audit,
+        egress: filter.hook == Hook::TcEgress,
+        expires: filter.expires.unwrap_or_default(),
+        ..AddressRule::default()
+    }
+}
+
+/// Returns `None` if the rule excludes the address, or never decides a packet.
+fn matching(facts: &AddressFacts, filter: &Filter, rule: &Rule, address: IpAddr) -> Option<AddressRule> {
+    let action = match rule.action {
+        Action::Pass => "Pass",
+        Action::Drop => "Drop",
+        Action::Next => "Next",
+        Action::RateLimit(_) => "RateLimit",
+        Action::Redirect(_) => "Redirect",
+        Action::Count | Action::Mark(_) | Action::Shape(_) => return None,
+    };
+    let mut hit = describe(filter, &rule.name, action);
+    hit.audited |= rule.mode == Mode::Audit;
+    let (remote, field) = if hit.egress {
+        (&rule.matches.destinations, "destinations")
+    } else {
+        (&rule.matches.sources, "sources")
+    };
+    if let Some(remote) = remote {
+        let PrefixSet { v4, v6, sets, except_v4, except_v6 } = remote;
+        let prefix = find(v4, v6, address);
+        sets.iter().for_each(|set| add_sets(facts, set, address, &mut hit.sets));
+        hit.by_address = prefix.is_some() || !hit.sets.is_empty();
+        if !(hit.by_address || remote.is_open()) || find(except_v4, except_v6, address).is_some() {
+            return None;
+        }
+        hit.prefix = prefix.map(|prefix| prefix.to_string()).unwrap_or_default();
+    }
+    hit.conditions = fields(&rule.matches).filter(|name| name != field).collect();
+    Some(hit)
+}
+
+fn find(v4: &[Ipv4Net], v6: &[Ipv6Net], address: IpAddr) -> Option<IpNet> {
+    v4.iter()
+        .copied()
+        .map(IpNet::V4)
+        .chain(v6.iter().copied().map(IpNet::V6))
+        .find(|net| net.contains(&address))
+}
+
+/// Adds the set and the sets that it includes, if they contain the address.
+fn add_sets(facts: &AddressFacts, set: &String, address: IpAddr, found: &mut Vec<String>) {
+    if contains(facts, set, address) && !found.contains(set) {
+        found.push(set.clone());
+        let included = facts.definitions.get(set).into_iter().flat_map(|definition| &definition.sets);
+        included.for_each(|inner| add_sets(facts, inner, address, found));
+    }
+}
+
+/// Names the fields that restrict the match, in words. The serialized form lists them, so a new field cannot be forgotten.
+fn fields(matches: &Match) -> impl Iterator<Item = String> {
+    let Value::Object(fields) = json!(matches) else { unreachable!("a struct is serialized as an object") };
+    let is_set = |value: &Value| !value.is_null() && value.as_array().is_none_or(|items| !items.is_empty());
+    fields.into_iter().filter(move |(_, value)| is_set(value)).map(|(name, _)| name.replace('_', " "))
+}

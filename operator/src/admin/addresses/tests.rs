@@ -1,0 +1,100 @@
+//! Tests the lookup of addresses on an index that is built from YAML files.
+
+use sluice_index::{Index, Node};
+use sluice_source::directory::Directory;
+
+use super::*;
+use crate::fleet_status::address_facts::AddressFacts;
+
+const OBJECTS: [(&str, &str, &str); 5] = [
+    ("XdpAddressSet", "outer", "sets: [inner], except: [192.0.2.8]"),
+    (
+        "XdpAddressSet",
+        "inner",
+        "files: [list.txt], entries: [{cidr: 192.0.2.7, comment: scans, expiresAt: '2099-01-01T00:00:00Z'}, \
+         {cidr: 192.0.2.7, expiresAt: '2001-01-01T00:00:00Z'}]",
+    ),
+    (
+        "XdpFilter",
+        "first",
+        "priority: 9, rules: [{name: friend, action: Pass, match: {sources: {cidrs: [192.0.2.9]}}}]",
+    ),
+    (
+        "XdpFilter",
+        "edge",
+        "rules: [{name: dns, action: Drop, match: {destinationPorts: [53]}}, \
+         {name: listed, action: Drop, match: {sources: {sets: [outer]}}}, \
+         {name: net, action: Drop, mode: Audit, match: {sources: {cidrs: [192.0.2.0/24]}}}]",
+    ),
+    ("XdpFilter", "last", "priority: -1, defaultAction: Drop"),
+];
+
+fn status() -> FleetStatus {
+    let place = tempfile::tempdir().unwrap();
+    let write = |name: &str, text: &str| std::fs::write(place.path().join(name), text).unwrap();
+    for (kind, name, spec) in OBJECTS {
+        let interfaces = if kind == "XdpFilter" { "interfaces: {names: [eth0]}, " } else { "" };
+        let head = format!("apiVersion: sluice.dev/v1alpha1, kind: {kind}, metadata: {{name: {name}}}");
+        write(&format!("{name}.yaml"), &format!("{{{head}, spec: {{{interfaces}{spec}}}}}"));
+    }
+    write("list.txt", "192.0.2.0/28\n");
+    write("fleet.yaml", "{adminNetworks: [203.0.113.0/24], clusterNetworks: [10.244.0.0/16]}");
+    let mut index = Index::default();
+    index.set_time(jiff::Timestamp::now().as_millisecond());
+    index.set_node("edge-1", Node { addresses: [IpAddr::from([198, 51, 100, 1])].into(), ..Node::default() });
+    index.update(Directory::new(place.path()).read().unwrap().into());
+    let mut status = FleetStatus::default();
+    status.addresses = AddressFacts::of(&index, &index.snapshot()).into();
+    status
+}
+
+#[test]
+fn rules_are_found_in_order_until_one_decides() {
+    let facts = status().addresses;
+    for (address, all_rules, expected) in [
+        ("192.0.2.7", true, "dns [destination ports] []; listed [] [outer, inner]; _default [] []"),
+        ("192.0.2.7", false, "listed [] [outer, inner]; _default [] []"),
+        ("192.0.2.8", false, "net [] []; _default [] []"),
+        ("192.0.2.9", true, "friend [] []"),
+        ("2001:db8::1", false, "_default [] []"),
+    ] {
+        let words = |rule: AddressRule| {
+            format!("{} [{}] [{}]", rule.rule, rule.conditions.join(", "), rule.sets.join(", "))
+        };
+        let found: Vec<_> =
+            rules::of(&facts, address.parse().unwrap(), all_rules).into_iter().map(words).collect();
+        assert_eq!(found.join("; "), expected, "{address}");
+    }
+}
+
+#[test]
+fn a_listing_names_its_entry_or_list() {
+    let found = listings::of(&status().addresses, "192.0.2.7".parse().unwrap());
+    let found: Vec<_> =
+        found.iter().map(|one| (&*one.set, &*one.list, &*one.prefix, &*one.comment, one.expires)).collect();
+    assert_eq!(
+        found,
+        [
+            ("inner", "", "192.0.2.7/32", "scans", 4_070_908_800_000),
+            ("inner", "list.txt", "192.0.2.0/28", "", 0)
+        ]
+    );
+}
+
+#[test]
+fn own_addresses_and_open_ports_are_reported() {
+    let status = status();
+    let report = |prefix: &str| {
+        let request = LookUpAddressesRequest { prefixes: vec![prefix.to_owned()], all_rules: false };
+        look_up(&status, &Visibility::all(), &request).map(|mut reports| reports.remove(0))
+    };
+    for prefix in
+        ["198.51.100.1/32", "198.51.0.0/16", "10.244.3.3/32", "203.0.113.5/32", "203.0.0.0/8", "0.0.0.0/0"]
+    {
+        assert_ne!(report(prefix).unwrap().own, "", "{prefix}");
+    }
+    let (stranger, admin) = (report("198.51.100.2/32").unwrap(), report("203.0.113.5/32").unwrap());
+    let reaches_ssh = |report: &AddressReport| report.open_ports.contains(&"TCP 22".to_owned());
+    assert_eq!((stranger.own.as_str(), reaches_ssh(&stranger), reaches_ssh(&admin)), ("", false, true));
+    assert!(report("nonsense").is_err());
+}
