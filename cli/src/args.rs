@@ -1,5 +1,6 @@
 //! The command line.
 
+mod block;
 mod capture;
 mod drops;
 mod duration;
@@ -20,6 +21,7 @@ use clap::{Args, CommandFactory, Parser, Subcommand, ValueEnum};
 use sluice_agent::args::label;
 use sluice_telemetry::TelemetryArgs;
 
+pub use block::{Block, BlockChange, BlockPlace, Blocked, Unblock};
 pub use capture::*;
 pub use drops::{Drops, DropsOutput};
 pub use live::{Top, Ui};
@@ -35,6 +37,8 @@ pub use why::{PolicyName, Why};
 
 const HELP: &str = "Examples:
   kubectl sluice status --watch
+  kubectl sluice block 192.0.2.7 --for 1h
+  kubectl sluice why 192.0.2.7
   kubectl sluice why edge-1 edge
   kubectl sluice get counters edge -o json
   kubectl sluice drops --policy edge
@@ -92,6 +96,13 @@ pub enum Command {
     Status(Status),
     /// Explain why an address is blocked, or why a policy is or is not enforced on a node
     Why(Why),
+    /// Drop all packets from some addresses, for a time or for good
+    Block(Block),
+    /// Remove addresses that `block` has added
+    Unblock(Unblock),
+    /// List the addresses that `block` has added, with the time left
+    #[command(alias = "blocks")]
+    Blocked(Blocked),
     /// List nodes with their agent, kernel, NICs and XDP modes, or diagnose the NICs of one node
     Nodes(Nodes),
     /// List operator replicas with their raft role and replication lag
@@ -467,6 +478,10 @@ mod tests {
             ("test -f - -", "write the other one to a file"),
             ("status -o jsno", "[possible values: table, wide, json, yaml]"),
             ("why edge-1", "<POLICY>"),
+            ("block 192.0.2.7/24", "write 192.0.2.0/24"),
+            ("block evil.example", "is not a prefix"),
+            ("block 192.0.2.7 --for 60", "write 60s"),
+            ("block 192.0.2.7 --for 0s", "write 1s or more"),
             ("why edge-1 /edge", "write edge"),
             ("log-level edge-1 debug", "write operator, or node/NAME"),
             ("log-level operator debug --for soon", "write 60s"),

@@ -1,6 +1,7 @@
 //! `kubectl sluice`: what the fleet does, what a policy becomes, what it would do to a capture.
 
 mod args;
+mod block;
 mod capture;
 mod compile;
 mod completion;
@@ -88,6 +89,9 @@ fn run(cli: Cli) -> anyhow::Result<ExitCode> {
         match cli.command {
             Command::Status(args) => status::run(&cli.connection, &args).await,
             Command::Why(args) => why::run(&cli.connection, &args).await,
+            Command::Block(args) => block::block(&cli.connection, &args).await,
+            Command::Unblock(args) => block::unblock(&cli.connection, &args).await,
+            Command::Blocked(args) => block::list(&cli.connection, &args).await,
             Command::Nodes(args) => nodes::run(&cli.connection, &args).await,
             Command::Replicas(args) => replicas::run(&cli.connection, args.output).await,
             Command::Get { what: Get::Counters(args) } => counters::run(&cli.connection, &args).await,

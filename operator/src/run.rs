@@ -47,6 +47,9 @@ use crate::publish::StatusSink;
 use crate::publish::taint::Clients;
 use crate::services::ServiceController;
 
+/// The file in the data directory that holds the path of the policy directory, for `kubectl sluice block`.
+pub const POLICY_DIRECTORY_FILE: &str = "policy-directory";
+
 /// Events of all agents that may wait to be passed on.
 const EVENTS: usize = 1024;
 
@@ -285,6 +288,9 @@ async fn directory_parts(path: &Path, args: &RunArgs) -> anyhow::Result<ModePart
         Some(shared) => Directory::at(shared.clone(), SystemTime::now())?,
         None => Directory::open(&args.data, SystemTime::now())?,
     };
+    let (note, absolute) = (args.data.join(POLICY_DIRECTORY_FILE), std::path::absolute(path)?);
+    std::fs::write(&note, absolute.as_os_str().as_encoded_bytes())
+        .with_context(|| note.display().to_string())?;
     let writer = DirectoryWriter::new(args.data.join("status")).context("status directory")?;
     if args.replica.is_some() {
         // Another of them may decide now.

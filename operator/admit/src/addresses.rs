@@ -37,7 +37,7 @@ pub(crate) fn prefixes(found: &[Cidr], path: &str, validator: &mut Validator) ->
 }
 
 /// Parses a prefix, or a bare address as a /32 or /128. The error says what to write.
-pub(crate) fn prefix(text: &str) -> Result<IpNet, String> {
+pub fn prefix(text: &str) -> Result<IpNet, String> {
     let form = format!("\"{text}\" is not a prefix: write an address and a length, such as 192.0.2.0/24");
     // Parts apart: both parsers refuse leading zeros, which some tools read as octal.
     let parts = text.split_once('/').filter(|(_, length)| *length == "0" || !length.starts_with(['0', '+']));

@@ -1,0 +1,99 @@
+//! Arguments of `kubectl sluice block`, `unblock` and `blocked`.
+
+use std::net::IpAddr;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::Args;
+use ipnet::IpNet;
+
+use super::Output;
+use super::duration::{duration, positive_duration};
+
+/// The limit of an entry's comment in the API.
+const MAX_REASON_CHARS: usize = 128;
+
+const BLOCK_HELP: &str = "Examples:
+  kubectl sluice block 192.0.2.7 --for 1h --reason 'guesses passwords'
+  kubectl sluice block 198.51.100.0/24 2001:db8:bad::/48
+  kubectl sluice blocked
+
+The command adds entries to the XdpAddressSet sluice-blocked, and creates it and an XdpFilter of that name if necessary. \
+Without a cluster, both are files in the policy directory. It returns when the nodes drop the addresses.
+A blocked address still reaches SSH unless the fleet configuration has adminNetworks.";
+
+#[derive(Clone, Debug, Args)]
+#[command(after_help = BLOCK_HELP)]
+pub struct Block {
+    #[command(flatten)]
+    pub change: BlockChange,
+    /// Unblock after this time, such as 10m, 1h or 7d [default: never]
+    #[arg(long = "for", value_name = "TIME", value_parser = positive_duration)]
+    pub time: Option<Duration>,
+    /// A note on the block. An address can have one block for each reason; without a reason, all its blocks are replaced
+    #[arg(long, value_parser = reason)]
+    pub reason: Option<String>,
+    /// Block even the cluster's own addresses, or while the operator cannot check them
+    #[arg(long)]
+    pub force: bool,
+}
+
+#[derive(Clone, Debug, Args)]
+#[command(
+    after_help = "Examples:\n  kubectl sluice unblock 192.0.2.7\n  kubectl sluice unblock 192.0.2.7 --reason 'fail2ban sshd'"
+)]
+pub struct Unblock {
+    #[command(flatten)]
+    pub change: BlockChange,
+    /// Remove only the block with this reason
+    #[arg(long, value_parser = reason)]
+    pub reason: Option<String>,
+}
+
+#[derive(Clone, Debug, Args)]
+#[command(
+    after_help = "Examples:\n  kubectl sluice blocked\n  kubectl sluice blocked -o json | jq -r '.blocked[].address'"
+)]
+pub struct Blocked {
+    #[command(flatten)]
+    pub place: BlockPlace,
+    #[arg(short, long, value_enum, default_value_t)]
+    pub output: Output,
+}
+
+#[derive(Clone, Debug, Args)]
+pub struct BlockChange {
+    /// IP addresses or prefixes
+    #[arg(required = true, value_name = "ADDRESS", value_delimiter = ',', value_parser = prefix)]
+    pub addresses: Vec<IpNet>,
+    /// Wait this long for the nodes; 0s returns as soon as the change is saved
+    #[arg(long, value_name = "TIME", default_value = "30s", value_parser = duration)]
+    pub timeout: Duration,
+    #[command(flatten)]
+    pub place: BlockPlace,
+    #[arg(short, long, value_enum, default_value_t)]
+    pub output: Output,
+}
+
+#[derive(Clone, Debug, Args)]
+pub struct BlockPlace {
+    /// Directory mode: the policy directory [default: that of the local operator]
+    #[arg(long, value_name = "DIR")]
+    pub policies: Option<PathBuf>,
+}
+
+/// Logs of dual-stack servers show an IPv4 client as `::ffff:192.0.2.7`, so that form means the IPv4 address.
+fn prefix(text: &str) -> Result<IpNet, String> {
+    match text.parse::<IpAddr>() {
+        Ok(address) => Ok(address.to_canonical().into()),
+        Err(_) => sluice_admit::parse_prefix(text),
+    }
+}
+
+fn reason(text: &str) -> Result<String, String> {
+    let text = sluice_crds::printable(text);
+    match text.chars().count() {
+        1..=MAX_REASON_CHARS => Ok(text.into_owned()),
+        _ => Err(format!("write 1 to {MAX_REASON_CHARS} characters")),
+    }
+}

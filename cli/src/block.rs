@@ -1,0 +1,206 @@
+//! `kubectl sluice block`, `unblock` and `blocked`. They edit the entries of an ordinary XdpAddressSet, with the user's own rights.
+
+mod cluster;
+mod directory;
+mod entries;
+mod objects;
+mod progress;
+mod store;
+
+use std::net::IpAddr;
+use std::process::ExitCode;
+
+use anyhow::{Context, bail, ensure};
+use ipnet::IpNet;
+use jiff::Timestamp;
+use serde_json::{Value, json};
+use sluice_crds::printable;
+use sluice_proto::v1::AddressReport;
+
+use crate::args::{Block, BlockChange, Blocked, Connection, Output, Unblock};
+use crate::connect::{Operator, connect};
+use crate::output::{Head, print_line, print_structured, print_table, table, time_span, wide_table};
+use crate::why::address::Verdict;
+use entries::{Ban, Edit};
+use objects::NAME;
+use progress::{Enforcement, is_listed, look_up};
+use store::Store;
+
+pub async fn block(connection: &Connection, args: &Block) -> anyhow::Result<ExitCode> {
+    let (change, addresses) = (&args.change, &args.change.addresses[..]);
+    let store = Store::open(connection, &change.place).await?;
+    let mut operator = connect(connection).await;
+    if !args.force {
+        let unchecked =
+            "cannot check for the cluster's own addresses, so nothing was blocked; --force skips the check";
+        let mut reached = operator.context(unchecked)?;
+        refuse_own(addresses, &look_up(&mut reached, addresses).await.context(unchecked)?)?;
+        operator = Ok(reached);
+    }
+    // Rounding up to a whole second never shortens the block.
+    let expires = args
+        .time
+        .map(|time| Timestamp::from_second((Timestamp::now() + time).as_second() + 1))
+        .transpose()?;
+    let edit = |bans: &[Option<Ban>]| {
+        Edit::block(bans, addresses, expires, args.reason.as_deref(), Timestamp::now())
+    };
+    let bans = store.edit(&edit).await?.after;
+    if !store.has_filter().await? {
+        store.create_filter(objects::filter(operator.as_mut().ok()).await).await?;
+    }
+    let has_expired = || expires.is_some_and(|at| at <= Timestamp::now());
+    let enforcement =
+        wait(operator, change, |prefix, report| is_listed(prefix, report) || has_expired()).await?;
+
+    let changed: Vec<_> = bans.iter().filter(|ban| addresses.contains(&ban.prefix)).collect();
+    let on_nodes = enforcement.as_ref().map_or(" (saved; not confirmed)".to_owned(), Enforcement::words);
+    if is_structured(change.output) {
+        let nodes = enforcement.as_ref().map(Enforcement::structured);
+        print_structured(&json!({"blocked": structured(changed), "nodes": nodes}), change.output)?;
+    } else {
+        for ban in changed {
+            let until = ban.expires.map(|at| format!(" until {at}")).unwrap_or_default();
+            let reason =
+                ban.reason.as_ref().map(|reason| format!(": {}", printable(reason))).unwrap_or_default();
+            print_line(format_args!("{} is blocked{until}{on_nodes}{reason}", ban.prefix))?;
+        }
+    }
+    let reports = enforcement.as_ref().map_or(&[][..], |enforcement| &enforcement.reports);
+    if reports.iter().any(|report| report.open_ports.iter().any(|port| port == "TCP 22")) {
+        eprintln!("note: {}", sluice_lint::SSH_NOTE);
+    }
+    for (prefix, _) in
+        addresses.iter().zip(reports).filter(|(_, report)| Verdict::of(report) != Verdict::Blocked)
+    {
+        ensure!(
+            has_expired(),
+            "{prefix} is saved, but a policy keeps it from being dropped: see `kubectl sluice why {}`",
+            prefix.addr()
+        );
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+pub async fn unblock(connection: &Connection, args: &Unblock) -> anyhow::Result<ExitCode> {
+    let (change, addresses) = (&args.change, &args.change.addresses[..]);
+    let store = Store::open(connection, &change.place).await?;
+    let edit =
+        |bans: &[Option<Ban>]| Edit::unblock(bans, addresses, args.reason.as_deref(), Timestamp::now());
+    let entries::Outcome { removed, after } = store.edit(&edit).await?;
+    let removed: Vec<_> = removed.iter().filter(|ban| addresses.contains(&ban.prefix)).collect();
+    let remains = |prefix: &IpNet| after.iter().any(|ban| ban.prefix == *prefix);
+    let is_done = |prefix: &IpNet, report: &AddressReport| !is_listed(prefix, report) || remains(prefix);
+    let enforcement =
+        if removed.is_empty() { None } else { wait(connect(connection).await, change, is_done).await? };
+
+    let overlaps = |ban: &&Ban, prefix: &IpNet| ban.prefix.contains(prefix) || prefix.contains(&ban.prefix);
+    let remaining: Vec<_> =
+        after.iter().filter(|ban| addresses.iter().any(|prefix| overlaps(ban, prefix))).collect();
+    let reports = enforcement.as_ref().map_or(&[][..], |enforcement| &enforcement.reports);
+    for (index, prefix) in addresses.iter().enumerate().filter(|_| !is_structured(change.output)) {
+        let state = if let Some(ban) = remaining.iter().find(|ban| overlaps(ban, prefix)) {
+            let reason =
+                ban.reason.as_ref().map(|reason| format!(" ({})", printable(reason))).unwrap_or_default();
+            format!("is still affected by the block of {}{reason}", ban.prefix)
+        } else if !removed.iter().any(|ban| ban.prefix == *prefix) {
+            "was not in the block list".to_owned()
+        } else if reports.get(index).is_some_and(|report| Verdict::of(report) != Verdict::NotBlocked) {
+            format!("is removed, but another rule applies to it: see `kubectl sluice why {}`", prefix.addr())
+        } else {
+            format!(
+                "is unblocked{}",
+                enforcement.as_ref().map_or(" (saved; not confirmed)".to_owned(), Enforcement::words)
+            )
+        };
+        print_line(format_args!("{prefix} {state}"))?;
+    }
+    // With a reason, the caller only asked to remove its own block.
+    let is_complete = remaining.is_empty() || args.reason.is_some();
+    if is_structured(change.output) {
+        let nodes = enforcement.as_ref().map(Enforcement::structured);
+        print_structured(
+            &json!({"unblocked": structured(removed), "remaining": structured(remaining), "nodes": nodes}),
+            change.output,
+        )?;
+    }
+    Ok(if is_complete { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+}
+
+pub async fn list(connection: &Connection, args: &Blocked) -> anyhow::Result<ExitCode> {
+    let (store, now) = (Store::open(connection, &args.place).await?, Timestamp::now());
+    let mut bans: Vec<Ban> =
+        store.read().await?.into_iter().flatten().filter(|ban| !ban.has_expired(now)).collect();
+    bans.sort_by_key(|ban| ban.prefix);
+    if !bans.is_empty() && !store.has_filter().await? {
+        eprintln!(
+            "warning: the XdpFilter {NAME} is missing, so nothing is dropped: block any address to create it"
+        );
+    }
+    if is_structured(args.output) {
+        print_structured(&json!({"blocked": structured(&bans)}), args.output)?;
+    } else if bans.is_empty() {
+        print_line("No blocked addresses.")?;
+    } else {
+        let heads = ["ADDRESS", "LEFT", "EXPIRES", "REASON"].map(Head::Text);
+        let mut rows = if args.output == Output::Wide { wide_table(&heads) } else { table(&heads) };
+        for ban in &bans {
+            let left = ban.seconds_left(now).map_or("-".to_owned(), time_span);
+            let expires = ban.expires.map_or("never".to_owned(), |at| at.to_string());
+            rows.add_row([
+                ban.prefix.to_string(),
+                left,
+                expires,
+                printable(ban.reason.as_deref().unwrap_or("-")).into_owned(),
+            ]);
+        }
+        print_table(&rows)?;
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Also refuses the address from which the user is logged in, which sshd puts first in `SSH_CONNECTION`.
+fn refuse_own(addresses: &[IpNet], reports: &[AddressReport]) -> anyhow::Result<()> {
+    let session = std::env::var("SSH_CONNECTION").ok();
+    let client = session
+        .and_then(|text| text.split(' ').next()?.parse::<IpAddr>().ok())
+        .map(|client| client.to_canonical());
+    for (prefix, report) in addresses.iter().zip(reports) {
+        let own = match client.filter(|client| prefix.contains(client)) {
+            _ if !report.own.is_empty() => report.own.clone(),
+            Some(client) => format!("{client}, the address of this SSH session"),
+            None => continue,
+        };
+        bail!("{prefix} overlaps {own}, so nothing was blocked: add --force if you mean it");
+    }
+    Ok(())
+}
+
+/// Returns `None` if the user does not want to wait, or the operator is unreachable.
+async fn wait(
+    operator: anyhow::Result<Operator>,
+    change: &BlockChange,
+    is_done: impl Fn(&IpNet, &AddressReport) -> bool,
+) -> anyhow::Result<Option<Enforcement>> {
+    match operator {
+        _ if change.timeout.is_zero() => Ok(None),
+        Ok(mut operator) => progress::wait(&mut operator, change, is_done).await.map(Some),
+        Err(error) => {
+            eprintln!("warning: the change is saved, and takes effect when the operator reads it: {error:#}");
+            Ok(None)
+        }
+    }
+}
+
+fn is_structured(output: Output) -> bool {
+    matches!(output, Output::Json | Output::Yaml)
+}
+
+fn structured<'a>(bans: impl IntoIterator<Item = &'a Ban>) -> Vec<Value> {
+    let now = Timestamp::now();
+    let one = |ban: &Ban| {
+        let expires = ban.expires.map(|at| at.to_string());
+        json!({"address": ban.prefix.to_string(), "expiresAt": expires, "secondsLeft": ban.seconds_left(now), "reason": ban.reason})
+    };
+    bans.into_iter().map(one).collect()
+}

@@ -1,0 +1,147 @@
+//! Stores the block list in the API server.
+//!
+//! Edits are JSON patches. An addition appends and never conflicts with another. A removal first tests its entry, and is
+//! computed again if the entry has moved.
+
+use std::time::Duration;
+
+use anyhow::Context;
+use kube::api::{Api, Patch, PatchParams, PostParams};
+use kube::core::Request;
+use kube::{Client, Error};
+use serde_json::{Value, json};
+use sluice_crds::{XdpAddressSet, XdpFilter};
+use tokio::time::{Instant, sleep};
+use tower::timeout::error::Elapsed;
+
+use super::entries::{Ban, Edit, Editor, Outcome};
+use super::objects::NAME;
+
+const CONFLICT: u16 = 409;
+/// The status of a failed `test` operation, but also of an invalid object.
+const UNPROCESSABLE: u16 = 422;
+const TOO_MANY_REQUESTS: u16 = 429;
+const TIMEOUT: u16 = 504;
+const RETRY_FOR: Duration = Duration::from_secs(300);
+const MAX_PAUSE: Duration = Duration::from_secs(5);
+/// The API server retries concurrent patches of one object against each other, so callers must spread out after a timeout.
+const OVERLOAD_PAUSE: Duration = Duration::from_secs(30);
+
+pub struct ClusterStore {
+    client: Client,
+    sets: Api<XdpAddressSet>,
+    filters: Api<XdpFilter>,
+}
+
+impl ClusterStore {
+    pub fn new(client: Client) -> ClusterStore {
+        ClusterStore { sets: Api::all(client.clone()), filters: Api::all(client.clone()), client }
+    }
+
+    pub async fn read(&self) -> anyhow::Result<Option<XdpAddressSet>> {
+        self.sets.get_opt(NAME).await.with_context(|| format!("cannot read XdpAddressSet {NAME}"))
+    }
+
+    pub async fn edit(&self, editor: Editor<'_>) -> anyhow::Result<Outcome> {
+        let (deadline, mut pause) = (Instant::now() + RETRY_FOR, Duration::from_millis(50));
+        // A write that timed out may still have removed its entries.
+        let (mut rejected_version, mut in_doubt) = (None, Vec::<Ban>::new());
+        loop {
+            let set = match self.read().await {
+                Err(error)
+                    if rejected_version.is_some()
+                        && error.downcast_ref().is_some_and(is_timeout)
+                        && Instant::now() < deadline =>
+                {
+                    continue;
+                }
+                read => read?,
+            };
+            let bans: Vec<_> = set.iter().flat_map(|set| &set.spec.entries).map(Ban::parse).collect();
+            let edit = editor(&bans)?;
+            let saved = self.save(set.as_ref(), &edit).await;
+            let mut outcome = edit.outcome(bans);
+            let Err(error) = saved else {
+                in_doubt.retain(|ban| !outcome.after.contains(ban) && !outcome.removed.contains(ban));
+                outcome.removed.extend(in_doubt);
+                return Ok(outcome);
+            };
+            let version = Some(set.and_then(|set| set.metadata.resource_version));
+            let may_succeed = match &error {
+                _ if is_timeout(&error) => {
+                    outcome.removed.retain(|ban| !in_doubt.contains(ban));
+                    in_doubt.extend(outcome.removed);
+                    pause = OVERLOAD_PAUSE;
+                    true
+                }
+                // If one version is rejected twice, no other caller is the cause.
+                Error::Api(status) if status.code == UNPROCESSABLE => version != rejected_version,
+                Error::Api(status) => [CONFLICT, TOO_MANY_REQUESTS].contains(&status.code),
+                _ => false,
+            };
+            if !may_succeed || Instant::now() > deadline {
+                return Err(error).with_context(|| format!("cannot change XdpAddressSet {NAME}"));
+            }
+            rejected_version = version;
+            sleep(pause.mul_f64(rand::random())).await;
+            pause = MAX_PAUSE.min(pause * 2);
+        }
+    }
+
+    async fn save(&self, set: Option<&XdpAddressSet>, edit: &Edit) -> Result<(), Error> {
+        if edit.is_empty() {
+            return Ok(());
+        }
+        let Some(set) = set else {
+            let mut new = XdpAddressSet::new(NAME, Default::default());
+            edit.apply(&mut new.spec.entries);
+            return self.sets.create(&PostParams::default(), &new).await.map(drop);
+        };
+        // kube's own JSON patches need another dependency. A merge patch sends any body unchanged.
+        let body = Patch::Merge(operations(set, edit));
+        let request = Request::new(self.sets.resource_url()).patch(NAME, &PatchParams::default(), &body);
+        let mut request = request.map_err(Error::BuildRequest)?;
+        let json_patch = "application/json-patch+json".parse().expect("a valid header value");
+        request.headers_mut().insert("content-type", json_patch);
+        self.client.request::<Value>(request).await.map(drop)
+    }
+
+    pub async fn has_filter(&self) -> anyhow::Result<bool> {
+        let found = self.filters.get_metadata_opt(NAME).await;
+        Ok(found.with_context(|| format!("cannot read XdpFilter {NAME}"))?.is_some())
+    }
+
+    pub async fn create_filter(&self, filter: Value) -> anyhow::Result<()> {
+        match self.filters.create(&PostParams::default(), &serde_json::from_value(filter)?).await {
+            Err(Error::Api(status)) if status.code == CONFLICT => Ok(()),
+            created => created.map(drop).with_context(|| format!("cannot create XdpFilter {NAME}")),
+        }
+    }
+}
+
+fn is_timeout(error: &Error) -> bool {
+    match error {
+        Error::Api(status) => status.code == TIMEOUT,
+        Error::Service(cause) => cause.is::<Elapsed>(),
+        _ => false,
+    }
+}
+
+fn operations(set: &XdpAddressSet, edit: &Edit) -> Vec<Value> {
+    let mut operations = Vec::new();
+    // The field may be absent. Adding it must not replace the entries of a faster caller.
+    if set.spec.entries.is_empty() {
+        operations
+            .push(json!({"op": "test", "path": "/metadata/generation", "value": set.metadata.generation}));
+        operations.push(json!({"op": "add", "path": "/spec/entries", "value": []}));
+    }
+    for &index in edit.remove.iter().rev() {
+        let path = format!("/spec/entries/{index}");
+        operations.push(json!({"op": "test", "path": path, "value": set.spec.entries[index]}));
+        operations.push(json!({"op": "remove", "path": path}));
+    }
+    operations.extend(
+        edit.add.iter().map(|ban| json!({"op": "add", "path": "/spec/entries/-", "value": ban.entry()})),
+    );
+    operations
+}

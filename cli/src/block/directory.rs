@@ -1,0 +1,193 @@
+//! Stores the block list in the policy directory. Callers take turns through a lock on the directory.
+
+use std::ffi::OsString;
+use std::fs::{self, File, Permissions};
+use std::io::{self, ErrorKind};
+use std::os::unix::ffi::OsStringExt;
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, anyhow, bail, ensure};
+use serde::Serialize;
+use serde_json::Value;
+use sluice_crds::XdpAddressSet;
+use sluice_index::Object;
+use sluice_operator::POLICY_DIRECTORY_FILE;
+use sluice_source::directory::{Document, parse_documents, read_limited};
+
+use super::entries::{Ban, Editor, Outcome};
+use super::objects::NAME;
+use crate::args::Connection;
+use crate::connect::data_directory;
+
+const SET_HEAD: &str = "# `kubectl sluice block` and `unblock` rewrite this file. They keep its fields, but not its YAML comments.";
+const FILTER_HEAD: &str = "# Created by `kubectl sluice block`, which leaves later edits alone.";
+/// The operator may run as another user.
+const MODE: u32 = 0o644;
+
+pub struct DirectoryStore {
+    path: PathBuf,
+}
+
+impl DirectoryStore {
+    pub fn at(path: PathBuf) -> anyhow::Result<DirectoryStore> {
+        ensure!(
+            path.is_dir(),
+            "the policy directory {} does not exist: name it with --policies",
+            path.display()
+        );
+        Ok(DirectoryStore { path })
+    }
+
+    pub fn of_local_operator(connection: &Connection) -> anyhow::Result<DirectoryStore> {
+        let data = data_directory(connection).context(
+            "the block list is a file in the operator's policy directory: run this on the operator's machine, or name \
+             the directory with --policies",
+        )?;
+        let note = data.join(POLICY_DIRECTORY_FILE);
+        let path = fs::read(&note).map_err(|error| {
+            anyhow!(
+                "{}: {error}: run this as root, or name the policy directory with --policies",
+                note.display()
+            )
+        })?;
+        DirectoryStore::at(OsString::from_vec(path).into())
+    }
+
+    pub fn read(&self) -> anyhow::Result<Option<XdpAddressSet>> {
+        let path = self.set_file();
+        let file = match File::open(&path) {
+            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
+            opened => opened.with_context(|| path.display().to_string())?,
+        };
+        let text = read_limited(file).map_err(|error| anyhow!("{}: {error}", path.display()))?;
+        let documents = parse_documents(&path, &text).map_err(|problems| {
+            anyhow!("{}", problems.iter().map(ToString::to_string).collect::<Vec<_>>().join("\n"))
+        })?;
+        match <[Document; 1]>::try_from(documents) {
+            Ok([Document { key, object: Object::Set(set), .. }]) if key.name == NAME => Ok(Some(set)),
+            _ => bail!(
+                "{} must hold only the XdpAddressSet {NAME}: correct or remove the file",
+                path.display()
+            ),
+        }
+    }
+
+    pub fn edit(&self, editor: Editor) -> anyhow::Result<Outcome> {
+        let _lock = self.lock()?;
+        let mut set = self.read()?.unwrap_or_else(|| XdpAddressSet::new(NAME, Default::default()));
+        let bans: Vec<_> = set.spec.entries.iter().map(Ban::parse).collect();
+        let edit = editor(&bans)?;
+        if !edit.is_empty() {
+            edit.apply(&mut set.spec.entries);
+            // The operator would keep the previous version of an invalid set.
+            if let Err(errors) = sluice_admit::admit_address_set(&set) {
+                let errors: Vec<_> = errors.iter().map(ToString::to_string).collect();
+                bail!("{}: {}", self.set_file().display(), errors.join("; "));
+            }
+            write(&self.set_file(), SET_HEAD, &set)?;
+        }
+        Ok(edit.outcome(bans))
+    }
+
+    pub fn has_filter(&self) -> bool {
+        self.filter_file().exists()
+    }
+
+    pub fn create_filter(&self, filter: &Value) -> anyhow::Result<()> {
+        let _lock = self.lock()?;
+        if self.has_filter() { Ok(()) } else { write(&self.filter_file(), FILTER_HEAD, filter) }
+    }
+
+    fn set_file(&self) -> PathBuf {
+        self.path.join(format!("{NAME}.yaml"))
+    }
+
+    fn filter_file(&self) -> PathBuf {
+        self.path.join(format!("{NAME}-filter.yaml"))
+    }
+
+    /// The lock ends when the result is dropped or the process dies.
+    fn lock(&self) -> anyhow::Result<File> {
+        let lock = || -> io::Result<File> {
+            let directory = File::open(&self.path)?;
+            directory.lock()?;
+            Ok(directory)
+        };
+        lock().with_context(|| format!("cannot lock {}", self.path.display()))
+    }
+}
+
+/// Writes through a symbolic link, so that the file can live outside a directory that deployments replace.
+fn write(path: &Path, head: &str, object: &impl Serialize) -> anyhow::Result<()> {
+    let path = path.canonicalize().unwrap_or_else(|_| path.to_owned());
+    let text = format!("{head}\n{}", serde_saphyr::to_string(object)?);
+    sluice_atomic_file::write_durably(&path, text.as_bytes(), MODE)
+        .and_then(|()| fs::set_permissions(&path, Permissions::from_mode(MODE)))
+        .with_context(|| format!("cannot write {}", path.display()))
+}
+
+#[cfg(test)]
+mod tests {
+    use jiff::Timestamp;
+
+    use super::super::entries::Edit;
+    use super::*;
+
+    fn block(store: &DirectoryStore, prefix: &str, reason: &str) -> anyhow::Result<Outcome> {
+        store.edit(&|bans| Edit::block(bans, &[prefix.parse()?], None, Some(reason), Timestamp::now()))
+    }
+
+    #[test]
+    fn concurrent_callers_lose_no_entry() {
+        let place = tempfile::tempdir().unwrap();
+        let store = &DirectoryStore::at(place.path().to_owned()).unwrap();
+        std::thread::scope(|threads| {
+            for host in 0..40 {
+                threads.spawn(move || block(store, &format!("192.0.2.{host}/32"), "a").unwrap());
+            }
+        });
+        assert_eq!(store.read().unwrap().unwrap().spec.entries.len(), 40);
+    }
+
+    #[test]
+    fn any_reason_stays_text() {
+        let place = tempfile::tempdir().unwrap();
+        let store = DirectoryStore::at(place.path().to_owned()).unwrap();
+        let long = "a long reason ".repeat(9);
+        let reasons = [
+            "no",
+            "null",
+            "~",
+            "010",
+            "1e3",
+            "0x1f",
+            "a: b # c",
+            "'\"\\",
+            "--- {{x}} *a",
+            " x ",
+            "<<",
+            "2026-01-01",
+            &long,
+        ];
+        for reason in reasons {
+            block(&store, "::/8", reason).unwrap();
+        }
+        let entries = store.read().unwrap().unwrap().spec.entries;
+        assert_eq!(
+            entries.iter().map(|entry| entry.comment.as_deref().unwrap()).collect::<Vec<_>>(),
+            reasons
+        );
+    }
+
+    #[test]
+    fn a_damaged_file_is_never_overwritten() {
+        let place = tempfile::tempdir().unwrap();
+        let store = DirectoryStore::at(place.path().to_owned()).unwrap();
+        for text in ["", "kind: [", "# none\n"] {
+            fs::write(store.set_file(), text).unwrap();
+            assert!(block(&store, "192.0.2.7/32", "a").is_err(), "{text}");
+            assert_eq!(fs::read_to_string(store.set_file()).unwrap(), text);
+        }
+    }
+}

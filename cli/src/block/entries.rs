@@ -1,0 +1,168 @@
+//! Works out how the entries of the block list change. It does no I/O.
+
+use anyhow::ensure;
+use ipnet::IpNet;
+use jiff::Timestamp;
+use sluice_crds::{MAX_SET_ENTRIES, SetEntry};
+
+/// One entry of the block list.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Ban {
+    pub prefix: IpNet,
+    pub expires: Option<Timestamp>,
+    pub reason: Option<String>,
+}
+
+impl Ban {
+    /// Returns `None` for an entry that somebody has edited into an invalid one. Edits leave such entries alone.
+    pub fn parse(entry: &SetEntry) -> Option<Ban> {
+        Some(Ban {
+            prefix: sluice_admit::parse_prefix(entry.cidr.as_str()).ok()?,
+            expires: entry.expires_at.as_ref().and_then(|at| at.as_str().parse().ok()),
+            reason: entry.comment.clone(),
+        })
+    }
+
+    pub fn entry(&self) -> SetEntry {
+        SetEntry {
+            cidr: self.prefix.to_string().as_str().into(),
+            comment: self.reason.clone(),
+            expires_at: self.expires.map(|at| at.to_string().as_str().into()),
+        }
+    }
+
+    pub fn has_expired(&self, now: Timestamp) -> bool {
+        self.expires.is_some_and(|at| at <= now)
+    }
+
+    pub fn seconds_left(&self, now: Timestamp) -> Option<i64> {
+        self.expires.map(|at| at.duration_since(now).as_secs().max(0))
+    }
+}
+
+/// Computes an edit from the current entries. A store calls it again if they have changed meanwhile.
+pub type Editor<'a> = &'a dyn Fn(&[Option<Ban>]) -> anyhow::Result<Edit>;
+
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct Edit {
+    /// Indexes in ascending order.
+    pub remove: Vec<usize>,
+    pub add: Vec<Ban>,
+}
+
+/// The entries that an edit has removed, and all valid entries after it.
+pub struct Outcome {
+    pub removed: Vec<Ban>,
+    pub after: Vec<Ban>,
+}
+
+impl Edit {
+    /// Replaces the blocks of `addresses` that have this reason. Blocks with other reasons stay, so that a short ban by
+    /// fail2ban cannot replace an administrator's permanent one. Without a reason, one block replaces all.
+    pub fn block(
+        bans: &[Option<Ban>],
+        addresses: &[IpNet],
+        expires: Option<Timestamp>,
+        reason: Option<&str>,
+        now: Timestamp,
+    ) -> anyhow::Result<Edit> {
+        let mut edit = Edit::unblock(bans, addresses, reason, now)?;
+        for &prefix in addresses {
+            let earlier = || {
+                bans.iter()
+                    .flatten()
+                    .find(|ban| ban.prefix == prefix && !ban.has_expired(now))?
+                    .reason
+                    .clone()
+            };
+            if !edit.add.iter().any(|ban| ban.prefix == prefix) {
+                edit.add.push(Ban { prefix, expires, reason: reason.map(str::to_owned).or_else(earlier) });
+            }
+        }
+        ensure!(
+            bans.len() - edit.remove.len() + edit.add.len() <= MAX_SET_ENTRIES,
+            "the block list would exceed {MAX_SET_ENTRIES} entries: unblock some, or put long lists into an \
+             XdpAddressSet with files, configMaps or feeds"
+        );
+        Ok(edit)
+    }
+
+    /// Also removes all expired entries.
+    pub fn unblock(
+        bans: &[Option<Ban>],
+        addresses: &[IpNet],
+        reason: Option<&str>,
+        now: Timestamp,
+    ) -> anyhow::Result<Edit> {
+        let goes = |ban: &Ban| {
+            let has_reason = reason.is_none_or(|reason| ban.reason.as_deref() == Some(reason));
+            ban.has_expired(now) || has_reason && addresses.contains(&ban.prefix)
+        };
+        let remove = (0..bans.len()).filter(|index| bans[*index].as_ref().is_some_and(goes)).collect();
+        Ok(Edit { remove, add: Vec::new() })
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.remove.is_empty() && self.add.is_empty()
+    }
+
+    pub fn apply(&self, entries: &mut Vec<SetEntry>) {
+        self.remove.iter().rev().for_each(|index| _ = entries.remove(*index));
+        entries.extend(self.add.iter().map(Ban::entry));
+    }
+
+    pub fn outcome(self, before: Vec<Option<Ban>>) -> Outcome {
+        let mut outcome = Outcome { removed: Vec::new(), after: Vec::new() };
+        for (index, ban) in before.into_iter().enumerate() {
+            let part = if self.remove.binary_search(&index).is_ok() {
+                &mut outcome.removed
+            } else {
+                &mut outcome.after
+            };
+            part.extend(ban);
+        }
+        outcome.after.extend(self.add);
+        outcome
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const NOW: Timestamp = Timestamp::constant(100, 0);
+
+    fn ban(host: u8, expires: Option<i64>, reason: &str) -> Ban {
+        let expires = expires.map(|second| Timestamp::constant(second, 0));
+        Ban {
+            prefix: std::net::IpAddr::from([192, 0, 2, host]).into(),
+            expires,
+            reason: Some(reason.to_owned()),
+        }
+    }
+
+    #[test]
+    fn a_block_replaces_only_its_own_reason_and_expired_entries_go() {
+        let bans = [
+            Some(ban(7, None, "manual")),
+            None,
+            Some(ban(7, Some(150), "jail")),
+            Some(ban(9, Some(100), "old")),
+        ];
+        let new = ban(7, Some(200), "jail");
+        let block = |reason| Edit::block(&bans, &[new.prefix; 2], new.expires, reason, NOW).unwrap();
+        assert_eq!(block(Some("jail")), Edit { remove: vec![2, 3], add: vec![new.clone()] });
+        assert_eq!(block(None), Edit { remove: vec![0, 2, 3], add: vec![ban(7, Some(200), "manual")] });
+        let unblock =
+            |reason| Edit::unblock(&bans, &[new.prefix], reason, NOW).unwrap().outcome(bans.to_vec()).after;
+        assert_eq!((unblock(Some("jail")), unblock(None)), (vec![ban(7, None, "manual")], Vec::new()));
+        assert_eq!(Ban::parse(&new.entry()), Some(new));
+    }
+
+    #[test]
+    fn a_full_list_takes_no_new_address() {
+        let bans = vec![Some(ban(7, None, "a")); MAX_SET_ENTRIES];
+        let error = Edit::block(&bans, &[ban(9, None, "").prefix], None, None, NOW).unwrap_err();
+        assert!(error.to_string().contains("would exceed 5000 entries"));
+    }
+}

@@ -1,0 +1,102 @@
+//! Waits until the nodes enforce a change of the block list.
+
+use std::time::Duration;
+
+use anyhow::{Context, bail};
+use ipnet::IpNet;
+use serde_json::{Value, json};
+use sluice_proto::v1::{AddressReport, ListRequest, LookUpAddressesRequest, PolicyStatus};
+use tokio::time::{Instant, sleep};
+
+use super::objects::NAME;
+use crate::args::BlockChange;
+use crate::connect::{Operator, answer};
+
+/// The pause between queries grows up to this, so that many callers at once do not slow the operator down.
+const MAX_PAUSE: Duration = Duration::from_secs(1);
+
+pub struct Enforcement {
+    programmed: u32,
+    desired: u32,
+    /// One for each address.
+    pub reports: Vec<AddressReport>,
+}
+
+impl Enforcement {
+    pub fn words(&self) -> String {
+        format!(" on {} of {} nodes", self.programmed, self.desired)
+    }
+
+    pub fn structured(&self) -> Value {
+        json!({"programmed": self.programmed, "desired": self.desired})
+    }
+}
+
+pub async fn look_up(operator: &mut Operator, addresses: &[IpNet]) -> anyhow::Result<Vec<AddressReport>> {
+    let request = LookUpAddressesRequest {
+        prefixes: addresses.iter().map(IpNet::to_string).collect(),
+        all_rules: false,
+    };
+    Ok(answer(operator.look_up_addresses(request).await)?.addresses)
+}
+
+/// Whether the committed block list has an entry for exactly this prefix.
+pub fn is_listed(prefix: &IpNet, report: &AddressReport) -> bool {
+    report.listings.iter().any(|listing| listing.set == NAME && listing.prefix == prefix.to_string())
+}
+
+/// Waits until `is_done` holds for every address, and each node has confirmed that or is known to have failed.
+///
+/// # Errors
+/// No node enforces the change.
+pub async fn wait(
+    operator: &mut Operator,
+    change: &BlockChange,
+    is_done: impl Fn(&IpNet, &AddressReport) -> bool,
+) -> anyhow::Result<Enforcement> {
+    let (deadline, mut pause) = (Instant::now() + change.timeout, Duration::from_millis(15));
+    let policies = loop {
+        sleep(pause).await;
+        pause = MAX_PAUSE.min(pause.mul_f64(1.4));
+        let is_late = Instant::now() > deadline;
+        match committed(operator, &change.addresses, &is_done).await {
+            Ok(Some(policies)) if is_late || policies.iter().all(has_settled) => break policies,
+            Ok(_) if is_late => {
+                bail!("the change is saved, but the operator has not applied it: see `kubectl sluice status`")
+            }
+            Err(error) if is_late => return Err(error).context("the change is saved, but not confirmed"),
+            Ok(_) | Err(_) => {}
+        }
+    };
+    let slowest = policies
+        .iter()
+        .min_by_key(|policy| (policy.programmed, policy.set.is_some()))
+        .context("no status")?;
+    if slowest.programmed == 0 {
+        bail!("the change is saved, but no node enforces it: {}/{NAME}: {}", slowest.kind, slowest.message);
+    }
+    if slowest.programmed < slowest.desired {
+        eprintln!("warning: {}/{NAME}: {}", slowest.kind, sluice_crds::printable(&slowest.message));
+    }
+    let reports =
+        look_up(operator, &change.addresses).await.context("the change is saved, but not confirmed")?;
+    Ok(Enforcement { programmed: slowest.programmed, desired: slowest.desired, reports })
+}
+
+/// Returns the statuses of the set and the filter once the operator has committed the change.
+async fn committed(
+    operator: &mut Operator,
+    addresses: &[IpNet],
+    is_done: impl Fn(&IpNet, &AddressReport) -> bool,
+) -> anyhow::Result<Option<Vec<PolicyStatus>>> {
+    let reports = look_up(operator, addresses).await?;
+    if !addresses.iter().zip(&reports).all(|(prefix, report)| is_done(prefix, report)) {
+        return Ok(None);
+    }
+    let policies = answer(operator.list_policies(ListRequest { name: NAME.to_owned() }).await)?.policies;
+    Ok(Some(policies).filter(|policies| policies.len() >= 2))
+}
+
+fn has_settled(policy: &PolicyStatus) -> bool {
+    policy.programmed + policy.rejected + policy.unreachable >= policy.desired
+}
