@@ -57,7 +57,7 @@ Install by hand:
            cargo install bpf-linker@$BPF_LINKER (its LLVM must not be older than that of rustc),
            binutils, libpcap 1.10 as a static library (libpcap.a), ip, bpftool, ethtool, tcpdump
   test     Go >= $GO_MIN, runc, the CNI plugins in /usr/lib/cni, socat, openssl, python3, iptables, nft, xdp-loader, tshark,
-           sfcapd, nfdump, sfacctd, promtool, BIRD 2, p0f
+           sfcapd, nfdump, sfacctd, promtool, BIRD 2, p0f, fail2ban
   verify   shellcheck, python3 with venv
   dist     dpkg-deb, envsubst, strip, helm
   images   buildah
@@ -174,6 +174,13 @@ bgp_daemon() {
   if [ -d /run/systemd/system ]; then quietly systemctl disable --now bird; fi
 }
 
+# The tests also start fail2ban themselves. Its service would ban SSH clients of this machine.
+fail2ban_server() {
+  ! installed fail2ban || return 0
+  packages "fail2ban" fail2ban
+  if [ -d /run/systemd/system ]; then quietly systemctl disable --now fail2ban; fi
+}
+
 # Debian ships promtool with the Prometheus server. Installing that package would start the server, so it is only unpacked.
 promtool_from_debian() {
   ! command -v promtool >/dev/null || return 0
@@ -203,9 +210,10 @@ setup_test() {
     packages "a real Kubernetes" "${TEST_PACKAGES[@]}"
     sflow_collectors
     bgp_daemon
+    fail2ban_server
     promtool_from_debian
   else
-    commands runc socat openssl python3 iptables nft ping xdp-loader tshark sfcapd nfdump sfacctd promtool bird
+    commands runc socat openssl python3 iptables nft ping xdp-loader tshark sfcapd nfdump sfacctd promtool bird fail2ban-client
   fi
   cluster_binaries
 }

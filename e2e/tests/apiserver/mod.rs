@@ -7,6 +7,7 @@
 #![allow(clippy::unwrap_used, reason = "a panic is how a test fails")]
 
 mod agent;
+mod block;
 mod certificates;
 mod crds;
 mod fault_proxy;

@@ -3,6 +3,7 @@
 //! Needs root.
 #![allow(clippy::unwrap_used, reason = "a test says what failed by failing")]
 
+mod block;
 mod captures;
 mod doc_examples;
 mod drops;

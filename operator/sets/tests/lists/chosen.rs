@@ -2,7 +2,7 @@
 
 use sluice_sets::read_columns;
 
-use crate::shown;
+use super::shown;
 
 fn read(text: &str, columns: &[&str]) -> String {
     let columns: Vec<String> = columns.iter().map(ToString::to_string).collect();

@@ -5,7 +5,7 @@ use std::time::Duration;
 use sluice_policy::{Feed, ListFormat, MaxGrowth};
 use sluice_sets::{AddressList, read_download};
 
-use crate::{assert_read, shown};
+use super::{assert_read, shown};
 
 fn download(text: &str, max_invalid_lines: u32) -> Result<AddressList, String> {
     let feed = Feed {
