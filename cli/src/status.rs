@@ -66,6 +66,14 @@ fn print_tables(found: &ListPoliciesResponse, wide: bool) -> anyhow::Result<()> 
         if let Some(error) = policy.set.as_ref().map(|set| &set.error).filter(|error| !error.is_empty()) {
             print_line(format_args!("\n{}: using the last valid version of {error}", name(policy)))?;
         }
+        for backend in &policy.unhealthy_backends {
+            print_line(format_args!(
+                "\n{}: backend {} is unhealthy: {}",
+                name(policy),
+                backend.address,
+                backend.detail
+            ))?;
+        }
         for warning in &policy.warnings {
             print_line(format_args!("\n{}: warning: {warning}", name(policy)))?;
         }

@@ -187,6 +187,8 @@ pub struct Balancer {
 #[serde(rename_all = "camelCase")]
 pub struct Backend {
     pub address: String,
+    /// Why the backend is unhealthy. Absent if it is not known to be.
+    pub unhealthy: Option<String>,
     pub pps: Option<f64>,
     pub bps: Option<f64>,
     pub dropped_pps: Option<f64>,

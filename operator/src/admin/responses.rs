@@ -1,6 +1,6 @@
 //! Converts the fleet status into the admin API's protobuf responses.
 
-use sluice_crds::{MitigationPhase, RolloutStatus};
+use sluice_crds::{BackendHealth, MitigationPhase, RolloutStatus};
 use sluice_index::ObjectKey;
 use sluice_lint::Reason;
 use sluice_policy::Mode;
@@ -14,6 +14,8 @@ use crate::admin::visibility::Visibility;
 use crate::fleet_status::FleetStatus;
 use crate::fleet_status::counters::{self, Counter};
 use crate::fleet_status::diagnose::{Diagnosis, said_by};
+
+const MAX_UNHEALTHY_BACKENDS: usize = 100;
 
 /// The one object that a question is about.
 pub fn requested_object(
@@ -134,7 +136,20 @@ pub fn policy(key: &ObjectKey, input: &StatusInput, state: &NodeCounts) -> Polic
         },
         Detail::Balancer(balancer) => {
             let (backends_healthy, backends_total) = balancer.backend_counts(state);
-            PolicyStatus { backends_healthy, backends_total, ..common }
+            let unhealthy =
+                balancer.backends.iter().filter(|backend| backend.health == BackendHealth::Unhealthy);
+            let unhealthy_backends =
+                unhealthy.take(MAX_UNHEALTHY_BACKENDS).map(|backend| v1::BackendHealth {
+                    address: backend.address.to_string(),
+                    detail: backend.message.clone(),
+                    ..v1::BackendHealth::default()
+                });
+            PolicyStatus {
+                backends_healthy,
+                backends_total,
+                unhealthy_backends: unhealthy_backends.collect(),
+                ..common
+            }
         }
         Detail::Set(info) => {
             let of_lists =

@@ -3,7 +3,8 @@
 use serde_json::json;
 use sluice_crds::{MitigationPhase, XdpMitigationStatus};
 use sluice_proto::v1::{
-    Drop, DropSample, Mitigation, NamedCounter, NodeCounters, NodeStatus, PolicyStatus, RolloutStatus,
+    BackendHealth, Drop, DropSample, Mitigation, NamedCounter, NodeCounters, NodeStatus, PolicyStatus,
+    RolloutStatus,
 };
 
 use super::*;
@@ -99,8 +100,18 @@ pub fn busy_fleet() -> Model {
             ..PolicyStatus::default()
         };
         let rollout = Some(RolloutStatus { phase: "Holding".to_owned(), ..RolloutStatus::default() });
+        let unhealthy = BackendHealth {
+            address: "192.0.2.12".into(),
+            detail: "refused".into(),
+            ..BackendHealth::default()
+        };
         let policies = vec![
-            PolicyStatus { backends_healthy: 1, backends_total: 2, ..policy("XdpLoadBalancer", "web") },
+            PolicyStatus {
+                backends_healthy: 1,
+                backends_total: 2,
+                unhealthy_backends: vec![unhealthy],
+                ..policy("XdpLoadBalancer", "web")
+            },
             PolicyStatus { rollout, ..policy("XdpFilter", "edge") },
             policy("XdpMitigation", "ntp"),
         ];

@@ -63,7 +63,7 @@ pub fn busiest_rules(counters: &Counters) -> Vec<Rule> {
     rules.collect()
 }
 
-/// Load balancers with an unhealthy backend come first.
+/// Unhealthy backends and their load balancers come first.
 pub fn balancers(policies: &[PolicyStatus], counters: &Counters) -> Vec<Balancer> {
     let mut backends = BTreeMap::<&str, BTreeMap<&str, Backend>>::new();
     for (key, counter) in counters.iter().filter(|(key, _)| key.kind == Kind::XdpLoadBalancer.name()) {
@@ -83,7 +83,13 @@ pub fn balancers(policies: &[PolicyStatus], counters: &Counters) -> Vec<Balancer
     let balancers =
         policies.iter().filter(|policy| policy.kind == Kind::XdpLoadBalancer.name()).map(|policy| {
             let name = qualified_name(&policy.namespace, &policy.name);
-            let backends = backends.remove(name.as_str()).unwrap_or_default().into_values().collect();
+            let mut own = backends.remove(name.as_str()).unwrap_or_default();
+            for found in &policy.unhealthy_backends {
+                let idle = || Backend { address: found.address.clone(), ..Backend::default() };
+                own.entry(&found.address).or_insert_with(idle).unhealthy = Some(found.detail.clone());
+            }
+            let mut backends: Vec<_> = own.into_values().collect();
+            backends.sort_by_key(|backend| backend.unhealthy.is_none());
             Balancer { name, healthy: policy.backends_healthy, total: policy.backends_total, backends }
         });
     let mut balancers: Vec<_> = balancers.collect();

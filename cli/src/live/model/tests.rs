@@ -22,7 +22,8 @@ fn the_view_joins_counters_with_attacks_rollouts_and_backends() {
     assert_eq!(attacks, [("ntp", Some(30.0)), ("old", None)]);
     let backends: Vec<_> =
         view.balancers[0].backends.iter().map(|backend| (backend.address.as_str(), backend.pps)).collect();
-    assert_eq!(backends, [("192.0.2.11", Some(15.0)), ("192.0.2.12", Some(0.0))]);
+    assert_eq!(backends, [("192.0.2.12", Some(0.0)), ("192.0.2.11", Some(15.0))]);
+    assert_eq!(view.balancers[0].backends[0].unhealthy.as_deref(), Some("refused"));
     assert_eq!(view.policies.iter().map(|policy| policy.name.as_str()).collect::<Vec<_>>(), ["edge", "web"]);
 }
 

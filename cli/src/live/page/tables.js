@@ -78,10 +78,11 @@ export function backends(view, filter) {
     return (backends.length ? backends : [{ address: "–" }]).map((backend) => ({ ...balancer, ...backend, allPps }));
   });
   const health = ({ healthy, total }) => pill(`${healthy} / ${total} healthy`, healthy === total && total > 0 ? "good" : "bad");
+  const backend = ({ address, unhealthy }) =>
+    [el("code", address), unhealthy != null && [" ", pill("Unhealthy", "bad"), el("div.note", unhealthy)]];
   const isFirst = firstOfGroup();
   return table(items, filter, emptyText(view, "policies", "There are no load balancers."), [
-    ["Load balancer", (item) => isFirst(item.name) && [item.name, " ", health(item)], "stretch"],
-    ["Backend", (item) => el("code", item.address)],
+    ["Load balancer and backend", (item) => [isFirst(item.name) && el("div", item.name, " ", health(item)), backend(item)], "stretch"],
     ["Packets/s", (item) => rateWithMeter(item.pps, item.allPps, "info"), "number"],
     ["Share", (item) => (item.allPps ? percent(item.pps / item.allPps) : "–"), "number"],
     ["Drops/s", (item) => short(item.droppedPps), "number"],

@@ -145,7 +145,11 @@ pub fn backends(view: &View, detail: Detail) -> Vec<Line> {
         let tone = if healthy == total && *total > 0 { Tone::Good } else { Tone::Bad };
         let first = vec![Span::new(name), Span::toned(format!("{healthy}/{total}"), tone)];
         let rest = backends.iter().map(|backend| {
-            vec![rate(backend.pps), rate(backend.bps), rate(backend.dropped_pps), Span::new(&backend.address)]
+            let address = match &backend.unhealthy {
+                Some(reason) => Span::toned(format!("{} unhealthy: {reason}", backend.address), Tone::Bad),
+                None => Span::new(&backend.address),
+            };
+            vec![rate(backend.pps), rate(backend.bps), rate(backend.dropped_pps), address]
         });
         grouped(first, rest.collect())
     });
