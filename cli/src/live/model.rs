@@ -106,7 +106,7 @@ impl Model {
             traffic: self.rates.fleet_traffic(),
             history: self.history.iter().copied().collect(),
             attacks,
-            rules: policies::busiest_rules(&totals),
+            rules: policies::busiest_rules(&totals, &self.samples),
             sources: self.samples.top(&self.rates),
             policies: policies::list(&self.policies.policies),
             problems: self.policies.problems.clone(),

@@ -126,6 +126,16 @@ pub struct Rule {
     pub pps: Option<f64>,
     pub bps: Option<f64>,
     pub packets: u64,
+    /// The latest sampled packets that the rule dropped, newest first.
+    pub samples: Vec<RuleSample>,
+}
+
+#[derive(Clone, Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct RuleSample {
+    pub time_ms: i64,
+    pub node: String,
+    pub packet: String,
 }
 
 /// The senders of recently dropped packets.

@@ -12,12 +12,13 @@ use sluice_proto::v1::DropBatch;
 
 use super::rates::{CounterKey, Rates, add, qualified_name};
 use crate::drops::packet::summary;
-use crate::live::view::{Source, Sources};
+use crate::live::view::{RuleSample, Source, Sources};
 
 const WINDOW_MS: i64 = 10_000;
 /// Limits the memory for a large fleet. The window is shorter while this limit applies.
 const MAX_SAMPLES: usize = 20_000;
 const MAX_SOURCES: usize = 50;
+const MAX_RULE_SAMPLES: usize = 8;
 /// In a flood from random addresses, every sample has another source, and its share says nothing about that source.
 const MIN_SAMPLES_FOR_ESTIMATE: usize = 3;
 
@@ -69,6 +70,16 @@ impl Samples {
             .filter(|sample| sample.received_ms > time_ms)
             .map(|sample| sample.node.as_str())
             .collect()
+    }
+
+    pub fn latest_of(&self, counter: &CounterKey) -> Vec<RuleSample> {
+        let own = self.0.iter().rev().filter(|sample| sample.counter == *counter);
+        let shown = own.take(MAX_RULE_SAMPLES).map(|sample| RuleSample {
+            time_ms: sample.received_ms,
+            node: sample.node.clone(),
+            packet: summary(&sample.packet, sample.length),
+        });
+        shown.collect()
     }
 
     pub fn top(&self, rates: &Rates) -> Sources {

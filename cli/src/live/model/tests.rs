@@ -17,6 +17,10 @@ fn the_view_joins_counters_with_attacks_rollouts_and_backends() {
         (view.rules[0].rule.as_str(), view.rules[0].pps, view.rules[0].bps),
         ("rule-39", Some(40.0), Some(32_000.0))
     );
+    for rule in &view.rules {
+        let has_source = rule.samples.iter().any(|sample| sample.packet.contains("198.51.100.7"));
+        assert_eq!(has_source, rule.rule == "rule-1", "{rule:?}");
+    }
     let attacks: Vec<_> =
         view.attacks.iter().map(|attack| (attack.name.as_str(), attack.matched_pps)).collect();
     assert_eq!(attacks, [("ntp", Some(30.0)), ("old", None)]);

@@ -34,10 +34,31 @@ function rateWithMeter(rate, max, tone) {
   return el("span.rate", meter(rate / max, tone), el("span", short(rate)));
 }
 
+// The rules whose packets the user has opened. The tables are rebuilt at each refresh.
+const openRules = new Set();
+
+function ruleCell(view, rule) {
+  const key = JSON.stringify([rule.kind, rule.policy, rule.rule, rule.verdict]);
+  const command = `kubectl sluice capture --policy ${rule.policy} --rule ${rule.rule}`;
+  const withoutSamples = rule.verdict === "drop"
+    ? emptyText(view, "sources", "No packet was sampled in the last 10 seconds.")
+    : ["Only dropped packets are sampled.", ["pass", "redirect"].includes(rule.verdict) && isPlain(rule) && [" See ", el("code", command)]];
+  const packets = rule.samples.map(({ timeMs, node, packet }) => el("div.note", `${clock(timeMs)} ${node} `, el("code", packet)));
+  const cell = el("details", el("summary", rule.rule), packets.length ? packets : el("div.note", withoutSamples));
+  cell.open = openRules.has(key);
+  cell.addEventListener("toggle", () => (cell.open ? openRules.add(key) : openRules.delete(key)));
+  return [cell, clipped(rule.policy)];
+}
+
+// Whether the names are safe to paste into a shell.
+function isPlain({ policy, rule }) {
+  return /^[\w./-]+$/.test(policy + rule);
+}
+
 export function rules(view, filter) {
   const tone = (rule) => VERDICT_TONES[rule.verdict] ?? "plain";
   return table(view.rules, filter, emptyText(view, "counters", "No rule has matched a packet."), [
-    ["Rule", (rule) => [rule.rule, clipped(rule.policy)], "stretch"],
+    ["Rule", (rule) => ruleCell(view, rule), "stretch"],
     ["Verdict", (rule) => pill(rule.verdict, tone(rule))],
     ["Packets/s", (rule) => rateWithMeter(rule.pps, view.rules[0].pps, tone(rule)), "number"],
     ["Bit/s", (rule) => short(rule.bps), "number"],
