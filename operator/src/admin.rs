@@ -11,6 +11,7 @@ mod leader_proxy;
 mod mitigations;
 mod responses;
 mod revoke;
+pub mod traffic_history;
 mod visibility;
 
 use std::sync::Arc;
@@ -63,6 +64,7 @@ pub struct AdminService {
     pub force_new_cluster: ForceNewCluster,
     pub drops: Drops,
     pub captures: Captures,
+    pub history: traffic_history::TrafficHistory,
     /// Makes join tokens; a cluster's agents have the API server's.
     pub join: Option<Tokens>,
     /// None while this replica does not decide.
@@ -176,6 +178,18 @@ impl Admin for AdminService {
             counters: responses::counters(&fleet_status, &visibility, node, name),
         });
         Ok(Response::new(ListCountersResponse { nodes: nodes.collect() }))
+    }
+
+    async fn list_traffic_history(
+        &self,
+        request: Request<ListRequest>,
+    ) -> Result<Response<v1::ListTrafficHistoryResponse>, Status> {
+        // The sums reveal no more than the statistics of the nodes and the counters of the filters.
+        let principal = self.authorizer.recognise(&self.caller(&request)).await?;
+        for kind in [Kind::XdpNode, Kind::XdpFilter] {
+            principal.require("list", kind).await?;
+        }
+        Ok(Response::new(v1::ListTrafficHistoryResponse { points: self.history.points() }))
     }
 
     async fn watch_drops(&self, request: Request<WatchDropsRequest>) -> Result<Response<DropStream>, Status> {

@@ -35,6 +35,7 @@ use tonic::service::Routes;
 
 use crate::admin::auth::Authorizer;
 use crate::admin::force_new_cluster::ForceNewCluster;
+use crate::admin::traffic_history::TrafficHistory;
 use crate::admin::{AdminService, LeaderProxy};
 use crate::advertise_address::OwnAddress;
 use crate::args::{RunArgs, Source};
@@ -225,6 +226,7 @@ async fn serve(
         force_new_cluster: ForceNewCluster { dir: dir.to_owned(), restart: restart.clone() },
         drops: drops.clone(),
         captures: captures.clone(),
+        history: TrafficHistory::record(fleet_status.subscribe()),
         join,
         inbox: inbox.clone(),
     };

@@ -47,6 +47,13 @@ impl<'a> Feed<'a> {
             bail!("{}", failure.message);
         }
         feed.model.update(now_ms(), answers);
+        // An older operator, or a caller without permission, starts with empty charts.
+        if let Some(operator) = &mut feed.operator
+            && let Ok(Ok(history)) =
+                timeout(ROUND_TIMEOUT, operator.list_traffic_history(ListRequest::default())).await
+        {
+            feed.model.set_history(now_ms(), &history.into_inner().points);
+        }
         feed.ticks.reset();
         Ok(feed)
     }

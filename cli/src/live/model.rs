@@ -14,9 +14,10 @@ use std::collections::VecDeque;
 
 use sluice_proto::v1::{
     DropBatch, ListCountersResponse, ListMitigationsResponse, ListNodesResponse, ListPoliciesResponse,
+    TrafficPoint,
 };
 
-use super::view::{Cause, Notice, OperatorState, Part, Point, View};
+use super::view::{Cause, Notice, OperatorState, Part, Point, Traffic, View};
 use rates::Rates;
 use sources::Samples;
 
@@ -90,6 +91,21 @@ impl Model {
     pub fn lose_operator(&mut self, now_ms: i64, error: String) {
         self.operator.error = Some(error);
         self.record(Point { time_ms: now_ms, traffic: None });
+    }
+
+    /// Starts the charts with the operator's history, which has only packet rates.
+    pub fn set_history(&mut self, now_ms: i64, points: &[TrafficPoint]) {
+        let point = |point: &TrafficPoint| Point {
+            time_ms: now_ms - i64::from(point.age_ms),
+            traffic: point.known.then(|| Traffic {
+                received_pps: Some(point.received),
+                dropped_pps: point.dropped,
+                audited_pps: point.audited,
+                redirected_pps: point.redirected,
+                ..Traffic::default()
+            }),
+        };
+        self.history = points.iter().map(point).collect();
     }
 
     pub fn add_drops(&mut self, now_ms: i64, batch: DropBatch) {

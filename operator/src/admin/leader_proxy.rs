@@ -7,9 +7,9 @@ use sluice_proto::v1::admin_server::Admin;
 use sluice_proto::v1::{
     CaptureRequest, DecideMitigationRequest, DecideMitigationResponse, JoinRequest, JoinResponse,
     ListCountersResponse, ListMitigationsResponse, ListNodesResponse, ListPoliciesResponse,
-    ListReplicasResponse, ListRequest, ListRevisionsResponse, LookUpAddressesRequest,
-    LookUpAddressesResponse, RecoverRequest, RecoverResponse, RevokeRequest, RevokeResponse, VersionResponse,
-    WatchDropsRequest, WhyRequest, WhyResponse,
+    ListReplicasResponse, ListRequest, ListRevisionsResponse, ListTrafficHistoryResponse,
+    LookUpAddressesRequest, LookUpAddressesResponse, RecoverRequest, RecoverResponse, RevokeRequest,
+    RevokeResponse, VersionResponse, WatchDropsRequest, WhyRequest, WhyResponse,
 };
 use sluice_replicas::Channels;
 use tonic::metadata::MetadataValue;
@@ -108,6 +108,16 @@ impl Admin for LeaderProxy {
         match self.route(&mut request).await? {
             Target::Local => self.local.list_counters(request).await,
             Target::Leader(mut leader) => leader.list_counters(request).await,
+        }
+    }
+
+    async fn list_traffic_history(
+        &self,
+        mut request: Request<ListRequest>,
+    ) -> Result<Response<ListTrafficHistoryResponse>, Status> {
+        match self.route(&mut request).await? {
+            Target::Local => self.local.list_traffic_history(request).await,
+            Target::Leader(mut leader) => leader.list_traffic_history(request).await,
         }
     }
 

@@ -156,6 +156,17 @@ fn sources_are_weighted_by_the_drop_rate_of_their_rule() {
 }
 
 #[test]
+fn the_charts_start_with_the_operators_history() {
+    let mut model = Model::default();
+    let point = |age_ms, known| TrafficPoint { age_ms, known, dropped: 7.0, ..TrafficPoint::default() };
+    model.update(10_000, steady(10_000));
+    model.set_history(10_000, &[point(6_000, false), point(3_000, true)]);
+    model.update(12_000, steady(12_000));
+    assert_eq!(drop_rates(&model), [None, Some(7.0), Some(1_000.0)]);
+    assert_eq!(model.view().history[1].time_ms, 7_000);
+}
+
+#[test]
 fn the_history_covers_fifteen_minutes() {
     let mut model = Model::default();
     (0..30).for_each(|minute| model.update(minute * 60_000, steady(minute * 60_000)));

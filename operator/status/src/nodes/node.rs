@@ -100,6 +100,11 @@ impl NodeState {
         !self.connected && now > self.reconnect_deadline
     }
 
+    /// Whether its rates are current. An agent sends no report while its node is idle.
+    pub fn has_rates(&self, now: i64) -> bool {
+        now - self.last_report <= RATE_MS
+    }
+
     /// Records the results of its backend checks. Returns whether any changed.
     pub(crate) fn update_backends(&mut self, words: &[v1::BackendHealth]) -> bool {
         let healthy =
