@@ -43,7 +43,7 @@ impl Header {
             Separator::Delimiter(delimiter) if row.cells.len() > 1 => Some(delimiter),
             _ => None,
         };
-        let names = || row.cells.iter().map(AsRef::as_ref);
+        let names = || row.cells.iter().map(|cell| &**cell);
         Header {
             columns: names().map(column).collect(),
             suggests_extent: names().map(suggests_extent).collect(),
