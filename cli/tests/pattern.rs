@@ -110,6 +110,21 @@ fn tcpdump_flowspec_and_json_describe_the_same_pattern() {
 }
 
 #[test]
+fn each_flowspec_rule_has_a_destination_however_many_networks_are_attacked() {
+    let spread = |index: u32| {
+        let destination = Ipv4Addr::new(198, 18, (index % 20) as u8, (index / 20) as u8);
+        let ip = Ipv4 { destination, ..from(1000 + index) };
+        numbered(ip.frame(17, &udp_carrying(123, 80, &[0x97; 440])), index)
+    };
+    let out = Captures::with_flood((0..900).map(spread)).pattern("-o flowspec").out;
+    let rules: Vec<&str> = out.lines().filter(|line| !line.starts_with('#')).collect();
+    assert_eq!(rules.len(), 20, "{out}");
+    for (network, rule) in rules.iter().enumerate() {
+        assert_has(rule, &[&format!("match {{ destination 198.18.{network}.0/24; protocol =17;")]);
+    }
+}
+
+#[test]
 fn a_flowspec_rule_that_would_drop_clients_is_commented_out() {
     let syn_with_odd_window = |index: u32| {
         let segment = patched(tcp_with(2000 + index as u16, 443, 0x02, 10), 14, &[0x04, 0x01]);

@@ -14,19 +14,12 @@ pub fn rules(found: &Found) -> String {
             found.flowspec_baseline_matches, found.evidence.baseline_samples
         ));
     }
-    let mut destinations: Vec<String> =
-        found.destinations.iter().map(|prefix| format!("destination {prefix}; ")).collect();
-    if destinations.is_empty() {
-        lines.push(
-            "# The attacked addresses are too many to list; add your own prefix as the destination"
-                .to_owned(),
-        );
-        destinations.push(String::new());
-    }
     let comment = if is_unsafe { "# " } else { "" };
-    for destination in destinations {
+    for destination in &found.flowspec_destinations {
         let rule = |components| {
-            format!("{comment}route {{ match {{ {destination}{components} }} then {{ discard; }} }}")
+            format!(
+                "{comment}route {{ match {{ destination {destination}; {components} }} then {{ discard; }} }}"
+            )
         };
         lines.extend(found.flowspec.text.lines().map(rule));
     }

@@ -11,8 +11,9 @@ use super::sample::Sample;
 
 /// A rule is restricted to the attacked addresses, or else their networks, if there are at most this many.
 const MAX_DESTINATIONS: usize = 8;
-/// Prefix lengths for IPv4 and IPv6 to try: hosts, then networks.
-const PREFIX_LENGTHS: [(u8, u8); 2] = [(32, 128), (24, 64)];
+/// Prefix lengths for IPv4 and IPv6.
+const HOSTS: (u8, u8) = (32, 128);
+const NETWORKS: (u8, u8) = (24, 64);
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
@@ -45,6 +46,8 @@ pub struct Found {
     /// `None` if tcpdump cannot express the match.
     pub tcpdump: Option<String>,
     pub flowspec: FlowSpec,
+    /// Never empty, because a router would apply a rule without a destination to all of its customers.
+    pub flowspec_destinations: Vec<IpNet>,
     /// The baseline samples that the FlowSpec rule matches, at any destination.
     pub flowspec_baseline_matches: usize,
     pub evidence: Evidence,
@@ -75,7 +78,8 @@ impl Report {
 
 impl Found {
     fn new(name: String, pattern: &Pattern, attack: &[Packet], baseline: &[Packet]) -> Found {
-        let destinations = destinations(pattern, attack);
+        let attacked = attacked_prefixes(pattern, attack);
+        let destinations = if attacked.len() <= MAX_DESTINATIONS { attacked.clone() } else { Vec::new() };
         let cidrs: Vec<Cidr> = destinations.iter().map(|prefix| Cidr(prefix.to_string())).collect();
         let addresses = (!cidrs.is_empty()).then(|| AddressMatch { cidrs, ..AddressMatch::default() });
         Found {
@@ -85,6 +89,7 @@ impl Found {
             matches: Match { destinations: addresses, ..pattern.to_match() },
             tcpdump: pattern.tcpdump(),
             flowspec: pattern.flowspec(),
+            flowspec_destinations: attacked,
             flowspec_baseline_matches: baseline
                 .iter()
                 .filter(|packet| pattern.flowspec_matches(packet))
@@ -94,15 +99,16 @@ impl Found {
     }
 }
 
-fn destinations(pattern: &Pattern, attack: &[Packet]) -> Vec<IpNet> {
+/// Returns the attacked hosts if they are few, and otherwise all of their networks.
+fn attacked_prefixes(pattern: &Pattern, attack: &[Packet]) -> Vec<IpNet> {
     let prefixes = |(v4, v6): (u8, u8)| -> BTreeSet<IpNet> {
         let addresses = attack.iter().filter(|packet| pattern.matches(packet)).map(Packet::destination);
         let prefixes =
             addresses.filter_map(|address| IpNet::new(address, if address.is_ipv4() { v4 } else { v6 }).ok());
         prefixes.map(|prefix| prefix.trunc()).collect()
     };
-    let few = PREFIX_LENGTHS.into_iter().map(prefixes).find(|prefixes| prefixes.len() <= MAX_DESTINATIONS);
-    few.into_iter().flatten().collect()
+    let hosts = prefixes(HOSTS);
+    if hosts.len() <= MAX_DESTINATIONS { hosts } else { prefixes(NETWORKS) }.into_iter().collect()
 }
 
 fn baseline_note(packets: usize) -> Option<String> {
