@@ -184,6 +184,7 @@ fn samples() -> SampleBatch {
         at: 28,
         length: 29,
         packet: vec![30],
+        weight: 0,
     };
     SampleBatch { samples: vec![sample], lost: 31, suppressed: 32 }
 }

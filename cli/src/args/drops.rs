@@ -15,7 +15,7 @@ const HELP: &str = "Examples:
   kubectl sluice drops -f -c 100 --node edge-1 --write drops.pcapng
   kubectl sluice drops -f -o json | jq -r '.policy + \" \" + .rule'
 
-A sample holds a packet's first 128 bytes. Each node takes at most 20 samples per second for each rule, default action \
+A sample holds a packet's first 128 bytes. Each node takes about 20 samples per second for each rule, default action \
 and backend. The command reports lost samples. Nodes sample only while this command runs.";
 
 #[derive(Clone, Debug, Args)]

@@ -17,11 +17,12 @@ pub fn text(node: &str, drop: &Drop, sample: &DropSample) -> String {
 
 pub fn structured(node: &str, drop: &Drop, sample: &DropSample) -> Value {
     let Drop { kind, namespace, policy, sample: _ } = drop;
-    let DropSample { policy_uid: _, name, stage, interface, at: _, length, packet } = sample;
+    let DropSample { policy_uid: _, name, stage, interface, at: _, length, packet, weight } = sample;
     json!({
         "time": time(sample).to_string(), "node": node, "interface": interface,
         "verdict": "Drop", "kind": kind, "namespace": namespace, "policy": policy, "rule": name, "stage": stage,
         "summary": summary(packet, *length), "length": length, "packet": hex::encode(packet),
+        "weight": (*weight > 0).then_some(weight),
     })
 }
 

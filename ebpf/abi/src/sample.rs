@@ -48,7 +48,7 @@ pub const NO_SLOT: u32 = u32::MAX;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "user", derive(bytemuck::Pod, bytemuck::Zeroable))]
 pub struct Sample {
-    /// Set only in the drop stream.
+    /// 0 for a flow sample.
     pub time: u64,
     /// Counter slot of the rule, VIP or backend that decided, or [`NO_SLOT`].
     pub slot: u32,
@@ -56,7 +56,7 @@ pub struct Sample {
     pub ingress: u32,
     /// Frame length.
     pub length: u32,
-    /// N of a flow sample; 0 for the drop stream.
+    /// The number of packets that the sample stands for. Programs before release 0.4.0 write 0 in the drop stream.
     pub rate: u32,
     /// Valid bytes in `bytes`.
     pub captured: u32,

@@ -86,7 +86,7 @@ fn batch(dropped: Dropped) -> SampleBatch {
 }
 
 fn sample(packet: DroppedPacket) -> DropSample {
-    let DroppedPacket { time, owner, by_balancer, interface, length, bytes } = packet;
+    let DroppedPacket { time, owner, by_balancer, interface, length, weight, bytes } = packet;
     let stage = match owner.name.as_str() {
         _ if by_balancer => "LoadBalancer",
         "_default" => "Default",
@@ -101,6 +101,7 @@ fn sample(packet: DroppedPacket) -> DropSample {
         at: unix_nanos(time),
         length,
         packet: bytes,
+        weight,
     }
 }
 

@@ -1,7 +1,7 @@
 //! Estimates the top sources of dropped packets from drop samples.
 //!
-//! A node samples each rule at a fixed rate, however busy the rule is. Each sample therefore stands for an equal share of its
-//! rule's drop rate on its node.
+//! A node samples each rule at a fixed rate, however busy the rule is. The rule's drop rate on that node is therefore shared
+//! among its samples, in proportion to their weights.
 
 use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
 use std::net::IpAddr;
@@ -32,6 +32,7 @@ struct Sample {
     source: IpAddr,
     packet: Vec<u8>,
     length: u32,
+    weight: f64,
 }
 
 impl Samples {
@@ -56,6 +57,7 @@ impl Samples {
                 source,
                 packet: sample.packet,
                 length: sample.length,
+                weight: sample.weight.max(1).into(),
             });
         }
     }
@@ -83,13 +85,13 @@ impl Samples {
     }
 
     pub fn top(&self, rates: &Rates) -> Sources {
-        let mut per_counter = BTreeMap::<_, usize>::new();
+        let mut per_counter = BTreeMap::<_, f64>::new();
         for sample in &self.0 {
-            *per_counter.entry((&sample.node, &sample.counter)).or_default() += 1;
+            *per_counter.entry((&sample.node, &sample.counter)).or_default() += sample.weight;
         }
         let weight = |sample: &Sample| {
-            let samples = *per_counter.get(&(&sample.node, &sample.counter))?;
-            Some(rates.pps(&sample.node, &sample.counter)? / samples as f64)
+            let total = *per_counter.get(&(&sample.node, &sample.counter))?;
+            Some(rates.pps(&sample.node, &sample.counter)? * sample.weight / total)
         };
         let weighted: Vec<_> = self.0.iter().map(|sample| (sample, weight(sample))).collect();
         let (distinct, addresses) = rank(&weighted, |address| address);

@@ -156,6 +156,21 @@ fn sources_are_weighted_by_the_drop_rate_of_their_rule() {
 }
 
 #[test]
+fn a_few_heavy_samples_outweigh_many_light_ones() {
+    let mut model = Model::default();
+    model.update(1_000, steady(1_000));
+    for (source, count, weight) in [("198.51.100.1", 20, 2), ("198.51.100.2", 5, 32)] {
+        let mut batch = samples("flood", vec![source.to_owned(); count]);
+        batch.drops.iter_mut().flat_map(|drop| &mut drop.sample).for_each(|sample| sample.weight = weight);
+        model.add_drops(1_500, batch);
+    }
+    model.update(2_000, steady(2_000));
+    let sources = model.view().sources.addresses;
+    let found: Vec<_> = sources.iter().map(|source| (source.source.as_str(), source.estimated_pps)).collect();
+    assert_eq!(found, [("198.51.100.2", Some(800.0)), ("198.51.100.1", Some(200.0))]);
+}
+
+#[test]
 fn the_charts_start_with_the_operators_history() {
     let mut model = Model::default();
     let point = |age_ms, known| TrafficPoint { age_ms, known, dropped: 7.0, ..TrafficPoint::default() };

@@ -11,7 +11,7 @@ use crate::counters::Stats;
 use crate::error::{Context, Result};
 use crate::slots::SlotKey;
 
-/// Samples of one rule per second, which is also its burst.
+/// Samples of one rule per second, and the number that it takes at once before it skips packets.
 pub const SAMPLES_PER_SECOND: u64 = 20;
 
 const SECOND_NS: u32 = 1_000_000_000;
@@ -26,6 +26,8 @@ pub struct DroppedPacket {
     pub interface: String,
     /// Frame length.
     pub length: u32,
+    /// The number of dropped packets that the sample stands for.
+    pub weight: u32,
     /// The first bytes of the frame.
     pub bytes: Vec<u8>,
 }
@@ -63,6 +65,7 @@ impl DropStream {
             by_balancer: sample.stage == Stage::Balancer as u16,
             interface: interface_name(sample.ingress),
             length: sample.length,
+            weight: sample.rate,
             bytes: sample.header().to_vec(),
         });
     }

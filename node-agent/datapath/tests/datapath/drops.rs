@@ -48,9 +48,9 @@ fn a_sample_says_what_was_dropped_where_and_by_whom() {
         assert_eq!(names(&found), ["port-9", "port-7"], "nothing of what passed");
         assert_eq!((found.lost, found.suppressed), (0, 0));
         let [first, second] = &found.packets[..] else { panic!("{found:?}") };
-        let DroppedPacket { time, owner, by_balancer, interface, length, bytes } = first;
+        let DroppedPacket { time, owner, by_balancer, interface, length, weight, bytes } = first;
         assert_eq!((owner.policy.as_str(), interface.as_str(), *by_balancer), ("uid-of-edge", "eth0", false));
-        assert_eq!((*length as usize, bytes), (short.len(), &short));
+        assert_eq!((*length as usize, *weight, bytes), (short.len(), 1, &short));
         let (early, late) = (before - Duration::from_millis(5), SystemTime::now() + Duration::from_millis(5));
         assert!(early < *time && *time < late, "{time:?}");
         assert_eq!((second.length as usize, &second.bytes[..]), (long.len(), &long[..SAMPLE_BYTES]));
@@ -76,6 +76,29 @@ fn a_flood_that_one_rule_drops_does_not_hide_another_ones_packet() {
         assert!((SAMPLES_PER_SECOND..=SAMPLES_PER_SECOND + earned).contains(&of_flood), "{of_flood}");
         assert_eq!(names(&found).iter().filter(|name| **name == "port-9").count(), 1);
         assert_eq!((of_flood + 1 + found.suppressed, found.lost), (counted(&datapath), 0));
+    });
+}
+
+#[test]
+fn weights_estimate_a_burst_that_finds_its_bucket_empty() {
+    world::run(|world| {
+        let eth = [world.veth("eth0")];
+        let mut datapath = world.open();
+        // Each rule is one independent trial.
+        let ports: Vec<u16> = (1000..1200).collect();
+        datapath.apply(&drop_ports(&["eth0"], &ports), &eth).unwrap();
+        datapath.sample_drops(A_MINUTE).unwrap();
+        let (mut steady, mut burst) = (0, 0);
+        for port in ports {
+            let frames = |count, payload| std::iter::repeat_n(udp(port, payload), count);
+            let wire = Wire::on("xeth0");
+            frames(20, &b"steady"[..]).chain(frames(100, &b"burst"[..])).for_each(|frame| wire.send(&frame));
+            for packet in dropped(&mut datapath).packets {
+                *if packet.bytes == udp(port, b"burst") { &mut burst } else { &mut steady } += packet.weight;
+            }
+        }
+        // The standard deviation of the second sum is about 1,000.
+        assert!(steady.abs_diff(4_000) <= 40 && burst.abs_diff(20_000) < 5_000, "{steady} and {burst}");
     });
 }
 
