@@ -72,7 +72,7 @@ fn request(args: &Drops) -> WatchDropsRequest {
     let policy = args.policy.as_ref().map(|wanted| wanted.name.clone()).unwrap_or_default();
     // The operator selects one node or all. `Watch::take` selects several.
     let node = if let [only] = &args.nodes[..] { only.clone() } else { String::new() };
-    WatchDropsRequest { policy, rule: args.rule.clone().unwrap_or_default(), node }
+    WatchDropsRequest { policy, rule: args.rule.clone().unwrap_or_default(), node, traffic: false }
 }
 
 /// Waits for an operator that lets it watch. What is dropped meanwhile nobody sees.

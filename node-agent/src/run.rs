@@ -23,7 +23,7 @@ use crate::engine::{Engine, Inputs, Outputs, Started};
 use crate::host::capabilities;
 use crate::http::{self, HttpState};
 use crate::report::drop_samples;
-use crate::sampler::{Sampler, SamplerStats};
+use crate::sampler::{Sampler, SamplerStats, TrafficLease};
 use crate::startup::start;
 use crate::steering::{Steering, sockets};
 use crate::storage::identity_store::DiskIdentityStore;
@@ -80,8 +80,11 @@ async fn follow(
     parts.spawn(registrations);
     wired.balancer.spawn(&mut parts, &config, &datapath, store)?;
     parts.spawn(wired.capturer.run(datapath.clone()));
-    parts.spawn(drop_samples::follow(datapath.clone(), wired.sampling, wired.samples));
-    parts.spawn(Sampler::new(datapath, Netlink::open()?, wired.flows, wired.sampler_stats).run(plan));
+    parts.spawn(drop_samples::follow(datapath.clone(), wired.sampling, wired.samples.clone()));
+    let sampler =
+        Sampler::new(datapath.clone(), Netlink::open()?, wired.flows, wired.samples, wired.sampler_stats);
+    parts.spawn(sampler.run(plan, wired.traffic_lease.is_watched.subscribe()));
+    parts.spawn(wired.traffic_lease.run(datapath));
     parts.spawn(async move { Ok(sluice_client::run(client, vault, wired.client).await?) });
     let ended = tokio::select! {
         ended = engine.run(wired.inputs, stop.clone()) => ended,
@@ -99,6 +102,7 @@ struct Channels {
     http: HttpState,
     balancer: BalancerTasks,
     capturer: Capturer,
+    traffic_lease: TrafficLease,
     sampling: watch::Receiver<v1::SampleRequest>,
     samples: mpsc::Sender<v1::SampleBatch>,
     flows: mpsc::Sender<v1::FlowBatch>,
@@ -131,6 +135,11 @@ fn channels(config: &Config, changes: mpsc::Receiver<Changes>, shards: Arc<DiskS
     let (batches, captured) = mpsc::channel(1);
     let (reapply_port, reapply) = mpsc::channel(1);
     Channels {
+        traffic_lease: TrafficLease {
+            requests: sampling.clone(),
+            reapply: reapply_port.clone(),
+            is_watched: watch::Sender::new(false),
+        },
         capturer: Capturer { leases, batches, reapply: reapply_port },
         balancer: BalancerTasks {
             plan: plan_port.clone(),

@@ -1,8 +1,11 @@
-//! Reads the kernel's flow samples while the plan has an XdpProtection, and sends them as sFlow to the operator and the collectors.
+//! Reads the kernel's flow samples. While the plan has an XdpProtection, they go to the operator and the collectors as sFlow.
+//! While a user watches the traffic, a few of them also go to that user.
 
 mod budget;
 mod collectors;
 mod exporter;
+mod lease;
+mod traffic;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,7 +13,7 @@ use std::time::Duration;
 use sluice_datapath::FlowSamples;
 use sluice_netdev::Netlink;
 use sluice_plan::{FilterPart, NodePlan};
-use sluice_proto::v1::FlowBatch;
+use sluice_proto::v1::{FlowBatch, SampleBatch};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
@@ -18,6 +21,8 @@ use crate::datapath_thread::DatapathHandle;
 use budget::Budget;
 use collectors::Collectors;
 use exporter::Exporter;
+pub use lease::TrafficLease;
+use traffic::TrafficBatcher;
 
 /// How often the ring is read and the rate adapted.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -44,6 +49,12 @@ pub struct Sampler {
     datapath: DatapathHandle,
     netlink: Netlink,
     batches: mpsc::Sender<FlowBatch>,
+    traffic_batches: mpsc::Sender<SampleBatch>,
+    /// Whether the plan has an XdpProtection.
+    is_protecting: bool,
+    /// Set while a user watches the traffic.
+    traffic: Option<TrafficBatcher>,
+    polled_at: Instant,
     stats: watch::Sender<SamplerStats>,
     budget: Budget,
     exporter: Exporter,
@@ -59,12 +70,17 @@ impl Sampler {
         datapath: DatapathHandle,
         netlink: Netlink,
         batches: mpsc::Sender<FlowBatch>,
+        traffic_batches: mpsc::Sender<SampleBatch>,
         stats: watch::Sender<SamplerStats>,
     ) -> Sampler {
         Sampler {
             datapath,
             netlink,
             batches,
+            traffic_batches,
+            is_protecting: false,
+            traffic: None,
+            polled_at: Instant::now(),
             stats,
             budget: Budget::default(),
             exporter: Exporter::new(),
@@ -79,33 +95,55 @@ impl Sampler {
     ///
     /// # Errors
     /// The data plane's thread has ended.
-    pub async fn run(mut self, mut plans: watch::Receiver<Arc<NodePlan>>) -> anyhow::Result<()> {
+    pub async fn run(
+        mut self,
+        mut plans: watch::Receiver<Arc<NodePlan>>,
+        mut is_watched: watch::Receiver<bool>,
+    ) -> anyhow::Result<()> {
         let [mut poll, mut counters] = [POLL_INTERVAL, COUNTERS_INTERVAL].map(interval);
         poll.set_missed_tick_behavior(MissedTickBehavior::Delay);
         counters.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let (mut is_sampling, mut polled_at) = (false, Instant::now());
         plans.mark_changed();
         loop {
             tokio::select! {
                 changed = plans.changed() => {
                     let Ok(()) = changed else { return Ok(()) };
                     let plan = plans.borrow_and_update().clone();
-                    is_sampling = plan.filters.parts.iter().any(FilterPart::is_sampled);
+                    self.is_protecting = plan.filters.parts.iter().any(FilterPart::is_sampled);
                     self.budget.set_limit(plan.sampling.samples_per_second);
                     self.collectors.set_addresses(&plan.sampling.collectors);
                     self.exporter.set_plan(&plan);
-                    self.set_rate(if is_sampling { self.budget.rate() } else { 0 }).await?;
+                    self.set_rate().await?;
                 }
-                _ = poll.tick(), if is_sampling => {
-                    let flows = self.read().await?;
-                    let before = std::mem::replace(&mut polled_at, Instant::now());
-                    self.budget.observe(flows.packets, polled_at - before);
-                    self.set_rate(self.budget.rate()).await?;
-                    self.export(flows);
+                Ok(()) = is_watched.changed() => {
+                    // The first batch must not cover the time before the watch.
+                    self.traffic = None;
+                    self.poll().await?;
+                    // An overdue tick would measure the packet rate over a moment, and so overestimate it.
+                    poll.reset();
+                    self.traffic = is_watched.borrow_and_update().then(TrafficBatcher::new);
+                    self.set_rate().await?;
                 }
-                _ = counters.tick(), if is_sampling && !self.collectors.is_empty() => self.export_counters().await?,
+                _ = poll.tick(), if self.is_protecting || self.traffic.is_some() => self.poll().await?,
+                _ = counters.tick(), if self.is_protecting && !self.collectors.is_empty() => self.export_counters().await?,
             }
         }
+    }
+
+    async fn poll(&mut self) -> anyhow::Result<()> {
+        let flows = self.read().await?;
+        let before = std::mem::replace(&mut self.polled_at, Instant::now());
+        let elapsed = self.polled_at - before;
+        if let Some(batch) = self.traffic.as_mut().and_then(|traffic| traffic.add(&flows, elapsed)) {
+            // Each batch states the time that it covers, so a lost one does not distort the rates.
+            _ = self.traffic_batches.try_send(SampleBatch { traffic: Some(batch), ..SampleBatch::default() });
+        }
+        self.budget.observe(flows.packets, elapsed);
+        self.set_rate().await?;
+        if self.is_protecting {
+            self.export(flows);
+        }
+        Ok(())
     }
 
     async fn read(&self) -> anyhow::Result<FlowSamples> {
@@ -113,7 +151,9 @@ impl Sampler {
         Ok(read.inspect_err(|error| tracing::warn!(%error, "cannot read flow samples")).unwrap_or_default())
     }
 
-    async fn set_rate(&self, rate: u32) -> anyhow::Result<()> {
+    async fn set_rate(&self) -> anyhow::Result<()> {
+        let for_watchers = self.traffic.as_ref().map_or(0, TrafficBatcher::rate);
+        let rate = if self.is_protecting { self.budget.rate() } else { for_watchers };
         match self.datapath.call(move |datapath| datapath.set_sampling_rate(rate)).await? {
             Ok(()) => self.stats.send_modify(|stats| stats.rate = rate),
             Err(error) => tracing::warn!(%error, "cannot set the sampling rate"),

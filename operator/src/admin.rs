@@ -196,7 +196,7 @@ impl Admin for AdminService {
         let (_, principal, visibility) = self.authorize_read(&request).await?;
         let watching =
             DropWatch::new(self.fleet_status.clone(), principal, visibility, request.into_inner()).await?;
-        let watcher = self.drops.watch(watching.node());
+        let watcher = watching.subscribe(&self.drops);
         let watcher = watcher.ok_or_else(|| {
             Status::resource_exhausted("too many clients are watching drops: try again later")
         })?;

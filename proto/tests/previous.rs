@@ -36,7 +36,7 @@ fn what_an_operator_says_is_where_the_version_before_has_it() {
     for (name, kind) in [
         ("hears-shards", Heard::Shards(Shards { shards: vec![shard] })),
         ("hears-heartbeat", Heard::Heartbeat(Heartbeat { at: 33 })),
-        ("hears-sample", Heard::Sample(SampleRequest { for_ms: 34 })),
+        ("hears-sample", Heard::Sample(SampleRequest { for_ms: 34, traffic: false })),
         ("hears-go-away", Heard::GoAway(go_away)),
         ("hears-say-again", Heard::SayAgain(SayAgain {})),
     ] {
@@ -186,5 +186,5 @@ fn samples() -> SampleBatch {
         packet: vec![30],
         weight: 0,
     };
-    SampleBatch { samples: vec![sample], lost: 31, suppressed: 32 }
+    SampleBatch { samples: vec![sample], lost: 31, suppressed: 32, traffic: None }
 }

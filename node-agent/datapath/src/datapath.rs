@@ -10,6 +10,7 @@ mod loaded_program;
 mod set_audit;
 mod stage;
 mod swap;
+mod traffic_sampling;
 
 pub use drift::Drift;
 pub use stage::Staged;
@@ -97,6 +98,8 @@ pub struct Datapath {
     next_dir: u64,
     program_bounds: ProgramLimits,
     capture: Option<Arc<Capture>>,
+    /// See [`Datapath::set_traffic_watched`].
+    is_traffic_watched: bool,
 }
 
 /// The plan in force.
@@ -150,6 +153,7 @@ impl Datapath {
             next_dir,
             program_bounds: ProgramLimits::default(),
             capture: None,
+            is_traffic_watched: false,
         })
     }
 
@@ -234,7 +238,7 @@ impl Datapath {
         self.pinned.tap.take_drops(&self.state.slots, &stats)
     }
 
-    /// Samples one in `rate` packets on the interfaces that an XdpProtection selects. Zero stops it.
+    /// Samples one in `rate` packets on the interfaces whose program has the flow sampler. Zero stops it.
     ///
     /// The kernel raises the rate whenever its ring is full, so the caller sets it again after each read.
     pub fn set_sampling_rate(&mut self, rate: u32) -> Result<()> {

@@ -82,7 +82,7 @@ async fn take(kernel: &DatapathHandle) -> anyhow::Result<Option<SampleBatch>> {
 
 fn batch(dropped: Dropped) -> SampleBatch {
     let Dropped { packets, lost, suppressed } = dropped;
-    SampleBatch { samples: packets.into_iter().map(sample).collect(), lost, suppressed }
+    SampleBatch { samples: packets.into_iter().map(sample).collect(), lost, suppressed, traffic: None }
 }
 
 fn sample(packet: DroppedPacket) -> DropSample {

@@ -12,8 +12,9 @@ const BURST: f64 = 2_000.0;
 /// Keeps a batch below the operator's size limit.
 const MAX_PER_POLL: f64 = 512.0;
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct Budget {
+    burst: f64,
     samples_per_second: f64,
     packets_per_second: f64,
     /// Samples sent beyond twice the budget, up to the burst.
@@ -22,7 +23,17 @@ pub struct Budget {
     seen: u64,
 }
 
+impl Default for Budget {
+    fn default() -> Budget {
+        Budget::with_burst(BURST)
+    }
+}
+
 impl Budget {
+    pub fn with_burst(burst: f64) -> Budget {
+        Budget { burst, samples_per_second: 1.0, packets_per_second: 0.0, debt: 0.0, seen: 0 }
+    }
+
     pub fn set_limit(&mut self, samples_per_second: u32) {
         self.samples_per_second = samples_per_second.max(1).into();
     }
@@ -43,7 +54,7 @@ impl Budget {
     /// Samples the samples if there are too many, as there are before the rate has adapted. Those that remain get a higher rate, so
     /// estimates stay unbiased.
     pub fn thin(&mut self, samples: &mut Vec<FlowSample>) {
-        let allowed = (BURST - self.debt).clamp(1.0, MAX_PER_POLL);
+        let allowed = (self.burst - self.debt).clamp(1.0, MAX_PER_POLL);
         let factor = (samples.len() as f64 / allowed).ceil() as u32;
         if factor > 1 {
             samples.retain_mut(|sample| {

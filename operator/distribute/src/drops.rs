@@ -19,10 +19,18 @@ const WATCHERS: usize = 32;
 /// The hub to which streams publish samples and watchers subscribe.
 #[derive(Clone, Debug)]
 pub struct Drops {
-    /// The node that each watcher selected. An empty name selects all nodes.
-    watchers: watch::Sender<HashMap<u64, String>>,
+    watchers: watch::Sender<HashMap<u64, Selection>>,
     feed: broadcast::Sender<Arc<NodeBatch>>,
     count: Arc<Mutex<Count>>,
+}
+
+/// The samples that one watcher wants.
+#[derive(Clone, Debug)]
+pub struct Selection {
+    /// An empty name selects all nodes.
+    pub node: String,
+    /// Packets of every verdict, besides the drop samples.
+    pub traffic: bool,
 }
 
 #[derive(Debug, Default)]
@@ -68,6 +76,15 @@ impl Default for Drops {
 impl Drops {
     /// Starts watching a node, or all nodes if `node` is empty. Returns `None` if there are too many watchers.
     pub fn watch(&self, node: &str) -> Option<Watcher> {
+        self.subscribe(node, false)
+    }
+
+    /// Starts watching all nodes, and makes them sample packets of every verdict too.
+    pub fn watch_with_traffic(&self) -> Option<Watcher> {
+        self.subscribe("", true)
+    }
+
+    fn subscribe(&self, node: &str, traffic: bool) -> Option<Watcher> {
         let (id, seen, feed) = self.count(|count| {
             count.watchers += 1;
             (count.watchers, count.samples, self.feed.subscribe())
@@ -75,15 +92,15 @@ impl Drops {
         let is_in = self.watchers.send_if_modified(|watchers| {
             let has_room = watchers.len() < WATCHERS;
             if has_room {
-                watchers.insert(id, node.to_owned());
+                watchers.insert(id, Selection { node: node.to_owned(), traffic });
             }
             has_room
         });
         is_in.then(|| Watcher { id, node: node.to_owned(), drops: self.clone(), feed, seen, missed: 0 })
     }
 
-    /// Returns the node that each watcher selected. An empty name selects all nodes.
-    pub fn watched(&self) -> watch::Receiver<HashMap<u64, String>> {
+    /// Returns the selection of each watcher.
+    pub fn watched(&self) -> watch::Receiver<HashMap<u64, Selection>> {
         self.watchers.subscribe()
     }
 

@@ -71,7 +71,7 @@ async fn drop_samples_go_to_watchers_and_not_to_the_event_queue() {
     let Some(Kind::Sample(asked)) = agent.hear().await.unwrap() else { panic!("samples were asked for") };
     assert!(asked.for_ms > 0);
     let sample = v1::DropSample { policy_uid: "u".into(), name: "flood".into(), ..Default::default() };
-    let batch = v1::SampleBatch { samples: vec![sample], lost: 3, suppressed: 4 };
+    let batch = v1::SampleBatch { samples: vec![sample], lost: 3, suppressed: 4, traffic: None };
     agent.say.send(v1::AgentMessage { kind: Some(Said::Samples(batch.clone())) }).await.unwrap();
     let (found, missed) = timeout(PATIENCE, watcher.next()).await.expect("a batch in time");
     assert_eq!((found.node.as_str(), &found.batch, missed), ("edge-1", &batch, 0));

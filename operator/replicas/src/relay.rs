@@ -1,6 +1,5 @@
 //! Relays the reports, samples and captured packets of this replica's agents to the leader.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures::StreamExt;
@@ -12,7 +11,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::sleep;
 use tonic::Status;
 
-use crate::samples::Watched;
+use crate::samples::{Wanted, Watched};
 use crate::{AgentEventRouter, RelayTransport};
 
 /// Relays to the current leader, unless that is this replica, for as long as it is polled.
@@ -58,7 +57,7 @@ async fn once(
     tracing::info!(leader, "relaying agent reports to the leader");
     let (subscriber, mut heard) = mpsc::channel(1);
     let _listening = router.listen(subscriber);
-    let (watched, wanted) = watch::channel(BTreeSet::new());
+    let (watched, wanted) = watch::channel(Wanted::default());
     let mut samples = Watched::new(drops.clone(), wanted);
     let mut flows = flows.subscribe();
     let mut captured = captures.feed();
@@ -68,9 +67,9 @@ async fn once(
             order = orders.next() => match order.transpose()? {
                 Some(order) => {
                     // Captures repeat the order, and new watchers would miss samples.
-                    let nodes: BTreeSet<String> = order.watched.into_iter().collect();
-                    if *watched.borrow() != nodes {
-                        watched.send_replace(nodes);
+                    let new = Wanted { nodes: order.watched.into_iter().collect(), traffic: order.watches_traffic };
+                    if *watched.borrow() != new {
+                        watched.send_replace(new);
                     }
                     captured.order(order.captures);
                     continue;

@@ -8,15 +8,23 @@ use sluice_distribute::{Drops, NodeBatch, Watcher};
 use sluice_proto::v1::SampleBatch;
 use tokio::sync::watch;
 
+/// The samples that the leader's clients watch.
+#[derive(Clone, Default, PartialEq)]
+pub struct Wanted {
+    pub nodes: BTreeSet<String>,
+    /// Packets of every verdict, from all nodes.
+    pub traffic: bool,
+}
+
 /// Local watchers for the nodes that the leader has requested.
 pub struct Watched {
     drops: Drops,
-    wanted: watch::Receiver<BTreeSet<String>>,
+    wanted: watch::Receiver<Wanted>,
     watchers: Vec<Watcher>,
 }
 
 impl Watched {
-    pub fn new(drops: Drops, wanted: watch::Receiver<BTreeSet<String>>) -> Watched {
+    pub fn new(drops: Drops, wanted: watch::Receiver<Wanted>) -> Watched {
         Watched { drops, wanted, watchers: Vec::new() }
     }
 
@@ -41,8 +49,13 @@ impl Watched {
     fn follow(&mut self) {
         let wanted = self.wanted.borrow_and_update().clone();
         // The empty name selects all nodes. Further watchers would duplicate samples.
-        let nodes = if wanted.contains("") { BTreeSet::from([String::new()]) } else { wanted };
-        self.watchers = nodes.iter().filter_map(|node| self.drops.watch(node)).collect();
+        self.watchers = if wanted.traffic {
+            self.drops.watch_with_traffic().into_iter().collect()
+        } else if wanted.nodes.contains("") {
+            self.drops.watch("").into_iter().collect()
+        } else {
+            wanted.nodes.iter().filter_map(|node| self.drops.watch(node)).collect()
+        };
     }
 }
 

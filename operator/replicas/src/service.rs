@@ -143,8 +143,13 @@ async fn take_in(
                 continue;
             }
         }
-        let watched = watched.borrow_and_update().values().cloned().collect();
-        if orders.send(Ok(RelayOrder { watched, captures: open.captures.orders() })).await.is_err() {
+        let selections = watched.borrow_and_update().clone();
+        let order = RelayOrder {
+            watches_traffic: selections.values().any(|selection| selection.traffic),
+            watched: selections.into_values().map(|selection| selection.node).collect(),
+            captures: open.captures.orders(),
+        };
+        if orders.send(Ok(order)).await.is_err() {
             break;
         }
     }

@@ -9,9 +9,9 @@ use std::time::Duration;
 
 use futures::Stream;
 use sluice_crds::Kind;
-use sluice_distribute::{NodeBatch, Watcher};
+use sluice_distribute::{Drops, NodeBatch, Watcher};
 use sluice_index::ObjectKey;
-use sluice_proto::v1::{Drop, DropBatch, DropSample, WatchDropsRequest};
+use sluice_proto::v1::{Drop, DropBatch, DropSample, TrafficBatch, TrafficSample, WatchDropsRequest};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 use tonic::{Code, Status};
@@ -71,9 +71,12 @@ impl DropWatch {
         Ok(DropWatch { fleet_status, principal, visibility, access, wanted, review, deposed })
     }
 
-    /// Returns the watched node, or an empty name for all nodes.
-    pub fn node(&self) -> &str {
-        &self.wanted.node
+    /// Returns `None` if there are too many watchers.
+    pub fn subscribe(&self, drops: &Drops) -> Option<Watcher> {
+        match gets_traffic(self.access, &self.wanted) {
+            true => drops.watch_with_traffic(),
+            false => drops.watch(&self.wanted.node),
+        }
     }
 
     /// The stream ends when the caller disconnects or may no longer list any policy, or when the leader changes.
@@ -105,7 +108,8 @@ impl DropWatch {
             };
             let fleet_status = self.fleet_status.borrow().clone();
             let visible = visible(&fleet_status, &self.visibility, self.access, &self.wanted, &batch, missed);
-            if visible.drops.len() as u64 + visible.lost + visible.suppressed > 0 {
+            if visible.drops.len() as u64 + visible.lost + visible.suppressed > 0 || visible.traffic.is_some()
+            {
                 return Ok(visible);
             }
         }
@@ -143,11 +147,40 @@ fn visible(
             sample: Some(if access.sees_payloads { sample.clone() } else { without_payload(sample) }),
         })
     });
+    let traffic = found.batch.traffic.as_ref().filter(|_| gets_traffic(access, wanted)).map(|batch| {
+        let shown = |sample: &TrafficSample| {
+            let key = keys.get(sample.policy_uid.as_str()).copied();
+            traffic_sample(sample, key.filter(|key| visibility.allows(key)))
+        };
+        TrafficBatch { samples: batch.samples.iter().map(shown).collect(), covered_ms: batch.covered_ms }
+    });
     DropBatch {
+        traffic,
         node: found.node.clone(),
         drops: chosen.collect(),
         lost: found.batch.lost + missed,
         suppressed: if access.sees_nodes { found.batch.suppressed } else { 0 },
+    }
+}
+
+/// Traffic samples show the packets of all tenants, so they need permission to list nodes.
+fn gets_traffic(access: Access, wanted: &WatchDropsRequest) -> bool {
+    wanted.traffic && wanted.node.is_empty() && access.sees_nodes
+}
+
+/// Removes the payload. `policy` is the policy that decided, if the caller may see it.
+fn traffic_sample(sample: &TrafficSample, policy: Option<&ObjectKey>) -> TrafficSample {
+    let TrafficSample { weight, length, dropped, .. } = *sample;
+    let packet = headers(&sample.packet).to_vec();
+    let anonymous = TrafficSample { weight, length, dropped, packet, ..TrafficSample::default() };
+    let Some(key) = policy else { return anonymous };
+    TrafficSample {
+        policy_uid: sample.policy_uid.clone(),
+        name: sample.name.clone(),
+        kind: key.kind.to_string(),
+        namespace: key.namespace.clone(),
+        policy: key.name.clone(),
+        ..anonymous
     }
 }
 
@@ -158,7 +191,6 @@ fn without_payload(sample: &DropSample) -> DropSample {
 #[cfg(test)]
 mod tests {
     use futures::StreamExt;
-    use sluice_distribute::Drops;
     use sluice_proto::v1::SampleBatch;
     use sluice_status::{NodeCounts, StatusInput};
     use tokio::time::timeout;
@@ -191,7 +223,7 @@ mod tests {
             name: rule.into(),
             ..DropSample::default()
         });
-        let batch = SampleBatch { samples: samples.into(), lost: 2, suppressed: 9 };
+        let batch = SampleBatch { samples: samples.into(), lost: 2, suppressed: 9, traffic: None };
         NodeBatch::new("edge-1", batch)
     }
 
@@ -231,9 +263,34 @@ mod tests {
     }
 
     #[test]
+    fn traffic_samples_need_permission_and_carry_no_payload_or_hidden_policy() {
+        let udp = etherparse::PacketBuilder::ethernet2([2; 6], [4; 6]).ipv4([1; 4], [2; 4], 64).udp(4000, 53);
+        let mut packet = Vec::new();
+        udp.write(&mut packet, b"secret").unwrap();
+        let samples = ["edge", "shop"].map(|policy| TrafficSample {
+            policy_uid: format!("uid-of-{policy}"),
+            name: "rule".into(),
+            packet: packet.clone(),
+            ..TrafficSample::default()
+        });
+        let traffic = Some(TrafficBatch { samples: samples.into(), covered_ms: 500 });
+        let found = NodeBatch::new("edge-1", SampleBatch { traffic, ..SampleBatch::default() });
+        let shown = |sees_nodes, traffic| {
+            let (access, wanted) =
+                (Access { sees_nodes, ..FULL }, WatchDropsRequest { traffic, ..Default::default() });
+            visible(&view(), &Visibility::of_namespaces(["web"]), access, &wanted, &found, 0).traffic
+        };
+        assert_eq!((shown(false, true), shown(true, false)), (None, None));
+        let samples = shown(true, true).unwrap().samples;
+        let seen: Vec<_> =
+            samples.iter().map(|sample| (&*sample.policy, &*sample.name, sample.packet.len())).collect();
+        assert_eq!(seen, [("", "", 42), ("shop", "rule", 42)]);
+    }
+
+    #[test]
     fn policy_and_rule_narrow_it_down() {
         let ask = |policy: &str, rule: &str| {
-            let wanted = WatchDropsRequest { policy: policy.into(), rule: rule.into(), node: String::new() };
+            let wanted = WatchDropsRequest { policy: policy.into(), rule: rule.into(), ..Default::default() };
             names(&Visibility::all(), wanted)
         };
         assert_eq!(ask("edge", ""), ["edge/flood", "edge/scan"]);

@@ -341,12 +341,12 @@ async fn drop_samples_are_sent_on_request() {
     let mut agent = Agent::start(dir.path(), &operator, AppliedVersion::default(), Arc::default());
     let mut conversation = operator.conversation().await;
     conversation.next(hello).await;
-    let request = v1::SampleRequest { for_ms: 15_000 };
+    let request = v1::SampleRequest { for_ms: 15_000, traffic: true };
     conversation.send(Server::Sample(request)).await;
     timeout(WITHIN, agent.sampling.changed()).await.expect("in time").expect("the client runs");
     assert_eq!(*agent.sampling.borrow(), request);
     let sample = v1::DropSample { name: "flood".into(), ..Default::default() };
-    let batch = v1::SampleBatch { samples: vec![sample], lost: 1, suppressed: 2 };
+    let batch = v1::SampleBatch { samples: vec![sample], lost: 1, suppressed: 2, traffic: None };
     agent.samples.send(batch.clone()).await.expect("the client runs");
     let sent = |kind| if let Kind::Samples(batch) = kind { Some(batch) } else { None };
     assert_eq!(conversation.next(sent).await, batch);

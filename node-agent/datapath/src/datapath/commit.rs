@@ -141,7 +141,9 @@ impl Datapath {
         for member in std::mem::take(&mut self.programs) {
             let known = kept.iter().any(|other| other.program.id() == member.program.id());
             // A copy that was loaded to move a tc link supersedes the original.
-            let superseded = kept.iter().any(|other| other.params == member.params);
+            let superseded = kept
+                .iter()
+                .any(|other| other.params == member.params || member.differs_only_in_sampling(other));
             let waits = member.plan_hash() == hash && !superseded && self.matches_capture(&member);
             if (running.contains(&member.program.id()) || waits) && !known {
                 kept.push(member);

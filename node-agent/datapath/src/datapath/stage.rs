@@ -156,9 +156,11 @@ impl Datapath {
             return Ok(member.clone());
         }
         let spec = self.spec(&staged.plan, names, &staged.allocations(), &selection.variant);
-        match self.capturing_program(staged, &spec, &selection.interface.name) {
+        let interface = &selection.interface.name;
+        let observing = self.sampling_program(staged, &spec, interface);
+        match observing.or_else(|| self.capturing_program(staged, &spec, interface)) {
             Some(member) => Ok(member),
-            None => self.find_or_load(staged, spec, &selection.interface.name),
+            None => self.find_or_load(staged, spec, interface),
         }
     }
 

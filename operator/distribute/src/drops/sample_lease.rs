@@ -8,6 +8,8 @@ use sluice_proto::v1::SampleRequest;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 
+use super::Selection;
+
 /// The lease duration. `ASK_EVERY` is the renewal interval.
 const ASK_FOR: Duration = Duration::from_secs(15);
 const ASK_EVERY: Duration = Duration::from_secs(5);
@@ -16,34 +18,37 @@ const TRY_AGAIN: Duration = Duration::from_millis(100);
 
 pub struct SampleLease {
     node: String,
-    watchers: watch::Receiver<HashMap<u64, String>>,
-    /// The last request asked the agent to sample.
-    asked: bool,
+    watchers: watch::Receiver<HashMap<u64, Selection>>,
+    /// The last request that was sent.
+    asked: SampleRequest,
     renew: Instant,
     not_before: Instant,
 }
 
 impl SampleLease {
-    pub(super) fn new(node: &str, watchers: watch::Receiver<HashMap<u64, String>>) -> SampleLease {
+    pub(super) fn new(node: &str, watchers: watch::Receiver<HashMap<u64, Selection>>) -> SampleLease {
         let now = Instant::now();
-        SampleLease { node: node.to_owned(), watchers, asked: false, renew: now, not_before: now }
+        SampleLease {
+            node: node.to_owned(),
+            watchers,
+            asked: SampleRequest::default(),
+            renew: now,
+            not_before: now,
+        }
     }
 
     /// Waits until a request must be sent, and returns it.
     pub async fn due(&mut self) -> SampleRequest {
         loop {
-            let wanted = self.is_wanted();
-            let due = match (wanted, self.asked) {
-                (false, false) => None,
-                (true, true) => Some(self.renew.max(self.not_before)),
-                _ => Some(self.not_before),
+            let wanted = self.wanted();
+            let due = match wanted == self.asked {
+                true => (wanted.for_ms > 0).then(|| self.renew.max(self.not_before)),
+                false => Some(self.not_before),
             };
             let changed = changed(&mut self.watchers);
             match due {
                 None => changed.await,
-                Some(due) if due <= Instant::now() => {
-                    return SampleRequest { for_ms: if wanted { ASK_FOR.as_millis() as u32 } else { 0 } };
-                }
+                Some(due) if due <= Instant::now() => return wanted,
                 Some(due) => tokio::select! {
                     biased;
                     () = changed => {}
@@ -54,7 +59,7 @@ impl SampleLease {
     }
 
     pub fn told(&mut self, request: SampleRequest) {
-        self.asked = request.for_ms > 0;
+        self.asked = request;
         self.renew = Instant::now() + ASK_EVERY;
     }
 
@@ -63,13 +68,17 @@ impl SampleLease {
         self.not_before = Instant::now() + TRY_AGAIN;
     }
 
-    fn is_wanted(&mut self) -> bool {
+    fn wanted(&mut self) -> SampleRequest {
         let watchers = self.watchers.borrow_and_update();
-        watchers.values().any(|node| node.is_empty() || *node == self.node)
+        let own = || watchers.values().filter(|wanted| wanted.node.is_empty() || wanted.node == self.node);
+        SampleRequest {
+            for_ms: own().next().map_or(0, |_| ASK_FOR.as_millis() as u32),
+            traffic: own().any(|wanted| wanted.traffic),
+        }
     }
 }
 
-async fn changed(watchers: &mut watch::Receiver<HashMap<u64, String>>) {
+async fn changed(watchers: &mut watch::Receiver<HashMap<u64, Selection>>) {
     if watchers.changed().await.is_err() {
         // The sender is gone, so there will be no more watchers.
         std::future::pending().await
@@ -83,6 +92,18 @@ mod tests {
     use crate::Drops;
 
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn traffic_is_sampled_only_while_a_watcher_wants_it() {
+        let drops = Drops::default();
+        let (mut lease, _plain, begun) = (drops.asking("edge-1"), drops.watch("").unwrap(), Instant::now());
+        for traffic in [false, true, false] {
+            let _watcher = traffic.then(|| drops.watch_with_traffic());
+            let request = lease.due().await;
+            assert_eq!((request.traffic, request.for_ms, begun.elapsed()), (traffic, 15_000, Duration::ZERO));
+            lease.told(request);
+        }
+    }
 
     #[tokio::test(start_paused = true)]
     async fn sampling_is_leased_while_the_node_is_watched() {

@@ -1,0 +1,62 @@
+//! Follows the operator's lease on traffic samples, and adds the flow sampler to the programs for its duration.
+
+use std::time::Duration;
+
+use anyhow::Context;
+use sluice_proto::v1::SampleRequest;
+use tokio::sync::{mpsc, oneshot, watch};
+use tokio::time::{Instant, sleep_until};
+
+use crate::datapath_thread::DatapathHandle;
+
+/// The longest lease that the agent accepts.
+const MAX_LEASE: Duration = Duration::from_secs(60);
+/// The programs keep the idle sampler for this long, so that a script that runs `top` in a loop does not reload them each time.
+const LINGER: Duration = Duration::from_secs(30);
+
+pub struct TrafficLease {
+    pub requests: watch::Receiver<SampleRequest>,
+    /// Makes the engine apply the plan again.
+    pub reapply: mpsc::Sender<oneshot::Sender<()>>,
+    /// True while the lease runs and the programs are ready.
+    pub is_watched: watch::Sender<bool>,
+}
+
+impl TrafficLease {
+    /// Runs until the client ends.
+    ///
+    /// # Errors
+    /// The datapath thread or the engine has stopped.
+    pub async fn run(mut self, datapath: DatapathHandle) -> anyhow::Result<()> {
+        // The end of the lease, and after that the end of the lingering.
+        let (mut deadline, mut is_loaded) = (Instant::now(), false);
+        loop {
+            let lease = tokio::select! {
+                changed = self.requests.changed() => {
+                    let Ok(()) = changed else { return Ok(()) };
+                    let SampleRequest { for_ms, traffic } = *self.requests.borrow_and_update();
+                    Duration::from_millis(if traffic { for_ms.into() } else { 0 }).min(MAX_LEASE)
+                }
+                () = sleep_until(deadline), if is_loaded => Duration::ZERO,
+            };
+            let is_leased = !lease.is_zero();
+            let has_lingered = !*self.is_watched.borrow() && deadline <= Instant::now();
+            if is_leased != is_loaded && (is_leased || has_lingered) {
+                self.load(&datapath, is_leased).await?;
+                is_loaded = is_leased;
+            }
+            let has_changed =
+                self.is_watched.send_if_modified(|old| std::mem::replace(old, is_leased) != is_leased);
+            if is_leased || has_changed {
+                deadline = Instant::now() + if is_leased { lease } else { LINGER };
+            }
+        }
+    }
+
+    async fn load(&self, datapath: &DatapathHandle, with_sampler: bool) -> anyhow::Result<()> {
+        datapath.call(move |datapath| datapath.set_traffic_watched(with_sampler)).await?;
+        let (done, applied) = oneshot::channel();
+        self.reapply.send(done).await.ok().context("the engine has stopped")?;
+        applied.await.context("the engine has stopped")
+    }
+}
