@@ -12,7 +12,7 @@ const TOP_HELP: &str = "Examples:
   kubectl sluice top -o json | jq '.sources.addresses[:5]'
   kubectl sluice top -o json --watch >> incident.jsonl
 
-Keys: 1 to 7 or Tab select a view, j and k or the arrows scroll, p pauses, q quits. \
+Keys: 1 to 8 or Tab select a view, j and k or the arrows scroll, p pauses, q quits. \
 Without a terminal, or with -o json, the command prints once unless you pass --watch.";
 
 #[derive(Clone, Debug, Args)]
@@ -66,7 +66,7 @@ pub struct Refresh {
     /// Time between two queries of the operator, from 1s to 1m
     #[arg(long, value_name = "TIME", default_value = "2s", value_parser = interval)]
     pub interval: Duration,
-    /// Do not sample dropped packets, and so show no top sources
+    /// Do not sample packets, and so show no top sources, targets, ports or received bits
     #[arg(long)]
     pub no_sources: bool,
 }

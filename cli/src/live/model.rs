@@ -1,5 +1,6 @@
 //! Turns the operator's answers into a view. It does no I/O and reads no clock.
 
+mod all_traffic;
 mod attacks;
 #[cfg(test)]
 pub mod fixtures;
@@ -17,8 +18,9 @@ use sluice_proto::v1::{
     TrafficPoint,
 };
 
-use super::view::{Cause, Notice, OperatorState, Part, Point, Traffic, View};
-use rates::Rates;
+use super::view::{Cause, Notice, OperatorState, Part, Point, RuleSample, Traffic, View};
+use all_traffic::TrafficSamples;
+use rates::{CounterKey, Rates};
 use sources::Samples;
 
 const HISTORY_MS: i64 = 15 * 60 * 1000;
@@ -57,6 +59,7 @@ pub struct Model {
     mitigations: ListMitigationsResponse,
     rates: Rates,
     samples: Samples,
+    traffic_samples: TrafficSamples,
     history: VecDeque<Point>,
 }
 
@@ -84,6 +87,8 @@ impl Model {
         }
         self.accept(Part::Sources, answers.drops);
         self.samples.expire(now_ms);
+        self.traffic_samples.expire(now_ms);
+        self.rates.estimate_bits(&self.traffic_samples.mean_lengths());
         self.record(Point { time_ms: now_ms, traffic: counters.and_then(|_| self.rates.fleet_traffic()) });
     }
 
@@ -108,7 +113,10 @@ impl Model {
         self.history = points.iter().map(point).collect();
     }
 
-    pub fn add_drops(&mut self, now_ms: i64, batch: DropBatch) {
+    pub fn add_drops(&mut self, now_ms: i64, mut batch: DropBatch) {
+        if let Some(traffic) = batch.traffic.take() {
+            self.traffic_samples.add(now_ms, &batch.node, traffic);
+        }
         self.samples.add(now_ms, batch);
     }
 
@@ -118,12 +126,20 @@ impl Model {
         View {
             time_ms: self.now_ms,
             operator: self.operator.clone(),
-            notices: self.notices.iter().cloned().chain(unreadable).chain(self.late_notice()).collect(),
+            notices: self
+                .notices
+                .iter()
+                .cloned()
+                .chain(unreadable)
+                .chain(self.late_notice())
+                .chain(self.unsampled_notice())
+                .collect(),
             traffic: self.rates.fleet_traffic(),
             history: self.history.iter().copied().collect(),
             attacks,
-            rules: policies::busiest_rules(&totals, &self.samples),
+            rules: policies::busiest_rules(&totals, |counter| self.latest_packets(counter)),
             sources: self.samples.top(&self.rates),
+            all_traffic: self.traffic_samples.top(),
             policies: policies::list(&self.policies.policies),
             problems: self.policies.problems.clone(),
             balancers: policies::balancers(&self.policies.policies, &totals),
@@ -131,12 +147,25 @@ impl Model {
         }
     }
 
+    fn latest_packets(&self, counter: &CounterKey) -> Vec<RuleSample> {
+        match counter.verdict.as_str() {
+            "drop" => self.samples.latest_of(counter),
+            "pass" | "redirect" => self.traffic_samples.latest_passed_by(counter),
+            _ => Vec::new(),
+        }
+    }
+
+    fn unsampled_notice(&self) -> Option<Notice> {
+        let is_watching = self.notices.iter().all(|notice| notice.part != Part::Sources);
+        let nodes = name_first(&self.rates.unsampled_nodes()).filter(|_| is_watching)?;
+        let message = format!(
+            "all traffic and received bits omit {nodes}; sampling is starting, or needs an XDP hook and release 0.4.0"
+        );
+        Some(Notice { part: Part::Sources, cause: Cause::Late, message })
+    }
+
     fn late_notice(&self) -> Option<Notice> {
-        let nodes = match self.rates.late_nodes()[..] {
-            [] => return None,
-            [node] => node.to_owned(),
-            [node, ref others @ ..] => format!("{node} and {} more", others.len()),
-        };
+        let nodes = name_first(&self.rates.late_nodes())?;
         let message = format!(
             "no new counts from {nodes}; an agent is busy or disconnected, or its traffic has stopped"
         );
@@ -156,5 +185,13 @@ impl Model {
         // The range also removes points from the future, after the clock was set back.
         self.history.retain(|old| (point.time_ms - HISTORY_MS..point.time_ms).contains(&old.time_ms));
         self.history.push_back(point);
+    }
+}
+
+fn name_first(nodes: &[&str]) -> Option<String> {
+    match nodes {
+        [] => None,
+        [node] => Some((*node).to_owned()),
+        [node, others @ ..] => Some(format!("{node} and {} more", others.len())),
     }
 }

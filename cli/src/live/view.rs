@@ -24,6 +24,7 @@ pub struct View {
     /// Busiest first.
     pub rules: Vec<Rule>,
     pub sources: Sources,
+    pub all_traffic: AllTraffic,
     /// Policies that are not ready come first.
     pub policies: Vec<Policy>,
     /// Files or objects that are not active as written.
@@ -62,7 +63,7 @@ pub enum Cause {
     Disabled,
     /// The last query failed. Earlier data stays in the view.
     Failed,
-    /// Reports of some nodes are overdue, so the rates omit those nodes.
+    /// Reports or samples of some nodes are overdue, so the rates omit those nodes.
     Late,
 }
 
@@ -78,6 +79,8 @@ pub struct Notice {
 pub struct Traffic {
     /// Packets that Sluice's programs saw. It needs permission to list nodes, as `forwarded_pps` does.
     pub received_pps: Option<f64>,
+    /// The length of passed packets is estimated from samples.
+    pub received_bps: Option<f64>,
     /// Packets that load balancers sent to a backend on another host.
     pub forwarded_pps: Option<f64>,
     pub dropped_pps: f64,
@@ -126,7 +129,7 @@ pub struct Rule {
     pub pps: Option<f64>,
     pub bps: Option<f64>,
     pub packets: u64,
-    /// The latest sampled packets that the rule dropped, newest first.
+    /// The latest sampled packets that the rule decided, newest first.
     pub samples: Vec<RuleSample>,
 }
 
@@ -160,6 +163,28 @@ pub struct Source {
     pub policy: String,
     pub rule: String,
     pub packet: String,
+}
+
+/// The busiest addresses and ports of the recently received packets, whatever their verdict.
+#[derive(Clone, Debug, Default, Serialize)]
+pub struct AllTraffic {
+    pub samples: usize,
+    pub sources: Vec<Talker>,
+    pub targets: Vec<Talker>,
+    /// Such as `TCP 443` or `ICMP`.
+    pub ports: Vec<Talker>,
+}
+
+#[derive(Clone, Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Talker {
+    pub name: String,
+    pub samples: usize,
+    /// Both estimates are absent if there are too few samples.
+    pub estimated_pps: Option<f64>,
+    pub estimated_bps: Option<f64>,
+    /// From 0 to 1.
+    pub dropped_share: f64,
 }
 
 #[derive(Clone, Debug, Serialize)]

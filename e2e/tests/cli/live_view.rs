@@ -1,5 +1,7 @@
 //! Tests `kubectl sluice top` and `kubectl sluice ui` against a fleet that drops real packets.
 
+mod all_traffic;
+
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::process::Command;

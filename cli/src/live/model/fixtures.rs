@@ -4,7 +4,7 @@ use serde_json::json;
 use sluice_crds::{MitigationPhase, XdpMitigationStatus};
 use sluice_proto::v1::{
     BackendHealth, Drop, DropSample, Mitigation, NamedCounter, NodeCounters, NodeStatus, PolicyStatus,
-    RolloutStatus,
+    RolloutStatus, TrafficBatch, TrafficSample,
 };
 
 use super::*;
@@ -57,6 +57,26 @@ pub fn samples(rule: &str, sources: impl IntoIterator<Item = String>) -> DropBat
         }
     });
     DropBatch { node: "edge-1".to_owned(), drops: drops.collect(), ..DropBatch::default() }
+}
+
+/// One second of a node's traffic: four samples of each packet with its weight. They are 1,000 bytes long. The rule `to-socket`
+/// has redirected the UDP packets, and TCP to port 23 was dropped.
+pub fn traffic(node: &str, packets: &[(&str, u32)]) -> DropBatch {
+    let samples = packets.iter().flat_map(|&(packet, weight)| {
+        let sample = TrafficSample {
+            weight,
+            length: 1_000,
+            packet: frame(packet).unwrap(),
+            dropped: packet.ends_with("dport=23"),
+            name: if packet.contains("udp") { "to-socket".to_owned() } else { String::new() },
+            kind: "XdpFilter".to_owned(),
+            policy: "edge".to_owned(),
+            ..TrafficSample::default()
+        };
+        vec![sample; 4]
+    });
+    let traffic = Some(TrafficBatch { samples: samples.collect(), covered_ms: 1_000 });
+    DropBatch { node: node.to_owned(), traffic, ..DropBatch::default() }
 }
 
 pub fn mitigation(name: &str, ended_at: Option<&str>) -> Mitigation {
@@ -118,6 +138,7 @@ pub fn busy_fleet() -> Model {
         let mitigations = vec![mitigation("old", Some("2026-01-01T00:00:00Z")), mitigation("ntp", None)];
         let now_ms = second as i64 * 1_000;
         model.add_drops(now_ms, samples("rule-1", ["198.51.100.7".to_owned()]));
+        model.add_drops(now_ms, traffic("edge-1", &[("ip src=203.0.113.5 / udp", 1_000)]));
         let answers = Answers {
             policies: Ok(ListPoliciesResponse { policies, ..ListPoliciesResponse::default() }),
             mitigations: Ok(ListMitigationsResponse { mitigations }),

@@ -5,9 +5,8 @@ use std::collections::BTreeMap;
 use sluice_crds::Kind;
 use sluice_proto::v1::PolicyStatus;
 
-use super::rates::{Counters, add, qualified_name};
-use super::sources::Samples;
-use crate::live::view::{Backend, Balancer, Policy, Rollout, Rule};
+use super::rates::{CounterKey, Counters, add, qualified_name};
+use crate::live::view::{Backend, Balancer, Policy, Rollout, Rule, RuleSample};
 
 const MAX_RULES: usize = 100;
 
@@ -41,7 +40,10 @@ fn policy(status: &PolicyStatus) -> Policy {
 }
 
 /// Omits the packets that load balancers deliver, which the view lists by backend, and those that mitigations exempt.
-pub fn busiest_rules(counters: &Counters, samples: &Samples) -> Vec<Rule> {
+pub fn busiest_rules(
+    counters: &Counters,
+    latest_packets: impl Fn(&CounterKey) -> Vec<RuleSample>,
+) -> Vec<Rule> {
     let shown = counters.iter().filter(|(key, counter)| {
         let is_exemption = key.kind == Kind::XdpMitigation.name() && key.rule.starts_with('_');
         counter.packets > 0
@@ -60,7 +62,7 @@ pub fn busiest_rules(counters: &Counters, samples: &Samples) -> Vec<Rule> {
         pps: counter.pps,
         bps: counter.bps,
         packets: counter.packets,
-        samples: samples.latest_of(key),
+        samples: latest_packets(key),
     });
     rules.collect()
 }

@@ -14,6 +14,8 @@ const REPORT_WAIT_MS: i64 = 6_000;
 /// After that, its rates are unknown until this time has passed, and only then zero. An agent reports nothing while its node
 /// is idle, but also while it loads plans, which happens during an attack.
 const IDLE_AFTER_MS: i64 = 60_000;
+/// A node that receives this many packets per second should have samples of them.
+const BUSY_PPS: f64 = 10.0;
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct CounterKey {
@@ -81,6 +83,25 @@ impl Rates {
         }
     }
 
+    /// Sets the received bits of each node whose mean length of passed frames is known. Counters give those of dropped frames.
+    pub fn estimate_bits(&mut self, mean_lengths: &HashMap<&str, f64>) {
+        for (node, reading) in &mut self.0 {
+            let Some(traffic) = &mut reading.traffic else { continue };
+            let passed = traffic.received_pps.map(|received| (received - traffic.dropped_pps).max(0.0));
+            let known = passed.zip(mean_lengths.get(node.as_str()));
+            traffic.received_bps = known.map(|(pps, length)| traffic.dropped_bps + pps * length * 8.0);
+        }
+    }
+
+    /// Returns the sorted names of the nodes that receive packets but send no samples of them.
+    pub fn unsampled_nodes(&self) -> Vec<&str> {
+        self.nodes_where(|reading| {
+            reading.traffic.is_some_and(|traffic| {
+                traffic.received_bps.is_none() && traffic.received_pps >= Some(BUSY_PPS)
+            })
+        })
+    }
+
     pub fn node_traffic(&self, node: &str) -> Option<Traffic> {
         self.0.get(node)?.traffic
     }
@@ -91,8 +112,12 @@ impl Rates {
 
     /// Returns the sorted names of the nodes whose report is overdue.
     pub fn late_nodes(&self) -> Vec<&str> {
-        let late = self.0.iter().filter(|(_, reading)| reading.is_late);
-        let mut names: Vec<_> = late.map(|(name, _)| name.as_str()).collect();
+        self.nodes_where(|reading| reading.is_late)
+    }
+
+    fn nodes_where(&self, is_chosen: impl Fn(&Reading) -> bool) -> Vec<&str> {
+        let chosen = self.0.iter().filter(|(_, reading)| is_chosen(reading));
+        let mut names: Vec<_> = chosen.map(|(name, _)| name.as_str()).collect();
         names.sort_unstable();
         names
     }
@@ -100,6 +125,7 @@ impl Rates {
     pub fn fleet_traffic(&self) -> Option<Traffic> {
         self.0.values().filter_map(|reading| reading.traffic).reduce(|a, b| Traffic {
             received_pps: add(a.received_pps, b.received_pps),
+            received_bps: add(a.received_bps, b.received_bps),
             forwarded_pps: add(a.forwarded_pps, b.forwarded_pps),
             dropped_pps: a.dropped_pps + b.dropped_pps,
             dropped_bps: a.dropped_bps + b.dropped_bps,

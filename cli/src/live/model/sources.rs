@@ -14,13 +14,13 @@ use super::rates::{CounterKey, Rates, add, qualified_name};
 use crate::drops::packet::summary;
 use crate::live::view::{RuleSample, Source, Sources};
 
-const WINDOW_MS: i64 = 10_000;
+pub const WINDOW_MS: i64 = 10_000;
 /// Limits the memory for a large fleet. The window is shorter while this limit applies.
 const MAX_SAMPLES: usize = 20_000;
-const MAX_SOURCES: usize = 50;
-const MAX_RULE_SAMPLES: usize = 8;
+pub const MAX_SOURCES: usize = 50;
+pub const MAX_RULE_SAMPLES: usize = 8;
 /// In a flood from random addresses, every sample has another source, and its share says nothing about that source.
-const MIN_SAMPLES_FOR_ESTIMATE: usize = 3;
+pub const MIN_SAMPLES_FOR_ESTIMATE: usize = 3;
 
 #[derive(Default)]
 pub struct Samples(VecDeque<Sample>);

@@ -4,6 +4,7 @@ use sluice_proto::v1::Mitigation;
 
 use super::fixtures::*;
 use super::*;
+use crate::live::view::Talker;
 
 #[test]
 fn the_view_joins_counters_with_attacks_rollouts_and_backends() {
@@ -20,6 +21,8 @@ fn the_view_joins_counters_with_attacks_rollouts_and_backends() {
     for rule in &view.rules {
         let has_source = rule.samples.iter().any(|sample| sample.packet.contains("198.51.100.7"));
         assert_eq!(has_source, rule.rule == "rule-1", "{rule:?}");
+        let has_passed = rule.samples.iter().any(|sample| sample.packet.contains("203.0.113.5"));
+        assert_eq!(has_passed, rule.rule == "to-socket", "{rule:?}");
     }
     let attacks: Vec<_> =
         view.attacks.iter().map(|attack| (attack.name.as_str(), attack.matched_pps)).collect();
@@ -168,6 +171,45 @@ fn a_few_heavy_samples_outweigh_many_light_ones() {
     let sources = model.view().sources.addresses;
     let found: Vec<_> = sources.iter().map(|source| (source.source.as_str(), source.estimated_pps)).collect();
     assert_eq!(found, [("198.51.100.2", Some(800.0)), ("198.51.100.1", Some(200.0))]);
+}
+
+#[test]
+fn all_traffic_is_summed_over_nodes_and_averaged_over_time() {
+    let mut model = Model::default();
+    let (web, telnet) = (
+        "ip src=192.0.2.1 dst=203.0.113.1 / tcp dport=443",
+        "ip src=192.0.2.2 dst=203.0.113.1 / tcp dport=23",
+    );
+    model.update(1_000, steady(1_000));
+    model.add_drops(1_100, traffic("edge-1", &[(web, 100), (telnet, 50)]));
+    model.add_drops(1_500, traffic("edge-1", &[]));
+    model.add_drops(1_500, traffic("edge-2", &[(web, 25), ("ip src=192.0.2.3 dst=203.0.113.2 / icmp", 1)]));
+    model.update(2_000, steady(2_000));
+    let view = model.view();
+    let rows = |talkers: &[Talker]| -> Vec<String> {
+        talkers
+            .iter()
+            .map(|talker| {
+                format!("{} {} {}", talker.name, talker.estimated_pps.unwrap(), talker.dropped_share)
+            })
+            .collect()
+    };
+    assert_eq!(rows(&view.all_traffic.sources), ["192.0.2.1 300 0", "192.0.2.2 100 1", "192.0.2.3 4 0"]);
+    assert_eq!(rows(&view.all_traffic.targets), ["203.0.113.1 400 0.25", "203.0.113.2 4 0"]);
+    assert_eq!(rows(&view.all_traffic.ports), ["TCP 443 300 0", "TCP 23 100 1", "ICMP 4 0"]);
+    assert_eq!(view.all_traffic.ports[0].estimated_bps, Some(2_400_000.0));
+    // 1,000 dropped packets of 100 bytes, and 1,000 passed ones of 1,000 bytes.
+    assert_eq!((view.traffic.unwrap().received_bps, view.notices), (Some(8_800_000.0), Vec::new()));
+}
+
+#[test]
+fn a_busy_node_without_traffic_samples_is_named() {
+    let mut model = Model::default();
+    [1_000, 2_000].into_iter().for_each(|now_ms| model.update(now_ms, steady(now_ms)));
+    assert_eq!(model.view().traffic.unwrap().received_bps, None);
+    assert!(model.view().notices[0].message.starts_with("all traffic and received bits omit edge-1;"));
+    model.update(3_000, Answers { drops: failure(Cause::Disabled), ..steady(3_000) });
+    assert_eq!(model.view().notices.iter().map(|notice| notice.cause).collect::<Vec<_>>(), [Cause::Disabled]);
 }
 
 #[test]

@@ -78,6 +78,7 @@ function render() {
   fill("rules", tables.rules(view, filter));
   fill("sample-count", samples > 0 && `${distinct} distinct in ${samples} samples`);
   fill("sources", tables.sources(view, filter, control("grouping").value));
+  for (const list of ["sources", "targets", "ports"]) fill(`all-${list}`, tables.talkers(view, filter, list));
   fill("policies", tables.policies(view, filter));
   fill("backends", tables.backends(view, filter));
   fill("nodes", tables.nodes(view, filter));

@@ -49,7 +49,7 @@ export function tiles(view) {
   const attacks = activeAttacks(view);
   const open = count(attacks, (attack) => attack.dropping !== "everywhere");
   const attackNote = open ? `${open} not fully dropped` : attacks.length ? "rules are enforced" : "none detected";
-  const { receivedPps, droppedPps, droppedBps } = view.traffic ?? {};
+  const { receivedPps, receivedBps, droppedPps, droppedBps } = view.traffic ?? {};
   const share = receivedPps > 0 ? `${percent(Math.min(droppedPps / receivedPps, 1))} · ` : "";
   const rollouts = count(view.policies, (policy) => policy.rollout);
   const policyTone = view.policies.some((policy) => !policy.ready && !policy.rollout) ? "bad" : "warn";
@@ -58,7 +58,7 @@ export function tiles(view) {
   const perSecond = (value) => [short(value), el("small", " packets/s")];
   return [
     known("attacks", "Active attacks", attacks.length, attackNote, attacks.length ? "bad" : "plain"),
-    known("nodes", "Received", perSecond(receivedPps), "on interfaces with a policy"),
+    known("nodes", "Received", perSecond(receivedPps), receivedBps == null ? "on interfaces with a policy" : `≈ ${short(receivedBps)} bit/s`),
     known("counters", "Dropped", perSecond(droppedPps), `${share}${short(droppedBps)} bit/s`),
     known("nodes", "Nodes",
       ...ratio(count(view.nodes, (node) => node.agent === "connected"), view.nodes.length, `connected${also(findings, "NIC finding")}`)),

@@ -1,4 +1,4 @@
-// The tables of rules, sources, policies, backends, nodes and ended attacks.
+// The tables of rules, sources, all traffic, policies, backends, nodes and ended attacks.
 
 import { clipped, clock, duration, el, meter, percent, pill, short, sum } from "./dom.js";
 import { noticeFor } from "./summary.js";
@@ -39,20 +39,14 @@ const openRules = new Set();
 
 function ruleCell(view, rule) {
   const key = JSON.stringify([rule.kind, rule.policy, rule.rule, rule.verdict]);
-  const command = `kubectl sluice capture --policy ${rule.policy} --rule ${rule.rule}`;
-  const withoutSamples = rule.verdict === "drop"
+  const withoutSamples = ["drop", "pass", "redirect"].includes(rule.verdict)
     ? emptyText(view, "sources", "No packet was sampled in the last 10 seconds.")
-    : ["Only dropped packets are sampled.", ["pass", "redirect"].includes(rule.verdict) && isPlain(rule) && [" See ", el("code", command)]];
+    : "Packets are listed under the rule that decides them.";
   const packets = rule.samples.map(({ timeMs, node, packet }) => el("div.note", `${clock(timeMs)} ${node} `, el("code", packet)));
   const cell = el("details", el("summary", rule.rule), packets.length ? packets : el("div.note", withoutSamples));
   cell.open = openRules.has(key);
   cell.addEventListener("toggle", () => (cell.open ? openRules.add(key) : openRules.delete(key)));
   return [cell, clipped(rule.policy)];
-}
-
-// Whether the names are safe to paste into a shell.
-function isPlain({ policy, rule }) {
-  return /^[\w./-]+$/.test(policy + rule);
 }
 
 export function rules(view, filter) {
@@ -73,6 +67,16 @@ export function sources(view, filter, grouping) {
     ["Rule", (source) => source.rule],
     ["≈ Packets/s", (source) => rateWithMeter(source.estimatedPps, items[0].estimatedPps, "bad"), "number"],
     ["Samples", (source) => source.samples, "number"],
+  ]);
+}
+
+export function talkers(view, filter, list) {
+  const empty = emptyText(view, "nodes", emptyText(view, "sources", "No packet was sampled in the last 10 seconds."));
+  return table(view.allTraffic[list], filter, empty, [
+    [list === "ports" ? "Port" : "Address", (talker) => el("code", talker.name), "stretch"],
+    ["≈ Packets/s", (talker) => short(talker.estimatedPps), "number"],
+    ["≈ Bit/s", (talker) => short(talker.estimatedBps), "number"],
+    ["Dropped", (talker) => percent(talker.droppedShare), "number"],
   ]);
 }
 

@@ -12,17 +12,20 @@ use crate::output::Tone;
 type Section = fn(&View, Detail) -> Vec<Line>;
 
 /// The tabs after the overview, in the overview's order.
-const SECTIONS: [(&str, Section); 6] = [
+const SECTIONS: [(&str, Section); 7] = [
     ("attacks", sections::attacks),
     ("rules", sections::rules),
     ("sources", sections::sources),
     ("policies", sections::policies),
     ("backends", sections::backends),
     ("nodes", sections::nodes),
+    ("traffic", sections::all_traffic),
 ];
 const TABS: usize = SECTIONS.len() + 1;
 /// The width of the text before a sparkline.
 const RATE_WIDTH: usize = 40;
+/// A narrower terminal gets shortened names of tabs.
+const FULL_FOOTER_WIDTH: usize = 90;
 /// The lines of a section in a report, including its heading.
 const REPORT_LINES: usize = 21;
 
@@ -64,15 +67,16 @@ impl Screen {
             }
         }
         lines.resize(height.saturating_sub(1), Line::default());
-        lines.push(self.footer());
+        lines.push(self.footer(width));
         lines
     }
 
-    fn footer(&self) -> Line {
+    fn footer(&self, width: usize) -> Line {
+        let letters = if width < FULL_FOOTER_WIDTH { 5 } else { FULL_FOOTER_WIDTH };
         let names = std::iter::once("all").chain(SECTIONS.map(|(name, _)| name));
         let tabs = names.enumerate().map(|(tab, name)| match tab == self.tab {
             true => Span::new(format!("[{} {name}] ", tab + 1)).bold(),
-            false => Span::new(format!("{} {name} ", tab + 1)),
+            false => Span::new(format!("{} {name:.letters$} ", tab + 1)),
         });
         Line(tabs.chain([Span::new("p pause q quit")]).collect())
     }
@@ -90,8 +94,8 @@ pub fn report(view: &View) -> Vec<Line> {
 }
 
 /// Shares the room between the sections. Attacks get up to a third. Then each section gets a row in turn.
-fn overview(sections: [Vec<Line>; 6], mut room: usize) -> Vec<Line> {
-    let mut shares = [0; 6];
+fn overview(sections: [Vec<Line>; SECTIONS.len()], mut room: usize) -> Vec<Line> {
+    let mut shares = [0; SECTIONS.len()];
     shares[0] = sections[0].len().min(room / 3);
     room -= shares[0] + usize::from(shares[0] > 0);
     let turns = room;
@@ -180,8 +184,10 @@ fn traffic(view: &View, chart_width: usize) -> [Line; 2] {
     };
     let now = |value: fn(Traffic) -> Option<f64>| number(view.traffic.and_then(value));
     let (pps, bps) = (now(|traffic| Some(traffic.dropped_pps)), now(|traffic| Some(traffic.dropped_bps)));
+    let (received_pps, received_bps) =
+        (now(|traffic| traffic.received_pps), now(|traffic| traffic.received_bps));
     [
-        line(format!("Received {:>6} packets/s", now(|traffic| traffic.received_pps)), &received, None),
+        line(format!("Received {received_pps:>6} packets/s {received_bps:>6} bit/s"), &received, None),
         line(format!("Dropped  {pps:>6} packets/s {bps:>6} bit/s"), &dropped, Some(Tone::Bad)),
     ]
 }
@@ -203,7 +209,9 @@ mod tests {
     #[test]
     fn every_section_fits_a_terminal_of_24_lines() {
         let shown = text(&Screen::default().lines(&busy_fleet().view(), 80, 24));
-        for expected in ["ATTACK ON", "rule-39", "198.51.100.7", "Holding", "192.0.2.11", "edge-1", "more)"] {
+        for expected in
+            ["ATTACK ON", "rule-39", "198.51.100.7", "Holding", "192.0.2.11", "edge-1", "more)", "q quit"]
+        {
             assert!(shown.contains(expected), "{expected} is not in\n{shown}");
         }
     }

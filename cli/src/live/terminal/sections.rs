@@ -3,7 +3,7 @@
 use sluice_crds::MitigationPhase;
 
 use super::text::{Line, Span, columns};
-use crate::live::view::{Attack, Balancer, Nic, Node, Policy, View};
+use crate::live::view::{AllTraffic, Attack, Balancer, Nic, Node, Policy, View};
 use crate::output::Head::{Number, Text};
 use crate::output::{Head, Tone, short};
 
@@ -106,6 +106,22 @@ pub fn sources(view: &View, detail: Detail) -> Vec<Line> {
         ]
     });
     // A cut address would be useless.
+    table(&heads, rows, Detail { max_cell: detail.max_cell.max(39), ..detail })
+}
+
+pub fn all_traffic(view: &View, detail: Detail) -> Vec<Line> {
+    let heads = [Text("ALL TRAFFIC"), Text("TOP"), Number("~PPS"), Number("~BIT/S"), Number("DROPPED")];
+    let AllTraffic { sources, targets, ports, .. } = &view.all_traffic;
+    let shown = if detail.everything { 15 } else { 3 };
+    let rows = [("sources", sources), ("targets", targets), ("ports", ports)].into_iter().flat_map(
+        |(name, talkers)| {
+            let rows = talkers.iter().take(shown).map(|talker| {
+                let dropped = Span::new(format!("{:.0}%", talker.dropped_share * 100.0));
+                vec![Span::new(&talker.name), rate(talker.estimated_pps), rate(talker.estimated_bps), dropped]
+            });
+            if talkers.is_empty() { Vec::new() } else { grouped(vec![Span::new(name)], rows.collect()) }
+        },
+    );
     table(&heads, rows, Detail { max_cell: detail.max_cell.max(39), ..detail })
 }
 
