@@ -1,6 +1,7 @@
 //! Tests `kubectl sluice top` and `kubectl sluice ui` against a fleet that drops real packets.
 
 mod all_traffic;
+mod attacks;
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
