@@ -33,6 +33,7 @@ use crate::balancer::NodeView;
 use crate::datapath_thread::DatapathHandle;
 use crate::host::{interfaces, node_facts};
 use crate::plan::commit_confirm::Confirmation;
+use crate::plan::schedule;
 use crate::report::counters;
 use crate::steering::{Node, Steering};
 use crate::storage::keys::OPERATORS;
@@ -213,6 +214,7 @@ impl Engine {
                 self.outputs.telemetry.send_modify(|telemetry| {
                     telemetry.counters = counters::counters(&counters);
                     telemetry.counters.extend(self.steering.counters());
+                    telemetry.measured_at = schedule::now();
                     telemetry.stats = counters::stats(&stats);
                     // Rollout gates divide drops by this, so it has to include what the NICs dropped.
                     *telemetry.stats.entry("packets".into()).or_default() +=

@@ -67,6 +67,8 @@ pub struct Telemetry {
     pub counters: Vec<v1::CounterSample>,
     pub backends: Vec<v1::BackendHealth>,
     pub stats: BTreeMap<String, u64>,
+    /// When the counters and statistics were read, in Unix milliseconds.
+    pub measured_at: i64,
     pub facts: v1::NodeFacts,
     /// XDP exception counts by reason. They are not sent to the operator.
     pub exceptions: BTreeMap<String, u64>,

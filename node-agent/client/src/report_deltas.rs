@@ -54,6 +54,7 @@ impl Deltas {
             stats,
             facts: facts.then(|| telemetry.facts.clone()),
             drift,
+            measured_at: telemetry.measured_at,
         })
     }
 

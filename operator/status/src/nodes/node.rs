@@ -38,6 +38,8 @@ pub struct NodeState {
     /// Without a connection, the node is unreachable after this time.
     pub reconnect_deadline: i64,
     pub last_report: i64,
+    /// When the agent measured what its last report said, by its own clock. 0 if it does not say.
+    pub measured_at: i64,
     pub version: String,
     /// The plan schemas that the agent reads.
     pub plan_schemas: Vec<u32>,

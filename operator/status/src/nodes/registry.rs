@@ -206,8 +206,8 @@ impl NodeRegistry {
     pub fn report(&mut self, name: &str, report: &Report, now: i64) -> bool {
         let Some(node) = self.nodes.get_mut(name).map(Arc::make_mut) else { return false };
         node.last_seen = now;
-        let seconds = ((now - node.last_report).max(100)) as f64 / 1000.0;
-        node.last_report = now;
+        let seconds = interval(node, report, now).max(100) as f64 / 1000.0;
+        (node.last_report, node.measured_at) = (now, report.measured_at);
         node.count(report, seconds, &mut self.sums);
         // A statistic has no rate until its second report.
         let more = |name: &str| {
@@ -231,6 +231,12 @@ impl NodeRegistry {
         }
         judges_anew
     }
+}
+
+/// Returns the milliseconds that a report covers. The agent's clock is preferred, because reports that were held up arrive together.
+fn interval(node: &NodeState, report: &Report, now: i64) -> i64 {
+    let has_clock = 0 < node.measured_at && node.measured_at < report.measured_at;
+    if has_clock { report.measured_at - node.measured_at } else { now - node.last_report }
 }
 
 /// Returns the join time. A node that already has a plan is an existing member, even if this store does not know it.
@@ -259,6 +265,21 @@ mod tests {
             !silent("b", 8_000) && silent("b", 8_001) && !silent("away", 35_000) && silent("away", 35_001)
         );
         assert_eq!(turns, [3_000, 3_001, 5_001, 8_001, 35_001, 60_000, 61_000, 62_500]);
+    }
+
+    #[test]
+    fn reports_that_arrive_together_keep_their_true_rate() {
+        let mut registry = NodeRegistry::default();
+        registry.connected("a", &Hello::default(), 0);
+        for (second, arrival) in [(1, 1_000), (2, 5_000), (3, 5_001), (4, 5_002)] {
+            let stats = [(PACKETS.to_owned(), 200 * second as u64)].into();
+            registry.report(
+                "a",
+                &Report { stats, measured_at: 70_000 + 1_000 * second, ..Report::default() },
+                arrival,
+            );
+            assert_eq!(registry.nodes()["a"].packets_per_second, if second == 1 { 0.0 } else { 200.0 });
+        }
     }
 
     #[test]
