@@ -39,7 +39,9 @@ pub fn plan(bytes: &[u8]) -> bool {
 }
 
 pub fn sflow(bytes: &[u8]) -> bool {
-    sluice_sflow::decode(bytes).is_ok()
+    let decoded = sluice_sflow::decode(bytes);
+    decoded.iter().flat_map(|datagram| &datagram.samples).for_each(|sample| _ = sample.header.to_ip_frame());
+    decoded.is_ok()
 }
 
 pub fn manifest(bytes: &[u8]) -> bool {

@@ -33,7 +33,7 @@ fn a_flood_is_mitigated_after_approval_and_while_the_api_server_is_down() {
 fn the_annotation_approves_a_mitigation(server: &Server, operator: &Operator, node: &Node) {
     let switch = Switch::protected(server, operator, "manual", 1, &format!("mode: Approve, {NODE_A}"));
     wait_until_ready(server, "manual");
-    switch.flood();
+    switch.flood_with(node.agent.flows.clone());
     let name = mitigation_of(server, operator, "manual");
     let mitigation = wait_until_programmed(server, &name, "AwaitingApproval");
     let protection = server.cluster.object("xdpprotection", "manual").unwrap();
@@ -61,7 +61,7 @@ fn a_mitigation_needs_no_api_server(server: &Server, operator: &Operator, node: 
     wait_until_ready(server, "automatic");
     let before = node.policies();
     server.cluster.script("control-plane.sh", &["stop", "kube-apiserver"]).unwrap();
-    switch.flood();
+    switch.flood_with(node.agent.flows.clone());
     let added = eventually(PATIENCE, || Ok(node.policies().difference(&before).next().cloned()));
     let name = added.unwrap_or_else(|error| panic!("no new plan: {error:#}\n{}", operator.log()));
     server.cluster.script("control-plane.sh", &["start", "kube-apiserver"]).unwrap();
@@ -105,7 +105,7 @@ fn wait_until_programmed(server: &Server, name: &str, phase: &str) -> Value {
 /// A fake agent for node-a that confirms every plan.
 struct Node {
     policies: watch::Receiver<BTreeSet<String>>,
-    _agent: FakeAgent,
+    agent: FakeAgent,
     _runtime: Runtime,
 }
 
@@ -128,7 +128,7 @@ impl Node {
             let identity = Arc::new(MemoryIdentity::default());
             FakeAgent::start(config, identity, Arc::new(NoShards), FakeNode::default(), on_update)
         };
-        Node { policies, _agent: agent, _runtime: runtime }
+        Node { policies, agent, _runtime: runtime }
     }
 
     /// Returns the names of the filters in the current plan.

@@ -7,6 +7,7 @@ use std::time::Duration;
 use sluice_e2e::harness::process::eventually;
 use sluice_frames::clients;
 use sluice_frames::floods::Flood;
+use sluice_proto::v1::FlowBatch;
 use sluice_sflow::{Encoder, FlowSample, Header, Output};
 
 use super::PATIENCE;
@@ -21,9 +22,11 @@ const CLIENTS: u32 = 500;
 const HEADER_BYTES: usize = 128;
 const BASELINE_SAMPLES: u64 = 300;
 
+type NodeFlows = tokio::sync::mpsc::Sender<FlowBatch>;
+
 /// Reports the traffic to one protected prefix until it is dropped.
 pub struct Switch {
-    start_flood: Sender<()>,
+    start_flood: Sender<Option<NodeFlows>>,
     /// The address that the flood goes to.
     pub victim: IpAddr,
 }
@@ -49,16 +52,22 @@ impl Switch {
 
     /// Adds samples of an NTP reflection flood.
     pub fn flood(&self) {
-        self.start_flood.send(()).unwrap();
+        self.start_flood.send(None).unwrap();
+    }
+
+    /// The same, and a fake agent reports the samples too. Without that second witness, no node gets the rules.
+    pub fn flood_with(&self, node: NodeFlows) {
+        self.start_flood.send(Some(node)).unwrap();
     }
 }
 
-fn report(listener: SocketAddr, service: IpAddr, victim: IpAddr, commands: &Receiver<()>) {
+fn report(listener: SocketAddr, service: IpAddr, victim: IpAddr, commands: &Receiver<Option<NodeFlows>>) {
     let socket = UdpSocket::bind("127.0.0.1:0").unwrap();
     let (mut encoder, mut is_flooding, mut number) = (Encoder::default(), false, 0);
+    let mut node = None;
     loop {
         match commands.recv_timeout(INTERVAL) {
-            Ok(()) => is_flooding = true,
+            Ok(witness) => (is_flooding, node) = (true, witness),
             Err(RecvTimeoutError::Timeout) => {}
             Err(RecvTimeoutError::Disconnected) => return,
         }
@@ -69,15 +78,19 @@ fn report(listener: SocketAddr, service: IpAddr, victim: IpAddr, commands: &Rece
                 add_sample(&mut encoder, &Flood::Ntp.frame(number, victim), FLOOD_SAMPLING_RATE);
             }
         }
-        for datagram in encoder.finish(IpAddr::V4(Ipv4Addr::LOCALHOST), 0) {
-            socket.send_to(&datagram, listener).unwrap();
+        let datagrams = encoder.finish(IpAddr::V4(Ipv4Addr::LOCALHOST), 0);
+        for datagram in &datagrams {
+            socket.send_to(datagram, listener).unwrap();
+        }
+        if let Some(node) = &node {
+            _ = node.try_send(FlowBatch { datagrams, ..FlowBatch::default() });
         }
     }
 }
 
 fn add_sample(encoder: &mut Encoder, frame: &[u8], rate: u32) {
     let bytes = &frame[..frame.len().min(HEADER_BYTES)];
-    let header = Header { bytes, frame_length: frame.len() as u32, acl: None };
+    let header = Header::ethernet(bytes, frame.len() as u32, None);
     let output = Output::Local;
     encoder.flow(&FlowSample { sequence: 0, interface: 1, rate, pool: 0, drops: 0, output, header });
 }

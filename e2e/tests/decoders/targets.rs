@@ -54,7 +54,7 @@ fn sflow() -> Target {
     let examples = ["192.0.2.1", "2001:db8::1"].into_iter().flat_map(|agent| {
         let mut encoder = sluice_sflow::Encoder::default();
         for acl in [None, Some("edge/flood")] {
-            let header = sluice_sflow::Header { bytes: &[7; 61], frame_length: 61, acl };
+            let header = sluice_sflow::Header::ethernet(&[7; 61], 61, acl);
             let output = sluice_sflow::Output::Local;
             encoder.flow(&sluice_sflow::FlowSample {
                 sequence: 1,

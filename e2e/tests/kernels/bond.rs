@@ -96,11 +96,20 @@ fn every_member_redirects_and_samples_name_the_bond() {
         let mut buffer = [0; 1500];
         std::iter::from_fn(|| {
             let length = collector.recv(&mut buffer).ok()?;
-            Some(sluice_sflow::decode(&buffer[..length]).unwrap().first().map(|sample| sample.interface))
+            Some(
+                sluice_sflow::decode(&buffer[..length])
+                    .unwrap()
+                    .samples
+                    .first()
+                    .map(|sample| sample.interface),
+            )
         })
         .flatten()
         .next()
     };
     let bond = node.spawn(|| nix::net::if_::if_nametoindex("bond0")).join().unwrap().unwrap();
     assert_eq!(guest::poll(sampled_interface), Some(bond));
+    let log = fleet.edges[0].agent.as_ref().unwrap().log();
+    let warnings = wait_for_status(&fleet, "watch", |status| status.ready == "True").warnings;
+    assert!(!format!("{warnings:?}").contains("NoFlowEvidence"), "{warnings:?}{log}");
 }

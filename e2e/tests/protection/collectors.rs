@@ -78,7 +78,7 @@ fn record(fleet: &Fleet, socket: &UdpSocket) -> Vec<Vec<u8>> {
         let mut buffer = [0; 1500];
         let length = socket.recv(&mut buffer).unwrap();
         datagrams.push(buffer[..length].to_vec());
-        let samples = sluice_sflow::decode(&buffer[..length]).unwrap();
+        let samples = sluice_sflow::decode(&buffer[..length]).unwrap().samples;
         if samples.iter().any(|sample| sample.header.bytes.get(34..38) == Some(&[15, 160, 0, 1])) {
             return datagrams;
         }
@@ -122,7 +122,7 @@ fn collectors_agree_on_the_totals_and_the_operator_counts_bad_datagrams() {
 
     // The estimates match what was sent.
     let samples: Vec<_> =
-        datagrams.iter().flat_map(|datagram| sluice_sflow::decode(datagram).unwrap()).collect();
+        datagrams.iter().flat_map(|datagram| sluice_sflow::decode(datagram).unwrap().samples).collect();
     let port = |bytes: &[u8]| {
         bytes.get(36..38).filter(|_| bytes[23] == 17).map_or(0, |port| u16::from_be_bytes([port[0], port[1]]))
     };
@@ -182,8 +182,10 @@ fn in_wireshark(datagrams: &[Vec<u8>], capture: &Path, own: &Totals) {
 }
 
 fn from_a_switch(fleet: &Fleet, datagrams: &[Vec<u8>]) {
-    let flows =
-        datagrams.iter().max_by_key(|datagram| sluice_sflow::decode(datagram).unwrap().len()).unwrap();
+    let flows = datagrams
+        .iter()
+        .max_by_key(|datagram| sluice_sflow::decode(datagram).unwrap().samples.len())
+        .unwrap();
     let bind = |address| fleet.hub.spawn(move || UdpSocket::bind((address, 0))).join().unwrap().unwrap();
     let (switch, stranger) = (bind("127.0.0.2"), bind("127.0.0.3"));
     let reaches = |series: &str, least: u64| {

@@ -81,7 +81,7 @@ impl Exporter {
             format!("{}/{}", self.policies.get(&owner.policy).unwrap_or(&owner.policy), owner.name)
         };
         let acl = sample.owner.as_ref().map(name);
-        let header = Header { bytes: &sample.bytes, frame_length: sample.length, acl: acl.as_deref() };
+        let header = Header::ethernet(&sample.bytes, sample.length, acl.as_deref());
         let output = self.output(sample);
         let totals = self.interfaces.entry(interface).or_default();
         let lost = std::mem::take(&mut self.unassigned_losses);
@@ -145,6 +145,10 @@ impl Exporter {
             });
             self.interfaces.insert(nic.index, totals);
         }
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.encoder.is_empty()
     }
 
     /// Returns the datagrams of everything that was added since the previous call.

@@ -110,7 +110,7 @@ impl Monitor {
         self.counters.samples_lost.add(batch.lost);
         for datagram in &batch.datagrams {
             match sluice_sflow::decode(datagram) {
-                Ok(decoded) => samples.extend(decoded),
+                Ok(decoded) => samples.extend(decoded.samples),
                 Err(error) => {
                     tracing::debug!(sender, %error, "invalid sFlow datagram");
                     self.counters.datagrams_invalid.add(1);

@@ -1,13 +1,22 @@
 //! Reads the flow samples of a datagram. Its memory use is bounded by the datagram's size.
 
-use crate::sample::{ETHERNET, FCS, FlowSample, Header, Output, VERSION, format};
+use crate::sample::{FCS, FlowSample, Header, Layer, Output, VERSION, format};
 use crate::xdr::{DecodeError, Reader};
 
-/// Returns the flow samples that have an Ethernet header. Other samples and records are skipped.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Datagram<'a> {
+    /// The sender's clock.
+    pub uptime_ms: u32,
+    pub samples: Vec<FlowSample<'a>>,
+    /// Flow samples that have no raw header, or one that starts with an unknown [`Layer`].
+    pub without_header: u32,
+}
+
+/// Reads the flow samples. Other samples and records are skipped.
 ///
 /// # Errors
 /// The datagram is not sFlow version 5, or is damaged. None of its samples is returned then.
-pub fn decode(datagram: &[u8]) -> Result<Vec<FlowSample<'_>>, DecodeError> {
+pub fn decode(datagram: &[u8]) -> Result<Datagram<'_>, DecodeError> {
     let mut reader = Reader(datagram);
     let version = reader.word()?;
     if version != VERSION {
@@ -19,14 +28,17 @@ pub fn decode(datagram: &[u8]) -> Result<Vec<FlowSample<'_>>, DecodeError> {
         2 => _ = reader.words::<4>()?,
         other => return Err(DecodeError::AddressType(other)),
     }
-    let [_sub_agent, _sequence, _uptime, count] = reader.words()?;
-    let mut samples = Vec::new();
+    let [_sub_agent, _sequence, uptime_ms, count] = reader.words()?;
+    let mut decoded = Datagram { uptime_ms, ..Datagram::default() };
     for _ in 0..count {
         if let (kind @ (format::FLOW | format::EXPANDED_FLOW), body) = reader.tagged()? {
-            samples.extend(flow(body, kind == format::EXPANDED_FLOW)?);
+            match flow(body, kind == format::EXPANDED_FLOW)? {
+                Some(sample) => decoded.samples.push(sample),
+                None => decoded.without_header += 1,
+            }
         }
     }
-    Ok(samples)
+    Ok(decoded)
 }
 
 fn flow(mut body: Reader<'_>, is_expanded: bool) -> Result<Option<FlowSample<'_>>, DecodeError> {
@@ -65,5 +77,5 @@ fn raw_header(mut record: Reader<'_>) -> Result<Option<Header<'_>>, DecodeError>
     let bytes = record.opaque()?;
     // A sender that strips nothing does not count the FCS either.
     let frame_length = frame_length.saturating_sub(stripped.min(FCS));
-    Ok((protocol == ETHERNET).then_some(Header { bytes, frame_length, acl: None }))
+    Ok(Layer::from_wire(protocol).map(|first_layer| Header { first_layer, bytes, frame_length, acl: None }))
 }

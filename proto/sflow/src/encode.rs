@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use crate::sample::{CounterSample, DiscardSample, ETHERNET, FCS, FlowSample, Header, VERSION, format};
+use crate::sample::{CounterSample, DiscardSample, FCS, FlowSample, Header, VERSION, format};
 use crate::xdr::Writer;
 
 /// Maximum size of a datagram, so that it needs no fragments.
@@ -70,6 +70,10 @@ impl Encoder {
         });
     }
 
+    pub fn is_empty(&self) -> bool {
+        [&self.flows, &self.discards, &self.counters].iter().all(|bodies| bodies.0.is_empty())
+    }
+
     /// Returns the datagrams of all samples since the previous call.
     pub fn finish(&mut self, agent: IpAddr, uptime_ms: u32) -> Vec<Vec<u8>> {
         let bodies =
@@ -93,7 +97,7 @@ impl Encoder {
 fn records(out: &mut Writer, header: &Header) {
     out.words(&[1 + u32::from(header.acl.is_some())]);
     out.tagged(format::RAW_HEADER, |out| {
-        out.words(&[ETHERNET, header.frame_length.saturating_add(FCS), FCS]);
+        out.words(&[header.protocol(), header.frame_length.saturating_add(FCS), FCS]);
         out.opaque(header.bytes);
     });
     if let Some(name) = header.acl {

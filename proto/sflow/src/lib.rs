@@ -5,10 +5,11 @@
 
 mod decode;
 mod encode;
+mod frame;
 mod sample;
 mod xdr;
 
-pub use decode::decode;
+pub use decode::{Datagram, decode};
 pub use encode::{Encoder, MAX_DATAGRAM};
-pub use sample::{CounterSample, DiscardSample, FlowSample, Header, Output, discard_reason};
+pub use sample::{CounterSample, DiscardSample, FlowSample, Header, Layer, Output, discard_reason};
 pub use xdr::DecodeError;

@@ -3,7 +3,6 @@
 pub(crate) const VERSION: u32 = 5;
 /// Ethernet's frame check sequence. sFlow counts it in the frame length, and XDP does not see it.
 pub(crate) const FCS: u32 = 4;
-pub(crate) const ETHERNET: u32 = 1;
 
 /// Sample and record formats of the standard enterprise, 0.
 pub(crate) mod format {
@@ -26,14 +25,51 @@ pub mod discard_reason {
     pub const RATE_LIMIT: u32 = 261;
 }
 
-/// The start of a sampled Ethernet frame.
+/// What a sampled header starts with.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Layer {
+    Ethernet,
+    Ip,
+    Mpls,
+}
+
+impl Layer {
+    /// Takes a value of sFlow's `header_protocol`.
+    pub(crate) fn from_wire(protocol: u32) -> Option<Layer> {
+        match protocol {
+            1 => Some(Layer::Ethernet),
+            11 | 12 => Some(Layer::Ip),
+            13 => Some(Layer::Mpls),
+            _ => None,
+        }
+    }
+}
+
+/// The start of a sampled frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Header<'a> {
+    pub first_layer: Layer,
     pub bytes: &'a [u8],
     /// Length of the whole frame, without the FCS.
     pub frame_length: u32,
     /// The rule that decided the packet.
     pub acl: Option<&'a str>,
+}
+
+impl<'a> Header<'a> {
+    pub fn ethernet(bytes: &'a [u8], frame_length: u32, acl: Option<&'a str>) -> Header<'a> {
+        Header { first_layer: Layer::Ethernet, bytes, frame_length, acl }
+    }
+
+    /// Returns its value of sFlow's `header_protocol`.
+    pub(crate) fn protocol(&self) -> u32 {
+        match self.first_layer {
+            Layer::Ethernet => 1,
+            Layer::Ip if self.bytes.first().is_some_and(|byte| byte >> 4 == 6) => 12,
+            Layer::Ip => 11,
+            Layer::Mpls => 13,
+        }
+    }
 }
 
 /// Where a sampled packet went.

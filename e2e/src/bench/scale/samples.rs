@@ -81,7 +81,7 @@ fn batch(first: u64, samples: u64) -> FlowBatch {
         let mut frame = clients::frame(number, 2_000, server.into());
         let frame_length = frame.len().max(sluice_abi::SAMPLE_BYTES) as u32;
         frame.resize(sluice_abi::SAMPLE_BYTES, 0);
-        let header = Header { bytes: &frame, frame_length, acl: None };
+        let header = Header::ethernet(&frame, frame_length, None);
         let sequence = number as u32;
         encoder.flow(&FlowSample {
             sequence,
@@ -93,7 +93,7 @@ fn batch(first: u64, samples: u64) -> FlowBatch {
             header,
         });
     }
-    FlowBatch { datagrams: encoder.finish(IpAddr::V4(Ipv4Addr::LOCALHOST), 0), lost: 0 }
+    FlowBatch { datagrams: encoder.finish(IpAddr::V4(Ipv4Addr::LOCALHOST), 0), ..FlowBatch::default() }
 }
 
 impl SampleTraffic {
