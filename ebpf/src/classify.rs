@@ -6,6 +6,8 @@ mod inline;
 mod limit;
 mod non_terminal;
 mod search;
+#[cfg(not(feature = "tc"))]
+mod spare;
 mod tree;
 
 use core::mem::MaybeUninit;

@@ -160,15 +160,21 @@ pub fn limit_seed() -> u64 {
 }
 
 #[inline(always)]
-pub fn limit_multiplier<const WORD: usize>() -> u64 {
+pub fn multiplier<const WORD: usize>() -> u64 {
     // SAFETY: `CONFIG` holds a `Config`.
-    unsafe { read_volatile(&raw const (*config()).limit_multipliers[WORD]) }
+    unsafe { read_volatile(&raw const (*config()).multipliers[WORD]) }
 }
 
 #[inline(always)]
 pub fn tick_ns() -> u64 {
     // SAFETY: `CONFIG` holds a `Config`.
     unsafe { read_volatile(&raw const (*config()).tick_ns) }
+}
+
+#[inline(always)]
+pub fn sparing_entries() -> u32 {
+    // SAFETY: `CONFIG` holds a `Config`.
+    (unsafe { read_volatile(&raw const (*config()).sparing_entries) }) as u32
 }
 
 /// Place of a set of the plan.

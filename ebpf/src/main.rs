@@ -39,6 +39,8 @@ mod extended;
 #[cfg(target_arch = "bpf")]
 mod failsafe;
 #[cfg(target_arch = "bpf")]
+mod flow_table;
+#[cfg(target_arch = "bpf")]
 mod frame;
 #[cfg(target_arch = "bpf")]
 mod hash;

@@ -5,10 +5,10 @@ use aya_ebpf::btf_maps::{Array, ArrayOfMaps, HashMap, LruHashMap, PerCpuArray, R
 use aya_ebpf::macros::btf_map;
 use sluice_abi::{
     Bit, Bound32, Bound64, Bound128, Bucket, BucketGroup, ControlPeer, Counter, Entry, FAILSAFE_BUCKETS,
-    FullAt, LIMIT_BUCKETS, LIMIT_GROUPS, LIMIT_REGIONS, Limit, MAX_CONNECTIONS, MAX_FRAGMENTED,
-    MAX_HANDSHAKES, MAX_NODE_SET, MAX_PROBES, MAX_SLOTS, MAX_SOCKETS, MAX_TARGETS, Mark, Node, NodeAddress,
-    Pattern, ProbeKey, RecordV4, RecordV6, Redirect, Row, SAMPLE_RING, SET_BLOCK, SET_PLACES, STAGED_OFFSET,
-    STATS, Sample, TapState, TargetKey, Trace, table,
+    FLOW_BUCKETS, FlowBucket, FullAt, LIMIT_BUCKETS, LIMIT_GROUPS, LIMIT_REGIONS, Limit, MAX_CONNECTIONS,
+    MAX_FRAGMENTED, MAX_HANDSHAKES, MAX_NODE_SET, MAX_PROBES, MAX_SLOTS, MAX_SOCKETS, MAX_TARGETS, Mark,
+    Node, NodeAddress, PEER_BUCKETS, Pattern, ProbeKey, RecordV4, RecordV6, Redirect, Row, SAMPLE_RING,
+    SET_BLOCK, SET_PLACES, STAGED_OFFSET, STATS, Sample, TRICKLE_BUCKETS, TapState, TargetKey, Trace, table,
 };
 
 use crate::balancer_scratch::Scratch;
@@ -23,6 +23,7 @@ const SHARED_SLOTS: usize = MAX_SLOTS as usize;
 const NODE_SET: usize = MAX_NODE_SET as usize;
 /// Fill in what is unused: a lookup costs the same, and the kernel allocates elements on insertion.
 const BPF_F_NO_PREALLOC: usize = 1;
+const BPF_F_MMAPABLE: usize = 1 << 10;
 
 /// Tables of the plan, each in a section of its name.
 macro_rules! tables {
@@ -115,6 +116,13 @@ pub static SAMPLES: RingBuf<Sample, { SAMPLE_RING as usize }> = RingBuf::new();
 pub static TAP: PerCpuArray<TapState, 1> = PerCpuArray::new();
 #[btf_map]
 pub static SAMPLE_TOKENS: Array<FullAt, SHARED_SLOTS> = Array::new();
+
+#[btf_map]
+pub static FLOWS: Array<FlowBucket, { (FLOW_BUCKETS + PEER_BUCKETS) as usize }, BPF_F_MMAPABLE> =
+    Array::new();
+/// The token bucket of each mitigation's trickle.
+#[btf_map]
+pub static TRICKLE: Array<FullAt, { TRICKLE_BUCKETS as usize }> = Array::new();
 
 /// Of the trace points, which share nothing with the packets' program.
 #[btf_map]

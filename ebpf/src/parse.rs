@@ -9,7 +9,6 @@ mod transport;
 
 pub use ethernet::is_tag;
 pub use fast::read as plain;
-#[cfg(not(feature = "tc"))]
 pub use {ipv4::Ipv4, ipv6::Ipv6};
 
 use core::ptr::read_volatile;

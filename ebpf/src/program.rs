@@ -54,6 +54,10 @@ pub extern "C" fn pipeline(context: *mut Context, handover: u32) -> u32 {
         flows::begin_flow_sample(context);
     }
     let packet = read(context, &mut place);
+    if is_sampled && enabled(Feature::Balancer) && packet.decapsulated != 0 {
+        // The sample shows the packet that the rules see.
+        flows::begin_flow_sample(context);
+    }
     let outcome = evaluate(context, packet);
     if is_sampled {
         flows::finish_flow_sample(packet, outcome.origin());

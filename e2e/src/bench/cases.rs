@@ -78,7 +78,7 @@ struct Subject {
 enum Program {
     /// What an interface of this node would be given.
     Plan(Box<Node>),
-    /// The same on an interface with flow sampling.
+    /// The same on an interface that an XdpProtection selects.
     Sampled {
         node: Box<Node>,
         watches_drops: bool,
@@ -126,11 +126,12 @@ pub fn all() -> anyhow::Result<All> {
         let name = subject.name.clone();
         subject.load(ingress, &mut all).context(name)?;
     }
+    all.rows.extend(protection::outgoing()?);
     all.facts.extend(at_tcx()?);
     Ok(all)
 }
 
-/// Nothing is timed there: a test run of tcx makes a packet's buffer first, which costs more than the program.
+/// Returns the sizes of the filter programs for the tc hooks, which are not timed.
 fn at_tcx() -> anyhow::Result<Vec<Facts>> {
     let Node { plan, .. } = one_port(53)?;
     let hooks = [(Hook::TcIngress, "1 rule, tcx ingress"), (Hook::TcEgress, "1 rule, tcx egress")];
@@ -156,7 +157,8 @@ impl Subject {
                 all.facts.push(Facts::of(&name, &loaded.facts()?));
                 loaded.program_fd().try_clone_to_owned()?
             }
-            Program::Sampled { node, watches_drops } => {
+            Program::Sampled { mut node, watches_drops } => {
+                protection::protect(&mut node.plan);
                 let loaded = loaded_with(
                     &node,
                     LoadSpec { samples: true, ..LoadSpec::everything(&node.plan) },

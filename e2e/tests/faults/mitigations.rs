@@ -27,7 +27,8 @@ fn a_new_leader_renews_a_mitigation_and_detects_another_flood() {
     let mut flooding = Flooding::of(&fleet, Flood::Ntp, SERVER).unwrap();
     eventually(PATIENCE, || Ok(flooding.outcome())).unwrap();
     hosts.0[leader].replica = None;
-    assert_eq!(flooding.share_dropped_during(AFTER_FAILURE), 1.0);
+    // The trickle is 0.4 % of this flood.
+    assert!(flooding.share_dropped_during(AFTER_FAILURE) > 0.99);
     drop(flooding);
 
     let mut flooding = Flooding::of(&fleet, Flood::Memcached, SERVER).unwrap();

@@ -8,12 +8,19 @@ use rand::rngs::StdRng;
 use serde_json::json;
 use sluice_abi::{Feature, dimension, features};
 use sluice_datapath::load::{LoadSpec, Loaded, load};
+use sluice_datapath::test_run::XdpAction;
 use sluice_datapath::{Capture, CaptureOptions, ProgramLimits};
+use sluice_e2e::bench::cases::one_port;
+use sluice_e2e::bench::frames::udp;
 use sluice_e2e::harness::cluster::output;
 use sluice_e2e::harness::process::program;
 use sluice_e2e::oracle::build::{admitted, filter, rule};
-use sluice_e2e::oracle::{Node, compare, hand_made, hand_made_among_many, one_of_each, random_small_node};
+use sluice_e2e::oracle::{
+    Node, as_mitigation, compare, hand_made, hand_made_among_many, live_interface, one_of_each,
+    random_small_node,
+};
 use sluice_e2e::packets::{Ipv4, corpus, tcp};
+use sluice_frames::patched;
 use sluice_policy::{Action, CLUSTER, Filter, Hook, Rule};
 
 /// Bits for the parts of a program that `features` does not name.
@@ -110,6 +117,34 @@ fn generated_code_loads_and_agrees() {
         let tally =
             compare(&node, &node.plan, &corpus()).unwrap_or_else(|error| panic!("seed {seed}: {error:#}"));
         assert!(tally.live > 0);
+    }
+}
+
+#[test]
+#[ignore = "runs in a guest: make test-kernels"]
+fn a_mitigation_spares_a_recorded_flow() {
+    let mut mitigation = as_mitigation(one_port(53).unwrap().world.filters.remove(0));
+    mitigation.rules.insert(0, Rule { action: Action::Next, ..Rule::allow_cluster(Hook::Xdp) });
+    let mut protection = filter("protection", Action::Next, Vec::new());
+    protection.object.kind = "XdpProtection".to_owned();
+    let sets =
+        [(CLUSTER.to_owned(), ["10.80.0.0/16".parse::<ipnet::IpNet>().unwrap()].into_iter().collect())];
+    let (node, ingress) = (
+        Node::with_sets(vec![mitigation, protection], Vec::new(), sets.into()).unwrap(),
+        live_interface().unwrap(),
+    );
+    let queries = [1, 2].map(|host| udp([192, 0, 2, host], 53));
+    let answer = patched(patched(queries[0].clone(), 30, &[192, 0, 2, 1]), 34, &[0, 53, 0x9c, 0x40]);
+    for without_fast_path in [false, true] {
+        let loaded = load(
+            &node.plan,
+            &LoadSpec { samples: true, without_fast_path, ..LoadSpec::everything(&node.plan) },
+        )
+        .unwrap();
+        loaded.put_sets(&node.plan, &node.world.sets).unwrap();
+        loaded.record_sent(std::slice::from_ref(&answer)).unwrap();
+        let verdicts = queries.each_ref().map(|query| loaded.repeat(query, 1, ingress).unwrap());
+        assert_eq!(verdicts, [XdpAction::Pass, XdpAction::Drop]);
     }
 }
 

@@ -134,10 +134,13 @@ pub struct Config {
     /// Seeds the hash of rate limits, so that nobody outside knows who shares a bucket. The same for all programs of a
     /// node, which share the buckets.
     pub limit_seed: u64,
-    /// Secret multipliers for the four 32-bit words of a rate limit's key. They are derived from `limit_seed`.
-    pub limit_multipliers: [u64; 4],
+    /// Secret multipliers for the four 32-bit words of an address, in rate limits and the flow table. They are derived from
+    /// `limit_seed`.
+    pub multipliers: [u64; 4],
     /// Nanoseconds between two increments of the kernel's `jiffies`, or 0 if that is unknown.
     pub tick_ns: u64,
+    /// The entries below this number belong to mitigations, and spare wanted flows. It is 0 without [`Feature::FlowTable`].
+    pub sparing_entries: u64,
     /// Words of a row in use, 1..=WORDS.
     pub words: u32,
     /// Capacity of the counter array in slots, at most `MAX_SLOTS`.
@@ -179,8 +182,9 @@ impl Config {
         features: 0,
         node_features: 0,
         limit_seed: 0,
-        limit_multipliers: [0; 4],
+        multipliers: [0; 4],
         tick_ns: 0,
+        sparing_entries: 0,
         words: 1,
         slots: MAX_SLOTS,
         dimensions: [Dimension { intervals: 0, special: 0 }; crate::dimension::COUNT],

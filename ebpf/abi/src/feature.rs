@@ -73,6 +73,8 @@ features! {
     Sampling: Node 1 << 5, Handled, [Samples, Sampling, Tap];
     /// The program samples dropped packets while a user watches them.
     DropStream: Node 1 << 6, Handled, [Samples, Sampling, Tap, SampleTokens];
+    /// Samples say whether the node wants their flow, and mitigations spare such flows. The program also has [`Feature::Sampling`].
+    FlowTable: Node 1 << 7, Handled, [Flows, Trickle];
 }
 
 /// The word of [`Config`](crate::Config) that holds a feature.

@@ -12,6 +12,7 @@ mod count;
 mod exception;
 mod failsafe;
 mod feature;
+mod flow;
 pub mod handover;
 mod headers;
 mod large;
@@ -53,6 +54,10 @@ pub use failsafe::{
     MAX_FAILSAFE_SOURCES, MAX_NODE_SET, NodeAddress, PROTOCOL_PORTS, exempt, failsafe_bit,
 };
 pub use feature::{FastPathRole, Feature, Origin};
+pub use flow::{
+    FLOW_BUCKETS, FLOW_TIME_SHIFT, FLOW_WAYS, FlowBucket, FlowEntry, FlowKey, PEER_BUCKETS,
+    REJECTION_REPLACES, Reaction, SampledFlow, TRICKLE_BUCKETS, TRICKLE_PER_SECOND, flow_request, flow_state,
+};
 pub use headers::{extension_headers, ip_options};
 pub use large::{
     Bit, MAX_CHILDREN, MAX_DEPTH, MAX_LEAF, MAX_RECORDS, MAX_SLICES, NO_ENTRY, NO_FILTER, Node, Record,

@@ -48,7 +48,7 @@ pub const NO_SLOT: u32 = u32::MAX;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "user", derive(bytemuck::Pod, bytemuck::Zeroable))]
 pub struct Sample {
-    /// 0 for a flow sample.
+    /// A time in the drop stream. A flow sample has a [`SampledFlow`](crate::SampledFlow) or 0.
     pub time: u64,
     /// Counter slot of the rule, VIP or backend that decided, or [`NO_SLOT`].
     pub slot: u32,
@@ -68,6 +68,11 @@ pub struct Sample {
 }
 
 impl Sample {
+    /// Whether the flow sampler took it, and not the drop stream.
+    pub const fn is_flow_sample(&self) -> bool {
+        self.time == 0 || crate::SampledFlow::from_word(self.time).is_some()
+    }
+
     /// Returns the captured bytes.
     pub fn header(&self) -> &[u8] {
         self.bytes.get(..self.captured as usize).unwrap_or(&self.bytes)

@@ -5,6 +5,7 @@
 
 use crate::count::{Counter, MAX_SLOTS, STATS, VERDICTS};
 use crate::failsafe::{Bucket, ControlPeer, FAILSAFE_BUCKETS, MAX_NODE_SET, NodeAddress};
+use crate::flow::{FLOW_BUCKETS, FlowBucket, PEER_BUCKETS, TRICKLE_BUCKETS};
 use crate::limit::{BucketGroup, FullAt, LIMIT_BUCKETS, LIMIT_GROUPS, LIMIT_REGIONS};
 use crate::sample::{SAMPLE_RING, Sampling, TapState};
 use crate::set::{SET_BLOCK, SET_FRONT, SET_PLACES};
@@ -72,6 +73,8 @@ shared_maps! {
     RedirectTargets: "TARGETS", "redirect_targets", OnDemand, hash::<TargetKey, u32>(MAX_TARGETS), Full;
     /// A kernel without AF_XDP cannot create this map.
     RedirectSockets: "SOCKETS", "redirect_sockets", OnDemand, sockets(MAX_SOCKETS), Full;
+    Flows: "FLOWS", "flows", OnDemand, FLOW_TABLE, Full;
+    Trickle: "TRICKLE", "trickle", OnDemand, array::<FullAt>(TRICKLE_BUCKETS), Full;
 }
 
 /// When the agent creates and pins a map.
@@ -116,6 +119,10 @@ pub const SET_FRONT_MAP: MapShape<'static> = MapShape { flags: RDONLY_PROG, ..ar
 
 /// The buckets of a rate limit with keys. `BPF_F_MMAPABLE` aligns the groups with cache lines.
 pub const LIMIT_TABLE: MapShape<'static> = MapShape { flags: MMAPABLE, ..array::<BucketGroup>(LIMIT_GROUPS) };
+
+/// `BPF_F_MMAPABLE` aligns the buckets with cache lines.
+const FLOW_TABLE: MapShape<'static> =
+    MapShape { flags: MMAPABLE, ..array::<FlowBucket>(FLOW_BUCKETS + PEER_BUCKETS) };
 
 const NO_PREALLOC: u32 = 1;
 const RDONLY_PROG: u32 = 1 << 7;

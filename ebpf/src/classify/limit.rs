@@ -7,9 +7,9 @@ use sluice_abi::{
 };
 
 use crate::barrier::{computed, opaque};
-use crate::constants::{limit_multiplier, limit_seed, tick_ns};
+use crate::constants::{limit_seed, tick_ns};
 use crate::frame::{Access, Context, Frame};
-use crate::hash::mix;
+use crate::hash::{last_word, mix, sum_of_words};
 use crate::maps::{LIMIT_TABLES, LIMITS, REGIONS, TOKENS, TRACE};
 use crate::packet::Packet;
 use crate::token_bucket::{debt, take};
@@ -96,19 +96,13 @@ fn charge(request: u32, high: u64, low: u64, length: u32) -> Option<bool> {
     Some(is_within)
 }
 
-/// Hashes a key by multiplying each of its words with a secret. Whoever chooses two keys cannot make them collide.
 #[inline(always)]
 fn tag(request: u32, limit: &Limit, high: u64, low: u64) -> u64 {
-    let last = |low: u64| (low as u32 as u64).wrapping_mul(limit_multiplier::<3>());
     let sum = if request & limit_request::IPV4 != 0 {
         // The addend separates an IPv4 address from every IPv6 address. It is inverted, because the seed of a test run is 0.
-        last(low & limit.mask_v4).wrapping_add(!limit_seed())
+        last_word(low & limit.mask_v4).wrapping_add(!limit_seed())
     } else {
-        let (high, low) = (high & limit.mask[0], low & limit.mask[1]);
-        last(low)
-            .wrapping_add((low >> 32).wrapping_mul(limit_multiplier::<2>()))
-            .wrapping_add((high as u32 as u64).wrapping_mul(limit_multiplier::<1>()))
-            .wrapping_add((high >> 32).wrapping_mul(limit_multiplier::<0>()))
+        sum_of_words([high & limit.mask[0], low & limit.mask[1]])
     };
     mix(sum >> 32, sum) & !EXCEEDED
 }

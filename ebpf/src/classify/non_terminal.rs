@@ -148,6 +148,9 @@ impl Fate {
         }
         let action = match effective(self.packet(), entry) {
             EntryAction::RateLimit if self.is_over_limit(entry) => EntryAction::Drop,
+            // A spared packet continues like one that is within a rate.
+            #[cfg(not(feature = "tc"))]
+            EntryAction::Drop if self.is_spared(index, entry) => EntryAction::RateLimit,
             action => action,
         };
         let (counted, then) = if entry.flags & (entry_flags::AUDIT_RULE | entry_flags::AUDIT_FILTER) != 0 {
@@ -164,6 +167,14 @@ impl Fate {
     #[inline(always)]
     fn is_over_limit(&self, entry: &Entry) -> bool {
         enabled(Feature::Limits) && limit::charge_packet(self.context, self.packet, entry.setting.into()) != 0
+    }
+
+    #[cfg(not(feature = "tc"))]
+    #[inline(always)]
+    fn is_spared(&self, index: u32, entry: &Entry) -> bool {
+        enabled(Feature::FlowTable)
+            && index < crate::constants::sparing_entries()
+            && super::spare::is_spared(self.packet, entry.filter.into()) != 0
     }
 
     /// `RateLimit` here means that the packet is within the rate.

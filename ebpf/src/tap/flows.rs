@@ -6,6 +6,7 @@ use sluice_abi::{Feature, Stat, sampling_hash};
 
 use super::{SAMPLING, copy_header, publish, slot, state};
 use crate::constants::enabled;
+use crate::flow_table::wanted::sampled_flow;
 use crate::frame::{Context, Frame};
 use crate::maps::STATISTICS;
 use crate::packet::Packet;
@@ -23,6 +24,14 @@ pub fn is_chosen() -> bool {
         && STATISTICS.get(Stat::SamplePool as u32).is_some_and(|pool| sampling_hash(*pool) < threshold())
 }
 
+/// The same for a packet that has been counted.
+#[inline(always)]
+pub fn was_chosen() -> bool {
+    STATISTICS
+        .get(Stat::SamplePool as u32)
+        .is_some_and(|pool| sampling_hash(pool.wrapping_sub(1)) < threshold())
+}
+
 /// Copies the header of a chosen packet before any stage can rewrite it. The result is unused.
 #[unsafe(no_mangle)]
 #[inline(never)]
@@ -34,14 +43,15 @@ pub extern "C" fn begin_flow_sample(context: *mut Context) -> u64 {
     0
 }
 
-/// Publishes that header with the packet's verdict. The result is unused.
+/// Publishes that header with the packet's verdict and flow. The result is unused.
 #[unsafe(no_mangle)]
 #[inline(never)]
 pub extern "C" fn finish_flow_sample(packet: *mut Packet, origin: u64) -> u64 {
     // SAFETY: the caller's packet, or null in the verifier's eyes.
     let Some(packet) = (unsafe { packet.as_ref() }).filter(|packet| packet.staged == 0) else { return 0 };
+    let flow = if enabled(Feature::FlowTable) { sampled_flow(packet) } else { 0 };
     let Some(state) = state() else { return 0 };
-    (state.sample.time, state.sample.slot) = (0, slot(origin));
+    (state.sample.time, state.sample.slot) = (flow, slot(origin));
     if !publish(&mut state.sample, packet.ingress, origin) {
         state.lost += 1;
         // SAFETY: an aligned word. A lost update costs one more lost sample at most.

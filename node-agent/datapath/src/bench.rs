@@ -59,6 +59,7 @@ pub struct Repeatable {
     program: OwnedFd,
     /// What a wrapper calls; an array of programs empties with its last user.
     _chain: Option<OwnedFd>,
+    is_tc: bool,
 }
 
 /// Maps of a wrapper, by descriptor.
@@ -70,7 +71,12 @@ struct Maps {
 impl Repeatable {
     /// Drops every packet: the unit of cost.
     pub fn empty() -> Result<Repeatable, LoadError> {
-        Ok(Repeatable { program: load(&assembly::empty())?, _chain: None })
+        Ok(Repeatable { program: load(&assembly::empty())?, _chain: None, is_tc: false })
+    }
+
+    /// The flow recorder for this program's table. It changes no frame, so it needs no wrapper. Its action is always Pass.
+    pub fn flow_recorder(loaded: &Loaded) -> Result<Repeatable, LoadError> {
+        Ok(Repeatable { program: loaded.flow_recorder()?, _chain: None, is_tc: true })
     }
 
     pub fn program_fd(&self) -> BorrowedFd<'_> {
@@ -90,6 +96,11 @@ impl Repeatable {
     /// Runs `frame` `repeat` times as if it came in on interface `ingress` of this network namespace. It counts as live
     /// unless `ingress` is 1. The action is that of the last time.
     pub fn run(&self, frame: &[u8], repeat: u32, ingress: u32) -> Result<XdpAction, RunError> {
+        if self.is_tc {
+            return test_run(self.program.as_fd(), frame, &mut [], repeat, None)
+                .map(|_| XdpAction::Pass)
+                .map_err(RunError::Run);
+        }
         repeat_run(self.program.as_fd(), frame, repeat, ingress)
     }
 }
@@ -129,7 +140,7 @@ fn wrap(program: BorrowedFd<'_>, frame: &[u8], flows: &Flows) -> Result<Repeatab
         flows: table.as_ref().map(|table| table.as_fd().as_raw_fd()),
     };
     let wrapper = load(&assembly::wrapper(frame, flows, &maps))?;
-    Ok(Repeatable { program: wrapper, _chain: Some(chain) })
+    Ok(Repeatable { program: wrapper, _chain: Some(chain), is_tc: false })
 }
 
 fn new_map(name: &str, kind: u32, value: usize, entries: u32) -> Result<OwnedFd, LoadError> {

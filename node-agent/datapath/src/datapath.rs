@@ -5,6 +5,7 @@ mod capturing;
 mod commit;
 mod drift;
 mod exclusion;
+mod flow_recording;
 mod images;
 mod loaded_program;
 mod set_audit;
@@ -31,6 +32,7 @@ use crate::counters::{self, Counts, Stats};
 use crate::error::{Context, Result};
 use crate::exceptions::Exceptions;
 use crate::excluded::ExcludedFilters;
+use crate::flow_recorders::{self, FlowRecorders};
 use crate::link::Link;
 use crate::mark_headroom::{MarkHeadroom, Running};
 use crate::marks::Marks;
@@ -77,6 +79,7 @@ pub struct Datapath {
     excluded: ExcludedFilters,
     marks: Marks,
     mark_headroom: MarkHeadroom,
+    recorders: FlowRecorders,
     /// Address sets of the plan in force.
     sets: KernelSets,
     /// For the next plan.
@@ -131,6 +134,7 @@ impl Datapath {
             .ok();
         Ok(Datapath {
             excluded: ExcludedFilters::open(root.join("excluded")),
+            recorders: FlowRecorders::open(&root)?,
             root,
             inherited: state.clone(),
             state,
@@ -250,7 +254,10 @@ impl Datapath {
         let stats = self.stats()?;
         let mut flows = self.pinned.tap.take_flows(&self.state.slots, &stats)?;
         let attached = attached_interface(&self.links, &self.interfaces);
-        flows.samples.iter_mut().for_each(|sample| sample.ifindex = attached(sample.ifindex));
+        for sample in &mut flows.samples {
+            sample.ifindex = attached(sample.ifindex);
+            sample.flow = sample.flow.filter(|_| self.recorders.is_complete());
+        }
         Ok(flows)
     }
 
@@ -287,7 +294,8 @@ impl Datapath {
             link.detach()?;
         }
         self.marks.retain(&BTreeSet::new())?;
-        for dir in ["links", "programs", "marks", "excluded"] {
+        self.recorders.attach_to(&[], 0, |_| None)?;
+        for dir in ["links", "programs", "marks", "excluded", flow_recorders::DIRECTORY] {
             program::remove_dir(&self.root.join(dir))?;
         }
         for (path, _) in self.pinned.pins() {

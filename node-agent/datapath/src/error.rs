@@ -55,6 +55,8 @@ pub mod reason {
     pub const GENERIC_FALLBACK: &str = "GenericFallback";
     /// Not an error: the filter drops and counts as it should, and the message says where its marks are missing.
     pub const MARK_NOT_POSSIBLE: &str = "MarkNotPossible";
+    /// Not an error: the protection samples, but cannot tell which flows the node wants.
+    pub const NO_FLOW_EVIDENCE: &str = "NoFlowEvidence";
 }
 
 pub type Result<T, E = Error> = std::result::Result<T, E>;
@@ -302,6 +304,7 @@ mod tests {
             reason::EGRESS_CLOSED,
             reason::GENERIC_FALLBACK,
             reason::MARK_NOT_POSSIBLE,
+            reason::NO_FLOW_EVIDENCE,
         ] {
             assert!(page.contains(&format!("| `…{reason}: ")), "{reason} has no row there");
         }

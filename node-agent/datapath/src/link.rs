@@ -79,6 +79,10 @@ impl Link {
         Ok(links)
     }
 
+    pub fn fd(&self) -> BorrowedFd<'_> {
+        self.fd.as_fd()
+    }
+
     pub fn hook(&self) -> Hook {
         self.mode.hook()
     }

@@ -50,7 +50,7 @@ pub(crate) use direct_tables::{DirectTable, addressed, element_size as addressed
 pub(crate) use elements::{entries_with_slots, with_slots};
 use fast_path::FastPath;
 use instruction::{Code, MAX_JUMP};
-pub(crate) use link::{TracePrograms, load_mark_program, load_trace_programs};
+pub(crate) use link::{TracePrograms, load_flow_recorder, load_mark_program, load_trace_programs};
 pub use loaded::Loaded;
 pub(crate) use maps::open_shared;
 pub use mutation::Patch;

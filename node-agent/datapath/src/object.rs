@@ -24,6 +24,9 @@ pub const CAPTURE_MAPS: [&str; 5] =
 /// For tcx ingress: gives packets the mark that the XDP program left for them.
 pub const MARK_PROGRAM: &str = "sluice_mark";
 
+/// For tc egress, in the object for tcx: records the flows on which the node sends.
+pub const FLOW_RECORDER: &str = "sluice_record";
+
 /// Programs that are never loaded by themselves. The generator copies their instructions into the fast path.
 pub const SNIPPETS: [&str; 3] = ["sluice_balance", "sluice_set_front", "sluice_limit"];
 

@@ -2,7 +2,9 @@
 
 use std::io;
 
-use netlink_packet_core::{NLM_F_ACK, NLM_F_REQUEST, NetlinkMessage, NetlinkPayload, NlasIterator};
+use netlink_packet_core::{
+    NLM_F_ACK, NLM_F_DUMP, NLM_F_REQUEST, NetlinkMessage, NetlinkPayload, NlasIterator,
+};
 use netlink_packet_route::RouteNetlinkMessage;
 use netlink_sys::{Socket, SocketAddr, protocols::NETLINK_ROUTE};
 
@@ -19,8 +21,43 @@ pub enum Reply {
 
 /// Sends one request and returns the first reply.
 pub fn request(request: RouteNetlinkMessage) -> io::Result<Reply> {
+    request_with(request, 0)
+}
+
+/// The same with more `NLM_F_` flags.
+pub fn request_with(request: RouteNetlinkMessage, flags: u16) -> io::Result<Reply> {
+    let (reply, _) = send(request, NLM_F_ACK | flags)?.recv_from_full()?;
+    match NetlinkMessage::deserialize(&reply).map_err(io::Error::other)?.payload {
+        NetlinkPayload::InnerMessage(message) => Ok(Reply::Message(message)),
+        NetlinkPayload::Error(error) if error.code.is_none() => Ok(Reply::Ack),
+        NetlinkPayload::Error(error) => {
+            Ok(Reply::Error { source: error.to_io(), text: error_text(&error.header) })
+        }
+        other => Err(io::Error::other(format!("unexpected netlink reply: {other:?}"))),
+    }
+}
+
+/// Returns all objects of a kind, except those that the library cannot parse.
+pub fn dump(request: RouteNetlinkMessage) -> io::Result<Vec<RouteNetlinkMessage>> {
+    let (socket, mut objects) = (send(request, NLM_F_DUMP)?, Vec::new());
+    loop {
+        let (datagram, _) = socket.recv_from_full()?;
+        let mut rest = &datagram[..];
+        while let Some(length) = rest.first_chunk().map(|length| u32::from_ne_bytes(*length) as usize) {
+            match NetlinkMessage::deserialize(rest).map(|message| message.payload) {
+                Ok(NetlinkPayload::InnerMessage(object)) => objects.push(object),
+                Ok(NetlinkPayload::Done(_)) => return Ok(objects),
+                Ok(NetlinkPayload::Error(error)) => return Err(error.to_io()),
+                _ => {}
+            }
+            rest = rest.get(length.max(HEADER).next_multiple_of(4)..).unwrap_or_default();
+        }
+    }
+}
+
+fn send(request: RouteNetlinkMessage, flags: u16) -> io::Result<Socket> {
     let mut message = NetlinkMessage::from(request);
-    message.header.flags = NLM_F_REQUEST | NLM_F_ACK;
+    message.header.flags = NLM_F_REQUEST | flags;
     message.finalize();
     let mut bytes = vec![0; message.buffer_len()];
     message.serialize(&mut bytes);
@@ -32,15 +69,7 @@ pub fn request(request: RouteNetlinkMessage) -> io::Result<Reply> {
     socket.bind_auto()?;
     socket.connect(&SocketAddr::new(0, 0))?;
     socket.send(&bytes, 0)?;
-    let (reply, _) = socket.recv_from_full()?;
-    match NetlinkMessage::deserialize(&reply).map_err(io::Error::other)?.payload {
-        NetlinkPayload::InnerMessage(message) => Ok(Reply::Message(message)),
-        NetlinkPayload::Error(error) if error.code.is_none() => Ok(Reply::Ack),
-        NetlinkPayload::Error(error) => {
-            Ok(Reply::Error { source: error.to_io(), text: error_text(&error.header) })
-        }
-        other => Err(io::Error::other(format!("unexpected netlink reply: {other:?}"))),
-    }
+    Ok(socket)
 }
 
 fn error_text(echo: &[u8]) -> Option<String> {

@@ -90,7 +90,7 @@ impl Tap {
         let owners: HashMap<u32, &SlotKey> = slots.iter().map(|(key, slot)| (slot, key)).collect();
         for sample in samples {
             let owner = owners.get(&sample.slot).copied();
-            if sample.time != 0 {
+            if !sample.is_flow_sample() {
                 self.drops.add(&sample, owner, boot, MAX_WAITING);
             } else {
                 self.flows.add(&sample, owner, MAX_WAITING);

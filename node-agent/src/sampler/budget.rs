@@ -101,6 +101,8 @@ mod tests {
             owner: None,
             length: 60,
             bytes: Vec::new(),
+            flow: None,
+            is_failsafe: false,
         };
         let (mut budget, mut sent, mut estimate) = (budget(100), 0, 0);
         for _ in 0..200 {

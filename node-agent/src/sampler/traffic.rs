@@ -71,6 +71,8 @@ mod tests {
             owner: None,
             length: 60,
             bytes: Vec::new(),
+            flow: None,
+            is_failsafe: false,
         };
         let flows = FlowSamples { samples: vec![sample; 100], lost: 0, packets: 1_000 };
         let mut batcher = TrafficBatcher::new();

@@ -38,10 +38,16 @@ pub struct FilterPart {
     pub rules: Vec<String>,
 }
 
+impl PolicyRef {
+    pub fn is_protection(&self) -> bool {
+        self.kind == "XdpProtection"
+    }
+}
+
 impl FilterPart {
     /// Whether the agent samples this part's interfaces. An XdpProtection compiles to such a part, which has no rules.
     pub fn is_sampled(&self) -> bool {
-        self.policy.kind == "XdpProtection"
+        self.policy.is_protection()
     }
 
     /// Whether the operator made this filter to stop a flood.

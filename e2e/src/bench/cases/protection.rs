@@ -1,17 +1,22 @@
-//! Benchmark cases for flow sampling and for a mitigation.
+//! Benchmark cases for flow sampling, the flow recorder and a mitigation.
+
+use std::time::Duration;
 
 use anyhow::anyhow;
 use sluice_address_set::AddressSet;
-use sluice_crds::{AddressMatch, Cidr, Match, XdpFilter};
-use sluice_datapath::bench::Flows;
+use sluice_crds::{AddressMatch, Cidr, Kind, Match, XdpFilter};
+use sluice_datapath::bench::{Flows, Repeatable};
+use sluice_datapath::load::{LoadSpec, load};
 use sluice_datapath::test_run::XdpAction;
 use sluice_frames::clients;
 use sluice_frames::floods::Flood;
 use sluice_mine::{Options, mine};
+use sluice_plan::NodePlan;
 use sluice_policy::{Action, CLUSTER, Filter, Rule};
 
 use super::sluice::{miss, one_port, port};
-use super::{Packet, Program, SAMPLING_RATE, Subject};
+use super::{Bar, Label, Packet, Program, Row, SAMPLING_RATE, Subject};
+use crate::bench::frames::{DESTINATION, tcp, udp};
 use crate::oracle::{Node, as_mitigation};
 use crate::protection::SERVER;
 
@@ -38,6 +43,37 @@ pub fn subjects() -> anyhow::Result<Vec<Subject>> {
             flood.at_most_rows(1.3, "1 rule, hit"),
         ),
     ])
+}
+
+/// Adds the part without rules that an XdpProtection compiles to.
+pub fn protect(plan: &mut NodePlan) {
+    let last = plan.filters.parts.last().cloned();
+    plan.filters.parts.extend(last.map(|mut part| {
+        (part.policy.kind, part.first, part.rules) =
+            (Kind::XdpProtection.name().to_owned(), part.end, Vec::new());
+        part
+    }));
+}
+
+/// The rows of the flow recorder, which is all that a protection adds to an outgoing packet.
+pub fn outgoing() -> anyhow::Result<Vec<Row>> {
+    let Node { mut plan, .. } = one_port(port(0))?;
+    protect(&mut plan);
+    let loaded = load(&plan, &LoadSpec { samples: true, ..LoadSpec::everything(&plan) })?;
+    let row = |(name, frame)| {
+        let label = Label {
+            name: format!("flow recorder, outgoing {name}"),
+            ours: true,
+            bar: Some(Bar::Empties(2.0)),
+        };
+        let (program, empty) = (Repeatable::flow_recorder(&loaded)?, Repeatable::empty()?);
+        Ok(Row { label, frame, program, empty, expected: XdpAction::Pass, sampler: None })
+    };
+    let frames = [("TCP", tcp(DESTINATION)), ("UDP", udp(DESTINATION, 53))];
+    // A UDP flow counts as lasting from its second second on.
+    loaded.record_sent(&frames.clone().map(|(_, frame)| frame))?;
+    std::thread::sleep(Duration::from_millis(1_100));
+    frames.into_iter().map(row).collect()
 }
 
 /// Returns a filter with the miner's patterns for an NTP flood, a target and a deadline, as the operator makes it.

@@ -47,6 +47,6 @@ impl Sampler {
 
     /// Empties the ring, and returns the number of packets that its flow samples stand for.
     pub fn drain(&mut self) -> u64 {
-        self.take().iter().filter(|sample| sample.time == 0).map(|sample| u64::from(sample.rate)).sum()
+        self.take().iter().filter(|sample| sample.is_flow_sample()).map(|sample| u64::from(sample.rate)).sum()
     }
 }

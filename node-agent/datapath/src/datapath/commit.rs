@@ -91,7 +91,7 @@ impl Datapath {
     ) -> Result<Applied> {
         let took = staged.begun.elapsed();
         self.mark_headroom.renew(self.pinned.stats.as_fd(), running_xdp(&self.links))?;
-        let policies = policies(&staged, &outcomes, &self.mark_headroom, &self.node_maps.site.next_hops)?;
+        let mut policies = policies(&staged, &outcomes, &self.mark_headroom, &self.node_maps.site.next_hops)?;
         let members: Vec<_> = staged.selections.iter().map(|(_, member)| member.clone()).collect();
         let facts = members.iter().filter_map(|member| member.program.facts().ok());
         let program = facts.max_by_key(|facts| facts.verified_instructions);
@@ -114,6 +114,9 @@ impl Datapath {
         self.offered.clear();
         self.detach_all_but(&keep)?;
         self.marks.retain(&marking)?;
+        let warnings = self.attach_recorders()?;
+        let protections = policies.iter_mut().filter(|outcome| outcome.policy.is_protection());
+        protections.for_each(|outcome| outcome.notes.extend(warnings.clone()));
         self.keep_running(members)?;
         self.update_capture_coverage();
         self.free_slots(&staged.owners, &staged.limiting)?;

@@ -108,6 +108,7 @@ impl Datapath {
         let filters = self.links.values().filter(|link| self.is_displaced(link)).map(|link| link.place().0);
         let displaced: BTreeSet<u32> = filters.chain(self.marks.displaced()).collect();
         found.extend(displaced.iter().map(|ifindex| Drift::Displaced { interface: self.name_of(*ifindex) }));
+        found.extend(self.recorder_drift());
         let unpinned = self.programs.iter().filter(|member| !member.program.is_pinned());
         found.extend(unpinned.map(|member| Drift::ProgramUnpinned { program_id: member.program.id() }));
         if !self.pinned.is_pinned() {
@@ -162,7 +163,7 @@ impl Datapath {
     }
 
     /// As the last apply knew it.
-    fn name_of(&self, ifindex: u32) -> String {
+    pub(super) fn name_of(&self, ifindex: u32) -> String {
         let known = self.interfaces.iter().find(|interface| interface.ifindex == ifindex);
         known.map_or_else(|| format!("index {ifindex}"), |interface| interface.name.clone())
     }

@@ -7,7 +7,7 @@ use sluice_abi::{
     Config, Dimension, Feature, MAX_BITS, MAX_SETS, MAX_SLOTS, MAX_STRAIGHT, Row, SharedMap, Straight, TREES,
     WORDS, dimension, family, features, tests,
 };
-use sluice_plan::{FilterTables, Hash, Hook, NodePlan};
+use sluice_plan::{FilterPart, FilterTables, Hash, Hook, NodePlan};
 
 use super::balancer_image::ImageNeeds;
 use super::direct_tables::{DirectTable, addressed};
@@ -36,17 +36,19 @@ pub fn config(plan: &NodePlan, spec: &LoadSpec, addressed: &[DirectTable]) -> Re
     let straight = straight(plan, spec)?;
     let mut config = Config {
         features: plan_features(tables, spec, count.bits, &straight),
-        node_features: node_features(spec),
+        node_features: node_features(plan, spec),
         words: words(plan, &count)?,
         mask: spec.mask,
         image_mask: image(spec).map_or(0, |needs| capacity_for(needs.bytes) - 1),
         slots: slots(spec),
-        limit_seed: spec.limit_seed,
-        limit_multipliers: limit_multipliers(spec.limit_seed),
-        tick_ns: tick_ns(),
         straight,
-        ..Config::EMPTY
+        ..node_config(spec.limit_seed)
     };
+    // Only the classifier for entries that continue can spare a packet. Every mitigation has such an entry.
+    if config.has(Feature::FlowTable) && config.has(Feature::Continuing) {
+        let mitigations = plan.filters.parts.iter().take_while(|part| part.is_mitigation());
+        config.sparing_entries = mitigations.last().map_or(0, |part| part.end.into());
+    }
     if !tables.dimensions.is_empty() {
         let dimensions: Vec<Dimension> = array("dimensions", &tables.dimensions)?;
         config.dimensions = dimensions.try_into().map_err(|found: Vec<_>| LoadError::Plan {
@@ -71,8 +73,10 @@ pub fn config(plan: &NodePlan, spec: &LoadSpec, addressed: &[DirectTable]) -> Re
     Ok(config)
 }
 
-fn limit_multipliers(seed: u64) -> [u64; 4] {
-    bytemuck::cast(Hash::of(&[&b"rate limits"[..], &seed.to_ne_bytes()].concat()).0)
+/// Returns the constants that all programs of a node share.
+pub fn node_config(limit_seed: u64) -> Config {
+    let multipliers = bytemuck::cast(Hash::of(&[&b"addresses"[..], &limit_seed.to_ne_bytes()].concat()).0);
+    Config { limit_seed, multipliers, tick_ns: tick_ns(), ..Config::EMPTY }
 }
 
 /// The resolution of the coarse clock is the length of a jiffy.
@@ -89,7 +93,7 @@ fn plan_features(tables: &FilterTables, spec: &LoadSpec, bits: usize, straight: 
     tables.features & !unasked(tables, &spec.mask, straight)
 }
 
-fn node_features(spec: &LoadSpec) -> u64 {
+fn node_features(plan: &NodePlan, spec: &LoadSpec) -> u64 {
     let is_on = |feature: &&Feature| match feature {
         Feature::Failsafe | Feature::DropStream => true,
         Feature::Balancer => image(spec).is_some(),
@@ -97,6 +101,7 @@ fn node_features(spec: &LoadSpec) -> u64 {
         Feature::Egress => spec.hook == Hook::TcEgress,
         Feature::VlanMetadata => spec.bound_to.is_some(),
         Feature::Sampling => spec.samples,
+        Feature::FlowTable => spec.samples && plan.filters.parts.iter().any(FilterPart::is_sampled),
         // The plan decides on these.
         Feature::Entries
         | Feature::Continuing

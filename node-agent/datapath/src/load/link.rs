@@ -5,9 +5,11 @@ use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd, RawFd};
 
 use aya::maps::MapData;
 use aya_obj::Object;
+use sluice_abi::SharedMap;
 use sluice_plan::{Hook, NodePlan};
 
-use super::elf_cache::{btf, parsed};
+use super::constants::node_config;
+use super::elf_cache::{self, btf, parsed};
 use super::fast_path::{FastPath, Symbols};
 use super::instruction::Instruction;
 use super::prog_load::ProgramKind;
@@ -15,7 +17,9 @@ use super::spec::LoadSpec;
 use super::specialise::{Constants, specialise};
 use super::{entry, match_programs, metadata, new_map, prog_load, vlan_metadata};
 use crate::error::LoadError;
-use crate::object::{CAPTURE_MAPS, EXCEPTIONS_MAP, MARK_PROGRAM, RODATA, SNIPPETS, TRACE_PROGRAMS, program};
+use crate::object::{
+    CAPTURE_MAPS, EXCEPTIONS_MAP, FLOW_RECORDER, MARK_PROGRAM, RODATA, SNIPPETS, TRACE_PROGRAMS, program,
+};
 
 /// Links the program to its maps, specialises it and adds the generated code. Returns its key in `object.functions`.
 pub fn link(
@@ -85,6 +89,26 @@ pub fn load_mark_program() -> Result<OwnedFd, LoadError> {
     object.programs.retain(|name, _| name == MARK_PROGRAM);
     object.relocate_calls(&HashSet::new()).map_err(broken)?;
     load_one(&object, MARK_PROGRAM, ProgramKind::Tcx, btf(Hook::Xdp)?)
+}
+
+/// Loads the program that writes to the flow table `table`. `seed` must be that of the programs that read it.
+pub fn load_flow_recorder(table: BorrowedFd<'_>, seed: u64) -> Result<OwnedFd, LoadError> {
+    let mut object = elf_cache::object(Hook::TcEgress, &node_config(seed))?;
+    let (btf, text) = (btf(Hook::TcEgress)?, object.functions.keys().map(|(section, _)| *section).collect());
+    let definitions = std::mem::take(&mut object.maps);
+    let constants = definitions.get(RODATA).ok_or_else(|| LoadError::Object(format!("no {RODATA}")))?;
+    let constants = new_map::new(RODATA, constants.clone(), btf)?;
+    // The other maps belong to the filter program.
+    let descriptor = |name: &str| match name {
+        RODATA => constants.fd().as_fd().as_raw_fd(),
+        _ if name == SharedMap::Flows.name() => table.as_raw_fd(),
+        _ => -1,
+    };
+    object.programs.retain(|name, _| name == FLOW_RECORDER);
+    let maps = definitions.iter().map(|(name, definition)| (name.as_str(), descriptor(name), definition));
+    object.relocate_maps(maps, &text).map_err(broken)?;
+    object.relocate_calls(&text).map_err(broken)?;
+    load_one(&object, FLOW_RECORDER, ProgramKind::Tcx, btf)
 }
 
 pub struct TracePrograms {

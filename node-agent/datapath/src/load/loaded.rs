@@ -87,6 +87,19 @@ impl Loaded {
         self.map_fd(map.name())
     }
 
+    /// Loads a flow recorder that writes to this program's flow table.
+    pub fn flow_recorder(&self) -> Result<OwnedFd, LoadError> {
+        super::load_flow_recorder(self.shared(SharedMap::Flows)?, self.config.limit_seed)
+    }
+
+    /// Records frames in the flow table as if the node had sent them.
+    pub fn record_sent(&self, frames: &[Vec<u8>]) -> Result<(), LoadError> {
+        let recorder = self.flow_recorder()?;
+        let failed = |source| LoadError::Map { name: SharedMap::Flows.name().into(), action: "fill", source };
+        let record = |frame: &Vec<u8>| super::test_run(recorder.as_fd(), frame, &mut [], 1, None).map(drop);
+        frames.iter().try_for_each(record).map_err(failed)
+    }
+
     /// Adds what an agent would put into the shared maps: the buckets of rate limits, and a balancer image.
     pub(super) fn prepare_private_maps(&self, plan: &NodePlan, spec: &LoadSpec) -> Result<(), LoadError> {
         let (tokens, tables) = (self.shared(SharedMap::Tokens)?, self.shared(SharedMap::LimitTables)?);

@@ -1,6 +1,6 @@
 //! Flow samples: one in N packets of the sampled interfaces, each with its verdict.
 
-use sluice_abi::Sample;
+use sluice_abi::{Sample, SampledFlow, Stage};
 
 use crate::slots::SlotKey;
 
@@ -19,8 +19,12 @@ pub struct FlowSample {
     pub owner: Option<SlotKey>,
     /// Frame length without the FCS.
     pub length: u32,
-    /// The first bytes of the frame as it arrived.
+    /// The first bytes of the frame as it arrived, or as it left a load balancer's tunnel.
     pub bytes: Vec<u8>,
+    /// `None` if the node's reaction to the packet cannot be known.
+    pub flow: Option<SampledFlow>,
+    /// The failsafe passed the packet before any rule.
+    pub is_failsafe: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -54,6 +58,9 @@ impl FlowSamples {
         };
         let Sample { ingress: ifindex, rate, length, .. } = *sample;
         let (owner, bytes) = (owner.cloned(), sample.header().to_vec());
-        self.samples.push(FlowSample { ifindex, rate, verdict, owner, length, bytes });
+        // A backend answers the clients directly, so the balancer does not see its reaction.
+        let flow = SampledFlow::from_word(sample.time).filter(|_| verdict != SampleVerdict::Forward);
+        let is_failsafe = sample.stage == Stage::Failsafe as u16;
+        self.samples.push(FlowSample { ifindex, rate, verdict, owner, length, bytes, flow, is_failsafe });
     }
 }

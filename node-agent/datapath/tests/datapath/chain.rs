@@ -13,7 +13,7 @@ use crate::traffic::{Wire, udp_from};
 use crate::world;
 
 /// `TCX_PASS` accepts the packet and ends the chain; `TCX_NEXT` hands it to the next program.
-const PASS: i32 = 0;
+pub const PASS: i32 = 0;
 const NEXT: i32 = -1;
 const DROP: i32 = 2;
 
@@ -28,7 +28,7 @@ fn bpf(command: libc::c_int, attr: &[u32]) -> OwnedFd {
 }
 
 /// Attaches a program that returns `verdict` at the front of the chain. It stays until the returned link is dropped.
-fn attach_other(interface: &LocalInterface, hook: Hook, verdict: i32) -> OwnedFd {
+pub fn attach_other(interface: &LocalInterface, hook: Hook, verdict: i32) -> OwnedFd {
     const PROG_LOAD: libc::c_int = 5;
     const LINK_CREATE: libc::c_int = 28;
     const SCHED_CLS: u32 = 3;

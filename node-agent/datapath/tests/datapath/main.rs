@@ -11,6 +11,7 @@ mod counters;
 mod drops;
 mod established;
 mod exclusion;
+mod flows;
 mod foreign;
 mod gso;
 mod jumbo;

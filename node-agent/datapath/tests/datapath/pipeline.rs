@@ -1,7 +1,7 @@
 //! Tests that the generated fast path and the compiled pipeline treat live packets alike, whichever stages are on.
 
 mod cases;
-mod observe;
+pub mod observe;
 mod shapes;
 
 use sluice_abi::{FastPathRole, Feature};

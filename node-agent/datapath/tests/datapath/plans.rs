@@ -24,6 +24,15 @@ pub fn protection(interfaces: &[&str]) -> Filter {
     protection
 }
 
+/// Like the operator's, it has the highest priority and a rule that continues.
+pub fn mitigation(rules: Vec<Rule>) -> Filter {
+    let exemption = Rule { name: "exempt".into(), action: Action::Next, ..drop_port(179) };
+    let mut mitigation =
+        Filter { priority: 32_768, ..filter("flood", &["eth0"], [vec![exemption], rules].concat()) };
+    mitigation.object.kind = "XdpMitigation".into();
+    mitigation
+}
+
 pub fn with_attach(mut plan: NodePlan, attach: AttachMode) -> NodePlan {
     plan.filters.parts.iter_mut().for_each(|part| part.attach = attach);
     plan

@@ -1,32 +1,42 @@
 //! Translates an entry's action and flags. `ebpf/src/classify/non_terminal.rs` is the pipeline's counterpart.
 
-use sluice_abi::{Counted, Entry, EntryAction, Limit, LimitKey, entry_flags};
+use sluice_abi::{Config, Counted, Entry, EntryAction, Limit, LimitKey, entry_flags};
 use sluice_plan::FilterTables;
 
-use super::rule::{Action, Charge, Rule};
+use super::rule::{Action, Charge, Exemption, Rule};
 use super::shape::Shape;
 use crate::load::elements::element;
 
 /// Returns the rule of the entry with this number, still without tests.
-pub fn rule(tables: &FilterTables, number: usize, slot: u32, shape: Shape) -> Rule {
-    let translated = element(&tables.entries, number).and_then(|entry| translate(tables, &entry, shape));
-    let (limit, action) = translated.unwrap_or((None, Action::Defer));
-    Rule { entry: number as u16, slot, tests: Vec::new(), limit, action }
+pub fn rule(tables: &FilterTables, config: &Config, number: usize, slot: u32, shape: Shape) -> Rule {
+    let spares = (number as u64) < config.sparing_entries;
+    let translated =
+        element(&tables.entries, number).and_then(|entry| translate(tables, &entry, spares, shape));
+    let (exemption, action) = translated.unwrap_or((None, Action::Defer));
+    Rule { entry: number as u16, slot, tests: Vec::new(), exemption, action }
 }
 
 /// Returns `None` if only the pipeline can apply the entry.
-fn translate(tables: &FilterTables, entry: &Entry, shape: Shape) -> Option<(Option<Charge>, Action)> {
+fn translate(
+    tables: &FilterTables,
+    entry: &Entry,
+    spares: bool,
+    shape: Shape,
+) -> Option<(Option<Exemption>, Action)> {
     let has = |flags: u8| entry.flags & flags != 0;
     let drops_later = shape.is_later() && has(entry_flags::DROP_LATER);
     let action = if drops_later { EntryAction::Drop } else { EntryAction::from_number(entry.action)? };
-    let limit =
-        if action == EntryAction::RateLimit { Some(charge(tables, entry.setting, shape)?) } else { None };
+    let exemption = match action {
+        EntryAction::RateLimit => Some(Exemption::WithinRate(charge(tables, entry.setting, shape)?)),
+        EntryAction::Drop if spares => Some(Exemption::WantedFlow),
+        _ => None,
+    };
     if has(entry_flags::AUDIT_RULE | entry_flags::AUDIT_FILTER) {
         let continues = matches!(action, EntryAction::Count | EntryAction::Mark | EntryAction::Shape);
         let stays = continues || has(entry_flags::AUDIT_RULE);
         let audited = Counted::Audited;
         return Some((
-            limit,
+            exemption,
             if stays { Action::Count(audited) } else { Action::Skip(audited, entry.next_filter) },
         ));
     }
@@ -37,7 +47,7 @@ fn translate(tables: &FilterTables, entry: &Entry, shape: Shape) -> Option<(Opti
         EntryAction::Count => Action::Count(Counted::Continue),
         EntryAction::Mark | EntryAction::Redirect | EntryAction::Shape => return None,
     };
-    Some((limit, action))
+    Some((exemption, action))
 }
 
 fn charge(tables: &FilterTables, setting: u16, shape: Shape) -> Option<Charge> {

@@ -50,7 +50,7 @@ fn rule(one: &Straight, config: &Config, shape: Shape) -> Option<Rule> {
         Some(EntryAction::Drop) => Action::Drop,
         _ => Action::Defer,
     };
-    Some(Rule { entry: one.entry, slot: one.slot.into(), tests: all, limit: None, action })
+    Some(Rule { entry: one.entry, slot: one.slot.into(), tests: all, exemption: None, action })
 }
 
 fn prefix_test(field: Field, prefix: [u64; 2], mask: [u64; 2]) -> Test {

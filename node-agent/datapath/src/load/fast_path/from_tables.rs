@@ -37,7 +37,7 @@ pub fn rules<'a>(
         if examined >= MAX_EXAMINED {
             return Some(Rule::always(entry as u16, Action::Defer));
         }
-        let rule = from_entry::rule(tables, entry, slots[entry], shape);
+        let rule = from_entry::rule(tables, config, entry, slots[entry], shape);
         let mut reader = Reader { tables, config, shape, entry, rule };
         reader.read()?;
         Some(reader.rule)

@@ -8,16 +8,22 @@ use sluice_plan::Check;
 
 use super::shape::{Field, Shape};
 
-/// A packet that passes all tests, and exceeds the limit if there is one, gets the action.
+/// A packet that passes all tests, and is not exempt, gets the action.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Rule {
     pub entry: u16,
     /// The entry's counter slot.
     pub slot: u32,
     pub tests: Vec<Test>,
-    /// A packet within the limit is counted, and continues with the next rule.
-    pub limit: Option<Charge>,
+    /// An exempt packet is counted, and continues with the next rule.
+    pub exemption: Option<Exemption>,
     pub action: Action,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Exemption {
+    WithinRate(Charge),
+    WantedFlow,
 }
 
 /// The rate limit that a rule charges its packets to.
@@ -43,16 +49,16 @@ pub enum Action {
 
 impl Rule {
     pub fn always(entry: u16, action: Action) -> Rule {
-        Rule { entry, slot: 0, tests: Vec::new(), limit: None, action }
+        Rule { entry, slot: 0, tests: Vec::new(), exemption: None, action }
     }
 
     pub fn defer(&mut self) {
-        (self.limit, self.action) = (None, Action::Defer);
+        (self.exemption, self.action) = (None, Action::Defer);
     }
 
     /// Whether some packet goes on to the next rule.
     pub fn falls_through(&self) -> bool {
-        !self.tests.is_empty() || self.limit.is_some() || matches!(self.action, Action::Count(_))
+        !self.tests.is_empty() || self.exemption.is_some() || matches!(self.action, Action::Count(_))
     }
 }
 

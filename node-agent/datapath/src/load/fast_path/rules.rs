@@ -1,12 +1,12 @@
-//! Emits the rules of one shape: their tests, their rate limits and their actions.
+//! Emits the rules of one shape: their tests, their exemptions and their actions.
 
-use sluice_abi::{Counted, handover, limit_request};
+use sluice_abi::{Counted, flow_request, handover, limit_request};
 use sluice_plan::Check;
 
 use super::emitter::Emitter;
 use super::registers::{CACHED_SETS, CONTEXT, FRAME, LENGTH, SPARE};
-use super::rule::{Action, Charge, Rule, Test};
-use super::shape::{NETWORK, Shape};
+use super::rule::{Action, Charge, Exemption, Rule, Test};
+use super::shape::{NETWORK, Shape, Transport};
 use super::{compare, sets};
 use crate::load::assembler::Operand::{Constant, Register};
 use crate::load::assembler::{Condition, Label, Relation::*};
@@ -89,8 +89,10 @@ impl<'a> RuleWriter<'a, '_> {
         }
         let next = self.emitter.code.label();
         rule.tests.iter().try_for_each(|test| self.test(test, next))?;
-        if let Some(charge) = rule.limit {
-            self.charge(charge, rule.slot, next)?;
+        match rule.exemption {
+            Some(Exemption::WithinRate(charge)) => self.charge(charge, rule.slot, next)?,
+            Some(Exemption::WantedFlow) => self.spare(rule.slot, next)?,
+            None => {}
         }
         self.act(rule)?;
         self.emitter.code.bind(next);
@@ -162,6 +164,34 @@ impl<'a> RuleWriter<'a, '_> {
         self.count(Counted::Continue, slot);
         self.emitter.code.jump(within);
         self.emitter.code.bind(above);
+        Some(())
+    }
+
+    /// Falls through for a packet of a flow that the node does not want, and for a test run.
+    fn spare(&mut self, slot: u32, wanted: Label) -> Option<()> {
+        let (unwanted, shape) = (self.emitter.code.label(), self.shape);
+        self.emitter.jump_if_test_run(unwanted);
+        let Emitter { code, symbols, .. } = &mut *self.emitter;
+        code.load(1, 4, FRAME, shape.protocol().offset);
+        if shape.is_later() {
+            code.compute32(op::OR, 4, Constant(flow_request::LATER_FRAGMENT));
+        } else if shape.transport == Transport::Tcp {
+            code.load(1, 1, FRAME, shape.transport() + 13);
+            code.compute32(op::LSH, 1, Constant(flow_request::TCP_FLAGS_SHIFT));
+            code.compute32(op::OR, 4, Register(1));
+        }
+        if shape.has_ports() {
+            code.load_big_endian(4, 1, FRAME, shape.transport());
+        } else {
+            code.compute32(op::MOV, 1, Constant(0));
+        }
+        code.compute(op::MOV, 2, Constant(0));
+        compare::load_address(code, if shape.is_v6 { 2 } else { 3 }, shape.source());
+        code.call_function(symbols.is_wanted_flow?);
+        code.jump_if(Condition(0, Equal, Constant(0)), unwanted);
+        self.count(Counted::Continue, slot);
+        self.emitter.code.jump(wanted);
+        self.emitter.code.bind(unwanted);
         Some(())
     }
 

@@ -69,7 +69,8 @@ impl Stages {
             | Feature::Checks
             | Feature::Steering
             | Feature::Sets
-            | Feature::Established => {}
+            | Feature::Established
+            | Feature::FlowTable => {}
             // The generator has no code for these, so a wrong role costs only speed.
             Feature::Large | Feature::Egress | Feature::VlanMetadata => return None,
         }

@@ -24,6 +24,7 @@ pub struct Symbols {
     pub set_lookups: [Option<usize>; 2],
     pub is_captured: Option<usize>,
     pub is_over_limit: Option<usize>,
+    pub is_wanted_flow: Option<usize>,
     pub sample_drop: Option<usize>,
     /// The instructions of `ebpf/src/balance/fast.rs`.
     pub balancer: Vec<Instruction>,
@@ -56,6 +57,7 @@ impl Symbols {
             set_lookups: ["is_in_v4", "is_in_v6"].map(function),
             is_captured: function("is_captured"),
             is_over_limit: function("is_over_limit"),
+            is_wanted_flow: function("is_wanted_flow"),
             sample_drop: function("sample_drop"),
             balancer,
             set_front,
@@ -71,6 +73,7 @@ impl Symbols {
             set_lookups: [zero; 2],
             is_captured: zero,
             is_over_limit: zero,
+            is_wanted_flow: zero,
             sample_drop: zero,
             ..Symbols::default()
         }

@@ -7,6 +7,7 @@ use sluice_match_program::{Instruction, Program, VARIABLES, Var};
 use sluice_plan::{Check, EntryChecks, Hook, LargeTables, MatchProgram, NodePlan, ProgramKind};
 
 use super::{loaded_with, verifier};
+use crate::plans::{compile, mitigation, protection};
 
 /// Uses every variable, and therefore the largest frame.
 fn largest_program() -> Program {
@@ -14,9 +15,10 @@ fn largest_program() -> Program {
     Program { instructions: (0..VARIABLES).map(load).chain([Instruction::Return(1.into())]).collect() }
 }
 
-/// Has every dimension, a rate limit, a match program and a balancer.
+/// Has every dimension, a rate limit, a match program, a mitigation and a balancer.
 fn plan(has_trees: bool) -> NodePlan {
     let mut plan = verifier::plan(if has_trees { MAX_BITS } else { 20 }, true, 3, |_| true);
+    plan.filters.parts = compile(&[mitigation(Vec::new()), protection(&["eth0"])]).filters.parts;
     let tables = &mut plan.filters.tables;
     tables.features |= [Feature::Checks, Feature::Marks, Feature::Steering, Feature::Sets]
         .map(Feature::bits)

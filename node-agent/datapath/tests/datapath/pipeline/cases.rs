@@ -15,7 +15,7 @@ use sluice_policy::{
 use super::observe::{Node, Observed, REPEATS};
 use crate::kernel::balancer_node::{self, VIP_V4};
 use crate::kernel::frames::{ACK, V4, tcp, udp};
-use crate::plans::{compile, drop_port, filter, rule};
+use crate::plans::{compile, drop_port, filter, mitigation, protection, rule};
 use crate::world;
 
 pub struct Case {
@@ -65,6 +65,15 @@ pub fn of(feature: Feature) -> Option<Case> {
         }
         Feature::DropStream => {
             (Node { watches_drops: true, ..dropping() }, |seen| seen.samples.len() as u64 == REPEATS)
+        }
+        Feature::FlowTable => {
+            let reply = V4 { source: VIP_V4, destination: V4.source, ..V4 };
+            let sent = vec![
+                reply.frame(&tcp(80, 40_000, ACK)),
+                V4 { protocol: 17, ..reply }.frame(&udp(53, 40_000, b"answer")),
+            ];
+            let plan = compile(&[mitigation(vec![on_ports(Action::Drop)]), protection(&["eth0"])]);
+            (Node { plan, sent, ..Node::default() }, |seen| seen.counted(Counted::Continue) == REPEATS)
         }
         // Test runs at tc are never live. `crate::tc` sends real packets, and tc programs have no fast path.
         Feature::Egress => return None,

@@ -22,6 +22,8 @@ pub struct Node {
     pub samples: bool,
     pub watches_drops: bool,
     pub captures: bool,
+    /// Frames that the node has sent.
+    pub sent: Vec<Vec<u8>>,
 }
 
 #[derive(Debug, PartialEq)]
@@ -68,11 +70,14 @@ impl Node {
     }
 
     fn load_with(&self, without_fast_path: bool, capture: Option<&Capture>) -> Loaded {
-        let (samples, capture) = (self.samples, capture.map(Capture::parts));
+        let (samples, capture) = (self.samples || !self.sent.is_empty(), capture.map(Capture::parts));
         let spec = LoadSpec { without_fast_path, samples, capture, ..LoadSpec::everything(&self.plan) };
         let loaded = load(&self.plan, &spec).unwrap_or_else(|error| panic!("{error}"));
         loaded.set_surroundings(&self.plan, &self.addresses).unwrap();
         loaded.put_sets(&self.plan, &self.sets).unwrap();
+        if !self.sent.is_empty() {
+            loaded.record_sent(&self.sent).unwrap();
+        }
         loaded
     }
 

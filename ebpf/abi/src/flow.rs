@@ -1,0 +1,253 @@
+//! The flow table, which records the flows on which the node has sent. `docs/design/evidence.md` explains its use.
+//!
+//! Only outgoing packets write to the table. A flow is the remote address, the protocol, and the two ports of TCP or UDP. The local
+//! address is left out, because a CNI may translate it after the packet has been recorded.
+//!
+//! A second part of the table records each remote address that the node has sent UDP to, with the last destination port. It covers
+//! later fragments, which have no ports, and tunnels such as VXLAN, whose two directions share only their destination port.
+
+/// Buckets for flows. They take 16 MiB.
+pub const FLOW_BUCKETS: u32 = 1 << 18;
+/// Buckets for UDP peers. They follow those for flows, and take 4 MiB.
+pub const PEER_BUCKETS: u32 = 1 << 16;
+pub const FLOW_WAYS: usize = 8;
+
+/// The entries that one flow can use. They fill one cache line.
+pub type FlowBucket = [u64; FLOW_WAYS];
+
+/// The table counts time in units of 2^30 ns, which this module calls seconds.
+pub const FLOW_TIME_SHIFT: u32 = 30;
+
+/// Packets per second that each mitigation lets through on a node, so that the node's reaction to them can be seen.
+pub const TRICKLE_PER_SECOND: u64 = 50;
+/// One token bucket for each filter of a node.
+pub const TRICKLE_BUCKETS: u32 = 64;
+
+const KEY_BITS: u32 = 40;
+const TAG_BITS: u32 = KEY_BITS - FLOW_BUCKETS.ilog2();
+const TAG_SHIFT: u32 = u64::BITS - TAG_BITS;
+const PORT_SHIFT: u32 = 24;
+const TIME_SHIFT: u32 = 4;
+const TIME_BITS: u32 = 20;
+const TIME_MASK: u64 = (1 << TIME_BITS) - 1;
+const STATE_MASK: u64 = 7;
+/// Another CPU may have written an entry after the reader read its clock.
+const CLOCK_SLACK: u64 = 2;
+
+/// What the node has sent on a flow.
+pub mod flow_state {
+    pub const EMPTY: u64 = 0;
+    /// A RST or an ICMP error.
+    pub const REJECTED: u64 = 1;
+    /// A SYN-ACK. The source may be forged.
+    pub const ACKNOWLEDGED: u64 = 2;
+    /// A SYN, or datagrams within one second. They may be a request, or the answer to a forged source.
+    pub const SENT: u64 = 3;
+    /// Datagrams in different seconds.
+    pub const CONVERSING: u64 = 4;
+    /// TCP segments after the handshake.
+    pub const CONNECTED: u64 = 5;
+    /// A FIN or a RST after the handshake.
+    pub const CLOSING: u64 = 6;
+}
+
+use flow_state::{ACKNOWLEDGED, CLOSING, CONNECTED, CONVERSING, EMPTY, REJECTED, SENT};
+
+/// The binary logarithm of each state's lifetime in seconds, four bits each. A connection outlives TCP's default keepalive interval.
+const LIFETIMES: u64 = 3 << (4 * REJECTED)
+    | 5 << (4 * ACKNOWLEDGED)
+    | 5 << (4 * SENT)
+    | 9 << (4 * CONVERSING)
+    | 13 << (4 * CONNECTED)
+    | 7 << (4 * CLOSING);
+/// The ranks of [`FlowEntry::retention`] are this far apart.
+const RANK: u64 = 1 << 14;
+/// A rejection may replace only entries whose retention is below this.
+pub const REJECTION_REPLACES: u64 = 2 * RANK;
+
+/// Flags in the last argument of the program's function `is_wanted_flow`. The low eight bits hold the protocol.
+pub mod flow_request {
+    /// The TCP flags begin at this bit.
+    pub const TCP_FLAGS_SHIFT: u32 = 8;
+    pub const LATER_FRAGMENT: u32 = 1 << 16;
+}
+
+/// The keyed hash of a flow or a peer. It selects a bucket, and a tag within the bucket.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct FlowKey(u64);
+
+impl FlowKey {
+    #[inline(always)]
+    pub const fn from_hash(hash: u64) -> FlowKey {
+        FlowKey(hash >> (u64::BITS - KEY_BITS))
+    }
+
+    #[inline(always)]
+    pub const fn flow_bucket(self) -> u32 {
+        (self.0 >> TAG_BITS) as u32
+    }
+
+    #[inline(always)]
+    pub const fn peer_bucket(self) -> u32 {
+        FLOW_BUCKETS + (self.0 >> (KEY_BITS - PEER_BUCKETS.ilog2())) as u32
+    }
+
+    /// Returns an entry with this key's tag and nothing else.
+    #[inline(always)]
+    pub const fn tag(self) -> FlowEntry {
+        FlowEntry(self.0 << TAG_SHIFT)
+    }
+}
+
+/// A tag, a port, the time of the last packet and a [`flow_state`]. They share one word, so that CPUs need no lock. The port is the
+/// local one for a flow, and the remote one for a peer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct FlowEntry(pub u64);
+
+impl FlowEntry {
+    #[inline(always)]
+    pub const fn new(key: FlowKey, port: u16, now: u64, state: u64) -> FlowEntry {
+        FlowEntry(key.tag().0 | (port as u64) << PORT_SHIFT | (now & TIME_MASK) << TIME_SHIFT | state)
+    }
+
+    #[inline(always)]
+    pub const fn has_tag_of(self, other: FlowEntry) -> bool {
+        (self.0 ^ other.0) >> TAG_SHIFT == 0
+    }
+
+    #[inline(always)]
+    pub const fn port(self) -> u16 {
+        (self.0 >> PORT_SHIFT) as u16
+    }
+
+    #[inline(always)]
+    const fn time(self) -> u64 {
+        self.0 >> TIME_SHIFT & TIME_MASK
+    }
+
+    #[inline(always)]
+    pub const fn state(self) -> u64 {
+        self.0 & STATE_MASK
+    }
+
+    #[inline(always)]
+    pub const fn with_state(self, state: u64) -> FlowEntry {
+        FlowEntry(self.0 & !STATE_MASK | state)
+    }
+
+    /// Returns the seconds until the entry expires.
+    #[inline(always)]
+    const fn remaining(self, now: u64) -> u64 {
+        let lifetime: u64 = 1 << (LIFETIMES >> (4 * self.state()) & 15);
+        lifetime.saturating_sub((now + CLOCK_SLACK).wrapping_sub(self.time()) & TIME_MASK)
+    }
+
+    /// Returns the state, or `EMPTY` if the entry has expired.
+    #[inline(always)]
+    pub const fn state_at(self, now: u64) -> u64 {
+        if self.remaining(now) == 0 { EMPTY } else { self.state() }
+    }
+
+    /// Whether the node wants an incoming packet of this flow. A repeated SYN proves nothing.
+    #[inline(always)]
+    pub const fn wants(self, is_syn: bool, now: u64) -> bool {
+        self.state_at(now) >= if is_syn { SENT } else { ACKNOWLEDGED }
+    }
+
+    /// Returns the flow's entry after an outgoing packet. `packet` is the entry that this packet would make on its own.
+    #[inline(always)]
+    pub const fn after(self, packet: FlowEntry) -> FlowEntry {
+        match (self.state_at(packet.time()), packet.state()) {
+            (CONNECTED, REJECTED) | (CLOSING, CONNECTED) => packet.with_state(CLOSING),
+            // Forged packets can provoke rejections, so a rejection does not end a flow.
+            (SENT | CONVERSING | CLOSING, REJECTED) => self,
+            (CONVERSING, SENT) => packet.with_state(CONVERSING),
+            (SENT, SENT) if self.time() != packet.time() => packet.with_state(CONVERSING),
+            _ => packet,
+        }
+    }
+
+    /// Ranks the entries of a bucket. The new entry replaces the lowest.
+    ///
+    /// The answers to a flood come from the attacked port or are SYN-ACKs, so they replace each other before any other flow.
+    #[inline(always)]
+    pub const fn retention(self, new: FlowEntry) -> u64 {
+        let rank = match self.state_at(new.time()) {
+            EMPTY => return 0,
+            REJECTED => 1,
+            SENT if self.port() != new.port() => 3,
+            ACKNOWLEDGED | SENT | CLOSING => 2,
+            _ => 4,
+        };
+        rank * RANK + self.remaining(new.time())
+    }
+}
+
+/// What the node did about a sampled packet.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Reaction {
+    /// The node had sent on the flow before the packet arrived.
+    Wanted,
+    /// The packet began a connection or a conversation.
+    Accepted,
+    /// The node answered once.
+    Answered,
+    Unanswered,
+    Rejected,
+}
+
+/// The flow of a sampled packet, as the program leaves it in [`Sample::time`](crate::Sample::time).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SampledFlow(u64);
+
+impl SampledFlow {
+    /// No time of the drop stream has this bit.
+    const PRESENT: u64 = 1 << 63;
+    const WANTED: u64 = 1 << 62;
+    const DECAPSULATED: u64 = 1 << 61;
+
+    #[inline(always)]
+    pub const fn new(key: FlowKey, now: u64, was_wanted: bool, was_decapsulated: bool) -> SampledFlow {
+        let flags = was_wanted as u64 * Self::WANTED + was_decapsulated as u64 * Self::DECAPSULATED;
+        SampledFlow(Self::PRESENT | flags | (now & TIME_MASK) << KEY_BITS | key.0)
+    }
+
+    #[inline(always)]
+    pub const fn to_word(self) -> u64 {
+        self.0
+    }
+
+    pub const fn from_word(word: u64) -> Option<SampledFlow> {
+        if word & Self::PRESENT == 0 { None } else { Some(SampledFlow(word)) }
+    }
+
+    pub const fn key(self) -> FlowKey {
+        FlowKey(self.0 & ((1 << KEY_BITS) - 1))
+    }
+
+    pub const fn was_wanted(self) -> bool {
+        self.0 & Self::WANTED != 0
+    }
+
+    /// Whether the packet came out of a load balancer's tunnel.
+    pub const fn was_decapsulated(self) -> bool {
+        self.0 & Self::DECAPSULATED != 0
+    }
+
+    /// Reads the reaction from the flow's bucket, `waited` seconds after the packet arrived.
+    pub fn reaction(self, bucket: &FlowBucket, waited: u64) -> Reaction {
+        let now = (self.0 >> KEY_BITS & TIME_MASK) + waited;
+        let entry =
+            bucket.iter().map(|word| FlowEntry(*word)).find(|entry| entry.has_tag_of(self.key().tag()));
+        match entry.map_or(EMPTY, |entry| entry.state_at(now)) {
+            _ if self.was_wanted() => Reaction::Wanted,
+            EMPTY => Reaction::Unanswered,
+            REJECTED => Reaction::Rejected,
+            ACKNOWLEDGED | SENT => Reaction::Answered,
+            _ => Reaction::Accepted,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,78 @@
+//! Tests the states of a flow, and the choice of the entry to replace.
+
+use super::*;
+
+const KEY: FlowKey = FlowKey::from_hash(0x1234_5678_9abc_def0);
+
+/// Applies outgoing packets, each given by its second and its own state.
+fn sent(packets: &[(u64, u64)]) -> FlowEntry {
+    packets
+        .iter()
+        .fold(FlowEntry(0), |entry, (now, state)| entry.after(FlowEntry::new(KEY, 53, *now, *state)))
+}
+
+#[test]
+fn outgoing_packets_advance_the_state() {
+    for (packets, state) in [
+        (&[(7, SENT), (7, SENT)][..], SENT),
+        (&[(7, SENT), (8, SENT)], CONVERSING),
+        (&[(7, SENT), (100, SENT)], SENT),
+        (&[(7, SENT), (8, SENT), (9, REJECTED)], CONVERSING),
+        (&[(7, REJECTED), (7, SENT)], SENT),
+        (&[(7, ACKNOWLEDGED), (8, ACKNOWLEDGED)], ACKNOWLEDGED),
+        (&[(7, ACKNOWLEDGED), (7, REJECTED)], REJECTED),
+        (&[(7, ACKNOWLEDGED), (7, CONNECTED), (7, REJECTED)], CLOSING),
+        (&[(7, CONNECTED), (7, CLOSING), (7, CONNECTED)], CLOSING),
+        (&[(7, CLOSING), (8, ACKNOWLEDGED), (8, CONNECTED)], CONNECTED),
+    ] {
+        assert_eq!(sent(packets).state(), state, "{packets:?}");
+    }
+}
+
+#[test]
+fn a_syn_ack_makes_the_rest_of_the_handshake_wanted_but_not_another_syn() {
+    let entry = sent(&[(7, ACKNOWLEDGED)]);
+    assert!(entry.wants(false, 7) && !entry.wants(true, 7));
+    assert!(!sent(&[(7, REJECTED)]).wants(false, 7) && !FlowEntry(0).wants(false, 0));
+}
+
+#[test]
+fn entries_expire_even_when_the_clock_wraps() {
+    for start in [7, TIME_MASK - 3] {
+        let (request, connection) = (sent(&[(start, SENT)]), sent(&[(start, CONNECTED)]));
+        assert!(request.wants(false, start - 1) && request.wants(false, start + 25));
+        assert!(!request.wants(false, start + 35));
+        assert!(connection.wants(false, start + 7_500) && !connection.wants(false, start + 9_000));
+    }
+}
+
+#[test]
+fn the_answer_to_a_flood_replaces_an_earlier_one_before_any_other_flow() {
+    let answer = FlowEntry::new(KEY, 53, 8_000, SENT);
+    let retention = |port, time, state| FlowEntry::new(KEY, port, time, state).retention(answer);
+    let order = [
+        retention(53, 7, SENT),
+        retention(80, 8_000, REJECTED),
+        retention(53, 7_990, SENT),
+        retention(80, 8_000, ACKNOWLEDGED),
+        retention(40_000, 7_980, SENT),
+        retention(22, 7, CONNECTED),
+        retention(53, 8_000, CONVERSING),
+    ];
+    assert!(order.is_sorted_by(|lower, higher| lower < higher), "{order:?}");
+    assert!(order[1] < REJECTION_REPLACES && REJECTION_REPLACES <= order[2]);
+}
+
+#[test]
+fn a_sample_gets_the_reaction_that_followed_it() {
+    let flow = SampledFlow::from_word(SampledFlow::new(KEY, 7, false, false).to_word()).unwrap();
+    for (packets, reaction) in [
+        (&[][..], Reaction::Unanswered),
+        (&[(TIME_MASK - 100, SENT)], Reaction::Unanswered),
+        (&[(7, REJECTED)], Reaction::Rejected),
+        (&[(8, ACKNOWLEDGED)], Reaction::Answered),
+        (&[(7, ACKNOWLEDGED), (7, CONNECTED)], Reaction::Accepted),
+    ] {
+        assert_eq!(flow.reaction(&[1, 2, sent(packets).0, 0, 0, 0, 0, 0], 0), reaction, "{packets:?}");
+    }
+}

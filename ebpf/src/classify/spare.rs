@@ -1,0 +1,33 @@
+//! Exempts two kinds of packet from a mitigation's Drop rules: those of wanted flows, and a trickle of the others.
+
+use aya_ebpf::helpers::generated::bpf_ktime_get_coarse_ns;
+use sluice_abi::{TRICKLE_BUCKETS, TRICKLE_PER_SECOND, UNITS_PER_NS};
+
+use crate::flow_table::wanted::is_wanted;
+use crate::maps::TRICKLE;
+use crate::packet::Packet;
+use crate::tap::flows::was_chosen;
+use crate::token_bucket::take;
+
+const COST: u64 = 1_000_000_000 / TRICKLE_PER_SECOND * UNITS_PER_NS;
+const BURST: u64 = 5 * COST;
+
+/// Returns 1 if the mitigation at this position of the plan must not drop the packet. A test run is never spared.
+///
+/// The trickle consists of sampled packets. The operator therefore learns the node's reaction to each, and the fast path, which
+/// leaves sampled packets to the pipeline, needs no code for it.
+#[unsafe(no_mangle)]
+#[inline(never)]
+pub extern "C" fn is_spared(packet: *const Packet, filter: u32) -> u32 {
+    // SAFETY: the caller's packet, or null in the verifier's eyes.
+    let Some(packet) = (unsafe { packet.as_ref() }).filter(|packet| packet.staged == 0) else { return 0 };
+    (is_wanted(packet) || was_chosen() && trickles(filter)) as u32
+}
+
+#[inline(always)]
+fn trickles(filter: u32) -> bool {
+    TRICKLE.get_ptr_mut(filter % TRICKLE_BUCKETS).is_some_and(|bucket| {
+        // SAFETY: a helper without arguments.
+        take::<1>(bucket, BURST, COST, unsafe { bpf_ktime_get_coarse_ns() } * UNITS_PER_NS)
+    })
+}

@@ -1,0 +1,76 @@
+//! Finds flows in the flow table. `ebpf/abi/src/flow.rs` describes the table, and `flow_table/record.rs` fills it.
+
+#[cfg(feature = "tc")]
+mod record;
+#[cfg(not(feature = "tc"))]
+pub mod wanted;
+
+use aya_ebpf::helpers::generated::bpf_jiffies64;
+use sluice_abi::{FLOW_TIME_SHIFT, FLOW_WAYS, FlowEntry, FlowKey, kind};
+
+use crate::constants::tick_ns;
+use crate::hash::{mix, sum_of_words};
+use crate::maps::FLOWS;
+use crate::packet::protocol;
+
+const SYN: u32 = 0x02;
+
+#[derive(Clone, Copy)]
+pub struct Flow {
+    /// An IPv4 address is in the low 32 bits, and all others are 0.
+    remote: [u64; 2],
+    /// The remote port in the high half, and the local one in the low half. Other protocols than TCP and UDP have 0.
+    ports: u32,
+    protocol: u32,
+}
+
+impl Flow {
+    /// Takes the fields as a [`Packet`](crate::packet::Packet) has them.
+    #[inline(always)]
+    fn of_parsed(family: u32, [high, low]: [u64; 2], protocol: u32, [remote, local]: [u16; 2]) -> Flow {
+        let has_ports = matches!(protocol, protocol::TCP | protocol::UDP);
+        Flow {
+            remote: [high, if family == kind::FAMILY_V4 { low as u32 as u64 } else { low }],
+            ports: if has_ports { (remote as u32) << 16 | local as u32 } else { 0 },
+            protocol,
+        }
+    }
+
+    /// Returns the keys of the flow and of its remote address.
+    #[inline(always)]
+    fn keys(&self) -> [FlowKey; 2] {
+        let sum = sum_of_words(self.remote);
+        let peer = mix(sum >> 32, sum);
+        [mix(peer, (self.protocol as u64) << 32 | self.ports as u64), peer].map(FlowKey::from_hash)
+    }
+}
+
+/// Returns the table's time.
+#[inline(always)]
+fn now() -> u64 {
+    // SAFETY: a helper without arguments.
+    tick_ns() * unsafe { bpf_jiffies64() } >> FLOW_TIME_SHIFT
+}
+
+/// A bucket of the table.
+#[derive(Clone, Copy)]
+struct Bucket(*mut u64);
+
+impl Bucket {
+    #[inline(always)]
+    fn at(index: u32) -> Option<Bucket> {
+        FLOWS.get_ptr_mut(index).map(|bucket| Bucket(bucket.cast()))
+    }
+
+    #[inline(always)]
+    fn get(self, way: usize) -> FlowEntry {
+        // SAFETY: an aligned word of the map, which other CPUs may overwrite.
+        FlowEntry(unsafe { self.0.add(way % FLOW_WAYS).read_volatile() })
+    }
+
+    /// Returns the first entry that satisfies `test`, with its position.
+    #[inline(always)]
+    fn find(self, test: impl Fn(FlowEntry) -> bool) -> Option<(usize, FlowEntry)> {
+        (0..FLOW_WAYS).map(|way| (way, self.get(way))).find(|(_, entry)| test(*entry))
+    }
+}

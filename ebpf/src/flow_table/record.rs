@@ -1,0 +1,166 @@
+//! The flow recorder: a program at tc egress that writes each outgoing packet's flow to the table. It changes no packet.
+
+use core::mem::MaybeUninit;
+
+use aya_ebpf::macros::classifier;
+use aya_ebpf::programs::TcContext;
+use sluice_abi::flow_state::{ACKNOWLEDGED, CLOSING, CONNECTED, CONVERSING, REJECTED, SENT};
+use sluice_abi::{FLOW_WAYS, FlowEntry, REJECTION_REPLACES, kind};
+
+use super::{Bucket, Flow, SYN, now};
+use crate::barrier::computed;
+use crate::established::icmp_error;
+use crate::frame::{Access, Context, Frame};
+use crate::packet::{Packet, SPECIAL, ether_type, protocol};
+use crate::parse::{Ipv4, Ipv6, parse};
+
+/// `TCX_NEXT` and `TC_ACT_UNSPEC`: the next program runs.
+const GO_ON: i32 = -1;
+const NETWORK: usize = 14;
+const TCP_FLAGS: usize = 13;
+const FIN: u32 = 0x01;
+const RST: u32 = 0x04;
+const ACK: u32 = 0x10;
+
+#[classifier]
+#[inline(always)]
+pub fn sluice_record(context: TcContext) -> i32 {
+    let context = context.skb.skb;
+    match plain(Frame::new(context).by(Access::FirstBuffer)) {
+        Some((flow, state)) => record(flow, state),
+        None => _ = record_parsed(context),
+    }
+    GO_ON
+}
+
+/// Reads unfragmented TCP or UDP without VLAN tags, IP options or extension headers. Returns its flow and its state.
+#[inline(always)]
+fn plain(frame: Frame) -> Option<(Flow, u64)> {
+    match u16::from_be(frame.read(NETWORK - 2)?) as u32 {
+        ether_type::IPV4 => {
+            let header: Ipv4 = frame.read(NETWORK)?;
+            (header.version_length == 0x45 && u16::from_be(header.fragment) & 0x3fff == 0).then_some(())?;
+            transport::<Ipv4>(frame, [0, u32::from_be(header.destination) as u64], header.protocol)
+        }
+        ether_type::IPV6 => {
+            let Ipv6 { destination, next_header, .. } = frame.read(NETWORK)?;
+            transport::<Ipv6>(frame, destination.map(u64::from_be), next_header)
+        }
+        _ => None,
+    }
+}
+
+#[inline(always)]
+fn transport<Network>(frame: Frame, remote: [u64; 2], protocol: u8) -> Option<(Flow, u64)> {
+    let (at, protocol) = (NETWORK + size_of::<Network>(), protocol as u32);
+    let state = match protocol {
+        protocol::TCP => state_of_segment(frame.read::<u8>(at + TCP_FLAGS)? as u32),
+        protocol::UDP => SENT,
+        _ => return None,
+    };
+    Some((Flow { remote, ports: u32::from_be(frame.read(at)?).rotate_left(16), protocol }, state))
+}
+
+#[inline(always)]
+fn state_of_segment(flags: u32) -> u64 {
+    match flags & (FIN | SYN | RST) {
+        0 => CONNECTED,
+        SYN if flags & ACK == 0 => SENT,
+        SYN => ACKNOWLEDGED,
+        FIN => CLOSING,
+        _ => REJECTED,
+    }
+}
+
+/// Records any other packet. The result is unused.
+#[unsafe(no_mangle)]
+#[inline(never)]
+pub extern "C" fn record_parsed(context: *mut Context) -> u32 {
+    let mut place = MaybeUninit::uninit();
+    Packet::hand_over(&mut place, 0);
+    Packet::unread(&mut place, context);
+    let is_malformed = parse(context, place.as_mut_ptr()) != 0;
+    // SAFETY: the packet was just set.
+    let packet = unsafe { place.assume_init_ref() };
+    if !is_malformed && let Some((flow, state)) = parsed(Frame::new(context), packet) {
+        record(flow, state);
+    }
+    is_malformed as u32
+}
+
+#[inline(always)]
+fn parsed(frame: Frame, packet: &Packet) -> Option<(Flow, u64)> {
+    if packet.family == kind::FAMILY_NONE || packet.is_later() {
+        return None;
+    }
+    let flow = |protocol, ports| Flow::of_parsed(packet.family, packet.destination, protocol, ports);
+    // The kernel answers every echo request, so of ICMP only the node's own requests show that it wants a reply.
+    if packet.icmp & SPECIAL == 0 && !matches!(packet.icmp >> 8, 8 | 0x180) {
+        // The protocol or port is unreachable, or a firewall has rejected the packet. IPv6 has the same at other codes.
+        matches!(packet.icmp, 0x302 | 0x303 | 0x309 | 0x30a | 0x30d | 0x1_0101 | 0x1_0104 | 0x1_0401)
+            .then_some(())?;
+        // The quoted packet is an incoming one here, so its two ends are swapped.
+        let quoted = icmp_error::connection(frame, packet)?;
+        return Some((flow(quoted.protocol, [quoted.local_port, quoted.remote_port]), REJECTED));
+    }
+    let state = if packet.protocol == protocol::TCP { state_of_segment(packet.tcp_flags) } else { SENT };
+    Some((flow(packet.protocol, [packet.destination_port as u16, packet.source_port as u16]), state))
+}
+
+#[inline(always)]
+fn record(flow: Flow, state: u64) {
+    let ([key, peer], now) = (flow.keys(), now());
+    refresh(key.flow_bucket(), FlowEntry::new(key, flow.ports as u16, now, state));
+    if flow.protocol == protocol::UDP && state == SENT {
+        refresh(peer.peer_bucket(), FlowEntry::new(peer, (flow.ports >> 16) as u16, now, state));
+    }
+}
+
+/// Most packets belong to a flow that has already been recorded in this second. They write nothing.
+#[inline(always)]
+fn refresh(index: u32, packet: FlowEntry) {
+    let current = if packet.state() == SENT { packet.with_state(CONVERSING) } else { packet };
+    if Bucket::at(index).is_some_and(|bucket| bucket.find(|entry| entry == current).is_none()) {
+        update_flow(index, packet.0);
+    }
+}
+
+/// Updates the flow's entry, or adds one. Two CPUs that race lose one update, which the flow's next packet repeats. The result is
+/// unused.
+#[unsafe(no_mangle)]
+#[inline(never)]
+pub extern "C" fn update_flow(index: u32, packet: u64) -> u32 {
+    let (Some(bucket), packet) = (Bucket::at(index), FlowEntry(packet)) else { return 0 };
+    if let Some((way, entry)) = bucket.find(|entry| entry.has_tag_of(packet)) {
+        let updated = entry.after(packet);
+        if updated != entry {
+            set(bucket, way, updated);
+        }
+        return 0;
+    }
+    // The lowest retention, with its position in the lowest bits.
+    let (mut lowest, ways) = (u64::MAX, FLOW_WAYS as u64);
+    for way in 0..FLOW_WAYS {
+        lowest = computed(lowest.min(flow_retention(bucket.get(way).0, packet.0) * ways + way as u64));
+        if lowest < ways {
+            break;
+        }
+    }
+    if packet.state() != REJECTED || lowest / ways < REJECTION_REPLACES {
+        set(bucket, lowest as usize, packet);
+    }
+    1
+}
+
+/// Inlined, its branches would multiply the verifier's work for each entry of the bucket.
+#[unsafe(no_mangle)]
+#[inline(never)]
+pub extern "C" fn flow_retention(entry: u64, new: u64) -> u64 {
+    FlowEntry(entry).retention(FlowEntry(new))
+}
+
+#[inline(always)]
+fn set(bucket: Bucket, way: usize, entry: FlowEntry) {
+    // SAFETY: an aligned word of the map.
+    unsafe { bucket.0.add(way % FLOW_WAYS).write_volatile(entry.0) }
+}

@@ -1,0 +1,60 @@
+//! Decides whether the node wants an incoming packet.
+
+use sluice_abi::flow_request::{LATER_FRAGMENT, TCP_FLAGS_SHIFT};
+use sluice_abi::{FlowEntry, FlowKey, SampledFlow, kind};
+
+use super::{Bucket, Flow, SYN, now};
+use crate::packet::{Packet, protocol};
+
+/// Returns 1 if the node wants the packet. The arguments are the fields of a [`Flow`], with the `flow_request` flags beside the
+/// protocol. The generated fast path calls this function too.
+#[unsafe(no_mangle)]
+#[inline(never)]
+pub extern "C" fn is_wanted_flow(ports: u32, high: u64, low: u64, request: u32) -> u32 {
+    let [flow, peer] = Flow { remote: [high, low], ports, protocol: request & 0xff }.keys();
+    let now = now();
+    if entry(flow.flow_bucket(), flow).wants(request >> TCP_FLAGS_SHIFT & SYN != 0, now) {
+        return 1;
+    }
+    if request & 0xff != protocol::UDP {
+        return 0;
+    }
+    let peer = entry(peer.peer_bucket(), peer);
+    (peer.wants(false, now) && (request & LATER_FRAGMENT != 0 || peer.port() == ports as u16)) as u32
+}
+
+#[inline(always)]
+fn entry(bucket: u32, key: FlowKey) -> FlowEntry {
+    let found = Bucket::at(bucket).and_then(|bucket| bucket.find(|entry| entry.has_tag_of(key.tag())));
+    found.map_or(FlowEntry(0), |(_, entry)| entry)
+}
+
+#[inline(always)]
+pub fn is_wanted(packet: &Packet) -> bool {
+    let Flow { remote: [high, low], ports, protocol } = flow_of(packet);
+    let later = if packet.is_later() { LATER_FRAGMENT } else { 0 };
+    let flags = if protocol == protocol::TCP { packet.tcp_flags & SYN } else { 0 };
+    is_wanted_flow(ports, high, low, protocol & 0xff | flags << TCP_FLAGS_SHIFT | later) != 0
+}
+
+/// Returns what the agent needs in order to look the packet's flow up later, or 0 for a packet without an IP header.
+#[inline(always)]
+pub fn sampled_flow(packet: &Packet) -> u64 {
+    if packet.family == kind::FAMILY_NONE {
+        return 0;
+    }
+    let was_wanted = is_wanted(packet);
+    let [key, _] = flow_of(packet).keys();
+    SampledFlow::new(key, now(), was_wanted, packet.decapsulated != 0).to_word()
+}
+
+#[inline(always)]
+fn flow_of(packet: &Packet) -> Flow {
+    let ports = [packet.source_port as u16, packet.destination_port as u16];
+    Flow::of_parsed(
+        packet.family,
+        packet.source,
+        packet.protocol,
+        if packet.is_later() { [0; 2] } else { ports },
+    )
+}

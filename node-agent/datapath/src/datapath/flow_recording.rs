@@ -1,0 +1,62 @@
+//! Keeps the flow recorder on the interfaces by which a protected node answers.
+
+use std::collections::BTreeMap;
+use std::os::fd::BorrowedFd;
+use std::time::Duration;
+
+use sluice_abi::{Reaction, SampledFlow};
+use sluice_plan::Hook;
+
+use super::drift::is_there;
+use super::{Datapath, Drift};
+use crate::error::{Problem, Result};
+use crate::flow_recorders::Damage;
+use crate::link::Link;
+use crate::select::{AttachPoint, LocalInterface};
+
+impl Datapath {
+    /// Attaches the flow recorder as on a kernel without tcx.
+    #[must_use]
+    pub fn recording_without_tcx(mut self) -> Datapath {
+        self.recorders.avoid_tcx();
+        self
+    }
+
+    /// Returns what the node has done about a sampled packet that arrived `waited` ago. Returns `None` if it cannot tell.
+    pub fn reaction(&self, flow: SampledFlow, waited: Duration) -> Option<Reaction> {
+        self.recorders.reaction(flow, waited)
+    }
+
+    /// Follows the active plan, and returns the warnings for its protections.
+    ///
+    /// Answers may leave by another interface than the request came in on, so those with a default route get the recorder too.
+    pub(super) fn attach_recorders(&mut self) -> Result<Vec<Problem>> {
+        let sampled = self.sampled_interfaces();
+        let is_wanted = |interface: &&LocalInterface| {
+            let may_answer =
+                sampled.contains(&interface.ifindex) || (interface.default_route && !sampled.is_empty());
+            may_answer && !interface.without_ethernet && interface.ifindex != 1 && is_there(interface.ifindex)
+        };
+        let wanted: Vec<_> = self.interfaces.iter().filter(is_wanted).collect();
+        let problems =
+            self.recorders.attach_to(&wanted, self.state.limit_seed, egress_filter(&self.links))?;
+        self.pinned.open_new()?;
+        Ok(problems)
+    }
+
+    pub(super) fn recorder_drift(&self) -> impl Iterator<Item = Drift> {
+        let damaged = self.recorders.damage(egress_filter(&self.links)).into_iter();
+        damaged.filter(|(ifindex, _)| is_there(*ifindex)).map(|(ifindex, damage)| {
+            let interface = self.name_of(ifindex);
+            match damage {
+                Damage::Detached => Drift::LinkGone { interface },
+                Damage::Displaced => Drift::Displaced { interface },
+                Damage::Unpinned => Drift::LinkUnpinned { interface },
+            }
+        })
+    }
+}
+
+fn egress_filter<'a>(links: &'a BTreeMap<AttachPoint, Link>) -> impl Fn(u32) -> Option<BorrowedFd<'a>> {
+    |ifindex| links.get(&(ifindex, Hook::TcEgress)).filter(|link| !link.is_dead()).map(Link::fd)
+}

@@ -1,0 +1,108 @@
+//! Attaches the flow recorder as a tc filter, for kernels before 6.6, which have no tcx.
+//!
+//! The filter has priority 1. Among BPF filters of one priority the newest runs first, so it precedes those of a CNI.
+
+use std::io;
+use std::os::fd::{AsRawFd, BorrowedFd};
+
+use netlink_packet_core::{NLM_F_CREATE, NLM_F_EXCL};
+use netlink_packet_route::RouteNetlinkMessage as Message;
+use netlink_packet_route::tc::{TcAttribute, TcBpfFlags, TcFilterBpfOption, TcHandle, TcMessage, TcOption};
+
+use crate::object::FLOW_RECORDER;
+use crate::rtnetlink::{self, Reply};
+
+const QDISC: TcHandle = TcHandle { major: 0xffff, minor: 0 };
+const EGRESS: TcHandle = TcHandle { major: 0xffff, minor: 0xfff3 };
+/// Tells the filter from others of the same priority.
+const HANDLE: TcHandle = TcHandle { major: 0, minor: 0x51ce };
+/// The priority in the high half, and the protocol in network order in the low half.
+const INFO: u32 = 1 << 16 | (libc::ETH_P_ALL as u16).to_be() as u32;
+
+/// Adds a clsact qdisc too if necessary. That is never removed, because other programs can share it.
+pub fn add(ifindex: u32, program: BorrowedFd<'_>) -> io::Result<()> {
+    match qdisc_kind(ifindex)?.as_deref() {
+        None => create(Message::NewQueueDiscipline(message(ifindex, TcHandle::CLSACT, QDISC, "clsact")))?,
+        Some("clsact") => {}
+        // It would take the filter, and run it on incoming packets.
+        Some(_) => {
+            return Err(io::Error::other(
+                "the interface has an ingress qdisc: replace it with a clsact qdisc",
+            ));
+        }
+    }
+    remove(ifindex)?;
+    let options = [
+        TcFilterBpfOption::ProgFd(program.as_raw_fd().cast_unsigned()),
+        TcFilterBpfOption::ProgName(FLOW_RECORDER.to_owned()),
+        TcFilterBpfOption::Flags(TcBpfFlags::DirectAction),
+    ];
+    let mut filter = own_filter(ifindex);
+    filter.attributes.push(TcAttribute::Options(options.map(TcOption::Bpf).into()));
+    create(Message::NewTrafficFilter(filter))
+}
+
+/// Succeeds if the filter, its qdisc or its interface is already gone.
+pub fn remove(ifindex: u32) -> io::Result<()> {
+    match rtnetlink::request(Message::DelTrafficFilter(own_filter(ifindex)))? {
+        Reply::Error { source, .. }
+            if !matches!(source.raw_os_error(), Some(libc::ENOENT | libc::ENODEV | libc::EINVAL)) =>
+        {
+            Err(source)
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Returns how many egress filters run before the one with this program, or `None` if there is no such filter.
+pub fn position(ifindex: u32, program_id: u32) -> io::Result<Option<usize>> {
+    let mut request = TcMessage::with_index(ifindex.cast_signed());
+    request.header.parent = EGRESS;
+    let mut filters =
+        rtnetlink::dump(Message::GetTrafficFilter(request))?.into_iter().filter_map(|reply| match reply {
+            // A message without a handle describes a priority.
+            Message::NewTrafficFilter(filter) if filter.header.handle != TcHandle::UNSPEC => Some(filter),
+            _ => None,
+        });
+    let own = TcOption::Bpf(TcFilterBpfOption::ProgId(program_id));
+    let is_own = |attribute: &TcAttribute| matches!(attribute, TcAttribute::Options(options) if options.contains(&own));
+    Ok(filters.position(|filter| filter.attributes.iter().any(is_own)))
+}
+
+/// Returns the kind of the qdisc that holds the interface's filters.
+fn qdisc_kind(ifindex: u32) -> io::Result<Option<String>> {
+    let qdiscs = rtnetlink::dump(Message::GetQueueDiscipline(TcMessage::default()))?;
+    let mut attributes = qdiscs.into_iter().flat_map(|reply| match reply {
+        Message::NewQueueDiscipline(qdisc)
+            if (qdisc.header.index, qdisc.header.parent) == (ifindex.cast_signed(), TcHandle::CLSACT) =>
+        {
+            qdisc.attributes
+        }
+        _ => Vec::new(),
+    });
+    Ok(attributes.find_map(|attribute| match attribute {
+        TcAttribute::Kind(kind) => Some(kind),
+        _ => None,
+    }))
+}
+
+fn own_filter(ifindex: u32) -> TcMessage {
+    let mut filter = message(ifindex, EGRESS, HANDLE, "bpf");
+    filter.header.info = INFO;
+    filter
+}
+
+fn message(ifindex: u32, parent: TcHandle, handle: TcHandle, kind: &str) -> TcMessage {
+    let mut message = TcMessage::with_index(ifindex.cast_signed());
+    (message.header.parent, message.header.handle) = (parent, handle);
+    message.attributes.push(TcAttribute::Kind(kind.to_owned()));
+    message
+}
+
+/// The error has the kernel's own text, if there is one.
+fn create(request: Message) -> io::Result<()> {
+    match rtnetlink::request_with(request, NLM_F_CREATE | NLM_F_EXCL)? {
+        Reply::Error { source, text } => Err(text.map_or(source, io::Error::other)),
+        Reply::Ack | Reply::Message(_) => Ok(()),
+    }
+}
