@@ -5,15 +5,16 @@ mod budget;
 mod collectors;
 mod exporter;
 mod lease;
+mod reactions;
 mod traffic;
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use sluice_datapath::FlowSamples;
+use sluice_datapath::{Datapath, FlowSamples};
 use sluice_netdev::Netlink;
 use sluice_plan::{FilterPart, NodePlan};
-use sluice_proto::v1::{FlowBatch, SampleBatch};
+use sluice_proto::v1::{FlowBatch, SampleBatch, SampleNote};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
@@ -22,13 +23,16 @@ use budget::Budget;
 use collectors::Collectors;
 use exporter::Exporter;
 pub use lease::TrafficLease;
+use reactions::{Observed, Waiting};
 use traffic::TrafficBatcher;
 
 /// How often the ring is read and the rate adapted.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// A batch is sent when it has this many samples, or after this time. That bounds the messages of a large, quiet fleet.
-const BATCH_SAMPLES: u64 = 32;
+const BATCH_SAMPLES: usize = 32;
 const BATCH_DELAY: Duration = Duration::from_millis(500);
+/// An idle node sends an empty batch this often. The operator then knows that its next samples are new traffic.
+const IDLE_INTERVAL: Duration = Duration::from_secs(4);
 const COUNTERS_INTERVAL: Duration = Duration::from_secs(20);
 
 /// Totals since the agent started.
@@ -59,10 +63,13 @@ pub struct Sampler {
     budget: Budget,
     exporter: Exporter,
     collectors: Collectors,
-    /// Samples in the exporter, and losses that the operator has not been told about.
-    pending: u64,
+    waiting: Waiting,
+    /// One for each flow sample in the exporter.
+    notes: Vec<SampleNote>,
+    /// Losses that the operator has not been told about.
     unreported_losses: u64,
-    sent_at: Instant,
+    /// `None` until the first batch of a protection.
+    sent_at: Option<Instant>,
 }
 
 impl Sampler {
@@ -85,9 +92,10 @@ impl Sampler {
             budget: Budget::default(),
             exporter: Exporter::new(),
             collectors: Collectors::default(),
-            pending: 0,
+            waiting: Waiting::default(),
+            notes: Vec::new(),
             unreported_losses: 0,
-            sent_at: Instant::now(),
+            sent_at: None,
         }
     }
 
@@ -110,6 +118,7 @@ impl Sampler {
                     let Ok(()) = changed else { return Ok(()) };
                     let plan = plans.borrow_and_update().clone();
                     self.is_protecting = plan.filters.parts.iter().any(FilterPart::is_sampled);
+                    self.sent_at = self.sent_at.filter(|_| self.is_protecting);
                     self.budget.set_limit(plan.sampling.samples_per_second);
                     self.collectors.set_addresses(&plan.sampling.collectors);
                     self.exporter.set_plan(&plan);
@@ -141,7 +150,7 @@ impl Sampler {
         self.budget.observe(flows.packets, elapsed);
         self.set_rate().await?;
         if self.is_protecting {
-            self.export(flows);
+            self.export(flows, elapsed).await?;
         }
         Ok(())
     }
@@ -161,18 +170,28 @@ impl Sampler {
         Ok(())
     }
 
-    fn export(&mut self, FlowSamples { mut samples, lost, .. }: FlowSamples) {
+    /// Takes the samples of the last `elapsed`, and exports those whose reaction is known by now.
+    async fn export(&mut self, flows: FlowSamples, elapsed: Duration) -> anyhow::Result<()> {
+        let (FlowSamples { mut samples, lost, .. }, now) = (flows, Instant::now());
         self.budget.thin(&mut samples);
+        self.waiting.add(samples, elapsed, now);
+        let due = self.waiting.take_due(now);
+        let observe =
+            move |datapath: &mut Datapath| due.into_iter().map(|one| one.observe(datapath, now)).collect();
+        let observed: Vec<Observed> = self.datapath.call(observe).await?;
+        let (samples, notes): (Vec<_>, Vec<_>) = observed.into_iter().unzip();
         self.exporter.add_flows(&samples, lost);
-        self.pending += samples.len() as u64;
+        self.notes.extend(notes);
         self.unreported_losses += lost;
         self.stats.send_modify(|stats| {
             stats.exported += samples.len() as u64;
             stats.lost += lost;
         });
-        if self.pending >= BATCH_SAMPLES || self.sent_at.elapsed() >= BATCH_DELAY {
+        let delay = if self.exporter.is_empty() { IDLE_INTERVAL } else { BATCH_DELAY };
+        if self.notes.len() >= BATCH_SAMPLES || self.sent_at.is_none_or(|at| at.elapsed() >= delay) {
             self.send();
         }
+        Ok(())
     }
 
     async fn export_counters(&mut self) -> anyhow::Result<()> {
@@ -187,14 +206,13 @@ impl Sampler {
     }
 
     fn send(&mut self) {
-        self.sent_at = Instant::now();
+        self.sent_at = Some(Instant::now());
         let datagrams = self.exporter.finish(self.collectors.agent_address());
-        if datagrams.is_empty() {
-            return;
-        }
         let errors = self.collectors.send(&datagrams);
-        let samples = std::mem::take(&mut self.pending);
-        let is_queued = self.batches.try_send(FlowBatch { datagrams, lost: self.unreported_losses }).is_ok();
+        let notes = std::mem::take(&mut self.notes);
+        let samples = notes.len() as u64;
+        let is_queued =
+            self.batches.try_send(FlowBatch { datagrams, lost: self.unreported_losses, notes }).is_ok();
         self.unreported_losses = if is_queued { 0 } else { self.unreported_losses + samples };
         self.stats.send_modify(|stats| {
             stats.collector_errors += errors;

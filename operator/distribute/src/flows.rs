@@ -11,6 +11,8 @@ use tokio::sync::broadcast;
 const CAPACITY: usize = 512;
 /// An agent's largest batch is smaller. Together with the capacity, this bounds the memory.
 const MAX_BATCH_BYTES: usize = 192 << 10;
+/// A sample takes more than 64 bytes.
+const MAX_NOTES: usize = MAX_BATCH_BYTES / 64;
 /// Memory that an empty datagram takes.
 const DATAGRAM_OVERHEAD: usize = 32;
 
@@ -42,6 +44,8 @@ impl Flows {
             bytes <= MAX_BATCH_BYTES
         });
         batch.datagrams.shrink_to_fit();
+        batch.notes.truncate(MAX_NOTES);
+        batch.notes.shrink_to_fit();
         batch.lost = batch.lost.saturating_add((received - batch.datagrams.len()) as u64);
         // There is no reader while no replica is the leader.
         _ = self.0.send(Arc::new(SenderFlows { sender: sender.to_owned(), batch }));
@@ -60,8 +64,11 @@ mod tests {
     fn an_oversized_batch_is_cut_and_the_rest_is_counted() {
         let flows = Flows::default();
         let mut reader = flows.subscribe();
-        flows.publish("edge-1", FlowBatch { datagrams: vec![vec![0; 1400]; 1000], lost: 5 });
-        let FlowBatch { datagrams, lost } = &reader.try_recv().unwrap().batch;
+        flows.publish(
+            "edge-1",
+            FlowBatch { datagrams: vec![vec![0; 1400]; 1000], lost: 5, notes: Vec::new() },
+        );
+        let FlowBatch { datagrams, lost, .. } = &reader.try_recv().unwrap().batch;
         assert_eq!((datagrams.len(), *lost), (137, 5 + 863));
     }
 }

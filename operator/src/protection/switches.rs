@@ -49,7 +49,7 @@ async fn receive(
         let (length, peer) = socket.recv_from(&mut buffer).await?;
         let sender = peer.ip().to_canonical();
         if senders.iter().any(|net| net.contains(&sender)) {
-            let batch = FlowBatch { datagrams: vec![buffer[..length].to_vec()], lost: 0 };
+            let batch = FlowBatch { datagrams: vec![buffer[..length].to_vec()], ..FlowBatch::default() };
             flows.publish(&format!("{}{sender}", Flows::SWITCH), batch);
         } else {
             counters.datagrams_unlisted.add(1);
