@@ -143,8 +143,13 @@ spec:
                 maxLength: 64
                 nullable: true
                 type: string
+              lifted:
+                description: >-
+                  The mitigation has ended because the node wanted the traffic that its rules
+                  matched.
+                type: boolean
               message:
-                description: Why a part of the flood is not dropped.
+                description: Why a part of the flood is not dropped, or why the rules were lifted.
                 maxLength: 4096
                 nullable: true
                 type: string
@@ -213,6 +218,11 @@ spec:
                 - summary
                 - unreachable
                 type: object
+              onlyNode:
+                description: Set while only this node's samples show the flood. No other node has the rules.
+                maxLength: 253
+                nullable: true
+                type: string
               peak:
                 description: The highest rate, estimated from samples.
                 properties:
@@ -852,6 +862,34 @@ spec:
                       description: The name of the rule's counters.
                       maxLength: 63
                       type: string
+                    reactions:
+                      description: What the nodes did about the attack samples that match.
+                      nullable: true
+                      properties:
+                        answered:
+                          description: The node answered once, and nothing followed.
+                          minimum: 0.0
+                          type: integer
+                        rejected:
+                          description: The node sent a RST or an ICMP error.
+                          minimum: 0.0
+                          type: integer
+                        unanswered:
+                          description: The node sent nothing.
+                          minimum: 0.0
+                          type: integer
+                        unknown:
+                          description: >-
+                            The sample came from a switch, a load balancer, or a node that had just
+                            connected or records no flows.
+                          minimum: 0.0
+                          type: integer
+                      required:
+                      - answered
+                      - rejected
+                      - unanswered
+                      - unknown
+                      type: object
                     tcpdump:
                       description: The pattern as a tcpdump expression. It ignores neverDrop.
                       maxLength: 16384

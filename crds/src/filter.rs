@@ -243,7 +243,7 @@ pub struct FilterWarning {
     pub rule: Option<String>,
     /// A machine-readable reason: Shadowed, MatchesEverything, NeverMatches, ShadowedByFailsafe, OverlappingRateLimits,
     /// BurstTooSmall, AllowListIncomplete, ClusterTrafficDropped, SetGone, EmptyField, DnsWithoutPort, PatternInNames or
-    /// InvalidName. Nodes report MarkNotPossible and GenericFallback. More counts omitted warnings.
+    /// InvalidName. Nodes report MarkNotPossible, GenericFallback and NoFlowEvidence. More counts omitted warnings.
     #[schemars(length(max = 63))]
     pub reason: String,
     /// The problem and its fix.

@@ -88,8 +88,8 @@ pub use matching::{
     MAX_FEW_ENTRIES, Match, TcpFlag, TcpFlagsMatch,
 };
 pub use mitigation::{
-    APPROVAL_ANNOTATION, FieldShare, MitigationPhase, MitigationRule, NO_TCPDUMP_EXPRESSION, TrafficRate,
-    XdpMitigation, XdpMitigationSpec, XdpMitigationStatus,
+    APPROVAL_ANNOTATION, FieldShare, MitigationPhase, MitigationRule, NO_TCPDUMP_EXPRESSION, NodeReactions,
+    TrafficRate, XdpMitigation, XdpMitigationSpec, XdpMitigationStatus,
 };
 pub use network::{DscpRange, EcnRange, LengthRange, TtlRange};
 pub use node::{

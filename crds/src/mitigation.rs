@@ -63,10 +63,17 @@ pub struct XdpMitigationStatus {
     /// Enforced: the nodes drop the flood. AwaitingApproval: they count it. Observed: the protection's mode is Observe.
     /// Unmitigated: no rule is in place; see the message. Rejected: someone rejected the rules. Expired: the flood is over.
     pub phase: MitigationPhase,
-    /// Why a part of the flood is not dropped.
+    /// Why a part of the flood is not dropped, or why the rules were lifted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 4096))]
     pub message: Option<String>,
+    /// Set while only this node's samples show the flood. No other node has the rules.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 253))]
+    pub only_node: Option<String>,
+    /// The mitigation has ended because the node wanted the traffic that its rules matched.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub lifted: bool,
     /// When the flood was detected (RFC 3339).
     #[schemars(length(max = 64))]
     pub started_at: String,
@@ -149,6 +156,22 @@ pub struct MitigationRule {
     #[x_kube(merge_strategy = ListMerge::Atomic)]
     #[schemars(length(max = 64))]
     pub fields: Vec<FieldShare>,
+    /// What the nodes did about the attack samples that match.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reactions: Option<NodeReactions>,
+}
+
+/// Numbers of samples. Packets of flows that a node has opened or keeps sending on are never among them.
+#[derive(KubeSchema, Serialize, Deserialize, Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct NodeReactions {
+    /// The node answered once, and nothing followed.
+    pub answered: u64,
+    /// The node sent nothing.
+    pub unanswered: u64,
+    /// The node sent a RST or an ICMP error.
+    pub rejected: u64,
+    /// The sample came from a switch, a load balancer, or a node that had just connected or records no flows.
+    pub unknown: u64,
 }
 
 #[derive(KubeSchema, Serialize, Deserialize, Clone, Debug, Default, PartialEq)]

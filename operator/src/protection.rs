@@ -5,8 +5,11 @@
 //! ```
 
 pub mod counters;
+mod intake;
 pub mod monitor;
 mod sample_limit;
+mod sender_clock;
 pub mod store;
 pub mod switches;
+pub mod usual_rates;
 pub mod webhooks;

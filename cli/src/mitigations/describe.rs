@@ -1,6 +1,6 @@
 //! Explains one mitigation: what is dropped, and why that is safe.
 
-use sluice_crds::{MitigationPhase, MitigationRule, TrafficRate, XdpMitigationStatus};
+use sluice_crds::{MitigationPhase, MitigationRule, NodeReactions, TrafficRate, XdpMitigationStatus};
 
 use crate::output::{Head, print_line, short, wide_table};
 
@@ -24,6 +24,13 @@ pub fn print(name: &str, status: &XdpMitigationStatus) -> anyhow::Result<()> {
         ("Peak", Some(rate(status.peak))),
         ("Usual", Some(rate(status.usual))),
         ("Nodes", status.nodes.as_ref().map(|nodes| nodes.summary.clone())),
+        (
+            "Only on",
+            status
+                .only_node
+                .as_ref()
+                .map(|node| format!("{node}, because no other node has sampled the flood")),
+        ),
         ("Dropped", status.dropped.as_ref().map(|dropped| format!("{} packets", dropped.packets))),
     ];
     for (label, value) in lines.into_iter().filter_map(|(label, value)| Some((format!("{label}:"), value?))) {
@@ -50,10 +57,16 @@ fn print_rule(rule: &MitigationRule) -> anyhow::Result<()> {
         baseline_matches,
         benign_bound,
         fields,
+        reactions,
         ..
     } = rule;
     let percent = |share: f64| format!("{:.1}%", share * 100.0);
     print_line(format_args!("\nRule {name} matches {} of the attack samples.", percent(*attack_share)))?;
+    if let Some(NodeReactions { answered, unanswered, rejected, unknown }) = reactions {
+        print_line(format_args!(
+            "Of those, the nodes ignored {unanswered}, rejected {rejected} and answered {answered} once; for {unknown} they cannot tell."
+        ))?;
+    }
     if *baseline_samples == 0 {
         print_line("There was no baseline to test it against.")?;
     } else {

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
 use serde::Serialize;
-use sluice_detect::{Detector, Sample, Settings};
+use sluice_detect::{Detector, Reaction, Sample, Sender, Settings};
 use sluice_frames::clients;
 
 use super::report::Table;
@@ -19,6 +19,8 @@ const SAMPLES_PER_TICK: usize = 10_000;
 const TICKS: usize = 600;
 const DISTINCT_FRAMES: u64 = 100_000;
 const HEADER: usize = 128;
+/// The fewest samples in the batch of a busy node.
+const BATCH: usize = 32;
 
 #[derive(Debug, Serialize)]
 pub struct DetectorFigures {
@@ -71,9 +73,18 @@ fn longest_analysis() -> anyhow::Result<Duration> {
     Ok(longest)
 }
 
-fn observe(detector: &mut Detector, samples: &[Header], now: i64) {
-    for (header, length) in samples {
-        detector.observe(&Sample { header, length: *length, rate: 2, is_dropped: false }, now);
+/// No sample is wanted, which is the most work for the detector.
+fn observe(detector: &mut Detector, headers: &[Header], now: i64) {
+    let sender = Sender { name: "edge".into(), is_switch: false };
+    for batch in headers.chunks(BATCH) {
+        let samples = batch.iter().map(|(header, length)| Sample {
+            header,
+            length: *length,
+            rate: 2,
+            reaction: Reaction::Unanswered,
+            ..Sample::default()
+        });
+        detector.observe(&sender, &samples.collect::<Vec<_>>(), now);
     }
 }
 

@@ -52,29 +52,28 @@ fn from_a_client(frame: Vec<u8>) -> Vec<u8> {
 }
 
 #[test]
-fn a_flash_crowd_and_a_flood_that_imitates_clients_get_no_rule() {
-    // Real clients reach only a part of their rate on a slow machine, and the crowd must still count as a flood.
+fn a_flash_crowd_is_not_reported_and_a_flood_that_imitates_clients_gets_no_rule() {
+    // Real clients reach only a part of their rate on a slow machine, and the crowd must still exceed the threshold.
     let sensitive = protection_above("{packetsPerSecond: 800, baselineFactor: 2}", &["holdDown: 1s"]);
     let Some((site, _directory)) = site("pc", 3, &[("protection.yaml", &sensitive)]) else {
         return;
     };
     let started = Instant::now();
     let crowd = Clients::start(&site.fleet, 10 * REQUEST_RATE);
-    let (_, reported) = site.wait_for(|_| true).unwrap();
-    assert_eq!(reported.phase, MitigationPhase::Unmitigated, "{reported:#?}");
-    std::thread::sleep(2 * SECOND);
+    std::thread::sleep(5 * SECOND);
     assert_eq!(crowd.since(started).failures, [""; 0]);
     drop(crowd);
-    assert_no_rules(&site, started);
-    site.wait_until_all_ended().unwrap();
+    assert_eq!(site.mitigations().unwrap(), []);
 
-    // DNS queries and echo requests as the real clients send them.
-    let imitation =
-        |number: u64| sluice_frames::clients::frame(number << 3 | 6 | number & 1, 1 << 20, SERVER);
+    // SYNs, DNS queries and echo requests as the real clients send them.
+    let imitation = |number: u64| {
+        sluice_frames::clients::frame(number << 3 | [0, 6, 7][number as usize % 3], 1 << 20, SERVER)
+    };
     let mut flooding = Flooding::start(&site.fleet, imitation).unwrap();
-    site.wait_for(|status| status.ended_at.is_none()).unwrap();
-    flooding.share_dropped_during(2 * SECOND);
-    assert_eq!(site.clients.since(started).failures, [""; 0], "{:#?}", site.mitigations());
+    let (_, reported) = site.wait_for(|_| true).unwrap();
+    assert_eq!(reported.phase, MitigationPhase::Unmitigated, "{reported:#?}");
+    assert_eq!(flooding.share_dropped_during(2 * SECOND), 0.0);
+    assert_no_rules(&site, started);
 }
 
 #[test]

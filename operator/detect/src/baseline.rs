@@ -1,25 +1,26 @@
-//! A reservoir of ordinary packets. A sample enters it only after a quarantine, so that the start of a flood is not learned.
+//! A reservoir of ordinary packets. A sample that the node may not want enters it only after a quarantine, so that the start of a
+//! flood is not learned.
+
+mod snapshot;
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 
 use ipnet::IpNet;
 use rand::Rng;
 use rand::rngs::SmallRng;
-use rand::seq::IteratorRandom;
 use sluice_mine::Packet;
 
 use crate::rate::Interval;
+pub(crate) use snapshot::Snapshot;
 
-pub(crate) const QUARANTINE_MS: i64 = 3_000;
+const QUARANTINE_MS: i64 = 3_000;
 const CAPACITY: usize = 65_536;
 /// Once the reservoir is full, this many samples per second replace random ones. It then spans about ten minutes.
 const TURNOVER: f64 = 100.0;
-/// What the miner gets: the target's own samples first, and at least some of the others.
-const FOR_MINING: usize = 8_000;
-const OWN_FOR_MINING: usize = 6_000;
 
 pub(crate) struct Baseline {
-    samples: Vec<Packet>,
+    samples: Vec<Arc<Packet>>,
     quarantine: VecDeque<(i64, Packet)>,
     /// Probability that an offered sample is taken.
     admission: f64,
@@ -36,9 +37,28 @@ impl Baseline {
     }
 
     pub fn offer(&mut self, packet: Packet, now: i64, random: &mut SmallRng) {
-        self.offered += 1;
-        if self.quarantine.len() < CAPACITY && random.random::<f64>() < self.admission {
+        if self.admits(random) && self.quarantine.len() < CAPACITY {
             self.quarantine.push_back((now, packet));
+        }
+    }
+
+    /// Like [`Baseline::offer`], without the quarantine.
+    pub fn offer_wanted(&mut self, packet: Packet, random: &mut SmallRng) {
+        if self.admits(random) {
+            self.insert(packet, random);
+        }
+    }
+
+    fn admits(&mut self, random: &mut SmallRng) -> bool {
+        self.offered += 1;
+        random.random::<f64>() < self.admission
+    }
+
+    fn insert(&mut self, packet: Packet, random: &mut SmallRng) {
+        if self.samples.len() < CAPACITY {
+            self.samples.push(Arc::new(packet));
+        } else {
+            self.samples[random.random_range(0..CAPACITY)] = Arc::new(packet);
         }
     }
 
@@ -56,13 +76,8 @@ impl Baseline {
         is_ordinary: impl Fn(i64, &Packet) -> bool,
     ) {
         while let Some((at, packet)) = self.quarantine.pop_front_if(|(at, _)| now - *at >= QUARANTINE_MS) {
-            if !is_ordinary(at, &packet) {
-                continue;
-            }
-            if self.samples.len() < CAPACITY {
-                self.samples.push(packet);
-            } else {
-                self.samples[random.random_range(0..CAPACITY)] = packet;
+            if is_ordinary(at, &packet) {
+                self.insert(packet, random);
             }
         }
         let offered = std::mem::take(&mut self.offered).max(1) as f64;
@@ -70,13 +85,7 @@ impl Baseline {
             if self.samples.len() < CAPACITY { 1.0 } else { TURNOVER * interval.seconds / offered };
     }
 
-    pub fn for_mining(&self, target: &IpNet, random: &mut SmallRng) -> Vec<Packet> {
-        let of = |is_own| {
-            self.samples.iter().filter(move |packet| target.contains(&packet.destination()) == is_own)
-        };
-        let others = of(false).count().min(FOR_MINING - OWN_FOR_MINING);
-        let mut chosen = of(true).choose_multiple(random, FOR_MINING - others);
-        chosen.extend(of(false).choose_multiple(random, FOR_MINING - chosen.len()));
-        chosen.into_iter().cloned().collect()
+    pub fn snapshot(&self, random: &mut SmallRng) -> Snapshot {
+        Snapshot { samples: self.samples.clone(), seed: random.random() }
     }
 }

@@ -1,7 +1,8 @@
 //! Detects floods in a stream of packet samples. The crate does no I/O, and the caller passes the time in milliseconds.
 //!
 //! ```text
-//! sample ─► Detector ─┬─ matches a known flood ─► that flood's rate
+//! sample ─► Detector ─┬─ matches a known flood ─► that flood's rate, and whether its rules are wrong
+//!                     ├─ the node wants it ─► baseline
 //!                     ├─► rates of its host and prefix ─► Suspect ─► analyse ─► Finding
 //!                     └─► baseline, once no anomaly has followed it
 //! ```
@@ -10,11 +11,20 @@
 
 mod baseline;
 mod detector;
+mod known;
 mod rate;
 mod recent;
+mod sample;
+mod senders;
+mod settings;
 mod suspect;
 mod targets;
 
-pub use detector::{Detector, KnownFlood, Sample, Settings};
+pub use detector::Detector;
+pub use known::{FloodReport, KnownFlood, Mistake};
 pub use rate::Rate;
+pub use sample::{Fate, Sample, Sender, Witness};
+pub use settings::Settings;
+pub use sluice_mine::Reaction;
 pub use suspect::{CapturedPacket, Finding, Suspect};
+pub use targets::UsualRates;

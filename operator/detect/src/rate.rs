@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 /// Time constant of a measured rate. A flood at twice the threshold crosses it after about 200 ms.
-const SMOOTHING_SECONDS: f64 = 0.3;
+pub(crate) const SMOOTHING_SECONDS: f64 = 0.3;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -30,6 +30,28 @@ impl Rate {
         }
     }
 
+    /// Returns the lower value of each of the two rates.
+    #[must_use]
+    pub(crate) fn min(self, other: Rate) -> Rate {
+        Rate {
+            packets_per_second: self.packets_per_second.min(other.packets_per_second),
+            bits_per_second: self.bits_per_second.min(other.bits_per_second),
+        }
+    }
+
+    #[must_use]
+    pub(crate) fn plus(self, other: Rate) -> Rate {
+        Rate {
+            packets_per_second: self.packets_per_second + other.packets_per_second,
+            bits_per_second: self.bits_per_second + other.bits_per_second,
+        }
+    }
+
+    /// Returns the rate of this many frames of one length in a second.
+    pub(crate) fn of(packets: f64, length: u32) -> Rate {
+        Rate { packets_per_second: packets, bits_per_second: packets * f64::from(length) * 8.0 }
+    }
+
     /// Whether either of the two rates is higher.
     pub fn exceeds(self, other: Rate) -> bool {
         self.packets_per_second > other.packets_per_second || self.bits_per_second > other.bits_per_second
@@ -51,9 +73,8 @@ pub(crate) struct Meter {
 }
 
 impl Meter {
-    pub fn add(&mut self, packets: u32, length: u32) {
-        self.counted.packets_per_second += f64::from(packets);
-        self.counted.bits_per_second += f64::from(packets) * f64::from(length) * 8.0;
+    pub fn add(&mut self, packets: f64, length: u32) {
+        self.counted = self.counted.plus(Rate::of(packets, length));
     }
 
     pub fn tick(&mut self, interval: Interval) {

@@ -5,8 +5,10 @@ use std::net::IpAddr;
 
 use rand::Rng;
 use rand::rngs::SmallRng;
+use sluice_mine::{Packet, Reaction};
 
-use crate::suspect::CapturedPacket;
+use crate::sample::{Sample, Witness};
+use crate::suspect::{AttackSample, CapturedPacket};
 
 const CAPACITY: usize = 131_072;
 const MAX_AGE_MS: i64 = 5_000;
@@ -23,6 +25,9 @@ pub(crate) struct RecentSample {
     pub at: i64,
     pub destination: IpAddr,
     pub protocol: u8,
+    witness: Witness,
+    is_early: bool,
+    reaction: Reaction,
     rate: u32,
     length: u32,
     captured: u8,
@@ -30,21 +35,22 @@ pub(crate) struct RecentSample {
 }
 
 impl RecentSample {
-    pub fn new(
-        at: i64,
-        destination: IpAddr,
-        protocol: u8,
-        rate: u32,
-        length: u32,
-        header: &[u8],
-    ) -> RecentSample {
+    /// `is_early` says that the sender is still warming up.
+    pub fn new(at: i64, sample: &Sample, packet: &Packet, witness: Witness, is_early: bool) -> RecentSample {
+        let Sample { header, length, rate, reaction, .. } = *sample;
         let (captured, mut bytes) = (header.len().min(HEADER_BYTES), [0; HEADER_BYTES]);
         bytes[..captured].copy_from_slice(&header[..captured]);
-        RecentSample { at, destination, protocol, rate, length, captured: captured as u8, bytes }
+        let (destination, protocol, captured) = (packet.destination(), packet.protocol(), captured as u8);
+        RecentSample { at, destination, protocol, witness, is_early, reaction, rate, length, captured, bytes }
     }
 
-    fn to_captured(&self) -> CapturedPacket {
-        CapturedPacket { length: self.length, bytes: self.bytes[..usize::from(self.captured)].to_vec() }
+    fn to_attack_sample(&self) -> Option<AttackSample> {
+        let captured =
+            CapturedPacket { length: self.length, bytes: self.bytes[..usize::from(self.captured)].to_vec() };
+        // Early traffic may be steady traffic of any kind. Without a reaction, only reflection and abnormal packets get a pattern.
+        let reaction = if self.is_early { Reaction::Unknown } else { self.reaction };
+        let packet = Packet::parse(&captured.bytes, captured.length)?.with_reaction(reaction);
+        Some(AttackSample { packet, captured, witness: self.witness.clone(), is_early: self.is_early })
     }
 }
 
@@ -69,13 +75,13 @@ impl Recent {
         start: i64,
         random: &mut SmallRng,
         is_wanted: impl Fn(&RecentSample) -> bool,
-    ) -> Vec<CapturedPacket> {
+    ) -> Vec<AttackSample> {
         let newest = self.0.iter().rev().take_while(|sample| sample.at >= start);
         let candidates: Vec<&RecentSample> =
             newest.filter(|sample| is_wanted(sample)).take(CANDIDATES).collect();
         let typical = typical_rate(candidates.iter().map(|sample| sample.rate).collect());
         let kept = candidates.into_iter().filter(|sample| random.random_range(0..typical) < sample.rate);
-        kept.take(FOR_MINING).map(RecentSample::to_captured).collect()
+        kept.take(FOR_MINING).filter_map(RecentSample::to_attack_sample).collect()
     }
 }
 

@@ -1,13 +1,17 @@
 //! Turns an anomaly into a finding. This is the expensive step, so it borrows nothing and can run on another thread.
 
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
 use ipnet::IpNet;
-use sluice_mine::{Options, Packet, Pattern, mine};
+use sluice_mine::{Analysis, Options, Packet, Pattern, Reaction};
 use sluice_sets::Contents;
 
+use crate::baseline::Snapshot;
+use crate::known::CONFIRMING;
 use crate::rate::Rate;
+use crate::sample::Witness;
 
 /// A mitigation may take this many of a node's 32 payload entries.
 const MAX_PAYLOAD_ENTRIES: usize = 4;
@@ -15,6 +19,12 @@ const MAX_PAYLOAD_ENTRIES: usize = 4;
 const EVIDENCE: usize = 64;
 /// A finding for a prefix is narrowed to one host if that host gets this share of the flood.
 const ONE_HOST: f64 = 0.98;
+/// Fewer samples of other witnesses confirm nothing, whatever rate they stand for.
+const CONFIRMING_SAMPLES: usize = 10;
+/// A surge brings unwanted packets with it, such as the SYNs of distant clients or a switch's view of the same flows. An anomaly
+/// without a pattern is therefore reported only if it exceeds the growth of the wanted traffic by this factor.
+const BEYOND_SURGE: f64 = 1.5;
+const TCP: u8 = 6;
 
 /// The start of a sampled frame.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -24,21 +34,33 @@ pub struct CapturedPacket {
     pub bytes: Vec<u8>,
 }
 
-/// A target with unusually high traffic, and the samples that are needed to describe it.
+pub(crate) struct AttackSample {
+    pub packet: Packet,
+    pub captured: CapturedPacket,
+    pub witness: Witness,
+    /// Its sender was still warming up.
+    pub is_early: bool,
+}
+
+/// A target with unusually much traffic that it does not want, and the samples that are needed to describe it.
 pub struct Suspect {
     pub(crate) target: IpNet,
     pub(crate) rate: Rate,
+    /// The usual rate of all traffic, and of its unwanted part.
     pub(crate) usual: Rate,
+    pub(crate) usual_unwanted: Rate,
+    /// Wanted packets per second above the usual.
+    pub(crate) surge: f64,
+    /// The protection's threshold, and the lower one that holds while the target has a mitigation.
+    pub(crate) floor: Rate,
+    pub(crate) current_floor: Rate,
     pub(crate) excess_share: f64,
-    pub(crate) attack: Vec<(Packet, CapturedPacket)>,
-    pub(crate) baseline: Vec<Packet>,
+    pub(crate) attack: Vec<AttackSample>,
+    pub(crate) baseline: Snapshot,
     pub(crate) never_drop: Vec<Arc<Contents>>,
-    /// Whether the anomaly is worth reporting even without a pattern.
-    pub(crate) is_notable: bool,
+    /// Whether the anomaly has lasted long enough to be reported without a pattern.
+    pub(crate) is_lasting: bool,
     pub(crate) has_enough_samples: bool,
-    /// The threshold, while the usual rate is unknown. Any busy target then looks abnormal, so the packets that match the patterns
-    /// must be most of its traffic and exceed the threshold on their own.
-    pub(crate) cold_floor: Option<Rate>,
 }
 
 /// A flood.
@@ -52,55 +74,102 @@ pub struct Finding {
     pub rate: Rate,
     pub usual: Rate,
     pub evidence: Vec<CapturedPacket>,
+    /// Set if no second witness confirms the flood.
+    pub sole_witness: Option<Witness>,
 }
 
 impl Suspect {
-    /// Returns `None` if there is no safe pattern and the anomaly is too short or too small to report.
-    pub fn analyse(self) -> Option<Finding> {
-        let is_exempt =
-            |packet: &Packet| self.never_drop.iter().any(|set| set.addresses.contains(packet.source()));
-        let droppable: Vec<Packet> = self
-            .attack
-            .iter()
-            .map(|(packet, _)| packet)
-            .filter(|packet| !is_exempt(packet))
-            .cloned()
-            .collect();
-        // Exempt sources may be the whole excess. The other samples are then ordinary traffic.
-        let droppable_share = droppable.len() as f64 / self.attack.len() as f64;
-        let excess = self.excess_share - (1.0 - droppable_share);
-        let (patterns, remainder) = if droppable_share < 0.5 && excess <= droppable_share / 2.0 {
-            (Vec::new(), Some("the flood comes from neverDrop addresses".to_owned()))
-        } else if !self.has_enough_samples {
-            (
-                Vec::new(),
-                Some("too few samples: raise the sampling budget in the fleet configuration".to_owned()),
-            )
-        } else {
-            let excess_share = Some(excess.max(0.0) / droppable_share);
-            let options = Options {
-                excess_share,
-                max_payload_entries: Some(MAX_PAYLOAD_ENTRIES),
-                ..Options::default()
-            };
-            let analysis = mine(&droppable, &self.baseline, &options);
-            (analysis.patterns, analysis.remainder)
+    /// Returns `None` if there is no safe pattern and the anomaly is not worth a report.
+    pub fn analyse(mut self) -> Option<Finding> {
+        self.remove_known_senders()?;
+        let (patterns, remainder) = self.mine();
+        let is_flood = |sample: &&AttackSample| match &patterns[..] {
+            // A datagram that was answered may as well come from a crowd. A handshake that never completes does not.
+            [] => sample.packet.reaction() != Reaction::Answered || sample.packet.protocol() == TCP,
+            patterns => patterns.iter().any(|pattern| pattern.matches(&sample.packet)),
         };
-        if patterns.is_empty() && !self.is_notable {
+        let flood: Vec<&AttackSample> = self.attack.iter().filter(is_flood).collect();
+        let (share, is_early) = (self.share(flood.len()), self.is_early());
+        let rate = self.rate.scaled(share);
+        let is_worth_it = if patterns.is_empty() {
+            self.is_lasting
+                && !is_early
+                && rate.exceeds(self.floor)
+                && rate.packets_per_second > BEYOND_SURGE * self.surge
+        } else {
+            // Any busy target looks abnormal while its usual rate is unknown, so the patterns must stand out on their own.
+            !is_early || (share >= 0.5 && rate.exceeds(self.floor))
+        };
+        if !is_worth_it {
             return None;
         }
-        let is_flood =
-            |packet: &Packet| patterns.is_empty() || patterns.iter().any(|pattern| pattern.matches(packet));
-        let flood: Vec<_> = self.attack.iter().filter(|(packet, _)| is_flood(packet)).collect();
-        let share = flood.len() as f64 / self.attack.len() as f64;
-        if self.cold_floor.is_some_and(|floor| share < 0.5 || !self.rate.scaled(share).exceeds(floor)) {
-            return None;
-        }
-        let target = main_host(flood.iter().map(|(packet, _)| packet.destination()).collect())
+        let target = main_host(flood.iter().map(|sample| sample.packet.destination()).collect())
             .map_or(self.target, IpNet::from);
         let spread = flood.iter().step_by(flood.len().div_ceil(EVIDENCE).max(1));
-        let evidence = spread.map(|(_, captured)| captured.clone()).collect();
-        Some(Finding { target, patterns, remainder, rate: self.rate, usual: self.usual, evidence })
+        let (evidence, sole_witness) =
+            (spread.map(|sample| sample.captured.clone()).collect(), self.sole_witness(&flood));
+        Some(Finding {
+            target,
+            patterns,
+            remainder,
+            rate: self.rate,
+            usual: self.usual,
+            evidence,
+            sole_witness,
+        })
+    }
+
+    /// Removes the samples of senders that used the same one-way service before. Returns `None` if they were the anomaly.
+    fn remove_known_senders(&mut self) -> Option<()> {
+        let (known, before) = (self.baseline.one_way_senders(), self.attack.len());
+        self.attack.retain(|sample| !known.contains(&sample.packet));
+        let share = self.attack.len() as f64 / before as f64;
+        (self.rate, self.excess_share) = (self.rate.scaled(share), (self.excess_share / share).min(1.0));
+        (share > 0.9 || self.rate.exceeds(self.current_floor.max(self.usual_unwanted))).then_some(())
+    }
+
+    /// Returns the patterns, and the reason why they do not cover everything.
+    fn mine(&self) -> (Vec<Pattern>, Option<String>) {
+        let is_exempt =
+            |packet: &Packet| self.never_drop.iter().any(|set| set.addresses.contains(packet.source()));
+        let packets = self.attack.iter().map(|sample| &sample.packet);
+        let droppable: Vec<Packet> = packets.filter(|packet| !is_exempt(packet)).cloned().collect();
+        // Exempt sources may be the whole excess. The other samples are then ordinary traffic.
+        let droppable_share = self.share(droppable.len());
+        let excess = self.excess_share - (1.0 - droppable_share);
+        let refused = |reason: &str| (Vec::new(), Some(reason.to_owned()));
+        if droppable_share < 0.5 && excess <= droppable_share / 2.0 {
+            return refused("the flood comes from neverDrop addresses");
+        }
+        if !self.has_enough_samples {
+            return refused("too few samples: raise the sampling budget in the fleet configuration");
+        }
+        let options = Options {
+            excess_share: Some(excess.max(0.0) / droppable_share),
+            max_payload_entries: Some(MAX_PAYLOAD_ENTRIES),
+            uses_reactions: true,
+            ..Options::default()
+        };
+        let Analysis { patterns, remainder, .. } = self.baseline.mine(&self.target, &droppable, &options);
+        (patterns, remainder)
+    }
+
+    fn is_early(&self) -> bool {
+        self.share(self.attack.iter().filter(|sample| sample.is_early).count()) > 0.5
+    }
+
+    fn sole_witness(&self, flood: &[&AttackSample]) -> Option<Witness> {
+        let mut samples = BTreeMap::<&Witness, usize>::new();
+        flood.iter().for_each(|sample| *samples.entry(&sample.witness).or_default() += 1);
+        let (largest, own) = samples.into_iter().max_by_key(|(_, samples)| *samples)?;
+        let others = flood.len() - own;
+        let is_confirmed = others >= CONFIRMING_SAMPLES
+            && self.rate.scaled(self.share(others)).exceeds(self.floor.scaled(CONFIRMING));
+        (!is_confirmed).then(|| largest.clone())
+    }
+
+    fn share(&self, samples: usize) -> f64 {
+        samples as f64 / self.attack.len() as f64
     }
 }
 

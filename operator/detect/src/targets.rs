@@ -1,10 +1,13 @@
-//! The current and the usual rate of each host and prefix, by protocol class.
+//! The current and the usual rate of each host and prefix, by class of traffic.
 
 use std::collections::HashMap;
 
 use ipnet::IpNet;
+use serde::{Deserialize, Serialize};
 
 use crate::rate::{Interval, Meter, Rate};
+use crate::sample::Sample;
+use crate::senders::WARM_UP_MS;
 
 /// Hosts and prefixes that are tracked. When the table is full, the quietest quarter is evicted.
 const CAPACITY: usize = 32_768;
@@ -14,10 +17,16 @@ const USUAL_SECONDS: f64 = 300.0;
 const NEW_NORMAL_MS: i64 = 300_000;
 /// A target below this many packets per second is forgotten.
 const IDLE: f64 = 0.001;
+/// Targets whose usual rates are kept for the next leader.
+const MAX_KEPT: usize = 256;
+/// A backend speaks for its load balancer for this long after each sample.
+const BACKEND_MS: i64 = 2_000;
 
-/// TCP, UDP, other protocols, and all of them. A UDP flood must not hide behind a busy TCP service.
-const CLASSES: usize = 4;
+/// Packets that the node may not want count as TCP, UDP or another protocol, and in `ALL`. A UDP flood must not hide behind a busy
+/// TCP service. Wanted packets have a class of their own, which is never an anomaly.
+const CLASSES: usize = 5;
 const ALL: usize = 3;
+const WANTED: usize = 4;
 
 fn class(protocol: u8) -> usize {
     match protocol {
@@ -42,6 +51,30 @@ pub(crate) struct Target {
     pub tainted_at: Option<i64>,
     /// The target is not analysed again before this time.
     pub not_before: i64,
+    /// The rates of the senders that are warming up. They become usual at `settles_at`.
+    early: [Rate; CLASSES],
+    settles_at: Option<i64>,
+    /// An earlier leader has measured the usual rates.
+    is_inherited: bool,
+    sampled_at_backend: Option<i64>,
+}
+
+/// The usual rates of one target, as a leader keeps them for the next. Its JSON is a stored format.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct UsualRates {
+    target: IpNet,
+    rates: [Rate; CLASSES],
+}
+
+impl UsualRates {
+    /// Whether the targets are the same, and no total differs by more than half.
+    pub fn resemble(ones: &[UsualRates], others: &[UsualRates]) -> bool {
+        let is_near = |a: Rate, b: Rate| !a.exceeds(b.scaled(1.5)) && !b.exceeds(a.scaled(1.5));
+        let is_alike = |(one, other): (&UsualRates, &UsualRates)| {
+            one.target == other.target && is_near(one.rates[ALL], other.rates[ALL])
+        };
+        ones.len() == others.len() && ones.iter().zip(others).all(is_alike)
+    }
 }
 
 /// What a tick compares a target with.
@@ -49,20 +82,48 @@ pub(crate) struct Target {
 pub(crate) struct Limits {
     pub floor: Rate,
     pub factor: f64,
-    /// Seconds since the first sample.
+    /// Seconds since the first batch of samples.
     pub age: f64,
     pub may_learn: bool,
 }
 
 impl Targets {
-    /// A new target is ignored while the table is full. The next tick makes room.
-    pub fn add(&mut self, net: IpNet, protocol: u8, packets: u32, length: u32) {
+    /// `warm_at` is the end of the sender's warm-up, unless that has passed. A new target is ignored while the table is full. The
+    /// next tick makes room.
+    pub fn add(&mut self, net: IpNet, protocol: u8, sample: &Sample, warm_at: Option<i64>, now: i64) {
         let target =
             if self.0.len() < CAPACITY { Some(self.0.entry(net).or_default()) } else { self.0.get_mut(&net) };
-        if let Some(target) = target {
-            target.meters[class(protocol)].add(packets, length);
-            target.meters[ALL].add(packets, length);
+        let Some(target) = target else { return };
+        let (packets, unwanted) = (sample.packets(), [class(protocol), ALL]);
+        for &class in if sample.reaction.is_welcome() { &[WANTED][..] } else { &unwanted } {
+            target.meters[class].add(packets, sample.length);
+            if warm_at.is_some() {
+                target.early[class] =
+                    target.early[class].plus(Rate::of(packets * 1e3 / WARM_UP_MS as f64, sample.length));
+            }
         }
+        target.settles_at = target.settles_at.into_iter().chain(warm_at).min();
+        if sample.is_at_backend {
+            target.sampled_at_backend = Some(now);
+        }
+    }
+
+    /// Returns the usual rates that exceed `least`, in the order of their targets.
+    pub fn usual_rates(&self, least: Rate) -> Vec<UsualRates> {
+        let busy = self.0.iter().filter(|(_, target)| target.usual[ALL].exceeds(least));
+        let mut kept: Vec<_> =
+            busy.map(|(net, target)| UsualRates { target: *net, rates: target.usual }).collect();
+        kept.sort_by(|a, b| b.rates[ALL].packets_per_second.total_cmp(&a.rates[ALL].packets_per_second));
+        kept.truncate(MAX_KEPT);
+        kept.sort_by_key(|usual| usual.target);
+        kept
+    }
+
+    pub fn inherit(&mut self, kept: &[UsualRates]) {
+        let target = |usual: &UsualRates| {
+            (usual.target, Target { usual: usual.rates, is_inherited: true, ..Target::default() })
+        };
+        self.0.extend(kept.iter().map(target));
     }
 
     pub fn get(&self, net: &IpNet) -> Option<&Target> {
@@ -96,19 +157,11 @@ impl Targets {
         }
     }
 
-    /// Takes the current rates as the usual ones.
-    pub fn accept_as_usual(&mut self) {
-        for target in self.0.values_mut() {
-            (target.usual, target.since, target.tainted_at) =
-                (target.meters.map(|meter| meter.rate), None, None);
-        }
-    }
-
     /// Restarts the measurement of the targets that overlap `net`, because a part of their traffic now counts elsewhere.
     pub fn restart(&mut self, net: &IpNet) {
         for (_, target) in self.0.iter_mut().filter(|(other, _)| other.contains(net) || net.contains(*other))
         {
-            for (meter, usual) in target.meters.iter_mut().zip(target.usual) {
+            for (meter, usual) in target.meters[..WANTED].iter_mut().zip(target.usual) {
                 *meter = Meter::default();
                 meter.rate = usual;
             }
@@ -118,12 +171,28 @@ impl Targets {
 }
 
 impl Target {
+    /// Returns the rate of the packets that the node may not want.
     pub fn rate(&self) -> Rate {
         self.meters[ALL].rate
     }
 
+    /// Returns the usual rate of those packets.
     pub fn usual(&self) -> Rate {
         self.usual[ALL]
+    }
+
+    pub fn usual_total(&self) -> Rate {
+        self.usual[ALL].plus(self.usual[WANTED])
+    }
+
+    /// Returns the wanted packets per second above the usual.
+    pub fn surge(&self) -> f64 {
+        self.meters[WANTED].rate.packets_per_second - self.usual[WANTED].packets_per_second
+    }
+
+    /// Whether the backends of this VIP send samples, which show the same packets as the load balancer's.
+    pub fn is_sampled_at_backend(&self, now: i64) -> bool {
+        self.sampled_at_backend.is_some_and(|at| now - at < BACKEND_MS)
     }
 
     /// Whether packets of this protocol are part of the anomaly.
@@ -141,20 +210,38 @@ impl Target {
     }
 
     fn weight(&self) -> f64 {
-        self.rate().packets_per_second + self.usual().packets_per_second
+        self.rate().plus(self.meters[WANTED].rate).plus(self.usual_total()).packets_per_second
+    }
+
+    /// Adds the traffic of the senders that have warmed up to the usual rates, as far as it is still there.
+    fn settle(&mut self) {
+        for ((usual, early), meter) in
+            self.usual.iter_mut().zip(std::mem::take(&mut self.early)).zip(self.meters)
+        {
+            *usual = usual.max(usual.plus(early).min(meter.rate));
+        }
     }
 
     fn tick(&mut self, now: i64, interval: Interval, limits: Limits) {
-        for class in 0..CLASSES {
-            self.meters[class].tick(interval);
+        self.meters.iter_mut().for_each(|meter| meter.tick(interval));
+        let is_settling = self.settles_at.take_if(|at| *at <= now).is_some();
+        if is_settling {
+            self.settle();
+        }
+        for class in 0..WANTED {
             let limit = limits.floor.max(self.usual[class].scaled(limits.factor));
             self.anomalous[class] = self.meters[class].rate.exceeds(limit);
         }
-        self.since = self.anomalous.contains(&true).then(|| self.since.unwrap_or(now));
+        let is_anomalous = self.anomalous.contains(&true);
+        if is_settling && self.since.is_some() && !is_anomalous {
+            self.tainted_at = None;
+        }
+        self.since = is_anomalous.then(|| self.since.unwrap_or(now));
         if self.since.is_some_and(|since| now - since < NEW_NORMAL_MS) {
             self.tainted_at = Some(now);
         } else if limits.may_learn {
-            let weight = (interval.seconds / limits.age.min(USUAL_SECONDS)).min(1.0);
+            let seconds = if self.is_inherited { USUAL_SECONDS } else { limits.age.min(USUAL_SECONDS) };
+            let weight = (interval.seconds / seconds).min(1.0);
             self.usual
                 .iter_mut()
                 .zip(&self.meters)
@@ -175,8 +262,11 @@ mod tests {
         let limits = Limits { floor: Rate::default(), factor: 4.0, age: 1.0, may_learn: true };
         let mut targets = Targets::default();
         for tick in 0..4 {
-            targets.add(host(0), 17, 1_000, 60);
-            (1..50_000).for_each(|number| targets.add(host(tick << 32 | number), 17, 1, 60));
+            let mut add = |number, rate| {
+                targets.add(host(number), 17, &Sample { rate, length: 60, ..Sample::default() }, None, 0)
+            };
+            add(0, 1_000);
+            (1..50_000).for_each(|number| add(tick << 32 | number, 1));
             assert_eq!(targets.0.len(), CAPACITY);
             targets.tick(tick as i64 * 100, Interval::of(100), |_| limits);
             assert!(targets.0.len() <= CAPACITY * 3 / 4 && targets.get(&host(0)).is_some());

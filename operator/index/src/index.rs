@@ -34,6 +34,8 @@ pub struct Index {
     sets: Sets,
     /// The filters of mitigations, the oldest first. They have no source object and are not part of the stored index.
     mitigations: Vec<Arc<Filter>>,
+    /// By uid, the only node that gets a mitigation.
+    confined_mitigations: BTreeMap<String, String>,
     /// By balancer uid, the backends that the committed rings and drains hold.
     held_backends: BTreeMap<String, BTreeSet<IpAddr>>,
 }

@@ -57,6 +57,8 @@ impl Newest {
 pub(crate) enum Versions<'a> {
     /// All nodes get the same version.
     One(Arc<Filter>),
+    /// Only the node with this name gets the filter, if the filter selects it.
+    OnNode(Arc<Filter>, &'a str),
     Two {
         uid: &'a str,
         newest: Option<Arc<Filter>>,
@@ -83,7 +85,7 @@ impl<'a> Versions<'a> {
     /// Returns the version that all nodes will end up with.
     pub fn aim(&self) -> Option<&Arc<Filter>> {
         match self {
-            Versions::One(filter) => Some(filter),
+            Versions::One(filter) | Versions::OnNode(filter, _) => Some(filter),
             Versions::Two { former, rolling: rollout_state, .. }
                 if matches!(rollout_state.progress.phase, Phase::RolledBack(_)) =>
             {
@@ -96,7 +98,7 @@ impl<'a> Versions<'a> {
     /// Returns the node selector, unless two versions with their own selectors are active.
     pub fn selector(&self) -> Option<&NodeSelector> {
         match self {
-            Versions::One(filter) => Some(&filter.nodes),
+            Versions::One(filter) | Versions::OnNode(filter, _) => Some(&filter.nodes),
             Versions::Two { .. } => None,
         }
     }
@@ -106,6 +108,7 @@ impl<'a> Versions<'a> {
     pub fn on(&self, node: &KnownNode, now: i64) -> Option<(&Arc<Filter>, bool)> {
         let (filter, is_former) = match self {
             Versions::One(filter) => (filter, false),
+            Versions::OnNode(filter, name) => (*name == node.name).then_some((filter, false))?,
             Versions::Two { uid, newest, former, rolling: rollout_state } => {
                 let canary = is_canary(&rollout_state.rollout, node.labels);
                 match rollout_state.progress.reach.covers(uid, node.name, canary) {

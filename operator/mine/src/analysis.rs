@@ -29,6 +29,8 @@ pub struct Options {
     pub max_payload_entries: Option<usize>,
     /// The share of the attack sample that is above the usual rate, if known. The rest is ordinary traffic.
     pub excess_share: Option<f64>,
+    /// The packets come from live nodes, so a pattern must also fit their [`Reaction`](crate::Reaction)s.
+    pub uses_reactions: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize)]
@@ -55,13 +57,19 @@ pub fn mine(attack: &[Packet], baseline: &[Packet], options: &Options) -> Analys
         if patterns.len() >= options.max_patterns.unwrap_or(DEFAULT_MAX_PATTERNS) {
             break "the limit on the number of patterns is reached";
         }
-        let samples = Samples { baseline: &baseline, uncovered: &uncovered, total: attack.len(), excess };
+        let samples = Samples {
+            baseline: &baseline,
+            uncovered: &uncovered,
+            total: attack.len(),
+            excess,
+            uses_reactions: options.uses_reactions,
+        };
         let candidate = match next_candidate(&samples, &accepted, &budget) {
             Ok(candidate) => candidate,
             Err(Some(refusal)) => break refusal.reason(),
             Err(None) => break "too few of them have anything in common",
         };
-        let pattern = Pattern::new(&candidate, attack, baseline.samples);
+        let pattern = Pattern::new(&candidate, attack, baseline.samples, options.uses_reactions);
         let first_fragments =
             candidate.members.iter().filter(|packet| packet.fragment == Fragment::First).count();
         budget.used.extend(candidate.conditions.payload_entries().cloned());

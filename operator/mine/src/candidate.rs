@@ -4,6 +4,7 @@ use std::rc::Rc;
 
 use crate::condition::{Condition, Conditions};
 use crate::packet::Packet;
+use crate::reaction::ReactionCounts;
 
 /// The reason to suspect the packets of a seed. It decides how much further evidence a pattern needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -54,6 +55,10 @@ impl<'a> Candidate<'a> {
         let mut narrower = self.clone();
         narrower.narrow(condition);
         narrower
+    }
+
+    pub fn reactions(&self) -> ReactionCounts {
+        self.members.iter().map(|packet| packet.reaction).collect()
     }
 
     /// True if the condition is one of the seed's, and was not learned from the sample.

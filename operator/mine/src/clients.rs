@@ -38,6 +38,11 @@ pub(crate) fn has_lasting_flows(members: &[&Packet]) -> bool {
     counts::flow_sizes(members).len() < (members.len() / 2).min(1000)
 }
 
+/// True if a tenth of the packets repeat a flow. That shows lasting flows even in a sample that is smaller than their number.
+pub(crate) fn has_recurring_flows(members: &[&Packet]) -> bool {
+    counts::flow_sizes(members).len() * 10 < members.len() * 9
+}
+
 /// True if the payloads have the constant bytes that the service's clients send, such as a DNS header.
 pub(crate) fn speaks_protocol(members: &[&Packet], clients: &[&Packet]) -> bool {
     let clients: Vec<&Packet> = clients.iter().copied().filter(|packet| packet.has_data).collect();

@@ -4,8 +4,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::counts;
 use crate::packet::Packet;
+use crate::reaction::ReactionCounts;
 
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Evidence {
     /// The share of the attack sample that the pattern matches. Patterns may overlap.
@@ -16,6 +17,16 @@ pub struct Evidence {
     /// baseline, and assumes that later traffic resembles the baseline.
     pub benign_bound: f64,
     pub fields: Vec<FieldEvidence>,
+    /// What the node did about the matching samples. A capture cannot tell.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reactions: Option<ReactionCounts>,
+}
+
+impl Evidence {
+    pub(crate) fn set_baseline_samples(&mut self, samples: usize) {
+        self.baseline_samples = samples as u64;
+        self.benign_bound = counts::share(self.baseline_matches as usize + 3, samples).min(1.0);
+    }
 }
 
 /// The shares of packets that satisfy one field of a pattern on its own.
@@ -42,13 +53,14 @@ impl Measurement<'_> {
 
     pub fn pattern(&self, fields: Vec<FieldEvidence>, matches: impl Fn(&Packet) -> bool) -> Evidence {
         let baseline_matches = self.baseline.iter().filter(|packet| matches(packet)).count();
-        Evidence {
+        let mut evidence = Evidence {
             attack_share: share(self.attack, matches),
             baseline_matches: baseline_matches as u64,
-            baseline_samples: self.baseline.len() as u64,
-            benign_bound: counts::share(baseline_matches + 3, self.baseline.len()).min(1.0),
             fields,
-        }
+            ..Evidence::default()
+        };
+        evidence.set_baseline_samples(self.baseline.len());
+        evidence
     }
 }
 

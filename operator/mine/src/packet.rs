@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use crate::reaction::Reaction;
 pub(crate) use question::Question;
 pub(crate) use stack::{Stack, Syn, option};
 
@@ -60,6 +61,7 @@ pub struct Packet {
     /// True if the packet has bytes behind its transport header, whether they were captured or not.
     pub(crate) has_data: bool,
     pub(crate) content: Option<Arc<Content>>,
+    pub(crate) reaction: Reaction,
 }
 
 /// What `dns` and `p0f` matches read. Most packets have neither, so it is kept outside of [`Packet`].
@@ -129,6 +131,20 @@ impl Packet {
     /// The protocol behind the IPv6 extension headers, or the header at which a truncated chain ends.
     pub fn protocol(&self) -> u8 {
         self.protocol
+    }
+
+    pub fn destination_port(&self) -> Option<u16> {
+        let has_ports = self.has_header && PORTED.contains(&self.protocol);
+        self.transport.number(2, 2).filter(|_| has_ports).map(|port| port as u16)
+    }
+
+    pub fn reaction(&self) -> Reaction {
+        self.reaction
+    }
+
+    #[must_use]
+    pub fn with_reaction(self, reaction: Reaction) -> Packet {
+        Packet { reaction, ..self }
     }
 
     pub(crate) fn question(&self) -> Option<&Question> {

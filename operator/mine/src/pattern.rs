@@ -32,7 +32,12 @@ pub struct Pattern {
 }
 
 impl Pattern {
-    pub(crate) fn new(candidate: &Candidate, attack: &[Packet], baseline: &[Packet]) -> Pattern {
+    pub(crate) fn new(
+        candidate: &Candidate,
+        attack: &[Packet],
+        baseline: &[Packet],
+        uses_reactions: bool,
+    ) -> Pattern {
         let conditions = candidate.conditions.clone();
         let sources = few_sources(candidate);
         let measure = Measurement { attack, baseline };
@@ -45,9 +50,11 @@ impl Pattern {
             fields.push(measure.field("source".to_owned(), list, |packet| is_from(&sources, packet)));
         }
         let chains = counts::ranked(candidate.members.iter().map(|packet| packet.chain));
+        let evidence =
+            measure.pattern(fields, |packet| conditions.holds(packet) && is_from(&sources, packet));
         Pattern {
             vector: candidate.seed.name.clone().unwrap_or_else(|| naming::vector(&conditions)),
-            evidence: measure.pattern(fields, |packet| conditions.holds(packet) && is_from(&sources, packet)),
+            evidence: Evidence { reactions: uses_reactions.then(|| candidate.reactions()), ..evidence },
             chains: chains.into_iter().take(MAX_CHAINS).map(|(chain, _)| chain).collect(),
             conditions,
             sources,
@@ -88,6 +95,11 @@ impl Pattern {
 
     pub fn evidence(&self) -> &Evidence {
         &self.evidence
+    }
+
+    /// Records that the caller has tested the pattern against a larger baseline, and found no further match.
+    pub fn set_baseline_samples(&mut self, samples: usize) {
+        self.evidence.set_baseline_samples(samples);
     }
 }
 

@@ -2,6 +2,9 @@
 //!
 //! Absence from the baseline is necessary but not sufficient. New clients bring new addresses, ports, TTLs and windows, so a
 //! candidate must stay absent without the fields that only tell one client from another.
+//!
+//! On live nodes, the node's reaction to the packets decides first. The signs in `clients` are needed only where it leaves a doubt,
+//! and for captures.
 
 use crate::baseline::Baseline;
 use crate::candidate::{Candidate, Origin};
@@ -9,7 +12,8 @@ use crate::closure::HIGH_TTL;
 use crate::condition::{Condition, Conditions, Form};
 use crate::field::Field;
 use crate::library::ESSENTIAL_PORTS;
-use crate::packet::{ACK, Packet, RST, SYN, TCP, UDP};
+use crate::packet::{ACK, ICMP, ICMPV6, Packet, RST, SYN, TCP, UDP};
+use crate::reaction::Reaction;
 use crate::refine::{MIN_SERVICE_SAMPLES, similar_lengths};
 use crate::{clients, counts, subdomains};
 
@@ -22,6 +26,8 @@ const LARGE_SHARE: f64 = 0.2;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Refusal {
+    NoReactions,
+    Answered,
     ThinBaseline,
     InBaseline,
     LikeClients,
@@ -34,6 +40,11 @@ impl Refusal {
     /// Completes a sentence about the packets that have no pattern.
     pub fn reason(self) -> &'static str {
         match self {
+            Refusal::NoReactions => {
+                "they are neither a known reflection vector nor abnormal, and nothing shows whether they are wanted: \
+                 only a switch, a load balancer or a node without a flow recorder has sampled them"
+            }
+            Refusal::Answered => "the node answers them, and nothing sets them apart from clients",
             Refusal::ThinBaseline => {
                 "they are neither a known reflection vector nor abnormal, and the baseline is too small to show that \
                  clients do not send them"
@@ -55,12 +66,15 @@ pub(crate) struct Samples<'a> {
     pub total: usize,
     /// The number of attack samples above the usual rate, if known.
     pub excess: Option<usize>,
+    pub uses_reactions: bool,
 }
 
 pub(crate) fn check(candidate: &Candidate, samples: &Samples) -> Result<(), Refusal> {
     let Candidate { conditions, members, seed } = candidate;
     let baseline = samples.baseline;
     let needs_baseline = matches!(seed.origin, Origin::Frequent | Origin::ReflectorPort);
+    let reaction = samples.uses_reactions.then(|| candidate.reactions().typical());
+    refuse_if(needs_baseline && reaction == Some(Reaction::Unknown), Refusal::NoReactions)?;
     refuse_if(needs_baseline && baseline.is_thin(), Refusal::ThinBaseline)?;
     refuse_if(baseline.matches(conditions), Refusal::InBaseline)?;
     let service: Vec<&Packet> = baseline.matching(&clients::service(conditions)).collect();
@@ -78,6 +92,12 @@ pub(crate) fn check(candidate: &Candidate, samples: &Samples) -> Result<(), Refu
 
     refuse_if(!has_many_sources && share < LARGE_SHARE, Refusal::FewFlows)?;
     refuse_if(needs_baseline && blocks_essential_replies(conditions), Refusal::EssentialReplies)?;
+    if let Some(reaction) = reaction {
+        check_reaction(candidate, reaction, &lasting, &service)?;
+        if reaction == Reaction::Rejected {
+            return Ok(());
+        }
+    }
     let others =
         samples.excess.map_or(samples.uncovered.len() - members.len(), |excess| samples.total - excess);
     let has_connections = || clients::has_connections(candidate, samples.uncovered, baseline, others);
@@ -113,6 +133,35 @@ pub(crate) fn check(candidate: &Candidate, samples: &Samples) -> Result<(), Refu
         }
         _ => Ok(()),
     }
+}
+
+/// `lasting` has the conditions that similar clients would satisfy too, and `service` the baseline's packets to the same service.
+fn check_reaction(
+    candidate: &Candidate,
+    reaction: Reaction,
+    lasting: &Conditions,
+    service: &[&Packet],
+) -> Result<(), Refusal> {
+    let (origin, protocol) = (candidate.seed.origin, lasting.protocol());
+    if matches!(origin, Origin::Frequent | Origin::ReflectorPort) {
+        let is_from_tool = lasting.iter().any(|condition| match condition.field {
+            Field::DnsName | Field::Signature | Field::IpId => true,
+            _ => protocol == Some(TCP) && is_odd_for_syn(condition),
+        });
+        refuse_if(reaction == Reaction::Answered && !is_from_tool, Refusal::Answered)?;
+        // A SYN comes before any reaction, and a closed port can open at any time.
+        refuse_if(protocol == Some(TCP) && may_be_syn(lasting) && !is_from_tool, Refusal::LikeClients)?;
+    }
+    // Silence proves nothing about a service that never answers, such as a log collector.
+    let answers_others = lasting.exact(Field::DestinationPort).is_some()
+        && service.iter().any(|packet| packet.reaction.is_reply());
+    let may_be_one_way =
+        origin != Origin::Amplified && !matches!(protocol, Some(TCP | ICMP | ICMPV6)) && !answers_others;
+    let is_silent = matches!(reaction, Reaction::Unanswered | Reaction::Unknown);
+    refuse_if(
+        is_silent && may_be_one_way && clients::has_recurring_flows(&candidate.members),
+        Refusal::FewFlows,
+    )
 }
 
 fn refuse_if(is_refused: bool, refusal: Refusal) -> Result<(), Refusal> {
@@ -187,10 +236,13 @@ fn is_forged(candidate: &Candidate) -> bool {
     has_fixed_id || clients::repeats_contents(&candidate.members)
 }
 
-/// True if the conditions may match the SYN of a common operating system that the baseline happens to lack.
-fn blocks_handshakes(lasting: &Conditions, service: &[&Packet], baseline: &Baseline) -> bool {
-    let may_be_syn = lasting.tcp_flags().is_none_or(|(mask, set)| SYN & mask == set);
-    let is_odd = |condition: &Condition| match condition.field {
+fn may_be_syn(conditions: &Conditions) -> bool {
+    conditions.tcp_flags().is_none_or(|(mask, set)| SYN & mask == set)
+}
+
+/// True if the SYN of no common operating system satisfies the condition.
+fn is_odd_for_syn(condition: &Condition) -> bool {
+    match condition.field {
         Field::Ttl | Field::IpId | Field::TcpSequence | Field::Payload(_) | Field::Extension(_) => true,
         Field::SourcePort => condition.is_exact(),
         Field::Signature => matches!(condition.form(), Some(Form::Resembles(stack)) if stack.is_abnormal()),
@@ -199,11 +251,15 @@ fn blocks_handshakes(lasting: &Conditions, service: &[&Packet], baseline: &Basel
         Field::Length => !(48..=100).any(|length| condition.contains(length)),
         Field::Fragment => !condition.contains(0),
         _ => false,
-    };
+    }
+}
+
+/// True if the conditions may match the SYN of a common operating system that the baseline happens to lack.
+fn blocks_handshakes(lasting: &Conditions, service: &[&Packet], baseline: &Baseline) -> bool {
     let handshakes =
         service.iter().filter(|packet| Field::TcpFlags(SYN | ACK).read(packet) == Some(SYN.into()));
     let knows_clients = baseline.is_diverse() && handshakes.count() >= MIN_SERVICE_SAMPLES;
-    may_be_syn && !service.is_empty() && !knows_clients && !lasting.iter().any(is_odd)
+    may_be_syn(lasting) && !service.is_empty() && !knows_clients && !lasting.iter().any(is_odd_for_syn)
 }
 
 /// True if the conditions match DNS or NTP replies to the ports that a host sends its own queries from.

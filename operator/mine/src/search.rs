@@ -47,7 +47,7 @@ pub(crate) fn best<'a>(
         if reason.is_none() || (reason == Some(Refusal::InBaseline) && is_large) {
             reason = Some(refusal);
         }
-        if matches!(refusal, Refusal::ThinBaseline | Refusal::PayloadEntries) {
+        if matches!(refusal, Refusal::ThinBaseline | Refusal::NoReactions | Refusal::PayloadEntries) {
             continue;
         }
         let min_support = min_support(candidate.seed.origin, samples);

@@ -4,13 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use sluice_crds::MitigationPhase;
-use sluice_detect::{Finding, Rate};
+use sluice_detect::{Finding, FloodReport, Mistake, Rate};
 use sluice_policy::{Protection, ProtectionMode};
 
 use crate::record::Mitigation;
 
-/// A flood continues while its rate is above this share of the threshold. Stray matches must not keep a rule forever.
-const CONTINUES: f64 = 0.05;
+/// A flood continues while its rate is above this share of the threshold. That is just below the rate at which a second vector gets a
+/// mitigation.
+const CONTINUES: f64 = 0.2;
 /// The shortest deadline. Half of it is left when it is renewed, which outlasts a leader election.
 const MIN_LEASE_MS: i64 = 20_000;
 /// At `maxMitigations`, a mitigation whose flood has paused for this long makes room for a new one.
@@ -131,6 +132,30 @@ impl Ledger {
         };
         for at in self.active(|record| record.name == name) {
             self.update(at, seen, seen.rate.exceeds(floor.scaled(CONTINUES)), now);
+        }
+    }
+
+    /// Applies what the samples say about a mitigation's rules: it lifts wrong ones, and extends confirmed ones to all nodes.
+    pub fn review(&mut self, name: &str, report: &FloodReport, now: i64) {
+        for at in self.active(|record| record.name == name && record.phase != MitigationPhase::Rejected) {
+            if report.is_confirmed && self.records[at].sole_witness.is_some() {
+                self.edit(at).sole_witness = None;
+            }
+            if report.is_overridden && !self.records[at].is_overridden {
+                self.edit(at).is_overridden = true;
+                self.changes.transitions.push(self.records[at].clone());
+            }
+            if let Some(mistake) = report.mistake {
+                let reason = match mistake {
+                    Mistake::Accepted => "the node answers the packets that the rules let through",
+                    Mistake::NoLongerRejected => {
+                        "the node no longer rejects the packets that the rules let through"
+                    }
+                };
+                let record = self.edit(at);
+                (record.is_lifted, record.message) = (true, Some(format!("lifted, because {reason}")));
+                self.end(at, now);
+            }
         }
     }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 use sluice_crds::MitigationPhase;
-use sluice_detect::{CapturedPacket, Finding, KnownFlood, Rate};
+use sluice_detect::{CapturedPacket, Finding, KnownFlood, Rate, Witness};
 use sluice_mine::Pattern;
 use sluice_plan::Hash;
 use sluice_policy::Protection;
@@ -28,6 +28,16 @@ pub struct Mitigation {
     /// Says how many nodes could not load the rules, and why.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub load_failure: Option<String>,
+    /// Set until a second witness has confirmed the flood: the name of a node, or empty for the switches. Only that node gets the
+    /// rules.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sole_witness: Option<String>,
+    /// The failsafe passes a notable part of the flood.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_overridden: bool,
+    /// It has ended because its rules were wrong. The message says how that showed.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_lifted: bool,
     pub phase: MitigationPhase,
     pub is_approved: bool,
     /// Grows with every change of the phase.
@@ -46,7 +56,11 @@ pub struct Mitigation {
 impl Mitigation {
     /// The ledger sets the phase and the deadline.
     pub(crate) fn new(protection: &Protection, finding: Finding, now: i64) -> Mitigation {
-        let Finding { target, patterns, remainder, rate, usual, evidence } = finding;
+        let Finding { target, patterns, remainder, rate, usual, evidence, sole_witness } = finding;
+        let sole_witness = sole_witness.filter(|_| !patterns.is_empty()).map(|witness| match witness {
+            Witness::Node(name) => name.to_string(),
+            Witness::Switches => String::new(),
+        });
         let identity = format!("{} {target} {now} {patterns:?}", protection.object.uid);
         let uid = Hash::of(identity.as_bytes()).to_hex()[..32].to_owned();
         let part = |text: &str| {
@@ -62,6 +76,9 @@ impl Mitigation {
             patterns,
             message: remainder,
             load_failure: None,
+            sole_witness,
+            is_overridden: false,
+            is_lifted: false,
             phase: MitigationPhase::Unmitigated,
             is_approved: false,
             revision: 0,
@@ -91,6 +108,10 @@ impl Mitigation {
             name: self.name.clone(),
             target: self.target,
             patterns: self.patterns.clone(),
+            sole_witness: self.sole_witness.as_deref().map(|name| match name {
+                "" => Witness::Switches,
+                name => Witness::Node(name.into()),
+            }),
         })
     }
 

@@ -1,12 +1,18 @@
 //! Describes a mitigation for users.
 
 use sluice_crds::{
-    DroppedSummary, FieldShare, MitigationPhase, MitigationRule, TrafficRate, XdpMitigationStatus,
+    DroppedSummary, FieldShare, MitigationPhase, MitigationRule, NodeReactions, TrafficRate,
+    XdpMitigationStatus,
 };
 use sluice_detect::Rate;
-use sluice_mine::{Evidence, FieldEvidence};
+use sluice_mine::{Evidence, FieldEvidence, ReactionCounts};
 
 use crate::record::Mitigation;
+
+const ONLY_SWITCHES: &str =
+    "only switches report the flood, so no node has the rules until its own samples show it";
+const OVERRIDDEN: &str = "the failsafe passes matching packets before the rules: limit its port to your own networks with \
+    adminNetworks in the fleet configuration";
 
 impl Mitigation {
     /// Returns the status without the parts that nodes report.
@@ -21,7 +27,9 @@ impl Mitigation {
             target: self.target.to_string(),
             vector: self.vector(),
             phase: self.phase,
-            message: self.load_failure.clone().or_else(|| self.message.clone()),
+            message: self.obstacle().map(str::to_owned).or_else(|| self.message.clone()),
+            only_node: self.sole_witness.clone().filter(|name| !name.is_empty()),
+            lifted: self.is_lifted,
             started_at: rfc3339(self.started),
             ended_at: self.ended.map(rfc3339),
             peak: rounded(self.peak),
@@ -43,7 +51,7 @@ impl Mitigation {
             bits_per_second / 1_000_000
         );
         match self.phase {
-            MitigationPhase::Enforced => match &self.load_failure {
+            MitigationPhase::Enforced => match self.obstacle() {
                 Some(failure) => format!("Cannot drop {flood} everywhere: {failure}"),
                 None => format!("Dropping {flood}"),
             },
@@ -59,10 +67,24 @@ impl Mitigation {
             MitigationPhase::Rejected if self.is_active() => {
                 format!("Not dropping {flood}: the mitigation was rejected")
             }
+            MitigationPhase::Expired if self.is_lifted => {
+                format!(
+                    "Ended: {flood}; {}; {dropped} packets were dropped",
+                    self.message.as_deref().unwrap_or("lifted")
+                )
+            }
             MitigationPhase::Rejected | MitigationPhase::Expired => {
                 format!("Ended: {flood}; {dropped} packets were dropped")
             }
         }
+    }
+
+    /// Returns why rules that should be on the nodes do not drop everything that they match.
+    fn obstacle(&self) -> Option<&str> {
+        let only_switches = (self.sole_witness.as_deref() == Some("")).then_some(ONLY_SWITCHES);
+        let obstacle =
+            self.load_failure.as_deref().or(only_switches).or(self.is_overridden.then_some(OVERRIDDEN));
+        obstacle.filter(|_| self.is_on_nodes())
     }
 
     fn rules(&self) -> Vec<MitigationRule> {
@@ -73,8 +95,14 @@ impl Mitigation {
             baseline_share: share(baseline_share),
         };
         let rules = self.matches().zip(&self.patterns).map(|((name, matches), pattern)| {
-            let Evidence { attack_share, baseline_matches, baseline_samples, benign_bound, fields } =
-                pattern.evidence().clone();
+            let Evidence {
+                attack_share,
+                baseline_matches,
+                baseline_samples,
+                benign_bound,
+                fields,
+                reactions,
+            } = pattern.evidence().clone();
             MitigationRule {
                 name,
                 matches,
@@ -87,6 +115,9 @@ impl Mitigation {
                 baseline_matches,
                 benign_bound: share(benign_bound),
                 fields: fields.into_iter().map(field).collect(),
+                reactions: reactions.map(|ReactionCounts { answered, unanswered, rejected, unknown }| {
+                    NodeReactions { answered, unanswered, rejected, unknown }
+                }),
             }
         });
         rules.collect()

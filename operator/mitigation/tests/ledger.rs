@@ -3,7 +3,7 @@
 
 use serde_json::{Value, json};
 use sluice_crds::MitigationPhase::{self, *};
-use sluice_detect::{CapturedPacket, Finding, Rate};
+use sluice_detect::{CapturedPacket, Finding, FloodReport, Mistake, Rate, Witness};
 use sluice_frames::floods::Flood;
 use sluice_mine::{Options, Packet, mine};
 use sluice_mitigation::{DecisionError, Ledger, Mitigation, Observation};
@@ -35,6 +35,7 @@ fn finding(flood: Flood) -> Finding {
         rate: FLOODING,
         usual: Rate::default(),
         evidence,
+        sole_witness: None,
     }
 }
 
@@ -163,4 +164,41 @@ fn deleting_the_protection_ends_and_removes_its_mitigations() {
     ledger.take_changes();
     ledger.advance(&[], 1);
     assert_eq!((ledger.records().len(), ledger.take_changes().transitions[0].phase), (0, Expired));
+}
+
+#[test]
+fn a_rule_ends_although_a_little_traffic_still_matches() {
+    let protection = protection(json!({"holdDown": "5s"}));
+    let (mut ledger, name) = started(&protection);
+    let rate =
+        Rate { packets_per_second: 0.15 * protection.threshold.packets_per_second as f64, ..Rate::default() };
+    ledger.observe(&protection, &name, Observation { rate, dropped: 0 }, 5_000);
+    ledger.advance(&[&protection], 5_000);
+    assert_eq!(phases(&ledger), [Expired]);
+}
+
+#[test]
+fn a_wrong_rule_is_lifted_at_once_and_says_why() {
+    let (mut ledger, name) = started(&protection(json!({})));
+    ledger.review(&name, &FloodReport { mistake: Some(Mistake::Accepted), ..FloodReport::default() }, 1);
+    let record = ledger.take_changes().transitions.pop().unwrap();
+    assert!(!record.is_on_nodes() && record.status().lifted);
+    assert!(record.summary().contains("lifted, because the node answers"), "{}", record.summary());
+}
+
+#[test]
+fn the_status_names_what_keeps_the_rules_from_dropping() {
+    let (protection, mut ledger) = (protection(json!({})), Ledger::default());
+    ledger.add(&protection, Finding { sole_witness: Some(Witness::Switches), ..finding(Flood::Ntp) }, 0);
+    let name = ledger.records()[0].name.clone();
+    let mut message_after = |report| {
+        ledger.review(&name, &report, 1);
+        ledger.records()[0].status().message.unwrap_or_default()
+    };
+    assert!(message_after(FloodReport::default()).starts_with("only switches"));
+    assert_eq!(message_after(FloodReport { is_confirmed: true, ..FloodReport::default() }), "");
+    assert!(
+        message_after(FloodReport { is_overridden: true, ..FloodReport::default() })
+            .starts_with("the failsafe")
+    );
 }

@@ -9,6 +9,8 @@ pub struct ProtectionCounters {
     pub samples_lost: Counter,
     /// Beyond their sender's limit, or with an impossible sampling rate or length.
     pub samples_rejected: Counter,
+    /// Without an IP packet in a form that the decoder knows.
+    pub samples_unreadable: Counter,
     pub datagrams_invalid: Counter,
     /// From an address that `sflow.senders` does not list.
     pub datagrams_unlisted: Counter,

@@ -25,6 +25,11 @@ impl SampleLimit {
         allowed
     }
 
+    /// Whether [`SampleLimit::take`] had room for the sender.
+    pub fn tracks(&self, sender: &str) -> bool {
+        self.0.contains_key(sender)
+    }
+
     /// Forgets the senders whose buckets are full.
     pub fn expire(&mut self, now: i64) {
         self.0.retain(|_, full_at| *full_at > now * 1_000);

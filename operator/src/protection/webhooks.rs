@@ -113,7 +113,7 @@ fn url_of(webhook: &Webhook) -> Result<Url, String> {
 fn body(format: WebhookFormat, record: &Mitigation) -> Value {
     let event = match record.ended {
         Some(_) => "ended",
-        None if record.revision == 1 && record.load_failure.is_none() => "started",
+        None if record.revision == 1 && record.load_failure.is_none() && !record.is_overridden => "started",
         None => "changed",
     };
     match format {

@@ -22,6 +22,7 @@ use crate::clock::now;
 use crate::fleet_status::{FleetStatus, ProtectionState};
 use crate::protection::counters::ProtectionCounters;
 use crate::protection::monitor::{self, MonitorEvent, Watched, WatchedProtection};
+use crate::protection::usual_rates::KeptRates;
 use crate::protection::webhooks::Webhooks;
 use crate::protection::{store, switches};
 
@@ -44,6 +45,7 @@ pub struct Mitigations {
     webhooks: Webhooks,
     counters: Arc<ProtectionCounters>,
     baseline_samples: BTreeMap<String, u64>,
+    usual: KeptRates,
     /// What the plan that is being committed contains.
     committing: Changes,
     replies: Vec<(DecisionReply, MitigationPhase)>,
@@ -60,6 +62,7 @@ impl Mitigations {
             webhooks: Webhooks::new(counters.clone()),
             counters,
             baseline_samples: BTreeMap::new(),
+            usual: KeptRates::read(committed, now()),
             committing: Changes::default(),
             replies: Vec::new(),
             tasks: JoinSet::new(),
@@ -105,19 +108,21 @@ impl Mitigations {
                 for (record, protection) in
                     active.iter().filter_map(|record| Some((record, find(&record.protection_uid)?)))
                 {
-                    let sampled = report.rates.get(&record.name).copied().unwrap_or_default();
+                    let sampled = report.floods.get(&record.name).copied().unwrap_or_default();
                     let key = ObjectKey::new(Kind::XdpMitigation, "", &record.name);
                     let counts = status.objects.get(&key).map(|(_, counts)| counts);
-                    self.ledger.observe(protection, &record.name, observation(sampled, counts), now());
+                    self.ledger.observe(protection, &record.name, observation(sampled.rate, counts), now());
+                    self.ledger.review(&record.name, &sampled, now());
                     if let Some(counts) = counts.filter(|counts| is_conclusive(counts)) {
                         self.ledger.set_load_failure(&record.name, load_failure(counts));
                     }
                 }
                 self.baseline_samples = report.baseline_samples;
+                self.usual.update(report.usual, now());
                 self.ledger.advance(&protections, now());
             }
         }
-        self.ledger.has_changes()
+        self.ledger.has_changes() || self.usual.has_changed()
     }
 
     /// Returns true if there is something to commit.
@@ -143,7 +148,7 @@ impl Mitigations {
         self.committing = self.ledger.take_changes();
         let changed =
             self.ledger.records().iter().filter(|record| self.committing.names.contains(&record.name));
-        changed.map(|record| store::entry(record)).collect()
+        changed.map(|record| store::entry(record)).chain(self.usual.take_entry()).collect()
     }
 
     /// Tells the monitor and the listener what to watch.
@@ -164,7 +169,7 @@ impl Mitigations {
                 known: records.filter_map(|record| record.known_flood()).collect(),
             };
             let nodes = snapshot.nodes_with(|filter| filter.object.uid == *uid).cloned().collect();
-            (uid.clone(), Arc::new(WatchedProtection { settings, nodes }))
+            (uid.clone(), Arc::new(WatchedProtection { settings, nodes, usual: self.usual.of(uid) }))
         });
         self.watched.send_replace(watched.collect());
     }
@@ -201,6 +206,9 @@ impl Mitigations {
         let filters =
             self.ledger.records().iter().filter(|record| record.is_on_nodes()).filter_map(filter).collect();
         index.set_mitigations(filters);
+        // The switches have the empty name, which no node has.
+        let confined = |record: &Arc<Mitigation>| Some((record.uid.clone(), record.sole_witness.clone()?));
+        index.confine_mitigations(self.ledger.records().iter().filter_map(confined).collect());
     }
 }
 

@@ -61,7 +61,8 @@ impl<'a> EventBuilder<'a> {
             let (vector, target, peak) = (text("vector"), text("target"), &now["peak"]["packetsPerSecond"]);
             let flood = format!("{vector} to {target}, peak {peak} packets/s");
             let note = now["message"].as_str().map_or(flood.clone(), |message| format!("{flood}; {message}"));
-            self.add(!["Expired", "Rejected"].contains(&phase), phase, "Mitigate", note);
+            let reason = if now["lifted"] == true { "Lifted" } else { phase };
+            self.add(!["Expired", "Rejected"].contains(&reason), reason, "Mitigate", note);
         }
         if Condition::of(now, condition_type::STALLED).status == "True" {
             self.of_conditions(before, now);

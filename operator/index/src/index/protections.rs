@@ -1,5 +1,6 @@
 //! Adds the filters that are derived from protections and their mitigations.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use sluice_address_set::AddressSet;
@@ -21,6 +22,11 @@ impl Index {
         self.mitigations = filters;
     }
 
+    /// Confines mitigations, by uid, to one node each.
+    pub fn confine_mitigations(&mut self, nodes: BTreeMap<String, String>) {
+        self.confined_mitigations = nodes;
+    }
+
     /// Returns the addresses of the nodes, the pods and the control plane.
     pub fn cluster_addresses(&self) -> AddressSet {
         cluster_addresses::addresses(&self.state.fleet, &self.desired, &self.nodes().collect::<Vec<_>>())
@@ -28,6 +34,12 @@ impl Index {
 
     pub(super) fn derived_filters(&self) -> impl Iterator<Item = Versions<'_>> {
         let sampling = self.protections().map(|protection| Arc::new(protection.sampling_filter()));
-        sampling.chain(self.mitigations.iter().cloned()).map(Versions::One)
+        let mitigations = self.mitigations.iter().cloned().map(|filter| {
+            match self.confined_mitigations.get(&filter.object.uid) {
+                Some(node) => Versions::OnNode(filter, node),
+                None => Versions::One(filter),
+            }
+        });
+        sampling.map(Versions::One).chain(mitigations)
     }
 }

@@ -6,6 +6,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use super::{Chain, Content, EXTENSIONS, Fragment, PORTED, Packet, Prefix, Question, SYN, Syn, TCP, UDP};
+use crate::reaction::Reaction;
 
 const VLAN_TAGS: [u16; 3] = [0x8100, 0x88a8, 0x9100];
 const MAX_EXTENSIONS: usize = 8;
@@ -164,6 +165,7 @@ fn bare(source: IpAddr, destination: IpAddr, protocol: u8, ttl: u8, length: u16)
         payload: Prefix::EMPTY,
         has_data: false,
         content: None,
+        reaction: Reaction::Unknown,
     }
 }
 

@@ -26,6 +26,7 @@ pub fn encode(fleet_status: &FleetStatus, encoder: &mut DescriptorEncoder) -> fm
         ("received", &totals.samples_received),
         ("lost", &totals.samples_lost),
         ("rejected", &totals.samples_rejected),
+        ("unreadable", &totals.samples_unreadable),
     ];
     counters(
         encoder,

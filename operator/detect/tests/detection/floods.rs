@@ -1,103 +1,14 @@
-//! Runs the detector in simulated time against generated clients and floods.
-#![allow(clippy::unwrap_used, reason = "a panic is how a test fails")]
+//! Tests that floods are found and described.
 
-use std::net::IpAddr;
 use std::sync::Arc;
 
-use ipnet::IpNet;
 use sluice_address_set::AddressSet;
-use sluice_detect::{Detector, Finding, KnownFlood, Sample, Settings};
+use sluice_detect::{Detector, Finding, KnownFlood, Reaction, Sample, Settings};
 use sluice_frames::clients;
 use sluice_frames::floods::Flood;
-use sluice_mine::Packet;
 use sluice_sets::Contents;
 
-const SERVER: &str = "203.0.113.10";
-const SERVER6: &str = "2001:db8:100::10";
-const TICK_MS: i64 = 100;
-/// Clients send 8,000 packets per second, sampled at this rate.
-const RATE: u32 = 20;
-const CLIENT_SAMPLES: u64 = 40;
-const CLIENTS: u32 = 2_000;
-
-struct World {
-    detector: Detector,
-    settings: Settings,
-    server: IpAddr,
-    now: i64,
-    number: u64,
-    /// Each with the time at which it was made.
-    findings: Vec<(i64, Finding)>,
-}
-
-impl World {
-    fn new(server: &str, settings: Settings) -> World {
-        let detector = Detector::new(settings.clone(), 0);
-        World { detector, settings, server: server.parse().unwrap(), now: 0, number: 0, findings: Vec::new() }
-    }
-
-    fn with_baseline(server: &str, settings: Settings) -> World {
-        let mut world = World::new(server, settings);
-        world.run(20_000, 0, |_, _| unreachable!());
-        world
-    }
-
-    /// Runs the clients, and `extra` more samples in each tick. Findings become known floods, as the operator makes them.
-    fn run(&mut self, milliseconds: i64, extra: u64, frame: impl Fn(u64, IpAddr) -> Vec<u8>) {
-        for _ in 0..milliseconds / TICK_MS {
-            for at in 0..CLIENT_SAMPLES + extra {
-                self.number += 1;
-                let (number, is_client) =
-                    (self.number, at * CLIENT_SAMPLES % (CLIENT_SAMPLES + extra) < CLIENT_SAMPLES);
-                let frame = if is_client {
-                    clients::frame(scattered(number), CLIENTS, self.server)
-                } else {
-                    frame(scattered(number), self.server)
-                };
-                let header = &frame[..frame.len().min(128)];
-                self.detector.observe(
-                    &Sample { header, length: frame.len() as u32, rate: RATE, is_dropped: false },
-                    self.now,
-                );
-            }
-            self.now += TICK_MS;
-            for finding in self.detector.tick(self.now).into_iter().filter_map(|suspect| suspect.analyse()) {
-                if !finding.patterns.is_empty() {
-                    let (name, target, patterns) =
-                        (self.now.to_string(), finding.target, finding.patterns.clone());
-                    self.settings.known.push(KnownFlood { name, target, patterns });
-                    self.detector.configure(self.settings.clone());
-                }
-                self.findings.push((self.now, finding));
-            }
-        }
-    }
-
-    /// Returns the share of 3,000 unseen frames that the known floods match.
-    fn dropped(&self, frame: impl Fn(u64, IpAddr) -> Vec<u8>) -> f64 {
-        let is_dropped = |number: &u64| {
-            let frame = frame(*number, self.server);
-            let packet = Packet::parse(&frame, frame.len() as u32).unwrap();
-            let mut known =
-                self.settings.known.iter().filter(|flood| flood.target.contains(&packet.destination()));
-            known.any(|flood| flood.patterns.iter().any(|pattern| pattern.matches(&packet)))
-        };
-        (1 << 50..(1 << 50) + 3_000).filter(is_dropped).count() as f64 / 3_000.0
-    }
-
-    fn clients_dropped(&self) -> f64 {
-        self.dropped(|number, server| clients::frame(number, 1 << 20, server))
-    }
-}
-
-/// A sampler sees packets of unrelated flows.
-fn scattered(number: u64) -> u64 {
-    number.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 20
-}
-
-fn net(text: &str) -> IpNet {
-    text.parse().unwrap()
-}
+use crate::world::{CLIENTS, SERVER, SERVER6, Sampled, TICK_MS, World, net, scattered};
 
 #[test]
 fn each_flood_is_described_within_half_a_second_and_no_client_matches() {
@@ -127,7 +38,7 @@ fn a_known_flood_is_measured_and_a_new_vector_is_found_beside_it() {
     let mut world = World::with_baseline(SERVER, Settings::default());
     world.run(10_000, 500, |number, server| Flood::Ntp.frame(number, server));
     assert_eq!(world.findings.len(), 1);
-    let (_, rate) = world.detector.known_rates().next().unwrap();
+    let rate = world.detector.known_floods().next().unwrap().1.rate;
     assert!((95_000.0..105_000.0).contains(&rate.packets_per_second), "{rate:?}");
     world.run(500, 500, |number, server| Flood::Syn.frame(number, server));
     assert!(world.dropped(|number, server| Flood::Syn.frame(number, server)) >= 0.95);
@@ -172,15 +83,13 @@ fn samples_that_arrive_during_the_analysis_do_not_enter_the_baseline() {
     let ntp = |number, server| Flood::Ntp.frame(number, server);
     let send = |world: &mut World, now| {
         for frame in (0..500).map(|number| ntp(scattered(number), world.server)) {
-            let sample =
-                Sample { header: &frame[..128], length: frame.len() as u32, rate: RATE, is_dropped: false };
-            world.detector.observe(&sample, now);
+            Sampled::of(frame, Reaction::Unanswered).send(&mut world.detector, now);
         }
     };
     send(&mut world, 20_000);
     let Finding { target, patterns, .. } = world.detector.tick(20_100).pop().unwrap().analyse().unwrap();
     send(&mut world, 20_150);
-    let known = vec![KnownFlood { name: "first".to_owned(), target, patterns }];
+    let known = vec![KnownFlood { name: "first".to_owned(), target, patterns, sole_witness: None }];
     world.detector.configure(Settings { known, ..Settings::default() });
     world.now = 20_150;
     world.run(5_000, 0, ntp);
@@ -198,7 +107,7 @@ fn exempt_sources_do_not_keep_a_mitigation_alive() {
     world.settings.never_drop = vec![Arc::new(Contents::new(AddressSet::collect([net("100.64.0.0/10")]), 1))];
     world.detector.configure(world.settings.clone());
     world.run(5_000, 500, ntp);
-    assert!(world.detector.known_rates().all(|(_, rate)| rate.packets_per_second < 10.0));
+    assert!(world.detector.known_floods().all(|(_, flood)| flood.rate.packets_per_second < 10.0));
     let (_, last) = world.findings.last().unwrap();
     assert_eq!(last.remainder.as_deref(), Some("the flood comes from neverDrop addresses"));
 }
@@ -209,22 +118,11 @@ fn a_flood_with_too_few_samples_is_reported() {
     let finding = (0..100).find_map(|tick| {
         let frame = Flood::Ntp.frame(tick as u64, SERVER.parse().unwrap());
         let rate = if tick < 50 { 1 } else { 10_000 };
-        detector
-            .observe(&Sample { header: &frame[..128], length: 500, rate, is_dropped: false }, tick * TICK_MS);
+        let sample = Sample { rate, ..Sample::default() };
+        Sampled { sample, ..Sampled::of(frame, Reaction::Unknown) }.send(&mut detector, tick * TICK_MS);
         detector.tick((tick + 1) * TICK_MS).pop()?.analyse()
     });
     assert!(finding.unwrap().remainder.unwrap().starts_with("too few samples"));
-}
-
-#[test]
-fn a_tenfold_flash_crowd_is_reported_without_a_pattern() {
-    let mut world = World::with_baseline(SERVER, Settings::default());
-    world.run(6_000, 9 * CLIENT_SAMPLES, |number, server| clients::frame(number, 1 << 20, server));
-    assert!(world.settings.known.is_empty(), "{:?}", world.settings.known);
-    assert!(
-        world.findings.first().is_some_and(|(at, _)| *at >= 22_000),
-        "a short burst is not worth an alert"
-    );
 }
 
 #[test]
@@ -249,7 +147,7 @@ fn only_targets_are_protected() {
         Settings { targets: vec![net("203.0.113.64/26")], ..Settings::default() },
     );
     world.run(3_000, 2_000, |number, server| Flood::Carpet.frame(number, server));
-    let targets: Vec<IpNet> = world.findings.iter().map(|(_, finding)| finding.target).collect();
+    let targets: Vec<_> = world.findings.iter().map(|(_, finding)| finding.target).collect();
     assert_eq!(targets, [net("203.0.113.64/26")]);
 }
 

@@ -1,0 +1,91 @@
+//! The baseline as one analysis sees it.
+
+use std::collections::HashSet;
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use ipnet::IpNet;
+use rand::SeedableRng;
+use rand::rngs::SmallRng;
+use rand::seq::IteratorRandom;
+use sluice_mine::{Analysis, Options, Packet, Pattern, Reaction, mine};
+
+/// What the miner gets: the target's own samples first, and at least some of the others.
+const FOR_MINING: usize = 8_000;
+const OWN_FOR_MINING: usize = 6_000;
+/// The miner runs at most this often for one analysis. Each run adds at most this many samples for the next.
+const RUNS: usize = 3;
+const COUNTEREXAMPLES: usize = 500;
+const TCP: u8 = 6;
+
+pub(crate) struct Snapshot {
+    pub(super) samples: Vec<Arc<Packet>>,
+    pub(super) seed: u64,
+}
+
+/// The senders that use a service without getting answers, as syslog clients do.
+pub(crate) struct OneWaySenders(HashSet<Use>);
+
+/// A source, a destination, a protocol and a destination port.
+type Use = (IpAddr, IpAddr, u8, Option<u16>);
+
+impl OneWaySenders {
+    pub fn contains(&self, packet: &Packet) -> bool {
+        one_way_use(packet).is_some_and(|found| self.0.contains(&found))
+    }
+}
+
+fn one_way_use(packet: &Packet) -> Option<Use> {
+    let is_one_way =
+        packet.protocol() != TCP && matches!(packet.reaction(), Reaction::Unanswered | Reaction::Unknown);
+    is_one_way.then(|| (packet.source(), packet.destination(), packet.protocol(), packet.destination_port()))
+}
+
+impl Snapshot {
+    pub fn one_way_senders(&self) -> OneWaySenders {
+        OneWaySenders(self.samples.iter().filter_map(|packet| one_way_use(packet)).collect())
+    }
+
+    /// Finds patterns that match no sample of the whole baseline.
+    ///
+    /// The miner gets only a part, which bounds its time. If a pattern matches samples outside of that part, it runs again with them.
+    pub fn mine(&self, target: &IpNet, attack: &[Packet], options: &Options) -> Analysis {
+        let mut part = self.part(target);
+        let mut analysis = mine(attack, &part, options);
+        for _ in 1..RUNS {
+            let matches =
+                |packet: &&Arc<Packet>| analysis.patterns.iter().any(|pattern| pattern.matches(packet));
+            let before = part.len();
+            part.extend(
+                self.samples.iter().filter(matches).take(COUNTEREXAMPLES).map(|packet| Packet::clone(packet)),
+            );
+            if part.len() == before {
+                return self.verified(analysis);
+            }
+            analysis = mine(attack, &part, options);
+        }
+        let is_safe = |pattern: &Pattern| !self.samples.iter().any(|packet| pattern.matches(packet));
+        if !analysis.patterns.iter().all(is_safe) {
+            analysis.patterns.retain(is_safe);
+            analysis.remainder =
+                Some("every pattern for a part of the flood also matches ordinary traffic".to_owned());
+        }
+        self.verified(analysis)
+    }
+
+    fn verified(&self, mut analysis: Analysis) -> Analysis {
+        analysis.patterns.iter_mut().for_each(|pattern| pattern.set_baseline_samples(self.samples.len()));
+        analysis
+    }
+
+    fn part(&self, target: &IpNet) -> Vec<Packet> {
+        let random = &mut SmallRng::seed_from_u64(self.seed);
+        let of = |is_own| {
+            self.samples.iter().filter(move |packet| target.contains(&packet.destination()) == is_own)
+        };
+        let others = of(false).count().min(FOR_MINING - OWN_FOR_MINING);
+        let mut chosen = of(true).choose_multiple(random, FOR_MINING - others);
+        chosen.extend(of(false).choose_multiple(random, FOR_MINING - chosen.len()));
+        chosen.into_iter().map(|packet| Packet::clone(packet)).collect()
+    }
+}

@@ -1,0 +1,113 @@
+//! Follows the floods that already have patterns: their rates, their witnesses, and the node's reaction to what gets through.
+
+use ipnet::IpNet;
+use sluice_mine::{Packet, Pattern, Reaction};
+
+use crate::rate::{Interval, Meter, Rate};
+use crate::sample::{Fate, Sample, Witness};
+
+/// Other witnesses confirm a flood when they see this share of the threshold.
+pub(crate) const CONFIRMING: f64 = 0.05;
+/// A rule is wrong if the node takes up this many of the last 32 packets that got through. Below the threshold, fewer are enough.
+const ACCEPTED: u32 = 8;
+const ACCEPTED_WITHOUT_FLOOD: u32 = 3;
+/// The failsafe is worth a mention if it passes this share of a flood.
+const FAILSAFE_SHARE: f64 = 0.1;
+
+/// A flood that already has patterns. Its packets count neither towards anomalies nor towards the baseline.
+#[derive(Clone, Debug)]
+pub struct KnownFlood {
+    pub name: String,
+    pub target: IpNet,
+    pub patterns: Vec<Pattern>,
+    /// Set until a second witness has confirmed the flood.
+    pub sole_witness: Option<Witness>,
+}
+
+impl KnownFlood {
+    pub(crate) fn pattern_of(&self, packet: &Packet) -> Option<&Pattern> {
+        let patterns = self.target.contains(&packet.destination()).then_some(&self.patterns)?;
+        patterns.iter().find(|pattern| pattern.matches(packet))
+    }
+
+    pub(crate) fn overlaps(&self, net: &IpNet) -> bool {
+        self.target.contains(net) || net.contains(&self.target)
+    }
+}
+
+/// What the samples say about a known flood now.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub struct FloodReport {
+    pub rate: Rate,
+    /// Another witness than the sole one sees it.
+    pub is_confirmed: bool,
+    /// The failsafe passes a notable part of it.
+    pub is_overridden: bool,
+    pub mistake: Option<Mistake>,
+}
+
+/// Why a flood's rules turn out to be wrong.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Mistake {
+    /// The node takes up the packets that get through.
+    Accepted,
+    /// The node used to reject the packets, and now something receives them.
+    NoLongerRejected,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct FloodWatch {
+    all: Meter,
+    of_other_witnesses: Meter,
+    of_failsafe: Meter,
+    /// One bit for each of the last packets that got through.
+    accepted: u32,
+    no_longer_rejected: u32,
+}
+
+impl FloodWatch {
+    /// `before` is the node's reaction to the samples that the matching pattern was made from.
+    pub fn add(&mut self, sample: &Sample, before: Reaction, is_other_witness: bool) {
+        let meters = [
+            (&mut self.all, true),
+            (&mut self.of_other_witnesses, is_other_witness),
+            (&mut self.of_failsafe, sample.fate == Fate::Failsafe),
+        ];
+        for (meter, _) in meters.into_iter().filter(|(_, applies)| *applies) {
+            meter.add(sample.packets(), sample.length);
+        }
+        if sample.fate == Fate::Dropped || sample.reaction == Reaction::Unknown {
+            return;
+        }
+        let was_ignored = matches!(before, Reaction::Unanswered | Reaction::Rejected);
+        let is_accepted =
+            sample.reaction == Reaction::Accepted || (was_ignored && sample.reaction == Reaction::Answered);
+        let is_received = before == Reaction::Rejected && sample.reaction != Reaction::Rejected;
+        self.accepted = self.accepted << 1 | u32::from(is_accepted);
+        self.no_longer_rejected = self.no_longer_rejected << 1 | u32::from(is_received);
+    }
+
+    pub fn tick(&mut self, interval: Interval) {
+        [&mut self.all, &mut self.of_other_witnesses, &mut self.of_failsafe]
+            .into_iter()
+            .for_each(|meter| meter.tick(interval));
+    }
+
+    /// `floor` is the protection's threshold.
+    pub fn report(&self, floor: Rate) -> FloodReport {
+        let rate = self.all.rate;
+        let enough = if rate.exceeds(floor) { ACCEPTED } else { ACCEPTED_WITHOUT_FLOOD };
+        let mistake = if self.accepted.count_ones() >= enough {
+            Some(Mistake::Accepted)
+        } else {
+            (self.no_longer_rejected == u32::MAX).then_some(Mistake::NoLongerRejected)
+        };
+        FloodReport {
+            rate,
+            is_confirmed: self.of_other_witnesses.rate.exceeds(floor.scaled(CONFIRMING)),
+            is_overridden: self.of_failsafe.rate.packets_per_second
+                > rate.packets_per_second * FAILSAFE_SHARE,
+            mistake,
+        }
+    }
+}

@@ -1,0 +1,59 @@
+//! What one detector watches.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use ipnet::IpNet;
+use sluice_address_set::AddressSet;
+use sluice_mine::{Packet, Pattern};
+use sluice_policy::Threshold;
+use sluice_sets::Contents;
+
+use crate::known::KnownFlood;
+use crate::rate::Rate;
+
+/// Lengths of the prefixes that are tracked beside hosts.
+const PREFIX_V4: u8 = 24;
+const PREFIX_V6: u8 = 48;
+
+#[derive(Clone, Debug, Default)]
+pub struct Settings {
+    /// Empty means every destination.
+    pub targets: Vec<IpNet>,
+    pub threshold: Threshold,
+    /// Sources that are never described by a pattern.
+    pub never_drop: Vec<Arc<Contents>>,
+    /// The cluster's own addresses. Their traffic is part of the baseline, and never a flood.
+    pub cluster: Arc<AddressSet>,
+    pub known: Vec<KnownFlood>,
+}
+
+impl Settings {
+    /// Returns the position of the known flood whose rules match the packet, and the matching pattern.
+    pub(crate) fn flood_of(&self, packet: &Packet) -> Option<(usize, &Pattern)> {
+        let found =
+            self.known.iter().enumerate().find_map(|(at, flood)| Some((at, flood.pattern_of(packet)?)))?;
+        let source = packet.source();
+        let is_exempt =
+            self.cluster.contains(source) || self.never_drop.iter().any(|set| set.addresses.contains(source));
+        (!is_exempt).then_some(found)
+    }
+
+    /// Returns the rates that a flood must exceed.
+    pub(crate) fn floor(&self) -> Rate {
+        let Threshold { packets_per_second, bits_per_second, .. } = self.threshold;
+        Rate { packets_per_second: packets_per_second as f64, bits_per_second: bits_per_second as f64 }
+    }
+
+    /// Returns the tracked prefix of a destination, which never extends beyond `targets`. Returns `None` if it is not protected.
+    pub(crate) fn prefix_of(&self, destination: IpAddr) -> Option<IpNet> {
+        if destination.is_multicast() {
+            return None;
+        }
+        let covering =
+            self.targets.iter().filter(|target| target.contains(&destination)).map(IpNet::prefix_len).min();
+        let widest = covering.or(self.targets.is_empty().then_some(0))?;
+        let length = widest.max(if destination.is_ipv4() { PREFIX_V4 } else { PREFIX_V6 });
+        IpNet::new(destination, length).ok().map(|net| net.trunc())
+    }
+}

@@ -1,0 +1,70 @@
+//! What the attacked node did about the sampled packets. Captures and switches cannot tell.
+
+use serde::{Deserialize, Serialize};
+
+/// The node's reaction to one packet.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Reaction {
+    #[default]
+    Unknown,
+    /// The node had sent on the flow before the packet arrived.
+    Wanted,
+    /// The packet began a connection or a conversation.
+    Accepted,
+    /// The node answered once. The source may be forged.
+    Answered,
+    Unanswered,
+    /// The node sent a RST or an ICMP error.
+    Rejected,
+}
+
+impl Reaction {
+    /// Whether the packet belongs to a flow that no mitigation may drop.
+    pub fn is_welcome(self) -> bool {
+        matches!(self, Reaction::Wanted | Reaction::Accepted)
+    }
+
+    pub(crate) fn is_reply(self) -> bool {
+        self.is_welcome() || self == Reaction::Answered
+    }
+}
+
+/// The number of samples with each reaction.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReactionCounts {
+    pub answered: u64,
+    pub unanswered: u64,
+    pub rejected: u64,
+    pub unknown: u64,
+}
+
+impl ReactionCounts {
+    /// Returns the reaction that stands for the whole group. A small share of answers is enough, because those may go to clients.
+    pub fn typical(&self) -> Reaction {
+        let known = self.answered + self.unanswered + self.rejected;
+        if known * 4 <= self.unknown {
+            Reaction::Unknown
+        } else if self.answered * 8 >= known {
+            Reaction::Answered
+        } else if self.rejected * 2 > known {
+            Reaction::Rejected
+        } else {
+            Reaction::Unanswered
+        }
+    }
+}
+
+impl FromIterator<Reaction> for ReactionCounts {
+    fn from_iter<T: IntoIterator<Item = Reaction>>(reactions: T) -> ReactionCounts {
+        let mut counts = ReactionCounts::default();
+        for reaction in reactions {
+            *match reaction {
+                Reaction::Unknown => &mut counts.unknown,
+                Reaction::Wanted | Reaction::Accepted | Reaction::Answered => &mut counts.answered,
+                Reaction::Unanswered => &mut counts.unanswered,
+                Reaction::Rejected => &mut counts.rejected,
+            } += 1;
+        }
+        counts
+    }
+}

@@ -1,0 +1,113 @@
+//! Turns a sender's batch of sFlow datagrams into samples for the detectors, and counts whatever is not used.
+
+use std::sync::Arc;
+
+use sluice_detect::{Fate, Reaction, Sample, Sender};
+use sluice_distribute::{Flows, SenderFlows};
+use sluice_proto::v1::{self, SampleNote};
+use sluice_sflow::{FlowSample, Output};
+
+use super::counters::ProtectionCounters;
+use super::sample_limit::SampleLimit;
+use super::sender_clock::SenderClocks;
+
+/// Samples per second from one node or switch. An agent stays within twice the largest budget.
+const SENDER_LIMIT: u32 = 20_000;
+/// Larger values come from a broken or lying sender.
+const MAX_SAMPLING_RATE: u32 = 1 << 24;
+const MAX_FRAME_LENGTH: u32 = 1 << 19;
+
+pub struct Intake {
+    limit: SampleLimit,
+    clocks: SenderClocks,
+    counters: Arc<ProtectionCounters>,
+}
+
+impl Intake {
+    pub fn new(counters: Arc<ProtectionCounters>) -> Intake {
+        Intake { limit: SampleLimit::default(), clocks: SenderClocks::default(), counters }
+    }
+
+    /// Calls `observe` with the usable samples, unless the sender has to wait.
+    pub fn read(&mut self, flows: &SenderFlows, now: i64, observe: impl FnOnce(&Sender, &[Sample])) {
+        let SenderFlows { sender: name, batch } = flows;
+        let sender = Sender { name: name.as_str().into(), is_switch: name.starts_with(Flows::SWITCH) };
+        self.counters.samples_lost.add(batch.lost);
+        let (samples, uptime) = self.decode(flows);
+        let has_notes = batch.notes.len() == samples.len();
+        let notes =
+            batch.notes.iter().copied().filter(|_| has_notes).chain(std::iter::repeat(SampleNote::default()));
+        let mut samples: Vec<_> = samples.into_iter().zip(notes).collect();
+        let received = samples.len();
+        samples.retain(|(sample, _)| {
+            (1..=MAX_SAMPLING_RATE).contains(&sample.rate) && sample.header.frame_length <= MAX_FRAME_LENGTH
+        });
+        samples.truncate(self.limit.take(name, samples.len(), SENDER_LIMIT, now));
+        self.counters.samples_rejected.add((received - samples.len()) as u64);
+        if !self.limit.tracks(name) {
+            return;
+        }
+        let late_ms = uptime.map_or(0, |uptime| self.clocks.late_ms(name, uptime, now));
+        let frames: Vec<_> =
+            samples.iter().filter_map(|noted| Some((noted.0.header.to_ip_frame()?, noted))).collect();
+        self.counters.samples_received.add(frames.len() as u64);
+        self.counters.samples_unreadable.add((samples.len() - frames.len()) as u64);
+        let samples = frames.iter().map(|((header, length), (flow, note))| Sample {
+            header,
+            length: *length,
+            rate: flow.rate,
+            fate: fate(flow, note, &sender),
+            reaction: reaction(note),
+            is_at_backend: note.decapsulated,
+            late_ms: late_ms.saturating_add(note.late_ms),
+        });
+        observe(&sender, &samples.collect::<Vec<_>>());
+    }
+
+    pub fn expire(&mut self, now: i64) {
+        self.limit.expire(now);
+        self.clocks.forget_silent(now);
+    }
+
+    /// Also returns the sender's uptime.
+    fn decode<'a>(
+        &self,
+        SenderFlows { sender, batch }: &'a SenderFlows,
+    ) -> (Vec<FlowSample<'a>>, Option<u32>) {
+        let (mut samples, mut uptime) = (Vec::new(), None);
+        for datagram in &batch.datagrams {
+            match sluice_sflow::decode(datagram) {
+                Ok(decoded) => {
+                    samples.extend(decoded.samples);
+                    uptime = Some(decoded.uptime_ms);
+                    self.counters.samples_unreadable.add(decoded.without_header.into());
+                }
+                Err(error) => {
+                    tracing::debug!(sender, %error, "invalid sFlow datagram");
+                    self.counters.datagrams_invalid.add(1);
+                }
+            }
+        }
+        (samples, uptime)
+    }
+}
+
+fn fate(flow: &FlowSample, note: &SampleNote, sender: &Sender) -> Fate {
+    match flow.output {
+        Output::Discarded(_) => Fate::Dropped,
+        Output::Interface(_) if !sender.is_switch => Fate::Balanced,
+        _ if note.failsafe => Fate::Failsafe,
+        _ => Fate::Passed,
+    }
+}
+
+fn reaction(note: &SampleNote) -> Reaction {
+    match note.reaction() {
+        v1::Reaction::Unspecified => Reaction::Unknown,
+        v1::Reaction::Wanted => Reaction::Wanted,
+        v1::Reaction::Accepted => Reaction::Accepted,
+        v1::Reaction::Answered => Reaction::Answered,
+        v1::Reaction::Unanswered => Reaction::Unanswered,
+        v1::Reaction::Rejected => Reaction::Rejected,
+    }
+}
