@@ -5,6 +5,7 @@
 pub mod clients;
 pub mod flood;
 mod servers;
+pub mod surge;
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::time::Duration;

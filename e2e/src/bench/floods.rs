@@ -1,4 +1,5 @@
-//! Measures how soon three live nodes drop each flood, how much of it they drop, and what the clients lose.
+//! Measures how soon three live nodes drop each flood, how much of it they drop, and what the clients lose. Also
+//! measures what legitimate surges lose.
 
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
@@ -12,6 +13,7 @@ use super::report::Table;
 use crate::harness::fleet::Options;
 use crate::harness::process::eventually;
 use crate::protection::flood::Flooding;
+use crate::protection::surge::{SURGES, Surge};
 use crate::protection::{FLOODS, PATIENCE, SERVER, Site, protection};
 
 /// How long a flood and the clients are checked once every node drops the flood.
@@ -29,6 +31,37 @@ pub struct FloodFigures {
     pub share_dropped: f64,
     pub requests: usize,
     pub requests_lost: usize,
+}
+
+#[derive(Debug, Serialize)]
+pub struct SurgeFigures {
+    pub surge: &'static str,
+    pub packets: u64,
+    pub packets_lost: u64,
+    /// Mitigations of any phase, each of which would raise an alert.
+    pub reports: usize,
+}
+
+pub fn measure_surges() -> anyhow::Result<Vec<SurgeFigures>> {
+    let directory = tempfile::tempdir()?;
+    let files = [("protection.yaml", &*protection(&["holdDown: 1s"]))];
+    let site = Site::start(Options::unique("bs", 1, directory.path()), &files)?;
+    let measure = |surge: Surge| {
+        eprintln!("surge: {}", surge.name);
+        let (before, surging) = (site.mitigations()?.len(), surge.start(&site.fleet)?);
+        std::thread::sleep(PHASE);
+        let ((packets, packets_lost), reports) = (surging.finish(), site.mitigations()?.len() - before);
+        site.wait_until_all_ended()?;
+        Ok(SurgeFigures { surge: surge.name, packets, packets_lost, reports })
+    };
+    SURGES.into_iter().map(measure).collect()
+}
+
+pub fn surge_table(surges: &[SurgeFigures]) -> Table {
+    let row = |SurgeFigures { surge, packets, packets_lost, reports }: &SurgeFigures| {
+        vec![(*surge).to_owned(), format!("{packets_lost} of {packets}"), reports.to_string()]
+    };
+    Table { heads: vec!["surge", "packets lost", "floods reported"], rows: surges.iter().map(row).collect() }
 }
 
 pub fn measure() -> anyhow::Result<Vec<FloodFigures>> {

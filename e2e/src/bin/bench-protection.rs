@@ -35,11 +35,11 @@ fn main() -> anyhow::Result<()> {
     let arguments = Arguments::parse();
     eprintln!("detector");
     let detector = detector::measure()?;
-    let floods = floods::measure()?;
+    let (floods, surges) = (floods::measure()?, floods::measure_surges()?);
     eprintln!("sample traffic of {} agents", arguments.agents);
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().max_blocking_threads(2).build()?;
     let traffic = runtime.block_on(scale::samples::measure(arguments.agents))?;
-    let tables = [floods::table(&floods), detector.table(), traffic.table()];
+    let tables = [floods::table(&floods), floods::surge_table(&surges), detector.table(), traffic.table()];
     let kernel = nix::sys::utsname::uname()?.release().to_string_lossy().into_owned();
     let build = if cfg!(debug_assertions) { "debug" } else { "release" };
     let conditions = format!("Linux {kernel}, {}, {build} build.", machine());
@@ -49,7 +49,7 @@ fn main() -> anyhow::Result<()> {
         replace_measured(&directory.join("protection.md"), MARKS, &format!("{conditions}\n{measured}"))?;
     }
     if arguments.json {
-        let report = serde_json::json!({"conditions": conditions, "floods": floods, "detector": detector, "traffic": traffic});
+        let report = serde_json::json!({"conditions": conditions, "floods": floods, "surges": surges, "detector": detector, "traffic": traffic});
         println!("{report:#}");
     } else {
         println!("{conditions}");

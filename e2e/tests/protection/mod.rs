@@ -6,6 +6,7 @@
 mod collectors;
 mod floods;
 mod life_cycle;
+mod surges;
 
 use std::time::Duration;
 

@@ -6,6 +6,7 @@ use sluice_e2e::harness::cluster::output;
 use sluice_e2e::harness::fleet::Options;
 use sluice_e2e::harness::process::{eventually, program};
 use sluice_e2e::protection::flood::Flooding;
+use sluice_e2e::protection::surge::CACHE_READS;
 use sluice_e2e::protection::{FLOOD_RATE, PATIENCE, REQUEST_RATE, SERVER, Site, protection};
 use sluice_frames::floods::Flood;
 
@@ -23,9 +24,9 @@ pub fn act(stop: &Stop) -> anyhow::Result<()> {
     let site = Site::start(Options::unique("dp", EDGES, directory.path()), &[("protection.yaml", &policy)])?;
     stop.pause(SECOND)?;
 
-    step(&format!("an NTP reflection flood of {FLOOD_RATE} packets per second starts"));
+    step(&format!("a memcached reflection flood of {FLOOD_RATE} packets per second starts"));
     let started = Instant::now();
-    let mut flooding = Flooding::of(&site.fleet, Flood::Ntp, SERVER)?;
+    let mut flooding = Flooding::of(&site.fleet, Flood::Memcached, SERVER)?;
     let outcome = eventually(PATIENCE, || Ok(flooding.outcome()))?;
     println!("    every node drops it after {} ms", outcome.took.as_millis());
     for _ in 0..3 {
@@ -35,6 +36,11 @@ pub fn act(stop: &Stop) -> anyhow::Result<()> {
         let (sent, failed) = (requests.sent, requests.failures.len());
         println!("    {dropped:.1} % of the flood dropped; {failed} of {sent} requests failed");
     }
+    step(&format!("a node makes {}, which match the same rule", CACHE_READS.name));
+    let (surging, second) = (CACHE_READS.start(&site.fleet)?, Instant::now());
+    stop.pause(2 * SECOND)?;
+    let (dropped, (sent, lost)) = (flooding.share_dropped(second) * 100.0, surging.finish());
+    println!("    {dropped:.1} % of the flood dropped; {lost} of {sent} requested packets lost");
     let (name, _) = site.wait_for(|_| true)?;
     run_cli(&site, &["mitigations", "describe", &name])?;
 
