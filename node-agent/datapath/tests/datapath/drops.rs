@@ -154,6 +154,8 @@ fn nobody_who_left_without_a_word_is_sampled_for() {
         let mut datapath = world.open();
         datapath.apply(&drop_ports(&["eth0"], &[9]), &eth).unwrap();
         datapath.sample_drops(Duration::from_nanos(1)).unwrap();
+        // The program reads the coarse clock, which lags by up to 10 ms.
+        std::thread::sleep(Duration::from_millis(30));
         send([udp(9, b"x")]);
         assert_eq!(dropped(&mut datapath), Dropped::default());
     });
