@@ -863,7 +863,7 @@ spec:
                       maxLength: 63
                       type: string
                     reactions:
-                      description: What the nodes did about the attack samples that match.
+                      description: The reactions of the nodes to the attack samples that match.
                       nullable: true
                       properties:
                         answered:

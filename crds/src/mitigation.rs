@@ -156,7 +156,7 @@ pub struct MitigationRule {
     #[x_kube(merge_strategy = ListMerge::Atomic)]
     #[schemars(length(max = 64))]
     pub fields: Vec<FieldShare>,
-    /// What the nodes did about the attack samples that match.
+    /// The reactions of the nodes to the attack samples that match.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reactions: Option<NodeReactions>,
 }

@@ -34,7 +34,7 @@ const STATE_MASK: u64 = 7;
 /// Another CPU may have written an entry after the reader read its clock.
 const CLOCK_SLACK: u64 = 2;
 
-/// What the node has sent on a flow.
+/// The states of a flow, by the packets that the node has sent on it.
 pub mod flow_state {
     pub const EMPTY: u64 = 0;
     /// A RST or an ICMP error.
@@ -183,7 +183,7 @@ impl FlowEntry {
     }
 }
 
-/// What the node did about a sampled packet.
+/// The node's reaction to a sampled packet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reaction {
     /// The node had sent on the flow before the packet arrived.

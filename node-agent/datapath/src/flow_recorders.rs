@@ -46,7 +46,7 @@ struct Attachment {
     pin: PathBuf,
 }
 
-/// What another process has done to a recorder.
+/// An external change to a recorder.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Damage {
     Detached,

@@ -35,7 +35,7 @@ impl KnownFlood {
     }
 }
 
-/// What the samples say about a known flood now.
+/// The current state of a known flood, estimated from samples.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct FloodReport {
     pub rate: Rate,

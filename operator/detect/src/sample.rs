@@ -22,7 +22,7 @@ pub struct Sample<'a> {
     pub late_ms: u32,
 }
 
-/// What the sender's data plane did with the packet.
+/// The verdict of the sender's data plane.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Fate {
     #[default]

@@ -1,4 +1,4 @@
-//! What one detector watches.
+//! The settings of one detector.
 
 use std::net::IpAddr;
 use std::sync::Arc;

@@ -79,7 +79,7 @@ impl<'l> Arrival<'l> {
     }
 }
 
-/// What selects a rule's bucket.
+/// The key of a rule's bucket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum Key {
     Rule,

@@ -17,7 +17,7 @@ pub struct Evidence {
     /// baseline, and assumes that later traffic resembles the baseline.
     pub benign_bound: f64,
     pub fields: Vec<FieldEvidence>,
-    /// What the node did about the matching samples. A capture cannot tell.
+    /// The node's reactions to the matching samples. A capture has none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reactions: Option<ReactionCounts>,
 }

@@ -1,4 +1,4 @@
-//! What the attacked node did about the sampled packets. Captures and switches cannot tell.
+//! The attacked node's reactions to sampled packets. Samples from captures and switches have none.
 
 use serde::{Deserialize, Serialize};
 

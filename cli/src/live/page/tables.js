@@ -41,7 +41,7 @@ function ruleCell(view, rule) {
   const key = JSON.stringify([rule.kind, rule.policy, rule.rule, rule.verdict]);
   const withoutSamples = ["drop", "pass", "redirect"].includes(rule.verdict)
     ? emptyText(view, "sources", "No packet was sampled in the last 10 seconds.")
-    : "Packets are listed under the rule that decides them.";
+    : "Packets are listed under the rule that gave their verdict.";
   const packets = rule.samples.map(({ timeMs, node, packet }) => el("div.note", `${clock(timeMs)} ${node} `, el("code", packet)));
   const cell = el("details", el("summary", rule.rule), packets.length ? packets : el("div.note", withoutSamples));
   cell.open = openRules.has(key);

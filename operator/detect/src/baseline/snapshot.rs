@@ -10,7 +10,7 @@ use rand::rngs::SmallRng;
 use rand::seq::IteratorRandom;
 use sluice_mine::{Analysis, Options, Packet, Pattern, Reaction, mine};
 
-/// What the miner gets: the target's own samples first, and at least some of the others.
+/// The miner gets this many samples: the target's own first, and at least some of the others.
 const FOR_MINING: usize = 8_000;
 const OWN_FOR_MINING: usize = 6_000;
 /// The miner runs at most this often for one analysis. Each run adds at most this many samples for the next.
