@@ -34,7 +34,7 @@ pub fn read(text: &[u8], names: &[String], max_invalid_lines: u32) -> Result<Add
         return Err(ListError::MissingColumn(quote(name)));
     }
     if let Some(Line { number, text, .. }) = table.preamble.first() {
-        let problem = "is a header without entries: for an empty list, write a comment, such as # none";
+        let problem = "is a header without entries: for an empty list, write the line # none";
         let is_header = table.preamble.len() == 1 && table.has_named_columns() || table.column.is_some();
         return Err(if is_header { ListError::at(*number, text, problem) } else { rejection(*number, text) });
     }

@@ -11,11 +11,14 @@ use sluice_sets::{AddressList, ListState, is_blank, read_columns};
 
 use super::file::{Stamp, read_bytes};
 use super::partial_writes::PartialWrites;
+use crate::emptied::{has_comment, has_entries, is_declared_empty};
 
 /// The last version of each list, by file name and chosen columns.
 #[derive(Debug, Default)]
 pub struct Lists {
     files: BTreeMap<(String, Vec<String>), (Option<Stamp>, ListState)>,
+    /// The files whose last valid version had entries.
+    pub(super) filled: BTreeSet<String>,
     /// These are read once they are whole.
     pub(super) unfinished: PartialWrites,
 }
@@ -33,12 +36,21 @@ impl Lists {
         };
         let wanted: BTreeSet<_> = sets.iter().flat_map(of_set).collect();
         self.files.retain(|key, _| wanted.contains(key));
+        self.filled.retain(|file| folder.join(file).exists() || wanted.iter().any(|(name, _)| name == file));
         let mut states = BTreeMap::new();
         for (file, columns) in wanted {
             let (stamp, state) = self.files.entry((file.clone(), columns.clone())).or_default();
             let path = folder.join(&file);
-            match self.unfinished.read_changed(&path, stamp, || read_file(&path, &columns)) {
-                Some(Ok(list)) => *state = ListState { good: Some(Arc::new(list)), ..ListState::default() },
+            let was_filled = self.filled.contains(&file);
+            match self.unfinished.read_changed(&path, stamp, || read_file(&path, &columns, was_filled)) {
+                Some(Ok(list)) => {
+                    if has_entries(&list) {
+                        self.filled.insert(file.clone());
+                    } else {
+                        self.filled.remove(&file);
+                    }
+                    *state = ListState { good: Some(Arc::new(list)), ..ListState::default() };
+                }
                 Some(Err(fault)) => state.fault = Some(fault),
                 None => {}
             }
@@ -77,17 +89,17 @@ fn set(object: &Object) -> Option<&XdpAddressSet> {
     }
 }
 
-fn read_file(file: &Path, columns: &[String]) -> Result<AddressList, String> {
+fn read_file(file: &Path, columns: &[String], was_filled: bool) -> Result<AddressList, String> {
     let bytes = read_bytes(file, MAX_FEED_BYTES).map_err(|problem| problem.message)?;
     // A full disk, a crash or a failed download leaves such a file.
     if is_blank(&bytes) {
-        return Err("the file is empty: for an empty list, write a comment, such as # none".to_owned());
+        return Err("the file is empty: for an empty list, write the line # none".to_owned());
     }
     let list = read_columns(&bytes, columns).map_err(|fault| fault.to_string())?;
-    // A comment or an empty ipset shows that the list is meant to be empty. `[]` may be the result of a failed download.
-    let is_intended = bytes.iter().any(|byte| b"#;".contains(byte)) || bytes.starts_with(b"create ");
-    if list.entries == 0 && list.by_country.is_empty() && !is_intended {
-        return Err("the file has no entries: for an empty list, write a comment, such as # none".to_owned());
+    // `[]` may be the result of a failed download. Any comment is enough for a list that has no entries to lose.
+    let is_intended = || is_declared_empty(&bytes) || !was_filled && has_comment(&bytes);
+    if !has_entries(&list) && !is_intended() {
+        return Err("the file has no entries: for an empty list, write the line # none".to_owned());
     }
     Ok(list)
 }
@@ -112,7 +124,7 @@ mod tests {
             [("[]", false), (r#"{"prefixes":[]}"#, false), (",,\n", false), ("# none\n", true)]
         {
             fs::write(&file, text).expect("written");
-            assert_eq!(read_file(&file, &[]).is_ok(), is_read, "{text}");
+            assert_eq!(read_file(&file, &[], false).is_ok(), is_read, "{text}");
         }
     }
 
@@ -143,9 +155,14 @@ mod tests {
     fn a_list_without_addresses_has_a_word_that_it_is_meant() {
         let place = tempfile::tempdir().expect("a directory");
         let (mut lists, objects) = (Lists::default(), [naming(&["a.txt"])]);
-        for (text, entries, is_sound) in
-            [("192.0.2.7\n", 1, true), ("\n", 1, false), ("# none\n", 0, true), ("", 0, false)]
-        {
+        for (text, entries, is_sound) in [
+            ("# Nothing yet\n", 0, true),
+            ("192.0.2.7\n", 1, true),
+            ("\n", 1, false),
+            ("# Generated\n", 1, false),
+            ("# none\n", 0, true),
+            ("", 0, false),
+        ] {
             fs::write(place.path().join("a.txt"), text).expect("written");
             let states = lists.read(place.path(), objects.iter());
             let state = &states[&ListRef::File("a.txt".to_owned())];

@@ -15,13 +15,14 @@ use super::lists::Lists;
 use super::parse::{Document, parse_documents, parse_fleet};
 use super::partial_writes::PartialWrites;
 use super::skipped::{EXTENSIONS, SkippedFiles, is_hidden};
+use crate::emptied::says_none;
 use crate::yaml::Origin;
 
 /// Of a directory, what is no policy but the fleet configuration.
 pub const FLEET_FILE: &str = "fleet.yaml";
 
 const EMPTY: &str = "the file is empty, as after a failed script, so its last valid version stays active: delete the \
-                     file, or write a comment, such as # none";
+                     file, or write the line # none";
 
 /// A directory and what was last read of it.
 #[derive(Debug)]
@@ -44,6 +45,8 @@ struct FileState {
     good: Vec<(ObjectKey, Arc<Object>, Origin)>,
     /// The file has been invalid or empty since this process started, so its objects are unknown.
     unread: bool,
+    /// The last valid version had objects or settings.
+    is_filled: bool,
     /// The file has lost its contents. This is no problem for offline commands, which have no earlier version.
     is_emptied: bool,
     problems: Vec<Problem>,
@@ -173,11 +176,14 @@ impl Directory {
         let Some(text) = self.lists.unfinished.read_changed(file, &mut state.stamp, read) else { return };
         state.is_emptied = false;
         let result = text.and_then(|text| match is_fleet(file) {
-            true if is_empty(&text) => {
+            true if is_empty(&text) || state.is_filled && is_only_a_header(&text) => {
                 state.is_emptied = true;
                 Ok(())
             }
-            true => parse_fleet(file, &text).map(|fleet| self.fleet = Some(fleet)),
+            true => parse_fleet(file, &text).map(|fleet| {
+                state.is_filled = !has_only_comments(&text);
+                self.fleet = Some(fleet);
+            }),
             false => {
                 parse_documents(file, &text).map(|documents| state.accept(documents, &text, self.started))
             }
@@ -211,15 +217,16 @@ impl FileState {
         self.unread && !self.is_emptied
     }
 
-    /// Takes the file's new objects. A file loses all its objects only if a comment shows that this is intended.
+    /// Takes the file's new objects. A file loses all its objects only if it says `# none`.
     fn accept(&mut self, documents: Vec<Document>, text: &str, started: bool) {
-        if is_empty(text) && (self.unread || !started) {
+        if is_empty(text) && !started || self.unread && is_only_a_header(text) {
             (self.is_emptied, self.unread) = (true, true);
-        } else if documents.is_empty() && !text.contains('#') && !self.good.is_empty() {
+        } else if documents.is_empty() && self.is_filled && !says_none(text.as_bytes()) {
             self.is_emptied = true;
         } else {
             let shared = |Document { key, object, origin }| (key, Arc::new(object), origin);
             self.good = documents.into_iter().map(shared).collect();
+            self.is_filled = !self.good.is_empty();
             self.unread = false;
         }
     }
@@ -228,6 +235,15 @@ impl FileState {
 /// Whether the text has nothing but white space and YAML document markers.
 fn is_empty(text: &str) -> bool {
     text.lines().all(|line| matches!(line.trim(), "---" | "...") || is_blank(line.as_bytes()))
+}
+
+fn has_only_comments(text: &str) -> bool {
+    text.lines().all(|line| is_empty(line.split('#').next().unwrap_or_default()))
+}
+
+/// Whether the text has at most comments, and none of them is `# none`.
+fn is_only_a_header(text: &str) -> bool {
+    has_only_comments(text) && !says_none(text.as_bytes())
 }
 
 fn is_fleet(file: &Path) -> bool {
@@ -328,13 +344,21 @@ mod tests {
     }
 
     #[test]
-    fn an_emptied_file_keeps_its_objects_until_it_has_a_comment() {
+    fn an_emptied_file_keeps_its_objects_until_it_says_none() {
         let place = tempfile::tempdir().expect("a directory");
         let file = place.path().join("a.yaml");
         fs::write(&file, filter("edge")).expect("written");
         let mut directory = Directory::new(place.path());
         directory.read().expect("listed");
-        for text in ["", "\n \n", "---\n", "null\n", "{apiVersion: v1, kind: List, items: []}\n"] {
+        for text in [
+            "",
+            "\n \n",
+            "---\n",
+            "null\n",
+            "# Generated\n",
+            "---\n# Source: a.yaml\n",
+            "{apiVersion: v1, kind: List, items: []}\n",
+        ] {
             fs::write(&file, text).expect("written");
             let desired = directory.read_for_status().expect("listed");
             assert_eq!(names(&desired), ["edge"], "{text:?}");
@@ -392,7 +416,7 @@ mod tests {
     fn an_emptied_fleet_file_keeps_its_configuration() {
         let place = tempfile::tempdir().expect("a directory");
         let (file, mut directory) = (place.path().join(FLEET_FILE), Directory::new(place.path()));
-        for (text, problems) in [("failsafe: {burst: 7}\n", 0), ("", 1)] {
+        for (text, problems) in [("failsafe: {burst: 7}\n", 0), ("", 1), ("---\n# Generated\n", 1)] {
             fs::write(&file, text).expect("written");
             let desired = directory.read_for_status().expect("listed");
             assert_eq!(
@@ -400,5 +424,8 @@ mod tests {
                 (7, problems)
             );
         }
+        fs::write(&file, "# none\n").expect("written");
+        let desired = directory.read_for_status().expect("listed");
+        assert_ne!(desired.fleet.expect("a fleet").failsafe.burst, 7);
     }
 }

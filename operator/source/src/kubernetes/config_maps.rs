@@ -18,6 +18,7 @@ use tokio::task::JoinHandle;
 
 use super::reflector::events;
 use super::short_watches;
+use crate::emptied::{has_comment, has_entries, is_declared_empty};
 
 /// Namespace and name.
 type Name = (String, String);
@@ -104,16 +105,24 @@ impl Found {
     }
 }
 
+const EMPTY: &str = "the list is empty: if that is intended, write the line # none";
+
 /// A fault keeps the last good list.
 fn read(found: &Found, (wanted, columns): &Wanted, state: &mut ListState) {
-    match list(found, wanted.key.as_deref(), columns) {
+    let was_filled = state.good.as_deref().is_some_and(has_entries);
+    match list(found, wanted.key.as_deref(), columns, was_filled) {
         Ok(list) => *state = ListState { good: Some(Arc::new(list)), ..ListState::default() },
         Err(fault) => state.fault = Some(fault),
     }
 }
 
 /// Reads one key, or each key on its own, since they may have different forms.
-fn list(found: &Found, key: Option<&str>, columns: &[String]) -> Result<AddressList, String> {
+fn list(
+    found: &Found,
+    key: Option<&str>,
+    columns: &[String],
+    was_filled: bool,
+) -> Result<AddressList, String> {
     let data = match found {
         Found::Unread => return Err("has not been read yet".to_owned()),
         Found::Unreadable(why) => return Err(why.clone()),
@@ -129,13 +138,20 @@ fn list(found: &Found, key: Option<&str>, columns: &[String]) -> Result<AddressL
     }
     // A failed download leaves such a value.
     if !values.is_empty() && values.iter().all(|(_, bytes)| is_blank(bytes)) {
-        return Err("the list is empty: if that is intended, write a comment, such as # none".to_owned());
+        return Err(EMPTY.to_owned());
     }
     let read = |(name, bytes): (&String, &Vec<u8>)| {
         let place = if key.is_none() && data.len() > 1 { format!("key {name}: ") } else { String::new() };
         read_complete_list(bytes, columns).map_err(|error| format!("{place}{error}"))
     };
-    let lists: Vec<AddressList> = values.into_iter().map(read).collect::<Result<_, _>>()?;
+    let lists: Vec<AddressList> = values.iter().copied().map(read).collect::<Result<_, _>>()?;
+    let is_only_a_header = || {
+        values.iter().any(|(_, bytes)| has_comment(bytes))
+            && !values.iter().any(|(_, bytes)| is_declared_empty(bytes))
+    };
+    if was_filled && !lists.iter().any(has_entries) && is_only_a_header() {
+        return Err(EMPTY.to_owned());
+    }
     Ok(AddressList::union(lists.iter()))
 }
 
@@ -227,6 +243,7 @@ mod tests {
             (found(&[("a", "192.0.2.0/24")]), Some("b"), "write one of a"),
             (found(&[("b", "no list")]), Some("b"), "line 1: \"no list\""),
             (found(&[("b", "\n")]), Some("b"), "the list is empty"),
+            (found(&[("b", "# Generated\n")]), Some("b"), "the list is empty"),
             (Found::Absent, None, "there is no such ConfigMap"),
             (Found::Unread, None, "not been read yet"),
         ] {
