@@ -50,6 +50,8 @@ use crate::services::ServiceController;
 
 /// The file in the data directory that holds the path of the policy directory, for `kubectl sluice block`.
 pub const POLICY_DIRECTORY_FILE: &str = "policy-directory";
+/// The file in the data directory that keeps the guards of the policy files across restarts.
+const POLICY_HISTORY_FILE: &str = "policy-history.json";
 
 /// Events of all agents that may wait to be passed on.
 const EVENTS: usize = 1024;
@@ -299,7 +301,7 @@ async fn directory_parts(path: &Path, args: &RunArgs) -> anyhow::Result<ModePart
         writer.clear().context("status directory")?;
     }
     Ok(ModeParts {
-        desired: directory::watch(path).await?,
+        desired: directory::watch(path, Some(args.data.join(POLICY_HISTORY_FILE))).await?,
         relist: watch::Sender::default(),
         authority: Arc::new(pki.authority),
         enrollment: EnrollmentMode::Tokens(pki.tokens),

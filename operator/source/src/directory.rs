@@ -5,6 +5,7 @@
 //! read only after its writer has closed it.
 
 mod file;
+mod history;
 mod lists;
 mod parse;
 mod partial_writes;

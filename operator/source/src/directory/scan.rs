@@ -11,6 +11,7 @@ use sluice_plan::Fleet;
 use sluice_sets::is_blank;
 
 use super::file::{MAX_FILE_BYTES, Stamp, read_text};
+use super::history::{History, HistoryFile};
 use super::lists::Lists;
 use super::parse::{Document, parse_documents, parse_fleet};
 use super::partial_writes::PartialWrites;
@@ -37,6 +38,8 @@ pub struct Directory {
     started: bool,
     /// The objects that this process has read. It is filled only while some file is unread.
     seen: BTreeSet<ObjectKey>,
+    /// Offline commands have none.
+    history: Option<HistoryFile>,
 }
 
 #[derive(Debug, Default)]
@@ -62,7 +65,31 @@ impl Directory {
             fleet: None,
             started: false,
             seen: BTreeSet::new(),
+            history: None,
         }
+    }
+
+    /// Continues from the history that an earlier process has saved in `file`, and keeps that file up to date.
+    pub(super) fn with_history(path: &Path, file: PathBuf) -> Directory {
+        let (mut directory, history) = (Directory::new(path), HistoryFile::open(file));
+        for name in &history.saved.files {
+            let file = path.join(name);
+            let state = FileState { is_filled: true, unread: !is_fleet(&file), ..FileState::default() };
+            directory.files.insert(file, state);
+        }
+        directory.lists.filled.clone_from(&history.saved.lists);
+        directory.history = Some(history);
+        directory
+    }
+
+    fn save_history(&mut self) {
+        let Some(history) = &mut self.history else { return };
+        let name = |file: &Path| file.file_name().unwrap_or_default().to_string_lossy().into_owned();
+        let filled = self.files.iter().filter(|(_, state)| state.is_filled);
+        history.save(History {
+            files: filled.map(|(file, _)| name(file)).collect(),
+            lists: self.lists.filled.clone(),
+        });
     }
 
     /// Reads what changed since the last call.
@@ -85,6 +112,7 @@ impl Directory {
         problems.extend(duplicates);
         let lists = self.lists.read(&self.path, objects.values().map(AsRef::as_ref));
         problems.extend(self.lists.problems(&self.path));
+        self.save_history();
         let partial = self.files.values().any(|state| state.unread);
         let removed = if partial { self.removed(&objects) } else { BTreeSet::new() };
         let fleet = self.fleet.clone();
@@ -427,5 +455,46 @@ mod tests {
         fs::write(&file, "# none\n").expect("written");
         let desired = directory.read_for_status().expect("listed");
         assert_ne!(desired.fleet.expect("a fleet").failsafe.burst, 7);
+    }
+
+    /// Reads the directory as a newly started operator does.
+    fn restarted(place: &Path) -> Desired {
+        Directory::with_history(place, place.join(".history")).read_for_status().expect("listed")
+    }
+
+    #[test]
+    fn an_emptied_policy_file_is_still_guarded_after_a_restart() {
+        let place = tempfile::tempdir().expect("a directory");
+        let write = |name: &str, text: &str| fs::write(place.path().join(name), text).expect("written");
+        write("a.yaml", &filter("edge"));
+        write("notes.yaml", "# This file never had objects.\n");
+        assert!(!restarted(place.path()).partial);
+        for text in
+            ["{apiVersion: v1, kind: List, items: []}\n", "{apiVersion: v1, kind: Status}\n", "# Generated\n"]
+        {
+            write("a.yaml", text);
+            let desired = restarted(place.path());
+            assert!(desired.partial && desired.removed.is_empty(), "{text:?}");
+            assert_eq!(desired.problems.len(), 1, "{desired:?}");
+        }
+        write("a.yaml", "# none\n");
+        let desired = restarted(place.path());
+        assert!(!desired.partial && desired.problems.is_empty(), "{desired:?}");
+    }
+
+    #[test]
+    fn an_emptied_list_or_fleet_file_is_still_guarded_after_a_restart() {
+        let place = tempfile::tempdir().expect("a directory");
+        let write = |name: &str, text: &str| fs::write(place.path().join(name), text).expect("written");
+        let head = "apiVersion: sluice.dev/v1alpha1\nkind: XdpAddressSet\nmetadata: {name: bad}\n";
+        write("set.yaml", &format!("{head}spec: {{files: [bad.txt]}}\n"));
+        write("bad.txt", "192.0.2.7\n");
+        write(FLEET_FILE, "failsafe: {burst: 7}\n");
+        assert!(restarted(place.path()).problems.is_empty());
+        write("bad.txt", "# Generated\n");
+        write(FLEET_FILE, "# Generated\n");
+        let desired = restarted(place.path());
+        assert!(desired.fleet.is_none() && desired.lists.values().all(|list| list.good.is_none()));
+        assert_eq!(desired.problems.len(), 2, "{desired:?}");
     }
 }

@@ -1,0 +1,45 @@
+//! Stores facts about the directory's files, so that their guards survive a restart of the operator.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::path::PathBuf;
+
+use serde::{Deserialize, Serialize};
+
+/// All names are relative to the directory.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct History {
+    /// The policy files and the fleet file, if their last valid version had contents.
+    pub files: BTreeSet<String>,
+    /// The lists whose last valid version had entries.
+    pub lists: BTreeSet<String>,
+}
+
+#[derive(Debug)]
+pub struct HistoryFile {
+    path: PathBuf,
+    pub saved: History,
+}
+
+impl HistoryFile {
+    /// A missing or damaged file counts as an empty history.
+    pub fn open(path: PathBuf) -> HistoryFile {
+        let saved = fs::read(&path).ok().and_then(|bytes| serde_json::from_slice(&bytes).ok());
+        HistoryFile { path, saved: saved.unwrap_or_default() }
+    }
+
+    /// A failure does not stop policy changes. The next call tries again.
+    pub fn save(&mut self, history: History) {
+        if history == self.saved {
+            return;
+        }
+        let bytes = serde_json::to_vec(&history).map_err(std::io::Error::from);
+        match bytes.and_then(|bytes| sluice_atomic_file::write(&self.path, &bytes)) {
+            Ok(()) => self.saved = history,
+            Err(error) => {
+                tracing::warn!(%error, file = %self.path.display(), "cannot save the history of the policy files");
+            }
+        }
+    }
+}
