@@ -5,6 +5,7 @@ use std::fs;
 use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
+use sluice_index::ObjectKey;
 
 /// All names are relative to the directory.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -14,6 +15,8 @@ pub struct History {
     pub files: BTreeSet<String>,
     /// The lists whose last valid version had entries.
     pub lists: BTreeSet<String>,
+    /// The file that provides each object.
+    pub owners: Vec<(ObjectKey, String)>,
 }
 
 #[derive(Debug)]

@@ -38,6 +38,8 @@ pub struct Directory {
     started: bool,
     /// The objects that this process has read. It is filled only while some file is unread.
     seen: BTreeSet<ObjectKey>,
+    /// The file that provides each object.
+    owners: BTreeMap<ObjectKey, PathBuf>,
     /// Offline commands have none.
     history: Option<HistoryFile>,
 }
@@ -65,6 +67,7 @@ impl Directory {
             fleet: None,
             started: false,
             seen: BTreeSet::new(),
+            owners: BTreeMap::new(),
             history: None,
         }
     }
@@ -78,6 +81,8 @@ impl Directory {
             directory.files.insert(file, state);
         }
         directory.lists.filled.clone_from(&history.saved.lists);
+        directory.owners =
+            history.saved.owners.iter().map(|(key, name)| (key.clone(), path.join(name))).collect();
         directory.history = Some(history);
         directory
     }
@@ -89,6 +94,7 @@ impl Directory {
         history.save(History {
             files: filled.map(|(file, _)| name(file)).collect(),
             lists: self.lists.filled.clone(),
+            owners: self.owners.iter().map(|(key, file)| (key.clone(), name(file))).collect(),
         });
     }
 
@@ -169,7 +175,7 @@ impl Directory {
         self.skipped.notes(&self.path)
     }
 
-    /// Returns the position of each object that was read. Of two objects with one name, the first is in force.
+    /// Returns the position of each object that was read. Of two objects with one name, it returns the first.
     pub fn origins(&self) -> BTreeMap<&ObjectKey, &Origin> {
         self.files
             .values()
@@ -220,21 +226,25 @@ impl Directory {
         state.unread |= !self.started && !is_fleet(file) && !state.problems.is_empty();
     }
 
-    /// One object of one name: the first file in order has it, a later one is reported.
-    fn merge(&self) -> (BTreeMap<ObjectKey, Arc<Object>>, Vec<Problem>) {
-        let mut owners: BTreeMap<&ObjectKey, &Path> = BTreeMap::new();
-        let (mut objects, mut problems) = (BTreeMap::new(), Vec::new());
+    /// Collects the objects of all files, and reports duplicates. The file that already provides an object keeps it, even while
+    /// that file is unread. Otherwise the first file in order wins.
+    fn merge(&mut self) -> (BTreeMap<ObjectKey, Arc<Object>>, Vec<Problem>) {
+        let mut found = Vec::new();
         for (file, state) in &self.files {
-            for (key, object, _) in &state.good {
-                if let Some(owner) = owners.get(key) {
-                    let message =
-                        format!("{key} is already in {}: rename or remove one of them", owner.display());
-                    problems.push(Problem { place: file.display().to_string(), message });
-                    continue;
-                }
-                owners.insert(key, file);
-                objects.insert(key.clone(), object.clone());
+            found.extend(state.good.iter().map(|(key, object, _)| (file, key, object)));
+        }
+        found.sort_by_key(|&(file, key, _)| self.owners.get(key) != Some(file));
+        self.owners.retain(|_, file| self.files.get(file.as_path()).is_some_and(|state| state.unread));
+        let (mut objects, mut problems) = (BTreeMap::new(), Vec::new());
+        for (file, key, object) in found {
+            if let Some(owner) = self.owners.get(key) {
+                let message =
+                    format!("{key} is already in {}: rename or remove one of them", owner.display());
+                problems.push(Problem { place: file.display().to_string(), message });
+                continue;
             }
+            self.owners.insert(key.clone(), file.clone());
+            objects.insert(key.clone(), object.clone());
         }
         (objects, problems)
     }
@@ -496,5 +506,24 @@ mod tests {
         let desired = restarted(place.path());
         assert!(desired.fleet.is_none() && desired.lists.values().all(|list| list.good.is_none()));
         assert_eq!(desired.problems.len(), 2, "{desired:?}");
+    }
+
+    #[test]
+    fn a_backup_copy_does_not_take_over() {
+        let place = tempfile::tempdir().expect("a directory");
+        let write = |name: &str, text: &str| fs::write(place.path().join(name), text).expect("written");
+        write("edge.yaml", &filter("edge"));
+        let mut directory = Directory::with_history(place.path(), place.path().join(".history"));
+        let active = directory.read().expect("listed").objects;
+        write("edge-old.yaml", &filter("edge").replace("eth0", "eth1"));
+        for desired in [directory.read().expect("listed"), restarted(place.path())] {
+            assert_eq!(desired.objects, active);
+            assert!(desired.problems[0].place.ends_with("edge-old.yaml"), "{desired:?}");
+        }
+        write("edge.yaml", "kind: [broken");
+        let broken = restarted(place.path());
+        assert!(broken.partial && broken.objects.is_empty(), "{broken:?}");
+        fs::remove_file(place.path().join("edge.yaml")).expect("removed");
+        assert_eq!(names(&restarted(place.path())), ["edge"]);
     }
 }
