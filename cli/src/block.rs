@@ -1,6 +1,7 @@
 //! `kubectl sluice block`, `unblock` and `blocked`. They edit the entries of an ordinary XdpAddressSet, with the user's own rights.
 
 mod cluster;
+mod deleted;
 mod directory;
 mod entries;
 mod objects;
@@ -89,6 +90,7 @@ pub async fn unblock(connection: &Connection, args: &Unblock) -> anyhow::Result<
         |bans: &[Option<Ban>]| Edit::unblock(bans, addresses, args.reason.as_deref(), Timestamp::now());
     let entries::Outcome { removed, after } = store.edit(&edit).await?;
     let removed: Vec<_> = removed.iter().filter(|ban| addresses.contains(&ban.prefix)).collect();
+    let is_deleted = removed.is_empty() && deleted::warn_if_enforced(connection, &store).await?;
     let remains = |prefix: &IpNet| after.iter().any(|ban| ban.prefix == *prefix);
     let is_done = |prefix: &IpNet, report: &AddressReport| !is_listed(prefix, report) || remains(prefix);
     let enforcement =
@@ -103,6 +105,8 @@ pub async fn unblock(connection: &Connection, args: &Unblock) -> anyhow::Result<
             let reason =
                 ban.reason.as_ref().map(|reason| format!(" ({})", printable(reason))).unwrap_or_default();
             format!("is still affected by the block of {}{reason}", ban.prefix)
+        } else if is_deleted {
+            "may still be blocked".to_owned()
         } else if !removed.iter().any(|ban| ban.prefix == *prefix) {
             "was not in the block list".to_owned()
         } else if reports.get(index).is_some_and(|report| Verdict::of(report) != Verdict::NotBlocked) {
@@ -116,7 +120,7 @@ pub async fn unblock(connection: &Connection, args: &Unblock) -> anyhow::Result<
         print_line(format_args!("{prefix} {state}"))?;
     }
     // With a reason, the caller only asked to remove its own block.
-    let is_complete = remaining.is_empty() || args.reason.is_some();
+    let is_complete = !is_deleted && (remaining.is_empty() || args.reason.is_some());
     if is_structured(change.output) {
         let nodes = enforcement.as_ref().map(Enforcement::structured);
         print_structured(
@@ -134,11 +138,14 @@ pub async fn list(connection: &Connection, args: &Blocked) -> anyhow::Result<Exi
     bans.sort_by_key(|ban| ban.prefix);
     if !bans.is_empty() && !store.has_filter().await? {
         eprintln!(
-            "warning: the XdpFilter {NAME} is missing, so nothing is dropped: block any address to create it"
+            "warning: the XdpFilter {NAME} is missing, so these blocks may have no effect: block any address to create it"
         );
     }
+    let is_deleted = bans.is_empty() && deleted::warn_if_enforced(connection, &store).await?;
     if is_structured(args.output) {
         print_structured(&json!({"blocked": structured(&bans)}), args.output)?;
+    } else if is_deleted {
+        print_line("The blocked addresses are unknown.")?;
     } else if bans.is_empty() {
         print_line("No blocked addresses.")?;
     } else {

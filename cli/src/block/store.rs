@@ -40,6 +40,13 @@ impl Store {
         }
     }
 
+    pub async fn has_set(&self) -> anyhow::Result<bool> {
+        Ok(match self {
+            Store::Cluster(store) => store.read().await?.is_some(),
+            Store::Directory(store) => store.read()?.is_some(),
+        })
+    }
+
     pub async fn has_filter(&self) -> anyhow::Result<bool> {
         match self {
             Store::Cluster(store) => store.has_filter().await,
