@@ -50,6 +50,15 @@ pub async fn block(connection: &Connection, args: &Block) -> anyhow::Result<Exit
     if !store.has_filter().await? {
         store.create_filter(objects::filter(operator.as_mut().ok()).await).await?;
     }
+    if let Store::Directory(directory) = &store
+        && let Some(link) = directory.swappable_link()
+    {
+        eprintln!(
+            "warning: {} is a symbolic link, and swapping it lifts all blocks: keep {NAME}.yaml and {NAME}-filter.yaml \
+             elsewhere, and link to them from each new directory",
+            link.display()
+        );
+    }
     let has_expired = || expires.is_some_and(|at| at <= Timestamp::now());
     let enforcement =
         wait(operator, change, |prefix, report| is_listed(prefix, report) || has_expired()).await?;

@@ -90,6 +90,14 @@ impl DirectoryStore {
         Ok(edit.outcome(bans))
     }
 
+    /// Returns a symbolic link on the way to the directory, unless the block list is itself a link to another place.
+    pub fn swappable_link(&self) -> Option<PathBuf> {
+        // A trailing slash would hide the last link.
+        let path: PathBuf = self.path.components().collect();
+        let link = path.ancestors().find(|part| part.is_symlink())?;
+        (!self.set_file().is_symlink()).then(|| link.to_owned())
+    }
+
     pub fn has_filter(&self) -> bool {
         self.filter_file().exists()
     }
@@ -188,6 +196,19 @@ mod tests {
             fs::write(store.set_file(), text).unwrap();
             assert!(block(&store, "192.0.2.7/32", "a").is_err(), "{text}");
             assert_eq!(fs::read_to_string(store.set_file()).unwrap(), text);
+        }
+    }
+
+    #[test]
+    fn a_link_on_the_way_to_the_directory_is_found() {
+        let place = tempfile::tempdir().unwrap();
+        let root = place.path().canonicalize().unwrap();
+        fs::create_dir_all(root.join("one/policies")).unwrap();
+        std::os::unix::fs::symlink("one", root.join("current")).unwrap();
+        let link = |path: &str| DirectoryStore::at(root.join(path)).unwrap().swappable_link();
+        assert_eq!(link("one/policies"), None);
+        for path in ["current", "current/", "current/policies"] {
+            assert_eq!(link(path), Some(root.join("current")), "{path}");
         }
     }
 }
