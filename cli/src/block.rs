@@ -5,13 +5,13 @@ mod deleted;
 mod directory;
 mod entries;
 mod objects;
+mod own;
 mod progress;
 mod store;
 
-use std::net::IpAddr;
 use std::process::ExitCode;
 
-use anyhow::{Context, bail, ensure};
+use anyhow::{Context, ensure};
 use ipnet::IpNet;
 use jiff::Timestamp;
 use serde_json::{Value, json};
@@ -35,7 +35,8 @@ pub async fn block(connection: &Connection, args: &Block) -> anyhow::Result<Exit
         let unchecked =
             "cannot check for the cluster's own addresses, so nothing was blocked; --force skips the check";
         let mut reached = operator.context(unchecked)?;
-        refuse_own(addresses, &look_up(&mut reached, addresses).await.context(unchecked)?)?;
+        let reports = look_up(&mut reached, addresses).await.context(unchecked)?;
+        own::refuse_own(addresses, &reports, matches!(store, Store::Directory(_)))?;
         operator = Ok(reached);
     }
     // Rounding up to a whole second never shortens the block.
@@ -173,23 +174,6 @@ pub async fn list(connection: &Connection, args: &Blocked) -> anyhow::Result<Exi
         print_table(&rows)?;
     }
     Ok(ExitCode::SUCCESS)
-}
-
-/// Also refuses the address from which the user is logged in, which sshd puts first in `SSH_CONNECTION`.
-fn refuse_own(addresses: &[IpNet], reports: &[AddressReport]) -> anyhow::Result<()> {
-    let session = std::env::var("SSH_CONNECTION").ok();
-    let client = session
-        .and_then(|text| text.split(' ').next()?.parse::<IpAddr>().ok())
-        .map(|client| client.to_canonical());
-    for (prefix, report) in addresses.iter().zip(reports) {
-        let own = match client.filter(|client| prefix.contains(client)) {
-            _ if !report.own.is_empty() => report.own.clone(),
-            Some(client) => format!("{client}, the address of this SSH session"),
-            None => continue,
-        };
-        bail!("{prefix} overlaps {own}, so nothing was blocked: add --force if you mean it");
-    }
-    Ok(())
 }
 
 /// Returns `None` if the user does not want to wait, or the operator is unreachable.

@@ -67,7 +67,31 @@ fn own(status: &FleetStatus, prefix: IpNet) -> Option<String> {
         || status.balancers.iter().flat_map(|balancer| balancer.addresses.iter().copied()).find(is_within);
     let service =
         || facts.desired.services.iter().flat_map(|services| services.keys().copied()).find(is_within);
-    admins.map(|net| format!("{net} of adminNetworks")).or_else(|| {
-        vip().or_else(service).map(|address| format!("the address {address} of a Service or load balancer"))
+    let backend = || {
+        let backends = status.balancers.iter().flat_map(|balancer| &balancer.backends);
+        backends.map(|backend| backend.address).find(is_within)
+    };
+    admins
+        .map(|net| format!("{net} of adminNetworks"))
+        .or_else(|| {
+            vip()
+                .or_else(service)
+                .map(|address| format!("the address {address} of a Service or load balancer"))
+        })
+        .or_else(|| backend().map(|address| format!("the backend {address} of a load balancer")))
+        .or_else(|| local_range(prefix))
+}
+
+/// Describes the loopback or link-local range that overlaps `prefix`. Routers and neighbour discovery use link-local addresses.
+fn local_range(prefix: IpNet) -> Option<String> {
+    let ranges = [
+        ("127.0.0.0/8", "loopback"),
+        ("::1/128", "loopback"),
+        ("169.254.0.0/16", "link-local"),
+        ("fe80::/10", "link-local"),
+    ];
+    ranges.into_iter().find_map(|(range, name)| {
+        let net: IpNet = range.parse().ok()?;
+        (net.contains(&prefix) || prefix.contains(&net)).then(|| format!("the {name} range {net}"))
     })
 }

@@ -98,3 +98,18 @@ fn own_addresses_and_open_ports_are_reported() {
     assert_eq!((stranger.own.as_str(), reaches_ssh(&stranger), reaches_ssh(&admin)), ("", false, true));
     assert!(report("nonsense").is_err());
 }
+
+#[test]
+fn loopback_and_link_local_addresses_are_own() {
+    let status = status();
+    for (prefix, is_own) in [
+        ("127.0.0.1/32", true),
+        ("::1/128", true),
+        ("169.254.1.1/32", true),
+        ("fe80::1/128", true),
+        ("fe00::/8", true),
+        ("2001:db8::1/128", false),
+    ] {
+        assert_eq!(own(&status, prefix.parse().unwrap()).is_some(), is_own, "{prefix}");
+    }
+}
