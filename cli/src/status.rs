@@ -166,7 +166,7 @@ fn balancer_cells(mut cells: Vec<Cell>, policy: &PolicyStatus, wide: bool) -> Ve
 fn progress_cells(mut cells: Vec<Cell>, policy: &PolicyStatus, wide: bool) -> Vec<Cell> {
     cells.extend([
         Cell::new(format!("{}/{}", policy.programmed, policy.desired)),
-        Cell::new(short(policy.dropped_per_second)),
+        Cell::new(drop_rate(policy)),
         ready(policy),
         Cell::new(&policy.reason),
     ]);
@@ -178,6 +178,12 @@ fn progress_cells(mut cells: Vec<Cell>, policy: &PolicyStatus, wide: bool) -> Ve
         ]);
     }
     cells
+}
+
+/// The rate is unknown if none of the policy's nodes reports.
+fn drop_rate(policy: &PolicyStatus) -> String {
+    let is_unknown = policy.desired > 0 && policy.unreachable >= policy.desired;
+    if is_unknown { "-".to_owned() } else { short(policy.dropped_per_second) }
 }
 
 fn ready(policy: &PolicyStatus) -> Cell {
@@ -277,5 +283,12 @@ mod tests {
         };
         assert!(is_named("old-edge"));
         assert!(!is_named("edge") && !is_named("core"));
+    }
+
+    #[test]
+    fn the_drop_rate_is_unknown_if_all_nodes_are_unreachable() {
+        let rate =
+            |unreachable| drop_rate(&PolicyStatus { desired: 2, unreachable, ..PolicyStatus::default() });
+        assert_eq!([rate(1), rate(2)], ["0", "-"]);
     }
 }

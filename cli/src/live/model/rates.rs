@@ -60,6 +60,8 @@ struct Reading {
     /// The totals had grown since the previous reading.
     was_busy: bool,
     is_late: bool,
+    /// The agent is not connected, so the totals are of unknown age.
+    is_disconnected: bool,
 }
 
 impl Rates {
@@ -72,10 +74,13 @@ impl Rates {
         dropping: &HashSet<&str>,
     ) {
         let reported: HashMap<_, _> = nodes.iter().map(|node| (&node.name, node.last_seen)).collect();
+        let disconnected: HashSet<_> =
+            nodes.iter().filter(|node| !node.connected).map(|node| &node.name).collect();
         let mut previous = std::mem::take(&mut self.0);
         for node in counters {
             let reading = Reading::new(now_ms, reported.get(&node.node).copied(), node);
-            let reading = match previous.remove(&node.node) {
+            let reading = match previous.remove(&node.node).filter(|previous| !previous.is_disconnected) {
+                _ if disconnected.contains(&node.node) => Reading { is_disconnected: true, ..reading.late() },
                 Some(previous) => reading.after(previous, dropping.contains(node.node.as_str())),
                 None => reading,
             };
@@ -168,6 +173,7 @@ impl Reading {
             traffic: None,
             was_busy: false,
             is_late: false,
+            is_disconnected: false,
         }
     }
 

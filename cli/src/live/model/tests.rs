@@ -60,6 +60,19 @@ fn a_stalled_agent_causes_a_gap_and_no_spike() {
 }
 
 #[test]
+fn a_disconnected_node_has_unknown_rates() {
+    let mut model = Model::default();
+    for now_ms in [2_000, 4_000] {
+        let mut silent = steady(1_000);
+        silent.nodes.as_mut().unwrap().nodes[0].connected = false;
+        model.update(now_ms, silent);
+    }
+    assert_eq!((model.view().traffic, model.view().rules[0].pps), (None, None));
+    [6_000, 8_000].into_iter().for_each(|now_ms| model.update(now_ms, steady(now_ms)));
+    assert_eq!(drop_rates(&model), [None, None, None, Some(1_000.0)]);
+}
+
+#[test]
 fn a_node_that_sends_drop_samples_never_shows_as_idle() {
     let mut model = Model::default();
     model.update(2_000, steady(1_000));
