@@ -9,7 +9,9 @@ use jiff::Timestamp;
 use serde::Serialize;
 use serde_json::{Value, json};
 use sluice_crds::{Kind, printable};
-use sluice_proto::v1::{AddressListing, AddressReport, AddressRule, LookUpAddressesRequest};
+use sluice_proto::v1::{
+    AddressListing, AddressReport, AddressRule, ListRequest, LookUpAddressesRequest, NodeStatus, PolicyStatus,
+};
 
 use crate::args::Output;
 use crate::connect::{Operator, answer};
@@ -36,10 +38,17 @@ pub async fn run(operator: &mut Operator, address: IpAddr, output: Output) -> an
         .pop()
         .context("the operator sent no answer")?;
     let verdict = Verdict::of(&report);
+    let policies = answer(operator.list_policies(ListRequest::default()).await)?.policies;
+    let nodes = answer(operator.list_nodes(ListRequest::default()).await)?.nodes;
+    let is_confirmed = all_nodes_confirm(&policies, &nodes);
     match output {
-        Output::Json | Output::Yaml => print_structured(&structured(address, verdict, &report), output)?,
+        Output::Json | Output::Yaml => {
+            let mut value = structured(address, verdict, &report);
+            value["confirmed"] = is_confirmed.into();
+            print_structured(&value, output)?;
+        }
         Output::Table | Output::Wide => {
-            let (words, tone) = verdict.words();
+            let (words, tone) = verdict.words(is_confirmed);
             let style = style(Some(tone));
             print_line(format_args!("{address} {style}{words}{style:#}"))?;
             let limit = if output == Output::Wide { usize::MAX } else { MAX_GENERAL_RULES };
@@ -53,6 +62,14 @@ pub async fn run(operator: &mut Operator, address: IpAddr, output: Output) -> an
     } else {
         ExitCode::FAILURE
     })
+}
+
+/// A node that lags behind may enforce an earlier version of a policy. A disconnected node may also enforce a deleted one.
+fn all_nodes_confirm(policies: &[PolicyStatus], nodes: &[NodeStatus]) -> bool {
+    let can_block = |policy: &&PolicyStatus| policy.kind == Kind::XdpFilter.name() || policy.set.is_some();
+    // A node without facts has never had an agent.
+    policies.iter().filter(can_block).all(|policy| policy.programmed >= policy.desired)
+        && nodes.iter().all(|node| node.connected || node.facts.is_none())
 }
 
 impl Verdict {
@@ -78,14 +95,19 @@ impl Verdict {
         verdict
     }
 
-    fn words(self) -> (&'static str, Tone) {
+    fn words(self, is_confirmed: bool) -> (&'static str, Tone) {
         match self {
             Verdict::Blocked => ("is blocked", Tone::Bad),
             Verdict::PartlyBlocked => ("is partly blocked", Tone::Doubtful),
             Verdict::Unconfirmed => {
                 ("should be blocked, but no node confirms it: see `kubectl sluice status`", Tone::Doubtful)
             }
-            Verdict::NotBlocked => ("is not blocked by its address", Tone::Good),
+            Verdict::NotBlocked if is_confirmed => ("is not blocked by its address", Tone::Good),
+            Verdict::NotBlocked => (
+                "should not be blocked, but some nodes have not confirmed the current policies: see `kubectl sluice status` \
+                 and `kubectl sluice nodes`",
+                Tone::Doubtful,
+            ),
         }
     }
 }
@@ -239,5 +261,19 @@ mod tests {
                 "  1 more rules match some packets of every address: add -o wide"
             ]
         );
+    }
+
+    #[test]
+    fn a_lagging_or_disconnected_node_leaves_the_verdict_unconfirmed() {
+        let filter = |programmed| PolicyStatus {
+            kind: "XdpFilter".into(),
+            desired: 2,
+            programmed,
+            ..PolicyStatus::default()
+        };
+        let silent = NodeStatus { facts: Some(Default::default()), ..NodeStatus::default() };
+        assert!(all_nodes_confirm(&[filter(2)], &[NodeStatus::default()]));
+        assert!(!all_nodes_confirm(&[filter(1)], &[]) && !all_nodes_confirm(&[], &[silent]));
+        assert!(Verdict::NotBlocked.words(false).0.contains("have not confirmed"));
     }
 }
