@@ -47,7 +47,13 @@ pub async fn block(connection: &Connection, args: &Block) -> anyhow::Result<Exit
     let edit = |bans: &[Option<Ban>]| {
         Edit::block(bans, addresses, expires, args.reason.as_deref(), Timestamp::now())
     };
-    let bans = store.edit(&edit).await?.after;
+    let outcome = store.edit(&edit).await?;
+    let replaced = outcome.replaced(Timestamp::now());
+    // This comes first, because the edit is saved even if a later step fails.
+    for ban in replaced.iter().filter(|_| !is_structured(change.output)) {
+        let until = ban.expires.map_or("without expiry".to_owned(), |at| format!("until {at}"));
+        print_line(format_args!("replaced the block of {} {until}{}", ban.prefix, reason_words(ban)))?;
+    }
     if !store.has_filter().await? {
         store.create_filter(objects::filter(operator.as_mut().ok()).await).await?;
     }
@@ -64,11 +70,14 @@ pub async fn block(connection: &Connection, args: &Block) -> anyhow::Result<Exit
     let enforcement =
         wait(operator, change, |prefix, report| is_listed(prefix, report) || has_expired()).await?;
 
-    let changed: Vec<_> = bans.iter().filter(|ban| addresses.contains(&ban.prefix)).collect();
+    let changed: Vec<_> = outcome.after.iter().filter(|ban| addresses.contains(&ban.prefix)).collect();
     let on_nodes = enforcement.as_ref().map_or(" (saved; not confirmed)".to_owned(), Enforcement::words);
     if is_structured(change.output) {
         let nodes = enforcement.as_ref().map(Enforcement::structured);
-        print_structured(&json!({"blocked": structured(changed), "nodes": nodes}), change.output)?;
+        print_structured(
+            &json!({"blocked": structured(changed), "replaced": structured(replaced), "nodes": nodes}),
+            change.output,
+        )?;
     } else {
         for ban in changed {
             let until = ban.expires.map(|at| format!(" until {at}")).unwrap_or_default();
@@ -112,9 +121,7 @@ pub async fn unblock(connection: &Connection, args: &Unblock) -> anyhow::Result<
     let reports = enforcement.as_ref().map_or(&[][..], |enforcement| &enforcement.reports);
     for (index, prefix) in addresses.iter().enumerate().filter(|_| !is_structured(change.output)) {
         let state = if let Some(ban) = remaining.iter().find(|ban| overlaps(ban, prefix)) {
-            let reason =
-                ban.reason.as_ref().map(|reason| format!(" ({})", printable(reason))).unwrap_or_default();
-            format!("is still affected by the block of {}{reason}", ban.prefix)
+            format!("is still affected by the block of {}{}", ban.prefix, reason_words(ban))
         } else if is_deleted {
             "may still be blocked".to_owned()
         } else if !removed.iter().any(|ban| ban.prefix == *prefix) {
@@ -190,6 +197,10 @@ async fn wait(
             Ok(None)
         }
     }
+}
+
+fn reason_words(ban: &Ban) -> String {
+    ban.reason.as_ref().map(|reason| format!(" ({})", printable(reason))).unwrap_or_default()
 }
 
 fn is_structured(output: Output) -> bool {

@@ -56,6 +56,13 @@ pub struct Outcome {
     pub after: Vec<Ban>,
 }
 
+impl Outcome {
+    /// Returns the active blocks that an edit has removed and not added again unchanged.
+    pub fn replaced(&self, now: Timestamp) -> Vec<&Ban> {
+        self.removed.iter().filter(|ban| !ban.has_expired(now) && !self.after.contains(ban)).collect()
+    }
+}
+
 impl Edit {
     /// Replaces the blocks of `addresses` that have this reason. Blocks with other reasons stay, so that a short ban by
     /// fail2ban cannot replace an administrator's permanent one. Without a reason, one block replaces all.
@@ -164,5 +171,15 @@ mod tests {
         let bans = vec![Some(ban(7, None, "a")); MAX_SET_ENTRIES];
         let error = Edit::block(&bans, &[ban(9, None, "").prefix], None, None, NOW).unwrap_err();
         assert!(error.to_string().contains("would exceed 5000 entries"));
+    }
+
+    #[test]
+    fn the_outcome_names_the_blocks_that_were_replaced() {
+        let bans = vec![Some(ban(7, None, "manual")), Some(ban(9, Some(100), "old"))];
+        let block = |expires| {
+            Edit::block(&bans, &[ban(7, None, "").prefix], expires, None, NOW).unwrap().outcome(bans.clone())
+        };
+        assert_eq!(block(Some(Timestamp::constant(103, 0))).replaced(NOW), [&ban(7, None, "manual")]);
+        assert!(block(None).replaced(NOW).is_empty());
     }
 }
