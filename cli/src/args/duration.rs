@@ -15,10 +15,16 @@ pub fn duration(text: &str) -> Result<Duration, String> {
         .or_else(|| text.parse::<Span>().ok()?.to_duration(SpanRelativeTo::days_are_24_hours()).ok());
     let parsed =
         signed.and_then(|signed| Duration::try_from(signed).ok()).or((text == "0").then_some(Duration::ZERO));
+    // A number with a unit fails to parse only if it overflows.
+    let is_number_with_unit = text
+        .strip_suffix(['s', 'm', 'h', 'd', 'w'])
+        .is_some_and(|number| !number.is_empty() && number.bytes().all(|byte| byte.is_ascii_digit()));
     match parsed {
-        Some(duration) if duration > MAX => Err(format!("`{text}` is too long: write at most 3650d")),
-        Some(duration) => Ok(duration),
-        None => Err(format!("`{text}` is not a duration: write 60s, 2m, 1h30m or 7d")),
+        Some(duration) if duration <= MAX => Ok(duration),
+        None if !is_number_with_unit => {
+            Err(format!("`{text}` is not a duration: write 60s, 2m, 1h30m or 7d"))
+        }
+        _ => Err(format!("`{text}` is too long: write at most 3650d")),
     }
 }
 
@@ -50,6 +56,9 @@ mod tests {
         }
         for text in ["60", "-1h", "1y", "soon", "", "999999999h", "99999999999999999999d"] {
             assert!(duration(text).is_err(), "{text}");
+        }
+        for text in ["3651d", "9999999d", "99999999999999999999h"] {
+            assert!(duration(text).is_err_and(|error| error.contains("too long")), "{text}");
         }
         assert_eq!(["15", "1h"].map(token_lifetime), [Ok(900), Ok(3600)]);
         assert!(["0", "1441", "25h"].iter().all(|text| token_lifetime(text).is_err()));
