@@ -121,7 +121,11 @@ pub async fn unblock(connection: &Connection, args: &Unblock) -> anyhow::Result<
     let reports = enforcement.as_ref().map_or(&[][..], |enforcement| &enforcement.reports);
     for (index, prefix) in addresses.iter().enumerate().filter(|_| !is_structured(change.output)) {
         let state = if let Some(ban) = remaining.iter().find(|ban| overlaps(ban, prefix)) {
-            format!("is still affected by the block of {}{}", ban.prefix, reason_words(ban))
+            let unmatched = args.reason.as_ref().filter(|_| !removed.iter().any(|ban| ban.prefix == *prefix));
+            let unmatched = unmatched
+                .map(|reason| format!("has no block with the reason \"{reason}\", and "))
+                .unwrap_or_default();
+            format!("{unmatched}is still affected by the block of {}{}", ban.prefix, reason_words(ban))
         } else if is_deleted {
             "may still be blocked".to_owned()
         } else if !removed.iter().any(|ban| ban.prefix == *prefix) {

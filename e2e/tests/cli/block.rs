@@ -75,6 +75,9 @@ fn an_address_is_blocked_explained_and_unblocked() {
     assert_eq!((scene.connects(WEB), scene.connects(SSH)), (false, true));
     assert!((3_500..=3_601).contains(&scene.blocked()[0]["secondsLeft"].as_i64().unwrap()));
     assert!(scene.run("status").well().contains("note: blocked addresses still reach SSH"));
+    assert!(
+        scene.run(&format!("unblock {CLIENT} --reason typo")).well().contains("no block with the reason")
+    );
     let why = scene.run(&format!("why {CLIENT}")).well();
     for part in [
         "is blocked\n",
