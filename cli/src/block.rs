@@ -87,8 +87,8 @@ pub async fn block(connection: &Connection, args: &Block) -> anyhow::Result<Exit
         }
     }
     let reports = enforcement.as_ref().map_or(&[][..], |enforcement| &enforcement.reports);
-    if reports.iter().any(|report| report.open_ports.iter().any(|port| port == "TCP 22")) {
-        eprintln!("note: {}", sluice_lint::SSH_NOTE);
+    if let Some(note) = ssh_note(reports) {
+        eprintln!("note: {note}");
     }
     for (prefix, _) in
         addresses.iter().zip(reports).filter(|(_, report)| Verdict::of(report) != Verdict::Blocked)
@@ -203,6 +203,17 @@ async fn wait(
     }
 }
 
+/// An own address may be in `adminNetworks`, so it does not show that the setting is missing.
+fn ssh_note(reports: &[AddressReport]) -> Option<&'static str> {
+    let open = reports.iter().filter(|report| report.open_ports.iter().any(|port| port == "TCP 22"));
+    let has_stranger = open.map(|report| report.own.is_empty()).max()?;
+    Some(if has_stranger {
+        sluice_lint::SSH_NOTE
+    } else {
+        "the failsafe still passes SSH from your own addresses"
+    })
+}
+
 fn reason_words(ban: &Ban) -> String {
     ban.reason.as_ref().map(|reason| format!(" ({})", printable(reason))).unwrap_or_default()
 }
@@ -218,4 +229,22 @@ fn structured<'a>(bans: impl IntoIterator<Item = &'a Ban>) -> Vec<Value> {
         json!({"address": ban.prefix.to_string(), "expiresAt": expires, "secondsLeft": ban.seconds_left(now), "reason": ban.reason})
     };
     bans.into_iter().map(one).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_admin_address_gets_no_advice_to_set_admin_networks() {
+        let note = |own: &str| {
+            ssh_note(&[AddressReport {
+                own: own.into(),
+                open_ports: vec!["TCP 22".into()],
+                ..AddressReport::default()
+            }])
+        };
+        assert_eq!((note(""), ssh_note(&[AddressReport::default()])), (Some(sluice_lint::SSH_NOTE), None));
+        assert!(!note("203.0.113.0/24 of adminNetworks").unwrap().contains("adminNetworks"));
+    }
 }
