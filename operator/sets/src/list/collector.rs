@@ -21,6 +21,7 @@ pub struct Collector {
     skipped: Occurrences,
     unread: Occurrences,
     mapped: Occurrences,
+    too_wide: Occurrences,
 }
 
 /// Counts one kind of doubtful input, and describes its first occurrence.
@@ -73,7 +74,14 @@ impl Collector {
 
     pub fn add_prefix(&mut self, net: IpNet) {
         self.entries += 1;
-        self.normalised += u64::from(net.trunc() != net);
+        if net.trunc() != net {
+            self.normalised += 1;
+            // Such a length has probably lost a digit, as /2 for /24 or /12 for /128.
+            let shortest = if net.addr().is_ipv4() { 8 } else { 16 };
+            if net.prefix_len() < shortest {
+                self.too_wide.add(|| format!("{net} covers all of {}: check the prefix length", net.trunc()));
+            }
+        }
         self.push(net);
     }
 
@@ -121,7 +129,7 @@ impl Collector {
             entries: self.entries,
             normalised: self.normalised,
             skipped: self.skipped.count,
-            warnings: [self.skipped, self.unread, self.mapped]
+            warnings: [self.skipped, self.unread, self.mapped, self.too_wide]
                 .into_iter()
                 .filter_map(Occurrences::warning)
                 .collect(),

@@ -101,3 +101,12 @@ fn a_feed_skips_and_counts_invalid_lines_up_to_its_limit() {
     }
     assert!(download("192.0.2.7\n203.0.113.0/2", 9).expect_err("truncated").contains("cut short"));
 }
+
+#[test]
+fn host_bits_under_a_very_short_prefix_cause_a_warning() {
+    assert_eq!(
+        warnings("192.0.2.1\n198.51.100.7/2\n"),
+        "198.51.100.7/2 covers all of 192.0.0.0/2: check the prefix length"
+    );
+    assert_eq!(warnings("198.51.100.7/24\n224.0.0.0/3\n"), "");
+}
