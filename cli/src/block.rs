@@ -34,8 +34,8 @@ pub async fn block(connection: &Connection, args: &Block) -> anyhow::Result<Exit
     if !args.force {
         let unchecked =
             "cannot check for the cluster's own addresses, so nothing was blocked; --force skips the check";
-        let mut reached = operator.context(unchecked)?;
-        let reports = look_up(&mut reached, addresses).await.context(unchecked)?;
+        let (reached, reports) =
+            look_up_patiently(connection, operator, addresses).await.context(unchecked)?;
         own::refuse_own(addresses, &reports, matches!(store, Store::Directory(_)))?;
         operator = Ok(reached);
     }
@@ -100,6 +100,29 @@ pub async fn block(connection: &Connection, args: &Block) -> anyhow::Result<Exit
         );
     }
     Ok(ExitCode::SUCCESS)
+}
+
+/// Connects again after a failure. When hundreds of callers start at once, the operator closes the connections whose handshakes
+/// are too slow.
+async fn look_up_patiently(
+    connection: &Connection,
+    first: anyhow::Result<Operator>,
+    addresses: &[IpNet],
+) -> anyhow::Result<(Operator, Vec<AddressReport>)> {
+    const RETRIES: usize = 4;
+    let ask = async |operator: anyhow::Result<Operator>| {
+        let mut operator = operator?;
+        let reports = look_up(&mut operator, addresses).await?;
+        anyhow::Ok((operator, reports))
+    };
+    let mut result = ask(first).await;
+    for _ in 0..RETRIES {
+        if result.is_ok() {
+            break;
+        }
+        result = ask(connect(connection).await).await;
+    }
+    result
 }
 
 pub async fn unblock(connection: &Connection, args: &Unblock) -> anyhow::Result<ExitCode> {
