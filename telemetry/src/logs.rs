@@ -3,17 +3,21 @@
 
 use std::io::IsTerminal;
 
+use tracing_subscriber::filter::{FilterExt, LevelFilter, Targets};
 use tracing_subscriber::reload::Handle;
 use tracing_subscriber::{EnvFilter, Layer, Registry, fmt, reload};
 
 use crate::args::Format;
 
-/// With the handle that changes what is logged.
+/// Returns the layer that writes the log, and the handle that changes its level.
 pub fn layer(
     format: Format,
     filter: EnvFilter,
 ) -> (Box<dyn Layer<Registry> + Send + Sync>, Handle<EnvFilter, Registry>) {
     let (filter, handle) = reload::Layer::new(filter);
+    // The crate `notify` traces every inotify event. If the log file is in a watched directory, each line would cause another.
+    let limits = Targets::new().with_default(LevelFilter::TRACE).with_target("notify", LevelFilter::DEBUG);
+    let filter = FilterExt::<Registry>::and(filter, limits);
     let is_text = match format {
         Format::Auto => std::io::stderr().is_terminal(),
         Format::Json => false,

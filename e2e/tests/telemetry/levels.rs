@@ -59,6 +59,8 @@ fn the_level_of_running_processes_is_changed_for_a_while() {
     edit(&fleet, 5354);
     for log in logs() {
         assert!(!lines(&log, "TRACE").is_empty(), "{log}");
+        // The log files are beside the policy directory, where the operator gets inotify events for them.
+        assert!(!log.contains("inotify event"), "a line of the log causes another");
     }
     for (name, flag, at) in &places {
         assert_eq!(level(name, flag, at, "trace --for 1s", 0).0, 0);
