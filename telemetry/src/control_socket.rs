@@ -21,6 +21,8 @@ use crate::level::{Level, LevelRequest, LevelResponse};
 pub const SOCKET: &str = "log-level.sock";
 /// Who says nothing for so long is not waited for.
 const PATIENCE: Duration = Duration::from_secs(2);
+/// The command waits this long for a process that is busy or stopped.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 /// An order is far shorter.
 const LONGEST: u64 = 1 << 16;
 
@@ -100,7 +102,9 @@ async fn ask(socket: &Path, order: &LevelRequest) -> Result<LevelResponse, Contr
         stream.write_all(text.as_bytes()).await?;
         stream.read_to_string(&mut answer).await
     };
-    if asked.await.is_err() || answer.is_empty() {
+    let silent =
+        |_| ControlSocketError::Silent { socket: socket.to_owned(), seconds: ANSWER_TIMEOUT.as_secs() };
+    if timeout(ANSWER_TIMEOUT, asked).await.map_err(silent)?.is_err() || answer.is_empty() {
         return Err(ControlSocketError::Refused { socket: socket.to_owned() });
     }
     let said = serde_json::from_str::<Result<LevelResponse, String>>(&answer);
@@ -127,6 +131,14 @@ mod tests {
     fn args(directives: Option<&str>, lasts: u64, reset: bool) -> LevelArgs {
         let directives = directives.map(str::to_owned);
         LevelArgs { directives, lasts: Duration::from_secs(lasts), keep: false, reset }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_command_ends_if_the_process_does_not_answer() {
+        let place = tempfile::tempdir().unwrap();
+        let _stopped = UnixListener::bind(place.path().join(SOCKET)).unwrap();
+        let error = give(&args(None, 1, false), place.path()).await.unwrap_err().to_string();
+        assert!(error.ends_with("did not answer within 10 s"), "{error}");
     }
 
     #[tokio::test]

@@ -26,6 +26,8 @@ pub enum ControlSocketError {
     },
     #[error("{socket}: the process closed the connection: only its user or root may change its log level")]
     Refused { socket: PathBuf },
+    #[error("{socket}: the process did not answer within {seconds} s")]
+    Silent { socket: PathBuf, seconds: u64 },
     #[error("{0}")]
     Wrong(String),
 }
