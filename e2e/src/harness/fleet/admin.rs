@@ -38,5 +38,8 @@ async fn channel(data: &Path, operator: SocketAddr) -> anyhow::Result<Channel> {
         .identity(Identity::from_pem(read("admin.crt")?, read("admin.key")?))
         .domain_name(OPERATOR_NAME);
     let endpoint = Endpoint::from_shared(format!("https://{operator}"))?.tls_config(tls)?;
-    Ok(endpoint.timeout(Duration::from_secs(5)).connect().await?)
+    let endpoint = endpoint.timeout(Duration::from_secs(5));
+    // The endpoint's own timeouts do not cover the TLS handshake.
+    let connected = tokio::time::timeout(Duration::from_secs(30), endpoint.connect()).await;
+    Ok(connected.context("the operator does not complete the TLS handshake")??)
 }
