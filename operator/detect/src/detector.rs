@@ -7,6 +7,7 @@ use rand::SeedableRng;
 use rand::rngs::SmallRng;
 use sluice_mine::{Packet, Reaction};
 
+use crate::backends::Backends;
 use crate::baseline::Baseline;
 use crate::known::{FloodReport, FloodWatch};
 use crate::rate::{Interval, Rate};
@@ -38,6 +39,7 @@ pub struct Detector {
     /// One for each of `settings.known`.
     watches: Vec<FloodWatch>,
     senders: Senders,
+    backends: Backends,
     targets: Targets,
     recent: Recent,
     baseline: Baseline,
@@ -52,6 +54,7 @@ impl Detector {
             watches: vec![FloodWatch::default(); settings.known.len()],
             settings,
             senders: Senders::default(),
+            backends: Backends::default(),
             targets: Targets::default(),
             recent: Recent::default(),
             baseline: Baseline::new(),
@@ -96,8 +99,7 @@ impl Detector {
             (packet.with_reaction(sample.reaction), sample.reaction == Reaction::Wanted);
         let host = IpNet::from(packet.destination());
         let Some(prefix) = self.settings.prefix_of(host.addr()) else { return };
-        let is_duplicate = || self.targets.get(&host).is_some_and(|target| target.is_sampled_at_backend(now));
-        if sample.fate == Fate::Balanced && is_duplicate() {
+        if self.backends.replace(sample, host.addr(), now) {
             return;
         }
         let flood = self.settings.flood_of(&packet);
@@ -113,7 +115,7 @@ impl Detector {
         let is_welcome = sample.reaction.is_welcome();
         if !self.settings.cluster.contains(packet.source()) {
             for net in [host].into_iter().chain((prefix != host).then_some(prefix)) {
-                self.targets.add(net, packet.protocol(), sample, warm_at, now);
+                self.targets.add(net, packet.protocol(), sample, warm_at);
             }
             if !is_welcome {
                 self.recent.push(RecentSample::new(now, sample, &packet, witness.clone(), warm_at.is_some()));
@@ -132,6 +134,7 @@ impl Detector {
         let interval = Interval::of(now - std::mem::replace(&mut self.ticked_at, now));
         let (age, settings) = (self.first_batch.map_or(0, |first| now - first), &self.settings);
         self.senders.forget_silent(now);
+        self.backends.forget_silent(now);
         self.watches.iter_mut().for_each(|watch| watch.tick(interval));
         self.targets.tick(now, interval, |net| Limits {
             floor: floor_of(settings, net),

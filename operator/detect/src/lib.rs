@@ -9,6 +9,7 @@
 //!
 //! Memory is bounded by the number of targets, the recent samples and the baseline, whatever the input.
 
+mod backends;
 mod baseline;
 mod detector;
 mod known;

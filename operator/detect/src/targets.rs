@@ -19,8 +19,6 @@ const NEW_NORMAL_MS: i64 = 300_000;
 const IDLE: f64 = 0.001;
 /// Targets whose usual rates are kept for the next leader.
 const MAX_KEPT: usize = 256;
-/// A backend speaks for its load balancer for this long after each sample.
-const BACKEND_MS: i64 = 2_000;
 
 /// Packets that the node may not want count as TCP, UDP or another protocol, and in `ALL`. A UDP flood must not hide behind a busy
 /// TCP service. Wanted packets have a class of their own, which is never an anomaly.
@@ -56,7 +54,6 @@ pub(crate) struct Target {
     settles_at: Option<i64>,
     /// An earlier leader has measured the usual rates.
     is_inherited: bool,
-    sampled_at_backend: Option<i64>,
 }
 
 /// The usual rates of one target, as a leader keeps them for the next. Its JSON is a stored format.
@@ -90,7 +87,7 @@ pub(crate) struct Limits {
 impl Targets {
     /// `warm_at` is the end of the sender's warm-up, unless that has passed. A new target is ignored while the table is full. The
     /// next tick makes room.
-    pub fn add(&mut self, net: IpNet, protocol: u8, sample: &Sample, warm_at: Option<i64>, now: i64) {
+    pub fn add(&mut self, net: IpNet, protocol: u8, sample: &Sample, warm_at: Option<i64>) {
         let target =
             if self.0.len() < CAPACITY { Some(self.0.entry(net).or_default()) } else { self.0.get_mut(&net) };
         let Some(target) = target else { return };
@@ -103,9 +100,6 @@ impl Targets {
             }
         }
         target.settles_at = target.settles_at.into_iter().chain(warm_at).min();
-        if sample.is_at_backend {
-            target.sampled_at_backend = Some(now);
-        }
     }
 
     /// Returns the usual rates that exceed `least`, in the order of their targets.
@@ -190,11 +184,6 @@ impl Target {
         self.meters[WANTED].rate.packets_per_second - self.usual[WANTED].packets_per_second
     }
 
-    /// Whether the backends of this VIP send samples, which show the same packets as the load balancer's.
-    pub fn is_sampled_at_backend(&self, now: i64) -> bool {
-        self.sampled_at_backend.is_some_and(|at| now - at < BACKEND_MS)
-    }
-
     /// Whether packets of this protocol are part of the anomaly.
     pub fn is_affected(&self, protocol: u8) -> bool {
         self.anomalous[ALL] || self.anomalous[class(protocol)]
@@ -263,7 +252,7 @@ mod tests {
         let mut targets = Targets::default();
         for tick in 0..4 {
             let mut add = |number, rate| {
-                targets.add(host(number), 17, &Sample { rate, length: 60, ..Sample::default() }, None, 0)
+                targets.add(host(number), 17, &Sample { rate, length: 60, ..Sample::default() }, None)
             };
             add(0, 1_000);
             (1..50_000).for_each(|number| add(tick << 32 | number, 1));
