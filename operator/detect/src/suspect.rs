@@ -108,15 +108,7 @@ impl Suspect {
         let spread = flood.iter().step_by(flood.len().div_ceil(EVIDENCE).max(1));
         let (evidence, sole_witness) =
             (spread.map(|sample| sample.captured.clone()).collect(), self.sole_witness(&flood));
-        Some(Finding {
-            target,
-            patterns,
-            remainder,
-            rate: self.rate,
-            usual: self.usual,
-            evidence,
-            sole_witness,
-        })
+        Some(Finding { target, patterns, remainder, rate, usual: self.usual, evidence, sole_witness })
     }
 
     /// Removes the samples of senders that used the same one-way service before. Returns `None` if they were the anomaly.
