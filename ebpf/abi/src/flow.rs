@@ -1,6 +1,6 @@
 //! The flow table, which records the flows on which the node has sent. `docs/design/evidence.md` explains its use.
 //!
-//! Only outgoing packets write to the table. A flow is the remote address, the protocol, and the two ports of TCP or UDP. The local
+//! Only outgoing packets add to the table. A flow is the remote address, the protocol, and the two ports of TCP or UDP. The local
 //! address is left out, because a CNI may translate it after the packet has been recorded.
 //!
 //! A second part of the table records each remote address that the node has sent UDP to, with the last destination port. It covers
@@ -60,6 +60,8 @@ const LIFETIMES: u64 = 3 << (4 * REJECTED)
     | 9 << (4 * CONVERSING)
     | 13 << (4 * CONNECTED)
     | 7 << (4 * CLOSING);
+/// A new entry must keep its time for a few seconds, so that a second datagram makes it `CONVERSING`.
+const RENEW_BELOW: u64 = 27;
 /// The ranks of [`FlowEntry::retention`] are this far apart.
 const RANK: u64 = 1 << 14;
 /// A rejection may replace only entries whose retention is below this.
@@ -152,6 +154,16 @@ impl FlowEntry {
     #[inline(always)]
     pub const fn wants(self, is_syn: bool, now: u64) -> bool {
         self.state_at(now) >= if is_syn { SENT } else { ACKNOWLEDGED }
+    }
+
+    /// Returns a renewed entry if this one, which has not expired, would do so soon. A stream that the node has requested with one
+    /// datagram thus stays wanted while it lasts.
+    #[inline(always)]
+    pub const fn renewed(self, now: u64) -> Option<FlowEntry> {
+        if self.remaining(now) >= RENEW_BELOW {
+            return None;
+        }
+        Some(FlowEntry(self.0 & !(TIME_MASK << TIME_SHIFT) | (now & TIME_MASK) << TIME_SHIFT))
     }
 
     /// Returns the flow's entry after an outgoing packet. `packet` is the entry that this packet would make on its own.

@@ -1,9 +1,10 @@
-//! Decides whether the node wants an incoming packet.
+//! Looks up whether the node wants an incoming packet.
 
 use sluice_abi::flow_request::{LATER_FRAGMENT, TCP_FLAGS_SHIFT};
 use sluice_abi::{FlowEntry, FlowKey, SampledFlow, kind};
 
 use super::{Bucket, Flow, SYN, now};
+use crate::barrier::opaque;
 use crate::packet::{Packet, protocol};
 
 /// Returns 1 if the node wants the packet. The arguments are the fields of a [`Flow`], with the `flow_request` flags beside the
@@ -12,21 +13,31 @@ use crate::packet::{Packet, protocol};
 #[inline(never)]
 pub extern "C" fn is_wanted_flow(ports: u32, high: u64, low: u64, request: u32) -> u32 {
     let [flow, peer] = Flow { remote: [high, low], ports, protocol: request & 0xff }.keys();
-    let now = now();
-    if entry(flow.flow_bucket(), flow).wants(request >> TCP_FLAGS_SHIFT & SYN != 0, now) {
+    // One register instead of two keeps this function, which ends the deepest chain of calls, within 32 bytes of stack.
+    let packed = opaque((ports as u64) << 32 | request as u64);
+    let (now, request) = (now(), packed as u32);
+    if let Some((place, entry)) = find(flow.flow_bucket(), flow)
+        && entry.wants(request >> TCP_FLAGS_SHIFT & SYN != 0, now)
+    {
+        if let Some(renewed) = entry.renewed(now).filter(|_| request & 0xff != protocol::TCP) {
+            // SAFETY: an aligned word of the map.
+            unsafe { place.write_volatile(renewed.0) };
+        }
         return 1;
     }
     if request & 0xff != protocol::UDP {
         return 0;
     }
-    let peer = entry(peer.peer_bucket(), peer);
-    (peer.wants(false, now) && (request & LATER_FRAGMENT != 0 || peer.port() == ports as u16)) as u32
+    let Some((_, peer)) = find(peer.peer_bucket(), peer) else { return 0 };
+    (peer.wants(false, now) && (request & LATER_FRAGMENT != 0 || peer.port() == (packed >> 32) as u16)) as u32
 }
 
+/// Returns the key's entry, and its address in the table.
 #[inline(always)]
-fn entry(bucket: u32, key: FlowKey) -> FlowEntry {
-    let found = Bucket::at(bucket).and_then(|bucket| bucket.find(|entry| entry.has_tag_of(key.tag())));
-    found.map_or(FlowEntry(0), |(_, entry)| entry)
+fn find(index: u32, key: FlowKey) -> Option<(*mut u64, FlowEntry)> {
+    let bucket = Bucket::at(index)?;
+    let (way, entry) = bucket.find(|entry| entry.has_tag_of(key.tag()))?;
+    Some((bucket.0.wrapping_add(way), entry))
 }
 
 #[inline(always)]

@@ -37,6 +37,17 @@ fn a_syn_ack_makes_the_rest_of_the_handshake_wanted_but_not_another_syn() {
 }
 
 #[test]
+fn a_requested_stream_stays_wanted_while_it_lasts() {
+    let mut entry = sent(&[(7, SENT)]);
+    assert_eq!(entry.renewed(9), None);
+    for now in (10..300).step_by(20) {
+        assert!(entry.wants(false, now));
+        entry = entry.renewed(now).unwrap_or(entry);
+    }
+    assert!(entry.state() == SENT && !entry.wants(false, 330));
+}
+
+#[test]
 fn entries_expire_even_when_the_clock_wraps() {
     for start in [7, TIME_MASK - 3] {
         let (request, connection) = (sent(&[(start, SENT)]), sent(&[(start, CONNECTED)]));
