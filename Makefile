@@ -44,7 +44,7 @@ test: build-tests ## unit, property and differential tests, the real kernel, an 
 	cargo nextest run --workspace $(TESTS)
 
 test-full: build-tests ## also the long fault, upgrade and simulation suites, and a build of the Dockerfile
-	./setup.sh images browser
+	./setup.sh images browser bench
 	cargo nextest run --workspace --profile full $(TESTS)
 	cargo test --workspace --doc
 	packaging/tests/dockerfile.sh $(TARGET_DIR)/debug
@@ -107,7 +107,7 @@ soak: build ## run the longest tests (docs/development/soak-tests.md)
 	$(MAKE) fuzz PACKETS=1000000
 
 bench-protection: ## measure how soon floods are dropped, and the detector, and update the docs (PROTECTION=--json)
-	./setup.sh build
+	./setup.sh bench
 	cargo build --release
 	ulimit -n 20000 && cargo run -q --release --bin bench-protection -- $(or $(PROTECTION),--write docs/performance)
 

@@ -8,7 +8,7 @@
 #     verify   generate, cargo-deny and shellcheck
 #     generate Python tools: PyYAML, ruff, mypy
 #     kernels  build, and qemu and AppArmor's tools for guests with Debian's kernels
-#     bench    build, and what Sluice is measured beside: xdp-filter, nft, iptables
+#     bench    build, and what Sluice is measured beside (xdp-filter, nft, iptables) and with (unbound, nginx, wrk, ngtcp2)
 #     fuzz     build, and a C++ compiler, for libFuzzer
 #     dist     the tools that make packages: dpkg-deb, envsubst, Helm
 #     images   buildah, to test the Dockerfile
@@ -30,7 +30,7 @@ BUILD_PACKAGES=(gcc libc6-dev libpcap0.8-dev iproute2 bpftool ethtool tcpdump pr
 TEST_PACKAGES=(runc containernetworking-plugins socat openssl python3 iptables nftables iputils-ping xdp-tools
   tshark p0f iperf3 xz-utils)
 KERNELS_PACKAGES=(qemu-system-x86 busybox-static kmod apparmor p0f)
-BENCH_PACKAGES=(ethtool iptables nftables xdp-tools)
+BENCH_PACKAGES=(ethtool iptables nftables xdp-tools openssl iperf3 unbound dnsperf nginx-light wrk ngtcp2-client ngtcp2-server)
 FUZZ_PACKAGES=(g++)
 
 step() { printf '==> [%3d s] %s\n' "$SECONDS" "$*"; }

@@ -6,6 +6,7 @@ pub mod clients;
 pub mod flood;
 mod servers;
 pub mod surge;
+pub mod workload;
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::time::Duration;

@@ -4,7 +4,7 @@
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
-use anyhow::Context;
+use anyhow::{Context, ensure};
 use serde::Serialize;
 use sluice_frames::floods::Flood;
 
@@ -13,7 +13,8 @@ use super::report::Table;
 use crate::harness::fleet::Options;
 use crate::harness::process::eventually;
 use crate::protection::flood::Flooding;
-use crate::protection::surge::{SURGES, Surge};
+use crate::protection::surge::{SURGE_RATE, SURGES, Surge};
+use crate::protection::workload::{WORKLOADS, Workload};
 use crate::protection::{FLOODS, PATIENCE, SERVER, Site, protection};
 
 /// How long a flood and the clients are checked once every node drops the flood.
@@ -54,7 +55,33 @@ pub fn measure_surges() -> anyhow::Result<Vec<SurgeFigures>> {
         site.wait_until_all_ended()?;
         Ok(SurgeFigures { surge: surge.name, packets, packets_lost, reports })
     };
-    SURGES.into_iter().map(measure).collect()
+    let generated = SURGES.into_iter().map(measure);
+    generated.chain(WORKLOADS.into_iter().map(|workload| measure_workload(&site, workload))).collect()
+}
+
+/// Takes the packets and the losses from the node's counters, because each program reports in its own way.
+fn measure_workload(site: &Site, workload: Workload) -> anyhow::Result<SurgeFigures> {
+    eprintln!("surge: {}", workload.name);
+    let totals = || -> anyhow::Result<(u64, u64, usize)> {
+        let link = site.fleet.hub.ip(&["-json", "-stats", "link", "show", "to-edge-1"])?;
+        let sent = serde_json::from_str::<serde_json::Value>(&link)?[0]["stats64"]["tx"]["packets"].as_u64();
+        let mitigations = site.mitigations()?;
+        let dropped =
+            mitigations.iter().filter_map(|(_, status)| Some(status.dropped.as_ref()?.packets)).sum();
+        Ok((sent.context("no packet counter")?, dropped, mitigations.len()))
+    };
+    let before = totals()?;
+    workload.run(&site.fleet, PHASE)?;
+    site.wait_until_all_ended()?;
+    let after = totals()?;
+    let packets = after.0 - before.0;
+    ensure!(packets > SURGE_RATE / 2 * PHASE.as_secs(), "{}: only {packets} packets", workload.name);
+    Ok(SurgeFigures {
+        surge: workload.name,
+        packets,
+        packets_lost: after.1 - before.1,
+        reports: after.2 - before.2,
+    })
 }
 
 pub fn surge_table(surges: &[SurgeFigures]) -> Table {

@@ -5,6 +5,7 @@ use std::time::Instant;
 
 use sluice_e2e::protection::flood::Flooding;
 use sluice_e2e::protection::surge::{CACHE_READS, SURGES};
+use sluice_e2e::protection::workload::WORKLOADS;
 use sluice_e2e::protection::{SERVER, protection};
 use sluice_frames::floods::Flood;
 use sluice_frames::patched;
@@ -24,6 +25,15 @@ fn every_surge_arrives_and_only_a_one_way_one_is_reported() {
         let ((sent, lost), mitigations) = (surging.finish(), site.mitigations().unwrap());
         assert!(sent > 12_000 && lost == 0, "{}: {lost} of {sent} lost: {mitigations:#?}", surge.name);
         assert!(mitigations.is_empty() || surge.name.contains("one-way"), "{}: {mitigations:#?}", surge.name);
+    }
+}
+
+#[test]
+fn real_programs_cause_no_mitigation() {
+    let Some((site, _directory)) = site("pr", 1, &[("protection.yaml", &protection(&[]))]) else { return };
+    for workload in WORKLOADS {
+        workload.run(&site.fleet, 4 * SECOND).unwrap();
+        assert_eq!(site.mitigations().unwrap(), [], "{}", workload.name);
     }
 }
 
