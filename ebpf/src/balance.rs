@@ -5,6 +5,7 @@
 pub mod choice;
 mod connections;
 mod fast;
+pub mod forwarded;
 mod hash;
 mod identify;
 mod oversize;

@@ -13,6 +13,7 @@ use sluice_abi::{Feature, kind};
 
 use crate::constants::enabled;
 use crate::frame::{Context, Frame};
+use crate::packet::connection::ESTABLISHED;
 use crate::packet::{Packet, SPECIAL, protocol};
 
 /// The interface's own.
@@ -36,7 +37,8 @@ pub extern "C" fn look_up_connection(context: *mut Context, packet: *mut Packet)
     } else {
         Connection::replied_by(packet)
     };
-    packet.established = connection.is_some_and(|connection| connection.is_known(context)) as u32;
+    packet.connection =
+        connection.is_some_and(|connection| connection.is_known(context)) as u32 * ESTABLISHED;
     1
 }
 

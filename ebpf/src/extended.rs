@@ -16,7 +16,7 @@ use crate::classify::used;
 use crate::constants::{uses_any, words};
 use crate::frame::{Context, Frame};
 use crate::maps::{DETAILS, DIRECT, ROWS};
-use crate::packet::Packet;
+use crate::packet::{Packet, connection};
 
 /// Leaves the row in `DETAILS`.
 #[unsafe(no_mangle)]
@@ -62,7 +62,7 @@ impl Details {
         payload::fill(self, frame, packet);
         sets::fill(self, packet)?;
         if used::<ESTABLISHED>() {
-            self.and(*DIRECT.get(DIRECT_ESTABLISHED + (packet.established & 1)));
+            self.and(*DIRECT.get(DIRECT_ESTABLISHED + (packet.connection & connection::ESTABLISHED)));
         }
         Some(())
     }

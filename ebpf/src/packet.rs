@@ -21,6 +21,15 @@ pub const EVASIVE: u32 = 2;
 /// The value of [`Packet::decapsulated`] if the outer header had no signal.
 pub const UNSIGNALLED: u32 = 1;
 
+/// The bits of [`Packet::connection`].
+pub mod connection {
+    /// A local socket is connected to the sender.
+    pub const ESTABLISHED: u32 = 1;
+    /// The load balancer stage may send the packet to another node, so this node cannot know its flow.
+    #[cfg(not(feature = "tc"))]
+    pub const FORWARDED: u32 = 2;
+}
+
 pub mod ether_type {
     pub const IPV4: u32 = 0x0800;
     pub const ARP: u32 = 0x0806;
@@ -88,8 +97,8 @@ pub struct Packet {
     pub staged: u32,
     /// 0, or for a packet that came out of a tunnel the outer header's signal or [`UNSIGNALLED`].
     pub decapsulated: u32,
-    /// Whether a local socket is connected to the sender. It is 0 unless an entry asks.
-    pub established: u32,
+    /// Bits of [`connection`]. Each is 0 unless an entry asks.
+    pub connection: u32,
     /// The plan's sets that contain each address, as bits. They are 0 unless an entry asks. To save stack space, the classifier
     /// then reuses both as [`UNMATCHED`](sluice_abi::packet_field::UNMATCHED).
     pub source_sets: u32,
@@ -163,7 +172,7 @@ impl Packet {
         set!(source[0], source[1], destination[0], destination[1]);
         set!(length, ether_type, family, fragment, malformed, hop_limit, protocol);
         set!(source_port, destination_port, tcp_flags, icmp, network, transport, end, ingress, staged);
-        set!(decapsulated, source_sets, destination_sets, established, mark, mark_mask);
+        set!(decapsulated, source_sets, destination_sets, connection, mark, mark_mask);
     }
 
     /// Zero, which the verifier does not know. What begins as a known number it would follow through every value.

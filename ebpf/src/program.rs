@@ -22,7 +22,8 @@ use crate::sets::look_up_sets;
 use crate::trace::Outcome;
 #[cfg(not(feature = "tc"))]
 use crate::{
-    balance::{balance, choice::Choice},
+    balance::{balance, choice::Choice, forwarded::note_forwarding},
+    constants::sparing_entries,
     mark,
     redirect::redirect,
     tap::{capture, drops, flows},
@@ -128,6 +129,10 @@ pub fn evaluate(context: *mut Context, packet: &mut Packet) -> Outcome {
         }
         if enabled(Feature::Established) {
             look_up_connection(context, packet);
+        }
+        #[cfg(not(feature = "tc"))]
+        if enabled(Feature::Balancer) && sparing_entries() != 0 {
+            note_forwarding(packet);
         }
         if uses_any(features::DETAILS) && !enabled(Feature::Straight) {
             look_up(context, packet);

@@ -46,7 +46,7 @@ pub fn filter(name: &str, default_action: Action, rules: Vec<Rule>) -> Filter {
 pub fn rule(name: &str, action: Action, matches: Match) -> Rule {
     let later_fragments =
         if action == Action::Pass { LaterFragments::MatchL3 } else { LaterFragments::NoMatch };
-    Rule { name: name.to_owned(), action, mode: Mode::Enforce, later_fragments, matches }
+    Rule { name: name.to_owned(), action, mode: Mode::Enforce, later_fragments, matches, needs_flow: false }
 }
 
 pub fn audited(rule: Rule) -> Rule {

@@ -13,6 +13,7 @@ mod health;
 mod lan;
 mod no_resets;
 mod packets;
+mod protection;
 mod simulate;
 mod traffic;
 mod tunnels;

@@ -142,4 +142,6 @@ pub mod entry_flags {
     pub const DROP_LATER: u8 = 4;
     /// The entry matches only if its match programs also do. Otherwise evaluation continues with the next entry.
     pub const CHECKED: u8 = 8;
+    /// A mitigation's entry that is safe only where the packet's flow is known. It spares the packets that go on to another node.
+    pub const NEEDS_FLOW: u8 = 16;
 }

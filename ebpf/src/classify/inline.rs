@@ -8,6 +8,7 @@ use sluice_abi::{Counted, EntryAction, Feature, MAX_STRAIGHT, Straight, kind, te
 use super::{DROP, NOBODY, PASS, decision, nothing};
 use crate::constants::{enabled, straight};
 use crate::count::count;
+use crate::packet::connection::ESTABLISHED;
 use crate::packet::{FIELD_LATER, Packet};
 
 /// As `classify`, for packets that are in memory. A function of its own, so that the verifier does not walk it once for
@@ -51,7 +52,7 @@ fn matches(packet: &Packet, entry: *const Straight) -> bool {
     let asks = |test: u16| constant!(entry, tests) & test != 0;
     if !asks(tests::APPLIES)
         || (asks(tests::MALFORMED) && packet.malformed == 0)
-        || (asks(tests::ESTABLISHED) && packet.established == 0)
+        || (asks(tests::ESTABLISHED) && packet.connection & ESTABLISHED == 0)
         || (asks(tests::FAMILY_V4) && packet.family != kind::FAMILY_V4)
         || (asks(tests::FAMILY_V6) && packet.family != kind::FAMILY_V6)
         || (asks(tests::PROTOCOL) && packet.protocol != constant!(entry, protocol) as u32)

@@ -174,7 +174,7 @@ impl Fate {
     fn is_spared(&self, index: u32, entry: &Entry) -> bool {
         enabled(Feature::FlowTable)
             && index < crate::constants::sparing_entries()
-            && super::spare::is_spared(self.packet, entry.filter.into()) != 0
+            && super::spare::is_spared(self.packet, entry.filter.into(), entry.flags.into()) != 0
     }
 
     /// `RateLimit` here means that the packet is within the rate.

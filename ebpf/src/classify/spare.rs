@@ -1,26 +1,31 @@
-//! Exempts two kinds of packet from a mitigation's Drop rules: those of wanted flows, and a trickle of the others.
+//! Exempts packets from a mitigation's Drop rules: those of wanted flows, those that a backend must judge, and a trickle of the others.
 
 use aya_ebpf::helpers::generated::bpf_ktime_get_coarse_ns;
-use sluice_abi::{TRICKLE_BUCKETS, TRICKLE_PER_SECOND, UNITS_PER_NS};
+use sluice_abi::{TRICKLE_BUCKETS, TRICKLE_PER_SECOND, UNITS_PER_NS, entry_flags};
 
 use crate::flow_table::wanted::is_wanted;
 use crate::maps::TRICKLE;
 use crate::packet::Packet;
+use crate::packet::connection::FORWARDED;
 use crate::tap::flows::was_chosen;
 use crate::token_bucket::take;
 
 const COST: u64 = 1_000_000_000 / TRICKLE_PER_SECOND * UNITS_PER_NS;
 const BURST: u64 = 5 * COST;
 
-/// Returns 1 if the mitigation at this position of the plan must not drop the packet. A test run is never spared.
+/// Returns 1 if the mitigation at this position of the plan must not drop the packet. `flags` are those of its entry. A test run
+/// is never spared.
 ///
 /// The trickle consists of sampled packets. The operator therefore learns the node's reaction to each, and the fast path, which
 /// leaves sampled packets to the pipeline, needs no code for it.
 #[unsafe(no_mangle)]
 #[inline(never)]
-pub extern "C" fn is_spared(packet: *const Packet, filter: u32) -> u32 {
+pub extern "C" fn is_spared(packet: *const Packet, filter: u32, flags: u32) -> u32 {
     // SAFETY: the caller's packet, or null in the verifier's eyes.
     let Some(packet) = (unsafe { packet.as_ref() }).filter(|packet| packet.staged == 0) else { return 0 };
+    if flags & entry_flags::NEEDS_FLOW as u32 != 0 && packet.connection & FORWARDED != 0 {
+        return 1;
+    }
     (is_wanted(packet) || was_chosen() && trickles(filter)) as u32
 }
 

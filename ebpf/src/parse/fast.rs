@@ -131,7 +131,7 @@ fn packet<N>(context: *mut Context, network: Network, transport: &Udp) -> Option
         decapsulated: 0,
         source_sets: 0,
         destination_sets: 0,
-        established: 0,
+        connection: 0,
         class: 0,
         handover: 0,
         mark: 0,

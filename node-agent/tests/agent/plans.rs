@@ -44,6 +44,7 @@ fn filter(generation: i64, interface: &str, rule: &str, action: Action, matches:
         name: rule.into(),
         action,
         mode: Mode::Enforce,
+        needs_flow: false,
         later_fragments: LaterFragments::NoMatch,
         matches,
     };

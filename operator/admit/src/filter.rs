@@ -133,6 +133,7 @@ fn rule(found: &FilterRule, index: usize, validator: &mut Validator) -> Rule {
         name: name.clone(),
         action: admit_action(found, &path, validator),
         mode: policy_mode(mode.unwrap_or_default()),
+        needs_flow: false,
         later_fragments: match found.later_fragments() {
             ApiLater::MatchL3 => LaterFragments::MatchL3,
             ApiLater::NoMatch => LaterFragments::NoMatch,

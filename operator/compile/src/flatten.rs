@@ -166,6 +166,7 @@ fn rule_flags(rule: &Rule) -> u8 {
         (audit, entry_flags::AUDIT_RULE),
         (drop_later, entry_flags::DROP_LATER),
         (is_checked, entry_flags::CHECKED),
+        (rule.needs_flow, entry_flags::NEEDS_FLOW),
     ];
     flags.into_iter().filter(|(is_set, _)| *is_set).map(|(_, flag)| flag).sum()
 }

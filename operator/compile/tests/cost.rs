@@ -32,6 +32,7 @@ fn rule(number: u32) -> Rule {
         name: format!("rule-{number}"),
         action: Action::Drop,
         mode: Mode::Enforce,
+        needs_flow: false,
         later_fragments: LaterFragments::NoMatch,
         matches: Match { sources: Some(set.clone()), destinations: Some(set), ..Match::default() },
     }

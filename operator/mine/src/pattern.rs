@@ -9,6 +9,7 @@ use crate::candidate::{Candidate, Origin};
 use crate::condition::Conditions;
 use crate::evidence::{Evidence, Measurement};
 use crate::packet::{Chain, Packet};
+use crate::reaction::Reaction;
 use crate::render::{self, FlowSpec};
 use crate::{counts, naming};
 
@@ -29,6 +30,8 @@ pub struct Pattern {
     /// The IPv6 header chains of the samples.
     chains: Vec<Chain>,
     evidence: Evidence,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    needs_flow: bool,
 }
 
 impl Pattern {
@@ -52,9 +55,12 @@ impl Pattern {
         let chains = counts::ranked(candidate.members.iter().map(|packet| packet.chain));
         let evidence =
             measure.pattern(fields, |packet| conditions.holds(packet) && is_from(&sources, packet));
+        let reactions = uses_reactions.then(|| candidate.reactions());
+        let is_harmless = matches!(candidate.seed.origin, Origin::Amplified | Origin::Abnormal);
         Pattern {
+            needs_flow: !is_harmless && reactions.is_some_and(|found| found.typical() != Reaction::Unknown),
             vector: candidate.seed.name.clone().unwrap_or_else(|| naming::vector(&conditions)),
-            evidence: Evidence { reactions: uses_reactions.then(|| candidate.reactions()), ..evidence },
+            evidence: Evidence { reactions, ..evidence },
             chains: chains.into_iter().take(MAX_CHAINS).map(|(chain, _)| chain).collect(),
             conditions,
             sources,
@@ -91,6 +97,11 @@ impl Pattern {
     /// analysis may have the same name.
     pub fn vector(&self) -> &str {
         &self.vector
+    }
+
+    /// Whether the pattern rests on a node's reactions, and so is safe only on a node that knows the packet's flow.
+    pub fn needs_flow(&self) -> bool {
+        self.needs_flow
     }
 
     pub fn evidence(&self) -> &Evidence {

@@ -63,6 +63,9 @@ impl Mitigation {
     /// A pattern is not a valid match.
     pub fn to_filter(&self, protection: &Protection) -> Result<Filter, Vec<ValidationError>> {
         let mut filter = admit_filter(&self.to_xdp_filter(protection))?;
+        for (rule, pattern) in filter.rules.iter_mut().rev().zip(self.patterns.iter().rev()) {
+            rule.needs_flow = pattern.needs_flow();
+        }
         filter.rules.insert(0, Rule { action: Action::Next, ..Rule::allow_cluster(filter.hook) });
         filter.object.kind = Kind::XdpMitigation.name().to_owned();
         filter.object.uid.clone_from(&self.uid);

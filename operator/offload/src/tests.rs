@@ -13,7 +13,8 @@ use crate::product::{IPV4, IPV6, TCP, UDP, port};
 
 fn filter(matches: impl IntoIterator<Item = Match>) -> Filter {
     let (action, mode, later_fragments) = (Action::Drop, Mode::Enforce, LaterFragments::NoMatch);
-    let rule = |matches| Rule { name: "rule".to_owned(), action, mode, later_fragments, matches };
+    let rule =
+        |matches| Rule { name: "rule".to_owned(), action, mode, later_fragments, matches, needs_flow: false };
     Filter {
         object: Default::default(),
         nodes: Default::default(),

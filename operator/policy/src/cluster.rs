@@ -15,7 +15,7 @@ impl Rule {
             Hook::TcEgress => Match { destinations: cluster, ..Match::default() },
         };
         let (action, mode, later_fragments) = (Action::Pass, Mode::Enforce, LaterFragments::NoMatch);
-        Rule { name: CLUSTER.to_owned(), action, mode, later_fragments, matches }
+        Rule { name: CLUSTER.to_owned(), action, mode, later_fragments, matches, needs_flow: false }
     }
 }
 

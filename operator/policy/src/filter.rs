@@ -46,6 +46,9 @@ pub struct Rule {
     pub mode: Mode,
     pub later_fragments: LaterFragments,
     pub matches: Match,
+    /// Set for a mitigation's rule that a load balancer must leave to the backends, which know the wanted flows.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub needs_flow: bool,
 }
 
 impl Rule {

@@ -1,5 +1,6 @@
 //! Tests that the flow recorder stays attached, and that mitigations and samples use what it records.
 
+mod balanced;
 mod shapes;
 
 use std::time::{Duration, Instant};

@@ -80,5 +80,12 @@ pub fn drop_source(prefix: &str) -> Rule {
 }
 
 pub fn rule(name: &str, action: Action, matches: Match) -> Rule {
-    Rule { name: name.into(), action, mode: Mode::Enforce, later_fragments: LaterFragments::NoMatch, matches }
+    Rule {
+        name: name.into(),
+        action,
+        mode: Mode::Enforce,
+        later_fragments: LaterFragments::NoMatch,
+        matches,
+        needs_flow: false,
+    }
 }

@@ -42,6 +42,7 @@ fn rule() -> impl Strategy<Value = Rule> {
         name: String::new(),
         action,
         mode,
+        needs_flow: false,
         later_fragments,
         matches,
     })
@@ -358,7 +359,14 @@ fn macs(wanted: &[([u8; 6], [u8; 6])]) -> Vec<MacMatch> {
 
 pub fn drop(name: &str, matches: Match) -> Rule {
     let later_fragments = LaterFragments::NoMatch;
-    Rule { name: name.to_owned(), action: Action::Drop, mode: Mode::Enforce, later_fragments, matches }
+    Rule {
+        name: name.to_owned(),
+        action: Action::Drop,
+        mode: Mode::Enforce,
+        later_fragments,
+        matches,
+        needs_flow: false,
+    }
 }
 
 /// As many rules, each of one destination port.
@@ -402,7 +410,7 @@ fn simple_rule() -> impl Strategy<Value = Rule> {
             destination_ports: destination_ports.into_iter().collect(),
             ..Match::default()
         };
-        Rule { name: String::new(), action, mode: Mode::Enforce, later_fragments, matches }
+        Rule { name: String::new(), action, mode: Mode::Enforce, later_fragments, matches, needs_flow: false }
     })
 }
 

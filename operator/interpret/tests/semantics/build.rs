@@ -126,7 +126,7 @@ pub fn eth0() -> Interfaces {
 pub fn rule(name: &str, action: Action, matches: Match) -> Rule {
     let later_fragments =
         if action == Action::Pass { LaterFragments::MatchL3 } else { LaterFragments::NoMatch };
-    Rule { name: name.into(), action, mode: Mode::Enforce, later_fragments, matches }
+    Rule { name: name.into(), action, mode: Mode::Enforce, later_fragments, matches, needs_flow: false }
 }
 
 pub fn prefixes(prefixes: &[&str], except: &[&str]) -> Option<PrefixSet> {
