@@ -4,12 +4,15 @@
 //! egress filter, since a CNI's program can end the chain.
 
 mod clsact;
+mod open_connections;
+mod seed;
 
 use std::collections::BTreeMap;
 use std::fs;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::thread::JoinHandle;
+use std::time::{Duration, Instant};
 
 use sluice_abi::{FLOW_WAYS, FlowBucket, Reaction, SampledFlow, SharedMap};
 
@@ -32,6 +35,8 @@ pub struct FlowRecorders {
     attached: BTreeMap<u32, Attachment>,
     /// Whether every interface that needs the recorder has it.
     is_complete: bool,
+    /// `None` if an interface has got the recorder since then.
+    seeded_at: Option<Instant>,
 }
 
 struct Recorder {
@@ -73,6 +78,7 @@ impl FlowRecorders {
             recorder: None,
             attached,
             is_complete: false,
+            seeded_at: None,
         })
     }
 
@@ -128,6 +134,16 @@ impl FlowRecorders {
         Some(flow.reaction(&bucket, waited.as_secs()))
     }
 
+    /// Starts a thread that adds the open connections to the table, if that is due.
+    pub fn seed(&mut self, now: Instant) -> Option<JoinHandle<()>> {
+        let is_due = self.seeded_at.is_none_or(|at| now - at >= seed::INTERVAL);
+        let program = self.recorder.as_ref().filter(|_| is_due)?.program.try_clone().ok()?;
+        let thread =
+            std::thread::Builder::new().name("seed".into()).spawn(move || seed::seed(&program)).ok()?;
+        self.seeded_at = Some(now);
+        Some(thread)
+    }
+
     fn attach(&mut self, ifindex: u32, seed: u64, filter: Option<BorrowedFd<'_>>) -> Result<()> {
         let recorder = match &mut self.recorder {
             Some(recorder) => recorder,
@@ -155,6 +171,7 @@ impl FlowRecorders {
             Attachment { link: None, pin }
         };
         self.attached.insert(ifindex, attachment);
+        self.seeded_at = None;
         Ok(())
     }
 }

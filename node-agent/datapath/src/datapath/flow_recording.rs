@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 use std::os::fd::BorrowedFd;
-use std::time::Duration;
+use std::thread::JoinHandle;
+use std::time::{Duration, Instant};
 
 use sluice_abi::{Reaction, SampledFlow};
 use sluice_plan::Hook;
@@ -25,6 +26,11 @@ impl Datapath {
     /// Returns what the node has done about a sampled packet that arrived `waited` ago. Returns `None` if it cannot tell.
     pub fn reaction(&self, flow: SampledFlow, waited: Duration) -> Option<Reaction> {
         self.recorders.reaction(flow, waited)
+    }
+
+    /// Starts to add the node's idle connections to the flow table, if that is due. Call it regularly while a protection is active.
+    pub fn seed_flow_table(&mut self, now: Instant) -> Option<JoinHandle<()>> {
+        self.recorders.seed(now)
     }
 
     /// Follows the active plan, and returns the warnings for its protections.

@@ -1,6 +1,7 @@
 //! Tests that the flow recorder stays attached, and that mitigations and samples use what it records.
 
 mod balanced;
+mod idle;
 mod shapes;
 
 use std::time::{Duration, Instant};
