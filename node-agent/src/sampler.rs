@@ -1,6 +1,7 @@
 //! Reads the kernel's flow samples. While the plan has an XdpProtection, they go to the operator and the collectors as sFlow.
 //! While a user watches the traffic, a few of them also go to that user.
 
+mod answer_times;
 mod budget;
 mod collectors;
 mod exporter;
@@ -23,7 +24,7 @@ use budget::Budget;
 use collectors::Collectors;
 use exporter::Exporter;
 pub use lease::TrafficLease;
-use reactions::{Observed, Waiting};
+use reactions::Waiting;
 use traffic::TrafficBatcher;
 
 /// How often the ring is read and the rate adapted.
@@ -175,10 +176,13 @@ impl Sampler {
         let (FlowSamples { mut samples, lost, .. }, now) = (flows, Instant::now());
         self.budget.thin(&mut samples);
         self.waiting.add(samples, elapsed, now);
-        let due = self.waiting.take_due(now);
-        let observe =
-            move |datapath: &mut Datapath| due.into_iter().map(|one| one.observe(datapath, now)).collect();
-        let observed: Vec<Observed> = self.datapath.call(observe).await?;
+        let mut waiting = std::mem::take(&mut self.waiting);
+        let observe = move |datapath: &mut Datapath| {
+            datapath.seed_flow_table(now.into_std());
+            (waiting.observe(now, |flow, age| datapath.reaction(flow, age)), waiting)
+        };
+        let (observed, waiting) = self.datapath.call(observe).await?;
+        self.waiting = waiting;
         let (samples, notes): (Vec<_>, Vec<_>) = observed.into_iter().unzip();
         self.exporter.add_flows(&samples, lost);
         self.notes.extend(notes);

@@ -2,13 +2,14 @@
 
 use std::time::Duration;
 
-use sluice_abi::Reaction;
-use sluice_datapath::{Datapath, FlowSample, SampleVerdict};
+use etherparse::{LaxSlicedPacket, TransportSlice};
+use sluice_abi::{Reaction, SampledFlow};
+use sluice_datapath::{FlowSample, SampleVerdict};
 use sluice_proto::v1::{self, SampleNote};
 use tokio::time::Instant;
 
-/// Longer than most services take to answer, and than most handshakes. It delays detection by as much.
-const PATIENCE: Duration = Duration::from_millis(250);
+use super::answer_times::{AnswerTimes, CHECKS};
+
 /// A sample that is older than this when it is read counts as late.
 const ON_TIME: Duration = Duration::from_millis(75);
 
@@ -16,90 +17,156 @@ pub type Observed = (FlowSample, SampleNote);
 
 /// The sampling budget bounds the length.
 #[derive(Default)]
-pub struct Waiting(Vec<WaitingSample>);
+pub struct Waiting {
+    packets: Vec<WaitingPacket>,
+    answer_times: AnswerTimes,
+}
 
-pub struct WaitingSample {
-    sample: FlowSample,
+struct WaitingPacket {
+    /// `None` once it has been exported. A datagram is watched beyond that, in case its answer is only slow.
+    sample: Option<FlowSample>,
+    flow: Option<SampledFlow>,
+    /// Set for a UDP packet that the node has received.
+    port: Option<u16>,
     read_at: Instant,
     late: Duration,
+    /// Positions in [`CHECKS`]: the next one, and the one at which the sample is exported even without an answer.
+    check: usize,
+    deadline: usize,
 }
 
 impl Waiting {
     /// Takes the samples of the last `elapsed`, the oldest first.
     pub fn add(&mut self, samples: Vec<FlowSample>, elapsed: Duration, now: Instant) {
         let count = samples.len() as u32;
-        self.0.extend((0..count).rev().zip(samples).map(|(newer, sample)| WaitingSample {
-            sample,
-            read_at: now,
-            late: (elapsed * newer / count).saturating_sub(ON_TIME),
+        self.packets.extend((0..count).rev().zip(samples).map(|(newer, sample)| {
+            let port = udp_port(&sample).filter(|_| sample.verdict == SampleVerdict::Pass);
+            WaitingPacket {
+                flow: sample.flow,
+                sample: Some(sample),
+                port,
+                read_at: now,
+                late: (elapsed * newer / count).saturating_sub(ON_TIME),
+                check: 0,
+                deadline: port.map_or(0, |port| self.answer_times.usual_check(port, now)),
+            }
         }));
     }
 
-    pub fn take_due(&mut self, now: Instant) -> Vec<WaitingSample> {
-        self.0.extract_if(.., |one| !one.may_be_answered() || now - one.read_at >= PATIENCE).collect()
+    /// Returns the samples whose reaction is known by now. `look_up` gets a flow and the age of its packet.
+    pub fn observe(
+        &mut self,
+        now: Instant,
+        look_up: impl Fn(SampledFlow, Duration) -> Option<Reaction>,
+    ) -> Vec<Observed> {
+        let mut observed = Vec::new();
+        self.packets.retain_mut(|packet| {
+            let waited = now - packet.read_at;
+            // A dropped packet waits too. Otherwise a new rule would make its samples overtake the earlier ones, and the rate would
+            // seem to double.
+            if packet.flow.is_some_and(|flow| !flow.was_wanted()) && waited < CHECKS[packet.check] {
+                return true;
+            }
+            let reaction = packet.flow.and_then(|flow| look_up(flow, waited + packet.late));
+            if let (Some(port), Some(Reaction::Answered | Reaction::Accepted)) = (packet.port, reaction) {
+                self.answer_times.add(port, packet.check, now);
+            }
+            let may_change = packet.port.is_some() && reaction == Some(Reaction::Unanswered);
+            if let Some(sample) = packet.sample.take_if(|_| !may_change || packet.check == packet.deadline) {
+                let note = note(
+                    &sample,
+                    reaction,
+                    packet.late + waited.saturating_sub(CHECKS[packet.check] + ON_TIME),
+                );
+                observed.push((sample, note));
+            }
+            packet.check += 1;
+            may_change && packet.check < CHECKS.len()
+        });
+        observed
     }
 }
 
-impl WaitingSample {
-    fn may_be_answered(&self) -> bool {
-        self.sample.verdict == SampleVerdict::Pass && self.sample.flow.is_some_and(|flow| !flow.was_wanted())
+fn udp_port(sample: &FlowSample) -> Option<u16> {
+    match LaxSlicedPacket::from_ethernet(&sample.bytes).ok()?.transport? {
+        TransportSlice::Udp(udp) => Some(udp.destination_port()),
+        _ => None,
     }
+}
 
-    pub fn observe(self, datapath: &Datapath, now: Instant) -> Observed {
-        let WaitingSample { sample, read_at, late } = self;
-        let reaction = match sample.flow.and_then(|flow| datapath.reaction(flow, now - read_at + late)) {
-            None => v1::Reaction::Unspecified,
-            Some(Reaction::Wanted) => v1::Reaction::Wanted,
-            Some(Reaction::Accepted) => v1::Reaction::Accepted,
-            Some(Reaction::Answered) => v1::Reaction::Answered,
-            Some(Reaction::Unanswered) => v1::Reaction::Unanswered,
-            Some(Reaction::Rejected) => v1::Reaction::Rejected,
-        };
-        let late = late + (now - read_at).saturating_sub(PATIENCE + ON_TIME);
-        let note = SampleNote {
-            reaction: reaction.into(),
-            late_ms: u32::try_from(late.as_millis()).unwrap_or(u32::MAX),
-            failsafe: sample.is_failsafe,
-            decapsulated: sample.flow.is_some_and(|flow| flow.was_decapsulated()),
-        };
-        (sample, note)
+fn note(sample: &FlowSample, reaction: Option<Reaction>, late: Duration) -> SampleNote {
+    let reaction = match reaction {
+        None => v1::Reaction::Unspecified,
+        Some(Reaction::Wanted) => v1::Reaction::Wanted,
+        Some(Reaction::Accepted) => v1::Reaction::Accepted,
+        Some(Reaction::Answered) => v1::Reaction::Answered,
+        Some(Reaction::Unanswered) => v1::Reaction::Unanswered,
+        Some(Reaction::Rejected) => v1::Reaction::Rejected,
+    };
+    SampleNote {
+        reaction: reaction.into(),
+        late_ms: u32::try_from(late.as_millis()).unwrap_or(u32::MAX),
+        failsafe: sample.is_failsafe,
+        decapsulated: sample.flow.is_some_and(|flow| flow.was_decapsulated()),
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use sluice_abi::{FlowKey, SampledFlow};
+    use sluice_abi::FlowKey;
 
     use super::*;
 
     fn sample(verdict: SampleVerdict, was_wanted: Option<bool>) -> FlowSample {
         let flow = was_wanted.map(|was_wanted| SampledFlow::new(FlowKey::from_hash(1), 0, was_wanted, false));
-        FlowSample {
-            ifindex: 2,
-            rate: 1,
-            verdict,
-            owner: None,
-            length: 60,
-            bytes: Vec::new(),
-            flow,
-            is_failsafe: false,
-        }
+        let (header, mut bytes) = (etherparse::PacketBuilder::ethernet2([2; 6], [4; 6]), Vec::new());
+        header
+            .ipv4([192, 0, 2, 1], [192, 0, 2, 2], 64)
+            .udp(40_000, 5683)
+            .write(&mut bytes, &[0; 400])
+            .unwrap();
+        bytes.truncate(128);
+        FlowSample { ifindex: 2, rate: 1, verdict, owner: None, length: 442, bytes, flow, is_failsafe: false }
     }
 
     #[test]
-    fn only_a_passed_packet_of_a_new_flow_waits() {
+    fn the_packets_of_new_flows_wait_whatever_their_verdict() {
         use SampleVerdict::{Drop, Pass};
         let samples = [(Pass, Some(false)), (Pass, Some(true)), (Drop, Some(false)), (Pass, None)];
         let (mut waiting, now) = (Waiting::default(), Instant::now());
         waiting.add(samples.map(|(verdict, was_wanted)| sample(verdict, was_wanted)).into(), ON_TIME, now);
-        assert_eq!([now, now + PATIENCE / 2, now + PATIENCE].map(|at| waiting.take_due(at).len()), [3, 0, 1]);
+        let times = [now, now + CHECKS[0] / 2, now + CHECKS[0]];
+        assert_eq!(times.map(|at| waiting.observe(at, |_, _| None).len()), [2, 0, 2]);
     }
 
     #[test]
     fn the_samples_of_a_stall_are_spread_over_it() {
         let (mut waiting, now) = (Waiting::default(), Instant::now());
         waiting.add(vec![sample(SampleVerdict::Pass, None); 4], Duration::from_secs(4), now);
-        let late: Vec<_> = waiting.take_due(now).iter().map(|one| one.late.as_millis()).collect();
+        let late: Vec<_> = waiting.observe(now, |_, _| None).iter().map(|(_, note)| note.late_ms).collect();
         assert_eq!(late, [2_925, 1_925, 925, 0]);
+    }
+
+    /// Returns the reactions that are exported in each second, to 200 requests per second that are answered after `delay`.
+    fn reactions_by_second(delay: Duration) -> Vec<Vec<v1::Reaction>> {
+        let (mut waiting, start, poll) = (Waiting::default(), Instant::now(), Duration::from_millis(50));
+        let look_up = |_, age| Some(if age >= delay { Reaction::Answered } else { Reaction::Unanswered });
+        let mut seconds = vec![Vec::new(); 8];
+        for number in 0..160 {
+            let now = start + poll * number;
+            waiting.add(vec![sample(SampleVerdict::Pass, Some(false)); 10], poll, now);
+            let observed = waiting.observe(now, look_up);
+            seconds[number as usize / 20].extend(observed.iter().map(|(_, note)| note.reaction()));
+        }
+        assert!(waiting.packets.len() <= 810, "{}", waiting.packets.len());
+        seconds
+    }
+
+    #[test]
+    fn the_requests_to_a_slow_service_soon_count_as_answered() {
+        let slow = reactions_by_second(Duration::from_millis(600));
+        assert_eq!(slow[0], [v1::Reaction::Unanswered; 150]);
+        assert_eq!(slow[3], [v1::Reaction::Answered; 200]);
+        assert_eq!(reactions_by_second(Duration::MAX)[7], [v1::Reaction::Unanswered; 200]);
     }
 }

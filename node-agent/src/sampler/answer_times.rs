@@ -1,0 +1,66 @@
+//! Learns how long each local UDP port takes to answer, so that the requests to a slow service do not count as ignored.
+
+use std::collections::HashMap;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+/// The node's reaction to a packet is looked up after each of these times. The first is longer than most services take to answer, and
+/// than most handshakes. It delays detection by as much.
+pub const CHECKS: [Duration; 5] = [
+    Duration::from_millis(250),
+    Duration::from_millis(500),
+    Duration::from_secs(1),
+    Duration::from_secs(2),
+    Duration::from_secs(4),
+];
+/// This many answers move a port's estimate by one check.
+const ANSWERS_PER_STEP: usize = 4;
+const MEMORY: Duration = Duration::from_secs(600);
+
+/// A running median for each port that is slower than the first check.
+#[derive(Default)]
+pub struct AnswerTimes(HashMap<u16, Estimate>);
+
+struct Estimate {
+    level: usize,
+    updated_at: Instant,
+}
+
+impl AnswerTimes {
+    /// Returns the position in [`CHECKS`] by which the port has sent half of its answers.
+    pub fn usual_check(&self, port: u16, now: Instant) -> usize {
+        self.level(port, now) / ANSWERS_PER_STEP
+    }
+
+    /// Notes an answer that was first seen at this position in [`CHECKS`].
+    pub fn add(&mut self, port: u16, check: usize, now: Instant) {
+        // The middle of the check's range keeps single outliers from changing the result.
+        let goal = if check == 0 { 0 } else { check * ANSWERS_PER_STEP + ANSWERS_PER_STEP / 2 };
+        let level = self.level(port, now);
+        match goal.clamp(level.saturating_sub(1), level + 1) {
+            0 => self.0.remove(&port),
+            level => self.0.insert(port, Estimate { level, updated_at: now }),
+        };
+    }
+
+    fn level(&self, port: u16, now: Instant) -> usize {
+        self.0.get(&port).filter(|known| now - known.updated_at < MEMORY).map_or(0, |known| known.level)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn most_answers_of_a_port_must_be_slow() {
+        let (mut times, now) = (AnswerTimes::default(), Instant::now());
+        for number in 0..100 {
+            times.add(53, if number % 4 == 3 { 4 } else { 0 }, now);
+            times.add(5683, if number % 4 == 3 { 0 } else { 2 }, now);
+        }
+        assert_eq!([53, 5683, 9].map(|port| times.usual_check(port, now)), [0, 2, 0]);
+        assert_eq!(times.usual_check(5683, now + MEMORY), 0);
+    }
+}
