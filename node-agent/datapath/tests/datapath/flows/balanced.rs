@@ -4,12 +4,12 @@ use std::collections::BTreeSet;
 
 use sluice_balance::{Rings, repair_all};
 use sluice_compile::{BalancerInput, ClassInput, compile};
+use sluice_datapath::load::LoadSpec;
 use sluice_datapath::test_run::XdpAction;
 use sluice_policy::{Filter, Rule};
 
-use crate::kernel::balancer_node::{BACKENDS, BALANCER, balancer, ip, to_vip};
+use crate::kernel::balancer_node::{BACKENDS, BALANCER, Node, balancer, hop, ip, to_vip};
 use crate::kernel::frames::{ACK, V4, tcp};
-use crate::pipeline::observe::Node;
 use crate::plans::{drop_port, mitigation, protection};
 use crate::world;
 
@@ -28,9 +28,9 @@ fn only_packets_for_remote_backends_are_spared() {
                 balancer_nodes: BALANCER.map(ip).into(),
                 ..ClassInput::default()
             };
-            let (plan, addresses) = (compile(&input).unwrap(), vec![ip(BACKENDS[0])]);
-            let node = Node { plan, addresses, samples: true, ..Node::default() };
-            let loaded = node.load(false);
+            let plan = compile(&input).unwrap();
+            let spec = LoadSpec { samples: true, ..LoadSpec::everything(&plan) };
+            let loaded = Node::new(&plan, spec, hop(), &[BACKENDS[0]]).loaded;
             frames.iter().map(|frame| loaded.run_live(frame, ingress).unwrap().0).collect::<Vec<_>>()
         };
         let under = |needs_flow| {
@@ -39,9 +39,13 @@ fn only_packets_for_remote_backends_are_spared() {
             verdicts(&[mitigation(vec![rule]), protection(&["eth0"])])
         };
         let usual = verdicts(&[protection(&["eth0"])]);
-        assert!(usual[..20].contains(&XdpAction::Tx) && usual[..20].contains(&XdpAction::Pass), "{usual:?}");
-        let only_forwarded =
-            usual.iter().map(|verdict| if *verdict == XdpAction::Tx { *verdict } else { XdpAction::Drop });
+        assert!(
+            usual[..20].contains(&XdpAction::Redirect) && usual[..20].contains(&XdpAction::Pass),
+            "{usual:?}"
+        );
+        let only_forwarded = usual
+            .iter()
+            .map(|verdict| if *verdict == XdpAction::Redirect { *verdict } else { XdpAction::Drop });
         assert_eq!(under(true), only_forwarded.collect::<Vec<_>>());
         assert_eq!(under(false), [XdpAction::Drop; 21]);
     });

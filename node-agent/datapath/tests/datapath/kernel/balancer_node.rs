@@ -88,7 +88,7 @@ impl Node {
         Node::new(plan, LoadSpec { balancers: [0; 4], ..LoadSpec::everything(plan) }, hop(), own)
     }
 
-    fn new(plan: &NodePlan, spec: LoadSpec, hop: NextHop, own: &[&str]) -> Node {
+    pub fn new(plan: &NodePlan, spec: LoadSpec, hop: NextHop, own: &[&str]) -> Node {
         let mut node = Node { loaded: loaded_with(plan, spec.clone()), plan: plan.clone(), spec };
         node.update(plan, hop, own);
         node
