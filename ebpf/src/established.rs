@@ -37,7 +37,7 @@ pub extern "C" fn look_up_connection(context: *mut Context, packet: *mut Packet)
     } else {
         Connection::replied_by(packet)
     };
-    packet.connection =
+    packet.connection |=
         connection.is_some_and(|connection| connection.is_known(context)) as u32 * ESTABLISHED;
     1
 }

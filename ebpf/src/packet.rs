@@ -28,6 +28,9 @@ pub mod connection {
     /// The load balancer stage may send the packet to another node, so this node cannot know its flow.
     #[cfg(not(feature = "tc"))]
     pub const FORWARDED: u32 = 2;
+    /// The packet is an ICMP error about a flow that the node wants.
+    #[cfg(not(feature = "tc"))]
+    pub const QUOTES_WANTED: u32 = 4;
 }
 
 pub mod ether_type {
@@ -97,7 +100,7 @@ pub struct Packet {
     pub staged: u32,
     /// 0, or for a packet that came out of a tunnel the outer header's signal or [`UNSIGNALLED`].
     pub decapsulated: u32,
-    /// Bits of [`connection`]. Each is 0 unless an entry asks.
+    /// Bits of [`connection`]. Each is 0 unless a stage needs it.
     pub connection: u32,
     /// The plan's sets that contain each address, as bits. They are 0 unless an entry asks. To save stack space, the classifier
     /// then reuses both as [`UNMATCHED`](sluice_abi::packet_field::UNMATCHED).

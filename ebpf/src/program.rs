@@ -24,7 +24,9 @@ use crate::trace::Outcome;
 use crate::{
     balance::{balance, choice::Choice, forwarded::note_forwarding},
     constants::sparing_entries,
+    flow_table::wanted::note_quoted_flow,
     mark,
+    packet::SPECIAL,
     redirect::redirect,
     tap::{capture, drops, flows},
     tunnel::decapsulate::{decapsulate, may_be_tunnel},
@@ -117,6 +119,10 @@ pub fn evaluate(context: *mut Context, packet: &mut Packet) -> Outcome {
         if verdict != NO_PROBE {
             return Outcome::of(verdict, Stage::Balancer);
         }
+    }
+    #[cfg(not(feature = "tc"))]
+    if enabled(Feature::FlowTable) && packet.icmp & SPECIAL == 0 {
+        note_quoted_flow(context, packet);
     }
     if enabled(Feature::Failsafe) && may_be_failsafe(packet) && failsafe(context, packet) != 0 {
         count_stat(packet, Stat::FailsafePassed);

@@ -1,10 +1,14 @@
 //! Looks up whether the node wants an incoming packet.
 
 use sluice_abi::flow_request::{LATER_FRAGMENT, TCP_FLAGS_SHIFT};
-use sluice_abi::{FlowEntry, FlowKey, SampledFlow, kind};
+use sluice_abi::{Feature, FlowEntry, FlowKey, SampledFlow, kind};
 
 use super::{Bucket, Flow, SYN, now};
 use crate::barrier::opaque;
+use crate::constants::enabled;
+use crate::established::icmp_error;
+use crate::frame::{Context, Frame};
+use crate::packet::connection::QUOTES_WANTED;
 use crate::packet::{Packet, protocol};
 
 /// Returns 1 if the node wants the packet. The arguments are the fields of a [`Flow`], with the `flow_request` flags beside the
@@ -40,8 +44,34 @@ fn find(index: u32, key: FlowKey) -> Option<(*mut u64, FlowEntry)> {
     Some((bucket.0.wrapping_add(way), entry))
 }
 
+/// Sets [`QUOTES_WANTED`] for an ICMP packet that needs it. The result is unused.
+#[unsafe(no_mangle)]
+#[inline(never)]
+pub extern "C" fn note_quoted_flow(context: *mut Context, packet: *mut Packet) -> u32 {
+    // SAFETY: the caller's packet, or null in the verifier's eyes.
+    let Some(packet) = (unsafe { packet.as_mut() }) else { return 0 };
+    // Older kernels verify this function whether it is called or not.
+    if !enabled(Feature::FlowTable) || packet.malformed != 0 {
+        return 0;
+    }
+    let Some(quoted) = icmp_error::connection(Frame::new(context), packet) else { return 0 };
+    let Flow { remote: [high, low], ports, protocol } = Flow::of_parsed(
+        packet.family,
+        quoted.remote,
+        quoted.protocol,
+        [quoted.remote_port, quoted.local_port],
+    );
+    if is_wanted_flow(ports, high, low, protocol & 0xff) != 0 {
+        packet.connection |= QUOTES_WANTED;
+    }
+    1
+}
+
 #[inline(always)]
 pub fn is_wanted(packet: &Packet) -> bool {
+    if packet.connection & QUOTES_WANTED != 0 {
+        return true;
+    }
     let Flow { remote: [high, low], ports, protocol } = flow_of(packet);
     let later = if packet.is_later() { LATER_FRAGMENT } else { 0 };
     let flags = if protocol == protocol::TCP { packet.tcp_flags & SYN } else { 0 };

@@ -4,7 +4,7 @@ use sluice_abi::{Config, Counted, Entry, EntryAction, Feature, Limit, LimitKey, 
 use sluice_plan::FilterTables;
 
 use super::rule::{Action, Charge, Exemption, Rule};
-use super::shape::Shape;
+use super::shape::{Shape, Transport};
 use crate::load::elements::element;
 
 /// Returns the rule of the entry with this number, still without tests.
@@ -31,6 +31,8 @@ fn translate(
     let action = if drops_later { EntryAction::Drop } else { EntryAction::from_number(entry.action)? };
     let exemption = match action {
         EntryAction::RateLimit => Some(Exemption::WithinRate(charge(tables, entry.setting, shape)?)),
+        // Only the pipeline reads the flow that an ICMP error quotes.
+        EntryAction::Drop if spares && shape.transport == Transport::Icmp => return None,
         EntryAction::Drop if spares => Some(Exemption::WantedFlow),
         _ => None,
     };

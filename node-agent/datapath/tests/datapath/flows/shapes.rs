@@ -110,3 +110,20 @@ fn an_echo_request_makes_the_reply_wanted_and_the_kernels_answers_make_nothing_w
         assert_eq!(spared(&[icmp(OUT4, [8, 0], b"data")], &incoming, ingress), [true, false]);
     });
 }
+
+#[test]
+fn an_icmp_error_about_the_nodes_own_packet_is_spared_from_any_router() {
+    world::run(|world| {
+        let v4 = |port| V4 { protocol: UDP, ..OUT4 }.frame(&udp(port, 53, b"query"));
+        let v6 = |port| V6 { next: TCP, ..OUT6 }.frame(&tcp(port, 443, ACK));
+        let error = |kind: [u8; 2], about: Vec<u8>| [&kind[..], &[0; 6], &about[14..]].concat();
+        let errors = [5000, 5001].map(|port| {
+            [
+                V4 { source: "203.0.113.1", protocol: 1, ..IN4 }.frame(&error([3, 3], v4(port))),
+                V6 { source: "2001:db8:ffff::1", next: 58, ..IN6 }.frame(&error([2, 0], v6(port))),
+            ]
+        });
+        let spared = spared(&[v4(5000), v6(5000)], errors.as_flattened(), world.veth("eth0").ifindex);
+        assert_eq!(spared, [true, true, false, false]);
+    });
+}
