@@ -21,6 +21,8 @@ pub struct LocalInterface {
     pub ifindex: u32,
     /// A default route leaves by it.
     pub default_route: bool,
+    /// It has an address in a subnet that is not the pods', so other routes may leave by it.
+    pub has_subnet: bool,
     /// What it carries has no Ethernet header, which every program reads first.
     pub without_ethernet: bool,
     /// Bytes of the largest IP packet.

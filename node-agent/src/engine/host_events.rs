@@ -48,10 +48,12 @@ impl Engine {
         let look = !news.is_empty() | self.note_flaps(&changes.events);
         let plan = self.applied.plan.clone();
         let backends = interfaces::held_backends(&self.facts, &plan);
+        let subnets = interfaces::with_subnet(&self.facts);
         self.refresh().await;
         let has_moved_backend = backends != interfaces::held_backends(&self.facts, &plan);
+        let has_other_subnets = subnets != interfaces::with_subnet(&self.facts);
         let told = self.sync_addresses(&plan).await?;
-        if look || told || has_moved_backend {
+        if look || told || has_moved_backend || has_other_subnets {
             self.verify().await?;
         } else {
             // A redirect target may have gone up or down.

@@ -16,15 +16,22 @@ const MAX_NESTING: usize = 8;
 /// Describes every interface for the data plane. An interface whose NIC would hide packets from this plan has a rejection.
 pub fn interfaces(facts: &Facts, plan: &NodePlan) -> Vec<LocalInterface> {
     let (backends, mut relations) = (held_backends(facts, plan), relations(facts));
+    let with_subnet = with_subnet(facts);
     let describe = |nic: &Nic| {
         let held = backends.iter().filter(|own| below_vlans(facts, own.index) == nic.index);
         LocalInterface {
             backend_addresses: held.map(|own| own.address).collect(),
+            has_subnet: with_subnet.contains(&nic.index) && !is_local_switch(nic, &facts.nics),
             related: relations.remove(&nic.index).into_iter().flatten().collect(),
             ..interface(nic, &facts.nics, plan)
         }
     };
     facts.nics.iter().map(describe).collect()
+}
+
+/// Returns the interfaces that have a global address with a subnet.
+pub fn with_subnet(facts: &Facts) -> BTreeSet<u32> {
+    facts.addresses.iter().filter(|own| own.global && !own.is_single()).map(|own| own.index).collect()
 }
 
 /// The node's own addresses, as many as there is room for. A VIP on the loopback of a backend is none: failsafe must not open it.
@@ -76,6 +83,7 @@ fn interface(nic: &Nic, all: &[Nic], plan: &NodePlan) -> LocalInterface {
         alt_names: nic.alt_names.clone(),
         ifindex: nic.index,
         default_route: nic.default_route,
+        has_subnet: false,
         without_ethernet: nic.without_ethernet,
         mtu: nic.mtu,
         // Changes with each program that comes or goes, which is of interest to nobody else.
@@ -88,6 +96,15 @@ fn interface(nic: &Nic, all: &[Nic], plan: &NodePlan) -> LocalInterface {
         rejection: None,
     };
     LocalInterface { rejection: balancer_rejection(nic, &interface, plan), ..interface }
+}
+
+/// Whether the interface leads only to the node's own pods or virtual machines.
+fn is_local_switch(nic: &Nic, all: &[Nic]) -> bool {
+    let mut members = all.iter().filter(|other| other.controller == Some(nic.index));
+    match nic.driver.as_deref() {
+        Some("bridge") => members.all(|member| matches!(member.driver.as_deref(), Some("veth" | "tun"))),
+        driver => driver == Some("openvswitch"),
+    }
 }
 
 fn bond_members(nic: &Nic, all: &[Nic]) -> Vec<u32> {
@@ -162,6 +179,32 @@ mod tests {
             found,
             [(vec![], vec![3]), (vec![ip("192.0.2.7")], vec![2, 4]), (vec![], vec![3]), (vec![], vec![])]
         );
+    }
+
+    #[test]
+    fn the_devices_of_pods_have_no_subnet() {
+        let devices = [
+            ("ice", None, Some(24)),
+            ("bridge", None, Some(24)),
+            ("ice", Some(1), None),
+            ("bridge", None, Some(24)),
+            ("veth", Some(3), None),
+            ("vxlan", None, Some(32)),
+        ];
+        let mut facts = Facts::default();
+        for (index, (driver, controller, prefix)) in (0..).zip(devices) {
+            facts.nics.push(Nic { index, driver: Some(driver.into()), controller, ..Nic::default() });
+            let address = |prefix_length| NodeAddr {
+                index,
+                address: ip("10.0.0.1"),
+                global: true,
+                prefix_length,
+                vip: false,
+            };
+            facts.addresses.extend(prefix.map(address));
+        }
+        let found: Vec<bool> = interfaces(&facts, &plan(false)).iter().map(|one| one.has_subnet).collect();
+        assert_eq!(found, [true, true, false, false, false, false]);
     }
 
     #[test]

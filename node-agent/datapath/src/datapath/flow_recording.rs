@@ -35,12 +35,12 @@ impl Datapath {
 
     /// Follows the active plan, and returns the warnings for its protections.
     ///
-    /// Answers may leave by another interface than the request came in on, so those with a default route get the recorder too.
+    /// Answers may leave by another interface than the request came in on, so all that lead to a network get the recorder.
     pub(super) fn attach_recorders(&mut self) -> Result<Vec<Problem>> {
         let sampled = self.sampled_interfaces();
         let is_wanted = |interface: &&LocalInterface| {
-            let may_answer =
-                sampled.contains(&interface.ifindex) || (interface.default_route && !sampled.is_empty());
+            let may_answer = sampled.contains(&interface.ifindex)
+                || ((interface.default_route || interface.has_subnet) && !sampled.is_empty());
             may_answer && !interface.without_ethernet && interface.ifindex != 1 && is_there(interface.ifindex)
         };
         let wanted: Vec<_> = self.interfaces.iter().filter(is_wanted).collect();

@@ -81,11 +81,16 @@ fn the_recorder_outlives_the_agent_and_ends_with_the_protection() {
 }
 
 #[test]
-fn an_answer_by_the_default_route_counts() {
+fn an_answer_by_another_network_counts() {
     with_and_without_tcx(|world, open| {
-        let eth = [world.veth("eth0"), LocalInterface { default_route: true, ..world.veth("eth1") }];
+        let eth = [
+            world.veth("eth0"),
+            LocalInterface { default_route: true, ..world.veth("eth1") },
+            LocalInterface { has_subnet: true, ..world.veth("eth2") },
+            world.veth("pod"),
+        ];
         open(Default::default()).apply(&plan(&[]), &eth).unwrap();
-        assert!(records(1, "eth1"));
+        assert!(records(1, "eth1") && records(2, "eth2") && !records(3, "pod"));
     });
 }
 
