@@ -18,6 +18,7 @@ mod recent;
 mod sample;
 mod senders;
 mod settings;
+mod summary;
 mod suspect;
 mod targets;
 

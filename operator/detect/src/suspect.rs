@@ -12,6 +12,7 @@ use crate::baseline::Snapshot;
 use crate::known::CONFIRMING;
 use crate::rate::Rate;
 use crate::sample::Witness;
+use crate::summary::summary;
 
 /// A mitigation may take this many of a node's 32 payload entries.
 const MAX_PAYLOAD_ENTRIES: usize = 4;
@@ -82,7 +83,8 @@ impl Suspect {
     /// Returns `None` if there is no safe pattern and the anomaly is not worth a report.
     pub fn analyse(mut self) -> Option<Finding> {
         self.remove_known_senders()?;
-        let (patterns, remainder) = self.mine();
+        self.discount_silence();
+        let (patterns, mut remainder) = self.mine();
         let is_flood = |sample: &&AttackSample| match &patterns[..] {
             // A datagram that was answered may as well come from a crowd. A handshake that never completes does not.
             [] => sample.packet.reaction() != Reaction::Answered || sample.packet.protocol() == TCP,
@@ -103,6 +105,9 @@ impl Suspect {
         if !is_worth_it {
             return None;
         }
+        if let Some(reason) = remainder.as_mut().filter(|_| patterns.is_empty()) {
+            reason.extend(summary(flood.iter().map(|sample| &sample.packet)).map(|text| format!(". {text}")));
+        }
         let target = main_host(flood.iter().map(|sample| sample.packet.destination()).collect())
             .map_or(self.target, IpNet::from);
         let spread = flood.iter().step_by(flood.len().div_ceil(EVIDENCE).max(1));
@@ -118,6 +123,17 @@ impl Suspect {
         let share = self.attack.len() as f64 / before as f64;
         (self.rate, self.excess_share) = (self.rate.scaled(share), (self.excess_share / share).min(1.0));
         (share > 0.9 || self.rate.exceeds(self.current_floor.max(self.usual_unwanted))).then_some(())
+    }
+
+    /// A target from which the nodes never send anything may answer by another way, as a server behind IPVS in direct routing mode
+    /// does. Its silence is no evidence.
+    fn discount_silence(&mut self) {
+        let has_reactions = self.attack.iter().any(|sample| sample.packet.reaction().is_visible());
+        if !has_reactions && !self.baseline.has_reactions_at(&self.target) {
+            for sample in &mut self.attack {
+                sample.packet = sample.packet.clone().with_reaction(Reaction::Unknown);
+            }
+        }
     }
 
     /// Returns the patterns, and the reason why they do not cover everything.

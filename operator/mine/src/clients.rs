@@ -38,9 +38,9 @@ pub(crate) fn has_lasting_flows(members: &[&Packet]) -> bool {
     counts::flow_sizes(members).len() < (members.len() / 2).min(1000)
 }
 
-/// True if a tenth of the packets repeat a flow. That shows lasting flows even in a sample that is smaller than their number.
+/// True if one packet in 50 repeats a flow. That shows lasting flows even if there are 25 times as many as samples.
 pub(crate) fn has_recurring_flows(members: &[&Packet]) -> bool {
-    counts::flow_sizes(members).len() * 10 < members.len() * 9
+    counts::flow_sizes(members).len() * 50 < members.len() * 49
 }
 
 /// True if the payloads have the constant bytes that the service's clients send, such as a DNS header.

@@ -24,6 +24,11 @@ impl Reaction {
         matches!(self, Reaction::Wanted | Reaction::Accepted)
     }
 
+    /// Whether the node has sent anything about the packet's flow.
+    pub fn is_visible(self) -> bool {
+        !matches!(self, Reaction::Unknown | Reaction::Unanswered)
+    }
+
     pub(crate) fn is_reply(self) -> bool {
         self.is_welcome() || self == Reaction::Answered
     }

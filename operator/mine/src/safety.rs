@@ -42,7 +42,7 @@ impl Refusal {
         match self {
             Refusal::NoReactions => {
                 "they are neither a known reflection vector nor abnormal, and nothing shows whether they are wanted: \
-                 only a switch, a load balancer or a node without a flow recorder has sampled them"
+                 no node that has sampled them sees any answer from their destination"
             }
             Refusal::Answered => "the node answers them, and nothing sets them apart from clients",
             Refusal::ThinBaseline => {
@@ -152,11 +152,15 @@ fn check_reaction(
         // A SYN comes before any reaction, and a closed port can open at any time.
         refuse_if(protocol == Some(TCP) && may_be_syn(lasting) && !is_from_tool, Refusal::LikeClients)?;
     }
-    // Silence proves nothing about a service that never answers, such as a log collector.
-    let answers_others = lasting.exact(Field::DestinationPort).is_some()
-        && service.iter().any(|packet| packet.reaction.is_reply());
-    let may_be_one_way =
-        origin != Origin::Amplified && !matches!(protocol, Some(TCP | ICMP | ICMPV6)) && !answers_others;
+    // Silence proves nothing about a service that never answers, such as a log collector, or whose answers take another way.
+    let has_port = lasting.exact(Field::DestinationPort).is_some();
+    let answers_others = has_port && service.iter().any(|packet| packet.reaction.is_reply());
+    let may_be_service = match protocol {
+        Some(ICMP | ICMPV6) => false,
+        Some(TCP) => has_port && origin == Origin::Frequent,
+        _ => origin != Origin::Amplified,
+    };
+    let may_be_one_way = may_be_service && !answers_others;
     let is_silent = matches!(reaction, Reaction::Unanswered | Reaction::Unknown);
     refuse_if(
         is_silent && may_be_one_way && clients::has_recurring_flows(&candidate.members),

@@ -46,6 +46,12 @@ impl Snapshot {
         OneWaySenders(self.samples.iter().filter_map(|packet| one_way_use(packet)).collect())
     }
 
+    pub fn has_reactions_at(&self, target: &IpNet) -> bool {
+        self.samples
+            .iter()
+            .any(|packet| packet.reaction().is_visible() && target.contains(&packet.destination()))
+    }
+
     /// Finds patterns that match no sample of the whole baseline.
     ///
     /// The miner gets only a part, which bounds its time. If a pattern matches samples outside of that part, it runs again with them.

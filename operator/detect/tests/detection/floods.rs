@@ -109,7 +109,9 @@ fn exempt_sources_do_not_keep_a_mitigation_alive() {
     world.run(5_000, 500, ntp);
     assert!(world.detector.known_floods().all(|(_, flood)| flood.rate.packets_per_second < 10.0));
     let (_, last) = world.findings.last().unwrap();
-    assert_eq!(last.remainder.as_deref(), Some("the flood comes from neverDrop addresses"));
+    assert!(
+        last.remainder.as_ref().unwrap().starts_with("the flood comes from neverDrop addresses. 100% of")
+    );
 }
 
 #[test]
@@ -132,7 +134,14 @@ fn never_drop_sources_get_no_pattern_and_cluster_sources_no_finding() {
     let mut world = World::with_baseline(SERVER, Settings { never_drop, ..Settings::default() });
     world.run(3_000, 500, |number, server| Flood::Ntp.frame(number, server));
     assert!(world.settings.known.is_empty());
-    assert_eq!(world.findings[0].1.remainder.as_deref(), Some("the flood comes from neverDrop addresses"));
+    assert!(
+        world.findings[0]
+            .1
+            .remainder
+            .as_ref()
+            .unwrap()
+            .starts_with("the flood comes from neverDrop addresses. 100% of")
+    );
 
     let mut world =
         World::with_baseline(SERVER, Settings { cluster: Arc::new(sources), ..Settings::default() });

@@ -19,6 +19,8 @@ fn flood(kind: Flood, reaction: Reaction) -> impl Fn(u64, IpAddr) -> Sampled {
 /// Large datagrams with a fixed start from this many sockets, to a port that no client uses.
 fn streams(sockets: u64, reaction: Reaction) -> impl Fn(u64, IpAddr) -> Sampled {
     move |number, server| {
+        // The numbers alone would visit every socket before they repeat one.
+        let number = number.wrapping_mul(number) >> 20;
         Sampled::of(
             patched(Flood::RandomUdp.frame(number % sockets, server), 36, &514u16.to_be_bytes()),
             reaction,
@@ -86,13 +88,36 @@ fn without_reactions_only_reflection_and_abnormal_packets_get_a_rule() {
 
 #[test]
 fn lasting_flows_get_a_rule_only_if_the_node_rejects_them() {
-    for sockets in [1, 600] {
+    for sockets in [1, 600, 5_000] {
         for (reaction, has_rule) in [(Reaction::Unanswered, false), (Reaction::Rejected, true)] {
             let mut world = world();
             world.run_with(2_000, 500, streams(sockets, reaction));
             assert_eq!(!world.settings.known.is_empty(), has_rule, "{sockets} sockets, {reaction:?}");
         }
     }
+}
+
+#[test]
+fn silence_is_no_evidence_at_an_address_that_never_answers() {
+    let mut world = world();
+    let forwarded = "198.51.100.77".parse().unwrap();
+    world.run_with(3_000, 500, |number, _| flood(Flood::RandomUdp, Reaction::Unanswered)(number, forwarded));
+    assert!(world.settings.known.is_empty(), "{:?}", world.settings.known);
+    let reason = world.findings[0].1.remainder.clone().unwrap();
+    assert!(
+        reason.contains("any answer from their destination. 100% of the unwanted packets are UDP to port"),
+        "{reason}"
+    );
+}
+
+#[test]
+fn lasting_connections_to_a_port_without_visible_answers_get_no_rule() {
+    let mut world = world();
+    world.run_with(3_000, 500, |number, server| {
+        let frame = patched(Flood::Ack.frame(number % 1_500, server), 36, &8080u16.to_be_bytes());
+        Sampled::of(patched(frame, 38, &(number as u32).to_be_bytes()), Reaction::Unanswered)
+    });
+    assert!(world.settings.known.is_empty(), "{:?}", world.settings.known);
 }
 
 #[test]
