@@ -11,6 +11,7 @@ use crate::bench::report::{Table, machine, replace_measured};
 
 const PAGE: &str = "scaling.md";
 const CHART: &str = "scale.svg";
+const DATA: &str = "scale.csv";
 const MARKS: (&str, &str) =
     ("<!-- scale: from here on written by `make bench-scale` -->\n", "<!-- scale: to here -->\n");
 
@@ -156,14 +157,17 @@ impl Report {
         println!("{}\n{}\n\n{}", self.heading(), self.bars().aligned(), self.growth().aligned());
     }
 
-    /// The part of docs/performance/scaling.md that is not written by hand.
+    /// Returns the generated part of docs/performance/scaling.md, which omits the targets.
     pub fn markdown(&self) -> String {
-        format!("{}\n\n{}\n{}", self.heading(), self.bars().markdown(), self.growth().markdown())
+        let rows = self.rows().into_iter().map(|row| vec![row.figure, row.found]).collect();
+        let results = Table { heads: vec!["measurement", "result"], rows }.markdown();
+        format!("{}\n\n{results}\n[{DATA}]({DATA}) has the results for each fleet size.\n", self.heading())
     }
 
     pub fn write(&self, documentation: &Path) -> anyhow::Result<()> {
         let measured = format!("![Edit propagation]({CHART})\n\n{}", self.markdown());
         replace_measured(&documentation.join(PAGE), MARKS, &measured)?;
+        std::fs::write(documentation.join(DATA), self.growth().csv())?;
         Ok(std::fs::write(documentation.join(CHART), chart::draw(&self.stages))?)
     }
 }
