@@ -51,7 +51,7 @@ fleet:
     # Rate limit per source address, and its burst in packets. The filter rules apply to packets above the limit.
     packetsPerSecond: 10000
     burst: 20000
-    # Remote endpoints whose replies always pass, such as {address: 192.0.2.1, port: 53}. The API server's endpoints are added
+    # Remote endpoints whose TCP replies pass, such as {address: 192.0.2.1, port: 6443}. The API server's endpoints are added
     # automatically. If kubelets reach the API server through a load balancer, list its address here.
     controlEndpoints: []
     # Built-in exceptions to turn off. See docs/reference/failsafe.md.
