@@ -4,14 +4,15 @@
 # DIST_URL is the address under which you will publish the files. The krew manifest links to the tarball there.
 set -euo pipefail
 umask 022
+# shellcheck source=packaging/lib.sh
+. "$(dirname "$(readlink -f "$0")")/lib.sh"
 [ $# = 2 ] || { echo "usage: dist.sh BIN OUT" >&2; exit 2; }
 bin=$(readlink -f "$1") destination=$(readlink -m "$2")
-cd "$(dirname "$(readlink -f "$0")")/.."
+cd "$CHECKOUT"
 
-workspace_field() { sed -n "s/^$1 = \"\(.*\)\"$/\1/p" Cargo.toml; }
 VERSION=$(workspace_field version)
 HOMEPAGE=$(workspace_field repository)
-ARCH=$(dpkg --print-architecture)
+ARCH=$(architecture "$bin/sluice-agent")
 NAME=sluice-$VERSION-linux-$ARCH
 DIST_URL=${DIST_URL:-$HOMEPAGE/releases/v$VERSION}
 export VERSION HOMEPAGE ARCH NAME DIST_URL
@@ -26,7 +27,7 @@ for program in kubectl-sluice sluice-operator sluice-agent; do
 done
 install packaging/kubectl_complete-sluice "$tree/bin"
 for shell in bash zsh fish; do
-  "$tree/bin/kubectl-sluice" completion "$shell" >"$tree/completions/kubectl-sluice.$shell"
+  run_program "$tree/bin/kubectl-sluice" completion "$shell" >"$tree/completions/kubectl-sluice.$shell"
 done
 install -D -m 644 -t "$tree/systemd" packaging/systemd/*
 install -D -m 644 -t "$tree/examples" docs/examples/*
@@ -37,7 +38,7 @@ tar --create --gzip --sort=name --owner=0 --group=0 --numeric-owner --file "$out
 packaging/deb/build.sh "$tree" "$out"
 cp -r charts/sluice "$scratch/chart"
 cp LICENSE "$scratch/chart"
-"$(command -v helm || echo e2e/cluster/helm)" package "$scratch/chart" --destination "$out" >/dev/null
+run_helm package "$scratch/chart" --destination "$out" >/dev/null
 SHA256=$(sha256sum <"$out/$NAME.tar.gz" | cut -d' ' -f1) envsubst <packaging/krew.yaml >"$out/sluice.yaml"
 (cd "$out" && sha256sum -- *) >"$scratch/SHA256SUMS"
 

@@ -2,9 +2,11 @@
 """notices.py OUT: writes the licences of Sluice and of everything that its static programs contain to the file OUT.
 
 The texts come from the crates' sources and from this machine's Debian packages, so run it where the programs are built.
+For a cross build, packaging/arm64/env.sh sets SLUICE_TARGET, SLUICE_SYSROOT and RUSTC.
 """
 
 import json
+import os
 import platform
 import re
 import subprocess
@@ -17,7 +19,10 @@ from typing import Any
 
 ROOT = Path(__file__).resolve().parents[1]
 PROGRAMS = ("sluice-operator", "sluice-agent", "kubectl-sluice", "sluice-ebpf")
-TARGETS = (f"{platform.machine()}-unknown-linux-gnu", "bpfel-unknown-none")
+TARGETS = (os.environ.get("SLUICE_TARGET", f"{platform.machine()}-unknown-linux-gnu"), "bpfel-unknown-none")
+SYSROOT = Path(os.environ.get("SLUICE_SYSROOT", "/"))
+RUSTC = os.environ.get("RUSTC", "rustc")
+GLIBC, LIBPCAP = "libc6-dev", "libpcap0.8-dev"
 # Searched at any depth, because crates bundle other projects, such as jemalloc.
 LICENCE_FILE = re.compile(r"((un)?licen[sc]e|copying|copyright|notice)(?!.*\.(rs|ya?ml)$)", re.IGNORECASE)
 COMMON = Path("/usr/share/common-licenses")
@@ -38,6 +43,10 @@ def read(path: Path) -> str:
 
 def run(*command: str) -> str:
     return subprocess.check_output(command, cwd=ROOT, text=True)
+
+
+def dpkg_query(*arguments: str) -> str:
+    return run("dpkg-query", f"--admindir={SYSROOT / 'var/lib/dpkg'}", *arguments)
 
 
 def mit(holder: str) -> str:
@@ -81,8 +90,8 @@ def crate_component(crate: Package) -> Component:
 
 
 def debian_component(package: str, licence: str, *common: str) -> Component:
-    source = run("dpkg-query", "--show", "--showformat=${source:Package} ${source:Version}", package)
-    files = [Path("/usr/share/doc", package, "copyright"), *(COMMON / name for name in common)]
+    source = dpkg_query("--show", "--showformat=${source:Package} ${source:Version}", package)
+    files = [SYSROOT / "usr/share/doc" / package / "copyright", *(COMMON / name for name in common)]
     return Component(f"Debian source package {source}, linked statically ({licence})", [read(file) for file in files])
 
 
@@ -90,9 +99,9 @@ def components() -> Iterator[Component]:
     apache = read(ROOT / "LICENSE")
     yield Component("Sluice (Apache-2.0)", [apache])
     yield Component("Sluice's eBPF program (MIT OR GPL-2.0-only)", [mit("the Sluice authors"), read(COMMON / "GPL-2")])
-    yield debian_component("libc6-dev", "LGPL-2.1-or-later and others", "LGPL-2.1")
-    yield debian_component("libpcap0.8-dev", "BSD-3-Clause and others")
-    yield Component(f"Rust standard library {run('rustc', '--version').split()[1]} (MIT OR Apache-2.0)", [apache])
+    yield debian_component(GLIBC, "LGPL-2.1-or-later and others", "LGPL-2.1")
+    yield debian_component(LIBPCAP, "BSD-3-Clause and others")
+    yield Component(f"Rust standard library {run(RUSTC, '--version').split()[1]} (MIT OR Apache-2.0)", [apache])
     yield from map(crate_component, linked_crates())
 
 

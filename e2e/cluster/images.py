@@ -52,6 +52,12 @@ def libraries(program: str) -> list[str]:
     return re.findall(r"(/\S+) \(0x", listed.stdout) if listed.returncode == 0 else []
 
 
+def machine(program: str) -> str:
+    """Returns the architecture in the program's ELF header, as uname names it."""
+    with open(program, "rb") as file:
+        return {62: "x86_64", 183: "aarch64"}[int.from_bytes(file.read(20)[18:], "little")]
+
+
 def build(stage: dict, out: str, reference: str) -> None:
     with tempfile.TemporaryDirectory() as scratch:
         files = {}
@@ -68,7 +74,7 @@ def build(stage: dict, out: str, reference: str) -> None:
             files[target] = os.path.join(scratch, os.path.basename(target))
             subprocess.run(["strip", "-o", files[target], source], check=True)
             files.update((library, library) for library in libraries(source))
-        mkimage.write(out, reference, stage["config"], files)
+        mkimage.write(out, reference, stage["config"], files, machine(files[program]))
     print(f"{out}  {reference}  {os.path.getsize(out) / 1e6:.1f} MB")
 
 

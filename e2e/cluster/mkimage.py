@@ -15,11 +15,11 @@ import tarfile
 ARCH = {"x86_64": "amd64", "aarch64": "arm64"}
 
 
-def write(out: str, reference: str, config: dict, files: dict[str, str]) -> None:
+def write(out: str, reference: str, config: dict, files: dict[str, str], machine: str = platform.machine()) -> None:
     """An archive of `files` (path in the image -> path here) that runs as the image `config` says."""
     content = layer(files)
     image = json.dumps({
-        "architecture": ARCH[platform.machine()],
+        "architecture": ARCH[machine],
         "os": "linux",
         "config": config,
         "rootfs": {"type": "layers", "diff_ids": ["sha256:" + sha256(content)]},
