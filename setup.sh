@@ -1,7 +1,9 @@
 #!/usr/bin/env bash
 # Everything that building and testing Sluice needs on a Debian 12 machine with rustup.
 #
-#   ./setup.sh [build|test|verify|generate|kernels|bench|fuzz|dist|images|browser|packages|docs]…      default: the first three
+#   ./setup.sh [build|test|verify|generate|kernels|bench|fuzz|dist|images|browser|packages|docs|release|arm64|workflows]…
+#
+#   The default is the first three.
 #
 #     build    Rust for the kernel side (a compiler with the sources of core, LLVM, bpf-linker), libpcap, network tools
 #     test     build, cargo-nextest, promtool, tshark, sFlow collectors, BIRD, and a real Kubernetes with runc and CNI plugins
@@ -15,6 +17,9 @@
 #     browser  Chromium, to test the live page
 #     packages the tools that test packages: systemd-analyze, ping, git
 #     docs     mdBook and the link checker lychee
+#     release  dist, and Syft for the SBOM
+#     arm64    a cross compiler, Debian's libraries for arm64, and qemu to run the programs
+#     workflows actionlint
 #
 # Safe to run again: what is there is left alone, and then nothing needs root or the network.
 # What is expensive to make is kept outside the tree, in ${SLUICE_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/sluice}.
@@ -275,13 +280,44 @@ setup_docs() {
   cargo_tool lychee $LYCHEE
 }
 
+# go_tool NAME VERSION PACKAGE: installs the program NAME in $CACHE/tools/NAME/bin, from conda-forge or from its Go package.
+go_tool() {
+  local folder=$CACHE/tools/$1
+  [ "$(cat "$folder/version" 2>/dev/null)" != "$2" ] || return 0
+  step "$1 $2"
+  rm -rf "$folder"
+  if command -v micromamba >/dev/null; then
+    quietly micromamba create --yes --prefix "$folder" --channel conda-forge "$1=$2"
+  else
+    go_toolchain
+    GOBIN=$folder/bin quietly go install "$3@v$2"
+  fi
+  echo "$2" >"$folder/version"
+}
+
+setup_release() {
+  setup_dist
+  go_tool syft 1.44.0 github.com/anchore/syft/cmd/syft
+}
+
+setup_arm64() {
+  on_debian || fail "the arm64 build needs Debian 12; on an arm64 machine, run make release instead"
+  packages "arm64" gcc-aarch64-linux-gnu libc6-dev-arm64-cross qemu-user "${KERNEL_RUST[@]}"
+  "$ROOT/packaging/arm64/sysroot.sh" >/dev/null
+}
+
+setup_workflows() {
+  go_tool actionlint 1.7.12 github.com/rhysd/actionlint/cmd/actionlint
+}
+
 main() {
   local parts=("$@") part
   [ $# -gt 0 ] || parts=(test verify)
   for part in "${parts[@]}"; do
     case $part in
       build | test | verify | generate | kernels | bench | fuzz | dist | images | browser | packages | docs) ;;
-      *) sed -n '2,20s/^# \{0,1\}//p' "$0" >&2; exit 2 ;;
+      release | arm64 | workflows) ;;
+      *) sed -n '2,25s/^# \{0,1\}//p' "$0" >&2; exit 2 ;;
     esac
   done
   mkdir -p "$CACHE"
