@@ -13,6 +13,7 @@
 #   ACCEL    tcg (works everywhere) or kvm
 #   CPUS     qemu's -smp value
 #   TIMEOUT  seconds after which the guest is stopped
+#   BEFORE_SYSTEMD  if set, the guest runs this shell command and then boots systemd, which runs COMMAND after multi-user.target
 #
 # Kernels are unpacked into $SLUICE_CACHE/kernels, not installed. The console log of the last run is there too.
 set -euo pipefail
@@ -83,18 +84,26 @@ done
 # The guest's first process. There is no udev: it loads the cards' drivers and names the cards by their addresses.
 cat > "$job/run" <<RUN
 export PATH=/usr/sbin:/usr/bin:/sbin:/bin HOME=/root
-ln -s /proc/self/fd /dev/fd; mount -t bpf bpf /sys/fs/bpf; mount -t securityfs security /sys/kernel/security
+ln -s /proc/self/fd /dev/fd
 hostname guest; ip link set lo up
 mkdir -p /lib/modules && mount --bind $(printf %q "$kernel")/lib/modules /lib/modules
 modprobe -qa \$(grep -l 0x020000 /sys/bus/pci/devices/*/class | sed s/class\$/modalias/ | xargs -r cat | sort -u) virtio_net
 for card in /sys/class/net/eth*; do read -r mac < \$card/address; ip link set \${card##*/} name card\$((16#\${mac##*:})); done
 for card in /sys/class/net/card*; do ip link set \${card##*/} name eth\${card##*card}; done
+RUN
+cat > "$job/command" <<RUN
 cd $(printf %q "$PWD")
 $(printf '%q ' "$@") < /dev/null 2>&1 | cat > /dev/vport*
 echo \${PIPESTATUS[0]} > /run/job/code
 # A reset ends qemu. An orderly power-off can hang in a NIC's driver while the kernel still removes a test's namespace.
 echo b > /proc/sysrq-trigger
 RUN
+if [ -n "${BEFORE_SYSTEMD:-}" ]; then
+    printf '%s\n' "$BEFORE_SYSTEMD" > "$job/before"
+    printf 'exec %q\n' "$(dirname "$(readlink -f "$0")")/start-systemd.sh"
+else
+    echo 'mount -t bpf bpf /sys/fs/bpf; mount -t securityfs security /sys/kernel/security; . /run/job/command'
+fi >> "$job/run"
 
 ip netns exec "$net" timeout "$TIMEOUT" "$QEMU" -nodefaults -display none -no-reboot -M q35 -accel "$ACCEL" -cpu Westmere \
     -smp "$CPUS" -m 3G -kernel "$kernel"/boot/vmlinuz-* -initrd "$kernel/initramfs" \
