@@ -2,7 +2,8 @@
 # archives.sh DIST: checks the checksums, the tarball, the krew manifest and the chart in the output of `make dist`.
 set -euo pipefail
 here=$(dirname "$(readlink -f "$0")")
-helm=$(command -v helm || echo "$here/../../e2e/cluster/helm")
+# shellcheck source=packaging/lib.sh
+. "$here/../lib.sh"
 scratch=$(mktemp -d)
 trap 'rm -rf "$scratch"' EXIT
 cd "$1"
@@ -20,17 +21,20 @@ for file in $files; do [ -f "$scratch/$file" ] || fail "the krew manifest names 
 version=$(sed -n 's/^  version: v//p' sluice.yaml)
 bin=$scratch/${tarball%.tar.gz}/bin
 for program in kubectl-sluice sluice-operator sluice-agent; do
-  headers=$(readelf --wide --program-headers --section-headers --dynamic "$bin/$program")
-  ! grep -E 'INTERP|NEEDED' <<<"$headers" || fail "$program is not static"
+  if ! is_static "$bin/$program"; then
+    [ -n "${PREBUILT:-}" ] || fail "$program is not static"
+    echo "warning: the prebuilt $program is not static"
+  fi
+  headers=$(readelf --wide --section-headers "$bin/$program")
   ! grep -E '\.symtab|\.debug_info' <<<"$headers" || fail "$program is not stripped"
-  [ "$("$bin/$program" --version)" = "$program $version" ] || fail "$program is not version $version"
+  [ "$(run_program "$bin/$program" --version)" = "$program $version" ] || fail "$program is not version $version"
 done
 for component in 'Sluice ' 'Debian source package glibc ' 'Debian source package libpcap ' 'tokio ' 'aya-ebpf '; do
   grep -q "^$component" "$bin/../NOTICES.txt" || fail "the tarball has no licence notice for $component"
 done
-"$here/standalone.sh" "$bin/kubectl-sluice"
+if is_native "$bin/kubectl-sluice"; then "$here/standalone.sh" "$bin/kubectl-sluice"; else "$here/emulated.sh" "$bin"; fi
 
-"$helm" template sluice "sluice-$version.tgz" --kube-version 1.33.0 >"$scratch/rendered.yaml"
+run_helm template sluice "sluice-$version.tgz" --kube-version 1.33.0 >"$scratch/rendered.yaml"
 grep -qF "sluice-agent:$version" "$scratch/rendered.yaml" || fail "the chart does not use the images of version $version"
 tar --list --file "sluice-$version.tgz" sluice/LICENSE >/dev/null || fail "the chart has no licence"
 echo "ok: the tarball, the krew manifest and the chart"

@@ -45,9 +45,7 @@ test_operator_and_agent() {
   start_service sluice-operator &
   local operator=$!
   await_output '^blocklist ' kubectl-sluice status
-  kubectl-sluice join edge-1 >/etc/sluice/token
-  cp /var/lib/sluice-operator/pki/ca.crt /etc/sluice/
-  sed -i 's/^SLUICE_NODE=/&edge-1/; s/^SLUICE_OPERATOR=/&127.0.0.1:9443/' /etc/default/sluice-agent
+  configure_agent
   start_service sluice-agent &
   expect_drops
   stop $!

@@ -1,8 +1,11 @@
 # shellcheck shell=bash
 # Runs a test as on a machine that has no checkout, and checks that this machine drops packets. The tests source this file.
 
-CHECKOUT=$(readlink -f "$(dirname "${BASH_SOURCE[0]}")/../..")
+# shellcheck source=packaging/lib.sh
+. "$(dirname "${BASH_SOURCE[0]}")/../lib.sh"
 MACHINE=192.0.2.1 ALLOWED=192.0.2.2 BLOCKED=192.0.2.3
+# The network namespace that sends the pings, and the seconds that await_output waits.
+CLIENT=client PATIENCE=30
 
 fail() { echo "FAILED: $*" >&2; exit 1; }
 
@@ -18,13 +21,17 @@ enter_sandbox() {
   trap '[ $? = 0 ] || tail -n 20 /run/logs/* >&2' EXIT
 
   ip link set lo up
-  ip netns add client
-  ip link add eth0 type veth peer eth0 netns client
+  ip netns add $CLIENT
+  ip link add eth0 type veth peer eth0 netns $CLIENT
+  configure_links
+}
+
+configure_links() {
   ip address add $MACHINE/24 dev eth0
   ip link set eth0 up
-  ip -n client address add $ALLOWED/24 dev eth0
-  ip -n client address add $BLOCKED/24 dev eth0
-  ip -n client link set eth0 up
+  ip -n $CLIENT address add $ALLOWED/24 dev eth0
+  ip -n $CLIENT address add $BLOCKED/24 dev eth0
+  ip -n $CLIENT link set eth0 up
 }
 
 hide_checkout() {
@@ -45,9 +52,16 @@ spec:
 YAML
 }
 
-# await_output PATTERN COMMAND…: waits up to 30 seconds for a line of output that matches.
+# Follows the steps for a node in docs/install/packages.md. Requires the operator of the Debian package.
+configure_agent() {
+  kubectl-sluice join edge-1 >/etc/sluice/token
+  cp /var/lib/sluice-operator/pki/ca.crt /etc/sluice/
+  sed -i 's/^SLUICE_NODE=/&edge-1/; s/^SLUICE_OPERATOR=/&127.0.0.1:9443/' /etc/default/sluice-agent
+}
+
+# await_output PATTERN COMMAND…: waits for a line of output that matches.
 await_output() {
-  local pattern=$1 deadline=$((SECONDS + 30)) output
+  local pattern=$1 deadline=$((SECONDS + PATIENCE)) output
   shift
   until output=$("$@" 2>&1) && grep -E "$pattern" <<<"$output"; do
     [ $SECONDS -lt $deadline ] || fail "$*: no line matches '$pattern': $output"
@@ -58,7 +72,7 @@ await_output() {
 # expect_replies SOURCE COUNT: sends five pings to the machine.
 expect_replies() {
   local report
-  report=$(ip netns exec client ping -q -c 5 -i 0.05 -W 1 -I "$1" $MACHINE) || true
+  report=$(ip netns exec $CLIENT ping -q -c 5 -i 0.05 -W 1 -I "$1" $MACHINE) || true
   grep -q "^5 packets transmitted, $2 received" <<<"$report" || fail "expected $2 replies to $1: $report"
   echo "$1: $2 of 5 pings answered"
 }
