@@ -1,0 +1,106 @@
+#!/usr/bin/env bash
+# systemd.sh PACKAGE: runs the services of the Debian package under systemd, in a guest with Debian's Linux 6.1.
+#
+# The guest runs this script twice: with `install` before systemd starts, and then with `test`.
+set -euo pipefail
+self=$(readlink -f "$0")
+# shellcheck source=packaging/tests/sandbox.sh
+. "$(dirname "$self")/sandbox.sh"
+package=$(readlink -f "$1")
+PATIENCE=300
+
+property() { systemctl show --value --property "$2" "$1"; }
+
+expect_state() { [ "$(property "$1" ActiveState)" = "$2" ] || fail "$1 is not $2"; }
+
+# A stopped service is `inactive` only after a clean exit.
+stop_service() {
+  systemctl stop "$1"
+  expect_state "$1" inactive
+}
+
+install_package() {
+  # An empty database saves dpkg from reading the file lists of all the machine's packages.
+  mount -t tmpfs tmpfs /var/lib/dpkg
+  dpkg --install "$package"
+  [ -z "$(find /etc/systemd/system -name 'sluice-*')" ] || fail "the package enabled a service"
+  write_policy /etc/sluice/policies
+  systemctl enable sluice-standalone
+}
+
+connect_client() {
+  ip netns add "$CLIENT"
+  ip link set eth1 netns "$CLIENT"
+  ip -n "$CLIENT" link set eth1 name eth0
+  configure_links
+}
+
+test_boot_and_crash() {
+  expect_state sluice-standalone active
+  expect_drops
+  systemctl kill --signal KILL sluice-standalone
+  expect_replies $BLOCKED 0
+  await_output '^1$' property sluice-standalone NRestarts
+  await_output '^blocklist .* 1/1 .* True' kubectl-sluice status
+  stop_service sluice-standalone
+  expect_replies $BLOCKED 0
+  kubectl-sluice standalone --detach
+  expect_replies $BLOCKED 5
+  echo "sluice-standalone starts at boot, and restarts after a crash"
+}
+
+test_operator_and_agent() {
+  systemctl enable --now sluice-operator
+  await_output '^blocklist ' kubectl-sluice status
+  [ "$(stat -c %u "/proc/$(property sluice-operator MainPID)")" != 0 ] || fail "the operator runs as root"
+  configure_agent
+  systemctl enable --now sluice-agent
+  expect_drops
+}
+
+test_upgrade() {
+  local before
+  before=$(property sluice-agent MainPID)
+  dpkg --install "$package"
+  expect_replies $BLOCKED 0
+  [ "$(property sluice-agent MainPID)" != "$before" ] || fail "the upgrade did not restart the agent"
+  expect_state sluice-standalone inactive
+  await_output '^blocklist .* 1/1 .* True' kubectl-sluice status
+  echo "an upgrade restarts only the running services"
+}
+
+test_conflict_and_purge() {
+  systemctl start sluice-standalone
+  await_output '^inactive$' property sluice-agent ActiveState
+  await_output '^inactive$' property sluice-operator ActiveState
+  await_output '^blocklist .* 1/1 .* True' kubectl-sluice status
+  dpkg --purge sluice
+  expect_state sluice-standalone inactive
+  [ -z "$(find /etc/systemd/system -name 'sluice-*')" ] || fail "the purge left a service enabled"
+  [ -f /var/lib/sluice-operator/pki/ca.key ] || fail "the purge removed the CA"
+  expect_replies $BLOCKED 0
+  rm -r /sys/fs/bpf/sluice
+  await_output ' 1 received' ip netns exec "$CLIENT" ping -c 1 -W 1 -I $BLOCKED $MACHINE
+}
+
+start_guest() {
+  scratch=$(mktemp -d)
+  trap 'rm -rf "$scratch"' EXIT
+  # The emulated guest decompresses slowly. deb.sh installs the original file.
+  dpkg-deb --raw-extract "$package" "$scratch/root"
+  dpkg-deb --root-owner-group -Znone --build "$scratch/root" "$scratch/sluice.deb" >/dev/null
+  BEFORE_SYSTEMD=$(printf '%q ' "$self" "$scratch/sluice.deb" install) TIMEOUT=${TIMEOUT:-1800} \
+    "$CHECKOUT/e2e/kernels/boot.sh" 6.1 "$self" "$scratch/sluice.deb" test
+}
+
+if [ $# = 1 ]; then start_guest; exit; fi
+[[ $HOSTNAME = guest && -d /run/job ]] || fail "the step $2 changes the system, so it runs only in the guest"
+if [ "$2" = install ]; then install_package; exit; fi
+
+trap '[ $? = 0 ] || journalctl --no-pager --lines 60 --unit "sluice-*"' EXIT
+connect_client
+test_boot_and_crash
+test_operator_and_agent
+test_upgrade
+test_conflict_and_purge
+echo "ok: the services run under $(systemctl --version | sed -n 1p)"
