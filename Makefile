@@ -2,12 +2,17 @@
 # CARGO_TARGET_DIR, SLUICE_CACHE (see setup.sh) and the usual cargo variables are respected.
 .DEFAULT_GOAL := help
 .PHONY: help setup build demo demo-up demo-down build-tests test test-full test-dist test-kernels test-upgrade verify docs fix generate fuzz fuzz-decoders soak bench bench-latency bench-protection bench-scale static image dist clean
+.PHONY: check-release release release-arm64 test-dist-arm64 check-workflows
 
 TARGET_DIR := $(or $(CARGO_TARGET_DIR),target)
 ARCH := $(shell uname -m)-unknown-linux-gnu
 STATIC := $(TARGET_DIR)/$(ARCH)/release
 DIST := $(TARGET_DIR)/dist
-PYTHON := $(or $(SLUICE_CACHE),$(or $(XDG_CACHE_HOME),$(HOME)/.cache)/sluice)/tools/python/bin/python
+# PREBUILT=DIRECTORY makes `release` and `test-dist` take the three programs from there, and compile nothing.
+PROGRAMS := $(or $(PREBUILT),$(STATIC))
+ARM64 := ARCH=aarch64-unknown-linux-gnu DIST=$(DIST)-arm64
+TOOLS := $(or $(SLUICE_CACHE),$(or $(XDG_CACHE_HOME),$(HOME)/.cache)/sluice)/tools
+PYTHON := $(TOOLS)/python/bin/python
 # For suites whose tests own the machine in turn.
 ALONE := --test-threads=1 --nocapture
 # The previous release, 0.3.0. Its chart and stores are in e2e/fixtures. FORMER=00ae517 upgrades from 0.2.0.
@@ -15,7 +20,7 @@ FORMER ?= d70f07cb
 WITH_FORMER := SLUICE_FORMER=$(abspath $(TARGET_DIR)/former/debug)
 
 help: ## this list
-	@sed -n 's/^\([a-z-]*\):.*## \(.*\)/  make \1\t\2/p' $(MAKEFILE_LIST) | expand -t 20
+	@sed -n 's/^\([a-z0-9-]*\):.*## \(.*\)/  make \1\t\2/p' $(MAKEFILE_LIST) | expand -t 24
 
 setup: ## install what building, testing and verifying need
 	./setup.sh
@@ -49,12 +54,20 @@ test-full: build-tests ## also the long fault, upgrade and simulation suites, an
 	cargo test --workspace --doc
 	packaging/tests/dockerfile.sh $(TARGET_DIR)/debug
 
-test-dist: dist ## install the tarball, the .deb and `cargo install --git` outside the checkout, and drop packets with each
-	./setup.sh images packages
+test-dist: release ## install the release's tarball, .deb and manifest, and `cargo install --git`, and drop packets with each
+	./setup.sh test kernels images packages
 	packaging/tests/archives.sh $(DIST)
+	packaging/tests/images.sh $(DIST)
 	packaging/tests/deb.sh $(DIST)/sluice_*.deb
-	packaging/tests/dockerfile.sh $(STATIC)
-	packaging/tests/cargo-install.sh $(TARGET_DIR)
+	packaging/tests/dockerfile.sh $(PROGRAMS)
+	packaging/tests/kubernetes.sh $(DIST)
+	packaging/tests/systemd.sh $(DIST)/sluice_*.deb
+	$(if $(PREBUILT),@echo "skipped with PREBUILT: cargo install",packaging/tests/cargo-install.sh $(TARGET_DIR))
+
+test-dist-arm64: release-arm64 ## check the arm64 files, and run their CLI and operator under qemu
+	./setup.sh packages
+	packaging/tests/archives.sh $(DIST)-arm64
+	packaging/tests/images.sh $(DIST)-arm64
 
 test-kernels: ## programs, NIC drivers and examples under Debian's 6.1 and 6.12 in qemu (KERNELS=6.1, TESTS=filter)
 	./setup.sh kernels
@@ -139,6 +152,21 @@ image: static ## build the operator, agent and CLI images in TARGET/images, with
 dist: static ## build a tarball, a .deb, the packaged chart and a krew manifest in TARGET/dist (DIST_URL=download address)
 	./setup.sh dist
 	packaging/dist.sh $(STATIC) $(DIST)
+
+check-release: ## check that the chart, the changelog and the manual have the same version (RELEASE_TAG=vX.Y.Z also checks the tag)
+	packaging/check-release.sh
+
+release: check-release $(if $(PREBUILT),,static) ## build the packages, images, chart, kubectl manifest, SBOM and checksums in TARGET/dist (REGISTRY=image registry)
+	./setup.sh release
+	packaging/release.sh $(PROGRAMS) $(DIST)
+
+release-arm64: ## cross-compile the same for arm64, in TARGET/dist-arm64
+	./setup.sh build release arm64
+	packaging/arm64/env.sh $(MAKE) release $(ARM64)
+
+check-workflows: ## check the GitHub workflows with actionlint
+	./setup.sh workflows
+	$(TOOLS)/actionlint/bin/actionlint
 
 clean: ## remove what was built; the cache outside the tree stays
 	cargo clean
