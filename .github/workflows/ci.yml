@@ -1,0 +1,28 @@
+# This workflow has never run. `make check-workflows` checks it with actionlint.
+name: CI
+
+on:
+  push:
+    branches: [main]
+  pull_request:
+
+permissions:
+  contents: read
+
+jobs:
+  check:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 120
+    # setup.sh needs Debian 12. The tests create namespaces and load BPF programs.
+    container:
+      image: rust:1.95-bookworm
+      options: --privileged
+    strategy:
+      fail-fast: false
+      matrix:
+        command: [.ci/run, make docs check-release check-workflows]
+    steps:
+    - uses: actions/checkout@v4
+      with: {persist-credentials: false}
+    - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+    - run: ${{ matrix.command }}

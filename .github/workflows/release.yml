@@ -1,0 +1,37 @@
+# This workflow has never run. `make check-workflows` checks it with actionlint.
+# It builds and tests the files of a release and keeps them as artifacts. It publishes nothing.
+name: Release
+
+on:
+  push:
+    tags: ["v*"]
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+jobs:
+  release:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 180
+    # setup.sh needs Debian 12. The tests create namespaces and load BPF programs.
+    container:
+      image: rust:1.95-bookworm
+      options: --privileged
+    strategy:
+      fail-fast: false
+      matrix:
+        directory: [dist, dist-arm64]
+    env:
+      RELEASE_TAG: ${{ github.ref_type == 'tag' && github.ref_name || '' }}
+      REGISTRY: ${{ vars.REGISTRY || 'localhost' }}
+    steps:
+    - uses: actions/checkout@v4
+      with: {fetch-depth: 0, persist-credentials: false}
+    - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+    - run: make test-${{ matrix.directory }}
+    - uses: actions/upload-artifact@v4
+      with:
+        name: ${{ matrix.directory }}
+        path: target/${{ matrix.directory }}
+        if-no-files-found: error
