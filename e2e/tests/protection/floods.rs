@@ -86,7 +86,7 @@ fn a_flood_that_spoofs_never_drop_addresses_is_dropped_only_from_the_others() {
     let spoofing =
         Flooding::start(&site.fleet, |number| from_a_client(Flood::Ntp.frame(number, SERVER))).unwrap();
     let (_, reported) = site.wait_for(|_| true).unwrap();
-    assert_eq!(reported.message.as_deref(), Some("the flood comes from neverDrop addresses"));
+    assert!(reported.message.unwrap().starts_with("the flood comes from neverDrop addresses. "));
     assert_no_rules(&site, started);
     drop(spoofing);
 
