@@ -41,7 +41,7 @@ pub fn measure() -> anyhow::Result<DetectorFigures> {
     let mut detector = Detector::new(Settings::default(), 0);
     let started = Instant::now();
     for (tick, samples) in (0..).zip(spread.chunks(SAMPLES_PER_TICK).cycle().take(TICKS)) {
-        observe(&mut detector, samples, tick * TICK_MS);
+        observe(&mut detector, samples, Reaction::Answered, tick * TICK_MS);
         ensure!(detector.tick((tick + 1) * TICK_MS).is_empty(), "steady traffic counts as a flood");
     }
     let samples_per_second = (TICKS * SAMPLES_PER_TICK) as f64 / started.elapsed().as_secs_f64();
@@ -57,11 +57,11 @@ fn longest_analysis() -> anyhow::Result<Duration> {
         let mut detector = Detector::new(Settings::default(), 0);
         let mut numbers = 0..;
         let suspect = (0..QUIET_TICKS + 20).find_map(|tick| {
-            let mut samples: Vec<_> =
-                numbers.by_ref().take(400).map(|number| client(number, target)).collect();
+            let samples: Vec<_> = numbers.by_ref().take(400).map(|number| client(number, target)).collect();
+            observe(&mut detector, &samples, Reaction::Answered, tick * TICK_MS);
             let flooded = numbers.by_ref().take(if tick < QUIET_TICKS { 0 } else { 4_000 });
-            samples.extend(flooded.map(|number| header(flood.frame(number, target))));
-            observe(&mut detector, &samples, tick * TICK_MS);
+            let samples: Vec<_> = flooded.map(|number| header(flood.frame(number, target))).collect();
+            observe(&mut detector, &samples, Reaction::Unanswered, tick * TICK_MS);
             detector.tick((tick + 1) * TICK_MS).pop()
         });
         let suspect = suspect.with_context(|| format!("{name} is not detected"))?;
@@ -73,15 +73,15 @@ fn longest_analysis() -> anyhow::Result<Duration> {
     Ok(longest)
 }
 
-/// No sample is wanted, which is the most work for the detector.
-fn observe(detector: &mut Detector, headers: &[Header], now: i64) {
+/// The callers give no wanted samples, which are less work for the detector.
+fn observe(detector: &mut Detector, headers: &[Header], reaction: Reaction, now: i64) {
     let sender = Sender { name: "edge".into(), is_switch: false };
     for batch in headers.chunks(BATCH) {
         let samples = batch.iter().map(|(header, length)| Sample {
             header,
             length: *length,
             rate: 2,
-            reaction: Reaction::Unanswered,
+            reaction,
             ..Sample::default()
         });
         detector.observe(&sender, &samples.collect::<Vec<_>>(), now);
