@@ -27,7 +27,7 @@ pub struct WatchedProtection {
     pub settings: Settings,
     /// The nodes whose samples count. Samples from switches count for every protection.
     pub nodes: HashSet<String>,
-    /// What a new detector starts with.
+    /// The initial usual rates of a new detector.
     pub usual: Vec<UsualRates>,
 }
 
