@@ -364,7 +364,7 @@ spec:
                   description: A match and the action for its packets.
                   properties:
                     action:
-                      description: "Drop: drop the packet. Pass: skip the remaining filters; the load balancer still sees the packet. Next: skip the rest of this filter, including its defaultAction. Count: count the packet and continue with the next rule. RateLimit: drop packets above rateLimit; the rest continue. Mark: set the mark for nftables, tc and routing rules, and continue. Redirect: send the packet to an interface or an AF_XDP socket; needs hook Xdp. Shape: queue the packet so that the rule keeps to a rate, and continue; needs hook TcEgress."
+                      description: "Drop: drop the packet. Pass: skip the remaining filters; the load balancer still sees the packet. Next: skip the rest of this filter, including its defaultAction. Count: count the packet and continue with the next rule. RateLimit: drop packets above rateLimit; the rest continue. Mark: set the mark for nftables, tc and routing rules, and continue. Redirect: send the packet to an interface or an AF_XDP socket; needs hook Xdp. Shape: queue the packet so that the rule keeps to a rate, and continue; needs hook TcEgress. Challenge: continue, and let a TCP SYN through only once its source has proved that it is not forged; needs hook Xdp."
                       enum:
                       - Drop
                       - Pass
@@ -374,6 +374,7 @@ spec:
                       - Mark
                       - Redirect
                       - Shape
+                      - Challenge
                       type: string
                     laterFragments:
                       description: "How a rule with ports, tcpFlags, icmp, dns, p0f or an L4 or Payload pattern treats later fragments, which lack those fields. MatchL3: match on the other fields. NoMatch: do not match. Drop: drop the fragment if the other fields match. Default: MatchL3 for Pass, otherwise NoMatch, because dropping the first fragment prevents reassembly."
@@ -406,6 +407,12 @@ spec:
                     match:
                       description: The match conditions. An empty match selects every packet.
                       properties:
+                        connection:
+                          description: "Unrequested: the node and its pods have sent nothing on the packet's flow. Unknown: the same, but a packet that a sender repeats after a pause does not match, so new clients get in with a retry. Needs hook Xdp."
+                          enum:
+                          - Unrequested
+                          - Unknown
+                          type: string
                         destinationMacs:
                           description: Destination MAC addresses, in the same syntax as sourceMacs.
                           items:

@@ -303,6 +303,12 @@ spec:
                     match:
                       description: The pattern in the syntax of an XdpFilter.
                       properties:
+                        connection:
+                          description: "Unrequested: the node and its pods have sent nothing on the packet's flow. Unknown: the same, but a packet that a sender repeats after a pause does not match, so new clients get in with a retry. Needs hook Xdp."
+                          enum:
+                          - Unrequested
+                          - Unknown
+                          type: string
                         destinationMacs:
                           description: Destination MAC addresses, in the same syntax as sourceMacs.
                           items:

@@ -84,7 +84,7 @@ pub use load_balancer::{
 pub use mac::MacAddress;
 pub use mark::Mark;
 pub use matching::{
-    AddressMatch, ExtensionHeader, FragmentKind, IcmpFamily, IcmpMatch, IpOption, MAX_ENTRIES,
+    AddressMatch, Connection, ExtensionHeader, FragmentKind, IcmpFamily, IcmpMatch, IpOption, MAX_ENTRIES,
     MAX_FEW_ENTRIES, Match, TcpFlag, TcpFlagsMatch,
 };
 pub use mitigation::{
@@ -105,8 +105,8 @@ pub use payload::{HexBytes, MAX_PAYLOADS, PayloadLayer, PayloadMatch};
 pub use ports::PortRange;
 pub use printable::printable;
 pub use protection::{
-    MAX_BASELINE_FACTOR, MAX_MITIGATIONS, NeverDrop, ProtectionMode, Targets, Threshold, XdpProtection,
-    XdpProtectionSpec, XdpProtectionStatus,
+    Defences, MAX_BASELINE_FACTOR, MAX_MITIGATIONS, NeverDrop, ProtectionMode, Targets, Threshold,
+    XdpProtection, XdpProtectionSpec, XdpProtectionStatus,
 };
 pub use protocol::{Protocol, protocol_name, protocol_names, protocol_number};
 pub use rate_limit::{

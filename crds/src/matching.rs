@@ -194,6 +194,18 @@ pub struct Match {
     #[schemars(length(max = "MAX_FEW_ENTRIES"))]
     #[x_kube(merge_strategy = ListMerge::Atomic)]
     pub queues: Vec<QueueRange>,
+    /// Unrequested: the node and its pods have sent nothing on the packet's flow. Unknown: the same, but a packet that a sender
+    /// repeats after a pause does not match, so new clients get in with a retry. Needs hook Xdp.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub connection: Option<Connection>,
+}
+
+/// The flows that a rule matches, by what the node has sent on them.
+#[derive(JsonSchema, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq)]
+#[schemars(inline)]
+pub enum Connection {
+    Unrequested,
+    Unknown,
 }
 
 impl Match {

@@ -71,6 +71,23 @@ pub struct XdpProtectionSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = "MAX_MITIGATIONS"))]
     pub max_mitigations: Option<u32>,
+    /// The mitigations for floods that have no pattern. All are on by default.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub defences: Option<Defences>,
+}
+
+#[derive(KubeSchema, Serialize, Deserialize, Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[serde(rename_all = "camelCase")]
+pub struct Defences {
+    /// During a SYN flood, sources must prove that they are not forged. Default: true.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub syn_challenge: Option<bool>,
+    /// During an ACK, RST or SYN-ACK flood, segments of unknown connections are dropped. Default: true.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub out_of_state_tcp: Option<bool>,
+    /// During a UDP flood, answers that nobody asked for are dropped, and new clients of an attacked port must retry. Default: true.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unrequested_udp: Option<bool>,
 }
 
 #[derive(KubeSchema, Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq)]

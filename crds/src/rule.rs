@@ -41,7 +41,8 @@ pub struct FilterRule {
     /// this filter, including its defaultAction. Count: count the packet and continue with the next rule. RateLimit: drop
     /// packets above rateLimit; the rest continue. Mark: set the mark for nftables, tc and routing rules, and continue.
     /// Redirect: send the packet to an interface or an AF_XDP socket; needs hook Xdp. Shape: queue the packet so that the rule
-    /// keeps to a rate, and continue; needs hook TcEgress.
+    /// keeps to a rate, and continue; needs hook TcEgress. Challenge: continue, and let a TCP SYN through only once its source has
+    /// proved that it is not forged; needs hook Xdp.
     pub action: RuleAction,
     /// The rate of action RateLimit.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -94,6 +95,7 @@ pub enum RuleAction {
     Mark,
     Redirect,
     Shape,
+    Challenge,
 }
 
 /// How a rule with transport-layer fields treats later fragments.

@@ -161,6 +161,8 @@ fn effective(packet: &Packet, entry: &Entry) -> EntryAction {
         EntryAction::Redirect
     } else if entry.action == EntryAction::Shape as u8 {
         EntryAction::Shape
+    } else if cfg!(not(feature = "tc")) && entry.action == EntryAction::Challenge as u8 {
+        EntryAction::Challenge
     } else {
         EntryAction::Next
     }

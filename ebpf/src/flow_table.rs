@@ -3,6 +3,8 @@
 #[cfg(feature = "tc")]
 mod record;
 #[cfg(not(feature = "tc"))]
+pub mod unknown;
+#[cfg(not(feature = "tc"))]
 pub mod wanted;
 
 use aya_ebpf::helpers::generated::bpf_jiffies64;

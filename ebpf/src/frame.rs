@@ -140,6 +140,14 @@ impl Frame {
         self.store(offset as u32, place.as_ptr().cast(), size_of::<T>() as u32).then_some(())
     }
 
+    /// Turns the frame around for a reply.
+    #[cfg(not(feature = "tc"))]
+    #[inline(always)]
+    pub fn swap_macs(self) -> Option<()> {
+        let [a, b, c, d, e, f] = self.read::<[u16; 6]>(0)?;
+        self.write(0, [d, e, f, a, b, c])
+    }
+
     /// Copies bytes into any buffer of the frame. Returns false if the frame is too short.
     #[cfg(not(feature = "tc"))]
     #[inline(always)]

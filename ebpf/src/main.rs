@@ -24,6 +24,8 @@ mod balance;
 mod balancer_scratch;
 #[cfg(target_arch = "bpf")]
 mod barrier;
+#[cfg(all(target_arch = "bpf", not(feature = "tc")))]
+mod challenge;
 #[cfg(target_arch = "bpf")]
 mod classify;
 #[cfg(target_arch = "bpf")]
@@ -60,6 +62,8 @@ mod parse;
 mod program;
 #[cfg(all(target_arch = "bpf", not(feature = "tc")))]
 mod redirect;
+#[cfg(all(target_arch = "bpf", not(feature = "tc")))]
+mod retry;
 #[cfg(target_arch = "bpf")]
 mod sets;
 #[cfg(target_arch = "bpf")]

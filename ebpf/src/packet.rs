@@ -31,6 +31,14 @@ pub mod connection {
     /// The packet is an ICMP error about a flow that the node wants.
     #[cfg(not(feature = "tc"))]
     pub const QUOTES_WANTED: u32 = 4;
+    /// The packet is a SYN that is dropped and gets a challenge in reply.
+    #[cfg(not(feature = "tc"))]
+    pub const GETS_CHALLENGE: u32 = 8;
+    /// The packet satisfies the entry flag of the same name and value.
+    #[cfg(not(feature = "tc"))]
+    pub const UNREQUESTED: u32 = sluice_abi::entry_flags::UNREQUESTED as u32;
+    #[cfg(not(feature = "tc"))]
+    pub const UNKNOWN: u32 = sluice_abi::entry_flags::UNKNOWN as u32;
 }
 
 pub mod ether_type {
@@ -109,18 +117,19 @@ pub struct Packet {
     /// What rules made of the packet's mark, and which bits of it.
     pub mark: u32,
     pub mark_mask: u32,
-    /// The HTB class that a Shape rule chose, or 0. The parser leaves this field and the next alone.
-    pub class: u32,
+    /// At tc, the HTB class that a Shape rule chose. At XDP, one more than the position of the Challenge entry that matched. It is 0
+    /// without such a rule. The parser leaves this field and the next alone.
+    pub chosen: u32,
     /// See [`sluice_abi::handover`].
     pub handover: u32,
 }
 
 impl Packet {
-    /// The first Shape rule that matches wins.
+    /// The first rule that matches wins.
     #[inline(always)]
-    pub fn choose_class(&mut self, class: u32) {
-        if self.class == 0 {
-            self.class = class;
+    pub fn choose(&mut self, chosen: u32) {
+        if self.chosen == 0 {
+            self.chosen = chosen;
         }
     }
 
@@ -130,7 +139,7 @@ impl Packet {
         let packet = place.as_mut_ptr();
         // SAFETY: fields of the packet.
         unsafe {
-            (&raw mut (*packet).class).write_volatile(0);
+            (&raw mut (*packet).chosen).write_volatile(0);
             (&raw mut (*packet).handover).write_volatile(handover);
         }
     }
@@ -145,7 +154,7 @@ impl Packet {
     #[inline(always)]
     pub fn unread(place: &mut MaybeUninit<Packet>, context: *mut Context) {
         let packet = place.as_mut_ptr();
-        for word in 0..offset_of!(Packet, class) / size_of::<u64>() {
+        for word in 0..offset_of!(Packet, chosen) / size_of::<u64>() {
             // SAFETY: within the packet.
             unsafe { packet.cast::<u64>().add(word).write_volatile(0) };
         }

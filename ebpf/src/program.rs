@@ -23,10 +23,12 @@ use crate::trace::Outcome;
 #[cfg(not(feature = "tc"))]
 use crate::{
     balance::{balance, choice::Choice, forwarded::note_forwarding},
+    challenge::{accept_answer, challenge, may_be_answer, reply::send_challenge},
     constants::sparing_entries,
-    flow_table::wanted::note_quoted_flow,
+    flow_table::unknown::note_unknown_flow,
+    flow_table::wanted::{note_quoted_flow, reads_flows},
     mark,
-    packet::SPECIAL,
+    packet::{SPECIAL, connection::GETS_CHALLENGE},
     redirect::redirect,
     tap::{capture, drops, flows},
     tunnel::decapsulate::{decapsulate, may_be_tunnel},
@@ -77,6 +79,10 @@ pub extern "C" fn pipeline(context: *mut Context, handover: u32) -> u32 {
     if packet.staged != 0 {
         outcome.trace(packet);
     }
+    // Samples and captures show a challenged SYN as dropped.
+    if enabled(Feature::Challenge) && packet.connection & GETS_CHALLENGE != 0 {
+        return send_challenge(context, packet);
+    }
     outcome.verdict
 }
 
@@ -121,8 +127,12 @@ pub fn evaluate(context: *mut Context, packet: &mut Packet) -> Outcome {
         }
     }
     #[cfg(not(feature = "tc"))]
-    if enabled(Feature::FlowTable) && packet.icmp & SPECIAL == 0 {
+    if reads_flows() && packet.icmp & SPECIAL == 0 {
         note_quoted_flow(context, packet);
+    }
+    #[cfg(not(feature = "tc"))]
+    if enabled(Feature::Challenge) && may_be_answer(packet) && accept_answer(context, packet) != 0 {
+        return Outcome::of(XDP_DROP, Stage::None);
     }
     if enabled(Feature::Failsafe) && may_be_failsafe(packet) && failsafe(context, packet) != 0 {
         count_stat(packet, Stat::FailsafePassed);
@@ -137,8 +147,12 @@ pub fn evaluate(context: *mut Context, packet: &mut Packet) -> Outcome {
             look_up_connection(context, packet);
         }
         #[cfg(not(feature = "tc"))]
-        if enabled(Feature::Balancer) && sparing_entries() != 0 {
+        if enabled(Feature::Balancer) && (sparing_entries() != 0 || enabled(Feature::Connections)) {
             note_forwarding(packet);
+        }
+        #[cfg(not(feature = "tc"))]
+        if enabled(Feature::Connections) {
+            note_unknown_flow(packet);
         }
         if uses_any(features::DETAILS) && !enabled(Feature::Straight) {
             look_up(context, packet);
@@ -156,6 +170,10 @@ pub fn evaluate(context: *mut Context, packet: &mut Packet) -> Outcome {
         if classify::drops(decision) {
             outcome.verdict = XDP_DROP;
             return outcome;
+        }
+        #[cfg(not(feature = "tc"))]
+        if enabled(Feature::Challenge) && packet.chosen != 0 && challenge(context, packet) != 0 {
+            return outcome.by_entry(packet.chosen as u16 - 1, XDP_DROP);
         }
         #[cfg(not(feature = "tc"))]
         if enabled(Feature::Steering) {

@@ -48,10 +48,12 @@ pub fn sluice_tc(context: TcContext) -> i32 {
     if enabled(Feature::Marks) && packet.mark_mask != 0 && packet.staged == 0 {
         mark(context, packet);
     }
-    if enabled(Feature::Steering) && packet.class != 0 {
+    if enabled(Feature::Steering) && packet.chosen != 0 {
         // HTB takes a priority that names one of its classes as the packet's class.
         // SAFETY: the context is the one that the kernel gave.
-        unsafe { (&raw mut (*context).priority).write_volatile((SHAPER_HANDLE as u32) << 16 | packet.class) };
+        unsafe {
+            (&raw mut (*context).priority).write_volatile((SHAPER_HANDLE as u32) << 16 | packet.chosen)
+        };
     }
     GO_ON
 }

@@ -15,6 +15,14 @@ pub fn debt(full_at: FullAt, burst: u64, now: u64) -> u64 {
     if debt > burst + LEFT_OVER { 0 } else { debt }
 }
 
+/// Takes one packet from a bucket that gains `PER_SECOND` and holds `BURST`. `now` is in nanoseconds.
+#[cfg(not(feature = "tc"))]
+#[inline(always)]
+pub fn take_packet<const PER_SECOND: u64, const BURST: u64>(bucket: *mut FullAt, now: u64) -> bool {
+    let cost = 1_000_000_000 / PER_SECOND * UNITS_PER_NS;
+    take::<1>(bucket, BURST * cost, cost, now * UNITS_PER_NS)
+}
+
 /// Takes `cost` from a bucket that holds `burst`. Returns false if it has too little, or if other CPUs were faster `TRIES` times.
 #[inline(always)]
 pub fn take<const TRIES: u32>(bucket: *mut FullAt, burst: u64, cost: u64, now: u64) -> bool {

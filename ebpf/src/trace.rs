@@ -33,6 +33,12 @@ impl Outcome {
 
     #[cfg(not(feature = "tc"))]
     #[inline(always)]
+    pub fn by_entry(self, entry: u16, verdict: u32) -> Outcome {
+        Outcome { verdict, entry, stage: Stage::Filter, ..self }
+    }
+
+    #[cfg(not(feature = "tc"))]
+    #[inline(always)]
     pub fn by_balancer(self, choice: Choice) -> Outcome {
         let (verdict, target, slot) = (choice.verdict(), choice.target(), choice.slot());
         Outcome { verdict, target, slot, stage: Stage::Balancer, ..self }

@@ -34,6 +34,8 @@ const BATCH_SAMPLES: usize = 32;
 const BATCH_DELAY: Duration = Duration::from_millis(500);
 /// An idle node sends an empty batch this often. The operator then knows that its next samples are new traffic.
 const IDLE_INTERVAL: Duration = Duration::from_secs(4);
+/// How often the data plane is asked to seed the flow table, which it does only if that is due.
+const SEEDING_INTERVAL: Duration = Duration::from_secs(5);
 const COUNTERS_INTERVAL: Duration = Duration::from_secs(20);
 
 /// Totals since the agent started.
@@ -109,7 +111,9 @@ impl Sampler {
         mut plans: watch::Receiver<Arc<NodePlan>>,
         mut is_watched: watch::Receiver<bool>,
     ) -> anyhow::Result<()> {
-        let [mut poll, mut counters] = [POLL_INTERVAL, COUNTERS_INTERVAL].map(interval);
+        let [mut poll, mut counters, mut seeding] =
+            [POLL_INTERVAL, COUNTERS_INTERVAL, SEEDING_INTERVAL].map(interval);
+        seeding.set_missed_tick_behavior(MissedTickBehavior::Delay);
         poll.set_missed_tick_behavior(MissedTickBehavior::Delay);
         counters.set_missed_tick_behavior(MissedTickBehavior::Delay);
         plans.mark_changed();
@@ -123,6 +127,7 @@ impl Sampler {
                     self.budget.set_limit(plan.sampling.samples_per_second);
                     self.collectors.set_addresses(&plan.sampling.collectors);
                     self.exporter.set_plan(&plan);
+                    seeding.reset_immediately();
                     self.set_rate().await?;
                 }
                 Ok(()) = is_watched.changed() => {
@@ -135,6 +140,7 @@ impl Sampler {
                     self.set_rate().await?;
                 }
                 _ = poll.tick(), if self.is_protecting || self.traffic.is_some() => self.poll().await?,
+                _ = seeding.tick() => drop(self.datapath.call(|datapath| datapath.seed_flow_table(std::time::Instant::now())).await?),
                 _ = counters.tick(), if self.is_protecting && !self.collectors.is_empty() => self.export_counters().await?,
             }
         }
@@ -178,7 +184,6 @@ impl Sampler {
         self.waiting.add(samples, elapsed, now);
         let mut waiting = std::mem::take(&mut self.waiting);
         let observe = move |datapath: &mut Datapath| {
-            datapath.seed_flow_table(now.into_std());
             (waiting.observe(now, |flow, age| datapath.reaction(flow, age)), waiting)
         };
         let (observed, waiting) = self.datapath.call(observe).await?;

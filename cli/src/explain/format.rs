@@ -40,6 +40,7 @@ pub fn field(field: Field) -> &'static str {
         Field::P0f => "p0f",
         Field::Pcap => "pcap",
         Field::Queues => "queues",
+        Field::Connection => "connection",
     }
 }
 
@@ -73,7 +74,9 @@ pub fn found(field: Field, rule: &Rule, packet: &Packet) -> String {
         | Field::IpOptions
         | Field::ExtensionHeaders => details::found(field, packet),
         Field::Payload => details::found_bytes(&rule.matches.payload, packet),
-        Field::Dns | Field::P0f | Field::Pcap | Field::Queues => patterns::found(field, packet),
+        Field::Dns | Field::P0f | Field::Pcap | Field::Queues | Field::Connection => {
+            patterns::found(field, packet)
+        }
     })
 }
 
@@ -127,7 +130,7 @@ pub fn wanted(field: Field, rule: &Rule, packet: &Packet) -> Vec<String> {
         | Field::IpOptions
         | Field::ExtensionHeaders
         | Field::Payload => details::wanted(field, &rule.matches),
-        Field::Dns | Field::P0f | Field::Pcap | Field::Queues => {
+        Field::Dns | Field::P0f | Field::Pcap | Field::Queues | Field::Connection => {
             patterns::wanted(field, &rule.matches.patterns)
         }
     };
@@ -156,6 +159,7 @@ pub fn result(considered: &Considered, packet: &Packet) -> String {
     let note = match rule.action {
         _ if mode(considered) == "Audit" => " (Audit: only counted)",
         Action::RateLimit(_) if action != "Drop" => " (within the rate: continues)",
+        Action::Challenge if action != "Drop" => " (continues; a SYN passes once its source has answered)",
         Action::Count | Action::Mark(_) | Action::Shape(_) if action != "Drop" => " (continues)",
         _ => "",
     };
@@ -172,6 +176,7 @@ pub fn action(rule: &Rule) -> &'static str {
         Action::Mark(_) => "Mark",
         Action::Redirect(_) => "Redirect",
         Action::Shape(_) => "Shape",
+        Action::Challenge => "Challenge",
     }
 }
 

@@ -1,6 +1,8 @@
 //! Explains one mitigation: what is dropped, and why that is safe.
 
-use sluice_crds::{MitigationPhase, MitigationRule, NodeReactions, TrafficRate, XdpMitigationStatus};
+use sluice_crds::{
+    Connection, Match, MitigationPhase, MitigationRule, NodeReactions, TrafficRate, XdpMitigationStatus,
+};
 
 use crate::output::{Head, print_line, short, wide_table};
 
@@ -58,7 +60,7 @@ fn print_rule(rule: &MitigationRule) -> anyhow::Result<()> {
         benign_bound,
         fields,
         reactions,
-        ..
+        matches,
     } = rule;
     let percent = |share: f64| format!("{:.1}%", share * 100.0);
     print_line(format_args!("\nRule {name} matches {} of the attack samples.", percent(*attack_share)))?;
@@ -67,7 +69,9 @@ fn print_rule(rule: &MitigationRule) -> anyhow::Result<()> {
             "Of those, the nodes ignored {unanswered}, rejected {rejected} and answered {answered} once; for {unknown} they cannot tell."
         ))?;
     }
-    if *baseline_samples == 0 {
+    if let Some(explanation) = defence(name, matches) {
+        print_line(explanation)?;
+    } else if *baseline_samples == 0 {
         print_line("There was no baseline to test it against.")?;
     } else {
         print_line(format_args!(
@@ -96,4 +100,17 @@ fn print_rule(rule: &MitigationRule) -> anyhow::Result<()> {
         return Ok(print_line(format_args!("  tcpdump: {tcpdump}"))?);
     }
     Ok(print_line(format_args!("  tcpdump '{tcpdump}'"))?)
+}
+
+/// Explains a rule that matches ordinary packets too.
+fn defence(name: &str, matches: &Match) -> Option<&'static str> {
+    match matches.connection {
+        Some(Connection::Unrequested) => Some("It drops only packets of flows that the node has not sent on."),
+        Some(Connection::Unknown) => {
+            Some("It drops only packets of flows that the node has not sent on. A new client gets in with its first retry.")
+        }
+        None => (name == "syn-challenge").then_some(
+            "It answers a SYN with a challenge, which a real client passes in one round trip. Forged SYNs do not reach the node.",
+        ),
+    }
 }

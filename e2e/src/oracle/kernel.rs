@@ -180,7 +180,10 @@ impl Kernel {
 
 /// Whether a live run has the verdict of a staged one. Rate limits depend on the clock, which only a staged run can set.
 fn is_stateless(loaded: &Loaded) -> bool {
-    loaded.hook() == sluice_plan::Hook::Xdp && !loaded.config().has(Feature::Limits)
+    loaded.hook() == sluice_plan::Hook::Xdp
+        && ![Feature::Limits, Feature::Challenge, Feature::Connections]
+            .into_iter()
+            .any(|feature| loaded.config().has(feature))
 }
 
 /// Index of an interface that frames can come in by, in a network namespace of this thread's own.

@@ -4,6 +4,7 @@
 #![allow(clippy::unwrap_used, reason = "a panic is how a test fails")]
 
 mod collectors;
+mod defences;
 mod floods;
 mod life_cycle;
 mod surges;

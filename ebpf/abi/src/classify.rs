@@ -121,13 +121,15 @@ pub enum EntryAction {
     Redirect = 6,
     /// Choose the class of [`Entry::setting`] unless the packet has one, and go on with the next entry.
     Shape = 7,
+    /// Choose the packet for the SYN challenge unless an earlier entry has, and go on with the next entry.
+    Challenge = 8,
 }
 
 impl EntryAction {
     /// Decodes [`Entry::action`].
     pub fn from_number(number: u8) -> Option<EntryAction> {
         use EntryAction::*;
-        [Pass, Drop, Next, Count, RateLimit, Mark, Redirect, Shape]
+        [Pass, Drop, Next, Count, RateLimit, Mark, Redirect, Shape, Challenge]
             .into_iter()
             .find(|action| *action as u8 == number)
     }
@@ -144,4 +146,9 @@ pub mod entry_flags {
     pub const CHECKED: u8 = 8;
     /// A mitigation's entry that is safe only where the packet's flow is known. It spares the packets that go on to another node.
     pub const NEEDS_FLOW: u8 = 16;
+    /// The entry matches only a packet of a flow that the node has not sent on.
+    pub const UNREQUESTED: u8 = 32;
+    /// The same, unless the packet is admitted as a retry.
+    pub const UNKNOWN: u8 = 64;
+    pub const CONNECTION: u8 = UNREQUESTED | UNKNOWN;
 }

@@ -94,6 +94,11 @@ impl FlowKey {
         FLOW_BUCKETS + (self.0 >> (KEY_BITS - PEER_BUCKETS.ilog2())) as u32
     }
 
+    #[inline(always)]
+    pub const fn bits(self) -> u64 {
+        self.0
+    }
+
     /// Returns an entry with this key's tag and nothing else.
     #[inline(always)]
     pub const fn tag(self) -> FlowEntry {

@@ -9,6 +9,7 @@ mod checks;
 mod classify;
 mod config;
 mod count;
+mod defence;
 mod exception;
 mod failsafe;
 mod feature;
@@ -46,6 +47,10 @@ pub use classify::{
 };
 pub use config::{Config, Dimension, RX_VLAN_TAG_CALL, dimension, features};
 pub use count::{Counted, Counter, MAX_SLOTS, STAGED_OFFSET, STATS, Stat, VERDICTS};
+pub use defence::{
+    REPLIES_PER_NETWORK, REPLY_BUCKETS, RETRIES_PER_SECOND, RETRY_SLOTS, Retry, RetryStep,
+    SYNS_PER_TRUSTED_SOURCE, SipHash, TRUST_SECONDS, TRUSTED_SLOTS, TrustedSource, defence_word,
+};
 pub use exception::{
     ERRNOS, EXCEPTION_ACTIONS, EXCEPTION_FORWARD, EXCEPTION_REDIRECT, EXCEPTION_TRANSMIT, EXCEPTIONS,
 };

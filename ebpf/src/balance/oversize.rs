@@ -8,7 +8,7 @@ use aya_ebpf::bindings::xdp_md;
 use aya_ebpf::helpers::generated::{bpf_xdp_adjust_head, bpf_xdp_adjust_tail};
 use sluice_abi::{Diverted, FRAGMENT_ETHER_TYPE, Feature, Target};
 
-use super::ping::{ipv4_reply, ipv6_reply, swap_macs};
+use super::ping::{ipv4_reply, ipv6_reply};
 use crate::balancer_scratch::{ICMP_BUCKETS, Scratch};
 use crate::barrier::opaque;
 use crate::constants::{enabled, limit_seed};
@@ -84,7 +84,7 @@ fn send_error(frame: Frame, packet: &Packet, scratch: &mut Scratch, mtu: u32) ->
         words[ICMP] = TYPE_AND_CODE | checksum(message + TYPE_AND_CODE as u64) << 16;
         frame.store(packet.network, words[5..].as_ptr().cast(), 20 + MESSAGE).then_some(20 + MESSAGE)?
     };
-    swap_macs(frame)?;
+    frame.swap_macs()?;
     let change = (packet.network + length) as i32 - frame.length() as i32;
     // SAFETY: the context is the one that the kernel gave.
     (unsafe { bpf_xdp_adjust_tail(frame.context(), change) } == 0).then_some(())

@@ -50,7 +50,7 @@ fn reply(frame: Frame, packet: &Packet) -> Option<()> {
     let request = frame.read::<u32>(transport)?;
     let sum = (!request >> 16) + (!request & 0xffff) + reply_type;
     frame.write(transport, reply_type | checksum(sum as u64) << 16)?;
-    swap_macs(frame)
+    frame.swap_macs()
 }
 
 /// Returns the header of an ICMP packet from the VIP to the packet's sender.
@@ -68,10 +68,4 @@ pub fn ipv4_reply(packet: &Packet, first: u32, second: u32) -> [u32; 5] {
 pub fn ipv6_reply(packet: &Packet, payload: u32) -> [u64; 5] {
     let (from, to) = (packet.destination.map(u64::to_be), packet.source.map(u64::to_be));
     [ipv6_start(0, payload, protocol::ICMPV6), from[0], from[1], to[0], to[1]]
-}
-
-#[inline(always)]
-pub fn swap_macs(frame: Frame) -> Option<()> {
-    let [a, b, c, d, e, f] = frame.read::<[u16; 6]>(0)?;
-    frame.write(0, [d, e, f, a, b, c])
 }

@@ -142,6 +142,11 @@ impl Fate {
     /// Applies a matching entry. It counts last and in one place, so that few values have to survive a call on the stack.
     #[inline(always)]
     fn look_at(&mut self, index: u32, entry: &Entry) -> Then {
+        if enabled(Feature::Connections)
+            && entry.flags & entry_flags::CONNECTION & !self.packet().connection as u8 != 0
+        {
+            return Then::NextEntry;
+        }
         let is_checked = enabled(Feature::Checks) && entry.flags & entry_flags::CHECKED != 0;
         if is_checked && checks_hold(self.context, self.packet, index) == 0 {
             return Then::NextEntry;
@@ -185,7 +190,7 @@ impl Fate {
         }
         match action {
             EntryAction::RateLimit => (Some(Counted::Continue), Then::NextEntry),
-            EntryAction::Count | EntryAction::Mark | EntryAction::Shape => {
+            EntryAction::Count | EntryAction::Mark | EntryAction::Shape | EntryAction::Challenge => {
                 (Some(Counted::Audited), Then::NextEntry)
             }
             _ if entry.flags & entry_flags::AUDIT_RULE != 0 => (Some(Counted::Audited), Then::NextEntry),
@@ -201,12 +206,22 @@ impl Fate {
             // A redirect is counted once its target has been looked up.
             EntryAction::Redirect => (PASS, None),
             EntryAction::Next => return (Some(Counted::Next), Then::NextFilter),
-            EntryAction::Count | EntryAction::RateLimit | EntryAction::Mark | EntryAction::Shape => {
+            // The challenge stage counts the packet that an entry chooses.
+            EntryAction::Challenge if self.packet().chosen == 0 && self.packet().staged == 0 => {
+                // SAFETY: the caller's packet.
+                unsafe { &mut *self.packet }.choose(index + 1);
+                return (None, Then::NextEntry);
+            }
+            EntryAction::Count
+            | EntryAction::RateLimit
+            | EntryAction::Mark
+            | EntryAction::Shape
+            | EntryAction::Challenge => {
                 if action == EntryAction::Mark {
                     self.mark(entry.setting);
                 } else if cfg!(feature = "tc") && action == EntryAction::Shape {
                     // SAFETY: the caller's packet.
-                    unsafe { &mut *self.packet }.choose_class(entry.setting as u32 + 1);
+                    unsafe { &mut *self.packet }.choose(entry.setting as u32 + 1);
                 }
                 return (Some(Counted::Continue), Then::NextEntry);
             }

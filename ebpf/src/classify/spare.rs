@@ -1,17 +1,14 @@
 //! Exempts packets from a mitigation's Drop rules: those of wanted flows, those that a backend must judge, and a trickle of the others.
 
 use aya_ebpf::helpers::generated::bpf_ktime_get_coarse_ns;
-use sluice_abi::{TRICKLE_BUCKETS, TRICKLE_PER_SECOND, UNITS_PER_NS, entry_flags};
+use sluice_abi::{TRICKLE_BUCKETS, TRICKLE_PER_SECOND, entry_flags};
 
 use crate::flow_table::wanted::is_wanted;
 use crate::maps::TRICKLE;
 use crate::packet::Packet;
 use crate::packet::connection::FORWARDED;
 use crate::tap::flows::was_chosen;
-use crate::token_bucket::take;
-
-const COST: u64 = 1_000_000_000 / TRICKLE_PER_SECOND * UNITS_PER_NS;
-const BURST: u64 = 5 * COST;
+use crate::token_bucket::take_packet;
 
 /// Returns 1 if the mitigation at this position of the plan must not drop the packet. `flags` are those of its entry. A test run
 /// is never spared.
@@ -33,6 +30,6 @@ pub extern "C" fn is_spared(packet: *const Packet, filter: u32, flags: u32) -> u
 fn trickles(filter: u32) -> bool {
     TRICKLE.get_ptr_mut(filter % TRICKLE_BUCKETS).is_some_and(|bucket| {
         // SAFETY: a helper without arguments.
-        take::<1>(bucket, BURST, COST, unsafe { bpf_ktime_get_coarse_ns() } * UNITS_PER_NS)
+        take_packet::<TRICKLE_PER_SECOND, 5>(bucket, unsafe { bpf_ktime_get_coarse_ns() })
     })
 }

@@ -44,6 +44,11 @@ fn find(index: u32, key: FlowKey) -> Option<(*mut u64, FlowEntry)> {
     Some((bucket.0.wrapping_add(way), entry))
 }
 
+#[inline(always)]
+pub fn reads_flows() -> bool {
+    enabled(Feature::FlowTable) || enabled(Feature::Connections)
+}
+
 /// Sets [`QUOTES_WANTED`] for an ICMP packet that needs it. The result is unused.
 #[unsafe(no_mangle)]
 #[inline(never)]
@@ -51,7 +56,7 @@ pub extern "C" fn note_quoted_flow(context: *mut Context, packet: *mut Packet) -
     // SAFETY: the caller's packet, or null in the verifier's eyes.
     let Some(packet) = (unsafe { packet.as_mut() }) else { return 0 };
     // Older kernels verify this function whether it is called or not.
-    if !enabled(Feature::FlowTable) || packet.malformed != 0 {
+    if !reads_flows() || packet.malformed != 0 {
         return 0;
     }
     let Some(quoted) = icmp_error::connection(Frame::new(context), packet) else { return 0 };
@@ -90,7 +95,7 @@ pub fn sampled_flow(packet: &Packet) -> u64 {
 }
 
 #[inline(always)]
-fn flow_of(packet: &Packet) -> Flow {
+pub(super) fn flow_of(packet: &Packet) -> Flow {
     let ports = [packet.source_port as u16, packet.destination_port as u16];
     Flow::of_parsed(
         packet.family,

@@ -132,7 +132,7 @@ fn packet<N>(context: *mut Context, network: Network, transport: &Udp) -> Option
         source_sets: 0,
         destination_sets: 0,
         connection: 0,
-        class: 0,
+        chosen: 0,
         handover: 0,
         mark: 0,
         mark_mask: 0,

@@ -4,6 +4,7 @@
 //! egress filter, since a CNI's program can end the chain.
 
 mod clsact;
+mod completeness;
 mod open_connections;
 mod seed;
 
@@ -11,11 +12,13 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use sluice_abi::{FLOW_WAYS, FlowBucket, Reaction, SampledFlow, SharedMap};
 
+use self::completeness::Completeness;
 use crate::bpf::{self, Kind};
 use crate::error::{Context, Problem, Result, reason};
 use crate::load::{load_flow_recorder, open_shared};
@@ -43,6 +46,7 @@ struct Recorder {
     program: OwnedFd,
     id: u32,
     table: OwnedFd,
+    completeness: Arc<Completeness>,
 }
 
 struct Attachment {
@@ -104,12 +108,16 @@ impl FlowRecorders {
             if let Err(error) = self.attach(*ifindex, seed, filter_of(*ifindex)) {
                 let detail = format!(
                     "interface {name}: cannot record outgoing flows ({error}), so this node's samples can only cause rules for \
-                     reflection vectors and abnormal packets, and rules do not spare its own flows"
+                     reflection vectors and abnormal packets, rules do not spare its own flows, and `connection` matches nothing"
                 );
                 problems.push(Problem { reason: reason::NO_FLOW_EVIDENCE.into(), detail });
             }
         }
         self.is_complete = !interfaces.is_empty() && problems.is_empty();
+        if let Some(recorder) = &self.recorder {
+            recorder.completeness.set_recording(self.is_complete);
+        }
+        self.seeded_at = self.seeded_at.filter(|_| self.is_complete);
         Ok(problems)
     }
 
@@ -137,9 +145,13 @@ impl FlowRecorders {
     /// Starts a thread that adds the open connections to the table, if that is due.
     pub fn seed(&mut self, now: Instant) -> Option<JoinHandle<()>> {
         let is_due = self.seeded_at.is_none_or(|at| now - at >= seed::INTERVAL);
-        let program = self.recorder.as_ref().filter(|_| is_due)?.program.try_clone().ok()?;
-        let thread =
-            std::thread::Builder::new().name("seed".into()).spawn(move || seed::seed(&program)).ok()?;
+        let recorder = self.recorder.as_ref().filter(|_| is_due && !self.attached.is_empty())?;
+        let (program, completeness) = (recorder.program.try_clone().ok()?, recorder.completeness.clone());
+        let work = move || {
+            seed::seed(&program);
+            completeness.set_seeded();
+        };
+        let thread = std::thread::Builder::new().name("seed".into()).spawn(work).ok()?;
         self.seeded_at = Some(now);
         Some(thread)
     }
@@ -181,7 +193,8 @@ impl Recorder {
         let table = open_shared(root, SharedMap::Flows)?;
         let program = load_flow_recorder(table.as_fd(), seed)?;
         let id = bpf::id(program.as_fd(), Kind::Program).context(|| "querying the flow recorder".into())?;
-        Ok(Recorder { program, id, table })
+        let completeness = Arc::new(Completeness::new(open_shared(root, SharedMap::Defence)?));
+        Ok(Recorder { program, id, table, completeness })
     }
 }
 

@@ -173,6 +173,7 @@ fn admit_action(found: &FilterRule, path: &str, validator: &mut Validator) -> Ac
         RuleAction::Pass => Action::Pass,
         RuleAction::Next => Action::Next,
         RuleAction::Count => Action::Count,
+        RuleAction::Challenge => Action::Challenge,
         RuleAction::RateLimit => match rate_limit {
             Some(rate) => Action::RateLimit(limit::admit(rate, &format!("{path}.rateLimit"), validator)),
             None => missing(

@@ -3,10 +3,12 @@
 use std::ops::RangeInclusive;
 
 use sluice_crds::{
-    EtherType, ExtensionHeader as ApiExtension, FragmentKind as ApiFragment, IcmpFamily as ApiFamily,
-    IcmpMatch as ApiIcmp, IpOption as ApiOption, MAX_ENTRIES, MAX_FEW_ENTRIES, Match as ApiMatch, NumberText,
-    PortRange as ApiPorts, Protocol, TcpFlag, TcpFlagsMatch, VlanMatch, nearest, protocol_names,
+    Connection as ApiConnection, EtherType, ExtensionHeader as ApiExtension, FragmentKind as ApiFragment,
+    IcmpFamily as ApiFamily, IcmpMatch as ApiIcmp, IpOption as ApiOption, MAX_ENTRIES, MAX_FEW_ENTRIES,
+    Match as ApiMatch, NumberText, PortRange as ApiPorts, Protocol, TcpFlag, TcpFlagsMatch, VlanMatch,
+    nearest, protocol_names,
 };
+use sluice_policy::pattern::Connection;
 use sluice_policy::{
     ExtensionHeader, FragmentKind, IcmpFamily, IcmpMatch, IpOption, Match, PortRange, TcpFlags,
 };
@@ -45,6 +47,7 @@ pub(crate) fn admit(found: &ApiMatch, path: &str, validator: &mut Validator) -> 
         p0f,
         pcap,
         queues,
+        connection,
     } = found;
     validator.at_most(ip_options.len(), MAX_ENTRIES, &format!("{path}.ipOptions"));
     validator.at_most(extension_headers.len(), MAX_ENTRIES, &format!("{path}.extensionHeaders"));
@@ -79,6 +82,10 @@ pub(crate) fn admit(found: &ApiMatch, path: &str, validator: &mut Validator) -> 
         patterns: patterns(dns.as_ref(), p0f, pcap.as_deref(), path, validator),
     };
     admitted.patterns.queues = few_ranges(queues, &format!("{path}.queues"), validator);
+    admitted.patterns.connection = connection.map(|connection| match connection {
+        ApiConnection::Unrequested => Connection::Unrequested,
+        ApiConnection::Unknown => Connection::Unknown,
+    });
     header_words::add(&mut admitted, *tcp_window, *ip_id, path, validator);
     unsatisfiable::refuse(&admitted, path, validator);
     admitted

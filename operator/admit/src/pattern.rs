@@ -28,7 +28,7 @@ pub(crate) fn patterns(
         dns: dns.map(|found| dns_match(found, &format!("{path}.dns"), validator)),
         p0f: list(signatures, MAX_P0F_SIGNATURES, p0f::parse, &format!("{path}.p0f"), validator),
         pcap: pcap.and_then(|text| one(text, MAX_PCAP_LENGTH, expression, format!("{path}.pcap"), validator)),
-        queues: Vec::new(),
+        ..Patterns::default()
     }
 }
 

@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use sluice_crds::{
-    Kind, MAX_BASELINE_FACTOR, MAX_MITIGATIONS, NeverDrop, ProtectionMode as ApiMode,
+    Defences, Kind, MAX_BASELINE_FACTOR, MAX_MITIGATIONS, NeverDrop, ProtectionMode as ApiMode,
     Threshold as ApiThreshold, XdpProtection, XdpProtectionSpec,
 };
-use sluice_policy::{ObjectRef, Protection, ProtectionMode, Threshold};
+use sluice_policy::{Defence, ObjectRef, Protection, ProtectionMode, Threshold};
 
 use crate::address_set::set_names;
 use crate::addresses::prefixes;
@@ -39,6 +39,7 @@ pub fn admit_protection(found: &XdpProtection) -> Result<Protection, Vec<Validat
         never_drop,
         hold_down,
         max_mitigations,
+        defences,
     } = &found.spec;
     validator.require(
         targets.as_ref().is_none_or(|targets| !targets.cidrs.is_empty()),
@@ -66,8 +67,18 @@ pub fn admit_protection(found: &XdpProtection) -> Result<Protection, Vec<Validat
         never_drop_sets: set_names(&sets, "spec.neverDrop.sets", &mut validator),
         hold_down,
         max_mitigations,
+        disabled_defences: disabled(defences.unwrap_or_default()),
     };
     validator.finish(protection)
+}
+
+fn disabled(Defences { syn_challenge, out_of_state_tcp, unrequested_udp }: Defences) -> Vec<Defence> {
+    let settings = [
+        (syn_challenge, Defence::SynChallenge),
+        (out_of_state_tcp, Defence::OutOfStateTcp),
+        (unrequested_udp, Defence::UnrequestedUdp),
+    ];
+    settings.into_iter().filter(|(setting, _)| *setting == Some(false)).map(|(_, defence)| defence).collect()
 }
 
 fn admit_threshold(found: ApiThreshold, validator: &mut Validator) -> Threshold {

@@ -138,6 +138,16 @@ pub(crate) fn check_placement(filter: &Filter, validator: &mut Validator) {
                 "match.queues",
                 "queues needs hook Xdp: remove attach.hook, or remove queues",
             ),
+            (
+                rule.action == Action::Challenge && !is_xdp,
+                "action",
+                "Challenge needs hook Xdp: remove attach.hook, or move the rule to another filter",
+            ),
+            (
+                rule.matches.patterns.connection.is_some() && !is_xdp,
+                "match.connection",
+                "connection needs hook Xdp: remove attach.hook, or move the rule to another filter",
+            ),
         ];
         for (_, field, message) in problems.into_iter().filter(|(applies, ..)| *applies) {
             validator.reject(format!("spec.rules[{index}].{field}"), message);

@@ -37,6 +37,7 @@ pub fn settings(flat: &mut Flat) -> Settings {
             | Action::Drop
             | Action::Next
             | Action::Count
+            | Action::Challenge
             | Action::Redirect(_)
             | Action::Shape(_) => {}
         }

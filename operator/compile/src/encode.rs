@@ -118,7 +118,9 @@ impl Tables {
 fn entry_features(entries: &[Entry]) -> u64 {
     let audit = entry_flags::AUDIT_RULE | entry_flags::AUDIT_FILTER;
     let decides = [EntryAction::Pass as u8, EntryAction::Drop as u8];
-    let continues = |entry: &Entry| !decides.contains(&entry.action) || entry.flags & audit != 0;
+    let continues = |entry: &Entry| {
+        !decides.contains(&entry.action) || entry.flags & (audit | entry_flags::CONNECTION) != 0
+    };
     let mut bits = 0;
     if !entries.is_empty() {
         bits |= Feature::Entries.bits();

@@ -7,6 +7,7 @@ use sluice_abi::{
     MAX_SETS, entry_flags,
 };
 use sluice_plan::{FilterPart, PolicyRef};
+use sluice_policy::pattern::Connection;
 use sluice_policy::{Action, Filter, LaterFragments, Malformed, Mode, ObjectRef, Rule, selection};
 
 use crate::error::CompileError;
@@ -161,12 +162,14 @@ fn malformed_action(filter: &Filter) -> Option<EntryAction> {
 fn rule_flags(rule: &Rule) -> u8 {
     let drop_later = rule.later_fragments == LaterFragments::Drop && rule.matches.has_layer4_fields();
     let audit = rule.mode == Mode::Audit;
-    let is_checked = !rule.matches.patterns.is_empty();
+    let (is_checked, connection) = (rule.matches.patterns.has_programs(), rule.matches.patterns.connection);
     let flags = [
         (audit, entry_flags::AUDIT_RULE),
         (drop_later, entry_flags::DROP_LATER),
         (is_checked, entry_flags::CHECKED),
         (rule.needs_flow, entry_flags::NEEDS_FLOW),
+        (connection == Some(Connection::Unrequested), entry_flags::UNREQUESTED),
+        (connection == Some(Connection::Unknown), entry_flags::UNKNOWN),
     ];
     flags.into_iter().filter(|(is_set, _)| *is_set).map(|(_, flag)| flag).sum()
 }
@@ -181,6 +184,7 @@ fn entry_action(action: Action) -> EntryAction {
         Action::Mark(_) => EntryAction::Mark,
         Action::Redirect(_) => EntryAction::Redirect,
         Action::Shape(_) => EntryAction::Shape,
+        Action::Challenge => EntryAction::Challenge,
     }
 }
 

@@ -38,7 +38,7 @@ pub fn with_implied_fields(mut rule: Cow<'_, Rule>) -> Cow<'_, Rule> {
 /// Names the first filter with which the node exceeds a limit.
 pub fn programs(flat: &Flat) -> Result<MatchPrograms, CompileError> {
     let all = flat.rules().map(|(entry, rule)| (entry, &rule.matches.patterns));
-    let checked: Vec<(usize, &Patterns)> = all.filter(|(_, patterns)| !patterns.is_empty()).collect();
+    let checked: Vec<(usize, &Patterns)> = all.filter(|(_, patterns)| patterns.has_programs()).collect();
     compile(flat, &checked).map_err(|of_all| {
         let ends =
             flat.parts.iter().map(|part| checked.partition_point(|(entry, _)| *entry < part.end.into()));
@@ -97,7 +97,7 @@ struct Distinct<'a> {
 }
 
 impl<'a> Distinct<'a> {
-    fn add(&mut self, Patterns { dns, p0f, pcap, queues }: &'a Patterns) -> Vec<Check> {
+    fn add(&mut self, Patterns { dns, p0f, pcap, queues, connection: _ }: &'a Patterns) -> Vec<Check> {
         let needed = [
             (!queues.is_empty()).then_some((Source::Queues(queues), 0)),
             pcap.as_ref().map(|wanted| (Source::Pcap(wanted), 0)),

@@ -14,12 +14,12 @@ use crate::rate::{Interval, Rate};
 use crate::recent::{Recent, RecentSample};
 use crate::sample::{Fate, Sample, Sender, Witness};
 use crate::senders::{Senders, WARM_UP_MS};
-use crate::settings::Settings;
+use crate::settings::{Nets, Settings};
 use crate::suspect::Suspect;
-use crate::targets::{Limits, Target, Targets, UsualRates};
+use crate::targets::{Class, Limits, Target, Targets, UsualRates};
 
-/// A prefix with this many attacked hosts is analysed instead of them.
-const CARPET_HOSTS: usize = 4;
+/// A network with this many attacked hosts or prefixes is analysed instead of them.
+const CARPET_PARTS: usize = 4;
 /// While a target has a mitigation, this share of the threshold is enough for another. A flood's lesser vectors are found so.
 const FLOOR_UNDER_ATTACK: f64 = 0.25;
 /// An anomaly is analysed once it has this many samples. After a second, the smaller number is enough.
@@ -31,8 +31,12 @@ const MIN_SAMPLES_TO_REPORT: usize = 10;
 const ORDINARY_UNDER_ATTACK: f64 = 2.0;
 /// An anomaly without a pattern is reported after this time.
 const NOTABLE_MS: i64 = 2_000;
+/// An anomaly without a pattern gets a defence after this time. By then, the connections of a crowd have begun to complete.
+const DEFENCE_MS: i64 = 600;
 /// Bounds the work of one tick.
 const MAX_SUSPECTS: usize = 4;
+
+type Anomaly<'a> = (&'a IpNet, &'a Target);
 
 pub struct Detector {
     settings: Settings,
@@ -97,26 +101,25 @@ impl Detector {
         let Some(packet) = Packet::parse(sample.header, sample.length) else { return };
         let (packet, is_wanted) =
             (packet.with_reaction(sample.reaction), sample.reaction == Reaction::Wanted);
-        let host = IpNet::from(packet.destination());
-        let Some(prefix) = self.settings.prefix_of(host.addr()) else { return };
-        if self.backends.replace(sample, host.addr(), now) {
-            return;
-        }
+        let Some(nets) = self.settings.nets_of(packet.destination()) else { return };
+        let is_replaced = self.backends.replace(sample, packet.destination(), now);
         let flood = self.settings.flood_of(&packet);
         if let Some((known, pattern)) = flood.filter(|_| !is_wanted) {
-            let before = pattern.evidence().reactions.unwrap_or_default().typical();
-            let is_other = self.settings.known[known].sole_witness.as_ref() != Some(witness);
-            return self.watches[known].add(sample, before, is_other);
+            if self.settings.known[known].sole_witness.as_ref() != Some(witness) {
+                self.watches[known].add_confirmation(sample);
+            }
+            if !is_replaced {
+                self.watches[known].add(sample, pattern);
+            }
+            return;
         }
-        // A filter already handles it.
-        if sample.fate == Fate::Dropped {
+        // A filter already handles a dropped packet.
+        if is_replaced || sample.fate == Fate::Dropped {
             return;
         }
         let is_welcome = sample.reaction.is_welcome();
         if !self.settings.cluster.contains(packet.source()) {
-            for net in [host].into_iter().chain((prefix != host).then_some(prefix)) {
-                self.targets.add(net, packet.protocol(), sample, warm_at);
-            }
+            nets.distinct().for_each(|net| self.targets.add(net, Class::of(&packet), sample, warm_at));
             if !is_welcome {
                 self.recent.push(RecentSample::new(now, sample, &packet, witness.clone(), warm_at.is_some()));
             }
@@ -144,7 +147,7 @@ impl Detector {
         });
         self.baseline.tick(now, interval, &mut self.random, |at, packet| {
             let host = IpNet::from(packet.destination());
-            let mut nets = settings.prefix_of(host.addr()).into_iter().chain([host]);
+            let mut nets = settings.nets_of(host.addr()).into_iter().flat_map(Nets::distinct);
             let is_tainted = |net| self.targets.get(&net).is_some_and(|target| target.tainted_at >= Some(at));
             // What a mitigation misses of its flood can stay below the threshold.
             let is_raised =
@@ -172,28 +175,32 @@ impl Detector {
         self.baseline.len()
     }
 
-    /// Chooses between each prefix and its hosts, and returns the largest anomalies that are due.
+    /// Chooses between each network and its parts, and returns the largest anomalies that are due.
     fn due(&self, now: i64) -> Vec<IpNet> {
-        let mut groups = BTreeMap::<IpNet, Vec<(&IpNet, &Target)>>::new();
-        for (net, target) in self.targets.anomalies() {
-            groups
-                .entry(self.settings.prefix_of(net.addr()).unwrap_or(*net))
-                .or_default()
-                .push((net, target));
-        }
-        let packets = |(_, target): &(&IpNet, &Target)| target.rate().packets_per_second;
-        let mut chosen = Vec::new();
-        for group in groups.into_values() {
-            let (hosts, prefix): (Vec<_>, Vec<_>) = group.into_iter().partition(|(net, _)| is_host(net));
-            let of_hosts: f64 = hosts.iter().map(packets).sum();
-            let is_carpet = prefix
-                .first()
-                .is_some_and(|prefix| hosts.len() >= CARPET_HOSTS || of_hosts < packets(prefix) / 2.0);
-            chosen.extend(if is_carpet { prefix } else { hosts });
-        }
+        let of_prefixes = self.merge(self.targets.anomalies().collect(), |nets| nets.prefix);
+        let mut chosen = self.merge(of_prefixes, |nets| nets.whole);
         chosen.retain(|(_, target)| target.not_before <= now);
         chosen.sort_by(|a, b| packets(b).total_cmp(&packets(a)).then(a.0.cmp(b.0)));
         chosen.into_iter().take(MAX_SUSPECTS).map(|(net, _)| *net).collect()
+    }
+
+    /// Replaces the anomalies within one parent by the parent's own if the flood is spread over it, and otherwise leaves that out.
+    fn merge<'a>(&self, anomalies: Vec<Anomaly<'a>>, parent_of: fn(Nets) -> IpNet) -> Vec<Anomaly<'a>> {
+        let mut groups = BTreeMap::<IpNet, Vec<Anomaly>>::new();
+        for (net, target) in anomalies {
+            let parent =
+                self.settings.nets_of(net.addr()).map(parent_of).filter(|parent| parent.contains(net));
+            groups.entry(parent.unwrap_or(*net)).or_default().push((net, target));
+        }
+        let choose = |(parent, group): (IpNet, Vec<Anomaly<'a>>)| {
+            let (whole, parts): (Vec<_>, Vec<_>) = group.into_iter().partition(|(net, _)| **net == parent);
+            let of_parts: f64 = parts.iter().map(packets).sum();
+            let is_carpet = whole
+                .first()
+                .is_some_and(|whole| parts.len() >= CARPET_PARTS || of_parts < packets(whole) / 2.0);
+            if is_carpet { whole } else { parts }
+        };
+        groups.into_iter().flat_map(choose).collect()
     }
 
     /// Returns `None` while the anomaly has too few samples.
@@ -201,7 +208,7 @@ impl Detector {
         let target = self.targets.get_mut(&net)?;
         let since = target.since?;
         let belongs =
-            |sample: &RecentSample| net.contains(&sample.destination) && target.is_affected(sample.protocol);
+            |sample: &RecentSample| net.contains(&sample.destination) && target.is_affected(sample.class);
         // The flood began before its rate crossed the limit.
         let mut attack = self.recent.draw(since - 200, &mut self.random, belongs);
         attack.retain(|sample| self.settings.flood_of(&sample.packet).is_none());
@@ -212,7 +219,7 @@ impl Detector {
         let is_lasting = lasted >= NOTABLE_MS;
         (has_enough || is_lasting && attack.len() >= MIN_SAMPLES_TO_REPORT).then(|| Suspect {
             target: net,
-            rate: target.rate(),
+            rate: target.affected_rate(),
             usual: target.usual_total(),
             usual_unwanted: target.usual(),
             surge: target.surge(),
@@ -223,6 +230,8 @@ impl Detector {
             baseline: self.baseline.snapshot(&mut self.random),
             never_drop: self.settings.never_drop.clone(),
             is_lasting,
+            may_defend: lasted >= DEFENCE_MS,
+            disabled_defences: self.settings.disabled_defences.clone(),
             has_enough_samples: has_enough,
         })
     }
@@ -236,6 +245,6 @@ fn floor_of(settings: &Settings, net: &IpNet) -> Rate {
     settings.floor().scaled(if is_attacked(settings, net) { FLOOR_UNDER_ATTACK } else { 1.0 })
 }
 
-fn is_host(net: &IpNet) -> bool {
-    net.prefix_len() == net.max_prefix_len()
+fn packets((_, target): &Anomaly) -> f64 {
+    target.rate().packets_per_second
 }

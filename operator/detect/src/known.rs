@@ -2,6 +2,7 @@
 
 use ipnet::IpNet;
 use sluice_mine::{Packet, Pattern, Reaction};
+use sluice_policy::Defence;
 
 use crate::rate::{Interval, Meter, Rate};
 use crate::sample::{Fate, Sample, Witness};
@@ -11,6 +12,8 @@ pub(crate) const CONFIRMING: f64 = 0.05;
 /// A rule is wrong if the node takes up this many of the last 32 packets that got through. Below the threshold, fewer are enough.
 const ACCEPTED: u32 = 8;
 const ACCEPTED_WITHOUT_FLOOD: u32 = 3;
+/// A defence lets clients through on purpose, so it is wrong only if nearly all of its trickle is taken up too.
+const ACCEPTED_BY_DEFENCE: u32 = 28;
 /// The failsafe is worth a mention if it passes this share of a flood.
 const FAILSAFE_SHARE: f64 = 0.1;
 
@@ -60,23 +63,37 @@ pub(crate) struct FloodWatch {
     all: Meter,
     of_other_witnesses: Meter,
     of_failsafe: Meter,
+    /// The clients that a defence has let in.
+    of_clients: Meter,
+    is_defence: bool,
     /// One bit for each of the last packets that got through.
     accepted: u32,
     no_longer_rejected: u32,
 }
 
 impl FloodWatch {
-    /// `before` is the node's reaction to the samples that the matching pattern was made from.
-    pub fn add(&mut self, sample: &Sample, before: Reaction, is_other_witness: bool) {
+    /// Takes a sample of another witness than the sole one.
+    pub fn add_confirmation(&mut self, sample: &Sample) {
+        self.of_other_witnesses.add(sample.packets(), sample.length);
+    }
+
+    pub fn add(&mut self, sample: &Sample, pattern: &Pattern) {
+        let (before, defence) =
+            (pattern.evidence().reactions.unwrap_or_default().typical(), pattern.defence());
+        self.is_defence = defence.is_some();
         let meters = [
             (&mut self.all, true),
-            (&mut self.of_other_witnesses, is_other_witness),
             (&mut self.of_failsafe, sample.fate == Fate::Failsafe),
+            (&mut self.of_clients, self.is_defence && sample.reaction == Reaction::Accepted),
         ];
         for (meter, _) in meters.into_iter().filter(|(_, applies)| *applies) {
             meter.add(sample.packets(), sample.length);
         }
-        if sample.fate == Fate::Dropped || sample.reaction == Reaction::Unknown {
+        // A challenge lets only clients through, so their reactions say nothing about the rest.
+        if sample.fate == Fate::Dropped
+            || sample.reaction == Reaction::Unknown
+            || defence == Some(Defence::SynChallenge)
+        {
             return;
         }
         let was_ignored = matches!(before, Reaction::Unanswered | Reaction::Rejected);
@@ -88,15 +105,20 @@ impl FloodWatch {
     }
 
     pub fn tick(&mut self, interval: Interval) {
-        [&mut self.all, &mut self.of_other_witnesses, &mut self.of_failsafe]
+        [&mut self.all, &mut self.of_other_witnesses, &mut self.of_failsafe, &mut self.of_clients]
             .into_iter()
             .for_each(|meter| meter.tick(interval));
     }
 
     /// `floor` is the protection's threshold.
     pub fn report(&self, floor: Rate) -> FloodReport {
-        let rate = self.all.rate;
-        let enough = if rate.exceeds(floor) { ACCEPTED } else { ACCEPTED_WITHOUT_FLOOD };
+        // A defence has dropped one packet of each client before it let the next one in.
+        let rate = self.all.rate.plus(self.of_clients.rate.scaled(-2.0)).max(Rate::default());
+        let enough = match (self.is_defence, rate.exceeds(floor)) {
+            (true, _) => ACCEPTED_BY_DEFENCE,
+            (false, true) => ACCEPTED,
+            (false, false) => ACCEPTED_WITHOUT_FLOOD,
+        };
         let mistake = if self.accepted.count_ones() >= enough {
             Some(Mistake::Accepted)
         } else {

@@ -9,6 +9,7 @@ use sluice_mine::{Packet, Reaction};
 
 use crate::sample::{Sample, Witness};
 use crate::suspect::{AttackSample, CapturedPacket};
+use crate::targets::Class;
 
 const CAPACITY: usize = 131_072;
 const MAX_AGE_MS: i64 = 5_000;
@@ -24,7 +25,7 @@ pub(crate) struct Recent(VecDeque<RecentSample>);
 pub(crate) struct RecentSample {
     pub at: i64,
     pub destination: IpAddr,
-    pub protocol: u8,
+    pub class: Class,
     witness: Witness,
     is_early: bool,
     reaction: Reaction,
@@ -40,8 +41,8 @@ impl RecentSample {
         let Sample { header, length, rate, reaction, .. } = *sample;
         let (captured, mut bytes) = (header.len().min(HEADER_BYTES), [0; HEADER_BYTES]);
         bytes[..captured].copy_from_slice(&header[..captured]);
-        let (destination, protocol, captured) = (packet.destination(), packet.protocol(), captured as u8);
-        RecentSample { at, destination, protocol, witness, is_early, reaction, rate, length, captured, bytes }
+        let (destination, class, captured) = (packet.destination(), Class::of(packet), captured as u8);
+        RecentSample { at, destination, class, witness, is_early, reaction, rate, length, captured, bytes }
     }
 
     fn to_attack_sample(&self) -> Option<AttackSample> {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use ipnet::IpNet;
 use sluice_address_set::AddressSet;
 use sluice_mine::{Packet, Pattern};
-use sluice_policy::Threshold;
+use sluice_policy::{Defence, Threshold};
 use sluice_sets::Contents;
 
 use crate::known::KnownFlood;
@@ -26,6 +26,7 @@ pub struct Settings {
     /// The cluster's own addresses. Their traffic is part of the baseline, and never a flood.
     pub cluster: Arc<AddressSet>,
     pub known: Vec<KnownFlood>,
+    pub disabled_defences: Vec<Defence>,
 }
 
 impl Settings {
@@ -45,8 +46,9 @@ impl Settings {
         Rate { packets_per_second: packets_per_second as f64, bits_per_second: bits_per_second as f64 }
     }
 
-    /// Returns the tracked prefix of a destination, which never extends beyond `targets`. Returns `None` if it is not protected.
-    pub(crate) fn prefix_of(&self, destination: IpAddr) -> Option<IpNet> {
+    /// Returns the tracked networks of a destination, from its own address to its whole entry of `targets`. They never extend beyond
+    /// `targets`, and may be equal. Returns `None` if it is not protected.
+    pub(crate) fn nets_of(&self, destination: IpAddr) -> Option<Nets> {
         if destination.is_multicast() {
             return None;
         }
@@ -54,6 +56,23 @@ impl Settings {
             self.targets.iter().filter(|target| target.contains(&destination)).map(IpNet::prefix_len).min();
         let widest = covering.or(self.targets.is_empty().then_some(0))?;
         let length = widest.max(if destination.is_ipv4() { PREFIX_V4 } else { PREFIX_V6 });
-        IpNet::new(destination, length).ok().map(|net| net.trunc())
+        let net = |length| IpNet::new(destination, length).ok().map(|net| net.trunc());
+        Some(Nets { host: destination.into(), prefix: net(length)?, whole: net(covering.unwrap_or(length))? })
+    }
+}
+
+#[derive(Clone, Copy)]
+pub(crate) struct Nets {
+    pub host: IpNet,
+    pub prefix: IpNet,
+    pub whole: IpNet,
+}
+
+impl Nets {
+    pub fn distinct(self) -> impl Iterator<Item = IpNet> {
+        let Nets { host, prefix, whole } = self;
+        [Some(host), (prefix != host).then_some(prefix), (whole != prefix).then_some(whole)]
+            .into_iter()
+            .flatten()
     }
 }

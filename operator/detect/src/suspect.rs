@@ -5,7 +5,8 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use ipnet::IpNet;
-use sluice_mine::{Analysis, Options, Packet, Pattern, Reaction};
+use sluice_mine::{Analysis, Options, Packet, Pattern, Reaction, defend};
+use sluice_policy::Defence;
 use sluice_sets::Contents;
 
 use crate::baseline::Snapshot;
@@ -61,6 +62,8 @@ pub struct Suspect {
     pub(crate) never_drop: Vec<Arc<Contents>>,
     /// Whether the anomaly has lasted long enough to be reported without a pattern.
     pub(crate) is_lasting: bool,
+    pub(crate) may_defend: bool,
+    pub(crate) disabled_defences: Vec<Defence>,
     pub(crate) has_enough_samples: bool,
 }
 
@@ -159,7 +162,20 @@ impl Suspect {
             ..Options::default()
         };
         let Analysis { patterns, remainder, .. } = self.baseline.mine(&self.target, &droppable, &options);
-        (patterns, remainder)
+        match patterns.is_empty().then(|| self.defend(&droppable)).flatten() {
+            Some(defence) => (vec![defence], None),
+            None => (patterns, remainder),
+        }
+    }
+
+    /// Returns a defence if the packets that it covers are a flood on their own.
+    fn defend(&self, droppable: &[Packet]) -> Option<Pattern> {
+        self.may_defend.then_some(())?;
+        let defence = defend(droppable, &self.baseline.of_target(&self.target), &self.disabled_defences)?;
+        let covered = self.share(droppable.iter().filter(|packet| defence.matches(packet)).count());
+        let rate = self.rate.scaled(covered);
+        (rate.exceeds(self.current_floor) && rate.packets_per_second > BEYOND_SURGE * self.surge)
+            .then_some(defence)
     }
 
     fn is_early(&self) -> bool {

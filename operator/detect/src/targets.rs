@@ -4,6 +4,7 @@ use std::collections::HashMap;
 
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
+use sluice_mine::Packet;
 
 use crate::rate::{Interval, Meter, Rate};
 use crate::sample::Sample;
@@ -13,6 +14,8 @@ use crate::senders::WARM_UP_MS;
 const CAPACITY: usize = 32_768;
 /// Time constant of the usual rate.
 const USUAL_SECONDS: f64 = 300.0;
+/// A usual rate that raises the threshold takes at least this long to double. A flood cannot ramp up below a rising limit.
+const DOUBLING_SECONDS: f64 = 600.0;
 /// An anomaly that lasts this long without a pattern is learned as ordinary traffic.
 const NEW_NORMAL_MS: i64 = 300_000;
 /// A target below this many packets per second is forgotten.
@@ -20,17 +23,29 @@ const IDLE: f64 = 0.001;
 /// Targets whose usual rates are kept for the next leader.
 const MAX_KEPT: usize = 256;
 
-/// Packets that the node may not want count as TCP, UDP or another protocol, and in `ALL`. A UDP flood must not hide behind a busy
-/// TCP service. Wanted packets have a class of their own, which is never an anomaly.
-const CLASSES: usize = 5;
-const ALL: usize = 3;
-const WANTED: usize = 4;
+/// Packets that the node may not want count in their [`Class`] and in `ALL`. Wanted packets have a class of their own, which is never
+/// an anomaly.
+const CLASSES: usize = 6;
+const ALL: usize = 4;
+const WANTED: usize = 5;
 
-fn class(protocol: u8) -> usize {
-    match protocol {
-        6 => 0,
-        17 => 1,
-        _ => 2,
+/// Traffic that is measured apart, so that a flood cannot hide behind a busy service of another class.
+#[derive(Clone, Copy)]
+pub(crate) enum Class {
+    Syn,
+    OtherTcp,
+    Udp,
+    Other,
+}
+
+impl Class {
+    pub fn of(packet: &Packet) -> Class {
+        match packet.protocol() {
+            6 if packet.is_syn() => Class::Syn,
+            6 => Class::OtherTcp,
+            17 => Class::Udp,
+            _ => Class::Other,
+        }
     }
 }
 
@@ -87,11 +102,11 @@ pub(crate) struct Limits {
 impl Targets {
     /// `warm_at` is the end of the sender's warm-up, unless that has passed. A new target is ignored while the table is full. The
     /// next tick makes room.
-    pub fn add(&mut self, net: IpNet, protocol: u8, sample: &Sample, warm_at: Option<i64>) {
+    pub fn add(&mut self, net: IpNet, class: Class, sample: &Sample, warm_at: Option<i64>) {
         let target =
             if self.0.len() < CAPACITY { Some(self.0.entry(net).or_default()) } else { self.0.get_mut(&net) };
         let Some(target) = target else { return };
-        let (packets, unwanted) = (sample.packets(), [class(protocol), ALL]);
+        let (packets, unwanted) = (sample.packets(), [class as usize, ALL]);
         for &class in if sample.reaction.is_welcome() { &[WANTED][..] } else { &unwanted } {
             target.meters[class].add(packets, sample.length);
             if warm_at.is_some() {
@@ -170,7 +185,16 @@ impl Target {
         self.meters[ALL].rate
     }
 
-    /// Returns the usual rate of those packets.
+    /// Returns the rate of the classes that are part of the anomaly.
+    pub fn affected_rate(&self) -> Rate {
+        self.affected().fold(Rate::default(), |sum, class| sum.plus(self.meters[class].rate))
+    }
+
+    fn affected(&self) -> impl Iterator<Item = usize> {
+        (0..ALL).filter(|class| self.anomalous[ALL] || self.anomalous[*class])
+    }
+
+    /// Returns the usual rate of the packets that the node may not want.
     pub fn usual(&self) -> Rate {
         self.usual[ALL]
     }
@@ -184,15 +208,14 @@ impl Target {
         self.meters[WANTED].rate.packets_per_second - self.usual[WANTED].packets_per_second
     }
 
-    /// Whether packets of this protocol are part of the anomaly.
-    pub fn is_affected(&self, protocol: u8) -> bool {
-        self.anomalous[ALL] || self.anomalous[class(protocol)]
+    /// Whether packets of this class are part of the anomaly.
+    pub fn is_affected(&self, class: Class) -> bool {
+        self.anomalous[ALL] || self.anomalous[class as usize]
     }
 
     /// Returns the share of the affected packets that is above the usual rate.
     pub fn excess_share(&self) -> f64 {
-        let classes = (0..ALL).filter(|class| self.anomalous[ALL] || self.anomalous[*class]);
-        let (now, usual) = classes.fold((0.0, 0.0), |(now, usual), class| {
+        let (now, usual) = self.affected().fold((0.0, 0.0), |(now, usual), class| {
             (now + self.meters[class].rate.packets_per_second, usual + self.usual[class].packets_per_second)
         });
         if now > usual { 1.0 - usual / now } else { 0.0 }
@@ -231,10 +254,14 @@ impl Target {
         } else if limits.may_learn {
             let seconds = if self.is_inherited { USUAL_SECONDS } else { limits.age.min(USUAL_SECONDS) };
             let weight = (interval.seconds / seconds).min(1.0);
-            self.usual
-                .iter_mut()
-                .zip(&self.meters)
-                .for_each(|(usual, meter)| usual.approach(meter.rate, weight));
+            let growth = (interval.seconds / DOUBLING_SECONDS).exp2();
+            for (class, (usual, meter)) in self.usual.iter_mut().zip(&self.meters).enumerate() {
+                let ceiling = usual.scaled(growth).max(limits.floor.scaled(1.0 / limits.factor));
+                usual.approach(meter.rate, weight);
+                if class != WANTED && !is_anomalous {
+                    *usual = usual.min(ceiling);
+                }
+            }
         }
     }
 }
@@ -252,7 +279,7 @@ mod tests {
         let mut targets = Targets::default();
         for tick in 0..4 {
             let mut add = |number, rate| {
-                targets.add(host(number), 17, &Sample { rate, length: 60, ..Sample::default() }, None)
+                targets.add(host(number), Class::Udp, &Sample { rate, length: 60, ..Sample::default() }, None)
             };
             add(0, 1_000);
             (1..50_000).for_each(|number| add(tick << 32 | number, 1));

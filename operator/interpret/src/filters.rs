@@ -59,7 +59,12 @@ fn enforce<'w>(
         Action::Pass => (Verdict::Pass, Counted::Pass),
         Action::Drop => (Verdict::Drop, Counted::Drop),
         Action::Redirect(_) => (Verdict::Redirect, Counted::Redirect),
-        Action::Next | Action::Count | Action::RateLimit(_) | Action::Mark(_) | Action::Shape(_) => {
+        Action::Next
+        | Action::Count
+        | Action::RateLimit(_)
+        | Action::Mark(_)
+        | Action::Shape(_)
+        | Action::Challenge => {
             outcome.count(filter, hit.name, Counted::Next);
             return Flow::NextFilter;
         }

@@ -47,6 +47,7 @@ pub enum Field {
     P0f,
     Pcap,
     Queues,
+    Connection,
 }
 
 /// A field that a rule restricts, held against a packet.
@@ -66,7 +67,7 @@ pub(crate) fn fields<'a>(
 }
 
 impl Field {
-    pub const ALL: [Field; 24] = [
+    pub const ALL: [Field; 25] = [
         Field::Sources,
         Field::Destinations,
         Field::SourceMacs,
@@ -91,6 +92,7 @@ impl Field {
         Field::P0f,
         Field::Pcap,
         Field::Queues,
+        Field::Connection,
     ];
 
     /// Whether the rule reads by it a header that a later fragment does not carry.
@@ -130,7 +132,7 @@ impl Field {
             ip_options,
             extension_headers,
             payload,
-            patterns: Patterns { dns, p0f, pcap, queues },
+            patterns: Patterns { dns, p0f, pcap, queues, connection },
         } = &rule.matches;
         let later = self.is_layer4(rule) && packet.is_later_fragment();
         // What a later fragment lacks may match in its first, if the rule says so.
@@ -186,6 +188,8 @@ impl Field {
             Field::P0f if later => given(p0f).map(|_| goes_on && packet.protocol == Some(protocol::TCP)),
             Field::P0f => given(p0f).map(|wanted| p0f::matches(wanted, packet)),
             Field::Pcap => pcap.as_ref().map(|wanted| pcap::matches(wanted, packet)),
+            // The interpreter has no flows, like a test run.
+            Field::Connection => connection.map(|_| packet.ip.is_some()),
             Field::Queues => {
                 given(queues).map(|wanted| wanted.iter().any(|range| range.contains(&packet.queue)))
             }
@@ -195,7 +199,7 @@ impl Field {
 
 impl Packet<'_> {
     /// Returns the offset behind the last byte that can affect these patterns.
-    pub fn pattern_ends(&self, Patterns { dns, p0f, pcap, queues: _ }: &Patterns) -> usize {
+    pub fn pattern_ends(&self, Patterns { dns, p0f, pcap, queues: _, connection: _ }: &Patterns) -> usize {
         let ends = [
             dns.as_ref().map(|_| dns::reads_up_to(self)),
             self.layers.payload.filter(|_| !p0f.is_empty() && self.protocol == Some(protocol::TCP)),

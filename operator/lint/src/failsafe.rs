@@ -70,6 +70,7 @@ fn verb(action: Action) -> Option<&'static str> {
         Action::Pass | Action::Next => None,
         Action::Drop => Some("drop"),
         Action::Count => Some("count"),
+        Action::Challenge => Some("challenge"),
         Action::RateLimit(_) => Some("limit"),
         Action::Mark(_) => Some("mark"),
         Action::Redirect(_) => Some("redirect"),

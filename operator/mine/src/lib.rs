@@ -8,6 +8,8 @@
 //! 4. `refine` splits a refused candidate into narrower ones, and `search` tries the largest first. The splits include
 //!    the DNS names from `subdomains` and the p0f signatures from `signature`.
 //! 5. The samples that the accepted pattern matches are removed.
+//!
+//! [`defend`] chooses a stateful rule for a flood that has no pattern.
 
 mod analysis;
 mod baseline;
@@ -16,6 +18,7 @@ mod clients;
 mod closure;
 mod condition;
 mod counts;
+mod defence;
 mod evidence;
 mod field;
 mod library;
@@ -34,6 +37,7 @@ mod subdomains;
 
 pub use analysis::{Analysis, Options, mine};
 pub use baseline::MIN_BASELINE_SAMPLES;
+pub use defence::defend;
 pub use evidence::{Evidence, FieldEvidence};
 pub use packet::Packet;
 pub use pattern::Pattern;

@@ -138,6 +138,13 @@ impl Packet {
         self.transport.number(2, 2).filter(|_| has_ports).map(|port| port as u16)
     }
 
+    /// Whether it asks for a TCP connection.
+    pub fn is_syn(&self) -> bool {
+        self.protocol == TCP
+            && self.has_header
+            && self.transport.bytes().get(13).is_some_and(|flags| flags & (SYN | ACK) == SYN)
+    }
+
     pub fn reaction(&self) -> Reaction {
         self.reaction
     }

@@ -3,7 +3,8 @@
 use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
-use sluice_crds::Match;
+use sluice_crds::{Connection, Match};
+use sluice_policy::Defence;
 
 use crate::candidate::{Candidate, Origin};
 use crate::condition::Conditions;
@@ -19,6 +20,7 @@ const MAX_SOURCES: usize = 4;
 const MIN_SAMPLES_PER_SOURCE: usize = 20;
 /// The most IPv6 header chains that a tcpdump expression spells out.
 const MAX_CHAINS: usize = 4;
+const SOURCE: &str = "source";
 
 /// A description of flood packets that is safe to drop.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -32,6 +34,10 @@ pub struct Pattern {
     evidence: Evidence,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     needs_flow: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    defence: Option<Defence>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    connection: Option<Connection>,
 }
 
 impl Pattern {
@@ -50,7 +56,7 @@ impl Pattern {
             .collect();
         if !sources.is_empty() {
             let list = sources.iter().map(IpAddr::to_string).collect::<Vec<_>>().join(", ");
-            fields.push(measure.field("source".to_owned(), list, |packet| is_from(&sources, packet)));
+            fields.push(measure.field(SOURCE.to_owned(), list, |packet| is_from(&sources, packet)));
         }
         let chains = counts::ranked(candidate.members.iter().map(|packet| packet.chain));
         let evidence =
@@ -64,7 +70,20 @@ impl Pattern {
             chains: chains.into_iter().take(MAX_CHAINS).map(|(chain, _)| chain).collect(),
             conditions,
             sources,
+            defence: None,
+            connection: None,
         }
+    }
+
+    /// A defence applies to every source, because forged ones can change at any time.
+    pub(crate) fn into_defence(mut self, defence: Defence, connection: Option<Connection>) -> Pattern {
+        self.evidence.fields.retain(|field| field.field != SOURCE);
+        Pattern { sources: Vec::new(), needs_flow: false, defence: Some(defence), connection, ..self }
+    }
+
+    /// Returns `Some` if the pattern matches ordinary packets too, and its rule tells them apart by their behaviour.
+    pub fn defence(&self) -> Option<Defence> {
+        self.defence
     }
 
     /// True if a rule with [`Pattern::to_match`] matches the packet. Bytes that were not captured match nothing.
@@ -74,7 +93,7 @@ impl Pattern {
 
     /// Returns the match of a rule with the default `laterFragments`. It never sets `destinations`.
     pub fn to_match(&self) -> Match {
-        render::to_match(&self.conditions, &self.sources)
+        Match { connection: self.connection, ..render::to_match(&self.conditions, &self.sources) }
     }
 
     /// Returns a pcap-filter expression for untagged frames. For IPv6 it covers packets without extension headers and those

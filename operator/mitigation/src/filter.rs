@@ -6,7 +6,7 @@ use sluice_crds::{
     AddressMatch, Cidr, FilterRule, InterfaceSelector, Kind, LabelSelector, Match, MitigationPhase,
     RuleAction, XdpFilter, XdpFilterSpec,
 };
-use sluice_policy::{Action, Filter, Interfaces, Mode, NodeSelector, Protection, Requirement, Rule};
+use sluice_policy::{Action, Defence, Filter, Interfaces, Mode, NodeSelector, Protection, Requirement, Rule};
 
 use crate::record::Mitigation;
 
@@ -41,11 +41,12 @@ impl Mitigation {
             let sources = Some(AddressMatch { sets, ..AddressMatch::default() });
             rule("never-drop".to_owned(), RuleAction::Next, Match { sources, ..Match::default() })
         });
-        let drops = self.matches().map(|(name, mut matches)| {
+        let drops = self.matches().zip(&self.patterns).map(|((name, mut matches), pattern)| {
             if !except.is_empty() {
                 matches.sources.get_or_insert_default().except.clone_from(&except);
             }
-            rule(name, RuleAction::Drop, matches)
+            let is_challenge = pattern.defence() == Some(Defence::SynChallenge);
+            rule(name, if is_challenge { RuleAction::Challenge } else { RuleAction::Drop }, matches)
         });
         let spec = XdpFilterSpec {
             node_selector: label_selector(&protection.nodes),

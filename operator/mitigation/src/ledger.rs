@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use sluice_crds::MitigationPhase;
 use sluice_detect::{Finding, FloodReport, Mistake, Rate};
+use sluice_mine::Pattern;
 use sluice_policy::{Protection, ProtectionMode};
 
 use crate::record::Mitigation;
@@ -204,7 +205,9 @@ impl Ledger {
                 let least = if record.patterns.is_empty() { MIN_UNMITIGATED_MS } else { 0 };
                 let is_target = protection.targets.is_empty()
                     || protection.targets.iter().any(|net| net.contains(&record.target));
-                is_target && self.idle_for(at, now) < hold_down(protection).max(least)
+                let mut defences = record.patterns.iter().filter_map(Pattern::defence);
+                let is_allowed = !defences.any(|defence| protection.disabled_defences.contains(&defence));
+                is_target && is_allowed && self.idle_for(at, now) < hold_down(protection).max(least)
             };
             let Some(protection) = find(&record.protection_uid).filter(is_wanted) else {
                 self.end(at, now);

@@ -86,7 +86,7 @@ fn check_unreadable_fields(matches: &Match, findings: &mut Findings) {
         ecn: _,
         fragments: _,
     } = matches;
-    let Patterns { dns, p0f, pcap, queues } = patterns;
+    let Patterns { dns, p0f, pcap, queues, connection } = patterns;
     let has_sets = |side: &Option<PrefixSet>| side.as_ref().is_some_and(|side| !side.sets.is_empty());
     for (is_set, field, subject) in [
         (has_sets(sources), "sources.sets", "address sets"),
@@ -100,6 +100,7 @@ fn check_unreadable_fields(matches: &Match, findings: &mut Findings) {
         (!p0f.is_empty(), "p0f", "p0f signatures"),
         (pcap.is_some(), "pcap", "tcpdump expressions"),
         (!queues.is_empty(), "queues", "receive queues"),
+        (connection.is_some(), "connection", "the state of a connection"),
     ] {
         findings.reject_if(is_set, field, &format!("an offloaded rule cannot match {subject}"), MOVE);
     }

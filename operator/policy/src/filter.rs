@@ -75,6 +75,8 @@ pub enum Action {
     Redirect(Redirect),
     /// Chooses the packet's queue unless an earlier rule has, and continues.
     Shape(Shape),
+    /// Continues. If no later rule drops a SYN, its source must then prove that it is real.
+    Challenge,
 }
 
 /// Bits to set in the packet's mark (`skb->mark`).
@@ -145,7 +147,9 @@ impl Action {
     pub fn continues(self) -> bool {
         match self {
             Action::Pass | Action::Drop | Action::Next | Action::Redirect(_) => false,
-            Action::Count | Action::RateLimit(_) | Action::Mark(_) | Action::Shape(_) => true,
+            Action::Count | Action::RateLimit(_) | Action::Mark(_) | Action::Shape(_) | Action::Challenge => {
+                true
+            }
         }
     }
 }

@@ -25,7 +25,7 @@ pub use filter::{
 pub use mac::MacMatch;
 pub use pattern::Patterns;
 pub use payload::{Layer, PayloadMatch};
-pub use protection::{Protection, ProtectionMode, Threshold};
+pub use protection::{Defence, Protection, ProtectionMode, Threshold};
 pub use rollout::{Gates, Rollout, Share, Step};
 pub use selection::{AttachMode, Hook, Interfaces, NodeSelector, ObjectRef, Requirement};
 pub use steering::{Redirect, RedirectTarget, Shape, SteeringRule};

@@ -1,4 +1,4 @@
-//! The match fields that compile to programs: `dns`, `p0f`, `pcap` and `queues`.
+//! The match fields that no table evaluates: `connection`, and those that compile to programs.
 
 mod dns;
 mod p0f;
@@ -22,11 +22,26 @@ pub struct Patterns {
     pub pcap: Option<PcapFilter>,
     /// Receive queues. Validation allows them only at XDP.
     pub queues: Vec<RangeInclusive<u16>>,
+    /// Validation allows it only at XDP.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub connection: Option<Connection>,
+}
+
+/// The flows that a rule matches, by what the node has sent on them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum Connection {
+    Unrequested,
+    /// Like `Unrequested`, without the packets that are admitted as retries.
+    Unknown,
 }
 
 impl Patterns {
     pub fn is_empty(&self) -> bool {
-        !self.is_layer4() && self.pcap.is_none() && self.queues.is_empty()
+        !self.has_programs() && self.connection.is_none()
+    }
+
+    pub fn has_programs(&self) -> bool {
+        self.is_layer4() || self.pcap.is_some() || !self.queues.is_empty()
     }
 
     /// Whether a pattern needs the transport header. A `pcap` expression sees later fragments as they are.

@@ -22,6 +22,16 @@ pub struct Protection {
     pub never_drop_sets: Vec<String>,
     pub hold_down: Duration,
     pub max_mitigations: u32,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub disabled_defences: Vec<Defence>,
+}
+
+/// A mitigation that needs no pattern, because it tells clients from a flood by their behaviour.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Defence {
+    SynChallenge,
+    OutOfStateTcp,
+    UnrequestedUdp,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -38,7 +38,11 @@ pub fn of_filter(filter: &Filter) -> Vec<CounterName> {
         (_, _, Action::Pass) => "pass",
         (_, _, Action::Drop) => "drop",
         (_, _, Action::Next) => "next",
-        (_, _, Action::Count | Action::RateLimit(_) | Action::Mark(_) | Action::Shape(_)) => "continue",
+        (
+            _,
+            _,
+            Action::Count | Action::RateLimit(_) | Action::Mark(_) | Action::Shape(_) | Action::Challenge,
+        ) => "continue",
         (_, _, Action::Redirect(_)) => "redirect",
     };
     let mut entries = Vec::new();

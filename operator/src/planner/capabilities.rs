@@ -7,7 +7,7 @@ use sluice_compile::CompileError;
 use sluice_crds::reason;
 use sluice_index::{Capabilities, Class, ObjectKey};
 use sluice_plan::{BalancerSettings, Balancers, Format, NodePlan, PolicyRef, Probe, Schema, Section};
-use sluice_policy::{Action, AttachMode, Filter, Hook, ObjectRef};
+use sluice_policy::{Action, AttachMode, Filter, Hook, ObjectRef, Rule};
 use sluice_sets::Contents;
 
 /// Why a node's plan is not its class's.
@@ -99,10 +99,12 @@ pub fn missing_capability(
     let balancer = || unreadable_balancer(&plan.balancers, node.format());
     let patterns = || class.filters.iter().find_map(|filter| unreadable_patterns(filter, node.format()));
     let steering = || class.filters.iter().find_map(|filter| unreadable_steering(filter, node.format()));
+    let defences = || class.filters.iter().find_map(|filter| unreadable_defences(filter, node.format()));
     tcx()
         .or_else(confirm)
         .or_else(patterns)
         .or_else(steering)
+        .or_else(defences)
         .or_else(rules)
         .or_else(prefixes)
         .or_else(contents)
@@ -125,7 +127,7 @@ fn lack_of(section: Section, format: Format) -> Option<(&'static str, String)> {
 
 /// Without its patterns, a rule would match too much.
 fn unreadable_patterns(filter: &Filter, format: Format) -> Option<MissingCapability> {
-    let rule = filter.rules.iter().find(|rule| !rule.matches.patterns.is_empty())?;
+    let rule = filter.rules.iter().find(|rule| rule.matches.patterns.has_programs())?;
     let (reason, lack) = lack_of(Section::Patterns, format)?;
     let ObjectRef { kind, name, uid, .. } = &filter.object;
     let message = format!(
@@ -148,6 +150,20 @@ fn unreadable_steering(filter: &Filter, format: Format) -> Option<MissingCapabil
     let (reason, lack) = lack_of(Section::Steering, format)?;
     let ObjectRef { kind, name, uid, .. } = &filter.object;
     let message = format!("{kind}/{name}: {feature} needs {lack}: upgrade the agent, or select other nodes");
+    Some(MissingCapability { uid: uid.clone(), reason, message })
+}
+
+/// An older agent would ignore `connection` and so drop the node's own traffic. It would treat Challenge as Next.
+fn unreadable_defences(filter: &Filter, format: Format) -> Option<MissingCapability> {
+    let is_defence =
+        |rule: &&Rule| rule.action == Action::Challenge || rule.matches.patterns.connection.is_some();
+    let rule = filter.rules.iter().find(is_defence)?;
+    let (reason, lack) = lack_of(Section::Defences, format)?;
+    let ObjectRef { kind, name, uid, .. } = &filter.object;
+    let message = format!(
+        "{kind}/{name}: rule {} uses Challenge or connection, which needs {lack}: upgrade the agent, or select other nodes",
+        rule.name
+    );
     Some(MissingCapability { uid: uid.clone(), reason, message })
 }
 

@@ -56,7 +56,7 @@ mod tests {
     use super::*;
 
     fn rates(packets: u64) -> AllRates {
-        let rates = vec![json!({"packetsPerSecond": packets, "bitsPerSecond": 1000 * packets}); 5];
+        let rates = vec![json!({"packetsPerSecond": packets, "bitsPerSecond": 1000 * packets}); 6];
         serde_json::from_value(json!({"uid": [{"target": "192.0.2.1/32", "rates": rates}]})).unwrap()
     }
 

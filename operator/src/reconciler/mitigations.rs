@@ -162,6 +162,7 @@ impl Mitigations {
             let sets = protection.never_drop_sets.iter().filter_map(|name| snapshot.sets.get(name)).cloned();
             let records = self.ledger.records().iter().filter(|record| record.protection_uid == *uid);
             let settings = Settings {
+                disabled_defences: protection.disabled_defences.clone(),
                 targets: protection.targets.clone(),
                 threshold: protection.threshold,
                 never_drop: sets.chain([prefixes]).collect(),

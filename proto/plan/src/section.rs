@@ -24,6 +24,8 @@ pub enum Section {
     Patterns,
     /// [`FilterTables::steering`](crate::FilterTables::steering). The planner withholds the filters that need it, too.
     Steering,
+    /// It never has contents. An agent that lists it runs entries with the action Challenge or the match `connection`.
+    Defences,
 }
 
 impl Section {
@@ -35,6 +37,7 @@ impl Section {
             Section::Balancing => ("balancing", 1),
             Section::Patterns => ("patterns", 1),
             Section::Steering => ("steering", 1),
+            Section::Defences => ("defences", 1),
         }
     }
 
@@ -48,13 +51,16 @@ impl Section {
             Section::Balancing => "a backend change resets the connections whose ring slots move",
             Section::Patterns => "rules cannot use dns, p0f, pcap or queues",
             Section::Steering => "filters cannot use Redirect, Shape, steering or Offload",
+            Section::Defences => "rules cannot use Challenge or connection",
         }
     }
 
     /// Whether its omission concerns the policies of this kind.
     pub fn affects(self, part: Part) -> bool {
         match self {
-            Section::FailsafeExceptions | Section::Patterns | Section::Steering => part == Part::Filter,
+            Section::FailsafeExceptions | Section::Patterns | Section::Steering | Section::Defences => {
+                part == Part::Filter
+            }
             Section::Sampling => part == Part::Protection,
             Section::Balancing => part == Part::Balancer,
         }
@@ -78,6 +84,7 @@ impl Section {
                 let steering = &plan.filters.tables.steering;
                 (!steering.is_empty()).then(|| encode(steering))
             }
+            Section::Defences => None,
             Section::Patterns => {
                 let programs = &plan.filters.tables.programs;
                 (!programs.entries.is_empty()).then(|| encode(programs))
@@ -89,6 +96,7 @@ impl Section {
         match self {
             Section::FailsafeExceptions => plan.failsafe.disabled = Exception::from_bits(decode(bytes)?),
             Section::Sampling => plan.sampling = decode(bytes)?,
+            Section::Defences => {}
             Section::Patterns => plan.filters.tables.programs = decode(bytes)?,
             Section::Steering => plan.filters.tables.steering = decode(bytes)?,
             Section::Balancing => {

@@ -47,6 +47,23 @@ spec:
               An XdpProtection samples the traffic of selected interfaces, detects floods and
               drops them on every selected node.
             properties:
+              defences:
+                description: The mitigations for floods that have no pattern. All are on by default.
+                nullable: true
+                properties:
+                  outOfStateTcp:
+                    description: "During an ACK, RST or SYN-ACK flood, segments of unknown connections are dropped. Default: true."
+                    nullable: true
+                    type: boolean
+                  synChallenge:
+                    description: "During a SYN flood, sources must prove that they are not forged. Default: true."
+                    nullable: true
+                    type: boolean
+                  unrequestedUdp:
+                    description: "During a UDP flood, answers that nobody asked for are dropped, and new clients of an attacked port must retry. Default: true."
+                    nullable: true
+                    type: boolean
+                type: object
               holdDown:
                 description: "A mitigation ends this long after its flood, from 1s to 1h. Default: 60s."
                 maxLength: 16

@@ -26,6 +26,7 @@ pub fn found(field: Field, packet: &Packet) -> Option<String> {
             p0f::of_packet(ip_packet).map(|signature| signature.to_string())
         }
         Field::Pcap => Some(format!("a frame of {} bytes", packet.frame.len())),
+        Field::Connection => packet.ip.map(|_| "assumed to be unknown".to_owned()),
         Field::Queues => Some(packet.queue.to_string()),
         _ => None,
     }
@@ -37,6 +38,7 @@ pub fn wanted(field: Field, patterns: &Patterns) -> Vec<String> {
         Field::Dns => patterns.dns.iter().flat_map(dns).collect(),
         Field::P0f => shortened(&patterns.p0f),
         Field::Pcap => patterns.pcap.iter().map(|pcap| pcap.expression.trim().to_owned()).collect(),
+        Field::Connection => patterns.connection.iter().map(|wanted| format!("{wanted:?}")).collect(),
         Field::Queues => {
             let ranges = patterns.queues.iter().map(|range| (range.start(), range.end()));
             ranges

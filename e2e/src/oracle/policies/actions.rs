@@ -1,5 +1,6 @@
 //! Test policies for rule actions and evaluation order.
 
+use sluice_policy::pattern::Connection;
 use sluice_policy::{
     Action, Filter, FragmentKind, IcmpFamily, LaterFragments, LimitKey, Malformed, Mark, Match, Mode,
     Patterns, Rate, RateLimit, Redirect, RedirectTarget, Rule, Shape,
@@ -23,6 +24,7 @@ pub fn sets() -> Vec<(&'static str, Vec<Filter>)> {
         ("counted on the way", counted_on_the_way()),
         ("marked on the way", marked()),
         ("redirected and shaped", steered()),
+        ("challenged and unknown", defended()),
         ("limited rates", limited_rates()),
         ("limited rates in audit", limited_rates_in_audit()),
         ("next and priorities", next_and_priorities()),
@@ -128,6 +130,21 @@ fn marked() -> Vec<Filter> {
         Filter { mode: Mode::Audit, priority: 1, ..filter("audit", Action::Drop, rules.clone()) },
         filter("marks", Action::Next, rules),
     ]
+}
+
+/// A test run has no flows, and passes every challenge.
+fn defended() -> Vec<Filter> {
+    let of = |connection, matches| Match {
+        patterns: Patterns { connection: Some(connection), ..Patterns::default() },
+        ..matches
+    };
+    let rules = vec![
+        audited(rule("audited", Action::Challenge, all())),
+        rule("challenged", Action::Challenge, protocols(&[6])),
+        rule("unknown", Action::Count, of(Connection::Unknown, all())),
+        rule("unrequested", Action::Drop, of(Connection::Unrequested, protocols(&[17]))),
+    ];
+    vec![filter("defences", Action::Next, rules)]
 }
 
 /// Test packets arrive on queue 0.

@@ -115,8 +115,9 @@ impl Datapath {
         self.detach_all_but(&keep)?;
         self.marks.retain(&marking)?;
         let warnings = self.attach_recorders()?;
-        let protections = policies.iter_mut().filter(|outcome| outcome.policy.is_protection());
-        protections.for_each(|outcome| outcome.notes.extend(warnings.clone()));
+        let affected =
+            policies.iter_mut().filter(|outcome| !warnings.is_empty() && self.needs_flows(&outcome.policy));
+        affected.for_each(|outcome| outcome.notes.extend(warnings.clone()));
         self.keep_running(members)?;
         self.update_capture_coverage();
         self.free_slots(&staged.owners, &staged.limiting)?;

@@ -5,15 +5,16 @@ use std::os::fd::BorrowedFd;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use sluice_abi::{Reaction, SampledFlow};
-use sluice_plan::Hook;
+use sluice_abi::{Reaction, SampledFlow, entry_flags};
+use sluice_plan::{FilterPart, Hook, PolicyRef};
 
 use super::drift::is_there;
 use super::{Datapath, Drift};
 use crate::error::{Problem, Result};
 use crate::flow_recorders::Damage;
 use crate::link::Link;
-use crate::select::{AttachPoint, LocalInterface};
+use crate::load::entries;
+use crate::select::{AttachPoint, LocalInterface, selects};
 
 impl Datapath {
     /// Attaches the flow recorder as on a kernel without tcx.
@@ -28,7 +29,7 @@ impl Datapath {
         self.recorders.reaction(flow, waited)
     }
 
-    /// Starts to add the node's idle connections to the flow table, if that is due. Call it regularly while a protection is active.
+    /// Starts to add the node's idle connections to the flow table, if that is due. Call it after each change of the plan, and regularly.
     pub fn seed_flow_table(&mut self, now: Instant) -> Option<JoinHandle<()>> {
         self.recorders.seed(now)
     }
@@ -37,7 +38,8 @@ impl Datapath {
     ///
     /// Answers may leave by another interface than the request came in on, so all that lead to a network get the recorder.
     pub(super) fn attach_recorders(&mut self) -> Result<Vec<Problem>> {
-        let sampled = self.sampled_interfaces();
+        let mut sampled = self.sampled_interfaces();
+        sampled.extend(self.interfaces_matching_connections());
         let is_wanted = |interface: &&LocalInterface| {
             let may_answer = sampled.contains(&interface.ifindex)
                 || ((interface.default_route || interface.has_subnet) && !sampled.is_empty());
@@ -48,6 +50,25 @@ impl Datapath {
             self.recorders.attach_to(&wanted, self.state.limit_seed, egress_filter(&self.links))?;
         self.pinned.open_new()?;
         Ok(problems)
+    }
+
+    /// Whether the policy needs the flow recorder.
+    pub(super) fn needs_flows(&self, policy: &PolicyRef) -> bool {
+        policy.is_protection()
+            || self.parts_matching_connections().iter().any(|part| part.policy.uid == policy.uid)
+    }
+
+    fn parts_matching_connections(&self) -> Vec<&FilterPart> {
+        let Some(plan) = self.current.as_ref().map(|current| &current.plan) else { return Vec::new() };
+        let asking = entries(plan).filter(|entry| entry.flags & entry_flags::CONNECTION != 0);
+        asking.filter_map(|entry| plan.filters.parts.get(usize::from(entry.filter))).collect()
+    }
+
+    fn interfaces_matching_connections(&self) -> Vec<u32> {
+        let parts = self.parts_matching_connections();
+        let is_selected =
+            |interface: &&LocalInterface| parts.iter().any(|part| selects(&part.interfaces, interface));
+        self.interfaces.iter().filter(is_selected).map(|interface| interface.ifindex).collect()
     }
 
     pub(super) fn recorder_drift(&self) -> impl Iterator<Item = Drift> {

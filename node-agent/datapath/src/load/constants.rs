@@ -4,14 +4,14 @@ use std::time::Duration;
 
 use nix::time::{ClockId, clock_getres};
 use sluice_abi::{
-    Config, Dimension, Feature, MAX_BITS, MAX_SETS, MAX_SLOTS, MAX_STRAIGHT, Row, SharedMap, Straight, TREES,
-    WORDS, dimension, family, features, tests,
+    Config, Dimension, Entry, EntryAction, Feature, MAX_BITS, MAX_SETS, MAX_SLOTS, MAX_STRAIGHT, Row,
+    SharedMap, Straight, TREES, WORDS, dimension, entry_flags, family, features, tests,
 };
 use sluice_plan::{FilterPart, FilterTables, Hash, Hook, NodePlan};
 
 use super::balancer_image::ImageNeeds;
 use super::direct_tables::{DirectTable, addressed};
-use super::elements::{Counts, array, element};
+use super::elements::{Counts, array, element, entries};
 use super::failsafe;
 use super::pins::COUNTER_CAPACITIES;
 use super::spec::LoadSpec;
@@ -102,6 +102,8 @@ fn node_features(plan: &NodePlan, spec: &LoadSpec) -> u64 {
         Feature::VlanMetadata => spec.bound_to.is_some(),
         Feature::Sampling => spec.samples,
         Feature::FlowTable => spec.samples && plan.filters.parts.iter().any(FilterPart::is_sampled),
+        Feature::Connections => has_xdp_entry(plan, spec, |entry| entry.flags & entry_flags::CONNECTION != 0),
+        Feature::Challenge => has_xdp_entry(plan, spec, |entry| entry.action == EntryAction::Challenge as u8),
         // The plan decides on these.
         Feature::Entries
         | Feature::Continuing
@@ -115,6 +117,11 @@ fn node_features(plan: &NodePlan, spec: &LoadSpec) -> u64 {
         | Feature::Established => false,
     };
     Feature::ALL.iter().filter(is_on).map(|feature| feature.bits()).sum()
+}
+
+/// Whether this is an XDP program, and the plan has such an entry on any interface.
+fn has_xdp_entry(plan: &NodePlan, spec: &LoadSpec, is_wanted: impl Fn(Entry) -> bool) -> bool {
+    spec.hook == Hook::Xdp && entries(plan).any(is_wanted)
 }
 
 /// Only XDP programs have a balancer.

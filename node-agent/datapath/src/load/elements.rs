@@ -31,6 +31,10 @@ impl Counts {
     }
 }
 
+pub fn entries(plan: &NodePlan) -> impl Iterator<Item = Entry> {
+    plan.filters.tables.entries.chunks_exact(size_of::<Entry>()).map(bytemuck::pod_read_unaligned)
+}
+
 pub fn element<T: Pod>(bytes: &[u8], index: usize) -> Option<T> {
     bytes.chunks_exact(size_of::<T>()).nth(index).map(bytemuck::pod_read_unaligned)
 }

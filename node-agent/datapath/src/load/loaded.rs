@@ -97,7 +97,17 @@ impl Loaded {
         let recorder = self.flow_recorder()?;
         let failed = |source| LoadError::Map { name: SharedMap::Flows.name().into(), action: "fill", source };
         let record = |frame: &Vec<u8>| super::test_run(recorder.as_fd(), frame, &mut [], 1, None).map(drop);
-        frames.iter().try_for_each(record).map_err(failed)
+        frames.iter().try_for_each(record).map_err(failed)?;
+        if !self.config.has(sluice_abi::Feature::Connections) {
+            return Ok(());
+        }
+        let words = self.shared(SharedMap::Defence)?;
+        crate::bpf::update(
+            words,
+            &sluice_abi::defence_word::FLOWS_COMPLETE.to_ne_bytes(),
+            &1u64.to_ne_bytes(),
+        )
+        .map_err(failed)
     }
 
     /// Adds what an agent would put into the shared maps: the buckets of rate limits, and a balancer image.

@@ -221,7 +221,13 @@ impl Tables {
 
 /// Test runs without a time are within every rate.
 fn goes_on(entry: &Entry) -> bool {
-    let actions = [EntryAction::Count, EntryAction::RateLimit, EntryAction::Mark, EntryAction::Shape];
+    let actions = [
+        EntryAction::Count,
+        EntryAction::RateLimit,
+        EntryAction::Mark,
+        EntryAction::Shape,
+        EntryAction::Challenge,
+    ];
     actions.iter().any(|action| entry.action == *action as u8)
 }
 

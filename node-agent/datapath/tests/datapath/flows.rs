@@ -3,6 +3,7 @@
 mod balanced;
 mod idle;
 mod shapes;
+mod unknown;
 
 use std::time::{Duration, Instant};
 

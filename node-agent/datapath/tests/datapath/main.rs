@@ -7,6 +7,7 @@ mod attach;
 mod balancer;
 mod bounds;
 mod chain;
+mod challenge;
 mod counters;
 mod drops;
 mod established;

@@ -52,6 +52,14 @@ impl Snapshot {
             .any(|packet| packet.reaction().is_visible() && target.contains(&packet.destination()))
     }
 
+    pub fn of_target(&self, target: &IpNet) -> Vec<Packet> {
+        self.samples
+            .iter()
+            .filter(|packet| target.contains(&packet.destination()))
+            .map(|packet| Packet::clone(packet))
+            .collect()
+    }
+
     /// Finds patterns that match no sample of the whole baseline.
     ///
     /// The miner gets only a part, which bounds its time. If a pattern matches samples outside of that part, it runs again with them.

@@ -1,6 +1,7 @@
 //! Runs the detector in simulated time against generated clients and floods.
 #![allow(clippy::unwrap_used, reason = "a panic is how a test fails")]
 
+mod defences;
 mod floods;
 mod reactions;
 mod senders;

@@ -65,7 +65,9 @@ fn answered_packets_get_a_rule_only_for_the_traits_of_a_tool() {
 #[test]
 fn the_syn_of_linux_is_reported_and_never_banned() {
     for reaction in [Reaction::Answered, Reaction::Unanswered, Reaction::Rejected] {
-        let mut world = world();
+        let settings =
+            Settings { disabled_defences: vec![sluice_policy::Defence::SynChallenge], ..Settings::default() };
+        let mut world = World::with_baseline(SERVER, settings);
         let syn = |number: u64, server| {
             patched(clients::frame(number << 3, 1 << 20, server), 36, &8883u16.to_be_bytes())
         };

@@ -18,10 +18,10 @@ const UNREADABLE: u128 = u128::MAX - 1;
 const LAST_READABLE: u128 = UNREADABLE - 1;
 
 pub fn narrow(product: &mut Product, patterns: &Patterns, case: Case) {
-    let Patterns { dns, p0f, pcap, queues } = patterns;
-    if pcap.is_some() || !queues.is_empty() {
+    let Patterns { dns, p0f, pcap, queues, connection } = patterns;
+    if pcap.is_some() || !queues.is_empty() || connection.is_some() {
         let expression = pcap.as_ref().map(|pcap| &pcap.expression);
-        product.narrow(field::PCAP, &Ranges::numbers([token(&(expression, queues))]));
+        product.narrow(field::PCAP, &Ranges::numbers([token(&(expression, queues, connection))]));
     }
     if let Some(dns) = dns {
         product.narrow(field::PROTOCOL, &Ranges::numbers([UDP]));

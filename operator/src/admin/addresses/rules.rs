@@ -67,7 +67,7 @@ fn matching(facts: &AddressFacts, filter: &Filter, rule: &Rule, address: IpAddr)
         Action::Next => "Next",
         Action::RateLimit(_) => "RateLimit",
         Action::Redirect(_) => "Redirect",
-        Action::Count | Action::Mark(_) | Action::Shape(_) => return None,
+        Action::Challenge | Action::Count | Action::Mark(_) | Action::Shape(_) => return None,
     };
     let mut hit = describe(filter, &rule.name, action);
     hit.audited |= rule.mode == Mode::Audit;

@@ -27,6 +27,9 @@ fn translate(
     shape: Shape,
 ) -> Option<(Option<Exemption>, Action)> {
     let has = |flags: u8| entry.flags & flags != 0;
+    if has(entry_flags::CONNECTION) {
+        return None;
+    }
     let drops_later = shape.is_later() && has(entry_flags::DROP_LATER);
     let action = if drops_later { EntryAction::Drop } else { EntryAction::from_number(entry.action)? };
     let exemption = match action {
@@ -37,7 +40,10 @@ fn translate(
         _ => None,
     };
     if has(entry_flags::AUDIT_RULE | entry_flags::AUDIT_FILTER) {
-        let continues = matches!(action, EntryAction::Count | EntryAction::Mark | EntryAction::Shape);
+        let continues = matches!(
+            action,
+            EntryAction::Count | EntryAction::Mark | EntryAction::Shape | EntryAction::Challenge
+        );
         let stays = continues || has(entry_flags::AUDIT_RULE);
         let audited = Counted::Audited;
         return Some((
@@ -50,7 +56,9 @@ fn translate(
         EntryAction::Drop | EntryAction::RateLimit => Action::Drop,
         EntryAction::Next => Action::Skip(Counted::Next, entry.next_filter),
         EntryAction::Count => Action::Count(Counted::Continue),
-        EntryAction::Mark | EntryAction::Redirect | EntryAction::Shape => return None,
+        EntryAction::Mark | EntryAction::Redirect | EntryAction::Shape | EntryAction::Challenge => {
+            return None;
+        }
     };
     Some((exemption, action))
 }

@@ -35,7 +35,7 @@ pub fn rules(
     }
     let drops = rules.iter().any(|rule| rule.action == Action::Drop);
     (drops || (shape.is_ordinary() && !defers))
-        .then(|| before_rules(stages, shape).into_iter().chain(rules).collect())
+        .then(|| before_rules(stages, shape).into_iter().chain(resets(stages, shape)).chain(rules).collect())
 }
 
 /// Yields each rule that can match the shape. The last one matches everything.
@@ -120,4 +120,10 @@ fn before_rules(stages: &Stages, shape: Shape) -> Option<Rule> {
         }
     };
     Some(Rule { tests: vec![test?], ..Rule::always(0, Action::Defer) })
+}
+
+fn resets(stages: &Stages, shape: Shape) -> Option<Rule> {
+    const RST: u8 = 0x04;
+    (stages.defers_resets && shape.transport == Transport::Tcp)
+        .then(|| Rule { tests: vec![Test::tcp_flags(RST, RST)], ..Rule::always(0, Action::Defer) })
 }

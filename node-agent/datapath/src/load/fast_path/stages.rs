@@ -15,6 +15,8 @@ pub struct Stages {
     pub icmpv6_types: Vec<u8>,
     /// Replies from the ports of control peers defer.
     pub defers_control_replies: bool,
+    /// TCP resets defer, because they may answer a challenge.
+    pub defers_resets: bool,
     /// Packets that the capture's expression matches defer.
     pub captures: bool,
     /// Packets that the flow sampler chooses defer.
@@ -57,6 +59,7 @@ impl Stages {
                 self.protocols.extend([IPIP, IPV6]);
                 self.balances = true;
             }
+            Feature::Challenge => self.defers_resets = true,
             Feature::Capture => self.captures = true,
             Feature::Sampling => self.samples = true,
             Feature::DropStream => self.streams_drops = true,
@@ -70,6 +73,7 @@ impl Stages {
             | Feature::Steering
             | Feature::Sets
             | Feature::Established
+            | Feature::Connections
             | Feature::FlowTable => {}
             // The generator has no code for these, so a wrong role costs only speed.
             Feature::Large | Feature::Egress | Feature::VlanMetadata => return None,

@@ -24,7 +24,8 @@ fn plan(has_trees: bool) -> NodePlan {
         .map(Feature::bits)
         .iter()
         .sum::<u64>();
-    tables.entries[std::mem::offset_of!(Entry, flags)] |= entry_flags::CHECKED;
+    tables.entries[std::mem::offset_of!(Entry, flags)] |= entry_flags::CHECKED | entry_flags::UNKNOWN;
+    tables.entries[std::mem::offset_of!(Entry, action)] = sluice_abi::EntryAction::Challenge as u8;
     tables.programs.programs = vec![MatchProgram { kind: ProgramKind::Pcap, code: largest_program() }];
     tables.programs.entries = vec![EntryChecks { entry: 0, checks: vec![Check { program: 0, bits: 1 }] }];
     if has_trees {

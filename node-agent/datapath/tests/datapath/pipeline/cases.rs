@@ -6,7 +6,7 @@ use std::net::{SocketAddr, TcpListener, TcpStream, UdpSocket};
 use sluice_abi::{Counted, Feature, Stat};
 use sluice_datapath::test_run::XdpAction;
 use sluice_plan::FailsafeEntry;
-use sluice_policy::pattern::{ClassicInstruction, PcapFilter};
+use sluice_policy::pattern::{ClassicInstruction, Connection, PcapFilter};
 use sluice_policy::{
     Action, Filter, LimitKey, Mark, Match, Patterns, PortRange, PrefixSet, Rate, RateLimit, Redirect,
     RedirectTarget, Rule,
@@ -74,6 +74,14 @@ pub fn of(feature: Feature) -> Option<Case> {
             ];
             let plan = compile(&[mitigation(vec![on_ports(Action::Drop)]), protection(&["eth0"])]);
             (Node { plan, sent, ..Node::default() }, |seen| seen.counted(Counted::Continue) == REPEATS)
+        }
+        Feature::Connections => {
+            let mut unrequested = on_ports(Action::Drop);
+            unrequested.matches.patterns.connection = Some(Connection::Unrequested);
+            (Node { sent: vec![V4.frame(&tcp(1, 1, ACK))], ..node(vec![unrequested]) }, is_dropped)
+        }
+        Feature::Challenge => {
+            (node(vec![on_ports(Action::Challenge)]), |seen| seen.counted(Counted::Continue) == REPEATS)
         }
         // Test runs at tc are never live. `crate::tc` sends real packets, and tc programs have no fast path.
         Feature::Egress => return None,

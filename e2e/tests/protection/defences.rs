@@ -1,0 +1,48 @@
+//! Tests that floods which copy the clients' packets are dropped, while the clients are served.
+
+use std::net::IpAddr;
+
+use sluice_e2e::protection::flood::Flooding;
+use sluice_e2e::protection::{SERVER, SERVER6, Site, protection};
+
+use super::{assert_mitigated, site};
+
+/// Sends the packet with this position in a client's visit, from forged sources.
+fn assert_defended(site: &Site, position: u64, server: IpAddr, vector: &str) {
+    let imitation = move |number: u64| sluice_frames::clients::frame(number << 3 | position, 1 << 20, server);
+    assert_mitigated(site, &mut Flooding::start(&site.fleet, imitation).unwrap(), vector);
+    site.wait_until_all_ended().unwrap();
+    assert_eq!(site.mitigations().unwrap().pop().unwrap().1.vector, vector);
+}
+
+#[test]
+fn syn_and_ack_floods_like_linux_are_dropped() {
+    let Some((site, _directory)) = site("pd", 2, &[("protection.yaml", &protection(&["holdDown: 1s"]))])
+    else {
+        return;
+    };
+    site.fleet.route_between_edges().unwrap();
+    assert_defended(&site, 0, SERVER, "syn-challenge");
+    assert_defended(&site, 0, SERVER6, "syn-challenge");
+    assert_defended(&site, 1, SERVER, "out-of-state-tcp");
+}
+
+#[test]
+fn clients_connect_by_retransmission_if_their_resets_are_filtered() {
+    let Some((site, _directory)) = site("pe", 1, &[("protection.yaml", &protection(&["holdDown: 1s"]))])
+    else {
+        return;
+    };
+    site.fleet.route_between_edges().unwrap();
+    let firewall = "table inet f { chain out { type filter hook output priority 0; tcp dport 80 tcp flags rst drop; }; }";
+    assert!(site.fleet.hub.command("nft").arg(firewall).status().unwrap().success());
+    let imitation = |number: u64| sluice_frames::clients::frame(number << 3, 1 << 20, SERVER);
+    let mut flooding = Flooding::start(&site.fleet, imitation).unwrap();
+    sluice_e2e::harness::process::eventually(super::PATIENCE, || Ok(flooding.outcome())).unwrap();
+    let connect = || {
+        let socket = socket2::Socket::new(socket2::Domain::IPV4, socket2::Type::STREAM, None)?;
+        socket.bind(&std::net::SocketAddr::from(([198, 18, 202, 1], 0)).into())?;
+        socket.connect_timeout(&std::net::SocketAddr::new(SERVER, 80).into(), super::SECOND * 7 / 2)
+    };
+    (0..3).for_each(|_| site.fleet.hub.spawn(connect).join().unwrap().unwrap());
+}

@@ -1,0 +1,45 @@
+//! Tells the XDP program whether the flow table has every flow of the node. Until it does, the match `connection` holds for no packet.
+
+use std::os::fd::{AsFd, OwnedFd};
+use std::sync::{Mutex, PoisonError};
+
+use sluice_abi::defence_word::FLOWS_COMPLETE;
+
+use crate::bpf;
+
+/// The data plane's thread and the seeding thread share it.
+pub struct Completeness {
+    map: OwnedFd,
+    is_recording: Mutex<bool>,
+}
+
+impl Completeness {
+    pub fn new(map: OwnedFd) -> Completeness {
+        Completeness { map, is_recording: Mutex::new(false) }
+    }
+
+    /// Notes whether every interface that needs the recorder has it. A table that an earlier process has completed stays complete.
+    pub fn set_recording(&self, is_recording: bool) {
+        let mut known = self.is_recording.lock().unwrap_or_else(PoisonError::into_inner);
+        *known = is_recording;
+        if !is_recording {
+            self.write(false);
+        }
+    }
+
+    /// Notes that the table has got the open connections.
+    pub fn set_seeded(&self) {
+        let is_recording = self.is_recording.lock().unwrap_or_else(PoisonError::into_inner);
+        self.write(*is_recording);
+    }
+
+    fn write(&self, is_complete: bool) {
+        if let Err(error) = bpf::update(
+            self.map.as_fd(),
+            &FLOWS_COMPLETE.to_ne_bytes(),
+            &u64::from(is_complete).to_ne_bytes(),
+        ) {
+            tracing::warn!(%error, "cannot tell the program whether the flow table is complete");
+        }
+    }
+}
