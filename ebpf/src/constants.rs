@@ -177,6 +177,12 @@ pub fn sparing_entries() -> u32 {
     (unsafe { read_volatile(&raw const (*config()).sparing_entries) }) as u32
 }
 
+/// Whether the plan may have a mitigation with a defence. Those also apply at the failsafe's open ports.
+#[inline(always)]
+pub fn defends_failsafe() -> bool {
+    (enabled(Feature::Challenge) || enabled(Feature::Connections)) && sparing_entries() != 0
+}
+
 /// Place of a set of the plan.
 #[inline(always)]
 pub fn set_place(set: u32) -> u32 {

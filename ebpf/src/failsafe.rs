@@ -58,12 +58,12 @@ fn remote(packet: &Packet) -> ([u64; 2], u32) {
     }
 }
 
-/// Whether the packet passes at once.
+/// Returns 1 if the packet passes at once. A packet that must first meet the defences gets `DEFENDED_FAILSAFE` instead.
 #[unsafe(no_mangle)]
 #[inline(never)]
 pub extern "C" fn failsafe(context: *mut Context, packet: *mut Packet) -> u32 {
     // SAFETY: the caller's packet, or null in the verifier's eyes.
-    let Some(packet) = (unsafe { packet.as_ref() }) else { return 0 };
+    let Some(packet) = (unsafe { packet.as_mut() }) else { return 0 };
     // Older kernels verify this function whether it is called or not.
     if !enabled(Feature::Failsafe) || packet.malformed != 0 || packet.is_later() {
         return 0;
@@ -73,7 +73,21 @@ pub extern "C" fn failsafe(context: *mut Context, packet: *mut Packet) -> u32 {
         ether_type::IPV4 | ether_type::IPV6 => is_exempt_ip(frame, packet),
         _ => protocols::is_link_protocol(frame, packet),
     };
+    #[cfg(not(feature = "tc"))]
+    if passes && constants::defends_failsafe() && is_at_open_port(packet) {
+        packet.connection |= crate::packet::connection::DEFENDED_FAILSAFE;
+        return 0;
+    }
     passes as u32
+}
+
+/// Whether a live packet goes to a failsafe port that every source may reach.
+#[cfg(not(feature = "tc"))]
+#[inline(always)]
+fn is_at_open_port(packet: &Packet) -> bool {
+    packet.staged == 0
+        && packet.destination_port & SPECIAL == 0
+        && kept_ports(packet) & failsafe_open() as u64 != 0
 }
 
 #[inline(always)]

@@ -7,13 +7,12 @@ pub mod unknown;
 #[cfg(not(feature = "tc"))]
 pub mod wanted;
 
-use aya_ebpf::helpers::generated::bpf_jiffies64;
 use sluice_abi::{FLOW_TIME_SHIFT, FLOW_WAYS, FlowEntry, FlowKey, kind};
 
-use crate::constants::tick_ns;
+use crate::clock::jiffies_ns;
 use crate::hash::{mix, sum_of_words};
 use crate::maps::FLOWS;
-use crate::packet::protocol;
+use crate::packet::{Packet, protocol};
 
 const SYN: u32 = 0x02;
 
@@ -38,6 +37,18 @@ impl Flow {
         }
     }
 
+    /// Returns the flow of a packet whose source is the remote end.
+    #[inline(always)]
+    fn incoming(packet: &Packet) -> Flow {
+        let ports = [packet.source_port as u16, packet.destination_port as u16];
+        Flow::of_parsed(
+            packet.family,
+            packet.source,
+            packet.protocol,
+            if packet.is_later() { [0; 2] } else { ports },
+        )
+    }
+
     /// Returns the keys of the flow and of its remote address.
     #[inline(always)]
     fn keys(&self) -> [FlowKey; 2] {
@@ -50,8 +61,7 @@ impl Flow {
 /// Returns the table's time.
 #[inline(always)]
 fn now() -> u64 {
-    // SAFETY: a helper without arguments.
-    tick_ns() * unsafe { bpf_jiffies64() } >> FLOW_TIME_SHIFT
+    jiffies_ns() >> FLOW_TIME_SHIFT
 }
 
 /// A bucket of the table.

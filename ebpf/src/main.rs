@@ -29,6 +29,8 @@ mod challenge;
 #[cfg(target_arch = "bpf")]
 mod classify;
 #[cfg(target_arch = "bpf")]
+mod clock;
+#[cfg(target_arch = "bpf")]
 mod constants;
 #[cfg(target_arch = "bpf")]
 mod count;
@@ -66,6 +68,8 @@ mod redirect;
 mod retry;
 #[cfg(target_arch = "bpf")]
 mod sets;
+#[cfg(all(target_arch = "bpf", not(feature = "tc")))]
+mod source_bucket;
 #[cfg(target_arch = "bpf")]
 mod table;
 #[cfg(target_arch = "bpf")]

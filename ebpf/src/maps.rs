@@ -7,8 +7,8 @@ use sluice_abi::{
     Bit, Bound32, Bound64, Bound128, Bucket, BucketGroup, ControlPeer, Counter, Entry, FAILSAFE_BUCKETS,
     FLOW_BUCKETS, FlowBucket, FullAt, LIMIT_BUCKETS, LIMIT_GROUPS, LIMIT_REGIONS, Limit, MAX_CONNECTIONS,
     MAX_FRAGMENTED, MAX_HANDSHAKES, MAX_NODE_SET, MAX_PROBES, MAX_SLOTS, MAX_SOCKETS, MAX_TARGETS, Mark,
-    Node, NodeAddress, PEER_BUCKETS, Pattern, ProbeKey, REPLY_BUCKETS, RETRY_SLOTS, RecordV4, RecordV6,
-    Redirect, Row, SAMPLE_RING, SET_BLOCK, SET_PLACES, STAGED_OFFSET, STATS, Sample, TRICKLE_BUCKETS,
+    Node, NodeAddress, PEER_BUCKETS, Pattern, ProbeKey, RETRY_SLOTS, RecordV4, RecordV6, Redirect, Row,
+    SAMPLE_RING, SET_BLOCK, SET_PLACES, SOURCE_BUCKETS, STAGED_OFFSET, STATS, Sample, TRICKLE_BUCKETS,
     TRUSTED_SLOTS, TapState, TargetKey, Trace, TrustedSource, defence_word, table,
 };
 
@@ -132,7 +132,7 @@ pub static RETRIES: Array<u64, { RETRY_SLOTS as usize }> = Array::new();
 #[btf_map]
 pub static TRUSTED: Array<TrustedSource, { TRUSTED_SLOTS as usize }> = Array::new();
 #[btf_map]
-pub static REPLIES: Array<FullAt, { REPLY_BUCKETS as usize }> = Array::new();
+pub static SOURCE_TOKENS: Array<FullAt, { SOURCE_BUCKETS as usize }> = Array::new();
 
 /// Of the trace points, which share nothing with the packets' program.
 #[btf_map]

@@ -34,6 +34,15 @@ pub mod connection {
     /// The packet is a SYN that is dropped and gets a challenge in reply.
     #[cfg(not(feature = "tc"))]
     pub const GETS_CHALLENGE: u32 = 8;
+    /// The packet is UDP of an unknown flow, from an address to which the node has recently sent UDP.
+    #[cfg(not(feature = "tc"))]
+    pub const OF_PEER: u32 = 1 << 8;
+    /// The packet has had its chance to be admitted as a retry.
+    #[cfg(not(feature = "tc"))]
+    pub const RETRY_TESTED: u32 = 1 << 9;
+    /// The failsafe passes the packet unless a mitigation's defence drops it.
+    #[cfg(not(feature = "tc"))]
+    pub const DEFENDED_FAILSAFE: u32 = 1 << 10;
     /// The packet satisfies the entry flag of the same name and value.
     #[cfg(not(feature = "tc"))]
     pub const UNREQUESTED: u32 = sluice_abi::entry_flags::UNREQUESTED as u32;

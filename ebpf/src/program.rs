@@ -24,11 +24,14 @@ use crate::trace::Outcome;
 use crate::{
     balance::{balance, choice::Choice, forwarded::note_forwarding},
     challenge::{accept_answer, challenge, may_be_answer, reply::send_challenge},
-    constants::sparing_entries,
+    constants::{defends_failsafe, sparing_entries},
     flow_table::unknown::note_unknown_flow,
     flow_table::wanted::{note_quoted_flow, reads_flows},
     mark,
-    packet::{SPECIAL, connection::GETS_CHALLENGE},
+    packet::{
+        SPECIAL,
+        connection::{DEFENDED_FAILSAFE, GETS_CHALLENGE},
+    },
     redirect::redirect,
     tap::{capture, drops, flows},
     tunnel::decapsulate::{decapsulate, may_be_tunnel},
@@ -174,6 +177,11 @@ pub fn evaluate(context: *mut Context, packet: &mut Packet) -> Outcome {
         #[cfg(not(feature = "tc"))]
         if enabled(Feature::Challenge) && packet.chosen != 0 && challenge(context, packet) != 0 {
             return outcome.by_entry(packet.chosen as u16 - 1, XDP_DROP);
+        }
+        #[cfg(not(feature = "tc"))]
+        if defends_failsafe() && packet.connection & DEFENDED_FAILSAFE != 0 {
+            count_stat(packet, Stat::FailsafePassed);
+            return Outcome::of(XDP_PASS, Stage::Failsafe);
         }
         #[cfg(not(feature = "tc"))]
         if enabled(Feature::Steering) {

@@ -1,37 +1,88 @@
-//! Admits the packets that an unknown sender repeats, within a budget for the node.
+//! Admits the packets that an unknown sender repeats, within the node's budgets.
+//!
+//! The high half of a packet's hash selects a slot, and the low half is the tag of a [`Retry`].
 
-use aya_ebpf::helpers::generated::bpf_ktime_get_coarse_ns;
-use sluice_abi::{RETRIES_PER_SECOND, RETRY_SLOTS, Retry, RetryStep, defence_word};
+use sluice_abi::{REPEATS_PER_SECOND, RETRIES_PER_SECOND, RETRY_SLOTS, Retry, RetryStep, defence_word};
 
+use crate::clock::jiffies_ns;
 use crate::maps::{DEFENCE, RETRIES};
 use crate::token_bucket::take_packet;
 
-/// Returns 1 if the packet with this hash may pass.
+/// Returns 1 if the packet may pass. `is_syn` is 0 or 1.
 #[unsafe(no_mangle)]
 #[inline(never)]
 pub extern "C" fn admits_retry(hash: u64, is_syn: u32) -> u32 {
-    let (soonest, budget) = if is_syn != 0 {
-        (Retry::SOONEST_SYN, defence_word::SYN_RETRIES)
-    } else {
-        (Retry::SOONEST, defence_word::RETRIES)
-    };
-    let Some(slot) = RETRIES.get_ptr_mut((hash >> 32) as u32 % RETRY_SLOTS) else { return 0 };
-    // SAFETY: a helper without arguments.
-    let nanoseconds = unsafe { bpf_ktime_get_coarse_ns() };
-    let (tag, now) = (hash as u32, (nanoseconds >> Retry::TICK_SHIFT) as u32);
-    // SAFETY: an aligned word of the map. Two CPUs that race lose one update, which costs the client another retry.
-    let store = |retry: Retry| unsafe { slot.write_volatile(retry.0) };
-    // SAFETY: as above.
-    let step = Retry(unsafe { slot.read_volatile() }).step(tag, now, soonest);
-    if step == RetryStep::Remember {
-        store(Retry::first(tag, now));
+    let Some(slot) = Slot::of(hash) else { return 0 };
+    let step = slot.step(is_syn);
+    if step == RetryStep::Repeat {
+        slot.store(Retry::repeated);
     }
-    let is_admitted = matches!(step, RetryStep::Admit | RetryStep::Follow)
-        && DEFENCE
-            .get_ptr_mut(budget)
-            .is_some_and(|bucket| take_packet::<RETRIES_PER_SECOND, 100>(bucket, nanoseconds));
+    let is_admitted = match step {
+        RetryStep::Remember | RetryStep::Wait => false,
+        RetryStep::Admit => take::<RETRIES_PER_SECOND>(defence_word::RETRIES + is_syn),
+        RetryStep::Follow | RetryStep::Repeat => take::<REPEATS_PER_SECOND>(defence_word::REPEATS + is_syn),
+    };
     if is_admitted && step == RetryStep::Admit {
-        store(Retry::admitted(tag, now));
+        slot.store(Retry::admitted);
     }
     is_admitted as u32
+}
+
+/// Takes one SYN from the budget for repeats.
+#[inline(always)]
+pub fn admits_doubtful_syn() -> bool {
+    take::<REPEATS_PER_SECOND>(defence_word::REPEATS + 1)
+}
+
+#[inline(always)]
+fn take<const PER_SECOND: u64>(word: u32) -> bool {
+    DEFENCE.get_ptr_mut(word).is_some_and(|bucket| take_packet::<PER_SECOND, 100>(bucket, jiffies_ns()))
+}
+
+/// It reads its word at once, so that the cache miss can overlap with others.
+#[derive(Clone, Copy)]
+pub struct Slot {
+    word: *mut u64,
+    found: Retry,
+    tag: u32,
+    now: u32,
+}
+
+impl Slot {
+    #[inline(always)]
+    pub fn of(hash: u64) -> Option<Slot> {
+        let word = RETRIES.get_ptr_mut((hash >> 32) as u32 % RETRY_SLOTS)?;
+        // SAFETY: an aligned word of the map.
+        let found = Retry(unsafe { word.read_volatile() });
+        Some(Slot { word, found, tag: hash as u32, now: (jiffies_ns() >> Retry::TICK_SHIFT) as u32 })
+    }
+
+    /// Whether the same packet has come before.
+    #[inline(always)]
+    pub fn is_repeat(self) -> bool {
+        self.found.has_tag(self.tag)
+    }
+
+    /// Remembers a first packet. Returns true if [`admits_retry`] must decide, in which case it has changed nothing.
+    #[inline(always)]
+    pub fn may_admit(self, is_syn: u32) -> bool {
+        !matches!(self.step(is_syn), RetryStep::Remember | RetryStep::Wait)
+    }
+
+    /// Also stores a first packet.
+    #[inline(always)]
+    fn step(self, is_syn: u32) -> RetryStep {
+        let soonest = Retry::SOONEST + is_syn * (Retry::SOONEST_SYN - Retry::SOONEST);
+        let step = self.found.step(self.tag, self.now, soonest);
+        if step == RetryStep::Remember {
+            self.store(Retry::first);
+        }
+        step
+    }
+
+    #[inline(always)]
+    fn store(self, phase: impl Fn(u32, u32) -> Retry) {
+        // SAFETY: an aligned word of the map. Two CPUs that race lose one update, which costs the client another retry.
+        unsafe { self.word.write_volatile(phase(self.tag, self.now).0) }
+    }
 }

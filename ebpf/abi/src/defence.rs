@@ -4,11 +4,15 @@
 pub const RETRY_SLOTS: u32 = 1 << 19;
 /// Each holds one [`TrustedSource`]. They take 4 MiB.
 pub const TRUSTED_SLOTS: u32 = 1 << 18;
-/// Token buckets for the challenges to a /24 or a /48. They take 2 MiB.
-pub const REPLY_BUCKETS: u32 = 1 << 18;
+/// Token buckets for the challenges to a /24 or a /48, and for the new flows of a UDP peer. They take 2 MiB.
+pub const SOURCE_BUCKETS: u32 = 1 << 18;
 
 /// Retried packets that a node admits per second. SYNs and other packets each have this budget.
 pub const RETRIES_PER_SECOND: u64 = 1_000;
+/// The budget of senders that have had their retry, or that retry late or from another port.
+pub const REPEATS_PER_SECOND: u64 = 200;
+/// Packets of unknown flows that pass per second from an address to which the node has recently sent UDP.
+pub const NEW_FLOWS_PER_PEER: u64 = 300;
 pub const SYNS_PER_TRUSTED_SOURCE: u64 = 200;
 pub const REPLIES_PER_NETWORK: u64 = 100;
 pub const TRUST_SECONDS: u32 = 300;
@@ -17,25 +21,40 @@ pub const TRUST_SECONDS: u32 = 300;
 pub mod defence_word {
     /// The agent sets it once the flow table has every open connection. Until then, no flow counts as unknown.
     pub const FLOWS_COMPLETE: u32 = 0;
-    /// The token buckets for retries.
-    pub const RETRIES: u32 = 1;
-    pub const SYN_RETRIES: u32 = 2;
-    pub const COUNT: u32 = 3;
+    /// The interfaces that have the flow recorder, as bit `index % 64`. A packet that came in by one and leaves is forwarded.
+    pub const RECORDED_INTERFACES: u32 = 1;
+    /// The token buckets for retries and for repeats. Each is followed by the same for SYNs.
+    pub const RETRIES: u32 = 2;
+    pub const REPEATS: u32 = 4;
+    pub const COUNT: u32 = 6;
 }
 
 /// A source that has answered a challenge.
 #[repr(C)]
 #[derive(Clone, Copy, Debug)]
 pub struct TrustedSource {
-    /// A hash of the address in the high half, and the second of the answer in the low half.
+    /// A hash of the address in the high half. The low half has the second of the answer, above a bit that is set once the source has
+    /// also repeated its SYN.
     pub identity: u64,
     /// The token bucket for its SYNs.
     pub full_at: u64,
 }
 
+/// The results of the programs that the generated fast path runs for a defence.
+pub mod defence_result {
+    /// Of `sluice_connection`: the match `connection` does not hold.
+    pub const KNOWN: u32 = 0;
+    /// Of `sluice_connection`: it holds.
+    pub const UNKNOWN: u32 = 1;
+    /// The packet may be admitted, which only the pipeline does. The function has changed nothing. The challenge's other results
+    /// are XDP actions.
+    pub const UNDECIDED: u32 = 2;
+}
+
 /// The first packet of an unknown flow. Real clients send it again, and forged sources do not.
 ///
-/// The word has a tag in its high half, then the time, and in its lowest bit whether the flow has been admitted.
+/// The word has a tag in its high half, then the time, and a phase in its lowest two bits. The tag's high half identifies the slot's
+/// owner, and its low half one of the owner's flows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Retry(pub u64);
 
@@ -45,10 +64,12 @@ pub enum RetryStep {
     /// Drop it, and store [`Retry::first`].
     Remember,
     Wait,
-    /// Pass it if the budget allows, and then store [`Retry::admitted`].
+    /// Pass it within the budget for retries, and then store [`Retry::admitted`].
     Admit,
-    /// Pass it if the budget allows. A client may need several packets to get an answer.
+    /// Pass it within the budget for repeats. A client may need several packets to get an answer.
     Follow,
+    /// Pass it within the budget for repeats, and store [`Retry::repeated`] in any case.
+    Repeat,
 }
 
 impl Retry {
@@ -57,32 +78,57 @@ impl Retry {
     /// The delay of a retry that counts. A SYN that is repeated sooner is the client's reaction to the challenge.
     pub const SOONEST: u32 = 2;
     pub const SOONEST_SYN: u32 = 11;
-    const LATEST: u32 = 64;
-    /// An admitted flow passes for the first of these times. If the node has not answered, it begins anew after the second.
+    /// Most clients retry within the first of these times. The second exceeds the 5 s that a stub resolver waits.
+    const PROMPT: u32 = 32;
+    const LATEST: u32 = 96;
+    /// An admitted flow passes for the first of these times. If the node does not answer, it gets one chance in each of the second.
     const FOLLOW: u32 = 4;
-    const PAUSE: u32 = 32;
+    const PAUSE: u32 = 13;
+
+    const FIRST: u32 = 0;
+    const ADMITTED: u32 = 1;
+    const REPEATED: u32 = 2;
+
+    #[inline(always)]
+    const fn new(tag: u32, now: u32, phase: u32) -> Retry {
+        Retry((tag as u64) << 32 | (now << 2 | phase) as u64)
+    }
 
     #[inline(always)]
     pub const fn first(tag: u32, now: u32) -> Retry {
-        Retry((tag as u64) << 32 | (now << 1) as u64)
+        Retry::new(tag, now, Retry::FIRST)
     }
 
     #[inline(always)]
     pub const fn admitted(tag: u32, now: u32) -> Retry {
-        Retry(Retry::first(tag, now).0 | 1)
+        Retry::new(tag, now, Retry::ADMITTED)
     }
 
     #[inline(always)]
+    pub const fn repeated(tag: u32, now: u32) -> Retry {
+        Retry::new(tag, now, Retry::REPEATED)
+    }
+
+    #[inline(always)]
+    pub const fn has_tag(self, tag: u32) -> bool {
+        (self.0 >> 32) as u32 == tag
+    }
+
+    /// An owner uses the budget for retries only once while it keeps sending. A flood that repeats itself therefore leaves that
+    /// budget to new clients.
+    #[inline(always)]
     pub const fn step(self, tag: u32, now: u32, soonest: u32) -> RetryStep {
-        let (age, is_admitted) = ((now << 1).wrapping_sub(self.0 as u32 & !1) >> 1, self.0 & 1 != 0);
-        if (self.0 >> 32) as u32 != tag || age > if is_admitted { Retry::PAUSE } else { Retry::LATEST } {
-            RetryStep::Remember
-        } else if is_admitted && age <= Retry::FOLLOW {
-            RetryStep::Follow
-        } else if !is_admitted && age >= soonest {
-            RetryStep::Admit
-        } else {
-            RetryStep::Wait
+        let (age, phase) = ((now << 2).wrapping_sub(self.0 as u32 & !3) >> 2, self.0 as u32 & 3);
+        let difference = (self.0 >> 32) as u32 ^ tag;
+        match phase {
+            _ if difference >> 16 != 0 || age > Retry::LATEST => RetryStep::Remember,
+            _ if difference != 0 && age > Retry::PROMPT => RetryStep::Remember,
+            Retry::FIRST if age < soonest => RetryStep::Wait,
+            Retry::FIRST if difference == 0 && age <= Retry::PROMPT => RetryStep::Admit,
+            Retry::FIRST => RetryStep::Repeat,
+            Retry::ADMITTED if age <= Retry::FOLLOW => RetryStep::Follow,
+            _ if age >= Retry::PAUSE => RetryStep::Repeat,
+            _ => RetryStep::Wait,
         }
     }
 }
@@ -142,14 +188,17 @@ mod tests {
     }
 
     #[test]
-    fn a_flow_is_admitted_for_a_moment_after_it_retries_even_when_the_clock_wraps() {
-        for start in [1_000, u32::MAX - 3, (1 << 31) - 3] {
+    fn a_flow_is_admitted_once_when_it_retries_even_if_the_clock_wraps() {
+        for start in [1_000, u32::MAX - 3, (1 << 30) - 3] {
             let steps = |retry: Retry, ages: [u32; 4]| {
                 ages.map(|age| retry.step(7, start.wrapping_add(age), Retry::SOONEST))
             };
-            assert_eq!(steps(Retry::first(7, start), [1, 2, 64, 65]), [Wait, Admit, Admit, Remember]);
-            assert_eq!(steps(Retry::admitted(7, start), [4, 5, 32, 33]), [Follow, Wait, Wait, Remember]);
-            assert_eq!(steps(Retry::first(8, start), [1, 2, 64, 65]), [Remember; 4]);
+            assert_eq!(steps(Retry::first(7, start), [1, 32, 96, 97]), [Wait, Admit, Repeat, Remember]);
+            assert_eq!(steps(Retry::admitted(7, start), [4, 5, 13, 97]), [Follow, Wait, Repeat, Remember]);
+            assert_eq!(steps(Retry::repeated(7, start), [0, 12, 13, 97]), [Wait, Wait, Repeat, Remember]);
+            let (other_flow, other_owner) = (Retry::first(8, start), Retry::first(7 | 1 << 16, start));
+            assert_eq!(steps(other_flow, [1, 2, 32, 33]), [Wait, Repeat, Repeat, Remember]);
+            assert_eq!(steps(other_owner, [1, 2, 96, 97]), [Remember; 4]);
         }
     }
 }

@@ -74,11 +74,11 @@ features! {
     /// The program samples dropped packets while a user watches them.
     DropStream: Node 1 << 6, Handled, [Samples, Sampling, Tap, SampleTokens];
     /// Samples say whether the node wants their flow, and mitigations spare such flows. The program also has [`Feature::Sampling`].
-    FlowTable: Node 1 << 7, Handled, [Flows, Trickle];
+    FlowTable: Node 1 << 7, Handled, [Flows, Trickle, Defence];
     /// Some entry matches on `connection`. Such a plan also has [`Feature::Continuing`].
-    Connections: Node 1 << 8, Handled, [Flows, Retries, Defence];
+    Connections: Node 1 << 8, Handled, [Flows, Retries, Defence, SourceTokens];
     /// Some entry challenges SYNs. Such a plan also has [`Feature::Continuing`].
-    Challenge: Node 1 << 9, Handled, [Retries, Defence, Trusted, Replies];
+    Challenge: Node 1 << 9, Handled, [Retries, Defence, Trusted, SourceTokens];
 }
 
 /// The word of [`Config`](crate::Config) that holds a feature.

@@ -39,22 +39,25 @@ pub mod flow_state {
     pub const EMPTY: u64 = 0;
     /// A RST or an ICMP error.
     pub const REJECTED: u64 = 1;
+    /// Nothing, but it has forwarded the flow to another host, whose answers may take another way.
+    pub const FORWARDED: u64 = 2;
     /// A SYN-ACK. The source may be forged.
-    pub const ACKNOWLEDGED: u64 = 2;
+    pub const ACKNOWLEDGED: u64 = 3;
     /// A SYN, or datagrams within one second. They may be a request, or the answer to a forged source.
-    pub const SENT: u64 = 3;
+    pub const SENT: u64 = 4;
     /// Datagrams in different seconds.
-    pub const CONVERSING: u64 = 4;
+    pub const CONVERSING: u64 = 5;
     /// TCP segments after the handshake.
-    pub const CONNECTED: u64 = 5;
+    pub const CONNECTED: u64 = 6;
     /// A FIN or a RST after the handshake.
-    pub const CLOSING: u64 = 6;
+    pub const CLOSING: u64 = 7;
 }
 
-use flow_state::{ACKNOWLEDGED, CLOSING, CONNECTED, CONVERSING, EMPTY, REJECTED, SENT};
+use flow_state::{ACKNOWLEDGED, CLOSING, CONNECTED, CONVERSING, EMPTY, FORWARDED, REJECTED, SENT};
 
 /// The binary logarithm of each state's lifetime in seconds, four bits each. A connection outlives TCP's default keepalive interval.
 const LIFETIMES: u64 = 3 << (4 * REJECTED)
+    | 5 << (4 * FORWARDED)
     | 5 << (4 * ACKNOWLEDGED)
     | 5 << (4 * SENT)
     | 9 << (4 * CONVERSING)
@@ -67,11 +70,16 @@ const RANK: u64 = 1 << 14;
 /// A rejection may replace only entries whose retention is below this.
 pub const REJECTION_REPLACES: u64 = 2 * RANK;
 
-/// Flags in the last argument of the program's function `is_wanted_flow`. The low eight bits hold the protocol.
+/// Flags in the last argument of the program's functions `is_wanted_flow` and `sluice_connection`. The low eight bits hold the protocol.
 pub mod flow_request {
     /// The TCP flags begin at this bit.
     pub const TCP_FLAGS_SHIFT: u32 = 8;
+    pub const SYN: u32 = 0x02 << TCP_FLAGS_SHIFT;
     pub const LATER_FRAGMENT: u32 = 1 << 16;
+    /// A flow that the node has forwarded counts as wanted.
+    pub const OR_FORWARDED: u32 = 1 << 17;
+    /// The rule admits retries. Only `sluice_connection` reads this flag.
+    pub const ADMITS_RETRIES: u32 = 1 << 18;
 }
 
 /// The keyed hash of a flow or a peer. It selects a bucket, and a tag within the bucket.
@@ -155,10 +163,11 @@ impl FlowEntry {
         if self.remaining(now) == 0 { EMPTY } else { self.state() }
     }
 
-    /// Whether the node wants an incoming packet of this flow. A repeated SYN proves nothing.
+    /// Whether the node wants an incoming packet of this flow. `request` has [`flow_request`] flags. A repeated SYN proves nothing.
     #[inline(always)]
-    pub const fn wants(self, is_syn: bool, now: u64) -> bool {
-        self.state_at(now) >= if is_syn { SENT } else { ACKNOWLEDGED }
+    pub const fn wants(self, request: u32, now: u64) -> bool {
+        let least = ACKNOWLEDGED - (request / flow_request::OR_FORWARDED & 1) as u64;
+        self.state_at(now) >= if request & flow_request::SYN != 0 { SENT } else { least }
     }
 
     /// Returns a renewed entry if this one, which has not expired, would do so soon. A stream that the node has requested with one
@@ -178,6 +187,7 @@ impl FlowEntry {
             (CONNECTED, REJECTED) | (CLOSING, CONNECTED) => packet.with_state(CLOSING),
             // Forged packets can provoke rejections, so a rejection does not end a flow.
             (SENT | CONVERSING | CLOSING, REJECTED) => self,
+            (REJECTED | ACKNOWLEDGED.., FORWARDED) => self,
             (CONVERSING, SENT) => packet.with_state(CONVERSING),
             (SENT, SENT) if self.time() != packet.time() => packet.with_state(CONVERSING),
             _ => packet,
@@ -193,7 +203,7 @@ impl FlowEntry {
             EMPTY => return 0,
             REJECTED => 1,
             SENT if self.port() != new.port() => 3,
-            ACKNOWLEDGED | SENT | CLOSING => 2,
+            FORWARDED | ACKNOWLEDGED | SENT | CLOSING => 2,
             _ => 4,
         };
         rank * RANK + self.remaining(new.time())
@@ -251,18 +261,20 @@ impl SampledFlow {
         self.0 & Self::DECAPSULATED != 0
     }
 
-    /// Reads the reaction from the flow's bucket, `waited` seconds after the packet arrived.
-    pub fn reaction(self, bucket: &FlowBucket, waited: u64) -> Reaction {
+    /// Reads the reaction from the flow's bucket, `waited` seconds after the packet arrived. Returns `None` if the node has only
+    /// forwarded the packet.
+    pub fn reaction(self, bucket: &FlowBucket, waited: u64) -> Option<Reaction> {
         let now = (self.0 >> KEY_BITS & TIME_MASK) + waited;
         let entry =
             bucket.iter().map(|word| FlowEntry(*word)).find(|entry| entry.has_tag_of(self.key().tag()));
-        match entry.map_or(EMPTY, |entry| entry.state_at(now)) {
+        Some(match entry.map_or(EMPTY, |entry| entry.state_at(now)) {
             _ if self.was_wanted() => Reaction::Wanted,
+            FORWARDED => return None,
             EMPTY => Reaction::Unanswered,
             REJECTED => Reaction::Rejected,
             ACKNOWLEDGED | SENT => Reaction::Answered,
             _ => Reaction::Accepted,
-        }
+        })
     }
 }
 

@@ -48,8 +48,9 @@ pub use classify::{
 pub use config::{Config, Dimension, RX_VLAN_TAG_CALL, dimension, features};
 pub use count::{Counted, Counter, MAX_SLOTS, STAGED_OFFSET, STATS, Stat, VERDICTS};
 pub use defence::{
-    REPLIES_PER_NETWORK, REPLY_BUCKETS, RETRIES_PER_SECOND, RETRY_SLOTS, Retry, RetryStep,
-    SYNS_PER_TRUSTED_SOURCE, SipHash, TRUST_SECONDS, TRUSTED_SLOTS, TrustedSource, defence_word,
+    NEW_FLOWS_PER_PEER, REPEATS_PER_SECOND, REPLIES_PER_NETWORK, RETRIES_PER_SECOND, RETRY_SLOTS, Retry,
+    RetryStep, SOURCE_BUCKETS, SYNS_PER_TRUSTED_SOURCE, SipHash, TRUST_SECONDS, TRUSTED_SLOTS, TrustedSource,
+    defence_result, defence_word,
 };
 pub use exception::{
     ERRNOS, EXCEPTION_ACTIONS, EXCEPTION_FORWARD, EXCEPTION_REDIRECT, EXCEPTION_TRANSMIT, EXCEPTIONS,

@@ -4,7 +4,7 @@
 //! list with the definitions in `ebpf/src/maps.rs`.
 
 use crate::count::{Counter, MAX_SLOTS, STATS, VERDICTS};
-use crate::defence::{REPLY_BUCKETS, RETRY_SLOTS, TRUSTED_SLOTS, TrustedSource, defence_word};
+use crate::defence::{RETRY_SLOTS, SOURCE_BUCKETS, TRUSTED_SLOTS, TrustedSource, defence_word};
 use crate::failsafe::{Bucket, ControlPeer, FAILSAFE_BUCKETS, MAX_NODE_SET, NodeAddress};
 use crate::flow::{FLOW_BUCKETS, FlowBucket, PEER_BUCKETS, TRICKLE_BUCKETS};
 use crate::limit::{BucketGroup, FullAt, LIMIT_BUCKETS, LIMIT_GROUPS, LIMIT_REGIONS};
@@ -79,7 +79,7 @@ shared_maps! {
     Defence: "DEFENCE", "defence", OnDemand, array::<u64>(defence_word::COUNT), Full;
     Retries: "RETRIES", "retries", OnDemand, array::<u64>(RETRY_SLOTS), Full;
     Trusted: "TRUSTED", "trusted", OnDemand, array::<TrustedSource>(TRUSTED_SLOTS), Full;
-    Replies: "REPLIES", "replies", OnDemand, array::<FullAt>(REPLY_BUCKETS), Full;
+    SourceTokens: "SOURCE_TOKENS", "source_tokens", OnDemand, array::<FullAt>(SOURCE_BUCKETS), Full;
 }
 
 /// When the agent creates and pins a map.

@@ -5,15 +5,17 @@ use aya_ebpf::bindings::xdp_md;
 use aya_ebpf::helpers::generated::bpf_xdp_adjust_tail;
 use sluice_abi::Feature;
 
-use super::{ACK, cookie, period};
+use super::segment::{ACK, Segment, period};
 use crate::constants::enabled;
 use crate::frame::{Access, Frame};
 use crate::packet::{Packet, protocol};
 use crate::tunnel::headers::{checksum, ipv4, ipv6_start};
 
-const TCP_HEADER: u32 = 20;
+pub(super) const TCP_HEADER: u32 = 20;
 /// The first two words of the IPv4 header: no options, 40 bytes in all, and the flag Don't Fragment.
 const IPV4_START: [u32; 2] = [0x4500_0028u32.to_be(), 0x0000_4000u32.to_be()];
+/// A longer rest of the SYN is cut off. A shorter one stays behind the IP packet as padding, which saves a call.
+const MAX_PADDING: i32 = 24;
 
 /// Returns the verdict.
 #[unsafe(no_mangle)]
@@ -30,33 +32,46 @@ pub extern "C" fn send_challenge(context: *mut xdp_md, packet: *const Packet) ->
 
 #[inline(always)]
 fn rewrite(frame: Frame, packet: &Packet) -> Option<()> {
-    let network = packet.network as usize & 0x1f;
-    let transport = network + if packet.is_v6() { 40 } else { 20 };
-    frame.write(transport, segment(packet))?;
-    if packet.is_v6() {
-        let (from, to) = (packet.destination.map(u64::to_be), packet.source.map(u64::to_be));
-        frame.write(network, [ipv6_start(0, TCP_HEADER, protocol::TCP), from[0], from[1], to[0], to[1]])?;
+    let (network, syn) = (packet.network as usize & 0x1f, Segment::of(packet));
+    let transport = network + if syn.is_v6 { 40 } else { 20 };
+    frame.write(transport, tcp_header(&syn))?;
+    if syn.is_v6 {
+        frame.write(network, ipv6_header(&syn))?;
     } else {
-        let addresses = [packet.destination[1], packet.source[1]].map(|low| (low as u32).to_be());
-        frame.write(network, ipv4(IPV4_START[0], IPV4_START[1], protocol::TCP, addresses))?;
+        frame.write(network, ipv4_header(&syn))?;
     }
+    finish(frame, packet.length as i32 - (transport as u32 + TCP_HEADER) as i32)
+}
+
+/// Turns the frame around, and removes the `excess` bytes behind the new headers.
+#[inline(always)]
+pub(super) fn finish(frame: Frame, excess: i32) -> Option<()> {
     frame.swap_macs()?;
-    let excess = packet.length as i32 - (transport as u32 + TCP_HEADER) as i32;
     // SAFETY: the context is the one that the kernel gave, and no pointer into the frame is used afterwards.
-    (excess <= 0 || unsafe { bpf_xdp_adjust_tail(frame.context(), -excess) } == 0).then_some(())
+    (excess <= MAX_PADDING || unsafe { bpf_xdp_adjust_tail(frame.context(), -excess) } == 0).then_some(())
 }
 
 #[inline(always)]
-fn segment(packet: &Packet) -> [u32; 5] {
-    let (acknowledged, ports) =
-        (cookie(packet, period()), packet.destination_port << 16 | packet.source_port);
-    let flags = 5 << 28 | ACK << 16;
+pub(super) fn ipv4_header(syn: &Segment) -> [u32; 5] {
+    let addresses = [syn.destination[1], syn.source[1]].map(|low| (low as u32).to_be());
+    ipv4(IPV4_START[0], IPV4_START[1], protocol::TCP, addresses)
+}
+
+#[inline(always)]
+pub(super) fn ipv6_header(syn: &Segment) -> [u64; 5] {
+    let (from, to) = (syn.destination.map(u64::to_be), syn.source.map(u64::to_be));
+    [ipv6_start(0, TCP_HEADER, protocol::TCP), from[0], from[1], to[0], to[1]]
+}
+
+#[inline(always)]
+pub(super) fn tcp_header(syn: &Segment) -> [u32; 5] {
+    let (acknowledged, ports, flags) = (syn.cookie(period()), syn.ports.rotate_left(16), 5 << 28 | ACK << 16);
     // The 0xffff of an IPv4-mapped address is zero in ones' complement, so one sum serves both families.
     let halves = |word: u64| (word >> 32) + (word as u32 as u64);
-    let addresses = halves(packet.source[0])
-        + halves(packet.source[1])
-        + halves(packet.destination[0])
-        + halves(packet.destination[1]);
+    let addresses = halves(syn.source[0])
+        + halves(syn.source[1])
+        + halves(syn.destination[0])
+        + halves(syn.destination[1]);
     let sum =
         addresses + (protocol::TCP + TCP_HEADER) as u64 + ports as u64 + acknowledged as u64 + flags as u64;
     [ports, 0, acknowledged, flags, checksum(sum) << 16].map(u32::to_be)

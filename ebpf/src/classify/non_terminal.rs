@@ -17,6 +17,12 @@ use crate::frame::Context;
 use crate::maps::{ENTRIES, MARKS};
 use crate::packet::Packet;
 use crate::tree_scratch::Found;
+#[cfg(not(feature = "tc"))]
+use crate::{
+    constants::{defends_failsafe, sparing_entries},
+    flow_table::unknown::test_retry,
+    packet::connection,
+};
 
 /// At most 64 filters are left early, 64 rules continue, each checked rule fails, each of the 16 words ends, and one entry decides.
 const MOST_STEPS: u32 = 64 + 64 + MAX_CHECKED_RULES as u32 + WORDS as u32 + 1;
@@ -142,13 +148,16 @@ impl Fate {
     /// Applies a matching entry. It counts last and in one place, so that few values have to survive a call on the stack.
     #[inline(always)]
     fn look_at(&mut self, index: u32, entry: &Entry) -> Then {
-        if enabled(Feature::Connections)
-            && entry.flags & entry_flags::CONNECTION & !self.packet().connection as u8 != 0
-        {
-            return Then::NextEntry;
+        #[cfg(not(feature = "tc"))]
+        if let Some(then) = self.skip_for_failsafe(index, entry) {
+            return then;
         }
         let is_checked = enabled(Feature::Checks) && entry.flags & entry_flags::CHECKED != 0;
         if is_checked && checks_hold(self.context, self.packet, index) == 0 {
+            return Then::NextEntry;
+        }
+        #[cfg(not(feature = "tc"))]
+        if enabled(Feature::Connections) && !self.has_connection(entry) {
             return Then::NextEntry;
         }
         let action = match effective(self.packet(), entry) {
@@ -169,6 +178,33 @@ impl Fate {
         then
     }
 
+    /// A packet for the failsafe meets only the defences of mitigations, and their exemptions.
+    #[cfg(not(feature = "tc"))]
+    #[inline(always)]
+    fn skip_for_failsafe(&self, index: u32, entry: &Entry) -> Option<Then> {
+        if !defends_failsafe() || self.packet().connection & connection::DEFENDED_FAILSAFE == 0 {
+            None
+        } else if index >= sparing_entries() {
+            Some(Then::Nothing)
+        } else {
+            let is_pattern =
+                entry.action == EntryAction::Drop as u8 && entry.flags & entry_flags::CONNECTION == 0;
+            is_pattern.then_some(Then::NextEntry)
+        }
+    }
+
+    /// Evaluates the match `connection`.
+    #[cfg(not(feature = "tc"))]
+    #[inline(always)]
+    fn has_connection(&self, entry: &Entry) -> bool {
+        let is_untested = self.packet().connection & (connection::UNKNOWN | connection::RETRY_TESTED)
+            == connection::UNKNOWN;
+        if entry.flags & entry_flags::UNKNOWN != 0 && is_untested {
+            test_retry(self.packet);
+        }
+        entry.flags & entry_flags::CONNECTION & !self.packet().connection as u8 == 0
+    }
+
     #[inline(always)]
     fn is_over_limit(&self, entry: &Entry) -> bool {
         enabled(Feature::Limits) && limit::charge_packet(self.context, self.packet, entry.setting.into()) != 0
@@ -178,7 +214,7 @@ impl Fate {
     #[inline(always)]
     fn is_spared(&self, index: u32, entry: &Entry) -> bool {
         enabled(Feature::FlowTable)
-            && index < crate::constants::sparing_entries()
+            && index < sparing_entries()
             && super::spare::is_spared(self.packet, entry.filter.into(), entry.flags.into()) != 0
     }
 

@@ -1,7 +1,7 @@
 //! Exempts packets from a mitigation's Drop rules: those of wanted flows, those that a backend must judge, and a trickle of the others.
 
 use aya_ebpf::helpers::generated::bpf_ktime_get_coarse_ns;
-use sluice_abi::{TRICKLE_BUCKETS, TRICKLE_PER_SECOND, entry_flags};
+use sluice_abi::{TRICKLE_BUCKETS, TRICKLE_PER_SECOND, entry_flags, flow_request};
 
 use crate::flow_table::wanted::is_wanted;
 use crate::maps::TRICKLE;
@@ -20,10 +20,11 @@ use crate::token_bucket::take_packet;
 pub extern "C" fn is_spared(packet: *const Packet, filter: u32, flags: u32) -> u32 {
     // SAFETY: the caller's packet, or null in the verifier's eyes.
     let Some(packet) = (unsafe { packet.as_ref() }).filter(|packet| packet.staged == 0) else { return 0 };
-    if flags & entry_flags::NEEDS_FLOW as u32 != 0 && packet.connection & FORWARDED != 0 {
+    let needs_flow = flags / entry_flags::NEEDS_FLOW as u32 & 1;
+    if needs_flow != 0 && packet.connection & FORWARDED != 0 {
         return 1;
     }
-    (is_wanted(packet) || was_chosen() && trickles(filter)) as u32
+    (is_wanted(packet, needs_flow * flow_request::OR_FORWARDED) || was_chosen() && trickles(filter)) as u32
 }
 
 #[inline(always)]

@@ -4,13 +4,15 @@ use core::mem::MaybeUninit;
 
 use aya_ebpf::macros::classifier;
 use aya_ebpf::programs::TcContext;
-use sluice_abi::flow_state::{ACKNOWLEDGED, CLOSING, CONNECTED, CONVERSING, REJECTED, SENT};
+use sluice_abi::defence_word::RECORDED_INTERFACES;
+use sluice_abi::flow_state::{ACKNOWLEDGED, CLOSING, CONNECTED, CONVERSING, FORWARDED, REJECTED, SENT};
 use sluice_abi::{FLOW_WAYS, FlowEntry, REJECTION_REPLACES, kind};
 
 use super::{Bucket, Flow, SYN, now};
 use crate::barrier::computed;
 use crate::established::icmp_error;
 use crate::frame::{Access, Context, Frame};
+use crate::maps::DEFENCE;
 use crate::packet::{Packet, SPECIAL, ether_type, protocol};
 use crate::parse::{Ipv4, Ipv6, parse};
 
@@ -26,11 +28,46 @@ const ACK: u32 = 0x10;
 #[inline(always)]
 pub fn sluice_record(context: TcContext) -> i32 {
     let context = context.skb.skb;
+    // SAFETY: the context is the one that the kernel gave.
+    let ingress = unsafe { (*context).ingress_ifindex };
+    if ingress != 0 && has_recorder(ingress) {
+        record_forwarded(context);
+    }
     match plain(Frame::new(context).by(Access::FirstBuffer)) {
         Some((flow, state)) => record(flow, state),
         None => _ = record_parsed(context),
     }
     GO_ON
+}
+
+#[inline(always)]
+fn has_recorder(interface: u32) -> bool {
+    // SAFETY: an aligned word of the map, which the agent writes.
+    let interfaces = DEFENCE.get_ptr(RECORDED_INTERFACES).map_or(0, |word| unsafe { word.read_volatile() });
+    interfaces >> (interface % 64) & 1 != 0
+}
+
+/// Records a packet that came from a network under the flow by which it came in. The result is unused.
+#[unsafe(no_mangle)]
+#[inline(never)]
+pub extern "C" fn record_forwarded(context: *mut Context) -> u32 {
+    let mut place = MaybeUninit::uninit();
+    let Some(packet) = read(context, &mut place).filter(|packet| packet.family != kind::FAMILY_NONE) else {
+        return 0;
+    };
+    let flow = Flow::incoming(packet);
+    let [key, _] = flow.keys();
+    refresh(key.flow_bucket(), FlowEntry::new(key, flow.ports as u16, now(), FORWARDED));
+    1
+}
+
+/// Returns `None` if the packet is malformed.
+#[inline(always)]
+fn read(context: *mut Context, place: &mut MaybeUninit<Packet>) -> Option<&Packet> {
+    Packet::hand_over(place, 0);
+    Packet::unread(place, context);
+    // SAFETY: the packet was just set.
+    (parse(context, place.as_mut_ptr()) == 0).then(|| unsafe { place.assume_init_ref() })
 }
 
 /// Reads unfragmented TCP or UDP without VLAN tags, IP options or extension headers. Returns its flow and its state.
@@ -77,15 +114,11 @@ fn state_of_segment(flags: u32) -> u64 {
 #[inline(never)]
 pub extern "C" fn record_parsed(context: *mut Context) -> u32 {
     let mut place = MaybeUninit::uninit();
-    Packet::hand_over(&mut place, 0);
-    Packet::unread(&mut place, context);
-    let is_malformed = parse(context, place.as_mut_ptr()) != 0;
-    // SAFETY: the packet was just set.
-    let packet = unsafe { place.assume_init_ref() };
-    if !is_malformed && let Some((flow, state)) = parsed(Frame::new(context), packet) {
+    let Some(packet) = read(context, &mut place) else { return 0 };
+    if let Some((flow, state)) = parsed(Frame::new(context), packet) {
         record(flow, state);
     }
-    is_malformed as u32
+    1
 }
 
 #[inline(always)]

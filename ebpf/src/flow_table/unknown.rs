@@ -1,16 +1,21 @@
-//! Evaluates the match `connection` before the rules run.
+//! Evaluates the match `connection`.
 
-use sluice_abi::{Feature, defence_word, kind};
+use sluice_abi::defence_result::{KNOWN, UNDECIDED};
+use sluice_abi::flow_request::{ADMITS_RETRIES, LATER_FRAGMENT, OR_FORWARDED};
+use sluice_abi::{Feature, FlowKey, NEW_FLOWS_PER_PEER, defence_result, defence_word, kind};
 
-use super::wanted::{flow_of, is_wanted};
+use super::wanted::{covers, has_flow, is_wanted, live_peer};
+use super::{Flow, now};
 use crate::constants::enabled;
 use crate::hash::mix;
 use crate::maps::DEFENCE;
-use crate::packet::Packet;
-use crate::packet::connection::{FORWARDED, UNKNOWN, UNREQUESTED};
-use crate::retry::admits_retry;
+use crate::packet::connection::{FORWARDED, OF_PEER, RETRY_TESTED, UNKNOWN, UNREQUESTED};
+use crate::packet::{Packet, protocol};
+use crate::retry::{Slot, admits_retry};
+use crate::source_bucket::SourceBucket;
 
-/// Sets [`UNREQUESTED`] and [`UNKNOWN`]. A test run has no flows, so every IP packet gets both. The result is unused.
+/// Sets [`UNREQUESTED`], [`UNKNOWN`] and [`OF_PEER`] before the rules run. A test run has no flows, so every IP packet is unknown.
+/// The result is unused.
 #[unsafe(no_mangle)]
 #[inline(never)]
 pub extern "C" fn note_unknown_flow(packet: *mut Packet) -> u32 {
@@ -21,13 +26,60 @@ pub extern "C" fn note_unknown_flow(packet: *mut Packet) -> u32 {
         return 0;
     }
     if packet.staged != 0 {
-        packet.connection |= UNREQUESTED | UNKNOWN;
-    } else if packet.connection & FORWARDED == 0 && is_complete() && !is_wanted(packet) {
-        let [flow, _] = flow_of(packet).keys();
-        let is_retry = admits_retry(mix(flow.bits(), 0), 0) != 0;
-        packet.connection |= if is_retry { UNREQUESTED } else { UNREQUESTED | UNKNOWN };
+        packet.connection |= UNREQUESTED | UNKNOWN | RETRY_TESTED;
+    } else if packet.connection & FORWARDED == 0 && is_complete() && !is_wanted(packet, OR_FORWARDED) {
+        // The node wants a later fragment from any of its peers.
+        let is_of_peer = packet.protocol == protocol::UDP && is_wanted(packet, LATER_FRAGMENT);
+        packet.connection |= UNREQUESTED | UNKNOWN | is_of_peer as u32 * OF_PEER;
     }
     1
+}
+
+/// Clears [`UNKNOWN`] if the packet is admitted. It runs at the first entry that asks, so that other packets use no budget. The result
+/// is unused.
+#[unsafe(no_mangle)]
+#[inline(never)]
+pub extern "C" fn test_retry(packet: *mut Packet) -> u32 {
+    // SAFETY: the caller's packet, or null in the verifier's eyes.
+    let Some(packet) = (unsafe { packet.as_mut() }).filter(|_| enabled(Feature::Connections)) else {
+        return 0;
+    };
+    packet.connection |= RETRY_TESTED;
+    let flow = Flow::incoming(packet);
+    let keys = flow.keys();
+    let hash = retry_hash(keys, flow.ports, flow.protocol);
+    let is_new_flow = packet.connection & OF_PEER != 0
+        && SourceBucket::of(hash).is_some_and(SourceBucket::take::<NEW_FLOWS_PER_PEER>);
+    if is_new_flow || admits_retry(hash, 0) != 0 {
+        packet.connection &= !UNKNOWN;
+    }
+    1
+}
+
+/// Evaluates the match in the generated fast path, into which the agent copies this program. It takes the arguments of
+/// `is_wanted_flow`, and returns a `defence_result`.
+#[unsafe(no_mangle)]
+#[unsafe(link_section = "xdp.frags")]
+pub extern "C" fn sluice_connection(ports: u32, high: u64, low: u64, request: u32) -> u32 {
+    let keys @ [flow, peer] = Flow { remote: [high, low], ports, protocol: request & 0xff }.keys();
+    let Some(slot) = Slot::of(retry_hash(keys, ports, request & 0xff)) else { return UNDECIDED };
+    let now = now();
+    if has_flow(flow, request, now) || !is_complete() {
+        return KNOWN;
+    }
+    match live_peer(peer, request, now) {
+        Some(peer) if covers(peer, ports, request) => KNOWN,
+        _ if request & ADMITS_RETRIES == 0 => defence_result::UNKNOWN,
+        None if !slot.may_admit(0) => defence_result::UNKNOWN,
+        _ => UNDECIDED,
+    }
+}
+
+/// A UDP client may retry from another port, so its address and the service own the slot. Any other flow owns one itself.
+#[inline(always)]
+fn retry_hash([flow, peer]: [FlowKey; 2], ports: u32, protocol: u32) -> u64 {
+    let owner = if protocol == protocol::UDP { peer } else { flow };
+    mix(owner.bits(), (ports as u64) << 48) & !0xffff | flow.bits() & 0xffff
 }
 
 #[inline(always)]

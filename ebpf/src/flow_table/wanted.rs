@@ -20,20 +20,36 @@ pub extern "C" fn is_wanted_flow(ports: u32, high: u64, low: u64, request: u32) 
     // One register instead of two keeps this function, which ends the deepest chain of calls, within 32 bytes of stack.
     let packed = opaque((ports as u64) << 32 | request as u64);
     let (now, request) = (now(), packed as u32);
-    if let Some((place, entry)) = find(flow.flow_bucket(), flow)
-        && entry.wants(request >> TCP_FLAGS_SHIFT & SYN != 0, now)
-    {
-        if let Some(renewed) = entry.renewed(now).filter(|_| request & 0xff != protocol::TCP) {
-            // SAFETY: an aligned word of the map.
-            unsafe { place.write_volatile(renewed.0) };
-        }
-        return 1;
+    let is_of_peer =
+        || live_peer(peer, request, now).is_some_and(|peer| covers(peer, (packed >> 32) as u32, request));
+    (has_flow(flow, request, now) || is_of_peer()) as u32
+}
+
+/// Whether the flow's own entry wants the packet. It renews the entry of a datagram's flow.
+#[inline(always)]
+pub(super) fn has_flow(flow: FlowKey, request: u32, now: u64) -> bool {
+    let Some((place, entry)) = find(flow.flow_bucket(), flow).filter(|(_, entry)| entry.wants(request, now))
+    else {
+        return false;
+    };
+    if let Some(renewed) = entry.renewed(now).filter(|_| request & 0xff != protocol::TCP) {
+        // SAFETY: an aligned word of the map.
+        unsafe { place.write_volatile(renewed.0) };
     }
-    if request & 0xff != protocol::UDP {
-        return 0;
-    }
-    let Some((_, peer)) = find(peer.peer_bucket(), peer) else { return 0 };
-    (peer.wants(false, now) && (request & LATER_FRAGMENT != 0 || peer.port() == (packed >> 32) as u16)) as u32
+    true
+}
+
+/// Returns the entry of a UDP packet's source, if the node has recently sent UDP to it.
+#[inline(always)]
+pub(super) fn live_peer(peer: FlowKey, request: u32, now: u64) -> Option<FlowEntry> {
+    (request & 0xff == protocol::UDP).then_some(())?;
+    find(peer.peer_bucket(), peer).map(|(_, entry)| entry).filter(|entry| entry.wants(0, now))
+}
+
+/// Whether a peer's entry makes the packet wanted: it is a later fragment, or belongs to a tunnel.
+#[inline(always)]
+pub(super) fn covers(peer: FlowEntry, ports: u32, request: u32) -> bool {
+    request & LATER_FRAGMENT != 0 || peer.port() == ports as u16
 }
 
 /// Returns the key's entry, and its address in the table.
@@ -72,15 +88,16 @@ pub extern "C" fn note_quoted_flow(context: *mut Context, packet: *mut Packet) -
     1
 }
 
+/// `more` has further `flow_request` flags.
 #[inline(always)]
-pub fn is_wanted(packet: &Packet) -> bool {
+pub fn is_wanted(packet: &Packet, more: u32) -> bool {
     if packet.connection & QUOTES_WANTED != 0 {
         return true;
     }
-    let Flow { remote: [high, low], ports, protocol } = flow_of(packet);
+    let Flow { remote: [high, low], ports, protocol } = Flow::incoming(packet);
     let later = if packet.is_later() { LATER_FRAGMENT } else { 0 };
     let flags = if protocol == protocol::TCP { packet.tcp_flags & SYN } else { 0 };
-    is_wanted_flow(ports, high, low, protocol & 0xff | flags << TCP_FLAGS_SHIFT | later) != 0
+    is_wanted_flow(ports, high, low, protocol & 0xff | flags << TCP_FLAGS_SHIFT | later | more) != 0
 }
 
 /// Returns what the agent needs in order to look the packet's flow up later, or 0 for a packet without an IP header.
@@ -89,18 +106,7 @@ pub fn sampled_flow(packet: &Packet) -> u64 {
     if packet.family == kind::FAMILY_NONE {
         return 0;
     }
-    let was_wanted = is_wanted(packet);
-    let [key, _] = flow_of(packet).keys();
+    let was_wanted = is_wanted(packet, 0);
+    let [key, _] = Flow::incoming(packet).keys();
     SampledFlow::new(key, now(), was_wanted, packet.decapsulated != 0).to_word()
-}
-
-#[inline(always)]
-pub(super) fn flow_of(packet: &Packet) -> Flow {
-    let ports = [packet.source_port as u16, packet.destination_port as u16];
-    Flow::of_parsed(
-        packet.family,
-        packet.source,
-        packet.protocol,
-        if packet.is_later() { [0; 2] } else { ports },
-    )
 }

@@ -37,6 +37,8 @@ pub enum Flows {
     One,
     /// Another IPv4 source address and source port each time; the frame has neither VLAN tags nor options.
     Many,
+    /// Like `Many`, with unicast sources that also differ from those of earlier runs.
+    Forged,
     /// One of these each time, in an order that looks random; the frame as above.
     Some(Vec<Flow>),
     /// One of these IPv6 source addresses each time, likewise.
@@ -133,6 +135,7 @@ fn wrap(program: BorrowedFd<'_>, frame: &[u8], flows: &Flows) -> Result<Repeatab
     let table = match flows {
         Flows::Some(flows) => Some(new_array("flows", bytemuck::cast_slice(flows), size_of::<Flow>())?),
         Flows::SomeV6(sources) => Some(new_array("flows", sources.as_flattened(), size_of::<[u8; 16]>())?),
+        Flows::Forged => Some(new_array("number", &[0; 8], 8)?),
         Flows::One | Flows::Many => None,
     };
     let maps = Maps {

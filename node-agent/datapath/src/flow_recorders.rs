@@ -115,6 +115,7 @@ impl FlowRecorders {
         }
         self.is_complete = !interfaces.is_empty() && problems.is_empty();
         if let Some(recorder) = &self.recorder {
+            recorder.completeness.set_interfaces(self.attached.keys().copied());
             recorder.completeness.set_recording(self.is_complete);
         }
         self.seeded_at = self.seeded_at.filter(|_| self.is_complete);
@@ -134,12 +135,12 @@ impl FlowRecorders {
         self.attached.iter().filter_map(damage).collect()
     }
 
-    /// Returns what the node has done about a packet that arrived `waited` ago.
+    /// Returns what the node has done about a packet that arrived `waited` ago. Returns `None` if it cannot tell.
     pub fn reaction(&self, flow: SampledFlow, waited: Duration) -> Option<Reaction> {
         let (recorder, mut bucket): (_, FlowBucket) = (self.recorder.as_ref()?, [0; FLOW_WAYS]);
         let index = flow.key().flow_bucket().to_ne_bytes();
         bpf::lookup(recorder.table.as_fd(), &index, bytemuck::bytes_of_mut(&mut bucket)).ok()?;
-        Some(flow.reaction(&bucket, waited.as_secs()))
+        flow.reaction(&bucket, waited.as_secs())
     }
 
     /// Starts a thread that adds the open connections to the table, if that is due.
@@ -190,10 +191,10 @@ impl FlowRecorders {
 
 impl Recorder {
     fn load(root: &Path, seed: u64) -> Result<Recorder> {
-        let table = open_shared(root, SharedMap::Flows)?;
-        let program = load_flow_recorder(table.as_fd(), seed)?;
+        let (table, words) = (open_shared(root, SharedMap::Flows)?, open_shared(root, SharedMap::Defence)?);
+        let program = load_flow_recorder(table.as_fd(), words.as_fd(), seed)?;
         let id = bpf::id(program.as_fd(), Kind::Program).context(|| "querying the flow recorder".into())?;
-        let completeness = Arc::new(Completeness::new(open_shared(root, SharedMap::Defence)?));
+        let completeness = Arc::new(Completeness::new(words));
         Ok(Recorder { program, id, table, completeness })
     }
 }

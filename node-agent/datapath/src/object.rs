@@ -28,7 +28,14 @@ pub const MARK_PROGRAM: &str = "sluice_mark";
 pub const FLOW_RECORDER: &str = "sluice_record";
 
 /// Programs that are never loaded by themselves. The generator copies their instructions into the fast path.
-pub const SNIPPETS: [&str; 3] = ["sluice_balance", "sluice_set_front", "sluice_limit"];
+pub const SNIPPETS: [&str; 6] = [
+    "sluice_balance",
+    "sluice_set_front",
+    "sluice_limit",
+    "sluice_connection",
+    "sluice_challenge_v4",
+    "sluice_challenge_v6",
+];
 
 pub fn object(hook: Hook) -> &'static [u8] {
     if hook == Hook::Xdp { OBJECT } else { TC_OBJECT }

@@ -32,8 +32,8 @@ fn outgoing_packets_advance_the_state() {
 #[test]
 fn a_syn_ack_makes_the_rest_of_the_handshake_wanted_but_not_another_syn() {
     let entry = sent(&[(7, ACKNOWLEDGED)]);
-    assert!(entry.wants(false, 7) && !entry.wants(true, 7));
-    assert!(!sent(&[(7, REJECTED)]).wants(false, 7) && !FlowEntry(0).wants(false, 0));
+    assert!(entry.wants(0, 7) && !entry.wants(flow_request::SYN, 7));
+    assert!(!sent(&[(7, REJECTED)]).wants(0, 7) && !FlowEntry(0).wants(0, 0));
 }
 
 #[test]
@@ -41,19 +41,19 @@ fn a_requested_stream_stays_wanted_while_it_lasts() {
     let mut entry = sent(&[(7, SENT)]);
     assert_eq!(entry.renewed(9), None);
     for now in (10..300).step_by(20) {
-        assert!(entry.wants(false, now));
+        assert!(entry.wants(0, now));
         entry = entry.renewed(now).unwrap_or(entry);
     }
-    assert!(entry.state() == SENT && !entry.wants(false, 330));
+    assert!(entry.state() == SENT && !entry.wants(0, 330));
 }
 
 #[test]
 fn entries_expire_even_when_the_clock_wraps() {
     for start in [7, TIME_MASK - 3] {
         let (request, connection) = (sent(&[(start, SENT)]), sent(&[(start, CONNECTED)]));
-        assert!(request.wants(false, start - 1) && request.wants(false, start + 25));
-        assert!(!request.wants(false, start + 35));
-        assert!(connection.wants(false, start + 7_500) && !connection.wants(false, start + 9_000));
+        assert!(request.wants(0, start - 1) && request.wants(0, start + 25));
+        assert!(!request.wants(0, start + 35));
+        assert!(connection.wants(0, start + 7_500) && !connection.wants(0, start + 9_000));
     }
 }
 
@@ -84,6 +84,16 @@ fn a_sample_gets_the_reaction_that_followed_it() {
         (&[(8, ACKNOWLEDGED)], Reaction::Answered),
         (&[(7, ACKNOWLEDGED), (7, CONNECTED)], Reaction::Accepted),
     ] {
-        assert_eq!(flow.reaction(&[1, 2, sent(packets).0, 0, 0, 0, 0, 0], 0), reaction, "{packets:?}");
+        assert_eq!(flow.reaction(&[1, 2, sent(packets).0, 0, 0, 0, 0, 0], 0), Some(reaction), "{packets:?}");
+    }
+}
+
+#[test]
+fn a_forwarded_flow_has_no_reaction_until_an_answer_passes() {
+    let (flow, forwarded) = (SampledFlow::new(KEY, 7, false, false), sent(&[(7, FORWARDED)]));
+    assert_eq!(flow.reaction(&[forwarded.0; FLOW_WAYS], 0), None);
+    assert!(forwarded.wants(flow_request::OR_FORWARDED, 7) && !forwarded.wants(0, 7));
+    for answer in [REJECTED, ACKNOWLEDGED, SENT, CONNECTED] {
+        assert_eq!(sent(&[(7, FORWARDED), (7, answer), (8, FORWARDED)]).state(), answer);
     }
 }

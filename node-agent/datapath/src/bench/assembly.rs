@@ -100,16 +100,23 @@ pub fn trie(map: BorrowedFd<'_>) -> Vec<bpf_insn> {
     ]
 }
 
-/// Register 2 holds the frame's start, 3 its end, 5 the address of the number of the frame.
-pub fn generator(frame: &[u8], number: BorrowedFd<'_>, sends: bool) -> Vec<bpf_insn> {
-    let mut written = restore(frame);
-    written.extend([
-        one(LOAD_MAP, 5, VALUE_BY_DESCRIPTOR, 0, number.as_raw_fd()),
+/// Counts the frame in the map `number`, and leaves the count in register 4, spread over 32 bits.
+fn next_number(number: i32) -> [bpf_insn; 6] {
+    [
+        one(LOAD_MAP, 5, VALUE_BY_DESCRIPTOR, 0, number),
         one(0, 0, 0, 0, 0),
         one(LOAD_U32, 4, 5, 0, 0),
         one(ADD_CONSTANT, 4, 0, 0, 1),
         one(STORE_U32, 5, 4, 0, 0),
         one(MULTIPLY_CONSTANT_32, 4, 0, 0, SPREAD),
+    ]
+}
+
+/// Register 2 holds the frame's start, and 3 its end.
+pub fn generator(frame: &[u8], number: BorrowedFd<'_>, sends: bool) -> Vec<bpf_insn> {
+    let mut written = restore(frame);
+    written.extend(next_number(number.as_raw_fd()));
+    written.extend([
         one(SHIFT_RIGHT_CONSTANT, 4, 0, 0, 16),
         one(AND_CONSTANT, 4, 0, 0, SPECIAL),
         one(OR_CONSTANT, 4, 0, 0, UNSPECIAL),
@@ -192,6 +199,15 @@ fn vary(flows: &Flows, table: Option<i32>) -> Vec<bpf_insn> {
         (Flows::Many, _) => {
             let stores = [one(STORE_U32, 2, 4, SOURCE_ADDRESS, 0), one(STORE_U16, 2, 4, SOURCE_PORT, 0)];
             number.into_iter().chain(stores).collect()
+        }
+        (Flows::Forged, Some(number)) => {
+            let stores = [
+                one(STORE_U16, 2, 4, SOURCE_PORT, 0),
+                one(AND_CONSTANT, 4, 0, 0, SPECIAL | !0xffff),
+                one(OR_CONSTANT, 4, 0, 0, UNSPECIAL),
+                one(STORE_U32, 2, 4, SOURCE_ADDRESS, 0),
+            ];
+            next_number(number).into_iter().chain(stores).collect()
         }
         (Flows::Some(flows), Some(table)) => {
             let words = [(0, SOURCE_ADDRESS), (4, SOURCE_PORT)];

@@ -3,7 +3,7 @@
 use std::os::fd::{AsFd, OwnedFd};
 use std::sync::{Mutex, PoisonError};
 
-use sluice_abi::defence_word::FLOWS_COMPLETE;
+use sluice_abi::defence_word::{FLOWS_COMPLETE, RECORDED_INTERFACES};
 
 use crate::bpf;
 
@@ -23,23 +23,24 @@ impl Completeness {
         let mut known = self.is_recording.lock().unwrap_or_else(PoisonError::into_inner);
         *known = is_recording;
         if !is_recording {
-            self.write(false);
+            self.write(FLOWS_COMPLETE, 0);
         }
     }
 
     /// Notes that the table has got the open connections.
     pub fn set_seeded(&self) {
         let is_recording = self.is_recording.lock().unwrap_or_else(PoisonError::into_inner);
-        self.write(*is_recording);
+        self.write(FLOWS_COMPLETE, u64::from(*is_recording));
     }
 
-    fn write(&self, is_complete: bool) {
-        if let Err(error) = bpf::update(
-            self.map.as_fd(),
-            &FLOWS_COMPLETE.to_ne_bytes(),
-            &u64::from(is_complete).to_ne_bytes(),
-        ) {
-            tracing::warn!(%error, "cannot tell the program whether the flow table is complete");
+    /// Tells the recorder which interfaces lead to networks, so that it recognises the packets that the node forwards.
+    pub fn set_interfaces(&self, interfaces: impl Iterator<Item = u32>) {
+        self.write(RECORDED_INTERFACES, interfaces.fold(0, |bits, ifindex| bits | 1 << (ifindex % 64)));
+    }
+
+    fn write(&self, word: u32, value: u64) {
+        if let Err(error) = bpf::update(self.map.as_fd(), &word.to_ne_bytes(), &value.to_ne_bytes()) {
+            tracing::warn!(%error, "cannot tell the programs what the flow table covers");
         }
     }
 }

@@ -6,6 +6,7 @@
 //! The code applies the rules in order. Wherever it cannot go on, it defers: it falls through to the pipeline, and tells it the
 //! first entry that it has not applied (`sluice_abi::handover`). `stages.rs` says what the code does for each stage.
 
+mod challenge;
 mod compare;
 mod emitter;
 mod ending;
@@ -73,10 +74,9 @@ impl FastPath {
             emitter.code.bind(start);
             headers::check_version(&mut emitter, is_v6);
             for (shape, rules) in self.shapes.iter().filter(|(shape, _)| shape.is_v6 == is_v6) {
-                let (other_shape, pass) = (emitter.code.label(), emitter.code.label());
+                let other_shape = emitter.code.label();
                 headers::check_shape(&mut emitter, *shape, other_shape);
-                rules::emit(&mut emitter, *shape, rules, pass)?;
-                emitter.code.bind(pass);
+                rules::emit(&mut emitter, *shape, rules)?;
                 ending::leave_filters(&mut emitter, *shape);
                 emitter.code.bind(other_shape);
             }

@@ -91,8 +91,13 @@ pub fn load_mark_program() -> Result<OwnedFd, LoadError> {
     load_one(&object, MARK_PROGRAM, ProgramKind::Tcx, btf(Hook::Xdp)?)
 }
 
-/// Loads the program that writes to the flow table `table`. `seed` must be that of the programs that read it.
-pub fn load_flow_recorder(table: BorrowedFd<'_>, seed: u64) -> Result<OwnedFd, LoadError> {
+/// Loads the program that writes to the flow table `table`. `words` is the map `DEFENCE`. `seed` must be that of the programs that read
+/// the table.
+pub fn load_flow_recorder(
+    table: BorrowedFd<'_>,
+    words: BorrowedFd<'_>,
+    seed: u64,
+) -> Result<OwnedFd, LoadError> {
     let mut object = elf_cache::object(Hook::TcEgress, &node_config(seed))?;
     let (btf, text) = (btf(Hook::TcEgress)?, object.functions.keys().map(|(section, _)| *section).collect());
     let definitions = std::mem::take(&mut object.maps);
@@ -102,6 +107,7 @@ pub fn load_flow_recorder(table: BorrowedFd<'_>, seed: u64) -> Result<OwnedFd, L
     let descriptor = |name: &str| match name {
         RODATA => constants.fd().as_fd().as_raw_fd(),
         _ if name == SharedMap::Flows.name() => table.as_raw_fd(),
+        _ if name == SharedMap::Defence.name() => words.as_raw_fd(),
         _ => -1,
     };
     object.programs.retain(|name, _| name == FLOW_RECORDER);

@@ -89,7 +89,11 @@ impl Loaded {
 
     /// Loads a flow recorder that writes to this program's flow table.
     pub fn flow_recorder(&self) -> Result<OwnedFd, LoadError> {
-        super::load_flow_recorder(self.shared(SharedMap::Flows)?, self.config.limit_seed)
+        super::load_flow_recorder(
+            self.shared(SharedMap::Flows)?,
+            self.shared(SharedMap::Defence)?,
+            self.config.limit_seed,
+        )
     }
 
     /// Records frames in the flow table as if the node had sent them.

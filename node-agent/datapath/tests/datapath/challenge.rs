@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use etherparse::{NetSlice, SlicedPacket, TransportSlice};
-use sluice_abi::{REPLIES_PER_NETWORK, SYNS_PER_TRUSTED_SOURCE};
+use sluice_abi::{Counted, REPLIES_PER_NETWORK, SYNS_PER_TRUSTED_SOURCE};
 use sluice_datapath::test_run::XdpAction;
-use sluice_policy::{Action, Match};
+use sluice_policy::{Action, Filter, Match, PortRange};
 
-use crate::kernel::frames::{ACK, SYN, V4, V6, tcp};
-use crate::pipeline::observe::Node;
-use crate::plans::{compile, filter, rule};
+use crate::kernel::frames::{ACK, SYN, V4, V6, ethernet, tcp};
+use crate::pipeline::observe::{Node, REPEATS};
+use crate::plans::{compile, filter, mitigation, protection, rule};
 use crate::world;
 
 const RST: u8 = 4;
@@ -70,17 +70,28 @@ fn cookie(syn: &[u8], reply: &[u8]) -> u32 {
 #[test]
 fn a_source_is_trusted_once_it_returns_the_cookie() {
     with_challenge(|run| {
-        let families: [Framer; 2] = [|data| V4 { options: 4, ..V4 }.frame(data), |data| V6.frame(data)];
+        let families: [Framer; 4] = [
+            |data| V4 { options: 4, ..V4 }.frame(data),
+            |data| V4 { source: "198.18.8.1", ..V4 }.frame(data),
+            |data| ethernet(&[(0x8100, 7)], 0x0800, &V4 { source: "198.18.9.1", ..V4 }.packet(data)),
+            |data| V6.frame(data),
+        ];
         for frame in families {
-            let syn = frame(&[&segment(40_000, SYN, 1)[..], b"data"].concat());
+            let syn = frame(&[&segment(40_000, SYN, 1)[..], &[7; 40]].concat());
             let (verdict, reply) = run(&syn);
             assert_eq!(verdict, XdpAction::Tx);
+            assert!(reply.len() < syn.len(), "the data is cut off");
             let cookie = cookie(&syn, &reply);
             for (flags, sequence) in [(RST, cookie ^ 2), (RST, cookie ^ 1), (ACK, cookie)] {
                 assert_eq!(run(&frame(&segment(40_000, flags, sequence))).0, XdpAction::Pass);
                 assert_eq!(run(&syn).0, XdpAction::Tx);
             }
             assert_eq!(run(&frame(&segment(40_000, RST, cookie))).0, XdpAction::Drop);
+            assert_eq!(
+                run(&frame(&segment(50_000, SYN, 1))).0,
+                XdpAction::Pass,
+                "a NAT has changed the port"
+            );
             let passed = (0..2_000)
                 .filter(|port| run(&frame(&segment(*port, SYN, 2))).0 == XdpAction::Pass)
                 .count() as u64;
@@ -114,5 +125,84 @@ fn forged_syns_cannot_flood_a_network_with_challenges() {
             "{replies}"
         );
         assert_eq!(from(114, 1), XdpAction::Tx);
+    });
+}
+
+fn to_port(port: u16) -> Match {
+    Match {
+        protocols: vec![6],
+        destination_ports: vec![PortRange { first: port, last: port }],
+        ..Match::default()
+    }
+}
+
+#[test]
+fn later_rules_apply_first_and_count_once() {
+    world::run(|world| {
+        let actions = [Action::Drop, Action::Pass, Action::Count, Action::Next, Action::Challenge];
+        let later =
+            (1..).zip(actions).map(|(port, action)| rule(&format!("port-{port}"), action, to_port(port)));
+        let rules = [rule("all", Action::Challenge, Match::default())].into_iter().chain(later).collect();
+        let node = Node { plan: compile(&[filter("edge", &["eth0"], rules)]), ..Node::default() };
+        let frames: Vec<_> = [SYN, ACK]
+            .into_iter()
+            .flat_map(|flags| (1..=6).map(move |port| V4.frame(&tcp(7, port, flags))))
+            .collect();
+        let seen = node.observe_both(&frames, world.veth("eth0").ifindex);
+        let verdicts: Vec<_> = seen.verdicts[..12].iter().map(|(verdict, _)| *verdict).collect();
+        let of = |verdict| [XdpAction::Drop, verdict, verdict, verdict, verdict, verdict];
+        assert_eq!(verdicts, [of(XdpAction::Tx), of(XdpAction::Pass)].concat());
+        assert_eq!(seen.counted(Counted::Drop), 7 * REPEATS);
+    });
+}
+
+#[test]
+fn only_a_mitigations_defence_applies_at_a_failsafe_port() {
+    world::run(|world| {
+        let ingress = world.veth("eth0").ifindex;
+        let verdicts = |first: Filter| {
+            let ban = filter("ban", &["eth0"], vec![rule("all", Action::Drop, Match::default())]);
+            let mut plan = compile(&[first, ban, protection(&["eth0"])]);
+            plan.failsafe.ports = vec![sluice_plan::FailsafeEntry::open(22, 6)];
+            (plan.failsafe.packets_per_second, plan.failsafe.burst) = (1000, 1000);
+            let node = Node {
+                plan,
+                addresses: vec![V4.destination.parse().unwrap()],
+                sent: vec![V6.frame(&tcp(1, 1, ACK))],
+                ..Node::default()
+            };
+            let seen = node.observe_both(&[SYN, ACK].map(|flags| V4.frame(&tcp(7, 22, flags))), ingress);
+            [seen.verdicts[0].0, seen.verdicts[1].0]
+        };
+        let rules = vec![
+            rule("challenge", Action::Challenge, to_port(22)),
+            rule("pattern", Action::Drop, to_port(22)),
+        ];
+        assert_eq!(verdicts(mitigation(rules.clone())), [XdpAction::Tx, XdpAction::Pass]);
+        assert_eq!(
+            verdicts(Filter { priority: 200, ..filter("user", &["eth0"], rules) }),
+            [XdpAction::Pass; 2]
+        );
+    });
+}
+
+#[test]
+fn a_host_that_only_resets_forged_connections_is_not_trusted() {
+    with_challenge(|run| {
+        let is_passed = |number: u32| {
+            let source = format!("198.18.{}.1", number % 50).leak();
+            let frame = |flags, sequence| V4 { source, ..V4 }.frame(&segment(number as u16, flags, sequence));
+            let (verdict, reply) = run(&frame(SYN, number));
+            if verdict == XdpAction::Tx {
+                run(&frame(RST, cookie(&frame(SYN, number), &reply)));
+            }
+            verdict == XdpAction::Pass
+        };
+        let started = std::time::Instant::now();
+        let passed = (0..3_000).filter(|number| is_passed(*number)).count() as f64;
+        assert!(
+            passed <= 102.0 + started.elapsed().as_secs_f64() * sluice_abi::REPEATS_PER_SECOND as f64,
+            "{passed}"
+        );
     });
 }

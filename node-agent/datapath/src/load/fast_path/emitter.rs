@@ -3,7 +3,7 @@
 use std::mem::offset_of;
 use std::os::fd::RawFd;
 
-use sluice_abi::{Counted, Counter, SharedMap};
+use sluice_abi::{Counted, Counter, Sampling, SharedMap, Stat, handover};
 
 use super::registers::{CONTEXT, INGRESS, LENGTH, Stack};
 use super::stages::Stages;
@@ -11,7 +11,6 @@ use super::symbols::Symbols;
 use crate::load::assembler::Operand::{Constant, Register};
 use crate::load::assembler::{Assembler, Condition, Label, Operand, Relation::*};
 use crate::load::instruction::{FRAME as STACK, Instruction, op};
-use crate::load::stack::frame_size;
 
 /// Test runs arrive on this interface.
 const LOOPBACK: u32 = 1;
@@ -51,8 +50,7 @@ impl<'a> Emitter<'a> {
         let [pass, drop, balance, report, defer_passed, defer, hand_over] =
             std::array::from_fn(|_| code.label());
         let exits = Exits { pass, drop, balance, report, defer_passed, defer, hand_over };
-        let frames = [&symbols.balancer, &symbols.set_front, &symbols.limit].map(|one| frame_size(one));
-        let stack = Stack::below(frames.into_iter().fold(0, u32::max));
+        let stack = Stack::below(symbols.snippet_frame());
         Emitter { code, stages, symbols, stack, exits, slots }
     }
 
@@ -80,6 +78,34 @@ impl<'a> Emitter<'a> {
         self.add(offset_of!(Counter, packets), Constant(1));
         self.add(offset_of!(Counter, bytes), Register(LENGTH));
         self.code.bind(done);
+    }
+
+    /// Adds the packet to the counter of the rule that has passed it, if there is one.
+    pub fn count_decision(&mut self) {
+        let done = self.code.label();
+        self.code.load(4, 1, STACK, self.stack.counter);
+        self.code.jump_if(Condition(1, Equal, Constant(handover::NO_RULE)), done);
+        self.count(self.stack.counter);
+        self.code.bind(done);
+    }
+
+    /// Adds the packet to the node's total.
+    pub fn count_packet(&mut self) {
+        let done = self.code.label();
+        if self.stages.samples {
+            self.code.load(8, 0, STACK, self.stack.statistic);
+        } else {
+            self.look_up(self.symbols.map(SharedMap::Statistics), Stat::Packets as u32, done);
+        }
+        self.add(0, Constant(1));
+        self.code.bind(done);
+    }
+
+    /// Jumps while a user watches the dropped packets.
+    pub fn jump_if_streaming(&mut self, target: Label) {
+        self.code.load_map_value(1, self.symbols.map(SharedMap::Sampling));
+        self.code.load(8, 1, 1, offset_of!(Sampling, until) as i16);
+        self.code.jump_if_zero(1, false, target);
     }
 
     /// Adds to a word of the map value in register 0.

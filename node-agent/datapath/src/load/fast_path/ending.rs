@@ -3,15 +3,14 @@
 use std::mem::offset_of;
 
 use sluice_abi::{
-    Counted, DEFER, ImageHeader, Sampling, SharedMap, Stage, Stat, VIP_FILTER_MULTIPLIER, VIP_FILTER_SHIFT,
-    handover, sample_origin,
+    Counted, DEFER, ImageHeader, Stage, VIP_FILTER_MULTIPLIER, VIP_FILTER_SHIFT, handover, sample_origin,
 };
 
 use super::emitter::Emitter;
 use super::registers::{CONTEXT, FRAME, LENGTH, SPARE};
 use super::shape::Shape;
 use crate::load::assembler::Operand::{Constant, Register};
-use crate::load::assembler::{Condition, Label, Relation::*};
+use crate::load::assembler::{Condition, Relation::*};
 use crate::load::entry::HANDOVER;
 use crate::load::instruction::{FRAME as STACK, op};
 
@@ -61,14 +60,12 @@ pub fn emit(emitter: &mut Emitter) -> Option<()> {
 fn drop(emitter: &mut Emitter) -> Option<()> {
     emitter.code.bind(emitter.exits.drop);
     emitter.jump_if_test_run(emitter.exits.report);
-    count_packet(emitter);
+    emitter.count_packet();
     emitter.count(emitter.stack.counter);
     if emitter.stages.streams_drops {
         let (stream, first_counter) = (emitter.code.label(), emitter.counter_index(Counted::Drop, 0));
+        emitter.jump_if_streaming(stream);
         let code = &mut emitter.code;
-        code.load_map_value(1, emitter.symbols.map(SharedMap::Sampling));
-        code.load(8, 1, 1, offset_of!(Sampling, until) as i16);
-        code.jump_if_zero(1, false, stream);
         code.exit(Constant(XDP_DROP));
 
         code.bind(stream);
@@ -86,7 +83,7 @@ fn drop(emitter: &mut Emitter) -> Option<()> {
 }
 
 fn pass(emitter: &mut Emitter) {
-    let [decided, done]: [Label; 2] = std::array::from_fn(|_| emitter.code.label());
+    let decided = emitter.code.label();
     let (exits, symbols) = (emitter.exits, emitter.symbols);
     emitter.code.bind(exits.balance);
     emitter.code.compute(op::MOV, 1, Register(CONTEXT));
@@ -99,11 +96,8 @@ fn pass(emitter: &mut Emitter) {
     emitter.code.bind(exits.pass);
     emitter.code.compute32(op::MOV, VERDICT, Constant(XDP_PASS));
     emitter.code.bind(decided);
-    count_packet(emitter);
-    emitter.code.load(4, 1, STACK, emitter.stack.counter);
-    emitter.code.jump_if(Condition(1, Equal, Constant(handover::NO_RULE)), done);
-    emitter.count(emitter.stack.counter);
-    emitter.code.bind(done);
+    emitter.count_packet();
+    emitter.count_decision();
     emitter.code.exit(Register(VERDICT));
 }
 
@@ -122,16 +116,4 @@ fn defer(emitter: &mut Emitter) {
     code.compute32(op::MOV, HANDOVER, Constant(0));
     code.bind(exits.hand_over);
     code.compute(op::MOV, 1, Register(CONTEXT));
-}
-
-/// Adds the packet to the node's total.
-fn count_packet(emitter: &mut Emitter) {
-    let done = emitter.code.label();
-    if emitter.stages.samples {
-        emitter.code.load(8, 0, STACK, emitter.stack.statistic);
-    } else {
-        emitter.look_up(emitter.symbols.map(SharedMap::Statistics), Stat::Packets as u32, done);
-    }
-    emitter.add(0, Constant(1));
-    emitter.code.bind(done);
 }

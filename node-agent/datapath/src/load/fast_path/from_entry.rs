@@ -1,5 +1,6 @@
 //! Translates an entry's action and flags. `ebpf/src/classify/non_terminal.rs` is the pipeline's counterpart.
 
+use sluice_abi::flow_request::{ADMITS_RETRIES, OR_FORWARDED};
 use sluice_abi::{Config, Counted, Entry, EntryAction, Feature, Limit, LimitKey, entry_flags};
 use sluice_plan::FilterTables;
 
@@ -11,12 +12,20 @@ use crate::load::elements::element;
 pub fn rule(tables: &FilterTables, config: &Config, number: usize, slot: u32, shape: Shape) -> Rule {
     let spares = (number as u64) < config.sparing_entries;
     // Only the pipeline finds out beforehand whether a packet goes on to a backend.
-    let needs_pipeline =
-        |entry: &Entry| entry.flags & entry_flags::NEEDS_FLOW != 0 && config.has(Feature::Balancer);
+    let needs_pipeline = |entry: &Entry| {
+        entry.flags & (entry_flags::NEEDS_FLOW | entry_flags::CONNECTION) != 0
+            && config.has(Feature::Balancer)
+    };
     let entry = element(&tables.entries, number).filter(|entry| !needs_pipeline(entry));
-    let translated = entry.and_then(|entry| translate(tables, &entry, spares, shape));
-    let (exemption, action) = translated.unwrap_or((None, Action::Defer));
-    Rule { entry: number as u16, slot, tests: Vec::new(), exemption, action }
+    let translated =
+        entry.and_then(|entry| Some((connection(&entry), translate(tables, &entry, spares, shape)?)));
+    let (connection, (exemption, action)) = translated.unwrap_or((None, (None, Action::Defer)));
+    Rule { entry: number as u16, slot, tests: Vec::new(), connection, exemption, action }
+}
+
+fn connection(entry: &Entry) -> Option<u32> {
+    let retries = if entry.flags & entry_flags::UNKNOWN != 0 { ADMITS_RETRIES } else { 0 };
+    (entry.flags & entry_flags::CONNECTION != 0).then_some(OR_FORWARDED | retries)
 }
 
 /// Returns `None` if only the pipeline can apply the entry.
@@ -27,7 +36,7 @@ fn translate(
     shape: Shape,
 ) -> Option<(Option<Exemption>, Action)> {
     let has = |flags: u8| entry.flags & flags != 0;
-    if has(entry_flags::CONNECTION) {
+    if has(entry_flags::CONNECTION) && !shape.is_ordinary() {
         return None;
     }
     let drops_later = shape.is_later() && has(entry_flags::DROP_LATER);
@@ -36,7 +45,10 @@ fn translate(
         EntryAction::RateLimit => Some(Exemption::WithinRate(charge(tables, entry.setting, shape)?)),
         // Only the pipeline reads the flow that an ICMP error quotes.
         EntryAction::Drop if spares && shape.transport == Transport::Icmp => return None,
-        EntryAction::Drop if spares => Some(Exemption::WantedFlow),
+        // The match `connection` has already left out the wanted flows.
+        EntryAction::Drop if spares && !has(entry_flags::CONNECTION) => {
+            Some(Exemption::WantedFlow(if has(entry_flags::NEEDS_FLOW) { OR_FORWARDED } else { 0 }))
+        }
         _ => None,
     };
     if has(entry_flags::AUDIT_RULE | entry_flags::AUDIT_FILTER) {
@@ -56,6 +68,7 @@ fn translate(
         EntryAction::Drop | EntryAction::RateLimit => Action::Drop,
         EntryAction::Next => Action::Skip(Counted::Next, entry.next_filter),
         EntryAction::Count => Action::Count(Counted::Continue),
+        EntryAction::Challenge if shape.transport == Transport::Tcp => Action::Challenge,
         EntryAction::Mark | EntryAction::Redirect | EntryAction::Shape | EntryAction::Challenge => {
             return None;
         }

@@ -50,7 +50,14 @@ fn rule(one: &Straight, config: &Config, shape: Shape) -> Option<Rule> {
         Some(EntryAction::Drop) => Action::Drop,
         _ => Action::Defer,
     };
-    Some(Rule { entry: one.entry, slot: one.slot.into(), tests: all, exemption: None, action })
+    Some(Rule {
+        entry: one.entry,
+        slot: one.slot.into(),
+        tests: all,
+        connection: None,
+        exemption: None,
+        action,
+    })
 }
 
 fn prefix_test(field: Field, prefix: [u64; 2], mask: [u64; 2]) -> Test {

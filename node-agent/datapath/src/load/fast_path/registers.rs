@@ -33,6 +33,10 @@ pub struct Stack {
     pub counter: i16,
     /// Two bytes for the entry that passed the packet.
     pub entry: i16,
+    /// Two bytes for the Challenge entry that has chosen the packet, or `handover::END`.
+    pub chosen: i16,
+    /// Two bytes for that entry's counter slot.
+    pub chosen_slot: i16,
     /// One byte for the length of the VLAN tag.
     pub tag: i16,
     /// One byte for each cached set test.
@@ -50,6 +54,8 @@ impl Stack {
             key: word(6) + 4,
             counter: word(7) + 4,
             entry: word(8) + 2,
+            chosen: word(7) + 2,
+            chosen_slot: word(6) + 2,
             tag: word(8) + 1,
             sets: word(8) + 4,
         }

@@ -15,6 +15,8 @@ pub struct Rule {
     /// The entry's counter slot.
     pub slot: u32,
     pub tests: Vec<Test>,
+    /// The `flow_request` flags of the match `connection`, which is tested last.
+    pub connection: Option<u32>,
     /// An exempt packet is counted, and continues with the next rule.
     pub exemption: Option<Exemption>,
     pub action: Action,
@@ -23,7 +25,8 @@ pub struct Rule {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Exemption {
     WithinRate(Charge),
-    WantedFlow,
+    /// It has further `flow_request` flags.
+    WantedFlow(u32),
 }
 
 /// The rate limit that a rule charges its packets to.
@@ -41,6 +44,8 @@ pub enum Action {
     Count(Counted),
     /// Counts the packet and continues at this entry, which begins the next filter.
     Skip(Counted, u16),
+    /// Chooses the packet for the challenge, and continues with the next rule.
+    Challenge,
     /// Passes the packet without counting it, because no entry has decided.
     End,
     /// Leaves the packet to the pipeline, from this entry on. The tests may accept more packets than the entry does.
@@ -49,16 +54,23 @@ pub enum Action {
 
 impl Rule {
     pub fn always(entry: u16, action: Action) -> Rule {
-        Rule { entry, slot: 0, tests: Vec::new(), exemption: None, action }
+        Rule { entry, slot: 0, tests: Vec::new(), connection: None, exemption: None, action }
     }
 
     pub fn defer(&mut self) {
-        (self.exemption, self.action) = (None, Action::Defer);
+        (self.connection, self.exemption, self.action) = (None, None, Action::Defer);
     }
 
     /// Whether some packet goes on to the next rule.
     pub fn falls_through(&self) -> bool {
-        !self.tests.is_empty() || self.exemption.is_some() || matches!(self.action, Action::Count(_))
+        !self.tests.is_empty()
+            || self.has_state()
+            || matches!(self.action, Action::Count(_) | Action::Challenge)
+    }
+
+    /// Whether the result depends on more than the packet.
+    pub fn has_state(&self) -> bool {
+        self.connection.is_some() || self.exemption.is_some()
     }
 }
 

@@ -1,13 +1,13 @@
 //! Emits the rules of one shape: their tests, their exemptions and their actions.
 
-use sluice_abi::{Counted, flow_request, handover, limit_request};
+use sluice_abi::{Counted, defence_result, flow_request, handover, limit_request};
 use sluice_plan::Check;
 
 use super::emitter::Emitter;
 use super::registers::{CACHED_SETS, CONTEXT, FRAME, LENGTH, SPARE};
 use super::rule::{Action, Charge, Exemption, Rule, Test};
 use super::shape::{NETWORK, Shape, Transport};
-use super::{compare, sets};
+use super::{challenge, compare, sets};
 use crate::load::assembler::Operand::{Constant, Register};
 use crate::load::assembler::{Condition, Label, Relation::*};
 use crate::load::entry::HANDOVER;
@@ -20,8 +20,9 @@ const NO_MEMBER: u32 = 2;
 /// This many rate limits of a TCP or UDP shape get a copy of the compiled function. The others call it, which keeps the code small.
 const INLINED_LIMITS: usize = 2;
 
-/// Packets that the rules pass jump to `pass`, or fall through. Returns `None` if a rule needs a function that the program lacks.
-pub fn emit(emitter: &mut Emitter, shape: Shape, rules: &[Rule], pass: Label) -> Option<()> {
+/// Packets that the rules pass fall through. Returns `None` if a rule needs a function that the program lacks.
+pub fn emit(emitter: &mut Emitter, shape: Shape, rules: &[Rule]) -> Option<()> {
+    let pass = emitter.code.label();
     let starts = rules.iter().map(|rule| (rule.entry, emitter.code.label())).collect();
     let limits_to_inline = if shape.is_ordinary() { INLINED_LIMITS } else { 0 };
     let mut writer = RuleWriter {
@@ -32,12 +33,18 @@ pub fn emit(emitter: &mut Emitter, shape: Shape, rules: &[Rule], pass: Label) ->
         cached_sets: Vec::new(),
         caches_programs: false,
         limits_to_inline,
+        may_be_chosen: false,
     };
     writer.prepare(rules)?;
-    rules.iter().enumerate().try_for_each(|(position, rule)| {
+    for (position, rule) in rules.iter().enumerate() {
         writer.emitter.code.bind(writer.starts[position].1);
-        writer.rule(rule)
-    })
+        writer.rule(rule)?;
+    }
+    writer.emitter.code.bind(pass);
+    if writer.may_be_chosen {
+        challenge::emit(emitter, shape);
+    }
+    Some(())
 }
 
 struct RuleWriter<'a, 'b> {
@@ -50,6 +57,8 @@ struct RuleWriter<'a, 'b> {
     cached_sets: Vec<&'a Test>,
     caches_programs: bool,
     limits_to_inline: usize,
+    /// An earlier rule has the action Challenge.
+    may_be_chosen: bool,
 }
 
 impl<'a> RuleWriter<'a, '_> {
@@ -59,6 +68,9 @@ impl<'a> RuleWriter<'a, '_> {
         let Emitter { code, stack, .. } = &mut *self.emitter;
         if tests().any(|test| matches!(test, Test::Program { .. })) {
             code.store(1, STACK, stack.tag, Register(SPARE));
+        }
+        if rules.iter().any(|rule| rule.action == Action::Challenge) {
+            challenge::prepare(code, stack);
         }
         self.caches_programs =
             tests().filter(|test| matches!(test, Test::Program { is_layer4: true, .. })).count() > 1;
@@ -89,9 +101,16 @@ impl<'a> RuleWriter<'a, '_> {
         }
         let next = self.emitter.code.label();
         rule.tests.iter().try_for_each(|test| self.test(test, next))?;
+        let is_final = !rule.has_state() && matches!(rule.action, Action::Pass | Action::Drop | Action::End);
+        if self.may_be_chosen && !is_final {
+            challenge::defer_chosen(self.emitter);
+        }
+        if let Some(request) = rule.connection {
+            self.test_connection(request, rule.entry, next);
+        }
         match rule.exemption {
             Some(Exemption::WithinRate(charge)) => self.charge(charge, rule.slot, next)?,
-            Some(Exemption::WantedFlow) => self.spare(rule.slot, next)?,
+            Some(Exemption::WantedFlow(request)) => self.spare(request, rule.slot, next)?,
             None => {}
         }
         self.act(rule)?;
@@ -168,14 +187,43 @@ impl<'a> RuleWriter<'a, '_> {
     }
 
     /// Falls through for a packet of a flow that the node does not want, and for a test run.
-    fn spare(&mut self, slot: u32, wanted: Label) -> Option<()> {
-        let (unwanted, shape) = (self.emitter.code.label(), self.shape);
+    fn spare(&mut self, request: u32, slot: u32, wanted: Label) -> Option<()> {
+        let unwanted = self.emitter.code.label();
         self.emitter.jump_if_test_run(unwanted);
+        self.load_flow(request);
         let Emitter { code, symbols, .. } = &mut *self.emitter;
-        code.load(1, 4, FRAME, shape.protocol().offset);
-        if shape.is_later() {
-            code.compute32(op::OR, 4, Constant(flow_request::LATER_FRAGMENT));
-        } else if shape.transport == Transport::Tcp {
+        code.call_function(symbols.is_wanted_flow?);
+        code.jump_if(Condition(0, Equal, Constant(0)), unwanted);
+        self.count(Counted::Continue, slot);
+        self.emitter.code.jump(wanted);
+        self.emitter.code.bind(unwanted);
+        Some(())
+    }
+
+    /// Falls through for a packet of an unknown flow, and for a test run. Defers one that may be admitted.
+    fn test_connection(&mut self, request: u32, entry: u16, known: Label) {
+        let (unknown, symbols) = (self.emitter.code.label(), self.emitter.symbols);
+        self.emitter.jump_if_test_run(unknown);
+        self.load_flow(request);
+        self.emitter.inline(&symbols.connection, &[CONTEXT, FRAME, LENGTH]);
+        let code = &mut self.emitter.code;
+        code.jump_if(Condition(0, Equal, Constant(defence_result::UNKNOWN)), unknown);
+        code.jump_if(Condition(0, Equal, Constant(defence_result::KNOWN)), known);
+        self.defer_at(entry);
+        self.emitter.code.bind(unknown);
+    }
+
+    /// Loads the arguments of `is_wanted_flow`.
+    fn load_flow(&mut self, request: u32) {
+        let (code, shape) = (&mut self.emitter.code, self.shape);
+        let request = request | if shape.is_later() { flow_request::LATER_FRAGMENT } else { 0 };
+        if let Some(protocol) = shape.only_protocol() {
+            code.compute32(op::MOV, 4, Constant(request | u32::from(protocol)));
+        } else {
+            code.load(1, 4, FRAME, shape.protocol().offset);
+            code.compute32(op::OR, 4, Constant(request));
+        }
+        if shape.transport == Transport::Tcp {
             code.load(1, 1, FRAME, shape.transport() + 13);
             code.compute32(op::LSH, 1, Constant(flow_request::TCP_FLAGS_SHIFT));
             code.compute32(op::OR, 4, Register(1));
@@ -187,12 +235,11 @@ impl<'a> RuleWriter<'a, '_> {
         }
         code.compute(op::MOV, 2, Constant(0));
         compare::load_address(code, if shape.is_v6 { 2 } else { 3 }, shape.source());
-        code.call_function(symbols.is_wanted_flow?);
-        code.jump_if(Condition(0, Equal, Constant(0)), unwanted);
-        self.count(Counted::Continue, slot);
-        self.emitter.code.jump(wanted);
-        self.emitter.code.bind(unwanted);
-        Some(())
+    }
+
+    fn defer_at(&mut self, entry: u16) {
+        self.emitter.code.compute32(op::MOV, HANDOVER, Constant(entry.into()));
+        self.emitter.code.jump(self.emitter.exits.hand_over);
     }
 
     fn act(&mut self, rule: &Rule) -> Option<()> {
@@ -214,10 +261,11 @@ impl<'a> RuleWriter<'a, '_> {
                 let (_, start) = self.starts.iter().find(|(first, _)| *first >= entry)?;
                 self.emitter.code.jump(*start);
             }
-            Action::Defer => {
-                self.emitter.code.compute32(op::MOV, HANDOVER, Constant(rule.entry.into()));
-                self.emitter.code.jump(exits.hand_over);
+            Action::Challenge => {
+                challenge::choose(self.emitter, rule);
+                self.may_be_chosen = true;
             }
+            Action::Defer => self.defer_at(rule.entry),
         }
         Some(())
     }

@@ -14,6 +14,8 @@ use crate::load::spec::LoadSpec;
 /// Beyond this many rules or comparisons, the table lookups of the pipeline are faster.
 const MAX_RULES: usize = MAX_STRAIGHT;
 const MAX_COST: usize = 160;
+/// Each rule with the match `connection` gets a copy of a compiled function.
+const MAX_CONNECTION_RULES: usize = 4;
 const END: u16 = handover::END as u16;
 
 /// Returns the rules for one shape of packet. No packet gets past the last one. Returns `None` if all packets should defer.
@@ -33,7 +35,7 @@ pub fn rules(
         let mitigations = plan.filters.parts.iter().filter(|part| part.is_mitigation());
         rules = reachable(rules.into_iter(), mitigations.map(|part| part.end).max().unwrap_or(0));
     }
-    let drops = rules.iter().any(|rule| rule.action == Action::Drop);
+    let drops = rules.iter().any(|rule| matches!(rule.action, Action::Drop | Action::Challenge));
     (drops || (shape.is_ordinary() && !defers))
         .then(|| before_rules(stages, shape).into_iter().chain(resets(stages, shape)).chain(rules).collect())
 }
@@ -91,6 +93,10 @@ impl Budget {
         // Every mitigation begins with the same test for the cluster's addresses, whose result is cached.
         let is_cached = matches!(rule.tests[..], [Test::Sets(..)])
             && earlier.iter().any(|other| other.tests == rule.tests);
+        let with_connection = earlier.iter().filter(|other| other.connection.is_some()).count();
+        if rule.connection.is_some() && with_connection >= MAX_CONNECTION_RULES {
+            return false;
+        }
         if is_cached {
             self.cost += 1;
         } else if rule.falls_through() {

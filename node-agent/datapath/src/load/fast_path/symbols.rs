@@ -13,6 +13,7 @@ use crate::error::LoadError;
 use crate::load::functions::{starts, type_of};
 use crate::load::instruction::Instruction;
 use crate::load::match_programs::Positions;
+use crate::load::stack::frame_size;
 use crate::object::SNIPPETS;
 
 /// Functions are given by their positions, and are `None` if specialisation has removed them.
@@ -32,6 +33,10 @@ pub struct Symbols {
     pub set_front: Vec<Instruction>,
     /// The instructions of `sluice_limit` in `ebpf/src/classify/limit.rs`.
     pub limit: Vec<Instruction>,
+    /// The instructions of `sluice_connection` in `ebpf/src/flow_table/unknown.rs`.
+    pub connection: Vec<Instruction>,
+    /// The instructions of `ebpf/src/challenge/fast.rs`, for IPv4 and IPv6.
+    pub challenges: [Vec<Instruction>; 2],
     /// `None` for code that will not be loaded.
     programs: Option<Positions>,
 }
@@ -42,7 +47,8 @@ impl Symbols {
         program: &Function,
         btf: Option<&Btf>,
         maps: &BTreeMap<String, MapData>,
-        [balancer, set_front, limit]: [Vec<Instruction>; SNIPPETS.len()],
+        [balancer, set_front, limit, connection, challenge_v4, challenge_v6]: [Vec<Instruction>;
+            SNIPPETS.len()],
         programs: Positions,
     ) -> Result<Symbols, LoadError> {
         let map = |name: &str| {
@@ -62,6 +68,8 @@ impl Symbols {
             balancer,
             set_front,
             limit,
+            connection,
+            challenges: [challenge_v4, challenge_v6],
             programs: Some(programs),
         })
     }
@@ -77,6 +85,12 @@ impl Symbols {
             sample_drop: zero,
             ..Symbols::default()
         }
+    }
+
+    /// Returns the stack that the largest snippet needs.
+    pub fn snippet_frame(&self) -> u32 {
+        let snippets = [&self.balancer, &self.set_front, &self.limit, &self.connection];
+        snippets.into_iter().chain(&self.challenges).map(|one| frame_size(one)).fold(0, u32::max)
     }
 
     pub fn map(&self, map: SharedMap) -> RawFd {

@@ -1,0 +1,78 @@
+//! Derives the cookie and the table entries of a SYN, or of the RST that answers its challenge.
+
+use sluice_abi::SipHash;
+
+use super::trust::Trust;
+use crate::clock::jiffies_ns;
+use crate::constants::{limit_seed, multiplier};
+use crate::hash::{mix, sum_of_words};
+use crate::packet::Packet;
+use crate::source_bucket::SourceBucket;
+
+pub const SYN: u32 = 0x02;
+pub const RST: u32 = 0x04;
+pub const ACK: u32 = 0x10;
+/// A cookie is valid in its period of 2^36 ns, about a minute, and in the next.
+const PERIOD_SHIFT: u32 = 36;
+
+/// The addresses are those of a [`Packet`].
+#[derive(Clone, Copy)]
+pub struct Segment {
+    pub is_v6: bool,
+    pub source: [u64; 2],
+    pub destination: [u64; 2],
+    /// The source port is in the high half.
+    pub ports: u32,
+}
+
+impl Segment {
+    #[inline(always)]
+    pub fn of(packet: &Packet) -> Segment {
+        let ports = packet.source_port << 16 | packet.destination_port;
+        Segment { is_v6: packet.is_v6(), source: packet.source, destination: packet.destination, ports }
+    }
+
+    /// Returns the number that a challenge acknowledges, and that the client's RST repeats. A keyed sum reduces both addresses to
+    /// one word, which saves two rounds.
+    #[inline(always)]
+    pub fn cookie(&self, period: u32) -> u32 {
+        let addresses = sum_of_words(self.source) ^ sum_of_words(self.destination).rotate_left(32);
+        let hash = SipHash::<1, 3>::new([limit_seed(), multiplier::<0>()]).with(addresses);
+        hash.finish((self.ports as u16 as u64) << 32 | period as u64, 14) as u32 & !1 | period & 1
+    }
+
+    /// It leaves the source port out, because a NAT may give the retransmission another.
+    #[inline(always)]
+    pub fn retry_hash(&self, sequence: u32) -> u64 {
+        mix(address_hash(self.source), (self.ports as u16 as u64) << 32 | sequence as u64)
+    }
+
+    /// Returns the bucket that limits the challenges to the source's /24 or /48, so that forged SYNs cannot flood a third party. A
+    /// multicast source has none.
+    #[inline(always)]
+    pub fn reply_bucket(&self) -> Option<SourceBucket> {
+        let [high, low] = self.source;
+        let (network, is_multicast) = if self.is_v6 {
+            ([high >> 16, 0], high >> 56 == 0xff)
+        } else {
+            ([0, low as u32 as u64 >> 8], low as u32 >= 0xe000_0000)
+        };
+        if is_multicast { None } else { SourceBucket::of(address_hash(network)) }
+    }
+
+    #[inline(always)]
+    pub fn trust(&self) -> Option<Trust> {
+        Trust::of(address_hash(self.source))
+    }
+}
+
+#[inline(always)]
+pub fn period() -> u32 {
+    (jiffies_ns() >> PERIOD_SHIFT) as u32
+}
+
+#[inline(always)]
+fn address_hash(address: [u64; 2]) -> u64 {
+    let sum = sum_of_words(address);
+    mix(sum >> 32, sum)
+}

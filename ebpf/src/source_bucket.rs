@@ -1,0 +1,38 @@
+//! The defences' token buckets for single sources and networks. Each holds the packets of one second.
+//!
+//! A flood meets another bucket with each packet, so they have no lock. Two CPUs that race for a bucket let one more packet pass.
+
+use sluice_abi::SOURCE_BUCKETS;
+
+use crate::clock::jiffies_ns;
+use crate::maps::SOURCE_TOKENS;
+
+const SECOND: u64 = 1_000_000_000;
+
+/// It reads its word at once, so that the cache miss can overlap with others.
+pub struct SourceBucket {
+    word: *mut u64,
+    full_at: u64,
+}
+
+impl SourceBucket {
+    /// The high half of the hash selects the bucket.
+    #[inline(always)]
+    pub fn of(hash: u64) -> Option<SourceBucket> {
+        let word = SOURCE_TOKENS.get_ptr_mut((hash >> 32) as u32 % SOURCE_BUCKETS)?;
+        // SAFETY: an aligned word of the map.
+        Some(SourceBucket { word, full_at: unsafe { word.read_volatile() } })
+    }
+
+    #[inline(always)]
+    pub fn take<const PER_SECOND: u64>(self) -> bool {
+        let now = jiffies_ns();
+        let full_at = self.full_at.max(now) + SECOND / PER_SECOND;
+        let is_within = full_at <= now + SECOND;
+        if is_within {
+            // SAFETY: an aligned word of the map.
+            unsafe { self.word.write_volatile(full_at) };
+        }
+        is_within
+    }
+}
