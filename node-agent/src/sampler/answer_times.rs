@@ -17,10 +17,16 @@ pub const CHECKS: [Duration; 5] = [
 /// This many answers move a port's estimate by one check.
 const ANSWERS_PER_STEP: usize = 4;
 const MEMORY: Duration = Duration::from_secs(600);
+const SLOWEST_MEMORY: Duration = Duration::from_secs(5);
 
-/// A running median for each port that is slower than the first check.
+/// Has only the ports that are slower than the first check.
 #[derive(Default)]
-pub struct AnswerTimes(HashMap<u16, Estimate>);
+pub struct AnswerTimes {
+    /// A running median.
+    medians: HashMap<u16, Estimate>,
+    /// The position in [`CHECKS`] of the slowest recent answer, and when it was seen.
+    slowest: HashMap<u16, (usize, Instant)>,
+}
 
 struct Estimate {
     level: usize,
@@ -33,19 +39,27 @@ impl AnswerTimes {
         self.level(port, now) / ANSWERS_PER_STEP
     }
 
+    /// Returns the position by which the port has sent all of its recent answers.
+    pub fn slowest_check(&self, port: u16, now: Instant) -> usize {
+        self.slowest.get(&port).filter(|(_, at)| now - *at < SLOWEST_MEMORY).map_or(0, |(check, _)| *check)
+    }
+
     /// Notes an answer that was first seen at this position in [`CHECKS`].
     pub fn add(&mut self, port: u16, check: usize, now: Instant) {
+        if check >= self.slowest_check(port, now).max(1) {
+            self.slowest.insert(port, (check, now));
+        }
         // The middle of the check's range keeps single outliers from changing the result.
         let goal = if check == 0 { 0 } else { check * ANSWERS_PER_STEP + ANSWERS_PER_STEP / 2 };
         let level = self.level(port, now);
         match goal.clamp(level.saturating_sub(1), level + 1) {
-            0 => self.0.remove(&port),
-            level => self.0.insert(port, Estimate { level, updated_at: now }),
+            0 => self.medians.remove(&port),
+            level => self.medians.insert(port, Estimate { level, updated_at: now }),
         };
     }
 
     fn level(&self, port: u16, now: Instant) -> usize {
-        self.0.get(&port).filter(|known| now - known.updated_at < MEMORY).map_or(0, |known| known.level)
+        self.medians.get(&port).filter(|known| now - known.updated_at < MEMORY).map_or(0, |known| known.level)
     }
 }
 
@@ -62,5 +76,6 @@ mod tests {
         }
         assert_eq!([53, 5683, 9].map(|port| times.usual_check(port, now)), [0, 2, 0]);
         assert_eq!(times.usual_check(5683, now + MEMORY), 0);
+        assert_eq!([now, now + SLOWEST_MEMORY].map(|at| times.slowest_check(53, at)), [4, 0]);
     }
 }

@@ -20,13 +20,16 @@ pub type Observed = (FlowSample, SampleNote);
 pub struct Waiting {
     packets: Vec<WaitingPacket>,
     answer_times: AnswerTimes,
+    /// While the node has a mitigation, samples wait for the slowest answers. A wrong rule must be lifted even if it has left a port
+    /// mostly with its fast requests.
+    pub is_mitigating: bool,
 }
 
 struct WaitingPacket {
     /// `None` once it has been exported. A datagram is watched beyond that, in case its answer is only slow.
     sample: Option<FlowSample>,
     flow: Option<SampledFlow>,
-    /// Set for a UDP packet that the node has received.
+    /// Set for a UDP packet that the node has received, until it is answered.
     port: Option<u16>,
     read_at: Instant,
     late: Duration,
@@ -41,6 +44,9 @@ impl Waiting {
         let count = samples.len() as u32;
         self.packets.extend((0..count).rev().zip(samples).map(|(newer, sample)| {
             let port = udp_port(&sample).filter(|_| sample.verdict == SampleVerdict::Pass);
+            let slowest = port
+                .filter(|_| self.is_mitigating)
+                .map_or(0, |port| self.answer_times.slowest_check(port, now));
             WaitingPacket {
                 flow: sample.flow,
                 sample: Some(sample),
@@ -48,7 +54,7 @@ impl Waiting {
                 read_at: now,
                 late: (elapsed * newer / count).saturating_sub(ON_TIME),
                 check: 0,
-                deadline: port.map_or(0, |port| self.answer_times.usual_check(port, now)),
+                deadline: port.map_or(0, |port| self.answer_times.usual_check(port, now)).max(slowest),
             }
         }));
     }
@@ -68,11 +74,15 @@ impl Waiting {
                 return true;
             }
             let reaction = packet.flow.and_then(|flow| look_up(flow, waited + packet.late));
-            if let (Some(port), Some(Reaction::Answered | Reaction::Accepted)) = (packet.port, reaction) {
+            let is_answered = matches!(reaction, Some(Reaction::Answered | Reaction::Accepted));
+            if let Some(port) = packet.port.take_if(|_| is_answered) {
                 self.answer_times.add(port, packet.check, now);
             }
             let may_change = packet.port.is_some() && reaction == Some(Reaction::Unanswered);
-            if let Some(sample) = packet.sample.take_if(|_| !may_change || packet.check == packet.deadline) {
+            // Answers that overtake the ignored packets would make a right rule look wrong.
+            let is_held =
+                packet.check < packet.deadline && (may_change || (self.is_mitigating && is_answered));
+            if let Some(sample) = packet.sample.take_if(|_| !is_held) {
                 let note = note(
                     &sample,
                     reaction,
@@ -81,7 +91,7 @@ impl Waiting {
                 observed.push((sample, note));
             }
             packet.check += 1;
-            may_change && packet.check < CHECKS.len()
+            (may_change || is_held) && packet.check < CHECKS.len()
         });
         observed
     }
