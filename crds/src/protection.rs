@@ -88,6 +88,9 @@ pub struct Defences {
     /// During a UDP flood, answers that nobody asked for are dropped, and new clients of an attacked port must retry. Default: true.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unrequested_udp: Option<bool>,
+    /// Up to 16 sources that send most of a UDP flood, and are no known clients, are banned from the attacked port. Default: true.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub heavy_sources: Option<bool>,
 }
 
 #[derive(KubeSchema, Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq)]

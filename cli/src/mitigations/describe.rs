@@ -109,8 +109,10 @@ fn defence(name: &str, matches: &Match) -> Option<&'static str> {
         Some(Connection::Unknown) => {
             Some("It drops only packets of flows that the node has not sent on. A new client gets in with its first retry.")
         }
-        None => (name == "syn-challenge").then_some(
-            "It answers a SYN with a challenge, which a real client passes in one round trip. Forged SYNs do not reach the node.",
-        ),
+        None if name == "syn-challenge" => {
+            Some("It answers a SYN with a challenge, which a real client passes in one round trip. Forged SYNs do not reach the node.")
+        }
+        None => (name == "heavy-sources")
+            .then_some("It bans sources that send most of the flood and are no known clients. Flows that the node has sent on go on."),
     }
 }

@@ -16,3 +16,4 @@ spec:
     sets: [partners]
   holdDown: 5m
   maxMitigations: 8
+  defences: {synChallenge: true, outOfStateTcp: false, unrequestedUdp: true, heavySources: false}

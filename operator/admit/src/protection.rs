@@ -72,11 +72,14 @@ pub fn admit_protection(found: &XdpProtection) -> Result<Protection, Vec<Validat
     validator.finish(protection)
 }
 
-fn disabled(Defences { syn_challenge, out_of_state_tcp, unrequested_udp }: Defences) -> Vec<Defence> {
+fn disabled(
+    Defences { syn_challenge, out_of_state_tcp, unrequested_udp, heavy_sources }: Defences,
+) -> Vec<Defence> {
     let settings = [
         (syn_challenge, Defence::SynChallenge),
         (out_of_state_tcp, Defence::OutOfStateTcp),
         (unrequested_udp, Defence::UnrequestedUdp),
+        (heavy_sources, Defence::HeavySources),
     ];
     settings.into_iter().filter(|(setting, _)| *setting == Some(false)).map(|(_, defence)| defence).collect()
 }

@@ -106,6 +106,14 @@ fn steering_that_the_hook_or_mode_cannot_do_names_the_field() {
             json!({"attach": {"mode": "Offload"}, "rules": rule("Drop", "match", json!({"queues": ["1"]}))}),
             "spec.rules[0].match.queues",
         ),
+        (
+            json!({"attach": {"hook": "TcIngress"}, "rules": [{"name": "a", "action": "Challenge"}]}),
+            "spec.rules[0].action: Challenge needs hook Xdp",
+        ),
+        (
+            json!({"attach": {"hook": "TcEgress"}, "rules": rule("Drop", "match", json!({"connection": "Unknown"}))}),
+            "spec.rules[0].match.connection: connection needs hook Xdp",
+        ),
         (json!({"steering": mixed}), "spec.steering[0]: source and destination are of different IP families"),
     ] {
         spec["interfaces"] = json!({"names": ["eth0"]});

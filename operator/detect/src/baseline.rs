@@ -12,6 +12,7 @@ use rand::rngs::SmallRng;
 use sluice_mine::Packet;
 
 use crate::rate::Interval;
+use snapshot::Learned;
 pub(crate) use snapshot::Snapshot;
 
 const QUARANTINE_MS: i64 = 3_000;
@@ -19,8 +20,17 @@ const CAPACITY: usize = 65_536;
 /// Once the reservoir is full, this many samples per second replace random ones. It then spans about ten minutes.
 const TURNOVER: f64 = 100.0;
 
+/// The result of a sample's quarantine.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Standing {
+    Ordinary,
+    /// Its class was growing fast, so it may belong to a flood that ramps up.
+    Doubtful,
+    Tainted,
+}
+
 pub(crate) struct Baseline {
-    samples: Vec<Arc<Packet>>,
+    samples: Vec<Arc<Learned>>,
     quarantine: VecDeque<(i64, Packet)>,
     /// Probability that an offered sample is taken.
     admission: f64,
@@ -43,9 +53,9 @@ impl Baseline {
     }
 
     /// Like [`Baseline::offer`], without the quarantine.
-    pub fn offer_wanted(&mut self, packet: Packet, random: &mut SmallRng) {
+    pub fn offer_wanted(&mut self, packet: Packet, now: i64, random: &mut SmallRng) {
         if self.admits(random) {
-            self.insert(packet, random);
+            self.insert(Learned { at: now, is_doubtful: false, packet }, random);
         }
     }
 
@@ -54,11 +64,11 @@ impl Baseline {
         random.random::<f64>() < self.admission
     }
 
-    fn insert(&mut self, packet: Packet, random: &mut SmallRng) {
+    fn insert(&mut self, sample: Learned, random: &mut SmallRng) {
         if self.samples.len() < CAPACITY {
-            self.samples.push(Arc::new(packet));
+            self.samples.push(Arc::new(sample));
         } else {
-            self.samples[random.random_range(0..CAPACITY)] = Arc::new(packet);
+            self.samples[random.random_range(0..CAPACITY)] = Arc::new(sample);
         }
     }
 
@@ -67,17 +77,18 @@ impl Baseline {
         self.quarantine.retain(|(_, packet)| !target.contains(&packet.destination()));
     }
 
-    /// Ends the quarantine of the samples that are old enough. `is_ordinary` gets each with the time of its arrival.
+    /// Ends the quarantine of the samples that are old enough. `standing` gets each with the time of its arrival.
     pub fn tick(
         &mut self,
         now: i64,
         interval: Interval,
         random: &mut SmallRng,
-        is_ordinary: impl Fn(i64, &Packet) -> bool,
+        standing: impl Fn(i64, &Packet) -> Standing,
     ) {
         while let Some((at, packet)) = self.quarantine.pop_front_if(|(at, _)| now - *at >= QUARANTINE_MS) {
-            if is_ordinary(at, &packet) {
-                self.insert(packet, random);
+            let standing = standing(at, &packet);
+            if standing != Standing::Tainted {
+                self.insert(Learned { at, is_doubtful: standing == Standing::Doubtful, packet }, random);
             }
         }
         let offered = std::mem::take(&mut self.offered).max(1) as f64;

@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use ipnet::IpNet;
 use rand::SeedableRng;
 use rand::rngs::SmallRng;
-use sluice_mine::{Packet, Reaction};
+use sluice_mine::{Packet, Reaction, may_be_clients};
 
 use crate::backends::Backends;
-use crate::baseline::Baseline;
+use crate::baseline::{Baseline, Standing};
 use crate::known::{FloodReport, FloodWatch};
 use crate::rate::{Interval, Rate};
 use crate::recent::{Recent, RecentSample};
@@ -33,6 +33,8 @@ const ORDINARY_UNDER_ATTACK: f64 = 2.0;
 const NOTABLE_MS: i64 = 2_000;
 /// An anomaly without a pattern gets a defence after this time. By then, the connections of a crowd have begun to complete.
 const DEFENCE_MS: i64 = 600;
+/// The wanted packets of a surge arrive up to this much earlier than the samples that wait for a reaction.
+const SURGE_LEAD_MS: i64 = 1_000;
 /// Bounds the work of one tick.
 const MAX_SUSPECTS: usize = 4;
 
@@ -81,11 +83,11 @@ impl Detector {
         for flood in &settings.known {
             let before = self.settings.known.iter().position(|old| old.name == flood.name);
             if before.is_none() {
-                self.targets.restart(&flood.target);
+                self.targets.restart(&flood.target, self.ticked_at);
                 // No tick has marked the samples that arrived while the flood was analysed.
                 self.baseline.discard_recent(&flood.target);
             }
-            watches.push(before.map(|at| self.watches[at]).unwrap_or_default());
+            watches.push(before.map(|at| self.watches[at].clone()).unwrap_or_default());
         }
         (self.settings, self.watches) = (settings, watches);
     }
@@ -109,7 +111,7 @@ impl Detector {
                 self.watches[known].add_confirmation(sample);
             }
             if !is_replaced {
-                self.watches[known].add(sample, pattern);
+                self.watches[known].add(sample, &packet, pattern);
             }
             return;
         }
@@ -119,15 +121,17 @@ impl Detector {
         }
         let is_welcome = sample.reaction.is_welcome();
         if !self.settings.cluster.contains(packet.source()) {
-            nets.distinct().for_each(|net| self.targets.add(net, Class::of(&packet), sample, warm_at));
+            // A host whose address is forged resets each SYN-ACK that it gets. That is no surge.
+            let counted = nets.distinct().filter(|_| !(is_welcome && packet.is_reset()));
+            counted.for_each(|net| self.targets.add(net, Class::of(&packet), sample, warm_at));
             if !is_welcome {
                 self.recent.push(RecentSample::new(now, sample, &packet, witness.clone(), warm_at.is_some()));
             }
         }
         // The nodes spare a wanted packet that matches a rule. In the baseline, it would keep the rule from being made again.
-        match (flood, is_welcome && warm_at.is_none()) {
+        match (flood, is_welcome) {
             (Some(_), _) => {}
-            (None, true) => self.baseline.offer_wanted(packet, &mut self.random),
+            (None, true) => self.baseline.offer_wanted(packet, now, &mut self.random),
             (None, false) => self.baseline.offer(packet, now, &mut self.random),
         }
     }
@@ -147,13 +151,19 @@ impl Detector {
         });
         self.baseline.tick(now, interval, &mut self.random, |at, packet| {
             let host = IpNet::from(packet.destination());
-            let mut nets = settings.nets_of(host.addr()).into_iter().flat_map(Nets::distinct);
+            let nets = || settings.nets_of(host.addr()).into_iter().flat_map(Nets::distinct);
             let is_tainted = |net| self.targets.get(&net).is_some_and(|target| target.tainted_at >= Some(at));
             // What a mitigation misses of its flood can stay below the threshold.
             let is_raised =
                 |target: &Target| target.rate().exceeds(target.usual().scaled(ORDINARY_UNDER_ATTACK));
             let has_remainder = is_attacked(settings, &host) && self.targets.get(&host).is_none_or(is_raised);
-            !has_remainder && !nets.any(is_tainted)
+            let is_growing =
+                |net| self.targets.get(&net).is_some_and(|target| target.has_grown(Class::of(packet), at));
+            match has_remainder || nets().any(is_tainted) {
+                true => Standing::Tainted,
+                false if nets().any(is_growing) => Standing::Doubtful,
+                false => Standing::Ordinary,
+            }
         });
         self.recent.expire(now);
         self.due(now).into_iter().filter_map(|net| self.suspect(net, now)).collect()
@@ -206,25 +216,30 @@ impl Detector {
     /// Returns `None` while the anomaly has too few samples.
     fn suspect(&mut self, net: IpNet, now: i64) -> Option<Suspect> {
         let target = self.targets.get_mut(&net)?;
-        let since = target.since?;
+        let since = target.since.map(|since| target.interrupted_since(since).unwrap_or(since))?;
         let belongs =
             |sample: &RecentSample| net.contains(&sample.destination) && target.is_affected(sample.class);
         // The flood began before its rate crossed the limit.
-        let mut attack = self.recent.draw(since - 200, &mut self.random, belongs);
+        let start = since - 200;
+        let mut attack = self.recent.draw(start, &mut self.random, belongs);
         attack.retain(|sample| self.settings.flood_of(&sample.packet).is_none());
         let lasted = now - since;
         let has_enough = attack.len() >= if lasted < 1_000 { ENOUGH_SAMPLES } else { MIN_SAMPLES };
         // The first retries come quickly. An anomaly that persists has no pattern, and is analysed less often.
         target.not_before = now + (lasted / 4).clamp(if has_enough { 300 } else { 0 }, 500);
         let is_lasting = lasted >= NOTABLE_MS;
+        target.is_hostile =
+            is_lasting && !may_be_clients(&attack.iter().map(|sample| &sample.packet).collect::<Vec<_>>());
         (has_enough || is_lasting && attack.len() >= MIN_SAMPLES_TO_REPORT).then(|| Suspect {
             target: net,
+            start: start - SURGE_LEAD_MS,
             rate: target.affected_rate(),
             usual: target.usual_total(),
             usual_unwanted: target.usual(),
             surge: target.surge(),
             floor: self.settings.floor(),
             current_floor: floor_of(&self.settings, &net),
+            vector_floor: self.settings.floor().scaled(FLOOR_UNDER_ATTACK),
             excess_share: target.excess_share(),
             attack,
             baseline: self.baseline.snapshot(&mut self.random),

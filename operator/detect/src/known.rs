@@ -1,10 +1,13 @@
 //! Follows the floods that already have patterns: their rates, their witnesses, and the node's reaction to what gets through.
 
+use std::net::IpAddr;
+
 use ipnet::IpNet;
 use sluice_mine::{Packet, Pattern, Reaction};
 use sluice_policy::Defence;
 
 use crate::rate::{Interval, Meter, Rate};
+use crate::regulars::Regulars;
 use crate::sample::{Fate, Sample, Witness};
 
 /// Other witnesses confirm a flood when they see this share of the threshold.
@@ -12,10 +15,12 @@ pub(crate) const CONFIRMING: f64 = 0.05;
 /// A rule is wrong if the node takes up this many of the last 32 packets that got through. Below the threshold, fewer are enough.
 const ACCEPTED: u32 = 8;
 const ACCEPTED_WITHOUT_FLOOD: u32 = 3;
-/// A defence lets clients through on purpose, so it is wrong only if nearly all of its trickle is taken up too.
+/// A defence lets clients through on purpose, so it is wrong only if nearly all of its trickle is taken up too. Busy clients can hide
+/// the trickle among the last 32 packets, so its unwanted samples per second must be few as well.
 const ACCEPTED_BY_DEFENCE: u32 = 28;
+const IGNORED_BY_DEFENCE: f64 = 10.0;
 /// The failsafe is worth a mention if it passes this share of a flood.
-const FAILSAFE_SHARE: f64 = 0.1;
+pub(crate) const FAILSAFE_SHARE: f64 = 0.1;
 
 /// A flood that already has patterns. Its packets count neither towards anomalies nor towards the baseline.
 #[derive(Clone, Debug)]
@@ -39,7 +44,7 @@ impl KnownFlood {
 }
 
 /// The current state of a known flood, estimated from samples.
-#[derive(Clone, Copy, Debug, Default, PartialEq)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub struct FloodReport {
     pub rate: Rate,
     /// Another witness than the sole one sees it.
@@ -47,6 +52,8 @@ pub struct FloodReport {
     /// The failsafe passes a notable part of it.
     pub is_overridden: bool,
     pub mistake: Option<Mistake>,
+    /// Real senders that its defence holds back.
+    pub regulars: Vec<IpAddr>,
 }
 
 /// Why a flood's rules turn out to be wrong.
@@ -58,14 +65,18 @@ pub enum Mistake {
     NoLongerRejected,
 }
 
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct FloodWatch {
     all: Meter,
     of_other_witnesses: Meter,
     of_failsafe: Meter,
     /// The clients that a defence has let in.
     of_clients: Meter,
-    is_defence: bool,
+    /// Counts the samples that got through and were not taken up, each as one packet.
+    ignored_samples: Meter,
+    has_new_reactions: bool,
+    defence: Option<Defence>,
+    regulars: Regulars,
     /// One bit for each of the last packets that got through.
     accepted: u32,
     no_longer_rejected: u32,
@@ -77,28 +88,33 @@ impl FloodWatch {
         self.of_other_witnesses.add(sample.packets(), sample.length);
     }
 
-    pub fn add(&mut self, sample: &Sample, pattern: &Pattern) {
-        let (before, defence) =
-            (pattern.evidence().reactions.unwrap_or_default().typical(), pattern.defence());
-        self.is_defence = defence.is_some();
+    pub fn add(&mut self, sample: &Sample, packet: &Packet, pattern: &Pattern) {
+        let before = pattern.evidence().reactions.unwrap_or_default().typical();
+        self.defence = pattern.defence();
+        let is_challenge = self.defence == Some(Defence::SynChallenge);
+        // A SYN-ACK goes to forged sources too.
+        let was_ignored = matches!(before, Reaction::Unanswered | Reaction::Rejected) && !is_challenge;
+        let is_accepted =
+            sample.reaction == Reaction::Accepted || (was_ignored && sample.reaction == Reaction::Answered);
+        let has_passed = sample.fate != Fate::Dropped;
         let meters = [
             (&mut self.all, true),
-            (&mut self.of_failsafe, sample.fate == Fate::Failsafe),
-            (&mut self.of_clients, self.is_defence && sample.reaction == Reaction::Accepted),
+            // A defence applies at the failsafe too.
+            (&mut self.of_failsafe, sample.fate == Fate::Failsafe && self.defence.is_none()),
+            (&mut self.of_clients, self.defence.is_some() && is_accepted && has_passed),
         ];
         for (meter, _) in meters.into_iter().filter(|(_, applies)| *applies) {
             meter.add(sample.packets(), sample.length);
         }
+        if self.defence.is_some_and(|defence| defence != Defence::HeavySources) {
+            self.regulars.add(packet, sample.packets(), is_accepted && has_passed, pattern);
+        }
         // A challenge lets only clients through, so their reactions say nothing about the rest.
-        if sample.fate == Fate::Dropped
-            || sample.reaction == Reaction::Unknown
-            || defence == Some(Defence::SynChallenge)
-        {
+        if !has_passed || sample.reaction == Reaction::Unknown || is_challenge {
             return;
         }
-        let was_ignored = matches!(before, Reaction::Unanswered | Reaction::Rejected);
-        let is_accepted =
-            sample.reaction == Reaction::Accepted || (was_ignored && sample.reaction == Reaction::Answered);
+        self.has_new_reactions = true;
+        self.ignored_samples.add(f64::from(!is_accepted), 0);
         let is_received = before == Reaction::Rejected && sample.reaction != Reaction::Rejected;
         self.accepted = self.accepted << 1 | u32::from(is_accepted);
         self.no_longer_rejected = self.no_longer_rejected << 1 | u32::from(is_received);
@@ -108,18 +124,26 @@ impl FloodWatch {
         [&mut self.all, &mut self.of_other_witnesses, &mut self.of_failsafe, &mut self.of_clients]
             .into_iter()
             .for_each(|meter| meter.tick(interval));
+        // The reactions pause while an agent waits for slow answers.
+        if std::mem::take(&mut self.has_new_reactions) {
+            self.ignored_samples.tick(interval);
+        }
+        self.regulars.tick(interval.seconds);
     }
 
     /// `floor` is the protection's threshold.
     pub fn report(&self, floor: Rate) -> FloodReport {
         // A defence has dropped one packet of each client before it let the next one in.
         let rate = self.all.rate.plus(self.of_clients.rate.scaled(-2.0)).max(Rate::default());
-        let enough = match (self.is_defence, rate.exceeds(floor)) {
-            (true, _) => ACCEPTED_BY_DEFENCE,
-            (false, true) => ACCEPTED,
-            (false, false) => ACCEPTED_WITHOUT_FLOOD,
+        let accepted = self.accepted.count_ones();
+        let is_accepted = match self.defence {
+            None => accepted >= if rate.exceeds(floor) { ACCEPTED } else { ACCEPTED_WITHOUT_FLOOD },
+            Some(_) => {
+                accepted >= ACCEPTED_BY_DEFENCE
+                    && self.ignored_samples.rate.packets_per_second < IGNORED_BY_DEFENCE
+            }
         };
-        let mistake = if self.accepted.count_ones() >= enough {
+        let mistake = if is_accepted {
             Some(Mistake::Accepted)
         } else {
             (self.no_longer_rejected == u32::MAX).then_some(Mistake::NoLongerRejected)
@@ -130,6 +154,7 @@ impl FloodWatch {
             is_overridden: self.of_failsafe.rate.packets_per_second
                 > rate.packets_per_second * FAILSAFE_SHARE,
             mistake,
+            regulars: self.regulars.found(self.all.rate.packets_per_second),
         }
     }
 }

@@ -15,6 +15,7 @@ mod detector;
 mod known;
 mod rate;
 mod recent;
+mod regulars;
 mod sample;
 mod senders;
 mod settings;

@@ -7,7 +7,7 @@ use rand::Rng;
 use rand::rngs::SmallRng;
 use sluice_mine::{Packet, Reaction};
 
-use crate::sample::{Sample, Witness};
+use crate::sample::{Fate, Sample, Witness};
 use crate::suspect::{AttackSample, CapturedPacket};
 use crate::targets::Class;
 
@@ -28,6 +28,7 @@ pub(crate) struct RecentSample {
     pub class: Class,
     witness: Witness,
     is_early: bool,
+    is_at_failsafe: bool,
     reaction: Reaction,
     rate: u32,
     length: u32,
@@ -42,16 +43,28 @@ impl RecentSample {
         let (captured, mut bytes) = (header.len().min(HEADER_BYTES), [0; HEADER_BYTES]);
         bytes[..captured].copy_from_slice(&header[..captured]);
         let (destination, class, captured) = (packet.destination(), Class::of(packet), captured as u8);
-        RecentSample { at, destination, class, witness, is_early, reaction, rate, length, captured, bytes }
+        let is_at_failsafe = sample.fate == Fate::Failsafe;
+        RecentSample {
+            at,
+            destination,
+            class,
+            witness,
+            is_early,
+            is_at_failsafe,
+            reaction,
+            rate,
+            length,
+            captured,
+            bytes,
+        }
     }
 
     fn to_attack_sample(&self) -> Option<AttackSample> {
         let captured =
             CapturedPacket { length: self.length, bytes: self.bytes[..usize::from(self.captured)].to_vec() };
-        // Early traffic may be steady traffic of any kind. Without a reaction, only reflection and abnormal packets get a pattern.
-        let reaction = if self.is_early { Reaction::Unknown } else { self.reaction };
-        let packet = Packet::parse(&captured.bytes, captured.length)?.with_reaction(reaction);
-        Some(AttackSample { packet, captured, witness: self.witness.clone(), is_early: self.is_early })
+        let packet = Packet::parse(&captured.bytes, captured.length)?.with_reaction(self.reaction);
+        let RecentSample { is_early, is_at_failsafe, .. } = *self;
+        Some(AttackSample { packet, captured, witness: self.witness.clone(), is_early, is_at_failsafe })
     }
 }
 

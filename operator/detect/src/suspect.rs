@@ -5,12 +5,12 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use ipnet::IpNet;
-use sluice_mine::{Analysis, Options, Packet, Pattern, Reaction, defend};
+use sluice_mine::{Analysis, Options, Packet, Pattern, Reaction, Situation, defend};
 use sluice_policy::Defence;
 use sluice_sets::Contents;
 
 use crate::baseline::Snapshot;
-use crate::known::CONFIRMING;
+use crate::known::{CONFIRMING, FAILSAFE_SHARE};
 use crate::rate::Rate;
 use crate::sample::Witness;
 use crate::summary::summary;
@@ -42,11 +42,14 @@ pub(crate) struct AttackSample {
     pub witness: Witness,
     /// Its sender was still warming up.
     pub is_early: bool,
+    pub is_at_failsafe: bool,
 }
 
 /// A target with unusually much traffic that it does not want, and the samples that are needed to describe it.
 pub struct Suspect {
     pub(crate) target: IpNet,
+    /// When the flood began.
+    pub(crate) start: i64,
     pub(crate) rate: Rate,
     /// The usual rate of all traffic, and of its unwanted part.
     pub(crate) usual: Rate,
@@ -56,6 +59,8 @@ pub struct Suspect {
     /// The protection's threshold, and the lower one that holds while the target has a mitigation.
     pub(crate) floor: Rate,
     pub(crate) current_floor: Rate,
+    /// The least rate of one vector.
+    pub(crate) vector_floor: Rate,
     pub(crate) excess_share: f64,
     pub(crate) attack: Vec<AttackSample>,
     pub(crate) baseline: Snapshot,
@@ -161,25 +166,79 @@ impl Suspect {
             uses_reactions: true,
             ..Options::default()
         };
-        let Analysis { patterns, remainder, .. } = self.baseline.mine(&self.target, &droppable, &options);
-        match patterns.is_empty().then(|| self.defend(&droppable)).flatten() {
-            Some(defence) => (vec![defence], None),
-            None => (patterns, remainder),
+        // Early traffic may be steady traffic of any kind. Without reactions, only reflection and abnormal packets get a pattern.
+        let for_miner = |sample: &AttackSample| {
+            sample.packet.clone().with_reaction(if sample.is_early {
+                Reaction::Unknown
+            } else {
+                sample.packet.reaction()
+            })
+        };
+        let for_miner: Vec<Packet> =
+            self.attack.iter().map(for_miner).filter(|packet| !is_exempt(packet)).collect();
+        let Analysis { patterns, remainder, .. } = self.baseline.mine(&self.target, &for_miner, &options);
+        self.choose(&droppable, patterns, remainder)
+    }
+
+    /// Chooses between the miner's result and a defence.
+    fn choose(
+        &self,
+        droppable: &[Packet],
+        patterns: Vec<Pattern>,
+        remainder: Option<String>,
+    ) -> (Vec<Pattern>, Option<String>) {
+        let disabled = &self.disabled_defences[..];
+        // The failsafe overrides a pattern, and not a defence.
+        if patterns.is_empty() || self.is_at_failsafe() {
+            if !self.may_defend {
+                return (Vec::new(), remainder);
+            }
+            if let Some(defence) = self.defend(droppable, &patterns, disabled) {
+                return (vec![defence], None);
+            }
+        }
+        match &patterns[..] {
+            [] if !disabled.is_empty() => {
+                let reason = |defence: Pattern| {
+                    format!("{} would stop it, but spec.defences turns that off", defence.vector())
+                };
+                (patterns, self.defend(droppable, &[], &[]).map(reason).or(remainder))
+            }
+            [only] if !disabled.contains(&Defence::UnrequestedUdp) => {
+                (vec![only.clone().admitting_retries()], remainder)
+            }
+            _ => (patterns, remainder),
         }
     }
 
-    /// Returns a defence if the packets that it covers are a flood on their own.
-    fn defend(&self, droppable: &[Packet]) -> Option<Pattern> {
-        self.may_defend.then_some(())?;
-        let defence = defend(droppable, &self.baseline.of_target(&self.target), &self.disabled_defences)?;
+    /// Returns a defence if the packets that it covers are a notable vector.
+    fn defend(&self, droppable: &[Packet], patterns: &[Pattern], disabled: &[Defence]) -> Option<Pattern> {
+        let [baseline, recent] = self.baseline.of_target(&self.target, self.start);
+        let situation = Situation {
+            baseline: &baseline,
+            recent: &recent,
+            usual_rate: self.usual.packets_per_second,
+            disabled,
+            is_lasting: self.is_lasting,
+            is_early: self.is_early(),
+            is_at_failsafe: self.is_at_failsafe(),
+            has_pattern: droppable
+                .iter()
+                .any(|packet| packet.is_syn() && patterns.iter().any(|one| one.matches(packet))),
+        };
+        let defence = defend(droppable, &situation)?;
         let covered = self.share(droppable.iter().filter(|packet| defence.matches(packet)).count());
         let rate = self.rate.scaled(covered);
-        (rate.exceeds(self.current_floor) && rate.packets_per_second > BEYOND_SURGE * self.surge)
+        (rate.exceeds(self.vector_floor) && rate.packets_per_second > BEYOND_SURGE * self.surge)
             .then_some(defence)
     }
 
     fn is_early(&self) -> bool {
         self.share(self.attack.iter().filter(|sample| sample.is_early).count()) > 0.5
+    }
+
+    fn is_at_failsafe(&self) -> bool {
+        self.share(self.attack.iter().filter(|sample| sample.is_at_failsafe).count()) > FAILSAFE_SHARE
     }
 
     fn sole_witness(&self, flood: &[&AttackSample]) -> Option<Witness> {

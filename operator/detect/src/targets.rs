@@ -16,8 +16,14 @@ const CAPACITY: usize = 32_768;
 const USUAL_SECONDS: f64 = 300.0;
 /// A usual rate that raises the threshold takes at least this long to double. A flood cannot ramp up below a rising limit.
 const DOUBLING_SECONDS: f64 = 600.0;
-/// An anomaly that lasts this long without a pattern is learned as ordinary traffic.
+/// A class grows fast while its mean over this time exceeds its usual rate by this factor, and this share of the threshold.
+const GROWTH_SECONDS: f64 = 5.0;
+const GROWTH_FACTOR: f64 = 1.5;
+const GROWTH_FLOOR: f64 = 0.005;
+/// An anomaly that lasts this long without a pattern is learned as ordinary traffic, unless the node's reactions rule that out.
 const NEW_NORMAL_MS: i64 = 300_000;
+/// The rest of an anomaly crosses its limit again within this time.
+const RESUMES_MS: i64 = 600;
 /// A target below this many packets per second is forgotten.
 const IDLE: f64 = 0.001;
 /// Targets whose usual rates are kept for the next leader.
@@ -60,6 +66,13 @@ pub(crate) struct Target {
     anomalous: [bool; CLASSES],
     /// When the current anomaly began.
     pub since: Option<i64>,
+    /// When the last anomaly began, and when a mitigation took a part of it away.
+    interrupted: Option<(i64, i64)>,
+    /// The anomaly cannot be ordinary traffic, however long it lasts.
+    pub is_hostile: bool,
+    /// Each class's mean over [`GROWTH_SECONDS`], and the last tick at which it was growing fast.
+    means: [Rate; ALL],
+    grew_at: [Option<i64>; ALL],
     /// The last tick of an anomaly that must not be learned.
     pub tainted_at: Option<i64>,
     /// The target is not analysed again before this time.
@@ -167,14 +180,15 @@ impl Targets {
     }
 
     /// Restarts the measurement of the targets that overlap `net`, because a part of their traffic now counts elsewhere.
-    pub fn restart(&mut self, net: &IpNet) {
+    pub fn restart(&mut self, net: &IpNet, now: i64) {
         for (_, target) in self.0.iter_mut().filter(|(other, _)| other.contains(net) || net.contains(*other))
         {
             for (meter, usual) in target.meters[..WANTED].iter_mut().zip(target.usual) {
                 *meter = Meter::default();
                 meter.rate = usual;
             }
-            target.since = None;
+            let since = target.since.take().map(|since| target.interrupted_since(since).unwrap_or(since));
+            (target.interrupted, target.not_before) = (since.map(|since| (since, now)), 0);
         }
     }
 }
@@ -221,6 +235,33 @@ impl Target {
         if now > usual { 1.0 - usual / now } else { 0.0 }
     }
 
+    /// Returns the start of the anomaly that a mitigation has interrupted, if the one that began at `since` is its rest. The other
+    /// vectors of a flood then need not wait again.
+    pub fn interrupted_since(&self, since: i64) -> Option<i64> {
+        self.interrupted.filter(|(_, at)| since - at <= RESUMES_MS).map(|(start, _)| start)
+    }
+
+    /// Whether the class has grown fast since this time.
+    pub fn has_grown(&self, class: Class, since: i64) -> bool {
+        self.grew_at[class as usize] >= Some(since)
+    }
+
+    /// The traffic of a sender that warms up is no growth.
+    fn watch_growth(&mut self, now: i64, interval: Interval, floor: Rate) {
+        for class in 0..ALL {
+            let (mean, usual) = (&mut self.means[class], self.usual[class]);
+            if self.settles_at.is_none() {
+                mean.approach(self.meters[class].rate, (interval.seconds / GROWTH_SECONDS).min(1.0));
+            }
+            *mean = mean.max(usual);
+            if mean.packets_per_second
+                > usual.scaled(GROWTH_FACTOR).max(floor.scaled(GROWTH_FLOOR)).packets_per_second
+            {
+                self.grew_at[class] = Some(now);
+            }
+        }
+    }
+
     fn weight(&self) -> f64 {
         self.rate().plus(self.meters[WANTED].rate).plus(self.usual_total()).packets_per_second
     }
@@ -240,6 +281,7 @@ impl Target {
         if is_settling {
             self.settle();
         }
+        self.watch_growth(now, interval, limits.floor);
         for class in 0..WANTED {
             let limit = limits.floor.max(self.usual[class].scaled(limits.factor));
             self.anomalous[class] = self.meters[class].rate.exceeds(limit);
@@ -249,7 +291,7 @@ impl Target {
             self.tainted_at = None;
         }
         self.since = is_anomalous.then(|| self.since.unwrap_or(now));
-        if self.since.is_some_and(|since| now - since < NEW_NORMAL_MS) {
+        if self.since.is_some_and(|since| self.is_hostile || now - since < NEW_NORMAL_MS) {
             self.tainted_at = Some(now);
         } else if limits.may_learn {
             let seconds = if self.is_inherited { USUAL_SECONDS } else { limits.age.min(USUAL_SECONDS) };

@@ -6,6 +6,7 @@ use crate::condition::Conditions;
 use crate::counts;
 use crate::field::{Bytes, Field};
 use crate::packet::{ACK, FIN, Packet, RST, SYN};
+use crate::reaction::{Reaction, ReactionCounts};
 
 /// The leading payload bytes in which a protocol's constants are expected.
 const PROTOCOL_HEADER: u8 = 12;
@@ -13,6 +14,18 @@ const PROTOCOL_HEADER: u8 = 12;
 const SEGMENT_SIZES: [u32; 8] = [1460, 1452, 1440, 1420, 1410, 1400, 1360, 8961];
 /// Opening windows of Windows, BSD and Apple systems, and of Linux on loopback-sized links.
 const FIXED_WINDOWS: [u32; 5] = [8192, 16_384, 65_535, 65_495, 43_690];
+
+/// False if the node's reactions show that these packets of an anomaly cannot be new ordinary traffic.
+pub fn may_be_clients(packets: &[&Packet]) -> bool {
+    let are_syns = packets.iter().filter(|packet| packet.is_syn()).count() * 2 > packets.len();
+    match packets.iter().map(|packet| packet.reaction).collect::<ReactionCounts>().typical() {
+        Reaction::Unknown => true,
+        Reaction::Rejected => false,
+        _ if are_syns => false,
+        Reaction::Unanswered => has_recurring_flows(packets),
+        _ => true,
+    }
+}
 
 /// The family, the protocol and the destination ports, if the candidate names single ones.
 pub(crate) fn service(conditions: &Conditions) -> Conditions {
@@ -59,11 +72,12 @@ pub(crate) fn speaks_protocol(members: &[&Packet], clients: &[&Packet]) -> bool 
     members.iter().filter(conforms).count() * 2 > members.len()
 }
 
-/// True if no client's payload starts with the same two bytes. A counter or a timestamp differs only in later bytes.
+/// True if the clients' payloads start with the same two bytes no more often than random ones would. A counter or a timestamp differs
+/// only in later bytes.
 pub(crate) fn has_foreign_start(members: &[&Packet], clients: &[&Packet]) -> bool {
     let field = Field::Payload(Bytes::at(0, 2));
     let start = counts::majority(members, field).map(|(value, _)| value);
-    clients.iter().all(|packet| field.read(packet) != start)
+    clients.iter().filter(|packet| field.read(packet) == start).count() <= clients.len().div_ceil(10_000)
 }
 
 /// True if the packets are replies from a port whose ordinary replies have the same protocol, and no destination port sets

@@ -1,40 +1,83 @@
 //! Chooses a defence for a flood that has no pattern.
 //!
 //! A defence matches ordinary traffic too. The data plane tells the two apart by behaviour: clients answer a challenge, retry, or are
-//! answered. A defence is therefore safe only where the node is seen to answer.
+//! answered. This file proposes the rules, and `defence/judge.rs` tests whether each is safe.
+
+mod judge;
+
+use std::net::IpAddr;
 
 use sluice_crds::Connection;
 use sluice_policy::Defence;
 
 use crate::candidate::{Candidate, Origin, Seed};
-use crate::condition::{Condition, Conditions};
+use crate::condition::{Condition, MAX_U16, gaps};
 use crate::field::Field;
 use crate::packet::{ACK, Packet, RST, SYN, TCP, UDP};
 use crate::pattern::Pattern;
-use crate::reaction::Reaction;
-use crate::{clients, counts, library};
+use crate::{counts, library};
 
 /// A defence must cover this share of the attack sample, and this many packets.
-const MIN_SHARE: f64 = 0.25;
+const MIN_SHARE: f64 = 0.15;
 const MIN_PACKETS: usize = 40;
-/// A defence is narrowed to a port that has this share of its packets.
-const ONE_PORT: f64 = 0.8;
-/// A flow with this many unanswered packets in the baseline is a one-way stream.
-const STREAM_PACKETS: usize = 3;
+/// A defence is narrowed to a port or to sources that have this share of its packets.
+const MOST: f64 = 0.8;
+/// A ban lists at most this many sources, each with at least this many samples.
+const HEAVY_SOURCES: usize = 16;
+const HEAVY_SAMPLES: usize = 8;
+/// A rule for a flood at random ports leaves out this many of the ports in use.
+const USED_PORTS: usize = 24;
 
-/// Returns the defence that covers the most of `attack`, which has no wanted packets. `baseline` has the target's ordinary packets.
-pub fn defend(attack: &[Packet], baseline: &[Packet], disabled: &[Defence]) -> Option<Pattern> {
-    let (first, all): (_, Vec<&Packet>) = (attack.first()?, attack.iter().collect());
-    let family = Condition::equal(Field::Family, if first.source.is_ipv6() { 6u8 } else { 4 });
+/// The state of the attacked target.
+#[derive(Clone, Copy, Default)]
+pub struct Situation<'a> {
+    /// Its ordinary packets from before the anomaly.
+    pub baseline: &'a [Packet],
+    /// Its later packets that are not part of the anomaly.
+    pub recent: &'a [Packet],
+    /// The packets per second that the baseline stands for.
+    pub usual_rate: f64,
+    pub disabled: &'a [Defence],
+    /// The anomaly has lasted long enough for slow answers to be seen.
+    pub is_lasting: bool,
+    /// The traffic may have been there all along.
+    pub is_early: bool,
+    /// The failsafe passes the packets, so only a rule that lets every real client in has an effect.
+    pub is_at_failsafe: bool,
+    /// The miner has found a pattern for the SYNs, so they are not those of clients.
+    pub has_pattern: bool,
+}
+
+/// Returns the mildest defence that covers a large part of `attack`, which has no wanted packets.
+pub fn defend(attack: &[Packet], situation: &Situation) -> Option<Pattern> {
+    let all: Vec<&Packet> = attack.iter().collect();
+    let is_ipv6 = counts::majority(&all, Field::Family)?.0 == 6;
     let proposal = |defence, name: &str, protocol: u8, flags: Option<(u8, u8)>, connection| {
         let flags = flags.map(|(mask, set)| Condition::equal(Field::TcpFlags(mask), set));
+        let family = Condition::equal(Field::Family, if is_ipv6 { 6u8 } else { 4 });
         let conditions =
-            [family.clone(), Condition::equal(Field::Protocol, protocol)].into_iter().chain(flags).collect();
+            [family, Condition::equal(Field::Protocol, protocol)].into_iter().chain(flags).collect();
         let seed = Seed { origin: Origin::Frequent, conditions, name: Some(name.to_owned()) };
-        Proposal { defence, connection, candidate: Candidate::new(seed, &all) }
+        Proposal { defence, connection, candidate: Candidate::new(seed, &all), sources: Vec::new() }
     };
     let (unknown, unrequested) = (Some(Connection::Unknown), Some(Connection::Unrequested));
-    let proposals = [
+    let is_large =
+        |members: usize| members >= MIN_PACKETS && counts::share(members, attack.len()) >= MIN_SHARE;
+    let accept = |proposal: Proposal| {
+        (!situation.disabled.contains(&proposal.defence) && is_large(proposal.candidate.members.len()))
+            .then_some(())?;
+        let spared = judge::spared_sources(&proposal, situation)?;
+        let Proposal { defence, connection, candidate, sources } = proposal;
+        let pattern = Pattern::new(&candidate, attack, situation.baseline, true);
+        Some(pattern.into_defence(defence, connection, sources).sparing(spared))
+    };
+    // These two cost clients no retry.
+    let reflection =
+        proposal(Defence::UnrequestedUdp, "unrequested-udp", UDP, None, unrequested).of_reflectors();
+    let ban = proposal(Defence::HeavySources, "heavy-sources", UDP, None, None)
+        .at_service()
+        .of_heavy_sources(situation);
+    let mut others = [
         proposal(Defence::SynChallenge, "syn-challenge", TCP, Some((SYN | ACK | RST, SYN)), None)
             .at_service(),
         proposal(Defence::OutOfStateTcp, "out-of-state-tcp", TCP, Some((SYN, 0)), unknown).at_service(),
@@ -45,28 +88,20 @@ pub fn defend(attack: &[Packet], baseline: &[Packet], disabled: &[Defence]) -> O
             Some((SYN | ACK, SYN | ACK)),
             unrequested,
         ),
-        proposal(Defence::UnrequestedUdp, "unknown-udp", UDP, None, unknown).at_service(),
+        proposal(Defence::UnrequestedUdp, "unknown-udp", UDP, None, unknown)
+            .at_service()
+            .beside_services(situation),
     ];
-    let reflection =
-        proposal(Defence::UnrequestedUdp, "unrequested-udp", UDP, None, unrequested).of_reflectors();
-    let is_large =
-        |members: usize| members >= MIN_PACKETS && counts::share(members, attack.len()) >= MIN_SHARE;
-    let usable = |proposal: &Proposal| {
-        !disabled.contains(&proposal.defence)
-            && is_large(proposal.candidate.members.len())
-            && proposal.is_safe(baseline)
-    };
-    // Answers need no retries, so the stricter rule for reflection comes first.
-    let largest =
-        || proposals.into_iter().filter(usable).max_by_key(|proposal| proposal.candidate.members.len());
-    let Proposal { defence, connection, candidate } = reflection.filter(usable).or_else(largest)?;
-    Some(Pattern::new(&candidate, attack, baseline, true).into_defence(defence, connection))
+    others.sort_by_key(|proposal| std::cmp::Reverse(proposal.candidate.members.len()));
+    reflection.into_iter().chain(ban).chain(others).find_map(accept)
 }
 
 struct Proposal<'a> {
     defence: Defence,
     connection: Option<Connection>,
     candidate: Candidate<'a>,
+    /// Empty means any source.
+    sources: Vec<IpAddr>,
 }
 
 impl<'a> Proposal<'a> {
@@ -78,6 +113,20 @@ impl<'a> Proposal<'a> {
         self
     }
 
+    /// Leaves the ports in use out of a rule for a flood at random ports.
+    fn beside_services(mut self, situation: &Situation) -> Proposal<'a> {
+        let Candidate { conditions, members, .. } = &self.candidate;
+        let busiest = counts::values(members, Field::DestinationPort).first().map_or(0, |(_, count)| *count);
+        if counts::share(busiest, members.len()) < 0.1 {
+            let ordinary = situation.baseline.iter().chain(situation.recent);
+            let ordinary: Vec<&Packet> = ordinary.filter(|packet| conditions.holds(packet)).collect();
+            let used = counts::values(&ordinary, Field::DestinationPort).into_iter().take(USED_PORTS);
+            let used = used.filter(|(_, count)| *count > 1).map(|(port, _)| (port, port)).collect();
+            self.candidate.narrow(Condition::within(Field::DestinationPort, gaps((0, MAX_U16), used)));
+        }
+        self
+    }
+
     /// Narrows it to the replies of a reflection vector, if the flood consists of them.
     fn of_reflectors(mut self) -> Option<Proposal<'a>> {
         let vector = library::find(self.main_port(Field::SourcePort)?)?;
@@ -85,40 +134,27 @@ impl<'a> Proposal<'a> {
         Some(self)
     }
 
+    /// Narrows it to the few sources that send most of it, if there are such. A client of the target is never among them, because
+    /// its address may be forged.
+    fn of_heavy_sources(mut self, situation: &Situation) -> Option<Proposal<'a>> {
+        let members = &mut self.candidate.members;
+        let is_client = |source: IpAddr| {
+            situation.baseline.iter().any(|packet| packet.source == source && packet.reaction.is_reply())
+        };
+        let heaviest = counts::sources(members).into_iter().take(HEAVY_SOURCES);
+        let heavy = heaviest.filter(|(source, count)| {
+            *count >= HEAVY_SAMPLES.max(members.len() / 100) && !is_client(*source)
+        });
+        self.sources = heavy.map(|(source, _)| source).collect();
+        self.sources.sort_unstable();
+        let before = members.len();
+        members.retain(|packet| self.sources.contains(&packet.source));
+        (counts::share(members.len(), before) >= MOST && !situation.is_at_failsafe).then_some(self)
+    }
+
     fn main_port(&self, field: Field) -> Option<u32> {
         let members = &self.candidate.members;
         let (port, count) = counts::majority(members, field)?;
-        (counts::share(count, members.len()) >= ONE_PORT).then_some(port)
+        (counts::share(count, members.len()) >= MOST).then_some(port)
     }
-
-    fn is_safe(&self, baseline: &[Packet]) -> bool {
-        let Candidate { conditions, members, .. } = &self.candidate;
-        let reaction = self.candidate.reactions().typical();
-        if self.defence == Defence::SynChallenge {
-            // Clients that retry at a closed port are no flood, and a challenge would only hide the outage from them.
-            return matches!(reaction, Reaction::Answered | Reaction::Unanswered);
-        }
-        let usual: Vec<&Packet> = baseline.iter().filter(|packet| conditions.holds(packet)).collect();
-        let is_unwanted = match reaction {
-            Reaction::Rejected => true,
-            // Lasting flows may be streams that need no answer, unless their service answers everybody else.
-            Reaction::Unanswered => {
-                answers_others(conditions, &usual) || !clients::has_recurring_flows(members)
-            }
-            _ => false,
-        };
-        is_unwanted && !has_one_way_streams(&usual)
-    }
-}
-
-fn answers_others(conditions: &Conditions, usual: &[&Packet]) -> bool {
-    let has_port =
-        [Field::SourcePort, Field::DestinationPort].iter().any(|field| conditions.exact(*field).is_some());
-    has_port && usual.iter().any(|packet| packet.reaction.is_reply())
-}
-
-/// The node never answers such a stream, or answers it by another way, so the defence would drop it.
-fn has_one_way_streams(usual: &[&Packet]) -> bool {
-    let silent: Vec<&Packet> = usual.iter().copied().filter(|packet| !packet.reaction.is_visible()).collect();
-    counts::flow_sizes(&silent).first().is_some_and(|packets| *packets >= STREAM_PACKETS)
 }

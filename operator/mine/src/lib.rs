@@ -6,7 +6,7 @@
 //! 2. `closure` adds the fields that nearly all matching samples share.
 //! 3. `safety` accepts the candidate or names a reason against it.
 //! 4. `refine` splits a refused candidate into narrower ones, and `search` tries the largest first. The splits include
-//!    the DNS names from `subdomains` and the p0f signatures from `signature`.
+//!    the DNS names from `subdomains` and `reflected_dns`, and the p0f signatures from `signature`.
 //! 5. The samples that the accepted pattern matches are removed.
 //!
 //! [`defend`] chooses a stateful rule for a flood that has no pattern.
@@ -24,10 +24,12 @@ mod field;
 mod library;
 mod names;
 mod naming;
+mod one_way;
 mod packet;
 mod pattern;
 mod reaction;
 mod refine;
+mod reflected_dns;
 mod render;
 mod safety;
 mod search;
@@ -37,7 +39,8 @@ mod subdomains;
 
 pub use analysis::{Analysis, Options, mine};
 pub use baseline::MIN_BASELINE_SAMPLES;
-pub use defence::defend;
+pub use clients::may_be_clients;
+pub use defence::{Situation, defend};
 pub use evidence::{Evidence, FieldEvidence};
 pub use packet::Packet;
 pub use pattern::Pattern;

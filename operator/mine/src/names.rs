@@ -21,9 +21,24 @@ pub(crate) struct Names {
 }
 
 impl Names {
+    pub fn exactly(labels: &[&[u8]]) -> Names {
+        Names {
+            zone: labels.iter().map(|label| label.to_vec()).collect(),
+            depths: vec![0],
+            lengths: vec![ANY_LENGTH],
+        }
+    }
+
+    /// Returns the name as a message has it, if the set has only one.
+    pub fn on_the_wire(&self) -> Option<Vec<u8>> {
+        let labels =
+            self.zone.iter().flat_map(|label| [label.len() as u8].into_iter().chain(label.iter().copied()));
+        (self.depths == [0]).then(|| labels.chain([0]).collect())
+    }
+
     pub fn matches(&self, question: &Question) -> bool {
-        let depth = question.labels().count().saturating_sub(self.zone.len());
-        question.is_whole() && self.fits_at(question, depth)
+        let depth = question.labels().count().checked_sub(self.zone.len());
+        question.is_whole() && depth.is_some_and(|depth| self.fits_at(question, depth))
     }
 
     /// Also true if the question is truncated and its missing part could make it match.
@@ -43,8 +58,7 @@ impl Names {
                 .is_some_and(|own| own.len() == usize::from(length) && own.starts_with(bytes)),
             None => at + 1 < depth || self.lengths.iter().any(|(min, max)| (*min..=*max).contains(&length)),
         };
-        depth > 0
-            && (self.depths.is_empty() || self.depths.contains(&depth))
+        ((self.depths.is_empty() && depth > 0) || self.depths.contains(&depth))
             && question.labels().enumerate().all(fits)
     }
 
@@ -60,7 +74,7 @@ impl Names {
         for &(min, max) in &self.lengths {
             let front = |depth: usize| {
                 let outer = std::iter::repeat_n(DnsLabel::ANY, depth.saturating_sub(1));
-                outer.chain([DnsLabel::Any { min, max }]).collect()
+                outer.chain([DnsLabel::Any { min, max }]).take(depth).collect()
             };
             match &self.depths[..] {
                 [] if (min, max) == ANY_LENGTH => names.push(name(true, Vec::new())),

@@ -19,7 +19,7 @@ pub(crate) fn vector(conditions: &Conditions) -> String {
     if conditions.get(Field::Fragment).is_some_and(|kinds| kinds.contains(Fragment::Later as u32)) {
         return format!("{protocol}-fragments");
     }
-    if conditions.names().is_some() {
+    if conditions.names().is_some_and(|names| names.on_the_wire().is_none()) {
         return "dns-random-subdomains".to_owned();
     }
     let reflector = conditions.value(Field::SourcePort).and_then(library::find);

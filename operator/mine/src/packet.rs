@@ -145,6 +145,12 @@ impl Packet {
             && self.transport.bytes().get(13).is_some_and(|flags| flags & (SYN | ACK) == SYN)
     }
 
+    pub fn is_reset(&self) -> bool {
+        self.protocol == TCP
+            && self.has_header
+            && self.transport.bytes().get(13).is_some_and(|flags| flags & RST != 0)
+    }
+
     pub fn reaction(&self) -> Reaction {
         self.reaction
     }

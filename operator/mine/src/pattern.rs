@@ -8,11 +8,12 @@ use sluice_policy::Defence;
 
 use crate::candidate::{Candidate, Origin};
 use crate::condition::Conditions;
-use crate::evidence::{Evidence, Measurement};
-use crate::packet::{Chain, Packet};
+use crate::evidence::{Evidence, FieldEvidence, Measurement};
+use crate::field::Field;
+use crate::packet::{Chain, Packet, UDP};
 use crate::reaction::Reaction;
 use crate::render::{self, FlowSpec};
-use crate::{counts, naming};
+use crate::{clients, counts, naming, one_way};
 
 /// A pattern names its sources if there are at most this many.
 const MAX_SOURCES: usize = 4;
@@ -21,6 +22,7 @@ const MIN_SAMPLES_PER_SOURCE: usize = 20;
 /// The most IPv6 header chains that a tcpdump expression spells out.
 const MAX_CHAINS: usize = 4;
 const SOURCE: &str = "source";
+const SPARED: &str = "source, except";
 
 /// A description of flood packets that is safe to drop.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -38,6 +40,9 @@ pub struct Pattern {
     defence: Option<Defence>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     connection: Option<Connection>,
+    /// Sources that the rule leaves alone.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    spared: Vec<IpAddr>,
 }
 
 impl Pattern {
@@ -55,8 +60,7 @@ impl Pattern {
             .map(|one| measure.field(one.field.name(), render::describe(one), |packet| one.holds(packet)))
             .collect();
         if !sources.is_empty() {
-            let list = sources.iter().map(IpAddr::to_string).collect::<Vec<_>>().join(", ");
-            fields.push(measure.field(SOURCE.to_owned(), list, |packet| is_from(&sources, packet)));
+            fields.push(measure.field(SOURCE.to_owned(), list(&sources), |packet| is_from(&sources, packet)));
         }
         let chains = counts::ranked(candidate.members.iter().map(|packet| packet.chain));
         let evidence =
@@ -72,13 +76,90 @@ impl Pattern {
             sources,
             defence: None,
             connection: None,
+            spared: Vec::new(),
         }
     }
 
-    /// A defence applies to every source, because forged ones can change at any time.
-    pub(crate) fn into_defence(mut self, defence: Defence, connection: Option<Connection>) -> Pattern {
+    /// Only a ban has `sources`. Any other defence applies to all, because forged ones can change at any time.
+    pub(crate) fn into_defence(
+        mut self,
+        defence: Defence,
+        connection: Option<Connection>,
+        sources: Vec<IpAddr>,
+    ) -> Pattern {
         self.evidence.fields.retain(|field| field.field != SOURCE);
-        Pattern { sources: Vec::new(), needs_flow: false, defence: Some(defence), connection, ..self }
+        let is_ban = !sources.is_empty();
+        if is_ban {
+            self.add_field(SOURCE, &sources);
+        }
+        Pattern { sources, needs_flow: is_ban, defence: Some(defence), connection, ..self }
+    }
+
+    #[must_use]
+    pub(crate) fn sparing(mut self, mut spared: Vec<IpAddr>) -> Pattern {
+        spared.sort_unstable();
+        spared.dedup();
+        self.evidence.fields.retain(|field| field.field != SPARED);
+        if !spared.is_empty() {
+            self.add_field(SPARED, &spared);
+        }
+        Pattern { spared, ..self }
+    }
+
+    fn add_field(&mut self, field: &str, sources: &[IpAddr]) {
+        let (field, value, attack_share) = (field.to_owned(), list(sources), self.evidence.attack_share);
+        self.evidence.fields.push(FieldEvidence { field, value, attack_share, baseline_share: 0.0 });
+    }
+
+    /// Adapts a pattern that was mined without the baseline's unwanted packets, which may have been probes. It then spares those of
+    /// their senders that use the same ports. Returns `None` if that does not make it safe.
+    pub fn despite(self, unwanted: &[&Packet], attack: &[Packet]) -> Option<Pattern> {
+        let is_ignored =
+            matches!(self.evidence.reactions?.typical(), Reaction::Unanswered | Reaction::Rejected);
+        let mut ports = clients::service(&self.conditions);
+        self.conditions.exact(Field::SourcePort).into_iter().for_each(|port| ports.insert(port.clone()));
+        let usual: Vec<&Packet> = unwanted.iter().copied().filter(|packet| ports.holds(packet)).collect();
+        let flood: Vec<&Packet> = attack.iter().filter(|packet| self.matches(packet)).collect();
+        // No service receives reflected or abnormal packets, and the kernel answers pings.
+        let expects_answers = !self.needs_flow || flood.first()?.is_icmp();
+        let spared = one_way::senders(&usual, &flood, expects_answers).filter(|_| is_ignored)?;
+        Some(self.sparing(spared))
+    }
+
+    /// Turns a pattern for UDP junk at an open port or at random ports into a defence, because the first packet of a new client may match it too.
+    #[must_use]
+    pub fn admitting_retries(self) -> Pattern {
+        let Pattern { conditions, evidence, .. } = &self;
+        let reactions = evidence.reactions.unwrap_or_default();
+        let is_direct = conditions.protocol() == Some(UDP)
+            && conditions.exact(Field::SourcePort).is_none()
+            && conditions.get(Field::Fragment).is_none()
+            && conditions.names().is_none();
+        let is_closed = conditions.exact(Field::DestinationPort).is_some() && reactions.rejected > 0;
+        let is_ignored = matches!(reactions.typical(), Reaction::Unanswered | Reaction::Rejected);
+        if self.needs_flow && is_direct && is_ignored && !is_closed && self.sources.is_empty() {
+            self.into_defence(Defence::UnrequestedUdp, Some(Connection::Unknown), Vec::new())
+        } else {
+            self
+        }
+    }
+
+    /// Adds a sender that has turned out to be real. Returns `None` if the pattern has it already, or has no room.
+    pub fn also_sparing(&self, source: IpAddr) -> Option<Pattern> {
+        (!self.spared.contains(&source) && self.spared.len() < one_way::MAX_SPARED).then_some(())?;
+        Some(self.clone().sparing(self.spared.iter().copied().chain([source]).collect()))
+    }
+
+    /// Whether it is for UDP to many ports, among which a new one-way stream can begin.
+    pub fn covers_many_ports(&self) -> bool {
+        let ports = [Field::SourcePort, Field::DestinationPort];
+        self.conditions.protocol() == Some(UDP)
+            && ports.into_iter().all(|port| self.conditions.exact(port).is_none())
+    }
+
+    /// Returns the sources that must not meet the rule with [`Pattern::to_match`].
+    pub fn spared(&self) -> &[IpAddr] {
+        &self.spared
     }
 
     /// Returns `Some` if the pattern matches ordinary packets too, and its rule tells them apart by their behaviour.
@@ -86,9 +167,11 @@ impl Pattern {
         self.defence
     }
 
-    /// True if a rule with [`Pattern::to_match`] matches the packet. Bytes that were not captured match nothing.
+    /// True if a rule with [`Pattern::to_match`] matches the packet, and its source is not spared. Bytes that were not captured match nothing.
     pub fn matches(&self, packet: &Packet) -> bool {
-        self.conditions.holds(packet) && is_from(&self.sources, packet)
+        self.conditions.holds(packet)
+            && is_from(&self.sources, packet)
+            && !self.spared.contains(&packet.source)
     }
 
     /// Returns the match of a rule with the default `laterFragments`. It never sets `destinations`.
@@ -98,9 +181,10 @@ impl Pattern {
 
     /// Returns a pcap-filter expression for untagged frames. For IPv6 it covers packets without extension headers and those
     /// with the header chains of the attack sample, because the language cannot skip arbitrary ones. Returns `None`
-    /// for DNS names, and for a p0f signature whose options have no fixed offsets.
+    /// for DNS names with wildcards, and for a p0f signature whose options have no fixed offsets.
     pub fn tcpdump(&self) -> Option<String> {
-        render::tcpdump(&self.conditions, &self.sources, &self.chains)
+        let spared = self.spared.iter().map(|source| format!(" and not src host {source}"));
+        Some(render::tcpdump(&self.conditions, &self.sources, &self.chains)? + &spared.collect::<String>())
     }
 
     pub fn flowspec(&self) -> FlowSpec {
@@ -131,6 +215,10 @@ impl Pattern {
     pub fn set_baseline_samples(&mut self, samples: usize) {
         self.evidence.set_baseline_samples(samples);
     }
+}
+
+fn list(sources: &[IpAddr]) -> String {
+    sources.iter().map(IpAddr::to_string).collect::<Vec<_>>().join(", ")
 }
 
 fn is_from(sources: &[IpAddr], packet: &Packet) -> bool {

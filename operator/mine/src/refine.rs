@@ -8,7 +8,7 @@ use crate::counts;
 use crate::field::Field;
 use crate::packet::{CONTROL_FLAGS, Fragment, Packet, TCP, UDP};
 use crate::signature::Signature;
-use crate::subdomains;
+use crate::{reflected_dns, subdomains};
 
 const SPLIT_FIELDS: [Field; 12] = [
     Field::Fragment,
@@ -78,6 +78,9 @@ pub(crate) fn by_content<'a>(
             let signatures = Signature::frequent(members, VALUES_PER_FIELD, min_support).into_iter();
             let of_tools = signatures.filter(|signature| !signature.stack.is_common());
             of_tools.map(|signature| vec![Condition::of(Form::Signature(signature))]).collect()
+        }
+        (Origin::ReflectorPort, _) => {
+            reflected_dns::splits(candidate, min_support).into_iter().map(|one| vec![one]).collect()
         }
         (Origin::Frequent, Some(UDP)) => subdomains::splits(candidate, baseline, min_support),
         _ => Vec::new(),

@@ -15,7 +15,7 @@ use crate::library::ESSENTIAL_PORTS;
 use crate::packet::{ACK, ICMP, ICMPV6, Packet, RST, SYN, TCP, UDP};
 use crate::reaction::Reaction;
 use crate::refine::{MIN_SERVICE_SAMPLES, similar_lengths};
-use crate::{clients, counts, subdomains};
+use crate::{clients, counts, reflected_dns, subdomains};
 
 /// Protocols other than TCP in which one busy flow is normal: UDP, IP in IP, IPv6 in IP, ESP and SCTP.
 const STREAM_PROTOCOLS: [u8; 5] = [UDP, 4, 41, 50, 132];
@@ -78,11 +78,15 @@ pub(crate) fn check(candidate: &Candidate, samples: &Samples) -> Result<(), Refu
     refuse_if(needs_baseline && baseline.is_thin(), Refusal::ThinBaseline)?;
     refuse_if(baseline.matches(conditions), Refusal::InBaseline)?;
     let service: Vec<&Packet> = baseline.matching(&clients::service(conditions)).collect();
-    let has_names = conditions.names().is_some();
-    refuse_if(has_names && !subdomains::are_random(conditions, members, &service), Refusal::LikeClients)?;
+    let (has_names, is_reflected_dns) = (conditions.names().is_some(), reflected_dns::is_shared(candidate));
+    refuse_if(
+        has_names && !is_reflected_dns && !subdomains::are_random(conditions, members, &service),
+        Refusal::LikeClients,
+    )?;
     let has_many_sources = counts::sources(members).len() >= MANY_SOURCES;
     let share = counts::share(members.len(), samples.excess.unwrap_or(samples.total));
-    let traits = Traits { candidate, baseline, share, has_many_sources, service: &service };
+    let is_ignored = matches!(reaction, Some(Reaction::Unanswered | Reaction::Rejected));
+    let traits = Traits { candidate, baseline, share, has_many_sources, is_ignored, service: &service };
     let lasting: Conditions =
         conditions.iter().filter_map(|condition| traits.generalize(condition)).collect();
     refuse_if(baseline.matches(&lasting), Refusal::LikeClients)?;
@@ -91,7 +95,10 @@ pub(crate) fn check(candidate: &Candidate, samples: &Samples) -> Result<(), Refu
     }
 
     refuse_if(!has_many_sources && share < LARGE_SHARE, Refusal::FewFlows)?;
-    refuse_if(needs_baseline && blocks_essential_replies(conditions), Refusal::EssentialReplies)?;
+    refuse_if(
+        needs_baseline && !is_reflected_dns && blocks_essential_replies(conditions),
+        Refusal::EssentialReplies,
+    )?;
     if let Some(reaction) = reaction {
         check_reaction(candidate, reaction, &lasting, &service)?;
         if reaction == Reaction::Rejected {
@@ -179,6 +186,8 @@ struct Traits<'a> {
     /// The share of the flood that the candidate matches.
     share: f64,
     has_many_sources: bool,
+    /// The node ignores or rejects the packets.
+    is_ignored: bool,
     /// The baseline packets to the same protocol and ports.
     service: &'a [&'a Packet],
 }
@@ -207,7 +216,8 @@ impl Traits<'_> {
             Field::TcpWindow => !has_tcp_options(members),
             Field::Payload(_) => {
                 clients::repeats_contents(members)
-                    || (is_diverse
+                    || reflected_dns::is_shared(self.candidate)
+                    || ((is_diverse || self.is_ignored)
                         && (conditions.get(Field::Icmp).is_some()
                             || clients::has_foreign_start(members, self.service)))
             }

@@ -1,11 +1,15 @@
 //! Derives a filter from a mitigation. Nodes and `kubectl sluice mitigations export` get the same rules.
 
+use std::collections::BTreeSet;
+
+use ipnet::IpNet;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelectorRequirement;
 use sluice_admit::{ValidationError, admit_filter};
 use sluice_crds::{
-    AddressMatch, Cidr, FilterRule, InterfaceSelector, Kind, LabelSelector, Match, MitigationPhase,
-    RuleAction, XdpFilter, XdpFilterSpec,
+    AddressMatch, Cidr, FilterRule, InterfaceSelector, Kind, LabelSelector, MAX_ENTRIES, Match,
+    MitigationPhase, RuleAction, XdpFilter, XdpFilterSpec,
 };
+use sluice_mine::Pattern;
 use sluice_policy::{Action, Defence, Filter, Interfaces, Mode, NodeSelector, Protection, Requirement, Rule};
 
 use crate::record::Mitigation;
@@ -41,6 +45,13 @@ impl Mitigation {
             let sources = Some(AddressMatch { sets, ..AddressMatch::default() });
             rule("never-drop".to_owned(), RuleAction::Next, Match { sources, ..Match::default() })
         });
+        let spared = self.patterns.iter().flat_map(Pattern::spared).collect::<BTreeSet<_>>();
+        let cidrs: Vec<Cidr> =
+            spared.into_iter().map(|source| Cidr(IpNet::from(*source).to_string())).collect();
+        let known_senders = cidrs.chunks(MAX_ENTRIES).zip(1..).map(|(cidrs, number)| {
+            let sources = Some(AddressMatch { cidrs: cidrs.to_vec(), ..AddressMatch::default() });
+            rule(format!("known-senders-{number}"), RuleAction::Next, Match { sources, ..Match::default() })
+        });
         let drops = self.matches().zip(&self.patterns).map(|((name, mut matches), pattern)| {
             if !except.is_empty() {
                 matches.sources.get_or_insert_default().except.clone_from(&except);
@@ -52,7 +63,7 @@ impl Mitigation {
             node_selector: label_selector(&protection.nodes),
             interfaces: interface_selector(&protection.interfaces),
             priority: i16::MAX.into(),
-            rules: exemption.into_iter().chain(drops).collect(),
+            rules: exemption.into_iter().chain(known_senders).chain(drops).collect(),
             ..XdpFilterSpec::default()
         };
         XdpFilter::new(&self.name, spec)

@@ -91,12 +91,11 @@ impl Ledger {
         let uid = &protection.object.uid;
         let covering =
             self.active(|record| record.protection_uid == *uid && record.target.contains(&finding.target));
-        let known: Vec<_> = covering
-            .iter()
-            .flat_map(|at| self.records[*at].patterns.iter().map(|one| one.to_match()))
-            .collect();
+        let rule_of = |pattern: &Pattern| (pattern.to_match(), pattern.spared().to_vec());
+        let known: Vec<_> =
+            covering.iter().flat_map(|at| self.records[*at].patterns.iter().map(rule_of)).collect();
         if !finding.patterns.is_empty() {
-            finding.patterns.retain(|pattern| !known.contains(&pattern.to_match()));
+            finding.patterns.retain(|pattern| !known.contains(&rule_of(pattern)));
             if finding.patterns.is_empty() {
                 return;
             }
@@ -118,6 +117,14 @@ impl Ledger {
                 return;
             }
         }
+        if !finding.patterns.is_empty() {
+            // An earlier mitigation's message is about the part of the flood that this one drops.
+            for at in covering {
+                if !self.records[at].patterns.is_empty() && self.records[at].message.is_some() {
+                    self.edit(at).message = None;
+                }
+            }
+        }
         let record = Mitigation::new(protection, finding, now);
         let phase = phase_of(&record, protection.mode);
         self.last_seen.insert(record.name.clone(), now);
@@ -136,7 +143,8 @@ impl Ledger {
         }
     }
 
-    /// Applies what the samples say about a mitigation's rules: it lifts wrong ones, and extends confirmed ones to all nodes.
+    /// Applies what the samples say about a mitigation's rules: it lifts wrong ones, spares real senders, and extends confirmed rules to
+    /// all nodes.
     pub fn review(&mut self, name: &str, report: &FloodReport, now: i64) {
         for at in self.active(|record| record.name == name && record.phase != MitigationPhase::Rejected) {
             if report.is_confirmed && self.records[at].sole_witness.is_some() {
@@ -145,6 +153,14 @@ impl Ledger {
             if report.is_overridden && !self.records[at].is_overridden {
                 self.edit(at).is_overridden = true;
                 self.changes.transitions.push(self.records[at].clone());
+            }
+            for source in &report.regulars {
+                if let [pattern] = &self.records[at].patterns[..]
+                    && let Some(sparing) = pattern.also_sparing(*source)
+                {
+                    let record = self.edit(at);
+                    (record.patterns, record.revision) = (vec![sparing], record.revision + 1);
+                }
             }
             if let Some(mistake) = report.mistake {
                 let reason = match mistake {

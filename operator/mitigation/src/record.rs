@@ -40,7 +40,7 @@ pub struct Mitigation {
     pub is_lifted: bool,
     pub phase: MitigationPhase,
     pub is_approved: bool,
-    /// Grows with every change of the phase.
+    /// Grows with every change of the phase or the rules.
     pub revision: i64,
     pub started: i64,
     pub ended: Option<i64>,

@@ -32,6 +32,7 @@ pub enum Defence {
     SynChallenge,
     OutOfStateTcp,
     UnrequestedUdp,
+    HeavySources,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -111,6 +111,23 @@ fn a_filter_with_patterns_is_withheld_from_agents_that_cannot_run_them() {
 }
 
 #[test]
+fn a_filter_with_a_defence_is_withheld_from_agents_that_would_misread_it() {
+    let challenge = json!({"name": "r", "action": "Challenge"});
+    for rule in [challenge, json!({"name": "r", "action": "Drop", "match": {"connection": "Unknown"}})] {
+        let mut operator =
+            Operator::with(&[("new", ALL), ("old", Capabilities { sections: Sections::NONE, ..ALL })]);
+        let mut defence = filter("defence", "Xdp", 1);
+        defence["spec"]["rules"] = json!([rule]);
+        operator.save(&[filter("edge", "Xdp", 1), defence]);
+        assert_eq!(operator.has("new"), names(&["defence 1", "edge 1"]));
+        assert_eq!(operator.has("old"), names(&["edge 1"]));
+        assert!(
+            operator.withheld("old", "defence").unwrap().1.contains("rule r uses Challenge or connection")
+        );
+    }
+}
+
+#[test]
 fn a_filter_that_steers_is_withheld_from_agents_that_cannot_read_the_section() {
     let release_0_2 = Capabilities { schema: Schema::V3, sections: Sections::NONE, ..ALL };
     let redirect = json!([{"name": "r", "action": "Redirect", "redirect": {"socket": "dns"}}]);

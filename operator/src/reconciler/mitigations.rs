@@ -108,7 +108,7 @@ impl Mitigations {
                 for (record, protection) in
                     active.iter().filter_map(|record| Some((record, find(&record.protection_uid)?)))
                 {
-                    let sampled = report.floods.get(&record.name).copied().unwrap_or_default();
+                    let sampled = report.floods.get(&record.name).cloned().unwrap_or_default();
                     let key = ObjectKey::new(Kind::XdpMitigation, "", &record.name);
                     let counts = status.objects.get(&key).map(|(_, counts)| counts);
                     self.ledger.observe(protection, &record.name, observation(sampled.rate, counts), now());

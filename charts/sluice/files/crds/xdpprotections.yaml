@@ -51,6 +51,10 @@ spec:
                 description: The mitigations for floods that have no pattern. All are on by default.
                 nullable: true
                 properties:
+                  heavySources:
+                    description: "Up to 16 sources that send most of a UDP flood, and are no known clients, are banned from the attacked port. Default: true."
+                    nullable: true
+                    type: boolean
                   outOfStateTcp:
                     description: "During an ACK, RST or SYN-ACK flood, segments of unknown connections are dropped. Default: true."
                     nullable: true

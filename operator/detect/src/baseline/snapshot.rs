@@ -18,8 +18,14 @@ const RUNS: usize = 3;
 const COUNTEREXAMPLES: usize = 500;
 const TCP: u8 = 6;
 
+pub(super) struct Learned {
+    pub at: i64,
+    pub is_doubtful: bool,
+    pub packet: Packet,
+}
+
 pub(crate) struct Snapshot {
-    pub(super) samples: Vec<Arc<Packet>>,
+    pub(super) samples: Vec<Arc<Learned>>,
     pub(super) seed: u64,
 }
 
@@ -42,37 +48,64 @@ fn one_way_use(packet: &Packet) -> Option<Use> {
 }
 
 impl Snapshot {
+    fn ordinary(&self) -> impl Iterator<Item = &Packet> {
+        self.samples.iter().filter(|sample| !sample.is_doubtful).map(|sample| &sample.packet)
+    }
+
     pub fn one_way_senders(&self) -> OneWaySenders {
-        OneWaySenders(self.samples.iter().filter_map(|packet| one_way_use(packet)).collect())
+        OneWaySenders(self.ordinary().filter_map(one_way_use).collect())
     }
 
     pub fn has_reactions_at(&self, target: &IpNet) -> bool {
-        self.samples
-            .iter()
-            .any(|packet| packet.reaction().is_visible() && target.contains(&packet.destination()))
+        let mut packets = self.samples.iter().map(|sample| &sample.packet);
+        packets.any(|packet| packet.reaction().is_visible() && target.contains(&packet.destination()))
     }
 
-    pub fn of_target(&self, target: &IpNet) -> Vec<Packet> {
-        self.samples
-            .iter()
-            .filter(|packet| target.contains(&packet.destination()))
-            .map(|packet| Packet::clone(packet))
-            .collect()
+    /// Returns the target's ordinary packets from before `start`, and its other packets.
+    pub fn of_target(&self, target: &IpNet, start: i64) -> [Vec<Packet>; 2] {
+        let own = || self.samples.iter().filter(|sample| target.contains(&sample.packet.destination()));
+        let with_age =
+            |is_old| own().filter(move |sample| (sample.at < start && !sample.is_doubtful) == is_old);
+        [true, false].map(|is_old| with_age(is_old).map(|sample| sample.packet.clone()).collect())
     }
 
-    /// Finds patterns that match no sample of the whole baseline.
+    /// Finds patterns that match no ordinary sample. Failing that, it finds patterns that match only a few unwanted samples, and spares
+    /// their senders.
+    pub fn mine(&self, target: &IpNet, attack: &[Packet], options: &Options) -> Analysis {
+        let miner = |samples| Miner { samples, target, seed: self.seed }.mine(attack, options);
+        let strict = miner(self.ordinary().collect());
+        let is_unwanted =
+            |packet: &&Packet| matches!(packet.reaction(), Reaction::Unanswered | Reaction::Rejected);
+        let (unwanted, others): (Vec<_>, Vec<_>) = self.ordinary().partition(is_unwanted);
+        if !strict.patterns.is_empty() || unwanted.is_empty() {
+            return strict;
+        }
+        let own: Vec<&Packet> =
+            unwanted.into_iter().filter(|packet| target.contains(&packet.destination())).collect();
+        let mut bold = miner(others);
+        bold.patterns =
+            bold.patterns.into_iter().filter_map(|pattern| pattern.despite(&own, attack)).collect();
+        if bold.patterns.is_empty() { strict } else { bold }
+    }
+}
+
+struct Miner<'a> {
+    samples: Vec<&'a Packet>,
+    target: &'a IpNet,
+    seed: u64,
+}
+
+impl Miner<'_> {
+    /// Finds patterns that match none of the samples.
     ///
     /// The miner gets only a part, which bounds its time. If a pattern matches samples outside of that part, it runs again with them.
-    pub fn mine(&self, target: &IpNet, attack: &[Packet], options: &Options) -> Analysis {
-        let mut part = self.part(target);
+    fn mine(&self, attack: &[Packet], options: &Options) -> Analysis {
+        let mut part = self.part();
         let mut analysis = mine(attack, &part, options);
         for _ in 1..RUNS {
-            let matches =
-                |packet: &&Arc<Packet>| analysis.patterns.iter().any(|pattern| pattern.matches(packet));
+            let matches = |packet: &&Packet| analysis.patterns.iter().any(|pattern| pattern.matches(packet));
             let before = part.len();
-            part.extend(
-                self.samples.iter().filter(matches).take(COUNTEREXAMPLES).map(|packet| Packet::clone(packet)),
-            );
+            part.extend(self.samples.iter().copied().filter(matches).take(COUNTEREXAMPLES).cloned());
             if part.len() == before {
                 return self.verified(analysis);
             }
@@ -92,14 +125,17 @@ impl Snapshot {
         analysis
     }
 
-    fn part(&self, target: &IpNet) -> Vec<Packet> {
+    fn part(&self) -> Vec<Packet> {
         let random = &mut SmallRng::seed_from_u64(self.seed);
         let of = |is_own| {
-            self.samples.iter().filter(move |packet| target.contains(&packet.destination()) == is_own)
+            self.samples
+                .iter()
+                .copied()
+                .filter(move |packet| self.target.contains(&packet.destination()) == is_own)
         };
         let others = of(false).count().min(FOR_MINING - OWN_FOR_MINING);
         let mut chosen = of(true).choose_multiple(random, FOR_MINING - others);
         chosen.extend(of(false).choose_multiple(random, FOR_MINING - chosen.len()));
-        chosen.into_iter().map(|packet| Packet::clone(packet)).collect()
+        chosen.into_iter().cloned().collect()
     }
 }

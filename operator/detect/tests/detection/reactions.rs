@@ -136,7 +136,7 @@ fn a_rule_is_wrong_once_the_node_takes_up_what_gets_through() {
     world.run_with(1_000, 500, flood(Flood::RandomUdp, Reaction::Unanswered));
     world.run_with(1_000, 500, flood(Flood::RandomUdp, Reaction::Wanted));
     assert_eq!(mistake(&world), None, "wanted flows are spared, so they do not make a rule wrong");
-    world.run_with(200, 5, flood(Flood::RandomUdp, Reaction::Answered));
+    world.run_with(2_000, 5, flood(Flood::RandomUdp, Reaction::Answered));
     assert_eq!(mistake(&world), Some(Mistake::Accepted));
 }
 

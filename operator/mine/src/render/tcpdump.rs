@@ -13,7 +13,7 @@ const IPV4_HEADER: &str = "(ip[0] & 0xf) * 4";
 /// Returns `None` if no expression selects exactly the same packets.
 pub(crate) fn tcpdump(conditions: &Conditions, sources: &[IpAddr], chains: &[Chain]) -> Option<String> {
     let has_fixed_offsets = conditions.signature().is_none_or(|one| signature::is_expressible(&one.stack));
-    if conditions.names().is_some() || !has_fixed_offsets {
+    if conditions.names().is_some_and(|names| names.on_the_wire().is_none()) || !has_fixed_offsets {
         return None;
     }
     let mut terms = vec![if conditions.is_ipv6() { "ip6" } else { "ip" }.to_owned()];
@@ -76,9 +76,40 @@ impl Writer<'_> {
             (Field::TcpFlags(mask), _) => transport(Bytes { offset: 13, width: 1, mask: mask.into() }),
             (Field::Payload(bytes), _) => return Some(self.payload(bytes, condition.value()?)),
             (Field::Signature, _) => return Some(self.signature(self.conditions.signature()?)),
+            (Field::DnsType, _) => return Some(Vec::new()),
+            (Field::DnsName, _) => return self.question(),
             (field, _) => transport(field.tcp_bytes()?),
         };
         Some(vec![term])
+    }
+
+    /// Compares the first DNS question with one name in any case, and with its type if there is a condition on that.
+    fn question(&self) -> Option<Vec<String>> {
+        const QUESTIONS: u16 = 8 + 4;
+        const NAME: u16 = 8 + 12;
+        let load = |offset: u16, width: usize| {
+            let (layer, start) = self.chain.map_or(("udp", 0), |chain| ("ip6", chain.transport_at));
+            format!("{layer}[{}:{width}]", start + offset)
+        };
+        let name = self.conditions.names()?.on_the_wire()?;
+        let number = |bytes: &mut dyn Iterator<Item = u8>| {
+            bytes.fold(0u32, |number, byte| number << 8 | u32::from(byte))
+        };
+        let words = name.chunks(4).flat_map(|word| word.chunks(if word.len() == 3 { 2 } else { 4 }));
+        let (mut terms, mut offset) = (vec![format!("{} != 0", load(QUESTIONS, 2))], NAME);
+        for word in words {
+            let case = number(&mut word.iter().map(|byte| if byte.is_ascii_lowercase() { 0x20 } else { 0 }));
+            terms.push(format!(
+                "{} | {case:#x} = {:#x}",
+                load(offset, word.len()),
+                number(&mut word.iter().copied())
+            ));
+            offset += word.len() as u16;
+        }
+        terms.extend(
+            self.conditions.value(Field::DnsType).map(|kind| format!("{} = {kind}", load(offset, 2))),
+        );
+        Some(terms)
     }
 
     fn fragment(&self, kind: u32) -> Option<Vec<String>> {

@@ -48,7 +48,9 @@ fn mutated(random: &mut StdRng, frame: &Frame) -> Frame {
 #[test]
 fn the_interpreter_drops_exactly_the_packets_that_match() {
     let random = &mut StdRng::seed_from_u64(0);
-    for (pattern, frames) in [cases(random), crate::subdomains::cases(random)].concat() {
+    for (pattern, frames) in
+        [cases(random), crate::subdomains::cases(random), crate::reflected_dns::cases(random)].concat()
+    {
         let rule =
             serde_json::json!({"name": pattern.vector(), "action": "Drop", "match": pattern.to_match()});
         let filter = serde_json::json!({

@@ -7,6 +7,7 @@ mod coverage;
 mod floods;
 mod frames;
 mod parsing;
+mod reflected_dns;
 mod safety;
 mod signatures;
 mod subdomains;
