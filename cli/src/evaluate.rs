@@ -40,6 +40,15 @@ pub fn note_if_unselected(policies: &Policies, place: &NodeArgs) {
 
 /// Says which parts of the policies depend on a live node or cluster, and therefore pass less here.
 pub fn note_connections(policies: &Policies) {
+    let rules = || policies.filters.iter().flat_map(|filter| &filter.rules);
+    if rules().any(|rule| rule.action == sluice_policy::Action::Challenge) {
+        eprintln!(
+            "note: every source counts as having passed its Challenge: a node would first answer a new source's SYN"
+        );
+    }
+    if rules().any(|rule| rule.matches.patterns.connection.is_some()) {
+        eprintln!("note: the node's flows are not simulated: connection matches every packet");
+    }
     if policies.filters.iter().any(|filter| filter.allow_established) {
         eprintln!("note: the node's connections are not simulated: allowEstablished passes no packets");
     }
