@@ -11,6 +11,7 @@ pub mod edits;
 pub mod end_to_end;
 pub mod floods;
 pub mod frames;
+pub mod overload;
 pub mod programs;
 pub mod report;
 mod sampling;

@@ -3,6 +3,7 @@
 //! The verdict confirms that the intended code path was measured.
 
 mod balancer;
+mod defences;
 mod edge;
 mod patterns;
 mod protection;
@@ -29,6 +30,7 @@ use crate::oracle::{Node, live_interface};
 use crate::packets::place;
 
 pub use balancer::MISSING as RELEASE_MISSING;
+pub use defences::challenging;
 pub use patterns::dropping;
 pub use sluice::{one_port, ten_thousand};
 pub use xdp_filter::{MISSING, Objects};
@@ -82,6 +84,8 @@ enum Program {
     Sampled {
         node: Box<Node>,
         watches_drops: bool,
+        /// Frames for the flow table.
+        sent: Vec<Vec<u8>>,
     },
     Foreign(Foreign),
     /// The empty program, for what the wrapper costs.
@@ -115,6 +119,7 @@ pub fn all() -> anyhow::Result<All> {
     all.missing.extend(released.is_none().then(|| balancer::MISSING.to_owned()));
     subjects.extend(balancer::subjects(released)?);
     subjects.extend(protection::subjects()?);
+    subjects.extend(defences::subjects()?);
     subjects.extend(edge::subjects()?);
     subjects.extend(patterns::subjects()?);
     subjects.extend(sets::subjects()?);
@@ -157,13 +162,14 @@ impl Subject {
                 all.facts.push(Facts::of(&name, &loaded.facts()?));
                 loaded.program_fd().try_clone_to_owned()?
             }
-            Program::Sampled { mut node, watches_drops } => {
+            Program::Sampled { mut node, watches_drops, sent } => {
                 protection::protect(&mut node.plan);
                 let loaded = loaded_with(
                     &node,
                     LoadSpec { samples: true, ..LoadSpec::everything(&node.plan) },
                     ingress,
                 )?;
+                loaded.record_sent(&sent)?;
                 sampler = Some(Rc::new(RefCell::new(Sampler::start(&loaded, SAMPLING_RATE, watches_drops)?)));
                 all.facts.push(Facts::of(&name, &loaded.facts()?));
                 loaded.program_fd().try_clone_to_owned()?

@@ -6,6 +6,7 @@ mod observer;
 mod receiver;
 mod rows;
 mod sender;
+mod syn_rows;
 
 use anyhow::{Context, ensure};
 use serde::{Deserialize, Serialize};
@@ -18,6 +19,7 @@ use clock::Clock;
 use rows::{Family, Row, Rows};
 use sender::LOOPBACK;
 pub use sender::Source;
+pub use syn_rows::synproxy_rules;
 
 /// Others that want the CPU may keep a queue from being emptied in time; a cell that lost frames is measured again.
 const ATTEMPTS: usize = 5;
@@ -64,15 +66,18 @@ pub fn one_process(rounds: usize) -> anyhow::Result<Wire> {
         let unit = median(units);
         alone.push(unit);
         for (row, (drops, passes)) in rows.iter().zip(&mut found) {
-            let base = if row.family == Family::Drops { &drop } else { &pass };
-            let (made, base) = (bench.made(row.family)?, bench.cell(base, &mut lossy)?);
+            let base = if row.family == Family::Passes { &pass } else { &drop };
+            let (made, base) = (bench.made(base.family)?, bench.cell(base, &mut lossy)?);
             let (base, cost) = (base - made, bench.cell(row, &mut lossy)? - made);
-            drops.push(cost / if row.family == Family::Drops { base } else { unit });
+            drops.push(cost / if row.family == Family::Passes { unit } else { base });
             passes.push(cost / base);
         }
     }
     for row in rows.iter().chain([&drop, &pass]) {
         row.receiver.check_driver()?;
+        if row.family == Family::Answers {
+            row.receiver.check_answers().with_context(|| row.label.name.clone())?;
+        }
         if let Some(observer) = &row.observer {
             observer.check(row.receiver.counts()?.received).with_context(|| row.label.name.clone())?;
         }
@@ -148,7 +153,8 @@ impl Bench {
             return Ok(None);
         }
         let (name, expected) = (&row.label.name, row.verdict.counts(total));
-        ensure!(counts == expected && read == expected.delivered, "{name}: {counts:?}, {read} read");
+        let datagrams = if row.family == Family::Passes { total } else { 0 };
+        ensure!(counts == expected && read == datagrams, "{name}: {counts:?}, {read} read");
         Ok(Some(cost))
     }
 }

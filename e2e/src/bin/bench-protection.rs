@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 use clap::Parser;
 use sluice_e2e::bench::report::{Table, machine, replace_measured};
-use sluice_e2e::bench::{detector, floods, scale};
+use sluice_e2e::bench::{detector, floods, overload, scale};
 
 const MARKS: (&str, &str) =
     ("<!-- measured: from here on written by `make bench-protection` -->\n", "<!-- measured: to here -->\n");
@@ -19,6 +19,12 @@ struct Arguments {
     /// Simulated agents that send samples. Each needs an open file in this process and in the operator.
     #[arg(long, default_value_t = 5_000)]
     agents: usize,
+    /// SYNs per second of the flood that overloads a node.
+    #[arg(long, default_value_t = 150_000)]
+    syn_rate: u64,
+    /// Measure only that flood.
+    #[arg(long, conflicts_with_all = ["write", "json"])]
+    only_overload: bool,
     /// Write the results into protection.md in this directory.
     #[arg(long)]
     write: Option<PathBuf>,
@@ -33,13 +39,24 @@ fn without_targets(table: &Table) -> Table {
 
 fn main() -> anyhow::Result<()> {
     let arguments = Arguments::parse();
+    let overload = overload::measure(arguments.syn_rate)?;
+    if arguments.only_overload {
+        println!("{}", overload::table(&overload).aligned());
+        return Ok(());
+    }
     eprintln!("detector");
     let detector = detector::measure()?;
     let (floods, surges) = (floods::measure()?, floods::measure_surges()?);
     eprintln!("sample traffic of {} agents", arguments.agents);
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().max_blocking_threads(2).build()?;
     let traffic = runtime.block_on(scale::samples::measure(arguments.agents))?;
-    let tables = [floods::table(&floods), floods::surge_table(&surges), detector.table(), traffic.table()];
+    let tables = [
+        overload::table(&overload),
+        floods::table(&floods),
+        floods::surge_table(&surges),
+        detector.table(),
+        traffic.table(),
+    ];
     let kernel = nix::sys::utsname::uname()?.release().to_string_lossy().into_owned();
     let build = if cfg!(debug_assertions) { "debug" } else { "release" };
     let conditions = format!("Linux {kernel}, {}, {build} build.", machine());
@@ -49,7 +66,7 @@ fn main() -> anyhow::Result<()> {
         replace_measured(&directory.join("protection.md"), MARKS, &format!("{conditions}\n{measured}"))?;
     }
     if arguments.json {
-        let report = serde_json::json!({"conditions": conditions, "floods": floods, "surges": surges, "detector": detector, "traffic": traffic});
+        let report = serde_json::json!({"conditions": conditions, "overload": overload, "floods": floods, "surges": surges, "detector": detector, "traffic": traffic});
         println!("{report:#}");
     } else {
         println!("{conditions}");

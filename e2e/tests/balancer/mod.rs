@@ -5,6 +5,7 @@
 
 mod backends;
 mod bgp;
+mod challenge;
 mod claims;
 mod echo;
 mod filters;

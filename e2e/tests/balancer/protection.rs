@@ -23,7 +23,7 @@ fn the_backends_drop_a_flood_and_get_the_wanted_flows_that_match_it() {
     let spec =
         json!({"addresses": [VIPS[0]], "ports": ports, "backends": backends([(v4(2), 1), (v4(3), 1)])});
     lan.write("web", spec);
-    lan.fleet.write_policy("protection.yaml", &protection(&[])).unwrap();
+    lan.fleet.write_policy("protection.yaml", &protection(&["defences: {unrequestedUdp: false}"])).unwrap();
     lan.fleet.wait_ready(PROTECTION, 3, "", PATIENCE).unwrap();
     let _servers = [2, 3].map(|number| lan.serve(number, "0.0.0.0", 80));
     [2, 3].into_iter().for_each(|number| lan.wait_served(VIPS[0], 80, number));

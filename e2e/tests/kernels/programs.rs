@@ -11,17 +11,18 @@ use sluice_datapath::load::{LoadSpec, Loaded, load};
 use sluice_datapath::test_run::XdpAction;
 use sluice_datapath::{Capture, CaptureOptions, ProgramLimits};
 use sluice_e2e::bench::cases::one_port;
-use sluice_e2e::bench::frames::udp;
+use sluice_e2e::bench::frames::{DESTINATION, syn, udp};
 use sluice_e2e::harness::cluster::output;
 use sluice_e2e::harness::process::program;
-use sluice_e2e::oracle::build::{admitted, filter, rule};
+use sluice_e2e::oracle::build::{admitted, destination_ports, filter, rule};
 use sluice_e2e::oracle::{
     Node, as_mitigation, compare, hand_made, hand_made_among_many, live_interface, one_of_each,
     random_small_node,
 };
 use sluice_e2e::packets::{Ipv4, corpus, tcp};
 use sluice_frames::patched;
-use sluice_policy::{Action, CLUSTER, Filter, Hook, Rule};
+use sluice_policy::pattern::Connection;
+use sluice_policy::{Action, CLUSTER, Filter, Hook, Match, Rule};
 
 /// Bits for the parts of a program that `features` does not name.
 const TC: u64 = 1 << 62;
@@ -145,6 +146,49 @@ fn a_mitigation_spares_a_recorded_flow() {
         loaded.record_sent(std::slice::from_ref(&answer)).unwrap();
         let verdicts = queries.each_ref().map(|query| loaded.repeat(query, 1, ingress).unwrap());
         assert_eq!(verdicts, [XdpAction::Pass, XdpAction::Drop]);
+    }
+}
+
+#[test]
+#[ignore = "runs in a guest: make test-kernels"]
+fn the_defences_load_and_decide_live_packets() {
+    let unknown = |port: u16| {
+        let mut matches = destination_ports(&[(port, port)]);
+        matches.patterns.connection = Some(Connection::Unknown);
+        rule(&format!("unknown-{port}"), Action::Drop, Match { protocols: vec![6, 17], ..matches })
+    };
+    let first = [
+        Rule { action: Action::Next, ..Rule::allow_cluster(Hook::Xdp) },
+        rule("challenge", Action::Challenge, Match { protocols: vec![6], ..Match::default() }),
+    ];
+    let rules = first.into_iter().chain((53..58).map(unknown)).collect();
+    let mut filters = vec![
+        as_mitigation(filter("flood", Action::Next, rules)),
+        filter("protection", Action::Next, Vec::new()),
+    ];
+    filters[1].object.kind = "XdpProtection".to_owned();
+    let sets =
+        [(CLUSTER.to_owned(), ["10.80.0.0/16".parse::<ipnet::IpNet>().unwrap()].into_iter().collect())];
+    let with_balancer =
+        hand_made().unwrap().into_iter().find(|(_, node)| !node.world.services.is_empty()).unwrap().1;
+    let (frames, ingress) = (
+        [syn(([192, 0, 2, 1], 7), (DESTINATION, 80), 1), udp([192, 0, 2, 1], 53)],
+        live_interface().unwrap(),
+    );
+    for (balancers, without_fast_path) in
+        [(Vec::new(), false), (Vec::new(), true), (with_balancer.world.services, false)]
+    {
+        let node = Node::with_sets(filters.clone(), balancers, sets.clone().into()).unwrap();
+        let loaded = load(
+            &node.plan,
+            &LoadSpec { samples: true, without_fast_path, ..LoadSpec::everything(&node.plan) },
+        )
+        .unwrap();
+        println!("{:?}", loaded.facts().unwrap());
+        loaded.put_sets(&node.plan, &node.world.sets).unwrap();
+        loaded.record_sent(&[]).unwrap();
+        let verdicts = frames.each_ref().map(|frame| loaded.repeat(frame, 1, ingress).unwrap());
+        assert_eq!(verdicts, [XdpAction::Tx, XdpAction::Drop]);
     }
 }
 

@@ -12,7 +12,8 @@ fn assert_defended(site: &Site, position: u64, server: IpAddr, vector: &str) {
     let imitation = move |number: u64| sluice_frames::clients::frame(number << 3 | position, 1 << 20, server);
     assert_mitigated(site, &mut Flooding::start(&site.fleet, imitation).unwrap(), vector);
     site.wait_until_all_ended().unwrap();
-    assert_eq!(site.mitigations().unwrap().pop().unwrap().1.vector, vector);
+    let found = site.mitigations().unwrap().pop().unwrap().1.vector;
+    assert!(vector.split(" or ").any(|expected| found == expected), "{found}");
 }
 
 #[test]
@@ -24,7 +25,8 @@ fn syn_and_ack_floods_like_linux_are_dropped() {
     site.fleet.route_between_edges().unwrap();
     assert_defended(&site, 0, SERVER, "syn-challenge");
     assert_defended(&site, 0, SERVER6, "syn-challenge");
-    assert_defended(&site, 1, SERVER, "out-of-state-tcp");
+    // The imitation's window is that of the real clients only on some kernels.
+    assert_defended(&site, 1, SERVER, "out-of-state-tcp or ack-flood");
 }
 
 #[test]

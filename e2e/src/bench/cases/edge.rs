@@ -39,7 +39,8 @@ pub fn subjects() -> anyhow::Result<Vec<Subject>> {
     let clients =
         Flows::Some(clients.filter(|client| !client.is_documentation()).take(10_000).map(flow).collect());
     let subject = |name: &str, added: Vec<Rule>, watches_drops, packets| {
-        let program = Program::Sampled { node: Box::new(node(&blocked, added)?), watches_drops };
+        let program =
+            Program::Sampled { node: Box::new(node(&blocked, added)?), watches_drops, sent: Vec::new() };
         anyhow::Ok(Subject { name: name.to_owned(), program, packets })
     };
     let to_node = || Packet::new("TCP to the node", tcp(DESTINATION), Flows::One, XdpAction::Pass);

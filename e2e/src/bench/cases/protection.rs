@@ -26,10 +26,9 @@ const DEADLINE: i64 = 4_102_444_800_000;
 pub fn subjects() -> anyhow::Result<Vec<Subject>> {
     let sampled = |name: &str, node, packet| Subject {
         name: format!("{name}, sampling 1:{SAMPLING_RATE}"),
-        program: Program::Sampled { node: Box::new(node), watches_drops: false },
+        program: Program::Sampled { node: Box::new(node), watches_drops: false, sent: Vec::new() },
         packets: vec![packet],
     };
-    let cluster = AddressSet::collect(["10.80.0.0/16".parse::<ipnet::IpNet>()?]);
     let flood = Packet::new("hit", Flood::Ntp.frame(0, SERVER), Flows::One, XdpAction::Drop);
     Ok(vec![
         sampled(
@@ -37,11 +36,7 @@ pub fn subjects() -> anyhow::Result<Vec<Subject>> {
             one_port(port(0))?,
             miss().at_most_rows(1.05, "1 rule, UDP port, no match"),
         ),
-        sampled(
-            "NTP mitigation",
-            Node::with_sets(vec![mitigation()?], vec![], [(CLUSTER.to_owned(), cluster)].into())?,
-            flood.at_most_rows(1.3, "1 rule, hit"),
-        ),
+        sampled("NTP mitigation", mitigating(ntp_rules())?, flood.at_most_rows(1.3, "1 rule, hit")),
     ])
 }
 
@@ -76,8 +71,8 @@ pub fn outgoing() -> anyhow::Result<Vec<Row>> {
     frames.into_iter().map(row).collect()
 }
 
-/// Returns a filter with the miner's patterns for an NTP flood, a target and a deadline, as the operator makes it.
-fn mitigation() -> anyhow::Result<Filter> {
+/// Returns the miner's patterns for an NTP flood.
+fn ntp_rules() -> Vec<serde_json::Value> {
     let parse = |frame: Vec<u8>| sluice_mine::Packet::parse(&frame, frame.len() as u32);
     let attack: Vec<_> = (0..1_000).filter_map(|number| parse(Flood::Ntp.frame(number, SERVER))).collect();
     let baseline: Vec<_> =
@@ -88,9 +83,16 @@ fn mitigation() -> anyhow::Result<Filter> {
         let matches = Match { destinations: Some(target.clone()), ..pattern.to_match() };
         serde_json::json!({"name": format!("pattern-{at}"), "action": "Drop", "match": matches})
     });
-    let spec = serde_json::json!({"interfaces": {"names": ["eth0"]}, "rules": rules.collect::<Vec<_>>()});
+    rules.collect()
+}
+
+/// Returns a node with a mitigation of these rules, as the operator makes it.
+pub fn mitigating(rules: Vec<serde_json::Value>) -> anyhow::Result<Node> {
+    let cluster = AddressSet::collect(["10.80.0.0/16".parse::<ipnet::IpNet>()?]);
+    let spec = serde_json::json!({"interfaces": {"names": ["eth0"]}, "rules": rules});
     let filter = sluice_admit::admit_filter(&XdpFilter::new("mitigation", serde_json::from_value(spec)?));
     let mut filter = filter.map_err(|errors| anyhow!("{errors:?}"))?;
     filter.rules.insert(0, Rule { action: Action::Next, ..Rule::allow_cluster(filter.hook) });
-    Ok(Filter { expires: Some(DEADLINE), ..as_mitigation(filter) })
+    let filter = Filter { expires: Some(DEADLINE), ..as_mitigation(filter) };
+    Node::with_sets(vec![filter], vec![], [(CLUSTER.to_owned(), cluster)].into())
 }

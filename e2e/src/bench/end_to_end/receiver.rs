@@ -1,6 +1,6 @@
 //! Sets up the receiving end of the veth pair: a network namespace, an address, a socket and the filter under test.
 
-use std::net::{Ipv4Addr, UdpSocket};
+use std::net::{Ipv4Addr, TcpListener, UdpSocket};
 use std::os::fd::{AsRawFd, BorrowedFd, OwnedFd};
 use std::path::Path;
 use std::process::Command;
@@ -32,6 +32,8 @@ pub struct Receiver {
     counters: Counters,
     socket: UdpSocket,
     program: Option<OwnedFd>,
+    listener: Option<TcpListener>,
+    sink: Option<OwnedFd>,
 }
 
 impl Receiver {
@@ -59,6 +61,8 @@ impl Receiver {
             counters,
             socket,
             program: None,
+            listener: None,
+            sink: None,
         })
     }
 
@@ -66,6 +70,34 @@ impl Receiver {
     pub fn with_program(self, program: BorrowedFd<'_>) -> anyhow::Result<Receiver> {
         let attached = self.room.inside(|| Ok(attach(program, anonymous_netns::index("eth0")?)?))?;
         Ok(Receiver { program: Some(attached), ..self })
+    }
+
+    /// Listens on a TCP port, and sends its replies back over the cable.
+    pub fn answering(self, port: u16) -> anyhow::Result<Receiver> {
+        let listener = self.room.inside(|| {
+            ip(&["neighbour", "add", "192.0.2.1", "lladdr", "02:00:00:00:00:02", "dev", "eth0"])?;
+            ip(&["route", "replace", "default", "via", "192.0.2.1", "dev", "eth0", "onlink"])?;
+            Ok(TcpListener::bind((Ipv4Addr::UNSPECIFIED, port))?)
+        })?;
+        Ok(Receiver { listener: Some(listener), ..self })
+    }
+
+    /// Attaches a program to the cable's near end. A veth takes the replies of an XDP program only then.
+    pub fn with_sink(self, program: BorrowedFd<'_>) -> anyhow::Result<Receiver> {
+        Ok(Receiver { sink: Some(attach(program, self.egress)?), ..self })
+    }
+
+    /// Checks that nearly every frame has got a reply.
+    pub fn check_answers(&self) -> anyhow::Result<()> {
+        let link: serde_json::Value =
+            serde_json::from_str(&ip(&["-json", "-stats", "link", "show", &self.cable])?)?;
+        let (replies, frames) =
+            (link[0]["stats64"]["rx"]["packets"].as_u64().unwrap_or(0), self.counters.device()?);
+        ensure!(
+            self.listener.is_some() && replies * 100 >= frames * 99,
+            "{replies} replies to {frames} frames"
+        );
+        Ok(())
     }
 
     /// With what a tool makes of its arguments.
@@ -129,7 +161,8 @@ impl Receiver {
             let ours = lines.filter(|(name, _)| name.starts_with("rx_queue") && name.ends_with(what));
             ours.filter_map(|(_, number)| number.parse::<u64>().ok()).sum()
         };
-        let (seen, dropped) = (sum("xdp_packets"), sum("xdp_drops"));
+        let (seen, dropped) =
+            (sum("xdp_packets"), sum("xdp_drops") + self.sink.as_ref().map_or(0, |_| sum("xdp_tx")));
         let reached = self.counts()?.received;
         ensure!(
             seen == dropped + reached,

@@ -8,6 +8,7 @@ use super::counters::Counts;
 use super::observer::Observer;
 use super::receiver::{PASSED, Receiver};
 use super::sender::{Sender, Source};
+use super::syn_rows;
 use crate::bench::cases::{self, Bar, Label, Objects};
 use crate::bench::frames::udp;
 use crate::harness::process::run;
@@ -32,6 +33,8 @@ pub struct Row {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Family {
     Drops,
+    /// The receiver sends a reply.
+    Answers,
     /// To the socket.
     Passes,
 }
@@ -41,7 +44,7 @@ impl Family {
     pub fn shape(self, source: Source) -> (u32, u32) {
         match (self, source) {
             (Family::Drops, Source::LiveFrames) => (2, 50_000),
-            (Family::Drops, Source::PacketSocket) => (2, 2_000),
+            (Family::Drops, Source::PacketSocket) | (Family::Answers, _) => (2, 2_000),
             (Family::Passes, _) => (8, 1_000),
         }
     }
@@ -52,6 +55,7 @@ impl Family {
 pub enum Verdict {
     BeforeTheStack,
     InTheStack,
+    AtTheListener,
     AtTheSocket,
 }
 
@@ -61,7 +65,7 @@ impl Verdict {
         let (received, delivered) = match self {
             Verdict::BeforeTheStack => (0, 0),
             Verdict::InTheStack => (total, 0),
-            Verdict::AtTheSocket => (total, total),
+            Verdict::AtTheListener | Verdict::AtTheSocket => (total, total),
         };
         Counts { device: total, received, delivered }
     }
@@ -108,6 +112,7 @@ pub fn all(source: Source) -> anyhow::Result<Rows> {
             Err(error) => missing.push(format!("{error:#}")),
         }
     }
+    all.extend(syn_rows::all(&mut cable, &mut missing)?);
     let many = cases::loaded(&cases::ten_thousand()?, 1)?;
     all.push(passing(
         "UDP socket, empty XDP pass, another cable",

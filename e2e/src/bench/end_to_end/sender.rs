@@ -1,6 +1,6 @@
 //! Sends the benchmark's frames: as live frames from a BPF program, or through a packet socket where the kernel forbids those.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::io::ErrorKind;
 
 use anyhow::Context;
@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use sluice_datapath::bench::{FrameAction, Generator};
 
 use super::receiver::Receiver;
+use crate::bench::frames::forged_syn;
 use crate::traffic::frame_sender;
 
 /// The interface of frames that go nowhere.
@@ -32,8 +33,20 @@ impl Source {
 }
 
 pub enum Sender {
-    Live { generator: Generator, egress: u32 },
-    Socket { socket: RefCell<Box<dyn DataLinkSender>>, frame: Vec<u8> },
+    Live {
+        generator: Generator,
+        egress: u32,
+    },
+    Socket {
+        socket: RefCell<Box<dyn DataLinkSender>>,
+        frame: Vec<u8>,
+    },
+    /// Sends a SYN to `destination` from a new source each time.
+    Forger {
+        socket: RefCell<Box<dyn DataLinkSender>>,
+        destination: ([u8; 4], u16),
+        sent: Cell<u64>,
+    },
 }
 
 impl Sender {
@@ -49,14 +62,24 @@ impl Sender {
         })
     }
 
+    pub fn forger(destination: ([u8; 4], u16), receiver: &Receiver) -> anyhow::Result<Sender> {
+        Ok(Sender::Forger {
+            socket: frame_sender::open(&receiver.cable)?.into(),
+            destination,
+            sent: Cell::new(0),
+        })
+    }
+
     pub fn send(&self, frames: u32) -> anyhow::Result<()> {
         match self {
             Sender::Live { generator, egress } => Ok(generator.run(frames, *egress)?),
-            Sender::Socket { socket, frame } => {
-                let mut socket = socket.borrow_mut();
-                (0..frames)
-                    .try_for_each(|_| Ok(socket.send_to(frame, None).context("the veth cannot send")??))
-            }
+            Sender::Socket { socket, frame } => (0..frames).try_for_each(|_| send(socket, frame)),
+            Sender::Forger { socket, destination, sent } => (0..frames)
+                .try_for_each(|_| send(socket, &forged_syn(sent.replace(sent.get() + 1), *destination))),
         }
     }
+}
+
+fn send(socket: &RefCell<Box<dyn DataLinkSender>>, frame: &[u8]) -> anyhow::Result<()> {
+    Ok(socket.borrow_mut().send_to(frame, None).context("the veth cannot send")??)
 }

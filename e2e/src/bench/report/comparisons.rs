@@ -9,7 +9,7 @@ use crate::bench::cases::{Bar, Label};
 const COPIES: (&str, &str) = ("1 rule, UDP port, second copy, hit", "1 rule, UDP port, hit");
 
 /// The comparisons that the documentation quotes: a name, Sluice's row and the other row.
-const PAIRS: [(&str, &str, &str); 11] = [
+const PAIRS: [(&str, &str, &str); 13] = [
     ("one port / a second copy of that program", COPIES.1, COPIES.0),
     ("one port / xdp-filter", "1 rule, UDP port, hit", "xdp-filter, UDP port, hit"),
     ("one address / xdp-filter", "1 rule, source, hit", "xdp-filter, 1 address, hit"),
@@ -29,6 +29,8 @@ const PAIRS: [(&str, &str, &str); 11] = [
         "kernel LPM trie, 1,000,000 prefixes, random hit",
     ),
     ("balancer / the previous release", "balancer, hot flow", "balancer of the previous release, hot flow"),
+    ("challenged SYN / the kernel's cookies", "SYN, Sluice's challenge", "SYN, the kernel's cookies"),
+    ("challenged SYN / SYNPROXY", "SYN, Sluice's challenge", "SYN, nftables' SYNPROXY"),
     ("with sampling / without", "1 rule, UDP port, sampling 1:1000, no match", "1 rule, UDP port, no match"),
     ("edge while drops runs / without", "edge while drops runs, TCP to the node", "edge, TCP to the node"),
     (
