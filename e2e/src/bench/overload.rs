@@ -139,6 +139,10 @@ fn route_through_queue(fleet: &Fleet) -> anyhow::Result<OwnedFd> {
             "ethtool -K {settings}"
         );
     }
+    // This coalesces interrupts as a NIC does. Waking the queue's thread for each frame would slow the sender down.
+    let coalesce =
+        "cd /sys/class/net/inlet-peer; echo 200000 >gro_flush_timeout; echo 2 >napi_defer_hard_irqs";
+    ensure!(hub.command("sh").args(["-ec", coalesce]).status()?.success(), "{coalesce}");
     let text = |mac: [u8; 6]| mac.map(|byte| format!("{byte:02x}")).join(":");
     let (node_mac, hub_mac) = (text(mac(node, "eth0")?), text(mac(hub, "to-edge-1")?));
     for command in [

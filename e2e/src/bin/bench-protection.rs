@@ -20,7 +20,7 @@ struct Arguments {
     #[arg(long, default_value_t = 5_000)]
     agents: usize,
     /// SYNs per second of the flood that overloads a node.
-    #[arg(long, default_value_t = 150_000)]
+    #[arg(long, default_value_t = 170_000)]
     syn_rate: u64,
     /// Measure only that flood.
     #[arg(long, conflicts_with_all = ["write", "json"])]
