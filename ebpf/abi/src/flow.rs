@@ -166,7 +166,7 @@ impl FlowEntry {
     /// Whether the node wants an incoming packet of this flow. `request` has [`flow_request`] flags. A repeated SYN proves nothing.
     #[inline(always)]
     pub const fn wants(self, request: u32, now: u64) -> bool {
-        let least = ACKNOWLEDGED - (request / flow_request::OR_FORWARDED & 1) as u64;
+        let least = ACKNOWLEDGED - ((request / flow_request::OR_FORWARDED) & 1) as u64;
         self.state_at(now) >= if request & flow_request::SYN != 0 { SENT } else { least }
     }
 
