@@ -13,6 +13,10 @@ use crate::balancer::overlap;
 /// Addresses that are in use, with their owners, such as `node edge-1` or `Service web/shop`.
 pub type Taken = BTreeMap<IpAddr, String>;
 
+/// Ends the name of an owner that only lists the address in a Service's `spec.externalIPs`. Every author of a Service can do that,
+/// so such a claim never displaces a running load balancer.
+pub const AS_EXTERNAL_IP: &str = " (spec.externalIPs)";
+
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ClaimError {
     #[error("{address}: claimed by the older {winner}: use another address, or remove it there")]
@@ -73,7 +77,8 @@ pub struct Grants<'a> {
 }
 
 /// Grants addresses in order of age, then of namespace and name. If the newest version of a balancer is rejected, the active
-/// version keeps its addresses as long as its own claim holds. An edit cannot displace a younger balancer that shares an address.
+/// version keeps its addresses as long as its own claim holds. An edit cannot displace a younger balancer that shares an address
+/// or that runs in another namespace.
 ///
 /// The caller must have checked that a balancer with `backends.service` uses only addresses of that Service.
 pub fn grant_claims<'a>(
@@ -84,7 +89,8 @@ pub fn grant_claims<'a>(
     let mut order: Vec<Claim> = claims.into_iter().collect();
     let age = |balancer: &'a Balancer| (balancer.created, &balancer.object.namespace, &balancer.object.name);
     order.sort_by_key(|claim| age(claim.newest));
-    let mut owners = Owners { pools, taken, of_services: service_vips(&order), balancers: BTreeMap::new() };
+    let (of_services, running) = (service_vips(&order), running_vips(&order));
+    let mut owners = Owners { pools, taken, of_services, running, balancers: BTreeMap::new() };
     let mut grants = Grants::default();
     for (position, &Claim { newest, active }) in order.iter().enumerate() {
         let uid = newest.object.uid.as_str();
@@ -127,10 +133,26 @@ fn service_vips<'a>(claims: &[Claim<'a>]) -> BTreeSet<(&'a str, IpAddr)> {
     versions.filter(|version| version.options.service.is_some()).flat_map(vips).collect()
 }
 
+/// Returns the oldest running balancer for each VIP that one has and still asks for.
+fn running_vips<'a>(claims: &[Claim<'a>]) -> BTreeMap<IpAddr, &'a Balancer> {
+    let vips = |claim: &Claim<'a>| {
+        let (newest, active) = (claim.newest, claim.active?);
+        Some(
+            active
+                .addresses
+                .iter()
+                .filter(|vip| newest.addresses.contains(vip))
+                .map(move |vip| (*vip, active)),
+        )
+    };
+    claims.iter().rev().filter_map(vips).flatten().collect()
+}
+
 struct Owners<'a> {
     pools: &'a [AddressPool],
     taken: &'a Taken,
     of_services: BTreeSet<(&'a str, IpAddr)>,
+    running: BTreeMap<IpAddr, &'a Balancer>,
     /// The balancers that were granted each address so far.
     balancers: BTreeMap<IpAddr, Vec<&'a Balancer>>,
 }
@@ -143,13 +165,22 @@ impl Owners<'_> {
                 self.of_services.contains(&(namespace, address))
                     && owner.starts_with(&format!("Service {namespace}/"))
             };
-            if let Some(owner) = self.taken.get(&address).filter(|owner| !is_own_service(owner)) {
+            let running = self.running.get(&address).map(|running| &running.object);
+            let is_running = running.is_some_and(|object| object.namespace == namespace);
+            let gives_way =
+                |owner: &str| is_own_service(owner) || (is_running && owner.ends_with(AS_EXTERNAL_IP));
+            if let Some(owner) = self.taken.get(&address).filter(|owner| !gives_way(owner)) {
                 return Err(ClaimError::InUse { address, owner: owner.clone() });
             }
             if !pools_of(self.pools, namespace).any(|pool| pool.holds(address)) {
                 return Err(ClaimError::NotGranted { address, namespace: namespace.to_owned() });
             }
             check_sharing(balancer, address, self.balancers.get(&address).into_iter().flatten().copied())?;
+            let is_granted = |namespace| pools_of(self.pools, namespace).any(|pool| pool.holds(address));
+            if let Some(object) = running.filter(|object| !is_running && is_granted(&object.namespace)) {
+                let owner = format!("{}/{}/{}", object.kind, object.namespace, object.name);
+                return Err(ClaimError::InUse { address, owner });
+            }
         }
         Ok(())
     }

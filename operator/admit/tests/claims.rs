@@ -193,3 +193,19 @@ fn a_shared_vip_changes_its_interfaces_once_both_balancers_agree() {
         assert_eq!(Vec::from_iter(granted.into_values()), expected);
     }
 }
+
+#[test]
+fn another_namespace_cannot_take_the_vip_of_a_running_balancer() {
+    let (shop, before) =
+        (balancer("web", "shop", 2, "203.0.113.10"), balancer("zoo", "old", 1, "203.0.113.11"));
+    let edited = Balancer { addresses: shop.addresses.clone(), ..before.clone() };
+    let claims =
+        [Claim { newest: &shop, active: Some(&shop) }, Claim { newest: &edited, active: Some(&before) }];
+    let listed = format!("Service zoo/x{}", sluice_admit::AS_EXTERNAL_IP);
+    for taken in [Taken::new(), [(shop.addresses[0], listed)].into()] {
+        let grants = grant_claims(claims, &[pool("203.0.113.0/24", &[])], &taken);
+        assert_eq!(grants.granted[shop.object.uid.as_str()], &shop);
+        assert_eq!(grants.granted[before.object.uid.as_str()], &before);
+        assert_eq!(grants.rejected[before.object.uid.as_str()].reason(), "AddressInUse");
+    }
+}

@@ -8,12 +8,16 @@ use std::sync::atomic::Ordering;
 use k8s_openapi::api::core::v1::Service;
 use kube::runtime::reflector::Store;
 use kube::{Api, Client};
+use sluice_admit::AS_EXTERNAL_IP;
 use sluice_index::{Desired, ServiceKey};
 use tokio::sync::{mpsc, watch};
 
 use super::endpoints::EndpointWatch;
 use super::reflector::{Listed, owner, reflect_anew};
 use super::{is_read, short_watches};
+
+/// The rank of an address in `spec.externalIPs`.
+const EXTERNAL: u8 = 2;
 
 pub struct ServiceWatch {
     pub store: Store<Service>,
@@ -64,7 +68,9 @@ fn addresses(services: &[Arc<Service>]) -> BTreeMap<IpAddr, String> {
             }
         }
     }
-    found.into_iter().map(|(address, (_, owner))| (address, owner)).collect()
+    let describe =
+        |(rank, owner): (u8, String)| if rank == EXTERNAL { owner + AS_EXTERNAL_IP } else { owner };
+    found.into_iter().map(|(address, claim)| (address, describe(claim))).collect()
 }
 
 fn ranked_addresses(service: &Service) -> impl Iterator<Item = (u8, &String)> {
@@ -72,7 +78,10 @@ fn ranked_addresses(service: &Service) -> impl Iterator<Item = (u8, &String)> {
     let external = service.spec.iter().flat_map(|spec| &spec.external_ips).flatten();
     let status = service.status.iter().flat_map(|status| &status.load_balancer);
     let ingress = status.flat_map(|status| &status.ingress).flatten().flat_map(|ingress| &ingress.ip);
-    cluster.map(|text| (0, text)).chain(ingress.map(|text| (1, text))).chain(external.map(|text| (2, text)))
+    cluster
+        .map(|text| (0, text))
+        .chain(ingress.map(|text| (1, text)))
+        .chain(external.map(|text| (EXTERNAL, text)))
 }
 
 /// Returns the `named` Services and those of type LoadBalancer. It includes Services with a condition, because the Service
@@ -106,7 +115,8 @@ mod tests {
         let found = addresses(&services);
         let texts: Vec<String> = found.keys().map(ToString::to_string).collect();
         assert_eq!(texts, ["10.96.0.7", "203.0.113.7", "203.0.113.8", "fd00::7"]);
-        assert!(found.values().all(|owner| owner == "Service web/shop"));
+        let (own, listed) = ("Service web/shop", "Service web/shop (spec.externalIPs)");
+        assert_eq!(found.into_values().collect::<Vec<_>>(), [own, listed, own, own]);
     }
 
     #[test]
