@@ -28,8 +28,8 @@ pub enum BackendError {
     )]
     Unread { service: String },
     #[error(
-        "spec.addresses: {address} is not an address of Service {service}, so kube-proxy would not forward it: add \
-         it to the Service's spec.externalIPs, or use a Service of type LoadBalancer with loadBalancerClass \
+        "spec.addresses: {address} is not an address of Service {service}, so kube-proxy would not forward it: use \
+         a Service of type LoadBalancer with loadBalancerClass \
          sluice.dev/xdp and check that Service's conditions"
     )]
     Address { address: IpAddr, service: String },
