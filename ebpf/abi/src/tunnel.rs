@@ -27,6 +27,27 @@ pub mod signal {
         value & !3 == ASK
     }
 
+    /// Returns the TTL of an outer IPv4 header. It repeats the drain signals, because a host that merges packets and splits them again
+    /// counts the identification up. Release 0.3.0 reads only the identification.
+    #[inline(always)]
+    pub const fn time_to_live(signal: u32) -> u32 {
+        match signal {
+            ASK => 255,
+            RETURNED => 192,
+            _ => 64,
+        }
+    }
+
+    /// Returns the field that holds the signal of an outer IPv4 header, after fewer than 63 hops.
+    #[inline(always)]
+    pub const fn of_ipv4(identification: u32, time_to_live: u32) -> u32 {
+        match time_to_live {
+            193.. => ASK,
+            129.. => RETURNED,
+            _ => identification,
+        }
+    }
+
     /// Whether a backend sends this signal to a balancer.
     #[inline(always)]
     pub const fn is_answer(value: u32) -> bool {

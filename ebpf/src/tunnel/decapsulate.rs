@@ -49,7 +49,7 @@ fn open(frame: Frame, packet: &Packet) -> Option<u32> {
     let (class, field) = if packet.is_v6() {
         ((start >> 52) as u32, (start >> 32) as u32 & 0xf_ffff ^ signal::LABEL)
     } else {
-        ((start >> 48) as u32, (start >> 16) as u32 & 0xffff)
+        ((start >> 48) as u32, signal::of_ipv4((start >> 16) as u32 & 0xffff, packet.hop_limit))
     };
     let signal = if signal::is_signal(field) { field } else { UNSIGNALLED };
     if !is_trusted(packet, vip, signal)? {

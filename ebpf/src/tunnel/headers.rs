@@ -37,10 +37,10 @@ impl Inner {
     /// The header is never fragmented, so its identification field is free for the signal (RFC 6864).
     #[inline(always)]
     pub fn ipv4(&self, target: &Target) -> [u32; 5] {
-        ipv4(
+        ipv4_with_ttl(
             0x45 | self.class << 8 | swapped(self.size + target.overhead()) << 16,
             swapped(self.signal) | DONT_FRAGMENT,
-            self.protocol(target),
+            signal::time_to_live(self.signal) | self.protocol(target) << 8,
             [words(&target.hop.source)[1], words(&target.address)[1]].map(|low| (low >> 32) as u32),
         )
     }
@@ -86,8 +86,13 @@ impl Inner {
 
 /// Completes an IPv4 header from its first two words.
 #[inline(always)]
-pub fn ipv4(first: u32, second: u32, protocol: u32, [source, destination]: [u32; 2]) -> [u32; 5] {
-    let third = HOP_LIMIT | protocol << 8;
+pub fn ipv4(first: u32, second: u32, protocol: u32, addresses: [u32; 2]) -> [u32; 5] {
+    ipv4_with_ttl(first, second, HOP_LIMIT | protocol << 8, addresses)
+}
+
+/// `third` has the TTL and the protocol.
+#[inline(always)]
+fn ipv4_with_ttl(first: u32, second: u32, third: u32, [source, destination]: [u32; 2]) -> [u32; 5] {
     let sum = first as u64 + second as u64 + third as u64 + source as u64 + destination as u64;
     [first, second, third | checksum(sum) << 16, source, destination]
 }

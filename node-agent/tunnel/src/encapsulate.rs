@@ -46,7 +46,7 @@ pub fn encapsulate(packet: &[u8], target: &Target, entropy: u32, signal: u32) ->
         frame.extend([0x45, class]);
         frame.extend(size.to_be_bytes());
         frame.extend((signal as u16).to_be_bytes());
-        frame.extend([DONT_FRAGMENT, 0, HOP_LIMIT, protocol, 0, 0]);
+        frame.extend([DONT_FRAGMENT, 0, signal::time_to_live(signal) as u8, protocol, 0, 0]);
         frame.extend(&target.hop.source[12..]);
         frame.extend(&target.address[12..]);
         set_checksum(&mut frame[header..]);

@@ -164,3 +164,29 @@ fn a_backend_answers_a_ping_of_its_balancers_only() {
     let (ignored, frame) = ping("10.0.0.101");
     assert_eq!((ignored.verdict, ignored.frame_out), (XdpAction::Pass, frame));
 }
+
+/// Segmentation counts the identification up. Release 0.3.0 sends a TTL of 64 and reads only the identification.
+#[test]
+fn drain_signals_survive_segmentation_and_reach_older_agents() {
+    let mut fleet = Fleet::new(V4_BACKENDS, Tunnel::Ipip, true, None);
+    fleet.set(&[1, 0]);
+    let identification = |frame: &[u8]| u32::from(u16::from_be_bytes([frame[18], frame[19]]));
+    let edited = |frame: &[u8], step: u32, ttl: Option<u8>| {
+        let mut frame = frame.to_vec();
+        let counted = (identification(&frame) + step) as u16;
+        frame[18..20].copy_from_slice(&counted.to_be_bytes());
+        frame[22] = ttl.unwrap_or(frame[22] - 30);
+        frame
+    };
+    for (step, ttl) in [(1, None), (2, None), (3, None), (44, None), (0, Some(64))] {
+        let asked = run(&fleet.balancer.loaded, &to_vip().frame(&tcp(999, 80, ACK))).frame_out;
+        let returned = run(&fleet.backends[1].loaded, &edited(&asked, step, ttl));
+        assert_eq!(returned.verdict, XdpAction::Tx, "{step}");
+        assert_eq!(
+            [&asked, &returned.frame_out].map(|frame| identification(frame)),
+            [signal::ASK, signal::RETURNED]
+        );
+        let forwarded = run(&fleet.balancer.loaded, &edited(&returned.frame_out, step, ttl));
+        assert_eq!(fleet.balancer.backend_of(forwarded.trace.target), ip(V4_BACKENDS[0]), "{step}");
+    }
+}
