@@ -6,10 +6,10 @@ use core::ptr::read_volatile;
 use aya_ebpf::bindings::{TC_ACT_SHOT, xdp_action::XDP_DROP};
 use aya_ebpf::macros::classifier;
 use aya_ebpf::programs::TcContext;
-use sluice_abi::{Feature, SHAPER_HANDLE};
+use sluice_abi::{Diverted, FRAGMENT_ETHER_TYPE, Feature, PROBE_ETHER_TYPE, SHAPER_HANDLE};
 
 use crate::constants::enabled;
-use crate::frame::{Context, pull};
+use crate::frame::{Access, Context, Frame, pull};
 use crate::link_header;
 use crate::packet::Packet;
 use crate::program::{evaluate, read};
@@ -17,6 +17,7 @@ use crate::tap::{capture, drops};
 
 /// `TCX_NEXT`: whatever else is on the interface has its turn.
 const GO_ON: i32 = -1;
+const ETHERNET: usize = 14;
 
 #[classifier]
 #[inline(always)]
@@ -26,6 +27,9 @@ pub fn sluice_tc(context: TcContext) -> i32 {
         link_header::restore(context);
     }
     pull(context);
+    if !enabled(Feature::Egress) && is_for_agent(context) {
+        return GO_ON;
+    }
     if enabled(Feature::Capture) {
         capture::begin_capture(context);
     }
@@ -56,6 +60,19 @@ pub fn sluice_tc(context: TcContext) -> i32 {
         };
     }
     GO_ON
+}
+
+/// The XDP program hands IP packets to the agent, as health check replies or to be fragmented, under EtherTypes of their own. The kernel has no
+/// protocol for them, so passing them opens nothing.
+#[inline(always)]
+fn is_for_agent(context: *mut Context) -> bool {
+    // SAFETY: the context is the one that the kernel gave.
+    let packet = match u16::from_be(unsafe { read_volatile(&raw const (*context).protocol) } as u16) {
+        PROBE_ETHER_TYPE => ETHERNET,
+        FRAGMENT_ETHER_TYPE => ETHERNET + size_of::<Diverted>(),
+        _ => return false,
+    };
+    matches!(Frame::new(context).by(Access::Helper).read::<u8>(packet), Some(0x45..=0x4f | 0x60..=0x6f))
 }
 
 #[inline(always)]
