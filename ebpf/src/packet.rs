@@ -58,6 +58,8 @@ pub mod ether_type {
     /// 802.1X.
     pub const EAPOL: u32 = 0x888e;
     pub const LLDP: u32 = 0x88cc;
+    /// The local experimental EtherType that the heartbeats of the VIP election use.
+    pub const HEARTBEAT: u32 = 0x88b5;
     /// Below it, the field is a length (IEEE 802.3).
     pub const FIRST: u32 = 0x0600;
     /// Instead of a length that is no less than [`FIRST`], as IS-IS hellos have where the MTU is large.

@@ -191,6 +191,7 @@ pub fn mode(considered: &Considered) -> &'static str {
 pub fn kept(kept: FailsafeReason) -> &'static str {
     match kept {
         FailsafeReason::Arp => "ARP",
+        FailsafeReason::Heartbeat => "the heartbeats of the VIP election",
         FailsafeReason::SlowProtocol => "LACP",
         FailsafeReason::PortAuthentication => "802.1X",
         FailsafeReason::Lldp => "LLDP",

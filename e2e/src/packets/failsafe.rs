@@ -29,6 +29,11 @@ fn link(corpus: &mut Corpus) {
     corpus.add("ARP in a VLAN", tag(0x8100, 100, &ethernet(0x0806, &arp)));
     corpus.add("ARP in QinQ", tag(0x88a8, 1, &tag(0x8100, 100, &ethernet(0x0806, &arp))));
     corpus.add("ARP of four bytes", ethernet(0x0806, &arp[..4]));
+    let heartbeat = ethernet_to(*b"\x03SLUCE", 0x88b5, b"SLCE\x01");
+    corpus.add("a VIP heartbeat in a VLAN", tag(0x8100, 100, &heartbeat));
+    corpus.add("a VIP heartbeat", heartbeat);
+    corpus.add("the heartbeats' EtherType to a host", ethernet(0x88b5, b"SLCE\x01"));
+    corpus.add("another EtherType to the heartbeats' group", ethernet_to(*b"\x03SLUCE", 0x88b6, &[1]));
     corpus.add("LLDP", ethernet_to([1, 0x80, 0xc2, 0, 0, 0x0e], 0x88cc, &[2, 7, 4]));
     corpus.add("LLDP to a host", ethernet(0x88cc, &[2, 7, 4]));
     corpus.add("LACP", ethernet_to([1, 0x80, 0xc2, 0, 0, 2], 0x8809, &[1, 1]));

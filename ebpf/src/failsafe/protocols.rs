@@ -18,6 +18,8 @@ const LAST_BRIDGE_GROUP: u64 = 0x0180_c200_000f;
 const ISIS_LEVEL_1: u64 = 0x0180_c200_0014;
 const ISIS_LEVEL_2: u64 = 0x0180_c200_0015;
 const ISIS_POINT_TO_POINT: u64 = 0x0900_2b00_0005;
+/// The group address of the heartbeats by which nodes elect the one that answers ARP and NDP for a VIP.
+const HEARTBEAT_GROUP: u64 = 0x0353_4c55_4345;
 
 #[inline(always)]
 pub fn is_link_protocol(frame: Frame, packet: &Packet) -> bool {
@@ -25,6 +27,7 @@ pub fn is_link_protocol(frame: Frame, packet: &Packet) -> bool {
     let is_to_bridges = matches!(destination, FIRST_BRIDGE_GROUP..=LAST_BRIDGE_GROUP);
     match packet.ether_type {
         ether_type::ARP => exempts(exempt::ARP),
+        ether_type::HEARTBEAT => exempts(exempt::ARP) && destination == HEARTBEAT_GROUP,
         ether_type::EAPOL => exempts(exempt::EAPOL),
         ether_type::SLOW => exempts(exempt::LACP) && is_to_bridges,
         ether_type::LLDP => exempts(exempt::LLDP) && is_to_bridges,

@@ -16,6 +16,9 @@ const ARP: u16 = 0x0806;
 const SLOW: u16 = 0x8809;
 const EAPOL: u16 = 0x888e;
 const LLDP: u16 = 0x88cc;
+/// The EtherType and the destination of the heartbeats of the VIP election.
+const HEARTBEAT: u16 = 0x88b5;
+const HEARTBEAT_GROUP: [u8; 6] = [0x03, 0x53, 0x4c, 0x55, 0x43, 0x45];
 /// Below it, the field is a length (IEEE 802.3).
 const FIRST_ETHER_TYPE: u16 = 0x0600;
 /// Instead of a length that is no less, as IS-IS hellos have where the MTU is large.
@@ -54,7 +57,7 @@ pub(crate) fn keeps(world: &NodeContext, packet: &Packet) -> Option<FailsafeReas
 /// Returns the switch that turns this traffic off. Failsafe ports have none: they are listed one by one.
 fn exception(kept: FailsafeReason) -> Option<Exception> {
     Some(match kept {
-        FailsafeReason::Arp => Exception::Arp,
+        FailsafeReason::Arp | FailsafeReason::Heartbeat => Exception::Arp,
         FailsafeReason::SlowProtocol => Exception::Lacp,
         FailsafeReason::PortAuthentication => Exception::Eapol,
         FailsafeReason::Lldp => Exception::Lldp,
@@ -77,6 +80,7 @@ fn link_protocol(packet: &Packet) -> Option<FailsafeReason> {
     let is_to_bridges = destination.starts_with(&BRIDGES) && destination[5] < 16;
     match packet.ether_type? {
         ARP => Some(FailsafeReason::Arp),
+        HEARTBEAT => (destination == HEARTBEAT_GROUP).then_some(FailsafeReason::Heartbeat),
         EAPOL => Some(FailsafeReason::PortAuthentication),
         SLOW => is_to_bridges.then_some(FailsafeReason::SlowProtocol),
         LLDP => is_to_bridges.then_some(FailsafeReason::Lldp),

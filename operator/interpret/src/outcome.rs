@@ -77,6 +77,8 @@ pub enum Stage {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FailsafeReason {
     Arp,
+    /// A heartbeat of the VIP election.
+    Heartbeat,
     /// LACP and the other slow protocols.
     SlowProtocol,
     /// 802.1X, without which a switch closes the port.

@@ -23,6 +23,9 @@ const BFD_PORT: u16 = 3784;
 
 const BRIDGES: Masked<[u8; 6]> =
     Masked { value: [0x01, 0x80, 0xc2, 0, 0, 0], mask: [0xff, 0xff, 0xff, 0xff, 0xff, 0xf0] };
+/// The destination of the heartbeats of the VIP election.
+const HEARTBEAT_GROUP: Masked<[u8; 6]> =
+    Masked { value: [0x03, 0x53, 0x4c, 0x55, 0x43, 0x45], mask: [0xff; 6] };
 const ISIS_ROUTERS: [Masked<[u8; 6]>; 2] = [
     Masked { value: [0x01, 0x80, 0xc2, 0, 0, 0x14], mask: [0xff, 0xff, 0xff, 0xff, 0xff, 0xfe] },
     Masked { value: [0x09, 0x00, 0x2b, 0, 0, 0x05], mask: [0xff; 6] },
@@ -114,7 +117,7 @@ fn built_in(exception: Exception, node: &[FlowerFilter], endpoints: &[SocketAddr
     let with = |protocol, ttl, base| FlowerFilter { protocol: Some(protocol), ttl: byte(ttl), ..base };
     let node_filters = node.iter().cloned();
     match exception {
-        Exception::Arp => vec![of_type(Some(0x0806))],
+        Exception::Arp => vec![of_type(Some(0x0806)), to_mac(HEARTBEAT_GROUP, Some(0x88b5))],
         Exception::Eapol => vec![of_type(Some(0x888e))],
         Exception::Lacp => vec![to_mac(BRIDGES, Some(0x8809))],
         Exception::Lldp => vec![to_mac(BRIDGES, Some(0x88cc))],

@@ -61,6 +61,8 @@ fn link_protocols() {
     for (name, frame, expected) in [
         ("ARP", ethernet(0x0806, &[0; 28]), true),
         ("ARP in a VLAN", tag(0x8100, 9, &ethernet(0x0806, &[0; 28])), true),
+        ("a VIP heartbeat", [b"\x03SLUCE", &ethernet(0x88b5, &[0; 46])[6..]].concat(), true),
+        ("the heartbeats' EtherType to a host", ethernet(0x88b5, &[0; 46]), false),
         ("RARP", ethernet(0x8035, &[0; 28]), false),
         ("LACP", bridge(2, 0x8809), true),
         ("LACP to a host", ethernet(0x8809, &[1; 46]), false),

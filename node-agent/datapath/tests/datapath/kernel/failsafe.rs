@@ -65,6 +65,8 @@ fn what_keeps_the_network_and_the_node_alive_passes() {
     let cases = [
         ("ARP", true, ethernet(&[], 0x0806, &[0; 28])),
         ("ARP in a VLAN", true, ethernet(&[(0x8100, 7)], 0x0806, &[0; 28])),
+        ("a VIP heartbeat", true, stp(*b"\x03SLUCE", 0x88b5)),
+        ("the heartbeats' EtherType to a host", false, ethernet(&[], 0x88b5, &[0; 46])),
         ("LACP", true, stp([1, 0x80, 0xc2, 0, 0, 2], 0x8809)),
         ("LACP to a host", false, ethernet(&[], 0x8809, &[0; 46])),
         ("LLDP", true, stp([1, 0x80, 0xc2, 0, 0, 0x0e], 0x88cc)),
