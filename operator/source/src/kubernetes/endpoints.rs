@@ -77,8 +77,7 @@ impl Slice {
         let service = self.labels().get(SERVICE_LABEL).filter(|_| self.address_type != "FQDN")?.clone();
         let mut nodes = Endpoints::new();
         for Endpoint { node_name, conditions } in self.endpoints.iter().flatten() {
-            let Some(node) = node_name else { continue };
-            let counts = nodes.entry(node.clone()).or_default();
+            let counts = nodes.entry(node_name.clone().unwrap_or_default()).or_default();
             if conditions.ready != Some(false) {
                 counts.ready += 1;
             } else if conditions.serving != Some(false) && conditions.terminating == Some(true) {
@@ -132,14 +131,22 @@ impl Slices {
         if self.listed < Some(listed) {
             return BTreeMap::new();
         }
-        self.wanted.iter().map(|key| (key.clone(), self.endpoints(key))).collect()
+        let mut by_service = BTreeMap::<(&str, &str), Vec<&Summary>>::new();
+        for (namespace, slices) in &self.known {
+            slices
+                .values()
+                .for_each(|slice| by_service.entry((namespace, &slice.service)).or_default().push(slice));
+        }
+        let endpoints = |key: &ServiceKey| {
+            Slices::endpoints(by_service.get(&(&key.namespace, &key.name)).map_or(&[], Vec::as_slice))
+        };
+        self.wanted.iter().map(|key| (key.clone(), endpoints(key))).collect()
     }
 
     /// A dual-stack pod is in one slice of each family, so a node gets the larger of its two counts.
-    fn endpoints(&self, key: &ServiceKey) -> Endpoints {
+    fn endpoints(slices: &[&Summary]) -> Endpoints {
         let mut families = [Endpoints::new(), Endpoints::new()];
-        let slices = self.known.get(&key.namespace).into_iter().flat_map(BTreeMap::values);
-        for slice in slices.filter(|slice| slice.service == key.name) {
+        for slice in slices {
             for (node, counts) in &slice.nodes {
                 let sum = families[usize::from(slice.is_ipv6)].entry(node.clone()).or_default();
                 sum.ready += counts.ready;

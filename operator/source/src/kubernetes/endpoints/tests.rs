@@ -43,7 +43,8 @@ fn endpoints_are_summed_over_slices_but_not_over_families() {
         slice("d", "shop", "IPv4", Value::Null),
         slice("e", "other", "IPv4", json!([ready_on("one")])),
     ]);
-    assert_eq!(shop(&mut slices, 0).expect("listed"), ["one 2/0", "three 0/0", "two 0/1"]);
+    // Endpoints without a node are counted under the empty name.
+    assert_eq!(shop(&mut slices, 0).expect("listed"), [" 1/0", "one 2/0", "three 0/0", "two 0/1"]);
 }
 
 #[test]
