@@ -40,6 +40,7 @@ fn wait(fleet: &Fleet, object: &str, reason: &str) -> String {
 fn an_address_is_given_once_from_a_pool_and_never_from_a_node() {
     let directory = tempfile::tempdir().unwrap();
     let mut fleet = Fleet::build(Options::unique("slcm", 1, directory.path())).unwrap();
+    fleet.accept_xdp_frames().unwrap();
     let pools =
         "addressPools: [{name: public, prefixes: [203.0.113.0/24, 10.80.1.0/24], namespaces: [shop]}]\n";
     fleet.write_policy("fleet.yaml", pools).unwrap();

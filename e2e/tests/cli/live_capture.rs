@@ -51,6 +51,7 @@ fn mistakes_are_reported_without_an_operator() {
 fn packets_of_several_nodes_are_captured_with_their_verdicts() {
     let directory = tempfile::tempdir().unwrap();
     let mut fleet = Fleet::build(Options::unique("slcp", 3, directory.path())).unwrap();
+    fleet.accept_xdp_frames().unwrap();
     fleet.edges[2].arguments = labelled("role=spare");
     for (file, text) in [("fleet.yaml", POOLS), ("edge.yaml", EDGE), ("web.yaml", WEB)] {
         fleet.write_policy(file, text).unwrap();

@@ -140,7 +140,7 @@ pub fn agents_run_unprivileged(cluster: &Cluster) {
     }
 }
 
-/// The example's backends are on the nodes: a web server each.
+/// Starts a web server on each node, as a backend of the example.
 pub fn serve_backends(cluster: &Cluster) -> Vec<Netns> {
     let namespaces: Vec<Netns> = NODES.iter().map(|node| cluster.netns(node)).collect();
     for (number, netns) in (1..).zip(&namespaces) {
@@ -150,6 +150,9 @@ pub fn serve_backends(cluster: &Cluster) -> Vec<Netns> {
             netns.ip(&["route", "add", &to, "via", &via]).unwrap();
         }
         let name = NODES[number - 1];
+        // Otherwise the veth discards tunnel frames, and the load balancer reports that.
+        output(cluster.netns("cp").command("ethtool").args(["-K", &format!("v-{name}"), "gro", "on"]))
+            .unwrap();
         netns.spawn(move || http::serve(80, name));
     }
     namespaces

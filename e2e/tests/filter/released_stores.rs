@@ -20,6 +20,7 @@ fn agents_without_operator(prefix: &str, release: &str) -> (Fleet, TempDir, Traf
     run("tar", &["xf", &fixture(release, "stores.tar.xz"), "-C", path]).unwrap();
     run("cp", &["-r", &fixture(release, "policies"), path]).unwrap();
     let mut fleet = Fleet::build(Options::unique(prefix, 2, directory.path())).unwrap();
+    fleet.accept_xdp_frames().unwrap();
 
     // No operator runs yet, so the plan and its address sets can only come from the agents' stores.
     for edge in 0..2 {

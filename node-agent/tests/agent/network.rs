@@ -57,6 +57,13 @@ impl Network {
         }
     }
 
+    /// Turns GRO on at the hub's ends. Without it, a veth discards the frames that a load balancer on its peer transmits.
+    pub fn accept_xdp_frames(&self) {
+        for interface in ["eth0", "wan"] {
+            run("ip", &["netns", "exec", &self.hub, "ethtool", "-K", interface, "gro", "on"]);
+        }
+    }
+
     pub fn unplug(&self, interface: &str) {
         run("ip", &["-n", &self.edge, "link", "del", interface]);
     }

@@ -90,6 +90,7 @@ fn a_backend_is_set_up_repaired_and_restored() {
 #[test]
 fn a_route_exists_while_the_node_can_serve_the_vip() {
     let Some(network) = Network::new("routes") else { return };
+    network.accept_xdp_frames();
     let node = Node::new(&network);
     let edge = |line: &str| output(&network.edge, line);
     let routes = |table: u32| edge(&format!("ip route show table {table}"));
@@ -133,6 +134,7 @@ fn a_route_exists_while_the_node_can_serve_the_vip() {
 #[test]
 fn a_neighbour_resolves_vips_in_its_subnet() {
     let Some(network) = Network::new("layer2") else { return };
+    network.accept_xdp_frames();
     let node = Node::new(&network);
     let vips = ["10.94.0.10", VIP6];
     output(&network.hub, "ip address add 2001:db8:5::1/64 dev wan nodad");
@@ -164,6 +166,7 @@ fn a_neighbour_resolves_vips_in_its_subnet() {
 #[test]
 fn an_agent_without_cap_net_raw_warns_once_and_keeps_its_routes() {
     let Some(network) = Network::new("noraw") else { return };
+    network.accept_xdp_frames();
     let node = Node::new(&network);
     network.in_hub(async {
         let mut operator = Operator::start(node.dir.path()).await;

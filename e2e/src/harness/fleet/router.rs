@@ -29,6 +29,18 @@ impl Fleet {
         self.pass_on(ends)
     }
 
+    /// Turns GRO on at the hub's ends. Without it, a veth discards the frames that a load balancer on its peer transmits.
+    pub fn accept_xdp_frames(&self) -> anyhow::Result<()> {
+        for edge in &self.edges {
+            let end = format!("to-{}", edge.name);
+            let set = self.hub.command("ethtool").args(["-K", &end, "gro", "on"]).output()?;
+            if !set.status.success() {
+                bail!("ethtool -K {end} gro on: {}", String::from_utf8_lossy(&set.stderr));
+            }
+        }
+        Ok(())
+    }
+
     /// A veth takes transmitted frames only if it has a program of its own; this one passes everything.
     fn pass_on(&self, ends: Vec<String>) -> anyhow::Result<()> {
         let pins = self.hub_pins();
