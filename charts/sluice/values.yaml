@@ -91,6 +91,9 @@ services:
   nodeSelector: {}
   # Their interfaces, as in an XdpLoadBalancer: {names: [eth0]}. Empty: the interfaces with a default route.
   interfaces: {}
+  # How packets reach another node: IPIP, GUE, or None to hand them to the receiving node's kube-proxy. Empty: IPIP.
+  # Nodes use a tunnel only where its check passes. The annotation sluice.dev/forwarding overrides this for one Service.
+  forwarding: ""
 
 addressSets:
   # Namespaces in which the operator may read ConfigMaps for XdpAddressSets. The namespaces must exist.

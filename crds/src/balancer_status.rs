@@ -3,7 +3,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::condition::conditions_schema;
-use crate::{Condition, InterfaceSummary, MAX_PORTS, NodeSummary};
+use crate::{Condition, InterfaceSummary, MAX_ADDRESSES, MAX_PORTS, NodeSummary};
 
 /// The most backends that a status lists. All 4,096 with their messages would exceed etcd's limit for an object.
 pub const MAX_STATUS_BACKENDS: usize = 256;
@@ -32,6 +32,11 @@ pub struct XdpLoadBalancerStatus {
     /// The number of selected interfaces, and of those that enforce this generation.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub interfaces: Option<InterfaceSummary>,
+    /// The node that answers ARP or NDP for each VIP. A VIP that no reachable node announces on a LAN has no entry.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = "MAX_ADDRESSES"))]
+    #[x_kube(merge_strategy = ListMerge::Map(vec!["address".into()]))]
+    pub announcements: Vec<AnnouncementStatus>,
     /// Backends per port.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = "MAX_PORTS"))]
@@ -47,6 +52,18 @@ pub struct XdpLoadBalancerStatus {
     /// client are normal.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub oversize_packets: Option<u64>,
+}
+
+/// A VIP and the node that announces it.
+#[derive(KubeSchema, Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq)]
+#[serde(rename_all = "camelCase")]
+pub struct AnnouncementStatus {
+    /// One of the load balancer's addresses.
+    #[schemars(length(max = 39))]
+    pub address: String,
+    /// The name of the node that answers for the address.
+    #[schemars(length(max = 253))]
+    pub node: String,
 }
 
 /// The backends of one port.

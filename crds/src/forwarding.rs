@@ -12,7 +12,8 @@ use crate::text::text_type;
 pub struct Forwarding {
     /// IPIP encapsulates the packet in an IP header (RFC 2003, RFC 2473). GUE adds a UDP header with destination port 6080
     /// (GUE variant 1), so that NICs and routers can spread flows by its source port. Backends reply directly to the client.
-    /// Default: IPIP.
+    /// None uses no tunnel: the receiving node hands the packet to its own kube-proxy. It needs backends.service. A node also does
+    /// that for a Service when the tunnel check fails. Default: IPIP.
     #[serde(default)]
     pub mode: ForwardingMode,
 }
@@ -28,6 +29,7 @@ pub enum ForwardingMode {
     Ipip,
     #[serde(rename = "GUE")]
     Gue,
+    None,
 }
 
 /// How connections are spread over the backends.

@@ -60,7 +60,7 @@ pub use address_set::{
 pub use address_set_status::{FeedStatus, XdpAddressSetStatus};
 pub use backends::{Backends, MAX_BACKENDS, MAX_WEIGHT, ServiceBackends, StaticBackend};
 pub use balancer_status::{
-    BackendHealth, BackendStatus, MAX_STATUS_BACKENDS, PortStatus, XdpLoadBalancerStatus,
+    AnnouncementStatus, BackendHealth, BackendStatus, MAX_STATUS_BACKENDS, PortStatus, XdpLoadBalancerStatus,
 };
 pub use cidr::{Cidr, IpAddress, PrefixOrSet};
 pub use condition::{Condition, MAX_CONDITIONS, condition_type, reason};

@@ -56,6 +56,8 @@ mod link_header;
 mod maps;
 #[cfg(all(target_arch = "bpf", not(feature = "tc")))]
 mod mark;
+#[cfg(all(target_arch = "bpf", not(feature = "tc")))]
+mod mss_clamp;
 #[cfg(target_arch = "bpf")]
 mod packet;
 #[cfg(target_arch = "bpf")]

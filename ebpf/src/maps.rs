@@ -164,3 +164,11 @@ pub static HANDSHAKES: Array<u64, { MAX_HANDSHAKES as usize }> = Array::new();
 pub static FRAGMENTS: Array<u64, { MAX_FRAGMENTED as usize }> = Array::new();
 #[btf_map]
 pub static PROBES: HashMap<ProbeKey, u8, { MAX_PROBES as usize }, BPF_F_NO_PREALLOC> = HashMap::new();
+
+/// The largest MSS of each VIP. Only the program `sluice_clamp` has this map.
+#[cfg(not(feature = "tc"))]
+#[btf_map]
+pub static VIP_MSS: HashMap<[u64; 2], u32, { sluice_abi::MAX_SLOTS as usize }, NO_PREALLOCATION> =
+    HashMap::new();
+#[cfg(not(feature = "tc"))]
+const NO_PREALLOCATION: usize = 1;

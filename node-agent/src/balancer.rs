@@ -1,16 +1,19 @@
 //! The load balancer's user space tasks.
 //!
-//! * On a node that balances, `next_hops` resolves the paths to backends, `health_checks` checks the backends, and `advertise`
-//!   attracts the traffic of the VIPs that the node can serve. `fragments` handles fragmented datagrams.
-//! * On a backend, `backend_setup` holds the VIPs and sets the sysctls that they need.
+//! * On a node that balances, `next_hops` resolves the paths to backends, `health_checks` checks the backends, `assessment` plans
+//!   detours around failed ones, and `advertise` attracts the traffic of the VIPs that the node can serve. `fragments` handles fragmented datagrams.
+//! * On a backend, `backend_setup` holds the VIPs and sets the sysctls that they need. `service_states` reports on kube-proxy
+//!   and on draining connections.
 
 mod advertise;
+mod assessment;
 pub mod backend_setup;
 mod fragments;
 mod health_checks;
 mod last_failure;
 pub mod next_hops;
 mod node_view;
+mod service_states;
 mod tasks;
 
 pub use node_view::NodeView;

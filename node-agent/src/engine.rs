@@ -51,6 +51,8 @@ const VERIFY_EVERY: Duration = Duration::from_secs(30);
 /// What was on its way when a plan came into force proves nothing of it. Neither does the word of a replica that the plan has
 /// cut off together with this node, until it has missed its leader.
 const SETTLE: Duration = Duration::from_secs(3);
+/// After an update, the other events that are ready get up to this many turns, so that a stream of updates starves none of them.
+const OWED_TURNS: u32 = 12;
 
 pub struct Engine {
     datapath: DatapathHandle,
@@ -148,16 +150,18 @@ impl Engine {
         let mut drift = ticks(DRIFT_EVERY);
         let mut verify = ticks(VERIFY_EVERY);
         verify.reset();
+        let mut owed_turns = 0_u32;
         loop {
             inputs.watchdog.beat();
             let (silence_ends, turn_at) = (self.confirm_deadline(), self.next_expiry());
+            owed_turns = owed_turns.saturating_sub(1);
             tokio::select! {
                 biased;
                 () = stop.cancelled() => return Ok(()),
                 Some(dialling) = inputs.dialling.recv() => self.allow_operators(dialling).await?,
-                Some(update) = inputs.updates.recv() => self.update(update).await?,
-                changes = inputs.changes.recv() => {
-                    self.on_host_event(changes.context("the interface watch has stopped")?).await?;
+                Some(update) = inputs.updates.recv(), if owed_turns == 0 => {
+                    self.update(update).await?;
+                    owed_turns = OWED_TURNS;
                 }
                 Ok(()) = inputs.last_heartbeat.changed() => {
                     let at = *inputs.last_heartbeat.borrow_and_update();
@@ -181,6 +185,10 @@ impl Engine {
                     self.publish_verdicts().await;
                 }
                 _ = verify.tick() => self.verify().await?,
+                changes = inputs.changes.recv() => {
+                    self.on_host_event(changes.context("the interface watch has stopped")?).await?;
+                }
+                () = std::future::ready(()), if owed_turns > 0 => owed_turns = 0,
             }
         }
     }
@@ -249,7 +257,8 @@ impl Engine {
 
     fn view(&self) -> NodeView {
         let outcomes = self.applied.applied().map(|applied| applied.policies.clone()).unwrap_or_default();
-        NodeView { plan: self.applied.plan.clone(), facts: self.facts.clone(), outcomes }
+        let epoch = self.applied.epoch().unwrap_or_default();
+        NodeView { plan: self.applied.plan.clone(), epoch, facts: self.facts.clone(), outcomes }
     }
 
     fn publish_view(&self) {

@@ -4,3 +4,4 @@ pub mod apply_results;
 pub mod counters;
 pub mod drift;
 pub mod drop_samples;
+pub mod layer2;

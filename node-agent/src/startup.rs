@@ -21,7 +21,7 @@ use crate::plan::commit_confirm::{self};
 use crate::plan::persisted::{self, PersistedPlan};
 use crate::plan::schedule::now;
 use crate::plan::sets::{self, Manifests};
-use crate::storage::keys::{DATAPATH, OPERATORS};
+use crate::storage::keys::{DATAPATH, DETOURS, OPERATORS};
 
 /// With the thread of the data plane, which ends when nobody can call it any more.
 pub async fn start(config: &Config) -> anyhow::Result<(Started, JoinHandle<()>)> {
@@ -89,6 +89,8 @@ async fn restore(
         datapath.set_node_addresses(addresses).map_err(|error| Problem::from(&error))?;
         datapath.set_control_peers(peers).map_err(|error| Problem::from(&error))?;
         datapath.set_next_hops(next_hops).map_err(|error| Problem::from(&error))?;
+        let detours = keep.get(DETOURS).unwrap_or_default().unwrap_or_default();
+        datapath.set_detours(detours).map_err(|error| Problem::from(&error))?;
         sets::offer(datapath, &keep, &adopted, &of_sets, &Manifests::new())?;
         let applied = datapath.adopt(&adopted, &interfaces).map_err(|error| Problem::from(&error))?;
         let kept = keep.update(|update| {

@@ -8,7 +8,7 @@ use std::str::FromStr;
 use clap::{Args, Parser, Subcommand};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelectorRequirement;
 use serde::de::DeserializeOwned;
-use sluice_crds::{InterfaceSelector, LabelSelector};
+use sluice_crds::{ForwardingMode, InterfaceSelector, LabelSelector};
 use sluice_telemetry::{LevelArgs, TelemetryArgs};
 
 const EXAMPLES: &str = "Examples:
@@ -140,6 +140,9 @@ pub struct ServiceArgs {
     /// Interfaces on which those nodes balance Services, such as {"names":["eth0"]} [default: those with a default route]
     #[arg(long, env = "SLUICE_SERVICE_INTERFACES", value_name = "JSON", value_parser = json::<InterfaceSelector>)]
     pub service_interfaces: Option<InterfaceSelector>,
+    /// How packets of Services reach another node: IPIP, GUE, or None to hand them to the receiving node's kube-proxy [default: IPIP]
+    #[arg(long, env = "SLUICE_SERVICE_FORWARDING", value_name = "MODE", value_parser = forwarding_mode)]
+    pub service_forwarding: Option<ForwardingMode>,
 }
 
 impl ServiceArgs {
@@ -155,6 +158,11 @@ impl ServiceArgs {
         let default = || InterfaceSelector { default_route: true, ..InterfaceSelector::default() };
         self.service_interfaces.clone().unwrap_or_else(default)
     }
+}
+
+pub fn forwarding_mode(text: &str) -> Result<ForwardingMode, String> {
+    serde_json::from_value(text.into())
+        .map_err(|_| format!("{text:?} is not a forwarding mode: write IPIP, GUE or None"))
 }
 
 /// Rejects unknown fields, because a misspelled selector would select every node.

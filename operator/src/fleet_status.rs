@@ -8,6 +8,7 @@ pub mod diagnose;
 pub mod expected;
 mod object_input;
 pub mod rollout_progress;
+pub mod service_reports;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -18,7 +19,9 @@ use sluice_index::{Index, ObjectKey, Problem};
 use sluice_plan::{Epoch, Hash};
 use sluice_policy::{Balancer, Protection};
 use sluice_rollout::NodeObservation;
-use sluice_status::{Counters, Detail, NodeCounts, NodeRegistry, NodeState, StatusInput, count_nodes};
+use sluice_status::{
+    Announcers, Counters, Detail, NodeCounts, NodeRegistry, NodeState, StatusInput, count_nodes,
+};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
@@ -127,7 +130,8 @@ pub fn build(
     let StatusSources { index, fleet_plan, expected, registry, ahead, protection } = *sources;
     let now = at.monotonic;
     let votes = HealthVotes::count(&fleet_plan.snapshot, &fleet_plan.rings, registry, now);
-    let inputs = InputBuilder::new(index, fleet_plan, expected, &votes, protection);
+    let announcers = Announcers::of(registry, now);
+    let inputs = InputBuilder::new(index, fleet_plan, expected, &votes, registry, &announcers, protection);
     let others_turn = index.others_turn(seen, now);
     let (mut objects, mut counter_names) = (BTreeMap::new(), BTreeMap::new());
     for (key, entry) in &index.state().entries {

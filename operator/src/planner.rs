@@ -8,6 +8,7 @@ mod capability_tests;
 mod classes;
 #[cfg(test)]
 mod drain_tests;
+mod earlier_versions;
 mod encoded_plan;
 mod expiry;
 #[cfg(test)]
@@ -26,7 +27,7 @@ mod tests;
 mod version_skew_tests;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::IpAddr;
+use std::sync::Arc;
 
 use sluice_crds::{Kind, reason};
 use sluice_index::{Class, Rejection, Snapshot};
@@ -38,7 +39,7 @@ use sluice_sets::Contents;
 pub use capabilities::DegradedPlan;
 use classes::Planner;
 use rings::rings_of;
-pub use rings::{AllDrains, AllRings, held_backends};
+pub use rings::{AllDrains, AllRings, BackendStates, ServiceBackends, held_backends};
 
 /// What is to be agreed on, and what is left out of it.
 #[derive(Debug, Default)]
@@ -64,6 +65,8 @@ pub struct FleetPlan {
     pub omitted: BTreeMap<ClassKey, Sections>,
     /// By node, why its plan is not its class's.
     pub degraded: BTreeMap<String, DegradedPlan>,
+    /// The earlier versions of filters that some plans contain, by uid and generation.
+    pub kept_filters: BTreeMap<(String, i64), Arc<Filter>>,
     /// Mitigations that a class has no room for: (reason, message) by class and uid.
     pub unfit: BTreeMap<(String, String), (String, String)>,
 }
@@ -175,18 +178,14 @@ impl FleetPlan {
     }
 }
 
-pub fn plan(
-    snapshot: Snapshot,
-    committed: &State,
-    unhealthy: &BTreeMap<String, BTreeSet<IpAddr>>,
-) -> FleetPlan {
-    let (rings, drains) = rings::advance_all(&snapshot, committed, unhealthy);
+pub fn plan(snapshot: Snapshot, committed: &State, backends: &BackendStates) -> FleetPlan {
+    let (rings, drains) = rings::advance_all(&snapshot, committed, backends);
     let fleet_plan = FleetPlan { rejections: rejections(&snapshot), ..FleetPlan::default() };
     let sampling = sampling(&snapshot);
     let mut planner = Planner {
         snapshot: &snapshot,
         committed,
-        unhealthy,
+        backends,
         rings: &rings,
         drains: &drains,
         sampling,

@@ -35,12 +35,12 @@ use tokio::time::{Instant, sleep_until};
 use crate::change_trace::{ChangeTracker, versions};
 use crate::clock::{Timestamps, monotonic_ms, now};
 use crate::fleet_status::address_facts::AddressFacts;
-use crate::fleet_status::backend_health::{self, HealthVotes, Unhealthy};
+use crate::fleet_status::backend_health;
 use crate::fleet_status::diagnose::DiagnoseRequest;
 use crate::fleet_status::expected::ExpectedState;
 use crate::fleet_status::rollout_progress::cut_off;
 use crate::fleet_status::{self, FleetStatus, StatusSources};
-use crate::planner::{self, AllDrains, FleetPlan};
+use crate::planner::{self, AllDrains, BackendStates, FleetPlan};
 use crate::reconciler::agent_sessions::AgentSessions;
 use crate::reconciler::feeds::FeedManager;
 use crate::reconciler::lint_cache::LintCache;
@@ -62,6 +62,8 @@ const PLAN_DEBOUNCE: Duration = Duration::from_millis(5);
 const JOIN_BACKOFF_FACTOR: u32 = 3;
 /// They wait for this for each node that is connected, too: every stream looks whether an epoch is news to its node.
 const JOIN_DELAY_PER_NODE: Duration = Duration::from_micros(20);
+/// After a plan, edits wait for this fraction of its duration, so that a stream of them leaves time for agent events.
+const EDIT_PAUSE_DIVISOR: u32 = 4;
 
 pub struct Reconciler {
     leadership: Leadership,
@@ -80,8 +82,8 @@ pub struct Reconciler {
     /// Derived from `fleet_plan`.
     expected: ExpectedState,
     addresses: Arc<AddressFacts>,
-    /// Backends that the plans leave out, by balancer uid.
-    unhealthy: Unhealthy,
+    /// The backends' state from which the plans were made.
+    backends: BackendStates,
     lints: LintCache,
     published_at: Instant,
     /// What the last view took to make.
@@ -148,7 +150,7 @@ impl Reconciler {
             addresses: Arc::new(AddressFacts::of(&index, &fleet_plan.snapshot)),
             fleet_plan,
             expected,
-            unhealthy: Unhealthy::new(),
+            backends: BackendStates::default(),
             lints,
             index,
             registry,
@@ -183,14 +185,19 @@ impl Reconciler {
         self.take_desired(inputs.desired, &fed);
         let mut plan_at = self.synced.then(Instant::now);
         self.publish_status();
-        let mut is_news = false;
+        let (mut is_news, mut desired_not_before) = (false, Instant::now());
         loop {
             self.watchdog.beat();
             let (mut joins, mut shown) = (false, false);
             let changed = tokio::select! {
-                // What agents say comes last: there is always more of it.
+                // Agent events come last, because there are always more. Edits pause after each turn, so they starve no branch.
                 biased;
-                Ok(()) = inputs.desired.changed() => self.take_desired(inputs.desired, &fed),
+                Ok(()) = changed_after(inputs.desired, desired_not_before) => {
+                    let begun = Instant::now();
+                    let changed = self.take_desired(inputs.desired, &fed);
+                    desired_not_before = Instant::now() + begun.elapsed().max(PLAN_DEBOUNCE * u32::from(changed));
+                    changed
+                }
                 Ok(()) = fed.changed() => {
                     let known = fed.borrow_and_update().clone();
                     self.feeds.persist(&self.leadership, &known).await?;
@@ -222,7 +229,10 @@ impl Reconciler {
                 }
                 () = sleep_until(plan_at.unwrap_or_else(Instant::now)), if plan_at.is_some() => {
                     (plan_at, shown) = (None, true);
-                    self.plan().await?
+                    let begun = Instant::now();
+                    let is_due_again = self.plan().await?;
+                    desired_not_before = Instant::now() + begun.elapsed() / EDIT_PAUSE_DIVISOR;
+                    is_due_again
                 }
                 // What waits to be planned is not shown: the plans in force are not its plans.
                 () = sleep_until(self.next_publish(is_news)), if plan_at.is_none() => {
@@ -286,9 +296,8 @@ impl Reconciler {
         let snapshot = self.index.snapshot();
         self.mitigations.watch(&self.index, &snapshot);
         let compiling = self.changes.step("compile");
-        self.unhealthy =
-            HealthVotes::count(&snapshot, &self.fleet_plan.rings, &self.registry, monotonic_ms()).unhealthy;
-        self.fleet_plan = planner::plan(snapshot, &committed, &self.unhealthy);
+        self.backends = self.backend_states(&snapshot);
+        self.fleet_plan = planner::plan(snapshot, &committed, &self.backends);
         drop(compiling);
         let committing = self.changes.step("commit");
         for blobs in self.fleet_plan.shards(&committed) {
@@ -296,6 +305,7 @@ impl Reconciler {
         }
         let (classes, sets) = self.fleet_plan.fleet(&committed);
         self.index.set_active(self.fleet_plan.active_balancers(), self.fleet_plan.active_filters());
+        self.index.set_kept_filters(self.fleet_plan.kept_filters.values());
         let mut blobs = revisions::new(&self.index, &committed, now());
         // With the plans: a restart never finds newer policies beside older plans.
         blobs.extend([index_store::entry(self.index.state()), self.fleet_plan.schemas.entry()]);
@@ -372,7 +382,7 @@ impl Reconciler {
         shown.all_known = self.has_planned && self.known_nodes.all_known(now);
         shown.changes = self.changes.settled(&shown.objects);
         // Who fell silent for good has no say any more.
-        let others_are_ill = self.has_planned && shown.unhealthy != self.unhealthy;
+        let others_are_ill = self.has_planned && shown.unhealthy != self.backends.unhealthy;
         self.fleet_status.send_replace(Arc::new(shown));
         let mut moved = false;
         if self.has_planned {
@@ -389,6 +399,16 @@ impl Reconciler {
         self.publish_took = self.published_at - begun;
         moved || others_are_ill
     }
+}
+
+async fn changed_after<T>(
+    receiver: &mut watch::Receiver<T>,
+    at: Instant,
+) -> Result<(), watch::error::RecvError> {
+    if Instant::now() < at {
+        sleep_until(at).await;
+    }
+    receiver.changed().await
 }
 
 /// What is left until `at`.

@@ -65,7 +65,7 @@ impl ServiceController {
         mut desired: watch::Receiver<Arc<Desired>>,
         mut fleet_status: watch::Receiver<Arc<FleetStatus>>,
     ) -> Infallible {
-        let (mut writer, mut assigned) = (Writer::new(self.client), Assigned::new());
+        let (writer, mut assigned) = (Writer::new(self.client), Assigned::new());
         loop {
             let (state, fleet) = (desired.borrow_and_update().clone(), fleet_status.borrow().clone());
             let mut retry_at = None;

@@ -106,6 +106,9 @@ spec:
         {{- with (.Values.services).nodeSelector }}
         - {name: SLUICE_SERVICE_NODE_SELECTOR, value: {{ toJson . | quote }}}
         {{- end }}
+        {{- with (.Values.services).forwarding }}
+        - {name: SLUICE_SERVICE_FORWARDING, value: {{ . | quote }}}
+        {{- end }}
         {{- with (.Values.services).interfaces }}
         - {name: SLUICE_SERVICE_INTERFACES, value: {{ toJson . | quote }}}
         {{- end }}

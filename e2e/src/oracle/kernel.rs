@@ -209,7 +209,6 @@ fn spec(node: &Node, plan: &NodePlan) -> LoadSpec {
         Hook::TcIngress => sluice_plan::Hook::TcIngress,
         Hook::TcEgress => sluice_plan::Hook::TcEgress,
     };
-    spec.balancers = Default::default();
     let is_here = |names: &[String]| names.iter().any(|name| name == HERE);
     spec.mask = mask(plan, |filter| is_here(&plan.filters.parts[filter].interfaces.names));
     let balancers = plan.balancers.parts.iter().enumerate();
@@ -217,9 +216,7 @@ fn spec(node: &Node, plan: &NodePlan) -> LoadSpec {
         spec.hook == sluice_plan::Hook::Xdp && is_here(&part.interfaces.names)
     };
     let here: Vec<usize> = balancers.filter(|(_, part)| balances(part)).map(|(index, _)| index).collect();
-    for index in here {
-        spec.balancers[index / 64] |= 1 << (index % 64);
-    }
+    spec.balancers = sluice_datapath::BalancerMask::of(&plan.balancers.parts, &here);
     spec
 }
 

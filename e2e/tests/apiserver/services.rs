@@ -103,6 +103,7 @@ fn services_get_addresses_balancers_and_backends() {
     let operator = server.start_operator();
     apply(&server, "classless", json!({"loadBalancerClass": null}));
     assert_eq!(serve(&server, "shop"), "203.0.113.2", "node-a has the first address");
+    apply(&server, "shop", json!({"externalTrafficPolicy": "Local"}));
     set_endpoints(&server, "shop", &["node-a", "node-b"]);
     expect_generated(&server, "shop", ".status.backends[*].address", "192.0.2.12 203.0.113.1");
     set_endpoints(&server, "shop", &["node-b"]);

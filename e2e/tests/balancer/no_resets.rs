@@ -183,8 +183,6 @@ fn no_planned_change_resets_a_connection() {
     test.set_backends(&[(4, 1), (5, 1)], 2);
     assert!(!test.verify("the operator restarts and a backend is removed", ADDED).contains_key(&3));
 
-    // The best candidate takes the VIP back 2 s after its restart. Only that node regains it after being deselected.
-    std::thread::sleep(Duration::from_secs(3));
     let leaving = test.owner();
     // Like kube-proxy, the node's stack resets connections that it does not know.
     let chain = "chain input { type filter hook prerouting priority 0; tcp dport 80 reject with tcp reset; }";
@@ -192,8 +190,8 @@ fn no_planned_change_resets_a_connection() {
     test.relabel(leaving, "spare", 1);
     test.verify("a balancer node is deselected", ADDED);
     test.relabel(leaving, "edge", 2);
-    // A better candidate replaces the owner after 2 s.
-    test.lan.wait_until("the node owns the VIP again", || test.owner() == leaving);
+    test.verify("the node is selected again", ADDED);
+    assert_ne!(test.owner(), leaving, "a returning node takes no VIP");
 
     let (lost, begun) = (test.owner(), Instant::now());
     // The bridge would flood the lost node's frames, and a veth, unlike a NIC, does not filter them by address.

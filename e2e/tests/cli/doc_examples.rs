@@ -86,7 +86,7 @@ fn limits_says_the_bounds_that_are_checked() {
         ("Pattern instructions", sluice_match_program::MAX_SIZE as u64),
         ("Address sets", sluice_abi::MAX_SETS as u64),
         ("Load balancers, including those of Services", sluice_abi::MAX_BALANCERS as u64),
-        ("Ring slots", sluice_compile::MAX_RING_SLOTS as u64),
+        ("Ring slots", sluice_abi::MAX_RING_SLOTS as u64),
         ("Counters", sluice_abi::MAX_SLOTS.into()),
     ];
     let rows = rows.map(|(what, bound)| format!("\n| {what} | {} |\n", grouped(bound)));

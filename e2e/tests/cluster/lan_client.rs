@@ -26,19 +26,25 @@ pub struct Connection {
 }
 
 impl Client {
+    /// The veth pairs keep their default settings, with which XDP cannot transmit.
     pub fn join_lan(cluster: &Cluster) -> Client {
         let (switch, netns) = (cluster.netns("cp"), Netns::create(cluster.netns("client").name()).unwrap());
         let address = format!("{CLIENT}/24");
         let port = End { netns: &switch, interface: "v-client", addresses: &[] };
         connect(port, End { netns: &netns, interface: "eth0", addresses: &[&address] }).unwrap();
         switch.ip(&["link", "set", "v-client", "master", "br0"]).unwrap();
-        // XDP does not complete offloaded checksums, and a veth receives XDP_TX frames only if it has GRO on.
+        Client(netns)
+    }
+
+    /// Makes the veth pairs behave like NICs. XDP does not complete offloaded checksums, and a veth receives `XDP_TX` frames only if
+    /// it has GRO on.
+    pub fn enable_tunnels(cluster: &Cluster) {
+        let switch = cluster.netns("cp");
         for host in NODES.into_iter().chain(["client"]) {
             output(cluster.netns(host).command("ethtool").args(["-K", "eth0", "tx", "off"])).unwrap();
             let port = format!("v-{host}");
             output(switch.command("ethtool").args(["-K", &port, "tx", "off", "gro", "on"])).unwrap();
         }
-        Client(netns)
     }
 
     /// Opens connections, and sends one request on each.

@@ -49,12 +49,12 @@ fn connections_survive_rollouts_and_scaling_under_both_traffic_policies() {
     web.delete();
 }
 
-fn kubectl(cluster: &Cluster, arguments: &[&str]) -> String {
+pub fn kubectl(cluster: &Cluster, arguments: &[&str]) -> String {
     let result = cluster.kubectl(&[&["--namespace=lan"], arguments].concat());
     result.unwrap_or_else(|error| panic!("{error:#}\n{}", describe(cluster)))
 }
 
-fn describe(cluster: &Cluster) -> String {
+pub fn describe(cluster: &Cluster) -> String {
     let objects = cluster.kubectl(&["describe", "--namespace=lan", "service,xlb"]).unwrap_or_default();
     objects + &cluster.log_tails()
 }
@@ -62,6 +62,7 @@ fn describe(cluster: &Cluster) -> String {
 impl<'a> Web<'a> {
     fn expose(cluster: &'a Cluster, replicas: usize) -> Web<'a> {
         let client = Client::join_lan(cluster);
+        Client::enable_tunnels(cluster);
         let (image, replicas) =
             (format!("--image={}", cluster.load_web_image().unwrap()), format!("--replicas={replicas}"));
         kubectl(cluster, &["create", "namespace", "lan"]);

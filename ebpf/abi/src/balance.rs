@@ -9,10 +9,10 @@
 
 use crate::Address;
 
-/// 64-bit words of the set of balancers that apply on an interface.
-pub const BALANCER_WORDS: usize = 4;
 /// Most balancers in one plan.
-pub const MAX_BALANCERS: usize = BALANCER_WORDS * 64;
+pub const MAX_BALANCERS: usize = 4096;
+/// Most ring slots of all VIPs on one node. Each takes 4 bytes.
+pub const MAX_RING_SLOTS: usize = 1 << 22;
 /// Most ports and port ranges of one VIP, a power of two.
 pub const MAX_SERVICES: usize = 64;
 /// Most draining backends behind the current one in a ring slot.

@@ -32,8 +32,8 @@ pub mod trie;
 mod tunnel;
 
 pub use balance::{
-    AddressEntry, AddressTable, BALANCER_WORDS, HopState, IMAGE_SLACK, ImageHeader, MAX_BALANCERS,
-    MAX_PREVIOUS, MAX_SERVICES, NO_BACKEND, NextHop, Service, Target, VIP_FILTER_MULTIPLIER,
+    AddressEntry, AddressTable, HopState, IMAGE_SLACK, ImageHeader, MAX_BALANCERS, MAX_PREVIOUS,
+    MAX_RING_SLOTS, MAX_SERVICES, NO_BACKEND, NextHop, Service, Target, VIP_FILTER_MULTIPLIER,
     VIP_FILTER_SHIFT, role, target,
 };
 pub use capture::{

@@ -1,93 +1,151 @@
-//! Runs the elections of all VIPs and decides which frames to send.
+//! Runs the links of all interfaces, and chooses the ARP and NDP frames that the rate limit allows.
+
+#[cfg(test)]
+mod simulation;
+#[cfg(test)]
+mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
-use crate::election::{Election, Transmit};
+use crate::election::Candidacy;
 use crate::frames::{self, Message};
-use crate::{Announcements, Binding};
+use crate::link::{Link, Settings};
+use crate::pacer::{ARP_GAP, NDP_GAP, Pacer};
+use crate::tenure::Task;
+use crate::{Announcements, Binding, Conflict, Mac, Outcome};
 
 /// The times of the broadcasts for a new backend address.
 const BACKEND_BROADCASTS: [Duration; 3] =
     [Duration::ZERO, Duration::from_millis(250), Duration::from_secs(1)];
 
-#[derive(Default)]
 pub struct Announcer {
-    /// The keys are an interface index and a VIP.
-    elections: BTreeMap<(u32, IpAddr), Election>,
+    /// By interface index.
+    links: BTreeMap<u32, Link>,
+    /// All links share the limits, because several VLANs can use one switch port.
+    arp: Pacer,
+    ndp: Pacer,
+    reserved: BTreeSet<IpAddr>,
     backends: BTreeSet<Binding>,
-    backend_broadcasts: Vec<(Instant, Binding)>,
+    backend_broadcasts: BTreeSet<(Instant, Binding)>,
+}
+
+impl Default for Announcer {
+    fn default() -> Announcer {
+        Announcer {
+            links: BTreeMap::new(),
+            arp: Pacer::new(ARP_GAP),
+            ndp: Pacer::new(NDP_GAP),
+            reserved: BTreeSet::new(),
+            backends: BTreeSet::new(),
+            backend_broadcasts: BTreeSet::new(),
+        }
+    }
 }
 
 impl Announcer {
-    pub fn update(&mut self, Announcements { vips, backends }: Announcements, now: Instant) {
-        let mut running = std::mem::take(&mut self.elections);
-        for Binding { ifindex, address, mac } in vips {
-            let election = running.remove(&(ifindex, address)).filter(|election| election.mac() == mac);
-            let election = election.unwrap_or_else(|| Election::new(address, mac, now));
-            self.elections.insert((ifindex, address), election);
+    pub fn update(&mut self, wanted: &Announcements, now: Instant) {
+        let mut settings = link_settings(wanted);
+        for &(ifindex, mac) in settings.keys() {
+            if self.links.get(&ifindex).is_none_or(|link| link.mac() != mac) {
+                self.links.insert(ifindex, Link::new(mac, now));
+            }
         }
-        self.backend_broadcasts.retain(|(_, backend)| backends.contains(backend));
-        for gained in backends.difference(&self.backends) {
+        for (ifindex, link) in &mut self.links {
+            let settings = settings.remove(&(*ifindex, link.mac())).unwrap_or_default();
+            link.update(Settings { epoch: wanted.epoch, ..settings }, now);
+        }
+        self.reserved.clone_from(&wanted.reserved);
+        self.backend_broadcasts.retain(|(_, backend)| wanted.backends.contains(backend));
+        for gained in wanted.backends.difference(&self.backends) {
             self.backend_broadcasts.extend(BACKEND_BROADCASTS.map(|delay| (now + delay, *gained)));
         }
-        self.backends = backends;
+        self.backends.clone_from(&wanted.backends);
     }
 
     /// Handles a received frame and returns the reply to it.
     pub fn receive(&mut self, ifindex: u32, frame: &[u8], now: Instant) -> Option<Vec<u8>> {
-        match frames::parse(frame)? {
-            Message::Heartbeat { vip, sender } => {
-                self.elections.get_mut(&(ifindex, vip))?.on_heartbeat(sender, now);
-                None
-            }
-            Message::Request(request) => {
-                let election = self.elections.get(&(ifindex, request.target))?;
-                election.is_owner().then(|| frames::reply(&request, election.mac()))
-            }
+        let message = frames::parse(frame)?;
+        let link = self.links.get_mut(&ifindex).filter(|link| link.mac() != message.sender())?;
+        let reply = link.receive(&message, now)?;
+        if let Message::Request(request) = message {
+            self.pacer(request.target.is_ipv4()).on_reply();
         }
+        Some(reply)
     }
 
-    /// Returns the frames that are due, each with the index of its interface.
-    pub fn poll(&mut self, now: Instant) -> Vec<(u32, Vec<u8>)> {
-        let backends = self.backend_broadcasts.extract_if(.., |(due, _)| *due <= now);
-        let mut due: Vec<_> = backends
-            .map(|(_, backend)| (backend.ifindex, frames::broadcast(backend.address, backend.mac)))
-            .collect();
-        for (&(ifindex, vip), election) in &mut self.elections {
-            let Some(transmit) = election.poll(now) else { continue };
-            // The broadcast goes first, so that a better node's reaction to the heartbeat overrides it.
-            if transmit == Transmit::BroadcastAndHeartbeat {
-                due.push((ifindex, frames::broadcast(vip, election.mac())));
+    /// Returns the frames that are due, each with the index of its interface. `unix_time` is in seconds.
+    pub fn poll(&mut self, now: Instant, unix_time: u32) -> Vec<(u32, Vec<u8>)> {
+        self.links.retain(|_, link| !link.is_finished(now));
+        let mut due = Vec::new();
+        for (ifindex, link) in &mut self.links {
+            due.extend(link.poll(now, unix_time).into_iter().map(|frame| (*ifindex, frame)));
+        }
+        for is_ipv4 in [true, false] {
+            if self.pacer(is_ipv4).allows(now)
+                && let Some(frame) = self.most_urgent_frame(is_ipv4, now)
+            {
+                self.pacer(is_ipv4).on_sent(now);
+                due.push(frame);
             }
-            due.push((ifindex, frames::heartbeat(vip, election.mac())));
         }
         due
     }
 
-    pub fn has_timers(&self) -> bool {
-        !self.elections.is_empty() || !self.backend_broadcasts.is_empty()
+    fn most_urgent_frame(&mut self, is_ipv4: bool, now: Instant) -> Option<(u32, Vec<u8>)> {
+        for (ifindex, link) in &mut self.links {
+            if let Some(check) = link.liveness_check(is_ipv4, now) {
+                return Some((*ifindex, check));
+            }
+        }
+        let is_due =
+            |(due, backend): &(Instant, Binding)| *due <= now && backend.address.is_ipv4() == is_ipv4;
+        if let Some((_, backend)) = self.backend_broadcasts.extract_if(.., is_due).next() {
+            return Some((backend.ifindex, frames::broadcast(backend.address, backend.mac)));
+        }
+        let jobs =
+            self.links.iter().filter_map(|(ifindex, link)| Some((link.next_job(is_ipv4, now)?, *ifindex)));
+        let (job, ifindex) = jobs.min()?;
+        if job.task == Task::Refresh && !self.pacer(is_ipv4).allows_refresh(now) {
+            return None;
+        }
+        Some((ifindex, self.links.get_mut(&ifindex)?.perform(&job, now)?))
     }
 
-    pub fn owned(&self) -> BTreeSet<IpAddr> {
-        self.elections.iter().filter(|(_, election)| election.is_owner()).map(|((_, vip), _)| *vip).collect()
+    fn pacer(&mut self, is_ipv4: bool) -> &mut Pacer {
+        if is_ipv4 { &mut self.arp } else { &mut self.ndp }
+    }
+
+    pub fn has_timers(&self) -> bool {
+        !self.links.is_empty() || !self.backend_broadcasts.is_empty()
+    }
+
+    /// Whether the poll at `now` may have changed the outcome.
+    pub fn ran_elections_at(&self, now: Instant) -> bool {
+        self.links.values().any(|link| link.ran_elections_at(now))
+    }
+
+    pub fn outcome(&self) -> Outcome {
+        let conflicts = self.reserved.iter().map(|vip| (*vip, Conflict::Reserved)).collect();
+        let mut outcome = Outcome { conflicts, ..Outcome::default() };
+        for link in self.links.values() {
+            link.add_to(&mut outcome);
+        }
+        outcome
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_gained_backend_address_is_broadcast_three_times() {
-        let backend = Binding { ifindex: 2, address: [192, 0, 2, 7].into(), mac: [2, 0, 0, 0, 0, 1] };
-        let wanted = Announcements { backends: [backend].into(), ..Announcements::default() };
-        let (mut announcer, start) = (Announcer::default(), Instant::now());
-        announcer.update(wanted.clone(), start);
-        assert_eq!(announcer.poll(start), [(2, frames::broadcast(backend.address, backend.mac))]);
-        announcer.update(wanted, start);
-        assert_eq!(announcer.poll(start + Duration::from_secs(1)).len(), 2);
-        assert!(!announcer.has_timers());
+/// Groups the announcements by interface index and MAC address.
+fn link_settings(wanted: &Announcements) -> BTreeMap<(u32, Mac), Settings> {
+    let mut links = BTreeMap::<_, Settings>::new();
+    for &Binding { ifindex, address, mac } in &wanted.interfaces {
+        links.entry((ifindex, mac)).or_default().address.get_or_insert(address);
     }
+    for &Binding { ifindex, address, mac } in &wanted.vips {
+        let revision = wanted.revisions.get(&address).copied().unwrap_or_default();
+        let candidacy = Candidacy { is_fit: !wanted.last_resort.contains(&address), revision };
+        links.entry((ifindex, mac)).or_default().vips.insert(address, candidacy);
+    }
+    links
 }

@@ -1,136 +1,229 @@
-//! Elects the owner of one VIP on one LAN.
+//! Elects the owner of one VIP on one link.
 //!
-//! Every candidate has a fixed priority. The owner sends heartbeats, and the candidate with the highest priority ends up as the owner.
-
-#[cfg(test)]
-mod simulation;
+//! Only the owner makes a claim. A standby claims the VIP when it has no owner, when the owner is a last resort and the standby is
+//! not, or when the owner's plan is stale. Of two claims, the lower one yields.
 
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
-use crate::Mac;
+use crate::claim::{Claim, Contender, Stage, priority};
+use crate::peers::{Peers, SILENCE};
+use crate::tenure::Tenure;
+use crate::{Epoch, Mac};
 
-const HEARTBEAT: Duration = Duration::from_millis(500);
-/// A standby takes over after this much silence, which tolerates two lost heartbeats.
-const SILENCE: Duration = Duration::from_millis(1600);
-/// The extra wait of the lowest priority. It lets the best standby take over first.
-const MAX_SKEW: Duration = Duration::from_millis(400);
-/// A new candidate listens for an owner for this long.
+/// A new candidate listens for an owner for this long, or up to [`MAX_LISTEN`] while it lacks some claims of its peers.
 const LISTEN: Duration = Duration::from_millis(600);
-/// A candidate must be this old to replace a live owner, so that a flapping node does not take the VIP.
-const PREEMPT_AFTER: Duration = Duration::from_secs(2);
-/// The number of heartbeats that a broadcast accompanies after a takeover or a conflict.
-const BROADCASTS: u8 = 3;
-const REBROADCAST: Duration = Duration::from_secs(30);
-/// The heartbeats that an owner sends after it yields. The better owner may not have heard it, and must rebroadcast.
-const FINAL_HEARTBEATS: u8 = 2;
-/// Limits the rate at which rivals can make the owner transmit.
-const MIN_GAP: Duration = Duration::from_millis(100);
+const MAX_LISTEN: Duration = Duration::from_secs(2);
+/// The extra wait of the lowest priority. It lets one standby claim first.
+const MAX_SKEW: Duration = Duration::from_millis(250);
+/// A fit standby waits this long for a last-resort owner to become fit too.
+const UNFIT_AFTER: Duration = Duration::from_millis(500);
+/// An owner is stale once it has lacked a standby's plan for this long.
+const STALE_AFTER: Duration = Duration::from_secs(5);
+/// A lost claim stays visible for this long.
+const YIELD_NOTICE: Duration = Duration::from_millis(1500);
+/// A VIP is in demand for this long after a request.
+const DEMAND: Duration = Duration::from_secs(600);
 
-/// The frames to send now.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Transmit {
-    Heartbeat,
-    BroadcastAndHeartbeat,
+/// This node's qualification for a VIP.
+#[derive(Clone, Copy, Debug)]
+pub struct Candidacy {
+    pub is_fit: bool,
+    pub revision: u32,
+}
+
+/// The inputs that all elections on a link share.
+pub struct Context<'a> {
+    pub mac: Mac,
+    pub epoch: Epoch,
+    pub peers: &'a Peers,
+    pub has_all_claims: bool,
+    pub now: Instant,
+    /// In seconds.
+    pub unix_time: u32,
 }
 
 #[derive(Debug)]
 pub struct Election {
     vip: IpAddr,
-    mac: Mac,
+    pub candidacy: Candidacy,
     candidate_since: Instant,
-    /// The time of an owner's next heartbeat, or of a standby's takeover.
-    due: Instant,
-    /// `None` for a standby.
-    owner: Option<Owner>,
-    final_heartbeats_left: u8,
-    /// Until this time, a better owner is presumed alive and a standby does not preempt a worse one.
-    defers_until: Instant,
+    role: Role,
+    asked_at: Option<Instant>,
+    /// The last agent of release 0.3.0 that owned the VIP, and the time of its last heartbeat.
+    legacy_owner: Option<(Mac, Instant)>,
 }
 
 #[derive(Debug)]
-struct Owner {
-    broadcasts_left: u8,
-    last_broadcast: Instant,
+enum Role {
+    Standby(Standby),
+    /// `rival` is the stage of another claim that has redirected the neighbours.
+    Owner {
+        tenure: Tenure,
+        since: u32,
+        rival: Option<Stage>,
+    },
+}
+
+#[derive(Debug, Default)]
+struct Standby {
+    /// The most recent owner.
+    owner: Option<Contender>,
+    /// The end of this node's notice that it has yielded.
+    notice_until: Option<Instant>,
+    vacant_since: Option<Instant>,
+    unfit_since: Option<Instant>,
+    /// An epoch of this node that the owner has not reached, and the time at which that was first seen.
+    behind: Option<(Epoch, Instant)>,
 }
 
 impl Election {
-    pub fn new(vip: IpAddr, mac: Mac, now: Instant) -> Election {
-        Election {
-            vip,
-            mac,
-            candidate_since: now,
-            due: now + LISTEN + skew(vip, mac),
-            owner: None,
-            final_heartbeats_left: 0,
-            defers_until: now,
+    pub fn new(vip: IpAddr, candidacy: Candidacy, now: Instant) -> Election {
+        let role = Role::Standby(Standby::default());
+        Election { vip, candidacy, candidate_since: now, role, asked_at: None, legacy_owner: None }
+    }
+
+    pub fn tenure(&self) -> Option<&Tenure> {
+        if let Role::Owner { tenure, .. } = &self.role { Some(tenure) } else { None }
+    }
+
+    pub fn tenure_mut(&mut self) -> Option<&mut Tenure> {
+        if let Role::Owner { tenure, .. } = &mut self.role { Some(tenure) } else { None }
+    }
+
+    pub fn is_vacant(&self) -> bool {
+        matches!(self.role, Role::Standby(Standby { vacant_since: Some(_), .. }))
+    }
+
+    /// Returns the time of the last request, if the VIP is in demand.
+    pub fn demand(&self, now: Instant) -> Option<Instant> {
+        self.asked_at.filter(|at| now < *at + DEMAND)
+    }
+
+    pub fn on_request(&mut self, now: Instant) {
+        self.asked_at = Some(now);
+    }
+
+    /// An agent of release 0.3.0 cannot hear this node's claims, so it always wins. Returns true if this node was the owner.
+    pub fn on_legacy_heartbeat(&mut self, sender: Mac, now: Instant) -> bool {
+        self.legacy_owner = Some((sender, now));
+        matches!(std::mem::replace(&mut self.role, Role::Standby(Standby::default())), Role::Owner { .. })
+    }
+
+    /// Handles a frame in which `sender` uses the VIP as its own address. Returns true if this node is the owner.
+    pub fn on_use(&mut self, sender: Mac, peers: &Peers, now: Instant) -> bool {
+        let Role::Owner { tenure, .. } = &mut self.role else { return false };
+        if peers.is_sluice_node(sender) || self.legacy_owner.is_some_and(|(mac, _)| mac == sender) {
+            tenure.defend(now);
+        } else {
+            tenure.on_conflict(sender, now);
+        }
+        true
+    }
+
+    /// Whether a timer may end by `time`.
+    pub fn has_work_by(&self, time: Instant) -> bool {
+        match &self.role {
+            Role::Owner { tenure, .. } => tenure.has_work_by(time),
+            Role::Standby(standby) => {
+                standby.vacant_since.or(standby.unfit_since).is_some()
+                    || standby.behind.is_some_and(|(_, since)| since + STALE_AFTER <= time)
+                    || (standby.owner.is_none()
+                        && self.legacy_owner.is_some_and(|(_, at)| at + SILENCE <= time))
+            }
         }
     }
 
-    pub fn mac(&self) -> Mac {
-        self.mac
+    /// Advances the election, and returns this node's claim.
+    pub fn poll(&mut self, context: &Context) -> Option<Claim> {
+        let own = Contender { mac: context.mac, epoch: context.epoch, claim: self.claim(context.now) };
+        if self.tenure().is_some() {
+            self.poll_owner(&own, context);
+        } else {
+            self.poll_standby(&own, context);
+        }
+        let has_claim = match &self.role {
+            Role::Owner { .. } => true,
+            Role::Standby(standby) => standby.notice_until.is_some_and(|until| context.now < until),
+        };
+        has_claim.then(|| self.claim(context.now))
     }
 
-    pub fn is_owner(&self) -> bool {
-        self.owner.is_some()
+    fn claim(&self, now: Instant) -> Claim {
+        let (stage, since) = match &self.role {
+            Role::Owner { tenure, since, .. } if tenure.is_active() => (Stage::Active, *since),
+            Role::Owner { since, .. } => (Stage::Pending, *since),
+            Role::Standby(_) => (Stage::Yielded, 0),
+        };
+        let Candidacy { is_fit, revision } = self.candidacy;
+        Claim { stage, is_fit, is_in_demand: self.demand(now).is_some(), since, revision }
     }
 
-    pub fn on_heartbeat(&mut self, sender: Mac, now: Instant) {
-        if sender == self.mac {
+    fn poll_owner(&mut self, own: &Contender, &Context { peers, now, .. }: &Context) {
+        let Role::Owner { tenure, rival, .. } = &mut self.role else { return };
+        let wins = |other: &Contender| other.claim.stage != Stage::Yielded && other.outranks(own, self.vip);
+        if let Some(winner) = peers.contenders(self.vip).find(wins) {
+            let notice_until = tenure.answers(now).then(|| now + YIELD_NOTICE);
+            self.role = Role::Standby(Standby { owner: Some(winner), notice_until, ..Standby::default() });
             return;
         }
-        let rank = |mac| (priority(self.vip, mac), mac);
-        if rank(sender) > rank(self.mac) {
-            if self.owner.take().is_some() {
-                self.final_heartbeats_left = FINAL_HEARTBEATS;
-            }
-            self.defers_until = now + 2 * HEARTBEAT;
-            self.due = now + SILENCE + skew(self.vip, self.mac);
-        } else if let Some(owner) = &mut self.owner {
-            // The rival's broadcasts have redirected the neighbours.
-            owner.broadcasts_left = BROADCASTS;
-            self.due = self.due.min(now.max(owner.last_broadcast + MIN_GAP));
-        } else if now >= self.defers_until {
-            self.due = now.max(self.candidate_since + PREEMPT_AFTER);
+        let stages = peers.contenders(self.vip).map(|other| other.claim.stage);
+        let redirecting = stages.filter(|stage| *stage != Stage::Pending).max();
+        if std::mem::replace(rival, redirecting) != redirecting && redirecting.is_some() {
+            tenure.rebroadcast();
         }
+        if tenure.holder().is_some_and(|holder| peers.is_sluice_node(holder)) {
+            tenure.dismiss_conflict(now);
+        }
+        tenure.advance(now);
     }
 
-    /// Advances the timers. The caller's polling interval adds to the takeover time.
-    pub fn poll(&mut self, now: Instant) -> Option<Transmit> {
-        if let Some(left) = self.final_heartbeats_left.checked_sub(1) {
-            self.final_heartbeats_left = left;
-            return Some(Transmit::Heartbeat);
+    fn poll_standby(&mut self, own: &Contender, context: &Context) {
+        let (Role::Standby(standby), now) = (&mut self.role, context.now) else { return };
+        if self.legacy_owner.is_some_and(|(_, at)| now < at + SILENCE) {
+            return;
         }
-        if now < self.due {
-            return None;
+        let claims = context.peers.contenders(self.vip).filter(|other| other.claim.stage != Stage::Yielded);
+        let owner = claims.reduce(|best, other| if other.outranks(&best, self.vip) { other } else { best });
+        let Some(due) = standby.observe(owner, own, context) else { return };
+        let listened = self.candidate_since + if context.has_all_claims { LISTEN } else { MAX_LISTEN };
+        // All fit standbys with a current plan get their turn before the others.
+        let is_worse = !own.claim.is_fit || standby.owner.is_some_and(|owner| owner.has_newer_plan_than(own));
+        let handicap = if is_worse { MAX_SKEW } else { Duration::ZERO };
+        let skew = MAX_SKEW * u32::from(u16::MAX - priority(self.vip, own.mac)) / u32::from(u16::MAX);
+        if now < due.max(listened) + handicap + skew {
+            return;
         }
-        // A late poll does not shift later heartbeats, unless it missed a whole one.
-        self.due = if now < self.due + HEARTBEAT { self.due } else { now } + HEARTBEAT;
-        let owner = self.owner.get_or_insert(Owner { broadcasts_left: BROADCASTS, last_broadcast: now });
-        if owner.broadcasts_left == 0 && now < owner.last_broadcast + REBROADCAST {
-            return Some(Transmit::Heartbeat);
+        let previous = standby.owner.map(|owner| owner.claim);
+        if previous.is_some_and(|claim| claim.is_in_demand) {
+            // The previous owner got requests that this node did not see. Those that it saw still come first.
+            self.asked_at = self.demand(now).or(now.checked_sub(DEMAND / 2)).or(Some(now));
         }
-        *owner = Owner { broadcasts_left: owner.broadcasts_left.saturating_sub(1), last_broadcast: now };
-        Some(Transmit::BroadcastAndHeartbeat)
+        let is_inherited = previous.map_or(self.legacy_owner.is_some(), |claim| claim.stage == Stage::Active);
+        self.role =
+            Role::Owner { tenure: Tenure::new(is_inherited, now), since: context.unix_time, rival: None };
     }
 }
 
-/// Hashes the VIP and the MAC address, which spreads VIPs over the nodes. All releases must compute the same value.
-fn priority(vip: IpAddr, mac: Mac) -> u16 {
-    let address = match vip {
-        IpAddr::V4(vip) => vip.to_ipv6_mapped(),
-        IpAddr::V6(vip) => vip,
-    };
-    // Each byte passes through the SplitMix64 finalizer.
-    let hash = address.octets().into_iter().chain(mac).fold(0x9e37_79b9_7f4a_7c15_u64, |hash, byte| {
-        let hash = hash ^ u64::from(byte);
-        let hash = (hash ^ (hash >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        let hash = (hash ^ (hash >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        hash ^ (hash >> 31)
-    });
-    (hash >> 48) as u16
-}
-
-fn skew(vip: IpAddr, mac: Mac) -> Duration {
-    MAX_SKEW * u32::from(u16::MAX - priority(vip, mac)) / u32::from(u16::MAX)
+impl Standby {
+    /// Records the current owner. Returns the time from which this node may claim the VIP if nothing changes.
+    fn observe(&mut self, owner: Option<Contender>, own: &Contender, context: &Context) -> Option<Instant> {
+        let now = context.now;
+        let Some(owner) = owner else {
+            (self.unfit_since, self.behind) = (None, None);
+            return Some(*self.vacant_since.get_or_insert(now));
+        };
+        if self.owner.replace(owner).is_none_or(|before| before.mac != owner.mac) {
+            (self.unfit_since, self.behind) = (None, None);
+        }
+        self.vacant_since = None;
+        let is_unfit = own.claim.is_fit && !owner.claim.is_fit && !owner.has_newer_plan_than(own);
+        self.unfit_since = is_unfit.then(|| self.unfit_since.unwrap_or(now));
+        // An owner that follows a series of updates with a delay keeps reaching the awaited epoch.
+        let awaited = self.behind.filter(|(epoch, _)| owner.epoch < *epoch);
+        self.behind = own.has_newer_plan_than(&owner).then(|| awaited.unwrap_or((own.epoch, now)));
+        let unfit = self.unfit_since.map(|since| since + UNFIT_AFTER);
+        let stale = self.behind.map(|(_, since)| since + STALE_AFTER);
+        unfit.into_iter().chain(stale).min().filter(|_| context.peers.has_all_claims_of(owner.mac))
+    }
 }

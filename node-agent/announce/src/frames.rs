@@ -1,24 +1,43 @@
-//! Builds and parses ARP and neighbour discovery frames.
+//! Builds and parses heartbeats, ARP and neighbour discovery frames.
 
 mod arp;
+pub mod heartbeat;
 mod ndp;
+#[cfg(test)]
+pub mod tests;
 
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr};
 
 pub use ndp::solicited_node_group;
 
 use crate::Mac;
+use heartbeat::Heartbeat;
 
 pub const ETHER_TYPE_ARP: u16 = 0x0806;
 pub const ETHER_TYPE_IPV6: u16 = 0x86dd;
+/// IEEE 802's first local experimental EtherType. The failsafe passes it to [`HEARTBEAT_MAC`].
+pub const ETHER_TYPE_HEARTBEAT: u16 = 0x88b5;
 /// The destination of heartbeats: a locally administered multicast address, which other hosts' NICs ignore.
 pub const HEARTBEAT_MAC: Mac = [0x03, 0x53, 0x4c, 0x55, 0x43, 0x45];
 
 /// A received frame that concerns the election or an owner.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Message {
-    Heartbeat { vip: IpAddr, sender: Mac },
+    Heartbeat {
+        heartbeat: Heartbeat,
+        sender: Mac,
+    },
+    /// The heartbeat that an agent of release 0.3.0 sends for each VIP that it owns.
+    LegacyHeartbeat {
+        vip: IpAddr,
+        sender: Mac,
+    },
     Request(Request),
+    /// An ARP reply, a gratuitous ARP request or a neighbour advertisement.
+    Advertisement {
+        address: IpAddr,
+        sender: Mac,
+    },
 }
 
 /// An ARP request or a neighbour solicitation.
@@ -26,8 +45,18 @@ pub enum Message {
 pub struct Request {
     pub target: IpAddr,
     /// Unspecified in duplicate address detection.
-    sender_address: IpAddr,
-    sender: Mac,
+    pub sender_address: IpAddr,
+    pub sender: Mac,
+}
+
+impl Message {
+    pub fn sender(&self) -> Mac {
+        let (Message::Heartbeat { sender, .. }
+        | Message::LegacyHeartbeat { sender, .. }
+        | Message::Request(Request { sender, .. })
+        | Message::Advertisement { sender, .. }) = self;
+        *sender
+    }
 }
 
 pub fn parse(frame: &[u8]) -> Option<Message> {
@@ -38,19 +67,34 @@ pub fn parse(frame: &[u8]) -> Option<Message> {
     let message = match u16::from_be_bytes(*ether_type) {
         ETHER_TYPE_ARP => arp::parse(payload, is_heartbeat)?,
         ETHER_TYPE_IPV6 => ndp::parse(payload, *source, is_heartbeat)?,
+        ETHER_TYPE_HEARTBEAT if is_heartbeat => {
+            Message::Heartbeat { heartbeat: Heartbeat::parse(payload)?, sender: *source }
+        }
         _ => return None,
     };
-    let (Message::Heartbeat { sender, .. } | Message::Request(Request { sender, .. })) = message;
-    let is_unicast = sender[0] & 1 == 0;
+    let is_unicast = message.sender()[0] & 1 == 0;
     is_unicast.then_some(message)
 }
 
-pub fn heartbeat(vip: IpAddr, mac: Mac) -> Vec<u8> {
-    match vip {
-        // A node that holds the VIP would log a request from that address as a martian.
-        IpAddr::V4(vip) => arp::frame(HEARTBEAT_MAC, arp::REPLY, (mac, vip), (mac, vip)),
-        IpAddr::V6(vip) => ndp::advertisement(HEARTBEAT_MAC, None, mac, vip),
+/// Builds a probe for another user of the address (RFC 5227, RFC 4862). It has no sender address, so it changes no neighbour's
+/// cache, and Linux does not answer it as a proxy.
+pub fn probe(address: IpAddr, mac: Mac) -> Vec<u8> {
+    match address {
+        IpAddr::V4(address) => arp_probe([0xff; 6], address, mac),
+        IpAddr::V6(address) => ndp::duplicate_address_probe(mac, address),
     }
+}
+
+/// Builds a unicast request that the kernel of `node` answers, whether or not its agent runs.
+pub fn liveness_check(node: Mac, address: IpAddr, mac: Mac) -> Vec<u8> {
+    match address {
+        IpAddr::V4(address) => arp_probe(node, address, mac),
+        IpAddr::V6(address) => ndp::unicast_solicitation(node, mac, address),
+    }
+}
+
+fn arp_probe(destination: Mac, address: Ipv4Addr, mac: Mac) -> Vec<u8> {
+    arp::frame(destination, arp::REQUEST, (mac, Ipv4Addr::UNSPECIFIED), ([0; 6], address))
 }
 
 /// Builds a gratuitous ARP request or an unsolicited advertisement, which overrides the neighbours' cache entries.
@@ -70,56 +114,5 @@ pub fn reply(request: &Request, mac: Mac) -> Vec<u8> {
             ndp::advertisement(request.sender, Some(client), mac, vip)
         }
         (vip, _) => broadcast(vip, mac),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use proptest::prelude::*;
-    use proptest::test_runner::RngSeed;
-
-    use super::*;
-
-    const MAC: Mac = [2, 0, 0, 0, 0, 1];
-
-    fn vips() -> [IpAddr; 2] {
-        ["192.0.2.10", "2001:db8::10"].map(|vip| vip.parse().expect("an address"))
-    }
-
-    #[test]
-    fn a_heartbeat_is_recognized_and_a_broadcast_is_ignored() {
-        for vip in vips() {
-            assert_eq!(parse(&heartbeat(vip, MAC)), Some(Message::Heartbeat { vip, sender: MAC }));
-            assert_eq!(parse(&broadcast(vip, MAC)), None);
-            assert_eq!(parse(&heartbeat(vip, [0xff; 6])), None, "the sender is not unicast");
-        }
-    }
-
-    #[test]
-    fn a_routed_or_corrupt_advertisement_is_ignored() {
-        let (hop_limit, target) = (21, 70);
-        for position in [hop_limit, target] {
-            let mut frame = heartbeat(vips()[1], MAC);
-            frame[position] ^= 1;
-            assert_eq!(parse(&frame), None, "byte {position}");
-        }
-    }
-
-    proptest! {
-        #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), cases: 4096, ..ProptestConfig::default() })]
-
-        #[test]
-        fn damaged_frames_cause_no_panic(
-            family in 0..2usize,
-            edits in prop::collection::vec((0..100usize, any::<u8>()), 0..6),
-            length in 0..120usize,
-        ) {
-            let mut frame = heartbeat(vips()[family], MAC);
-            frame.resize(120, 0);
-            edits.into_iter().for_each(|(position, byte)| frame[position] = byte);
-            if let Some(Message::Request(request)) = parse(&frame[..length]) {
-                reply(&request, MAC);
-            }
-        }
     }
 }

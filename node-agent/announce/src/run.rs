@@ -1,26 +1,24 @@
 //! The I/O loop, which connects the announcer to its sockets and the clock.
 
-use std::collections::BTreeSet;
 use std::io;
-use std::net::IpAddr;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 use tokio::sync::watch;
 use tokio::time::{MissedTickBehavior, interval};
 
-use crate::Announcements;
 use crate::announcer::Announcer;
 use crate::sockets::Sockets;
+use crate::{Announcements, Conflict, Outcome, format_mac};
 
 /// The resolution of the election's timers.
 const TICK: Duration = Duration::from_millis(25);
 /// The interval between attempts to set up sockets after a failure.
 const RETRY: Duration = Duration::from_secs(5);
 
-/// Announces `wanted` until its channel closes, and publishes the VIPs that this node owns.
+/// Announces `wanted` until its channel closes, and publishes the outcome.
 ///
 /// Without `CAP_NET_RAW` it logs one warning and announces nothing.
-pub async fn run(mut wanted: watch::Receiver<Announcements>, owned: watch::Sender<BTreeSet<IpAddr>>) {
+pub async fn run(mut wanted: watch::Receiver<Announcements>, outcome: watch::Sender<Outcome>) {
     let (mut announcer, mut sockets) = (Announcer::default(), Sockets::default());
     let (mut tick, mut retry) = (interval(TICK), interval(RETRY));
     tick.set_missed_tick_behavior(MissedTickBehavior::Skip);
@@ -39,8 +37,8 @@ pub async fn run(mut wanted: watch::Receiver<Announcements>, owned: watch::Sende
                 }
                 is_failing = result.is_err();
                 retry.reset();
-                announcer.update(possible, Instant::now());
-                publish(&owned, announcer.owned());
+                announcer.update(&possible, Instant::now());
+                publish(&outcome, announcer.outcome());
             }
             _ = retry.tick(), if is_failing => wanted.mark_changed(),
             frames = sockets.receive() => {
@@ -54,10 +52,14 @@ pub async fn run(mut wanted: watch::Receiver<Announcements>, owned: watch::Sende
                 tokio::task::coop::consume_budget().await;
             }
             _ = tick.tick(), if announcer.has_timers() => {
-                for (ifindex, frame) in announcer.poll(Instant::now()) {
+                let now = Instant::now();
+                let unix_time = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs() as u32;
+                for (ifindex, frame) in announcer.poll(now, unix_time) {
                     sockets.send(ifindex, &frame);
                 }
-                publish(&owned, announcer.owned());
+                if announcer.ran_elections_at(now) {
+                    publish(&outcome, announcer.outcome());
+                }
             }
         }
     }
@@ -71,10 +73,22 @@ fn warn(error: &io::Error) {
     }
 }
 
-fn publish(owned: &watch::Sender<BTreeSet<IpAddr>>, now: BTreeSet<IpAddr>) {
-    owned.send_if_modified(|before| {
-        now.difference(before).for_each(|vip| tracing::info!(%vip, "this node now announces the VIP"));
-        before.difference(&now).for_each(|vip| tracing::info!(%vip, "this node no longer announces the VIP"));
+fn publish(outcome: &watch::Sender<Outcome>, now: Outcome) {
+    outcome.send_if_modified(|before| {
+        for vip in now.announced.difference(&before.announced) {
+            tracing::info!(%vip, "this node now announces the VIP");
+        }
+        for vip in before.announced.difference(&now.announced) {
+            tracing::info!(%vip, "this node no longer announces the VIP");
+        }
+        for (vip, conflict) in now.conflicts.iter().filter(|(vip, _)| !before.conflicts.contains_key(vip)) {
+            match conflict {
+                Conflict::Host(mac) => {
+                    tracing::warn!(%vip, mac = format_mac(*mac), "another host on the LAN uses the VIP");
+                }
+                Conflict::Reserved => tracing::warn!(%vip, "the VIP is a network or broadcast address"),
+            }
+        }
         let changed = *before != now;
         *before = now;
         changed

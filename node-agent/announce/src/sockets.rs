@@ -8,12 +8,14 @@ use sluice_datapath::PacketSocket;
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 
-use crate::frames::{ETHER_TYPE_ARP, ETHER_TYPE_IPV6, HEARTBEAT_MAC, solicited_node_group};
+use crate::frames::{
+    ETHER_TYPE_ARP, ETHER_TYPE_HEARTBEAT, ETHER_TYPE_IPV6, HEARTBEAT_MAC, solicited_node_group,
+};
 use crate::groups::Groups;
 use crate::{Announcements, Binding};
 
-/// The longest frame that is parsed. A solicitation with its usual options has fewer than 100 bytes.
-const FRAME_BYTES: usize = 256;
+/// The longest frame that is parsed.
+const FRAME_BYTES: usize = 1514;
 /// The number of frames that are read before the timers get a turn.
 const BATCH: usize = 64;
 
@@ -24,9 +26,17 @@ const JUMP_IF_EQUAL: u16 = 0x15;
 const RETURN: u16 = 0x06;
 /// `SKF_AD_OFF + SKF_AD_PKTTYPE`.
 const PACKET_TYPE: u32 = 0xffff_f004;
+const MULTICAST: u32 = 2;
 /// The packet type of frames for another MAC address, or for a VLAN that this node has no device for.
 const OTHER_HOST: u32 = 3;
 
+/// Accepts only multicast frames, because the replies to health checks have the same EtherType.
+const HEARTBEAT_FILTER: [Instruction; 4] = [
+    (LOAD_WORD, 0, 0, PACKET_TYPE),
+    (JUMP_IF_EQUAL, 0, 1, MULTICAST),
+    (RETURN, 0, 0, FRAME_BYTES as u32),
+    (RETURN, 0, 0, 0),
+];
 const ARP_FILTER: [Instruction; 4] = [
     (LOAD_WORD, 0, 0, PACKET_TYPE),
     (JUMP_IF_EQUAL, 1, 0, OTHER_HOST),
@@ -49,6 +59,7 @@ const NDP_FILTER: [Instruction; 9] = [
 #[derive(Default)]
 pub struct Sockets {
     sender: Option<PacketSocket>,
+    heartbeats: Listener,
     arp: Listener,
     ndp: Listener,
     groups: Groups,
@@ -57,30 +68,33 @@ pub struct Sockets {
 impl Sockets {
     /// Opens and closes sockets. Removes the announcements for which that failed from `wanted`, and returns the first error.
     pub fn update(&mut self, wanted: &mut Announcements) -> io::Result<()> {
-        if self.sender.is_none() && *wanted != Announcements::default() {
+        let bindings = || wanted.vips.iter().chain(&wanted.interfaces);
+        let all: BTreeSet<u32> = bindings().map(|binding| binding.ifindex).collect();
+        let ipv6 =
+            bindings().filter(|binding| binding.address.is_ipv6()).map(|binding| binding.ifindex).collect();
+        if self.sender.is_none() && !(all.is_empty() && wanted.backends.is_empty()) {
             self.sender = Some(PacketSocket::open(0).inspect_err(|_| *wanted = Announcements::default())?);
         }
-        let interfaces = |is_ipv4: bool| {
-            wanted.vips.iter().filter(|vip| vip.address.is_ipv4() == is_ipv4).map(|vip| vip.ifindex).collect()
-        };
-        let arp = self.arp.update(ETHER_TYPE_ARP, &ARP_FILTER, &interfaces(true));
-        let ndp = self.ndp.update(ETHER_TYPE_IPV6, &NDP_FILTER, &interfaces(false));
+        let heartbeats = self.heartbeats.update(ETHER_TYPE_HEARTBEAT, &HEARTBEAT_FILTER, &all);
+        let arp = self.arp.update(ETHER_TYPE_ARP, &ARP_FILTER, &all);
+        let ndp = self.ndp.update(ETHER_TYPE_IPV6, &NDP_FILTER, &ipv6);
         // A candidate that cannot hear heartbeats would become a second owner.
         wanted.vips.retain(|vip| {
             let listener = if vip.address.is_ipv4() { &self.arp } else { &self.ndp };
-            listener.interfaces.contains(&vip.ifindex)
+            [listener, &self.heartbeats].iter().all(|listener| listener.interfaces.contains(&vip.ifindex))
         });
         let membership = |vip: &Binding| match vip.address {
             IpAddr::V4(_) => None,
             IpAddr::V6(address) => Some((vip.ifindex, solicited_node_group(address))),
         };
         let groups = self.groups.update(&wanted.vips.iter().filter_map(membership).collect());
-        arp.and(ndp).and(groups)
+        heartbeats.and(arp).and(ndp).and(groups)
     }
 
     /// Waits for frames and returns them with the indexes of their interfaces. It is cancel-safe.
     pub async fn receive(&self) -> io::Result<Vec<(u32, Vec<u8>)>> {
         tokio::select! {
+            frames = self.heartbeats.receive() => frames,
             frames = self.arp.receive() => frames,
             frames = self.ndp.receive() => frames,
         }
@@ -93,7 +107,7 @@ impl Sockets {
     }
 }
 
-/// The receiving socket of one IP family. It is open only while that family has a VIP.
+/// The receiving socket of one EtherType. It is open only while an interface needs it.
 #[derive(Default)]
 struct Listener {
     socket: Option<AsyncFd<PacketSocket>>,

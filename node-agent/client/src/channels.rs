@@ -66,10 +66,13 @@ pub trait ShardStore: Send + Sync {
 pub struct Telemetry {
     pub counters: Vec<v1::CounterSample>,
     pub backends: Vec<v1::BackendHealth>,
+    pub services: Vec<v1::ServiceState>,
     pub stats: BTreeMap<String, u64>,
     /// When the counters and statistics were read, in Unix milliseconds.
     pub measured_at: i64,
     pub facts: v1::NodeFacts,
+    /// `None` until the load balancer's tasks have started.
+    pub layer2: Option<v1::Layer2Report>,
     /// XDP exception counts by reason. They are not sent to the operator.
     pub exceptions: BTreeMap<String, u64>,
     /// External changes to the node's interfaces, programs, pins and sets, by kind.

@@ -11,8 +11,10 @@ use crate::{DriftCount, Telemetry};
 pub(crate) struct Deltas {
     counters: HashMap<(String, String, String), (u64, u64)>,
     backends: Vec<v1::BackendHealth>,
+    services: Vec<v1::ServiceState>,
     stats: BTreeMap<String, u64>,
     facts: Option<v1::NodeFacts>,
+    layer2: Option<v1::Layer2Report>,
     /// The reported count of each kind of drift.
     drift: BTreeMap<String, u64>,
 }
@@ -38,29 +40,41 @@ impl Deltas {
         let backends = (self.backends != telemetry.backends).then(|| telemetry.backends.clone());
         let facts = self.facts.as_ref().is_none_or(|told| differs(told, &telemetry.facts));
         let drift = self.drift(telemetry);
-        if counters.is_empty() && stats.is_empty() && backends.is_none() && !facts && drift.is_empty() {
+        let services = (self.services != telemetry.services).then(|| telemetry.services.clone());
+        let layer2 = telemetry.layer2.as_ref().filter(|now| self.layer2.as_ref() != Some(now)).cloned();
+        let has_state = backends.is_some() || services.is_some() || facts || layer2.is_some();
+        if counters.is_empty() && stats.is_empty() && !has_state && drift.is_empty() {
             return None;
+        }
+        if layer2.is_some() {
+            self.layer2.clone_from(&layer2);
         }
         self.stats.clone_from(&telemetry.stats);
         if let Some(backends) = &backends {
             self.backends.clone_from(backends);
         }
+        self.services.clone_from(&telemetry.services);
         if facts {
             self.facts = Some(telemetry.facts.clone());
         }
         Some(v1::Report {
             counters,
             backends: backends.unwrap_or_default(),
+            services: services.map(|services| v1::ServiceStates { services }),
             stats,
             facts: facts.then(|| telemetry.facts.clone()),
             drift,
             measured_at: telemetry.measured_at,
+            layer2,
         })
     }
 
-    /// Whether a backend's health changed or there is new drift.
+    /// Whether a backend's health changed, there is new drift, or the stream lacks its first layer 2 report.
     pub fn is_urgent(&self, telemetry: &Telemetry) -> bool {
         self.backends != telemetry.backends
+            || self.services != telemetry.services
+            || (self.layer2.is_none()
+                && telemetry.layer2.as_ref().is_some_and(|now| *now != v1::Layer2Report::default()))
             || telemetry.drift.iter().any(|drifted| self.is_unreported(drifted))
     }
 

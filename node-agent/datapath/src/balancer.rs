@@ -1,8 +1,13 @@
 //! Builds the balancer image from a plan and the node's next hops, and puts it into the kernel.
 
 mod address_table;
+mod detours;
 mod image;
 mod kernel_image;
+mod mask;
+mod ring;
 
+pub use detours::{Detour, Detours};
 pub use image::{BalancerSlots, Image, Site};
 pub use kernel_image::{IMAGE, KernelImage, capacity_for, new_outer_map};
+pub use mask::BalancerMask;

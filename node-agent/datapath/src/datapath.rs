@@ -36,6 +36,7 @@ use crate::flow_recorders::{self, FlowRecorders};
 use crate::link::Link;
 use crate::mark_headroom::{MarkHeadroom, Running};
 use crate::marks::Marks;
+use crate::mss_clamp::{self, MssClamp};
 use crate::node_maps::NodeMaps;
 use crate::outcome::Applied;
 use crate::pin;
@@ -80,6 +81,7 @@ pub struct Datapath {
     marks: Marks,
     mark_headroom: MarkHeadroom,
     recorders: FlowRecorders,
+    clamp: MssClamp,
     /// Address sets of the plan in force.
     sets: KernelSets,
     /// For the next plan.
@@ -135,6 +137,7 @@ impl Datapath {
         Ok(Datapath {
             excluded: ExcludedFilters::open(root.join("excluded")),
             recorders: FlowRecorders::open(&root)?,
+            clamp: MssClamp::open(&root)?,
             root,
             inherited: state.clone(),
             state,
@@ -295,7 +298,15 @@ impl Datapath {
         }
         self.marks.retain(&BTreeSet::new())?;
         self.recorders.attach_to(&[], 0, |_| None)?;
-        for dir in ["links", "programs", "marks", "excluded", flow_recorders::DIRECTORY] {
+        self.clamp.follow(&mss_clamp::Needs::default(), |_| None)?;
+        for dir in [
+            "links",
+            "programs",
+            "marks",
+            "excluded",
+            flow_recorders::ROLE.directory,
+            mss_clamp::ROLE.directory,
+        ] {
             program::remove_dir(&self.root.join(dir))?;
         }
         for (path, _) in self.pinned.pins() {

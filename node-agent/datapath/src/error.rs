@@ -139,6 +139,11 @@ pub enum Error {
     )]
     EgressClosed { interface: String },
     #[error(
+        "interface {interface} is a veth whose peer has GRO off and discards XDP frames, so packets to backends are lost: run \
+         `ethtool -K PEER gro on tx off` for the other end, or use a Service, which needs no tunnel"
+    )]
+    PeerDiscards { interface: String },
+    #[error(
         "{wanted} counter slots are needed, and the limit per node is {}: use fewer rules, ports or backends on \
          the node",
         sluice_abi::MAX_SLOTS
@@ -203,7 +208,7 @@ impl Error {
             Error::FilterRejected { problem } => &problem.reason,
             Error::SelfTestFailed { .. } => reason::SELF_TEST_FAILED,
             Error::ReadBackMismatch { .. } => reason::READ_BACK_MISMATCH,
-            Error::EgressClosed { .. } => reason::EGRESS_CLOSED,
+            Error::EgressClosed { .. } | Error::PeerDiscards { .. } => reason::EGRESS_CLOSED,
             Error::CounterSlotsExhausted { .. } => reason::COUNTER_SLOTS_EXHAUSTED,
             Error::LimitRegionsExhausted { .. } => reason::LIMIT_REGIONS_EXHAUSTED,
             Error::SetMissing { .. } => reason::SET_MISSING,

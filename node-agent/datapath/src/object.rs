@@ -24,6 +24,10 @@ pub const CAPTURE_MAPS: [&str; 5] =
 /// For tcx ingress: gives packets the mark that the XDP program left for them.
 pub const MARK_PROGRAM: &str = "sluice_mark";
 
+/// For tc egress: lowers the MSS in the SYN-ACKs of the VIPs in [`MSS_MAP`], which no other program has.
+pub const MSS_CLAMP: &str = "sluice_clamp";
+pub const MSS_MAP: &str = "VIP_MSS";
+
 /// For tc egress, in the object for tcx: records the flows on which the node sends.
 pub const FLOW_RECORDER: &str = "sluice_record";
 

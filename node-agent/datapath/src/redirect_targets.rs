@@ -23,7 +23,7 @@ pub fn closed(
     next_hops: &BTreeMap<IpAddr, NextHop>,
 ) -> Vec<Error> {
     // Behind the driver frames leave as all others do, by any interface.
-    if !part.balances || !met.iter().any(|outcome| is_in_driver(outcome)) {
+    if !part.balances || part.service.without_tunnel || !met.iter().any(|outcome| is_in_driver(outcome)) {
         return Vec::new();
     }
     // The others are sent nothing.
@@ -35,7 +35,16 @@ pub fn closed(
     let closed = interfaces.iter().filter(|interface| {
         used.contains(&interface.ifindex) && interface.forwards == Some(false) && !opened(interface.ifindex)
     });
-    closed.map(|interface| Error::EgressClosed { interface: interface.name.clone() }).collect()
+    // A Service's tunnel check fails there, and the node then hands the packets to its own kube-proxy.
+    let discarding = interfaces.iter().filter(|interface| {
+        let ifindex = interface.ifindex;
+        used.contains(&ifindex) && interface.peer_discards && opened(ifindex) && !part.settings.is_service
+    });
+    let discarding = discarding.map(|interface| Error::PeerDiscards { interface: interface.name.clone() });
+    closed
+        .map(|interface| Error::EgressClosed { interface: interface.name.clone() })
+        .chain(discarding)
+        .collect()
 }
 
 fn is_in_driver(outcome: &InterfaceOutcome) -> bool {

@@ -5,12 +5,12 @@ mod balancers;
 use std::ffi::CString;
 use std::net::IpAddr;
 
-use sluice_abi::{BALANCER_WORDS, WORDS};
+use sluice_abi::WORDS;
 use sluice_plan::{AttachMode, Hook, Interfaces, NodePlan};
 
-use crate::balancer::Site;
+use crate::balancer::{BalancerMask, Site};
 use crate::error::{Error, Problem};
-use crate::validate::{mask, set_bit};
+use crate::validate::mask;
 
 /// An interface of this node, as the agent knows it from netlink.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -29,6 +29,8 @@ pub struct LocalInterface {
     pub mtu: u32,
     /// Takes frames that programs of other interfaces send out by it; `None` where nobody knows.
     pub forwards: Option<bool>,
+    /// It is a veth whose peer discards the frames that native XDP transmits.
+    pub peer_discards: bool,
     /// Set if VLAN tags are removed before XDP sees a frame: how to stop that.
     pub vlan_stripping_fix: Option<String>,
     /// The driver offers a stripped VLAN tag as XDP metadata.
@@ -89,7 +91,7 @@ pub struct Variant {
     pub hook: Hook,
     /// Bits of the rows that belong to the filters that select the interface.
     pub entries: [u64; WORDS],
-    pub balancers: [u64; BALANCER_WORDS],
+    pub balancers: BalancerMask,
     /// The interface balances, or may carry tunnels to backends on this node.
     pub has_image: bool,
     /// See [`LoadSpec::bound_to`](crate::load::LoadSpec::bound_to).
@@ -199,9 +201,7 @@ fn selection(
 ) -> std::result::Result<Selection, Box<Conflict>> {
     let mut variant = Variant { hook, has_image: !balancers.is_empty(), ..Variant::default() };
     variant = variant.with_filters(plan, &filters);
-    for position in balancers.iter().filter(|position| plan.balancers.parts[**position].balances) {
-        set_bit(&mut variant.balancers, *position);
-    }
+    variant.balancers = BalancerMask::of(&plan.balancers.parts, &balancers);
     let with = |mode| {
         filters.iter().map(|position| &plan.filters.parts[*position]).find(move |part| part.attach == mode)
     };

@@ -11,9 +11,9 @@ use std::net::IpAddr;
 
 use bytemuck::Pod;
 use sluice_abi::{
-    Address, BALANCER_WORDS, Bit, Bound32, Bound64, Bound128, Dimension, Entry, EntryAction, Feature, Limit,
-    MAX_BALANCERS, MAX_BITS, MAX_ENTRIES, MAX_PATTERNS, MAX_SERVICES, Mark, NO_TARGET, PATTERN_BYTES,
-    Pattern, PatternLayer, Row, Vip, VipKey, WORDS, dimension, features, kind,
+    Address, Bit, Bound32, Bound64, Bound128, Dimension, Entry, EntryAction, Feature, Limit, MAX_BALANCERS,
+    MAX_BITS, MAX_ENTRIES, MAX_PATTERNS, MAX_SERVICES, Mark, NO_TARGET, PATTERN_BYTES, Pattern, PatternLayer,
+    Row, Vip, VipKey, WORDS, dimension, features, kind,
 };
 use sluice_plan::{FilterTables, NodePlan};
 
@@ -218,8 +218,6 @@ pub fn mask(plan: &NodePlan, selected: impl Fn(usize) -> bool) -> [u64; WORDS] {
 pub fn set_bit(mask: &mut [u64], index: usize) {
     mask[index / 64] |= 1 << (index % 64);
 }
-
-const _: () = assert!(MAX_BALANCERS == BALANCER_WORDS * 64);
 
 fn ensure(sound: bool, table: &'static str, detail: impl FnOnce() -> String) -> Result<()> {
     if sound { Ok(()) } else { Err(Error::InvalidPlan { table, detail: detail() }) }

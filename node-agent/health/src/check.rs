@@ -12,7 +12,7 @@ pub type Checks = BTreeMap<CheckId, Check>;
 /// A check keeps its state for as long as its id is wanted, even if its route or its settings change.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct CheckId {
-    /// The balancer's uid.
+    /// The balancer's uid, or a name for a check that several balancers share.
     pub policy: String,
     pub backend: IpAddr,
 }
@@ -57,3 +57,13 @@ pub struct Health {
     /// The latest failure of an unhealthy backend.
     pub detail: String,
 }
+
+impl Health {
+    /// Whether a direct check failed before it had a connection.
+    pub fn cannot_connect(&self) -> bool {
+        self.detail.starts_with(CANNOT_CONNECT)
+    }
+}
+
+/// Begins the message of such a failure.
+pub(crate) const CANNOT_CONNECT: &str = "connect to";

@@ -7,6 +7,7 @@ use sluice_plan::Probe;
 use tokio::io::Interest;
 use tokio::net::{TcpStream, UdpSocket};
 
+use crate::check::CANNOT_CONNECT;
 use crate::probe::{Deadline, Outcome};
 use crate::protocol;
 
@@ -33,8 +34,8 @@ async fn connect(address: SocketAddr, deadline: Deadline) -> Result<TcpStream, S
             _ = stream.set_nodelay(true);
             Ok(stream)
         }
-        Some(Err(error)) => Err(format!("connect to {address}: {error}")),
-        None => Err(format!("connect to {address}: timed out after {deadline}")),
+        Some(Err(error)) => Err(format!("{CANNOT_CONNECT} {address}: {error}")),
+        None => Err(format!("{CANNOT_CONNECT} {address}: timed out after {deadline}")),
     }
 }
 

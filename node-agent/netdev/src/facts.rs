@@ -4,13 +4,15 @@ use std::collections::BTreeSet;
 use std::sync::PoisonError;
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
-use crate::{NetdevError, Netlink, Nic, NodeAddr, Softnet, ethtool, xdp_features};
+use crate::{NetdevError, Netlink, Nic, NodeAddr, OnLinkPrefix, Softnet, ethtool, xdp_features};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Facts {
     /// Every interface but the loopback, by index.
     pub nics: Vec<Nic>,
     pub addresses: BTreeSet<NodeAddr>,
+    /// Empty unless an interface has an IPv6 address without a subnet.
+    pub on_link: BTreeSet<OnLinkPrefix>,
     pub softnet: Option<Softnet>,
 }
 
@@ -43,9 +45,10 @@ impl Netlink {
             nic.xdp_features = features.remove(&nic.index);
             self.describe_sriov(nic).await;
         }
+        let on_link = self.on_link_prefixes(&nics, &addresses).await?;
         let unix_ms = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as i64;
         let mut history = self.error_history.lock().unwrap_or_else(PoisonError::into_inner);
         history.record(&mut nics, Instant::now(), unix_ms);
-        Ok(Facts { nics, addresses, softnet: Softnet::read() })
+        Ok(Facts { nics, addresses, on_link, softnet: Softnet::read() })
     }
 }

@@ -10,13 +10,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use sluice_announce::Announcements;
-use sluice_health::Health;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
 pub use routes::RouteKeeper;
 
 use super::NodeView;
+use super::assessment::Assessment;
 use super::last_failure::LastFailure;
 use super::next_hops::Paths;
 use readiness::{Backends, Readiness};
@@ -29,7 +29,7 @@ const STARTUP_GRACE: Duration = Duration::from_secs(1);
 pub struct Advertiser {
     pub view: watch::Receiver<Arc<NodeView>>,
     pub paths: watch::Receiver<Paths>,
-    pub health: watch::Receiver<Vec<Health>>,
+    pub assessment: watch::Receiver<Arc<Assessment>>,
     pub routes: RouteKeeper,
     pub announcements: watch::Sender<Announcements>,
     /// The VIPs that have a route.
@@ -47,7 +47,7 @@ impl Advertiser {
             let view = self.view.borrow_and_update().clone();
             let readiness = self.readiness(&view, started.elapsed() < STARTUP_GRACE);
             let serving = readiness.serving(served.as_ref().unwrap_or(&readiness.unknown));
-            let announcements = layer2::announcements(&view, &serving);
+            let announcements = layer2::announcements(&view, &serving, &readiness.last_resort);
             if *self.announcements.borrow() != announcements {
                 self.announcements.send_replace(announcements);
             }
@@ -57,20 +57,18 @@ impl Advertiser {
             tokio::select! {
                 changed = self.view.changed() => if changed.is_err() { return Ok(()) },
                 Ok(()) = self.paths.changed() => {}
-                Ok(()) = self.health.changed() => {}
+                Ok(()) = self.assessment.changed() => {}
                 () = sleep(RECHECK) => {}
             }
         }
     }
 
     fn readiness(&mut self, view: &NodeView, is_starting: bool) -> Readiness {
-        let (paths, health) =
-            (self.paths.borrow_and_update().clone(), self.health.borrow_and_update().clone());
+        let (paths, assessment) =
+            (self.paths.borrow_and_update().clone(), self.assessment.borrow_and_update().clone());
         let has_path = |backend: IpAddr| {
             paths.get(&backend).map(|path| path.is_usable()).filter(|is_usable| *is_usable || !is_starting)
         };
-        let failing =
-            health.iter().filter(|check| !check.healthy).map(|check| (check.policy.as_str(), check.address));
-        Readiness::of(view, &Backends { has_path: &has_path, failing: failing.collect() })
+        Readiness::of(view, &Backends { has_path: &has_path, assessment: &assessment })
     }
 }

@@ -1,43 +1,135 @@
-//! Runs the backend health checks of the active plan.
+//! Runs the health checks of the active plan, and passes their findings on.
 
-mod routes;
+pub(super) mod kube_proxy;
+pub(super) mod routes;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
+use std::net::IpAddr;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
+use sluice_datapath::Detours;
 use sluice_health::{Checks, Health};
-use sluice_plan::NodePlan;
+use sluice_store::Store;
 use sluice_tunnel::ProbeSocket;
 use tokio::sync::watch;
 use tokio::time::sleep;
 
+use super::NodeView;
+use super::assessment::{Assessment, Assessor, Findings};
 use super::next_hops::Paths;
 use crate::datapath_thread::DatapathHandle;
+use crate::storage::keys::DETOURS;
 
 /// The program can be attached or detached without a new plan, so its interfaces are read this often.
-const INTERFACE_POLL: Duration = Duration::from_millis(500);
+const POLL: Duration = Duration::from_millis(500);
 
-/// Publishes the backends' health in `found` until one of the channels closes.
-///
-/// # Errors
-/// The data plane's thread has ended.
-pub async fn run(
-    kernel: DatapathHandle,
-    plan: watch::Receiver<Arc<NodePlan>>,
-    paths: watch::Receiver<Paths>,
-    found: watch::Sender<Vec<Health>>,
-) -> anyhow::Result<()> {
-    let socket = open_socket(&kernel).await?;
-    let sessions = socket.as_ref().map(ProbeSocket::sessions);
-    let can_tunnel = sessions.is_some();
-    let (wanted, checks) = watch::channel(Checks::new());
-    tokio::select! {
-        result = follow(kernel, plan, paths, can_tunnel, wanted) => result,
-        () = sluice_health::watch(checks, found, sessions) => Ok(()),
-        never = receive(socket) => match never {},
+pub struct Checker {
+    pub kernel: DatapathHandle,
+    pub store: Arc<Store>,
+    pub view: watch::Receiver<Arc<NodeView>>,
+    pub paths: watch::Receiver<Paths>,
+    /// The health of each load balancer's backends, for the operator.
+    pub votes: watch::Sender<Vec<Health>>,
+    pub assessment: watch::Sender<Arc<Assessment>>,
+}
+
+impl Checker {
+    /// Runs until one of the channels closes.
+    ///
+    /// # Errors
+    /// The data plane's thread has ended.
+    pub async fn run(self) -> anyhow::Result<()> {
+        let socket = open_socket(&self.kernel).await?;
+        let sessions = socket.as_ref().map(ProbeSocket::sessions);
+        let can_tunnel = sessions.is_some();
+        let ((wanted, checks), (found, results)) =
+            (watch::channel(Checks::new()), watch::channel(Vec::new()));
+        tokio::select! {
+            result = self.follow(can_tunnel, wanted, results) => result,
+            () = sluice_health::watch(checks, found, sessions) => Ok(()),
+            never = receive(socket) => match never {},
+        }
     }
+
+    /// Derives the wanted checks again whenever the plan, the paths or the program's interfaces change.
+    async fn follow(
+        mut self,
+        can_tunnel: bool,
+        wanted: watch::Sender<Checks>,
+        mut results: watch::Receiver<Vec<Health>>,
+    ) -> anyhow::Result<()> {
+        let mut installed = self.store.get(DETOURS).unwrap_or_default().unwrap_or_default();
+        let (mut interfaces, mut assessor) =
+            (BTreeSet::new(), Assessor::resuming(&installed, Instant::now()));
+        let (mut is_outdated, mut has_news) = (true, false);
+        let mut view = Arc::<NodeView>::default();
+        loop {
+            if can_tunnel {
+                let now = self.kernel.call(|datapath| datapath.attached_interfaces()).await?;
+                is_outdated |= now != interfaces;
+                interfaces = now;
+            }
+            if is_outdated {
+                view = self.view.borrow_and_update().clone();
+                let paths = self.paths.borrow_and_update().clone();
+                let mut checks = routes::checks(&view.plan, &paths, &interfaces);
+                checks.extend(kube_proxy::checks(&view.plan, &paths, &own_addresses(&view)));
+                wanted.send_replace(checks);
+            }
+            if is_outdated || has_news || assessor.has_timers() {
+                let (found, own) = (results.borrow_and_update().clone(), own_addresses(&view));
+                let findings = assessor.assess(&view.plan, &wanted.borrow(), &found, &own, Instant::now());
+                self.publish(findings, &mut installed).await?;
+            }
+            let must_poll = !wanted.borrow().is_empty();
+            let changed = tokio::select! {
+                changed = self.view.changed() => changed.map(|()| (true, false)),
+                changed = self.paths.changed() => changed.map(|()| (true, false)),
+                changed = results.changed() => changed.map(|()| (false, true)),
+                () = sleep(POLL), if must_poll => Ok((false, false)),
+            };
+            let Ok(changed) = changed else { return Ok(()) };
+            (is_outdated, has_news) = changed;
+        }
+    }
+
+    /// The detours reach the kernel first, so that the node attracts no traffic that it would lose.
+    async fn publish(
+        &self,
+        findings: Findings,
+        installed: &mut BTreeMap<String, Detours>,
+    ) -> anyhow::Result<()> {
+        let Findings { assessment, votes, detours } = findings;
+        if detours != *installed {
+            let wanted = detours.clone();
+            match self.kernel.call(move |datapath| datapath.set_detours(wanted)).await? {
+                Ok(()) => {
+                    tracing::info!(balancers = detours.len(), "changed the detours around failed backends");
+                    if let Err(error) = self.store.put(DETOURS, &detours) {
+                        tracing::warn!(%error, "cannot store the detours");
+                    }
+                    *installed = detours;
+                }
+                Err(error) => tracing::error!(%error, "cannot set the detours around failed backends"),
+            }
+        }
+        if *self.votes.borrow() != votes {
+            self.votes.send_replace(votes);
+        }
+        if **self.assessment.borrow() != assessment {
+            self.assessment.send_replace(Arc::new(assessment));
+        }
+        Ok(())
+    }
+}
+
+/// Returns the node's global addresses, those of default-route interfaces first.
+fn own_addresses(view: &NodeView) -> Vec<IpAddr> {
+    let mut own: Vec<_> = view.facts.addresses.iter().filter(|own| own.global && !own.vip).collect();
+    own.sort_by_key(|own| !view.facts.nic(own.index).is_some_and(|nic| nic.default_route));
+    own.into_iter().map(|own| own.address).collect()
 }
 
 async fn open_socket(kernel: &DatapathHandle) -> anyhow::Result<Option<ProbeSocket>> {
@@ -61,36 +153,5 @@ async fn receive(socket: Option<ProbeSocket>) -> Infallible {
     match socket {
         Some(socket) => socket.run().await,
         None => std::future::pending().await,
-    }
-}
-
-/// Derives the wanted checks again whenever the plan, the paths or the program's interfaces change.
-async fn follow(
-    kernel: DatapathHandle,
-    mut plan: watch::Receiver<Arc<NodePlan>>,
-    mut paths: watch::Receiver<Paths>,
-    can_tunnel: bool,
-    wanted: watch::Sender<Checks>,
-) -> anyhow::Result<()> {
-    let mut interfaces = BTreeSet::new();
-    let mut is_outdated = true;
-    loop {
-        if can_tunnel {
-            let now = kernel.call(|datapath| datapath.attached_interfaces()).await?;
-            is_outdated |= now != interfaces;
-            interfaces = now;
-        }
-        if is_outdated {
-            let (plan, paths) = (plan.borrow_and_update().clone(), paths.borrow_and_update().clone());
-            wanted.send_replace(routes::checks(&plan, &paths, &interfaces));
-        }
-        let must_poll = can_tunnel && !wanted.borrow().is_empty();
-        let changed = tokio::select! {
-            changed = plan.changed() => changed.map(|()| true),
-            changed = paths.changed() => changed.map(|()| true),
-            () = sleep(INTERFACE_POLL), if must_poll => Ok(false),
-        };
-        let Ok(changed) = changed else { return Ok(()) };
-        is_outdated = changed;
     }
 }

@@ -4,11 +4,13 @@ use std::sync::Arc;
 
 use sluice_datapath::PolicyOutcome;
 use sluice_netdev::Facts;
-use sluice_plan::{BalancerPart, NodePlan};
+use sluice_plan::{BalancerPart, Epoch, NodePlan};
 
 #[derive(Clone, Debug, Default)]
 pub struct NodeView {
     pub plan: Arc<NodePlan>,
+    /// The last epoch in which the operator confirmed the plan.
+    pub epoch: Epoch,
     pub facts: Facts,
     /// Empty if the plan could not be applied.
     pub outcomes: Vec<PolicyOutcome>,
@@ -16,7 +18,12 @@ pub struct NodeView {
 
 impl NodeView {
     pub fn outcome(&self, part: &BalancerPart) -> Option<&PolicyOutcome> {
-        self.outcomes.iter().find(|outcome| outcome.policy == part.policy)
+        let parts = &self.plan.balancers.parts;
+        // The balancers' outcomes come last and in the plan's order, which saves a search among thousands.
+        let expected =
+            parts.element_offset(part).and_then(|at| (self.outcomes.len() + at).checked_sub(parts.len()));
+        let mut candidates = expected.and_then(|at| self.outcomes.get(at)).into_iter().chain(&self.outcomes);
+        candidates.find(|outcome| outcome.policy == part.policy)
     }
 }
 
@@ -70,6 +77,7 @@ pub mod fixtures {
         };
         NodeView {
             plan: Arc::new(plan),
+            epoch: Epoch::default(),
             facts: Facts { nics: vec![nic(2)], ..Facts::default() },
             outcomes: vec![outcome],
         }

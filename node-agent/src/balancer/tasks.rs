@@ -9,15 +9,18 @@ use sluice_client::Telemetry;
 use sluice_health::Health;
 use sluice_netdev::Netlink;
 use sluice_plan::NodePlan;
+use sluice_proto::v1;
 use sluice_store::Store;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use super::advertise::{Advertiser, RouteKeeper};
+use super::health_checks::Checker;
 use super::next_hops::Paths;
-use super::{NodeView, backend_setup, fragments, health_checks, next_hops};
+use super::{NodeView, backend_setup, fragments, next_hops, service_states};
 use crate::Config;
 use crate::datapath_thread::DatapathHandle;
+use crate::report::layer2;
 
 /// The channels between these tasks and the rest of the agent.
 pub struct BalancerTasks {
@@ -43,10 +46,11 @@ impl BalancerTasks {
         let BalancerTasks { plan, view, path_changes, health, telemetry, announced, routed } = self;
         let (paths_sender, paths) = watch::channel(Paths::default());
         let (announcements, wanted) = watch::channel(Announcements::default());
+        let (assessment, assessed) = watch::channel(Arc::default());
         let advertiser = Advertiser {
             view: view.clone(),
             paths: paths.clone(),
-            health: health.subscribe(),
+            assessment: assessed.clone(),
             routes: RouteKeeper::new(config.route_table, telemetry.clone())?,
             announcements,
             routed,
@@ -58,13 +62,26 @@ impl BalancerTasks {
             path_changes,
             paths_sender,
         ));
-        tasks.spawn(health_checks::run(datapath.clone(), plan, paths, health));
+        tasks.spawn(
+            Checker {
+                kernel: datapath.clone(),
+                store: store.clone(),
+                view: view.clone(),
+                paths,
+                votes: health,
+                assessment,
+            }
+            .run(),
+        );
+        tasks.spawn(service_states::run(plan, assessed, telemetry.clone()));
         tasks.spawn(fragments::run(datapath.clone()));
-        tasks.spawn(backend_setup::run(Netlink::open()?, store, view, telemetry));
+        tasks.spawn(backend_setup::run(Netlink::open()?, store, view, telemetry.clone()));
         tasks.spawn(advertiser.run());
+        // The empty report replaces that of the previous agent.
+        telemetry.send_modify(|telemetry| telemetry.layer2 = Some(v1::Layer2Report::default()));
         if config.layer2 {
             tasks.spawn(async move {
-                sluice_announce::run(wanted, announced).await;
+                layer2::announce(wanted, announced, telemetry).await;
                 Ok(())
             });
         }

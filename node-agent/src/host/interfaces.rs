@@ -88,6 +88,9 @@ fn interface(nic: &Nic, all: &[Nic], plan: &NodePlan) -> LocalInterface {
         mtu: nic.mtu,
         // Changes with each program that comes or goes, which is of interest to nobody else.
         forwards: nic.forwards().filter(|_| balances),
+        peer_discards: balances
+            && nic.driver.as_deref() == Some("veth")
+            && nic.xdp_features.is_some_and(|features| !features.forwards()),
         vlan_stripping_fix: vlan_stripping_fix(nic, all),
         has_vlan_metadata: nic.xdp_features.is_some_and(|features| features.vlan_tag()),
         backend_addresses: Vec::new(),

@@ -1,5 +1,6 @@
 //! Typed keys of the records that the agent stores alongside the plan.
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
 use sluice_store::{Key, StoredPlan};
@@ -16,3 +17,5 @@ pub const OPERATORS: Key<Vec<SocketAddr>> = Key::new("operators");
 pub const OFFERED: Key<StoredPlan> = Key::new("offered");
 /// The original values of the sysctls that the agent changed for a backend.
 pub const SYSCTLS: Key<StoredOverrides> = Key::new("sysctls");
+/// The detours around failed backends, by balancer uid. A restarted agent keeps them until its own checks have results.
+pub const DETOURS: Key<BTreeMap<String, sluice_datapath::Detours>> = Key::new("detours");

@@ -62,10 +62,16 @@ pub fn admit_balancer(found: &XdpLoadBalancer) -> Result<Balancer, Vec<Validatio
         tunnel: match forwarding.mode {
             ForwardingMode::Ipip => Tunnel::Ipip,
             ForwardingMode::Gue => Tunnel::Gue,
+            ForwardingMode::None => Tunnel::None,
         },
         client_affinity: hashing.affinity == Some(Affinity::ClientIp),
         draining: draining.as_ref().map(|found| admit_draining(found, &mut validator)).unwrap_or_default(),
     };
+    validator.require(
+        options.tunnel != Tunnel::None || options.service.is_some(),
+        "spec.forwarding.mode",
+        "None needs backends.service: write IPIP or GUE for static backends",
+    );
     let backends = admit_backends(backends, &vips, &mut validator);
     let balancer = Balancer {
         created: metadata.creation_timestamp.as_ref().map(|time| time.0.as_second()).unwrap_or_default(),

@@ -1,16 +1,20 @@
-//! Decides which previous backends a ring slot keeps.
+//! Determines which previous backends a ring slot keeps.
 //!
 //! For TCP, the eBPF program asks the current backend and then each previous one except the last whether it has a connection. The
 //! last takes all other packets. Only backends that were asked have recorded their connections, so the last entry must stay last.
+//!
+//! The deadline ends a TCP drain. For a Service, the previous backend must also have reported that it has no connection in the slot.
 //!
 //! For UDP, the one previous backend keeps the whole slot until its deadline.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
+use std::time::Duration;
 
-use sluice_policy::Balancer;
+use sluice_plan::standby;
+use sluice_policy::{Balancer, Tunnel};
 
-use crate::drains::{Drain, MAX_PREVIOUS, Previous};
+use crate::drains::{Drain, IdleSlots, MAX_PREVIOUS, Previous};
 use crate::rebalance::Weighted;
 use crate::ring::Ring;
 use crate::rings::Vip;
@@ -21,6 +25,8 @@ pub(crate) struct DrainRules<'a> {
     unhealthy: &'a BTreeSet<IpAddr>,
     /// If set, only these backends may drain.
     eligible: Option<BTreeSet<IpAddr>>,
+    /// If set, drains outlast their deadline in the slots that are not idle.
+    idle: Option<&'a IdleSlots>,
     now: i64,
     /// The deadline of a drain that starts now.
     deadline: i64,
@@ -32,26 +38,43 @@ impl<'a> DrainRules<'a> {
         vip: Vip,
         backends: &[Weighted],
         unhealthy: &'a BTreeSet<IpAddr>,
+        idle: &'a IdleSlots,
         now: i64,
     ) -> DrainRules<'a> {
         let (draining, is_service) = (balancer.options.draining, balancer.options.service.is_some());
-        let timeout = if vip.is_udp() { draining.udp } else { draining.tcp };
+        let timeout = match balancer.options.tunnel {
+            Tunnel::None => Duration::ZERO,
+            _ if vip.is_udp() => draining.udp,
+            _ => draining.tcp,
+        };
+        let idle = (is_service && !vip.is_udp() && !timeout.is_zero()).then_some(idle);
         // A draining UDP slot also sends new flows to the old backend, so that backend must be known to serve them.
         let eligible = (vip.is_udp() && (is_service || balancer.health_check.is_none())).then(|| {
             let serving = backends.iter().filter(|(_, weight)| !is_service || *weight > 0);
             serving.map(|(address, _)| *address).collect()
         });
         let deadline = now.saturating_add(i64::try_from(timeout.as_millis()).unwrap_or(i64::MAX));
-        DrainRules { is_udp: vip.is_udp(), unhealthy, eligible, now, deadline }
+        DrainRules { is_udp: vip.is_udp(), unhealthy, eligible, idle, now, deadline }
     }
 
     /// Removes the entries that have ended, and applies a shortened timeout to the others. A list may become empty.
     pub fn prune(&self, drains: &[Drain]) -> Vec<Drain> {
         let prune = |drain: &Drain| {
-            let entries = drain.previous.iter().filter_map(|entry| self.entry(entry.backend, entry.deadline));
-            Drain { previous: entries.collect(), slots: drain.slots.clone() }
+            let remaining = |slot: u32| -> Vec<Previous> {
+                drain
+                    .previous
+                    .iter()
+                    .filter_map(|entry| self.entry(entry.backend, entry.deadline, slot))
+                    .collect()
+            };
+            if self.idle.is_none() || drain.previous.iter().all(|entry| entry.deadline > self.now) {
+                return vec![Drain { previous: remaining(0), slots: drain.slots.clone() }];
+            }
+            let mut groups = BTreeMap::<Vec<Previous>, Vec<u32>>::new();
+            drain.slots.iter().for_each(|&slot| groups.entry(remaining(slot)).or_default().push(slot));
+            groups.into_iter().map(|(previous, slots)| Drain { previous, slots }).collect()
         };
-        drains.iter().map(prune).collect()
+        drains.iter().flat_map(prune).collect()
     }
 
     /// Returns the drains of `after`, given the pruned drains of `before`.
@@ -62,8 +85,9 @@ impl<'a> DrainRules<'a> {
         let mut groups = BTreeMap::<Vec<Previous>, Vec<u32>>::new();
         for (slot, list) in Drain::by_slot(drains, before.len(), after.len()).into_iter().enumerate() {
             let Some(current) = after.owner(slot) else { continue };
-            let left = before.owner(slot % before.len()).filter(|owner| *owner != current);
-            let left = left.and_then(|backend| self.entry(backend, self.deadline));
+            let left = before.owner(slot % before.len()).and_then(|owner| self.stand_in(owner, before, slot));
+            let left = left.filter(|backend| *backend != current);
+            let left = left.and_then(|backend| self.entry(backend, self.deadline, slot as u32));
             let previous = if self.is_udp {
                 udp(current, left, list)
             } else {
@@ -76,12 +100,24 @@ impl<'a> DrainRules<'a> {
         groups.into_iter().map(|(previous, slots)| Drain { previous, slots }).collect()
     }
 
-    /// Returns `None` if the backend may not drain, or if its time is over.
-    fn entry(&self, backend: IpAddr, deadline: i64) -> Option<Previous> {
+    /// Returns the backend that has a slot's connections. Nodes may have replaced the dead owner of a Service's slot by themselves.
+    fn stand_in(&self, owner: IpAddr, ring: &Ring, slot: usize) -> Option<IpAddr> {
+        if self.idle.is_none() || !self.unhealthy.contains(&owner) {
+            return Some(owner);
+        }
+        let alive = ring.backends().iter().copied().filter(|backend| !self.unhealthy.contains(backend));
+        standby((slot % ring.len()) as u32, alive)
+    }
+
+    /// Returns `None` if the backend may not drain the slot, or if its drain is over.
+    fn entry(&self, backend: IpAddr, deadline: i64, slot: u32) -> Option<Previous> {
+        let is_busy = |idle: &IdleSlots| idle.get(&backend).is_none_or(|slots| !slots.contains(slot));
         let deadline = deadline.min(self.deadline);
         let is_eligible = self.eligible.as_ref().is_none_or(|eligible| eligible.contains(&backend));
-        (deadline > self.now && is_eligible && !self.unhealthy.contains(&backend))
-            .then_some(Previous { backend, deadline })
+        ((deadline > self.now || self.idle.is_some_and(is_busy))
+            && is_eligible
+            && !self.unhealthy.contains(&backend))
+        .then_some(Previous { backend, deadline })
     }
 }
 

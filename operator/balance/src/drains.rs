@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
+use sluice_plan::SlotSet;
 
 use crate::rings::Vip;
 
@@ -12,6 +13,9 @@ pub const MAX_PREVIOUS: usize = 3;
 
 /// The drains of a balancer. A VIP whose slots are all steady has no entry.
 pub type Drains = BTreeMap<Vip, Vec<Drain>>;
+
+/// The slots in which each backend has reported that it has no connection. A Service's backend keeps its other slots past their deadline.
+pub type IdleSlots = BTreeMap<IpAddr, SlotSet>;
 
 /// The slots of one ring that share a list of previous backends. Raft stores this type by field position.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -50,7 +54,8 @@ pub fn draining_backends<'a>(drains: impl IntoIterator<Item = &'a Drain>) -> BTr
     drains.into_iter().flat_map(|drain| &drain.previous).map(|previous| previous.backend).collect()
 }
 
-/// Returns the earliest deadline, in Unix milliseconds.
-pub fn next_deadline(drains: &Drains) -> Option<i64> {
-    drains.values().flatten().flat_map(|drain| &drain.previous).map(|previous| previous.deadline).min()
+/// Returns the earliest deadline after `now`, in Unix milliseconds.
+pub fn next_deadline(drains: &Drains, now: i64) -> Option<i64> {
+    let entries = drains.values().flatten().flat_map(|drain| &drain.previous);
+    entries.map(|previous| previous.deadline).filter(|deadline| *deadline > now).min()
 }

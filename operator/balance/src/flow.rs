@@ -23,6 +23,11 @@ impl Flow {
     pub fn with_client_affinity(self) -> Flow {
         Flow { source_port: 0, destination_port: 0, protocol: 0, ..self }
     }
+
+    /// Returns the flow's slot in a ring whose size is a power of two.
+    pub fn slot(&self, size: u32) -> u32 {
+        (hash(self) >> 32) as u32 & (size - 1)
+    }
 }
 
 impl Ring {

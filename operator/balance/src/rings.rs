@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use sluice_policy::Balancer;
 
 use crate::drain_rules::DrainRules;
-use crate::drains::{Drains, draining_backends};
+use crate::drains::{Drains, IdleSlots, draining_backends};
 use crate::hash;
 use crate::rebalance::{Weighted, repair, repair_draining};
 use crate::ring::Ring;
@@ -61,12 +61,13 @@ pub fn advance(
     drains: &Drains,
     balancer: &Balancer,
     unhealthy: &BTreeSet<IpAddr>,
+    idle: &IdleSlots,
     now: i64,
 ) -> (Rings, Drains) {
     let (mut next_rings, mut next_drains) = (Rings::new(), Drains::new());
     for vip in vips(balancer) {
         let (before, backends) = (rings.get(&vip), weighted(balancer, vip));
-        let rules = DrainRules::new(balancer, vip, &backends, unhealthy, now);
+        let rules = DrainRules::new(balancer, vip, &backends, unhealthy, idle, now);
         let drains = drains.get(&vip).map_or(&[][..], Vec::as_slice);
         let remaining = rules.prune(drains);
         let ring = repair_draining(before, &remaining, seed(vip), &backends, unhealthy, balancer.slots);

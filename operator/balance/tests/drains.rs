@@ -28,6 +28,7 @@ struct Service {
     rings: Rings,
     drains: Drains,
     unhealthy: BTreeSet<IpAddr>,
+    idle: sluice_balance::IdleSlots,
 }
 
 impl Service {
@@ -48,7 +49,13 @@ impl Service {
                 ..BalancerOptions::default()
             },
         };
-        Service { balancer, rings: Rings::new(), drains: Drains::new(), unhealthy: BTreeSet::new() }
+        Service {
+            balancer,
+            rings: Rings::new(),
+            drains: Drains::new(),
+            unhealthy: BTreeSet::new(),
+            idle: Default::default(),
+        }
     }
 
     fn checked(mut self) -> Service {
@@ -69,7 +76,8 @@ impl Service {
     }
 
     fn advance(&mut self, now: i64) -> &mut Service {
-        (self.rings, self.drains) = advance(&self.rings, &self.drains, &self.balancer, &self.unhealthy, now);
+        (self.rings, self.drains) =
+            advance(&self.rings, &self.drains, &self.balancer, &self.unhealthy, &self.idle, now);
         self
     }
 
@@ -126,7 +134,7 @@ fn a_tcp_slot_lists_its_previous_backends_newest_first() {
 #[test]
 fn expired_and_unhealthy_backends_leave_at_once() {
     let mut service = moves(TCP, "ABC");
-    assert_eq!(next_deadline(&service.drains), Some(110));
+    assert_eq!(next_deadline(&service.drains, 0), Some(110));
     assert_eq!(service.advance(109).list(), "B120 A110");
     assert_eq!(service.advance(110).list(), "B120");
     assert!(service.advance(120).drains.is_empty());
@@ -136,6 +144,34 @@ fn expired_and_unhealthy_backends_leave_at_once() {
     assert!(service.advance(30).drains.is_empty(), "only the current backend was left");
     service.unhealthy = [address('A')].into();
     assert!(service.set("AC", 40).drains.is_empty());
+}
+
+#[test]
+fn a_service_drains_a_slot_until_its_previous_node_has_no_connection_there() {
+    let mut service = Service::new(TCP);
+    service.balancer.options.service = Some("shop".to_owned());
+    service.set("A", 0).set("aB", 10);
+    assert_eq!(service.advance(5000).list(), "A110", "the node has not reported");
+    assert_eq!(next_deadline(&service.drains, 5000), None);
+    service.idle = [(address('A'), (1..256).collect())].into();
+    assert_eq!(service.advance(5001).list(), "A110");
+    assert_eq!(service.drains.values().flatten().map(|drain| drain.slots.len()).sum::<usize>(), 1);
+    service.idle = [(address('A'), (0..256).collect())].into();
+    assert!(service.advance(5002).drains.is_empty());
+}
+
+#[test]
+fn connections_that_nodes_sent_to_a_standby_survive_the_next_plan() {
+    let mut service = Service::new(TCP);
+    service.balancer.options.service = Some("shop".to_owned());
+    let before = service.set("ABCD", 0).ring().clone();
+    service.unhealthy = [address('A')].into();
+    service.advance(10);
+    for slot in (0..256).filter(|slot| before.owner(*slot as usize) == Some(address('A'))) {
+        let standby = sluice_plan::standby(slot, ['B', 'C', 'D'].map(address));
+        let last = service.previous(slot).last().map(|entry| entry.backend);
+        assert_eq!(last.or(service.ring().owner(slot as usize)), standby, "slot {slot}");
+    }
 }
 
 #[test]

@@ -1,9 +1,9 @@
-//! Compiles a balancer's health check and its entry in the plan's `balancing` section.
+//! Compiles a balancer's health check and its entries in the plan's `balancing` and `services` sections.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use sluice_plan::{BalancerSettings, Drain, HealthCheck, Probe, TargetRef, VipRef};
+use sluice_plan::{BalancerSettings, Drain, HealthCheck, Probe, ServiceSettings, TargetRef, VipRef};
 use sluice_policy::{self as policy, Balancer, Tunnel};
 
 use crate::input::BalancerInput;
@@ -28,7 +28,9 @@ pub fn health_check(balancer: &Balancer) -> Option<HealthCheck> {
 /// Returns the settings of the part that has these VIPs and targets.
 pub fn settings(input: &BalancerInput, vips: &[VipRef], targets: &[TargetRef]) -> BalancerSettings {
     let balancer = input.balancer;
-    let drains = if input.balances { tcp_drains(input) } else { Vec::new() };
+    // A Service's backend reports whether it still has connections in its draining slots.
+    let drains =
+        if input.balances || balancer.options.service.is_some() { tcp_drains(input) } else { Vec::new() };
     let backends = targets.iter().map(|target| target.backend);
     let agents: BTreeSet<IpAddr> =
         backends.filter(|backend| !drains.is_empty() && input.agents.contains(backend)).collect();
@@ -45,6 +47,16 @@ pub fn settings(input: &BalancerInput, vips: &[VipRef], targets: &[TargetRef]) -
         end_ports: ports.filter_map(|(position, port)| Some((position, port.end_port?))).collect(),
         drains,
         agents: agents.into_iter().collect(),
+    }
+}
+
+pub fn service_settings(input: &BalancerInput) -> ServiceSettings {
+    let balancer = input.balancer;
+    let needs_size = !input.balances && balancer.options.service.is_some() && !input.drains.is_empty();
+    ServiceSettings {
+        without_tunnel: balancer.options.tunnel == Tunnel::None,
+        health_port: input.health_port,
+        slots: if needs_size { balancer.slots } else { 0 },
     }
 }
 

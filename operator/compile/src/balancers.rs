@@ -3,20 +3,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use sluice_abi::{Address, MAX_BALANCERS, MAX_SLOTS, NO_TARGET, Vip as VipEntry, VipKey};
+use sluice_abi::{Address, MAX_BALANCERS, MAX_RING_SLOTS, MAX_SLOTS, NO_TARGET, Vip as VipEntry, VipKey};
 use sluice_balance::{Ring, Vip, draining_backends};
 use sluice_plan::{BalancerPart, BalancerTables, TargetRef, VipRef};
 use sluice_policy::{Balancer, ObjectRef};
 
-use crate::balancer_settings::{health_check, settings};
+use crate::balancer_settings::{health_check, service_settings, settings};
 use crate::encode::bytes;
 use crate::error::CompileError;
 use crate::flatten::interfaces;
 use crate::input::BalancerInput;
 use crate::spec_hash::balancer_ref;
-
-/// Most ring slots of all virtual addresses on one node (4 bytes each).
-pub const MAX_RING_SLOTS: usize = 1 << 22;
 
 /// Compiles the balancers of a class. `entries` is the number of counters that the filters take.
 pub fn balancers(
@@ -77,6 +74,7 @@ impl Tables {
             interfaces: interfaces(&balancer.interfaces),
             check: health_check(balancer),
             settings: settings(input, &vips, &targets),
+            service: service_settings(input),
             vips,
             targets,
         }

@@ -31,6 +31,8 @@ pub struct BalancerInput<'a> {
     pub unhealthy: BTreeSet<IpAddr>,
     /// Backends whose agent returns the packets of connections that they do not have.
     pub agents: BTreeSet<IpAddr>,
+    /// See [`ServiceSettings::health_port`](sluice_plan::ServiceSettings::health_port).
+    pub health_port: u16,
 }
 
 impl<'a> BalancerInput<'a> {
@@ -38,7 +40,7 @@ impl<'a> BalancerInput<'a> {
     pub fn steady(balancer: &'a Balancer, balances: bool, rings: &'a Rings) -> BalancerInput<'a> {
         static NO_DRAINS: Drains = Drains::new();
         let (unhealthy, agents) = (BTreeSet::new(), BTreeSet::new());
-        BalancerInput { balancer, balances, rings, drains: &NO_DRAINS, unhealthy, agents }
+        BalancerInput { balancer, balances, rings, drains: &NO_DRAINS, unhealthy, agents, health_port: 0 }
     }
 
     pub(crate) fn drains_of(&self, vip: Vip) -> &'a [Drain] {

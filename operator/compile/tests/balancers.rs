@@ -147,8 +147,14 @@ fn the_options_of_a_service_reach_its_settings() {
 fn draining(backends: &[(&str, u16)], balances: bool) -> Balancers {
     let (before, none) = (balancer("web", &["203.0.113.10"], &[("192.0.2.1", 1)]), BTreeSet::new());
     let after = balancer("web", &["203.0.113.10"], backends);
-    let (rings, drains) =
-        advance(&repair_all(&Rings::new(), &before, &none), &Drains::new(), &after, &none, 0);
+    let (rings, drains) = advance(
+        &repair_all(&Rings::new(), &before, &none),
+        &Drains::new(),
+        &after,
+        &none,
+        &Default::default(),
+        0,
+    );
     let agents = [ip("192.0.2.1"), ip("198.51.100.1")].into();
     let input = BalancerInput { drains: &drains, agents, ..BalancerInput::steady(&after, balances, &rings) };
     compile(&ClassInput { balancers: vec![input], ..ClassInput::default() }).unwrap().balancers
@@ -218,13 +224,14 @@ fn what_a_node_cannot_hold_names_the_balancer_that_goes_over() {
     assert!(matches!(&error, CompileError::TooManyCounters { .. }), "{error}");
     assert!(error.to_string().starts_with("XdpLoadBalancer/default/b-wide: "), "{error}");
 
-    let many: Vec<Balancer> =
-        (0..257).map(|number| balancer(&format!("{number:03}"), &["203.0.113.1"], &[])).collect();
+    let many: Vec<Balancer> = (0..=sluice_abi::MAX_BALANCERS)
+        .map(|number| balancer(&format!("{number:04}"), &["203.0.113.1"], &[]))
+        .collect();
     let inputs: Vec<(&Balancer, bool, &[&str])> =
         many.iter().map(|balancer| (balancer, false, &[] as &[&str])).collect();
     let error = plan_of(&inputs).unwrap_err();
     assert!(
-        matches!(&error, CompileError::TooManyBalancers { object, .. } if object.name == "256"),
+        matches!(&error, CompileError::TooManyBalancers { object, .. } if object.name == "4096"),
         "{error}"
     );
 
@@ -238,11 +245,12 @@ fn what_a_node_cannot_hold_names_the_balancer_that_goes_over() {
 
 #[test]
 fn the_youngest_balancer_is_the_one_over_a_limit() {
-    let mut many: Vec<Balancer> =
-        (0..257).map(|number| balancer(&format!("{number:03}"), &["203.0.113.1"], &[])).collect();
+    let mut many: Vec<Balancer> = (0..=sluice_abi::MAX_BALANCERS)
+        .map(|number| balancer(&format!("{number:04}"), &["203.0.113.1"], &[]))
+        .collect();
     many[7].created += 1;
     let inputs: Vec<(&Balancer, bool, &[&str])> =
         many.iter().map(|balancer| (balancer, false, &[] as &[&str])).collect();
     let error = plan_of(&inputs).unwrap_err();
-    assert!(error.to_string().starts_with("XdpLoadBalancer/default/007: "), "{error}");
+    assert!(error.to_string().starts_with("XdpLoadBalancer/default/0007: "), "{error}");
 }

@@ -8,9 +8,12 @@ use ipnet::IpNet;
 use sluice_admit::{BackendError, Claim};
 use sluice_policy::Balancer;
 
+use crate::capacity::fits_within;
 use crate::desired::Desired;
 use crate::entry::IndexEntry;
+use crate::node::KnownNode;
 use crate::service::{ResolvedService, ResolvedServices, ServiceKey};
+use crate::service_backends::{any_nodes, ring_size};
 use crate::state::IndexState;
 
 /// The versions of one balancer with their backends.
@@ -18,6 +21,8 @@ pub(crate) struct ResolvedBalancer<'a> {
     pub uid: &'a str,
     pub newest: Result<Cow<'a, Balancer>, BackendError>,
     active: Option<Cow<'a, Balancer>>,
+    /// The active version with the backends of the last committed plans.
+    pub committed: Option<&'a Balancer>,
 }
 
 impl ResolvedBalancer<'_> {
@@ -26,12 +31,21 @@ impl ResolvedBalancer<'_> {
         let active = self.active.as_deref();
         Some(Claim { newest: self.newest.as_deref().ok().or(active)?, active })
     }
+
+    /// Returns the claim of a balancer that may not grow. It still follows its endpoints if that takes no more room.
+    pub fn claim_without_growth(&self) -> Option<Claim<'_>> {
+        let committed = self.committed?;
+        let version =
+            self.active.as_deref().filter(|active| fits_within(active, committed)).unwrap_or(committed);
+        Some(Claim { newest: version, active: Some(version) })
+    }
 }
 
 pub(crate) fn resolve_balancers<'a>(
     state: &'a IndexState,
     desired: &Desired,
     services: &ResolvedServices,
+    agents: &[KnownNode],
 ) -> Vec<ResolvedBalancer<'a>> {
     let claims: Vec<_> = state.entries.values().filter_map(|entry| Some((entry, entry.claim()?))).collect();
     if claims.is_empty() {
@@ -42,7 +56,7 @@ pub(crate) fn resolve_balancers<'a>(
         .flat_map(|(name, node)| node.pod_ranges.iter().map(move |range| (range.trunc(), name)))
         .collect();
     let lengths = pod_ranges.keys().map(IpNet::prefix_len).collect();
-    let resolver = Resolver { state, desired, services, pod_ranges, lengths };
+    let resolver = Resolver { state, desired, services, agents, pod_ranges, lengths };
     claims.into_iter().map(|(entry, claim)| resolver.resolve(entry, claim)).collect()
 }
 
@@ -50,6 +64,7 @@ struct Resolver<'a> {
     state: &'a IndexState,
     desired: &'a Desired,
     services: &'a ResolvedServices,
+    agents: &'a [KnownNode<'a>],
     /// The node of each pod range.
     pod_ranges: BTreeMap<IpNet, &'a String>,
     /// The prefix lengths in `pod_ranges`.
@@ -62,38 +77,54 @@ impl Resolver<'_> {
         entry: &'a IndexEntry,
         Claim { newest, active }: Claim<'a>,
     ) -> ResolvedBalancer<'a> {
-        let resolved = match (self.with_backends(newest, entry.generated), active) {
+        let resolved = match (self.with_backends(newest, entry), active) {
             // An operator restart must change neither the backends nor the status.
             (Err(BackendError::Unread { .. }), Some(active)) if active.object == newest.object => {
                 Ok(Cow::Borrowed(active))
             }
             (resolved, _) => resolved,
         };
+        let committed = active;
         // While a newer version is rejected, the active one still follows its Service's endpoints.
         let active = active.map(|active| match self.service(active) {
-            Ok(Some((_, service))) => {
-                Cow::Owned(Balancer { backends: service.backends.clone(), ..active.clone() })
-            }
+            Ok(Some((_, service))) => Cow::Owned(self.with_nodes(active, entry, service)),
             Ok(None) | Err(_) => Cow::Borrowed(active),
         });
-        ResolvedBalancer { uid: &entry.uid, newest: resolved, active }
+        ResolvedBalancer { uid: &entry.uid, newest: resolved, active, committed }
     }
 
     fn with_backends<'a>(
         &self,
         balancer: &'a Balancer,
-        generated: bool,
+        entry: &IndexEntry,
     ) -> Result<Cow<'a, Balancer>, BackendError> {
         let Some((key, service)) = self.service(balancer)? else {
             return self.check_not_pods(balancer).map(|()| Cow::Borrowed(balancer));
         };
         // The Service controller keeps a generated balancer and its Service consistent, but writes one after the other.
-        if !generated {
+        if !entry.generated {
             check_matches(balancer, &key, service)?;
         }
-        let mut resolved = Balancer { backends: service.backends.clone(), ..balancer.clone() };
+        let mut resolved = self.with_nodes(balancer, entry, service);
         resolved.options.client_affinity |= service.client_affinity;
         Ok(Cow::Owned(resolved))
+    }
+
+    /// Fills in the backends. A generated balancer's ring grows with them, and never shrinks, because that would move connections.
+    fn with_nodes(&self, balancer: &Balancer, entry: &IndexEntry, service: &ResolvedService) -> Balancer {
+        let backends = match service.any_nodes.filter(|_| service.backends.is_empty()) {
+            Some(count) => {
+                let selected = self.agents.iter().filter(|node| balancer.nodes.matches(node.labels));
+                let address =
+                    |node: &KnownNode| self.desired.nodes.as_ref()?.get(node.name)?.internal_address;
+                any_nodes(&entry.uid, selected.filter_map(address).collect(), count)
+            }
+            None => service.backends.clone(),
+        };
+        let grown =
+            ring_size(backends.len()).max(entry.active_balancer.as_ref().map_or(0, |active| active.slots));
+        let slots = if entry.generated { balancer.slots.max(grown) } else { balancer.slots };
+        Balancer { backends, slots, ..balancer.clone() }
     }
 
     /// Returns `None` for a balancer with static backends.

@@ -15,6 +15,7 @@ use crate::desired::ObjectKey;
 use crate::missing_agents::MissingAgent;
 use crate::node::{Capabilities, KnownNode};
 use crate::selector_index::SelectorIndex;
+use crate::service::ServiceFacts;
 use crate::sets::SetReferenceError;
 use crate::version_assignment::{Assigned, Versions};
 
@@ -38,12 +39,16 @@ pub struct Snapshot {
     pub expired_at: BTreeMap<String, i64>,
     /// The versions that would be in `filters` if they had not expired.
     pub expired: Vec<Arc<Filter>>,
+    /// Other versions of filters that nodes may still enforce.
+    pub earlier_filters: Vec<Arc<Filter>>,
     /// The version that each node is assigned during a rollout, by filter uid and node name.
     pub rolling: BTreeMap<String, BTreeMap<String, Assigned>>,
     /// Contents of address sets, by name.
     pub sets: BTreeMap<String, Arc<Contents>>,
     /// For each load balancer, the version that was granted its VIPs, even if it selects no node.
     pub balancers: Vec<Arc<Balancer>>,
+    /// See [`Snapshot::facts_of`].
+    pub service_facts: BTreeMap<String, ServiceFacts>,
     /// The reason why an object's newest version is not active, by uid. An earlier version may be in `balancers` or `filters`.
     /// Otherwise the whole object is omitted, because a partly configured service is worse for clients than none.
     pub rejected: BTreeMap<String, Rejection>,
@@ -64,6 +69,13 @@ pub struct Snapshot {
 }
 
 impl Snapshot {
+    /// Returns the facts of a balancer's Service, or the defaults for static backends.
+    pub fn facts_of(&self, balancer: &Balancer) -> ServiceFacts {
+        let key =
+            balancer.options.service.as_ref().map(|name| format!("{}/{name}", balancer.object.namespace));
+        key.and_then(|key| self.service_facts.get(&key)).copied().unwrap_or_default()
+    }
+
     /// Returns the nodes that have a filter for which `is_wanted` holds.
     pub fn nodes_with(&self, is_wanted: impl Fn(&Filter) -> bool) -> impl Iterator<Item = &String> {
         let classes =
@@ -79,6 +91,9 @@ pub enum Rejection {
     Claim(ClaimError),
     #[error("{0}")]
     Set(SetReferenceError),
+    /// A load balancer would exceed a limit of its nodes.
+    #[error("{0}")]
+    Limit(String),
 }
 
 impl Rejection {
@@ -87,6 +102,7 @@ impl Rejection {
         match self {
             Rejection::Claim(claim) => claim.reason(),
             Rejection::Set(_) => sluice_crds::reason::UNKNOWN_SET,
+            Rejection::Limit(_) => sluice_crds::reason::INVALID,
         }
     }
 }

@@ -2,6 +2,7 @@
 
 mod protections;
 mod rollouts;
+mod snapshot;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -9,21 +10,16 @@ use std::sync::Arc;
 
 use ipnet::IpNet;
 use sluice_address_set::AddressSet;
-use sluice_admit::{Taken, grant_claims};
-use sluice_policy::{Balancer, CLUSTER, Feed, Filter};
-use sluice_sets::{Contents, Resolution};
+use sluice_policy::{Balancer, Feed, Filter};
+use sluice_sets::Resolution;
 
-use crate::backends::{ResolvedBalancer, resolve_balancers};
-use crate::class::{self, Rejection, Snapshot};
 use crate::cluster_addresses;
 use crate::desired::{Desired, NodeObject, Object, ObjectKey, Problem};
 use crate::entry::IndexEntry;
-use crate::missing_agents::missing_agents;
 use crate::node::{KnownNode, Node};
-use crate::service::{ResolvedServices, resolve_services};
+use crate::service::{ResolvedServices, ServiceFacts, resolve_services};
 use crate::sets::{self, Feeds, Sets};
 use crate::state::IndexState;
-use crate::version_assignment::Versions;
 
 #[derive(Debug, Default)]
 pub struct Index {
@@ -147,6 +143,12 @@ impl Index {
             self.state.labels = desired.labels();
         }
         let services = std::mem::replace(&mut self.services, resolve_services(&desired));
+        if !self.services.is_empty() {
+            let facts =
+                self.services.iter().filter_map(|(key, service)| Some((key, service.as_ref()?.facts)));
+            let unusual = facts.filter(|(_, facts)| *facts != ServiceFacts::default());
+            self.state.service_facts = unusual.map(|(key, facts)| (key.to_string(), facts)).collect();
+        }
         let changed = sets_changed
             || services != self.services
             || before != self.state
@@ -246,6 +248,11 @@ impl Index {
         self.held_backends = held;
     }
 
+    /// Records the earlier versions of filters that the committed plans contain.
+    pub fn set_kept_filters<'a>(&mut self, filters: impl IntoIterator<Item = &'a Arc<Filter>>) {
+        self.state.kept_filters = filters.into_iter().map(|filter| Filter::clone(filter)).collect();
+    }
+
     pub fn remove_node(&mut self, name: &str) -> bool {
         self.state.nodes.remove(name).is_some()
     }
@@ -276,63 +283,6 @@ impl Index {
         self.resolve();
     }
 
-    pub fn snapshot(&self) -> Snapshot {
-        let nodes: Vec<_> = self.nodes().collect();
-        let entries = self.state.entries.values();
-        let pools = &self.state.fleet.address_pools;
-        let resolved = resolve_balancers(&self.state, &self.desired, &self.services);
-        let grants =
-            grant_claims(resolved.iter().filter_map(ResolvedBalancer::claim), pools, &self.taken(&nodes));
-        let mut rejected: BTreeMap<String, Rejection> = BTreeMap::new();
-        for (uid, why) in &grants.rejected {
-            rejected.insert((*uid).to_owned(), Rejection::Claim(why.clone()));
-        }
-        for (uid, why) in resolved.iter().filter_map(|one| Some((one.uid, one.newest.as_ref().err()?))) {
-            rejected.insert(uid.to_owned(), Rejection::Claim(why.clone().into()));
-        }
-        let known = self.sets.known(&self.state.entries);
-        let versions = |entry| {
-            let (usable, why) = sets::usable(entry, &known);
-            if let Some(why) = why {
-                rejected.insert(entry.uid.clone(), Rejection::Set(why));
-            }
-            Versions::of(entry, usable)
-        };
-        let filters: Vec<Versions> =
-            entries.clone().filter_map(versions).chain(self.derived_filters()).collect();
-        for protection in self.protections() {
-            let error = sets::check_never_drop(protection, &self.sets, &known);
-            rejected.extend(error.map(|error| (protection.object.uid.clone(), Rejection::Set(error))));
-        }
-        let balancer =
-            |entry: &IndexEntry| grants.granted.get(entry.uid.as_str()).map(|one| Arc::new((*one).clone()));
-        let balancers = entries.filter_map(balancer).collect();
-        let snapshot = class::snapshot(&filters, balancers, &self.held_backends, &nodes, self.sets.now);
-        let sets = self.sets.contents().map(|(name, found)| (name.clone(), found.clone()));
-        let unreadable = self.state.entries.iter().filter(|(_, entry)| entry.is_unreadable());
-        Snapshot {
-            fleet: self.state.fleet.clone(),
-            sets: sets.chain(self.cluster_set(&nodes)).collect(),
-            rejected,
-            unreadable: unreadable.map(|(key, entry)| (entry.uid.clone(), key.clone())).collect(),
-            missing_agents: missing_agents(self.missing_agents(), &snapshot.filters, &snapshot.balancers),
-            ..snapshot
-        }
-    }
-
-    /// Returns the built-in set if a mitigation or a filter uses it. Until the source has been read, the committed contents stay: without the
-    /// Node objects the set would lose its pod ranges.
-    fn cluster_set(&self, nodes: &[KnownNode]) -> Option<(String, Arc<Contents>)> {
-        let mut filters = self.state.entries.values().flat_map(IndexEntry::filters);
-        (!self.mitigations.is_empty() || filters.any(Filter::allows_cluster)).then(|| {
-            let restored = self.sets.restored_cluster.clone().filter(|_| !self.desired.synced);
-            let addresses = restored
-                .unwrap_or_else(|| cluster_addresses::addresses(&self.state.fleet, &self.desired, nodes));
-            let entries = addresses.len() as u64;
-            (CLUSTER.to_owned(), Arc::new(Contents::new(addresses, entries)))
-        })
-    }
-
     /// Returns the Kubernetes cluster's node addresses and pod ranges. `None` in directory mode.
     pub fn kubernetes_addresses(&self) -> Option<(Vec<IpNet>, Vec<IpNet>)> {
         cluster_addresses::nodes_and_pods(&self.state.fleet, &self.desired)
@@ -347,15 +297,6 @@ impl Index {
             };
             Some(KnownNode { name, node, labels })
         })
-    }
-
-    fn taken(&self, nodes: &[KnownNode]) -> Taken {
-        let IndexState { fleet, services, pods, .. } = &self.state;
-        let owned = pods.iter().chain(services).map(|(address, owner)| (*address, owner.clone()));
-        let endpoints = fleet.failsafe.control_endpoints.iter();
-        let control =
-            endpoints.map(|endpoint| (endpoint.address, format!("control endpoint {}", endpoint.port)));
-        owned.chain(control).chain(nodes.iter().flat_map(KnownNode::claims)).collect()
     }
 
     /// Removes objects that the source no longer has. If more than half of at least four objects, or of the policies among them,

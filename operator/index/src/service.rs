@@ -3,14 +3,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::net::IpAddr;
+use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
-use sluice_crds::{MAX_BACKENDS, MAX_WEIGHT, XdpLoadBalancer, protocol_number};
+use serde::{Deserialize, Serialize};
+use sluice_crds::{XdpLoadBalancer, protocol_number};
 use sluice_plan::Hash;
 use sluice_policy::Backend;
 
 use crate::desired::{Desired, NodeObject};
+use crate::service_backends::{nodes_with_endpoints, wanted_nodes};
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ServiceKey {
@@ -41,7 +44,8 @@ impl fmt::Display for ServiceKey {
     }
 }
 
-/// A Service's endpoints by node name. A node whose endpoints are all starting or stopping has zero counts.
+/// A Service's endpoints by node name. A node whose endpoints are all starting or stopping has zero counts. Endpoints without a node
+/// have the empty name.
 pub type Endpoints = BTreeMap<String, EndpointCounts>;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -81,6 +85,16 @@ pub fn service_ports(service: &Service) -> BTreeSet<(u8, u16)> {
     ports.collect()
 }
 
+/// The facts about a Service that plans and statuses need beside its balancer.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ServiceFacts {
+    /// `spec.healthCheckNodePort`, which only a Service with the policy Local has. Otherwise 0.
+    pub health_port: u16,
+    /// No endpoint takes new connections.
+    pub is_empty: bool,
+}
+
 /// Everything about a Service that affects a plan.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct ResolvedService {
@@ -89,7 +103,11 @@ pub(crate) struct ResolvedService {
     /// Protocol and port.
     pub ports: BTreeSet<(u8, u16)>,
     pub client_affinity: bool,
+    pub facts: ServiceFacts,
+    /// The nodes with endpoints. Empty if they do not matter, so that moving pods cause no plan.
     pub backends: Vec<Backend>,
+    /// With the policy Cluster, the number of nodes to use if the backends do not follow the pods.
+    pub any_nodes: Option<usize>,
 }
 
 /// The Services that balancers name. The value is `None` if the Service does not exist. An unread Service has no entry.
@@ -99,18 +117,36 @@ pub(crate) fn resolve_services(desired: &Desired) -> ResolvedServices {
     let (Some(services), Some(nodes)) = (&desired.service_objects, &desired.nodes) else {
         return ResolvedServices::new();
     };
+    let balancers = desired.objects.values().filter_map(|object| object.balancer());
+    let written: BTreeSet<ServiceKey> =
+        balancers.filter(|one| generated_for(one).is_none()).filter_map(ServiceKey::named_by).collect();
     let resolve = |(key, endpoints): (&ServiceKey, &Endpoints)| {
-        (
-            key.clone(),
-            services.get(key).map(|service| ResolvedService::new(service, backends(endpoints, nodes))),
-        )
+        let resolve =
+            |service: &Arc<Service>| ResolvedService::new(service, endpoints, nodes, written.contains(key));
+        (key.clone(), services.get(key).map(resolve))
     };
     desired.endpoints.iter().map(resolve).collect()
 }
 
 impl ResolvedService {
-    fn new(service: &Service, backends: Vec<Backend>) -> ResolvedService {
+    /// A user's balancer follows the pods under both policies, because its own nodes need not run kube-proxy.
+    fn new(
+        service: &Service,
+        endpoints: &Endpoints,
+        nodes: &BTreeMap<String, NodeObject>,
+        has_own_balancer: bool,
+    ) -> ResolvedService {
         let spec = service.spec.iter();
+        let local =
+            service.spec.as_ref().filter(|spec| spec.external_traffic_policy.as_deref() == Some("Local"));
+        let serving = endpoints.iter().filter(|(_, counts)| counts.ready + counts.terminating > 0);
+        let facts = ServiceFacts {
+            health_port: local
+                .and_then(|spec| spec.health_check_node_port?.try_into().ok())
+                .unwrap_or_default(),
+            is_empty: !serving.into_iter().any(|(node, _)| local.is_none() || nodes.contains_key(node)),
+        };
+        let follows_pods = local.is_some() || has_own_balancer;
         let external = spec.clone().flat_map(|spec| &spec.external_ips).flatten();
         ResolvedService {
             addresses: external
@@ -119,30 +155,9 @@ impl ResolvedService {
                 .collect(),
             ports: service_ports(service),
             client_affinity: spec.flat_map(|spec| &spec.session_affinity).any(|kind| kind == "ClientIP"),
-            backends,
+            facts,
+            backends: if follows_pods { nodes_with_endpoints(endpoints, nodes) } else { Vec::new() },
+            any_nodes: local.is_none().then(|| wanted_nodes(endpoints)),
         }
     }
-}
-
-/// Returns one backend for each node with endpoints, sorted by address. Like kube-proxy, it falls back to terminating endpoints
-/// if none is ready.
-fn backends(endpoints: &Endpoints, nodes: &BTreeMap<String, NodeObject>) -> Vec<Backend> {
-    let address = |name: &String| nodes.get(name)?.internal_address;
-    let located = endpoints.iter().filter_map(|(name, counts)| Some((address(name)?, counts)));
-    let any_ready = located.clone().any(|(_, counts)| counts.ready > 0);
-    let mut totals = BTreeMap::<IpAddr, u32>::new();
-    for (address, counts) in located {
-        *totals.entry(address).or_default() += if any_ready { counts.ready } else { counts.terminating };
-    }
-    let limit = u32::from(MAX_WEIGHT);
-    let largest = totals.values().copied().fold(limit, u32::max);
-    let weight = |count: u32| u16::try_from((count * limit).div_ceil(largest)).unwrap_or(MAX_WEIGHT);
-    let mut backends: Vec<Backend> =
-        totals.into_iter().map(|(address, count)| Backend { address, weight: weight(count) }).collect();
-    if backends.len() > MAX_BACKENDS {
-        backends.sort_by_key(|backend| std::cmp::Reverse(backend.weight));
-        backends.truncate(MAX_BACKENDS);
-        backends.sort_by_key(|backend| backend.address);
-    }
-    backends
 }

@@ -10,10 +10,12 @@ use std::net::IpAddr;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use sluice_plan::{Fleet, Hash};
+use sluice_policy::Filter;
 
 use crate::desired::ObjectKey;
 use crate::entry::{IndexEntry, uid_by_name};
 use crate::node::Node;
+use crate::service::ServiceFacts;
 
 const STRING_KEYS: &str = "the index has string keys only";
 
@@ -36,6 +38,12 @@ pub struct IndexState {
     pub services: BTreeMap<IpAddr, String>,
     /// The pod addresses that lie within an address pool, and their owners.
     pub pods: BTreeMap<IpAddr, String>,
+    /// By `NAMESPACE/NAME`, the facts of each Service that has other than the default ones.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) service_facts: BTreeMap<String, ServiceFacts>,
+    /// The earlier versions of filters that some nodes keep because they cannot load the newest.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) kept_filters: Vec<Filter>,
     /// The number of objects in an unconfirmed mass deletion. They stay active until a user confirms it.
     pub mass_deletion: Option<usize>,
     /// The last generations of objects that were deleted from a directory, oldest first. A recreated object has the same uid and

@@ -85,11 +85,31 @@ fn nodes_are_weighted_by_their_endpoints() {
         (&[(1, 0, 0), (2, 0, 2)], "192.0.2.1*0 192.0.2.2*2"),
         (&[(1, 1024, 0), (2, 512, 0), (10, 1, 0)], "192.0.2.1*256 192.0.2.2*128 192.0.2.10*1"),
         (&[(1, 0, 1), (99, 1, 0)], "192.0.2.1*1"),
+        (&[(1, 0, 0), (2, 0, 0)], "192.0.2.1*1 192.0.2.2*1"),
         (&[], ""),
     ] {
         let planned = plan(&mut Index::default(), cluster(&[front()], Some(shop()), endpoints));
         assert_eq!(planned, (expected.to_owned(), String::new()));
     }
+}
+
+#[test]
+fn with_the_policy_cluster_a_generated_balancer_uses_the_nodes_whatever_the_pods_do() {
+    let mut generated = balancer(&sluice_index::generated_name("shop", "uid"), 1, VIP, 80);
+    generated["metadata"]["ownerReferences"] =
+        json!([{"apiVersion": "v1", "kind": "Service", "name": "shop", "uid": "uid"}]);
+    let mut index = Index::default();
+    for name in ["node-1", "node-2"] {
+        index.set_node(name, sluice_index::Node::default());
+    }
+    // Node 10 has no agent, and node 99 does not exist.
+    for endpoints in [&[(1, 3, 0)][..], &[(10, 1, 0)], &[(99, 1, 0)], &[]] {
+        let planned = plan(&mut index, cluster(&[generated.clone()], Some(shop()), endpoints));
+        assert_eq!(planned.0, "192.0.2.1*1 192.0.2.2*1");
+    }
+    let mut local = shop();
+    local["spec"]["externalTrafficPolicy"] = json!("Local");
+    assert_eq!(plan(&mut index, cluster(&[generated], Some(local), &[(2, 3, 0)])).0, "192.0.2.2*3");
 }
 
 #[test]

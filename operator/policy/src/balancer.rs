@@ -42,6 +42,8 @@ pub enum Tunnel {
     #[default]
     Ipip,
     Gue,
+    /// The receiving node hands the packet to its own kube-proxy.
+    None,
 }
 
 /// How long a backend keeps its flows after their ring slot has moved. Zero moves them at once.

@@ -76,6 +76,8 @@ pub struct HealthVotes {
     reports: BTreeMap<String, BackendVotes>,
     /// By balancer uid, the backends whose own node does not run the balancer, each with the reason.
     refusals: BTreeMap<String, BTreeMap<IpAddr, String>>,
+    /// The uids of the balancers for which some node is still running a first check.
+    checking: BTreeSet<String>,
     pub unhealthy: Unhealthy,
 }
 
@@ -114,7 +116,17 @@ impl HealthVotes {
         for (uid, refused) in &refusals {
             unhealthy.entry(uid.clone()).or_default().extend(refused.keys());
         }
-        HealthVotes { reports, refusals, unhealthy }
+        let states =
+            registry.nodes().values().filter(|node| node.connected).flat_map(|node| node.services.values());
+        let checking =
+            states.filter(|state| state.is_checking).map(|state| state.policy_uid.clone()).collect();
+        HealthVotes { reports, refusals, checking, unhealthy }
+    }
+
+    /// Whether nodes are checking a balancer's backends, and none has a result yet except for itself.
+    pub fn awaits_first_check(&self, uid: &str) -> bool {
+        self.checking.contains(uid)
+            && self.reports.get(uid).is_none_or(|votes| votes.values().all(|vote| vote.all < 2))
     }
 
     /// Returns whether a backend is healthy, and the reason if it is not. Returns `None` before any node has reported on it.
@@ -158,7 +170,10 @@ fn checked(class: &Class) -> impl Iterator<Item = &Balancer> {
 }
 
 /// Returns the backends in the spec, and those that have left it and may still have connections.
-fn all_backends<'a>(snapshot: &'a Snapshot, balancer: &'a Balancer) -> impl Iterator<Item = IpAddr> + 'a {
+pub(super) fn all_backends<'a>(
+    snapshot: &'a Snapshot,
+    balancer: &'a Balancer,
+) -> impl Iterator<Item = IpAddr> + 'a {
     let leaving = snapshot.leaving_backends.get(&balancer.object.uid).into_iter().flatten().copied();
     balancer.backends.iter().map(|backend| backend.address).chain(leaving)
 }

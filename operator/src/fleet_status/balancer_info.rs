@@ -6,13 +6,22 @@ use std::net::IpAddr;
 use sluice_balance::Drains;
 use sluice_crds::BackendHealth;
 use sluice_policy::Balancer;
-use sluice_status::{BackendInfo, BalancerInfo};
+use sluice_status::{Announcers, BackendInfo, BalancerInfo, NodeRegistry};
 
 use super::backend_health::{HealthVotes, unserved};
+use super::service_reports::reports;
 use crate::planner::FleetPlan;
 
-pub fn balancer_info(balancer: &Balancer, fleet_plan: &FleetPlan, votes: &HealthVotes) -> BalancerInfo {
+pub fn balancer_info(
+    balancer: &Balancer,
+    fleet_plan: &FleetPlan,
+    votes: &HealthVotes,
+    registry: &NodeRegistry,
+    announcers: &Announcers,
+) -> BalancerInfo {
     let uid = &balancer.object.uid;
+    let is_service = balancer.options.service.is_some();
+    let proxy_failures = proxy_failures(balancer, fleet_plan, registry);
     let info = |address: IpAddr, drains_until: Option<i64>| {
         let (health, message) = match votes.of(uid, address) {
             Some((true, message)) => (BackendHealth::Healthy, message),
@@ -20,8 +29,12 @@ pub fn balancer_info(balancer: &Balancer, fleet_plan: &FleetPlan, votes: &Health
             None if balancer.is_checked() => (BackendHealth::Unknown, String::new()),
             None => (BackendHealth::Healthy, String::new()),
         };
+        if let Some(failure) = proxy_failures.get(&address).filter(|_| health != BackendHealth::Unhealthy) {
+            return BackendInfo { address, health: BackendHealth::Unhealthy, message: failure.clone() };
+        }
         let backend = BackendInfo { address, health, message };
         match drains_until {
+            Some(_) if is_service => backend.draining_until_idle(),
             Some(deadline) => backend.draining(deadline),
             None => backend,
         }
@@ -35,7 +48,13 @@ pub fn balancer_info(balancer: &Balancer, fleet_plan: &FleetPlan, votes: &Health
             info(backend.address, deadlines.remove(&backend.address).filter(|_| backend.weight == 0))
         })
         .collect();
-    let has_no_endpoints = balancer.backends.iter().all(|backend| backend.weight == 0);
+    let has_no_endpoints = fleet_plan.snapshot.facts_of(balancer).is_empty;
+    let mut weighted = balancer.backends.iter().filter(|backend| backend.weight > 0);
+    let is_proxy_down = weighted.all(|backend| proxy_failures.contains_key(&backend.address));
+    // A node that cannot use the tunnel hands a Service's packets to its own kube-proxy, or leaves the VIP to other nodes.
+    let needs_tunnel = !is_service || balancer.health_check.is_some();
+    // A load balancer that was refused its addresses must not show the announcements of their owner.
+    let vips = if fleet_plan.rings.contains_key(uid) { &balancer.addresses[..] } else { &[] };
     BalancerInfo {
         ports: balancer.ports.iter().map(|port| port.name.clone()).collect(),
         backends,
@@ -43,8 +62,31 @@ pub fn balancer_info(balancer: &Balancer, fleet_plan: &FleetPlan, votes: &Health
         checked: balancer.is_checked(),
         unserved: fleet_plan.rings.get(uid).map(unserved).unwrap_or_default(),
         empty_service: balancer.options.service.clone().filter(|_| has_no_endpoints),
-        failing: votes.failing_in_use(balancer),
+        failing: votes.failing_in_use(balancer).filter(|_| needs_tunnel),
+        awaits_tunnel_check: !needs_tunnel && votes.awaits_first_check(uid),
+        lacks_tunnel: !needs_tunnel && votes.failing_in_use(balancer).is_some(),
+        proxy_failure: proxy_failures.values().next().filter(|_| is_proxy_down).cloned(),
+        announcers: announcers.nodes(vips),
+        conflict: announcers.conflict(vips),
     }
+}
+
+/// Returns the failure of each weighted backend whose kube-proxy takes no new connections. A cluster in which no node has ever seen
+/// kube-proxy uses a replacement.
+fn proxy_failures(
+    balancer: &Balancer,
+    fleet_plan: &FleetPlan,
+    registry: &NodeRegistry,
+) -> BTreeMap<IpAddr, String> {
+    let reports = reports(&fleet_plan.snapshot, registry, balancer);
+    let weighted = balancer.backends.iter().filter(|backend| backend.weight > 0);
+    let states: Vec<_> = weighted.map(|backend| (backend.address, reports.get(&backend.address))).collect();
+    if states.iter().all(|(_, state)| state.is_some_and(|state| state.proxy_is_absent)) {
+        return BTreeMap::new();
+    }
+    let failures =
+        states.into_iter().filter_map(|(address, state)| Some((address, state?.proxy_failure.clone())));
+    failures.filter(|(_, failure)| !failure.is_empty()).collect()
 }
 
 /// Returns the time at which each draining backend loses its last slot.

@@ -11,7 +11,8 @@ use sluice_plan::Epoch;
 use sluice_policy::{Balancer, Filter, ListRef};
 use sluice_sets::Unresolved;
 use sluice_status::{
-    BalancerInfo, Detail, FeedInfo, FilterInfo, ProtectionInfo, SetInfo, SetSize, StatusInput,
+    Announcers, BalancerInfo, Detail, FeedInfo, FilterInfo, NodeRegistry, ProtectionInfo, SetInfo, SetSize,
+    StatusInput,
 };
 
 use super::backend_health::HealthVotes;
@@ -35,6 +36,8 @@ pub struct InputBuilder<'a> {
     fleet_plan: &'a FleetPlan,
     expected: &'a ExpectedState,
     votes: &'a HealthVotes,
+    registry: &'a NodeRegistry,
+    announcers: &'a Announcers<'a>,
     protection: ProtectionState<'a>,
     /// The versions that the plans contain, by uid.
     filters: BTreeMap<&'a str, &'a Filter>,
@@ -47,12 +50,24 @@ impl<'a> InputBuilder<'a> {
         fleet_plan: &'a FleetPlan,
         expected: &'a ExpectedState,
         votes: &'a HealthVotes,
+        registry: &'a NodeRegistry,
+        announcers: &'a Announcers<'a>,
         protection: ProtectionState<'a>,
     ) -> InputBuilder<'a> {
         let Snapshot { balancers, filters, .. } = &fleet_plan.snapshot;
         let filters = filters.iter().map(|one| (one.object.uid.as_str(), one.as_ref())).collect();
         let balancers = balancers.iter().map(|one| (one.object.uid.as_str(), one.as_ref())).collect();
-        InputBuilder { index, fleet_plan, expected, votes, protection, filters, balancers }
+        InputBuilder {
+            index,
+            fleet_plan,
+            expected,
+            votes,
+            registry,
+            announcers,
+            protection,
+            filters,
+            balancers,
+        }
     }
 
     /// Returns the object's input, without its rollout, and the names of its counters. `wall` is in Unix milliseconds.
@@ -159,7 +174,7 @@ impl<'a> InputBuilder<'a> {
                 active.map(|one| one.object.generation).filter(|active| *active != entry.generation);
             let balancer = active.unwrap_or(newest);
             input.hash = Some(balancer_hash(balancer));
-            info = balancer_info(balancer, self.fleet_plan, self.votes);
+            info = balancer_info(balancer, self.fleet_plan, self.votes, self.registry, self.announcers);
             counters = counters::of_balancer(balancer);
         }
         input.rejection = rejection(entry, self.fleet_plan, input.active_generation);

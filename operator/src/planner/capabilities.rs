@@ -60,7 +60,7 @@ impl MissingCapability {
         MissingCapability { uid: uid.to_owned(), reason: reason::UNKNOWN_SCHEMA, message }
     }
 
-    fn to_pair(&self) -> (String, String) {
+    pub fn to_pair(&self) -> (String, String) {
         (self.reason.to_owned(), self.message.clone())
     }
 }
@@ -109,6 +109,19 @@ pub fn missing_capability(
         .or_else(prefixes)
         .or_else(contents)
         .or_else(balancer)
+        .or_else(|| too_many_balancers(class, node.format()))
+}
+
+/// Names the youngest load balancer if an agent of release 0.3.0 or earlier would reject the plan for their number.
+fn too_many_balancers(class: &Class, format: Format) -> Option<MissingCapability> {
+    const LIMIT: usize = 256;
+    let (reason, lack) = lack_of(Section::Services, format).filter(|_| class.balancers.len() > LIMIT)?;
+    let youngest = class.balancers.iter().max_by_key(|chosen| chosen.balancer.created)?;
+    let ObjectRef { kind, namespace, name, uid, .. } = &youngest.balancer.object;
+    let message = format!(
+        "{kind}/{namespace}/{name}: more than {LIMIT} load balancers need {lack}: upgrade the agent, or select other nodes"
+    );
+    Some(MissingCapability { uid: uid.clone(), reason, message })
 }
 
 pub fn reads_balancing(format: Format) -> bool {

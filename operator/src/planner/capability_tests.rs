@@ -1,5 +1,6 @@
 //! Tests of planning for nodes that lack the capabilities for their class's full plan.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use serde_json::{Value, json};
@@ -47,8 +48,13 @@ impl Operator {
     }
 
     pub(super) fn plan_snapshot(&mut self, snapshot: Snapshot) {
-        let fleet_plan = plan(snapshot, &self.agreed, &self.unhealthy);
+        let fleet_plan = plan(
+            snapshot,
+            &self.agreed,
+            &BackendStates { unhealthy: self.unhealthy.clone(), ..BackendStates::default() },
+        );
         self.index.set_active(fleet_plan.active_balancers(), fleet_plan.active_filters());
+        self.index.set_kept_filters(fleet_plan.kept_filters.values());
         let (classes, sets) = fleet_plan.fleet(&self.agreed);
         let plan = |plan: ClassPlan| Plan { sets: plan.sets, ..Plan::new(plan.plan) };
         self.agreed.classes = Arc::new(classes.into_iter().map(|(key, class)| (key, plan(class))).collect());
@@ -160,7 +166,7 @@ fn what_a_node_never_had_is_left_out_there_and_nothing_else() {
 }
 
 #[test]
-fn a_node_that_had_an_earlier_version_keeps_its_plan_until_it_can_take_a_newer_one() {
+fn a_node_keeps_the_earlier_version_of_only_the_filter_that_it_cannot_load() {
     let mut operator = Operator::with(&[("new", ALL), ("old", OLD_KERNEL)]);
     operator.save(&[filter("edge", "Xdp", 1), filter("more", "Xdp", 1)]);
     assert_eq!((operator.planned.classes.len(), operator.planned.degraded.len()), (1, 0), "compiled once");
@@ -170,12 +176,12 @@ fn a_node_that_had_an_earlier_version_keeps_its_plan_until_it_can_take_a_newer_o
     for generation in 2..4 {
         operator.save(&[marks.clone(), filter("more", "Xdp", generation)]);
         assert_eq!(operator.has("new"), Some(vec!["edge 2".to_owned(), format!("more {generation}")]));
-        assert_eq!(operator.has("old"), names(&["edge 1", "more 1"]), "without it the node would be open");
+        assert_eq!(operator.has("old"), Some(vec!["edge 1".to_owned(), format!("more {generation}")]));
     }
     let (reason, message) = operator.withheld("old", "edge").expect("refused");
     assert_eq!(reason, "MarksRefused");
     assert!(message.contains("remove the Mark rules, or select other nodes"), "{message}");
-    assert_eq!(operator.withheld("old", "more"), Some((reason, message)), "and this is why it has no newer");
+    assert_eq!(operator.withheld("old", "more"), None);
     operator.greet("old", ALL);
     operator.plan();
     assert_eq!(operator.has("old"), names(&["edge 2", "more 3"]));
@@ -322,11 +328,12 @@ fn what_is_in_force_is_not_pushed_out_by_what_comes_before_it() {
     objects.insert(0, filter("a", "Xdp", 1));
     operator.save(&objects);
     assert_eq!(operator.has("new").expect("a plan")[63], "f-63 1");
-    for name in ["a", "f-63"] {
-        let (reason, message) = operator.withheld("new", name).expect("withheld");
-        assert_eq!(reason, "Invalid", "{name}");
-        assert!(message.starts_with("XdpFilter/f-63: brings the node to 65 filters"), "{message}");
-    }
+    let (reason, message) = operator.withheld("new", "a").expect("withheld");
+    assert_eq!((reason.as_str(), operator.withheld("new", "f-63")), ("Invalid", None));
+    assert!(message.starts_with("XdpFilter/a: does not fit") && message.contains("65 filters"), "{message}");
+    objects[5] = filter("f-04", "Xdp", 2);
+    operator.save(&objects);
+    assert_eq!(operator.has("new").expect("a plan")[4], "f-04 2", "the other filters follow their edits");
 }
 
 #[test]
@@ -390,7 +397,7 @@ fn what_the_encoding_before_cannot_say_is_a_limit_of_its_agents() {
     assert!(message.contains("needs plan encoding 3, and this node's agent reads 2: upgrade"), "{message}");
     // One that has an earlier version goes on with it.
     operator.save(&[tried("edge", 1), filter("other", "Xdp", 1)]);
-    assert_eq!(operator.has("old"), names(&["edge 1"]));
+    assert_eq!(operator.has("old"), names(&["edge 1", "other 1"]));
     let keeps = operator.agreed.plan_of("old").expect("a plan").1;
     assert_eq!(operator.agreed.schema_of(keeps), 2);
 }

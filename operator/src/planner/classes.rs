@@ -14,7 +14,7 @@ use sluice_raft::{ClassKey, State};
 use super::capabilities::{DegradedPlan, MissingCapability, missing_capability, reads_balancing, weight};
 use super::encoded_plan::EncodedPlan;
 use super::expiry::expiries;
-use super::{AllDrains, AllRings, FleetPlan};
+use super::{AllDrains, AllRings, BackendStates, FleetPlan};
 
 /// Of nodes that are sent nothing: no plan has this key.
 const UNCHANGED: &str = "as-they-are";
@@ -22,7 +22,7 @@ const UNCHANGED: &str = "as-they-are";
 pub struct Planner<'a> {
     pub snapshot: &'a Snapshot,
     pub committed: &'a State,
-    pub unhealthy: &'a BTreeMap<String, BTreeSet<IpAddr>>,
+    pub backends: &'a BackendStates,
     pub rings: &'a AllRings,
     pub drains: &'a AllDrains,
     pub sampling: NodeSampling,
@@ -83,10 +83,13 @@ impl Planner<'_> {
         others
     }
 
-    /// What no node or such nodes cannot take is left out where no earlier version of it can be in force; a node where one
-    /// may be keeps all filters of its last good plan.
+    /// Leaves out the policies that these nodes cannot load. A node that already enforces one of them keeps that version.
     fn plan_degraded(&mut self, key: &str, class: &Class, capabilities: &Capabilities, nodes: &[&String]) {
         let Reduced { plan: less, missing: lacks, invalid } = self.reduce(class, capabilities);
+        let nodes = self.keep_earlier_versions(key, class, capabilities, nodes, &lacks);
+        if nodes.is_empty() {
+            return;
+        }
         self.fleet_plan.rejections.extend(invalid);
         let left_out: Vec<&str> = lacks.iter().map(|missing| missing.uid.as_str()).collect();
         let key = format!("{key}-without-{}", Hash::of(left_out.join(" ").as_bytes()).short());
@@ -101,7 +104,7 @@ impl Planner<'_> {
         let balancers = less.as_ref().filter(has_all).map(|(_, plan)| &plan.balancers);
         let lacks: Arc<[MissingCapability]> = lacks.into();
         let (mut known, mut kept) = (BTreeMap::new(), BTreeMap::new());
-        for &node in nodes {
+        for node in nodes {
             let less = encoded.as_ref().filter(|_| !self.may_have(node, &lacks, &mut known));
             let updates_balancers = match less {
                 Some(less) => {
@@ -114,6 +117,47 @@ impl Planner<'_> {
                 DegradedPlan { missing: lacks.clone(), keeps_previous: less.is_none(), updates_balancers };
             self.fleet_plan.degraded.insert(node.clone(), degraded);
         }
+    }
+
+    /// Plans for the nodes that enforce a version of a `lacking` policy. Returns the other nodes, and those for which that failed.
+    fn keep_earlier_versions<'n>(
+        &mut self,
+        key: &str,
+        class: &Class,
+        capabilities: &Capabilities,
+        nodes: &[&'n String],
+        lacking: &[MissingCapability],
+    ) -> Vec<&'n String> {
+        let (mut known, mut others, mut by_plan) = (BTreeMap::new(), Vec::new(), BTreeMap::new());
+        for &node in nodes {
+            match self.committed.plan_of(node).filter(|_| self.may_have(node, lacking, &mut known)) {
+                Some((_, plan)) => by_plan.entry(plan.hash).or_insert((plan, Vec::new())).1.push(node),
+                None => others.push(node),
+            }
+        }
+        for (committed, nodes) in by_plan.into_values() {
+            let Some(mixed) = self.mix_versions(class, capabilities, committed) else {
+                others.extend(nodes);
+                continue;
+            };
+            let encoded = self.encode(&mixed.class, &mixed.plan, capabilities.format());
+            let key = ClassKey(format!("{key}-as-{}", encoded.plan.hash.short()));
+            let invalid = mixed.refused.iter().filter(|(_, is_invalid)| *is_invalid);
+            self.fleet_plan
+                .rejections
+                .extend(invalid.map(|(missing, _)| (missing.uid.clone(), missing.to_pair())));
+            let earlier = mixed.earlier.into_iter();
+            self.fleet_plan.kept_filters.extend(
+                earlier.map(|filter| ((filter.object.uid.clone(), filter.object.generation), filter)),
+            );
+            let missing = mixed.refused.into_iter().map(|(missing, _)| missing).collect();
+            let degraded = DegradedPlan { missing, keeps_previous: false, updates_balancers: true };
+            for node in nodes {
+                self.assign(node, &key, &encoded);
+                self.fleet_plan.degraded.insert(node.clone(), degraded.clone());
+            }
+        }
+        others
     }
 
     /// Removes policies from a class until nodes with these capabilities can load it.
@@ -142,8 +186,8 @@ impl Planner<'_> {
         }
     }
 
-    /// The plan, if it compiled, and the first object that is too much.
-    fn first_missing<'p>(
+    /// Returns the plan if it compiled, and the first policy that the nodes cannot load.
+    pub(super) fn first_missing<'p>(
         &self,
         class: &Class,
         compiled: &'p Result<NodePlan, CompileError>,
@@ -224,7 +268,7 @@ impl Planner<'_> {
         self.snapshot.capabilities.get(node).copied().unwrap_or_default()
     }
 
-    fn compile(&self, class: &Class) -> Result<NodePlan, CompileError> {
+    pub(super) fn compile(&self, class: &Class) -> Result<NodePlan, CompileError> {
         // Only backends open tunnels, so a node that joins or leaves does not change the plans of all others.
         let tunnelling = class.balancers.iter().filter(|_| class.has_backends);
         let nodes =
@@ -246,7 +290,8 @@ impl Planner<'_> {
             balances: chosen.balances,
             rings: self.rings.get(uid).expect("rings were made for every balancer of the snapshot"),
             drains,
-            unhealthy: self.unhealthy.get(uid).cloned().unwrap_or_default(),
+            unhealthy: self.backends.unusable(uid),
+            health_port: self.snapshot.facts_of(&chosen.balancer).health_port,
             agents: if chosen.balances && !drains.is_empty() {
                 self.agents(&chosen.balancer)
             } else {

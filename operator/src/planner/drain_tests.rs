@@ -1,5 +1,6 @@
 //! Tests of planning for draining backends, also with agents that cannot read the `balancing` section.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use serde_json::{Value, json};

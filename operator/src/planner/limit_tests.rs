@@ -59,3 +59,29 @@ fn a_balancer_outlives_a_refused_claim_where_it_is_in_force() {
         assert_eq!(balances(&operator, "free"), ["shop"], "{address}");
     }
 }
+
+#[test]
+fn an_edit_that_exceeds_a_limit_affects_only_its_own_balancer() {
+    let mut operator = operator();
+    let fleet = Some(fleet());
+    operator.index.update(Arc::new(Desired { synced: true, partial: true, fleet, ..Desired::default() }));
+    let (mut greedy, shop) =
+        (balancer("web", "greedy", "203.0.113.11"), balancer("web", "shop", "203.0.113.10"));
+    operator.save(&[greedy.clone()]);
+    operator.save(&[greedy.clone(), shop.clone()]);
+    // 64 rings of the default size take all of a node's slots.
+    greedy["spec"]["hashing"] = json!({"slots": 65536});
+    greedy["spec"]["ports"] =
+        (1..65).map(|port| json!({"name": format!("p{port}"), "protocol": "TCP", "port": port})).collect();
+    operator.save(&[greedy, shop, filter("block", "Xdp", 1)]);
+    assert_eq!(operator.has("free"), names(&["block 1"]));
+    let parts = operator.plan_of("free").expect("a plan").balancers.parts;
+    let versions: Vec<_> =
+        parts.iter().map(|part| (part.policy.name.as_str(), part.policy.generation)).collect();
+    assert_eq!(versions, [("greedy", 1), ("shop", 1)]);
+    let rejections: Vec<_> = operator.planned.rejections.values().collect();
+    assert!(
+        matches!(rejections[..], [(_, why)] if why.contains("web/greedy: brings the node to")),
+        "{rejections:?}"
+    );
+}

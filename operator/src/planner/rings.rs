@@ -1,10 +1,11 @@
 //! Advances the rings and drains of all balancers from their committed state.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
-use sluice_balance::{Drains, Rings, advance, draining_backends, next_deadline};
+use sluice_balance::{Drains, IdleSlots, Rings, advance, draining_backends, next_deadline};
 use sluice_index::Snapshot;
 use sluice_policy::Balancer;
 use sluice_raft::{Blob, State};
@@ -13,6 +14,29 @@ use super::FleetPlan;
 
 /// The rings of every balancer, by uid.
 pub type AllRings = BTreeMap<String, Rings>;
+
+/// The state that the nodes of a Service's backends report about themselves.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ServiceBackends {
+    /// Their kube-proxy takes no new connections. They drain, because its rules still serve the open ones.
+    pub closed: BTreeSet<IpAddr>,
+    pub idle: IdleSlots,
+}
+
+/// The state of all backends. Both maps are by balancer uid.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct BackendStates {
+    pub unhealthy: BTreeMap<String, BTreeSet<IpAddr>>,
+    pub services: BTreeMap<String, ServiceBackends>,
+}
+
+impl BackendStates {
+    /// Returns the backends that get no new connections.
+    pub(super) fn unusable(&self, uid: &str) -> BTreeSet<IpAddr> {
+        let closed = self.services.get(uid).map(|service| &service.closed);
+        self.unhealthy.get(uid).into_iter().chain(closed).flatten().copied().collect()
+    }
+}
 
 /// The drains of every balancer that has any, by uid. They are stored beside the rings, whose encoding is frozen.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -45,8 +69,7 @@ impl AllDrains {
 impl FleetPlan {
     /// Returns the time at which the next drain ends, in Unix milliseconds.
     pub fn next_drain_deadline(&self) -> Option<i64> {
-        // Planning does not end the drains of an unreadable balancer, so their deadlines may have passed.
-        self.drains.0.values().filter_map(next_deadline).filter(|at| *at > self.snapshot.now).min()
+        self.drains.0.values().filter_map(|drains| next_deadline(drains, self.snapshot.now)).min()
     }
 
     /// Whether a removed backend has lost its last connections. Its node stays in a backend class until the next plan.
@@ -76,7 +99,7 @@ pub fn held_backends(committed: &State) -> BTreeMap<String, BTreeSet<IpAddr>> {
 pub(super) fn advance_all(
     snapshot: &Snapshot,
     committed: &State,
-    unhealthy: &BTreeMap<String, BTreeSet<IpAddr>>,
+    states: &BackendStates,
 ) -> (AllRings, AllDrains) {
     let (mut rings, AllDrains(mut drains)) = (rings_of(committed), AllDrains::of(committed));
     let balancers: BTreeMap<&String, &Balancer> = snapshot
@@ -87,11 +110,19 @@ pub(super) fn advance_all(
         .collect();
     // Nodes still use the rings of a balancer whose stored version is unreadable.
     rings.retain(|uid, _| balancers.contains_key(uid) || snapshot.unreadable.contains_key(uid));
-    let none = BTreeSet::new();
+    let (none, unreported) = (BTreeSet::new(), ServiceBackends::default());
     for (uid, balancer) in balancers {
         let (rings, drains) = (rings.entry(uid.clone()).or_default(), drains.entry(uid.clone()).or_default());
-        (*rings, *drains) =
-            advance(rings, drains, balancer, unhealthy.get(uid).unwrap_or(&none), snapshot.now);
+        let ServiceBackends { closed, idle } = states.services.get(uid).unwrap_or(&unreported);
+        let mut balancer = Cow::Borrowed(balancer);
+        if !closed.is_empty() {
+            let backends = balancer.to_mut().backends.iter_mut();
+            backends
+                .filter(|backend| closed.contains(&backend.address))
+                .for_each(|backend| backend.weight = 0);
+        }
+        let unhealthy = states.unhealthy.get(uid).unwrap_or(&none);
+        (*rings, *drains) = advance(rings, drains, &balancer, unhealthy, idle, snapshot.now);
     }
     drains.retain(|uid, drains| !drains.is_empty() && rings.contains_key(uid));
     (rings, AllDrains(drains))

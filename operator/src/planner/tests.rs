@@ -1,5 +1,6 @@
 //! Tests of planning for balancers' VIP claims and their conflicts.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use serde_json::{Value, json};
@@ -57,7 +58,7 @@ fn save(index: &mut Index, balancers: &[Value]) {
 }
 
 fn planned(index: &Index) -> FleetPlan {
-    plan(index.snapshot(), &State::default(), &BTreeMap::new())
+    plan(index.snapshot(), &State::default(), &BackendStates::default())
 }
 
 /// Names of the balancers that the one node balances for.

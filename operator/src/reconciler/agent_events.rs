@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use sluice_distribute::{AgentEvent, AgentEventKind};
-use sluice_index::{Capabilities, Node};
+use sluice_index::{Capabilities, Node, Snapshot};
 use sluice_plan::{Schema, Sections};
 use sluice_proto::v1::{self, Hello, NodeFacts};
 use sluice_raft::State;
@@ -14,9 +14,10 @@ use sluice_status::JOINING_MS;
 use super::Reconciler;
 use super::index_store::INDEX;
 use crate::clock::{self, monotonic_ms};
-use crate::fleet_status::backend_health::{self, HealthVotes, Unhealthy};
+use crate::fleet_status::backend_health::{self, HealthVotes};
 use crate::fleet_status::lost;
-use crate::planner::FleetPlan;
+use crate::fleet_status::service_reports::service_backends;
+use crate::planner::BackendStates;
 use crate::reconciler::agent_sessions::SessionId;
 
 impl Reconciler {
@@ -167,15 +168,16 @@ impl Reconciler {
                 let judges_anew = self.registry.report(&name, &report, now);
                 let moved = report.facts.as_ref().is_some_and(|facts| self.take_facts(&name, facts));
                 // The whole fleet's votes are not counted for each of thousands that come back and think as before.
-                moved || (judges_anew && self.unhealthy() != self.unhealthy)
+                moved || (judges_anew && self.backend_states(&self.fleet_plan.snapshot) != self.backends)
             }
         }
     }
 
-    /// In the eyes of the nodes that balance by the present plans.
-    fn unhealthy(&self) -> Unhealthy {
-        let FleetPlan { snapshot, rings, .. } = &self.fleet_plan;
-        HealthVotes::count(snapshot, rings, &self.registry, monotonic_ms()).unhealthy
+    /// Evaluates the nodes' reports about the backends in `snapshot`.
+    pub(super) fn backend_states(&self, snapshot: &Snapshot) -> BackendStates {
+        let votes = HealthVotes::count(snapshot, &self.fleet_plan.rings, &self.registry, monotonic_ms());
+        let services = service_backends(snapshot, &self.registry, &votes.unhealthy);
+        BackendStates { unhealthy: votes.unhealthy, services }
     }
 
     fn take_facts(&mut self, name: &str, facts: &NodeFacts) -> bool {

@@ -11,10 +11,12 @@ use sluice_crds::XdpLoadBalancer;
 use sluice_index::{ServiceKey, check_service_ports, generated_for, ingress_addresses, service_ports};
 use sluice_policy::Balancer;
 
-use super::ledger::{Ledger, addresses_of};
+use super::ledger::{Ledger, Moves, addresses_of};
 use super::request::{Family, Request, check_family, families, generate, invalid, is_managed};
 use super::status::{Problem, Status, has_condition, readiness};
 use super::{Assigned, Cluster};
+
+const SLOTS_OF_0_3: u32 = 4096;
 
 pub struct Decisions<'a> {
     pub services: Vec<Decision<'a>>,
@@ -40,27 +42,52 @@ struct Managed<'a> {
     written: Vec<&'a XdpLoadBalancer>,
 }
 
+/// First assumes that every Service gets the addresses that it asks for, so that Services can exchange addresses. A Service for which
+/// that fails keeps its old ones in the next attempt.
 pub fn decide<'a>(cluster: &'a Cluster<'a>, assigned: &Assigned) -> Decisions<'a> {
     let managed = managed(cluster);
-    let mut ledger = Ledger::new(cluster);
+    let requests = managed.iter().filter(|one| one.written.is_empty());
+    let mut moves: Moves = requests
+        .filter_map(|one| Some((one.key.clone(), Request::of(one.service).ok()?.addresses)))
+        .collect();
+    moves.retain(|_, addresses| !addresses.is_empty());
+    loop {
+        let (decisions, failed) = attempt(cluster, &managed, assigned, &moves);
+        let before = moves.len();
+        moves.retain(|key, _| !failed.contains(key));
+        if moves.len() == before {
+            return decisions;
+        }
+    }
+}
+
+/// Also returns the Services whose request fails.
+fn attempt<'a>(
+    cluster: &'a Cluster<'a>,
+    managed: &[Managed<'a>],
+    assigned: &Assigned,
+    moves: &Moves,
+) -> (Decisions<'a>, BTreeSet<ServiceKey>) {
+    let (mut ledger, mut failed) = (Ledger::new(cluster, moves), BTreeSet::new());
     // Existing allocations come first. A status outranks a balancer's spec, because tenants can edit the spec.
-    for one in &managed {
+    for one in managed {
         ledger
             .hold(&one.key, one.service.uid().and_then(|uid| assigned.get(&uid)).map_or(&[], Vec::as_slice));
     }
-    for one in &managed {
+    for one in managed {
         ledger.hold(&one.key, &ingress_addresses(one.service));
     }
-    for one in &managed {
+    for one in managed {
         ledger.hold(&one.key, &one.generated.map(addresses_of).unwrap_or_default());
     }
     let (mut services, mut kept) = (Vec::new(), BTreeSet::new());
-    for one in &managed {
+    for one in managed {
         let result = if one.written.is_empty() {
             one.allocate(cluster, &mut ledger)
         } else {
             one.adopt(cluster, &mut ledger)
         };
+        failed.extend(result.is_err().then(|| one.key.clone()));
         let keeps_generated = match result {
             Ok(_) => one.written.is_empty(),
             // The last good balancer stays as long as the Service may use its addresses.
@@ -79,7 +106,7 @@ pub fn decide<'a>(cluster: &'a Cluster<'a>, assigned: &Assigned) -> Decisions<'a
     services.extend(others.filter(|service| has_condition(service)).map(|service| release(service, cluster)));
     let generated = cluster.balancers.iter().copied().filter(|balancer| generated_for(balancer).is_some());
     let obsolete = generated.filter(|old| !kept.contains(&(old.namespace(), old.name_any()))).collect();
-    Decisions { services, obsolete }
+    (Decisions { services, obsolete }, failed)
 }
 
 /// Returns the Services that Sluice serves, the oldest first.
@@ -117,7 +144,11 @@ impl<'a> Managed<'a> {
     fn allocate(&self, cluster: &Cluster, ledger: &mut Ledger) -> Result<Decision<'a>, Problem> {
         let request = Request::of(self.service)?;
         let addresses = self.choose_addresses(&request, ledger)?;
-        let wanted = generate(self.service, request.ports, &addresses, cluster.settings);
+        let mut wanted = generate(self.service, &request, &addresses, cluster.settings);
+        // Release 0.3.0 wrote larger rings, and shrinking one would move connections.
+        if self.generated.is_some_and(|existing| existing.spec.hashing.slots == SLOTS_OF_0_3) {
+            wanted.spec.hashing.slots = SLOTS_OF_0_3;
+        }
         let balancer = admit(&wanted)?;
         ledger.check(&self.key, &balancer).map_err(|error| match error {
             ClaimError::PortConflict { .. } | ClaimError::TooManyPorts { .. } => Problem::from(error),

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use ipnet::IpNet;
-use sluice_admit::{ClaimError, admit_balancer, check_sharing, pools_of};
+use sluice_admit::{AS_EXTERNAL_IP, ClaimError, admit_balancer, check_sharing, pools_of};
 use sluice_crds::{XdpLoadBalancer, reason};
 use sluice_index::{ServiceKey, generated_for};
 use sluice_policy::Balancer;
@@ -14,8 +14,12 @@ use super::Cluster;
 use super::request::Family;
 use super::status::Problem;
 
+/// The addresses that Services ask for. A Service gives up its other addresses of the same family.
+pub type Moves = BTreeMap<ServiceKey, Vec<IpAddr>>;
+
 pub struct Ledger<'a> {
     cluster: &'a Cluster<'a>,
+    moves: &'a Moves,
     /// The addresses that each Service holds, the preferred ones first.
     held: BTreeMap<ServiceKey, Vec<IpAddr>>,
     /// The first Service that holds each address.
@@ -31,10 +35,10 @@ pub fn addresses_of(balancer: &XdpLoadBalancer) -> Vec<IpAddr> {
 }
 
 impl<'a> Ledger<'a> {
-    pub fn new(cluster: &'a Cluster<'a>) -> Ledger<'a> {
+    pub fn new(cluster: &'a Cluster<'a>, moves: &'a Moves) -> Ledger<'a> {
         let mentioned = cluster.balancers.iter().flat_map(|balancer| addresses_of(balancer)).collect();
         let (held, holders, balancers) = Default::default();
-        let mut ledger = Ledger { cluster, held, holders, balancers, mentioned };
+        let mut ledger = Ledger { cluster, moves, held, holders, balancers, mentioned };
         cluster.enforced.iter().for_each(|balancer| ledger.add(balancer.clone()));
         for &generated in cluster.balancers.iter().filter(|balancer| generated_for(balancer).is_some()) {
             // After a change of the settings, balancers that share an address would otherwise block each other's update.
@@ -51,16 +55,25 @@ impl<'a> Ledger<'a> {
     /// Records a balancer's ports on its addresses, in place of an earlier version.
     pub fn add(&mut self, balancer: Arc<Balancer>) {
         let name = (balancer.object.namespace.clone(), balancer.object.name.clone());
+        let service = balancer.options.service.as_ref().map(|service| ServiceKey::new(&name.0, service));
         for address in &balancer.addresses {
             self.mentioned.insert(*address);
-            self.balancers.entry(*address).or_default().insert(name.clone(), balancer.clone());
+            if !service.as_ref().is_some_and(|service| self.leaves(service, *address)) {
+                self.balancers.entry(*address).or_default().insert(name.clone(), balancer.clone());
+            }
         }
+    }
+
+    fn leaves(&self, service: &ServiceKey, address: IpAddr) -> bool {
+        let mut wanted = self.moves.get(service).into_iter().flatten();
+        wanted.any(|wanted| Family::of(*wanted) == Family::of(address) && *wanted != address)
     }
 
     /// Reserves addresses for a Service, except those outside its pools and those that another namespace holds.
     pub fn hold(&mut self, service: &ServiceKey, addresses: &[IpAddr]) {
         for &address in addresses {
             if self.is_granted(service, address)
+                && !self.leaves(service, address)
                 && !self.held(service).contains(&address)
                 && self.holders.entry(address).or_insert_with(|| service.clone()).namespace
                     == service.namespace
@@ -136,7 +149,13 @@ impl<'a> Ledger<'a> {
         if let Some(holder) = self.holders.get(&address) {
             return (holder.namespace != service.namespace).then(|| format!("Service {holder}"));
         }
-        self.cluster.taken.get(&address).filter(|owner| **owner != format!("Service {service}")).cloned()
+        let owner = self.cluster.taken.get(&address)?;
+        let name = owner.trim_end_matches(AS_EXTERNAL_IP).strip_prefix("Service ");
+        let key = name
+            .and_then(|name| name.split_once('/'))
+            .map(|(namespace, name)| ServiceKey::new(namespace, name));
+        let is_free = key.is_some_and(|key| key == *service || self.leaves(&key, address));
+        (!is_free).then(|| owner.clone())
     }
 }
 

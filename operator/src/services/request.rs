@@ -5,21 +5,25 @@ use std::net::IpAddr;
 use k8s_openapi::api::core::v1::{Service, ServicePort as KubernetesPort, ServiceSpec};
 use kube::{Resource, ResourceExt};
 use sluice_crds::{
-    Backends, Hashing, MAX_PORTS, ServiceBackends, ServicePort, ServiceProtocol, XdpLoadBalancer,
-    XdpLoadBalancerSpec, reason,
+    Backends, Forwarding, ForwardingMode, Hashing, MAX_PORTS, ServiceBackends, ServicePort, ServiceProtocol,
+    XdpLoadBalancer, XdpLoadBalancerSpec, reason,
 };
 use sluice_index::generated_name;
 
 use super::status::Problem;
-use crate::args::ServiceArgs;
+use crate::args::{ServiceArgs, forwarding_mode};
 
 pub const CLASS: &str = "sluice.dev/xdp";
 /// Requests one address per IP family, separated by a comma.
 pub const ADDRESSES_ANNOTATION: &str = "sluice.dev/addresses";
 /// The label of a generated balancer that names its Service.
 const SERVICE_LABEL: &str = "sluice.dev/service";
-/// The backends are nodes, so a small ring follows their weights closely enough.
-const SLOTS: u32 = 4096;
+/// Overrides the default forwarding mode.
+const FORWARDING_ANNOTATION: &str = "sluice.dev/forwarding";
+/// The predecessor of `spec.loadBalancerSourceRanges`. The API server still accepts it, but kube-proxy does not read it.
+const SOURCE_RANGES_ANNOTATION: &str = "service.beta.kubernetes.io/load-balancer-source-ranges";
+/// The smallest ring. The index enlarges it with the number of backends.
+const SLOTS: u32 = 256;
 
 pub fn is_managed(service: &Service, settings: &ServiceArgs) -> bool {
     let is_ours = |spec: &ServiceSpec| {
@@ -78,6 +82,7 @@ pub struct Request {
     pub field: String,
     /// Whether one family is enough if the other has no address.
     pub prefers_dual_stack: bool,
+    pub forwarding: Option<ForwardingMode>,
 }
 
 impl Request {
@@ -88,6 +93,16 @@ impl Request {
             let count = ports.len();
             return Err(invalid(format!("spec.ports: has {count} entries: write at most {MAX_PORTS}")));
         }
+        let is_restricted = |text: &String| !text.trim().is_empty();
+        if service.annotations().get(SOURCE_RANGES_ANNOTATION).is_some_and(is_restricted)
+            && spec.load_balancer_source_ranges.as_ref().is_none_or(Vec::is_empty)
+        {
+            return Err(invalid(format!(
+                "annotation {SOURCE_RANGES_ANNOTATION}: kube-proxy does not enforce it, so the Service would be open to \
+                 everyone: write the ranges in spec.loadBalancerSourceRanges"
+            )));
+        }
+        let forwarding = service.annotations().get(FORWARDING_ANNOTATION).map(|text| forwarding_mode(text));
         let single = spec.load_balancer_ip.filter(|text| !text.is_empty());
         let (field, text) = match (service.annotations().get(ADDRESSES_ANNOTATION), &single) {
             (Some(_), Some(_)) => {
@@ -106,6 +121,9 @@ impl Request {
                 .collect::<Result<_, _>>()?,
             addresses: parse_addresses(service, text).map_err(|problem| problem.within(&field))?,
             field,
+            forwarding: forwarding
+                .transpose()
+                .map_err(|error| invalid(format!("annotation {FORWARDING_ANNOTATION}: {error}")))?,
             prefers_dual_stack: spec.ip_family_policy.as_deref() == Some("PreferDualStack"),
         })
     }
@@ -153,13 +171,16 @@ pub fn invalid(message: String) -> Problem {
 /// Returns the balancer for a Service. The index reads `sessionAffinity` from the Service itself.
 pub fn generate(
     service: &Service,
-    ports: Vec<ServicePort>,
+    request: &Request,
     addresses: &[IpAddr],
     settings: &ServiceArgs,
 ) -> XdpLoadBalancer {
     let spec = XdpLoadBalancerSpec {
         addresses: addresses.iter().map(|address| address.to_string().as_str().into()).collect(),
-        ports,
+        ports: request.ports.clone(),
+        forwarding: Forwarding {
+            mode: request.forwarding.or(settings.service_forwarding).unwrap_or_default(),
+        },
         node_selector: Some(settings.node_selector()),
         interfaces: settings.interfaces(),
         backends: Backends { listed: None, service: Some(ServiceBackends { name: service.name_any() }) },

@@ -19,7 +19,7 @@ fn a_service_gets_the_first_free_address_and_a_balancer() {
     world.expect(&"s".repeat(63), "[203.0.113.4] Pending");
     let balancer = &world.balancers[1];
     assert_eq!(generated_for(balancer).and_then(|owner| owner.controller), Some(true));
-    assert_eq!((balancer.spec.ports[0].name.as_str(), balancer.spec.hashing.slots), ("udp-53", 4096));
+    assert_eq!((balancer.spec.ports[0].name.as_str(), balancer.spec.hashing.slots), ("udp-53", 256));
     assert_eq!(world.events, ["AddressAssigned"]);
 }
 
@@ -193,4 +193,23 @@ fn the_service_shows_its_balancers_current_readiness() {
         world.expect("shop", &format!("[203.0.113.1] {expected}"));
     }
     assert_eq!(world.events, ["AddressAssigned", "NoHealthyBackends"]);
+}
+
+#[test]
+fn two_services_exchange_their_addresses() {
+    let on = |host: u8| json!({"loadBalancerIP": format!("203.0.113.{host}")});
+    for other in ["b", "zoo/b"] {
+        let mut world = World::with_pool(&[POOL]);
+        world.apply("a", on(5));
+        world.apply(other, on(6));
+        world.expect("a", "[203.0.113.5] Pending");
+        world.enforce();
+        world.apply("a", on(6));
+        world.apply(other, json!({"loadBalancerIP": "198.51.100.1"}));
+        world.expect(other, "[203.0.113.6] AddressNotGranted");
+        assert!(world.settle("a").starts_with("[203.0.113.5] "), "the other Service cannot leave");
+        world.apply(other, on(5));
+        world.expect("a", "[203.0.113.6] Pending");
+        world.expect(other, "[203.0.113.5] Pending");
+    }
 }

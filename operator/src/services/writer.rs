@@ -2,8 +2,11 @@
 //!
 //! Every write has a precondition, so a decision from an outdated watch fails instead of undoing a newer change.
 
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use futures::StreamExt;
+use futures::stream::iter;
 use k8s_openapi::api::core::v1::Service;
 use kube::api::{Api, DeleteParams, Patch, PatchParams, PostParams, Preconditions};
 use kube::runtime::events::{Recorder, Reporter};
@@ -18,12 +21,14 @@ use super::decide::{Decision, Decisions};
 use super::status::{Problem, Status};
 
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
+/// The Services that are written at the same time.
+const CONCURRENCY: usize = 16;
 const CONTROLLER: &str = "sluice.dev/operator";
 const FIELD_MANAGER: &str = "sluice-operator";
 
 pub struct Writer {
     client: Client,
-    backoff: Backoff,
+    backoff: Mutex<Backoff>,
 }
 
 enum Outcome {
@@ -36,27 +41,33 @@ enum Outcome {
 
 impl Writer {
     pub fn new(client: Client) -> Writer {
-        Writer { client, backoff: Backoff::default() }
+        Writer { client, backoff: Mutex::default() }
     }
 
     /// Returns the time at which a write should be retried.
-    pub async fn write(&mut self, decisions: Decisions<'_>) -> Option<Instant> {
-        for decision in decisions.services {
-            self.write_service(decision).await;
+    pub async fn write(&self, decisions: Decisions<'_>) -> Option<Instant> {
+        iter(decisions.services)
+            .for_each_concurrent(CONCURRENCY, |decision| self.write_service(decision))
+            .await;
+        iter(decisions.obsolete).for_each_concurrent(CONCURRENCY, |balancer| self.delete(balancer)).await;
+        self.backoff().end_pass()
+    }
+
+    fn backoff(&self) -> MutexGuard<'_, Backoff> {
+        self.backoff.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    async fn delete(&self, balancer: &XdpLoadBalancer) {
+        let (api, name) = (self.balancers(balancer), balancer.name_any());
+        let preconditions = Some(Preconditions { uid: balancer.uid(), resource_version: None });
+        let parameters = DeleteParams { preconditions, ..DeleteParams::default() };
+        if balancer.metadata.deletion_timestamp.is_none() {
+            self.attempt(balancer, api.delete(&name, &parameters)).await;
         }
-        for balancer in decisions.obsolete {
-            let (api, name) = (self.balancers(balancer), balancer.name_any());
-            let preconditions = Some(Preconditions { uid: balancer.uid(), resource_version: None });
-            let parameters = DeleteParams { preconditions, ..DeleteParams::default() };
-            if balancer.metadata.deletion_timestamp.is_none() {
-                self.attempt(balancer, api.delete(&name, &parameters)).await;
-            }
-        }
-        self.backoff.end_pass()
     }
 
     /// Writes the balancer first, so that no address is published without one.
-    async fn write_service(&mut self, Decision { service, write, mut status, .. }: Decision<'_>) {
+    async fn write_service(&self, Decision { service, write, mut status, .. }: Decision<'_>) {
         if let Some(balancer) = write {
             match self.write_balancer(&balancer).await {
                 Outcome::Written => {}
@@ -75,7 +86,7 @@ impl Writer {
         self.write_status(service, &status).await;
     }
 
-    async fn write_balancer(&mut self, balancer: &XdpLoadBalancer) -> Outcome {
+    async fn write_balancer(&self, balancer: &XdpLoadBalancer) -> Outcome {
         let (api, name) = (self.balancers(balancer), balancer.name_any());
         let parameters =
             PostParams { field_manager: Some(FIELD_MANAGER.to_owned()), ..PostParams::default() };
@@ -85,7 +96,7 @@ impl Writer {
         }
     }
 
-    async fn write_status(&mut self, service: &Service, status: &Status) {
+    async fn write_status(&self, service: &Service, status: &Status) {
         let Some(update) = status.update(service, jiff::Timestamp::now()) else { return };
         let api = Api::<Service>::namespaced(self.client.clone(), &service.namespace().unwrap_or_default());
         let metadata = json!({"resourceVersion": service.resource_version()});
@@ -109,12 +120,12 @@ impl Writer {
     }
 
     async fn attempt<K: Resource<DynamicType = ()>, T>(
-        &mut self,
+        &self,
         target: &K,
         request: impl Future<Output = kube::Result<T>>,
     ) -> Outcome {
         let (object, version) = (describe(target), target.resource_version().unwrap_or_default());
-        if !self.backoff.is_due(&object, &version) {
+        if !self.backoff().is_due(&object, &version) {
             return Outcome::Deferred;
         }
         let (outcome, error) = match timeout(CALL_TIMEOUT, request).await {
@@ -134,7 +145,7 @@ impl Writer {
         if let Some(error) = &error {
             tracing::warn!(object, error, "the Service controller cannot write an object; retrying");
         }
-        self.backoff.record(object, version, error.is_some());
+        self.backoff().record(object, version, error.is_some());
         outcome
     }
 

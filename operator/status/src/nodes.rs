@@ -1,6 +1,7 @@
 //! The state that agents have reported.
 
 pub(crate) mod counters;
+pub(crate) mod layer2;
 pub(crate) mod node;
 mod policy_results;
 pub(crate) mod registry;

@@ -36,11 +36,11 @@ async fn a_kernel_without_tcx_is_not_sent_what_needs_it() {
          TcEgress needs tcx (Linux 6.6 or later), which this node's kernel lacks: use hook Xdp, or select other nodes"
     );
     has(&mut new, &[("edge", 2)]).await;
-    // Neither the new version nor anything beside it.
+    // The old node keeps its version of this filter, and gets the others.
     operator.save("more.yaml", &filter("more", "Xdp", "{protocols: [TCP]}"));
     has(&mut new, &[("edge", 2), ("more", 1)]).await;
-    operator.ready("xdpfilter-more", "old: HookRefused: XdpFilter/edge").await;
-    assert_eq!(*old.filters.borrow(), [("edge".to_owned(), 1)], "the last good plan");
+    operator.ready("xdpfilter-more", "True Programmed 2 of 2 nodes").await;
+    assert_eq!(*old.filters.borrow(), [("edge".to_owned(), 1), ("more".to_owned(), 1)]);
 
     // A newer kernel is all that it takes.
     drop(old);

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{BalancerSettings, Interfaces, PolicyRef};
+use crate::{BalancerSettings, Interfaces, PolicyRef, ServiceSettings};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Balancers {
@@ -27,6 +27,9 @@ pub struct BalancerPart {
     /// Encoded in a section.
     #[serde(skip)]
     pub settings: BalancerSettings,
+    /// Encoded in a section.
+    #[serde(skip)]
+    pub service: ServiceSettings,
 }
 
 /// Position in this list + the part's offset = `Vip::slot`.

@@ -1,4 +1,4 @@
-//! The `balancing` section: the settings of a load balancer that the frozen plan body cannot express.
+//! The `balancing` and `services` sections: the settings of a load balancer that the frozen plan body cannot express.
 
 use std::net::IpAddr;
 
@@ -22,6 +22,17 @@ pub struct BalancerSettings {
     pub drains: Vec<Drain>,
     /// The backends whose agent returns packets of unknown connections, sorted. Empty without `drains`.
     pub agents: Vec<IpAddr>,
+}
+
+/// The entry of a Service in the `services` section. The default needs no section.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ServiceSettings {
+    /// The receiving node hands every packet to its own kube-proxy.
+    pub without_tunnel: bool,
+    /// `spec.healthCheckNodePort`, which only a Service with the policy Local has. Otherwise 0.
+    pub health_port: u16,
+    /// The size of the rings, on a node that is only a backend and has drains. Otherwise 0.
+    pub slots: u32,
 }
 
 /// The slots of one ring that have the same earlier backends.

@@ -17,10 +17,11 @@ mod queue_rule;
 mod sampling;
 mod schema;
 mod section;
+mod slots;
 pub mod steering;
 
 pub use balancers::{BalancerPart, BalancerTables, Balancers, HealthCheck, TargetRef, VipRef};
-pub use balancing::{BalancerSettings, Drain, Probe};
+pub use balancing::{BalancerSettings, Drain, Probe, ServiceSettings};
 pub use encoding::{DecodeError, Hash, decode, encode, fleet_hash};
 pub use epoch::Epoch;
 pub use exception::Exception;
@@ -31,6 +32,7 @@ pub use queue_rule::QueueRule;
 pub use sampling::{NodeSampling, Notifications, SamplingBudget, Sflow, Webhook, WebhookFormat};
 pub use schema::{Format, Schema};
 pub use section::{Part, Section, Sections};
+pub use slots::{SlotSet, standby};
 
 /// Everything for one class of nodes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -9,7 +9,7 @@ use std::fmt;
 use strum::VariantArray;
 
 use crate::encoding::{DecodeError, decode, encode};
-use crate::{BalancerSettings, Exception, NodePlan, NodeSampling};
+use crate::{BalancerSettings, Exception, NodePlan, NodeSampling, ServiceSettings};
 
 /// One version of one section. A released encoding never changes: a new version is a new variant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, VariantArray)]
@@ -26,6 +26,9 @@ pub enum Section {
     Steering,
     /// It never has contents. An agent that lists it runs entries with the action Challenge or the match `connection`.
     Defences,
+    /// Each [`BalancerPart::service`](crate::BalancerPart::service) that is not the default, with the part's position. An agent that
+    /// lists it also runs more than 256 balancers.
+    Services,
 }
 
 impl Section {
@@ -38,6 +41,7 @@ impl Section {
             Section::Patterns => ("patterns", 1),
             Section::Steering => ("steering", 1),
             Section::Defences => ("defences", 1),
+            Section::Services => ("services", 1),
         }
     }
 
@@ -52,6 +56,7 @@ impl Section {
             Section::Patterns => "rules cannot use dns, p0f, pcap or queues",
             Section::Steering => "filters cannot use Redirect, Shape, steering or Offload",
             Section::Defences => "rules cannot use Challenge or connection",
+            Section::Services => "Services always use the tunnel, and kube-proxy is not checked",
         }
     }
 
@@ -62,7 +67,7 @@ impl Section {
                 part == Part::Filter
             }
             Section::Sampling => part == Part::Protection,
-            Section::Balancing => part == Part::Balancer,
+            Section::Balancing | Section::Services => part == Part::Balancer,
         }
     }
 
@@ -85,6 +90,12 @@ impl Section {
                 (!steering.is_empty()).then(|| encode(steering))
             }
             Section::Defences => None,
+            Section::Services => {
+                let all = (0u32..).zip(plan.balancers.parts.iter().map(|part| part.service));
+                let used: Vec<_> =
+                    all.filter(|(_, service)| *service != ServiceSettings::default()).collect();
+                (!used.is_empty()).then(|| encode(&used))
+            }
             Section::Patterns => {
                 let programs = &plan.filters.tables.programs;
                 (!programs.entries.is_empty()).then(|| encode(programs))
@@ -97,6 +108,12 @@ impl Section {
             Section::FailsafeExceptions => plan.failsafe.disabled = Exception::from_bits(decode(bytes)?),
             Section::Sampling => plan.sampling = decode(bytes)?,
             Section::Defences => {}
+            Section::Services => {
+                for (position, service) in decode::<Vec<(u32, ServiceSettings)>>(bytes)? {
+                    let part = plan.balancers.parts.get_mut(position as usize);
+                    part.ok_or(DecodeError::NotCanonical)?.service = service;
+                }
+            }
             Section::Patterns => plan.filters.tables.programs = decode(bytes)?,
             Section::Steering => plan.filters.tables.steering = decode(bytes)?,
             Section::Balancing => {

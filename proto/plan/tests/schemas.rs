@@ -88,6 +88,16 @@ fn the_balancing_section_has_fixed_bytes() {
 }
 
 #[test]
+fn the_services_section_has_fixed_bytes() {
+    let mut with = NodePlan { schema: Schema::V4, ..plan() };
+    with.balancers.parts[0].service =
+        sluice_plan::ServiceSettings { without_tunnel: true, health_port: 300, slots: 256 };
+    let section = [&[1, 8][..], b"services", &[1, 7, 1, 0, 1, 172, 2, 128, 2]].concat();
+    assert_eq!(with.encode(), [plan().encode_as(Schema::V3), section].concat());
+    assert_eq!(NodePlan::decode(Schema::V4, &with.encode()).unwrap(), with);
+}
+
+#[test]
 fn a_reader_without_a_section_gets_the_rest() {
     let full = with_disabled_exceptions();
     assert_eq!(Format::NEWEST.omits(&full), Sections::NONE);
@@ -205,6 +215,7 @@ fn plan() -> NodePlan {
     let balancer = BalancerPart {
         policy: PolicyRef { kind: "XdpLoadBalancer".into(), ..policy("web", -1) },
         balances: true,
+        service: Default::default(),
         interfaces,
         vips: vec![VipRef {
             address: "203.0.113.10".parse().unwrap(),

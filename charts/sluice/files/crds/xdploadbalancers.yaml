@@ -163,10 +163,11 @@ spec:
                 properties:
                   mode:
                     default: IPIP
-                    description: "IPIP encapsulates the packet in an IP header (RFC 2003, RFC 2473). GUE adds a UDP header with destination port 6080 (GUE variant 1), so that NICs and routers can spread flows by its source port. Backends reply directly to the client. Default: IPIP."
+                    description: "IPIP encapsulates the packet in an IP header (RFC 2003, RFC 2473). GUE adds a UDP header with destination port 6080 (GUE variant 1), so that NICs and routers can spread flows by its source port. Backends reply directly to the client. None uses no tunnel: the receiving node hands the packet to its own kube-proxy. It needs backends.service. A node also does that for a Service when the tunnel check fails. Default: IPIP."
                     enum:
                     - IPIP
                     - GUE
+                    - None
                     type: string
                 type: object
               hashing:
@@ -507,6 +508,30 @@ spec:
             description: The observed state of the load balancer.
             nullable: true
             properties:
+              announcements:
+                description: >-
+                  The node that answers ARP or NDP for each VIP. A VIP that no reachable node
+                  announces on a LAN has no entry.
+                items:
+                  description: A VIP and the node that announces it.
+                  properties:
+                    address:
+                      description: One of the load balancer's addresses.
+                      maxLength: 39
+                      type: string
+                    node:
+                      description: The name of the node that answers for the address.
+                      maxLength: 253
+                      type: string
+                  required:
+                  - address
+                  - node
+                  type: object
+                maxItems: 8
+                type: array
+                x-kubernetes-list-map-keys:
+                - address
+                x-kubernetes-list-type: map
               backends:
                 description: >-
                   The health of each backend, combined from all nodes' checks. The list has at

@@ -28,9 +28,16 @@ pub fn parse(packet: &[u8], is_heartbeat: bool) -> Option<Message> {
     let (&sender, rest) = rest.split_first_chunk::<6>()?;
     let (&sender_address, rest) = rest.split_first_chunk::<4>()?;
     let &target = rest.get(6..)?.first_chunk::<4>()?;
-    if sender_address == target {
-        return is_heartbeat.then(|| Message::Heartbeat { vip: target.into(), sender });
+    match operation {
+        _ if is_heartbeat => {
+            (sender_address == target).then(|| Message::LegacyHeartbeat { vip: target.into(), sender })
+        }
+        REQUEST if sender_address != target => Some(Message::Request(Request {
+            target: target.into(),
+            sender_address: sender_address.into(),
+            sender,
+        })),
+        REQUEST | REPLY => Some(Message::Advertisement { address: sender_address.into(), sender }),
+        _ => None,
     }
-    let request = Request { target: target.into(), sender_address: sender_address.into(), sender };
-    (operation == REQUEST).then_some(Message::Request(request))
 }

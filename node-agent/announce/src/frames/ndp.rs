@@ -18,6 +18,8 @@ const SOLICITED: u8 = 0x40;
 const OVERRIDE: u8 = 0x20;
 /// The type and the length of the target link-layer address option.
 const TARGET_MAC_OPTION: [u8; 2] = [2, 1];
+const SOURCE_MAC_OPTION: [u8; 2] = [1, 1];
+const SOLICITATION_HEADER: [u8; 8] = [SOLICITATION, 0, 0, 0, 0, 0, 0, 0];
 
 /// Returns the multicast group to which solicitations for this address are sent.
 pub fn solicited_node_group(address: Ipv6Addr) -> Ipv6Addr {
@@ -28,9 +30,28 @@ pub fn solicited_node_group(address: Ipv6Addr) -> Ipv6Addr {
 /// Builds an advertisement for the soliciting `client`, or an unsolicited one for all nodes.
 pub fn advertisement(destination: Mac, client: Option<Ipv6Addr>, mac: Mac, target: Ipv6Addr) -> Vec<u8> {
     let flags = if client.is_some() { SOLICITED | OVERRIDE } else { OVERRIDE };
-    let (from, to) = (target.octets(), client.unwrap_or(ALL_NODES).octets());
-    let mut message =
-        [&[ADVERTISEMENT, 0, 0, 0, flags, 0, 0, 0][..], &from, &TARGET_MAC_OPTION, &mac].concat();
+    let message =
+        [&[ADVERTISEMENT, 0, 0, 0, flags, 0, 0, 0][..], &target.octets(), &TARGET_MAC_OPTION, &mac].concat();
+    frame((mac, target), (destination, client.unwrap_or(ALL_NODES)), message)
+}
+
+pub fn duplicate_address_probe(mac: Mac, target: Ipv6Addr) -> Vec<u8> {
+    let group = solicited_node_group(target);
+    let [.., a, b, c, d] = group.octets();
+    let message = [&SOLICITATION_HEADER[..], &target.octets()].concat();
+    frame((mac, Ipv6Addr::UNSPECIFIED), ([0x33, 0x33, a, b, c, d], group), message)
+}
+
+/// The source is the link-local address that derives from `mac` (RFC 4291). The node need not have that address.
+pub fn unicast_solicitation(destination: Mac, mac: Mac, target: Ipv6Addr) -> Vec<u8> {
+    let identifier = u64::from_be_bytes([mac[0] ^ 2, mac[1], mac[2], 0xff, 0xfe, mac[3], mac[4], mac[5]]);
+    let source = Ipv6Addr::from_bits((0xfe80 << 112) | u128::from(identifier));
+    let message = [&SOLICITATION_HEADER[..], &target.octets(), &SOURCE_MAC_OPTION, &mac].concat();
+    frame((mac, source), (destination, target), message)
+}
+
+fn frame((mac, from): (Mac, Ipv6Addr), (destination, to): (Mac, Ipv6Addr), mut message: Vec<u8>) -> Vec<u8> {
+    let (from, to) = (from.octets(), to.octets());
     let sum = checksum(from, to, &message);
     message[2..4].copy_from_slice(&sum);
     let header = [0x60, 0, 0, 0, 0, message.len() as u8, ICMPV6, HOP_LIMIT];
@@ -52,7 +73,12 @@ pub fn parse(packet: &[u8], sender: Mac, is_heartbeat: bool) -> Option<Message> 
     }
     match kind {
         SOLICITATION => Some(Message::Request(Request { target, sender_address: from.into(), sender })),
-        ADVERTISEMENT if is_heartbeat => Some(Message::Heartbeat { vip: target, sender }),
+        ADVERTISEMENT if is_heartbeat => Some(Message::LegacyHeartbeat { vip: target, sender }),
+        ADVERTISEMENT => {
+            // A switch that answers for a host names that host in the option.
+            let named = rest.get(16..)?.strip_prefix(&TARGET_MAC_OPTION).and_then(<[u8]>::first_chunk);
+            Some(Message::Advertisement { address: target, sender: named.copied().unwrap_or(sender) })
+        }
         _ => None,
     }
 }

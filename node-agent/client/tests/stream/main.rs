@@ -36,7 +36,15 @@ async fn client_enrolls_with_a_token_and_describes_the_node_in_hello() {
     assert_eq!(hello.plan_schemas, [4, 3, 2]);
     assert_eq!(
         hello.plan_sections,
-        ["failsafe-exceptions/1", "sampling/1", "balancing/1", "patterns/1", "steering/1", "defences/1"]
+        [
+            "failsafe-exceptions/1",
+            "sampling/1",
+            "balancing/1",
+            "patterns/1",
+            "steering/1",
+            "defences/1",
+            "services/1"
+        ]
     );
     assert_eq!(hello.signer, Hash::of(b"a certificate").0);
     assert_eq!((hello.boot_id.as_str(), hello.cluster_id.as_str()), ("boot", "store"));

@@ -5,12 +5,13 @@ use std::net::IpAddr;
 
 use bytemuck::Pod;
 use sluice_abi::{
-    AddressEntry, AddressTable, BALANCER_WORDS, HopState, ImageHeader, MAX_PREVIOUS, NO_BACKEND, NextHop,
-    Service, Target, Vip, VipKey, role, target,
+    AddressEntry, AddressTable, HopState, ImageHeader, NO_BACKEND, NextHop, Service, Target, Vip, VipKey,
+    role, target,
 };
 use sluice_plan::{BalancerPart, Balancers};
 
-use super::address_table;
+use super::ring::{Port, Ring};
+use super::{BalancerMask, Detours, address_table};
 use crate::addresses::address_bytes;
 
 /// Elements start on a cache line.
@@ -23,6 +24,8 @@ pub struct Site {
     pub addresses: BTreeSet<IpAddr>,
     /// By backend. A backend without one is unresolved.
     pub next_hops: BTreeMap<IpAddr, NextHop>,
+    /// By balancer uid.
+    pub detours: BTreeMap<String, Detours>,
 }
 
 /// The counter slots of a plan's balancers, in the order of [`CounterNames`](crate::CounterNames).
@@ -49,20 +52,11 @@ pub struct Image<'a> {
     peers: BTreeMap<IpAddr, AddressEntry>,
 }
 
-/// One port of one VIP, with its positions in the plan.
-struct Port<'a> {
-    part: &'a BalancerPart,
-    /// Within the part, and among the VIPs of all parts.
-    position: (u32, usize),
-    /// The backends, each with its position among the targets of all parts.
-    targets: Vec<(IpAddr, usize)>,
-}
-
 impl<'a> Image<'a> {
     /// Returns the image of an interface that balances the parts in `mask`. The plan must have been validated.
     pub fn build(
         plan: &'a Balancers,
-        mask: &[u64; BALANCER_WORDS],
+        mask: &BalancerMask,
         slots: &'a BalancerSlots,
         site: &'a Site,
         cookie: u64,
@@ -74,7 +68,7 @@ impl<'a> Image<'a> {
         let rings: BTreeMap<usize, Vip> = entries.map(|vip| (vip.slot as usize, vip)).collect();
         let (mut first_vip, mut first_target, mut address_slots) = (0, 0, slots.addresses.iter().copied());
         for (position, part) in plan.parts.iter().enumerate() {
-            let balances = mask[position / 64] >> (position % 64) & 1 == 1;
+            let balances = mask.contains(position);
             let address_slots: BTreeMap<IpAddr, u32> =
                 part.addresses().into_iter().zip(&mut address_slots).collect();
             for port in ports(part, first_vip, first_target) {
@@ -91,7 +85,7 @@ impl<'a> Image<'a> {
         let own = port
             .targets
             .iter()
-            .map(|(backend, _)| *backend)
+            .map(|(target, _)| target.backend)
             .filter(|backend| self.site.addresses.contains(backend));
         let own: Vec<IpAddr> = own.collect();
         let roles = flag(ring.is_some(), role::BALANCED) | flag(!own.is_empty(), role::SERVED);
@@ -108,13 +102,19 @@ impl<'a> Image<'a> {
             ..Service::default()
         };
         if let Some(ring) = ring {
-            let (slots, previous) = self.ring(port, ring);
-            let targets: Vec<Target> = port
+            let (planned, _) = self.plan.tables.ring[ring.ring as usize * size_of::<u32>()..].as_chunks();
+            let detours = self.site.detours.get(&port.part.policy.uid);
+            let Ring { slots, previous, hands_off, .. } =
+                Ring::new(port, &planned[..=ring.mask as usize], detours);
+            let mut targets: Vec<Target> = port
                 .targets
                 .iter()
-                .map(|(backend, index)| self.target(port.part, *backend, *index))
+                .map(|(target, index)| self.target(port.part, target.backend, *index))
                 .collect();
-            service.mask = ring.mask;
+            let this_node =
+                Target { hop: local_hop(), slot: service.slot, index: NO_BACKEND, ..Target::default() };
+            targets.extend(hands_off.then_some(this_node));
+            service.mask = slots.len() as u32 - 1;
             (service.ring, service.previous, service.targets) =
                 (self.append(&slots), self.append(&previous), self.append(&targets));
         }
@@ -122,39 +122,9 @@ impl<'a> Image<'a> {
         self.vips.entry(vip.address).or_insert((slot, Vec::new())).1.push(service);
     }
 
-    /// Returns the ring's slots and the lists of previous targets that they refer to.
-    fn ring(&self, port: &Port, ring: &Vip) -> (Vec<u32>, Vec<u64>) {
-        let mut numbers = vec![NO_BACKEND; port.targets.last().map_or(0, |(_, index)| index + 1)];
-        (0..).zip(&port.targets).for_each(|(number, (_, index))| numbers[*index] = number);
-        let start = ring.ring as usize * size_of::<u32>();
-        let (planned, _) = self.plan.tables.ring[start..].as_chunks();
-        let number =
-            |slot: &[u8; 4]| numbers.get(u32::from_ne_bytes(*slot) as usize).copied().unwrap_or(NO_BACKEND);
-        let mut slots: Vec<u32> =
-            planned[..=ring.mask as usize].iter().map(|slot| number(slot).into()).collect();
-
-        let by_address: BTreeMap<IpAddr, u16> =
-            port.targets.iter().map(|(backend, _)| *backend).zip(0..).collect();
-        let (mut lists, mut positions) = (vec![u64::MAX], BTreeMap::new());
-        for drain in port.part.settings.drains.iter().filter(|drain| drain.vip == port.position.0) {
-            let previous =
-                drain.previous.iter().take(MAX_PREVIOUS).filter_map(|backend| by_address.get(backend));
-            let list = previous.rfold(u64::MAX, |older, number| older << 16 | u64::from(*number));
-            let position = *positions.entry(list).or_insert_with(|| {
-                lists.push(list);
-                lists.len() - 1
-            });
-            let Ok(position) = u16::try_from(position) else { continue };
-            for slot in &drain.slots {
-                slots[(*slot & ring.mask) as usize] |= u32::from(position) << 16;
-            }
-        }
-        (slots, lists)
-    }
-
     fn target(&mut self, part: &BalancerPart, backend: IpAddr, index: usize) -> Target {
         let hop = if self.site.addresses.contains(&backend) {
-            NextHop { state: HopState::Local as u8, ..NextHop::default() }
+            local_hop()
         } else {
             self.site.next_hops.get(&backend).copied().unwrap_or_default()
         };
@@ -217,10 +187,14 @@ fn ports(part: &BalancerPart, first_vip: usize, first_target: usize) -> Vec<Port
     let mut ports: Vec<Port> = (0..part.vips.len()).map(port).collect();
     for (index, target) in (first_target..).zip(&part.targets) {
         if let Some(port) = ports.get_mut(target.vip as usize) {
-            port.targets.push((target.backend, index));
+            port.targets.push((target, index));
         }
     }
     ports
+}
+
+fn local_hop() -> NextHop {
+    NextHop { state: HopState::Local as u8, ..NextHop::default() }
 }
 
 fn flag(is_set: bool, bit: u32) -> u32 {

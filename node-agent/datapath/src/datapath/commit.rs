@@ -9,6 +9,7 @@ use std::sync::Arc;
 use sluice_abi::NextHop;
 use sluice_plan::Hook;
 
+use super::flow_recording::egress_filter;
 use super::loaded_program::{LoadParams, LoadedProgram};
 use super::{Current, Datapath, Staged, running_xdp};
 use crate::error::Mismatch;
@@ -16,6 +17,7 @@ use crate::error::{Context, Error, Problem, Result};
 use crate::link::Link;
 use crate::mark_headroom::MarkHeadroom;
 use crate::marks::{filter_marks, marks};
+use crate::mss_clamp;
 use crate::outcome::{Applied, InterfaceOutcome, PolicyOutcome};
 use crate::readback::ReadBack;
 use crate::select::{AttachPoint, Conflict, Selection, missing};
@@ -91,6 +93,7 @@ impl Datapath {
     ) -> Result<Applied> {
         let took = staged.begun.elapsed();
         self.mark_headroom.renew(self.pinned.stats.as_fd(), running_xdp(&self.links))?;
+        let needs = mss_clamp::Needs::of(&staged.plan.balancers, &staged.interfaces, &self.node_maps.site);
         let mut policies = policies(&staged, &outcomes, &self.mark_headroom, &self.node_maps.site.next_hops)?;
         let members: Vec<_> = staged.selections.iter().map(|(_, member)| member.clone()).collect();
         let facts = members.iter().filter_map(|member| member.program.facts().ok());
@@ -114,6 +117,10 @@ impl Datapath {
         self.offered.clear();
         self.detach_all_but(&keep)?;
         self.marks.retain(&marking)?;
+        // The recorder must run first, so it attaches last.
+        if let Err(error) = self.clamp.follow(&needs, egress_filter(&self.links)) {
+            tracing::warn!(%error, "cannot clamp the MSS, so uploads to VIPs depend on ICMP");
+        }
         let warnings = self.attach_recorders()?;
         let affected =
             policies.iter_mut().filter(|outcome| !warnings.is_empty() && self.needs_flows(&outcome.policy));
@@ -274,7 +281,11 @@ fn policies(
         Ok(if filter_marks(plan, part)? { outcome.without_marks(without.copied()) } else { outcome })
     });
     let balancers = plan.balancers.parts.iter().enumerate().map(|(position, part)| {
-        let met = met(&|selection| selection.balancers.contains(&position), Hook::Xdp, &part.interfaces);
+        let met = met(
+            &|selection| selection.balancers.binary_search(&position).is_ok(),
+            Hook::Xdp,
+            &part.interfaces,
+        );
         let missing = if part.balances { missing(&part.interfaces, interfaces) } else { Vec::new() };
         let closed = redirect_targets::closed(part, &met, outcomes, interfaces, next_hops);
         Ok(PolicyOutcome::new(&part.policy, &missing, &met).with_problems(&closed))

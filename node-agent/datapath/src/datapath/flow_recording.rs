@@ -10,17 +10,18 @@ use sluice_plan::{FilterPart, Hook, PolicyRef};
 
 use super::drift::is_there;
 use super::{Datapath, Drift};
+use crate::egress_hook::Damage;
 use crate::error::{Problem, Result};
-use crate::flow_recorders::Damage;
 use crate::link::Link;
 use crate::load::entries;
 use crate::select::{AttachPoint, LocalInterface, selects};
 
 impl Datapath {
-    /// Attaches the flow recorder as on a kernel without tcx.
+    /// Attaches the flow recorder and the MSS clamp as on a kernel without tcx.
     #[must_use]
     pub fn recording_without_tcx(mut self) -> Datapath {
         self.recorders.avoid_tcx();
+        self.clamp.avoid_tcx();
         self
     }
 
@@ -84,6 +85,8 @@ impl Datapath {
     }
 }
 
-fn egress_filter<'a>(links: &'a BTreeMap<AttachPoint, Link>) -> impl Fn(u32) -> Option<BorrowedFd<'a>> {
+pub(super) fn egress_filter<'a>(
+    links: &'a BTreeMap<AttachPoint, Link>,
+) -> impl Fn(u32) -> Option<BorrowedFd<'a>> {
     |ifindex| links.get(&(ifindex, Hook::TcEgress)).filter(|link| !link.is_dead()).map(Link::fd)
 }

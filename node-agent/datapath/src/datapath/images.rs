@@ -4,12 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use sluice_abi::{BALANCER_WORDS, NextHop};
+use sluice_abi::NextHop;
 use sluice_plan::{Hash, Hook, NodePlan};
 
 use super::loaded_program::{LoadedProgram, Serving};
 use super::{Datapath, Staged};
-use crate::balancer::{BalancerSlots, Image, KernelImage};
+use crate::balancer::{BalancerMask, BalancerSlots, Detours, Image, KernelImage};
 use crate::counter_names::CounterNames;
 use crate::error::{Context, Result};
 use crate::probes::ProbeRegistry;
@@ -20,6 +20,16 @@ impl Datapath {
     /// backend, [`Datapath::drift`] reports it, and [`Datapath::interfaces_changed`] attaches a program there.
     pub fn set_next_hops(&mut self, next_hops: BTreeMap<IpAddr, NextHop>) -> Result<()> {
         self.node_maps.site.next_hops = next_hops;
+        self.refresh_images()
+    }
+
+    /// Sets the node's own changes to the planned rings, by balancer uid.
+    pub fn set_detours(&mut self, detours: BTreeMap<String, Detours>) -> Result<()> {
+        self.node_maps.site.detours = detours;
+        self.refresh_images()
+    }
+
+    fn refresh_images(&self) -> Result<()> {
         let Some(current) = &self.current else { return Ok(()) };
         for member in &self.programs {
             let Some(Serving { plan, image: Some(old) }) =
@@ -65,12 +75,7 @@ impl Datapath {
         u64::from_str_radix(&hash[..16], 16).expect("a hash prints as hexadecimal digits")
     }
 
-    pub(super) fn image_bytes(
-        &self,
-        plan: &NodePlan,
-        mask: &[u64; BALANCER_WORDS],
-        slots: &BalancerSlots,
-    ) -> Vec<u8> {
+    pub(super) fn image_bytes(&self, plan: &NodePlan, mask: &BalancerMask, slots: &BalancerSlots) -> Vec<u8> {
         Image::build(&plan.balancers, mask, slots, &self.node_maps.site, self.cookie())
     }
 

@@ -1,7 +1,8 @@
 //! Lists the established TCP connections of the node's sockets and of conntrack, which has those of pods behind NAT.
 
 use std::io;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
+use std::ops::RangeInclusive;
 
 use netlink_packet_netfilter::conntrack::{
     ConntrackAttribute, ConntrackMessage, IPTuple, ProtoInfo, ProtoInfoTCP, ProtoTuple, Status, Tuple,
@@ -18,6 +19,8 @@ use crate::netlink;
 
 /// `TCP_CONNTRACK_ESTABLISHED`.
 const ESTABLISHED: u8 = 3;
+/// `TCP_CONNTRACK_CLOSE_WAIT`, which follows `FIN_WAIT`.
+const CLOSE_WAIT: u8 = 5;
 
 /// A connection as the node's packets show it on the wire.
 pub struct Connection {
@@ -42,26 +45,62 @@ pub fn of_sockets(mut each: impl FnMut(Connection)) -> io::Result<()> {
     Ok(())
 }
 
-/// Yields both sides of each connection, because either can face the network. Leaves out connections that are not assured: conntrack
-/// makes those from single forged segments.
+/// A connection as its first packet arrived, before NAT.
+pub struct TrackedConnection {
+    pub client: SocketAddr,
+    pub server: SocketAddr,
+}
+
+/// Yields both sides of each connection, because either can face the network.
 pub fn of_conntrack(mut each: impl FnMut(Connection)) -> io::Result<()> {
+    entries(ESTABLISHED..=ESTABLISHED, |entry| {
+        for attribute in entry {
+            if let ConntrackAttribute::CtaTupleOrig(tuple) | ConntrackAttribute::CtaTupleReply(tuple) =
+                attribute
+                && let Some(TrackedConnection { client, server }) = ends(tuple)
+            {
+                each(Connection {
+                    remote: client.ip(),
+                    remote_port: client.port(),
+                    local_port: server.port(),
+                });
+            }
+        }
+    })
+}
+
+/// Yields the TCP connections in conntrack that are open in at least one direction.
+pub fn tracked_connections(mut each: impl FnMut(TrackedConnection)) -> io::Result<()> {
+    entries(ESTABLISHED..=CLOSE_WAIT, |entry| {
+        let original = entry.iter().find_map(|attribute| match attribute {
+            ConntrackAttribute::CtaTupleOrig(tuple) => ends(tuple),
+            _ => None,
+        });
+        original.into_iter().for_each(&mut each);
+    })
+}
+
+/// Leaves out connections that are not assured: conntrack makes those from single forged segments.
+fn entries(states: RangeInclusive<u8>, mut each: impl FnMut(&[ConntrackAttribute])) -> io::Result<()> {
     let header = NetfilterHeader::new(NetfilterProtoFamily::Unspec, 0, 0);
     netlink::dump(
         NETLINK_NETFILTER,
         NetfilterMessage::new(header, ConntrackMessage::Get(Vec::new())),
         |reply| {
             if let NetfilterMessageInner::Conntrack(ConntrackMessage::New(entry)) = reply.inner
-                && entry.iter().any(is_established)
+                && entry.iter().any(|attribute| has_state(attribute, &states))
                 && entry.iter().any(is_assured)
             {
-                entry.iter().filter_map(side).for_each(&mut each);
+                each(&entry);
             }
         },
     )
 }
 
-fn is_established(attribute: &ConntrackAttribute) -> bool {
-    let has_state = |info: &ProtoInfo| matches!(info, ProtoInfo::TCP(tcp) if tcp.contains(&ProtoInfoTCP::State(ESTABLISHED)));
+fn has_state(attribute: &ConntrackAttribute, states: &RangeInclusive<u8>) -> bool {
+    let is_wanted =
+        |field: &ProtoInfoTCP| matches!(field, ProtoInfoTCP::State(state) if states.contains(state));
+    let has_state = |info: &ProtoInfo| matches!(info, ProtoInfo::TCP(tcp) if tcp.iter().any(is_wanted));
     matches!(attribute, ConntrackAttribute::CtaProtoInfo(infos) if infos.iter().any(has_state))
 }
 
@@ -70,27 +109,23 @@ fn is_assured(attribute: &ConntrackAttribute) -> bool {
 }
 
 /// A tuple describes the packets that arrive from one side, before NAT.
-fn side(attribute: &ConntrackAttribute) -> Option<Connection> {
-    let (ConntrackAttribute::CtaTupleOrig(tuple) | ConntrackAttribute::CtaTupleReply(tuple)) = attribute
-    else {
-        return None;
-    };
-    let (mut remote, mut remote_port, mut local_port) = (None, None, None);
+fn ends(tuple: &[Tuple]) -> Option<TrackedConnection> {
+    let (mut addresses, mut ports) = ([None; 2], [None; 2]);
     for part in tuple {
         match part {
-            Tuple::Ip(addresses) => {
-                remote = addresses.iter().find_map(|address| match address {
-                    IPTuple::SourceAddress(source) => Some(*source),
-                    _ => None,
-                });
-            }
+            Tuple::Ip(fields) => fields.iter().for_each(|field| match field {
+                IPTuple::SourceAddress(source) => addresses[0] = Some(*source),
+                IPTuple::DestinationAddress(destination) => addresses[1] = Some(*destination),
+                _ => {}
+            }),
             Tuple::Proto(fields) => fields.iter().for_each(|field| match field {
-                ProtoTuple::SourcePort(port) => remote_port = Some(*port),
-                ProtoTuple::DestinationPort(port) => local_port = Some(*port),
+                ProtoTuple::SourcePort(port) => ports[0] = Some(*port),
+                ProtoTuple::DestinationPort(port) => ports[1] = Some(*port),
                 _ => {}
             }),
             _ => {}
         }
     }
-    Some(Connection { remote: remote?, remote_port: remote_port?, local_port: local_port? })
+    let end = |side: usize| Some(SocketAddr::new(addresses[side]?, ports[side]?));
+    Some(TrackedConnection { client: end(0)?, server: end(1)? })
 }

@@ -1,10 +1,10 @@
 //! The room that a program needs for its balancer image, and the image of a program that only runs test packets.
 
-use sluice_abi::{BALANCER_WORDS, HopState, NextHop};
+use sluice_abi::{HopState, NextHop};
 use sluice_plan::{BalancerPart, NodePlan};
 
 use super::elements::Counts;
-use crate::balancer::{BalancerSlots, Image, Site};
+use crate::balancer::{BalancerMask, BalancerSlots, Image, Site};
 
 /// The least that a program must have room for. The loader adds some to spare.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -23,7 +23,7 @@ impl ImageNeeds {
         (!plan.balancers.parts.is_empty()).then(|| {
             let slots = numbered_slots(plan);
             ImageNeeds::of(
-                &Image::build(&plan.balancers, &[u64::MAX; BALANCER_WORDS], &slots, &test_site(plan), 0),
+                &Image::build(&plan.balancers, &BalancerMask::ALL, &slots, &test_site(plan), 0),
                 &slots,
             )
         })

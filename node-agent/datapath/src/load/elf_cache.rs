@@ -13,7 +13,7 @@ use sluice_plan::Hook;
 
 use super::prog_load;
 use crate::error::LoadError;
-use crate::object::{EXCEPTIONS_MAP, TRACE_PROGRAMS};
+use crate::object::{EXCEPTIONS_MAP, MSS_CLAMP, MSS_MAP, TRACE_PROGRAMS};
 
 /// One for XDP, one for tcx.
 static SOURCES: [Source; 2] = [
@@ -61,6 +61,10 @@ pub fn object(hook: Hook, config: &Config) -> Result<Object, LoadError> {
     let others: Vec<_> = TRACE_PROGRAMS.iter().filter_map(|name| object.programs.remove(*name)).collect();
     others.iter().for_each(|other| _ = object.functions.remove(&other.function_key()));
     object.maps.remove(EXCEPTIONS_MAP);
+    object.maps.remove(MSS_MAP);
+    if let Some(clamp) = object.programs.remove(MSS_CLAMP) {
+        object.functions.remove(&clamp.function_key());
+    }
     let constants = HashMap::from([("CONFIG", (bytemuck::bytes_of(config), true))]);
     object.patch_map_data(constants).map_err(|error| LoadError::Object(error.to_string()))?;
     Ok(object)

@@ -18,7 +18,8 @@ use super::specialise::{Constants, specialise};
 use super::{entry, match_programs, metadata, new_map, prog_load, vlan_metadata};
 use crate::error::LoadError;
 use crate::object::{
-    CAPTURE_MAPS, EXCEPTIONS_MAP, FLOW_RECORDER, MARK_PROGRAM, RODATA, SNIPPETS, TRACE_PROGRAMS, program,
+    CAPTURE_MAPS, EXCEPTIONS_MAP, FLOW_RECORDER, MARK_PROGRAM, MSS_CLAMP, MSS_MAP, RODATA, SNIPPETS,
+    TRACE_PROGRAMS, program,
 };
 
 /// Links the program to its maps, specialises it and adds the generated code. Returns its key in `object.functions`.
@@ -125,23 +126,38 @@ pub struct TracePrograms {
 }
 
 pub fn load_trace_programs() -> Result<TracePrograms, LoadError> {
-    let mut whole = parsed(Hook::Xdp)?.clone();
-    let text = whole.functions.keys().map(|(section, _)| *section).collect();
-    let definition = whole.maps.remove(EXCEPTIONS_MAP);
-    let definition = definition.ok_or_else(|| LoadError::Object(format!("no map {EXCEPTIONS_MAP}")))?;
-    let counts = new_map::new(EXCEPTIONS_MAP, definition.clone(), btf(Hook::Xdp)?)?;
-    let mut programs = Vec::new();
-    for name in TRACE_PROGRAMS {
-        let mut object = whole.clone();
-        object.programs.retain(|other, _| other == name);
-        let own = object.programs.get(name).map(aya_obj::Program::function_key);
-        object.functions.retain(|key, _| Some(*key) == own);
-        let map = (EXCEPTIONS_MAP, counts.fd().as_fd().as_raw_fd(), &definition);
-        object.relocate_maps([map].into_iter(), &text).map_err(broken)?;
-        object.relocate_calls(&text).map_err(broken)?;
-        programs.push((name, load_one(&object, name, ProgramKind::RawTracepoint, btf(Hook::Xdp)?)?));
-    }
+    let counts = own_map(EXCEPTIONS_MAP)?;
+    let load = |name| Ok((name, load_alone(name, ProgramKind::RawTracepoint, EXCEPTIONS_MAP, &counts)?));
+    let programs = TRACE_PROGRAMS.into_iter().map(load).collect::<Result<_, LoadError>>()?;
     Ok(TracePrograms { counts, programs })
+}
+
+/// Returns the program and its empty map.
+pub fn load_mss_clamp() -> Result<(OwnedFd, MapData), LoadError> {
+    let sizes = own_map(MSS_MAP)?;
+    Ok((load_alone(MSS_CLAMP, ProgramKind::Tcx, MSS_MAP, &sizes)?, sizes))
+}
+
+fn own_map(name: &str) -> Result<MapData, LoadError> {
+    let definition =
+        parsed(Hook::Xdp)?.maps.get(name).ok_or_else(|| LoadError::Object(format!("no map {name}")))?;
+    new_map::new(name, definition.clone(), btf(Hook::Xdp)?)
+}
+
+/// Loads a program that has one map and calls no function.
+fn load_alone(name: &str, kind: ProgramKind, map_name: &str, map: &MapData) -> Result<OwnedFd, LoadError> {
+    let mut object = parsed(Hook::Xdp)?.clone();
+    let text = object.functions.keys().map(|(section, _)| *section).collect();
+    let definition =
+        object.maps.remove(map_name).ok_or_else(|| LoadError::Object(format!("no map {map_name}")))?;
+    object.programs.retain(|other, _| other == name);
+    let own = object.programs.get(name).map(aya_obj::Program::function_key);
+    object.functions.retain(|key, _| Some(*key) == own);
+    object
+        .relocate_maps([(map_name, map.fd().as_fd().as_raw_fd(), &definition)].into_iter(), &text)
+        .map_err(broken)?;
+    object.relocate_calls(&text).map_err(broken)?;
+    load_one(&object, name, kind, btf(Hook::Xdp)?)
 }
 
 /// The program of that name, whose calls and maps are relocated.

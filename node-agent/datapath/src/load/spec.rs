@@ -3,12 +3,13 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use sluice_abi::{BALANCER_WORDS, WORDS};
+use sluice_abi::WORDS;
 use sluice_plan::{Hook, NodePlan};
 
 use super::balancer_image::ImageNeeds;
 use super::capture::CaptureParts;
 use super::elements::Counts;
+use crate::balancer::BalancerMask;
 
 /// The settings of a load that the plan leaves to the node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -18,7 +19,7 @@ pub struct LoadSpec {
     /// Bits of the rows that belong to the filters that select this interface ([`crate::mask`]).
     pub mask: [u64; WORDS],
     /// Balancers of the plan that balance on this interface.
-    pub balancers: [u64; BALANCER_WORDS],
+    pub balancers: BalancerMask,
     /// Counter slot of each entry.
     pub entry_slots: Vec<u32>,
     /// Set if the interface balances, or receives tunnels for a backend on this node.
@@ -50,7 +51,7 @@ impl LoadSpec {
         LoadSpec {
             hook: Hook::Xdp,
             mask: [u64::MAX; WORDS],
-            balancers: [u64::MAX; BALANCER_WORDS],
+            balancers: BalancerMask::ALL,
             entry_slots: (0..count.entries as u32).collect(),
             image: ImageNeeds::for_tests(plan),
             limit_regions: (0..count.limits as u32).collect(),

@@ -29,7 +29,9 @@ pub fn interfaces(part: &BalancerPart, all: &[LocalInterface], site: &Site) -> B
         }
         named = indexes(&|interface| !part.balances && interface.default_route);
     }
-    let hops = backends().filter(|_| part.balances).filter_map(|backend| site.next_hops.get(&backend));
+    let hops = backends()
+        .filter(|_| part.balances && !part.service.without_tunnel)
+        .filter_map(|backend| site.next_hops.get(&backend));
     let egress: BTreeSet<u32> = hops.map(|hop| hop.ifindex).collect();
     let added = indexes(&|interface| {
         let holds_backend = interface.backend_addresses.iter().any(|address| own.contains(address));
@@ -74,6 +76,7 @@ mod tests {
                 .iter()
                 .map(|&ifindex| (BACKEND, NextHop { ifindex, ..NextHop::default() }))
                 .collect(),
+            ..Site::default()
         };
         interfaces(&part, &all, &site).into_iter().collect()
     }

@@ -6,27 +6,95 @@ use std::net::IpAddr;
 use ipnet::IpNet;
 use sluice_announce::{Announcements, Binding};
 use sluice_netdev::{Facts, NodeAddr};
+use sluice_plan::{BalancerPart, Hash};
 
 use super::readiness::balancing_interfaces;
 use crate::balancer::NodeView;
 use crate::host::interfaces;
 
-/// Announces each served VIP on the interfaces that are in its subnet and whose frames pass the balancer.
-pub fn announcements(view: &NodeView, served: &BTreeSet<IpAddr>) -> Announcements {
-    let facts = &view.facts;
-    let subnets: Vec<(u32, IpNet)> = facts.addresses.iter().filter_map(subnet).collect();
-    let mut vips = BTreeSet::new();
-    for part in &view.plan.balancers.parts {
+/// Announces each served VIP on the interfaces on whose link it lies and whose frames pass the balancer.
+///
+/// The node takes those served VIPs that are also in `last_resort` only while no fitter candidate exists.
+pub fn announcements(
+    view: &NodeView,
+    served: &BTreeSet<IpAddr>,
+    last_resort: &BTreeSet<IpAddr>,
+) -> Announcements {
+    let (facts, epoch) = (&view.facts, view.epoch);
+    let subnets = subnets(facts);
+    let mut wanted = Announcements {
+        last_resort: served & last_resort,
+        epoch: [epoch.incarnation, epoch.term, epoch.index],
+        ..Announcements::default()
+    };
+    let mut links: BTreeSet<u32> = answering_interfaces(facts, &subnets).collect();
+    for part in view.plan.balancers.parts.iter().filter(|part| part.balances) {
         let covered = with_upper_devices(facts, balancing_interfaces(view, part));
-        for vip in part.vips.iter().map(|vip| vip.address).filter(|vip| served.contains(vip)) {
-            let on_link =
-                subnets.iter().filter(|(index, subnet)| covered.contains(index) && subnet.contains(&vip));
-            vips.extend(on_link.filter_map(|(index, _)| binding(facts, *index, vip)));
+        for vip in part.vips.iter().map(|vip| vip.address).collect::<BTreeSet<_>>() {
+            let mut on_link: Vec<_> = subnets.iter().filter(|(_, subnet)| subnet.contains(&vip)).collect();
+            // Heartbeats also tell the peers that a restarted agent no longer serves a VIP.
+            links.extend(on_link.iter().map(|(index, _)| index));
+            on_link.retain(|(index, _)| covered.contains(index));
+            if on_link.iter().any(|(_, subnet)| is_reserved(subnet, vip)) {
+                wanted.reserved.insert(vip);
+            } else if served.contains(&vip) && !on_link.is_empty() {
+                wanted.vips.extend(on_link.iter().filter_map(|(index, _)| binding(facts, *index, vip)));
+                *wanted.revisions.entry(vip).or_default() ^= revision(part);
+            }
         }
     }
+    wanted.interfaces = links.into_iter().filter_map(|index| own_binding(view, index)).collect();
     let backends = interfaces::held_backends(facts, &view.plan);
-    let backends = backends.into_iter().filter_map(|own| binding(facts, own.index, own.address));
-    Announcements { vips, backends: backends.collect() }
+    wanted.backends = backends.into_iter().filter_map(|own| binding(facts, own.index, own.address)).collect();
+    wanted
+}
+
+/// Hashes the load balancer and its healthy backends. The result must not depend on the node's class or release.
+fn revision(part: &BalancerPart) -> u32 {
+    let healthy = part.targets.iter().filter(|target| target.healthy).map(|target| target.backend);
+    let mut bytes = part.policy.hash.0.to_vec();
+    for backend in healthy.collect::<BTreeSet<_>>() {
+        match backend {
+            IpAddr::V4(address) => bytes.extend(address.octets()),
+            IpAddr::V6(address) => bytes.extend(address.octets()),
+        }
+    }
+    Hash::of(&bytes).0.first_chunk().copied().map_or(0, u32::from_be_bytes)
+}
+
+/// Whether the VIP is the network or broadcast address. A point-to-point subnet has neither (RFC 3021, RFC 6164).
+fn is_reserved(subnet: &IpNet, vip: IpAddr) -> bool {
+    subnet.prefix_len() + 1 < subnet.max_prefix_len()
+        && (vip == subnet.network() || (vip.is_ipv4() && vip == subnet.broadcast()))
+}
+
+/// Returns the interfaces on which the kernel may answer ARP for an address of another device, such as `lo` or `kube-ipvs0`.
+/// Heartbeats there tell the VIP's owner that the answer comes from a Sluice node.
+fn answering_interfaces(facts: &Facts, subnets: &[(u32, IpNet)]) -> impl Iterator<Item = u32> {
+    let copies = || facts.addresses.iter().filter(|own| own.address.is_ipv4() && own.is_single());
+    subnets
+        .iter()
+        .filter(|(_, subnet)| subnet.addr().is_ipv4())
+        .filter(move |(index, subnet)| {
+            copies().any(|own| own.index != *index && subnet.contains(&own.address))
+        })
+        .map(|(index, _)| *index)
+}
+
+/// Returns one of the node's own addresses on the interface, preferably IPv4.
+fn own_binding(view: &NodeView, ifindex: u32) -> Option<Binding> {
+    let own = view.facts.addresses.iter().filter(|own| own.index == ifindex && !own.vip);
+    // A single address may be one that moves between nodes.
+    let chosen = own.min_by_key(|own| (own.is_single(), own.address))?;
+    binding(&view.facts, ifindex, chosen.address)
+}
+
+fn subnets(facts: &Facts) -> Vec<(u32, IpNet)> {
+    let routed = facts
+        .on_link
+        .iter()
+        .filter_map(|route| Some((route.index, IpNet::new(route.network.into(), route.prefix_length).ok()?)));
+    facts.addresses.iter().filter_map(subnet).chain(routed).collect()
 }
 
 fn subnet(own: &NodeAddr) -> Option<(u32, IpNet)> {
@@ -67,7 +135,8 @@ mod tests {
             nic(5),
         ];
         view.facts.addresses = [own].into();
-        let Announcements { vips, backends } = announcements(&view, &served.iter().copied().collect());
+        let Announcements { vips, backends, .. } =
+            announcements(&view, &served.iter().copied().collect(), &BTreeSet::new());
         [vips, backends].map(|bindings| bindings.iter().map(|binding| binding.ifindex).collect())
     }
 
@@ -82,6 +151,52 @@ mod tests {
             (address(2, VIP, 32), vec![]),
         ] {
             assert_eq!(announced(own, &[ip(VIP)]), [expected, vec![]], "{own:?}");
+        }
+    }
+
+    fn serving(vip: &str, own: &[NodeAddr], edit: impl FnOnce(&mut BalancerPart)) -> Announcements {
+        let mut view = view(|part| {
+            part.vips[0].address = ip(vip);
+            edit(part);
+        });
+        view.facts.addresses = own.iter().copied().collect();
+        announcements(&view, &[ip(vip)].into(), &BTreeSet::new())
+    }
+
+    #[test]
+    fn network_and_broadcast_addresses_are_reported_instead_of_announced() {
+        for (vip, own, length, is_reserved) in [
+            ("192.0.2.255", "192.0.2.1", 24, true),
+            ("192.0.2.0", "192.0.2.1", 24, true),
+            ("192.0.2.255", "192.0.2.1", 23, false),
+            ("192.0.2.0", "192.0.2.1", 31, false),
+            ("2001:db8::", "2001:db8::1", 64, true),
+            ("2001:db8::ff", "2001:db8::1", 120, false),
+        ] {
+            let wanted = serving(vip, &[address(2, own, length)], |_| ());
+            assert_eq!(
+                [wanted.vips.is_empty(), wanted.reserved.contains(&ip(vip))],
+                [is_reserved; 2],
+                "{vip}"
+            );
+        }
+    }
+
+    #[test]
+    fn the_revision_follows_the_load_balancer_and_the_health_of_its_backends() {
+        let revision =
+            |edit: fn(&mut BalancerPart)| serving(VIP, &[address(2, "192.0.2.1", 24)], edit).revisions;
+        assert_eq!(revision(|_| ()), revision(|part| part.targets.push(part.targets[0].clone())));
+        assert_ne!(revision(|_| ()), revision(|part| part.targets[0].healthy = false));
+        assert_ne!(revision(|_| ()), revision(|part| part.policy.hash = Hash([1; 32])));
+    }
+
+    #[test]
+    fn a_node_that_holds_an_on_link_address_on_another_device_sends_heartbeats() {
+        for (held, expected) in [(VIP, vec![ip("192.0.2.1")]), ("10.96.0.1", vec![])] {
+            let own = [address(2, "192.0.2.1", 24), address(9, held, 32)];
+            let wanted = serving(VIP, &own, |part| part.balances = false);
+            assert_eq!(wanted.interfaces.iter().map(|own| own.address).collect::<Vec<_>>(), expected);
         }
     }
 

@@ -1,50 +1,113 @@
-//! Decides which VIPs this node can serve.
+//! Determines which VIPs this node can serve.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use sluice_datapath::reason;
 use sluice_plan::BalancerPart;
 
 use crate::balancer::NodeView;
+use crate::balancer::assessment::{Assessment, BackendState, BalancerState, Proxy};
 
 /// This node's own knowledge of the backends.
 pub struct Backends<'a> {
     /// Returns `None` while the path to a backend is unknown.
     pub has_path: &'a dyn Fn(IpAddr) -> Option<bool>,
-    /// The policy UID and the backend address of each failing check.
-    pub failing: BTreeSet<(&'a str, IpAddr)>,
+    pub assessment: &'a Assessment,
+}
+
+/// How well this node can serve a VIP, from worst to best.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Fitness {
+    Unfit,
+    /// It can only keep open connections alive and refuse new ones.
+    LastResort,
+    Unknown,
+    Fit,
 }
 
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Readiness {
     ready: BTreeSet<IpAddr>,
-    /// VIPs with a backend whose path is not known yet. They keep their previous state unless they are also ready.
+    /// The VIPs in `ready` that this node should leave to any node that can take new connections.
+    pub last_resort: BTreeSet<IpAddr>,
+    /// VIPs with a backend whose state is not known yet. They keep their previous state.
     pub unknown: BTreeSet<IpAddr>,
+}
+
+impl Backends<'_> {
+    fn state(&self, state: &BalancerState, backend: IpAddr, is_service: bool) -> BackendState {
+        match ((self.has_path)(backend), state.backends.get(&backend)) {
+            (Some(false), _) | (_, Some(BackendState::Dead)) => BackendState::Dead,
+            (None, _) => BackendState::Unknown,
+            (_, Some(checked)) if is_service => *checked,
+            _ => BackendState::Open,
+        }
+    }
+
+    /// `planned` are the VIP's backends that the plan gives slots.
+    fn fitness(&self, part: &BalancerPart, planned: &BTreeSet<IpAddr>) -> Fitness {
+        let (is_service, unassessed) = (part.settings.is_service, BalancerState::default());
+        let state = match self.assessment.get(&part.policy.uid) {
+            None if is_service => return Fitness::Unknown,
+            state => state.unwrap_or(&unassessed),
+        };
+        let is_tunnelled = |backend: &&IpAddr| {
+            !is_service || (!part.service.without_tunnel && Some(**backend) != state.own_backend)
+        };
+        let reached = planned.iter().filter(is_tunnelled).map(|backend| {
+            match self.state(state, *backend, is_service) {
+                BackendState::Open => Fitness::Fit,
+                BackendState::Unknown => Fitness::Unknown,
+                BackendState::Closed => Fitness::LastResort,
+                BackendState::Dead => Fitness::Unfit,
+            }
+        });
+        let by_tunnel = reached.max().unwrap_or(Fitness::Unfit);
+        // Until the first tunnel check ends, the node does not know whether it must use its own kube-proxy.
+        if !is_service || by_tunnel == Fitness::Unknown {
+            return by_tunnel;
+        }
+        by_tunnel.max(own_fitness(part, state, planned))
+    }
+}
+
+/// Returns how well this node's own kube-proxy serves a Service.
+fn own_fitness(part: &BalancerPart, state: &BalancerState, planned: &BTreeSet<IpAddr>) -> Fitness {
+    let has_slots = state.own_backend.map(|own| planned.contains(&own));
+    let is_cluster = part.service.health_port == 0;
+    match (&state.proxy, has_slots) {
+        (Proxy::Open, Some(true) | None) | (Proxy::Unknown | Proxy::Absent(_), Some(true)) => Fitness::Fit,
+        (Proxy::Unknown | Proxy::Absent(_), None) if is_cluster => Fitness::LastResort,
+        (Proxy::Open, _) | (_, Some(true)) => Fitness::LastResort,
+        _ if planned.is_empty() => Fitness::LastResort,
+        _ => Fitness::Unfit,
+    }
 }
 
 impl Readiness {
     /// A VIP with several ports is ready if one port has a backend.
     pub fn of(view: &NodeView, backends: &Backends<'_>) -> Readiness {
-        let mut readiness = Readiness::default();
+        let mut best = BTreeMap::new();
         for part in
             view.plan.balancers.parts.iter().filter(|part| !balancing_interfaces(view, part).is_empty())
         {
+            let mut planned: BTreeMap<IpAddr, BTreeSet<IpAddr>> =
+                part.vips.iter().map(|vip| (vip.address, BTreeSet::new())).collect();
             for target in part.targets.iter().filter(|target| target.healthy) {
-                let Some(vip) = part.vips.get(target.vip as usize).map(|vip| vip.address) else { continue };
-                if readiness.ready.contains(&vip)
-                    || backends.failing.contains(&(&part.policy.uid, target.backend))
-                {
-                    continue;
-                }
-                match (backends.has_path)(target.backend) {
-                    Some(true) => _ = readiness.ready.insert(vip),
-                    None => _ = readiness.unknown.insert(vip),
-                    Some(false) => {}
-                }
+                let Some(vip) = part.vips.get(target.vip as usize) else { continue };
+                planned.entry(vip.address).or_default().insert(target.backend);
+            }
+            for (vip, planned) in planned {
+                let fitness = best.entry(vip).or_insert(Fitness::Unfit);
+                *fitness = backends.fitness(part, &planned).max(*fitness);
             }
         }
-        readiness
+        let with = |wanted: Fitness| -> BTreeSet<IpAddr> {
+            best.iter().filter(|(_, fitness)| **fitness == wanted).map(|(vip, _)| *vip).collect()
+        };
+        let last_resort = with(Fitness::LastResort);
+        Readiness { ready: &with(Fitness::Fit) | &last_resort, last_resort, unknown: with(Fitness::Unknown) }
     }
 
     /// Returns the VIPs to advertise, given those that were advertised before.
@@ -71,7 +134,16 @@ mod tests {
     use crate::balancer::node_view::fixtures::{BACKEND, VIP, ip, view};
 
     fn serves(view: &NodeView, path: Option<bool>, failing: &[(&str, IpAddr)], served_before: bool) -> bool {
-        let backends = Backends { has_path: &|_| path, failing: failing.iter().copied().collect() };
+        let dead = |&(uid, backend): &(&str, IpAddr)| {
+            (
+                uid.to_owned(),
+                BalancerState {
+                    backends: [(backend, BackendState::Dead)].into(),
+                    ..BalancerState::default()
+                },
+            )
+        };
+        let backends = Backends { has_path: &|_| path, assessment: &failing.iter().map(dead).collect() };
         let before = served_before.then(|| ip(VIP)).into_iter().collect();
         Readiness::of(view, &backends).serving(&before).contains(&ip(VIP))
     }
@@ -82,6 +154,29 @@ mod tests {
         assert!(serves(&view, Some(true), &[("another policy", ip(BACKEND))], false));
         assert!(!serves(&view, Some(true), &[("", ip(BACKEND))], true));
         assert!(!serves(&view, Some(false), &[], true));
+    }
+
+    #[test]
+    fn a_node_without_a_pod_attracts_a_local_service_only_through_the_tunnel() {
+        let closed = || Proxy::Closed(String::new());
+        for (without_tunnel, remote, proxy, has_pods, expected) in [
+            (false, BackendState::Open, closed(), true, Fitness::Fit),
+            (true, BackendState::Open, closed(), true, Fitness::Unfit),
+            (false, BackendState::Dead, closed(), true, Fitness::Unfit),
+            (false, BackendState::Closed, closed(), true, Fitness::LastResort),
+            (false, BackendState::Unknown, Proxy::Open, true, Fitness::Unknown),
+            (false, BackendState::Dead, Proxy::Open, true, Fitness::Fit),
+            (true, BackendState::Open, closed(), false, Fitness::LastResort),
+        ] {
+            let mut part = BalancerPart::default();
+            (part.settings.is_service, part.service.health_port) = (true, 30000);
+            part.service.without_tunnel = without_tunnel;
+            let state = BalancerState { backends: [(ip(BACKEND), remote)].into(), proxy, own_backend: None };
+            let backends =
+                Backends { has_path: &|_| Some(true), assessment: &[(String::new(), state)].into() };
+            let planned = has_pods.then(|| ip(BACKEND)).into_iter().collect();
+            assert_eq!(backends.fitness(&part, &planned), expected, "{without_tunnel} {remote:?}");
+        }
     }
 
     #[test]

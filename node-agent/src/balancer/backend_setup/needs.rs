@@ -16,6 +16,8 @@ const IGNORE_HOST_SCOPE: i32 = 3;
 const ANNOUNCE_OWN_ADDRESS: i32 = 2;
 /// `rp_filter`: accept a source that any route leads to.
 const LOOSE: i32 = 2;
+/// The device on which kube-proxy holds the addresses of all Services in IPVS mode.
+const IPVS_DEVICE: &str = "kube-ipvs0";
 
 /// The value to set for an interface index and a sysctl, if the current value is unsuitable.
 pub type SysctlNeeds = BTreeMap<(u32, Sysctl), i32>;
@@ -25,6 +27,8 @@ pub struct Needs {
     pub vips: BTreeSet<IpAddr>,
     /// The interfaces on which decapsulated IPv4 packets appear.
     tunnel_interfaces: BTreeSet<u32>,
+    /// kube-proxy holds an IPv4 VIP of the plan, for which the kernel would answer ARP on every interface.
+    has_ipvs_copy: bool,
 }
 
 impl Needs {
@@ -50,6 +54,7 @@ impl Needs {
         // A VLAN device, a bridge or a bond receives the packets in place of the interface below it.
         let holders = view.facts.addresses.iter().filter(|own| tunnel_ends.contains(&own.address));
         needs.tunnel_interfaces.extend(holders.map(|own| own.index));
+        needs.has_ipvs_copy = has_ipvs_copy(view);
         needs
     }
 
@@ -57,10 +62,10 @@ impl Needs {
         let mut needs: SysctlNeeds =
             self.tunnel_interfaces.iter().map(|index| ((*index, Sysctl::RpFilter), LOOSE)).collect();
         // IPv6 needs nothing, because the kernel answers solicitations only for the receiving interface's addresses.
-        if self.vips.iter().any(IpAddr::is_ipv4) {
+        if self.has_ipvs_copy || self.vips.iter().any(IpAddr::is_ipv4) {
             let ipv4 = || addresses.iter().filter(|own| own.address.is_ipv4());
-            let has_foreign_copy =
-                ipv4().any(|own| own.global && !own.vip && self.vips.contains(&own.address));
+            let has_foreign_copy = self.has_ipvs_copy
+                || ipv4().any(|own| own.global && !own.vip && self.vips.contains(&own.address));
             let ignore = if has_foreign_copy { IGNORE_OTHER_INTERFACES } else { IGNORE_HOST_SCOPE };
             for own in ipv4() {
                 needs.insert((own.index, Sysctl::ArpIgnore), ignore);
@@ -69,6 +74,13 @@ impl Needs {
         }
         needs
     }
+}
+
+fn has_ipvs_copy(view: &NodeView) -> bool {
+    let Some(device) = view.facts.nics.iter().find(|nic| nic.name == IPVS_DEVICE) else { return false };
+    let held = view.facts.addresses.iter().filter(|own| own.index == device.index && own.address.is_ipv4());
+    let held: BTreeSet<IpAddr> = held.map(|own| own.address).collect();
+    view.plan.balancers.parts.iter().flat_map(|part| &part.vips).any(|vip| held.contains(&vip.address))
 }
 
 #[cfg(test)]
@@ -96,6 +108,16 @@ mod tests {
     fn a_service_needs_only_the_reverse_path_filter() {
         let sysctls = vec![(2, "rp_filter", 2), (7, "rp_filter", 2)];
         assert_eq!(of_backend(view(|part| part.settings.is_service = true)), ([].into(), sysctls));
+    }
+
+    #[test]
+    fn a_service_address_that_ipvs_holds_is_hidden() {
+        let mut view = view(|part| part.settings.is_service = true);
+        view.facts.nics.push(sluice_netdev::Nic { index: 9, name: IPVS_DEVICE.into(), ..Default::default() });
+        view.facts.addresses.insert(address(9, "10.96.0.1", 32));
+        assert!(!of_backend(view.clone()).1.contains(&(7, "arp_ignore", 1)));
+        view.facts.addresses.insert(address(9, VIP, 32));
+        assert!(of_backend(view).1.contains(&(7, "arp_ignore", 1)));
     }
 
     #[test]

@@ -13,6 +13,17 @@ use crate::balancer::next_hops::Path;
 const TCP: u8 = 6;
 const UDP: u8 = 17;
 
+/// Returns the id of a backend's check. Services share the default check, because it concerns only the way to the node.
+pub fn check_id(part: &BalancerPart, backend: IpAddr) -> CheckId {
+    let policy = match (&part.settings.probe, part.service.without_tunnel, part.settings.is_gue) {
+        (_, true, _) => "no tunnel",
+        (Probe::Tunnel, _, false) => "IPIP",
+        (Probe::Tunnel, _, true) => "GUE",
+        _ => &part.policy.uid,
+    };
+    CheckId { policy: policy.to_owned(), backend }
+}
+
 /// Returns one check for each backend of each balancer that this node balances, on the first VIP that the backend serves.
 ///
 /// A check can use the tunnel only if it leaves by one of `interfaces`, where the program intercepts the replies.
@@ -22,6 +33,10 @@ pub fn checks(plan: &NodePlan, paths: &BTreeMap<IpAddr, Path>, interfaces: &BTre
         let Some(settings) = &part.check else { continue };
         for (backend, position) in first_vips(part) {
             let Some(vip) = part.vips.get(position as usize) else { continue };
+            let id = check_id(part, backend);
+            if checks.get(&id).is_some_and(|check| check.route != Route::Unknown) {
+                continue;
+            }
             let destination = Destination { part, vip, port: settings.port, backend };
             let check = Check {
                 probe: part.settings.probe.clone(),
@@ -31,7 +46,7 @@ pub fn checks(plan: &NodePlan, paths: &BTreeMap<IpAddr, Path>, interfaces: &BTre
                 rise: settings.rise,
                 fall: settings.fall,
             };
-            checks.insert(CheckId { policy: part.policy.uid.clone(), backend }, check);
+            checks.insert(id, check);
         }
     }
     checks
@@ -61,6 +76,7 @@ impl Destination<'_> {
         let on_vip = SocketAddr::new(self.vip.address, self.port);
         let on_backend = SocketAddr::new(self.backend, self.port);
         let (hop, other_source) = match path {
+            _ if self.part.service.without_tunnel => return Route::Pass,
             None => return Route::Unknown,
             Some(Path::Unresolved(reason)) => {
                 return Route::Fail(format!("no next hop to {}: {reason}", self.backend));

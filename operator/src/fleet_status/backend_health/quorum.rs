@@ -44,8 +44,11 @@ pub fn unhealthy<'a>(
         let backends: Vec<&Backend> = balancer.backends_of(*vip).collect();
         let weighted = backends.iter().filter(|backend| backend.weight > 0);
         let votes: Vec<&Vote> = weighted.filter_map(|backend| said.get(&backend.address)).collect();
+        // A Service's new backend waits for the slowest node, which needs a detour if its tunnel fails.
+        let voters = votes.iter().map(|vote| vote.all).max().filter(|_| balancer.options.service.is_some());
+        let is_complete = |vote: &Vote| Some(vote.all) >= voters;
         // If no backend would be left, the checking nodes have most likely lost their routes.
-        let all_fail = votes.iter().all(|vote| vote.fails_half());
+        let all_fail = votes.iter().filter(|vote| is_complete(vote)).all(|vote| vote.fails_half());
         let one_is_healthy = votes.iter().any(|vote| !vote.is_down(all_fail));
         // A new backend waits for its first passed check while another one is healthy. A backend that holds slots may lack votes
         // too, if its check is new.
@@ -54,8 +57,9 @@ pub fn unhealthy<'a>(
                 && backend.weight > 0
                 && rings.is_some_and(|rings| holds_no_slot(backend.address, rings))
         };
-        let is_out = |backend: &Backend| {
-            said.get(&backend.address).map_or_else(|| waits(backend), |vote| vote.is_down(all_fail))
+        let is_out = |backend: &Backend| match said.get(&backend.address) {
+            Some(vote) => vote.is_down(all_fail) || (!is_complete(vote) && waits(backend)),
+            None => waits(backend),
         };
         unhealthy.extend(backends.iter().filter(|backend| is_out(backend)).map(|backend| backend.address));
         needs_all |= all_fail;
@@ -66,4 +70,28 @@ pub fn unhealthy<'a>(
 
 pub fn holds_no_slot(backend: IpAddr, rings: &Rings) -> bool {
     !rings.values().any(|ring| ring.backends().binary_search(&backend).is_ok())
+}
+
+#[cfg(test)]
+mod tests {
+    use sluice_balance::repair_all;
+
+    use super::super::tests::balancer;
+    use super::*;
+
+    /// On veth pairs, each node reaches only itself.
+    #[test]
+    fn a_services_new_backend_waits_until_every_node_has_checked_it() {
+        let mut service = balancer(false);
+        service.options.service = Some("shop".to_owned());
+        service.addresses.truncate(1);
+        service.backends.truncate(2);
+        let [old, new] = [0, 1].map(|at| service.backends[at].address);
+        let rings = repair_all(&Rings::new(), &service, &[new].into());
+        for (down, all, expected) in [(0, 1, vec![new]), (2, 3, vec![])] {
+            let vote = |down, all| Vote { down, all, reason: String::new() };
+            let votes = [(old, vote(2, 3)), (new, vote(down, all))].into();
+            assert_eq!(Vec::from_iter(unhealthy(&service, [].iter(), &votes, Some(&rings))), expected);
+        }
+    }
 }

@@ -21,6 +21,16 @@ pub struct BalancerInfo {
     pub empty_service: Option<String>,
     /// Describes a backend that keeps its connections although at least half of the nodes cannot reach it.
     pub failing: Option<String>,
+    /// Nodes do not announce a Service until they know whether its tunnel works.
+    pub awaits_tunnel_check: bool,
+    /// The tunnel of a Service fails between most nodes, so they use their own kube-proxy.
+    pub lacks_tunnel: bool,
+    /// The failure of one node's kube-proxy, if that of every backend fails.
+    pub proxy_failure: Option<String>,
+    /// The VIPs that a node announces on a LAN, each with that node.
+    pub announcers: Vec<(IpAddr, String)>,
+    /// Describes a VIP that is not free on the LAN.
+    pub conflict: Option<String>,
 }
 
 #[derive(Clone, Debug)]
@@ -32,6 +42,18 @@ pub struct BackendInfo {
 }
 
 impl BackendInfo {
+    /// Sets the message of a Service's draining backend. An unhealthy backend keeps its reason.
+    #[must_use]
+    pub fn draining_until_idle(self) -> BackendInfo {
+        if self.health == BackendHealth::Unhealthy {
+            return self;
+        }
+        BackendInfo {
+            message: "draining: it keeps its existing connections until they end".to_owned(),
+            ..self
+        }
+    }
+
     /// Sets the message of a backend that drains until `deadline`, in Unix milliseconds. An unhealthy backend keeps its reason.
     #[must_use]
     pub fn draining(self, deadline: i64) -> BackendInfo {

@@ -1,11 +1,13 @@
 //! The last reported state of one node.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use sluice_plan::{Epoch, Hash};
 use sluice_proto::v1::{self, CounterSample, NodeFacts, Report, VerdictStage};
 
 use crate::nodes::counters::{Counters, Sums, Total, since};
+use crate::nodes::layer2::Layer2State;
 use crate::nodes::policy_results::PolicyResults;
 
 /// A node is unreachable after this long without a connection. A normal reconnect is faster.
@@ -67,6 +69,10 @@ pub struct NodeState {
     pub failed_per_second: f64,
     /// Health check results by policy uid and backend address.
     pub backends: BackendReports,
+    /// The state of its own kube-proxy and drains, by policy uid.
+    pub services: Arc<BTreeMap<String, v1::ServiceState>>,
+    /// The VIPs that the node announces on a LAN, and those that it found in use there.
+    pub layer2: Arc<Layer2State>,
     /// External changes on the node, by kind.
     pub drift: BTreeMap<String, DriftOnNode>,
 }

@@ -120,6 +120,11 @@ impl NodeRegistry {
             node.stats.values_mut().for_each(|value| *value = 0);
             node.boot_id.clone_from(&hello.boot_id);
         }
+        node.services = Arc::default();
+        if node.version != hello.version {
+            // An agent of an older release would never replace the report.
+            node.layer2 = Arc::default();
+        }
         node.connected = true;
         node.greeted = true;
         node.cut_off_by = None;
@@ -220,9 +225,16 @@ impl NodeRegistry {
         node.packets_per_second = met;
         (node.balanced_per_second, node.failed_per_second) = (sent + failed, failed);
         node.stats.extend(report.stats.iter().map(|(name, value)| (name.clone(), *value)));
-        let judges_anew = !report.backends.is_empty() && node.update_backends(&report.backends);
+        let mut judges_anew = !report.backends.is_empty() && node.update_backends(&report.backends);
+        if let Some(states) = &report.services {
+            let states = states.services.iter().map(|state| (state.policy_uid.clone(), state.clone()));
+            (node.services, judges_anew) = (Arc::new(states.collect()), true);
+        }
         if let Some(info) = &report.facts {
             node.facts = info.clone();
+        }
+        if let Some(layer2) = &report.layer2 {
+            node.layer2 = Arc::new(layer2.into());
         }
         for drift in &report.drift {
             if node.drift.contains_key(&drift.what) || node.drift.len() < KINDS {

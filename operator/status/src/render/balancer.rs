@@ -1,7 +1,8 @@
 //! Renders the status of an XdpLoadBalancer.
 
 use sluice_crds::{
-    BackendHealth, BackendStatus, Condition, MAX_STATUS_BACKENDS, PortStatus, XdpLoadBalancerStatus,
+    AnnouncementStatus, BackendHealth, BackendStatus, Condition, MAX_ADDRESSES, MAX_STATUS_BACKENDS,
+    PortStatus, XdpLoadBalancerStatus,
 };
 
 use super::conditions::Conditions;
@@ -24,6 +25,12 @@ pub fn balancer_status(
         healthy: (!balancer.ports.is_empty()).then(|| format!("{healthy}/{total}")),
         nodes: Some(node_summary(state)),
         interfaces: interface_summary(state),
+        announcements: balancer
+            .announcers
+            .iter()
+            .take(MAX_ADDRESSES)
+            .map(|(vip, node)| AnnouncementStatus { address: vip.to_string(), node: node.clone() })
+            .collect(),
         ports: balancer.ports.iter().map(|name| PortStatus { name: name.clone(), healthy, total }).collect(),
         backends: listed_backends(balancer.shown_backends(state)),
         oversize_packets: (state.oversize > 0).then_some(state.oversize),

@@ -180,6 +180,9 @@ fn readiness(input: &StatusInput, state: &NodeCounts) -> (bool, &'static str, St
     if state.programmed + state.unreachable < state.desired {
         return (false, reason::PENDING, programmed);
     }
+    if let Some(conflict) = input.balancer().and_then(|balancer| balancer.conflict.clone()) {
+        return (false, reason::ADDRESS_IN_USE, conflict);
+    }
     if let Some(service) = input.balancer().and_then(|balancer| balancer.empty_service.as_ref()) {
         let message = format!(
             "Service {service} has no ready endpoints: check that it exists, that its selector matches pods, and that they \
@@ -195,9 +198,21 @@ fn readiness(input: &StatusInput, state: &NodeCounts) -> (bool, &'static str, St
     if let Some(failing) = input.balancer().and_then(|balancer| balancer.failing.as_ref()) {
         let message = format!(
             "{failing}; no backend does better, so connections through those nodes fail: check the routes and firewalls \
-             between the nodes"
+             between the nodes, and on veth pairs turn GRO on at the host's end and checksum offload off"
         );
         return (false, reason::CHECKS_FAILING, message);
+    }
+    if let Some(failure) = input.balancer().and_then(|balancer| balancer.proxy_failure.as_ref()) {
+        return (false, reason::CHECKS_FAILING, format!("no node takes new connections: {failure}"));
+    }
+    if input.balancer().is_some_and(|balancer| balancer.awaits_tunnel_check) {
+        return (false, reason::PENDING, format!("{programmed}; the nodes are checking the tunnel"));
+    }
+    if input.balancer().is_some_and(|balancer| balancer.lacks_tunnel) {
+        let message = format!(
+            "{programmed}; the tunnel check fails, so nodes hand packets to their own kube-proxy: see status.backends"
+        );
+        return (true, reason::PROGRAMMED, message);
     }
     (true, reason::PROGRAMMED, programmed)
 }

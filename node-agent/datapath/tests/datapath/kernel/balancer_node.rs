@@ -7,7 +7,7 @@ use sluice_abi::{Counted, HopState, NextHop, Stat};
 use sluice_balance::{Rings, repair_all};
 use sluice_compile::{BalancerInput, ClassInput, compile};
 use sluice_datapath::load::{LoadSpec, Loaded};
-use sluice_datapath::{CounterNames, Site};
+use sluice_datapath::{BalancerMask, CounterNames, Site};
 use sluice_plan::NodePlan;
 use sluice_policy::{Backend, Balancer, BalancerOptions, ObjectRef, VipPort};
 
@@ -85,7 +85,7 @@ impl Node {
     }
 
     pub fn backend(plan: &NodePlan, own: &[&str]) -> Node {
-        Node::new(plan, LoadSpec { balancers: [0; 4], ..LoadSpec::everything(plan) }, hop(), own)
+        Node::new(plan, LoadSpec { balancers: BalancerMask::NONE, ..LoadSpec::everything(plan) }, hop(), own)
     }
 
     pub fn new(plan: &NodePlan, spec: LoadSpec, hop: NextHop, own: &[&str]) -> Node {
@@ -100,7 +100,7 @@ impl Node {
             (backend, NextHop { source: address(BALANCER[usize::from(backend.is_ipv6())]), ..hop })
         };
         let next_hops = plan.balancers.parts[0].targets.iter().map(|target| hop(target.backend)).collect();
-        let site = Site { addresses: own.iter().map(|own| ip(own)).collect(), next_hops };
+        let site = Site { addresses: own.iter().map(|own| ip(own)).collect(), next_hops, ..Site::default() };
         self.loaded.put_balancers(plan, &self.spec, &site).expect("an image");
         self.plan = plan.clone();
     }

@@ -1,4 +1,4 @@
-//! Attaches the flow recorder as a tc filter, for kernels before 6.6, which have no tcx.
+//! Attaches an egress program as a tc filter, for kernels before 6.6, which have no tcx.
 //!
 //! The filter has priority 1. Among BPF filters of one priority the newest runs first, so it precedes those of a CNI.
 
@@ -9,18 +9,16 @@ use netlink_packet_core::{NLM_F_CREATE, NLM_F_EXCL};
 use netlink_packet_route::RouteNetlinkMessage as Message;
 use netlink_packet_route::tc::{TcAttribute, TcBpfFlags, TcFilterBpfOption, TcHandle, TcMessage, TcOption};
 
-use crate::object::FLOW_RECORDER;
+use super::Role;
 use crate::rtnetlink::{self, Reply};
 
 const QDISC: TcHandle = TcHandle { major: 0xffff, minor: 0 };
 const EGRESS: TcHandle = TcHandle { major: 0xffff, minor: 0xfff3 };
-/// Tells the filter from others of the same priority.
-const HANDLE: TcHandle = TcHandle { major: 0, minor: 0x51ce };
 /// The priority in the high half, and the protocol in network order in the low half.
 const INFO: u32 = 1 << 16 | (libc::ETH_P_ALL as u16).to_be() as u32;
 
 /// Adds a clsact qdisc too if necessary. That is never removed, because other programs can share it.
-pub fn add(ifindex: u32, program: BorrowedFd<'_>) -> io::Result<()> {
+pub fn add(role: Role, ifindex: u32, program: BorrowedFd<'_>) -> io::Result<()> {
     match qdisc_kind(ifindex)?.as_deref() {
         None => create(Message::NewQueueDiscipline(message(ifindex, TcHandle::CLSACT, QDISC, "clsact")))?,
         Some("clsact") => {}
@@ -31,20 +29,20 @@ pub fn add(ifindex: u32, program: BorrowedFd<'_>) -> io::Result<()> {
             ));
         }
     }
-    remove(ifindex)?;
+    remove(role, ifindex)?;
     let options = [
         TcFilterBpfOption::ProgFd(program.as_raw_fd().cast_unsigned()),
-        TcFilterBpfOption::ProgName(FLOW_RECORDER.to_owned()),
+        TcFilterBpfOption::ProgName(role.program.to_owned()),
         TcFilterBpfOption::Flags(TcBpfFlags::DirectAction),
     ];
-    let mut filter = own_filter(ifindex);
+    let mut filter = own_filter(role, ifindex);
     filter.attributes.push(TcAttribute::Options(options.map(TcOption::Bpf).into()));
     create(Message::NewTrafficFilter(filter))
 }
 
 /// Succeeds if the filter, its qdisc or its interface is already gone.
-pub fn remove(ifindex: u32) -> io::Result<()> {
-    match rtnetlink::request(Message::DelTrafficFilter(own_filter(ifindex)))? {
+pub fn remove(role: Role, ifindex: u32) -> io::Result<()> {
+    match rtnetlink::request(Message::DelTrafficFilter(own_filter(role, ifindex)))? {
         Reply::Error { source, .. }
             if !matches!(source.raw_os_error(), Some(libc::ENOENT | libc::ENODEV | libc::EINVAL)) =>
         {
@@ -86,8 +84,8 @@ fn qdisc_kind(ifindex: u32) -> io::Result<Option<String>> {
     }))
 }
 
-fn own_filter(ifindex: u32) -> TcMessage {
-    let mut filter = message(ifindex, EGRESS, HANDLE, "bpf");
+fn own_filter(role: Role, ifindex: u32) -> TcMessage {
+    let mut filter = message(ifindex, EGRESS, TcHandle { major: 0, minor: role.handle }, "bpf");
     filter.header.info = INFO;
     filter
 }

@@ -1,0 +1,74 @@
+//! A program at tc egress that lowers the MSS in a VIP's SYN-ACKs, which leave a backend without passing a balancer.
+
+use aya_ebpf::macros::classifier;
+use aya_ebpf::programs::TcContext;
+
+use crate::barrier::opaque;
+use crate::maps::VIP_MSS;
+use crate::packet::{ether_type, mapped, protocol};
+
+/// `TCX_NEXT` and `TC_ACT_UNSPEC`: the next program runs.
+const GO_ON: i32 = -1;
+const NETWORK: usize = 14;
+const SYN_ACK: u8 = 0x12;
+const TCP_HEADER: usize = 20;
+const TCP_CHECKSUM: usize = 16;
+const NO_OPERATION: u8 = 1;
+const MSS: u8 = 2;
+/// Common stacks put the MSS first.
+const MAX_OPTIONS: usize = 8;
+
+#[classifier]
+#[inline(always)]
+pub fn sluice_clamp(context: TcContext) -> i32 {
+    _ = clamp(&context);
+    GO_ON
+}
+
+#[inline(always)]
+fn clamp(context: &TcContext) -> Option<()> {
+    // The headers of a SYN-ACK with an MSS are at least this long.
+    // SAFETY: the bounds are checked.
+    let start = (context.data() + 58 <= context.data_end())
+        .then(|| unsafe { &*(context.data() as *const [u8; 58]) })?;
+    let (transport, is_v6) = match u16::from_be_bytes([start[12], start[13]]) as u32 {
+        ether_type::IPV4
+            if start[14] == 0x45 && start[23] as u32 == protocol::TCP && start[47] & SYN_ACK == SYN_ACK =>
+        {
+            (start[20] & 0x3f | start[21] == 0).then_some((NETWORK + 20, false))?
+        }
+        ether_type::IPV6 if start[20] as u32 == protocol::TCP => (NETWORK + 40, true),
+        _ => return None,
+    };
+    let [length, flags] = context.load::<[u8; 2]>(transport + 12).ok()?;
+    (flags & SYN_ACK == SYN_ACK).then_some(())?;
+    let vip: [u64; 2] = if is_v6 {
+        context.load(NETWORK + 8).ok()?
+    } else {
+        mapped(u32::from_be(context.load(NETWORK + 12).ok()?)).map(u64::to_be)
+    };
+    // SAFETY: the value is a plain number.
+    let limit = unsafe { *VIP_MSS.get(&vip)? } as u16;
+    let (mut at, end) = (transport + TCP_HEADER, transport + (length >> 4) as usize * 4);
+    for _ in 0..MAX_OPTIONS {
+        (at + 4 <= end).then_some(())?;
+        let [kind, size, high, low] = context.load::<[u8; 4]>(at).ok()?;
+        if (kind, size) == (MSS, 4) {
+            return lower(context, transport, at + 2, u16::from_be_bytes([high, low]), limit);
+        }
+        at = opaque(
+            (at + if kind == NO_OPERATION { 1 } else { (size >= 2 && kind != 0).then_some(size)? as usize })
+                as u64,
+        ) as usize;
+    }
+    None
+}
+
+#[inline(always)]
+fn lower(context: &TcContext, transport: usize, at: usize, old: u16, new: u16) -> Option<()> {
+    (new < old).then_some(())?;
+    context.store(at, &new.to_be(), 0).ok()?;
+    // The checksum adds a number at an odd offset with its bytes swapped.
+    let summed = |value: u16| if at % 2 == 0 { value.to_be() } else { value.to_le() } as u64;
+    context.l4_csum_replace(transport + TCP_CHECKSUM, summed(old), summed(new), 2).ok()
+}

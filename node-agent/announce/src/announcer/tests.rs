@@ -1,0 +1,309 @@
+use super::simulation::{Lan, ipv4_vips, mac, own_address};
+use super::*;
+use crate::frames::tests::legacy_heartbeat;
+
+const HOST: Mac = [2, 0, 0, 0, 2, 0];
+
+/// Returns a LAN on which node 0 owns every VIP.
+fn with_standbys(count: usize) -> Lan {
+    let mut lan = Lan::settled(1);
+    for _ in 0..count {
+        lan.join();
+    }
+    lan.run(4000);
+    assert_owner(&lan, 0);
+    lan
+}
+
+#[track_caller]
+fn assert_owner(lan: &Lan, node: usize) {
+    assert_eq!(lan.known_owners(), vec![node; lan.vips.len()]);
+}
+
+fn set_plan(lan: &mut Lan, node: usize, index: u64, revision: u32) {
+    let revisions = lan.vips.iter().map(|vip| (*vip, revision)).collect();
+    lan.edit(node, |wanted| (wanted.epoch, wanted.revisions) = ([1, 1, index], revisions));
+}
+
+fn set_fit(lan: &mut Lan, node: usize, is_fit: bool) {
+    let last_resort = lan.vips.iter().copied().filter(|_| !is_fit).collect();
+    lan.edit(node, |wanted| wanted.last_resort = last_resort);
+}
+
+#[test]
+fn standbys_share_the_vips_of_a_dead_node_after_two_seconds() {
+    let mut lan = Lan::settled(4);
+    let before = lan.known_owners();
+    assert!(BTreeSet::from_iter(&before).len() > 2, "{before:?}");
+    lan.power_off(before[0]);
+    lan.run(2050);
+    lan.owners();
+    lan.run(500);
+    for (now, then) in lan.known_owners().iter().zip(&before) {
+        assert_eq!(now == then, *then != before[0]);
+    }
+}
+
+#[test]
+fn two_lost_heartbeats_in_a_row_cause_no_takeover() {
+    let mut lan = with_standbys(2);
+    // Without kernels that answer, only heartbeats count.
+    lan.hosts.clear();
+    lan.lost_of_three = 2;
+    lan.run(60_000);
+    assert_owner(&lan, 0);
+}
+
+#[test]
+fn a_joining_node_takes_nothing_and_sends_no_arp() {
+    let lan = with_standbys(3);
+    assert!(lan.nodes[1..].iter().all(|node| node.arp.is_empty()));
+}
+
+#[test]
+fn a_node_keeps_its_vips_while_its_agent_restarts() {
+    let mut lan = Lan::settled(12);
+    let before = lan.known_owners();
+    for node in BTreeSet::from_iter(before.clone()) {
+        lan.nodes[node].agent = None;
+        lan.run(8000);
+        lan.start(node);
+        lan.run(5000);
+        assert_eq!(lan.known_owners(), before);
+    }
+    assert!(lan.peak_arp_rate() <= 10, "{}", lan.peak_arp_rate());
+}
+
+#[test]
+fn a_node_without_an_agent_loses_its_vips_after_ten_seconds_or_when_it_dies() {
+    for (is_dying, wait) in [(false, 7500), (true, 2050)] {
+        let mut lan = with_standbys(2);
+        lan.nodes[0].agent = None;
+        lan.run(3000);
+        if is_dying {
+            lan.power_off(0);
+        }
+        lan.run(wait);
+        lan.owners();
+    }
+}
+
+#[test]
+fn a_restarted_agent_releases_the_vips_that_it_no_longer_serves() {
+    let mut lan = with_standbys(1);
+    lan.start(0);
+    lan.run(200);
+    lan.edit(0, |wanted| wanted.vips.clear());
+    lan.run(1500);
+    assert_eq!(lan.owners(), [1; 16]);
+}
+
+#[test]
+fn an_agent_in_a_crash_loop_loses_its_vips() {
+    let mut lan = with_standbys(1);
+    for _ in 0..40 {
+        lan.start(0);
+        lan.run(400);
+    }
+    assert_owner(&lan, 1);
+}
+
+#[test]
+fn a_withdrawn_vip_moves_at_once() {
+    let mut lan = with_standbys(1);
+    lan.edit(0, |wanted| *wanted = Announcements::default());
+    lan.run(450);
+    assert_eq!(lan.owners(), [1; 16]);
+    lan.run(2000);
+    assert!(!lan.nodes[0].agent.as_ref().unwrap().has_timers());
+}
+
+#[test]
+fn the_senior_owner_wins_after_a_partition_and_corrects_the_router() {
+    for isolated in [0, 1] {
+        let mut lan = with_standbys(1);
+        lan.nodes[isolated].side = 1;
+        lan.run(10_000);
+        assert_eq!([0, 1].map(|node| lan.outcome(node).announced.len()), [16, 16]);
+        lan.nodes[isolated].side = 0;
+        lan.run(2500);
+        assert_owner(&lan, 0);
+    }
+}
+
+#[test]
+fn a_last_resort_owner_yields_only_to_a_fit_node() {
+    let mut lan = with_standbys(2);
+    for node in 0..3 {
+        set_fit(&mut lan, node, false);
+        lan.run(200);
+    }
+    lan.run(5000);
+    assert_owner(&lan, 0);
+    set_fit(&mut lan, 2, true);
+    lan.run(950);
+    assert_eq!(lan.owners(), [2; 16]);
+    set_fit(&mut lan, 0, true);
+    lan.run(5000);
+    assert_owner(&lan, 2);
+    lan.power_off(2);
+    lan.run(3500);
+    assert_owner(&lan, 0);
+    lan.power_off(0);
+    lan.run(3500);
+    assert_owner(&lan, 1);
+}
+
+#[test]
+fn a_stale_owner_yields_after_five_seconds() {
+    let mut lan = with_standbys(2);
+    set_plan(&mut lan, 2, 1, 1);
+    lan.run(4900);
+    assert_owner(&lan, 0);
+    lan.run(2000);
+    assert_owner(&lan, 2);
+    set_plan(&mut lan, 0, 2, 1);
+    lan.run(10_000);
+    assert_owner(&lan, 2);
+}
+
+#[test]
+fn an_unaffected_or_slightly_late_owner_is_not_stale() {
+    let mut lan = with_standbys(1);
+    set_plan(&mut lan, 1, 1, 0);
+    lan.run(20_000);
+    assert_owner(&lan, 0);
+    // The owner never has the newest plan, but gets each one a second later.
+    for index in 2..40 {
+        set_plan(&mut lan, 1, index + 2, index as u32 + 2);
+        set_plan(&mut lan, 0, index, index as u32);
+        lan.run(500);
+    }
+    assert_owner(&lan, 0);
+}
+
+#[test]
+fn an_agent_of_the_previous_release_owns_its_vips_until_it_is_silent() {
+    let mut lan = with_standbys(1);
+    for _ in 0..10 {
+        for vip in lan.vips.clone() {
+            lan.deliver(0, &frames::broadcast(vip, HOST));
+            lan.deliver(0, &legacy_heartbeat(vip, HOST));
+        }
+        lan.run(500);
+        assert_eq!([lan.outcome(0), lan.outcome(1)], [Outcome::default(), Outcome::default()]);
+    }
+    lan.run(1550);
+    lan.owners();
+}
+
+#[test]
+fn an_address_of_another_host_is_reported_until_the_host_leaves() {
+    for vip in ["192.0.2.200", "2001:db8::200"].map(|vip| vip.parse().unwrap()) {
+        let mut lan = Lan::new(vec![vip], 2);
+        lan.hosts.insert(vip, HOST);
+        for _ in 0..400 {
+            lan.run(25);
+            assert!(lan.outcome(0).announced.is_empty() && lan.outcome(1).announced.is_empty());
+        }
+        let conflicts: Vec<_> = (0..2).flat_map(|node| lan.outcome(node).conflicts).collect();
+        assert_eq!(conflicts, [(vip, Conflict::Host(HOST))]);
+        lan.hosts.remove(&vip);
+        lan.run(4000);
+        assert!(lan.outcome(lan.known_owners()[0]).conflicts.is_empty());
+    }
+}
+
+#[test]
+fn a_host_that_appears_later_is_reported_and_stops_no_service() {
+    let mut lan = Lan::settled(1);
+    let vip = lan.vips[0];
+    lan.hosts.insert(vip, HOST);
+    lan.deliver(0, &frames::broadcast(vip, HOST));
+    lan.run(10_000);
+    assert_eq!((lan.owners()[0], lan.outcome(0).conflicts), (0, [(vip, Conflict::Host(HOST))].into()));
+    lan.hosts.remove(&vip);
+    lan.run(4000);
+    assert_owner(&lan, 0);
+}
+
+#[test]
+fn the_answer_of_a_sluice_node_blocks_nothing() {
+    let mut lan = Lan::new(ipv4_vips(1), 2);
+    lan.edit(1, |wanted| wanted.vips.clear());
+    lan.hosts.insert(lan.vips[0], mac(1));
+    lan.run(2000);
+    assert_owner(&lan, 0);
+    assert!(lan.outcome(0).conflicts.is_empty());
+}
+
+#[test]
+fn a_burst_of_new_vips_is_answered_within_three_seconds() {
+    let mut lan = Lan::new(ipv4_vips(200), 1);
+    let (asked, taken) = (lan.vips[150], lan.vips[199]);
+    lan.hosts.insert(taken, HOST);
+    lan.ask(asked);
+    lan.ask(taken);
+    lan.run(1800);
+    assert_eq!(lan.cache.get(&asked), Some(&mac(0)));
+    lan.run(1100);
+    let outcome = lan.outcome(0);
+    assert_eq!((outcome.announced.len(), outcome.conflicts), (199, [(taken, Conflict::Host(HOST))].into()));
+}
+
+#[test]
+fn traffic_does_not_grow_with_the_number_of_vips() {
+    for vips in [10, 100] {
+        let mut lan = Lan::new(ipv4_vips(vips), 1);
+        lan.run(90_000);
+        lan.reset_counters();
+        lan.run(60_000);
+        assert_eq!((lan.nodes[0].arp.len(), lan.nodes[0].heartbeat_bytes), (12, 120 * 60), "{vips} VIPs");
+    }
+}
+
+#[test]
+fn two_thousand_vips_fail_over_within_the_arp_limit_and_the_used_ones_first() {
+    let mut lan = Lan::new(ipv4_vips(2000), 1);
+    let used = lan.vips[1234];
+    lan.run(1000);
+    lan.ask(used);
+    // The new node misses all claims, and has to ask for them.
+    lan.join();
+    lan.run(3000);
+    assert_eq!(lan.owners(), [0; 2000]);
+    assert!(lan.nodes[1].arp.is_empty());
+    lan.power_off(0);
+    lan.run(2200);
+    assert_eq!(lan.cache.get(&used), Some(&mac(1)));
+    lan.run(2000);
+    assert_eq!(lan.owners(), [1; 2000]);
+    assert_eq!(lan.peak_arp_rate(), 10);
+}
+
+#[test]
+fn lost_changes_are_repaired() {
+    let mut lan = Lan::new(ipv4_vips(100), 1);
+    lan.run(4000);
+    lan.join();
+    lan.run(4000);
+    lan.lost_of_three = 3;
+    lan.edit(0, |wanted| wanted.vips = wanted.vips.iter().copied().skip(1).step_by(2).take(49).collect());
+    lan.run(100);
+    lan.lost_of_three = 0;
+    lan.run(3500);
+    assert_eq!(lan.owners().iter().sum::<usize>(), 51);
+}
+
+#[test]
+fn a_gained_backend_address_is_broadcast_three_times() {
+    let backend = Binding { ifindex: 2, address: own_address(0), mac: mac(0) };
+    let mut lan = Lan::new(vec![], 1);
+    for _ in 0..2 {
+        lan.edit(0, |wanted| {
+            *wanted = Announcements { backends: [backend].into(), ..Announcements::default() }
+        });
+        lan.run(2000);
+    }
+    assert_eq!((lan.nodes[0].arp.len(), lan.cache.get(&backend.address)), (3, Some(&backend.mac)));
+}

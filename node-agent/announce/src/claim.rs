@@ -1,0 +1,89 @@
+//! A node's claim to a VIP, and the order that decides between two claims.
+//!
+//! Nodes of different releases must agree on the order and on the hashes.
+
+use std::cmp::Reverse;
+use std::net::IpAddr;
+
+use crate::{Epoch, Mac};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Stage {
+    /// The node has just lost the VIP. Neighbours may still have its MAC address, so the winner must broadcast again.
+    Yielded = 1,
+    /// The node has not yet found the address free.
+    Pending = 2,
+    Active = 3,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Claim {
+    pub stage: Stage,
+    /// False for a candidate of last resort.
+    pub is_fit: bool,
+    /// A neighbour has asked for the VIP recently. A successor broadcasts such VIPs first.
+    pub is_in_demand: bool,
+    /// The Unix time of the claim, in seconds.
+    pub since: u32,
+    /// The hash of the VIP's configuration on the node.
+    pub revision: u32,
+}
+
+impl Claim {
+    /// Returns this claim's share of a table's digest, which is the XOR of all shares.
+    pub fn digest(&self, vip: IpAddr) -> u64 {
+        let flags = [self.stage as u8, self.is_fit.into(), self.is_in_demand.into()];
+        hash(vip, flags.into_iter().chain(self.since.to_be_bytes()).chain(self.revision.to_be_bytes()))
+    }
+}
+
+/// A claim and the node that makes it.
+#[derive(Clone, Copy, Debug)]
+pub struct Contender {
+    pub mac: Mac,
+    pub epoch: Epoch,
+    pub claim: Claim,
+}
+
+impl Contender {
+    /// A later epoch alone proves nothing, because the operator skips nodes that an epoch does not affect.
+    pub fn has_newer_plan_than(&self, other: &Contender) -> bool {
+        self.claim.revision != other.claim.revision && self.epoch > other.epoch
+    }
+
+    pub fn outranks(&self, other: &Contender, vip: IpAddr) -> bool {
+        let rank = |Contender { mac, claim, .. }: &Contender| {
+            (claim.is_fit, claim.stage, Reverse(claim.since), priority(vip, *mac), *mac)
+        };
+        self.has_newer_plan_than(other) || (!other.has_newer_plan_than(self) && rank(self) > rank(other))
+    }
+}
+
+/// Hashes the VIP and the MAC address, which spreads free VIPs over the nodes.
+pub fn priority(vip: IpAddr, mac: Mac) -> u16 {
+    (hash(vip, mac) >> 48) as u16
+}
+
+fn hash(vip: IpAddr, bytes: impl IntoIterator<Item = u8>) -> u64 {
+    let address = match vip {
+        IpAddr::V4(vip) => vip.to_ipv6_mapped(),
+        IpAddr::V6(vip) => vip,
+    };
+    // Each byte passes through the SplitMix64 finalizer.
+    address.octets().into_iter().chain(bytes).fold(0x9e37_79b9_7f4a_7c15_u64, |hash, byte| {
+        let hash = hash ^ u64::from(byte);
+        let hash = (hash ^ (hash >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+        let hash = (hash ^ (hash >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+        hash ^ (hash >> 31)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_priority_hash_is_frozen() {
+        assert_eq!(priority([192, 0, 2, 10].into(), [2, 0, 0, 0, 0, 1]), 49146);
+    }
+}

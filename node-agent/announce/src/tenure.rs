@@ -1,0 +1,130 @@
+//! The work of a VIP's owner: it probes for another user of the address, and then broadcasts its own MAC address.
+
+use std::time::{Duration, Instant};
+
+use crate::Mac;
+
+/// A new owner waits this long for competing claims before it sends anything.
+const HOLD: Duration = Duration::from_millis(100);
+const PROBES: u8 = 2;
+/// The wait for an answer to each probe.
+const PROBE_WAIT: Duration = Duration::from_millis(150);
+/// If the rate limit delays the probes beyond this time, the owner already answers requests.
+const MAX_PROBE_DELAY: Duration = Duration::from_secs(2);
+/// The wait before a conflict is checked again. The conflict ends after [`RECHECKS`] unanswered probes.
+const RECHECK_AFTER: Duration = Duration::from_secs(2);
+const RECHECKS: u8 = 3;
+const RECHECK_WAIT: Duration = Duration::from_millis(500);
+const BROADCASTS: u8 = 3;
+const BROADCAST_GAP: Duration = Duration::from_millis(500);
+/// The minimum time between two corrections of another node's kernel (`DEFEND_INTERVAL` in RFC 5227).
+const DEFEND_GAP: Duration = Duration::from_secs(10);
+const REFRESH_AFTER: Duration = Duration::from_secs(30);
+
+/// A frame that an owner wants to send, from the most urgent to the least.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Task {
+    FirstBroadcast,
+    Probe,
+    RepeatedBroadcast,
+    Recheck,
+    /// A periodic broadcast, for neighbours that missed the others.
+    Refresh,
+}
+
+#[derive(Debug)]
+pub struct Tenure {
+    began: Instant,
+    is_active: bool,
+    /// Set until the address is found free, and during a conflict.
+    probing: Option<Probing>,
+    /// Another host that uses the address.
+    holder: Option<Mac>,
+    broadcasts_left: u8,
+    broadcast_at: Option<Instant>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Probing {
+    left: u8,
+    due: Instant,
+}
+
+impl Tenure {
+    /// An address that another node announced until now needs no probes.
+    pub fn new(is_inherited: bool, now: Instant) -> Tenure {
+        let probing = Some(Probing { left: if is_inherited { 0 } else { PROBES }, due: now + HOLD });
+        Tenure { began: now, is_active: false, probing, holder: None, broadcasts_left: 0, broadcast_at: None }
+    }
+
+    pub fn is_active(&self) -> bool {
+        self.is_active
+    }
+
+    pub fn answers(&self, now: Instant) -> bool {
+        self.is_active || (self.holder.is_none() && now >= self.began + MAX_PROBE_DELAY)
+    }
+
+    pub fn holder(&self) -> Option<Mac> {
+        self.holder
+    }
+
+    /// Records that another host uses the address. An active owner goes on answering, so that one frame cannot stop a service.
+    pub fn on_conflict(&mut self, holder: Mac, now: Instant) {
+        self.holder = Some(holder);
+        self.probing = Some(Probing { left: RECHECKS, due: now + RECHECK_AFTER });
+    }
+
+    /// Ends a conflict with a host that has turned out to be a Sluice node.
+    pub fn dismiss_conflict(&mut self, now: Instant) {
+        (self.holder, self.probing) = (None, Some(Probing { left: 0, due: now }));
+    }
+
+    /// Starts the broadcasts again, because another owner has redirected the neighbours.
+    pub fn rebroadcast(&mut self) {
+        self.broadcasts_left = BROADCASTS;
+    }
+
+    /// Corrects the neighbours after another Sluice node has used the address.
+    pub fn defend(&mut self, now: Instant) {
+        if self.broadcast_at.is_some_and(|at| now >= at + DEFEND_GAP) {
+            self.broadcasts_left = self.broadcasts_left.max(1);
+        }
+    }
+
+    pub fn advance(&mut self, now: Instant) {
+        if self.probing.take_if(|probing| probing.left == 0 && now >= probing.due).is_some() {
+            (self.is_active, self.holder) = (true, None);
+            self.rebroadcast();
+        }
+    }
+
+    /// Whether a frame or a transition is due by `time`, apart from refreshes.
+    pub fn has_work_by(&self, time: Instant) -> bool {
+        self.probing.map_or(self.broadcasts_left > 0, |probing| probing.due <= time)
+    }
+
+    /// Returns the frame that is due, and the time since which it has been due.
+    pub fn task(&self, now: Instant) -> Option<(Task, Instant)> {
+        let after = |gap| self.broadcast_at.map_or(self.began, |at| at + gap);
+        let (task, due) = match (self.probing, self.broadcasts_left) {
+            (Some(Probing { left: 0, .. }), _) => return None,
+            (Some(Probing { due, .. }), _) if self.holder.is_some() => (Task::Recheck, due),
+            (Some(Probing { due, .. }), _) => (Task::Probe, due),
+            (None, BROADCASTS) => (Task::FirstBroadcast, after(BROADCAST_GAP)),
+            (None, 0) => (Task::Refresh, after(REFRESH_AFTER)),
+            (None, _) => (Task::RepeatedBroadcast, after(BROADCAST_GAP)),
+        };
+        (now >= due).then_some((task, due))
+    }
+
+    /// Records that the frame of [`Tenure::task`] was sent.
+    pub fn on_sent(&mut self, now: Instant) {
+        if let Some(probing) = &mut self.probing {
+            let wait = if self.holder.is_some() { RECHECK_WAIT } else { PROBE_WAIT };
+            *probing = Probing { left: probing.left.saturating_sub(1), due: now + wait };
+        } else {
+            (self.broadcasts_left, self.broadcast_at) = (self.broadcasts_left.saturating_sub(1), Some(now));
+        }
+    }
+}

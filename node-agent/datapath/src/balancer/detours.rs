@@ -1,0 +1,114 @@
+//! A node's own changes to the planned rings, which lead around the backends that its checks find dead. No I/O.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+use serde::{Deserialize, Serialize};
+use sluice_abi::MAX_PREVIOUS;
+use sluice_plan::standby;
+
+/// The detours of one load balancer. The agent stores them by field position.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Detours {
+    pub backends: BTreeMap<IpAddr, Detour>,
+    /// The node's own kube-proxy stands in if no backend can.
+    pub may_hand_off: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Detour {
+    /// The backend works again. It gets its new connections back, and the standby keeps those that it has.
+    pub is_over: bool,
+    /// The backend may have connections from before the detour. They stay, in case the check is wrong.
+    pub has_connections: bool,
+}
+
+/// The receiver of a slot's packets.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Receiver {
+    Backend(IpAddr),
+    /// The kube-proxy of this node, which need not be a backend.
+    ThisNode,
+}
+
+impl Detours {
+    /// Whether the backend may stand in for another.
+    pub fn allows(&self, backend: IpAddr) -> bool {
+        self.backends.get(&backend).is_none_or(|detour| detour.is_over)
+    }
+
+    /// Returns the receivers of a slot in the order in which they are asked. `planned` has the owner and the draining backends.
+    pub fn receivers(&self, slot: u32, planned: &[IpAddr], usable: &[IpAddr], is_udp: bool) -> Vec<Receiver> {
+        let mut receivers = Vec::new();
+        for (position, &backend) in planned.iter().enumerate() {
+            let own = Receiver::Backend(backend);
+            let other = standby(slot, usable.iter().copied().filter(|other| *other != backend));
+            let other = other.map(Receiver::Backend).or(self.may_hand_off.then_some(Receiver::ThisNode));
+            let Some((detour, other)) = self.backends.get(&backend).zip(other) else {
+                receivers.push(own);
+                continue;
+            };
+            match (detour.is_over, detour.has_connections, position) {
+                (false, false, _) => receivers.push(other),
+                (false, true, 0) => receivers.extend([other, own]),
+                (true, false, _) => receivers.extend([own, other]),
+                // The last receiver takes the connections that nobody has recorded.
+                (true, true, 0) => receivers.extend([own, other, own]),
+                (_, true, _) => receivers.push(own),
+            }
+        }
+        receivers.dedup();
+        if is_udp {
+            receivers.truncate(1);
+        } else if receivers.len() > 1 + MAX_PREVIOUS {
+            receivers.drain(MAX_PREVIOUS..receivers.len() - 1);
+        }
+        receivers
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Backends are letters, and `.` is this node's kube-proxy. The detour concerns `A`.
+    fn receivers(
+        is_over: bool,
+        has_connections: bool,
+        planned: &str,
+        usable: &str,
+        may_hand_off: bool,
+    ) -> String {
+        let addresses = |letters: &str| {
+            letters.bytes().map(|letter| IpAddr::from([10, 0, 0, letter])).collect::<Vec<_>>()
+        };
+        let backends = [(addresses("A")[0], Detour { is_over, has_connections })].into();
+        let found =
+            Detours { backends, may_hand_off }.receivers(7, &addresses(planned), &addresses(usable), false);
+        let letter = |receiver: Receiver| match receiver {
+            Receiver::Backend(IpAddr::V4(address)) => char::from(address.octets()[3]),
+            _ => '.',
+        };
+        found.into_iter().map(letter).collect()
+    }
+
+    #[test]
+    fn connections_stay_where_they_are_before_during_and_after_a_detour() {
+        assert_eq!(receivers(false, true, "A", "B", false), "BA");
+        assert_eq!(receivers(true, true, "A", "AB", false), "ABA");
+        assert_eq!(receivers(false, true, "CA", "BC", false), "CA");
+        assert_eq!(receivers(false, true, "ACDE", "B", false), "BACE");
+    }
+
+    #[test]
+    fn a_backend_that_was_never_reached_is_replaced_in_every_position() {
+        assert_eq!(receivers(false, false, "A", "", true), ".");
+        assert_eq!(receivers(false, false, "BA", "B", true), "B");
+        assert_eq!(receivers(true, false, "A", "A", true), "A.");
+    }
+
+    #[test]
+    fn without_a_standby_the_plan_stays() {
+        assert_eq!(receivers(false, true, "A", "", false), "A");
+    }
+}

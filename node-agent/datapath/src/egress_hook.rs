@@ -1,0 +1,135 @@
+//! Keeps one of the agent's helper programs attached to the egress of interfaces. The attachments outlive the agent.
+//!
+//! A program attaches in front of all others except Sluice's own egress filter, since a CNI's program can end the chain.
+
+mod clsact;
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::path::{Path, PathBuf};
+
+use crate::bpf::{self, Kind};
+use crate::error::{Context, Result};
+use crate::{link, pin, preflight, tcx_order};
+
+/// Ends the name of a pin that stands for a clsact filter.
+const CLSACT: &str = "-clsact";
+
+/// Identifies a helper program's attachments across releases.
+#[derive(Clone, Copy)]
+pub struct Role {
+    pub program: &'static str,
+    /// The directory of the pins, below the root.
+    pub directory: &'static str,
+    /// Tells its clsact filter from others of the same priority.
+    pub handle: u16,
+}
+
+pub struct EgressHook {
+    role: Role,
+    directory: PathBuf,
+    has_tcx: bool,
+    /// By interface index.
+    attached: BTreeMap<u32, Attachment>,
+}
+
+struct Attachment {
+    /// `None` for a clsact filter, which has no link. Its pin holds the program, so that the next process finds the filter.
+    link: Option<OwnedFd>,
+    pin: PathBuf,
+}
+
+/// An external change to an attachment.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Damage {
+    Detached,
+    Displaced,
+    Unpinned,
+}
+
+impl EgressHook {
+    /// Finds the attachments of an earlier process.
+    pub fn open(root: &Path, role: Role) -> Result<EgressHook> {
+        let (directory, mut attached) = (root.join(role.directory), BTreeMap::new());
+        for pin in fs::read_dir(&directory).into_iter().flatten().flatten().map(|entry| entry.path()) {
+            let name = pin.file_name().unwrap_or_default().to_string_lossy().into_owned();
+            let Ok(ifindex) = name.trim_end_matches(CLSACT).parse() else { continue };
+            let link = (!name.ends_with(CLSACT)).then(|| bpf::get(&pin, Kind::Link)).transpose();
+            let link = link.context(|| format!("opening the link {}", pin.display()))?;
+            attached.insert(ifindex, Attachment { link, pin });
+        }
+        Ok(EgressHook { role, directory, has_tcx: preflight::tcx(), attached })
+    }
+
+    pub fn avoid_tcx(&mut self) {
+        self.has_tcx = false;
+    }
+
+    pub fn interfaces(&self) -> impl Iterator<Item = u32> {
+        self.attached.keys().copied()
+    }
+
+    /// Detaches the program from the interfaces that are not wanted.
+    pub fn retain(&mut self, is_wanted: impl Fn(u32) -> bool) -> Result<()> {
+        let unwanted: Vec<_> = self.attached.extract_if(.., |ifindex, _| !is_wanted(*ifindex)).collect();
+        for (ifindex, Attachment { link, pin }) in unwanted {
+            match &link {
+                Some(fd) => link::detach(fd.as_fd(), &pin)?,
+                None => clsact::remove(self.role, ifindex)
+                    .context(|| format!("removing the tc filter {}", self.role.program))?,
+            }
+            pin::remove(&pin)?;
+        }
+        Ok(())
+    }
+
+    /// Replaces the interface's attachment, with a short gap. `filter` is the link of its egress filter.
+    pub fn attach(
+        &mut self,
+        ifindex: u32,
+        program: BorrowedFd<'_>,
+        filter: Option<BorrowedFd<'_>>,
+    ) -> Result<()> {
+        self.retain(|other| other != ifindex)?;
+        let attachment = if self.has_tcx {
+            let link = bpf::tcx_link_create(program, ifindex, bpf::ATTACH_TCX_EGRESS, filter);
+            let (link, pin) = (
+                link.context(|| "attaching at tcx egress".into())?,
+                self.directory.join(ifindex.to_string()),
+            );
+            pin::ensure(&pin, link.as_fd(), Kind::Link)?;
+            Attachment { link: Some(link), pin }
+        } else {
+            let pin = self.directory.join(format!("{ifindex}{CLSACT}"));
+            pin::ensure(&pin, program, Kind::Program)?;
+            let added = clsact::add(self.role, ifindex, program)
+                .context(|| "adding a tc filter at egress priority 1".into());
+            added.or_else(|error| pin::remove(&pin).and(Err(error)))?;
+            Attachment { link: None, pin }
+        };
+        self.attached.insert(ifindex, attachment);
+        Ok(())
+    }
+
+    /// Another program than `program_id`, such as that of an earlier process, counts as detached.
+    pub fn damage(&self, ifindex: u32, program_id: u32, filter: Option<BorrowedFd<'_>>) -> Option<Damage> {
+        let Some(Attachment { link, pin }) = self.attached.get(&ifindex) else {
+            return Some(Damage::Detached);
+        };
+        let Some(link) = link.as_ref().map(AsFd::as_fd) else {
+            return match clsact::position(ifindex, program_id).unwrap_or_default() {
+                None => Some(Damage::Detached),
+                Some(0) => (!pin.exists()).then_some(Damage::Unpinned),
+                Some(_) => Some(Damage::Displaced),
+            };
+        };
+        if !bpf::link_info(link).is_ok_and(|info| info.ifindex == ifindex && info.program_id == program_id) {
+            Some(Damage::Detached)
+        } else if tcx_order::is_displaced(link, filter) {
+            Some(Damage::Displaced)
+        } else {
+            (!pin::is_of(pin, link, Kind::Link)).then_some(Damage::Unpinned)
+        }
+    }
+}

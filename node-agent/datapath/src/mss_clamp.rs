@@ -1,0 +1,118 @@
+//! Lowers the MSS that a backend announces for a VIP, so that a client's segments fit the tunnel without path MTU discovery.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::path::Path;
+
+use aya::maps::MapData;
+use sluice_abi::{Target, target};
+use sluice_plan::Balancers;
+
+use crate::addresses::address_bytes;
+use crate::balancer::Site;
+use crate::bpf::{self, Kind};
+use crate::egress_hook::{Damage, EgressHook, Role};
+use crate::error::{Context, Result};
+use crate::load::load_mss_clamp;
+use crate::object::MSS_CLAMP;
+use crate::select::LocalInterface;
+
+pub const ROLE: Role = Role { program: MSS_CLAMP, directory: "clamps", handle: 0x51cf };
+const TCP: u8 = 6;
+
+#[derive(Debug, Default)]
+pub struct Needs {
+    /// The largest MSS of each VIP for which this node is a TCP backend behind a tunnel.
+    sizes: BTreeMap<IpAddr, u32>,
+    /// The interfaces by which its replies may leave.
+    interfaces: BTreeSet<u32>,
+}
+
+impl Needs {
+    /// The MTU of the interface with the backend's address stands for that of the tunnel's path.
+    pub fn of(plan: &Balancers, interfaces: &[LocalInterface], site: &Site) -> Needs {
+        let usable =
+            || interfaces.iter().filter(|interface| !interface.without_ethernet && interface.ifindex != 1);
+        let mut needs = Needs::default();
+        for part in plan.parts.iter().filter(|part| !part.service.without_tunnel) {
+            for own in part.targets.iter().filter(|target| site.addresses.contains(&target.backend)) {
+                let Some(vip) = part.vips.get(own.vip as usize).filter(|vip| vip.protocol == TCP) else {
+                    continue;
+                };
+                let holder = usable().find(|interface| interface.backend_addresses.contains(&own.backend));
+                let Some(holder) = holder.or_else(|| usable().find(|interface| interface.default_route))
+                else {
+                    continue;
+                };
+                let flags = (u32::from(own.backend.is_ipv6()) * target::IPV6)
+                    | (u32::from(part.settings.is_gue) * target::GUE);
+                let headers = Target { flags, ..Target::default() }.overhead()
+                    + if vip.address.is_ipv4() { 40 } else { 60 };
+                let Some(size) = holder.mtu.checked_sub(headers) else { continue };
+                needs.sizes.entry(vip.address).and_modify(|least| *least = size.min(*least)).or_insert(size);
+                needs.interfaces.insert(holder.ifindex);
+            }
+        }
+        let others = usable().filter(|interface| interface.default_route || interface.has_subnet);
+        needs
+            .interfaces
+            .extend(others.filter(|_| !needs.sizes.is_empty()).map(|interface| interface.ifindex));
+        needs
+    }
+}
+
+pub struct MssClamp {
+    hook: EgressHook,
+    /// The program and its map.
+    loaded: Option<(OwnedFd, MapData)>,
+    /// The contents of the map.
+    sizes: BTreeMap<IpAddr, u32>,
+}
+
+impl MssClamp {
+    pub fn open(root: &Path) -> Result<MssClamp> {
+        Ok(MssClamp { hook: EgressHook::open(root, ROLE)?, loaded: None, sizes: BTreeMap::new() })
+    }
+
+    pub fn avoid_tcx(&mut self) {
+        self.hook.avoid_tcx();
+    }
+
+    /// `filter_of` returns the link of an interface's egress filter.
+    pub fn follow<'a>(
+        &mut self,
+        needs: &Needs,
+        filter_of: impl Fn(u32) -> Option<BorrowedFd<'a>>,
+    ) -> Result<()> {
+        self.hook.retain(|ifindex| needs.interfaces.contains(&ifindex))?;
+        let (program, map) = match &mut self.loaded {
+            _ if needs.sizes.is_empty() => return Ok(()),
+            Some(loaded) => loaded,
+            missing => missing.insert(load_mss_clamp()?),
+        };
+        for (vip, _) in self.sizes.extract_if(.., |vip, size| needs.sizes.get(vip) != Some(size)) {
+            bpf::delete(map.fd().as_fd(), &address_bytes(vip))
+                .context(|| format!("removing the MSS of {vip}"))?;
+        }
+        for (vip, size) in &needs.sizes {
+            if !self.sizes.contains_key(vip) {
+                bpf::update(map.fd().as_fd(), &address_bytes(*vip), &size.to_ne_bytes())
+                    .context(|| format!("setting the MSS of {vip}"))?;
+                self.sizes.insert(*vip, *size);
+            }
+        }
+        let id = bpf::id(program.as_fd(), Kind::Program).context(|| "querying the MSS clamp".into())?;
+        for &ifindex in &needs.interfaces {
+            // The flow recorder runs before it, so the position does not count.
+            if self
+                .hook
+                .damage(ifindex, id, filter_of(ifindex))
+                .is_some_and(|damage| damage != Damage::Displaced)
+            {
+                self.hook.attach(ifindex, program.as_fd(), filter_of(ifindex))?;
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,247 @@
+//! Turns the results of this node's checks into the state of each load balancer's backends. No I/O.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::time::{Duration, Instant};
+
+use sluice_datapath::{Detour, Detours};
+use sluice_health::{CheckId, Checks, Health, Route};
+use sluice_plan::{BalancerPart, NodePlan};
+
+use super::health_checks::kube_proxy::{THIS_NODE, healthz_id, pod_check_id};
+use super::health_checks::routes::check_id;
+
+/// A node leaves a failed backend to the operator for this long, because the operator moves its slots on all nodes alike.
+const GRACE: Duration = Duration::from_secs(5);
+/// After a detour, the standby keeps its connections for this long.
+const RETURN_TIME: Duration = Duration::from_hours(1);
+
+/// The state of each load balancer, by uid.
+pub type Assessment = BTreeMap<String, BalancerState>;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct BalancerState {
+    /// A backend without an entry is not checked.
+    pub backends: BTreeMap<IpAddr, BackendState>,
+    pub proxy: Proxy,
+    /// The backend that is this node.
+    pub own_backend: Option<IpAddr>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum BackendState {
+    /// The first check is running.
+    Unknown,
+    Open,
+    /// The node is up, but its kube-proxy takes no new connections.
+    Closed,
+    Dead,
+}
+
+/// The state of this node's kube-proxy for one Service.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub enum Proxy {
+    #[default]
+    Unknown,
+    Open,
+    /// It takes no new connections, for this reason.
+    Closed(String),
+    /// It has never answered, so the cluster may use a replacement.
+    Absent(String),
+}
+
+/// The conclusions from one set of results.
+#[derive(Default)]
+pub struct Findings {
+    pub assessment: Assessment,
+    /// One result for each backend of each load balancer, for the operator.
+    pub votes: Vec<Health>,
+    /// By uid.
+    pub detours: BTreeMap<String, Detours>,
+}
+
+#[derive(Default)]
+pub struct Assessor {
+    /// The checks that have ever passed.
+    passed: BTreeSet<CheckId>,
+    /// By uid and backend.
+    troubles: BTreeMap<(String, IpAddr), Trouble>,
+}
+
+/// A backend that fails or has recently failed.
+#[derive(Clone, Copy)]
+struct Trouble {
+    /// The start of the failure, or the end of the detour.
+    since: Instant,
+    /// `None` during the grace period.
+    detour: Option<Detour>,
+}
+
+type Results<'a> = BTreeMap<CheckId, &'a Health>;
+
+impl Assessor {
+    /// Continues the detours of an earlier process.
+    pub fn resuming(detours: &BTreeMap<String, Detours>, now: Instant) -> Assessor {
+        let mut assessor = Assessor::default();
+        for (uid, of_balancer) in detours {
+            let trouble = |(backend, detour): (&IpAddr, &Detour)| {
+                ((uid.clone(), *backend), Trouble { since: now, detour: Some(*detour) })
+            };
+            assessor.troubles.extend(of_balancer.backends.iter().map(trouble));
+        }
+        assessor
+    }
+
+    /// Whether the findings can change without a new result.
+    pub fn has_timers(&self) -> bool {
+        !self.troubles.is_empty()
+    }
+
+    /// `own` are this node's addresses.
+    pub fn assess(
+        &mut self,
+        plan: &NodePlan,
+        checks: &Checks,
+        found: &[Health],
+        own: &[IpAddr],
+        now: Instant,
+    ) -> Findings {
+        let id = |health: &Health| CheckId { policy: health.policy.clone(), backend: health.address };
+        let results: Results = found
+            .iter()
+            .map(|health| (id(health), health))
+            .filter(|(id, _)| checks.contains_key(id))
+            .collect();
+        self.passed.retain(|id| checks.contains_key(id));
+        self.passed.extend(results.iter().filter(|(_, health)| health.healthy).map(|(id, _)| id.clone()));
+        let (mut findings, mut troubles) = (Findings::default(), BTreeMap::new());
+        for part in &plan.balancers.parts {
+            let uid = &part.policy.uid;
+            let mut state = BalancerState { proxy: self.proxy(part, &results), ..BalancerState::default() };
+            let mut detours =
+                Detours { may_hand_off: may_hand_off(part, &state.proxy), ..Detours::default() };
+            for (backend, has_slots) in backends(part) {
+                state.own_backend = state.own_backend.or(own.contains(&backend).then_some(backend));
+                let id = check_id(part, backend);
+                let Some(check) = checks.get(&id).filter(|_| part.balances) else { continue };
+                let result = results.get(&id);
+                findings
+                    .votes
+                    .extend(result.map(|health| Health { policy: uid.clone(), ..Health::clone(health) }));
+                let is_closed = if own.contains(&backend) {
+                    matches!(state.proxy, Proxy::Closed(_))
+                } else {
+                    results.get(&pod_check_id(part, backend)).is_some_and(|health| has_refused(health))
+                };
+                let current = match result {
+                    None => BackendState::Unknown,
+                    Some(health) if !health.healthy => BackendState::Dead,
+                    Some(_) if is_closed => BackendState::Closed,
+                    Some(_) => BackendState::Open,
+                };
+                state.backends.extend((check.route != Route::Unknown).then_some((backend, current)));
+                let has_connections = !part.settings.is_service || self.passed.contains(&id);
+                let key = (uid.clone(), backend);
+                let trouble = follow(self.troubles.get(&key).copied(), current, has_connections, now);
+                // Once the operator has taken the backend's slots, only draining slots can still lead to it.
+                let matters =
+                    |trouble: &Trouble| has_slots || trouble.detour.is_some_and(|one| !one.has_connections);
+                if let Some(trouble) = trouble.filter(matters) {
+                    detours.backends.extend(trouble.detour.map(|detour| (backend, detour)));
+                    troubles.insert(key, trouble);
+                }
+            }
+            findings.detours.extend((!detours.backends.is_empty()).then(|| (uid.clone(), detours)));
+            findings.assessment.insert(uid.clone(), state);
+        }
+        self.troubles = troubles;
+        findings
+    }
+
+    fn proxy(&self, part: &BalancerPart, results: &Results) -> Proxy {
+        if !part.settings.is_service {
+            return Proxy::Unknown;
+        }
+        match (results.get(&pod_check_id(part, THIS_NODE)), results.get(&healthz_id())) {
+            (Some(pods), _) if pods.healthy => Proxy::Open,
+            (Some(pods), _) if has_refused(pods) => {
+                Proxy::Closed(format!("kube-proxy has no ready pod here: {}", pods.detail))
+            }
+            (_, Some(healthz)) if !healthz.healthy => {
+                let reason = format!("kube-proxy is not healthy: {}", healthz.detail);
+                let is_absent = healthz.cannot_connect() && !self.passed.contains(&healthz_id());
+                if is_absent { Proxy::Absent(reason) } else { Proxy::Closed(reason) }
+            }
+            (_, Some(_)) if part.service.health_port == 0 => Proxy::Open,
+            _ => Proxy::Unknown,
+        }
+    }
+}
+
+/// A port that cannot be reached says nothing about pods, because a firewall may be in the way.
+fn has_refused(health: &Health) -> bool {
+    !health.healthy && !health.cannot_connect()
+}
+
+fn may_hand_off(part: &BalancerPart, proxy: &Proxy) -> bool {
+    match proxy {
+        Proxy::Open => true,
+        Proxy::Unknown | Proxy::Absent(_) => part.settings.is_service && part.service.health_port == 0,
+        Proxy::Closed(_) => false,
+    }
+}
+
+/// Returns each backend, and whether the plan gives it slots.
+fn backends(part: &BalancerPart) -> BTreeMap<IpAddr, bool> {
+    let mut backends = BTreeMap::new();
+    part.targets.iter().for_each(|target| *backends.entry(target.backend).or_default() |= target.healthy);
+    backends
+}
+
+/// Returns a backend's next trouble. A backend that never had connections needs no grace period.
+fn follow(
+    before: Option<Trouble>,
+    state: BackendState,
+    has_connections: bool,
+    now: Instant,
+) -> Option<Trouble> {
+    let detour = before.and_then(|trouble| trouble.detour);
+    let since = before.map_or(now, |trouble| trouble.since);
+    match (state, detour) {
+        (BackendState::Unknown, _) => before,
+        (BackendState::Open, None) => None,
+        (BackendState::Open, Some(detour)) if detour.is_over => before.filter(|_| now < since + RETURN_TIME),
+        (BackendState::Open, Some(detour)) => {
+            Some(Trouble { since: now, detour: Some(Detour { is_over: true, ..detour }) })
+        }
+        (_, Some(detour)) if !detour.is_over => before,
+        (_, detour) => {
+            let is_due = detour.is_some() || !has_connections || now >= since + GRACE;
+            Some(Trouble { since, detour: is_due.then_some(Detour { is_over: false, has_connections }) })
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns the detour after each state, which comes four seconds after the last: `-` for none, `D` for one and `o` for its end.
+    fn detours(states: &str, has_connections: bool) -> String {
+        let (mut trouble, start) = (None, Instant::now());
+        let step = |(number, state): (u32, char)| {
+            let state = if state == '+' { BackendState::Open } else { BackendState::Dead };
+            trouble = follow(trouble, state, has_connections, start + Duration::from_secs(4) * number);
+            trouble
+                .and_then(|trouble| trouble.detour)
+                .map_or('-', |detour| if detour.is_over { 'o' } else { 'D' })
+        };
+        (0..).zip(states.chars()).map(step).collect()
+    }
+
+    #[test]
+    fn the_operator_gets_the_first_chance_to_move_a_working_backends_slots() {
+        assert_eq!(detours("+xx+xxx++x", true), "------DooD");
+        assert_eq!(detours("xx+", false), "DDo");
+    }
+}

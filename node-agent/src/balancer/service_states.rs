@@ -1,0 +1,183 @@
+//! Reports the state of this node's kube-proxy, and the draining ring slots in which the node has no connection left.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use sluice_balance::Flow;
+use sluice_client::Telemetry;
+use sluice_datapath::TrackedConnection;
+use sluice_plan::{BalancerPart, NodePlan, SlotSet};
+use sluice_proto::v1::ServiceState;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep_until};
+
+use super::assessment::{Assessment, BackendState, Proxy};
+use super::last_failure::LastFailure;
+
+/// Conntrack is read this often while a slot drains from this node.
+const SCAN_INTERVAL: Duration = Duration::from_secs(10);
+/// With a large table, a scan waits this multiple of its own duration instead.
+const SCAN_BACKOFF_FACTOR: u32 = 50;
+const TCP: u8 = 6;
+
+/// Runs until a channel closes.
+pub async fn run(
+    plan: watch::Receiver<Arc<NodePlan>>,
+    mut assessment: watch::Receiver<Arc<Assessment>>,
+    telemetry: watch::Sender<Telemetry>,
+) -> anyhow::Result<()> {
+    let (mut idle, mut scan_at, mut last_failure) = (BTreeMap::new(), Instant::now(), LastFailure::default());
+    loop {
+        let states = assessment.borrow_and_update().clone();
+        if Instant::now() >= scan_at {
+            let (begun, plan, states) = (Instant::now(), plan.borrow().clone(), states.clone());
+            let scanned = tokio::task::spawn_blocking(move || scan(&plan, &states)).await?;
+            idle = scanned.as_ref().cloned().unwrap_or_default();
+            last_failure.note(scanned.map(drop));
+            scan_at = begun + SCAN_INTERVAL.max(begun.elapsed() * SCAN_BACKOFF_FACTOR);
+        }
+        let report = report(&states, &idle);
+        telemetry.send_if_modified(|telemetry| {
+            std::mem::replace(&mut telemetry.services, report.clone()) != report
+        });
+        tokio::select! {
+            changed = assessment.changed() => if changed.is_err() { return Ok(()) },
+            () = sleep_until(scan_at) => {}
+        }
+    }
+}
+
+fn report(states: &Assessment, idle: &BTreeMap<String, SlotSet>) -> Vec<ServiceState> {
+    let reports = states.iter().map(|(uid, state)| ServiceState {
+        policy_uid: uid.clone(),
+        proxy_failure: match &state.proxy {
+            Proxy::Closed(reason) | Proxy::Absent(reason) if state.own_backend.is_some() => reason.clone(),
+            _ => String::new(),
+        },
+        proxy_is_absent: matches!(state.proxy, Proxy::Absent(_)),
+        idle_slots: idle.get(uid).map(|slots| slots.0.clone()).unwrap_or_default(),
+        is_checking: state.backends.values().any(|backend| *backend == BackendState::Unknown),
+    });
+    reports
+        .filter(|report| {
+            report.is_checking || !report.proxy_failure.is_empty() || !report.idle_slots.is_empty()
+        })
+        .collect()
+}
+
+/// Returns the idle slots by balancer uid.
+fn scan(plan: &NodePlan, states: &Assessment) -> anyhow::Result<BTreeMap<String, SlotSet>> {
+    let mut draining = DrainingSlots::of(plan, states);
+    if !draining.ports.is_empty() {
+        sluice_datapath::tracked_connections(|connection| draining.note(&connection)).map_err(|error| {
+            anyhow::anyhow!("cannot read conntrack, so the drains of Services do not end: {error}")
+        })?;
+    }
+    Ok(draining.idle())
+}
+
+/// The slots that drain from this node.
+#[derive(Default)]
+struct DrainingSlots<'a> {
+    /// By VIP and first port.
+    ports: BTreeMap<(IpAddr, u16), Port<'a>>,
+    /// The balancer uid and the slot of each connection in one of them.
+    busy: BTreeSet<(&'a str, u32)>,
+}
+
+struct Port<'a> {
+    part: &'a BalancerPart,
+    last: u16,
+    /// The ring's size.
+    size: u32,
+    slots: BTreeSet<u32>,
+}
+
+impl<'a> DrainingSlots<'a> {
+    fn of(plan: &'a NodePlan, states: &Assessment) -> DrainingSlots<'a> {
+        let rings = sluice_datapath::vips(plan).unwrap_or_default();
+        let sizes: BTreeMap<u32, u32> =
+            rings.into_iter().map(|(_, vip)| (vip.balancer, vip.mask + 1)).collect();
+        let mut draining = DrainingSlots::default();
+        for (position, part) in (0..).zip(&plan.balancers.parts).filter(|(_, part)| part.settings.is_service)
+        {
+            let size = sizes.get(&position).copied().unwrap_or(part.service.slots);
+            let own = states.get(&part.policy.uid).and_then(|state| state.own_backend).filter(|_| size > 0);
+            for drain in part
+                .settings
+                .drains
+                .iter()
+                .filter(|drain| own.is_some_and(|own| drain.previous.contains(&own)))
+            {
+                let Some(vip) = part.vips.get(drain.vip as usize) else { continue };
+                let last = part.settings.end_port(drain.vip).unwrap_or(vip.port);
+                let port = Port { part, last, size, slots: BTreeSet::new() };
+                draining.ports.entry((vip.address, vip.port)).or_insert(port).slots.extend(&drain.slots);
+            }
+        }
+        draining
+    }
+
+    fn note(&mut self, &TrackedConnection { client, server }: &TrackedConnection) {
+        let before = self.ports.range((server.ip(), 0)..=(server.ip(), server.port())).next_back();
+        let Some((_, port)) = before.filter(|(_, port)| server.port() <= port.last) else { return };
+        let (source, source_port) = (client.ip(), client.port());
+        let flow = Flow {
+            source,
+            source_port,
+            destination: server.ip(),
+            destination_port: server.port(),
+            protocol: TCP,
+        };
+        let slot = if port.part.settings.has_client_affinity { flow.with_client_affinity() } else { flow }
+            .slot(port.size);
+        if port.slots.contains(&slot) {
+            self.busy.insert((&port.part.policy.uid, slot));
+        }
+    }
+
+    fn idle(&self) -> BTreeMap<String, SlotSet> {
+        let mut idle = BTreeMap::<&str, Vec<u32>>::new();
+        for port in self.ports.values() {
+            let uid = port.part.policy.uid.as_str();
+            idle.entry(uid)
+                .or_default()
+                .extend(port.slots.iter().filter(|slot| !self.busy.contains(&(uid, **slot))));
+        }
+        idle.into_iter().map(|(uid, slots)| (uid.to_owned(), slots.into_iter().collect())).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use sluice_plan::Drain;
+
+    use super::*;
+    use crate::balancer::assessment::BalancerState;
+    use crate::balancer::node_view::fixtures::{BACKEND, VIP, ip, view};
+
+    #[test]
+    fn only_the_slots_of_open_connections_to_the_vip_are_busy() {
+        let view = view(|part| {
+            (part.settings.is_service, part.service.slots) = (true, 256);
+            part.settings.drains =
+                vec![Drain { vip: 0, previous: vec![ip(BACKEND)], slots: (0..256).collect() }];
+        });
+        let states =
+            [(String::new(), BalancerState { own_backend: Some(ip(BACKEND)), ..BalancerState::default() })];
+        let mut draining = DrainingSlots::of(&view.plan, &states.into());
+        let source = ip("198.51.100.2");
+        for (server, port) in [(VIP, 80), (VIP, 81), (BACKEND, 80)] {
+            draining.note(&TrackedConnection {
+                client: (source, 5000).into(),
+                server: (ip(server), port).into(),
+            });
+        }
+        let flow =
+            Flow { source, source_port: 5000, destination: ip(VIP), destination_port: 80, protocol: TCP };
+        let idle = &draining.idle()[""];
+        assert_eq!((0..256).filter(|slot| !idle.contains(*slot)).collect::<Vec<_>>(), [flow.slot(256)]);
+    }
+}

@@ -1,0 +1,113 @@
+//! Builds the snapshot that the planner compiles.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use sluice_admit::{Taken, grant_claims};
+use sluice_policy::{CLUSTER, Filter};
+use sluice_sets::Contents;
+
+use super::Index;
+use crate::backends::{ResolvedBalancer, resolve_balancers};
+use crate::capacity::over_limit;
+use crate::class::{self, Rejection, Snapshot};
+use crate::entry::IndexEntry;
+use crate::missing_agents::missing_agents;
+use crate::node::KnownNode;
+use crate::state::IndexState;
+use crate::version_assignment::Versions;
+use crate::{cluster_addresses, sets};
+
+impl Index {
+    pub fn snapshot(&self) -> Snapshot {
+        let nodes: Vec<_> = self.nodes().collect();
+        let resolved = resolve_balancers(&self.state, &self.desired, &self.services, &nodes);
+        let snapshot = self.snapshot_with(&nodes, &resolved, &BTreeMap::new());
+        let active = resolved.iter().filter_map(|one| Some((one.uid, one.committed?))).collect();
+        let too_large = over_limit(&snapshot, &active);
+        if too_large.is_empty() { snapshot } else { self.snapshot_with(&nodes, &resolved, &too_large) }
+    }
+
+    /// The balancers in `too_large`, by uid, stay at their active version.
+    fn snapshot_with(
+        &self,
+        nodes: &[KnownNode],
+        resolved: &[ResolvedBalancer],
+        too_large: &BTreeMap<String, String>,
+    ) -> Snapshot {
+        let entries = self.state.entries.values();
+        let pools = &self.state.fleet.address_pools;
+        let claims = resolved.iter().filter_map(|one| {
+            if too_large.contains_key(one.uid) { one.claim_without_growth() } else { one.claim() }
+        });
+        let grants = grant_claims(claims, pools, &self.taken(nodes));
+        let mut rejected: BTreeMap<String, Rejection> =
+            too_large.iter().map(|(uid, why)| (uid.clone(), Rejection::Limit(why.clone()))).collect();
+        for (uid, why) in &grants.rejected {
+            rejected.insert((*uid).to_owned(), Rejection::Claim(why.clone()));
+        }
+        for (uid, why) in resolved.iter().filter_map(|one| Some((one.uid, one.newest.as_ref().err()?))) {
+            rejected.insert(uid.to_owned(), Rejection::Claim(why.clone().into()));
+        }
+        let known = self.sets.known(&self.state.entries);
+        let versions = |entry| {
+            let (usable, why) = sets::usable(entry, &known);
+            if let Some(why) = why {
+                rejected.insert(entry.uid.clone(), Rejection::Set(why));
+            }
+            Versions::of(entry, usable)
+        };
+        let filters: Vec<Versions> =
+            entries.clone().filter_map(versions).chain(self.derived_filters()).collect();
+        for protection in self.protections() {
+            let error = sets::check_never_drop(protection, &self.sets, &known);
+            rejected.extend(error.map(|error| (protection.object.uid.clone(), Rejection::Set(error))));
+        }
+        let balancer =
+            |entry: &IndexEntry| grants.granted.get(entry.uid.as_str()).map(|one| Arc::new((*one).clone()));
+        let balancers = entries.filter_map(balancer).collect();
+        let snapshot = class::snapshot(&filters, balancers, &self.held_backends, nodes, self.sets.now);
+        let sets = self.sets.contents().map(|(name, found)| (name.clone(), found.clone()));
+        let unreadable = self.state.entries.iter().filter(|(_, entry)| entry.is_unreadable());
+        Snapshot {
+            fleet: self.state.fleet.clone(),
+            sets: sets.chain(self.cluster_set(nodes)).collect(),
+            rejected,
+            service_facts: self.state.service_facts.clone(),
+            earlier_filters: self.earlier_filters(),
+            unreadable: unreadable.map(|(key, entry)| (entry.uid.clone(), key.clone())).collect(),
+            missing_agents: missing_agents(self.missing_agents(), &snapshot.filters, &snapshot.balancers),
+            ..snapshot
+        }
+    }
+
+    /// Returns the built-in set if a mitigation or a filter uses it. Until the source has been read, the committed contents stay: without the
+    /// Node objects the set would lose its pod ranges.
+    fn cluster_set(&self, nodes: &[KnownNode]) -> Option<(String, Arc<Contents>)> {
+        let mut filters = self.state.entries.values().flat_map(IndexEntry::filters);
+        (!self.mitigations.is_empty() || filters.any(Filter::allows_cluster)).then(|| {
+            let restored = self.sets.restored_cluster.clone().filter(|_| !self.desired.synced);
+            let addresses = restored
+                .unwrap_or_else(|| cluster_addresses::addresses(&self.state.fleet, &self.desired, nodes));
+            let entries = addresses.len() as u64;
+            (CLUSTER.to_owned(), Arc::new(Contents::new(addresses, entries)))
+        })
+    }
+
+    fn earlier_filters(&self) -> Vec<Arc<Filter>> {
+        let stored =
+            self.state.entries.values().flat_map(|entry| {
+                entry.filters().filter(|filter| filter.object.generation != entry.generation)
+            });
+        stored.chain(&self.state.kept_filters).cloned().map(Arc::new).collect()
+    }
+
+    fn taken(&self, nodes: &[KnownNode]) -> Taken {
+        let IndexState { fleet, services, pods, .. } = &self.state;
+        let owned = pods.iter().chain(services).map(|(address, owner)| (*address, owner.clone()));
+        let endpoints = fleet.failsafe.control_endpoints.iter();
+        let control =
+            endpoints.map(|endpoint| (endpoint.address, format!("control endpoint {}", endpoint.port)));
+        owned.chain(control).chain(nodes.iter().flat_map(KnownNode::claims)).collect()
+    }
+}

@@ -1,0 +1,68 @@
+//! Chooses the nodes that are the backends of a Service.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+use sluice_crds::{MAX_BACKENDS, MAX_WEIGHT};
+use sluice_plan::Hash;
+use sluice_policy::Backend;
+
+use crate::desired::NodeObject;
+use crate::service::{EndpointCounts, Endpoints};
+
+/// With the policy Cluster, a Service has at least this many backends if the cluster has them. More would use up a node's counters.
+const MIN_NODES: usize = 8;
+/// The ring slots for each backend, which keep its share within about 3 % of its weight.
+const SLOTS_PER_BACKEND: usize = 32;
+
+/// Returns one backend for each node with endpoints, sorted by address.
+///
+/// Like kube-proxy, it falls back to terminating endpoints if none is ready. If none serves at all, every node keeps a share: its open
+/// connections continue, and kube-proxy refuses new ones.
+pub(crate) fn nodes_with_endpoints(
+    endpoints: &Endpoints,
+    nodes: &BTreeMap<String, NodeObject>,
+) -> Vec<Backend> {
+    let address = |name: &String| nodes.get(name)?.internal_address;
+    let located = endpoints.iter().filter_map(|(name, counts)| Some((address(name)?, counts)));
+    let measures: [fn(&EndpointCounts) -> u32; 2] = [|counts| counts.ready, |counts| counts.terminating];
+    let measure = measures.into_iter().find(|measure| located.clone().any(|(_, counts)| measure(counts) > 0));
+    let mut totals = BTreeMap::<IpAddr, u32>::new();
+    for (address, counts) in located {
+        *totals.entry(address).or_default() += measure.map_or(1, |measure| measure(counts));
+    }
+    let limit = u32::from(MAX_WEIGHT);
+    let largest = totals.values().copied().fold(limit, u32::max);
+    let weight = |count: u32| u16::try_from((count * limit).div_ceil(largest)).unwrap_or(MAX_WEIGHT);
+    let mut backends: Vec<Backend> =
+        totals.into_iter().map(|(address, count)| Backend { address, weight: weight(count) }).collect();
+    if backends.len() > MAX_BACKENDS {
+        backends.sort_by_key(|backend| Reverse(backend.weight));
+        backends.truncate(MAX_BACKENDS);
+        backends.sort_by_key(|backend| backend.address);
+    }
+    backends
+}
+
+/// Returns the number of backends for a Service with the policy Cluster. It changes only when the number of pods doubles or halves.
+pub(crate) fn wanted_nodes(endpoints: &Endpoints) -> usize {
+    let ready: u32 = endpoints.values().map(|counts| counts.ready).sum();
+    (ready as usize).next_power_of_two().clamp(MIN_NODES, MAX_BACKENDS)
+}
+
+/// Picks `count` nodes by rendezvous hashing, so that a node that joins or leaves replaces at most one.
+pub(crate) fn any_nodes(uid: &str, mut nodes: Vec<IpAddr>, count: usize) -> Vec<Backend> {
+    if nodes.len() > count {
+        nodes.sort_by_cached_key(|node| Hash::of(format!("{uid} {node}").as_bytes()));
+        nodes.truncate(count);
+    }
+    nodes.sort_unstable();
+    nodes.dedup();
+    nodes.into_iter().map(|address| Backend { address, weight: 1 }).collect()
+}
+
+/// Returns the smallest ring for this many backends.
+pub(crate) fn ring_size(backends: usize) -> u32 {
+    u32::try_from((backends * SLOTS_PER_BACKEND).next_power_of_two()).unwrap_or_default()
+}

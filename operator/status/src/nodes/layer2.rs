@@ -1,0 +1,102 @@
+//! Combines the nodes' reports about the VIPs that they announce on a LAN.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+use sluice_proto::v1::Layer2Report;
+
+use crate::nodes::registry::NodeRegistry;
+
+/// The length of a formatted MAC address.
+const MAC_LENGTH: usize = 17;
+
+/// One node's last report.
+#[derive(Debug, Default)]
+pub struct Layer2State {
+    announced: Vec<IpAddr>,
+    /// Each VIP that is not free, with the MAC address of its user. That is empty for a network or broadcast address.
+    conflicts: Vec<(IpAddr, String)>,
+}
+
+impl From<&Layer2Report> for Layer2State {
+    fn from(report: &Layer2Report) -> Layer2State {
+        let conflicts = report.conflicts.iter().filter_map(|conflict| {
+            Some((conflict.address.parse().ok()?, conflict.mac.chars().take(MAC_LENGTH).collect()))
+        });
+        Layer2State {
+            announced: report.announced.iter().filter_map(|vip| vip.parse().ok()).collect(),
+            conflicts: conflicts.collect(),
+        }
+    }
+}
+
+/// The reports of all reachable nodes, by VIP.
+#[derive(Debug, Default)]
+pub struct Announcers<'a> {
+    nodes: BTreeMap<IpAddr, &'a str>,
+    /// The reporting node and the MAC address.
+    conflicts: BTreeMap<IpAddr, (&'a str, &'a str)>,
+}
+
+impl<'a> Announcers<'a> {
+    pub fn of(registry: &'a NodeRegistry, now: i64) -> Announcers<'a> {
+        let mut all = Announcers::default();
+        // A disconnected node may have lost a VIP since its report, so connected nodes come first.
+        for is_connected in [true, false] {
+            let nodes = registry.nodes().iter().filter(|(_, node)| node.connected == is_connected);
+            for (name, node) in nodes.filter(|(_, node)| !node.is_unreachable(now)) {
+                for vip in &node.layer2.announced {
+                    all.nodes.entry(*vip).or_insert(name);
+                }
+                for (vip, mac) in &node.layer2.conflicts {
+                    all.conflicts.entry(*vip).or_insert((name, mac));
+                }
+            }
+        }
+        all
+    }
+
+    /// Returns those of `vips` that a node announces, each with that node.
+    pub fn nodes(&self, vips: &[IpAddr]) -> Vec<(IpAddr, String)> {
+        vips.iter().filter_map(|vip| Some((*vip, (*self.nodes.get(vip)?).to_owned()))).collect()
+    }
+
+    /// Describes the first conflict among `vips`.
+    pub fn conflict(&self, vips: &[IpAddr]) -> Option<String> {
+        let (vip, (node, mac)) = vips.iter().find_map(|vip| self.conflicts.get_key_value(vip))?;
+        Some(if mac.is_empty() {
+            format!(
+                "{vip} is the network or broadcast address of a subnet of node {node}: use another address"
+            )
+        } else {
+            format!(
+                "the host with the MAC address {mac} uses {vip} on the LAN of node {node}: remove the address from that \
+                 host, or use another address"
+            )
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use sluice_proto::v1::{Hello, Report};
+
+    use super::*;
+    use crate::nodes::node::UNREACHABLE_MS;
+
+    #[test]
+    fn a_connected_announcer_is_preferred_and_an_unreachable_one_is_omitted() {
+        let vip = IpAddr::from([192, 0, 2, 200]);
+        let mut registry = NodeRegistry::default();
+        for name in ["a", "b"] {
+            let layer2 = Some(Layer2Report { announced: vec![vip.to_string()], conflicts: vec![] });
+            registry.connected(name, &Hello::default(), 0);
+            registry.report(name, &Report { layer2, ..Report::default() }, 0);
+            registry.report(name, &Report::default(), 0);
+        }
+        registry.disconnected("a", 0);
+        assert_eq!(Announcers::of(&registry, 1).nodes(&[vip]), [(vip, "b".to_owned())]);
+        registry.disconnected("b", 0);
+        assert_eq!(Announcers::of(&registry, UNREACHABLE_MS + 1).nodes(&[vip]), []);
+    }
+}
