@@ -19,6 +19,7 @@ mod ready_checker;
 mod recovery;
 mod restore;
 mod rollout;
+mod service_failures;
 mod services;
 mod smoke;
 mod upgrades;
