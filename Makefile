@@ -1,8 +1,8 @@
 # Thin names for commands that can be run by hand just as well.
 # CARGO_TARGET_DIR, SLUICE_CACHE (see setup.sh) and the usual cargo variables are respected.
 .DEFAULT_GOAL := help
-.PHONY: help setup build demo demo-up demo-down build-tests test test-full test-dist test-kernels test-upgrade verify docs fix generate fuzz fuzz-decoders soak bench bench-latency bench-protection bench-scale static image dist clean
-.PHONY: check-release release release-arm64 test-dist-arm64 check-workflows
+.PHONY: help setup build demo demo-up demo-down build-tests test test-full test-dist test-kernels test-upgrade verify docs fix generate fuzz fuzz-decoders soak bench bench-latency bench-protection bench-scale bench-services static image dist clean
+.PHONY: check-release release release-arm64 test-dist-arm64 check-workflows test-conformance
 
 TARGET_DIR := $(or $(CARGO_TARGET_DIR),target)
 ARCH := $(shell uname -m)-unknown-linux-gnu
@@ -78,6 +78,10 @@ test-upgrade: build-tests ## upgrade from the programs of the previous release a
 	$(WITH_FORMER) cargo test --workspace --test e2e -- cluster:: $(ALONE)
 	$(WITH_FORMER) cargo test --workspace --test e2e -- faults::upgrade:: $(ALONE)
 
+test-conformance: build ## run Kubernetes' own LoadBalancers tests (TESTS=regex, CONFORMANCE='--dual-stack --proxy-mode nftables')
+	./setup.sh conformance
+	e2e/cluster/conformance/run.py $(TARGET_DIR)/debug --focus '$(TESTS)' $(CONFORMANCE)
+
 verify: ## check formatting, lints, licences, advisories, generated files, links, the README's figures and rustdoc
 	./setup.sh build verify
 	cargo fmt --all --check
@@ -139,6 +143,11 @@ bench-scale: ## measure the operator with 5,000 agents, and update the docs (SCA
 	cargo build --release
 	# Agents keep their memory, as each would on a machine of its own; the operator's process is not told.
 	ulimit -n 20000 && _RJEM_MALLOC_CONF=dirty_decay_ms:10000 cargo run -q --release --bin bench-scale -- $(or $(SCALE),--write docs/performance)
+
+bench-services: ## measure 2,000 Services against a real API server, and print JSON (SERVICES='--services 500' for a smaller run)
+	./setup.sh test
+	cargo build --release
+	e2e/scripts/bench-services.py $(TARGET_DIR)/release $(SERVICES)
 
 static: ## build the operator, agent and CLI as static release programs, with their licence notices
 	./setup.sh build

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Everything that building and testing Sluice needs on a Debian 12 machine with rustup.
 #
-#   ./setup.sh [build|test|verify|generate|kernels|bench|fuzz|dist|images|browser|packages|docs|release|arm64|workflows]…
+#   ./setup.sh [build|test|verify|generate|kernels|bench|fuzz|dist|images|browser|packages|docs|release|arm64|workflows|conformance]…
 #
 #   The default is the first three.
 #
@@ -20,6 +20,7 @@
 #     release  dist, and Syft for the SBOM
 #     arm64    a cross compiler, Debian's libraries for arm64, and qemu to run the programs
 #     workflows actionlint
+#     conformance test, and the programs that Kubernetes' e2e tests run in their pods
 #
 # Safe to run again: what is there is left alone, and then nothing needs root or the network.
 # What is expensive to make is kept outside the tree, in ${SLUICE_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/sluice}.
@@ -271,6 +272,11 @@ setup_browser() {
   if on_debian; then packages "testing the live page" chromium; else commands chromium; fi
 }
 
+setup_conformance() {
+  setup_test
+  if on_debian; then packages "conformance tests" curl netcat-openbsd wget; else commands dash curl nc.openbsd wget; fi
+}
+
 setup_packages() {
   if on_debian; then packages "testing packages" systemd iputils-ping git; else commands systemd-analyze ping git; fi
 }
@@ -316,8 +322,8 @@ main() {
   for part in "${parts[@]}"; do
     case $part in
       build | test | verify | generate | kernels | bench | fuzz | dist | images | browser | packages | docs) ;;
-      release | arm64 | workflows) ;;
-      *) sed -n '2,25s/^# \{0,1\}//p' "$0" >&2; exit 2 ;;
+      release | arm64 | workflows | conformance) ;;
+      *) sed -n '2,26s/^# \{0,1\}//p' "$0" >&2; exit 2 ;;
     esac
   done
   mkdir -p "$CACHE"

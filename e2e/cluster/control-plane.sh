@@ -29,7 +29,8 @@ start_etcd() {
 ready() { in_netns "$CONTROL_PLANE" "$BIN/kubectl" --kubeconfig "$pki/admin.kubeconfig" --server https://127.0.0.1 get --raw /readyz; }
 
 start_kube-apiserver() {
-  local from=$EPOCHREALTIME
+  local from=$EPOCHREALTIME services=10.96.0.0/16
+  ! dual_stack || services+=,fd00:96::/112
   # What Sluice's own accounts ask for is written down: a test holds it against their rights.
   cat >"$STATE/audit.yaml" <<YAML
 apiVersion: audit.k8s.io/v1
@@ -45,7 +46,7 @@ YAML
     --tls-cert-file="$pki/apiserver.crt" --tls-private-key-file="$pki/apiserver.key" --client-ca-file="$pki/ca.crt" \
     --kubelet-client-certificate="$pki/apiserver-kubelet-client.crt" --kubelet-client-key="$pki/apiserver-kubelet-client.key" \
     --kubelet-certificate-authority="$pki/ca.crt" --kubelet-preferred-address-types=InternalIP,Hostname \
-    --service-account-issuer=https://kubernetes.default.svc --service-cluster-ip-range=10.96.0.0/16 \
+    --service-account-issuer=https://kubernetes.default.svc --service-cluster-ip-range=$services \
     --service-account-key-file="$pki/service-accounts.pub" --service-account-signing-key-file="$pki/service-accounts.key" \
     --requestheader-client-ca-file="$pki/front-proxy-ca.crt" --requestheader-allowed-names=front-proxy-client \
     --requestheader-extra-headers-prefix=X-Remote-Extra- --requestheader-group-headers=X-Remote-Group \
@@ -73,10 +74,34 @@ start_kube-scheduler() {
     --bind-address=127.0.0.1 --leader-elect=false
 }
 
+# In nftables mode, kube-proxy drops packets for a cluster IP that no Service has. This Service leads to the DNS server.
+create_dns_service() {
+  "$SRC/k" apply -f - >/dev/null <<YAML
+apiVersion: v1
+kind: Service
+metadata: {name: kube-dns, namespace: kube-system}
+spec:
+  clusterIP: $DNS_IP
+  ports: [{name: udp, protocol: UDP, port: 53}, {name: tcp, protocol: TCP, port: 53}]
+---
+apiVersion: discovery.k8s.io/v1
+kind: EndpointSlice
+metadata: {name: kube-dns, namespace: kube-system, labels: {kubernetes.io/service-name: kube-dns}}
+addressType: IPv4
+endpoints: [{addresses: [$CONTROL_PLANE_IP]}]
+ports: [{name: udp, protocol: UDP, port: 53}, {name: tcp, protocol: TCP, port: 53}]
+YAML
+}
+
 start_dns() {
+  local address=$DNS_IP
+  if [ "$(proxy_mode)" = nftables ]; then
+    address=$CONTROL_PLANE_IP
+    await 10 create_dns_service || create_dns_service
+  fi
   cat >"$STATE/Corefile" <<CONF
 . {
-  bind $DNS_IP
+  bind $address
   errors
   kubernetes cluster.local {
     kubeconfig $pki/admin.kubeconfig

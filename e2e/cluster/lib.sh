@@ -25,6 +25,10 @@ die() { say "e2e/cluster: $*"; exit 1; }
 case $CLUSTER in *[!a-z0-9-]* | "") die "CLUSTER=$CLUSTER: use only a-z, 0-9 and '-'" ;; esac
 case $KUBERNETES in conda | go) ;; *) die "SLUICE_KUBERNETES=$KUBERNETES: use conda or go" ;; esac
 
+# The options that up.sh was started with. They are files, so that a node that restarts gets the same.
+dual_stack() { [ -e "$STATE/dual-stack" ]; }
+proxy_mode() { cat "$STATE/proxy-mode" 2>/dev/null || echo iptables; }
+
 # Not `ip netns exec`: it mounts another /sys and so hides cgroups and bpffs.
 in_netns() { local ns=$1; shift; nsenter --net="/run/netns/$ns" "$@"; }
 

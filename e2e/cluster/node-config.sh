@@ -25,10 +25,14 @@ disabled_plugins = ["io.containerd.snapshotter.v1.blockfile", "io.containerd.sna
       BinaryName = "$(command -v runc)"
 TOML
 
+range6="" route6=""
+if [ -n "${DUAL_STACK:-}" ]; then
+  range6=", [{\"subnet\": \"fd00:244:${address##*.}::/64\"}]" route6=', {"dst": "::/0"}'
+fi
 cat >cni/10-pods.conflist <<JSON
 {"cniVersion": "1.0.0", "name": "pods", "plugins": [
   {"type": "ptp", "ipMasq": false, "ipam": {"type": "host-local", "dataDir": "/run/cni-ipam",
-    "ranges": [[{"subnet": "10.244.${address##*.}.0/24"}]], "routes": [{"dst": "0.0.0.0/0"}]}},
+    "ranges": [[{"subnet": "10.244.${address##*.}.0/24"}]$range6], "routes": [{"dst": "0.0.0.0/0"}$route6]}},
   {"type": "portmap", "capabilities": {"portMappings": true}}]}
 JSON
 
@@ -65,9 +69,13 @@ YAML
 cat >proxy.yaml <<YAML
 apiVersion: kubeproxy.config.k8s.io/v1alpha1
 kind: KubeProxyConfiguration
-mode: iptables
+mode: $PROXY_MODE
 clientConnection: {kubeconfig: /etc/kubernetes/pki/proxy.kubeconfig}
 hostnameOverride: $NODE
-clusterCIDR: 10.244.0.0/16
+clusterCIDR: 10.244.0.0/16${DUAL_STACK:+,fd00:244::/32}
 conntrack: {maxPerCore: 0, min: 0, tcpEstablishedTimeout: 0s, tcpCloseWaitTimeout: 0s}
 YAML
+# In nftables mode, kube-proxy otherwise answers a Service's health check only at the node address of the Service's family.
+if [ -n "${DUAL_STACK:-}" ] && [ "$PROXY_MODE" = nftables ]; then
+  echo 'nodePortAddresses: [0.0.0.0/0, "::/0"]' >>proxy.yaml
+fi

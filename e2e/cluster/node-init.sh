@@ -32,7 +32,7 @@ done
 # What a test wants its node to register with.
 mapfile -t flags < <(cat /etc/kubernetes/kubelet-flags 2>/dev/null)
 supervise kubelet --config=/etc/kubernetes/kubelet.yaml --kubeconfig="/etc/kubernetes/pki/node-$NODE.kubeconfig" \
-  --hostname-override="$NODE" --node-ip="$address" --v=2 "${flags[@]}" &
+  --hostname-override="$NODE" --node-ip="$address${DUAL_STACK:+,fd00:30::${address##*.}}" --v=2 "${flags[@]}" &
 supervise kube-proxy --config=/etc/kubernetes/proxy.yaml &
 # Orphans of pods end up here and are reaped.
 while :; do wait -n || sleep 1; done

@@ -32,6 +32,9 @@ mount_cgroups "$root/sys/fs/cgroup"
 echo "127.0.0.1 localhost" >etc/hosts   # the kubelet gives it to every pod in the host's network
 mkdir -p run/netns run/lock
 
+options=(PROXY_MODE="$(proxy_mode)")
+! dual_stack || options+=(DUAL_STACK=1)
+
 mkdir -p .machine
 pivot_root . .machine
 cd /
@@ -40,4 +43,4 @@ rmdir /.machine
 # The kubelet and containerd expect mounts to travel between this tree and the pods'.
 mount --make-rshared /
 hostname "$node"
-exec env -i PATH=/opt/cluster:/usr/sbin:/usr/bin:/sbin:/bin HOME=/root NODE="$node" DNS_IP=$DNS_IP /opt/e2e/node-init.sh
+exec env -i PATH=/opt/cluster:/usr/sbin:/usr/bin:/sbin:/bin HOME=/root NODE="$node" DNS_IP=$DNS_IP "${options[@]}" /opt/e2e/node-init.sh
