@@ -20,6 +20,8 @@ spec:
     matchLabels:
       {{- include "sluice.selector" . | nindent 6 }}
       app.kubernetes.io/component: agent
+  # A new agent learns who announces each VIP before the next agent stops. Otherwise it would take that node's VIPs.
+  minReadySeconds: 3
   updateStrategy:
     rollingUpdate: {maxUnavailable: {{ .Values.agent.updateStrategy.maxUnavailable }}}
   template:
