@@ -1,4 +1,4 @@
-//! A node's claim to a VIP, and the order that decides between two claims.
+//! A node's claim to a VIP, and the precedence between two claims.
 //!
 //! Nodes of different releases must agree on the order and on the hashes.
 
