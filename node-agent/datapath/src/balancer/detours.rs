@@ -57,6 +57,15 @@ impl Detours {
                 (_, true, _) => receivers.push(own),
             }
         }
+        // A returned packet continues behind the sender's first entry, so a second request to that backend would loop.
+        let last = receivers.pop();
+        let mut asked = Vec::new();
+        receivers.retain(|receiver| {
+            let is_new = !asked.contains(receiver);
+            asked.push(*receiver);
+            is_new
+        });
+        receivers.extend(last);
         receivers.dedup();
         if is_udp {
             receivers.truncate(1);
@@ -110,5 +119,13 @@ mod tests {
     #[test]
     fn without_a_standby_the_plan_stays() {
         assert_eq!(receivers(false, true, "A", "", false), "A");
+    }
+
+    #[test]
+    fn no_backend_is_asked_twice() {
+        let [a, b, c] = [1, 2, 3].map(|host| IpAddr::from([10, 0, 0, host]));
+        let recovered = Detour { is_over: true, has_connections: true };
+        let detours = Detours { backends: [(a, recovered)].into(), may_hand_off: false };
+        assert_eq!(detours.receivers(0, &[a, b, a], &[a, c], false), [a, c, b, a].map(Receiver::Backend));
     }
 }
