@@ -159,7 +159,9 @@ impl<'a> Managed<'a> {
             Some(existing) if existing.spec == wanted.spec => (None, readiness(existing)),
             existing => {
                 let ready = readiness(&wanted);
-                let metadata = existing.map_or(wanted.metadata, |existing| existing.metadata.clone());
+                let mut metadata = existing.map_or(wanted.metadata, |existing| existing.metadata.clone());
+                // The cached entries are incomplete. The API server keeps its own if an update has none.
+                metadata.managed_fields = None;
                 (Some(XdpLoadBalancer { metadata, ..wanted }), ready)
             }
         };

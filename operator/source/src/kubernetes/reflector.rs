@@ -146,10 +146,15 @@ fn reflect_from<
         }
         true
     };
-    let stream = events(watch, asked);
+    let stream = events(watch, asked).modify(drop_field_sets);
     let stream = stream.inspect_err(move |_| _ = errors.fetch_add(1, Ordering::Relaxed));
     tokio::spawn(drive(stream.reflect(writer), take, changed));
     (store, listed)
+}
+
+/// The parsed field sets of `managedFields` take several times the memory of the object. Traces need only the entries' times.
+fn drop_field_sets<K: Followed>(object: &mut K) {
+    object.meta_mut().managed_fields.iter_mut().flatten().for_each(|entry| entry.fields_v1 = None);
 }
 
 /// For what is not listed anew but after errors.
