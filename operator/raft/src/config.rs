@@ -48,7 +48,8 @@ pub fn config(cluster_id: &str) -> Result<Config, OpenError> {
         install_snapshot_timeout: SNAPSHOT_MS,
         max_payload_entries: 64,
         snapshot_policy: SnapshotPolicy::LogsSinceLast(512),
-        max_in_snapshot_log_to_keep: 16,
+        // These entries stay in memory, and each can hold all plans.
+        max_in_snapshot_log_to_keep: 4,
         ..Config::default()
     }
     .validate()
