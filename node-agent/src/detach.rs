@@ -36,7 +36,9 @@ pub async fn detach(args: DetachArgs) -> anyhow::Result<()> {
         })?;
     }
     let netlink = Netlink::open()?;
-    VipRoutes::open()?.clear(None).await.context("removing the routes of VIPs")?;
+    let routes = VipRoutes::open()?;
+    routes.clear(None).await.context("removing the routes of VIPs")?;
+    routes.route_to_loopback(&[].into()).await.context("removing the routes of VIPs")?;
     backend_setup::undo(&netlink, store.as_ref()).await?;
     detach_programs(&netlink, &bpffs).await?;
     steering::undo(&netlink.facts().await?, store.as_ref()).await?;

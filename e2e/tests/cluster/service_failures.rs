@@ -180,6 +180,11 @@ fn services_work_on_veth_pairs_with_default_settings() {
     lan.open(&vips, 60);
     lan.kubectl("delete pod second");
     lan.assert_refused(&vips);
+    // The kernel sends a client one ICMP error per second, and redirects must not use them up.
+    for attempt in 0..12 {
+        let error = lan.client.open(vips[0], 1).err().map(|error| error.kind());
+        assert_eq!(error, Some(ErrorKind::ConnectionRefused), "attempt {attempt}");
+    }
 }
 
 #[test]

@@ -2,6 +2,8 @@
 //!
 //! No routing rule refers to their table, so they do not affect forwarding.
 
+mod loopback;
+
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 

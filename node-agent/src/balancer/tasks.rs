@@ -7,7 +7,7 @@ use std::sync::Arc;
 use sluice_announce::Announcements;
 use sluice_client::Telemetry;
 use sluice_health::Health;
-use sluice_netdev::Netlink;
+use sluice_netdev::{Netlink, VipRoutes};
 use sluice_plan::NodePlan;
 use sluice_proto::v1;
 use sluice_store::Store;
@@ -17,7 +17,7 @@ use tokio::task::JoinSet;
 use super::advertise::{Advertiser, RouteKeeper};
 use super::health_checks::Checker;
 use super::next_hops::Paths;
-use super::{NodeView, backend_setup, fragments, next_hops, service_states};
+use super::{NodeView, backend_setup, empty_services, fragments, next_hops, service_states};
 use crate::Config;
 use crate::datapath_thread::DatapathHandle;
 use crate::report::layer2;
@@ -73,6 +73,7 @@ impl BalancerTasks {
             }
             .run(),
         );
+        tasks.spawn(empty_services::run(VipRoutes::open()?, plan.clone()));
         tasks.spawn(service_states::run(plan, assessed, telemetry.clone()));
         tasks.spawn(fragments::run(datapath.clone()));
         tasks.spawn(backend_setup::run(Netlink::open()?, store, view, telemetry.clone()));

@@ -56,6 +56,7 @@ pub fn service_settings(input: &BalancerInput) -> ServiceSettings {
     ServiceSettings {
         without_tunnel: balancer.options.tunnel == Tunnel::None,
         health_port: input.health_port,
+        is_empty: input.is_empty,
         slots: if needs_size { balancer.slots } else { 0 },
     }
 }

@@ -33,6 +33,8 @@ pub struct BalancerInput<'a> {
     pub agents: BTreeSet<IpAddr>,
     /// See [`ServiceSettings::health_port`](sluice_plan::ServiceSettings::health_port).
     pub health_port: u16,
+    /// The Service has no endpoint that takes new connections.
+    pub is_empty: bool,
 }
 
 impl<'a> BalancerInput<'a> {
@@ -40,7 +42,16 @@ impl<'a> BalancerInput<'a> {
     pub fn steady(balancer: &'a Balancer, balances: bool, rings: &'a Rings) -> BalancerInput<'a> {
         static NO_DRAINS: Drains = Drains::new();
         let (unhealthy, agents) = (BTreeSet::new(), BTreeSet::new());
-        BalancerInput { balancer, balances, rings, drains: &NO_DRAINS, unhealthy, agents, health_port: 0 }
+        BalancerInput {
+            balancer,
+            balances,
+            rings,
+            drains: &NO_DRAINS,
+            unhealthy,
+            agents,
+            health_port: 0,
+            is_empty: false,
+        }
     }
 
     pub(crate) fn drains_of(&self, vip: Vip) -> &'a [Drain] {

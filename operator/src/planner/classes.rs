@@ -284,14 +284,15 @@ impl Planner<'_> {
 
     fn balancer_input<'c>(&'c self, chosen: &'c ClassBalancer) -> BalancerInput<'c> {
         let uid = &chosen.balancer.object.uid;
-        let drains = self.drains.get(uid);
+        let (drains, facts) = (self.drains.get(uid), self.snapshot.facts_of(&chosen.balancer));
         BalancerInput {
             balancer: chosen.balancer.as_ref(),
             balances: chosen.balances,
             rings: self.rings.get(uid).expect("rings were made for every balancer of the snapshot"),
             drains,
             unhealthy: self.backends.unusable(uid),
-            health_port: self.snapshot.facts_of(&chosen.balancer).health_port,
+            health_port: facts.health_port,
+            is_empty: facts.is_empty,
             agents: if chosen.balances && !drains.is_empty() {
                 self.agents(&chosen.balancer)
             } else {

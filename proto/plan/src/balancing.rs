@@ -33,6 +33,8 @@ pub struct ServiceSettings {
     pub health_port: u16,
     /// The size of the rings, on a node that is only a backend and has drains. Otherwise 0.
     pub slots: u32,
+    /// No endpoint takes new connections, so kube-proxy refuses them.
+    pub is_empty: bool,
 }
 
 /// The slots of one ring that have the same earlier backends.

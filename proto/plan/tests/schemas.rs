@@ -91,8 +91,8 @@ fn the_balancing_section_has_fixed_bytes() {
 fn the_services_section_has_fixed_bytes() {
     let mut with = NodePlan { schema: Schema::V4, ..plan() };
     with.balancers.parts[0].service =
-        sluice_plan::ServiceSettings { without_tunnel: true, health_port: 300, slots: 256 };
-    let section = [&[1, 8][..], b"services", &[1, 7, 1, 0, 1, 172, 2, 128, 2]].concat();
+        sluice_plan::ServiceSettings { without_tunnel: true, health_port: 300, slots: 256, is_empty: true };
+    let section = [&[1, 8][..], b"services", &[1, 8, 1, 0, 1, 172, 2, 128, 2, 1]].concat();
     assert_eq!(with.encode(), [plan().encode_as(Schema::V3), section].concat());
     assert_eq!(NodePlan::decode(Schema::V4, &with.encode()).unwrap(), with);
 }

@@ -127,3 +127,20 @@ fn routes_are_kept_apart_from_others_and_cause_no_event() {
         assert!(event.is_err(), "{event:?}");
     });
 }
+
+#[test]
+fn loopback_routes_leave_other_routes_alone() {
+    let Some(sandbox) = Sandbox::new("lort") else { return };
+    sandbox.enter(async {
+        let routes = VipRoutes::open().expect("netlink");
+        routes.route_to_loopback(&[].into()).await.expect("an empty table is no error");
+        ip("link set lo up");
+        ip("route add 203.0.113.1 dev lo");
+        for hosts in [&[1, 2][..], &[2, 3, 4], &[]] {
+            let wanted = hosts.iter().map(|host| [203, 0, 113, *host].into()).collect();
+            routes.route_to_loopback(&wanted).await.expect("set");
+            assert_eq!(ip("route show proto 83 dev lo").lines().count(), hosts.len());
+        }
+        assert!(ip("route show").contains("203.0.113.1 dev lo"));
+    });
+}
