@@ -1,4 +1,7 @@
 //! A program at tc egress that lowers the MSS in a VIP's SYN-ACKs, which leave a backend without passing a balancer.
+//!
+//! It also drops a packet to such a VIP that the node routes back out of the receiving interface. That happens while kube-proxy has no
+//! rule for the VIP, and the packet would circle until its TTL ends.
 
 use aya_ebpf::macros::classifier;
 use aya_ebpf::programs::TcContext;
@@ -9,6 +12,8 @@ use crate::packet::{ether_type, mapped, protocol};
 
 /// `TCX_NEXT` and `TC_ACT_UNSPEC`: the next program runs.
 const GO_ON: i32 = -1;
+/// `TCX_DROP` and `TC_ACT_SHOT`.
+const DROP: i32 = 2;
 const NETWORK: usize = 14;
 const SYN_ACK: u8 = 0x12;
 const TCP_HEADER: usize = 20;
@@ -21,8 +26,25 @@ const MAX_OPTIONS: usize = 8;
 #[classifier]
 #[inline(always)]
 pub fn sluice_clamp(context: TcContext) -> i32 {
+    if is_routed_back(&context).is_some() {
+        return DROP;
+    }
     _ = clamp(&context);
     GO_ON
+}
+
+#[inline(always)]
+fn is_routed_back(context: &TcContext) -> Option<()> {
+    // SAFETY: the kernel passes a valid context.
+    let (received_on, leaves_by) =
+        unsafe { ((*context.skb.skb).ingress_ifindex, (*context.skb.skb).ifindex) };
+    (received_on == leaves_by).then_some(())?;
+    let destination: [u64; 2] = match u16::from_be(context.load(NETWORK - 2).ok()?) as u32 {
+        ether_type::IPV4 => mapped(u32::from_be(context.load(NETWORK + 16).ok()?)).map(u64::to_be),
+        ether_type::IPV6 => context.load(NETWORK + 24).ok()?,
+        _ => return None,
+    };
+    VIP_MSS.get_ptr(&destination).map(drop)
 }
 
 #[inline(always)]

@@ -7,7 +7,7 @@ use std::thread::sleep;
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use sluice_e2e::harness::cluster::{Cluster, Release};
+use sluice_e2e::harness::cluster::{Cluster, Release, output};
 use sluice_e2e::harness::process::eventually;
 
 use super::lan_client::{Client, Connection};
@@ -133,6 +133,23 @@ impl Lan {
         self.check(&mut held, "the pod became ready again");
     }
 
+    /// kube-proxy ignores a Service with this label, so the nodes route its packets back to the LAN.
+    fn packets_without_a_rule_do_not_loop(&self) {
+        let vip = self.expose("ignored", "Cluster", json!({}));
+        self.kubectl("label service ignored service.kubernetes.io/service-proxy-name=other");
+        self.wait("kube-proxy has removed its rules", || self.client.open(vip, 1).is_err());
+        let on_nodes = |command: String| {
+            NODES.map(|node| {
+                output(self.cluster.netns(node).command("iptables").args(command.split(' '))).unwrap()
+            })
+        };
+        on_nodes(format!("-t mangle -I POSTROUTING -d {}", vip.ip()));
+        (0..4).for_each(|_| assert!(self.client.open(vip, 1).is_err()));
+        let packets = |rule: &String| rule.split_whitespace().next().unwrap().parse::<u32>().unwrap();
+        let routed: u32 = on_nodes("-t mangle -nvxL POSTROUTING 1".into()).iter().map(packets).sum();
+        assert!((4..=12).contains(&routed), "the nodes routed {routed} packets for at most 12 SYNs");
+    }
+
     fn assert_refused(&self, vips: &[SocketAddr]) {
         for vip in vips {
             let is_refused =
@@ -236,6 +253,7 @@ fn nodes_avoid_failed_backends_by_themselves() {
     let with_operator = lan.operator_node();
     let others: Vec<&str> = NODES.into_iter().filter(|node| *node != with_operator).collect();
     lan.add_pod("first", others[0]);
+    lan.packets_without_a_rule_do_not_loop();
     let cluster = [lan.expose("cluster", "Cluster", json!({}))];
     let mut held = lan.open(&cluster, 60);
 

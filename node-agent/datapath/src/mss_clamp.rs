@@ -20,10 +20,12 @@ use crate::select::LocalInterface;
 
 pub const ROLE: Role = Role { program: MSS_CLAMP, directory: "clamps", handle: 0x51cf };
 const TCP: u8 = 6;
+const NO_LIMIT: u32 = u16::MAX as u32;
 
 #[derive(Debug, Default)]
 pub struct Needs {
-    /// The largest MSS of each VIP for which this node is a TCP backend behind a tunnel.
+    /// The largest MSS of each VIP for which this node is a TCP backend behind a tunnel. The other VIPs of Services have
+    /// [`NO_LIMIT`], because the program also keeps packets to these addresses from looping.
     sizes: BTreeMap<IpAddr, u32>,
     /// The interfaces by which its replies may leave.
     interfaces: BTreeSet<u32>,
@@ -34,7 +36,9 @@ impl Needs {
     pub fn of(plan: &Balancers, interfaces: &[LocalInterface], site: &Site) -> Needs {
         let usable =
             || interfaces.iter().filter(|interface| !interface.without_ethernet && interface.ifindex != 1);
-        let mut needs = Needs::default();
+        let services = plan.parts.iter().filter(|part| part.settings.is_service);
+        let sizes = services.flat_map(|part| &part.vips).map(|vip| (vip.address, NO_LIMIT)).collect();
+        let mut needs = Needs { sizes, ..Needs::default() };
         for part in plan.parts.iter().filter(|part| !part.service.without_tunnel) {
             for own in part.targets.iter().filter(|target| site.addresses.contains(&target.backend)) {
                 let Some(vip) = part.vips.get(own.vip as usize).filter(|vip| vip.protocol == TCP) else {
