@@ -124,7 +124,10 @@ impl Resolver<'_> {
         let grown =
             ring_size(backends.len()).max(entry.active_balancer.as_ref().map_or(0, |active| active.slots));
         let slots = if entry.generated { balancer.slots.max(grown) } else { balancer.slots };
-        Balancer { backends, slots, ..balancer.clone() }
+        // The tunnel check replaces a check that kube-proxy would drop.
+        let is_blocked = |port| service.excludes_nodes && service.ports.iter().any(|(_, own)| *own == port);
+        let health_check = balancer.health_check.clone().filter(|check| !is_blocked(check.port));
+        Balancer { backends, slots, health_check, ..balancer.clone() }
     }
 
     /// Returns `None` for a balancer with static backends.

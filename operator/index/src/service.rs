@@ -5,6 +5,7 @@ use std::fmt;
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use ipnet::IpNet;
 use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use serde::{Deserialize, Serialize};
@@ -103,6 +104,8 @@ pub(crate) struct ResolvedService {
     /// Protocol and port.
     pub ports: BTreeSet<(u8, u16)>,
     pub client_affinity: bool,
+    /// `spec.loadBalancerSourceRanges` omits some node, so kube-proxy would drop that node's health checks.
+    pub excludes_nodes: bool,
     pub facts: ServiceFacts,
     /// The nodes with endpoints. Empty if they do not matter, so that moving pods cause no plan.
     pub backends: Vec<Backend>,
@@ -155,9 +158,17 @@ impl ResolvedService {
                 .collect(),
             ports: service_ports(service),
             client_affinity: spec.flat_map(|spec| &spec.session_affinity).any(|kind| kind == "ClientIP"),
+            excludes_nodes: excludes_nodes(service, nodes),
             facts,
             backends: if follows_pods { nodes_with_endpoints(endpoints, nodes) } else { Vec::new() },
             any_nodes: local.is_none().then(|| wanted_nodes(endpoints)),
         }
     }
+}
+
+fn excludes_nodes(service: &Service, nodes: &BTreeMap<String, NodeObject>) -> bool {
+    let ranges = service.spec.iter().flat_map(|spec| &spec.load_balancer_source_ranges).flatten();
+    let ranges: Vec<IpNet> = ranges.filter_map(|text| text.trim().parse().ok()).collect();
+    let mut addresses = nodes.values().filter_map(|node| node.internal_address);
+    !ranges.is_empty() && addresses.any(|address| !ranges.iter().any(|range| range.contains(&address)))
 }
