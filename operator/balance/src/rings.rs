@@ -49,7 +49,16 @@ pub fn vips(balancer: &Balancer) -> impl Iterator<Item = Vip> + '_ {
 /// Repairs every ring of a balancer without draining. The rings of VIPs that it no longer has are dropped.
 pub fn repair_all(previous: &Rings, balancer: &Balancer, unhealthy: &BTreeSet<IpAddr>) -> Rings {
     let ring = |vip: Vip| {
-        (vip, repair(previous.get(&vip), seed(vip), &weighted(balancer, vip), unhealthy, balancer.slots))
+        (
+            vip,
+            repair(
+                previous.get(&vip),
+                seed(balancer, vip),
+                &weighted(balancer, vip),
+                unhealthy,
+                balancer.slots,
+            ),
+        )
     };
     vips(balancer).map(ring).collect()
 }
@@ -70,7 +79,8 @@ pub fn advance(
         let rules = DrainRules::new(balancer, vip, &backends, unhealthy, idle, now);
         let drains = drains.get(&vip).map_or(&[][..], Vec::as_slice);
         let remaining = rules.prune(drains);
-        let ring = repair_draining(before, &remaining, seed(vip), &backends, unhealthy, balancer.slots);
+        let ring =
+            repair_draining(before, &remaining, seed(balancer, vip), &backends, unhealthy, balancer.slots);
         let drains = match before {
             Some(before) if *before == ring && remaining == drains => remaining,
             Some(before) => rules.follow(before, &ring, &remaining),
@@ -95,6 +105,8 @@ fn weighted(balancer: &Balancer, vip: Vip) -> Vec<Weighted> {
     balancer.backends_of(vip.address).map(|backend| (backend.address, backend.weight)).collect()
 }
 
-fn seed(vip: Vip) -> u64 {
-    hash::mix(hash::address(0, vip.address) ^ (u64::from(vip.port) << 8 | u64::from(vip.protocol)))
+/// The ports of a Service have one seed. Their rings are then equal, and a node stores only one.
+fn seed(balancer: &Balancer, vip: Vip) -> u64 {
+    let port = u64::from(vip.port) << 8 | u64::from(vip.protocol);
+    hash::mix(hash::address(0, vip.address) ^ if balancer.options.service.is_some() { 0 } else { port })
 }

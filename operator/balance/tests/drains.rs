@@ -297,3 +297,15 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn the_ports_of_a_kubernetes_service_have_equal_rings() {
+    let Service { mut balancer, mut rings, unhealthy, .. } = Service::new(TCP);
+    balancer.options.service = Some("web".to_owned());
+    balancer.ports.push(VipPort { port: 443, ..balancer.ports[0].clone() });
+    for names in ["AB", "ABC", "BCD"] {
+        balancer.backends = names.chars().map(|name| Backend { address: address(name), weight: 1 }).collect();
+        rings = repair_all(&rings, &balancer, &unhealthy);
+        assert!(matches!(Vec::from_iter(rings.values())[..], [http, https] if http == https), "{names}");
+    }
+}

@@ -50,6 +50,8 @@ pub struct Image<'a> {
     /// Each VIP with its counter slot and its services.
     vips: BTreeMap<IpAddr, (u32, Vec<Service>)>,
     peers: BTreeMap<IpAddr, AddressEntry>,
+    /// The offset of each distinct ring of the current load balancer.
+    rings: BTreeMap<Vec<u32>, u32>,
 }
 
 impl<'a> Image<'a> {
@@ -62,13 +64,15 @@ impl<'a> Image<'a> {
         cookie: u64,
     ) -> Vec<u8> {
         let bytes = vec![0; size_of::<ImageHeader>()];
-        let mut image = Image { plan, site, slots, bytes, vips: BTreeMap::new(), peers: BTreeMap::new() };
+        let (vips, peers, rings) = Default::default();
+        let mut image = Image { plan, site, slots, bytes, vips, peers, rings };
         let entries = plan.tables.vips.chunks_exact(size_of::<VipKey>() + size_of::<Vip>());
         let entries = entries.map(|entry| bytemuck::pod_read_unaligned::<Vip>(&entry[size_of::<VipKey>()..]));
         let rings: BTreeMap<usize, Vip> = entries.map(|vip| (vip.slot as usize, vip)).collect();
         let (mut first_vip, mut first_target, mut address_slots) = (0, 0, slots.addresses.iter().copied());
         for (position, part) in plan.parts.iter().enumerate() {
             let balances = mask.contains(position);
+            image.rings.clear();
             let address_slots: BTreeMap<IpAddr, u32> =
                 part.addresses().into_iter().zip(&mut address_slots).collect();
             for port in ports(part, first_vip, first_target) {
@@ -116,7 +120,7 @@ impl<'a> Image<'a> {
             targets.extend(hands_off.then_some(this_node));
             service.mask = slots.len() as u32 - 1;
             (service.ring, service.previous, service.targets) =
-                (self.append(&slots), self.append(&previous), self.append(&targets));
+                (self.append_ring(slots), self.append(&previous), self.append(&targets));
         }
         let slot = address_slots.get(&vip.address).copied().unwrap_or(0);
         self.vips.entry(vip.address).or_insert((slot, Vec::new())).1.push(service);
@@ -171,6 +175,13 @@ impl<'a> Image<'a> {
             .map(|(table, entries)| AddressTable { offset: self.append(&entries), ..table });
         self.bytes[..size_of::<ImageHeader>()].copy_from_slice(bytemuck::bytes_of(&header));
         self.bytes
+    }
+
+    /// Ports with equal rings share one.
+    fn append_ring(&mut self, slots: Vec<u32>) -> u32 {
+        let offset = self.rings.get(&slots).copied().unwrap_or_else(|| self.append(&slots));
+        self.rings.insert(slots, offset);
+        offset
     }
 
     /// Returns the offset of the elements.
