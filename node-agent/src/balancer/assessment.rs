@@ -26,6 +26,8 @@ pub struct BalancerState {
     pub proxy: Proxy,
     /// The backend that is this node.
     pub own_backend: Option<IpAddr>,
+    /// The backends of a Service whose detour is over. The operator lets their standbys drain.
+    pub recovered: Vec<IpAddr>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -151,6 +153,10 @@ impl Assessor {
                     troubles.insert(key, trouble);
                 }
             }
+            let recovered = detours.backends.iter().filter(|(_, one)| one.is_over && one.has_connections);
+            state
+                .recovered
+                .extend(recovered.filter(|_| part.settings.is_service).map(|(backend, _)| backend));
             findings.detours.extend((!detours.backends.is_empty()).then(|| (uid.clone(), detours)));
             findings.assessment.insert(uid.clone(), state);
         }

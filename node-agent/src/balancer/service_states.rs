@@ -59,10 +59,14 @@ fn report(states: &Assessment, idle: &BTreeMap<String, SlotSet>) -> Vec<ServiceS
         proxy_is_absent: matches!(state.proxy, Proxy::Absent(_)),
         idle_slots: idle.get(uid).map(|slots| slots.0.clone()).unwrap_or_default(),
         is_checking: state.backends.values().any(|backend| *backend == BackendState::Unknown),
+        recovered_backends: state.recovered.iter().map(IpAddr::to_string).collect(),
     });
     reports
         .filter(|report| {
-            report.is_checking || !report.proxy_failure.is_empty() || !report.idle_slots.is_empty()
+            report.is_checking
+                || !report.proxy_failure.is_empty()
+                || !report.idle_slots.is_empty()
+                || !report.recovered_backends.is_empty()
         })
         .collect()
 }

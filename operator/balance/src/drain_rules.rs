@@ -100,6 +100,25 @@ impl<'a> DrainRules<'a> {
         groups.into_iter().map(|(previous, slots)| Drain { previous, slots }).collect()
     }
 
+    /// Adds the standby to each TCP slot of a `recovered` backend, unless the slot's list has it or is full.
+    pub fn with_standbys(&self, ring: &Ring, drains: &[Drain], recovered: &BTreeSet<IpAddr>) -> Vec<Drain> {
+        let extended = |slot: u32, list: &[Previous]| {
+            let owner = ring.owner(slot as usize).filter(|owner| recovered.contains(owner))?;
+            let standby = standby(slot, ring.backends().iter().copied().filter(|other| *other != owner))?;
+            let only_owner = [self.entry(owner, self.deadline, slot)?];
+            let fits = list.len() < MAX_PREVIOUS && list.iter().all(|entry| entry.backend != standby);
+            let list = if list.is_empty() { &only_owner } else { list };
+            fits.then(|| tcp(owner, self.entry(standby, self.deadline, slot), list))
+        };
+        let mut groups = BTreeMap::<Vec<Previous>, Vec<u32>>::new();
+        for (slot, list) in (0..).zip(Drain::by_slot(drains, ring.len(), ring.len())) {
+            let list = list.unwrap_or_default();
+            groups.entry(extended(slot, list).unwrap_or_else(|| list.to_vec())).or_default().push(slot);
+        }
+        groups.remove(&Vec::new());
+        groups.into_iter().map(|(previous, slots)| Drain { previous, slots }).collect()
+    }
+
     /// Returns the backend that has a slot's connections. Nodes may have replaced the dead owner of a Service's slot by themselves.
     fn stand_in(&self, owner: IpAddr, ring: &Ring, slot: usize) -> Option<IpAddr> {
         if self.idle.is_none() || !self.unhealthy.contains(&owner) {

@@ -94,6 +94,22 @@ pub fn advance(
     (next_rings, next_drains)
 }
 
+/// Lets the standbys of a Service's `recovered` backends drain, so that their connections outlast the nodes' own detours.
+pub fn drain_standbys(
+    rings: &Rings,
+    drains: &mut Drains,
+    balancer: &Balancer,
+    recovered: &BTreeSet<IpAddr>,
+    now: i64,
+) {
+    let (unhealthy, idle) = Default::default();
+    for (vip, ring) in rings.iter().filter(|(vip, _)| !recovered.is_empty() && !vip.is_udp()) {
+        let rules = DrainRules::new(balancer, *vip, &[], &unhealthy, &idle, now);
+        let extended = rules.with_standbys(ring, &drains.remove(vip).unwrap_or_default(), recovered);
+        drains.extend((!extended.is_empty()).then_some((*vip, extended)));
+    }
+}
+
 /// Returns the backends that may have connections: those that own a slot and those that are draining.
 pub fn held_backends(rings: &Rings, drains: &Drains) -> BTreeSet<IpAddr> {
     let mut held = draining_backends(drains.values().flatten());

@@ -309,3 +309,21 @@ fn the_ports_of_a_kubernetes_service_have_equal_rings() {
         assert!(matches!(Vec::from_iter(rings.values())[..], [http, https] if http == https), "{names}");
     }
 }
+
+#[test]
+fn the_standby_of_a_recovered_backend_drains_until_it_is_idle() {
+    let Service { mut balancer, rings, mut drains, unhealthy, mut idle } = Service::new(TCP);
+    let [recovered, standby] = ['A', 'B'].map(address);
+    balancer.options.service = Some("web".to_owned());
+    balancer.backends = [recovered, standby].map(|address| Backend { address, weight: 1 }).into();
+    let rings = repair_all(&rings, &balancer, &unhealthy);
+    for now in [0, 1] {
+        sluice_balance::drain_standbys(&rings, &mut drains, &balancer, &[recovered].into(), now);
+    }
+    let (_, drains) = advance(&rings, &drains, &balancer, &unhealthy, &idle, 100 * TIMEOUT_MS);
+    let [drain] = &Vec::from_iter(drains.values().flatten())[..] else { panic!("{drains:?}") };
+    assert_eq!(Vec::from_iter(drain.previous.iter().map(|entry| entry.backend)), [standby, recovered]);
+    assert_eq!(drain.slots.len(), 128);
+    idle.insert(standby, (0..256).collect());
+    assert_eq!(advance(&rings, &drains, &balancer, &unhealthy, &idle, 100 * TIMEOUT_MS).1, Drains::new());
+}

@@ -20,6 +20,7 @@ pub fn service_backends(
     unhealthy: &BTreeMap<String, BTreeSet<IpAddr>>,
 ) -> BTreeMap<String, ServiceBackends> {
     let services = snapshot.balancers.iter().filter(|balancer| balancer.options.service.is_some());
+    let mut recovered = recovered(registry);
     let states = services.map(|balancer| {
         let reports = reports(snapshot, registry, balancer);
         let idle: IdleSlots = reports
@@ -28,9 +29,23 @@ pub fn service_backends(
             .map(|(backend, state)| (*backend, SlotSet(state.idle_slots.clone())))
             .collect();
         let closed = closed(balancer, &reports, unhealthy.get(&balancer.object.uid));
-        (balancer.object.uid.clone(), ServiceBackends { closed, idle })
+        let recovered = recovered.remove(&balancer.object.uid).unwrap_or_default();
+        (balancer.object.uid.clone(), ServiceBackends { closed, idle, recovered })
     });
     states.filter(|(_, state)| *state != ServiceBackends::default()).collect()
+}
+
+/// Returns the backends that any connected node has recently led around, by balancer uid.
+fn recovered(registry: &NodeRegistry) -> BTreeMap<&String, BTreeSet<IpAddr>> {
+    let mut all = BTreeMap::<_, BTreeSet<_>>::new();
+    for (uid, state) in
+        registry.nodes().values().filter(|node| node.connected).flat_map(|node| node.services.iter())
+    {
+        for backend in state.recovered_backends.iter().filter_map(|text| text.parse().ok()) {
+            all.entry(uid).or_default().insert(backend);
+        }
+    }
+    all
 }
 
 /// Returns the report of each backend's own node, if that node is connected.

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
-use sluice_balance::{Drains, IdleSlots, Rings, advance, draining_backends, next_deadline};
+use sluice_balance::{Drains, IdleSlots, Rings, advance, drain_standbys, draining_backends, next_deadline};
 use sluice_index::Snapshot;
 use sluice_policy::Balancer;
 use sluice_raft::{Blob, State};
@@ -21,6 +21,8 @@ pub struct ServiceBackends {
     /// Their kube-proxy takes no new connections. They drain, because its rules still serve the open ones.
     pub closed: BTreeSet<IpAddr>,
     pub idle: IdleSlots,
+    /// Some node has led around them, so their standbys may have connections.
+    pub recovered: BTreeSet<IpAddr>,
 }
 
 /// The state of all backends. Both maps are by balancer uid.
@@ -113,7 +115,7 @@ pub(super) fn advance_all(
     let (none, unreported) = (BTreeSet::new(), ServiceBackends::default());
     for (uid, balancer) in balancers {
         let (rings, drains) = (rings.entry(uid.clone()).or_default(), drains.entry(uid.clone()).or_default());
-        let ServiceBackends { closed, idle } = states.services.get(uid).unwrap_or(&unreported);
+        let ServiceBackends { closed, idle, recovered } = states.services.get(uid).unwrap_or(&unreported);
         let mut balancer = Cow::Borrowed(balancer);
         if !closed.is_empty() {
             let backends = balancer.to_mut().backends.iter_mut();
@@ -123,6 +125,7 @@ pub(super) fn advance_all(
         }
         let unhealthy = states.unhealthy.get(uid).unwrap_or(&none);
         (*rings, *drains) = advance(rings, drains, &balancer, unhealthy, idle, snapshot.now);
+        drain_standbys(rings, drains, &balancer, recovered, snapshot.now);
     }
     drains.retain(|uid, drains| !drains.is_empty() && rings.contains_key(uid));
     (rings, AllDrains(drains))

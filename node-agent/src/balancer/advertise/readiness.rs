@@ -171,7 +171,8 @@ mod tests {
             let mut part = BalancerPart::default();
             (part.settings.is_service, part.service.health_port) = (true, 30000);
             part.service.without_tunnel = without_tunnel;
-            let state = BalancerState { backends: [(ip(BACKEND), remote)].into(), proxy, own_backend: None };
+            let state =
+                BalancerState { backends: [(ip(BACKEND), remote)].into(), proxy, ..BalancerState::default() };
             let backends =
                 Backends { has_path: &|_| Some(true), assessment: &[(String::new(), state)].into() };
             let planned = has_pods.then(|| ip(BACKEND)).into_iter().collect();
