@@ -77,3 +77,18 @@ fn the_status_names_a_veth_peer_that_discards_tunnel_frames() {
     lan.fleet.wait_ready("web", 1, "", PATIENCE).unwrap();
     lan.wait_served(VIPS[0], 80, BACKEND);
 }
+
+#[test]
+fn the_status_names_a_bridge_port_that_merges_packets() {
+    let lan = Lan::open("slmrg", &["edge", "web"]);
+    let edge = lan.node(1);
+    sh(
+        edge,
+        "ip link add br7 up type bridge; ip link add port up master br7 type veth; ethtool -K port gro on",
+    );
+    lan.write("web", json!({"backends": backends([(v4(BACKEND), 1)]), "interfaces": {"names": ["br7"]}}));
+    let names_the_fix = || lan.status("web")["conditions"].to_string().contains("ethtool -K port gro off");
+    lan.wait_until("the status names the fix", names_the_fix);
+    sh(edge, "ethtool -K port gro off");
+    lan.wait_until("the agent notices the fix", || !names_the_fix());
+}

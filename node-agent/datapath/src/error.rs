@@ -53,6 +53,7 @@ pub mod reason {
     pub const INVALID_PLAN: &str = "InvalidPlan";
     /// Not an error: Auto runs the program behind the driver, and the message says why.
     pub const GENERIC_FALLBACK: &str = "GenericFallback";
+    pub const PACKETS_MERGED: &str = "PacketsMerged";
     /// Not an error: the filter drops and counts as it should, and the message says where its marks are missing.
     pub const MARK_NOT_POSSIBLE: &str = "MarkNotPossible";
     /// Not an error: the protection samples, but cannot tell which flows the node wants.
@@ -308,6 +309,7 @@ mod tests {
             reason::HOOK_REFUSED,
             reason::EGRESS_CLOSED,
             reason::GENERIC_FALLBACK,
+            reason::PACKETS_MERGED,
             reason::MARK_NOT_POSSIBLE,
             reason::NO_FLOW_EVIDENCE,
         ] {

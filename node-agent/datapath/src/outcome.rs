@@ -3,12 +3,13 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use sluice_plan::PolicyRef;
+use sluice_plan::{BalancerPart, PolicyRef, Probe};
 
 use crate::bpf::LinkMode;
 use crate::error::{Error, Problem, reason};
 use crate::load::ProgramFacts;
 use crate::readback::ReadBack;
+use crate::select::LocalInterface;
 use crate::sets::SetOutcome;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -91,6 +92,26 @@ impl PolicyOutcome {
     /// Beside what is wrong with the interfaces that it selects.
     pub(crate) fn with_problems(mut self, found: &[Error]) -> PolicyOutcome {
         self.problems.extend(found.iter().map(Problem::from));
+        self
+    }
+
+    /// Reports the interfaces whose packets are too large for a load balancer's tunnel. That is only a warning for a Service, which
+    /// works without the tunnel.
+    pub(crate) fn with_merging(mut self, part: &BalancerPart, all: &[LocalInterface]) -> PolicyOutcome {
+        let merging = |outcome: &InterfaceOutcome| {
+            outcome.attachment.as_ref().filter(|attachment| attachment.mode == LinkMode::Generic)?;
+            let fix = all.iter().find(|one| one.ifindex == outcome.ifindex)?.merging_fix.as_ref()?;
+            let detail =
+                format!("interface {}: GRO makes packets too large for the tunnel: run {fix}", outcome.name);
+            Some(Problem::new(reason::PACKETS_MERGED, detail))
+        };
+        let found = self
+            .interfaces
+            .iter()
+            .filter(|_| part.balances && !part.service.without_tunnel)
+            .filter_map(merging);
+        let has_fallback = part.settings.probe == Probe::Tunnel;
+        if has_fallback { &mut self.notes } else { &mut self.problems }.extend(found);
         self
     }
 

@@ -31,6 +31,8 @@ pub struct LocalInterface {
     pub forwards: Option<bool>,
     /// It is a veth whose peer discards the frames that native XDP transmits.
     pub peer_discards: bool,
+    /// The commands that stop GRO below this interface, if it would merge packets before generic XDP.
+    pub merging_fix: Option<String>,
     /// Set if VLAN tags are removed before XDP sees a frame: how to stop that.
     pub vlan_stripping_fix: Option<String>,
     /// The driver offers a stripped VLAN tag as XDP metadata.

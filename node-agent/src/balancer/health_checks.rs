@@ -75,6 +75,7 @@ impl Checker {
                 view = self.view.borrow_and_update().clone();
                 let paths = self.paths.borrow_and_update().clone();
                 let mut checks = routes::checks(&view.plan, &paths, &interfaces);
+                routes::fail_where_packets_merge(&mut checks, &view);
                 checks.extend(kube_proxy::checks(&view.plan, &paths, &own_addresses(&view)));
                 wanted.send_replace(checks);
             }

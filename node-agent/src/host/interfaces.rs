@@ -5,7 +5,7 @@ use std::net::IpAddr;
 
 use sluice_abi::MAX_NODE_SET;
 use sluice_datapath::{InterfaceRejection, LocalInterface, reason, selects};
-use sluice_netdev::{Facts, Nic, NodeAddr, vlan_stripping_fix};
+use sluice_netdev::{Facts, Nic, NodeAddr, merging_fix, vlan_stripping_fix};
 use sluice_plan::NodePlan;
 
 use crate::host::node_facts::of_services;
@@ -91,6 +91,7 @@ fn interface(nic: &Nic, all: &[Nic], plan: &NodePlan) -> LocalInterface {
         peer_discards: balances
             && nic.driver.as_deref() == Some("veth")
             && nic.xdp_features.is_some_and(|features| !features.forwards()),
+        merging_fix: merging_fix(nic, all).filter(|_| balances),
         vlan_stripping_fix: vlan_stripping_fix(nic, all),
         has_vlan_metadata: nic.xdp_features.is_some_and(|features| features.vlan_tag()),
         backend_addresses: Vec::new(),

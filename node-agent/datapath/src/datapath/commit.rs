@@ -288,7 +288,9 @@ fn policies(
         );
         let missing = if part.balances { missing(&part.interfaces, interfaces) } else { Vec::new() };
         let closed = redirect_targets::closed(part, &met, outcomes, interfaces, next_hops);
-        Ok(PolicyOutcome::new(&part.policy, &missing, &met).with_problems(&closed))
+        Ok(PolicyOutcome::new(&part.policy, &missing, &met)
+            .with_problems(&closed)
+            .with_merging(part, interfaces))
     });
     filters.chain(balancers).collect()
 }

@@ -4,10 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
+use sluice_datapath::reason;
 use sluice_health::{Check, CheckId, Checks, Route};
 use sluice_plan::{BalancerPart, NodePlan, Probe, VipRef};
 use sluice_tunnel::{Tunnel, from_abi};
 
+use crate::balancer::NodeView;
 use crate::balancer::next_hops::Path;
 
 const TCP: u8 = 6;
@@ -50,6 +52,15 @@ pub fn checks(plan: &NodePlan, paths: &BTreeMap<IpAddr, Path>, interfaces: &BTre
         }
     }
     checks
+}
+
+/// Fails the tunnel checks of a node whose received packets do not fit the tunnel. It then hands them to its own kube-proxy.
+pub fn fail_where_packets_merge(checks: &mut Checks, view: &NodeView) {
+    let mut notes = view.outcomes.iter().flat_map(|outcome| &outcome.notes);
+    let Some(note) = notes.find(|note| note.reason == reason::PACKETS_MERGED) else { return };
+    for check in checks.values_mut().filter(|check| matches!(check.route, Route::Ping(_))) {
+        check.route = Route::Fail(note.detail.clone());
+    }
 }
 
 /// Returns the position of the first VIP that each backend serves.
