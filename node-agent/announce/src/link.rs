@@ -150,7 +150,7 @@ impl Link {
             // Heartbeats settle a peer's claim. Answers to its probes would only add ARP frames.
             return None;
         }
-        election.tenure()?.answers(now).then(|| frames::reply(request, self.mac))
+        election.tenure_mut()?.on_request(now).then(|| frames::reply(request, self.mac))
     }
 
     /// Advances the timers, and returns the heartbeats that are due.

@@ -11,6 +11,8 @@ const PROBES: u8 = 2;
 const PROBE_WAIT: Duration = Duration::from_millis(150);
 /// If the rate limit delays the probes beyond this time, the owner already answers requests.
 const MAX_PROBE_DELAY: Duration = Duration::from_secs(2);
+/// The longest time that requests wait for the probes. A neighbour's first retry, after a second, gets a reply.
+const MAX_REPLY_DELAY: Duration = Duration::from_millis(900);
 /// The wait before a conflict is checked again. The conflict ends after [`RECHECKS`] unanswered probes.
 const RECHECK_AFTER: Duration = Duration::from_secs(2);
 const RECHECKS: u8 = 3;
@@ -35,6 +37,8 @@ pub enum Task {
 #[derive(Debug)]
 pub struct Tenure {
     began: Instant,
+    /// The time of the first request.
+    asked_at: Option<Instant>,
     is_active: bool,
     /// Set until the address is found free, and during a conflict.
     probing: Option<Probing>,
@@ -54,7 +58,15 @@ impl Tenure {
     /// An address that another node announced until now needs no probes.
     pub fn new(is_inherited: bool, now: Instant) -> Tenure {
         let probing = Some(Probing { left: if is_inherited { 0 } else { PROBES }, due: now + HOLD });
-        Tenure { began: now, is_active: false, probing, holder: None, broadcasts_left: 0, broadcast_at: None }
+        Tenure {
+            began: now,
+            asked_at: None,
+            is_active: false,
+            probing,
+            holder: None,
+            broadcasts_left: 0,
+            broadcast_at: None,
+        }
     }
 
     pub fn is_active(&self) -> bool {
@@ -63,6 +75,13 @@ impl Tenure {
 
     pub fn answers(&self, now: Instant) -> bool {
         self.is_active || (self.holder.is_none() && now >= self.began + MAX_PROBE_DELAY)
+    }
+
+    /// Returns true if a request gets a reply. The first request for an unprobed address only moves its probes to the front of the
+    /// queue, and the broadcast that follows them serves as the reply.
+    pub fn on_request(&mut self, now: Instant) -> bool {
+        let first = *self.asked_at.get_or_insert(now);
+        self.is_active || (self.answers(now) && now >= first + MAX_REPLY_DELAY)
     }
 
     pub fn holder(&self) -> Option<Mac> {

@@ -307,3 +307,15 @@ fn a_gained_backend_address_is_broadcast_three_times() {
     }
     assert_eq!((lan.nodes[0].arp.len(), lan.cache.get(&backend.address)), (3, Some(&backend.mac)));
 }
+
+#[test]
+fn a_requested_vip_is_probed_before_it_is_answered() {
+    let mut lan = Lan::new(ipv4_vips(200), 1);
+    let (free, taken) = (lan.vips[198], lan.vips[199]);
+    lan.run(4000);
+    lan.ask(free);
+    lan.ask(taken);
+    lan.hosts.insert(taken, HOST);
+    lan.run(800);
+    assert_eq!([free, taken].map(|vip| lan.cache.get(&vip).copied()), [Some(mac(0)), None]);
+}
