@@ -116,3 +116,10 @@ pub fn reply(request: &Request, mac: Mac) -> Vec<u8> {
         (vip, _) => broadcast(vip, mac),
     }
 }
+
+/// Builds a reply that names `owner`. Its Ethernet source is `mac`, so that switches do not learn the owner on the wrong port.
+pub fn reply_for(request: &Request, owner: Mac, mac: Mac) -> Vec<u8> {
+    let mut frame = reply(request, owner);
+    frame[6..12].copy_from_slice(&mac);
+    frame
+}

@@ -150,7 +150,13 @@ impl Link {
             // Heartbeats settle a peer's claim. Answers to its probes would only add ARP frames.
             return None;
         }
-        election.tenure_mut()?.on_request(now).then(|| frames::reply(request, self.mac))
+        match election.tenure_mut() {
+            Some(tenure) => tenure.on_request(now).then(|| frames::reply(request, self.mac)),
+            None => {
+                let owner = self.peers.owner_without_agent(request.target, self.mac, now)?;
+                Some(frames::reply_for(request, owner, self.mac))
+            }
+        }
     }
 
     /// Advances the timers, and returns the heartbeats that are due.

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::ops::Bound;
 use std::time::{Duration, Instant};
 
-use crate::claim::{Claim, Contender};
+use crate::claim::{Claim, Contender, Stage};
 use crate::frames::heartbeat::{EVERY_NODE, Heartbeat, MAX_NAMED_NODES};
 use crate::{Epoch, Mac};
 
@@ -149,6 +149,17 @@ impl Peers {
         Some((*mac, peer.address?))
     }
 
+    /// Returns the VIP's owner if its agent is down and this node must answer in its place.
+    ///
+    /// The two nodes with the lowest MAC addresses answer, because the first may be no candidate for the VIP.
+    pub fn owner_without_agent(&self, vip: IpAddr, own: Mac, now: Instant) -> Option<Mac> {
+        let is_down = |peer: &Peer| peer.steady_at.is_none_or(|at| now >= at + OVERDUE);
+        let mut owners = self.contenders(vip).filter(|other| other.claim.stage == Stage::Active);
+        let owner = owners.next().filter(|owner| self.live.get(&owner.mac).is_some_and(is_down))?;
+        let is_among_lowest = self.live.range(..own).filter(|(_, peer)| !is_down(peer)).nth(1).is_none();
+        (is_among_lowest && owners.next().is_none()).then_some(owner.mac)
+    }
+
     pub fn contenders(&self, vip: IpAddr) -> impl Iterator<Item = Contender> {
         self.claimants.range((vip, [0; 6])..=(vip, [0xff; 6])).filter_map(move |(_, mac)| {
             let peer = self.live.get(mac)?;
@@ -205,7 +216,6 @@ impl Peer {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::claim::Stage;
 
     #[test]
     fn forged_heartbeats_take_bounded_memory_and_displace_no_peer() {

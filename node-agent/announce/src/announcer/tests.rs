@@ -319,3 +319,15 @@ fn a_requested_vip_is_probed_before_it_is_answered() {
     lan.run(800);
     assert_eq!([free, taken].map(|vip| lan.cache.get(&vip).copied()), [Some(mac(0)), None]);
 }
+
+#[test]
+fn a_standby_answers_for_an_owner_whose_agent_is_down() {
+    let mut lan = with_standbys(3);
+    lan.nodes[0].agent = None;
+    lan.run(3000);
+    lan.cache.clear();
+    for vip in lan.vips.clone() {
+        lan.ask(vip);
+        assert_eq!(lan.cache.get(&vip), Some(&mac(0)), "{vip}");
+    }
+}
