@@ -173,6 +173,8 @@ agent:
   readinessTaint: false
   # Answer ARP and NDP for VIPs in a node's subnet. Turn it off if routers reach all VIPs through BGP or static routes.
   layer2: true
+  # Send up to 1,000 ARP frames per second instead of 10, so that many VIPs fail over at once. Leave it off with dynamic ARP inspection.
+  arpBursts: false
   # Kernel routing table that has a route for each VIP that the node can serve, for BIRD or FRR to export. 0: no routes.
   routeTable: 5353
   # Host directory for the agent's plan and certificate.

@@ -114,6 +114,7 @@ fn agent_config(args: &Standalone, node: String, data: &Path, token: PathBuf) ->
         set_prefixes: None,
         report_interval: Duration::from_secs(1),
         layer2: true,
+        arp_bursts: false,
         route_table: Some(sluice_agent::Config::DEFAULT_ROUTE_TABLE),
     }
 }

@@ -85,6 +85,9 @@ pub struct RunArgs {
     /// Do not announce VIPs and backend addresses with ARP or IPv6 neighbour discovery
     #[arg(long, env = "SLUICE_NO_LAYER2", value_parser = BoolishValueParser::new())]
     pub no_layer2: bool,
+    /// Send up to 1,000 ARP frames per second instead of 10, so that many VIPs fail over at once; unsafe with dynamic ARP inspection
+    #[arg(long, env = "SLUICE_ARP_BURSTS", value_parser = BoolishValueParser::new())]
+    pub arp_bursts: bool,
     /// Routing table that gets a route for each VIP that this node can serve, for export by BGP; 0 turns this off
     #[arg(long, env = "SLUICE_ROUTE_TABLE", value_name = "NUMBER", value_parser = route_table)]
     #[arg(default_value_t = Config::DEFAULT_ROUTE_TABLE)]
@@ -139,6 +142,7 @@ impl TryFrom<RunArgs> for Config {
             set_prefixes: args.set_prefixes,
             report_interval: args.report_interval,
             layer2: !args.no_layer2,
+            arp_bursts: args.arp_bursts,
             route_table: Some(args.route_table).filter(|table| *table != 0),
         })
     }

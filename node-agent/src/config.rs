@@ -27,6 +27,8 @@ pub struct Config {
     pub report_interval: Duration,
     /// Announce VIPs and backend addresses with ARP and neighbour discovery.
     pub layer2: bool,
+    /// Whether announcements may exceed the ARP rate that switches allow by default.
+    pub arp_bursts: bool,
     /// The routing table that gets a route for each served VIP. `None` turns the routes off.
     pub route_table: Option<u32>,
 }

@@ -69,6 +69,9 @@ spec:
         {{- if not (dig "layer2" true .Values.agent) }}
         - {name: SLUICE_NO_LAYER2, value: "true"}
         {{- end }}
+        {{- if .Values.agent.arpBursts }}
+        - {name: SLUICE_ARP_BURSTS, value: "true"}
+        {{- end }}
         - {name: SLUICE_ROUTE_TABLE, value: {{ dig "routeTable" 5353 .Values.agent | int64 | quote }}}
         {{- if .Values.tracing.endpoint }}
         - {name: SLUICE_OTLP_ENDPOINT, value: {{ .Values.tracing.endpoint | quote }}}

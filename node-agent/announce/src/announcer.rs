@@ -20,12 +20,16 @@ use crate::{Announcements, Binding, Conflict, Mac, Outcome};
 const BACKEND_BROADCASTS: [Duration; 3] =
     [Duration::ZERO, Duration::from_millis(250), Duration::from_secs(1)];
 
+/// The frames of each family in one poll, if bursts are allowed.
+const BURST: usize = 25;
+
 pub struct Announcer {
     /// By interface index.
     links: BTreeMap<u32, Link>,
     /// All links share the limits, because several VLANs can use one switch port.
     arp: Pacer,
     ndp: Pacer,
+    allows_bursts: bool,
     reserved: BTreeSet<IpAddr>,
     backends: BTreeSet<Binding>,
     backend_broadcasts: BTreeSet<(Instant, Binding)>,
@@ -37,6 +41,7 @@ impl Default for Announcer {
             links: BTreeMap::new(),
             arp: Pacer::new(ARP_GAP),
             ndp: Pacer::new(NDP_GAP),
+            allows_bursts: false,
             reserved: BTreeSet::new(),
             backends: BTreeSet::new(),
             backend_broadcasts: BTreeSet::new(),
@@ -56,6 +61,7 @@ impl Announcer {
             let settings = settings.remove(&(*ifindex, link.mac())).unwrap_or_default();
             link.update(Settings { epoch: wanted.epoch, ..settings }, now);
         }
+        self.allows_bursts = wanted.allows_bursts;
         self.reserved.clone_from(&wanted.reserved);
         self.backend_broadcasts.retain(|(_, backend)| wanted.backends.contains(backend));
         for gained in wanted.backends.difference(&self.backends) {
@@ -83,9 +89,9 @@ impl Announcer {
             due.extend(link.poll(now, unix_time).into_iter().map(|frame| (*ifindex, frame)));
         }
         for is_ipv4 in [true, false] {
-            if self.pacer(is_ipv4).allows(now)
-                && let Some(frame) = self.most_urgent_frame(is_ipv4, now)
-            {
+            let budget = if self.allows_bursts { BURST } else { self.pacer(is_ipv4).allows(now).into() };
+            for _ in 0..budget {
+                let Some(frame) = self.most_urgent_frame(is_ipv4, now) else { break };
                 self.pacer(is_ipv4).on_sent(now);
                 due.push(frame);
             }

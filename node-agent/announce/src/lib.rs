@@ -55,6 +55,8 @@ pub struct Announcements {
     pub reserved: BTreeSet<IpAddr>,
     /// This node's backend addresses. A new one is broadcast a few times, and the kernel answers requests for it.
     pub backends: BTreeSet<Binding>,
+    /// The switches do not limit ARP, so probes and broadcasts may go out in bursts.
+    pub allows_bursts: bool,
 }
 
 /// The result of the elections on this node.

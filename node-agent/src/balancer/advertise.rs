@@ -32,6 +32,7 @@ pub struct Advertiser {
     pub assessment: watch::Receiver<Arc<Assessment>>,
     pub routes: RouteKeeper,
     pub announcements: watch::Sender<Announcements>,
+    pub arp_bursts: bool,
     /// The VIPs that have a route.
     pub routed: watch::Sender<BTreeSet<IpAddr>>,
 }
@@ -47,7 +48,8 @@ impl Advertiser {
             let view = self.view.borrow_and_update().clone();
             let readiness = self.readiness(&view, started.elapsed() < STARTUP_GRACE);
             let serving = readiness.serving(served.as_ref().unwrap_or(&readiness.unknown));
-            let announcements = layer2::announcements(&view, &serving, &readiness.last_resort);
+            let mut announcements = layer2::announcements(&view, &serving, &readiness.last_resort);
+            announcements.allows_bursts = self.arp_bursts;
             if *self.announcements.borrow() != announcements {
                 self.announcements.send_replace(announcements);
             }

@@ -53,6 +53,7 @@ impl BalancerTasks {
             assessment: assessed.clone(),
             routes: RouteKeeper::new(config.route_table, telemetry.clone())?,
             announcements,
+            arp_bursts: config.arp_bursts,
             routed,
         };
         tasks.spawn(next_hops::maintain(

@@ -331,3 +331,13 @@ fn a_standby_answers_for_an_owner_whose_agent_is_down() {
         assert_eq!(lan.cache.get(&vip), Some(&mac(0)), "{vip}");
     }
 }
+
+#[test]
+fn with_bursts_all_vips_fail_over_at_once() {
+    let mut lan = Lan::new(ipv4_vips(300), 2);
+    (0..2).for_each(|node| lan.edit(node, |wanted| wanted.allows_bursts = true));
+    lan.run(4000);
+    lan.power_off(0);
+    lan.run(2500);
+    assert_owner(&lan, 1);
+}
