@@ -8,6 +8,7 @@ mod capability_tests;
 mod classes;
 #[cfg(test)]
 mod drain_tests;
+mod earlier_sets;
 mod earlier_versions;
 mod encoded_plan;
 mod expiry;
@@ -33,11 +34,12 @@ use sluice_crds::{Kind, reason};
 use sluice_index::{Class, Rejection, Snapshot};
 use sluice_plan::{Hash, NodeSampling, Sections};
 use sluice_policy::{Balancer, Filter, ObjectRef};
-use sluice_raft::{Bytes, ClassKey, ClassPlan, Command, Schemas, State, Successors, shard_key};
+use sluice_raft::{Bytes, ClassKey, ClassPlan, Command, Schemas, State, Successors, set_name, shard_key};
 use sluice_sets::Contents;
 
 pub use capabilities::DegradedPlan;
 use classes::Planner;
+use earlier_sets::EarlierSets;
 use rings::rings_of;
 pub use rings::{AllDrains, AllRings, BackendStates, ServiceBackends, held_backends};
 
@@ -67,6 +69,8 @@ pub struct FleetPlan {
     pub degraded: BTreeMap<String, DegradedPlan>,
     /// The earlier versions of filters that some plans contain, by uid and generation.
     pub kept_filters: BTreeMap<(String, i64), Arc<Filter>>,
+    /// By node, the earlier contents of the sets that have outgrown it.
+    pub earlier_sets: BTreeMap<String, EarlierSets>,
     /// Mitigations that a class has no room for: (reason, message) by class and uid.
     pub unfit: BTreeMap<(String, String), (String, String)>,
 }
@@ -105,13 +109,13 @@ impl FleetPlan {
     /// Whether the node is to hold the set: its plan uses it or, where it stays on what it has, a filter that is meant for it.
     pub fn holds(&self, node: &str, set: &str) -> bool {
         if let Some(sets) = self.node_class.get(node).and_then(|class| self.class_sets.get(class)) {
-            return sets.iter().any(|name| name == set);
+            return sets.iter().any(|key| set_name(key) == set);
         }
         let class = self.snapshot.node_class.get(node).and_then(|class| self.snapshot.classes.get(class));
         class.is_some_and(|class| class.filters.iter().any(|filter| filter.sets().any(|name| name == set)))
     }
 
-    /// Plans and contents of sets as they are agreed on. Contents that cannot be had now stay what they are.
+    /// Returns the plans and the set manifests to commit. A set without loaded contents keeps its committed ones.
     pub fn fleet(&self, committed: &State) -> (BTreeMap<ClassKey, ClassPlan>, BTreeMap<String, Bytes>) {
         let plan = |(key, plan): (&ClassKey, &Bytes)| {
             let sets = self.class_sets.get(key).cloned().unwrap_or_default();
@@ -121,7 +125,11 @@ impl FleetPlan {
             Some(contents) => Some((name.clone(), Bytes::from(contents.shards().0.encode()))),
             None => committed.sets.get(name).map(|set| (name.clone(), set.bytes.clone())),
         };
-        (self.classes.iter().map(plan).collect(), self.used_sets().filter_map(manifest).collect())
+        let earlier = self.earlier_sets.values().flat_map(|earlier| earlier.contents.values().cloned());
+        (
+            self.classes.iter().map(plan).collect(),
+            self.used_sets().filter_map(manifest).chain(earlier).collect(),
+        )
     }
 
     /// Shards of the sets in use that are not agreed on yet, in parts that are agreed on one after the other.
@@ -130,14 +138,15 @@ impl FleetPlan {
         missing_shards(used.map(AsRef::as_ref), committed)
     }
 
-    /// Also those that are meant for nodes without a plan, which stay on what they have: the status tells of them, and a restart
-    /// must know them.
+    /// Returns the names of the sets in use. It includes those that no node has room for, because the status must survive a restart.
     fn used_sets(&self) -> impl Iterator<Item = &String> {
         let stay = self.degraded.keys().filter(|node| self.hash_of(node).is_none());
         let classes: BTreeSet<_> = stay.filter_map(|node| self.snapshot.node_class.get(node)).collect();
         let filters = classes.into_iter().flat_map(|class| &self.snapshot.classes[class].filters);
         let expected = filters.flat_map(|filter| filter.sets());
-        self.class_sets.values().flatten().chain(expected).collect::<BTreeSet<_>>().into_iter()
+        let outgrown = self.earlier_sets.values().flat_map(|earlier| earlier.contents.keys());
+        let planned = self.class_sets.values().flatten().filter(|key| set_name(key) == *key);
+        planned.chain(outgrown).chain(expected).collect::<BTreeSet<_>>().into_iter()
     }
 
     /// Filters that these plans bring into force, or would, had they not ended.

@@ -72,7 +72,7 @@ impl State {
 
     /// The sets that a plan uses, by name.
     pub fn sets_of<'a>(&'a self, plan: &'a Plan) -> impl Iterator<Item = (&'a str, &'a SetManifest)> {
-        plan.sets.iter().filter_map(|name| Some((name.as_str(), self.sets.get(name)?)))
+        plan.sets.iter().filter_map(|name| Some((set_name(name), self.sets.get(name)?)))
     }
 
     /// Returns the bytes of a committed shard.
@@ -213,6 +213,16 @@ fn replace<T: PartialEq>(shared: &mut Arc<T>, value: T) -> bool {
 /// Returns the blob key of a shard.
 pub fn shard_key(hash: Hash) -> String {
     format!("{SHARD}{}", hash.to_hex())
+}
+
+/// Returns the key in [`State::sets`] for earlier contents of a set, which some nodes keep.
+pub fn earlier_set_key(name: &str, contents: Hash) -> String {
+    format!("{name}#{}", contents.short())
+}
+
+/// Returns the name of the set that a key in [`State::sets`] belongs to.
+pub fn set_name(key: &str) -> &str {
+    key.split_once('#').map_or(key, |(name, _)| name)
 }
 
 /// Returns the blob key of a used token. The value is the expiry time in big-endian Unix seconds, followed by the request's hash.

@@ -93,9 +93,9 @@ fn policies(fleet_plan: &FleetPlan) -> BTreeMap<String, Arc<[Expected]>> {
 
 fn holders(name: &str, contents: Hash, fleet_plan: &FleetPlan) -> Arc<[Expected]> {
     let expected = |node: &String| {
-        // A node with a plan gets the contents that its sets have now, whatever else it does not get.
+        let outgrown = fleet_plan.earlier_sets.get(node).and_then(|earlier| earlier.withheld(name));
         let without_plan = fleet_plan.degraded.get(node).filter(|_| fleet_plan.hash_of(node).is_none());
-        let withheld = without_plan.and_then(DegradedPlan::of_all).map(Box::new);
+        let withheld = without_plan.and_then(DegradedPlan::of_all).or(outgrown).map(Box::new);
         Expected { node: node.as_str().into(), plan: contents, withheld, ..Expected::default() }
     };
     fleet_plan.node_class.keys().filter(|node| fleet_plan.holds(node, name)).map(expected).collect()

@@ -238,16 +238,23 @@ fn a_set_that_outgrows_a_node_stays_what_it_was_there() {
     let edge = uses_set("edge", "bad");
     operator.save(&[edge.clone(), set("bad", 8, 2)]);
     assert_eq!(operator.has("small"), names(&["edge 1"]));
+    let contents = |operator: &Operator, node: &str| {
+        let (_, plan) = operator.agreed.plan_of(node).expect("a plan");
+        Vec::from_iter(operator.agreed.sets_of(plan).map(|(name, set)| (name.to_owned(), set.hash)))
+    };
+    let before = contents(&operator, "small");
     for larger in [9, 10] {
-        operator.save(&[edge.clone(), set("bad", larger, 2)]);
-        assert_eq!(operator.has("large"), names(&["edge 1"]));
-        assert_eq!(operator.has("small"), None, "nothing is sent there");
+        operator.save(&[edge.clone(), set("bad", larger, 2), filter("more", "Xdp", 1)]);
+        assert_eq!(operator.has("small"), names(&["edge 1", "more 1"]));
+        assert_eq!(contents(&operator, "small"), before);
+        assert_ne!(contents(&operator, "large"), before);
     }
-    let (reason, message) = operator.withheld("small", "edge").expect("refused");
+    let (reason, message) = operator.planned.earlier_sets["small"].withheld("bad").expect("refused");
     assert_eq!(reason, "TooManyPrefixes");
     assert!(message.contains("to 22 prefixes") && message.contains("the limit is 20"), "{message}");
     operator.save(&[edge, set("bad", 7, 2)]);
-    assert_eq!(operator.has("small"), names(&["edge 1"]));
+    assert_eq!(contents(&operator, "small"), contents(&operator, "large"));
+    assert_eq!(operator.agreed.sets.len(), 1);
 }
 
 #[test]
@@ -256,7 +263,7 @@ fn a_set_that_outgrows_every_node_is_refused_and_not_unused() {
     let edge = uses_set("edge", "bad");
     operator.save(&[edge.clone(), set("bad", 8, 2)]);
     operator.save(&[edge, set("bad", 10, 2)]);
-    assert_eq!(operator.has("small"), None, "nothing is sent there");
+    assert_eq!(operator.has("small"), names(&["edge 1"]));
     let expected = ExpectedState::of(&operator.planned, BTreeMap::new()).set("bad");
     let [small] = &expected[..] else { panic!("of one node: {expected:?}") };
     let (reason, _) = small.withheld.as_deref().expect("refused");

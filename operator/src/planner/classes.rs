@@ -9,7 +9,7 @@ use sluice_crds::Kind;
 use sluice_index::{Capabilities, Class, ClassBalancer, Snapshot};
 use sluice_plan::{Balancers, Format, Hash, NodePlan, NodeSampling, Schema, Sections};
 use sluice_policy::Balancer;
-use sluice_raft::{ClassKey, State};
+use sluice_raft::{ClassKey, Plan, State, set_name};
 
 use super::capabilities::{DegradedPlan, MissingCapability, missing_capability, reads_balancing, weight};
 use super::encoded_plan::EncodedPlan;
@@ -42,6 +42,7 @@ impl Planner<'_> {
     /// Compiles once for the class, and once more for each kind of node that cannot take all of it; encodes once for each
     /// encoding that some node of it needs.
     pub fn class(&mut self, key: &str, class: &Class) {
+        self.find_earlier_sets(class);
         let class = &*self.fit_mitigations(key, class);
         let all = self.compile(class);
         let mut kinds = BTreeMap::<Capabilities, Vec<&String>>::new();
@@ -227,15 +228,17 @@ impl Planner<'_> {
         let succession = |plan| self.committed.succession(plan, self.snapshot.now);
         match self.committed.classes.get(key).map(succession) {
             Some((plan, successors))
-                if weight(&plan.sets, &self.snapshot.sets) <= self.capabilities(node).set_prefixes =>
+                if weight(&with_newest_sets(plan).sets, &self.snapshot.sets)
+                    <= self.capabilities(node).set_prefixes =>
             {
                 let format = self.capabilities(node).format();
                 let (encoded, balances) = kept.entry((plan.hash, format)).or_insert_with(|| {
-                    let successors = successors.into_iter().map(|(at, plan)| (at, plan.clone())).collect();
+                    let successors =
+                        successors.into_iter().map(|(at, plan)| (at, with_newest_sets(plan))).collect();
                     let last = EncodedPlan {
                         schema: self.committed.schema_of(plan),
                         omitted: Sections::NONE,
-                        plan: plan.clone(),
+                        plan: with_newest_sets(plan),
                         successors,
                     };
                     let present = balancers.and_then(|balancers| last.with_balancers(balancers, format));
@@ -253,6 +256,8 @@ impl Planner<'_> {
     }
 
     fn assign(&mut self, node: &str, key: &ClassKey, encoded: &EncodedPlan) {
+        let own = self.fleet_plan.earlier_sets.get(node).map(|earlier| earlier.apply(key, encoded));
+        let (key, encoded) = own.as_ref().map_or((key, encoded), |(key, encoded)| (key, encoded));
         self.fleet_plan.node_class.insert(node.to_owned(), key.clone());
         if self.fleet_plan.hashes.insert(key.clone(), encoded.plan.hash).is_none() {
             self.fleet_plan.put(key, encoded);
@@ -265,7 +270,8 @@ impl Planner<'_> {
     }
 
     pub(super) fn capabilities(&self, node: &str) -> Capabilities {
-        self.snapshot.capabilities.get(node).copied().unwrap_or_default()
+        let reported = self.snapshot.capabilities.get(node).copied().unwrap_or_default();
+        self.fleet_plan.earlier_sets.get(node).map_or(reported, |earlier| earlier.adjust(reported))
     }
 
     pub(super) fn compile(&self, class: &Class) -> Result<NodePlan, CompileError> {
@@ -317,4 +323,8 @@ fn class_key(key: &str, schema: Schema, omitted: Sections) -> ClassKey {
     let older = (schema < Schema::V3).then(|| format!("-in-{schema}"));
     let omitted = omitted.iter().map(|section| format!("-no-{section}"));
     ClassKey([key.to_owned()].into_iter().chain(older).chain(omitted).collect())
+}
+
+fn with_newest_sets(plan: &Plan) -> Plan {
+    Plan { sets: plan.sets.iter().map(|key| set_name(key).to_owned()).collect(), ..plan.clone() }
 }

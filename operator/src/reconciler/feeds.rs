@@ -147,7 +147,7 @@ pub fn contents(committed: &State) -> BTreeMap<String, AddressSet> {
     let read = |(name, set): (&String, &sluice_raft::SetManifest)| {
         addresses(committed, &set.bytes).map(|addresses| (name.clone(), addresses))
     };
-    committed.sets.iter().filter_map(read).collect()
+    committed.sets.iter().filter(|(key, _)| sluice_raft::set_name(key) == *key).filter_map(read).collect()
 }
 
 pub fn stored_feeds(committed: &State) -> BTreeMap<String, FeedState> {

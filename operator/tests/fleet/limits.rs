@@ -70,6 +70,8 @@ async fn a_set_that_outgrows_a_node_is_not_sent_there() {
         "{said}"
     );
     operator.ready("xdpfilter-edge", "True Programmed 2 of 2 nodes").await;
+    operator.save("more.yaml", &filter("more", "Xdp", "{protocols: [TCP]}"));
+    operator.ready("xdpfilter-more", "True Programmed 2 of 2 nodes").await;
     operator.save("bad.yaml", &set("192.0.2.0/24 198.51.100.0/24"));
     operator.ready("xdpaddressset-bad", "True Programmed 2 of 2 nodes").await;
     operator.end().await;

@@ -1,0 +1,88 @@
+//! Keeps the earlier contents of address sets on nodes that they have outgrown, so that those nodes still get other updates.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use sluice_address_set::Manifest;
+use sluice_crds::reason;
+use sluice_index::{Capabilities, Class};
+use sluice_plan::Hash;
+use sluice_raft::{Bytes, ClassKey, Plan, earlier_set_key};
+
+use super::capabilities::weight;
+use super::classes::Planner;
+use super::encoded_plan::EncodedPlan;
+
+/// The earlier contents that one node keeps.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct EarlierSets {
+    /// By set name, the key and the manifest of its earlier contents.
+    pub contents: BTreeMap<String, (String, Bytes)>,
+    /// The weight by which the newest contents exceed them.
+    saved: u64,
+    message: String,
+}
+
+impl EarlierSets {
+    /// Returns the reason and the message if the node does not get the newest contents of this set.
+    pub fn withheld(&self, set: &str) -> Option<(String, String)> {
+        let message = || format!("XdpAddressSet/{set}: {}", self.message);
+        self.contents.contains_key(set).then(|| (reason::TOO_MANY_PREFIXES.to_owned(), message()))
+    }
+
+    /// The planner weighs the newest contents, so the limit grows by the difference.
+    pub(super) fn adjust(&self, node: Capabilities) -> Capabilities {
+        Capabilities { set_prefixes: node.set_prefixes.saturating_add(self.saved), ..node }
+    }
+
+    /// Returns a class of its own, whose plans refer to the earlier contents.
+    pub(super) fn apply(&self, key: &ClassKey, encoded: &EncodedPlan) -> (ClassKey, EncodedPlan) {
+        let mut encoded = encoded.clone();
+        let plans = encoded.successors.iter_mut().map(|(_, plan)| plan).chain([&mut encoded.plan]);
+        for name in plans.flat_map(|plan| &mut plan.sets) {
+            if let Some((key, _)) = self.contents.get(name) {
+                name.clone_from(key);
+            }
+        }
+        let suffix = Hash::of(encoded.plan.sets.join(" ").as_bytes()).short();
+        (ClassKey(format!("{}-sets-{suffix}", key.0)), encoded)
+    }
+}
+
+impl Planner<'_> {
+    /// Records the earlier contents that the nodes of a class must keep.
+    pub(super) fn find_earlier_sets(&mut self, class: &Class) {
+        let used: BTreeSet<&str> =
+            class.filters.iter().flat_map(|filter| filter.sets()).map(String::as_str).collect();
+        let mut known = BTreeMap::new();
+        for node in class.nodes.iter().filter(|_| !used.is_empty()) {
+            let Some((key, plan)) = self.committed.plan_of(node) else { continue };
+            let limit = self.capabilities(node).set_prefixes;
+            let earlier = known.entry((key, limit)).or_insert_with(|| self.earlier_sets(plan, &used, limit));
+            self.fleet_plan.earlier_sets.extend(earlier.clone().map(|earlier| (node.clone(), earlier)));
+        }
+    }
+
+    /// Holds back the sets that have grown most, until the rest fits. Returns `None` if that is unnecessary or does not help.
+    fn earlier_sets(&self, committed: &Plan, used: &BTreeSet<&str>, limit: u64) -> Option<EarlierSets> {
+        let held = || self.committed.sets_of(committed).filter(|(name, _)| used.contains(name));
+        let newest = |name: &str| weight([&name.to_owned()], &self.snapshot.sets);
+        let total = Some(held().map(|(name, _)| newest(name)).sum::<u64>()).filter(|total| *total > limit)?;
+        let mut grown: Vec<_> = held()
+            .filter_map(|(name, set)| {
+                Some((newest(name).checked_sub(Manifest::decode(&set.bytes).ok()?.weight())?, name, set))
+            })
+            .collect();
+        grown.sort_by_key(|(growth, ..)| *growth);
+        let message = format!(
+            "brings the node to {total} prefixes of address sets (an IPv6 prefix counts as six), and the limit is {limit}: \
+             shorten the lists, give the agent more memory, or select fewer nodes; the node keeps the earlier addresses"
+        );
+        let mut earlier = EarlierSets { message, ..EarlierSets::default() };
+        while total - earlier.saved > limit {
+            let (growth, name, set) = grown.pop()?;
+            earlier.saved += growth;
+            earlier.contents.insert(name.to_owned(), (earlier_set_key(name, set.hash), set.bytes.clone()));
+        }
+        Some(earlier)
+    }
+}
