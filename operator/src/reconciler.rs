@@ -13,6 +13,7 @@ pub(crate) mod index_store;
 mod known_nodes;
 pub mod lint_cache;
 pub mod mitigations;
+mod rejected_edits;
 #[cfg(test)]
 mod tests;
 
@@ -49,6 +50,7 @@ use crate::revisions;
 
 use agent_events::is_join;
 use known_nodes::KnownNodes;
+use rejected_edits::RejectedEdits;
 
 /// The view follows what agents say, but not sooner than this after the last,
 const MIN_STATUS_INTERVAL: Duration = Duration::from_millis(5);
@@ -101,6 +103,7 @@ pub struct Reconciler {
     has_planned: bool,
     /// Nodes that had an agent, though this store may never have heard of them.
     known_nodes: KnownNodes,
+    rejected_edits: RejectedEdits,
     feeds: FeedManager,
     mitigations: Mitigations,
     watchdog: Watchdog,
@@ -166,6 +169,7 @@ impl Reconciler {
             synced: false,
             has_planned: false,
             known_nodes,
+            rejected_edits: RejectedEdits::default(),
             feeds: FeedManager::default(),
             mitigations,
             watchdog,
@@ -293,7 +297,8 @@ impl Reconciler {
             }
         }
         let mitigations = self.mitigations.prepare(&mut self.index);
-        let snapshot = self.index.snapshot();
+        let mut snapshot = self.index.snapshot();
+        self.rejected_edits.add_to(&mut snapshot, &self.registry);
         self.mitigations.watch(&self.index, &snapshot);
         let compiling = self.changes.step("compile");
         self.backends = self.backend_states(&snapshot);

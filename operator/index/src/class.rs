@@ -41,6 +41,8 @@ pub struct Snapshot {
     pub expired: Vec<Arc<Filter>>,
     /// Other versions of filters that nodes may still enforce.
     pub earlier_filters: Vec<Arc<Filter>>,
+    /// By node name. The reconciler fills it in from the agents' reports.
+    pub rejected_edits: BTreeMap<String, Vec<RejectedEdit>>,
     /// The version that each node is assigned during a rollout, by filter uid and node name.
     pub rolling: BTreeMap<String, BTreeMap<String, Assigned>>,
     /// Contents of address sets, by name.
@@ -82,6 +84,15 @@ impl Snapshot {
             self.classes.values().filter(move |class| class.filters.iter().any(|filter| is_wanted(filter)));
         classes.flat_map(|class| &class.nodes)
     }
+}
+
+/// A filter whose newest version a node's kernel has rejected.
+#[derive(Clone, Debug)]
+pub struct RejectedEdit {
+    /// The version that the node still enforces.
+    pub running: Arc<Filter>,
+    pub reason: &'static str,
+    pub message: String,
 }
 
 /// A conflict with other objects that keeps a valid version from becoming active.

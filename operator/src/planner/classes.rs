@@ -39,11 +39,19 @@ pub(super) struct Reduced {
 }
 
 impl Planner<'_> {
-    /// Compiles once for the class, and once more for each kind of node that cannot take all of it; encodes once for each
-    /// encoding that some node of it needs.
+    /// Assigns a plan to each node of the class.
     pub fn class(&mut self, key: &str, class: &Class) {
         self.find_earlier_sets(class);
         let class = &*self.fit_mitigations(key, class);
+        if self.snapshot.rejected_edits.is_empty() {
+            self.plan_by_capabilities(key, class);
+        } else {
+            self.plan_without_rejected_edits(key, class);
+        }
+    }
+
+    /// Compiles the class once, and once more for each kind of node that cannot load all of it. Encodes once for each format.
+    pub(super) fn plan_by_capabilities(&mut self, key: &str, class: &Class) {
         let all = self.compile(class);
         let mut kinds = BTreeMap::<Capabilities, Vec<&String>>::new();
         for node in self.keep_unreadable(class, all.as_ref().ok()) {

@@ -125,7 +125,7 @@ impl Reconciler {
                 }
                 self.registry.connected(&name, &hello, now);
                 self.note_overdue(&name);
-                self.index.set_node(&name, node(&hello))
+                self.rejected_edits.forget(&name) | self.index.set_node(&name, node(&hello))
             }
             AgentEventKind::Disconnected => {
                 // A restarted agent may be back before its old stream is seen to end.
@@ -162,7 +162,8 @@ impl Reconciler {
                 if self.has_planned {
                     backend_health::forget_removed_checks(&mut self.registry, &self.fleet_plan, &name);
                 }
-                false
+                let node = self.registry.nodes().get(&name);
+                node.is_some_and(|node| self.rejected_edits.note(&name, node, &self.fleet_plan))
             }
             AgentEventKind::Report(report) => {
                 let judges_anew = self.registry.report(&name, &report, now);

@@ -73,7 +73,9 @@ impl Agent {
             }
             let mut verdicts =
                 v1::Verdicts { epoch: Some(update.epoch.into()), ..node.verdicts(update.nonce) };
-            verdicts.resources.extend(bad.map(refusal));
+            verdicts
+                .resources
+                .extend(bad.zip(rejected.borrow().clone()).map(|(plan, (name, _))| refusal(plan, &name)));
             verdicts
         };
         let agent =
@@ -88,13 +90,13 @@ impl Agent {
     }
 }
 
-fn refusal(plan: Hash) -> v1::ResourceVerdict {
+fn refusal(plan: Hash, filter: &str) -> v1::ResourceVerdict {
     v1::ResourceVerdict {
         key: sluice_proto::PLAN.to_owned(),
         hash: plan.0.to_vec(),
         stage: VerdictStage::Rejected.into(),
         reason: "ProgramTooLarge".to_owned(),
-        detail: "as the test wants it".to_owned(),
+        detail: format!("XdpFilter/{filter}: as the test wants it"),
         ..v1::ResourceVerdict::default()
     }
 }

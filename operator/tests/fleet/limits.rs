@@ -76,3 +76,23 @@ async fn a_set_that_outgrows_a_node_is_not_sent_there() {
     operator.ready("xdpaddressset-bad", "True Programmed 2 of 2 nodes").await;
     operator.end().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_edit_that_a_kernel_rejects_delays_no_other_filter() {
+    let operator = Operator::start();
+    operator.save("edge.yaml", &filter("edge", "Xdp", "{protocols: [UDP]}"));
+    let (mut able, mut unable) = (operator.agent("able", NEW), operator.agent("unable", NEW));
+    operator.ready("xdpfilter-edge", "True Programmed 2 of 2 nodes").await;
+    unable.refuses.send_replace(Some(("edge".to_owned(), 2)));
+    operator.save("edge.yaml", &filter("edge", "Xdp", "{protocols: [SCTP]}"));
+    operator.ready("xdpfilter-edge", "the node keeps generation 1").await;
+
+    operator.save("more.yaml", &filter("more", "Xdp", "{protocols: [TCP]}"));
+    has(&mut able, &[("edge", 2), ("more", 1)]).await;
+    has(&mut unable, &[("edge", 1), ("more", 1)]).await;
+    operator.ready("xdpfilter-more", "True Programmed 2 of 2 nodes").await;
+    operator.ready("xdpfilter-edge", "1 rejected it; unable: ProgramTooLarge").await;
+    operator.save("edge.yaml", &filter("edge", "Xdp", "{protocols: [ICMP]}"));
+    has(&mut unable, &[("edge", 3), ("more", 1)]).await;
+    operator.end().await;
+}

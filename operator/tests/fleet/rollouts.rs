@@ -129,7 +129,9 @@ async fn a_version_that_a_node_refuses_goes_back_by_itself() {
     let said = operator.ready("xdpfilter-edge", "RolledBack").await;
     assert!(said.contains("maxRejects failed: 1 of 1 nodes rejected it: "), "{said}");
     assert!(
-        said.contains("ProgramTooLarge: as the test wants it; promote it, or apply a new generation"),
+        said.contains(
+            "ProgramTooLarge: XdpFilter/edge: as the test wants it; promote it, or apply a new generation"
+        ),
         "{said}"
     );
     spread(&mut agents, "edge", 1, 5).await;
