@@ -10,6 +10,7 @@ use sluice_plan::{BalancerPart, NodePlan};
 
 use super::health_checks::kube_proxy::{THIS_NODE, healthz_id, pod_check_id};
 use super::health_checks::routes::check_id;
+use super::next_hops::Paths;
 
 /// A node leaves a failed backend to the operator for this long, because the operator moves its slots on all nodes alike.
 const GRACE: Duration = Duration::from_secs(5);
@@ -104,6 +105,7 @@ impl Assessor {
         &mut self,
         plan: &NodePlan,
         checks: &Checks,
+        paths: &Paths,
         found: &[Health],
         own: &[IpAddr],
         now: Instant,
@@ -141,7 +143,8 @@ impl Assessor {
                     Some(_) if is_closed => BackendState::Closed,
                     Some(_) => BackendState::Open,
                 };
-                state.backends.extend((check.route != Route::Unknown).then_some((backend, current)));
+                let will_be_checked = check.route != Route::Unknown || !paths.contains_key(&backend);
+                state.backends.extend(will_be_checked.then_some((backend, current)));
                 let has_connections = !part.settings.is_service || self.passed.contains(&id);
                 let key = (uid.clone(), backend);
                 let trouble = follow(self.troubles.get(&key).copied(), current, has_connections, now);

@@ -64,7 +64,7 @@ impl Checker {
         let (mut interfaces, mut assessor) =
             (BTreeSet::new(), Assessor::resuming(&installed, Instant::now()));
         let (mut is_outdated, mut has_news) = (true, false);
-        let mut view = Arc::<NodeView>::default();
+        let (mut view, mut paths) = (Arc::<NodeView>::default(), Paths::default());
         loop {
             if can_tunnel {
                 let now = self.kernel.call(|datapath| datapath.attached_interfaces()).await?;
@@ -73,7 +73,7 @@ impl Checker {
             }
             if is_outdated {
                 view = self.view.borrow_and_update().clone();
-                let paths = self.paths.borrow_and_update().clone();
+                paths = self.paths.borrow_and_update().clone();
                 let mut checks = routes::checks(&view.plan, &paths, &interfaces);
                 routes::fail_where_packets_merge(&mut checks, &view);
                 checks.extend(kube_proxy::checks(&view.plan, &paths, &own_addresses(&view)));
@@ -81,7 +81,8 @@ impl Checker {
             }
             if is_outdated || has_news || assessor.has_timers() {
                 let (found, own) = (results.borrow_and_update().clone(), own_addresses(&view));
-                let findings = assessor.assess(&view.plan, &wanted.borrow(), &found, &own, Instant::now());
+                let findings =
+                    assessor.assess(&view.plan, &wanted.borrow(), &paths, &found, &own, Instant::now());
                 self.publish(findings, &mut installed).await?;
             }
             let must_poll = !wanted.borrow().is_empty();

@@ -38,6 +38,8 @@ pub struct Readiness {
 impl Backends<'_> {
     fn state(&self, state: &BalancerState, backend: IpAddr, is_service: bool) -> BackendState {
         match ((self.has_path)(backend), state.backends.get(&backend)) {
+            // The node leads around a backend only after its check has failed.
+            (_, Some(BackendState::Unknown)) if is_service => BackendState::Unknown,
             (Some(false), _) | (_, Some(BackendState::Dead)) => BackendState::Dead,
             (None, _) => BackendState::Unknown,
             (_, Some(checked)) if is_service => *checked,
@@ -198,5 +200,14 @@ mod tests {
         for view in [down, closed, failed, backend_only, draining] {
             assert!(!serves(&view, Some(true), &[], true), "{view:?}");
         }
+    }
+
+    #[test]
+    fn a_service_waits_for_the_first_check_of_a_backend_without_a_path() {
+        let view = view(|part| part.settings.is_service = true);
+        let backends = [(ip(BACKEND), BackendState::Unknown)].into();
+        let state = BalancerState { backends, proxy: Proxy::Open, ..BalancerState::default() };
+        let backends = Backends { has_path: &|_| Some(false), assessment: &[(String::new(), state)].into() };
+        assert_eq!(Readiness::of(&view, &backends).serving(&BTreeSet::new()), BTreeSet::new());
     }
 }
