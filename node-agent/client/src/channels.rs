@@ -66,7 +66,7 @@ pub trait ShardStore: Send + Sync {
 pub struct Telemetry {
     pub counters: Vec<v1::CounterSample>,
     pub backends: Vec<v1::BackendHealth>,
-    pub services: Vec<v1::ServiceState>,
+    pub services: v1::ServiceStates,
     pub stats: BTreeMap<String, u64>,
     /// When the counters and statistics were read, in Unix milliseconds.
     pub measured_at: i64,

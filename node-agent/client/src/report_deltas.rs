@@ -11,7 +11,7 @@ use crate::{DriftCount, Telemetry};
 pub(crate) struct Deltas {
     counters: HashMap<(String, String, String), (u64, u64)>,
     backends: Vec<v1::BackendHealth>,
-    services: Vec<v1::ServiceState>,
+    services: v1::ServiceStates,
     stats: BTreeMap<String, u64>,
     facts: Option<v1::NodeFacts>,
     layer2: Option<v1::Layer2Report>,
@@ -60,7 +60,7 @@ impl Deltas {
         Some(v1::Report {
             counters,
             backends: backends.unwrap_or_default(),
-            services: services.map(|services| v1::ServiceStates { services }),
+            services,
             stats,
             facts: facts.then(|| telemetry.facts.clone()),
             drift,

@@ -25,6 +25,8 @@ pub struct BalancerState {
     /// A backend without an entry is not checked.
     pub backends: BTreeMap<IpAddr, BackendState>,
     pub proxy: Proxy,
+    /// kube-proxy has answered on this node.
+    pub has_kube_proxy: bool,
     /// The backend that is this node.
     pub own_backend: Option<IpAddr>,
     /// The backends of a Service whose detour is over. The operator lets their standbys drain.
@@ -119,9 +121,14 @@ impl Assessor {
         self.passed.retain(|id| checks.contains_key(id));
         self.passed.extend(results.iter().filter(|(_, health)| health.healthy).map(|(id, _)| id.clone()));
         let (mut findings, mut troubles) = (Findings::default(), BTreeMap::new());
+        let has_kube_proxy = self.passed.contains(&healthz_id());
         for part in &plan.balancers.parts {
             let uid = &part.policy.uid;
-            let mut state = BalancerState { proxy: self.proxy(part, &results), ..BalancerState::default() };
+            let mut state = BalancerState {
+                proxy: self.proxy(part, &results),
+                has_kube_proxy,
+                ..BalancerState::default()
+            };
             let mut detours =
                 Detours { may_hand_off: may_hand_off(part, &state.proxy), ..Detours::default() };
             for (backend, has_slots) in backends(part) {

@@ -9,7 +9,7 @@ use sluice_balance::Flow;
 use sluice_client::Telemetry;
 use sluice_datapath::TrackedConnection;
 use sluice_plan::{BalancerPart, NodePlan, SlotSet};
-use sluice_proto::v1::ServiceState;
+use sluice_proto::v1::{ServiceState, ServiceStates};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 
@@ -38,9 +38,10 @@ pub async fn run(
             last_failure.note(scanned.map(drop));
             scan_at = begun + SCAN_INTERVAL.max(begun.elapsed() * SCAN_BACKOFF_FACTOR);
         }
-        let report = report(&states, &idle);
+        let has_kube_proxy = states.values().any(|state| state.has_kube_proxy);
+        let report = ServiceStates { services: report(&states, &idle), has_kube_proxy };
         telemetry.send_if_modified(|telemetry| {
-            std::mem::replace(&mut telemetry.services, report.clone()) != report
+            std::mem::replace(&mut telemetry.services, report) != telemetry.services
         });
         tokio::select! {
             changed = assessment.changed() => if changed.is_err() { return Ok(()) },

@@ -3,7 +3,7 @@
 mod node_refusals;
 mod quorum;
 #[cfg(test)]
-mod tests;
+pub(super) mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;

@@ -9,7 +9,7 @@ use sluice_policy::Balancer;
 use sluice_status::{Announcers, BackendInfo, BalancerInfo, NodeRegistry};
 
 use super::backend_health::{HealthVotes, unserved};
-use super::service_reports::reports;
+use super::service_reports::{proxy_failures, reports};
 use crate::planner::FleetPlan;
 
 pub fn balancer_info(
@@ -21,7 +21,8 @@ pub fn balancer_info(
 ) -> BalancerInfo {
     let uid = &balancer.object.uid;
     let is_service = balancer.options.service.is_some();
-    let proxy_failures = proxy_failures(balancer, fleet_plan, registry);
+    let reports = reports(&fleet_plan.snapshot, registry, balancer);
+    let proxy_failures = proxy_failures(&fleet_plan.snapshot, registry, balancer, &reports);
     let info = |address: IpAddr, drains_until: Option<i64>| {
         let (health, message) = match votes.of(uid, address) {
             Some((true, message)) => (BackendHealth::Healthy, message),
@@ -69,24 +70,6 @@ pub fn balancer_info(
         announcers: announcers.nodes(vips),
         conflict: announcers.conflict(vips),
     }
-}
-
-/// Returns the failure of each weighted backend whose kube-proxy takes no new connections. A cluster in which no node has ever seen
-/// kube-proxy uses a replacement.
-fn proxy_failures(
-    balancer: &Balancer,
-    fleet_plan: &FleetPlan,
-    registry: &NodeRegistry,
-) -> BTreeMap<IpAddr, String> {
-    let reports = reports(&fleet_plan.snapshot, registry, balancer);
-    let weighted = balancer.backends.iter().filter(|backend| backend.weight > 0);
-    let states: Vec<_> = weighted.map(|backend| (backend.address, reports.get(&backend.address))).collect();
-    if states.iter().all(|(_, state)| state.is_some_and(|state| state.proxy_is_absent)) {
-        return BTreeMap::new();
-    }
-    let failures =
-        states.into_iter().filter_map(|(address, state)| Some((address, state?.proxy_failure.clone())));
-    failures.filter(|(_, failure)| !failure.is_empty()).collect()
 }
 
 /// Returns the time at which each draining backend loses its last slot.

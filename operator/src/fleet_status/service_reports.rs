@@ -28,7 +28,11 @@ pub fn service_backends(
             .filter(|(_, state)| !state.idle_slots.is_empty())
             .map(|(backend, state)| (*backend, SlotSet(state.idle_slots.clone())))
             .collect();
-        let closed = closed(balancer, &reports, unhealthy.get(&balancer.object.uid));
+        let closed = closed(
+            balancer,
+            &proxy_failures(snapshot, registry, balancer, &reports),
+            unhealthy.get(&balancer.object.uid),
+        );
         let recovered = recovered.remove(&balancer.object.uid).unwrap_or_default();
         (balancer.object.uid.clone(), ServiceBackends { closed, idle, recovered })
     });
@@ -62,16 +66,65 @@ pub fn reports<'r>(
     all_backends(snapshot, balancer).filter_map(report).collect()
 }
 
+/// Returns the failure of each weighted backend whose kube-proxy takes no new connections. A missing kube-proxy counts only if
+/// another backend has one, because the cluster may use a replacement.
+pub fn proxy_failures(
+    snapshot: &Snapshot,
+    registry: &NodeRegistry,
+    balancer: &Balancer,
+    reports: &BTreeMap<IpAddr, &ServiceState>,
+) -> BTreeMap<IpAddr, String> {
+    let weighted =
+        balancer.backends.iter().filter(|backend| backend.weight > 0).map(|backend| backend.address);
+    let names = weighted.clone().filter_map(|backend| snapshot.backend_nodes.get(&backend)).flatten();
+    let is_expected = names.filter_map(|name| registry.nodes().get(name)).any(|node| node.has_kube_proxy);
+    let states = weighted.filter_map(|backend| Some((backend, reports.get(&backend)?)));
+    let failing = states
+        .filter(|(_, state)| !state.proxy_failure.is_empty() && (is_expected || !state.proxy_is_absent));
+    failing.map(|(backend, state)| (backend, state.proxy_failure.clone())).collect()
+}
+
 /// Returns the backends whose kube-proxy takes no new connections. If no other backend would be left, all of them keep their slots.
 fn closed(
     balancer: &Balancer,
-    reports: &BTreeMap<IpAddr, &ServiceState>,
+    failures: &BTreeMap<IpAddr, String>,
     unhealthy: Option<&BTreeSet<IpAddr>>,
 ) -> BTreeSet<IpAddr> {
     let weighted =
         balancer.backends.iter().filter(|backend| backend.weight > 0).map(|backend| backend.address);
     let alive = weighted.filter(|backend| unhealthy.is_none_or(|out| !out.contains(backend)));
     let (closed, open): (BTreeSet<_>, BTreeSet<_>) =
-        alive.partition(|backend| reports.get(backend).is_some_and(|state| !state.proxy_failure.is_empty()));
+        alive.partition(|backend| failures.contains_key(backend));
     if open.is_empty() { BTreeSet::new() } else { closed }
+}
+
+#[cfg(test)]
+mod tests {
+    use sluice_proto::v1::{Hello, Report, ServiceStates};
+
+    use super::*;
+    use crate::fleet_status::backend_health::tests::balancer;
+
+    #[test]
+    fn a_node_without_kube_proxy_loses_its_slots_only_to_a_node_that_has_one() {
+        let mut service = balancer(false);
+        service.options.service = Some("shop".to_owned());
+        let (mut snapshot, mut registry) = (Snapshot::default(), NodeRegistry::default());
+        for (name, backend) in ["a", "b"].into_iter().zip(&service.backends) {
+            snapshot.backend_nodes.insert(backend.address, vec![name.to_owned()]);
+            registry.connected(name, &Hello::default(), 0);
+        }
+        let (policy_uid, proxy_failure) = (service.object.uid.clone(), "refused".to_owned());
+        let absent =
+            ServiceState { policy_uid, proxy_failure, proxy_is_absent: true, ..ServiceState::default() };
+        snapshot.balancers.push(service.into());
+        for (node, services, has_kube_proxy, expected) in
+            [("a", vec![absent], false, 0), ("b", vec![], true, 1)]
+        {
+            let services = Some(ServiceStates { services, has_kube_proxy });
+            registry.report(node, &Report { services, ..Report::default() }, 0);
+            let states = service_backends(&snapshot, &registry, &BTreeMap::new());
+            assert_eq!(states.values().flat_map(|state| &state.closed).count(), expected);
+        }
+    }
 }

@@ -21,7 +21,7 @@ fn ip(text: &str) -> IpAddr {
     text.parse().expect("an address")
 }
 
-pub(super) fn balancer(checked: bool) -> Balancer {
+pub fn balancer(checked: bool) -> Balancer {
     let second = std::time::Duration::from_secs(1);
     let check = HealthCheck {
         port: 80,

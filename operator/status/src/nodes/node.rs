@@ -71,6 +71,7 @@ pub struct NodeState {
     pub backends: BackendReports,
     /// The state of its own kube-proxy and drains, by policy uid.
     pub services: Arc<BTreeMap<String, v1::ServiceState>>,
+    pub has_kube_proxy: bool,
     /// The VIPs that the node announces on a LAN, and those that it found in use there.
     pub layer2: Arc<Layer2State>,
     /// External changes on the node, by kind.

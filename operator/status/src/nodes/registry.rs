@@ -227,6 +227,7 @@ impl NodeRegistry {
         node.stats.extend(report.stats.iter().map(|(name, value)| (name.clone(), *value)));
         let mut judges_anew = !report.backends.is_empty() && node.update_backends(&report.backends);
         if let Some(states) = &report.services {
+            node.has_kube_proxy = states.has_kube_proxy;
             let states = states.services.iter().map(|state| (state.policy_uid.clone(), state.clone()));
             (node.services, judges_anew) = (Arc::new(states.collect()), true);
         }
