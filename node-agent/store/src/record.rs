@@ -25,6 +25,7 @@ pub const BOOT: Key<BootFacts> = Key::new("boot");
 pub struct StoredPlan {
     pub epoch: Epoch,
     pub hash: Hash,
+    #[serde(with = "serde_bytes")]
     bytes: Vec<u8>,
 }
 

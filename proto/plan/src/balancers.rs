@@ -66,10 +66,13 @@ pub struct HealthCheck {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BalancerTables {
     /// `[(VipKey, Vip)]`, sorted by key.
+    #[serde(with = "serde_bytes")]
     pub vips: Vec<u8>,
     /// `[u32]`: target of each slot, or `NO_TARGET`.
+    #[serde(with = "serde_bytes")]
     pub ring: Vec<u8>,
     /// `[Address]`: the backend of each target.
+    #[serde(with = "serde_bytes")]
     pub targets: Vec<u8>,
 }
 
