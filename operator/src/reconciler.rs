@@ -58,6 +58,8 @@ const MIN_STATUS_INTERVAL: Duration = Duration::from_millis(5);
 const STATUS_BACKOFF_FACTOR: u32 = 10;
 /// Where nobody says anything it is made anew when the passing of time changes it, and this often in any case.
 const MAX_STATUS_INTERVAL: Duration = Duration::from_secs(30);
+/// With more objects than this, the status keeps its usual interval instead of following each plan at once.
+const MANY_OBJECTS: usize = 500;
 /// Several causes within this become one plan,
 const PLAN_DEBOUNCE: Duration = Duration::from_millis(5);
 /// and nodes that join wait until so many times as long as the last plan took has passed: a fleet is planned for in few steps.
@@ -232,10 +234,11 @@ impl Reconciler {
                     false
                 }
                 () = sleep_until(plan_at.unwrap_or_else(Instant::now)), if plan_at.is_some() => {
-                    (plan_at, shown) = (None, true);
+                    plan_at = None;
                     let begun = Instant::now();
                     let is_due_again = self.plan().await?;
                     desired_not_before = Instant::now() + begun.elapsed() / EDIT_PAUSE_DIVISOR;
+                    shown = self.published_at >= begun;
                     is_due_again
                 }
                 // What waits to be planned is not shown: the plans in force are not its plans.
@@ -346,7 +349,9 @@ impl Reconciler {
         self.expected = ExpectedState::of(&self.fleet_plan, warnings);
         self.addresses = Arc::new(AddressFacts::of(&self.index, &self.fleet_plan.snapshot));
         tracing::info!(epoch = %applied.epoch, classes = self.fleet_plan.classes.len(), "plans committed");
-        Ok(self.publish_status() || self.fleet_plan.has_released_backends())
+        let can_wait =
+            self.index.state().entries.len() > MANY_OBJECTS && Instant::now() < self.next_publish(true);
+        Ok((!can_wait && self.publish_status()) || self.fleet_plan.has_released_backends())
     }
 
     /// By what was shown last: what waits to be planned is not known of any node yet.

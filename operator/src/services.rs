@@ -28,7 +28,7 @@ use sluice_index::{Desired, ServiceKey};
 use sluice_plan::{AddressPool, Fleet};
 use sluice_policy::Balancer;
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep_until};
 
 use crate::args::ServiceArgs;
 use crate::fleet_status::FleetStatus;
@@ -36,6 +36,8 @@ use writer::Writer;
 
 /// The pause after each pass, which combines a burst of changes into one pass.
 const PAUSE: Duration = Duration::from_millis(50);
+/// The controller shares a thread with the reconciler, so it also pauses for this multiple of the time that its decisions took.
+const PAUSE_FACTOR: u32 = 8;
 
 #[derive(Clone)]
 pub struct ServiceController {
@@ -68,16 +70,17 @@ impl ServiceController {
         let (writer, mut assigned) = (Writer::new(self.client), Assigned::new());
         loop {
             let (state, fleet) = (desired.borrow_and_update().clone(), fleet_status.borrow().clone());
-            let mut retry_at = None;
+            let (mut retry_at, mut next_pass) = (None, Instant::now());
             if let Some(cluster) = Cluster::read(&self.settings, &state, &fleet) {
                 let decisions = decide::decide(&cluster, &assigned);
                 let reserved = decisions.services.iter();
                 assigned = reserved
                     .map(|one| (one.service.uid().unwrap_or_default(), one.reserved.clone()))
                     .collect();
+                next_pass += next_pass.elapsed() * PAUSE_FACTOR;
                 retry_at = writer.write(decisions).await;
             }
-            sleep(PAUSE).await;
+            sleep_until(next_pass.max(Instant::now() + PAUSE)).await;
             let is_other =
                 |new: &Arc<FleetStatus>| new.is_leader != fleet.is_leader || new.balancers != fleet.balancers;
             tokio::select! {

@@ -37,6 +37,10 @@ mod services;
 const QUIET: Duration = Duration::from_millis(10);
 /// The delay between a change of endpoints and its publication. It limits the rate of publications during a rollout.
 const ENDPOINT_DELAY: Duration = Duration::from_millis(5);
+/// Each publication costs the leader and the nodes time for every Service. A series of changes is therefore published in batches,
+/// at this interval for each Service and at least once per [`MAX_BATCH_TIME`].
+const BATCH_TIME_PER_SERVICE: Duration = Duration::from_micros(500);
+const MAX_BATCH_TIME: Duration = Duration::from_secs(1);
 /// Label of the slices that say where the API server is.
 const API_SERVER: &str = "kubernetes.io/service-name=kubernetes";
 /// Endpoints, Services and pods may be hidden from this account; everything else goes on without them.
@@ -128,6 +132,7 @@ async fn publish(
         let mut desired = stores.desired(&given, &mut seen);
         desired.listed = desired.listed.min(config_maps.listed());
         desired.lists = lists(&desired, &mut config_maps);
+        let next_batch = sleep(MAX_BATCH_TIME.min(BATCH_TIME_PER_SERVICE * desired.endpoints.len() as u32));
         sender.send_if_modified(|current| {
             let changed = **current != desired;
             if changed {
@@ -138,6 +143,8 @@ async fn publish(
         let settled = async {
             changes.recv().await?;
             debounce(&mut changes, QUIET).await;
+            next_batch.await;
+            _ = changes.try_recv();
             Some(())
         };
         tokio::select! {
