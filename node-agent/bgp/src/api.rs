@@ -1,0 +1,105 @@
+//! The speaker's input and status.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The settings of a session. A change restarts the session, unless it concerns only `bfd` or an unused `router_id`.
+#[derive(Clone, PartialEq, Eq)]
+pub struct PeerConfig {
+    pub address: SocketAddr,
+    pub asn: u32,
+    pub local_asn: u32,
+    /// The BGP identifier of a session over IPv6. A session over IPv4 uses its local address.
+    pub router_id: Ipv4Addr,
+    /// The TCP MD5 key, of 1 to 80 bytes.
+    pub password: Option<Vec<u8>>,
+    /// Lifts the TTL limit of 1 from an eBGP session, and selects multihop BFD.
+    pub multihop: bool,
+    /// Clamped to between 3 and 65,535 seconds.
+    pub hold_time: Duration,
+    /// The time for which the router keeps the routes after the connection closes, at most 4,095 seconds.
+    pub graceful_restart: Option<Duration>,
+    pub bfd: Option<Bfd>,
+}
+
+impl PeerConfig {
+    pub(crate) fn is_internal(&self) -> bool {
+        self.asn == self.local_asn
+    }
+}
+
+impl fmt::Debug for PeerConfig {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter
+            .debug_struct("PeerConfig")
+            .field("address", &self.address)
+            .field("asn", &self.asn)
+            .field("local_asn", &self.local_asn)
+            .field("router_id", &self.router_id)
+            .field("has_password", &self.password.is_some())
+            .field("multihop", &self.multihop)
+            .field("hold_time", &self.hold_time)
+            .field("graceful_restart", &self.graceful_restart)
+            .field("bfd", &self.bfd)
+            .finish()
+    }
+}
+
+/// BFD timers. The router declares the node down after `multiplier` intervals without a packet.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Bfd {
+    pub interval: Duration,
+    pub multiplier: u8,
+}
+
+/// The path attributes of all routes to one peer.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Attributes {
+    pub communities: Vec<u32>,
+    pub large_communities: Vec<[u32; 3]>,
+    /// Sent only in iBGP, where the default is 100.
+    pub local_preference: Option<u32>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Preference {
+    Normal,
+    /// Loses against another node's `Normal` route.
+    LastResort,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Peer {
+    pub config: PeerConfig,
+    pub attributes: Attributes,
+    /// The addresses to announce as host routes.
+    pub routes: Arc<BTreeMap<IpAddr, Preference>>,
+}
+
+/// The desired state of the speaker.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Wanted {
+    pub peers: BTreeMap<String, Peer>,
+    /// Maps a session's local address to the next hop for routes of the other IP family.
+    pub other_family: BTreeMap<IpAddr, IpAddr>,
+    /// Allows End-of-RIB, on which a router deletes the previous process's routes that were not announced again.
+    pub is_complete: bool,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct SessionStatus {
+    pub is_established: bool,
+    pub announced: usize,
+    /// Routes that an established session cannot carry, because their family was not negotiated or has no next hop, or because
+    /// the attributes do not fit into a message.
+    pub unannounced: usize,
+    /// `None` if BFD is not configured.
+    pub bfd_is_up: Option<bool>,
+    /// The last cause and its likely fix. `None` while the session is established, and before the first attempt ends.
+    pub failure: Option<String>,
+    /// The number of established sessions that ended.
+    pub drops: u64,
+}

@@ -1,0 +1,21 @@
+//! A BGP speaker that announces host routes, with graceful restart, TCP MD5 and BFD.
+//!
+//! The speaker opens every connection itself, discards received routes and never changes the kernel's routing table. The caller
+//! describes the peers and their routes in [`Wanted`], and [`run`] makes the sessions follow it.
+#![forbid(unsafe_code)]
+
+mod api;
+mod bfd;
+mod connection;
+mod failure;
+#[doc(hidden)]
+pub mod fuzzing;
+mod peer;
+mod session;
+mod socket;
+mod speaker;
+mod table;
+mod wire;
+
+pub use api::{Attributes, Bfd, Peer, PeerConfig, Preference, SessionStatus, Wanted};
+pub use speaker::run;

@@ -1,0 +1,164 @@
+//! One BGP session, from the handshake to its last message.
+
+use std::convert::Infallible;
+use std::net::IpAddr;
+use std::time::Duration;
+
+use rustbgpd_wire::Message;
+use tokio::time::{Instant, sleep_until, timeout};
+
+use crate::connection::{Connection, Event};
+use crate::failure::Failure;
+use crate::speaker::{Assignment, Reporter};
+use crate::table::Table;
+use crate::wire::open::{self, Negotiated};
+use crate::wire::update::Path;
+use crate::wire::{Cease, Family};
+use crate::{PeerConfig, socket};
+
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(15);
+/// Route refresh requests within this time are answered together, which bounds the work that a peer can cause.
+const MIN_REFRESH_INTERVAL: Duration = Duration::from_secs(1);
+
+pub struct Session {
+    connection: Connection,
+    local_address: IpAddr,
+    negotiated: Negotiated,
+    tables: Vec<Table>,
+    last_received: Instant,
+    last_keepalive: Instant,
+    next_refresh: Instant,
+}
+
+impl Session {
+    pub async fn establish(config: &PeerConfig, is_restart: bool) -> Result<Self, Failure> {
+        let stream = socket::connect(config).await?;
+        let local_address = stream.local_addr().map_err(Failure::Connect)?.ip();
+        let mut connection = Connection::new(stream);
+        let handshake = handshake(&mut connection, config, local_address, is_restart);
+        match timeout(HANDSHAKE_TIMEOUT, handshake).await.unwrap_or(Err(Failure::HandshakeTimeout)) {
+            Ok(negotiated) => {
+                let now = Instant::now();
+                Ok(Self {
+                    connection,
+                    local_address,
+                    tables: negotiated.families.iter().copied().map(Table::new).collect(),
+                    negotiated,
+                    last_received: now,
+                    last_keepalive: now,
+                    next_refresh: now,
+                })
+            }
+            Err(Failure::Closed) => Err(Failure::Rejected),
+            Err(failure) => {
+                connection.close(failure.notification()).await;
+                Err(failure)
+            }
+        }
+    }
+
+    /// Announces the assigned routes and keeps the session alive until it fails. Cancel safe.
+    ///
+    /// Messages are queued only when the queue is empty, so a peer that does not read costs one copy of the routes.
+    pub async fn announce(
+        &mut self,
+        assignment: &Assignment,
+        reporter: &Reporter,
+    ) -> Result<Infallible, Failure> {
+        let hold_time = self.negotiated.hold_time;
+        let has_timers = !hold_time.is_zero();
+        let mut is_outdated = true;
+        loop {
+            if is_outdated && self.connection.is_flushed() {
+                self.queue_changes(assignment, reporter);
+                is_outdated = false;
+            }
+            let can_send = self.connection.is_flushed();
+            let needs_refresh = self.tables.iter().any(|table| table.needs_refresh);
+            tokio::select! {
+                // The hold timer comes last, so that messages that arrived while this process was stalled count.
+                biased;
+                () = sleep_until(self.last_keepalive + hold_time / 3), if has_timers && can_send => {
+                    self.connection.queue(&Message::Keepalive);
+                    self.last_keepalive = Instant::now();
+                }
+                () = sleep_until(self.next_refresh), if needs_refresh && can_send => {
+                    self.next_refresh = Instant::now() + MIN_REFRESH_INTERVAL;
+                    is_outdated = true;
+                }
+                event = self.connection.next_event() => if let Event::Received(message) = event? {
+                    self.handle(message)?;
+                },
+                () = sleep_until(self.last_received + hold_time), if has_timers => return Err(Failure::HoldTimer),
+            }
+        }
+    }
+
+    fn handle(&mut self, message: Message) -> Result<(), Failure> {
+        self.last_received = Instant::now();
+        match message {
+            Message::Keepalive | Message::Update(_) => {}
+            Message::RouteRefresh(request) => {
+                for table in &mut self.tables {
+                    table.needs_refresh |= request.afi().zip(request.safi()) == Some(table.family.codes());
+                }
+            }
+            other => return Err(Failure::from_message(other)),
+        }
+        Ok(())
+    }
+
+    fn queue_changes(&mut self, assignment: &Assignment, reporter: &Reporter) {
+        let peer = &assignment.peer;
+        let next_hops = [Some(&self.local_address), assignment.other_family.get(&self.local_address)];
+        for table in &mut self.tables {
+            let next_hop = next_hops.into_iter().flatten().find(|&&hop| Family::of(hop) == table.family);
+            let path = next_hop.map(|&next_hop| Path {
+                next_hop,
+                external_asn: (!peer.config.is_internal()).then_some(peer.config.local_asn),
+                has_four_byte_asn: self.negotiated.has_four_byte_asn,
+                attributes: peer.attributes.clone(),
+            });
+            for update in table.update(&peer.routes, path, assignment.is_complete) {
+                self.connection.queue(&Message::Update(update));
+            }
+        }
+        reporter.update(|status| {
+            status.is_established = true;
+            status.failure = None;
+            status.announced = self.tables.iter().map(Table::route_count).sum();
+            status.unannounced = peer.routes.len() - status.announced;
+        });
+    }
+
+    /// Withdraws all routes and ends the session.
+    pub async fn cease(mut self, reason: Cease) {
+        for update in self.tables.iter_mut().flat_map(Table::withdraw_all) {
+            self.connection.queue(&Message::Update(update));
+        }
+        self.connection.close(Some(reason.notification())).await;
+    }
+
+    pub async fn fail(self, failure: &Failure) {
+        self.connection.close(failure.notification()).await;
+    }
+}
+
+async fn handshake(
+    connection: &mut Connection,
+    config: &PeerConfig,
+    local_address: IpAddr,
+    is_restart: bool,
+) -> Result<Negotiated, Failure> {
+    let ours = open::offer(config, local_address, is_restart);
+    connection.queue(&Message::Open(ours.clone()));
+    let negotiated = match connection.receive().await? {
+        Message::Open(theirs) => open::negotiate(config, &ours, &theirs)?,
+        other => return Err(Failure::from_message(other)),
+    };
+    connection.queue(&Message::Keepalive);
+    match connection.receive().await? {
+        Message::Keepalive => Ok(negotiated),
+        other => Err(Failure::from_message(other)),
+    }
+}

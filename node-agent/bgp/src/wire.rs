@@ -1,0 +1,59 @@
+//! BGP messages, without I/O.
+
+pub mod open;
+pub mod update;
+
+use std::net::IpAddr;
+
+use bytes::{Bytes, BytesMut};
+use rustbgpd_wire::notification::cease_subcode;
+use rustbgpd_wire::{
+    Afi, DecodeError, MAX_MESSAGE_LEN, Message, NotificationCode, NotificationMessage, Safi, decode_message,
+    peek_message_length,
+};
+
+/// An address family that the speaker can announce.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Family {
+    Ipv4Unicast,
+    Ipv6Unicast,
+}
+
+impl Family {
+    /// Every session offers all families, because adding one later would need a new session.
+    pub const ALL: [Self; 2] = [Self::Ipv4Unicast, Self::Ipv6Unicast];
+
+    pub fn of(address: IpAddr) -> Self {
+        if address.is_ipv4() { Self::Ipv4Unicast } else { Self::Ipv6Unicast }
+    }
+
+    pub fn codes(self) -> (Afi, Safi) {
+        match self {
+            Self::Ipv4Unicast => (Afi::Ipv4, Safi::Unicast),
+            Self::Ipv6Unicast => (Afi::Ipv6, Safi::Unicast),
+        }
+    }
+}
+
+/// The reason for ending a healthy session.
+pub enum Cease {
+    Removed,
+    Reconfigured,
+}
+
+impl Cease {
+    pub fn notification(self) -> NotificationMessage {
+        let subcode = match self {
+            Self::Removed => cease_subcode::PEER_DECONFIGURED,
+            Self::Reconfigured => cease_subcode::OTHER_CONFIGURATION_CHANGE,
+        };
+        NotificationMessage::new(NotificationCode::Cease, subcode, Bytes::new())
+    }
+}
+
+/// Removes the first message from `input` if it is complete. The routes and attributes of an UPDATE are not parsed.
+pub fn take_message(input: &mut BytesMut) -> Result<Option<Message>, DecodeError> {
+    let length = peek_message_length(input, MAX_MESSAGE_LEN)?.map(usize::from);
+    let Some(length) = length.filter(|&length| length <= input.len()) else { return Ok(None) };
+    decode_message(&mut input.split_to(length).freeze(), MAX_MESSAGE_LEN).map(Some)
+}

@@ -1,0 +1,171 @@
+//! Packs host routes into UPDATE messages.
+
+use std::net::IpAddr;
+
+use rustbgpd_wire::{
+    AsPath, AsPathSegment, Ipv4NlriEntry, Ipv4Prefix, Ipv4UnicastMode, Ipv6Prefix, LargeCommunity,
+    MAX_MESSAGE_LEN, MpReachNlri, MpUnreachNlri, NlriEntry, Origin, PathAttribute, Prefix, UpdateMessage,
+};
+
+use super::Family;
+use crate::{Attributes, Preference};
+
+const DEFAULT_LOCAL_PREFERENCE: u32 = 100;
+const LAST_RESORT_PATH_LENGTH: usize = 4;
+/// Decides if the router ignores the path length or overwrites the local preference.
+const LAST_RESORT_MED: u32 = 1000;
+
+/// The inputs of the path attributes that all routes of one family share on a session.
+#[derive(Clone, PartialEq, Eq)]
+pub struct Path {
+    pub next_hop: IpAddr,
+    /// The local AS number in eBGP, and `None` in iBGP.
+    pub external_asn: Option<u32>,
+    pub has_four_byte_asn: bool,
+    pub attributes: Attributes,
+}
+
+impl Path {
+    /// Returns `None` if the attributes leave no room for a route.
+    pub fn announce(&self, hosts: &[IpAddr], preference: Preference) -> Option<Vec<UpdateMessage>> {
+        pack(Family::of(self.next_hop), hosts, |hosts| {
+            let (attributes, mode) = (self.path_attributes(hosts, preference), Ipv4UnicastMode::Body);
+            UpdateMessage::try_build(
+                &ipv4_routes(hosts),
+                &[],
+                &attributes,
+                self.has_four_byte_asn,
+                false,
+                mode,
+            )
+            .ok()
+        })
+    }
+
+    fn path_attributes(&self, hosts: &[IpAddr], preference: Preference) -> Vec<PathAttribute> {
+        let Attributes { communities, large_communities, local_preference } = &self.attributes;
+        let (path_length, med, local_preference) = match preference {
+            Preference::Normal => (1, None, local_preference.unwrap_or(DEFAULT_LOCAL_PREFERENCE)),
+            Preference::LastResort => (LAST_RESORT_PATH_LENGTH, Some(LAST_RESORT_MED), 0),
+        };
+        let segments =
+            Vec::from_iter(self.external_asn.map(|asn| AsPathSegment::AsSequence(vec![asn; path_length])));
+        let mut all = vec![PathAttribute::Origin(Origin::Igp), PathAttribute::AsPath(AsPath { segments })];
+        match self.next_hop {
+            IpAddr::V4(next_hop) => all.push(PathAttribute::NextHop(next_hop)),
+            // RFC 7606 puts this attribute first.
+            IpAddr::V6(_) => all.insert(0, reachable(self.next_hop, hosts)),
+        }
+        all.extend(med.map(PathAttribute::Med));
+        if self.external_asn.is_none() {
+            all.push(PathAttribute::LocalPref(local_preference));
+        }
+        if !communities.is_empty() {
+            all.push(PathAttribute::Communities(communities.clone()));
+        }
+        if !large_communities.is_empty() {
+            let large =
+                large_communities.iter().map(|&[asn, first, second]| LargeCommunity::new(asn, first, second));
+            all.push(PathAttribute::LargeCommunities(large.collect()));
+        }
+        all
+    }
+}
+
+pub fn withdraw(family: Family, hosts: &[IpAddr]) -> Vec<UpdateMessage> {
+    pack(family, hosts, |hosts| Some(withdrawal(family, hosts))).expect("a withdrawal has room for routes")
+}
+
+pub fn end_of_rib(family: Family) -> UpdateMessage {
+    withdrawal(family, &[])
+}
+
+/// Splits `hosts` over as few messages as possible.
+fn pack(
+    family: Family,
+    hosts: &[IpAddr],
+    build: impl Fn(&[IpAddr]) -> Option<UpdateMessage>,
+) -> Option<Vec<UpdateMessage>> {
+    let Some(first) = hosts.get(..1) else { return Some(Vec::new()) };
+    let route_bytes = match family {
+        Family::Ipv4Unicast => 1 + 4,
+        Family::Ipv6Unicast => 1 + 16,
+    };
+    // An attribute's length field grows by one byte when its value exceeds 255 bytes.
+    let spare_bytes = usize::from(MAX_MESSAGE_LEN).checked_sub(build(first)?.encoded_len() + 1)?;
+    hosts.chunks(1 + spare_bytes / route_bytes).map(build).collect()
+}
+
+fn withdrawal(family: Family, hosts: &[IpAddr]) -> UpdateMessage {
+    let (afi, safi) = family.codes();
+    let attribute = (family != Family::Ipv4Unicast).then(|| {
+        PathAttribute::MpUnreachNlri(Box::new(MpUnreachNlri {
+            afi,
+            safi,
+            withdrawn: ipv6_routes(hosts),
+            flowspec_withdrawn: Vec::new(),
+            evpn_withdrawn: Vec::new(),
+            bgpls_withdrawn: Vec::new(),
+            vpn_withdrawn: Vec::new(),
+            labeled_withdrawn: Vec::new(),
+            rtc_withdrawn: Vec::new(),
+        }))
+    });
+    UpdateMessage::build(&[], &ipv4_routes(hosts), attribute.as_slice(), true, false, Ipv4UnicastMode::Body)
+}
+
+fn reachable(next_hop: IpAddr, hosts: &[IpAddr]) -> PathAttribute {
+    let (afi, safi) = Family::of(next_hop).codes();
+    PathAttribute::MpReachNlri(Box::new(MpReachNlri {
+        afi,
+        safi,
+        next_hop,
+        link_local_next_hop: None,
+        announced: ipv6_routes(hosts),
+        flowspec_announced: Vec::new(),
+        evpn_announced: Vec::new(),
+        bgpls_announced: Vec::new(),
+        vpn_announced: Vec::new(),
+        labeled_announced: Vec::new(),
+        rtc_announced: Vec::new(),
+    }))
+}
+
+fn ipv4_routes(hosts: &[IpAddr]) -> Vec<Ipv4NlriEntry> {
+    let route = |host: &IpAddr| match *host {
+        IpAddr::V4(host) => Some(Ipv4NlriEntry { path_id: 0, prefix: Ipv4Prefix::new(host, 32) }),
+        IpAddr::V6(_) => None,
+    };
+    hosts.iter().filter_map(route).collect()
+}
+
+fn ipv6_routes(hosts: &[IpAddr]) -> Vec<NlriEntry> {
+    let route = |host: &IpAddr| match *host {
+        IpAddr::V4(_) => None,
+        IpAddr::V6(host) => Some(NlriEntry { path_id: 0, prefix: Prefix::V6(Ipv6Prefix::new(host, 128)) }),
+    };
+    hosts.iter().filter_map(route).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn messages_are_full_and_within_the_size_limit() {
+        for next_hop in ["192.0.2.1", "2001:db8::1"].map(|text| text.parse().unwrap()) {
+            for communities in 0..70 {
+                let attributes =
+                    Attributes { communities: (0..communities).collect(), ..Attributes::default() };
+                let path =
+                    Path { next_hop, external_asn: Some(70_000), has_four_byte_asn: false, attributes };
+                let updates = path.announce(&[next_hop; 900], Preference::LastResort).unwrap();
+                assert!((4079..=4096).contains(&updates[0].encoded_len()));
+                updates[0].parse(false, false, &[]).unwrap();
+            }
+            assert!(
+                (4079..=4096).contains(&withdraw(Family::of(next_hop), &[next_hop; 900])[0].encoded_len())
+            );
+        }
+    }
+}
