@@ -6,6 +6,7 @@ use std::time::{Duration, SystemTime};
 
 use prost::Message;
 use sluice_address_set::{AddressSet, Manifest};
+pub use sluice_bgp::fuzzing::{bfd_packets, bgp_stream};
 use sluice_pattern::{MAX_MATCHES, classic, dns, p0f};
 use sluice_pki::{CertificateAuthority, NodeName, Peer, Tokens};
 use sluice_plan::{Epoch, Hash, NodePlan, Schema};

@@ -37,7 +37,7 @@ type Read = fn(&[u8]) -> bool;
 pub fn targets() -> Vec<Target> {
     let plain = [plan(), sflow(), manifest(), shard(), packed_list(), calls(), replies(), snapshot()];
     let texts = lists().into_iter().chain(files()).chain(patterns());
-    plain.into_iter().chain(texts).chain(messages()).chain(identities()).collect()
+    plain.into_iter().chain(texts).chain(messages()).chain(identities()).chain(routing()).collect()
 }
 
 fn target(name: &'static str, examples: impl IntoIterator<Item = Vec<u8>>, read: Read) -> Target {
@@ -70,6 +70,13 @@ fn sflow() -> Target {
         encoder.finish(agent.parse().unwrap(), 0)
     });
     target("sflow", examples, readers::sflow)
+}
+
+fn routing() -> [Target; 2] {
+    [
+        target("bgp_stream", sluice_bgp::fuzzing::bgp_examples(), readers::bgp_stream),
+        target("bfd_packets", sluice_bgp::fuzzing::bfd_examples(), readers::bfd_packets),
+    ]
 }
 
 fn set(size: u32) -> AddressSet {
