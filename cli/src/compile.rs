@@ -132,7 +132,16 @@ const DIMENSIONS: [(usize, &str, usize); dimension::COUNT] = [
 ];
 
 fn report(plan: &NodePlan, with_instructions: bool) -> Report {
-    let NodePlan { schema: _, filters, balancers, failsafe: _, sets: _, confirm_ms: _, sampling: _ } = plan;
+    let NodePlan {
+        schema: _,
+        filters,
+        balancers,
+        failsafe: _,
+        sets: _,
+        confirm_ms: _,
+        sampling: _,
+        bgp_peers: _,
+    } = plan;
     let used = |index: usize| filters.tables.features & features::dimension(index) != 0;
     let mut tables = Vec::new();
     let mut add = |name: &str, bytes: usize, element: usize| {

@@ -106,6 +106,11 @@ mod tests {
     }
 
     #[test]
+    fn a_file_may_hold_only_a_bgp_peer() {
+        assert_eq!(lint(&[("XdpBgpPeer", "address: 192.0.2.1, asn: 64512, localAsn: 64513")]), "");
+    }
+
+    #[test]
     fn a_protection_gets_the_checks_of_a_filter() {
         let misspelt = [
             ("XdpAddressSet", ""),

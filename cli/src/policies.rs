@@ -65,7 +65,7 @@ pub fn read(args: &PolicyFiles) -> anyhow::Result<Policies> {
                 Some(Policy::Balancer(balancer)) => policies.balancers.push(balancer),
                 Some(Policy::Set(definition)) => sets.add(definition, &lists),
                 Some(Policy::Protection(protection)) => policies.protections.push(protection),
-                None => {}
+                Some(Policy::BgpPeer(_)) | None => {}
             }
         }
     }
@@ -91,11 +91,7 @@ pub fn read(args: &PolicyFiles) -> anyhow::Result<Policies> {
     if !problems.is_empty() {
         bail!("{}", problems.iter().map(|problem| printable(problem)).collect::<Vec<_>>().join("\n"));
     }
-    if policies.filters.is_empty()
-        && policies.balancers.is_empty()
-        && policies.sets.is_empty()
-        && policies.protections.is_empty()
-    {
+    if seen.is_empty() {
         let files: Vec<String> = args.files.iter().map(|file| file.display().to_string()).collect();
         bail!(
             "{}: no policies found: add XdpFilter or XdpLoadBalancer objects, or pass another file",
@@ -117,7 +113,7 @@ fn name_warnings(policy: &Policy) -> Vec<Warning> {
         Policy::Filter(_) => return Vec::new(),
         Policy::Balancer(balancer) => sluice_lint::interface_name_warnings(&balancer.interfaces),
         Policy::Protection(protection) => sluice_lint::interface_name_warnings(&protection.interfaces),
-        Policy::Set(_) => Vec::new(),
+        Policy::Set(_) | Policy::BgpPeer(_) => Vec::new(),
     };
     warnings.extend(sluice_lint::object_name_warning(policy.object()));
     warnings

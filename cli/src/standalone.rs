@@ -116,6 +116,7 @@ fn agent_config(args: &Standalone, node: String, data: &Path, token: PathBuf) ->
         layer2: true,
         arp_bursts: false,
         route_table: Some(sluice_agent::Config::DEFAULT_ROUTE_TABLE),
+        bgp_passwords: sluice_agent::Config::DEFAULT_BGP_PASSWORDS.into(),
     }
 }
 

@@ -1,5 +1,6 @@
 //! `kubectl sluice status`.
 
+mod bgp;
 mod deletion;
 mod watch;
 
@@ -39,6 +40,9 @@ fn print_tables(found: &ListPoliciesResponse, wide: bool) -> anyhow::Result<()> 
             Kind::XdpAddressSet => (set_heads(wide), set_cells),
             Kind::XdpProtection => (protection_heads(wide), protection_cells),
             Kind::XdpMitigation => (mitigation_heads(wide), filter_cells),
+            Kind::XdpBgpPeer => {
+                (["BGP PEER", "SESSIONS", "READY", "REASON"].map(Head::Text).into(), peer_cells)
+            }
             Kind::XdpNode => continue,
         };
         let mut policies = found.policies.iter().filter(|policy| policy.kind == kind.name()).peekable();
@@ -53,6 +57,7 @@ fn print_tables(found: &ListPoliciesResponse, wide: bool) -> anyhow::Result<()> 
         print_table(&rows)?;
         printed = true;
     }
+    bgp::print_sessions(&found.policies)?;
     if !printed {
         print_line("No policies.")?;
     }
@@ -121,6 +126,12 @@ fn protection_cells(mut cells: Vec<Cell>, policy: &PolicyStatus, wide: bool) -> 
         Cell::new(&policy.reason),
     ]);
     cells.extend(wide.then(|| Cell::new(policy.generation)));
+    cells
+}
+
+fn peer_cells(mut cells: Vec<Cell>, policy: &PolicyStatus, _wide: bool) -> Vec<Cell> {
+    let sessions = Cell::new(format!("{}/{}", policy.programmed, policy.desired));
+    cells.extend([sessions, ready(policy), Cell::new(&policy.reason)]);
     cells
 }
 
@@ -264,6 +275,9 @@ fn structured_policy(policy: &PolicyStatus) -> Value {
     });
     if policy.kind == Kind::XdpProtection.name() {
         value["activeMitigations"] = policy.active_mitigations.into();
+    }
+    if policy.kind == Kind::XdpBgpPeer.name() {
+        value["sessions"] = policy.sessions.iter().map(bgp::structured).collect();
     }
     value
 }

@@ -92,6 +92,10 @@ pub mod reason {
     pub const TOO_MANY_RULES: &str = "TooManyRules";
     /// A node rejects: with the filter there would be larger address sets than its agent takes.
     pub const TOO_MANY_PREFIXES: &str = "TooManyPrefixes";
+    /// A node has no working session with a BGP peer.
+    pub const SESSION_DOWN: &str = "SessionDown";
+    /// A VIP is meant for a BGP peer, and no node announces it.
+    pub const NOT_ANNOUNCED: &str = "NotAnnounced";
     /// A node rejects: its agent reads no encoding of plans that the operator writes, or none that can say what the filter
     /// asks for.
     pub const UNKNOWN_SCHEMA: &str = "UnknownSchema";

@@ -6,7 +6,9 @@ use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomRe
 use kube::CustomResourceExt;
 use serde_json::{Map, Value, json};
 
-use crate::{Kind, XdpAddressSet, XdpFilter, XdpLoadBalancer, XdpMitigation, XdpNode, XdpProtection};
+use crate::{
+    Kind, XdpAddressSet, XdpBgpPeer, XdpFilter, XdpLoadBalancer, XdpMitigation, XdpNode, XdpProtection,
+};
 
 /// The definition of a kind, tidied and with its keys in order, so that equal types give equal bytes.
 pub fn definition(kind: Kind) -> Value {
@@ -16,6 +18,7 @@ pub fn definition(kind: Kind) -> Value {
         Kind::XdpAddressSet => XdpAddressSet::crd(),
         Kind::XdpProtection => XdpProtection::crd(),
         Kind::XdpMitigation => XdpMitigation::crd(),
+        Kind::XdpBgpPeer => XdpBgpPeer::crd(),
         Kind::XdpNode => XdpNode::crd(),
     };
     let mut value = serde_json::to_value(crd).expect("a definition is plain JSON");

@@ -23,6 +23,7 @@ pub enum Kind {
     XdpProtection,
     XdpMitigation,
     XdpNode,
+    XdpBgpPeer,
 }
 
 impl Kind {
@@ -42,6 +43,7 @@ impl Kind {
             Kind::XdpProtection => "XdpProtection",
             Kind::XdpMitigation => "XdpMitigation",
             Kind::XdpNode => "XdpNode",
+            Kind::XdpBgpPeer => "XdpBgpPeer",
         }
     }
 
@@ -54,6 +56,7 @@ impl Kind {
             Kind::XdpProtection => "xdpprotections",
             Kind::XdpMitigation => "xdpmitigations",
             Kind::XdpNode => "xdpnodes",
+            Kind::XdpBgpPeer => "xdpbgppeers",
         }
     }
 
@@ -63,6 +66,7 @@ impl Kind {
             Kind::XdpFilter
             | Kind::XdpAddressSet
             | Kind::XdpProtection
+            | Kind::XdpBgpPeer
             | Kind::XdpMitigation
             | Kind::XdpNode => false,
         }
@@ -71,7 +75,11 @@ impl Kind {
     /// Whether users write objects of this kind. The operator creates and deletes the others.
     pub const fn is_declared(self) -> bool {
         match self {
-            Kind::XdpFilter | Kind::XdpLoadBalancer | Kind::XdpAddressSet | Kind::XdpProtection => true,
+            Kind::XdpFilter
+            | Kind::XdpLoadBalancer
+            | Kind::XdpAddressSet
+            | Kind::XdpProtection
+            | Kind::XdpBgpPeer => true,
             Kind::XdpMitigation | Kind::XdpNode => false,
         }
     }
@@ -79,7 +87,7 @@ impl Kind {
     /// Whether deleting such an object changes what happens to packets. The mass-deletion guard counts these separately.
     pub const fn guards_mass_deletion(self) -> bool {
         match self {
-            Kind::XdpFilter | Kind::XdpLoadBalancer | Kind::XdpProtection => true,
+            Kind::XdpFilter | Kind::XdpLoadBalancer | Kind::XdpProtection | Kind::XdpBgpPeer => true,
             Kind::XdpAddressSet | Kind::XdpMitigation | Kind::XdpNode => false,
         }
     }
@@ -91,6 +99,7 @@ impl Kind {
             Kind::XdpFilter
             | Kind::XdpLoadBalancer
             | Kind::XdpProtection
+            | Kind::XdpBgpPeer
             | Kind::XdpMitigation
             | Kind::XdpNode => false,
         }
@@ -100,7 +109,7 @@ impl Kind {
     pub const fn is_in_first_release(self) -> bool {
         match self {
             Kind::XdpFilter | Kind::XdpLoadBalancer | Kind::XdpAddressSet | Kind::XdpNode => true,
-            Kind::XdpProtection | Kind::XdpMitigation => false,
+            Kind::XdpProtection | Kind::XdpBgpPeer | Kind::XdpMitigation => false,
         }
     }
 }

@@ -17,6 +17,7 @@ mod address_set;
 mod address_set_status;
 mod backends;
 mod balancer_status;
+mod bgp_peer;
 mod cidr;
 mod condition;
 mod duration;
@@ -61,6 +62,10 @@ pub use address_set_status::{FeedStatus, XdpAddressSetStatus};
 pub use backends::{Backends, MAX_BACKENDS, MAX_WEIGHT, ServiceBackends, StaticBackend};
 pub use balancer_status::{
     AnnouncementStatus, BackendHealth, BackendStatus, MAX_STATUS_BACKENDS, PortStatus, XdpLoadBalancerStatus,
+};
+pub use bgp_peer::{
+    Bfd, BgpSessionStatus, GracefulRestart, MAX_COMMUNITIES, MAX_STATUS_SESSIONS, PasswordSecret, XdpBgpPeer,
+    XdpBgpPeerSpec, XdpBgpPeerStatus,
 };
 pub use cidr::{Cidr, IpAddress, PrefixOrSet};
 pub use condition::{Condition, MAX_CONDITIONS, condition_type, reason};

@@ -92,6 +92,9 @@ pub struct RunArgs {
     #[arg(long, env = "SLUICE_ROUTE_TABLE", value_name = "NUMBER", value_parser = route_table)]
     #[arg(default_value_t = Config::DEFAULT_ROUTE_TABLE)]
     pub route_table: u32,
+    /// Directory with one file for each passwordSecret.key of the BGP peers
+    #[arg(long, env = "SLUICE_BGP_PASSWORDS", value_name = "DIRECTORY", default_value = Config::DEFAULT_BGP_PASSWORDS)]
+    pub bgp_passwords: PathBuf,
 }
 
 #[derive(Clone, Debug, Args)]
@@ -143,6 +146,7 @@ impl TryFrom<RunArgs> for Config {
             report_interval: args.report_interval,
             layer2: !args.no_layer2,
             arp_bursts: args.arp_bursts,
+            bgp_passwords: args.bgp_passwords,
             route_table: Some(args.route_table).filter(|table| *table != 0),
         })
     }

@@ -8,6 +8,7 @@
 mod advertise;
 mod assessment;
 pub mod backend_setup;
+mod bgp;
 mod empty_services;
 mod fragments;
 mod health_checks;

@@ -29,10 +29,13 @@ pub struct Config {
     pub layer2: bool,
     /// Whether announcements may exceed the ARP rate that switches allow by default.
     pub arp_bursts: bool,
+    /// The directory with the passwords of BGP peers.
+    pub bgp_passwords: PathBuf,
     /// The routing table that gets a route for each served VIP. `None` turns the routes off.
     pub route_table: Option<u32>,
 }
 
 impl Config {
+    pub const DEFAULT_BGP_PASSWORDS: &str = "/etc/sluice/bgp";
     pub const DEFAULT_ROUTE_TABLE: u32 = 5353;
 }

@@ -32,6 +32,9 @@ use crate::storage::shard_store::DiskShardStore;
 /// Batches of samples that wait for the stream.
 const SAMPLE_BATCHES: usize = 8;
 
+/// The longest wait for the BGP speaker's last messages.
+const SPEAKER_SHUTDOWN: std::time::Duration = std::time::Duration::from_secs(2);
+
 /// The agent, from its start until `stop` or until it cannot go on.
 ///
 /// # Expected flow
@@ -78,7 +81,7 @@ async fn follow(
         parts.spawn(async move { http::serve(listener, view, stop).await.context("serving metrics") });
     }
     parts.spawn(registrations);
-    wired.balancer.spawn(&mut parts, &config, &datapath, store)?;
+    let mut speaker = wired.balancer.spawn(&mut parts, &config, &datapath, store)?;
     parts.spawn(wired.capturer.run(datapath.clone()));
     parts.spawn(drop_samples::follow(datapath.clone(), wired.sampling, wired.samples.clone()));
     let sampler =
@@ -89,8 +92,12 @@ async fn follow(
     let ended = tokio::select! {
         ended = engine.run(wired.inputs, stop.clone()) => ended,
         Some(part) = parts.join_next() => part.context("an agent task panicked").flatten(),
+        ended = &mut speaker => ended.context("the BGP speaker panicked"),
     };
     parts.shutdown().await;
+    if !speaker.is_finished() {
+        _ = tokio::time::timeout(SPEAKER_SHUTDOWN, speaker).await;
+    }
     tracing::info!("the agent is shutting down; policies stay enforced");
     ended
 }

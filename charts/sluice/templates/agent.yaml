@@ -96,6 +96,7 @@ spec:
         - {name: bpffs, mountPath: /host/bpffs}
         - {name: ca, mountPath: /etc/sluice/ca, readOnly: true}
         - {name: addresses, mountPath: /etc/sluice/addresses, readOnly: true}
+        - {name: bgp, mountPath: /etc/sluice/bgp, readOnly: true}
         - {name: token, mountPath: /var/run/secrets/sluice, readOnly: true}
         {{- with .Values.agent.extraVolumeMounts }}
         {{- toYaml . | nindent 8 }}
@@ -109,6 +110,8 @@ spec:
         configMap: {name: sluice-ca}
       - name: addresses
         configMap: {name: sluice-operator-addresses, optional: true}
+      - name: bgp
+        secret: {secretName: sluice-bgp, optional: true}
       - name: token
         projected:
           sources:

@@ -13,7 +13,7 @@ metadata:
 rules:
 # Read the policies.
 - apiGroups: [sluice.dev]
-  resources: [xdpfilters, xdploadbalancers, xdpaddresssets, xdpprotections]
+  resources: [xdpfilters, xdploadbalancers, xdpaddresssets, xdpprotections, xdpbgppeers]
   verbs: [list, watch]
 # The operator generates an XdpLoadBalancer for each Service that it serves.
 - apiGroups: [sluice.dev]
@@ -21,7 +21,7 @@ rules:
   verbs: [create, update, delete]
 # The policies' status, by server-side apply.
 - apiGroups: [sluice.dev]
-  resources: [xdpfilters/status, xdploadbalancers/status, xdpaddresssets/status, xdpprotections/status, xdpmitigations/status, xdpnodes/status]
+  resources: [xdpfilters/status, xdploadbalancers/status, xdpaddresssets/status, xdpprotections/status, xdpbgppeers/status, xdpmitigations/status, xdpnodes/status]
   verbs: [patch]
 # An XdpNode is made when a node's agent first reports (apply needs create too), and goes with the node. A replica that
 # comes to decide reads what is written of all nodes, and writes what is true no more.

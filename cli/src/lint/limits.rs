@@ -22,6 +22,7 @@ pub fn warnings(policies: &Policies) -> Vec<(String, Warning)> {
         let shares_node =
             |filter: &&Filter| filter.nodes == *selector || filter.nodes == NodeSelector::default();
         let input = ClassInput {
+            bgp_peers: Vec::new(),
             filters: filters().filter(shares_node).collect(),
             balancers: Vec::new(),
             failsafe: policies.fleet.failsafe.clone(),

@@ -119,6 +119,7 @@ fn plan(world: &NodeContext, failsafe: sluice_plan::Failsafe) -> anyhow::Result<
         .collect();
     let balancers = world.services.iter().zip(&rings).zip(unhealthy);
     let input = ClassInput {
+        bgp_peers: Vec::new(),
         sampling: Default::default(),
         filters: world.filters.iter().collect(),
         balancers: balancers

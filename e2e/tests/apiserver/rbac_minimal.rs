@@ -21,7 +21,7 @@ use super::{AUDIENCE, PATIENCE, services, taint};
 pub fn each_line_is_missed(server: &Server, operator: Operator) {
     let mut roles = Roles::read(server);
     let (read, done): (Vec<Line>, Vec<Line>) = roles.lines().into_iter().partition(is_read_at_the_start);
-    assert!(read.len() == 19 && done.len() == 24, "a line that is new: have what it is for be done here");
+    assert!(read.len() == 21 && done.len() == 25, "a line that is new: have what it is for be done here");
     each_is_missed_at_work(&mut roles, &done, server, &operator);
     drop(operator);
     for line in read {
@@ -112,6 +112,7 @@ impl World<'_> {
             }
             "patch sluice.dev/xdpaddresssets/status" => make(server, "XdpAddressSet", "unwritten", SET),
             "patch sluice.dev/xdpprotections/status" => make(server, "XdpProtection", "idle-too", PROTECTION),
+            "patch sluice.dev/xdpbgppeers/status" => make(server, "XdpBgpPeer", "unwritten", BGP_PEER),
             "create sluice.dev/xdpmitigations" => return self.flood(line, "unmade", 11),
             "patch sluice.dev/xdpmitigations" => return self.flood(line, "unapplied", 12),
             "patch sluice.dev/xdpmitigations/status" => return self.flood(line, "unwritten", 13),
@@ -182,6 +183,8 @@ impl World<'_> {
 const FILTER: &str = "nodeSelector: {matchLabels: {role: none}}, interfaces: {names: [eth0]}";
 const PROTECTION: &str = "nodeSelector: {matchLabels: {role: none}}, interfaces: {names: [eth0]}, \
                           targets: {cidrs: [198.18.0.0/24]}";
+const BGP_PEER: &str =
+    "address: 192.0.2.1, asn: 64512, localAsn: 64513, nodeSelector: {matchLabels: {role: none}}";
 const SET: &str = "entries: [{cidr: 203.0.113.0/24}]";
 const BALANCER: &str = "nodeSelector: {matchLabels: {role: none}}, interfaces: {names: [eth0]}, addresses: [203.0.113.8], \
                         ports: [{name: http, protocol: TCP, port: 80}], backends: {static: [{address: 192.0.2.11}]}";

@@ -146,7 +146,7 @@ impl Site {
     }
 }
 
-fn start_bird(fleet: &Fleet, netns: &Netns, config: &str) -> Process {
+pub fn start_bird(fleet: &Fleet, netns: &Netns, config: &str) -> Process {
     let (directory, name) = (&fleet.options.directory, format!("bird-{}", netns.name()));
     let file = directory.join(format!("{name}.conf"));
     std::fs::write(&file, config).unwrap();

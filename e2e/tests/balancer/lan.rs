@@ -64,6 +64,7 @@ impl Lan {
             );
             edge.operator = "192.0.2.1:9443".to_owned();
             edge.arguments = labelled(&format!("role={}", roles[number - 1]));
+            edge.arguments.push(format!("--bgp-passwords={}", directory.path().display()));
             edge.arguments.extend(["--report-interval", "250ms"].map(str::to_owned));
         }
         fleet.write_policy("fleet.yaml", POOLS).unwrap();

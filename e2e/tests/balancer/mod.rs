@@ -5,6 +5,7 @@
 
 mod backends;
 mod bgp;
+mod bgp_peers;
 mod challenge;
 mod claims;
 mod default_networks;

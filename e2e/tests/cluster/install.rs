@@ -254,8 +254,15 @@ fn is_clean(cluster: &Cluster, node: &str) -> bool {
 }
 
 /// In the order in which kubectl lists them.
-const CRDS: [&str; 6] =
-    ["xdpaddresssets", "xdpfilters", "xdploadbalancers", "xdpmitigations", "xdpnodes", "xdpprotections"];
+const CRDS: [&str; 7] = [
+    "xdpaddresssets",
+    "xdpbgppeers",
+    "xdpfilters",
+    "xdploadbalancers",
+    "xdpmitigations",
+    "xdpnodes",
+    "xdpprotections",
+];
 
 fn nothing_else_is_left(cluster: &Cluster) {
     let crds = cluster.kubectl(&["get", "crd", "-o", "name"]).unwrap();

@@ -93,6 +93,8 @@ pub struct Wanted {
 pub struct SessionStatus {
     pub is_established: bool,
     pub announced: usize,
+    /// The IPv6 routes among `announced`.
+    pub announced_ipv6: usize,
     /// Routes that an established session cannot carry, because their family was not negotiated or has no next hop, or because
     /// the attributes do not fit into a message.
     pub unannounced: usize,

@@ -32,7 +32,8 @@ pub enum Failure {
     Md5(nix::Error),
     #[error(
         "the router closed the connection during the handshake; check that it lists this node as a neighbour with \
-         the AS number in spec.localAsn, and that no other program on the node peers with it"
+         the AS number in spec.localAsn, and that no other program on the node peers with it; after a failed session, a router may also \
+         reject connections for a minute"
     )]
     Rejected,
     #[error(

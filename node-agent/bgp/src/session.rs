@@ -127,6 +127,8 @@ impl Session {
             status.is_established = true;
             status.failure = None;
             status.announced = self.tables.iter().map(Table::route_count).sum();
+            let ipv6 = self.tables.iter().filter(|table| table.family == Family::Ipv6Unicast);
+            status.announced_ipv6 = ipv6.map(Table::route_count).sum();
             status.unannounced = peer.routes.len() - status.announced;
         });
     }

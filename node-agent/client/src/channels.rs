@@ -73,6 +73,7 @@ pub struct Telemetry {
     pub facts: v1::NodeFacts,
     /// `None` until the load balancer's tasks have started.
     pub layer2: Option<v1::Layer2Report>,
+    pub bgp: Vec<v1::BgpSession>,
     /// XDP exception counts by reason. They are not sent to the operator.
     pub exceptions: BTreeMap<String, u64>,
     /// External changes to the node's interfaces, programs, pins and sets, by kind.

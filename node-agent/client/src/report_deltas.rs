@@ -15,6 +15,7 @@ pub(crate) struct Deltas {
     stats: BTreeMap<String, u64>,
     facts: Option<v1::NodeFacts>,
     layer2: Option<v1::Layer2Report>,
+    bgp: Vec<v1::BgpSession>,
     /// The reported count of each kind of drift.
     drift: BTreeMap<String, u64>,
 }
@@ -42,7 +43,9 @@ impl Deltas {
         let drift = self.drift(telemetry);
         let services = (self.services != telemetry.services).then(|| telemetry.services.clone());
         let layer2 = telemetry.layer2.as_ref().filter(|now| self.layer2.as_ref() != Some(now)).cloned();
-        let has_state = backends.is_some() || services.is_some() || facts || layer2.is_some();
+        let bgp = (self.bgp != telemetry.bgp).then(|| v1::BgpSessions { sessions: telemetry.bgp.clone() });
+        let has_state =
+            bgp.is_some() || backends.is_some() || services.is_some() || facts || layer2.is_some();
         if counters.is_empty() && stats.is_empty() && !has_state && drift.is_empty() {
             return None;
         }
@@ -54,6 +57,7 @@ impl Deltas {
             self.backends.clone_from(backends);
         }
         self.services.clone_from(&telemetry.services);
+        self.bgp.clone_from(&telemetry.bgp);
         if facts {
             self.facts = Some(telemetry.facts.clone());
         }
@@ -66,6 +70,7 @@ impl Deltas {
             drift,
             measured_at: telemetry.measured_at,
             layer2,
+            bgp,
         })
     }
 
@@ -73,6 +78,7 @@ impl Deltas {
     pub fn is_urgent(&self, telemetry: &Telemetry) -> bool {
         self.backends != telemetry.backends
             || self.services != telemetry.services
+            || self.bgp != telemetry.bgp
             || (self.layer2.is_none()
                 && telemetry.layer2.as_ref().is_some_and(|now| *now != v1::Layer2Report::default()))
             || telemetry.drift.iter().any(|drifted| self.is_unreported(drifted))

@@ -1,4 +1,4 @@
-//! Attracts the traffic of the VIPs that this node can serve, by layer 2 announcements and by routes for a BGP daemon.
+//! Attracts the traffic of the VIPs that this node can serve, by layer 2 announcements, BGP and a routing table.
 
 mod layer2;
 mod readiness;
@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use sluice_announce::Announcements;
+use sluice_bgp::Preference;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
@@ -17,6 +18,7 @@ pub use routes::RouteKeeper;
 
 use super::NodeView;
 use super::assessment::Assessment;
+use super::bgp::Routes;
 use super::last_failure::LastFailure;
 use super::next_hops::Paths;
 use readiness::{Backends, Readiness};
@@ -33,6 +35,7 @@ pub struct Advertiser {
     pub routes: RouteKeeper,
     pub announcements: watch::Sender<Announcements>,
     pub arp_bursts: bool,
+    pub bgp_routes: watch::Sender<Option<Arc<Routes>>>,
     /// The VIPs that have a route.
     pub routed: watch::Sender<BTreeSet<IpAddr>>,
 }
@@ -53,6 +56,7 @@ impl Advertiser {
             if *self.announcements.borrow() != announcements {
                 self.announcements.send_replace(announcements);
             }
+            self.offer_to_bgp(&serving, &readiness.last_resort);
             served = Some(serving);
             last_failure.note(self.routes.converge(&readiness).await);
             self.routed.send_replace(self.routes.routed().clone());
@@ -62,6 +66,15 @@ impl Advertiser {
                 Ok(()) = self.assessment.changed() => {}
                 () = sleep(RECHECK) => {}
             }
+        }
+    }
+
+    fn offer_to_bgp(&self, serving: &BTreeSet<IpAddr>, last_resort: &BTreeSet<IpAddr>) {
+        let preference =
+            |vip| if last_resort.contains(vip) { Preference::LastResort } else { Preference::Normal };
+        let routes = Some(Arc::new(serving.iter().map(|vip| (*vip, preference(vip))).collect()));
+        if *self.bgp_routes.borrow() != routes {
+            self.bgp_routes.send_replace(routes);
         }
     }
 

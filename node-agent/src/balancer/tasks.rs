@@ -13,8 +13,10 @@ use sluice_proto::v1;
 use sluice_store::Store;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
+use tokio_util::task::AbortOnDropHandle;
 
 use super::advertise::{Advertiser, RouteKeeper};
+use super::bgp::Bgp;
 use super::health_checks::Checker;
 use super::next_hops::Paths;
 use super::{NodeView, backend_setup, empty_services, fragments, next_hops, service_states};
@@ -36,17 +38,24 @@ pub struct BalancerTasks {
 
 impl BalancerTasks {
     /// The plan and the view must already describe the restored plan.
+    ///
+    /// Returns the BGP speaker, which prepares its routers for a restart once the other tasks have ended.
     pub fn spawn(
         self,
         tasks: &mut JoinSet<anyhow::Result<()>>,
         config: &Config,
         datapath: &DatapathHandle,
         store: Arc<Store>,
-    ) -> anyhow::Result<()> {
+    ) -> anyhow::Result<AbortOnDropHandle<()>> {
         let BalancerTasks { plan, view, path_changes, health, telemetry, announced, routed } = self;
         let (paths_sender, paths) = watch::channel(Paths::default());
         let (announcements, wanted) = watch::channel(Announcements::default());
         let (assessment, assessed) = watch::channel(Arc::default());
+        let (bgp_routes, routes) = watch::channel(None);
+        let (node, passwords) = (config.node.clone(), config.bgp_passwords.clone());
+        let speaker = tokio::spawn(
+            Bgp { node, passwords, view: view.clone(), routes, telemetry: telemetry.clone() }.run(),
+        );
         let advertiser = Advertiser {
             view: view.clone(),
             paths: paths.clone(),
@@ -54,6 +63,7 @@ impl BalancerTasks {
             routes: RouteKeeper::new(config.route_table, telemetry.clone())?,
             announcements,
             arp_bursts: config.arp_bursts,
+            bgp_routes,
             routed,
         };
         tasks.spawn(next_hops::maintain(
@@ -87,6 +97,6 @@ impl BalancerTasks {
                 Ok(())
             });
         }
-        Ok(())
+        Ok(AbortOnDropHandle::new(speaker))
     }
 }

@@ -114,6 +114,7 @@ impl Collector for MetricsSnapshot {
         self.encode_drift(&mut encoder)?;
         self.encode_nics(&mut encoder)?;
         self.encode_vips(&mut encoder)?;
+        self.encode_bgp(&mut encoder)?;
         self.encode_backends(&mut encoder)
     }
 }
@@ -208,6 +209,26 @@ impl MetricsSnapshot {
             }
         }
         Ok(())
+    }
+
+    fn encode_bgp(&self, encoder: &mut DescriptorEncoder) -> fmt::Result {
+        let sessions = self.plan.bgp_peers.iter().filter_map(|peer| {
+            Some((Pair("peer", &peer.name), self.telemetry.bgp.iter().find(|one| one.peer_uid == peer.uid)?))
+        });
+        let gauges = [
+            ("bgp_session_up", "1 if the BGP session is established"),
+            ("bgp_announced_vips", "VIPs that were sent to the peer"),
+        ];
+        for (position, (name, help)) in gauges.into_iter().enumerate() {
+            let mut family =
+                encoder.encode_descriptor(name, help, None, ConstGauge::new(0i64).metric_type())?;
+            for (labels, session) in sessions.clone() {
+                let values: [i64; 2] = [session.is_established.into(), session.announced.into()];
+                ConstGauge::new(values[position]).encode(family.encode_family(&labels)?)?;
+            }
+        }
+        let drops = sessions.map(|(labels, session)| (labels, session.drops));
+        counters(encoder, "bgp_session_drops", "Established BGP sessions that have ended", drops)
     }
 
     fn encode_backends(&self, encoder: &mut DescriptorEncoder) -> fmt::Result {
@@ -320,5 +341,38 @@ mod tests {
         assert_eq!(total, (0..300).map(|rule| 1000 - rule).sum::<u64>());
         assert!(sums.keys().any(|labels| labels.rule == "_other"));
         assert!(sums.keys().all(|labels| labels.rule != "rule-200"), "the quietest have none of their own");
+    }
+
+    #[test]
+    fn each_bgp_session_has_its_series() {
+        let settings = sluice_plan::BgpSettings {
+            address: ([192, 0, 2, 1], 179).into(),
+            asn: 1,
+            local_asn: 2,
+            password_key: None,
+            multihop: false,
+            hold_time: Default::default(),
+            graceful_restart: None,
+            bfd: None,
+            cidrs: vec![],
+            communities: vec![],
+            large_communities: vec![],
+            local_preference: None,
+        };
+        let mut snapshot = moment(0);
+        let peer =
+            sluice_plan::BgpPart { name: "border".into(), uid: String::new(), generation: 1, settings };
+        Arc::make_mut(&mut snapshot.plan).bgp_peers.push(peer);
+        let session = sluice_proto::v1::BgpSession {
+            is_established: true,
+            announced: 7,
+            drops: 2,
+            ..Default::default()
+        };
+        snapshot.telemetry.bgp.push(session);
+        let text = text(snapshot, MetricsFormat::OpenMetrics);
+        for (name, value) in [("session_up", 1), ("announced_vips", 7), ("session_drops_total", 2)] {
+            assert!(text.contains(&format!("sluice_agent_bgp_{name}{{peer=\"border\"}} {value}")), "{text}");
+        }
     }
 }

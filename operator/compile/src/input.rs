@@ -3,13 +3,14 @@ use std::net::IpAddr;
 
 use sluice_balance::{Drain, Drains, Rings, Vip};
 use sluice_plan::{Failsafe, NodeSampling};
-use sluice_policy::{Balancer, Filter};
+use sluice_policy::{Balancer, BgpPeer, Filter};
 
 /// Everything that the nodes of one class have to enforce, in any order.
 #[derive(Clone, Debug, Default)]
 pub struct ClassInput<'a> {
     pub filters: Vec<&'a Filter>,
     pub balancers: Vec<BalancerInput<'a>>,
+    pub bgp_peers: Vec<&'a BgpPeer>,
     pub failsafe: Failsafe,
     /// Used only if an XdpProtection is among the filters.
     pub sampling: NodeSampling,

@@ -3,7 +3,7 @@ use sluice_policy::Filter;
 
 use crate::error::CompileError;
 use crate::input::ClassInput;
-use crate::{balancers, filters, sets};
+use crate::{balancers, bgp, filters, sets};
 
 /// Compiles the plan of one node class, in the schema in which a current agent receives it.
 ///
@@ -16,14 +16,16 @@ pub fn compile(input: &ClassInput) -> Result<NodePlan, CompileError> {
     let sets = sets::names(input.filters.iter().copied());
     let is_sampled = filters.parts.iter().any(FilterPart::is_sampled);
     let sampling = if is_sampled { input.sampling.clone() } else { NodeSampling::default() };
+    let bgp_peers = bgp::parts(&input.bgp_peers);
     let plan = NodePlan {
         schema: Schema::NEWEST,
         filters,
         balancers: Balancers { parts, tables, balancer_nodes },
-        failsafe: input.failsafe.clone(),
+        failsafe: bgp::failsafe(input.failsafe.clone(), &bgp_peers),
         sets: sets.into_iter().map(str::to_owned).collect(),
         confirm_ms: confirm_ms(&input.filters),
         sampling,
+        bgp_peers,
     };
     Ok(NodePlan { schema: Format::NEWEST.for_plan(&plan).schema, ..plan })
 }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use sluice_admit::ClaimError;
 use sluice_plan::{Fleet, Hash};
-use sluice_policy::{Balancer, Filter};
+use sluice_policy::{Balancer, BgpPeer, Filter};
 use sluice_sets::Contents;
 
 use crate::desired::ObjectKey;
@@ -49,6 +49,8 @@ pub struct Snapshot {
     pub sets: BTreeMap<String, Arc<Contents>>,
     /// For each load balancer, the version that was granted its VIPs, even if it selects no node.
     pub balancers: Vec<Arc<Balancer>>,
+    /// The last valid version of each BGP peer, even if it selects no node.
+    pub bgp_peers: Vec<Arc<BgpPeer>>,
     /// See [`Snapshot::facts_of`].
     pub service_facts: BTreeMap<String, ServiceFacts>,
     /// The reason why an object's newest version is not active, by uid. An earlier version may be in `balancers` or `filters`.
@@ -122,6 +124,7 @@ impl Rejection {
 pub struct Class {
     pub filters: Vec<Arc<Filter>>,
     pub balancers: Vec<ClassBalancer>,
+    pub bgp_peers: Vec<Arc<BgpPeer>>,
     /// Whether the nodes are backends of any of `balancers`.
     pub has_backends: bool,
     pub nodes: BTreeSet<String>,
@@ -137,11 +140,13 @@ pub struct ClassBalancer {
 pub(crate) fn snapshot(
     filters: &[Versions],
     balancers: Vec<Arc<Balancer>>,
+    bgp_peers: Vec<Arc<BgpPeer>>,
     held_backends: &BTreeMap<String, BTreeSet<IpAddr>>,
     nodes: &[KnownNode],
     now: i64,
 ) -> Snapshot {
-    let mut snapshot = Snapshot { now, held_backends: held_backends.clone(), ..Snapshot::default() };
+    let mut snapshot =
+        Snapshot { now, bgp_peers, held_backends: held_backends.clone(), ..Snapshot::default() };
     let candidates = SelectorIndex::of(filters.iter().map(Versions::selector));
     let mut with_backends = Vec::new();
     for balancer in &balancers {
@@ -165,7 +170,7 @@ pub(crate) fn snapshot(
         for address in node.addresses.iter().filter(|address| all_backends.contains(address)) {
             snapshot.backend_nodes.entry(*address).or_default().push(name.to_owned());
         }
-        let (key, class) = select(&filters, &with_backends, known, now);
+        let (key, class) = select(&filters, &with_backends, &snapshot.bgp_peers, known, now);
         for chosen in class.balancers.iter().filter(|chosen| chosen.balances) {
             let addresses = snapshot.balancer_nodes.entry(chosen.balancer.object.uid.clone()).or_default();
             addresses.extend(&node.addresses);
@@ -191,6 +196,7 @@ pub(crate) fn snapshot(
 fn select(
     filters: &[&Versions],
     balancers: &[(&Arc<Balancer>, BTreeSet<IpAddr>)],
+    bgp_peers: &[Arc<BgpPeer>],
     known: &KnownNode,
     now: i64,
 ) -> (ClassKey, Class) {
@@ -208,6 +214,10 @@ fn select(
             class.balancers.push(ClassBalancer { balancer: Arc::clone(balancer), balances });
             class.has_backends |= has_backend;
         }
+    }
+    for peer in bgp_peers.iter().filter(|peer| peer.nodes.matches(known.labels)) {
+        text.extend(["peer ", &peer.object.uid, "\n"]);
+        class.bgp_peers.push(peer.clone());
     }
     if class.has_backends {
         text.push_str("backends\n");

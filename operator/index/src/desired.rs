@@ -8,7 +8,9 @@ use std::sync::Arc;
 use ipnet::IpNet;
 use k8s_openapi::api::core::v1::Service;
 use serde::{Deserialize, Serialize};
-use sluice_crds::{Kind, XdpAddressSet, XdpFilter, XdpFilterSpec, XdpLoadBalancer, XdpProtection, printable};
+use sluice_crds::{
+    Kind, XdpAddressSet, XdpBgpPeer, XdpFilter, XdpFilterSpec, XdpLoadBalancer, XdpProtection, printable,
+};
 use sluice_plan::{Fleet, Hash, encode};
 use sluice_policy::ListRef;
 use sluice_sets::ListState;
@@ -113,6 +115,7 @@ pub enum Object {
     Balancer(XdpLoadBalancer),
     Set(XdpAddressSet),
     Protection(XdpProtection),
+    BgpPeer(XdpBgpPeer),
 }
 
 impl Object {

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use sluice_admit::Claim;
 use sluice_plan::Hash;
-use sluice_policy::{Balancer, Filter, ObjectRef, Protection, SetDefinition};
+use sluice_policy::{Balancer, BgpPeer, Filter, ObjectRef, Protection, SetDefinition};
 use sluice_rollout::ANNOTATION;
 
 use crate::desired::{Object, ObjectKey};
@@ -19,6 +19,7 @@ pub enum Policy {
     Balancer(Balancer),
     Set(SetDefinition),
     Protection(Protection),
+    BgpPeer(BgpPeer),
 }
 
 impl Policy {
@@ -28,6 +29,7 @@ impl Policy {
             Policy::Balancer(balancer) => &balancer.object,
             Policy::Set(set) => &set.object,
             Policy::Protection(protection) => &protection.object,
+            Policy::BgpPeer(peer) => &peer.object,
         }
     }
 }
@@ -137,11 +139,16 @@ impl IndexEntry {
         }
     }
 
+    /// Returns the last valid version, if it is a BGP peer.
+    pub fn bgp_peer(&self) -> Option<&BgpPeer> {
+        if let Some(Policy::BgpPeer(peer)) = &self.last_valid { Some(peer) } else { None }
+    }
+
     /// Returns the versions of a filter that may be active on any node.
     pub(crate) fn filters(&self) -> impl Iterator<Item = &Filter> {
         let good = self.last_valid.as_ref().and_then(|good| match good {
             Policy::Filter(filter) => Some(filter),
-            Policy::Balancer(_) | Policy::Set(_) | Policy::Protection(_) => None,
+            Policy::Balancer(_) | Policy::Set(_) | Policy::Protection(_) | Policy::BgpPeer(_) => None,
         });
         [good, self.active_filter(), self.previous()].into_iter().flatten()
     }
@@ -166,7 +173,9 @@ impl IndexEntry {
     pub(crate) fn claim(&self) -> Option<Claim<'_>> {
         match &self.last_valid {
             Some(Policy::Balancer(newest)) => Some(Claim { newest, active: self.active_balancer.as_ref() }),
-            Some(Policy::Filter(_) | Policy::Set(_) | Policy::Protection(_)) | None => None,
+            Some(Policy::Filter(_) | Policy::Set(_) | Policy::Protection(_) | Policy::BgpPeer(_)) | None => {
+                None
+            }
         }
     }
 
@@ -224,6 +233,11 @@ fn admitted(object: &Object, uid: &str, generation: i64) -> Result<Policy, Vec<S
             protection.metadata.generation = Some(generation);
             sluice_admit::admit_protection(&protection).map(Policy::Protection).map_err(lines)
         }
+        Object::BgpPeer(peer) => {
+            let mut peer = peer.clone();
+            (peer.metadata.uid, peer.metadata.generation) = (Some(uid.to_owned()), Some(generation));
+            sluice_admit::admit_bgp_peer(&peer).map(Policy::BgpPeer).map_err(lines)
+        }
     }
 }
 
@@ -258,6 +272,7 @@ fn metadata(object: &Object) -> &ObjectMeta {
         Object::Balancer(balancer) => &balancer.metadata,
         Object::Set(set) => &set.metadata,
         Object::Protection(protection) => &protection.metadata,
+        Object::BgpPeer(peer) => &peer.metadata,
     }
 }
 
@@ -267,6 +282,7 @@ fn spec_bytes(object: &Object) -> Vec<u8> {
         Object::Balancer(balancer) => serde_json::to_vec(&balancer.spec),
         Object::Set(set) => serde_json::to_vec(&set.spec),
         Object::Protection(protection) => serde_json::to_vec(&protection.spec),
+        Object::BgpPeer(peer) => serde_json::to_vec(&peer.spec),
     }
     .expect("API types have string keys only, so they always serialise")
 }

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use sluice_policy::{Balancer, Filter, NodeSelector};
+use sluice_policy::{Balancer, BgpPeer, Filter, NodeSelector};
 
 use crate::desired::NodeObject;
 use crate::selector_index::SelectorIndex;
@@ -22,10 +22,12 @@ pub(crate) fn missing_agents<'a>(
     nodes: impl Iterator<Item = (&'a String, &'a NodeObject)>,
     filters: &[Arc<Filter>],
     balancers: &[Arc<Balancer>],
+    bgp_peers: &[Arc<BgpPeer>],
 ) -> BTreeMap<String, Arc<[MissingAgent]>> {
     let filters = filters.iter().map(|filter| (&filter.object.uid, &filter.nodes));
     let balancers = balancers.iter().map(|balancer| (&balancer.object.uid, &balancer.nodes));
-    let policies: Vec<(&String, &NodeSelector)> = filters.chain(balancers).collect();
+    let peers = bgp_peers.iter().map(|peer| (&peer.object.uid, &peer.nodes));
+    let policies: Vec<(&String, &NodeSelector)> = filters.chain(balancers).chain(peers).collect();
     let candidates = SelectorIndex::of(policies.iter().map(|(_, selector)| Some(*selector)));
     let mut awaited: BTreeMap<&String, Vec<MissingAgent>> = BTreeMap::new();
     for (name, node) in nodes {

@@ -5,6 +5,7 @@
 
 pub mod address_set;
 pub mod balancer;
+pub mod bgp_peer;
 pub mod cluster;
 pub mod filter;
 pub mod mac;
@@ -17,6 +18,7 @@ pub mod steering;
 
 pub use address_set::{Feed, ListFormat, ListRef, MaxGrowth, SetDefinition, SetEntry};
 pub use balancer::{Backend, Balancer, BalancerOptions, Draining, HealthCheck, Probe, Tunnel, VipPort};
+pub use bgp_peer::BgpPeer;
 pub use cluster::CLUSTER;
 pub use filter::{
     Action, ExtensionHeader, Filter, FragmentKind, IcmpFamily, IcmpMatch, IpOption, LaterFragments, LimitKey,

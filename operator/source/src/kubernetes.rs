@@ -243,7 +243,7 @@ fn is_read<E>(ready: impl Future<Output = Result<(), E>>) -> bool {
 fn lists(desired: &Desired, config_maps: &mut ConfigMaps) -> BTreeMap<ListRef, ListState> {
     let sets = desired.objects.values().filter_map(|object| match object.as_ref() {
         Object::Set(set) => Some(&set.spec),
-        Object::Filter(_) | Object::Balancer(_) | Object::Protection(_) => None,
+        Object::Filter(_) | Object::Balancer(_) | Object::Protection(_) | Object::BgpPeer(_) => None,
     });
     let (mut wanted, mut files) = (BTreeSet::<(ConfigMapList, Vec<String>)>::new(), BTreeMap::new());
     for set in sets {

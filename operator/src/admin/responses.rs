@@ -162,6 +162,7 @@ pub fn policy(key: &ObjectKey, input: &StatusInput, state: &NodeCounts) -> Polic
             active_mitigations: info.active_mitigations,
             ..common
         },
+        Detail::BgpPeer(sessions) => PolicyStatus { sessions: sessions.clone(), ..common },
         Detail::Mitigation(record) => {
             let mode = if record.phase == MitigationPhase::Enforced { Mode::Enforce } else { Mode::Audit };
             PolicyStatus { mode: mode_name(mode).to_owned(), rules: record.patterns.len() as u32, ..common }

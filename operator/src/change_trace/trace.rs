@@ -64,6 +64,7 @@ impl ChangeTrace {
             Kind::XdpAddressSet => {
                 class.filters.iter().flat_map(|filter| filter.sets()).any(|set| *set == self.key.name)
             }
+            Kind::XdpBgpPeer => class.bgp_peers.iter().any(|peer| peer.object.uid == self.uid),
             Kind::XdpNode => false,
         }
     }
@@ -121,6 +122,7 @@ fn edited_at(object: &Object) -> Option<SystemTime> {
         Object::Balancer(balancer) => &balancer.metadata,
         Object::Set(set) => &set.metadata,
         Object::Protection(protection) => &protection.metadata,
+        Object::BgpPeer(peer) => &peer.metadata,
     };
     let of_spec = metadata.managed_fields.iter().flatten().filter(|entry| entry.subresource.is_none());
     let last = of_spec.filter_map(|entry| entry.time.as_ref()).map(|time| time.0).max()?;

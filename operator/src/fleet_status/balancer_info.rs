@@ -69,6 +69,10 @@ pub fn balancer_info(
         proxy_failure: proxy_failures.values().next().filter(|_| is_proxy_down).cloned(),
         announcers: announcers.nodes(vips),
         conflict: announcers.conflict(vips),
+        unannounced: vips
+            .iter()
+            .filter(|vip| announcers.nodes(&[**vip]).is_empty())
+            .find_map(|vip| announcers.bgp.unannounced(*vip, &fleet_plan.snapshot.bgp_peers)),
     }
 }
 

@@ -73,6 +73,7 @@ fn selector(entry: &IndexEntry) -> Option<&sluice_policy::NodeSelector> {
         Policy::Filter(filter) => Some(&filter.nodes),
         Policy::Balancer(balancer) => Some(&balancer.nodes),
         Policy::Protection(protection) => Some(&protection.nodes),
+        Policy::BgpPeer(peer) => Some(&peer.nodes),
         Policy::Set(_) => None,
     }
 }

@@ -68,9 +68,10 @@ fn policies(fleet_plan: &FleetPlan) -> BTreeMap<String, Arc<[Expected]>> {
         });
         let balancers = class.balancers.iter().filter(|chosen| chosen.balances);
         let balancers = balancers.map(|chosen| (&chosen.balancer.object, Part::Balancer));
-        for (object, part) in filters.chain(balancers) {
+        let peers = class.bgp_peers.iter().map(|peer| (&peer.object, Part::BgpPeer));
+        for (object, part) in filters.chain(balancers).chain(peers) {
             let withheld = |degraded: &DegradedPlan| match part {
-                Part::Filter | Part::Protection => degraded.of_filter(&object.uid),
+                Part::Filter | Part::Protection | Part::BgpPeer => degraded.of_filter(&object.uid),
                 Part::Balancer => degraded.of_balancer(&object.uid),
             };
             let unfit = fleet_plan.unfit.get(&(key.clone(), object.uid.clone()));

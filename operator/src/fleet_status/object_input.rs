@@ -90,6 +90,10 @@ impl<'a> InputBuilder<'a> {
                 self.add_protection(&mut input, entry);
                 Vec::new()
             }
+            Kind::XdpBgpPeer => {
+                self.add_bgp_peer(&mut input, entry);
+                Vec::new()
+            }
             Kind::XdpMitigation | Kind::XdpNode => return None,
         };
         if let Some(gone) = self.index.state().mass_deletion.filter(|_| self.index.has_vanished(key)) {
@@ -143,6 +147,13 @@ impl<'a> InputBuilder<'a> {
             active_mitigations: records.filter(|record| record.is_active()).count() as u32,
             baseline_samples: self.protection.baseline_samples.get(&entry.uid).copied().unwrap_or_default(),
         });
+    }
+
+    fn add_bgp_peer(&self, input: &mut StatusInput, entry: &IndexEntry) {
+        let active = entry.bgp_peer().map(|peer| peer.object.generation);
+        input.active_generation = active.filter(|active| *active != entry.generation);
+        input.rejection = rejection(entry, self.fleet_plan, input.active_generation);
+        input.detail = Detail::BgpPeer(self.announcers.bgp.listed(&entry.uid));
     }
 
     fn add_filter(&self, input: &mut StatusInput, entry: &IndexEntry) -> Vec<CounterName> {

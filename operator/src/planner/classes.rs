@@ -290,6 +290,7 @@ impl Planner<'_> {
         compile(&ClassInput {
             filters: class.filters.iter().map(AsRef::as_ref).collect(),
             balancers: class.balancers.iter().map(|chosen| self.balancer_input(chosen)).collect(),
+            bgp_peers: class.bgp_peers.iter().map(AsRef::as_ref).collect(),
             failsafe: self.snapshot.fleet.failsafe.clone(),
             sampling: self.sampling.clone(),
             balancer_nodes: nodes.flatten().copied().collect(),

@@ -11,6 +11,7 @@ use sluice_lint::Warning;
 use sluice_mitigation::Mitigation;
 use sluice_plan::{Hash, Sections};
 use sluice_policy::ProtectionMode;
+use sluice_proto::v1::BgpSession;
 
 pub use address_set::{FeedInfo, SetInfo, SetSize};
 pub use balancer::{BackendInfo, BalancerInfo};
@@ -45,6 +46,8 @@ pub enum Detail {
     Set(SetInfo),
     Protection(ProtectionInfo),
     Mitigation(Arc<Mitigation>),
+    /// The sessions that the status lists.
+    BgpPeer(Vec<BgpSession>),
 }
 
 #[derive(Clone, Debug, Default)]
@@ -80,21 +83,33 @@ impl StatusInput {
     pub fn filter(&self) -> Option<&FilterInfo> {
         match &self.detail {
             Detail::Filter(filter) => Some(filter),
-            Detail::Balancer(_) | Detail::Set(_) | Detail::Protection(_) | Detail::Mitigation(_) => None,
+            Detail::Balancer(_)
+            | Detail::Set(_)
+            | Detail::Protection(_)
+            | Detail::BgpPeer(_)
+            | Detail::Mitigation(_) => None,
         }
     }
 
     pub fn balancer(&self) -> Option<&BalancerInfo> {
         match &self.detail {
             Detail::Balancer(balancer) => Some(balancer),
-            Detail::Filter(_) | Detail::Set(_) | Detail::Protection(_) | Detail::Mitigation(_) => None,
+            Detail::Filter(_)
+            | Detail::Set(_)
+            | Detail::Protection(_)
+            | Detail::BgpPeer(_)
+            | Detail::Mitigation(_) => None,
         }
     }
 
     pub fn mitigation(&self) -> Option<&Arc<Mitigation>> {
         match &self.detail {
             Detail::Mitigation(mitigation) => Some(mitigation),
-            Detail::Filter(_) | Detail::Balancer(_) | Detail::Set(_) | Detail::Protection(_) => None,
+            Detail::Filter(_)
+            | Detail::Balancer(_)
+            | Detail::Set(_)
+            | Detail::Protection(_)
+            | Detail::BgpPeer(_) => None,
         }
     }
 

@@ -1,5 +1,6 @@
 //! The state that agents have reported.
 
+pub(crate) mod bgp;
 pub(crate) mod counters;
 pub(crate) mod layer2;
 pub(crate) mod node;

@@ -246,6 +246,29 @@ fn set_on_node(set: Option<&SetOnNode>, expected: &Expected, node: &NodeState, n
     }
 }
 
+fn session_on_node(input: &StatusInput, expected: &Expected, node: &NodeState) -> NodeProgress {
+    if let Some(Note { reason, detail }) = expected.omitted.iter().next().map(omission_note) {
+        return NodeProgress::Rejected(reason, detail);
+    }
+    match node
+        .bgp
+        .iter()
+        .find(|session| (&session.peer_uid, session.generation) == (&input.uid, input.generation))
+    {
+        Some(session) if !session.failure.is_empty() => {
+            NodeProgress::Rejected(reason::SESSION_DOWN.to_owned(), session.failure.clone())
+        }
+        Some(session) if session.is_established => NodeProgress::Programmed,
+        Some(_) => NodeProgress::Pending,
+        None => node
+            .rejected
+            .as_ref()
+            .map(rejected)
+            .or_else(|| expected.withheld())
+            .unwrap_or_else(|| pending(node)),
+    }
+}
+
 fn rejected((_, reason, detail): &(Hash, String, String)) -> NodeProgress {
     NodeProgress::Rejected(reason.clone(), detail.clone())
 }
@@ -259,6 +282,9 @@ pub(crate) fn node_progress(
 ) -> NodeProgress {
     match &input.detail {
         Detail::Set(set) => set_on_node(node.sets.get(&set.name), expected, node, now),
+        Detail::BgpPeer(_) => {
+            unreachable(node, now).unwrap_or_else(|| session_on_node(input, expected, node))
+        }
         Detail::Protection(_)
             if node.greeted && !node.capabilities.as_ref().is_some_and(|can| can.sampling) =>
         {

@@ -2,6 +2,7 @@
 
 mod address_set;
 mod balancer;
+mod bgp_peer;
 mod conditions;
 pub(crate) mod filter;
 pub(crate) mod node;
@@ -36,6 +37,9 @@ pub fn object_status(
         Detail::Protection(info) => {
             serde_json::to_value(protection::protection_status(input, info, state, previous, now))
         }
+        Detail::BgpPeer(sessions) => {
+            serde_json::to_value(bgp_peer::peer_status(input, sessions, state, previous, now))
+        }
         Detail::Mitigation(record) => {
             serde_json::to_value(protection::mitigation_status(input, record, state, previous, now))
         }
@@ -47,9 +51,11 @@ pub fn object_status(
 pub fn object_conditions(input: &StatusInput, state: &NodeCounts, now: jiff::Timestamp) -> Vec<Condition> {
     let conditions = Conditions::new(&[], input.generation, now);
     match &input.detail {
-        Detail::Filter(_) | Detail::Balancer(_) | Detail::Protection(_) | Detail::Mitigation(_) => {
-            conditions.of_policy(input, state)
-        }
+        Detail::Filter(_)
+        | Detail::Balancer(_)
+        | Detail::Protection(_)
+        | Detail::BgpPeer(_)
+        | Detail::Mitigation(_) => conditions.of_policy(input, state),
         Detail::Set(set) => conditions.of_set(input, set, state),
     }
 }

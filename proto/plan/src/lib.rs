@@ -5,6 +5,7 @@
 
 mod balancers;
 mod balancing;
+mod bgp;
 mod encoding;
 mod epoch;
 mod exception;
@@ -22,6 +23,7 @@ pub mod steering;
 
 pub use balancers::{BalancerPart, BalancerTables, Balancers, HealthCheck, TargetRef, VipRef};
 pub use balancing::{BalancerSettings, Drain, Probe, ServiceSettings};
+pub use bgp::{BgpPart, BgpSettings};
 pub use encoding::{DecodeError, Hash, decode, encode, fleet_hash};
 pub use epoch::Epoch;
 pub use exception::Exception;
@@ -49,4 +51,6 @@ pub struct NodePlan {
     /// 0 = it stays in any case.
     pub confirm_ms: u32,
     pub sampling: NodeSampling,
+    /// Sorted by name.
+    pub bgp_peers: Vec<BgpPart>,
 }

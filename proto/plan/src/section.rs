@@ -29,6 +29,8 @@ pub enum Section {
     /// Each [`BalancerPart::service`](crate::BalancerPart::service) that is not the default, with the part's position. An agent that
     /// lists it also runs more than 256 balancers.
     Services,
+    /// [`NodePlan::bgp_peers`], unless there are none.
+    Bgp,
 }
 
 impl Section {
@@ -42,6 +44,7 @@ impl Section {
             Section::Steering => ("steering", 1),
             Section::Defences => ("defences", 1),
             Section::Services => ("services", 1),
+            Section::Bgp => ("bgp", 1),
         }
     }
 
@@ -57,6 +60,7 @@ impl Section {
             Section::Steering => "filters cannot use Redirect, Shape, steering or Offload",
             Section::Defences => "rules cannot use Challenge or connection",
             Section::Services => "Services always use the tunnel, and kube-proxy is not checked",
+            Section::Bgp => "the node opens no BGP session",
         }
     }
 
@@ -68,6 +72,7 @@ impl Section {
             }
             Section::Sampling => part == Part::Protection,
             Section::Balancing | Section::Services => part == Part::Balancer,
+            Section::Bgp => part == Part::BgpPeer,
         }
     }
 
@@ -90,6 +95,7 @@ impl Section {
                 (!steering.is_empty()).then(|| encode(steering))
             }
             Section::Defences => None,
+            Section::Bgp => (!plan.bgp_peers.is_empty()).then(|| encode(&plan.bgp_peers)),
             Section::Services => {
                 let all = (0u32..).zip(plan.balancers.parts.iter().map(|part| part.service));
                 let used: Vec<_> =
@@ -108,6 +114,7 @@ impl Section {
             Section::FailsafeExceptions => plan.failsafe.disabled = Exception::from_bits(decode(bytes)?),
             Section::Sampling => plan.sampling = decode(bytes)?,
             Section::Defences => {}
+            Section::Bgp => plan.bgp_peers = decode(bytes)?,
             Section::Services => {
                 for (position, service) in decode::<Vec<(u32, ServiceSettings)>>(bytes)? {
                     let part = plan.balancers.parts.get_mut(position as usize);
@@ -133,6 +140,7 @@ pub enum Part {
     Filter,
     Balancer,
     Protection,
+    BgpPeer,
 }
 
 /// `NAME/VERSION`, as agents advertise it.

@@ -32,7 +32,13 @@ pub struct Serving {
 
 /// Returns the hash of the part of a plan that is compiled into its programs.
 pub fn code_hash(plan: &NodePlan) -> Hash {
-    NodePlan { schema: Schema::NEWEST, balancers: Balancers::default(), ..plan.clone() }.hash()
+    NodePlan {
+        schema: Schema::NEWEST,
+        balancers: Balancers::default(),
+        bgp_peers: Vec::new(),
+        ..plan.clone()
+    }
+    .hash()
 }
 
 /// What a program was loaded for.

@@ -65,8 +65,9 @@ impl Index {
         }
         let balancer =
             |entry: &IndexEntry| grants.granted.get(entry.uid.as_str()).map(|one| Arc::new((*one).clone()));
+        let peers = entries.clone().filter_map(IndexEntry::bgp_peer).cloned().map(Arc::new).collect();
         let balancers = entries.filter_map(balancer).collect();
-        let snapshot = class::snapshot(&filters, balancers, &self.held_backends, nodes, self.sets.now);
+        let snapshot = class::snapshot(&filters, balancers, peers, &self.held_backends, nodes, self.sets.now);
         let sets = self.sets.contents().map(|(name, found)| (name.clone(), found.clone()));
         let unreadable = self.state.entries.iter().filter(|(_, entry)| entry.is_unreadable());
         Snapshot {
@@ -76,7 +77,12 @@ impl Index {
             service_facts: self.state.service_facts.clone(),
             earlier_filters: self.earlier_filters(),
             unreadable: unreadable.map(|(key, entry)| (entry.uid.clone(), key.clone())).collect(),
-            missing_agents: missing_agents(self.missing_agents(), &snapshot.filters, &snapshot.balancers),
+            missing_agents: missing_agents(
+                self.missing_agents(),
+                &snapshot.filters,
+                &snapshot.balancers,
+                &snapshot.bgp_peers,
+            ),
             ..snapshot
         }
     }

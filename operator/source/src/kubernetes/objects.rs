@@ -45,6 +45,7 @@ pub fn watch(
         Kind::XdpLoadBalancer => Some(start(kind, Object::Balancer, client, changed, relist)),
         Kind::XdpAddressSet => Some(start(kind, Object::Set, client, changed, relist)),
         Kind::XdpProtection => Some(start(kind, Object::Protection, client, changed, relist)),
+        Kind::XdpBgpPeer => Some(start(kind, Object::BgpPeer, client, changed, relist)),
         Kind::XdpMitigation | Kind::XdpNode => None,
     }
 }

@@ -5,6 +5,7 @@ use std::net::IpAddr;
 
 use sluice_proto::v1::Layer2Report;
 
+use crate::nodes::bgp::BgpSessions;
 use crate::nodes::registry::NodeRegistry;
 
 /// The length of a formatted MAC address.
@@ -33,6 +34,7 @@ impl From<&Layer2Report> for Layer2State {
 /// The reports of all reachable nodes, by VIP.
 #[derive(Debug, Default)]
 pub struct Announcers<'a> {
+    pub bgp: BgpSessions<'a>,
     nodes: BTreeMap<IpAddr, &'a str>,
     /// The reporting node and the MAC address.
     conflicts: BTreeMap<IpAddr, (&'a str, &'a str)>,
@@ -40,7 +42,7 @@ pub struct Announcers<'a> {
 
 impl<'a> Announcers<'a> {
     pub fn of(registry: &'a NodeRegistry, now: i64) -> Announcers<'a> {
-        let mut all = Announcers::default();
+        let mut all = Announcers { bgp: BgpSessions::of(registry, now), ..Announcers::default() };
         // A disconnected node may have lost a VIP since its report, so connected nodes come first.
         for is_connected in [true, false] {
             let nodes = registry.nodes().iter().filter(|(_, node)| node.connected == is_connected);

@@ -74,6 +74,7 @@ pub struct NodeState {
     pub has_kube_proxy: bool,
     /// The VIPs that the node announces on a LAN, and those that it found in use there.
     pub layer2: Arc<Layer2State>,
+    pub bgp: Arc<[sluice_proto::v1::BgpSession]>,
     /// External changes on the node, by kind.
     pub drift: BTreeMap<String, DriftOnNode>,
 }

@@ -123,7 +123,7 @@ impl NodeRegistry {
         node.services = Arc::default();
         if node.version != hello.version {
             // An agent of an older release would never replace the report.
-            node.layer2 = Arc::default();
+            (node.layer2, node.bgp) = Default::default();
         }
         node.connected = true;
         node.greeted = true;
@@ -236,6 +236,9 @@ impl NodeRegistry {
         }
         if let Some(layer2) = &report.layer2 {
             node.layer2 = Arc::new(layer2.into());
+        }
+        if let Some(bgp) = &report.bgp {
+            node.bgp = bgp.sessions.as_slice().into();
         }
         for drift in &report.drift {
             if node.drift.contains_key(&drift.what) || node.drift.len() < KINDS {

@@ -140,6 +140,9 @@ fn older_meant(asked: &DiagnoseInput, expected: &Expected) -> Option<Finding> {
 fn on_the_node(asked: &DiagnoseInput, expected: &Expected, node: &NodeState) -> Finding {
     let input = asked.input;
     match node_progress(input, expected, node, asked.now) {
+        NodeProgress::Programmed if matches!(input.detail, Detail::BgpPeer(_)) => {
+            (true, ReportedBy::Agent, reason::PROGRAMMED.to_owned(), "the session is established".to_owned())
+        }
         NodeProgress::Programmed => {
             let held = input.rejection.as_ref().map(|(_, message)| format!("; {message}"));
             let deleted = input.rollout().is_some_and(RolloutInfo::is_deletion);

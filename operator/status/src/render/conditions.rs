@@ -134,6 +134,7 @@ fn enforcing(input: &StatusInput, state: &NodeCounts) -> String {
     match input.detail {
         Detail::Set(_) => format!("{programmed} of {desired} nodes have its current addresses"),
         Detail::Protection(_) => format!("{programmed} of {desired} nodes sample their traffic"),
+        Detail::BgpPeer(_) => format!("{programmed} of {desired} nodes have a working session"),
         Detail::Mitigation(_) => format!("{programmed} of {desired} nodes have loaded its rules"),
         Detail::Filter(_) | Detail::Balancer(_) => {
             format!("{programmed} of {desired} nodes enforce generation {}", input.generation)
@@ -165,6 +166,9 @@ fn readiness(input: &StatusInput, state: &NodeCounts) -> (bool, &'static str, St
     }
     if let Some((why, message)) = input.rollout().and_then(RolloutInfo::abnormal) {
         return (false, why, format!("{programmed}; {message}"));
+    }
+    if state.failing.iter().any(|(_, why, _)| why == reason::SESSION_DOWN) {
+        return (false, reason::SESSION_DOWN, format!("{programmed}{worst}"));
     }
     if state.rejected > 0 {
         return (false, reason::REJECTED, format!("{programmed}, {} rejected it{worst}", state.rejected));
@@ -207,6 +211,9 @@ fn readiness(input: &StatusInput, state: &NodeCounts) -> (bool, &'static str, St
     }
     if input.balancer().is_some_and(|balancer| balancer.awaits_tunnel_check) {
         return (false, reason::PENDING, format!("{programmed}; the nodes are checking the tunnel"));
+    }
+    if let Some(message) = input.balancer().and_then(|balancer| balancer.unannounced.clone()) {
+        return (false, reason::NOT_ANNOUNCED, message);
     }
     if input.balancer().is_some_and(|balancer| balancer.lacks_tunnel) {
         let message = format!(

@@ -1,0 +1,97 @@
+//! Gives the BGP speaker the plan's peers and the served VIPs, and reports its sessions.
+
+mod passwords;
+mod wanted;
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use sluice_bgp::{SessionStatus, Wanted};
+use sluice_client::Telemetry;
+use sluice_plan::BgpPart;
+use sluice_proto::v1::BgpSession;
+use tokio::sync::watch;
+use tokio::time::sleep;
+
+use super::NodeView;
+use passwords::Passwords;
+pub use wanted::Routes;
+
+/// The interval at which changed passwords are noticed.
+const REREAD: Duration = Duration::from_secs(2);
+
+type Statuses = BTreeMap<String, SessionStatus>;
+
+pub struct Bgp {
+    pub node: String,
+    pub passwords: PathBuf,
+    pub view: watch::Receiver<Arc<NodeView>>,
+    /// `None` until the node knows which VIPs it serves.
+    pub routes: watch::Receiver<Option<Arc<Routes>>>,
+    pub telemetry: watch::Sender<Telemetry>,
+}
+
+impl Bgp {
+    /// Runs until a channel closes.
+    pub async fn run(self) {
+        let ((sender, wanted), (status, statuses)) =
+            (watch::channel(Wanted::default()), watch::channel(Statuses::new()));
+        tokio::join!(sluice_bgp::run(wanted, status), self.follow(sender, statuses));
+    }
+
+    async fn follow(mut self, speaker: watch::Sender<Wanted>, mut statuses: watch::Receiver<Statuses>) {
+        let (mut passwords, mut known) = (Passwords::new(self.passwords.clone()), Statuses::new());
+        loop {
+            let (view, routes) =
+                (self.view.borrow_and_update().clone(), self.routes.borrow_and_update().clone());
+            let (wanted, problems) =
+                wanted::of(&self.node, &view, routes.as_deref(), |key| passwords.read(key));
+            // A session with other settings is about to end, and says nothing about the new ones.
+            known.retain(|name, status| {
+                let config = |wanted: &Wanted| wanted.peers.get(name).map(|peer| peer.config.clone());
+                !status.is_established || config(&wanted) == config(&speaker.borrow())
+            });
+            if *speaker.borrow() != wanted {
+                speaker.send_replace(wanted);
+            }
+            let peers = &view.plan.bgp_peers;
+            let sessions: Vec<_> = peers
+                .iter()
+                .map(|peer| report(peer, known.get(&peer.name), problems.get(&peer.name)))
+                .collect();
+            self.telemetry.send_if_modified(|telemetry| {
+                std::mem::replace(&mut telemetry.bgp, sessions) != telemetry.bgp
+            });
+            let changed = tokio::select! {
+                changed = self.view.changed() => changed,
+                changed = self.routes.changed() => changed,
+                changed = statuses.changed() => changed.map(|()| known = statuses.borrow_and_update().clone()),
+                () = sleep(REREAD), if peers.iter().any(|peer| peer.settings.password_key.is_some()) => Ok(()),
+            };
+            if changed.is_err() {
+                return;
+            }
+        }
+    }
+}
+
+fn report(peer: &BgpPart, status: Option<&SessionStatus>, problem: Option<&String>) -> BgpSession {
+    let status = status.cloned().unwrap_or_default();
+    let without_bfd = (status.is_established && status.bfd_is_up == Some(false)).then(|| {
+        "BGP works, but BFD is down: turn BFD on at the router, stop any other BFD daemon on the node, or remove spec.bfd".to_owned()
+    });
+    BgpSession {
+        peer_uid: peer.uid.clone(),
+        generation: peer.generation,
+        is_established: status.is_established,
+        announced: status.announced as u32,
+        unannounced: status.unannounced as u32,
+        announces_ipv4: status.announced > status.announced_ipv6,
+        announces_ipv6: status.announced_ipv6 > 0,
+        failure: problem.cloned().or(status.failure).or(without_bfd).unwrap_or_default(),
+        drops: status.drops,
+        node: String::new(),
+    }
+}

@@ -1,0 +1,82 @@
+//! Derives the speaker's configuration from the plan. No I/O.
+
+use std::collections::BTreeMap;
+use std::net::{IpAddr, Ipv4Addr};
+use std::sync::Arc;
+
+use sluice_bgp::{Attributes, Bfd, Peer, PeerConfig, Preference, Wanted};
+use sluice_netdev::Facts;
+use sluice_plan::{BgpPart, BgpSettings, Hash};
+
+use crate::balancer::NodeView;
+
+/// The VIPs that this node serves.
+pub type Routes = BTreeMap<IpAddr, Preference>;
+
+/// Returns the configuration, and the problems of peers by name. `read_password` returns a key's password and its problem.
+pub fn of(
+    node: &str,
+    view: &NodeView,
+    routes: Option<&Routes>,
+    mut read_password: impl FnMut(&str) -> (Option<Vec<u8>>, Option<String>),
+) -> (Wanted, BTreeMap<String, String>) {
+    let (mut peers, mut problems) = (BTreeMap::<String, Peer>::new(), BTreeMap::new());
+    for BgpPart { name, settings, .. } in &view.plan.bgp_peers {
+        let (password, problem) =
+            settings.password_key.as_deref().map(&mut read_password).unwrap_or_default();
+        problems.extend(problem.map(|problem| (name.clone(), problem)));
+        if let Some((other, _)) = peers.iter().find(|(_, other)| other.config.address == settings.address) {
+            let problem = format!(
+                "spec.address: XdpBgpPeer {other} has the same address on this node: delete one, or select other nodes"
+            );
+            problems.insert(name.clone(), problem);
+        } else if password.is_some() || settings.password_key.is_none() {
+            peers.insert(name.clone(), peer(node, settings, password, routes));
+        }
+    }
+    let other_family = if peers.is_empty() { BTreeMap::new() } else { other_family(&view.facts) };
+    (Wanted { peers, other_family, is_complete: routes.is_some() }, problems)
+}
+
+fn peer(node: &str, settings: &BgpSettings, password: Option<Vec<u8>>, routes: Option<&Routes>) -> Peer {
+    let BgpSettings {
+        address, asn, local_asn, multihop, hold_time, graceful_restart, local_preference, ..
+    } = *settings;
+    let (bfd, router_id) =
+        (settings.bfd.map(|(interval, multiplier)| Bfd { interval, multiplier }), router_id(node));
+    let (communities, large_communities) = (settings.communities.clone(), settings.large_communities.clone());
+    let covered = routes.into_iter().flatten().filter(|(vip, _)| settings.covers(**vip));
+    Peer {
+        config: PeerConfig {
+            address,
+            asn,
+            local_asn,
+            router_id,
+            password,
+            multihop,
+            hold_time,
+            graceful_restart,
+            bfd,
+        },
+        attributes: Attributes { communities, large_communities, local_preference },
+        routes: Arc::new(covered.map(|(vip, preference)| (*vip, *preference)).collect()),
+    }
+}
+
+/// Returns the identifier for sessions over IPv6. It looks like a unicast address, because some routers insist on that.
+fn router_id(node: &str) -> Ipv4Addr {
+    let [first, second, third, fourth, ..] = Hash::of(node.as_bytes()).0;
+    Ipv4Addr::new(1 + first % 126, second, third, fourth)
+}
+
+/// Maps each of the node's addresses to one of the other IP family on the same interface.
+fn other_family(facts: &Facts) -> BTreeMap<IpAddr, IpAddr> {
+    let mut own: Vec<_> = facts.addresses.iter().filter(|own| own.global && !own.vip).collect();
+    // An address without a subnet may be one that moves between nodes.
+    own.sort_by_key(|own| own.is_single());
+    let best: BTreeMap<_, _> =
+        own.iter().rev().map(|own| ((own.index, own.address.is_ipv4()), own.address)).collect();
+    own.iter()
+        .filter_map(|own| Some((own.address, *best.get(&(own.index, own.address.is_ipv6()))?)))
+        .collect()
+}

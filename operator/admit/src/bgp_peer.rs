@@ -1,0 +1,180 @@
+//! Validates an XdpBgpPeer.
+
+use std::collections::BTreeSet;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::time::Duration;
+
+use sluice_crds::{Bfd, Duration as ApiDuration, Kind, MAX_COMMUNITIES, XdpBgpPeer, XdpBgpPeerSpec};
+use sluice_plan::BgpSettings;
+use sluice_policy::{BgpPeer, ObjectRef};
+
+use crate::addresses::{prefixes, unicast};
+use crate::balancer::duration;
+use crate::error::{ValidationError, Validator};
+use crate::filter::check_name;
+use crate::selection;
+
+const DEFAULT_PORT: u16 = 179;
+const DEFAULT_HOLD_TIME: Duration = Duration::from_secs(9);
+const DEFAULT_RESTART_TIME: Duration = Duration::from_secs(30);
+const DEFAULT_BFD: (Duration, u8) = (Duration::from_millis(300), 3);
+/// RFC 7607, RFC 6793 and RFC 7300 reserve these AS numbers.
+const RESERVED_ASNS: [u32; 3] = [0, 23456, u32::MAX];
+
+/// # Errors
+/// Returns every invalid field.
+pub fn admit_bgp_peer(found: &XdpBgpPeer) -> Result<BgpPeer, Vec<ValidationError>> {
+    let metadata = found.metadata.clone();
+    let object = ObjectRef {
+        kind: Kind::XdpBgpPeer.name().to_owned(),
+        name: metadata.name.unwrap_or_default(),
+        uid: metadata.uid.unwrap_or_default(),
+        generation: metadata.generation.unwrap_or_default(),
+        ..ObjectRef::default()
+    };
+    let mut validator = Validator::new(object.clone());
+    check_name(&object.name, &mut validator);
+    let nodes = selection::nodes(found.spec.node_selector.as_ref(), "spec.nodeSelector", &mut validator);
+    let settings = settings(&found.spec, &mut validator);
+    validator.finish(BgpPeer { object, nodes, settings })
+}
+
+fn settings(spec: &XdpBgpPeerSpec, validator: &mut Validator) -> BgpSettings {
+    for (asn, path) in [(spec.asn, "spec.asn"), (spec.local_asn, "spec.localAsn")] {
+        let message = format!("{asn} is a reserved AS number: write another, such as the private 64512");
+        validator.require(!RESERVED_ASNS.contains(&asn), path, &message);
+    }
+    validator.require(
+        spec.local_preference.is_none() || spec.asn == spec.local_asn,
+        "spec.localPreference",
+        "localPreference is sent only within one AS: remove it, and set a community instead",
+    );
+    validator.require(
+        spec.local_preference != Some(0),
+        "spec.localPreference",
+        "0 is reserved for nodes of last resort: write 1 or more",
+    );
+    let restart = spec.graceful_restart.clone().unwrap_or_default();
+    let restart_time = at_least(restart.time.as_ref(), 1, "spec.gracefulRestart.time", validator);
+    let (communities, large_communities) = communities(&spec.communities, validator);
+    BgpSettings {
+        address: address(spec, validator),
+        asn: spec.asn,
+        local_asn: spec.local_asn,
+        password_key: spec.password_secret.as_ref().map(|secret| password_key(&secret.key, validator)),
+        multihop: spec.multihop.unwrap_or_default(),
+        hold_time: at_least(spec.hold_time.as_ref(), 3, "spec.holdTime", validator)
+            .unwrap_or(DEFAULT_HOLD_TIME),
+        graceful_restart: (restart.enabled != Some(false))
+            .then_some(restart_time.unwrap_or(DEFAULT_RESTART_TIME)),
+        bfd: spec.bfd.as_ref().map(|found| bfd(found, validator)),
+        cidrs: prefixes(&spec.cidrs, "spec.cidrs", validator),
+        communities,
+        large_communities,
+        local_preference: spec.local_preference,
+    }
+}
+
+fn address(spec: &XdpBgpPeerSpec, validator: &mut Validator) -> SocketAddr {
+    let address = unicast(&spec.address, "spec.address", validator).unwrap_or(Ipv4Addr::UNSPECIFIED.into());
+    validator.require(spec.port != Some(0), "spec.port", "0 is not a valid port: write 1 to 65535");
+    SocketAddr::new(address, spec.port.unwrap_or(DEFAULT_PORT))
+}
+
+fn at_least(
+    text: Option<&ApiDuration>,
+    seconds: u64,
+    path: &str,
+    validator: &mut Validator,
+) -> Option<Duration> {
+    let time = duration(text?, path, validator)?;
+    let message = format!("{:?} is too short: write {seconds}s or more", text?.as_str());
+    validator.require(time.as_secs() >= seconds, path, &message);
+    Some(time)
+}
+
+/// Agents use the key as a file name.
+fn password_key(key: &str, validator: &mut Validator) -> String {
+    let is_allowed = |character: char| character.is_ascii_alphanumeric() || "-_.".contains(character);
+    let is_valid = (1..=253).contains(&key.len()) && !key.starts_with('.') && key.chars().all(is_allowed);
+    let message = format!(
+        "{key:?} is not a key of a Secret: write letters, digits, '-', '_' and '.', and no '.' first"
+    );
+    validator.require(is_valid, "spec.passwordSecret.key", &message);
+    key.to_owned()
+}
+
+fn bfd(found: &Bfd, validator: &mut Validator) -> (Duration, u8) {
+    let interval = found.interval.as_ref().and_then(|text| duration(text, "spec.bfd.interval", validator));
+    let multiplier = found.multiplier.unwrap_or(DEFAULT_BFD.1);
+    validator.require(
+        multiplier >= 2,
+        "spec.bfd.multiplier",
+        &format!("{multiplier} is out of range: write 2 to 255"),
+    );
+    (interval.unwrap_or(DEFAULT_BFD.0), multiplier)
+}
+
+/// Returns the standard and the large communities.
+fn communities(texts: &[String], validator: &mut Validator) -> (Vec<u32>, Vec<[u32; 3]>) {
+    validator.at_most(texts.len(), MAX_COMMUNITIES, "spec.communities");
+    let (mut standard, mut large) = (BTreeSet::new(), BTreeSet::new());
+    for (index, text) in texts.iter().enumerate() {
+        let numbers: Result<Vec<u32>, _> = text.split(':').map(str::parse).collect();
+        match (text.as_str(), numbers.as_deref()) {
+            ("no-export", _) => _ = standard.insert(0xffff_ff01),
+            ("no-advertise", _) => _ = standard.insert(0xffff_ff02),
+            (_, Ok(&[asn @ ..=0xffff, value @ ..=0xffff])) => _ = standard.insert(asn << 16 | value),
+            (_, Ok(&[asn, function, value])) => _ = large.insert([asn, function, value]),
+            _ => validator.reject(
+                format!("spec.communities[{index}]"),
+                format!(
+                    "{text:?} is not a community: write two numbers up to 65535 as in \"64512:100\", three numbers for a \
+                     large community, no-export or no-advertise"
+                ),
+            ),
+        }
+    }
+    (Vec::from_iter(standard), Vec::from_iter(large))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    fn admit(field: &str, value: Value) -> Result<BgpSettings, String> {
+        let mut spec = json!({"address": "192.0.2.1", "asn": 64512, "localAsn": 64513});
+        spec[field] = value;
+        let peer = XdpBgpPeer::new("border", serde_json::from_value(spec).unwrap());
+        admit_bgp_peer(&peer).map(|peer| peer.settings).map_err(|errors| errors[0].to_string())
+    }
+
+    #[test]
+    fn communities_have_three_forms() {
+        let settings = admit("communities", json!(["no-export", "1:2", "4200000000:1:2", "1:2"])).unwrap();
+        assert_eq!(settings.communities, [0x1_0002, 0xffff_ff01]);
+        assert_eq!(settings.large_communities, [[4_200_000_000, 1, 2]]);
+    }
+
+    #[test]
+    fn an_error_names_its_field() {
+        for (field, value) in [
+            ("address", json!("fe80::1")),
+            ("address", json!("router.example")),
+            ("port", json!(0)),
+            ("asn", json!(23456)),
+            ("localAsn", json!(0)),
+            ("holdTime", json!("2s")),
+            ("gracefulRestart", json!({"time": "100ms"})),
+            ("bfd", json!({"multiplier": 1})),
+            ("passwordSecret", json!({"key": "../token"})),
+            ("communities", json!(["65536:1"])),
+            ("communities", json!([""])),
+        ] {
+            let error = admit(field, value).unwrap_err();
+            assert!(error.contains(&format!("spec.{field}")), "{error}");
+        }
+    }
+}

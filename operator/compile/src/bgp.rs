@@ -1,0 +1,42 @@
+//! Adds BGP peers to a plan, and keeps filters from dropping their sessions.
+
+use sluice_abi::{MAX_FAILSAFE_PORTS, MAX_FAILSAFE_SOURCES};
+use sluice_plan::{BgpPart, ControlEndpoint, Failsafe, FailsafeEntry};
+use sluice_policy::BgpPeer;
+
+/// The failsafe has a built-in exception only for single-hop BFD.
+const MULTIHOP_BFD: FailsafeEntry = FailsafeEntry { port: 4784, protocol: 17, sources: Vec::new() };
+
+pub fn parts(peers: &[&BgpPeer]) -> Vec<BgpPart> {
+    let part = |BgpPeer { object, settings, .. }: &BgpPeer| BgpPart {
+        name: object.name.clone(),
+        uid: object.uid.clone(),
+        generation: object.generation,
+        settings: settings.clone(),
+    };
+    let mut parts: Vec<BgpPart> = peers.iter().copied().map(part).collect();
+    parts.sort_by(|one, other| one.name.cmp(&other.name));
+    parts
+}
+
+/// Multihop BFD takes one of the failsafe's ports, unless the fleet already lists that port or has used them all.
+pub fn failsafe(mut failsafe: Failsafe, peers: &[BgpPart]) -> Failsafe {
+    let mut bfd = MULTIHOP_BFD;
+    for settings in peers.iter().map(|peer| &peer.settings) {
+        let endpoint = ControlEndpoint { address: settings.address.ip(), port: settings.address.port() };
+        if settings.multihop && settings.bfd.is_some() {
+            bfd.sources.push(endpoint.address.into());
+        }
+        if !failsafe.control_endpoints.contains(&endpoint) {
+            failsafe.control_endpoints.push(endpoint);
+        }
+    }
+    let sources: usize = failsafe.ports.iter().chain([&bfd]).map(|entry| entry.sources.len()).sum();
+    let fits = failsafe.ports.len() < MAX_FAILSAFE_PORTS && sources <= MAX_FAILSAFE_SOURCES;
+    let is_listed =
+        failsafe.ports.iter().any(|entry| (entry.port, entry.protocol) == (bfd.port, bfd.protocol));
+    if fits && !is_listed && !bfd.sources.is_empty() {
+        failsafe.ports.push(bfd);
+    }
+    failsafe
+}

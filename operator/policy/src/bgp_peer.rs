@@ -1,0 +1,13 @@
+//! A validated XdpBgpPeer.
+
+use serde::{Deserialize, Serialize};
+use sluice_plan::BgpSettings;
+
+use crate::{NodeSelector, ObjectRef};
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BgpPeer {
+    pub object: ObjectRef,
+    pub nodes: NodeSelector,
+    pub settings: BgpSettings,
+}

@@ -1,0 +1,42 @@
+//! The contents of the plan section `bgp`. Plans encode these types by field position, and the stored index by field name.
+
+use std::net::{IpAddr, SocketAddr};
+use std::time::Duration;
+
+use ipnet::IpNet;
+use serde::{Deserialize, Serialize};
+
+/// One version of an XdpBgpPeer.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BgpPart {
+    pub name: String,
+    pub uid: String,
+    pub generation: i64,
+    pub settings: BgpSettings,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BgpSettings {
+    pub address: SocketAddr,
+    pub asn: u32,
+    pub local_asn: u32,
+    /// The name of the file with the password. The password itself is never stored.
+    pub password_key: Option<String>,
+    pub multihop: bool,
+    pub hold_time: Duration,
+    pub graceful_restart: Option<Duration>,
+    /// The interval and the multiplier.
+    pub bfd: Option<(Duration, u8)>,
+    /// Empty for all VIPs.
+    pub cidrs: Vec<IpNet>,
+    pub communities: Vec<u32>,
+    pub large_communities: Vec<[u32; 3]>,
+    pub local_preference: Option<u32>,
+}
+
+impl BgpSettings {
+    /// Whether the peer should get a route to this VIP.
+    pub fn covers(&self, vip: IpAddr) -> bool {
+        self.cidrs.is_empty() || self.cidrs.iter().any(|cidr| cidr.contains(&vip))
+    }
+}
