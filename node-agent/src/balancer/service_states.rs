@@ -20,7 +20,6 @@ use super::last_failure::LastFailure;
 const SCAN_INTERVAL: Duration = Duration::from_secs(10);
 /// With a large table, a scan waits this multiple of its own duration instead.
 const SCAN_BACKOFF_FACTOR: u32 = 50;
-const TCP: u8 = 6;
 
 /// Runs until a channel closes.
 pub async fn run(
@@ -83,11 +82,16 @@ fn scan(plan: &NodePlan, states: &Assessment) -> anyhow::Result<BTreeMap<String,
     Ok(draining.idle())
 }
 
+pub fn flow_of(&TrackedConnection { client, server, protocol }: &TrackedConnection) -> Flow {
+    let (source_port, destination_port) = (client.port(), server.port());
+    Flow { source: client.ip(), source_port, destination: server.ip(), destination_port, protocol }
+}
+
 /// The slots that drain from this node.
 #[derive(Default)]
 struct DrainingSlots<'a> {
-    /// By VIP and first port.
-    ports: BTreeMap<(IpAddr, u16), Port<'a>>,
+    /// By VIP, protocol and first port.
+    ports: BTreeMap<(IpAddr, u8, u16), Port<'a>>,
     /// The balancer uid and the slot of each connection in one of them.
     busy: BTreeSet<(&'a str, u32)>,
 }
@@ -110,34 +114,31 @@ impl<'a> DrainingSlots<'a> {
         {
             let size = sizes.get(&position).copied().unwrap_or(part.service.slots);
             let own = states.get(&part.policy.uid).and_then(|state| state.own_backend).filter(|_| size > 0);
-            for drain in part
-                .settings
-                .drains
-                .iter()
-                .filter(|drain| own.is_some_and(|own| drain.previous.contains(&own)))
-            {
-                let Some(vip) = part.vips.get(drain.vip as usize) else { continue };
-                let last = part.settings.end_port(drain.vip).unwrap_or(vip.port);
-                let port = Port { part, last, size, slots: BTreeSet::new() };
-                draining.ports.entry((vip.address, vip.port)).or_insert(port).slots.extend(&drain.slots);
+            let Some(own) = own else { continue };
+            for drain in part.settings.drains.iter().filter(|drain| drain.previous.contains(&own)) {
+                draining.add(part, drain.vip, size, drain.slots.iter().copied());
+            }
+            // The plan does not say which UDP slots drain. A report covers all ports, so it must then consider all of their slots.
+            for position in (0..part.vips.len() as u32).filter(|_| part.service.drains_udp) {
+                draining.add(part, position, size, 0..size);
             }
         }
         draining
     }
 
-    fn note(&mut self, &TrackedConnection { client, server }: &TrackedConnection) {
-        let before = self.ports.range((server.ip(), 0)..=(server.ip(), server.port())).next_back();
-        let Some((_, port)) = before.filter(|(_, port)| server.port() <= port.last) else { return };
-        let (source, source_port) = (client.ip(), client.port());
-        let flow = Flow {
-            source,
-            source_port,
-            destination: server.ip(),
-            destination_port: server.port(),
-            protocol: TCP,
-        };
-        let slot = if port.part.settings.has_client_affinity { flow.with_client_affinity() } else { flow }
-            .slot(port.size);
+    fn add(&mut self, part: &'a BalancerPart, position: u32, size: u32, slots: impl Iterator<Item = u32>) {
+        let Some(vip) = part.vips.get(position as usize) else { return };
+        let last = part.settings.end_port(position).unwrap_or(vip.port);
+        let port = Port { part, last, size, slots: BTreeSet::new() };
+        self.ports.entry((vip.address, vip.protocol, vip.port)).or_insert(port).slots.extend(slots);
+    }
+
+    fn note(&mut self, connection: &TrackedConnection) {
+        let flow @ Flow { destination: vip, destination_port, protocol, .. } = flow_of(connection);
+        let before = self.ports.range((vip, protocol, 0)..=(vip, protocol, destination_port)).next_back();
+        let Some((_, port)) = before.filter(|(_, port)| destination_port <= port.last) else { return };
+        let hashed = if port.part.settings.has_client_affinity { flow.with_client_affinity() } else { flow };
+        let slot = hashed.slot(port.size);
         if port.slots.contains(&slot) {
             self.busy.insert((&port.part.policy.uid, slot));
         }
@@ -178,11 +179,27 @@ mod tests {
             draining.note(&TrackedConnection {
                 client: (source, 5000).into(),
                 server: (ip(server), port).into(),
+                protocol: 6,
             });
         }
         let flow =
-            Flow { source, source_port: 5000, destination: ip(VIP), destination_port: 80, protocol: TCP };
+            Flow { source, source_port: 5000, destination: ip(VIP), destination_port: 80, protocol: 6 };
         let idle = &draining.idle()[""];
         assert_eq!((0..256).filter(|slot| !idle.contains(*slot)).collect::<Vec<_>>(), [flow.slot(256)]);
+    }
+
+    #[test]
+    fn a_udp_session_keeps_its_slot_busy() {
+        let view = view(|part| {
+            (part.settings.is_service, part.service.slots) = (true, 256);
+            (part.vips[0].protocol, part.service.drains_udp) = (17, true);
+        });
+        let state = BalancerState { own_backend: Some(ip(BACKEND)), ..BalancerState::default() };
+        let mut draining = DrainingSlots::of(&view.plan, &[(String::new(), state)].into());
+        let (client, server) = ((ip("198.51.100.2"), 5000).into(), (ip(VIP), 80).into());
+        let [tcp, udp] = [6, 17].map(|protocol| TrackedConnection { client, server, protocol });
+        [&tcp, &udp].into_iter().for_each(|connection| draining.note(connection));
+        let idle = &draining.idle()[""];
+        assert_eq!(Vec::from_iter((0..256).filter(|slot| !idle.contains(*slot))), [flow_of(&udp).slot(256)]);
     }
 }

@@ -5,7 +5,7 @@
 //!
 //! The deadline ends a TCP drain. For a Service, the previous backend must also have reported that it has no connection in the slot.
 //!
-//! For UDP, the one previous backend keeps the whole slot until its deadline.
+//! For UDP, the one previous backend keeps the whole slot until its drain ends in the same way.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -47,7 +47,7 @@ impl<'a> DrainRules<'a> {
             _ if vip.is_udp() => draining.udp,
             _ => draining.tcp,
         };
-        let idle = (is_service && !vip.is_udp() && !timeout.is_zero()).then_some(idle);
+        let idle = (is_service && !timeout.is_zero()).then_some(idle);
         // A draining UDP slot also sends new flows to the old backend, so that backend must be known to serve them.
         let eligible = (vip.is_udp() && (is_service || balancer.health_check.is_none())).then(|| {
             let serving = backends.iter().filter(|(_, weight)| !is_service || *weight > 0);

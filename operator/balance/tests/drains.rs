@@ -327,3 +327,12 @@ fn the_standby_of_a_recovered_backend_drains_until_it_is_idle() {
     idle.insert(standby, (0..256).collect());
     assert_eq!(advance(&rings, &drains, &balancer, &unhealthy, &idle, 100 * TIMEOUT_MS).1, Drains::new());
 }
+
+#[test]
+fn a_udp_slot_of_a_kubernetes_service_moves_once_it_is_idle() {
+    let mut service = Service::new(UDP);
+    service.balancer.options.service = Some("game".to_owned());
+    assert!(!service.set("A", 0).set("AB", 10).advance(100 * TIMEOUT_MS).drains.is_empty());
+    service.idle.insert(address('A'), (0..256).collect());
+    assert!(service.advance(100 * TIMEOUT_MS).drains.is_empty());
+}

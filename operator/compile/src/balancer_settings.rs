@@ -57,6 +57,7 @@ pub fn service_settings(input: &BalancerInput) -> ServiceSettings {
         without_tunnel: balancer.options.tunnel == Tunnel::None,
         health_port: input.health_port,
         is_empty: input.is_empty,
+        drains_udp: balancer.options.service.is_some() && input.drains.keys().any(|vip| vip.is_udp()),
         slots: if needs_size { balancer.slots } else { 0 },
     }
 }

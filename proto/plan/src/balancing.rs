@@ -35,6 +35,8 @@ pub struct ServiceSettings {
     pub slots: u32,
     /// No endpoint takes new connections, so kube-proxy refuses them.
     pub is_empty: bool,
+    /// Some UDP slots are still with their previous backend, which must report those without a session.
+    pub drains_udp: bool,
 }
 
 /// The slots of one ring that have the same earlier backends.

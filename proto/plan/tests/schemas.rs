@@ -90,9 +90,14 @@ fn the_balancing_section_has_fixed_bytes() {
 #[test]
 fn the_services_section_has_fixed_bytes() {
     let mut with = NodePlan { schema: Schema::V4, ..plan() };
-    with.balancers.parts[0].service =
-        sluice_plan::ServiceSettings { without_tunnel: true, health_port: 300, slots: 256, is_empty: true };
-    let section = [&[1, 8][..], b"services", &[1, 8, 1, 0, 1, 172, 2, 128, 2, 1]].concat();
+    with.balancers.parts[0].service = sluice_plan::ServiceSettings {
+        without_tunnel: true,
+        health_port: 300,
+        slots: 256,
+        is_empty: true,
+        drains_udp: false,
+    };
+    let section = [&[1, 8][..], b"services", &[1, 9, 1, 0, 1, 172, 2, 128, 2, 1, 0]].concat();
     assert_eq!(with.encode(), [plan().encode_as(Schema::V3), section].concat());
     assert_eq!(NodePlan::decode(Schema::V4, &with.encode()).unwrap(), with);
 }

@@ -49,6 +49,7 @@ pub fn of_sockets(mut each: impl FnMut(Connection)) -> io::Result<()> {
 pub struct TrackedConnection {
     pub client: SocketAddr,
     pub server: SocketAddr,
+    pub protocol: u8,
 }
 
 /// Yields both sides of each connection, because either can face the network.
@@ -57,7 +58,7 @@ pub fn of_conntrack(mut each: impl FnMut(Connection)) -> io::Result<()> {
         for attribute in entry {
             if let ConntrackAttribute::CtaTupleOrig(tuple) | ConntrackAttribute::CtaTupleReply(tuple) =
                 attribute
-                && let Some(TrackedConnection { client, server }) = ends(tuple)
+                && let Some(TrackedConnection { client, server, protocol: IPPROTO_TCP }) = ends(tuple)
             {
                 each(Connection {
                     remote: client.ip(),
@@ -69,7 +70,7 @@ pub fn of_conntrack(mut each: impl FnMut(Connection)) -> io::Result<()> {
     })
 }
 
-/// Yields the TCP connections in conntrack that are open in at least one direction.
+/// Yields the TCP connections in conntrack that are open in at least one direction, and the UDP sessions.
 pub fn tracked_connections(mut each: impl FnMut(TrackedConnection)) -> io::Result<()> {
     entries(ESTABLISHED..=CLOSE_WAIT, |entry| {
         let original = entry.iter().find_map(|attribute| match attribute {
@@ -80,7 +81,8 @@ pub fn tracked_connections(mut each: impl FnMut(TrackedConnection)) -> io::Resul
     })
 }
 
-/// Leaves out connections that are not assured: conntrack makes those from single forged segments.
+/// Leaves out connections that are not assured: conntrack makes those from single forged segments. A UDP flow is assured once it
+/// is more than a request and its reply. `states` concern only TCP.
 fn entries(states: RangeInclusive<u8>, mut each: impl FnMut(&[ConntrackAttribute])) -> io::Result<()> {
     let header = NetfilterHeader::new(NetfilterProtoFamily::Unspec, 0, 0);
     netlink::dump(
@@ -88,7 +90,7 @@ fn entries(states: RangeInclusive<u8>, mut each: impl FnMut(&[ConntrackAttribute
         NetfilterMessage::new(header, ConntrackMessage::Get(Vec::new())),
         |reply| {
             if let NetfilterMessageInner::Conntrack(ConntrackMessage::New(entry)) = reply.inner
-                && entry.iter().any(|attribute| has_state(attribute, &states))
+                && entry.iter().all(|attribute| has_state(attribute, &states))
                 && entry.iter().any(is_assured)
             {
                 each(&entry);
@@ -101,7 +103,8 @@ fn has_state(attribute: &ConntrackAttribute, states: &RangeInclusive<u8>) -> boo
     let is_wanted =
         |field: &ProtoInfoTCP| matches!(field, ProtoInfoTCP::State(state) if states.contains(state));
     let has_state = |info: &ProtoInfo| matches!(info, ProtoInfo::TCP(tcp) if tcp.iter().any(is_wanted));
-    matches!(attribute, ConntrackAttribute::CtaProtoInfo(infos) if infos.iter().any(has_state))
+    let ConntrackAttribute::CtaProtoInfo(infos) = attribute else { return true };
+    infos.iter().any(has_state)
 }
 
 fn is_assured(attribute: &ConntrackAttribute) -> bool {
@@ -110,7 +113,7 @@ fn is_assured(attribute: &ConntrackAttribute) -> bool {
 
 /// A tuple describes the packets that arrive from one side, before NAT.
 fn ends(tuple: &[Tuple]) -> Option<TrackedConnection> {
-    let (mut addresses, mut ports) = ([None; 2], [None; 2]);
+    let (mut addresses, mut ports, mut protocol) = ([None; 2], [None; 2], None);
     for part in tuple {
         match part {
             Tuple::Ip(fields) => fields.iter().for_each(|field| match field {
@@ -119,6 +122,7 @@ fn ends(tuple: &[Tuple]) -> Option<TrackedConnection> {
                 _ => {}
             }),
             Tuple::Proto(fields) => fields.iter().for_each(|field| match field {
+                ProtoTuple::Protocol(number) => protocol = Some(u8::from(*number)),
                 ProtoTuple::SourcePort(port) => ports[0] = Some(*port),
                 ProtoTuple::DestinationPort(port) => ports[1] = Some(*port),
                 _ => {}
@@ -127,5 +131,5 @@ fn ends(tuple: &[Tuple]) -> Option<TrackedConnection> {
         }
     }
     let end = |side: usize| Some(SocketAddr::new(addresses[side]?, ports[side]?));
-    Some(TrackedConnection { client: end(0)?, server: end(1)? })
+    Some(TrackedConnection { client: end(0)?, server: end(1)?, protocol: protocol? })
 }
