@@ -16,6 +16,7 @@ mod last_failure;
 pub mod next_hops;
 mod node_view;
 mod service_states;
+mod stale_records;
 mod tasks;
 
 pub use node_view::NodeView;

@@ -52,6 +52,12 @@ impl Client {
         self.0.spawn(move || (0..count).map(|_| Connection::open(vip)).collect()).join().unwrap()
     }
 
+    /// Limits the source ports, and frees each as soon as its connection closes.
+    pub fn reuse_ports(&self, count: u16) {
+        let range = format!("net.ipv4.ip_local_port_range=20000 {}", 20000 + count - 1);
+        output(self.0.command("sysctl").args(["-w", &range, "net.ipv4.tcp_max_tw_buckets=0"])).unwrap();
+    }
+
     /// Sends requests on new connections for as long as `change` runs. Panics if one fails.
     pub fn requests_during(&self, vip: SocketAddr, what: &str, change: impl FnOnce()) {
         let (running, stopped) = mpsc::channel::<()>();

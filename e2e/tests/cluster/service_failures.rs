@@ -150,6 +150,21 @@ impl Lan {
         assert!((4..=12).contains(&routed), "the nodes routed {routed} packets for at most 12 SYNs");
     }
 
+    /// A node must not mistake another node's connection for its own earlier one from the same port.
+    fn connections_from_reused_ports_survive_a_scale_up(&self, pod: &str, vip: SocketAddr) {
+        let reaches_pod = || self.client.open(vip, 10).is_ok_and(|all| all.iter().any(|one| one.pod == pod));
+        self.set_ready(pod, true);
+        self.wait("the pod gets connections", reaches_pod);
+        self.client.reuse_ports(100);
+        self.open(&[vip], 80);
+        self.set_ready(pod, false);
+        sleep(Duration::from_secs(12));
+        let mut held = self.open(&[vip], 80);
+        self.set_ready(pod, true);
+        self.wait("the pod gets connections again", reaches_pod);
+        self.check(&mut held, "the node became a backend again");
+    }
+
     fn assert_refused(&self, vips: &[SocketAddr]) {
         for vip in vips {
             let is_refused =
@@ -245,6 +260,7 @@ fn a_thousand_connections_live_as_long_as_their_pods() {
     lan.wait("the node of the first pod drains", is_draining);
     drop(held);
     lan.wait("the drain ends with the last connection", || !is_draining());
+    lan.connections_from_reused_ports_survive_a_scale_up("first", vips[1]);
 }
 
 #[test]

@@ -1,12 +1,14 @@
 //! Builds the balancer image from a plan and the node's next hops, and puts it into the kernel.
 
 mod address_table;
+mod connection_records;
 mod detours;
 mod image;
 mod kernel_image;
 mod mask;
 mod ring;
 
+pub use connection_records::ConnectionRecords;
 pub use detours::{Detour, Detours};
 pub use image::{BalancerSlots, Image, Site};
 pub use kernel_image::{IMAGE, KernelImage, capacity_for, new_outer_map};

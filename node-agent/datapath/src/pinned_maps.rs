@@ -99,6 +99,11 @@ impl PinnedMaps {
         Ok(maps)
     }
 
+    /// Returns `None` until a program has needed the map.
+    pub fn on_demand(&self, map: SharedMap) -> Option<OwnedFd> {
+        open(&self.root, map).ok()
+    }
+
     /// Opens the maps that the loader has pinned since the last call.
     pub fn open_new(&mut self) -> Result<()> {
         for map in SharedMap::ALL.iter().filter(|map| **map != SharedMap::Counters) {

@@ -19,7 +19,7 @@ use super::last_failure::LastFailure;
 /// Conntrack is read this often while a slot drains from this node.
 const SCAN_INTERVAL: Duration = Duration::from_secs(10);
 /// With a large table, a scan waits this multiple of its own duration instead.
-const SCAN_BACKOFF_FACTOR: u32 = 50;
+pub const SCAN_BACKOFF_FACTOR: u32 = 50;
 
 /// Runs until a channel closes.
 pub async fn run(

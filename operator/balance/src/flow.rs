@@ -24,16 +24,21 @@ impl Flow {
         Flow { source_port: 0, destination_port: 0, protocol: 0, ..self }
     }
 
+    /// Returns the key under which a backend with this seed records the connection (`ebpf/src/balance/connections.rs`).
+    pub fn fingerprint(&self, seed: u64) -> u64 {
+        hash(self, seed) & !1
+    }
+
     /// Returns the flow's slot in a ring whose size is a power of two.
     pub fn slot(&self, size: u32) -> u32 {
-        (hash(self) >> 32) as u32 & (size - 1)
+        (hash(self, 0) >> 32) as u32 & (size - 1)
     }
 }
 
 impl Ring {
     /// Returns the slot that the eBPF program picks for the flow, or `None` if the ring has size 0.
     pub fn slot_of(&self, flow: &Flow) -> Option<usize> {
-        Some((hash(flow) >> 32) as usize & self.len().checked_sub(1)?)
+        Some((hash(flow, 0) >> 32) as usize & self.len().checked_sub(1)?)
     }
 
     /// Returns the current backend of the flow's slot.
@@ -42,11 +47,11 @@ impl Ring {
     }
 }
 
-fn hash(flow: &Flow) -> u64 {
+fn hash(flow: &Flow, seed: u64) -> u64 {
     let ports =
         u64::from(flow.source_port) << 32 | u64::from(flow.destination_port) << 16 | u64::from(flow.protocol);
     let ([source_high, source_low], [high, low]) = (halves(flow.source), halves(flow.destination));
-    let mixed = [source_low, source_high, low, high].into_iter().fold(ports, |hash, word| {
+    let mixed = [source_low, source_high, low, high].into_iter().fold(ports ^ seed, |hash, word| {
         let mixed = (hash ^ word).wrapping_mul(FIRST);
         mixed ^ mixed >> 32
     });

@@ -31,9 +31,11 @@ pub fn settings(input: &BalancerInput, vips: &[VipRef], targets: &[TargetRef]) -
     // A Service's backend reports whether it still has connections in its draining slots.
     let drains =
         if input.balances || balancer.options.service.is_some() { tcp_drains(input) } else { Vec::new() };
+    // A node also asks a Service's backends during its own detours.
+    let is_asked = !drains.is_empty() || balancer.options.service.is_some();
     let backends = targets.iter().map(|target| target.backend);
     let agents: BTreeSet<IpAddr> =
-        backends.filter(|backend| !drains.is_empty() && input.agents.contains(backend)).collect();
+        backends.filter(|backend| is_asked && input.agents.contains(backend)).collect();
     let is_mixed =
         |target: &TargetRef| target.backend.is_ipv4() != vips[target.vip as usize].address.is_ipv4();
     // The VIPs are each address with each port.

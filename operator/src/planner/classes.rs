@@ -308,7 +308,7 @@ impl Planner<'_> {
             unhealthy: self.backends.unusable(uid),
             health_port: facts.health_port,
             is_empty: facts.is_empty,
-            agents: if chosen.balances && !drains.is_empty() {
+            agents: if chosen.balances && (!drains.is_empty() || chosen.balancer.options.service.is_some()) {
                 self.agents(&chosen.balancer)
             } else {
                 BTreeSet::new()

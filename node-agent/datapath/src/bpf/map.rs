@@ -194,6 +194,12 @@ pub fn read_all(map: BorrowedFd<'_>) -> io::Result<Vec<Element>> {
     Ok(elements)
 }
 
+/// Returns the values of an array that is not per CPU, one after another.
+pub fn array_values(map: BorrowedFd<'_>) -> io::Result<Vec<u8>> {
+    let info = map_info(map)?;
+    Ok(read_range(map, &info, 0, info.max_entries, info.value_size as usize)?.1)
+}
+
 /// Whether these are the values of an array, one after another.
 pub fn holds(map: BorrowedFd<'_>, values: &[u8]) -> io::Result<bool> {
     /// Elements that are read at once, so that what is read stays in the cache until it is compared.

@@ -4,12 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use sluice_abi::NextHop;
-use sluice_plan::{Hash, Hook, NodePlan};
+use sluice_abi::{NextHop, SharedMap};
+use sluice_plan::{BalancerPart, Hash, Hook, NodePlan};
 
 use super::loaded_program::{LoadedProgram, Serving};
 use super::{Datapath, Staged};
-use crate::balancer::{BalancerMask, BalancerSlots, Detours, Image, KernelImage};
+use crate::balancer::{BalancerMask, BalancerSlots, ConnectionRecords, Detours, Image, KernelImage};
 use crate::counter_names::CounterNames;
 use crate::error::{Context, Result};
 use crate::probes::ProbeRegistry;
@@ -58,6 +58,24 @@ impl Datapath {
             .filter(|(_, link)| link.program_id().is_ok_and(|id| programs.contains(&id)))
             .map(|((ifindex, _), _)| *ifindex)
             .collect()
+    }
+
+    /// Returns the records if all that matter are of this node's own connections. While a backend without an agent takes part in a
+    /// drain or a detour, the node also records that backend's connections.
+    pub fn own_connection_records(&self) -> Option<ConnectionRecords> {
+        let records_others = |part: &BalancerPart| {
+            let is_changing = !part.settings.drains.is_empty()
+                || self.node_maps.site.detours.contains_key(&part.policy.uid);
+            part.balances
+                && is_changing
+                && part.targets.iter().any(|one| part.settings.agents.binary_search(&one.backend).is_err())
+        };
+        self.current.as_ref().filter(|current| !current.plan.balancers.parts.iter().any(records_others))?;
+        Some(ConnectionRecords {
+            seed: self.state.limit_seed,
+            connections: self.pinned.on_demand(SharedMap::Connections)?,
+            handshakes: self.pinned.on_demand(SharedMap::Handshakes)?,
+        })
     }
 
     /// Fails on a kernel without AF_XDP.
