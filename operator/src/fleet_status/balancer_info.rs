@@ -5,7 +5,7 @@ use std::net::IpAddr;
 
 use sluice_balance::Drains;
 use sluice_crds::BackendHealth;
-use sluice_policy::Balancer;
+use sluice_policy::{Balancer, Tunnel};
 use sluice_status::{Announcers, BackendInfo, BalancerInfo, NodeRegistry};
 
 use super::backend_health::{HealthVotes, unserved};
@@ -49,31 +49,45 @@ pub fn balancer_info(
             info(backend.address, deadlines.remove(&backend.address).filter(|_| backend.weight == 0))
         })
         .collect();
-    let has_no_endpoints = fleet_plan.snapshot.facts_of(balancer).is_empty;
+    let facts = fleet_plan.snapshot.facts_of(balancer);
     let mut weighted = balancer.backends.iter().filter(|backend| backend.weight > 0);
     let is_proxy_down = weighted.all(|backend| proxy_failures.contains_key(&backend.address));
     // A node that cannot use the tunnel hands a Service's packets to its own kube-proxy, or leaves the VIP to other nodes.
     let needs_tunnel = !is_service || balancer.health_check.is_some();
     // A load balancer that was refused its addresses must not show the announcements of their owner.
     let vips = if fleet_plan.rings.contains_key(uid) { &balancer.addresses[..] } else { &[] };
+    let lacks_tunnel = !needs_tunnel && votes.failing_in_use(balancer).is_some();
+    let needs_pod = facts.health_port != 0 && (lacks_tunnel || balancer.options.tunnel == Tunnel::None);
+    let announcing = announcers.nodes(vips);
     BalancerInfo {
+        stranded: announcing
+            .iter()
+            .find(|(_, node)| needs_pod && !is_backend(balancer, fleet_plan, node))
+            .cloned(),
         ports: balancer.ports.iter().map(|port| port.name.clone()).collect(),
         backends,
         removed: deadlines.into_iter().map(|(address, deadline)| info(address, Some(deadline))).collect(),
         checked: balancer.is_checked(),
         unserved: fleet_plan.rings.get(uid).map(unserved).unwrap_or_default(),
-        empty_service: balancer.options.service.clone().filter(|_| has_no_endpoints),
+        empty_service: balancer.options.service.clone().filter(|_| facts.is_empty),
         failing: votes.failing_in_use(balancer).filter(|_| needs_tunnel),
         awaits_tunnel_check: !needs_tunnel && votes.awaits_first_check(uid),
-        lacks_tunnel: !needs_tunnel && votes.failing_in_use(balancer).is_some(),
+        lacks_tunnel,
         proxy_failure: proxy_failures.values().next().filter(|_| is_proxy_down).cloned(),
-        announcers: announcers.nodes(vips),
+        announcers: announcing,
         conflict: announcers.conflict(vips),
         unannounced: vips
             .iter()
             .filter(|vip| announcers.nodes(&[**vip]).is_empty())
             .find_map(|vip| announcers.bgp.unannounced(*vip, &fleet_plan.snapshot.bgp_peers)),
     }
+}
+
+fn is_backend(balancer: &Balancer, fleet_plan: &FleetPlan, node: &String) -> bool {
+    let weighted = balancer.backends.iter().filter(|backend| backend.weight > 0);
+    weighted
+        .filter_map(|backend| fleet_plan.snapshot.backend_nodes.get(&backend.address))
+        .any(|nodes| nodes.contains(node))
 }
 
 /// Returns the time at which each draining backend loses its last slot.

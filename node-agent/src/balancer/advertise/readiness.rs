@@ -88,9 +88,9 @@ fn own_fitness(part: &BalancerPart, state: &BalancerState, planned: &BTreeSet<Ip
 }
 
 impl Readiness {
-    /// A VIP with several ports is ready if one port has a backend.
+    /// A VIP is ready if one of its load balancers has a backend. A node that cannot serve all of them is its last resort.
     pub fn of(view: &NodeView, backends: &Backends<'_>) -> Readiness {
-        let mut best = BTreeMap::new();
+        let (mut best, mut incomplete) = (BTreeMap::new(), BTreeSet::new());
         for part in
             view.plan.balancers.parts.iter().filter(|part| !balancing_interfaces(view, part).is_empty())
         {
@@ -101,14 +101,16 @@ impl Readiness {
                 planned.entry(vip.address).or_default().insert(target.backend);
             }
             for (vip, planned) in planned {
-                let fitness = best.entry(vip).or_insert(Fitness::Unfit);
-                *fitness = backends.fitness(part, &planned).max(*fitness);
+                let (own, fitness) =
+                    (backends.fitness(part, &planned), best.entry(vip).or_insert(Fitness::Unfit));
+                *fitness = own.max(*fitness);
+                incomplete.extend((own <= Fitness::LastResort && !part.service.is_empty).then_some(vip));
             }
         }
         let with = |wanted: Fitness| -> BTreeSet<IpAddr> {
             best.iter().filter(|(_, fitness)| **fitness == wanted).map(|(vip, _)| *vip).collect()
         };
-        let last_resort = with(Fitness::LastResort);
+        let last_resort = &with(Fitness::LastResort) | &(&with(Fitness::Fit) & &incomplete);
         Readiness { ready: &with(Fitness::Fit) | &last_resort, last_resort, unknown: with(Fitness::Unknown) }
     }
 
@@ -209,5 +211,14 @@ mod tests {
         let state = BalancerState { backends, proxy: Proxy::Open, ..BalancerState::default() };
         let backends = Backends { has_path: &|_| Some(false), assessment: &[(String::new(), state)].into() };
         assert_eq!(Readiness::of(&view, &backends).serving(&BTreeSet::new()), BTreeSet::new());
+    }
+
+    #[test]
+    fn a_node_that_serves_only_one_load_balancer_of_a_vip_is_its_last_resort() {
+        let mut shared = view(|_| ());
+        let unserved = view(|part| part.targets[0].healthy = false).plan.balancers.parts[0].clone();
+        std::sync::Arc::make_mut(&mut shared.plan).balancers.parts.push(unserved);
+        let backends = Backends { has_path: &|_| Some(true), assessment: &Assessment::new() };
+        assert_eq!(Readiness::of(&shared, &backends).last_resort, [ip(VIP)].into());
     }
 }

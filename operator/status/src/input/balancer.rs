@@ -31,6 +31,8 @@ pub struct BalancerInfo {
     pub announcers: Vec<(IpAddr, String)>,
     /// Describes a VIP that is not free on the LAN.
     pub conflict: Option<String>,
+    /// A VIP and its announcing node, which has neither a pod of this Local Service nor a tunnel to one.
+    pub stranded: Option<(IpAddr, String)>,
     /// Describes a VIP that is meant for a BGP peer and that no node announces.
     pub unannounced: Option<String>,
 }

@@ -212,6 +212,13 @@ fn readiness(input: &StatusInput, state: &NodeCounts) -> (bool, &'static str, St
     if input.balancer().is_some_and(|balancer| balancer.awaits_tunnel_check) {
         return (false, reason::PENDING, format!("{programmed}; the nodes are checking the tunnel"));
     }
+    if let Some((vip, node)) = input.balancer().and_then(|balancer| balancer.stranded.as_ref()) {
+        let message = format!(
+            "node {node} announces {vip} and has neither a ready pod nor a tunnel to one: if Services share this address, run their \
+             pods on one node or set externalTrafficPolicy: Cluster"
+        );
+        return (false, reason::NO_HEALTHY_BACKENDS, message);
+    }
     if let Some(message) = input.balancer().and_then(|balancer| balancer.unannounced.clone()) {
         return (false, reason::NOT_ANNOUNCED, message);
     }
