@@ -24,7 +24,8 @@ jobs:
         directory: [dist, dist-arm64]
     env:
       RELEASE_TAG: ${{ github.ref_type == 'tag' && github.ref_name || '' }}
-      REGISTRY: ${{ vars.REGISTRY || 'localhost' }}
+      # The images of both architectures have the same names, so each needs its own path.
+      REGISTRY: ${{ vars.REGISTRY || 'localhost' }}${{ matrix.directory == 'dist-arm64' && '/arm64' || '' }}
     steps:
     - uses: actions/checkout@v4
       with: {fetch-depth: 0, persist-credentials: false}
