@@ -1,7 +1,7 @@
 //! Tests DDoS protection for a VIP whose backends are other nodes than its load balancer.
 
 use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use serde_json::json;
 use sluice_e2e::harness::netns::mac;
@@ -15,6 +15,8 @@ use super::lan::{Lan, VIPS, backends, v4};
 const PORT: u16 = 7000;
 const CLIENT: (Ipv4Addr, u16) = (Ipv4Addr::new(198, 51, 100, 2), 40_000);
 const WANTED: u64 = 300;
+/// The detector takes the traffic in a node's first 3 s of samples as usual.
+const WARM_UP: Duration = Duration::from_secs(4);
 
 #[test]
 fn the_backends_drop_a_flood_and_get_the_wanted_flows_that_match_it() {
@@ -28,9 +30,10 @@ fn the_backends_drop_a_flood_and_get_the_wanted_flows_that_match_it() {
     let _servers = [2, 3].map(|number| lan.serve(number, "0.0.0.0", 80));
     [2, 3].into_iter().for_each(|number| lan.wait_served(VIPS[0], 80, number));
     let baseline = format!("sluice_protection_baseline_samples{{protection=\"{PROTECTION}\"}}");
+    let begun = Instant::now();
     lan.wait_until("a baseline", || {
         (0..10).for_each(|_| _ = lan.ask(VIPS[0], 80, 10));
-        lan.fleet.metric(&baseline).unwrap() > 1_000
+        lan.fleet.metric(&baseline).unwrap() > 1_000 && begun.elapsed() > WARM_UP
     });
 
     let vip = SocketAddr::new(VIPS[0].parse().unwrap(), PORT);
