@@ -4,11 +4,12 @@ use std::fs::File;
 use std::path::PathBuf;
 use std::process::Command;
 use std::thread::{self, JoinHandle};
+use std::time::Duration;
 
 use anyhow::{Context, bail};
 use nix::sched::{CloneFlags, setns};
 
-use crate::harness::process::run;
+use crate::harness::process::{eventually, run};
 
 /// A named namespace that goes with this value.
 #[derive(Debug)]
@@ -61,6 +62,13 @@ impl Netns {
             bail!("sysctl {key}={value} in {}: {status}", self.name);
         }
         Ok(())
+    }
+
+    /// Waits until duplicate address detection has ended. Until then, the kernel cannot resolve IPv6 neighbours for forwarded
+    /// packets or for replies from a VIP.
+    pub fn wait_for_link_local(&self, interface: &str) -> anyhow::Result<()> {
+        let usable = || self.ip(&["-6", "addr", "show", "dev", interface, "scope", "link", "-tentative"]);
+        eventually(Duration::from_secs(30), || Ok(usable()?.contains("inet6").then_some(())))
     }
 
     /// Runs `work` on a thread of its own inside the namespace.

@@ -72,6 +72,8 @@ impl Lan {
         (0..roles.len())
             .filter(|edge| !roles[*edge].is_empty())
             .for_each(|edge| fleet.start_agent(edge).unwrap());
+        fleet.hub.wait_for_link_local("wan").unwrap();
+        fleet.edges.iter().for_each(|edge| edge.netns.wait_for_link_local("eth0").unwrap());
         Lan { fleet, client, _directory: directory }
     }
 
