@@ -122,7 +122,7 @@ pub use rollout::{
     Hold, MAX_STEPS, NodeShare, Ratio, Rollout, RolloutGates, RolloutPhase, RolloutStatus, RolloutStep,
 };
 pub use rule::{FilterRule, LaterFragments, RuleAction};
-pub use selector::LabelSelector;
+pub use selector::{LabelSelector, LabelSelectorRequirement};
 pub use steering::{
     Fallback, MAX_QUEUE, MAX_QUEUE_BYTES, MAX_STEERING_RULES, MIN_QUEUE_BYTES, QueueRange, Redirect, Shape,
     SteeringProtocol, SteeringRule,

@@ -2,7 +2,7 @@
 
 use schemars::{Schema, SchemaGenerator, json_schema};
 
-pub use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
+pub use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, LabelSelectorRequirement};
 
 pub(crate) fn node_selector_schema(_: &mut SchemaGenerator) -> Schema {
     selector_schema("Selects nodes by label. All requirements must match. Default: every node.")

@@ -1,6 +1,6 @@
 //! Node and interface selection.
 
-use sluice_crds::{InterfaceSelector, LabelSelector, MAX_ENTRIES};
+use sluice_crds::{InterfaceSelector, LabelSelector, LabelSelectorRequirement, MAX_ENTRIES};
 use sluice_policy::{Interfaces, NodeSelector, Requirement};
 
 use crate::error::Validator;
@@ -68,5 +68,32 @@ pub(crate) fn interfaces(found: &InterfaceSelector, validator: &mut Validator) -
         names: found.names.iter().map(|name| name.as_str().to_owned()).collect(),
         patterns: found.patterns.iter().map(|pattern| pattern.as_str().to_owned()).collect(),
         default_route: found.default_route,
+    }
+}
+
+/// Converts a validated selector back to the API's type. Returns `None` if it selects everything.
+pub fn label_selector(nodes: &NodeSelector) -> Option<LabelSelector> {
+    let expression = |requirement: &Requirement| {
+        let (key, operator, values) = match requirement.clone() {
+            Requirement::In { key, values } => (key, "In", Some(values)),
+            Requirement::NotIn { key, values } => (key, "NotIn", Some(values)),
+            Requirement::Exists { key } => (key, "Exists", None),
+            Requirement::DoesNotExist { key } => (key, "DoesNotExist", None),
+        };
+        LabelSelectorRequirement { key, operator: operator.to_owned(), values }
+    };
+    (*nodes != NodeSelector::default()).then(|| LabelSelector {
+        match_labels: Some(nodes.match_labels.clone()).filter(|labels| !labels.is_empty()),
+        match_expressions: (!nodes.requirements.is_empty())
+            .then(|| nodes.requirements.iter().map(expression).collect()),
+    })
+}
+
+/// Converts validated interfaces back to the API's type.
+pub fn interface_selector(Interfaces { names, patterns, default_route }: &Interfaces) -> InterfaceSelector {
+    InterfaceSelector {
+        names: names.iter().map(|name| name.as_str().into()).collect(),
+        patterns: patterns.iter().map(|pattern| pattern.as_str().into()).collect(),
+        default_route: *default_route,
     }
 }

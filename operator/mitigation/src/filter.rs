@@ -3,14 +3,13 @@
 use std::collections::BTreeSet;
 
 use ipnet::IpNet;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelectorRequirement;
-use sluice_admit::{ValidationError, admit_filter};
+use sluice_admit::{ValidationError, admit_filter, interface_selector, label_selector};
 use sluice_crds::{
-    AddressMatch, Cidr, FilterRule, InterfaceSelector, Kind, LabelSelector, MAX_ENTRIES, Match,
-    MitigationPhase, RuleAction, XdpFilter, XdpFilterSpec,
+    AddressMatch, Cidr, FilterRule, Kind, MAX_ENTRIES, Match, MitigationPhase, RuleAction, XdpFilter,
+    XdpFilterSpec,
 };
 use sluice_mine::Pattern;
-use sluice_policy::{Action, Defence, Filter, Interfaces, Mode, NodeSelector, Protection, Requirement, Rule};
+use sluice_policy::{Action, Defence, Filter, Mode, Protection, Rule};
 
 use crate::record::Mitigation;
 
@@ -100,30 +99,5 @@ fn rule(name: String, action: RuleAction, matches: Match) -> FilterRule {
         later_fragments: None,
         matches,
         empty_fields: Default::default(),
-    }
-}
-
-fn label_selector(nodes: &NodeSelector) -> Option<LabelSelector> {
-    let expression = |requirement: &Requirement| {
-        let (key, operator, values) = match requirement.clone() {
-            Requirement::In { key, values } => (key, "In", Some(values)),
-            Requirement::NotIn { key, values } => (key, "NotIn", Some(values)),
-            Requirement::Exists { key } => (key, "Exists", None),
-            Requirement::DoesNotExist { key } => (key, "DoesNotExist", None),
-        };
-        LabelSelectorRequirement { key, operator: operator.to_owned(), values }
-    };
-    (*nodes != NodeSelector::default()).then(|| LabelSelector {
-        match_labels: Some(nodes.match_labels.clone()).filter(|labels| !labels.is_empty()),
-        match_expressions: (!nodes.requirements.is_empty())
-            .then(|| nodes.requirements.iter().map(expression).collect()),
-    })
-}
-
-fn interface_selector(Interfaces { names, patterns, default_route }: &Interfaces) -> InterfaceSelector {
-    InterfaceSelector {
-        names: names.iter().map(|name| name.as_str().into()).collect(),
-        patterns: patterns.iter().map(|pattern| pattern.as_str().into()).collect(),
-        default_route: *default_route,
     }
 }
