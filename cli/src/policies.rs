@@ -14,7 +14,7 @@ use sluice_crds::printable;
 use sluice_index::{IndexEntry, ObjectKey, Policy, check_never_drop_sets, check_sets};
 use sluice_lint::{Warning, empty_field_warnings};
 use sluice_plan::Fleet;
-use sluice_policy::{Balancer, CLUSTER, Filter, ListRef, Protection};
+use sluice_policy::{AddressPool, Balancer, CLUSTER, Filter, ListRef, Protection};
 use sluice_sets::ListState;
 use sluice_source::directory::{Directory, Document, FLEET_FILE, Lists, parse_documents, parse_fleet};
 
@@ -31,6 +31,7 @@ pub struct Policies {
     pub sets: BTreeMap<String, AddressSet>,
     /// These are validated, and decide no packet until a flood is detected.
     pub protections: Vec<Protection>,
+    pub pools: Vec<AddressPool>,
     pub fleet: Fleet,
     /// Warnings that the validated policies above cannot yield, each with the name of its object.
     pub warnings: Vec<(String, Warning)>,
@@ -65,6 +66,7 @@ pub fn read(args: &PolicyFiles) -> anyhow::Result<Policies> {
                 Some(Policy::Balancer(balancer)) => policies.balancers.push(balancer),
                 Some(Policy::Set(definition)) => sets.add(definition, &lists),
                 Some(Policy::Protection(protection)) => policies.protections.push(protection),
+                Some(Policy::AddressPool(pool)) => policies.pools.push(pool),
                 Some(Policy::BgpPeer(_)) | None => {}
             }
         }
@@ -113,6 +115,9 @@ fn name_warnings(policy: &Policy) -> Vec<Warning> {
         Policy::Filter(_) => return Vec::new(),
         Policy::Balancer(balancer) => sluice_lint::interface_name_warnings(&balancer.interfaces),
         Policy::Protection(protection) => sluice_lint::interface_name_warnings(&protection.interfaces),
+        Policy::AddressPool(pool) => {
+            pool.interfaces.iter().flat_map(sluice_lint::interface_name_warnings).collect()
+        }
         Policy::Set(_) | Policy::BgpPeer(_) => Vec::new(),
     };
     warnings.extend(sluice_lint::object_name_warning(policy.object()));

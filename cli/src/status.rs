@@ -43,6 +43,7 @@ fn print_tables(found: &ListPoliciesResponse, wide: bool) -> anyhow::Result<()> 
             Kind::XdpBgpPeer => {
                 (["BGP PEER", "SESSIONS", "READY", "REASON"].map(Head::Text).into(), peer_cells)
             }
+            Kind::XdpAddressPool => (["POOL", "USAGE", "READY", "REASON"].map(Head::Text).into(), pool_cells),
             Kind::XdpNode => continue,
         };
         let mut policies = found.policies.iter().filter(|policy| policy.kind == kind.name()).peekable();
@@ -132,6 +133,15 @@ fn protection_cells(mut cells: Vec<Cell>, policy: &PolicyStatus, wide: bool) -> 
 fn peer_cells(mut cells: Vec<Cell>, policy: &PolicyStatus, _wide: bool) -> Vec<Cell> {
     let sessions = Cell::new(format!("{}/{}", policy.programmed, policy.desired));
     cells.extend([sessions, ready(policy), Cell::new(&policy.reason)]);
+    cells
+}
+
+fn pool_cells(mut cells: Vec<Cell>, policy: &PolicyStatus, _wide: bool) -> Vec<Cell> {
+    let usage = policy
+        .usage
+        .iter()
+        .map(|one| format!("{}: {} used, {} free", one.family, one.assigned, one.available));
+    cells.extend([Cell::new(usage.collect::<Vec<_>>().join("; ")), ready(policy), Cell::new(&policy.reason)]);
     cells
 }
 
@@ -275,6 +285,10 @@ fn structured_policy(policy: &PolicyStatus) -> Value {
     });
     if policy.kind == Kind::XdpProtection.name() {
         value["activeMitigations"] = policy.active_mitigations.into();
+    }
+    for usage in &policy.usage {
+        value[usage.family.to_lowercase()] =
+            json!({"assigned": usage.assigned, "available": usage.available});
     }
     if policy.kind == Kind::XdpBgpPeer.name() {
         value["sessions"] = policy.sessions.iter().map(bgp::structured).collect();

@@ -201,7 +201,7 @@ spec:
                     additionalProperties:
                       maxLength: 63
                       type: string
-                    description: Labels that a node must have, with exactly these values.
+                    description: Labels that must be present, with exactly these values.
                     maxProperties: 16
                     type: object
                 type: object

@@ -10,6 +10,8 @@ use crate::{Cidr, Condition, Duration, IpAddress, LabelSelector, MAX_ENTRIES, No
 
 /// Upper limit of `communities`, which keeps room for routes in each UPDATE message.
 pub const MAX_COMMUNITIES: usize = 32;
+/// Upper limit of the peers that another object names.
+pub const MAX_PEER_NAMES: usize = 16;
 /// The number of sessions that a status lists.
 pub const MAX_STATUS_SESSIONS: usize = 100;
 

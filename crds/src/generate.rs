@@ -7,7 +7,8 @@ use kube::CustomResourceExt;
 use serde_json::{Map, Value, json};
 
 use crate::{
-    Kind, XdpAddressSet, XdpBgpPeer, XdpFilter, XdpLoadBalancer, XdpMitigation, XdpNode, XdpProtection,
+    Kind, XdpAddressPool, XdpAddressSet, XdpBgpPeer, XdpFilter, XdpLoadBalancer, XdpMitigation, XdpNode,
+    XdpProtection,
 };
 
 /// The definition of a kind, tidied and with its keys in order, so that equal types give equal bytes.
@@ -19,6 +20,7 @@ pub fn definition(kind: Kind) -> Value {
         Kind::XdpProtection => XdpProtection::crd(),
         Kind::XdpMitigation => XdpMitigation::crd(),
         Kind::XdpBgpPeer => XdpBgpPeer::crd(),
+        Kind::XdpAddressPool => XdpAddressPool::crd(),
         Kind::XdpNode => XdpNode::crd(),
     };
     let mut value = serde_json::to_value(crd).expect("a definition is plain JSON");

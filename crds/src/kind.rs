@@ -24,6 +24,7 @@ pub enum Kind {
     XdpMitigation,
     XdpNode,
     XdpBgpPeer,
+    XdpAddressPool,
 }
 
 impl Kind {
@@ -44,6 +45,7 @@ impl Kind {
             Kind::XdpMitigation => "XdpMitigation",
             Kind::XdpNode => "XdpNode",
             Kind::XdpBgpPeer => "XdpBgpPeer",
+            Kind::XdpAddressPool => "XdpAddressPool",
         }
     }
 
@@ -57,6 +59,7 @@ impl Kind {
             Kind::XdpMitigation => "xdpmitigations",
             Kind::XdpNode => "xdpnodes",
             Kind::XdpBgpPeer => "xdpbgppeers",
+            Kind::XdpAddressPool => "xdpaddresspools",
         }
     }
 
@@ -67,6 +70,7 @@ impl Kind {
             | Kind::XdpAddressSet
             | Kind::XdpProtection
             | Kind::XdpBgpPeer
+            | Kind::XdpAddressPool
             | Kind::XdpMitigation
             | Kind::XdpNode => false,
         }
@@ -79,7 +83,8 @@ impl Kind {
             | Kind::XdpLoadBalancer
             | Kind::XdpAddressSet
             | Kind::XdpProtection
-            | Kind::XdpBgpPeer => true,
+            | Kind::XdpBgpPeer
+            | Kind::XdpAddressPool => true,
             Kind::XdpMitigation | Kind::XdpNode => false,
         }
     }
@@ -87,7 +92,11 @@ impl Kind {
     /// Whether deleting such an object changes what happens to packets. The mass-deletion guard counts these separately.
     pub const fn guards_mass_deletion(self) -> bool {
         match self {
-            Kind::XdpFilter | Kind::XdpLoadBalancer | Kind::XdpProtection | Kind::XdpBgpPeer => true,
+            Kind::XdpFilter
+            | Kind::XdpLoadBalancer
+            | Kind::XdpProtection
+            | Kind::XdpBgpPeer
+            | Kind::XdpAddressPool => true,
             Kind::XdpAddressSet | Kind::XdpMitigation | Kind::XdpNode => false,
         }
     }
@@ -100,6 +109,7 @@ impl Kind {
             | Kind::XdpLoadBalancer
             | Kind::XdpProtection
             | Kind::XdpBgpPeer
+            | Kind::XdpAddressPool
             | Kind::XdpMitigation
             | Kind::XdpNode => false,
         }
@@ -109,7 +119,7 @@ impl Kind {
     pub const fn is_in_first_release(self) -> bool {
         match self {
             Kind::XdpFilter | Kind::XdpLoadBalancer | Kind::XdpAddressSet | Kind::XdpNode => true,
-            Kind::XdpProtection | Kind::XdpBgpPeer | Kind::XdpMitigation => false,
+            Kind::XdpProtection | Kind::XdpBgpPeer | Kind::XdpAddressPool | Kind::XdpMitigation => false,
         }
     }
 }

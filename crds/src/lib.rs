@@ -13,6 +13,7 @@
     reason = "printer columns share a type, a path's field or a priority"
 )]
 
+mod address_pool;
 mod address_set;
 mod address_set_status;
 mod backends;
@@ -53,6 +54,9 @@ mod steering;
 mod text;
 mod unknown;
 
+pub use address_pool::{
+    MAX_POOL_ENTRIES, PoolBgp, PoolUsage, XdpAddressPool, XdpAddressPoolSpec, XdpAddressPoolStatus,
+};
 pub use address_set::{
     ColumnName, ConfigMapList, CountryCode, ListFile, MAX_SET_COLUMNS, MAX_SET_CONFIG_MAPS,
     MAX_SET_COUNTRIES, MAX_SET_ENTRIES, MAX_SET_EXCEPT, MAX_SET_FEEDS, MAX_SET_FILES, MAX_SET_NAMES,
@@ -64,8 +68,8 @@ pub use balancer_status::{
     AnnouncementStatus, BackendHealth, BackendStatus, MAX_STATUS_BACKENDS, PortStatus, XdpLoadBalancerStatus,
 };
 pub use bgp_peer::{
-    Bfd, BgpSessionStatus, GracefulRestart, MAX_COMMUNITIES, MAX_STATUS_SESSIONS, PasswordSecret, XdpBgpPeer,
-    XdpBgpPeerSpec, XdpBgpPeerStatus,
+    Bfd, BgpSessionStatus, GracefulRestart, MAX_COMMUNITIES, MAX_PEER_NAMES, MAX_STATUS_SESSIONS,
+    PasswordSecret, XdpBgpPeer, XdpBgpPeerSpec, XdpBgpPeerStatus,
 };
 pub use cidr::{Cidr, IpAddress, PrefixOrSet};
 pub use condition::{Condition, MAX_CONDITIONS, condition_type, reason};
@@ -122,7 +126,7 @@ pub use rollout::{
     Hold, MAX_STEPS, NodeShare, Ratio, Rollout, RolloutGates, RolloutPhase, RolloutStatus, RolloutStep,
 };
 pub use rule::{FilterRule, LaterFragments, RuleAction};
-pub use selector::{LabelSelector, LabelSelectorRequirement};
+pub use selector::{LabelSelector, LabelSelectorRequirement, MAX_SELECTORS};
 pub use steering::{
     Fallback, MAX_QUEUE, MAX_QUEUE_BYTES, MAX_STEERING_RULES, MIN_QUEUE_BYTES, QueueRange, Redirect, Shape,
     SteeringProtocol, SteeringRule,

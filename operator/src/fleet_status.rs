@@ -7,6 +7,7 @@ pub mod counters;
 pub mod diagnose;
 pub mod expected;
 mod object_input;
+mod pool_info;
 pub mod rollout_progress;
 pub mod service_reports;
 
@@ -17,7 +18,7 @@ use std::time::Duration;
 use sluice_crds::Kind;
 use sluice_index::{Index, ObjectKey, Problem};
 use sluice_plan::{Epoch, Hash};
-use sluice_policy::{Balancer, Protection};
+use sluice_policy::{AddressPool, Balancer, Protection};
 use sluice_rollout::NodeObservation;
 use sluice_status::{
     Announcers, Counters, Detail, NodeCounts, NodeRegistry, NodeState, StatusInput, count_nodes,
@@ -63,6 +64,9 @@ pub struct FleetStatus {
     pub without_agent: BTreeSet<String>,
     /// The version of each balancer that has its addresses.
     pub balancers: Vec<Arc<Balancer>>,
+    pub pools: Vec<AddressPool>,
+    /// The [`sluice_index::Desired::pools_version`] from which `pools` were derived.
+    pub pools_version: Hash,
     pub node_class: BTreeMap<String, String>,
     /// By class, the plan that each of its nodes is to hold.
     pub(crate) class_plans: BTreeMap<String, Hash>,
@@ -166,13 +170,18 @@ pub fn build(
             .cloned()
             .collect(),
         balancers: fleet_plan.snapshot.balancers.clone(),
+        pools: fleet_plan.snapshot.pools.clone(),
+        pools_version: index.desired().pools_version(),
         node_class: fleet_plan
             .node_class
             .iter()
             .map(|(node, class)| (node.clone(), class.0.clone()))
             .collect(),
         class_plans: fleet_plan.hashes.iter().map(|(class, hash)| (class.0.clone(), *hash)).collect(),
-        problems: problems(index).chain(ahead.iter().map(lost)).collect(),
+        problems: problems(index)
+            .chain(pool_info::retired(&fleet_plan.snapshot))
+            .chain(ahead.iter().map(lost))
+            .collect(),
         ssh_note: expected.ssh_note,
         ahead: ahead.clone(),
         counter_names,

@@ -3,6 +3,7 @@
 //! It runs on the leader and stores nothing of its own: the Services' statuses and the generated balancers record the allocations.
 //! `decide` is a pure function from the cluster's state to the wanted state, and `writer` sends the difference to the API server.
 
+mod allocate;
 mod backoff;
 mod decide;
 mod ledger;
@@ -19,19 +20,19 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ipnet::IpNet;
 use k8s_openapi::api::core::v1::Service;
 use kube::{Client, ResourceExt};
-use sluice_admit::Taken;
+use sluice_admit::{Taken, interface_selector, label_selector, pools_of};
 use sluice_crds::XdpLoadBalancer;
 use sluice_index::{Desired, ServiceKey};
-use sluice_plan::{AddressPool, Fleet};
-use sluice_policy::Balancer;
+use sluice_plan::Fleet;
+use sluice_policy::{AddressPool, Balancer};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 
 use crate::args::ServiceArgs;
 use crate::fleet_status::FleetStatus;
+use ledger::addresses_of;
 use writer::Writer;
 
 /// The pause after each pass, which combines a burst of changes into one pass.
@@ -81,8 +82,11 @@ impl ServiceController {
                 retry_at = writer.write(decisions).await;
             }
             sleep_until(next_pass.max(Instant::now() + PAUSE)).await;
-            let is_other =
-                |new: &Arc<FleetStatus>| new.is_leader != fleet.is_leader || new.balancers != fleet.balancers;
+            let is_other = |new: &Arc<FleetStatus>| {
+                new.is_leader != fleet.is_leader
+                    || new.balancers != fleet.balancers
+                    || (new.pools_version, &new.pools) != (fleet.pools_version, &fleet.pools)
+            };
             tokio::select! {
                 Ok(()) = desired.changed() => {}
                 true = async { fleet_status.wait_for(is_other).await.is_ok() } => {}
@@ -94,30 +98,41 @@ impl ServiceController {
 }
 
 impl<'a> Cluster<'a> {
-    /// Returns `None` until the Services and the balancers are known.
+    /// Returns `None` until the Services and the balancers are known, and while the pools are older than `desired`.
     fn read(settings: &'a ServiceArgs, desired: &'a Desired, status: &'a FleetStatus) -> Option<Cluster<'a>> {
-        let is_complete = desired.synced && !desired.partial && status.is_leader;
+        let is_complete = desired.synced
+            && !desired.partial
+            && status.is_leader
+            && status.pools_version == desired.pools_version();
         let fleet = desired.fleet.as_ref().filter(|_| is_complete)?;
         Some(Cluster {
             settings,
             services: desired.service_objects.as_ref()?,
             balancers: desired.objects.values().filter_map(|object| object.balancer()).collect(),
             enforced: &status.balancers,
-            pools: &fleet.address_pools,
+            pools: &status.pools,
             taken: taken(fleet, desired, status),
         })
+    }
+
+    /// Sets the nodes and interfaces of a generated balancer. The pool of its first address has precedence.
+    fn place(&self, balancer: &mut XdpLoadBalancer) {
+        let (namespace, addresses) = (balancer.namespace().unwrap_or_default(), addresses_of(balancer));
+        let pools = || {
+            addresses.iter().flat_map(|vip| pools_of(self.pools, &namespace).filter(|pool| pool.holds(*vip)))
+        };
+        let (nodes, interfaces) =
+            (pools().find_map(|pool| pool.nodes.as_ref()), pools().find_map(|pool| pool.interfaces.as_ref()));
+        balancer.spec.node_selector =
+            nodes.map_or_else(|| Some(self.settings.node_selector()), label_selector);
+        balancer.spec.interfaces = interfaces.map_or_else(|| self.settings.interfaces(), interface_selector);
     }
 }
 
 fn taken(fleet: &Fleet, desired: &Desired, status: &FleetStatus) -> Taken {
-    let prefixes = fleet.address_pools.iter().flat_map(|pool| &pool.prefixes);
-    let prefixes: Vec<IpNet> = prefixes.filter_map(|text| text.parse().ok()).collect();
-    if prefixes.is_empty() {
-        return Taken::new();
-    }
     let mut taken = Taken::new();
     let mut add = |address: IpAddr, kind: &str, name: &str| {
-        if prefixes.iter().any(|prefix| prefix.contains(&address)) {
+        if status.pools.iter().any(|pool| pool.holds(address)) {
             taken.insert(address, format!("{kind}{name}"));
         }
     };

@@ -13,7 +13,7 @@ metadata:
 rules:
 # Read the policies.
 - apiGroups: [sluice.dev]
-  resources: [xdpfilters, xdploadbalancers, xdpaddresssets, xdpprotections, xdpbgppeers]
+  resources: [xdpfilters, xdploadbalancers, xdpaddresssets, xdpprotections, xdpbgppeers, xdpaddresspools]
   verbs: [list, watch]
 # The operator generates an XdpLoadBalancer for each Service that it serves.
 - apiGroups: [sluice.dev]
@@ -21,7 +21,7 @@ rules:
   verbs: [create, update, delete]
 # The policies' status, by server-side apply.
 - apiGroups: [sluice.dev]
-  resources: [xdpfilters/status, xdploadbalancers/status, xdpaddresssets/status, xdpprotections/status, xdpbgppeers/status, xdpmitigations/status, xdpnodes/status]
+  resources: [xdpfilters/status, xdploadbalancers/status, xdpaddresssets/status, xdpprotections/status, xdpbgppeers/status, xdpaddresspools/status, xdpmitigations/status, xdpnodes/status]
   verbs: [patch]
 # An XdpNode is made when a node's agent first reports (apply needs create too), and goes with the node. A replica that
 # comes to decide reads what is written of all nodes, and writes what is true no more.
@@ -58,12 +58,10 @@ rules:
 - apiGroups: [discovery.k8s.io]
   resources: [endpointslices]
   verbs: [list, watch]
-{{- if .Values.fleet.addressPools }}
-# Pods' addresses, which none may take either. Without address pools none may take any, and pods are not watched.
+# The addresses of pods, which no XdpLoadBalancer may take, and the labels by which pools select namespaces.
 - apiGroups: [""]
-  resources: [pods]
+  resources: [pods, namespaces]
   verbs: [list, watch]
-{{- end }}
 # An agent's token, reviewed once before it gets its certificate; the token of a user of the CLI.
 - apiGroups: [authentication.k8s.io]
   resources: [tokenreviews]

@@ -62,10 +62,10 @@ metadata:
 rules:
 # The final statuses, which say which nodes were detached.
 - apiGroups: [sluice.dev]
-  resources: [xdpfilters, xdploadbalancers, xdpaddresssets, xdpprotections, xdpbgppeers, xdpmitigations, xdpnodes]
+  resources: [xdpfilters, xdploadbalancers, xdpaddresssets, xdpprotections, xdpbgppeers, xdpaddresspools, xdpmitigations, xdpnodes]
   verbs: [list]
 - apiGroups: [sluice.dev]
-  resources: [xdpfilters/status, xdploadbalancers/status, xdpaddresssets/status, xdpprotections/status, xdpbgppeers/status, xdpmitigations/status, xdpnodes/status]
+  resources: [xdpfilters/status, xdploadbalancers/status, xdpaddresssets/status, xdpprotections/status, xdpbgppeers/status, xdpaddresspools/status, xdpmitigations/status, xdpnodes/status]
   verbs: [patch]
 ---
 apiVersion: rbac.authorization.k8s.io/v1

@@ -10,7 +10,7 @@ metadata:
 rules:
 # The operator shows its caller what this lets the caller list.
 - apiGroups: [sluice.dev]
-  resources: [xdpfilters, xdploadbalancers, xdpaddresssets, xdpprotections, xdpbgppeers, xdpmitigations, xdpnodes]
+  resources: [xdpfilters, xdploadbalancers, xdpaddresssets, xdpprotections, xdpbgppeers, xdpaddresspools, xdpmitigations, xdpnodes]
   verbs: [get, list, watch]
 ---
 # Captures show payloads, so no built-in role includes this one.

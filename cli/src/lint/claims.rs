@@ -1,18 +1,26 @@
 //! Warns about load balancers that the operator would deny their addresses.
 
+use ipnet::IpNet;
 use sluice_admit::{Claim, Taken, grant_claims};
 use sluice_lint::{Reason, Warning};
-use sluice_plan::AddressPool;
+use sluice_policy::AddressPool;
 
 use crate::policies::Policies;
 
-/// Checks the address pools only if the fleet configuration has some, because lint often runs without that file.
+/// Checks the address pools only if the files have some, because lint often runs without them. Namespace selectors count as matching.
 pub fn warnings(policies: &Policies) -> Vec<(String, Warning)> {
-    let everything =
-        [AddressPool { prefixes: vec!["0.0.0.0/0".into(), "::/0".into()], ..AddressPool::default() }];
-    let pools = &policies.fleet.address_pools[..];
+    let mut pools = policies.pools.clone();
+    let namespaces = policies.balancers.iter().map(|balancer| balancer.object.namespace.clone());
+    for pool in pools.iter_mut().filter(|pool| !pool.namespace_selectors.is_empty()) {
+        pool.namespaces.extend(namespaces.clone());
+    }
+    pools.extend(policies.fleet.address_pools.iter().map(AddressPool::from));
+    if pools.is_empty() {
+        let everything = [IpNet::V4(Default::default()), IpNet::V6(Default::default())];
+        pools.push(AddressPool { ranges: everything.map(Into::into).into(), ..AddressPool::default() });
+    }
     let claims = policies.balancers.iter().map(|newest| Claim { newest, active: None });
-    let grants = grant_claims(claims, if pools.is_empty() { &everything } else { pools }, &Taken::default());
+    let grants = grant_claims(claims, &pools, &Taken::default());
     let rejected = policies.balancers.iter().filter_map(|balancer| {
         let message = grants.rejected.get(balancer.object.uid.as_str())?.to_string();
         Some((balancer.object.name.clone(), Warning { rule: None, reason: Reason::AddressRejected, message }))

@@ -14,7 +14,7 @@ use tempfile::TempDir;
 use super::server::Server;
 use super::{BALANCER, FILTER, PATIENCE, PROTECTION, SET};
 
-const KINDS: &str = "xdpfilters,xdploadbalancers,xdpaddresssets,xdpprotections,xdpbgppeers";
+const KINDS: &str = "xdpfilters,xdploadbalancers,xdpaddresssets,xdpprotections,xdpbgppeers,xdpaddresspools";
 
 fn repository() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("..")

@@ -14,6 +14,7 @@ mod fault_proxy;
 mod gitops;
 mod mitigations;
 mod outages;
+mod pools;
 mod rbac_audit;
 mod rbac_minimal;
 mod roles;

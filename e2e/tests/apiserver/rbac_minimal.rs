@@ -21,7 +21,7 @@ use super::{AUDIENCE, PATIENCE, services, taint};
 pub fn each_line_is_missed(server: &Server, operator: Operator) {
     let mut roles = Roles::read(server);
     let (read, done): (Vec<Line>, Vec<Line>) = roles.lines().into_iter().partition(is_read_at_the_start);
-    assert!(read.len() == 21 && done.len() == 25, "a line that is new: have what it is for be done here");
+    assert!(read.len() == 25 && done.len() == 26, "a line that is new: have what it is for be done here");
     each_is_missed_at_work(&mut roles, &done, server, &operator);
     drop(operator);
     for line in read {
@@ -112,6 +112,9 @@ impl World<'_> {
             }
             "patch sluice.dev/xdpaddresssets/status" => make(server, "XdpAddressSet", "unwritten", SET),
             "patch sluice.dev/xdpprotections/status" => make(server, "XdpProtection", "idle-too", PROTECTION),
+            "patch sluice.dev/xdpaddresspools/status" => {
+                make(server, "XdpAddressPool", "unwritten", "addresses: [198.19.0.1]")
+            }
             "patch sluice.dev/xdpbgppeers/status" => make(server, "XdpBgpPeer", "unwritten", BGP_PEER),
             "create sluice.dev/xdpmitigations" => return self.flood(line, "unmade", 11),
             "patch sluice.dev/xdpmitigations" => return self.flood(line, "unapplied", 12),

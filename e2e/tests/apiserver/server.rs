@@ -127,12 +127,17 @@ impl Server {
 
     /// With the token of its account and nothing else.
     pub fn start_operator(&self) -> Operator {
+        self.start_operator_with(POOLS)
+    }
+
+    /// `pools` is the JSON of `fleet.addressPools`.
+    pub fn start_operator_with(&self, pools: &str) -> Operator {
         let token = self.token("sluice-operator", &[]);
         let kubeconfig = self.cluster.kubeconfig_of("operator", &token, self.directory.path()).unwrap();
         let data = self.directory.path().join("data");
         let fleet = self.directory.path().join("fleet.yaml");
         let sflow = format!("sflow: {{listen: '{}', senders: [127.0.0.1/32]}}", self.sflow);
-        std::fs::write(&fleet, format!("addressPools: {POOLS}\n{sflow}\n")).unwrap();
+        std::fs::write(&fleet, format!("addressPools: {pools}\n{sflow}\n")).unwrap();
         let [address, metrics] = [free_address(), free_address()];
         let mut command = Command::new(program("sluice-operator").unwrap());
         command.env("KUBECONFIG", &kubeconfig);

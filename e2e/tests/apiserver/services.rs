@@ -39,7 +39,7 @@ fn address(service: &Value) -> Option<&str> {
 }
 
 /// Waits until a Service has this address and reason, and returns the condition's message.
-fn expect(server: &Server, name: &str, ip: Option<&str>, reason: &str) -> String {
+pub fn expect(server: &Server, name: &str, ip: Option<&str>, reason: &str) -> String {
     let condition = |service: &Value| service["status"]["conditions"][0].clone();
     let fits = |service: &Value| address(service) == ip && condition(service)["reason"] == reason;
     let found = condition(&server.cluster.wait_for("service", name, PATIENCE, fits).unwrap());
@@ -48,7 +48,7 @@ fn expect(server: &Server, name: &str, ip: Option<&str>, reason: &str) -> String
 }
 
 /// Waits until the balancers that were generated for a Service have these values, one for each.
-fn expect_generated(server: &Server, service: &str, path: &str, expected: &str) {
+pub fn expect_generated(server: &Server, service: &str, path: &str, expected: &str) {
     let (label, format) =
         (format!("-l=sluice.dev/service={service}"), format!("-o=jsonpath={{.items[*]{path}}}"));
     let read = || server.kubectl(&["get", "xlb", &label, &format]);
@@ -62,7 +62,7 @@ fn expect_event(server: &Server, object: &str, reason: &str) {
     eventually(PATIENCE, exists).unwrap_or_else(|_| panic!("{object} has no Event {reason}"));
 }
 
-fn set_endpoints(server: &Server, service: &str, nodes: &[&str]) {
+pub fn set_endpoints(server: &Server, service: &str, nodes: &[&str]) {
     let endpoint =
         |(index, node)| json!({"addresses": [format!("10.244.0.{}", index + 1)], "nodeName": node});
     let slice = json!({
@@ -73,7 +73,7 @@ fn set_endpoints(server: &Server, service: &str, nodes: &[&str]) {
     server.cluster.apply(&slice.to_string()).unwrap();
 }
 
-fn give_nodes_addresses(server: &Server) {
+pub fn give_nodes_addresses(server: &Server) {
     for (node, ip) in [("node-a", "203.0.113.1"), ("node-b", "192.0.2.12")] {
         let addresses =
             json!([{"type": "ExternalIP", "address": "198.51.100.1"}, {"type": "InternalIP", "address": ip}]);

@@ -122,8 +122,7 @@ fn all_events(server: &Server) -> Vec<Value> {
 
 /// Of every object that has a status of ours.
 fn versions(server: &Server) -> BTreeMap<String, String> {
-    let kinds =
-        "xdpfilters,xdploadbalancers,xdpaddresssets,xdpprotections,xdpbgppeers,xdpmitigations,xdpnodes";
+    let kinds = "xdpfilters,xdploadbalancers,xdpaddresssets,xdpprotections,xdpbgppeers,xdpaddresspools,xdpmitigations,xdpnodes";
     let list = server.kubectl(&["get", kinds, "-A", "-o", "json"]);
     let list: Value = serde_json::from_str(&list).unwrap();
     let version = |object: &Value| {

@@ -118,6 +118,16 @@ fn the_router_gets_the_vips_that_the_nodes_can_serve() {
     site.peer(json!({"communities": ["seven"]}));
     site.wait(|| site.readiness().contains("spec.communities[0]"));
     assert_eq!(site.routes(), [ALL; 2], "the last valid version stays");
+    let choose = |peer: &str| {
+        let pool = json!({
+            "apiVersion": "sluice.dev/v1alpha1", "kind": "XdpAddressPool", "metadata": {"name": "chosen"},
+            "spec": {"addresses": ["203.0.113.7-203.0.113.12"], "bgp": {"peers": [peer]}},
+        });
+        site.lan.fleet.write_policy("pool.yaml", &pool.to_string()).unwrap();
+    };
+    choose("another");
+    site.wait(|| site.routes() == [&[], &ALL[..]]);
+    choose("border");
     site.peer(json!({"cidrs": ["203.0.113.0/24"]}));
     site.wait(|| site.routes() == [&ALL[..], &[]]);
     site.server = None;

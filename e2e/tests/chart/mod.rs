@@ -101,12 +101,14 @@ fn the_operator_may_do_what_it_does_and_no_more() {
         "xdpaddresssets: list watch",
         "xdpprotections: list watch",
         "xdpbgppeers: list watch",
+        "xdpaddresspools: list watch",
         "xdploadbalancers: create update delete",
         "xdpfilters/status: patch",
         "xdploadbalancers/status: patch",
         "xdpaddresssets/status: patch",
         "xdpprotections/status: patch",
         "xdpbgppeers/status: patch",
+        "xdpaddresspools/status: patch",
         "xdpmitigations/status: patch",
         "xdpnodes/status: patch",
         "xdpnodes: list create patch delete",
@@ -116,6 +118,8 @@ fn the_operator_may_do_what_it_does_and_no_more() {
         "services: list watch",
         "services/status: patch",
         "endpointslices: list watch",
+        "pods: list watch",
+        "namespaces: list watch",
         "tokenreviews: create",
         "subjectaccessreviews: create",
         "configmaps: get",
@@ -125,13 +129,9 @@ fn the_operator_may_do_what_it_does_and_no_more() {
     let config_maps =
         role["rules"].as_array().unwrap().iter().find(|rule| rule["resources"][0] == "configmaps");
     assert_eq!(config_maps.unwrap()["resourceNames"], json!(["extension-apiserver-authentication"]));
-    // Where there are addresses to claim.
-    expected.insert(20, "pods: list watch");
-    let pool = r#"fleet.addressPools=[{"name": "public", "prefixes": ["203.0.113.0/24"]}]"#;
-    assert_eq!(operator_rules(&[pool]), expected);
     // Where nodes wait for their agent.
-    expected.insert(17, "nodes: patch");
-    assert_eq!(operator_rules(&[pool, "agent.readinessTaint=true"]), expected);
+    expected.insert(19, "nodes: patch");
+    assert_eq!(operator_rules(&["agent.readinessTaint=true"]), expected);
 }
 
 /// Lists of address sets: in the namespaces that are named, and no other.
@@ -182,8 +182,8 @@ fn definitions_are_part_of_the_release_and_outlive_it() {
             .filter(|definition| definition["metadata"]["annotations"]["helm.sh/resource-policy"] == "keep");
         (definitions.len(), kept.count())
     };
-    assert_eq!(keep(&render(&[]).unwrap()), (7, 7));
-    assert_eq!(keep(&render(&["crds.keep=false"]).unwrap()), (7, 0));
+    assert_eq!(keep(&render(&[]).unwrap()), (8, 8));
+    assert_eq!(keep(&render(&["crds.keep=false"]).unwrap()), (8, 0));
     assert_eq!(keep(&render(&["crds.install=false"]).unwrap()), (0, 0));
 }
 

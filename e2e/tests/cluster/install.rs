@@ -254,7 +254,8 @@ fn is_clean(cluster: &Cluster, node: &str) -> bool {
 }
 
 /// In the order in which kubectl lists them.
-const CRDS: [&str; 7] = [
+const CRDS: [&str; 8] = [
+    "xdpaddresspools",
     "xdpaddresssets",
     "xdpbgppeers",
     "xdpfilters",

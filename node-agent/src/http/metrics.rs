@@ -355,6 +355,7 @@ mod tests {
             graceful_restart: None,
             bfd: None,
             cidrs: vec![],
+            excluded: Vec::new(),
             communities: vec![],
             large_communities: vec![],
             local_preference: None,

@@ -4,10 +4,13 @@ use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
-use sluice_crds::{Bfd, Duration as ApiDuration, Kind, MAX_COMMUNITIES, XdpBgpPeer, XdpBgpPeerSpec};
+use sluice_crds::{
+    Bfd, Duration as ApiDuration, Kind, MAX_COMMUNITIES, MAX_PEER_NAMES, XdpBgpPeer, XdpBgpPeerSpec,
+};
 use sluice_plan::BgpSettings;
 use sluice_policy::{BgpPeer, ObjectRef};
 
+use crate::address_set::is_name;
 use crate::addresses::{prefixes, unicast};
 use crate::balancer::duration;
 use crate::error::{ValidationError, Validator};
@@ -37,6 +40,16 @@ pub fn admit_bgp_peer(found: &XdpBgpPeer) -> Result<BgpPeer, Vec<ValidationError
     let nodes = selection::nodes(found.spec.node_selector.as_ref(), "spec.nodeSelector", &mut validator);
     let settings = settings(&found.spec, &mut validator);
     validator.finish(BgpPeer { object, nodes, settings })
+}
+
+/// Validates the peers that another object names.
+pub(crate) fn peer_names(names: &[String], path: &str, validator: &mut Validator) -> Vec<String> {
+    validator.at_most(names.len(), MAX_PEER_NAMES, path);
+    for (index, name) in names.iter().enumerate() {
+        let message = format!("{name:?} is not a valid name: write the name of an XdpBgpPeer");
+        validator.require(is_name(name, 63), &format!("{path}[{index}]"), &message);
+    }
+    names.to_vec()
 }
 
 fn settings(spec: &XdpBgpPeerSpec, validator: &mut Validator) -> BgpSettings {
@@ -69,6 +82,7 @@ fn settings(spec: &XdpBgpPeerSpec, validator: &mut Validator) -> BgpSettings {
             .then_some(restart_time.unwrap_or(DEFAULT_RESTART_TIME)),
         bfd: spec.bfd.as_ref().map(|found| bfd(found, validator)),
         cidrs: prefixes(&spec.cidrs, "spec.cidrs", validator),
+        excluded: Vec::new(),
         communities,
         large_communities,
         local_preference: spec.local_preference,

@@ -4,8 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use sluice_crds::{MAX_PORTS, reason};
-use sluice_plan::AddressPool;
-use sluice_policy::Balancer;
+use sluice_policy::{AddressPool, Balancer};
 
 use crate::backend_error::BackendError;
 use crate::balancer::overlap;
@@ -34,8 +33,8 @@ pub enum ClaimError {
     )]
     TooManyPorts { address: IpAddr, ports: usize, winner: String },
     #[error(
-        "{address}: not in an address pool of namespace {namespace}: ask an administrator to add it to addressPools \
-         in the fleet configuration"
+        "{address}: not in an address pool of namespace {namespace}: ask an administrator to add it to an \
+         XdpAddressPool"
     )]
     NotGranted { address: IpAddr, namespace: String },
     #[error("{address}: belongs to {owner}: use another address")]
@@ -223,7 +222,5 @@ pub fn check_sharing<'a>(
 
 /// Returns the pools that are granted to a namespace.
 pub fn pools_of<'a>(pools: &'a [AddressPool], namespace: &'a str) -> impl Iterator<Item = &'a AddressPool> {
-    pools
-        .iter()
-        .filter(move |pool| pool.namespaces.is_empty() || pool.namespaces.iter().any(|one| one == namespace))
+    pools.iter().filter(move |pool| pool.is_granted_to(namespace))
 }

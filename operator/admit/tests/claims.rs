@@ -4,8 +4,7 @@ use std::collections::BTreeMap;
 
 use sluice_admit::{Claim, Taken, admit_balancer, grant_claims};
 use sluice_crds::XdpLoadBalancer;
-use sluice_plan::AddressPool;
-use sluice_policy::{Balancer, VipPort};
+use sluice_policy::{AddressPool, Balancer, VipPort};
 
 /// Its uid is its name.
 fn balancer(namespace: &str, name: &str, created: i64, address: &str) -> Balancer {
@@ -21,7 +20,8 @@ fn balancer(namespace: &str, name: &str, created: i64, address: &str) -> Balance
 
 fn pool(prefix: &str, namespaces: &[&str]) -> AddressPool {
     let namespaces = namespaces.iter().map(|name| (*name).to_owned()).collect();
-    AddressPool { name: "public".into(), prefixes: vec![prefix.to_owned()], namespaces }
+    (&sluice_plan::AddressPool { name: "public".into(), prefixes: vec![prefix.to_owned()], namespaces })
+        .into()
 }
 
 fn refused(

@@ -35,6 +35,10 @@ fn refusals(file: &Path) -> Vec<String> {
             }
             Err(error) => vec![error.to_string()],
         },
+        Kind::XdpAddressPool => match serde_json::from_value(value) {
+            Ok(pool) => sluice_admit::admit_address_pool(&pool).err().map(lines).unwrap_or_default(),
+            Err(error) => vec![error.to_string()],
+        },
         Kind::XdpBgpPeer => match serde_json::from_value(value) {
             Ok(peer) => sluice_admit::admit_bgp_peer(&peer).err().map(lines).unwrap_or_default(),
             Err(error) => vec![error.to_string()],

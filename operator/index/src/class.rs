@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use sluice_admit::ClaimError;
 use sluice_plan::{Fleet, Hash};
-use sluice_policy::{Balancer, BgpPeer, Filter};
+use sluice_policy::{AddressPool, Balancer, BgpPeer, Filter};
 use sluice_sets::Contents;
 
 use crate::desired::ObjectKey;
@@ -51,6 +51,10 @@ pub struct Snapshot {
     pub balancers: Vec<Arc<Balancer>>,
     /// The last valid version of each BGP peer, even if it selects no node.
     pub bgp_peers: Vec<Arc<BgpPeer>>,
+    /// The address pools, in the order in which they assign addresses.
+    pub pools: Vec<AddressPool>,
+    /// The addresses of nodes and control endpoints, and those of pods and Services within the pools.
+    pub taken: BTreeSet<IpAddr>,
     /// See [`Snapshot::facts_of`].
     pub service_facts: BTreeMap<String, ServiceFacts>,
     /// The reason why an object's newest version is not active, by uid. An earlier version may be in `balancers` or `filters`.

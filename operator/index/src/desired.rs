@@ -9,7 +9,8 @@ use ipnet::IpNet;
 use k8s_openapi::api::core::v1::Service;
 use serde::{Deserialize, Serialize};
 use sluice_crds::{
-    Kind, XdpAddressSet, XdpBgpPeer, XdpFilter, XdpFilterSpec, XdpLoadBalancer, XdpProtection, printable,
+    Kind, XdpAddressPool, XdpAddressSet, XdpBgpPeer, XdpFilter, XdpFilterSpec, XdpLoadBalancer,
+    XdpProtection, printable,
 };
 use sluice_plan::{Fleet, Hash, encode};
 use sluice_policy::ListRef;
@@ -51,6 +52,8 @@ pub struct Desired {
     pub endpoints: BTreeMap<ServiceKey, Endpoints>,
     /// The cluster's nodes. `None` in directory mode, where agents report their own labels.
     pub nodes: Option<BTreeMap<String, NodeObject>>,
+    /// The labels of the cluster's namespaces. `None` while they are unread, and if no pool selects namespaces.
+    pub namespaces: Option<BTreeMap<String, BTreeMap<String, String>>>,
     /// The number of the last relist request that this state reflects. A source that never needs a relist uses the maximum.
     pub listed: u64,
     /// Counts the source's recoveries from outages. After one, the API server may have been restored from an older backup,
@@ -86,6 +89,19 @@ impl Desired {
         specs.flat_map(|(key, spec)| spec.empty_fields().map(move |field| (key, field)))
     }
 
+    pub fn pools(&self) -> impl Iterator<Item = &XdpAddressPool> {
+        self.objects
+            .values()
+            .filter_map(|object| if let Object::AddressPool(pool) = &**object { Some(pool) } else { None })
+    }
+
+    /// Hashes the parts of a cluster from which the index derives its address pools.
+    pub fn pools_version(&self) -> Hash {
+        let pools: Vec<_> = self.pools().map(|pool| (&pool.metadata.uid, pool.metadata.generation)).collect();
+        let of_fleet = self.fleet.as_ref().map(|fleet| &fleet.address_pools);
+        Hash::of(&encode(&(pools, of_fleet, &self.namespaces)))
+    }
+
     /// Hashes the cluster's node names and labels.
     pub(crate) fn labels(&self) -> Option<Hash> {
         let labels: Vec<_> = self.nodes.as_ref()?.iter().map(|(name, node)| (name, &node.labels)).collect();
@@ -116,6 +132,7 @@ pub enum Object {
     Set(XdpAddressSet),
     Protection(XdpProtection),
     BgpPeer(XdpBgpPeer),
+    AddressPool(XdpAddressPool),
 }
 
 impl Object {

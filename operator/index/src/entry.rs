@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use sluice_admit::Claim;
 use sluice_plan::Hash;
-use sluice_policy::{Balancer, BgpPeer, Filter, ObjectRef, Protection, SetDefinition};
+use sluice_policy::{AddressPool, Balancer, BgpPeer, Filter, ObjectRef, Protection, SetDefinition};
 use sluice_rollout::ANNOTATION;
 
 use crate::desired::{Object, ObjectKey};
@@ -20,6 +20,7 @@ pub enum Policy {
     Set(SetDefinition),
     Protection(Protection),
     BgpPeer(BgpPeer),
+    AddressPool(AddressPool),
 }
 
 impl Policy {
@@ -30,6 +31,7 @@ impl Policy {
             Policy::Set(set) => &set.object,
             Policy::Protection(protection) => &protection.object,
             Policy::BgpPeer(peer) => &peer.object,
+            Policy::AddressPool(pool) => &pool.object,
         }
     }
 }
@@ -144,11 +146,20 @@ impl IndexEntry {
         if let Some(Policy::BgpPeer(peer)) = &self.last_valid { Some(peer) } else { None }
     }
 
+    /// Returns the last valid version, if it is an address pool.
+    pub fn address_pool(&self) -> Option<&AddressPool> {
+        if let Some(Policy::AddressPool(pool)) = &self.last_valid { Some(pool) } else { None }
+    }
+
     /// Returns the versions of a filter that may be active on any node.
     pub(crate) fn filters(&self) -> impl Iterator<Item = &Filter> {
         let good = self.last_valid.as_ref().and_then(|good| match good {
             Policy::Filter(filter) => Some(filter),
-            Policy::Balancer(_) | Policy::Set(_) | Policy::Protection(_) | Policy::BgpPeer(_) => None,
+            Policy::Balancer(_)
+            | Policy::Set(_)
+            | Policy::Protection(_)
+            | Policy::BgpPeer(_)
+            | Policy::AddressPool(_) => None,
         });
         [good, self.active_filter(), self.previous()].into_iter().flatten()
     }
@@ -173,9 +184,14 @@ impl IndexEntry {
     pub(crate) fn claim(&self) -> Option<Claim<'_>> {
         match &self.last_valid {
             Some(Policy::Balancer(newest)) => Some(Claim { newest, active: self.active_balancer.as_ref() }),
-            Some(Policy::Filter(_) | Policy::Set(_) | Policy::Protection(_) | Policy::BgpPeer(_)) | None => {
-                None
-            }
+            Some(
+                Policy::Filter(_)
+                | Policy::Set(_)
+                | Policy::Protection(_)
+                | Policy::BgpPeer(_)
+                | Policy::AddressPool(_),
+            )
+            | None => None,
         }
     }
 
@@ -233,6 +249,11 @@ fn admitted(object: &Object, uid: &str, generation: i64) -> Result<Policy, Vec<S
             protection.metadata.generation = Some(generation);
             sluice_admit::admit_protection(&protection).map(Policy::Protection).map_err(lines)
         }
+        Object::AddressPool(pool) => {
+            let mut pool = pool.clone();
+            (pool.metadata.uid, pool.metadata.generation) = (Some(uid.to_owned()), Some(generation));
+            sluice_admit::admit_address_pool(&pool).map(Policy::AddressPool).map_err(lines)
+        }
         Object::BgpPeer(peer) => {
             let mut peer = peer.clone();
             (peer.metadata.uid, peer.metadata.generation) = (Some(uid.to_owned()), Some(generation));
@@ -273,6 +294,7 @@ fn metadata(object: &Object) -> &ObjectMeta {
         Object::Set(set) => &set.metadata,
         Object::Protection(protection) => &protection.metadata,
         Object::BgpPeer(peer) => &peer.metadata,
+        Object::AddressPool(pool) => &pool.metadata,
     }
 }
 
@@ -283,6 +305,7 @@ fn spec_bytes(object: &Object) -> Vec<u8> {
         Object::Set(set) => serde_json::to_vec(&set.spec),
         Object::Protection(protection) => serde_json::to_vec(&protection.spec),
         Object::BgpPeer(peer) => serde_json::to_vec(&peer.spec),
+        Object::AddressPool(pool) => serde_json::to_vec(&pool.spec),
     }
     .expect("API types have string keys only, so they always serialise")
 }

@@ -128,9 +128,10 @@ impl Index {
                 endpoints.dedup();
             }
         }
+        self.state.update_pools(&desired);
         if let Some(services) = &desired.services {
             // Only addresses in a pool can conflict with a VIP. There may be thousands of others, and they change often.
-            let pools = &self.state.fleet.address_pools;
+            let pools = self.state.address_pools();
             let in_pool = |address: &IpAddr| pools.iter().any(|pool| pool.holds(*address));
             let found = services.iter().filter(|(address, _)| in_pool(address));
             self.state.services = found.map(|(address, owner)| (*address, owner.clone())).collect();
@@ -153,6 +154,7 @@ impl Index {
             || services != self.services
             || before != self.state
             || nodes_changed
+            || self.desired.pools_version() != desired.pools_version()
             || !self.desired.empty_fields().eq(desired.empty_fields())
             || self.desired.problems != desired.problems;
         self.desired = desired;
@@ -165,6 +167,7 @@ impl Index {
         let confirmed = self.desired.shows_deletions() && self.state.mass_deletion.take().is_some();
         if confirmed {
             self.let_go(&self.desired.clone());
+            self.state.update_pools(&self.desired);
         }
         let before = self.state.entries.len();
         self.state.retain(|_, entry| !entry.deleted || !entry.leaves_in_waves());

@@ -10,7 +10,7 @@ use std::net::IpAddr;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use sluice_plan::{Fleet, Hash};
-use sluice_policy::Filter;
+use sluice_policy::{AddressPool, Filter};
 
 use crate::desired::ObjectKey;
 use crate::entry::{IndexEntry, uid_by_name};
@@ -34,6 +34,9 @@ pub struct IndexState {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) labels: Option<Hash>,
     pub fleet: Fleet,
+    /// The XdpAddressPools with the namespaces that they select, and their retired addresses.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) pools: Vec<AddressPool>,
     /// The Service addresses that lie within an address pool, and their owners.
     pub services: BTreeMap<IpAddr, String>,
     /// The pod addresses that lie within an address pool, and their owners.

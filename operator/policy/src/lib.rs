@@ -3,6 +3,8 @@
 //! `sluice-admit` creates these values from API objects. It enforces the limits that each field documents, and all later stages
 //! rely on them.
 
+pub mod address_pool;
+pub mod address_range;
 pub mod address_set;
 pub mod balancer;
 pub mod bgp_peer;
@@ -16,6 +18,8 @@ pub mod rollout;
 pub mod selection;
 pub mod steering;
 
+pub use address_pool::AddressPool;
+pub use address_range::AddressRange;
 pub use address_set::{Feed, ListFormat, ListRef, MaxGrowth, SetDefinition, SetEntry};
 pub use balancer::{Backend, Balancer, BalancerOptions, Draining, HealthCheck, Probe, Tunnel, VipPort};
 pub use bgp_peer::BgpPeer;

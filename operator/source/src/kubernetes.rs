@@ -28,6 +28,7 @@ mod approvals;
 mod client;
 mod config_maps;
 mod endpoints;
+mod namespaces;
 mod nodes;
 mod objects;
 mod pods;
@@ -47,9 +48,10 @@ const API_SERVER: &str = "kubernetes.io/service-name=kubernetes";
 const EXTRAS: Duration = Duration::from_secs(5);
 
 use approvals::Approvals;
-use endpoints::EndpointWatch;
+use namespaces::NamespaceWatch;
 use nodes::Node;
 use objects::{ObjectStore, Seen};
+use pods::PodWatch;
 use services::ServiceWatch;
 
 struct Stores {
@@ -60,7 +62,8 @@ struct Stores {
     /// Of the API server.
     endpoints: Store<EndpointSlice>,
     services: ServiceWatch,
-    pods: watch::Receiver<pods::Owners>,
+    namespaces: NamespaceWatch,
+    pods: PodWatch,
     /// Of each kind of policy, and of the nodes, by whose labels policies go.
     listed: Vec<Arc<Listed>>,
 }
@@ -87,9 +90,7 @@ pub fn watch_cluster(
     let (nodes, nodes_listed) = reflect_anew(Api::all(client.clone()), all(), changed.clone(), asked.clone());
     listed.push(nodes_listed);
     let (endpoints_changed, endpoint_changes) = mpsc::channel(1);
-    let endpoints = (!given.fleet.address_pools.is_empty())
-        .then(|| EndpointWatch::start(client.clone(), endpoints_changed, asked.clone()));
-    let services = ServiceWatch::start(client.clone(), endpoints, changed.clone(), asked.clone());
+    let services = ServiceWatch::start(client.clone(), endpoints_changed, changed.clone(), asked.clone());
     let stores = Stores {
         objects,
         approvals: Approvals::watch(client.clone(), changed.clone()),
@@ -101,7 +102,8 @@ pub fn watch_cluster(
             changed.clone(),
         ),
         services,
-        pods: pods::follow(client.clone(), given.fleet.address_pools.clone(), changed.clone()),
+        namespaces: NamespaceWatch::start(client.clone(), changed.clone(), asked.clone()),
+        pods: PodWatch::new(client.clone(), changed.clone()),
     };
     let config_maps = ConfigMaps::new(client, changed, asked.clone());
     let (sender, receiver) = watch::channel(Arc::new(Desired::default()));
@@ -110,7 +112,7 @@ pub fn watch_cluster(
 }
 
 async fn publish(
-    stores: Stores,
+    mut stores: Stores,
     mut config_maps: ConfigMaps,
     given: StaticConfig,
     mut changes: mpsc::Receiver<()>,
@@ -132,6 +134,7 @@ async fn publish(
         let mut desired = stores.desired(&given, &mut seen);
         desired.listed = desired.listed.min(config_maps.listed());
         desired.lists = lists(&desired, &mut config_maps);
+        stores.pods.read(&mut desired, EXTRAS).await;
         let next_batch = sleep(MAX_BATCH_TIME.min(BATCH_TIME_PER_SERVICE * desired.endpoints.len() as u32));
         sender.send_if_modified(|current| {
             let changed = **current != desired;
@@ -175,18 +178,14 @@ impl StaticConfig {
 
 impl Stores {
     async fn wait_for_extras(&self) {
-        let mut pods = self.pods.clone();
-        let (services, pods, endpoints) = tokio::join!(
+        let (services, endpoints) = tokio::join!(
             timeout(EXTRAS, self.services.store.wait_until_ready()),
-            timeout(EXTRAS, async { pods.wait_for(Option::is_some).await.is_ok() }),
             timeout(EXTRAS, self.endpoints.wait_until_ready()),
         );
-        for (read, what) in [(services.is_ok(), "Services"), (pods.is_ok(), "pods")] {
-            if !read {
-                tracing::warn!(
-                    "cannot read {what} yet: new load balancers are not checked against their addresses"
-                );
-            }
+        if services.is_err() {
+            tracing::warn!(
+                "cannot read Services yet: new load balancers are not checked against their addresses"
+            );
         }
         if endpoints.is_err() {
             tracing::warn!("cannot read the API server's endpoints: the failsafe keeps the last known ones");
@@ -210,7 +209,7 @@ impl Stores {
         *seen = next;
         self.services.read(&mut desired);
         desired.endpoints_unread = !is_read(self.endpoints.wait_until_ready());
-        desired.pods.clone_from(&self.pods.borrow());
+        self.namespaces.read(&mut desired);
         desired
     }
 
@@ -243,7 +242,11 @@ fn is_read<E>(ready: impl Future<Output = Result<(), E>>) -> bool {
 fn lists(desired: &Desired, config_maps: &mut ConfigMaps) -> BTreeMap<ListRef, ListState> {
     let sets = desired.objects.values().filter_map(|object| match object.as_ref() {
         Object::Set(set) => Some(&set.spec),
-        Object::Filter(_) | Object::Balancer(_) | Object::Protection(_) | Object::BgpPeer(_) => None,
+        Object::Filter(_)
+        | Object::Balancer(_)
+        | Object::Protection(_)
+        | Object::BgpPeer(_)
+        | Object::AddressPool(_) => None,
     });
     let (mut wanted, mut files) = (BTreeSet::<(ConfigMapList, Vec<String>)>::new(), BTreeMap::new());
     for set in sets {

@@ -162,6 +162,14 @@ pub fn policy(key: &ObjectKey, input: &StatusInput, state: &NodeCounts) -> Polic
             active_mitigations: info.active_mitigations,
             ..common
         },
+        Detail::AddressPool(info) => {
+            let usage = info.families().map(|(family, usage)| v1::PoolUsage {
+                family: family.to_owned(),
+                assigned: usage.assigned,
+                available: usage.available,
+            });
+            PolicyStatus { usage: usage.collect(), ..common }
+        }
         Detail::BgpPeer(sessions) => PolicyStatus { sessions: sessions.clone(), ..common },
         Detail::Mitigation(record) => {
             let mode = if record.phase == MitigationPhase::Enforced { Mode::Enforce } else { Mode::Audit };

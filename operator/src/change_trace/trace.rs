@@ -65,7 +65,7 @@ impl ChangeTrace {
                 class.filters.iter().flat_map(|filter| filter.sets()).any(|set| *set == self.key.name)
             }
             Kind::XdpBgpPeer => class.bgp_peers.iter().any(|peer| peer.object.uid == self.uid),
-            Kind::XdpNode => false,
+            Kind::XdpNode | Kind::XdpAddressPool => false,
         }
     }
 
@@ -122,6 +122,7 @@ fn edited_at(object: &Object) -> Option<SystemTime> {
         Object::Balancer(balancer) => &balancer.metadata,
         Object::Set(set) => &set.metadata,
         Object::Protection(protection) => &protection.metadata,
+        Object::AddressPool(pool) => &pool.metadata,
         Object::BgpPeer(peer) => &peer.metadata,
     };
     let of_spec = metadata.managed_fields.iter().flatten().filter(|entry| entry.subresource.is_none());

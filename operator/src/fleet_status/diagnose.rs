@@ -74,7 +74,7 @@ fn selector(entry: &IndexEntry) -> Option<&sluice_policy::NodeSelector> {
         Policy::Balancer(balancer) => Some(&balancer.nodes),
         Policy::Protection(protection) => Some(&protection.nodes),
         Policy::BgpPeer(peer) => Some(&peer.nodes),
-        Policy::Set(_) => None,
+        Policy::Set(_) | Policy::AddressPool(_) => None,
     }
 }
 

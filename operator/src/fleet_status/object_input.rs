@@ -19,6 +19,7 @@ use super::backend_health::HealthVotes;
 use super::balancer_info::balancer_info;
 use super::counters::{self, CounterName};
 use super::expected::ExpectedState;
+use super::pool_info::pool_info;
 use crate::planner::FleetPlan;
 use crate::protection::counters::ProtectionCounters;
 
@@ -91,7 +92,14 @@ impl<'a> InputBuilder<'a> {
                 Vec::new()
             }
             Kind::XdpBgpPeer => {
-                self.add_bgp_peer(&mut input, entry);
+                self.add_validity(&mut input, entry);
+                input.detail = Detail::BgpPeer(self.announcers.bgp.listed(&entry.uid));
+                Vec::new()
+            }
+            Kind::XdpAddressPool => {
+                self.add_validity(&mut input, entry);
+                input.detail =
+                    Detail::AddressPool(pool_info(&entry.uid, &self.fleet_plan.snapshot).unwrap_or_default());
                 Vec::new()
             }
             Kind::XdpMitigation | Kind::XdpNode => return None,
@@ -138,9 +146,7 @@ impl<'a> InputBuilder<'a> {
     fn add_protection(&self, input: &mut StatusInput, entry: &IndexEntry) {
         let active = entry.protection();
         input.hash = active.map(|protection| filter_hash(&protection.sampling_filter()));
-        input.active_generation =
-            active.map(|one| one.object.generation).filter(|active| *active != entry.generation);
-        input.rejection = rejection(entry, self.fleet_plan, input.active_generation);
+        self.add_validity(input, entry);
         let records = self.protection.records.iter().filter(|record| record.protection_uid == entry.uid);
         input.detail = Detail::Protection(ProtectionInfo {
             mode: active.map(|protection| protection.mode),
@@ -149,11 +155,11 @@ impl<'a> InputBuilder<'a> {
         });
     }
 
-    fn add_bgp_peer(&self, input: &mut StatusInput, entry: &IndexEntry) {
-        let active = entry.bgp_peer().map(|peer| peer.object.generation);
+    /// Adds the rejection of an object whose last valid version is always active.
+    fn add_validity(&self, input: &mut StatusInput, entry: &IndexEntry) {
+        let active = entry.last_valid.as_ref().map(|policy| policy.object().generation);
         input.active_generation = active.filter(|active| *active != entry.generation);
         input.rejection = rejection(entry, self.fleet_plan, input.active_generation);
-        input.detail = Detail::BgpPeer(self.announcers.bgp.listed(&entry.uid));
     }
 
     fn add_filter(&self, input: &mut StatusInput, entry: &IndexEntry) -> Vec<CounterName> {

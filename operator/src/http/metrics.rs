@@ -1,5 +1,6 @@
 //! Renders the operator's Prometheus metrics from the fleet status at each scrape.
 
+mod pools;
 mod protection;
 
 use std::collections::BTreeMap;
@@ -10,7 +11,7 @@ use prometheus_client::encoding::{DescriptorEncoder, EncodeLabelSet, EncodeMetri
 use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
 
-use sluice_crds::reason;
+use sluice_crds::{Kind, reason};
 use sluice_raft::Report;
 use sluice_status::{NodeCounts, StatusInput};
 use sluice_telemetry::{MetricsFormat, process_registry};
@@ -98,6 +99,7 @@ impl Collector for Snapshot {
         )?;
         encode_objects(fleet_status, &mut encoder)?;
         encode_rollouts(fleet_status, &mut encoder)?;
+        pools::encode(fleet_status, &mut encoder)?;
         protection::encode(fleet_status, &mut encoder)?;
         encode_rules(fleet_status, &mut encoder)
     }
@@ -128,7 +130,8 @@ fn encode_objects(
     let kind = ConstGauge::new(0i64).metric_type();
     let mut family =
         encoder.encode_descriptor("policy_nodes", "Nodes of each policy by state", None, kind)?;
-    for (key, (_, state)) in fleet_status.objects.iter().filter(|(_, (input, _))| !input.is_record_only()) {
+    let policies = fleet_status.objects.iter().filter(|(key, _)| key.kind != Kind::XdpAddressPool);
+    for (key, (_, state)) in policies.filter(|(_, (input, _))| !input.is_record_only()) {
         let counts = [
             ("desired", state.desired),
             ("programmed", state.programmed),

@@ -11,9 +11,10 @@ use sluice_crds::XdpLoadBalancer;
 use sluice_index::{ServiceKey, check_service_ports, generated_for, ingress_addresses, service_ports};
 use sluice_policy::Balancer;
 
+use super::allocate::Allocation;
 use super::ledger::{Ledger, Moves, addresses_of};
-use super::request::{Family, Request, check_family, families, generate, invalid, is_managed};
-use super::status::{Problem, Status, has_condition, readiness};
+use super::request::{Request, check_family, generate, invalid, is_managed};
+use super::status::{Problem, Status, has_condition, is_ready, readiness};
 use super::{Assigned, Cluster};
 
 const SLOTS_OF_0_3: u32 = 4096;
@@ -81,7 +82,10 @@ fn attempt<'a>(
         ledger.hold(&one.key, &one.generated.map(addresses_of).unwrap_or_default());
     }
     let (mut services, mut kept) = (Vec::new(), BTreeSet::new());
-    for one in managed {
+    // Requests for an address go first, so that no automatic choice takes it, and Services with its sharing key can follow.
+    let (requesting, automatic): (Vec<_>, Vec<_>) =
+        managed.iter().partition(|one| moves.contains_key(&one.key) && one.generated.is_none());
+    for one in requesting.into_iter().chain(automatic) {
         let result = if one.written.is_empty() {
             one.allocate(cluster, &mut ledger)
         } else {
@@ -134,7 +138,8 @@ fn managed<'a>(cluster: &Cluster<'a>) -> Vec<Managed<'a>> {
 
 /// Removes Sluice's part of the status. Addresses outside the pools belong to the Service's next controller.
 fn release<'a>(service: &'a Service, cluster: &Cluster) -> Decision<'a> {
-    let is_ours = |address: &IpAddr| cluster.pools.iter().any(|pool| pool.holds(*address));
+    let is_ours =
+        |address: &IpAddr| cluster.pools.iter().any(|pool| !pool.is_retired && pool.holds(*address));
     let status = Status::Released { clears_addresses: ingress_addresses(service).iter().any(is_ours) };
     Decision { service, write: None, status, reserved: Vec::new() }
 }
@@ -143,8 +148,11 @@ impl<'a> Managed<'a> {
     /// Chooses the Service's addresses and generates its balancer.
     fn allocate(&self, cluster: &Cluster, ledger: &mut Ledger) -> Result<Decision<'a>, Problem> {
         let request = Request::of(self.service)?;
-        let addresses = self.choose_addresses(&request, ledger)?;
+        let (key, service, foreign) = (&self.key, self.service, self.foreign_addresses(ledger));
+        let addresses =
+            Allocation { cluster, ledger, key, service, request: &request, foreign }.addresses()?;
         let mut wanted = generate(self.service, &request, &addresses, cluster.settings);
+        cluster.place(&mut wanted);
         // Release 0.3.0 wrote larger rings, and shrinking one would move connections.
         if self.generated.is_some_and(|existing| existing.spec.hashing.slots == SLOTS_OF_0_3) {
             wanted.spec.hashing.slots = SLOTS_OF_0_3;
@@ -173,16 +181,14 @@ impl<'a> Managed<'a> {
         })
     }
 
-    fn choose_addresses(&self, request: &Request, ledger: &Ledger) -> Result<Vec<IpAddr>, Problem> {
-        let choose = |family: Family| match request.addresses.iter().find(|one| Family::of(**one) == family) {
-            Some(requested) => Ok(*requested),
-            None => ledger.choose(&self.key, family),
-        };
-        let mut chosen: Vec<_> = families(self.service).into_iter().map(choose).collect();
-        if request.prefers_dual_stack && chosen.iter().any(Result::is_ok) {
-            chosen.retain(Result::is_ok);
-        }
-        chosen.into_iter().collect()
+    /// Returns the addresses that another load balancer has assigned and that Sluice cannot take over. They stay in the status,
+    /// which may be their only record.
+    fn foreign_addresses(&self, ledger: &Ledger) -> Vec<IpAddr> {
+        let is_served = self.generated.is_some() || !self.written.is_empty() || is_ready(self.service);
+        ingress_addresses(self.service)
+            .into_iter()
+            .filter(|address| !is_served && !ledger.has_holder(*address))
+            .collect()
     }
 
     /// Publishes the addresses of the users' balancers. The index runs a balancer only once its addresses are published, so
@@ -232,7 +238,8 @@ impl<'a> Managed<'a> {
     fn keep(&self, problem: Problem, ledger: &Ledger) -> Decision<'a> {
         let reserved = ledger.held(&self.key).to_vec();
         let mut addresses = ingress_addresses(self.service);
-        addresses.retain(|address| reserved.contains(address));
+        let foreign = self.foreign_addresses(ledger);
+        addresses.retain(|address| reserved.contains(address) || foreign.contains(address));
         Decision {
             service: self.service,
             write: None,

@@ -4,15 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use ipnet::IpNet;
 use sluice_admit::{AS_EXTERNAL_IP, ClaimError, admit_balancer, check_sharing, pools_of};
-use sluice_crds::{XdpLoadBalancer, reason};
+use sluice_crds::XdpLoadBalancer;
 use sluice_index::{ServiceKey, generated_for};
 use sluice_policy::Balancer;
 
 use super::Cluster;
 use super::request::Family;
-use super::status::Problem;
 
 /// The addresses that Services ask for. A Service gives up its other addresses of the same family.
 pub type Moves = BTreeMap<ServiceKey, Vec<IpAddr>>;
@@ -43,8 +41,7 @@ impl<'a> Ledger<'a> {
         for &generated in cluster.balancers.iter().filter(|balancer| generated_for(balancer).is_some()) {
             // After a change of the settings, balancers that share an address would otherwise block each other's update.
             let mut updated = generated.clone();
-            updated.spec.node_selector = Some(cluster.settings.node_selector());
-            updated.spec.interfaces = cluster.settings.interfaces();
+            cluster.place(&mut updated);
             if let Ok(balancer) = admit_balancer(&updated) {
                 ledger.add(Arc::new(balancer));
             }
@@ -91,34 +88,14 @@ impl<'a> Ledger<'a> {
         pools_of(self.cluster.pools, &service.namespace).any(|pool| pool.holds(address))
     }
 
-    /// Returns the address of this family that the Service holds, or else the first free one.
-    pub fn choose(&self, service: &ServiceKey, family: Family) -> Result<IpAddr, Problem> {
-        if let Some(held) = self.held(service).iter().find(|address| Family::of(**address) == family) {
-            return Ok(*held);
-        }
-        let (namespace, name) = (&service.namespace, family.name());
-        let texts = pools_of(self.cluster.pools, namespace).flat_map(|pool| &pool.prefixes);
-        let prefixes = texts.filter_map(|text| text.parse::<IpNet>().ok());
-        let prefixes: Vec<IpNet> = prefixes.filter(|prefix| Family::of(prefix.addr()) == family).collect();
-        if prefixes.is_empty() {
-            let message = format!(
-                "namespace {namespace} has no {name} address pool: ask an administrator to add one to the Helm value \
-                 fleet.addressPools"
-            );
-            return Err(Problem::new(reason::NO_ADDRESS_POOL, message));
-        }
-        let is_free = |address: &IpAddr| {
-            !self.holders.contains_key(address)
-                && !self.mentioned.contains(address)
-                && !self.cluster.taken.contains_key(address)
-        };
-        prefixes.into_iter().flat_map(hosts).find(is_free).ok_or_else(|| {
-            let message = format!(
-                "the pools of namespace {namespace} have no free {name} address: ask an administrator to extend the \
-                 Helm value fleet.addressPools, or share another Service's address through spec.loadBalancerIP"
-            );
-            Problem::new(reason::POOL_EXHAUSTED, message)
-        })
+    pub fn has_holder(&self, address: IpAddr) -> bool {
+        self.holders.contains_key(&address)
+    }
+
+    pub fn is_free(&self, address: IpAddr) -> bool {
+        !self.has_holder(address)
+            && !self.mentioned.contains(&address)
+            && !self.cluster.taken.contains_key(&address)
     }
 
     /// Checks that a Service's balancer may use all of its addresses.
@@ -157,10 +134,4 @@ impl<'a> Ledger<'a> {
         let is_free = key.is_some_and(|key| key == *service || self.leaves(&key, address));
         (!is_free).then(|| owner.clone())
     }
-}
-
-/// Omits the network and broadcast addresses of IPv4, and the subnet-router anycast address of IPv6.
-fn hosts(prefix: IpNet) -> impl Iterator<Item = IpAddr> {
-    let has_anycast = prefix.addr().is_ipv6() && prefix.prefix_len() < 127;
-    prefix.hosts().filter(move |address| !has_anycast || *address != prefix.network())
 }

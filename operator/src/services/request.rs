@@ -16,6 +16,9 @@ use crate::args::{ServiceArgs, forwarding_mode};
 pub const CLASS: &str = "sluice.dev/xdp";
 /// Requests one address per IP family, separated by a comma.
 pub const ADDRESSES_ANNOTATION: &str = "sluice.dev/addresses";
+const POOL_ANNOTATION: &str = "sluice.dev/pool";
+/// Services of one namespace with the same value get the same address.
+const SHARING_ANNOTATION: &str = "sluice.dev/sharing-key";
 /// The label of a generated balancer that names its Service.
 const SERVICE_LABEL: &str = "sluice.dev/service";
 /// Overrides the default forwarding mode.
@@ -80,6 +83,9 @@ pub struct Request {
     pub addresses: Vec<IpAddr>,
     /// The field that requests `addresses`.
     pub field: String,
+    /// The field that names a pool, and that name.
+    pub pool: Option<(String, String)>,
+    pub sharing_key: Option<String>,
     /// Whether one family is enough if the other has no address.
     pub prefers_dual_stack: bool,
     pub forwarding: Option<ForwardingMode>,
@@ -110,8 +116,9 @@ impl Request {
                     format!("spec.loadBalancerIP and the annotation {ADDRESSES_ANNOTATION} are both set");
                 return Err(invalid(format!("{both}: remove one of the two")));
             }
-            (Some(text), None) => (format!("annotation {ADDRESSES_ANNOTATION}"), text.as_str()),
-            (None, _) => ("spec.loadBalancerIP".to_owned(), single.as_deref().unwrap_or_default()),
+            (None, Some(text)) => ("spec.loadBalancerIP".to_owned(), text.clone()),
+            (_, None) => annotation(service, ADDRESSES_ANNOTATION, "loadBalancerIPs")
+                .unwrap_or_else(|| ("the assigned address".to_owned(), String::new())),
         };
         Ok(Request {
             ports: ports
@@ -119,14 +126,24 @@ impl Request {
                 .enumerate()
                 .map(|(index, found)| port(index, found))
                 .collect::<Result<_, _>>()?,
-            addresses: parse_addresses(service, text).map_err(|problem| problem.within(&field))?,
+            addresses: parse_addresses(service, &text).map_err(|problem| problem.within(&field))?,
             field,
+            pool: annotation(service, POOL_ANNOTATION, "address-pool"),
+            sharing_key: annotation(service, SHARING_ANNOTATION, "allow-shared-ip").map(|(_, key)| key),
             forwarding: forwarding
                 .transpose()
                 .map_err(|error| invalid(format!("annotation {FORWARDING_ANNOTATION}: {error}")))?,
             prefers_dual_stack: spec.ip_family_policy.as_deref() == Some("PreferDualStack"),
         })
     }
+}
+
+/// Returns the field and the value of Sluice's annotation, or else of its equivalent in MetalLB. An empty value counts as none.
+fn annotation(service: &Service, own: &str, of_metallb: &str) -> Option<(String, String)> {
+    let names =
+        [own.to_owned(), format!("metallb.io/{of_metallb}"), format!("metallb.universe.tf/{of_metallb}")];
+    let (name, value) = names.iter().find_map(|name| service.annotations().get_key_value(name))?;
+    (!value.trim().is_empty()).then(|| (format!("annotation {name}"), value.trim().to_owned()))
 }
 
 fn parse_addresses(service: &Service, text: &str) -> Result<Vec<IpAddr>, Problem> {
@@ -168,7 +185,7 @@ pub fn invalid(message: String) -> Problem {
     Problem::new(reason::INVALID, message)
 }
 
-/// Returns the balancer for a Service. The index reads `sessionAffinity` from the Service itself.
+/// Returns the balancer for a Service, without its nodes and interfaces. The index reads `sessionAffinity` from the Service itself.
 pub fn generate(
     service: &Service,
     request: &Request,
@@ -181,8 +198,6 @@ pub fn generate(
         forwarding: Forwarding {
             mode: request.forwarding.or(settings.service_forwarding).unwrap_or_default(),
         },
-        node_selector: Some(settings.node_selector()),
-        interfaces: settings.interfaces(),
         backends: Backends { listed: None, service: Some(ServiceBackends { name: service.name_any() }) },
         hashing: Hashing { slots: SLOTS, affinity: None },
         ..XdpLoadBalancerSpec::default()

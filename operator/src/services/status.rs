@@ -74,6 +74,10 @@ fn condition(service: &Service) -> Option<&Condition> {
     service.status.iter().flat_map(|status| &status.conditions).flatten().find(|one| one.type_ == READY)
 }
 
+pub fn is_ready(service: &Service) -> bool {
+    condition(service).is_some_and(|ready| ready.status == "True")
+}
+
 pub fn has_condition(service: &Service) -> bool {
     condition(service).is_some()
 }

@@ -1,4 +1,5 @@
 mod fixture;
+mod pools;
 
 use serde_json::json;
 use sluice_index::generated_for;

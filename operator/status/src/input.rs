@@ -6,6 +6,7 @@ mod filter;
 
 use std::sync::Arc;
 
+use sluice_crds::PoolUsage;
 use sluice_index::MissingAgent;
 use sluice_lint::Warning;
 use sluice_mitigation::Mitigation;
@@ -48,6 +49,24 @@ pub enum Detail {
     Mitigation(Arc<Mitigation>),
     /// The sessions that the status lists.
     BgpPeer(Vec<BgpSession>),
+    AddressPool(PoolInfo),
+}
+
+#[derive(Clone, Debug, Default)]
+pub struct PoolInfo {
+    pub ipv4: Option<PoolUsage>,
+    pub ipv6: Option<PoolUsage>,
+    /// The reason and message if the pool does not work as written.
+    pub problem: Option<(&'static str, String)>,
+}
+
+impl PoolInfo {
+    /// Returns the usage of each IP family that the pool has.
+    pub fn families(&self) -> impl Iterator<Item = (&'static str, PoolUsage)> {
+        [("IPv4", self.ipv4), ("IPv6", self.ipv6)]
+            .into_iter()
+            .filter_map(|(name, usage)| Some((name, usage?)))
+    }
 }
 
 #[derive(Clone, Debug, Default)]
@@ -81,36 +100,15 @@ pub struct Expected {
 
 impl StatusInput {
     pub fn filter(&self) -> Option<&FilterInfo> {
-        match &self.detail {
-            Detail::Filter(filter) => Some(filter),
-            Detail::Balancer(_)
-            | Detail::Set(_)
-            | Detail::Protection(_)
-            | Detail::BgpPeer(_)
-            | Detail::Mitigation(_) => None,
-        }
+        if let Detail::Filter(filter) = &self.detail { Some(filter) } else { None }
     }
 
     pub fn balancer(&self) -> Option<&BalancerInfo> {
-        match &self.detail {
-            Detail::Balancer(balancer) => Some(balancer),
-            Detail::Filter(_)
-            | Detail::Set(_)
-            | Detail::Protection(_)
-            | Detail::BgpPeer(_)
-            | Detail::Mitigation(_) => None,
-        }
+        if let Detail::Balancer(balancer) = &self.detail { Some(balancer) } else { None }
     }
 
     pub fn mitigation(&self) -> Option<&Arc<Mitigation>> {
-        match &self.detail {
-            Detail::Mitigation(mitigation) => Some(mitigation),
-            Detail::Filter(_)
-            | Detail::Balancer(_)
-            | Detail::Set(_)
-            | Detail::Protection(_)
-            | Detail::BgpPeer(_) => None,
-        }
+        if let Detail::Mitigation(mitigation) = &self.detail { Some(mitigation) } else { None }
     }
 
     /// Whether it is a mitigation that no node should have. Lists of policies leave these out.

@@ -294,9 +294,11 @@ pub(crate) fn node_progress(
             );
             NodeProgress::Rejected(reason::SAMPLING_UNSUPPORTED.to_owned(), message)
         }
-        Detail::Filter(_) | Detail::Balancer(_) | Detail::Protection(_) | Detail::Mitigation(_) => {
-            on_node(input, expected, node, now)
-        }
+        Detail::Filter(_)
+        | Detail::Balancer(_)
+        | Detail::Protection(_)
+        | Detail::Mitigation(_)
+        | Detail::AddressPool(_) => on_node(input, expected, node, now),
     }
 }
 

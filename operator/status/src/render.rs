@@ -1,5 +1,6 @@
 //! Renders the API's status types, with one file per kind.
 
+mod address_pool;
 mod address_set;
 mod balancer;
 mod bgp_peer;
@@ -37,6 +38,9 @@ pub fn object_status(
         Detail::Protection(info) => {
             serde_json::to_value(protection::protection_status(input, info, state, previous, now))
         }
+        Detail::AddressPool(info) => {
+            serde_json::to_value(address_pool::pool_status(input, info, previous, now))
+        }
         Detail::BgpPeer(sessions) => {
             serde_json::to_value(bgp_peer::peer_status(input, sessions, state, previous, now))
         }
@@ -56,6 +60,7 @@ pub fn object_conditions(input: &StatusInput, state: &NodeCounts, now: jiff::Tim
         | Detail::Protection(_)
         | Detail::BgpPeer(_)
         | Detail::Mitigation(_) => conditions.of_policy(input, state),
+        Detail::AddressPool(info) => address_pool::pool_status(input, info, &[], now).conditions,
         Detail::Set(set) => conditions.of_set(input, set, state),
     }
 }

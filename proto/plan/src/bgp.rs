@@ -29,6 +29,8 @@ pub struct BgpSettings {
     pub bfd: Option<(Duration, u8)>,
     /// Empty for all VIPs.
     pub cidrs: Vec<IpNet>,
+    /// The addresses of the pools that do not choose this peer.
+    pub excluded: Vec<IpNet>,
     pub communities: Vec<u32>,
     pub large_communities: Vec<[u32; 3]>,
     pub local_preference: Option<u32>,
@@ -37,6 +39,7 @@ pub struct BgpSettings {
 impl BgpSettings {
     /// Whether the peer should get a route to this VIP.
     pub fn covers(&self, vip: IpAddr) -> bool {
-        self.cidrs.is_empty() || self.cidrs.iter().any(|cidr| cidr.contains(&vip))
+        let has_vip = |cidrs: &[IpNet]| cidrs.iter().any(|cidr| cidr.contains(&vip));
+        (self.cidrs.is_empty() || has_vip(&self.cidrs)) && !has_vip(&self.excluded)
     }
 }

@@ -130,13 +130,6 @@ pub struct AddressPool {
     pub namespaces: Vec<String>,
 }
 
-impl AddressPool {
-    pub fn holds(&self, address: IpAddr) -> bool {
-        let holds = |prefix: &String| prefix.parse::<IpNet>().is_ok_and(|prefix| prefix.contains(&address));
-        self.prefixes.iter().any(holds)
-    }
-}
-
 impl Default for Failsafe {
     /// SSH, kubelet, API server and the operator's port, at 1,000 packets per second and source.
     fn default() -> Self {

@@ -321,6 +321,7 @@ fn the_bgp_section_has_fixed_bytes() {
         graceful_restart: Some(seconds(30)),
         bfd: Some((seconds(5), 6)),
         cidrs: vec!["203.0.113.0/24".parse().unwrap()],
+        excluded: vec!["203.0.113.8/29".parse().unwrap()],
         communities: vec![7],
         large_communities: vec![[10, 11, 12]],
         local_preference: Some(13),
@@ -329,8 +330,8 @@ fn the_bgp_section_has_fixed_bytes() {
     let with = NodePlan { schema: Schema::V4, bgp_peers, ..plan() };
     let session =
         [1, 1, b'n', 1, b'u', 2, 0, 192, 0, 2, 1, 179, 1, 3, 4, 1, 1, b'k', 1, 9, 0, 1, 30, 0, 1, 5, 0, 6];
-    let routes = [1, 0, 203, 0, 113, 0, 24, 1, 7, 1, 10, 11, 12, 1, 13];
-    let section = [&[1, 3][..], b"bgp", &[1, 43], &session, &routes].concat();
+    let routes = [1, 0, 203, 0, 113, 0, 24, 1, 0, 203, 0, 113, 8, 29, 1, 7, 1, 10, 11, 12, 1, 13];
+    let section = [&[1, 3][..], b"bgp", &[1, 50], &session, &routes].concat();
     assert_eq!(with.encode(), [plan().encode_as(Schema::V3), section].concat());
     assert_eq!(NodePlan::decode(Schema::V4, &with.encode()).unwrap(), with);
 }

@@ -14,6 +14,7 @@ use crate::class::{self, Rejection, Snapshot};
 use crate::entry::IndexEntry;
 use crate::missing_agents::missing_agents;
 use crate::node::KnownNode;
+use crate::pools::restrict;
 use crate::state::IndexState;
 use crate::version_assignment::Versions;
 use crate::{cluster_addresses, sets};
@@ -36,11 +37,11 @@ impl Index {
         too_large: &BTreeMap<String, String>,
     ) -> Snapshot {
         let entries = self.state.entries.values();
-        let pools = &self.state.fleet.address_pools;
+        let (pools, taken) = (self.state.address_pools(), self.taken(nodes));
         let claims = resolved.iter().filter_map(|one| {
             if too_large.contains_key(one.uid) { one.claim_without_growth() } else { one.claim() }
         });
-        let grants = grant_claims(claims, pools, &self.taken(nodes));
+        let grants = grant_claims(claims, &pools, &taken);
         let mut rejected: BTreeMap<String, Rejection> =
             too_large.iter().map(|(uid, why)| (uid.clone(), Rejection::Limit(why.clone()))).collect();
         for (uid, why) in &grants.rejected {
@@ -65,7 +66,8 @@ impl Index {
         }
         let balancer =
             |entry: &IndexEntry| grants.granted.get(entry.uid.as_str()).map(|one| Arc::new((*one).clone()));
-        let peers = entries.clone().filter_map(IndexEntry::bgp_peer).cloned().map(Arc::new).collect();
+        let peers = entries.clone().filter_map(IndexEntry::bgp_peer);
+        let peers = peers.map(|peer| Arc::new(restrict(peer.clone(), &pools))).collect();
         let balancers = entries.filter_map(balancer).collect();
         let snapshot = class::snapshot(&filters, balancers, peers, &self.held_backends, nodes, self.sets.now);
         let sets = self.sets.contents().map(|(name, found)| (name.clone(), found.clone()));
@@ -74,6 +76,8 @@ impl Index {
             fleet: self.state.fleet.clone(),
             sets: sets.chain(self.cluster_set(nodes)).collect(),
             rejected,
+            pools,
+            taken: taken.into_keys().collect(),
             service_facts: self.state.service_facts.clone(),
             earlier_filters: self.earlier_filters(),
             unreadable: unreadable.map(|(key, entry)| (entry.uid.clone(), key.clone())).collect(),

@@ -85,7 +85,11 @@ impl Lists {
 fn set(object: &Object) -> Option<&XdpAddressSet> {
     match object {
         Object::Set(set) => Some(set),
-        Object::Filter(_) | Object::Balancer(_) | Object::Protection(_) | Object::BgpPeer(_) => None,
+        Object::Filter(_)
+        | Object::Balancer(_)
+        | Object::Protection(_)
+        | Object::BgpPeer(_)
+        | Object::AddressPool(_) => None,
     }
 }
 

@@ -104,6 +104,7 @@ fn parse_object(origin: Origin, mut value: Value) -> Result<Document, Vec<Proble
         }
         Kind::XdpAddressSet => Object::Set(typed.read()?),
         Kind::XdpBgpPeer => Object::BgpPeer(typed.read()?),
+        Kind::XdpAddressPool => Object::AddressPool(typed.read()?),
         Kind::XdpProtection => Object::Protection(typed.read()?),
         Kind::XdpMitigation | Kind::XdpNode => {
             let message = format!("{key}: {} is written by the operator: remove it", key.kind);

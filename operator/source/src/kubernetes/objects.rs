@@ -46,6 +46,7 @@ pub fn watch(
         Kind::XdpAddressSet => Some(start(kind, Object::Set, client, changed, relist)),
         Kind::XdpProtection => Some(start(kind, Object::Protection, client, changed, relist)),
         Kind::XdpBgpPeer => Some(start(kind, Object::BgpPeer, client, changed, relist)),
+        Kind::XdpAddressPool => Some(start(kind, Object::AddressPool, client, changed, relist)),
         Kind::XdpMitigation | Kind::XdpNode => None,
     }
 }

@@ -3,38 +3,74 @@
 use std::collections::BTreeMap;
 use std::mem;
 use std::net::IpAddr;
+use std::time::Duration;
 
 use kube::api::{Api, ObjectMeta};
-use kube::runtime::watcher::Event;
+use kube::runtime::watcher::{Event, watcher};
 use kube::{Client, Resource};
 use serde::Deserialize;
-use sluice_plan::AddressPool;
+use sluice_admit::admit_address_pool;
+use sluice_index::Desired;
+use sluice_policy::{AddressPool, AddressRange};
 use tokio::sync::{mpsc, watch};
+use tokio::task::JoinSet;
+use tokio::time::timeout;
 
-use super::reflector::{observe, owner};
+use super::reflector::{drive, events, never, owner};
+use super::short_watches;
 
-/// Whose each address is; `None` until every pod was listed once.
-pub type Owners = Option<BTreeMap<IpAddr, String>>;
+/// The owner of each address. `None` until the pods have been listed.
+type Owners = Option<BTreeMap<IpAddr, String>>;
 
-/// Follows the pods that have addresses of a pool. A cluster makes and ends thousands of others: they are forgotten as soon
-/// as they were read, so that none takes memory and no change of theirs goes further than here.
-pub fn follow(client: Client, pools: Vec<AddressPool>, changed: mpsc::Sender<()>) -> watch::Receiver<Owners> {
-    let (sender, receiver) = watch::channel(None);
-    if pools.is_empty() {
-        // No balancer gets any address.
-        sender.send_replace(Some(BTreeMap::new()));
-        return receiver;
+/// Watches pods once there is a pool. It forgets those without an address in a pool as soon as it has read them.
+pub struct PodWatch {
+    client: Client,
+    changed: mpsc::Sender<()>,
+    /// It only grows, because an earlier version of a pool may still be active.
+    ranges: Vec<AddressRange>,
+    owners: watch::Receiver<Owners>,
+    task: JoinSet<()>,
+}
+
+impl PodWatch {
+    pub fn new(client: Client, changed: mpsc::Sender<()>) -> PodWatch {
+        let owners = watch::channel(Some(BTreeMap::new())).1;
+        PodWatch { client, changed, ranges: Vec::new(), owners, task: JoinSet::new() }
     }
-    let mut pods = Pods { pools, ..Pods::default() };
-    let take = move |event| {
-        let changed = pods.take(event);
-        if changed {
-            sender.send_replace(Some(pods.owners()));
+
+    /// If the pools have new addresses, it first lists the pods again and waits up to `patience` for them.
+    pub async fn read(&mut self, desired: &mut Desired, patience: Duration) {
+        let of_fleet = desired.fleet.iter().flat_map(|fleet| &fleet.address_pools).map(AddressPool::from);
+        let pools = of_fleet.chain(desired.pools().filter_map(|pool| admit_address_pool(pool).ok()));
+        let new: Vec<_> =
+            pools.flat_map(|pool| pool.ranges).filter(|range| !self.ranges.contains(range)).collect();
+        if !new.is_empty() {
+            self.ranges.extend(new);
+            self.restart();
+            if timeout(patience, self.owners.wait_for(Option::is_some)).await.is_err() {
+                tracing::warn!(
+                    "cannot read pods yet: new load balancers are not checked against their addresses"
+                );
+            }
         }
-        changed
-    };
-    observe(Api::all(client), take, changed);
-    receiver
+        desired.pods.clone_from(&self.owners.borrow());
+    }
+
+    fn restart(&mut self) {
+        let (sender, owners) = watch::channel(None);
+        let mut pods = Pods { ranges: self.ranges.clone(), ..Pods::default() };
+        let take = move |event| {
+            let changed = pods.take(event);
+            if changed {
+                sender.send_replace(Some(pods.owners()));
+            }
+            changed
+        };
+        let api = Api::all(self.client.clone());
+        let stream = events(move || watcher(api.clone(), short_watches()), never());
+        (self.owners, self.task) = (owners, JoinSet::new());
+        self.task.spawn(drive(stream, take, self.changed.clone()));
+    }
 }
 
 /// What matters of a pod: nothing else of it is decoded.
@@ -80,7 +116,7 @@ impl Pod {
 /// About 200 bytes for a pod with an address of a pool; none for any other.
 #[derive(Default)]
 struct Pods {
-    pools: Vec<AddressPool>,
+    ranges: Vec<AddressRange>,
     /// By the pod's name.
     known: BTreeMap<String, Vec<IpAddr>>,
     /// What a list that has not ended has named so far.
@@ -118,7 +154,7 @@ impl Pods {
     }
 
     fn in_pools(&self, pod: &Pod) -> Vec<IpAddr> {
-        pod.addresses().filter(|address| self.pools.iter().any(|pool| pool.holds(*address))).collect()
+        pod.addresses().filter(|address| self.ranges.iter().any(|range| range.contains(*address))).collect()
     }
 
     fn owners(&self) -> BTreeMap<IpAddr, String> {
@@ -151,12 +187,8 @@ mod tests {
     }
 
     fn listed(pods: impl IntoIterator<Item = Pod>) -> Pods {
-        let pool = AddressPool {
-            name: "public".to_owned(),
-            prefixes: vec!["203.0.113.0/24".to_owned()],
-            namespaces: vec![],
-        };
-        let mut found = Pods { pools: vec![pool], ..Pods::default() };
+        let pool: ipnet::IpNet = "203.0.113.0/24".parse().unwrap();
+        let mut found = Pods { ranges: vec![pool.into()], ..Pods::default() };
         assert!(!found.take(Event::Init));
         for pod in pods {
             assert!(!found.take(Event::InitApply(pod)), "half a list says nothing");

@@ -162,16 +162,6 @@ pub fn never() -> watch::Receiver<u64> {
     watch::channel(0).1
 }
 
-/// Hands on every event; `take` says whether anything that matters changed with it.
-pub fn observe<K: Followed + 'static>(
-    api: Api<K>,
-    take: impl FnMut(Event<K>) -> bool + Send + 'static,
-    changed: mpsc::Sender<()>,
-) {
-    let stream = events(move || watcher(api.clone(), short_watches()), never());
-    tokio::spawn(drive(stream, take, changed));
-}
-
 /// Passes every event to `take`, and signals `changed` if that returns true.
 pub async fn drive<T>(
     stream: impl Stream<Item = Result<Event<T>, watcher::Error>>,

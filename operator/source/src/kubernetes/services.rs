@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, LazyLock};
 
 use k8s_openapi::api::core::v1::Service;
 use kube::runtime::reflector::Store;
@@ -22,19 +22,21 @@ const EXTERNAL: u8 = 2;
 pub struct ServiceWatch {
     pub store: Store<Service>,
     listed: Arc<Listed>,
-    /// `None` without address pools, because no balancer can run then.
-    endpoints: Option<EndpointWatch>,
+    /// Starts once there is a pool, or a load balancer names a Service.
+    endpoints: LazyLock<EndpointWatch, Box<dyn FnOnce() -> EndpointWatch + Send>>,
 }
 
 impl ServiceWatch {
     pub fn start(
         client: Client,
-        endpoints: Option<EndpointWatch>,
+        endpoints_changed: mpsc::Sender<()>,
         changed: mpsc::Sender<()>,
         relist: watch::Receiver<u64>,
     ) -> ServiceWatch {
-        let (store, listed) = reflect_anew(Api::all(client), short_watches(), changed, relist);
-        ServiceWatch { store, listed, endpoints }
+        let (store, listed) =
+            reflect_anew(Api::all(client.clone()), short_watches(), changed, relist.clone());
+        let start = move || EndpointWatch::start(client, endpoints_changed, relist);
+        ServiceWatch { store, listed, endpoints: LazyLock::new(Box::new(start)) }
     }
 
     /// Services and endpoints count as unread until they are as fresh as the policies in `desired`. A new leader could otherwise
@@ -48,10 +50,11 @@ impl ServiceWatch {
             desired.services = Some(addresses(&all));
             desired.service_objects = is_fresh.then(|| relevant(&all, &named));
         }
-        desired.endpoints = match &self.endpoints {
-            Some(endpoints) => endpoints.read(named, desired.listed),
-            None => named.into_iter().map(|key| (key, BTreeMap::new())).collect(),
-        };
+        let has_pools = desired.pools().next().is_some()
+            || desired.fleet.iter().any(|fleet| !fleet.address_pools.is_empty());
+        if has_pools || !named.is_empty() {
+            desired.endpoints = self.endpoints.read(named, desired.listed);
+        }
     }
 }
 

@@ -9,8 +9,7 @@ use serde_json::{Value, json};
 use sluice_admit::{Taken, admit_balancer};
 use sluice_crds::XdpLoadBalancer;
 use sluice_index::{ServiceKey, ingress_addresses};
-use sluice_plan::AddressPool;
-use sluice_policy::Balancer;
+use sluice_policy::{AddressPool, Balancer};
 
 use crate::args::ServiceArgs;
 use crate::services::decide::decide;
@@ -38,17 +37,31 @@ fn key(name: &str) -> ServiceKey {
 impl World {
     pub fn with_pool(prefixes: &[&str]) -> World {
         let prefixes = prefixes.iter().map(|prefix| (*prefix).to_owned()).collect();
-        World { pools: vec![AddressPool { prefixes, ..AddressPool::default() }], ..World::default() }
+        World {
+            pools: vec![(&sluice_plan::AddressPool { prefixes, ..Default::default() }).into()],
+            ..World::default()
+        }
     }
 
-    /// Creates or replaces a Service and keeps its status. `fields` override the spec, except for `annotations`.
+    pub fn add_pool(&mut self, name: &str, spec: Value) {
+        let pool = sluice_crds::XdpAddressPool::new(name, serde_json::from_value(spec).unwrap());
+        self.pools.push(sluice_admit::admit_address_pool(&pool).unwrap());
+    }
+
+    /// Writes the status that another load balancer has left.
+    pub fn inherit(&mut self, name: &str, address: &str) {
+        let status = serde_json::from_value(json!({"loadBalancer": {"ingress": [{"ip": address}]}})).unwrap();
+        Arc::make_mut(self.services.get_mut(&key(name)).unwrap()).status = status;
+    }
+
+    /// Creates or replaces a Service and keeps its status. `fields` override the spec, except for `annotations` and `labels`.
     pub fn apply(&mut self, name: &str, fields: Value) {
         let mut spec = json!({"type": "LoadBalancer", "loadBalancerClass": CLASS, "ipFamilies": ["IPv4"], "ports": [{"port": 80}]});
         for (field, value) in fields.as_object().unwrap() {
             spec[field] = value.clone();
         }
         let key = key(name);
-        let metadata = json!({"namespace": key.namespace, "name": key.name, "uid": name, "annotations": fields["annotations"]});
+        let metadata = json!({"namespace": key.namespace, "name": key.name, "uid": name, "annotations": fields["annotations"], "labels": fields["labels"]});
         let status = self.services.get(&key).map(|old| &old.status);
         let service = serde_json::from_value(json!({"metadata": metadata, "spec": spec, "status": status}));
         self.services.insert(key, Arc::new(service.unwrap()));

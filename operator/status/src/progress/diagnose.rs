@@ -88,6 +88,13 @@ fn not_meant(asked: &DiagnoseInput) -> Finding {
     if asked.input.expired_at().is_some() {
         return not(ReportedBy::Operator, reason::EXPIRED, ended(asked));
     }
+    if let Detail::AddressPool(_) = asked.input.detail {
+        return not(
+            ReportedBy::Operator,
+            reason::UNUSED,
+            "only the operator uses an address pool".to_owned(),
+        );
+    }
     if let Detail::Set(_) = asked.input.detail {
         let message = "no active filter on this node uses it".to_owned();
         return not(ReportedBy::Operator, reason::UNUSED, message);

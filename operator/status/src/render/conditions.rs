@@ -136,7 +136,7 @@ fn enforcing(input: &StatusInput, state: &NodeCounts) -> String {
         Detail::Protection(_) => format!("{programmed} of {desired} nodes sample their traffic"),
         Detail::BgpPeer(_) => format!("{programmed} of {desired} nodes have a working session"),
         Detail::Mitigation(_) => format!("{programmed} of {desired} nodes have loaded its rules"),
-        Detail::Filter(_) | Detail::Balancer(_) => {
+        Detail::Filter(_) | Detail::Balancer(_) | Detail::AddressPool(_) => {
             format!("{programmed} of {desired} nodes enforce generation {}", input.generation)
         }
     }

@@ -1,0 +1,114 @@
+//! The XdpAddressPool kind.
+
+use kube::{CustomResource, KubeSchema};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::condition::conditions_schema;
+use crate::selector::{namespace_selectors_schema, pool_nodes_schema, service_selectors_schema};
+use crate::{Condition, InterfaceSelector, LabelSelector, MAX_PEER_NAMES};
+
+/// Upper limit of `addresses` and of `namespaces`.
+pub const MAX_POOL_ENTRIES: usize = 256;
+
+/// An XdpAddressPool has the addresses that Services and XdpLoadBalancers may use.
+#[derive(CustomResource, KubeSchema, Serialize, Deserialize, Clone, Debug, Default, PartialEq)]
+#[kube(
+    group = "sluice.dev",
+    version = "v1alpha1",
+    kind = "XdpAddressPool",
+    plural = "xdpaddresspools",
+    shortname = "xpool",
+    category = "sluice",
+    status = "XdpAddressPoolStatus",
+    derive = "PartialEq",
+    doc = "An XdpAddressPool has the addresses that Services and XdpLoadBalancers may use.",
+    printcolumn(name = "Addresses", type_ = "string", json_path = ".spec.addresses"),
+    printcolumn(name = "IPv4-Used", type_ = "integer", json_path = ".status.ipv4.assigned"),
+    printcolumn(name = "IPv4-Free", type_ = "integer", json_path = ".status.ipv4.available"),
+    printcolumn(name = "IPv6-Used", type_ = "integer", json_path = ".status.ipv6.assigned"),
+    printcolumn(name = "Ready", type_ = "string", json_path = ".status.conditions[?(@.type==\"Ready\")].status"),
+    printcolumn(
+        name = "Reason",
+        type_ = "string",
+        json_path = ".status.conditions[?(@.type==\"Ready\")].reason",
+        priority = "1"
+    ),
+    printcolumn(name = "Age", type_ = "date", json_path = ".metadata.creationTimestamp"),
+    validation = Rule::new("self.metadata.name.size() <= 63")
+        .message("the name is longer than 63 characters, the limit for counters and metrics: shorten it")
+)]
+#[serde(rename_all = "camelCase")]
+pub struct XdpAddressPoolSpec {
+    /// Prefixes, addresses, and ranges such as 192.0.2.10-192.0.2.20. A prefix's network and broadcast addresses are assigned only on request.
+    #[schemars(length(min = 1, max = "MAX_POOL_ENTRIES"), inner(length(max = 96)))]
+    #[x_kube(merge_strategy = ListMerge::Atomic)]
+    pub addresses: Vec<String>,
+    /// If false, a Service must ask for the pool or for one of its addresses. Default: true.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub auto_assign: Option<bool>,
+    /// Assigns IPv4 addresses that end in .0 or .255 only on request. Default: false.
+    #[serde(default, rename = "avoidBuggyIPs", skip_serializing_if = "Option::is_none")]
+    pub avoid_buggy_ips: Option<bool>,
+    /// Pools with a higher priority are used first. Pools with namespaces or selectors come before all others. Default: 0.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub priority: Option<i32>,
+    /// The namespaces that may use the pool. Default: all, unless namespaceSelectors is set.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = "MAX_POOL_ENTRIES"), inner(length(max = 63)))]
+    #[x_kube(merge_strategy = ListMerge::Atomic)]
+    pub namespaces: Vec<String>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(schema_with = "namespace_selectors_schema")]
+    pub namespace_selectors: Vec<LabelSelector>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(schema_with = "service_selectors_schema")]
+    pub service_selectors: Vec<LabelSelector>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(schema_with = "pool_nodes_schema")]
+    pub node_selector: Option<LabelSelector>,
+    /// The interfaces that receive the traffic of the pool's Services, and answer ARP and NDP. Default: the Helm value services.interfaces.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub interfaces: Option<InterfaceSelector>,
+    /// The routers that get routes to the pool's addresses. Default: every XdpBgpPeer.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub bgp: Option<PoolBgp>,
+}
+
+#[derive(KubeSchema, Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq)]
+pub struct PoolBgp {
+    /// Default: true.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub enabled: Option<bool>,
+    /// Names of XdpBgpPeers. Default: all.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = "MAX_PEER_NAMES"), inner(length(max = 63)))]
+    #[x_kube(merge_strategy = ListMerge::Atomic)]
+    pub peers: Vec<String>,
+}
+
+/// The usage of the pool.
+#[derive(KubeSchema, Serialize, Deserialize, Clone, Debug, Default, PartialEq)]
+#[serde(rename_all = "camelCase")]
+pub struct XdpAddressPoolStatus {
+    /// The metadata.generation that this status describes; -1 until an operator has seen the object.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub observed_generation: Option<i64>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(schema_with = "conditions_schema")]
+    pub conditions: Vec<Condition>,
+    /// The usage of its IPv4 addresses, if it has any.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ipv4: Option<PoolUsage>,
+    /// The usage of its IPv6 addresses, if it has any.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ipv6: Option<PoolUsage>,
+}
+
+#[derive(JsonSchema, Serialize, Deserialize, Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct PoolUsage {
+    /// The addresses that Services and XdpLoadBalancers use.
+    pub assigned: u32,
+    /// The addresses that Sluice can still assign, counted up to one billion.
+    pub available: u32,
+}

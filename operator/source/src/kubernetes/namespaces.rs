@@ -1,0 +1,39 @@
+//! Watches the labels of namespaces, by which address pools select them.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use k8s_openapi::api::core::v1::Namespace;
+use kube::runtime::reflector::Store;
+use kube::{Api, Client, ResourceExt};
+use sluice_admit::admit_address_pool;
+use sluice_index::Desired;
+use tokio::sync::{mpsc, watch};
+
+use super::reflector::{Listed, reflect_if_defined};
+
+pub struct NamespaceWatch {
+    store: Store<Namespace>,
+    listed: Arc<Listed>,
+}
+
+impl NamespaceWatch {
+    pub fn start(client: Client, changed: mpsc::Sender<()>, relist: watch::Receiver<u64>) -> NamespaceWatch {
+        let (store, listed, _) = reflect_if_defined(Api::all(client), changed, relist);
+        NamespaceWatch { store, listed }
+    }
+
+    /// Namespaces count as unread until they are as fresh as the pools, because old labels could revoke addresses. Every cluster
+    /// has namespaces, so an empty store is unread too.
+    pub fn read(&self, desired: &mut Desired) {
+        // The last valid version of an invalid pool may have selectors.
+        let is_needed = desired
+            .pools()
+            .any(|pool| !pool.spec.namespace_selectors.is_empty() || admit_address_pool(pool).is_err());
+        if is_needed && self.listed.asked.load(Ordering::Acquire) >= desired.listed && !self.store.is_empty()
+        {
+            let all = self.store.state();
+            desired.namespaces = Some(all.iter().map(|one| (one.name_any(), one.labels().clone())).collect());
+        }
+    }
+}

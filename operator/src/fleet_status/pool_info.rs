@@ -1,0 +1,70 @@
+//! Counts the usage of address pools, and finds their problems.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
+use sluice_crds::{PoolUsage, reason};
+use sluice_index::{Problem, Snapshot};
+use sluice_policy::AddressPool;
+use sluice_status::PoolInfo;
+
+const MAX_COUNTED: u128 = 1_000_000_000;
+
+/// Returns `None` if no generation of the pool was valid.
+pub fn pool_info(uid: &str, snapshot: &Snapshot) -> Option<PoolInfo> {
+    let pool = snapshot.pools.iter().find(|pool| pool.object.uid == uid && !pool.is_retired)?;
+    Some(PoolInfo {
+        ipv4: usage(pool, true, snapshot),
+        ipv6: usage(pool, false, snapshot),
+        problem: problem(pool, snapshot),
+    })
+}
+
+fn usage(pool: &AddressPool, is_ipv4: bool, snapshot: &Snapshot) -> Option<PoolUsage> {
+    let ranges = || pool.ranges.iter().filter(|range| range.first.is_ipv4() == is_ipv4);
+    let capacity = ranges().map(|range| range.capacity(pool.avoids_buggy)).reduce(u128::saturating_add)?;
+    let vips = snapshot.balancers.iter().flat_map(|balancer| balancer.addresses.iter().copied());
+    let assigned: BTreeSet<IpAddr> = vips.filter(|vip| ranges().any(|range| range.contains(*vip))).collect();
+    let is_assignable = |address: &&IpAddr| ranges().any(|range| range.assigns(**address, pool.avoids_buggy));
+    let unavailable = assigned.union(&snapshot.taken).filter(is_assignable).count() as u128;
+    Some(PoolUsage {
+        assigned: assigned.len() as u32,
+        available: (capacity - unavailable).min(MAX_COUNTED) as u32,
+    })
+}
+
+fn problem(pool: &AddressPool, snapshot: &Snapshot) -> Option<(&'static str, String)> {
+    for other in snapshot.pools.iter().filter(|other| other.object != pool.object) {
+        if let Some(index) =
+            pool.ranges.iter().position(|own| other.ranges.iter().any(|range| range.overlaps(own)))
+        {
+            let kind = if other.object.uid.is_empty() { "the fleet's pool" } else { "XdpAddressPool" };
+            let name = &other.object.name;
+            let message = format!(
+                "spec.addresses[{index}]: overlaps {kind} {name}, so both assign these addresses: remove them from one"
+            );
+            return Some((reason::CONFLICT, message));
+        }
+    }
+    let exists = |name: &String| snapshot.bgp_peers.iter().any(|peer| peer.object.name == *name);
+    if let Some(name) = pool.peers.iter().flatten().find(|name| !exists(name)) {
+        let message =
+            format!("spec.bgp.peers: there is no valid XdpBgpPeer {name}: create it, or correct the name");
+        return Some((reason::NOT_ANNOUNCED, message));
+    }
+    let message = "spec.namespaceSelectors: the operator cannot read namespaces: apply this release's RBAC rules, or write \
+                   spec.namespaces";
+    pool.selected_namespaces.is_none().then(|| (reason::PENDING, message.to_owned()))
+}
+
+/// Names the addresses that were removed from their pool and are still in use.
+pub fn retired(snapshot: &Snapshot) -> impl Iterator<Item = Problem> {
+    snapshot.pools.iter().filter(|pool| pool.is_retired).filter_map(|pool| {
+        let (first, others) = pool.ranges.split_first()?;
+        let others = if others.is_empty() { String::new() } else { format!(" and {} more", others.len()) };
+        Some(Problem {
+            place: format!("the removal of {}{others} from XdpAddressPool {}", first.first, pool.object.name),
+            message: "waits while load balancers use them: delete those, or move their Services with the annotation sluice.dev/pool".to_owned(),
+        })
+    })
+}

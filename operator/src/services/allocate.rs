@@ -1,0 +1,158 @@
+//! Chooses the addresses of one Service.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+use k8s_openapi::api::core::v1::Service;
+use kube::ResourceExt;
+use sluice_admit::pools_of;
+use sluice_crds::reason;
+use sluice_index::ServiceKey;
+use sluice_policy::AddressPool;
+
+use super::Cluster;
+use super::ledger::Ledger;
+use super::request::{Family, Request, families, invalid};
+use super::status::Problem;
+
+pub struct Allocation<'a> {
+    pub cluster: &'a Cluster<'a>,
+    pub ledger: &'a Ledger<'a>,
+    pub key: &'a ServiceKey,
+    pub service: &'a Service,
+    pub request: &'a Request,
+    /// The addresses that the Service has from another load balancer, and that no pool grants to it.
+    pub foreign: Vec<IpAddr>,
+}
+
+impl Allocation<'_> {
+    pub fn addresses(&self) -> Result<Vec<IpAddr>, Problem> {
+        if let (Some(address), None, []) =
+            (self.foreign.first(), &self.request.pool, &self.request.addresses[..])
+        {
+            let message = format!(
+                "the Service has {address} from another load balancer, and no pool grants it to namespace {}: add it to an \
+                 XdpAddressPool, or ask for a new address with the annotation sluice.dev/pool",
+                self.key.namespace
+            );
+            return Err(Problem::new(reason::ADDRESS_NOT_GRANTED, message));
+        }
+        let pools = self.pools()?;
+        let choose =
+            |family: Family| match self.request.addresses.iter().find(|one| Family::of(**one) == family) {
+                Some(requested) => self.check_request(*requested, &pools).map(|()| *requested),
+                None => self.choose(family, &pools),
+            };
+        let mut chosen: Vec<_> = families(self.service).into_iter().map(choose).collect();
+        if self.request.prefers_dual_stack && chosen.iter().any(Result::is_ok) {
+            let is_shortage = |problem: &Problem| {
+                [reason::NO_ADDRESS_POOL, reason::POOL_EXHAUSTED].contains(&&*problem.reason)
+            };
+            chosen.retain(|result| !result.as_ref().is_err_and(is_shortage));
+        }
+        chosen.into_iter().collect()
+    }
+
+    /// Returns the pool that the Service names, or else all pools of its namespace.
+    fn pools(&self) -> Result<Vec<&AddressPool>, Problem> {
+        let granted = pools_of(self.cluster.pools, &self.key.namespace);
+        let Some((field, name)) = &self.request.pool else { return Ok(granted.collect()) };
+        let (named, others): (Vec<_>, Vec<_>) = granted.partition(|pool| pool.object.name == *name);
+        if named.is_empty() {
+            let names: Vec<&str> =
+                others.iter().filter(|pool| !pool.is_retired).map(|pool| &*pool.object.name).collect();
+            let message = format!(
+                "{field}: namespace {} has no pool {name:?}: ask an administrator for it, or write one of {names:?}",
+                self.key.namespace
+            );
+            return Err(Problem::new(reason::NO_ADDRESS_POOL, message));
+        }
+        Ok(named)
+    }
+
+    /// Checks a requested address against the named pool and the Service selectors. The ledger checks the rest.
+    fn check_request(&self, address: IpAddr, pools: &[&AddressPool]) -> Result<(), Problem> {
+        let mut holding = pools.iter().filter(|pool| pool.holds(address));
+        let is_held = self.ledger.held(self.key).contains(&address);
+        let problem = match (holding.clone().next(), &self.request.pool) {
+            (None, Some((field, name))) => {
+                invalid(format!("{address} is not in the pool {name} of the {field}: remove one of the two"))
+            }
+            (Some(first), _)
+                if !is_held && !holding.any(|pool| pool.selects_service(self.service.labels())) =>
+            {
+                let name = &first.object.name;
+                let message =
+                    format!("{address}: the serviceSelectors of pool {name} do not match: label the Service");
+                Problem::new(reason::ADDRESS_NOT_GRANTED, message)
+            }
+            _ => return Ok(()),
+        };
+        Err(problem.within(&self.request.field))
+    }
+
+    /// Returns the address that the Service holds, or else one that it can share, or else the first free one.
+    fn choose(&self, family: Family, pools: &[&AddressPool]) -> Result<IpAddr, Problem> {
+        let is_in = |pools: &[&AddressPool], address: IpAddr| {
+            Family::of(address) == family && pools.iter().any(|pool| pool.holds(address))
+        };
+        if let Some(held) = self.ledger.held(self.key).iter().find(|held| is_in(pools, **held)) {
+            return Ok(*held);
+        }
+        let mut usable = pools.to_vec();
+        usable.retain(|pool| !pool.is_retired && pool.selects_service(self.service.labels()));
+        if let Some(shared) = self.shareable().find(|shared| is_in(&usable, *shared)) {
+            return Ok(shared);
+        }
+        usable.retain(|pool| pool.auto_assign || self.request.pool.is_some());
+        let ranges =
+            usable.iter().flat_map(|pool| pool.ranges.iter().map(|range| (range, pool.avoids_buggy)));
+        let ranges = ranges.filter(|(range, _)| Family::of(range.first) == family);
+        let mut addresses = ranges.clone().flat_map(|(range, avoids_buggy)| range.assignable(avoids_buggy));
+        addresses
+            .find(|address| self.ledger.is_free(*address))
+            .ok_or_else(|| self.shortage(family, ranges.count() > 0))
+    }
+
+    /// Returns the addresses of the namespace's Services with the same sharing key, if none of them uses a port of this one there.
+    fn shareable(&self) -> impl Iterator<Item = IpAddr> {
+        let own = self.request;
+        let mut has_conflict = BTreeMap::<IpAddr, bool>::new();
+        let neighbours = own.sharing_key.iter().flat_map(|_| self.cluster.services);
+        for (key, service) in neighbours.filter(|(key, _)| key.namespace == self.key.namespace) {
+            let Some(other) = Request::of(service).ok().filter(|other| other.sharing_key == own.sharing_key)
+            else {
+                continue;
+            };
+            let overlaps = own
+                .ports
+                .iter()
+                .any(|a| other.ports.iter().any(|b| (a.port, a.protocol) == (b.port, b.protocol)));
+            for address in self.ledger.held(key) {
+                *has_conflict.entry(*address).or_default() |= overlaps;
+            }
+        }
+        has_conflict.into_iter().filter(|(_, has_conflict)| !has_conflict).map(|(address, _)| address)
+    }
+
+    fn shortage(&self, family: Family, has_pool: bool) -> Problem {
+        let (namespace, family) = (&self.key.namespace, family.name());
+        let extend = "ask an administrator for more, or share another Service's address with the annotation sluice.dev/sharing-key";
+        let message = match (&self.request.pool, has_pool) {
+            (Some((_, name)), true) => format!("pool {name} has no free {family} address: {extend}"),
+            (None, true) => {
+                format!("the pools of namespace {namespace} have no free {family} address: {extend}")
+            }
+            (Some((field, name)), false) => {
+                format!(
+                    "{field}: pool {name} has no {family} address for this Service: check its addresses and serviceSelectors"
+                )
+            }
+            (None, false) => format!(
+                "namespace {namespace} has no {family} address pool that assigns automatically to this Service: ask an \
+                 administrator for an XdpAddressPool, or name one in the annotation sluice.dev/pool"
+            ),
+        };
+        Problem::new(if has_pool { reason::POOL_EXHAUSTED } else { reason::NO_ADDRESS_POOL }, message)
+    }
+}
