@@ -1,3 +1,4 @@
+{{- $_ := include "sluice.fleet.validate" (.Values.fleet | default dict) -}}
 apiVersion: v1
 kind: ConfigMap
 metadata:

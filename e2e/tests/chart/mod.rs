@@ -3,6 +3,7 @@
 
 mod apparmor;
 mod customization;
+mod fleet;
 mod monitoring;
 mod rbac;
 mod release;
