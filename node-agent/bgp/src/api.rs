@@ -1,10 +1,12 @@
 //! The speaker's input and status.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
+
+use sluice_plan::FlowRule;
 
 /// The settings of a session. A change restarts the session, unless it concerns only `bfd` or an unused `router_id`.
 #[derive(Clone, PartialEq, Eq)]
@@ -55,7 +57,7 @@ pub struct Bfd {
     pub multiplier: u8,
 }
 
-/// The path attributes of all routes to one peer.
+/// The configurable path attributes of a route.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Attributes {
     pub communities: Vec<u32>,
@@ -77,6 +79,10 @@ pub struct Peer {
     pub attributes: Attributes,
     /// The addresses to announce as host routes.
     pub routes: Arc<BTreeMap<IpAddr, Preference>>,
+    /// Announced with `attributes` and a traffic rate of 0. An invalid rule is skipped and reported.
+    pub flow_rules: BTreeSet<FlowRule>,
+    /// Host routes with their own attributes. Each replaces the route of the same address in `routes`.
+    pub blackholes: BTreeMap<IpAddr, Attributes>,
 }
 
 /// The desired state of the speaker.
@@ -92,12 +98,19 @@ pub struct Wanted {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SessionStatus {
     pub is_established: bool,
+    /// The sent addresses of [`Peer::routes`], including those that a blackhole replaces.
     pub announced: usize,
     /// The IPv6 routes among `announced`.
     pub announced_ipv6: usize,
     /// Routes that an established session cannot carry, because their family was not negotiated or has no next hop, or because
     /// the attributes do not fit into a message.
     pub unannounced: usize,
+    /// The rules sent on the established session.
+    pub flow_rules: BTreeSet<FlowRule>,
+    /// The blackhole routes sent on the established session.
+    pub blackholes: BTreeSet<IpAddr>,
+    /// The cause and fix, if the established session cannot carry a rule or a blackhole route.
+    pub upstream_failure: Option<String>,
     /// `None` if BFD is not configured.
     pub bfd_is_up: Option<bool>,
     /// The last cause and its likely fix. `None` while the session is established, and before the first attempt ends.

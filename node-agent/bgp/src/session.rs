@@ -7,13 +7,12 @@ use std::time::Duration;
 use rustbgpd_wire::Message;
 use tokio::time::{Instant, sleep_until, timeout};
 
+use crate::announcements::Announcements;
 use crate::connection::{Connection, Event};
 use crate::failure::Failure;
 use crate::speaker::{Assignment, Reporter};
-use crate::table::Table;
+use crate::wire::Cease;
 use crate::wire::open::{self, Negotiated};
-use crate::wire::update::Path;
-use crate::wire::{Cease, Family};
 use crate::{PeerConfig, socket};
 
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(15);
@@ -22,9 +21,8 @@ const MIN_REFRESH_INTERVAL: Duration = Duration::from_secs(1);
 
 pub struct Session {
     connection: Connection,
-    local_address: IpAddr,
-    negotiated: Negotiated,
-    tables: Vec<Table>,
+    hold_time: Duration,
+    announcements: Announcements,
     last_received: Instant,
     last_keepalive: Instant,
     next_refresh: Instant,
@@ -41,9 +39,8 @@ impl Session {
                 let now = Instant::now();
                 Ok(Self {
                     connection,
-                    local_address,
-                    tables: negotiated.families.iter().copied().map(Table::new).collect(),
-                    negotiated,
+                    hold_time: negotiated.hold_time,
+                    announcements: Announcements::new(local_address, negotiated),
                     last_received: now,
                     last_keepalive: now,
                     next_refresh: now,
@@ -65,7 +62,7 @@ impl Session {
         assignment: &Assignment,
         reporter: &Reporter,
     ) -> Result<Infallible, Failure> {
-        let hold_time = self.negotiated.hold_time;
+        let hold_time = self.hold_time;
         let has_timers = !hold_time.is_zero();
         let mut is_outdated = true;
         loop {
@@ -74,7 +71,7 @@ impl Session {
                 is_outdated = false;
             }
             let can_send = self.connection.is_flushed();
-            let needs_refresh = self.tables.iter().any(|table| table.needs_refresh);
+            let needs_refresh = self.announcements.needs_refresh();
             tokio::select! {
                 // The hold timer comes last, so that messages that arrived while this process was stalled count.
                 biased;
@@ -98,44 +95,26 @@ impl Session {
         self.last_received = Instant::now();
         match message {
             Message::Keepalive | Message::Update(_) => {}
-            Message::RouteRefresh(request) => {
-                for table in &mut self.tables {
-                    table.needs_refresh |= request.afi().zip(request.safi()) == Some(table.family.codes());
-                }
-            }
+            Message::RouteRefresh(request) => self.announcements.request_refresh(&request),
             other => return Err(Failure::from_message(other)),
         }
         Ok(())
     }
 
     fn queue_changes(&mut self, assignment: &Assignment, reporter: &Reporter) {
-        let peer = &assignment.peer;
-        let next_hops = [Some(&self.local_address), assignment.other_family.get(&self.local_address)];
-        for table in &mut self.tables {
-            let next_hop = next_hops.into_iter().flatten().find(|&&hop| Family::of(hop) == table.family);
-            let path = next_hop.map(|&next_hop| Path {
-                next_hop,
-                external_asn: (!peer.config.is_internal()).then_some(peer.config.local_asn),
-                has_four_byte_asn: self.negotiated.has_four_byte_asn,
-                attributes: peer.attributes.clone(),
-            });
-            for update in table.update(&peer.routes, path, assignment.is_complete) {
-                self.connection.queue(&Message::Update(update));
-            }
+        for update in self.announcements.update(assignment) {
+            self.connection.queue(&Message::Update(update));
         }
         reporter.update(|status| {
             status.is_established = true;
             status.failure = None;
-            status.announced = self.tables.iter().map(Table::route_count).sum();
-            let ipv6 = self.tables.iter().filter(|table| table.family == Family::Ipv6Unicast);
-            status.announced_ipv6 = ipv6.map(Table::route_count).sum();
-            status.unannounced = peer.routes.len() - status.announced;
+            self.announcements.report(&assignment.peer, status);
         });
     }
 
     /// Withdraws all routes and ends the session.
     pub async fn cease(mut self, reason: Cease) {
-        for update in self.tables.iter_mut().flat_map(Table::withdraw_all) {
+        for update in self.announcements.withdraw_all() {
             self.connection.queue(&Message::Update(update));
         }
         self.connection.close(Some(reason.notification())).await;

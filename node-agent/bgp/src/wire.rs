@@ -1,8 +1,10 @@
 //! BGP messages, without I/O.
 
+pub mod flow;
 pub mod open;
 pub mod update;
 
+use std::fmt;
 use std::net::IpAddr;
 
 use bytes::{Bytes, BytesMut};
@@ -11,27 +13,51 @@ use rustbgpd_wire::{
     Afi, DecodeError, MAX_MESSAGE_LEN, Message, NotificationCode, NotificationMessage, Safi, decode_message,
     peek_message_length,
 };
+use sluice_plan::FlowRule;
 
 /// An address family that the speaker can announce.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Family {
     Ipv4Unicast,
     Ipv6Unicast,
+    Ipv4FlowSpec,
+    Ipv6FlowSpec,
 }
 
 impl Family {
     /// Every session offers all families, because adding one later would need a new session.
-    pub const ALL: [Self; 2] = [Self::Ipv4Unicast, Self::Ipv6Unicast];
+    pub const ALL: [Self; 4] = [Self::Ipv4Unicast, Self::Ipv6Unicast, Self::Ipv4FlowSpec, Self::Ipv6FlowSpec];
 
     pub fn of(address: IpAddr) -> Self {
         if address.is_ipv4() { Self::Ipv4Unicast } else { Self::Ipv6Unicast }
+    }
+
+    pub fn of_rule(rule: &FlowRule) -> Self {
+        if rule.destination.addr().is_ipv4() { Self::Ipv4FlowSpec } else { Self::Ipv6FlowSpec }
+    }
+
+    pub fn is_unicast(self) -> bool {
+        matches!(self, Self::Ipv4Unicast | Self::Ipv6Unicast)
     }
 
     pub fn codes(self) -> (Afi, Safi) {
         match self {
             Self::Ipv4Unicast => (Afi::Ipv4, Safi::Unicast),
             Self::Ipv6Unicast => (Afi::Ipv6, Safi::Unicast),
+            Self::Ipv4FlowSpec => (Afi::Ipv4, Safi::FlowSpec),
+            Self::Ipv6FlowSpec => (Afi::Ipv6, Safi::FlowSpec),
         }
+    }
+}
+
+impl fmt::Display for Family {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str(match self {
+            Self::Ipv4Unicast => "IPv4 unicast",
+            Self::Ipv6Unicast => "IPv6 unicast",
+            Self::Ipv4FlowSpec => "IPv4 FlowSpec",
+            Self::Ipv6FlowSpec => "IPv6 FlowSpec",
+        })
     }
 }
 

@@ -28,21 +28,32 @@ pub struct Path {
 impl Path {
     /// Returns `None` if the attributes leave no room for a route.
     pub fn announce(&self, hosts: &[IpAddr], preference: Preference) -> Option<Vec<UpdateMessage>> {
-        pack(Family::of(self.next_hop), hosts, |hosts| {
-            let (attributes, mode) = (self.path_attributes(hosts, preference), Ipv4UnicastMode::Body);
-            UpdateMessage::try_build(
-                &ipv4_routes(hosts),
-                &[],
-                &attributes,
-                self.has_four_byte_asn,
-                false,
-                mode,
-            )
-            .ok()
+        pack(hosts, |hosts| {
+            let mut attributes = self.common_attributes(preference);
+            attributes.push(match self.next_hop {
+                IpAddr::V4(next_hop) => PathAttribute::NextHop(next_hop),
+                IpAddr::V6(_) => PathAttribute::MpReachNlri(Box::new(MpReachNlri {
+                    announced: ipv6_routes(hosts),
+                    ..empty_reach(Family::Ipv6Unicast, self.next_hop)
+                })),
+            });
+            self.build(&ipv4_routes(hosts), attributes)
         })
     }
 
-    fn path_attributes(&self, hosts: &[IpAddr], preference: Preference) -> Vec<PathAttribute> {
+    pub(super) fn build(
+        &self,
+        routes: &[Ipv4NlriEntry],
+        mut attributes: Vec<PathAttribute>,
+    ) -> Option<UpdateMessage> {
+        // RFC 7606 puts MP_REACH_NLRI first.
+        attributes.sort_by_key(|one| (!matches!(one, PathAttribute::MpReachNlri(_)), one.type_code()));
+        let mode = Ipv4UnicastMode::Body;
+        UpdateMessage::try_build(routes, &[], &attributes, self.has_four_byte_asn, false, mode).ok()
+    }
+
+    /// Returns the attributes that do not depend on the family.
+    pub(super) fn common_attributes(&self, preference: Preference) -> Vec<PathAttribute> {
         let Attributes { communities, large_communities, local_preference } = &self.attributes;
         let (path_length, med, local_preference) = match preference {
             Preference::Normal => (1, None, local_preference.unwrap_or(DEFAULT_LOCAL_PREFERENCE)),
@@ -51,11 +62,6 @@ impl Path {
         let segments =
             Vec::from_iter(self.external_asn.map(|asn| AsPathSegment::AsSequence(vec![asn; path_length])));
         let mut all = vec![PathAttribute::Origin(Origin::Igp), PathAttribute::AsPath(AsPath { segments })];
-        match self.next_hop {
-            IpAddr::V4(next_hop) => all.push(PathAttribute::NextHop(next_hop)),
-            // RFC 7606 puts this attribute first.
-            IpAddr::V6(_) => all.insert(0, reachable(self.next_hop, hosts)),
-        }
         all.extend(med.map(PathAttribute::Med));
         if self.external_asn.is_none() {
             all.push(PathAttribute::LocalPref(local_preference));
@@ -73,7 +79,7 @@ impl Path {
 }
 
 pub fn withdraw(family: Family, hosts: &[IpAddr]) -> Vec<UpdateMessage> {
-    pack(family, hosts, |hosts| Some(withdrawal(family, hosts))).expect("a withdrawal has room for routes")
+    pack(hosts, |hosts| Some(withdrawal(family, hosts))).expect("a withdrawal has room for routes")
 }
 
 pub fn end_of_rib(family: Family) -> UpdateMessage {
@@ -81,54 +87,50 @@ pub fn end_of_rib(family: Family) -> UpdateMessage {
 }
 
 /// Splits `hosts` over as few messages as possible.
-fn pack(
-    family: Family,
-    hosts: &[IpAddr],
-    build: impl Fn(&[IpAddr]) -> Option<UpdateMessage>,
-) -> Option<Vec<UpdateMessage>> {
+fn pack(hosts: &[IpAddr], build: impl Fn(&[IpAddr]) -> Option<UpdateMessage>) -> Option<Vec<UpdateMessage>> {
     let Some(first) = hosts.get(..1) else { return Some(Vec::new()) };
-    let route_bytes = match family {
-        Family::Ipv4Unicast => 1 + 4,
-        Family::Ipv6Unicast => 1 + 16,
-    };
+    let route_bytes = if first[0].is_ipv4() { 1 + 4 } else { 1 + 16 };
     // An attribute's length field grows by one byte when its value exceeds 255 bytes.
     let spare_bytes = usize::from(MAX_MESSAGE_LEN).checked_sub(build(first)?.encoded_len() + 1)?;
     hosts.chunks(1 + spare_bytes / route_bytes).map(build).collect()
 }
 
 fn withdrawal(family: Family, hosts: &[IpAddr]) -> UpdateMessage {
-    let (afi, safi) = family.codes();
-    let attribute = (family != Family::Ipv4Unicast).then(|| {
-        PathAttribute::MpUnreachNlri(Box::new(MpUnreachNlri {
-            afi,
-            safi,
-            withdrawn: ipv6_routes(hosts),
-            flowspec_withdrawn: Vec::new(),
-            evpn_withdrawn: Vec::new(),
-            bgpls_withdrawn: Vec::new(),
-            vpn_withdrawn: Vec::new(),
-            labeled_withdrawn: Vec::new(),
-            rtc_withdrawn: Vec::new(),
-        }))
-    });
+    let unreach = MpUnreachNlri { withdrawn: ipv6_routes(hosts), ..empty_unreach(family) };
+    let attribute = (family != Family::Ipv4Unicast).then(|| PathAttribute::MpUnreachNlri(Box::new(unreach)));
     UpdateMessage::build(&[], &ipv4_routes(hosts), attribute.as_slice(), true, false, Ipv4UnicastMode::Body)
 }
 
-fn reachable(next_hop: IpAddr, hosts: &[IpAddr]) -> PathAttribute {
-    let (afi, safi) = Family::of(next_hop).codes();
-    PathAttribute::MpReachNlri(Box::new(MpReachNlri {
+pub(super) fn empty_unreach(family: Family) -> MpUnreachNlri {
+    let (afi, safi) = family.codes();
+    MpUnreachNlri {
+        afi,
+        safi,
+        withdrawn: Vec::new(),
+        flowspec_withdrawn: Vec::new(),
+        evpn_withdrawn: Vec::new(),
+        bgpls_withdrawn: Vec::new(),
+        vpn_withdrawn: Vec::new(),
+        labeled_withdrawn: Vec::new(),
+        rtc_withdrawn: Vec::new(),
+    }
+}
+
+pub(super) fn empty_reach(family: Family, next_hop: IpAddr) -> MpReachNlri {
+    let (afi, safi) = family.codes();
+    MpReachNlri {
         afi,
         safi,
         next_hop,
         link_local_next_hop: None,
-        announced: ipv6_routes(hosts),
+        announced: Vec::new(),
         flowspec_announced: Vec::new(),
         evpn_announced: Vec::new(),
         bgpls_announced: Vec::new(),
         vpn_announced: Vec::new(),
         labeled_announced: Vec::new(),
         rtc_announced: Vec::new(),
-    }))
+    }
 }
 
 fn ipv4_routes(hosts: &[IpAddr]) -> Vec<Ipv4NlriEntry> {

@@ -1,6 +1,6 @@
 //! Runs a speaker on its own thread, in the network namespace of the calling thread.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::sync::Arc;
@@ -74,7 +74,13 @@ pub fn wanted(address: &str, change: impl FnOnce(&mut Peer)) -> Wanted {
         graceful_restart: Some(Duration::from_secs(120)),
         bfd: None,
     };
-    let mut peer = Peer { config, attributes: Attributes::default(), routes: routes(1, Preference::Normal) };
+    let mut peer = Peer {
+        config,
+        attributes: Attributes::default(),
+        routes: routes(1, Preference::Normal),
+        flow_rules: BTreeSet::new(),
+        blackholes: BTreeMap::new(),
+    };
     change(&mut peer);
     let [v4, v6] = ["192.0.2.2", "2001:db8::2"].map(|text| text.parse().unwrap());
     Wanted {

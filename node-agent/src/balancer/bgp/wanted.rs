@@ -60,6 +60,8 @@ fn peer(node: &str, settings: &BgpSettings, password: Option<Vec<u8>>, routes: O
         },
         attributes: Attributes { communities, large_communities, local_preference },
         routes: Arc::new(covered.map(|(vip, preference)| (*vip, *preference)).collect()),
+        flow_rules: Default::default(),
+        blackholes: Default::default(),
     }
 }
 

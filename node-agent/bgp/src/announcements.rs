@@ -1,0 +1,114 @@
+//! Keeps the tables of a session's negotiated families, and derives their UPDATEs and status from the assignment.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
+use rustbgpd_wire::{RouteRefreshMessage, UpdateMessage};
+
+use crate::flow_table::FlowTable;
+use crate::speaker::Assignment;
+use crate::table::Table;
+use crate::unsent::{Unsent, UnsentSummary};
+use crate::wire::Family;
+use crate::wire::open::Negotiated;
+use crate::wire::update::{Path, end_of_rib};
+use crate::{Peer, SessionStatus};
+
+pub struct Announcements {
+    local_address: IpAddr,
+    negotiated: Negotiated,
+    tables: Vec<Table>,
+    flow_tables: Vec<FlowTable>,
+    refresh_requests: BTreeSet<Family>,
+    has_sent_end_of_rib: bool,
+    upstream_failure: Option<String>,
+}
+
+impl Announcements {
+    pub fn new(local_address: IpAddr, negotiated: Negotiated) -> Self {
+        let (unicast, flow): (Vec<Family>, _) =
+            negotiated.families.iter().partition(|family| family.is_unicast());
+        Self {
+            local_address,
+            negotiated,
+            tables: unicast.into_iter().map(Table::new).collect(),
+            flow_tables: flow.into_iter().map(FlowTable::new).collect(),
+            refresh_requests: BTreeSet::new(),
+            has_sent_end_of_rib: false,
+            upstream_failure: None,
+        }
+    }
+
+    pub fn request_refresh(&mut self, request: &RouteRefreshMessage) {
+        let codes = request.afi().zip(request.safi());
+        self.refresh_requests
+            .extend(self.negotiated.families.iter().find(|family| Some(family.codes()) == codes));
+    }
+
+    pub fn needs_refresh(&self) -> bool {
+        !self.refresh_requests.is_empty()
+    }
+
+    /// Returns routes before rules, because a router validates a rule against the route to its destination.
+    pub fn update(&mut self, assignment: &Assignment) -> Vec<UpdateMessage> {
+        let peer = &assignment.peer;
+        let mut unsent = self.not_negotiated(peer);
+        let path = |&next_hop: &IpAddr| Path {
+            next_hop,
+            external_asn: (!peer.config.is_internal()).then_some(peer.config.local_asn),
+            has_four_byte_asn: self.negotiated.has_four_byte_asn,
+            attributes: peer.attributes.clone(),
+        };
+        let next_hops = [Some(&self.local_address), assignment.other_family.get(&self.local_address)];
+        let mut updates = Vec::new();
+        for table in &mut self.tables {
+            if self.refresh_requests.remove(&table.family) {
+                table.refresh();
+            }
+            let next_hop = next_hops.into_iter().flatten().find(|&&hop| Family::of(hop) == table.family);
+            updates.extend(table.update(&peer.routes, &peer.blackholes, next_hop.map(path), &mut unsent));
+        }
+        for table in &mut self.flow_tables {
+            if self.refresh_requests.remove(&table.family) {
+                table.refresh();
+            }
+            updates.extend(table.update(&peer.flow_rules, path(&self.local_address), &mut unsent));
+        }
+        if assignment.is_complete && !self.has_sent_end_of_rib {
+            updates.extend(self.negotiated.families.iter().copied().map(end_of_rib));
+            self.has_sent_end_of_rib = true;
+        }
+        self.upstream_failure = unsent.into_message();
+        updates
+    }
+
+    fn not_negotiated(&self, peer: &Peer) -> UnsentSummary {
+        let mut unsent = UnsentSummary::default();
+        for family in Family::ALL.into_iter().filter(|family| !self.negotiated.families.contains(family)) {
+            let reason = Unsent::NotNegotiated(family);
+            for &host in peer.blackholes.keys().filter(|&&host| Family::of(host) == family) {
+                unsent.add_blackhole(host, &reason);
+            }
+            for rule in peer.flow_rules.iter().filter(|rule| Family::of_rule(rule) == family) {
+                unsent.add_rule(rule, &reason);
+            }
+        }
+        unsent
+    }
+
+    pub fn report(&self, peer: &Peer, status: &mut SessionStatus) {
+        let announced =
+            || self.tables.iter().flat_map(Table::hosts).filter(|host| peer.routes.contains_key(host));
+        status.announced = announced().count();
+        status.announced_ipv6 = announced().filter(IpAddr::is_ipv6).count();
+        status.unannounced = peer.routes.len() - status.announced;
+        status.flow_rules = self.flow_tables.iter().flat_map(FlowTable::rules).cloned().collect();
+        status.blackholes = self.tables.iter().flat_map(Table::blackholes).collect();
+        status.upstream_failure.clone_from(&self.upstream_failure);
+    }
+
+    pub fn withdraw_all(&mut self) -> Vec<UpdateMessage> {
+        let rules = self.flow_tables.iter_mut().flat_map(FlowTable::withdraw_all);
+        rules.chain(self.tables.iter_mut().flat_map(Table::withdraw_all)).collect()
+    }
+}
