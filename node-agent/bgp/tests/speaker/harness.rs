@@ -11,6 +11,7 @@ use sluice_bgp::{Attributes, Peer, PeerConfig, Preference, SessionStatus, Wanted
 use tokio::sync::watch;
 
 pub const TIMEOUT: Duration = Duration::from_secs(30);
+pub const IPV4: &str = "192.0.2.1:179";
 pub const ROUTER: &str = "router";
 
 pub struct Speaker {

@@ -7,12 +7,11 @@ use std::time::{Duration, Instant};
 use sluice_bgp::Preference::{LastResort, Normal};
 use sluice_bgp::{Bfd, Wanted};
 
-use crate::bird::{Bird, ip};
-use crate::harness::{Speaker, routes, wait_for, wanted};
+use crate::bird::{Bird, EXTERNAL};
+use crate::harness::{IPV4, Speaker, routes, wait_for, wanted};
+use crate::network::{Network, ip};
 
-const IPV4: &str = "192.0.2.1:179";
 const IPV6: &str = "[2001:db8::1]:179";
-const EXTERNAL: &str = "neighbor 192.0.2.2 as 4200000000";
 /// Tolerates a busy machine.
 const SLOW_BFD: Bfd = Bfd { interval: Duration::from_millis(300), multiplier: 8 };
 
@@ -58,6 +57,17 @@ fn internal_session_over_ipv6_has_a_password_and_multihop_bfd() {
     speaker.edit(|peer| peer.routes = routes(1, LastResort));
     bird.wait("show route all", &["local_pref: 0"]);
     speaker.wait(|status| status.bfd_is_up == Some(true));
+}
+
+#[test]
+fn router_behind_a_gateway_needs_multihop() {
+    let Some(network) = Network::routed() else { return };
+    let bird = Bird::start_in(network, &format!("{EXTERNAL}; local 198.51.100.2; multihop; bfd on"));
+    let speaker = Speaker::start(wanted("198.51.100.2:179", |_| {}));
+    speaker.wait_for_failure("spec.multihop");
+    speaker.edit(|peer| (peer.config.multihop, peer.config.bfd) = (true, Some(SLOW_BFD)));
+    bird.wait("show route all", &["198.18.0.1/32", "next_hop: 192.0.2.2", "next_hop: 2001:db8::2"]);
+    speaker.wait(|status| status.is_established && status.bfd_is_up == Some(true));
 }
 
 #[test]
