@@ -11,18 +11,15 @@ use crate::wire::{Family, flow};
 
 pub struct FlowTable {
     pub family: Family,
-    /// Different rules can have the same encoding, which stays announced until the last of them is removed.
-    sent: BTreeMap<FlowSpecRule, Vec<FlowRule>>,
+    pub rules: Vec<FlowRule>,
+    /// The encoded parts of `rules`. A part that several rules share stays announced until the last of them is removed.
+    sent: BTreeSet<FlowSpecRule>,
     sent_path: Option<Path>,
 }
 
 impl FlowTable {
     pub fn new(family: Family) -> Self {
-        Self { family, sent: BTreeMap::new(), sent_path: None }
-    }
-
-    pub fn rules(&self) -> impl Iterator<Item = &FlowRule> {
-        self.sent.values().flatten()
+        Self { family, rules: Vec::new(), sent: BTreeSet::new(), sent_path: None }
     }
 
     /// Makes the next update announce all rules again.
@@ -38,28 +35,27 @@ impl FlowTable {
         unsent: &mut UnsentSummary,
     ) -> Vec<UpdateMessage> {
         let resend_all = self.sent_path.as_ref() != Some(&path);
-        let mut wanted = BTreeMap::<FlowSpecRule, Vec<FlowRule>>::new();
-        let mut announcements = Vec::new();
+        let (mut valid, mut wanted) = (Vec::new(), BTreeMap::new());
         for rule in rules.iter().filter(|rule| Family::of_rule(rule) == self.family) {
             match flow::announce(rule, &path) {
-                Ok((nlri, update)) => {
-                    if resend_all || !self.sent.contains_key(&nlri) {
-                        announcements.push(update);
-                    }
-                    wanted.entry(nlri).or_default().push(rule.clone());
+                Ok(parts) => {
+                    wanted.extend(parts);
+                    valid.push(rule.clone());
                 }
                 Err(reason) => unsent.add_rule(rule, &reason),
             }
         }
+        let previous = std::mem::replace(&mut self.sent, wanted.keys().cloned().collect());
+        wanted.retain(|nlri, _| resend_all || !previous.contains(nlri));
+        (self.rules, self.sent_path) = (valid, Some(path));
         // Withdrawals come first, so that replacing a rule does not exceed the router's limit and end the session.
-        self.sent.retain(|nlri, _| !wanted.contains_key(nlri));
-        let mut updates = self.withdraw_all();
-        updates.extend(announcements);
-        (self.sent, self.sent_path) = (wanted, Some(path));
-        updates
+        let withdrawals =
+            previous.difference(&self.sent).map(|nlri| flow::withdraw(self.family, nlri.clone()));
+        withdrawals.chain(wanted.into_values()).collect()
     }
 
     pub fn withdraw_all(&mut self) -> Vec<UpdateMessage> {
-        std::mem::take(&mut self.sent).into_keys().map(|nlri| flow::withdraw(self.family, nlri)).collect()
+        self.rules.clear();
+        std::mem::take(&mut self.sent).into_iter().map(|nlri| flow::withdraw(self.family, nlri)).collect()
     }
 }

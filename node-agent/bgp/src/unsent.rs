@@ -23,8 +23,8 @@ pub enum Unsent {
     Range { name: &'static str, first: u16, last: u16, max: u16 },
     #[error("a TCP flag must be both set and clear; remove one of the conditions")]
     ContradictoryFlags,
-    #[error("the rule takes {bytes} bytes, and some routers accept only {max}; use fewer ranges")]
-    TooLong { bytes: usize, max: usize },
+    #[error("the rule needs more than {0} FlowSpec routes; use fewer ports, lengths or other values")]
+    TooManyParts(usize),
     #[error("the encoded rule differs from the original; report this as a bug in Sluice")]
     Encoding,
 }

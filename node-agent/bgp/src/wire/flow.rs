@@ -1,6 +1,7 @@
 //! Builds the UPDATE messages for FlowSpec rules. Each rule has its own message, so a router that rejects one keeps the others.
 
 mod components;
+mod split;
 #[cfg(test)]
 mod tests;
 
@@ -15,18 +16,16 @@ use super::update::{Path, empty_reach, empty_unreach};
 use crate::Preference;
 use crate::unsent::Unsent;
 
-/// A longer rule needs a two-byte length field, which not all routers decode.
-const MAX_RULE_BYTES: usize = 239;
 const DISCARD: FlowSpecAction = FlowSpecAction::TrafficRateBytes { asn: 0, rate: 0.0 };
 
-/// Returns the rule as the router identifies it, and its announcement.
-pub fn announce(rule: &FlowRule, path: &Path) -> Result<(FlowSpecRule, UpdateMessage), Unsent> {
+/// Returns each part of the rule as the router identifies it, with its announcement.
+pub fn announce(rule: &FlowRule, path: &Path) -> Result<Vec<(FlowSpecRule, UpdateMessage)>, Unsent> {
+    split::parts(rule)?.iter().map(|part| announce_part(part, path)).collect()
+}
+
+fn announce_part(rule: &FlowRule, path: &Path) -> Result<(FlowSpecRule, UpdateMessage), Unsent> {
     let family = Family::of_rule(rule);
     let nlri = FlowSpecRule { components: components::of(rule)? };
-    let bytes = nlri.encoded_len(family.codes().0);
-    if bytes > MAX_RULE_BYTES {
-        return Err(Unsent::TooLong { bytes, max: MAX_RULE_BYTES });
-    }
     let mut attributes = path.common_attributes(Preference::Normal);
     attributes
         .push(PathAttribute::ExtendedCommunities(vec![ExtendedCommunity::from_flowspec_action(&DISCARD)]));

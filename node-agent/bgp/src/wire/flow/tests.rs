@@ -12,7 +12,7 @@ fn path(communities: u32) -> Path {
 fn encode(change: impl FnOnce(&mut FlowRule)) -> Result<FlowSpecRule, Unsent> {
     let mut rule = FlowRule { destination: "203.0.113.1/32".parse().unwrap(), ..FlowRule::default() };
     change(&mut rule);
-    announce(&rule, &path(0)).map(|(nlri, _)| nlri)
+    announce(&rule, &path(0)).map(|mut parts| parts.remove(0).0)
 }
 
 /// Evaluates the rule's only bitmask component as a router does.
@@ -83,4 +83,20 @@ fn oversized_attributes_are_rejected() {
     for communities in [1_024, 20_000] {
         assert_eq!(announce(&FlowRule::default(), &path(communities)), Err(Unsent::TooManyCommunities));
     }
+}
+
+#[test]
+fn long_lists_are_split_into_every_combination() {
+    let ranges = [(1, 2), (4, 5), (7, 7), (9, 9)];
+    let rule = |ports: &[_], lengths: &[_]| FlowRule {
+        source_ports: ports.to_vec(),
+        lengths: lengths.to_vec(),
+        tcp_set: 2,
+        ..FlowRule::default()
+    };
+    let (head, tail) = ranges.split_at(3);
+    let expected = [rule(head, head), rule(head, tail), rule(tail, head), rule(tail, tail)];
+    assert_eq!(split::parts(&rule(&ranges, &ranges)).unwrap(), expected);
+    assert_eq!(split::parts(&rule(&[(1, 1); 20], &[(1, 1); 20])).unwrap().len(), 16);
+    split::parts(&rule(&[(1, 1); 20], &[(1, 1); 21])).unwrap_err();
 }

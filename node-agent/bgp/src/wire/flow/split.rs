@@ -1,0 +1,52 @@
+//! Splits a rule with long lists of ranges into parts that together match the same packets.
+
+use sluice_plan::{FlowRanges, FlowRule};
+
+use crate::unsent::Unsent;
+
+/// FRR 8.4 ends the session if a component has more comparisons. The limit also keeps a rule below 240 bytes, from which
+/// GoBGP 3.10 cannot decode it.
+const MAX_COMPARISONS: usize = 5;
+/// Bounds the entries that one rule takes in the router's table.
+const MAX_PARTS: usize = 16;
+const LISTS: [fn(&mut FlowRule) -> &mut FlowRanges; 7] = [
+    |rule| &mut rule.protocols,
+    |rule| &mut rule.destination_ports,
+    |rule| &mut rule.source_ports,
+    |rule| &mut rule.icmp_types,
+    |rule| &mut rule.icmp_codes,
+    |rule| &mut rule.lengths,
+    |rule| &mut rule.dscp,
+];
+
+pub fn parts(rule: &FlowRule) -> Result<Vec<FlowRule>, Unsent> {
+    let mut parts = vec![rule.clone()];
+    for list in LISTS {
+        for mut part in std::mem::take(&mut parts) {
+            for group in groups(list(&mut part)) {
+                if parts.len() == MAX_PARTS {
+                    return Err(Unsent::TooManyParts(MAX_PARTS));
+                }
+                *list(&mut part) = group;
+                parts.push(part.clone());
+            }
+        }
+    }
+    Ok(parts)
+}
+
+/// An empty list gives one empty group.
+fn groups(ranges: &[(u16, u16)]) -> Vec<FlowRanges> {
+    let (mut groups, mut group, mut comparisons) = (Vec::new(), Vec::new(), 0);
+    for &(first, last) in ranges {
+        let needed = if first == last { 1 } else { 2 };
+        if comparisons + needed > MAX_COMPARISONS {
+            groups.push(std::mem::take(&mut group));
+            comparisons = 0;
+        }
+        group.push((first, last));
+        comparisons += needed;
+    }
+    groups.push(group);
+    groups
+}
