@@ -81,7 +81,9 @@ fn fragments(kinds: &[FlowFragment]) -> Option<Vec<BitmaskMatch>> {
     let not_bit = kinds.contains(&FlowFragment::None);
     let bit = |kind, bit| if kinds.contains(&kind) == not_bit { 0 } else { bit };
     let bits = bit(FlowFragment::First, FIRST_FRAGMENT) | bit(FlowFragment::Later, LATER_FRAGMENT);
-    (bits != 0).then(|| vec![BitmaskMatch { not_bit, ..any_of(bits) }])
+    // "All" and "any" are the same for one bit, but BIRD prints "any" as a double negation.
+    let match_bit = !not_bit && bits.is_power_of_two();
+    (bits != 0).then(|| vec![BitmaskMatch { not_bit, match_bit, ..any_of(bits) }])
 }
 
 fn equal_to(value: u16) -> NumericMatch {
