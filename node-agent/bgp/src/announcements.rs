@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use rustbgpd_wire::{RouteRefreshMessage, UpdateMessage};
+use sluice_plan::FlowRule;
 
 use crate::flow_table::FlowTable;
 use crate::speaker::Assignment;
@@ -19,13 +20,15 @@ pub struct Announcements {
     negotiated: Negotiated,
     tables: Vec<Table>,
     flow_tables: Vec<FlowTable>,
+    /// Rules that may have ended the previous session. Sending them again would make the VIPs flap.
+    withheld: BTreeSet<FlowRule>,
     refresh_requests: BTreeSet<Family>,
     has_sent_end_of_rib: bool,
     upstream_failure: Option<String>,
 }
 
 impl Announcements {
-    pub fn new(local_address: IpAddr, negotiated: Negotiated) -> Self {
+    pub fn new(local_address: IpAddr, negotiated: Negotiated, withheld: BTreeSet<FlowRule>) -> Self {
         let (unicast, flow): (Vec<Family>, _) =
             negotiated.families.iter().partition(|family| family.is_unicast());
         Self {
@@ -33,6 +36,7 @@ impl Announcements {
             negotiated,
             tables: unicast.into_iter().map(Table::new).collect(),
             flow_tables: flow.into_iter().map(FlowTable::new).collect(),
+            withheld,
             refresh_requests: BTreeSet::new(),
             has_sent_end_of_rib: false,
             upstream_failure: None,
@@ -68,11 +72,14 @@ impl Announcements {
             let next_hop = next_hops.into_iter().flatten().find(|&&hop| Family::of(hop) == table.family);
             updates.extend(table.update(&peer.routes, &peer.blackholes, next_hop.map(path), &mut unsent));
         }
+        self.withheld.retain(|rule| peer.flow_rules.contains(rule));
+        self.withheld.iter().for_each(|rule| unsent.add_rule(rule, &Unsent::Withheld));
+        let rules = &peer.flow_rules - &self.withheld;
         for table in &mut self.flow_tables {
             if self.refresh_requests.remove(&table.family) {
                 table.refresh();
             }
-            updates.extend(table.update(&peer.flow_rules, path(&self.local_address), &mut unsent));
+            updates.extend(table.update(&rules, path(&self.local_address), &mut unsent));
         }
         if assignment.is_complete && !self.has_sent_end_of_rib {
             updates.extend(self.negotiated.families.iter().copied().map(end_of_rib));
@@ -105,6 +112,10 @@ impl Announcements {
         status.flow_rules = self.flow_tables.iter().flat_map(|table| &table.rules).cloned().collect();
         status.blackholes = self.tables.iter().flat_map(Table::blackholes).collect();
         status.upstream_failure.clone_from(&self.upstream_failure);
+    }
+
+    pub fn sent_and_withheld_rules(&self) -> BTreeSet<FlowRule> {
+        self.flow_tables.iter().flat_map(|table| &table.rules).chain(&self.withheld).cloned().collect()
     }
 
     pub fn withdraw_all(&mut self) -> Vec<UpdateMessage> {

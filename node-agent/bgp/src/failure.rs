@@ -61,6 +61,14 @@ pub enum Failure {
 }
 
 impl Failure {
+    /// Returns true if announcing the same routes again would probably end the next session too.
+    pub fn is_caused_by_routes(&self) -> bool {
+        matches!(
+            self,
+            Self::Notified(Code::UpdateMessage, _) | Self::Notified(Code::Cease, cease_subcode::MAX_PREFIXES)
+        )
+    }
+
     /// Classifies a message that the session's state does not allow.
     pub fn from_message(message: Message) -> Self {
         match message {

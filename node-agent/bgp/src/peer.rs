@@ -1,7 +1,9 @@
 //! The life cycle of one peer: connecting, retrying, reconfiguration and removal.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
+use sluice_plan::FlowRule;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
@@ -21,7 +23,13 @@ const STABLE_SESSION: Duration = Duration::from_secs(10);
 pub async fn run(assignments: Assignments, reporter: Reporter, listeners: bfd::Listeners) {
     let (bfd_settings, settings) = watch::channel(None);
     let bfd_failed = Notify::new();
-    let driver = Driver { assignments, reporter: &reporter, bfd_settings, bfd_failed: &bfd_failed };
+    let driver = Driver {
+        assignments,
+        reporter: &reporter,
+        bfd_settings,
+        bfd_failed: &bfd_failed,
+        withheld_rules: BTreeSet::new(),
+    };
     tokio::join!(driver.run(), bfd::run(settings, &listeners, &reporter, &bfd_failed));
 }
 
@@ -31,6 +39,7 @@ struct Driver<'a> {
     /// BFD stops only after the Cease. In the other order, a router could begin a graceful restart and keep the routes.
     bfd_settings: watch::Sender<Option<bfd::Settings>>,
     bfd_failed: &'a Notify,
+    withheld_rules: BTreeSet<FlowRule>,
 }
 
 impl Driver<'_> {
@@ -38,6 +47,7 @@ impl Driver<'_> {
         while let Some(Assignment { peer, .. }) = self.assignments.current() {
             self.reporter.update(|status| status.failure = None);
             self.configure_bfd(&peer.config);
+            self.withheld_rules.clear();
             self.keep_connected(&peer.config).await;
         }
     }
@@ -52,9 +62,10 @@ impl Driver<'_> {
         let mut is_restart = true;
         let mut knows_cause = false;
         loop {
+            let withheld = self.withheld_rules.clone();
             let attempt = async move {
                 sleep(delay.mul_f64(rand::random_range(0.75..=1.0))).await;
-                Session::establish(config, is_restart).await
+                Session::establish(config, is_restart, withheld).await
             };
             let outcome = tokio::select! {
                 outcome = attempt => outcome,
@@ -109,6 +120,7 @@ impl Driver<'_> {
         match (&outcome, self.assignments.peek_config()) {
             (Err(failure), _) => {
                 warn!(%failure, "lost the BGP session");
+                self.withheld_rules = session.rules_to_withhold(failure);
                 session.fail(failure).await;
             }
             (Ok(()), Some(next)) if can_restart_gracefully(config, &next) => drop(session),

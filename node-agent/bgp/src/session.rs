@@ -1,10 +1,12 @@
 //! One BGP session, from the handshake to its last message.
 
+use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::net::IpAddr;
 use std::time::Duration;
 
 use rustbgpd_wire::Message;
+use sluice_plan::FlowRule;
 use tokio::time::{Instant, sleep_until, timeout};
 
 use crate::announcements::Announcements;
@@ -29,7 +31,11 @@ pub struct Session {
 }
 
 impl Session {
-    pub async fn establish(config: &PeerConfig, is_restart: bool) -> Result<Self, Failure> {
+    pub async fn establish(
+        config: &PeerConfig,
+        is_restart: bool,
+        withheld: BTreeSet<FlowRule>,
+    ) -> Result<Self, Failure> {
         let stream = socket::connect(config).await?;
         let local_address = stream.local_addr().map_err(Failure::Connect)?.ip();
         let mut connection = Connection::new(stream);
@@ -40,7 +46,7 @@ impl Session {
                 Ok(Self {
                     connection,
                     hold_time: negotiated.hold_time,
-                    announcements: Announcements::new(local_address, negotiated),
+                    announcements: Announcements::new(local_address, negotiated, withheld),
                     last_received: now,
                     last_keepalive: now,
                     next_refresh: now,
@@ -118,6 +124,15 @@ impl Session {
             self.connection.queue(&Message::Update(update));
         }
         self.connection.close(Some(reason.notification())).await;
+    }
+
+    /// Returns the rules that the session after this failure must not send.
+    pub fn rules_to_withhold(&self, failure: &Failure) -> BTreeSet<FlowRule> {
+        if failure.is_caused_by_routes() {
+            self.announcements.sent_and_withheld_rules()
+        } else {
+            BTreeSet::new()
+        }
     }
 
     pub async fn fail(self, failure: &Failure) {

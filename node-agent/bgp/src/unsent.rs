@@ -25,6 +25,11 @@ pub enum Unsent {
     ContradictoryFlags,
     #[error("the rule needs more than {0} FlowSpec routes; use fewer ports, lengths or other values")]
     TooManyParts(usize),
+    #[error(
+        "the router ended the last session over an UPDATE or its route limit while this rule was announced; check \
+         the router's log, then reset the session on the router"
+    )]
+    Withheld,
     #[error("the encoded rule differs from the original; report this as a bug in Sluice")]
     Encoding,
 }
