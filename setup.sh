@@ -6,7 +6,7 @@
 #   The default is the first three.
 #
 #     build    Rust for the kernel side (a compiler with the sources of core, LLVM, bpf-linker), libpcap, network tools
-#     test     build, cargo-nextest, promtool, tshark, sFlow collectors, BIRD, and a real Kubernetes with runc and CNI plugins
+#     test     build, cargo-nextest, promtool, tshark, sFlow collectors, BIRD, GoBGP, and a real Kubernetes with runc and CNI plugins
 #     verify   generate, cargo-deny and shellcheck
 #     generate Python tools: PyYAML, ruff, mypy
 #     kernels  build, and qemu and AppArmor's tools for guests with Debian's kernels
@@ -63,7 +63,7 @@ Install by hand:
            cargo install bpf-linker@$BPF_LINKER (its LLVM must not be older than that of rustc),
            binutils, libpcap 1.10 as a static library (libpcap.a), ip, bpftool, ethtool, tcpdump
   test     Go >= $GO_MIN, runc, the CNI plugins in /usr/lib/cni, socat, openssl, python3, iptables, nft, xdp-loader, tshark,
-           sfcapd, nfdump, sfacctd, promtool, BIRD 2, p0f, fail2ban
+           sfcapd, nfdump, sfacctd, promtool, BIRD 2, GoBGP, p0f, fail2ban
   verify   shellcheck, python3 with venv
   dist     dpkg-deb, envsubst, strip, helm
   images   buildah
@@ -173,11 +173,11 @@ sflow_collectors() {
   if [ ${#services[@]} -gt 0 ] && [ -d /run/systemd/system ]; then quietly systemctl disable --now "${services[@]}"; fi
 }
 
-# The tests also start BIRD themselves.
+# bgp_daemon PACKAGE SERVICE: the tests also start BIRD and GoBGP themselves.
 bgp_daemon() {
-  ! installed bird2 || return 0
-  packages "BGP" bird2
-  if [ -d /run/systemd/system ]; then quietly systemctl disable --now bird; fi
+  ! installed "$1" || return 0
+  packages "BGP" "$1"
+  if [ -d /run/systemd/system ]; then quietly systemctl disable --now "$2"; fi
 }
 
 # The tests also start fail2ban themselves. Its service would ban SSH clients of this machine.
@@ -215,11 +215,12 @@ setup_test() {
   if on_debian; then
     packages "a real Kubernetes" "${TEST_PACKAGES[@]}"
     sflow_collectors
-    bgp_daemon
+    bgp_daemon bird2 bird
+    bgp_daemon gobgpd gobgpd
     fail2ban_server
     promtool_from_debian
   else
-    commands runc socat openssl python3 iptables nft ping xdp-loader tshark sfcapd nfdump sfacctd promtool bird fail2ban-client
+    commands runc socat openssl python3 iptables nft ping xdp-loader tshark sfcapd nfdump sfacctd promtool bird gobgpd gobgp fail2ban-client
   fi
   cluster_binaries
 }
