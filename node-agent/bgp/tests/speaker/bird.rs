@@ -44,6 +44,10 @@ fn config(options: &str) -> String {
     format!(
         r#"log "log" all;
         router id 192.0.2.1;
+        ipv4 table master4 {{ trie on; }};
+        ipv6 table master6 {{ trie on; }};
+        flow4 table flows4;
+        flow6 table flows6;
         protocol device {{}}
         protocol bfd {{ interface "*" {{ interval 300 ms; multiplier 20; }}; multihop {{ multiplier 20; }}; }}
         protocol bgp node {{

@@ -47,6 +47,11 @@ impl Speaker {
     pub fn wait_for_failure(&self, text: &str) -> SessionStatus {
         self.wait(|status| status.failure.as_ref().is_some_and(|failure| failure.contains(text)))
     }
+
+    #[track_caller]
+    pub fn wait_for_upstream_failure(&self, text: &str) -> SessionStatus {
+        self.wait(|status| status.upstream_failure.as_ref().is_some_and(|failure| failure.contains(text)))
+    }
 }
 
 #[track_caller]

@@ -31,10 +31,20 @@ impl Mock {
 
     /// Accepts a connection as AS 64512, without capabilities.
     pub fn accept(&self) -> Connection {
+        self.accept_with(&[])
+    }
+
+    /// Offers IPv4 unicast and IPv4 FlowSpec.
+    pub fn accept_with_flowspec(&self) -> Connection {
+        self.accept_with(&[2, 12, 1, 4, 0, 1, 0, 1, 1, 4, 0, 1, 0, 133])
+    }
+
+    fn accept_with(&self, parameters: &[u8]) -> Connection {
         let (stream, _) = self.0.accept().unwrap();
         let mut connection = Connection(stream);
         connection.next(OPEN).unwrap();
-        connection.send(OPEN, &[4, 0xfc, 0, 0, 90, 192, 0, 2, 1, 0]);
+        connection
+            .send(OPEN, &[&[4, 0xfc, 0, 0, 90, 192, 0, 2, 1, parameters.len() as u8], parameters].concat());
         connection.send(KEEPALIVE, &[]);
         connection
     }

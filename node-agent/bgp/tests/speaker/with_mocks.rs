@@ -6,6 +6,7 @@ use sluice_bgp::{Preference, Wanted};
 
 use crate::harness::{ROUTER, Speaker, routes, wait_for};
 use crate::mock::{KEEPALIVE, Mock, NOTIFICATION, ROUTE_REFRESH, UPDATE};
+use crate::rules::{VIPS, to};
 
 const END_OF_RIB: [u8; 4] = [0; 4];
 
@@ -30,6 +31,38 @@ fn refresh_repeats_routes_and_removal_withdraws_them() {
     assert_eq!(connection.next(UPDATE), announcement);
     speaker.stop();
     assert_eq!(connection.next(NOTIFICATION), None);
+}
+
+#[test]
+fn received_rules_are_discarded_and_refresh_repeats_the_sent_ones() {
+    let mock = Mock::listen();
+    let _speaker = Speaker::start(mock.wanted(|peer| peer.flow_rules = [to(VIPS[0])].into()));
+    let mut connection = mock.accept_with_flowspec();
+    let [_route, rule, end_of_routes, end_of_rules] = [UPDATE; 4].map(|kind| connection.next(kind).unwrap());
+    assert_eq!(end_of_routes, END_OF_RIB);
+    assert!(end_of_rules.ends_with(&[3, 0, 1, 133]));
+    (0..10_000).for_each(|_| connection.send(UPDATE, &rule));
+    connection.send(ROUTE_REFRESH, &[0, 1, 0, 133]);
+    assert_eq!(connection.next(UPDATE).unwrap(), rule);
+}
+
+#[test]
+fn rules_that_ended_a_session_are_withheld_until_a_reset() {
+    let (attribute_error, route_limit, reset) = ([3, 9], [6, 1], [6, 4]);
+    let mock = Mock::listen();
+    let speaker = Speaker::start(mock.wanted(|_| {}));
+    let mut connection = mock.accept_with_flowspec();
+    for (destination, notification) in [(VIPS[0], attribute_error), ("198.18.0.2/32", route_limit)] {
+        speaker.edit(|peer| _ = peer.flow_rules.insert(to(destination)));
+        speaker.wait(|status| status.flow_rules == [to(destination)].into());
+        connection.send(NOTIFICATION, &notification);
+        connection = mock.accept_with_flowspec();
+        let status = speaker.wait_for_upstream_failure("reset the session");
+        assert_eq!((status.announced, status.flow_rules.len()), (1, 0));
+    }
+    connection.send(NOTIFICATION, &reset);
+    let _connection = mock.accept_with_flowspec();
+    speaker.wait(|status| status.flow_rules.len() == 2 && status.upstream_failure.is_none());
 }
 
 #[test]
