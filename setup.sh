@@ -10,7 +10,7 @@
 #     verify   generate, cargo-deny and shellcheck
 #     generate Python tools: PyYAML, ruff, mypy
 #     kernels  build, and qemu and AppArmor's tools for guests with Debian's kernels
-#     bench    build, and what Sluice is measured beside (xdp-filter, nft, iptables) and with (unbound, nginx, wrk, ngtcp2)
+#     bench    build, and what Sluice is measured beside (xdp-filter, nft, iptables, BIRD) and with (unbound, nginx, wrk, ngtcp2)
 #     fuzz     build, and a C++ compiler, for libFuzzer
 #     dist     the tools that make packages: dpkg-deb, envsubst, Helm
 #     images   buildah, to test the Dockerfile
@@ -253,6 +253,7 @@ setup_kernels() {
 setup_bench() {
   setup_build
   ! on_debian || packages "programs to measure beside Sluice" "${BENCH_PACKAGES[@]}"
+  ! on_debian || bgp_daemon bird2 bird
 }
 
 setup_fuzz() {

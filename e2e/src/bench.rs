@@ -5,6 +5,7 @@
 
 use std::io;
 
+pub mod bgp;
 pub mod cases;
 pub mod detector;
 pub mod edits;

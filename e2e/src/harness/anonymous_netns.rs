@@ -25,10 +25,15 @@ impl Room {
         Ok(room)
     }
 
+    /// Moves the calling thread inside.
+    pub fn enter(&self) -> anyhow::Result<()> {
+        Ok(setns(&self.0, CloneFlags::CLONE_NEWNET)?)
+    }
+
     /// Runs `work`, and the tools that it starts, inside.
     pub fn inside<T: Send>(&self, work: impl FnOnce() -> anyhow::Result<T> + Send) -> anyhow::Result<T> {
         on_a_thread(|| {
-            setns(&self.0, CloneFlags::CLONE_NEWNET)?;
+            self.enter()?;
             work()
         })
     }
