@@ -58,6 +58,19 @@ spec:
                   rule: "!isIP(self) || ip.isCanonical(self)"
                 - messageExpression: "'\"' + self + '\" is a loopback, link-local, multicast or unspecified address: write a unicast address'"
                   rule: "!isIP(self) || ip(self).isGlobalUnicast()"
+              announce:
+                description: "The kinds of routes that the router may get. FlowSpec and Blackhole also need the upstream field of an XdpProtection or XdpFilter. Default: VIPs."
+                items:
+                  enum:
+                  - VIPs
+                  - FlowSpec
+                  - Blackhole
+                  type: string
+                maxItems: 3
+                minItems: 1
+                nullable: true
+                type: array
+                x-kubernetes-list-type: atomic
               asn:
                 description: The router's AS number.
                 format: int64

@@ -1202,6 +1202,24 @@ spec:
                 maxItems: 64
                 type: array
                 x-kubernetes-list-type: atomic
+              upstream:
+                description: >-
+                  Experimental. Also announces the enforced Drop rules to routers. Each needs
+                  destinations, and FlowSpec must express it exactly.
+                nullable: true
+                properties:
+                  peers:
+                    description: Names of XdpBgpPeers that have FlowSpec in their announce field.
+                    items:
+                      maxLength: 63
+                      type: string
+                    maxItems: 16
+                    minItems: 1
+                    type: array
+                    x-kubernetes-list-type: atomic
+                required:
+                - peers
+                type: object
             required:
             - interfaces
             type: object

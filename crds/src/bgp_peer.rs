@@ -75,6 +75,11 @@ pub struct XdpBgpPeerSpec {
     /// Turns on BFD, with which the router detects a failed node within a second.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bfd: Option<Bfd>,
+    /// The kinds of routes that the router may get. FlowSpec and Blackhole also need the upstream field of an XdpProtection or XdpFilter. Default: VIPs.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 3))]
+    #[x_kube(merge_strategy = ListMerge::Atomic)]
+    pub announce: Option<Vec<RouteKind>>,
     /// Only the VIPs in these prefixes are announced. Default: all VIPs.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = "MAX_ENTRIES"))]
@@ -89,6 +94,14 @@ pub struct XdpBgpPeerSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<i64>", range(min = 1, max = 4_294_967_295_u32))]
     pub local_preference: Option<u32>,
+}
+
+#[derive(JsonSchema, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq)]
+#[schemars(inline)]
+pub enum RouteKind {
+    VIPs,
+    FlowSpec,
+    Blackhole,
 }
 
 #[derive(JsonSchema, Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq)]

@@ -94,7 +94,7 @@ pub mod reason {
     pub const TOO_MANY_PREFIXES: &str = "TooManyPrefixes";
     /// A node has no working session with a BGP peer.
     pub const SESSION_DOWN: &str = "SessionDown";
-    /// A VIP is meant for a BGP peer, and no node announces it.
+    /// A route or a FlowSpec rule is meant for a BGP peer, and no node announces it.
     pub const NOT_ANNOUNCED: &str = "NotAnnounced";
     /// A node rejects: its agent reads no encoding of plans that the operator writes, or none that can say what the filter
     /// asks for.

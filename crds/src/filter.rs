@@ -5,8 +5,8 @@ use serde::{Deserialize, Serialize};
 use crate::condition::conditions_schema;
 use crate::selector::node_selector_schema;
 use crate::{
-    Condition, FilterRule, InterfaceSelector, InterfaceSummary, LabelSelector, MAX_STEERING_RULES,
-    NodeSummary, PointInTime, Rollout, RolloutStatus, SteeringRule,
+    Condition, FilterRule, FilterUpstream, InterfaceSelector, InterfaceSummary, LabelSelector,
+    MAX_STEERING_RULES, NodeSummary, PointInTime, Rollout, RolloutStatus, SteeringRule,
 };
 
 /// How many rules a filter may have.
@@ -111,6 +111,9 @@ pub struct XdpFilterSpec {
     /// staged too. Default: all nodes at once.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rollout: Option<Rollout>,
+    /// Experimental. Also announces the enforced Drop rules to routers. Each needs destinations, and FlowSpec must express it exactly.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub upstream: Option<FilterUpstream>,
 }
 
 impl XdpFilterSpec {

@@ -53,6 +53,7 @@ mod selector;
 mod steering;
 mod text;
 mod unknown;
+mod upstream;
 
 pub use address_pool::{
     MAX_POOL_ENTRIES, PoolBgp, PoolUsage, XdpAddressPool, XdpAddressPoolSpec, XdpAddressPoolStatus,
@@ -69,7 +70,7 @@ pub use balancer_status::{
 };
 pub use bgp_peer::{
     Bfd, BgpSessionStatus, GracefulRestart, MAX_COMMUNITIES, MAX_PEER_NAMES, MAX_STATUS_SESSIONS,
-    PasswordSecret, XdpBgpPeer, XdpBgpPeerSpec, XdpBgpPeerStatus,
+    PasswordSecret, RouteKind, XdpBgpPeer, XdpBgpPeerSpec, XdpBgpPeerStatus,
 };
 pub use cidr::{Cidr, IpAddress, PrefixOrSet};
 pub use condition::{Condition, MAX_CONDITIONS, condition_type, reason};
@@ -132,3 +133,4 @@ pub use steering::{
     SteeringProtocol, SteeringRule,
 };
 pub use unknown::{UnknownField, nearest, object_schema, unknown_fields, unknown_fields_of};
+pub use upstream::{FilterUpstream, MAX_FLOW_RULES};

@@ -38,6 +38,7 @@ pub fn filter(name: &str, default_action: Action, rules: Vec<Rule>) -> Filter {
         expires: None,
         rollout: None,
         steering: Vec::new(),
+        upstream: None,
         rules,
     }
 }

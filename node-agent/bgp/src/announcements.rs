@@ -109,6 +109,7 @@ impl Announcements {
         status.announced = announced().count();
         status.announced_ipv6 = announced().filter(IpAddr::is_ipv6).count();
         status.unannounced = peer.routes.len() - status.announced;
+        status.has_flow_spec = !self.flow_tables.is_empty();
         status.flow_rules = self.flow_tables.iter().flat_map(|table| &table.rules).cloned().collect();
         status.blackholes = self.tables.iter().flat_map(Table::blackholes).collect();
         status.upstream_failure.clone_from(&self.upstream_failure);

@@ -105,6 +105,8 @@ pub struct SessionStatus {
     /// Routes that an established session cannot carry, because their family was not negotiated or has no next hop, or because
     /// the attributes do not fit into a message.
     pub unannounced: usize,
+    /// Whether the established session has negotiated FlowSpec in any IP family.
+    pub has_flow_spec: bool,
     /// The rules sent on the established session.
     pub flow_rules: BTreeSet<FlowRule>,
     /// The blackhole routes sent on the established session.

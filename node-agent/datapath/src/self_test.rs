@@ -171,6 +171,7 @@ mod tests {
             expires: None,
             rollout: None,
             steering: Vec::new(),
+            upstream: None,
             rules: vec![Rule { action: Action::Drop, ..Rule::allow_cluster(Hook::Xdp) }],
         };
         let plan = sluice_compile::compile(&sluice_compile::ClassInput {

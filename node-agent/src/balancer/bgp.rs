@@ -1,6 +1,7 @@
 //! Gives the BGP speaker the plan's peers and the served VIPs, and reports its sessions.
 
 mod passwords;
+mod upstream;
 mod wanted;
 
 use std::collections::BTreeMap;
@@ -16,11 +17,12 @@ use tokio::sync::watch;
 use tokio::time::sleep;
 
 use super::NodeView;
+use crate::plan::schedule::now;
 use passwords::Passwords;
 pub use wanted::Routes;
 
-/// The interval at which changed passwords are noticed.
-const REREAD: Duration = Duration::from_secs(2);
+/// The interval at which changed passwords and expired announcements are noticed.
+const POLL: Duration = Duration::from_secs(1);
 
 type Statuses = BTreeMap<String, SessionStatus>;
 
@@ -47,7 +49,7 @@ impl Bgp {
             let (view, routes) =
                 (self.view.borrow_and_update().clone(), self.routes.borrow_and_update().clone());
             let (wanted, problems) =
-                wanted::of(&self.node, &view, routes.as_deref(), |key| passwords.read(key));
+                wanted::of(&self.node, &view, routes.as_deref(), now(), |key| passwords.read(key));
             // A session with other settings is about to end, and says nothing about the new ones.
             known.retain(|name, status| {
                 let config = |wanted: &Wanted| wanted.peers.get(name).map(|peer| peer.config.clone());
@@ -64,11 +66,14 @@ impl Bgp {
             self.telemetry.send_if_modified(|telemetry| {
                 std::mem::replace(&mut telemetry.bgp, sessions) != telemetry.bgp
             });
+            let must_poll = |peer: &BgpPart| {
+                peer.settings.password_key.is_some() || !peer.settings.announcements.is_empty()
+            };
             let changed = tokio::select! {
                 changed = self.view.changed() => changed,
                 changed = self.routes.changed() => changed,
                 changed = statuses.changed() => changed.map(|()| known = statuses.borrow_and_update().clone()),
-                () = sleep(REREAD), if peers.iter().any(|peer| peer.settings.password_key.is_some()) => Ok(()),
+                () = sleep(POLL), if peers.iter().any(must_poll) => Ok(()),
             };
             if changed.is_err() {
                 return;
@@ -82,7 +87,11 @@ fn report(peer: &BgpPart, status: Option<&SessionStatus>, problem: Option<&Strin
     let without_bfd = (status.is_established && status.bfd_is_up == Some(false)).then(|| {
         "BGP works, but BFD is down: turn BFD on at the router, stop any other BFD daemon on the node, or remove spec.bfd".to_owned()
     });
+    let sent = peer.settings.announcements.iter().filter(|one| upstream::is_sent(one, &status));
     BgpSession {
+        upstream: sent.map(|one| (one.uid.clone(), one.generation)).collect(),
+        upstream_failure: status.upstream_failure.unwrap_or_default(),
+        has_flow_spec: status.has_flow_spec,
         peer_uid: peer.uid.clone(),
         generation: peer.generation,
         is_established: status.is_established,

@@ -359,6 +359,10 @@ mod tests {
             communities: vec![],
             large_communities: vec![],
             local_preference: None,
+            takes_vips: true,
+            takes_flow_rules: false,
+            takes_blackholes: false,
+            announcements: vec![],
         };
         let mut snapshot = moment(0);
         let peer =

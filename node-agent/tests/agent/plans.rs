@@ -68,6 +68,7 @@ fn filter(generation: i64, interface: &str, rule: &str, action: Action, matches:
         expires: None,
         rollout: None,
         steering: Vec::new(),
+        upstream: None,
         rules: vec![rule],
     };
     compile(&ClassInput { filters: vec![&filter], ..ClassInput::default() }).expect("a sound class")

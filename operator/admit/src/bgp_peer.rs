@@ -5,7 +5,8 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
 use sluice_crds::{
-    Bfd, Duration as ApiDuration, Kind, MAX_COMMUNITIES, MAX_PEER_NAMES, XdpBgpPeer, XdpBgpPeerSpec,
+    Bfd, Duration as ApiDuration, Kind, MAX_COMMUNITIES, MAX_PEER_NAMES, RouteKind, XdpBgpPeer,
+    XdpBgpPeerSpec,
 };
 use sluice_plan::BgpSettings;
 use sluice_policy::{BgpPeer, ObjectRef};
@@ -52,6 +53,11 @@ pub(crate) fn peer_names(names: &[String], path: &str, validator: &mut Validator
     names.to_vec()
 }
 
+pub(crate) fn upstream_peers(names: &[String], validator: &mut Validator) -> Vec<String> {
+    validator.require(!names.is_empty(), "spec.upstream.peers", "is empty: write the name of an XdpBgpPeer");
+    peer_names(names, "spec.upstream.peers", validator)
+}
+
 fn settings(spec: &XdpBgpPeerSpec, validator: &mut Validator) -> BgpSettings {
     for (asn, path) in [(spec.asn, "spec.asn"), (spec.local_asn, "spec.localAsn")] {
         let message = format!("{asn} is a reserved AS number: write another, such as the private 64512");
@@ -70,6 +76,8 @@ fn settings(spec: &XdpBgpPeerSpec, validator: &mut Validator) -> BgpSettings {
     let restart = spec.graceful_restart.clone().unwrap_or_default();
     let restart_time = at_least(restart.time.as_ref(), 1, "spec.gracefulRestart.time", validator);
     let (communities, large_communities) = communities(&spec.communities, validator);
+    let kinds = spec.announce.as_deref().unwrap_or(&[RouteKind::VIPs]);
+    validator.require(!kinds.is_empty(), "spec.announce", "is empty: write VIPs, FlowSpec or Blackhole");
     BgpSettings {
         address: address(spec, validator),
         asn: spec.asn,
@@ -86,6 +94,10 @@ fn settings(spec: &XdpBgpPeerSpec, validator: &mut Validator) -> BgpSettings {
         communities,
         large_communities,
         local_preference: spec.local_preference,
+        takes_vips: kinds.contains(&RouteKind::VIPs),
+        takes_flow_rules: kinds.contains(&RouteKind::FlowSpec),
+        takes_blackholes: kinds.contains(&RouteKind::Blackhole),
+        announcements: Vec::new(),
     }
 }
 

@@ -12,10 +12,10 @@ use sluice_policy::{
 
 use crate::error::{ValidationError, Validator};
 use crate::expiry::moment;
-use crate::{limit, matching, rollout, selection, steering};
+use crate::{flow_spec, limit, matching, rollout, selection, steering};
 
 /// # Errors
-/// Everything that is wrong with the object.
+/// Returns every invalid field.
 pub fn admit_filter(found: &XdpFilter) -> Result<Filter, Vec<ValidationError>> {
     let object = ObjectRef {
         kind: Kind::XdpFilter.name().to_owned(),
@@ -41,6 +41,7 @@ pub fn admit_filter(found: &XdpFilter) -> Result<Filter, Vec<ValidationError>> {
         steering,
         expires_at,
         rollout,
+        upstream,
     } = &found.spec;
     if i16::try_from(*priority).is_err() {
         validator.reject(
@@ -92,6 +93,7 @@ pub fn admit_filter(found: &XdpFilter) -> Result<Filter, Vec<ValidationError>> {
         expires: moment(expires_at.as_ref(), "spec.expiresAt", &mut validator),
         rollout: rollout.as_ref().map(|found| rollout::admit(found, "spec.rollout", &mut validator)),
         steering: steering::rules(steering, &mut validator),
+        upstream: None,
     };
     steering::check_placement(&filter, &mut validator);
     validator.require(
@@ -102,6 +104,7 @@ pub fn admit_filter(found: &XdpFilter) -> Result<Filter, Vec<ValidationError>> {
     if *allow_cluster {
         filter.rules.insert(0, Rule::allow_cluster(filter.hook));
     }
+    filter.upstream = upstream.as_ref().map(|found| flow_spec::admit(found, &filter, &mut validator));
     validator.finish(filter)
 }
 

@@ -19,6 +19,7 @@ pub fn filter_hash(filter: &Filter) -> Hash {
         rules,
         expires: _,
         rollout: _,
+        upstream: _,
         steering,
     } = filter;
     let how = (nodes, interfaces, attach, hook, mode, priority);

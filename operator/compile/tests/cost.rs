@@ -59,6 +59,7 @@ fn filter() -> Filter {
         expires: None,
         rollout: None,
         steering: Vec::new(),
+        upstream: None,
         rules: (0..RULES).map(rule).collect(),
     }
 }

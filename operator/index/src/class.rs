@@ -17,6 +17,7 @@ use crate::node::{Capabilities, KnownNode};
 use crate::selector_index::SelectorIndex;
 use crate::service::ServiceFacts;
 use crate::sets::SetReferenceError;
+use crate::upstream::UpstreamRequest;
 use crate::version_assignment::{Assigned, Versions};
 
 /// Identifies a node class. It is stable while the same policies (by uid) select a node, whatever their contents. Nodes on the
@@ -51,6 +52,8 @@ pub struct Snapshot {
     pub balancers: Vec<Arc<Balancer>>,
     /// The last valid version of each BGP peer, even if it selects no node.
     pub bgp_peers: Vec<Arc<BgpPeer>>,
+    /// The FlowSpec rules and blackhole routes of filters and mitigations.
+    pub upstream: Vec<UpstreamRequest>,
     /// The address pools, in the order in which they assign addresses.
     pub pools: Vec<AddressPool>,
     /// The addresses of nodes and control endpoints, and those of pods and Services within the pools.

@@ -30,6 +30,7 @@ fn filter(matches: impl IntoIterator<Item = Match>) -> Filter {
         expires: None,
         rollout: None,
         steering: Vec::new(),
+        upstream: None,
     }
 }
 

@@ -11,6 +11,7 @@ use crate::payload::PayloadMatch;
 use crate::rollout::Rollout;
 use crate::selection::{AttachMode, Hook, Interfaces, NodeSelector, ObjectRef};
 use crate::steering::{Redirect, Shape, SteeringRule};
+use crate::upstream::FilterUpstream;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Filter {
@@ -37,6 +38,8 @@ pub struct Filter {
     pub rollout: Option<Rollout>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub steering: Vec<SteeringRule>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub upstream: Option<FilterUpstream>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -17,6 +17,7 @@ pub mod protection;
 pub mod rollout;
 pub mod selection;
 pub mod steering;
+pub mod upstream;
 
 pub use address_pool::AddressPool;
 pub use address_range::AddressRange;
@@ -35,3 +36,4 @@ pub use protection::{Defence, Protection, ProtectionMode, Threshold};
 pub use rollout::{Gates, Rollout, Share, Step};
 pub use selection::{AttachMode, Hook, Interfaces, NodeSelector, ObjectRef, Requirement};
 pub use steering::{Redirect, RedirectTarget, Shape, SteeringRule};
+pub use upstream::FilterUpstream;

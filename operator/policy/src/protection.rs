@@ -74,6 +74,7 @@ impl Protection {
             expires: None,
             rollout: None,
             steering: Vec::new(),
+            upstream: None,
         }
     }
 }

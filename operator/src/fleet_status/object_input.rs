@@ -139,6 +139,7 @@ impl<'a> InputBuilder<'a> {
             nodes: self.expected.policy(uid),
             missing_agents: self.fleet_plan.snapshot.missing_agents.get(uid).cloned().unwrap_or_default(),
             at: wall,
+            upstream: self.announcers.bgp.upstream(uid, &self.fleet_plan.snapshot),
             ..StatusInput::default()
         }
     }

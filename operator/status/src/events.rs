@@ -103,8 +103,14 @@ impl<'a> EventBuilder<'a> {
     }
 
     fn is_warning(&self, ready: &Condition) -> bool {
-        let of_policies =
-            [reason::UNREACHABLE, reason::NO_NODES, reason::NO_HEALTHY_BACKENDS, reason::CHECKS_FAILING];
+        let of_policies = [
+            reason::UNREACHABLE,
+            reason::NO_NODES,
+            reason::NO_HEALTHY_BACKENDS,
+            reason::CHECKS_FAILING,
+            reason::NOT_ANNOUNCED,
+            reason::SESSION_DOWN,
+        ];
         self.object.kind == Kind::XdpNode || of_policies.contains(&ready.reason)
     }
 

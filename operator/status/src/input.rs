@@ -14,6 +14,7 @@ use sluice_plan::{Hash, Sections};
 use sluice_policy::ProtectionMode;
 use sluice_proto::v1::BgpSession;
 
+use crate::nodes::upstream::UpstreamInfo;
 pub use address_set::{FeedInfo, SetInfo, SetSize};
 pub use balancer::{BackendInfo, BalancerInfo};
 pub use filter::{FilterInfo, RolloutInfo};
@@ -36,6 +37,7 @@ pub struct StatusInput {
     pub missing_agents: Arc<[MissingAgent]>,
     /// Wall-clock time in Unix milliseconds, for comparison with the creation times in `missing_agents`.
     pub at: i64,
+    pub upstream: UpstreamInfo,
     pub detail: Detail,
 }
 

@@ -6,3 +6,4 @@ pub(crate) mod layer2;
 pub(crate) mod node;
 mod policy_results;
 pub(crate) mod registry;
+pub(crate) mod upstream;

@@ -6,6 +6,8 @@ use std::time::Duration;
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
+use crate::FlowRule;
+
 /// One version of an XdpBgpPeer.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BgpPart {
@@ -34,12 +36,41 @@ pub struct BgpSettings {
     pub communities: Vec<u32>,
     pub large_communities: Vec<[u32; 3]>,
     pub local_preference: Option<u32>,
+    pub takes_vips: bool,
+    pub takes_flow_rules: bool,
+    pub takes_blackholes: bool,
+    /// The index adds those that name this peer.
+    pub announcements: Vec<Announcement>,
+}
+
+/// One filter's or mitigation's request that the router drop traffic.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Announcement {
+    pub uid: String,
+    /// Changes with `discard`.
+    pub generation: i64,
+    /// The agent withdraws it at this time, in Unix milliseconds.
+    pub deadline: Option<i64>,
+    pub discard: Discard,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Discard {
+    Flows(Vec<FlowRule>),
+    Blackhole { address: IpAddr, communities: Vec<u32>, large_communities: Vec<[u32; 3]> },
 }
 
 impl BgpSettings {
     /// Whether the peer should get a route to this VIP.
     pub fn covers(&self, vip: IpAddr) -> bool {
         let has_vip = |cidrs: &[IpNet]| cidrs.iter().any(|cidr| cidr.contains(&vip));
-        (self.cidrs.is_empty() || has_vip(&self.cidrs)) && !has_vip(&self.excluded)
+        self.takes_vips && (self.cidrs.is_empty() || has_vip(&self.cidrs)) && !has_vip(&self.excluded)
+    }
+
+    pub fn takes(&self, discard: &Discard) -> bool {
+        match discard {
+            Discard::Flows(_) => self.takes_flow_rules,
+            Discard::Blackhole { .. } => self.takes_blackholes,
+        }
     }
 }

@@ -10,6 +10,11 @@ const TCP_FLAGS: [&str; 8] = ["FIN", "SYN", "RST", "PSH", "ACK", "URG", "ECE", "
 /// Inclusive ranges, of which one must match. An empty list matches every packet.
 pub type FlowRanges = Vec<(u16, u16)>;
 
+/// Whether a packet with this value satisfies a component.
+pub fn flow_allows(ranges: &[(u16, u16)], value: u16) -> bool {
+    ranges.is_empty() || ranges.iter().any(|(first, last)| (*first..=*last).contains(&value))
+}
+
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct FlowRule {
     pub destination: IpNet,

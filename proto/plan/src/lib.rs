@@ -24,13 +24,13 @@ pub mod steering;
 
 pub use balancers::{BalancerPart, BalancerTables, Balancers, HealthCheck, TargetRef, VipRef};
 pub use balancing::{BalancerSettings, Drain, Probe, ServiceSettings};
-pub use bgp::{BgpPart, BgpSettings};
+pub use bgp::{Announcement, BgpPart, BgpSettings, Discard};
 pub use encoding::{DecodeError, Hash, decode, encode, fleet_hash};
 pub use epoch::Epoch;
 pub use exception::Exception;
 pub use filters::{AttachMode, FilterPart, FilterTables, Filters, Hook, Interfaces, LargeTables, PolicyRef};
 pub use fleet::{AddressPool, ControlEndpoint, Failsafe, FailsafeEntry, FeedTarget, Fleet};
-pub use flow_rule::{FlowFragment, FlowRanges, FlowRule};
+pub use flow_rule::{FlowFragment, FlowRanges, FlowRule, flow_allows};
 pub use programs::{Check, EntryChecks, MatchProgram, MatchPrograms, ProgramKind};
 pub use queue_rule::QueueRule;
 pub use sampling::{NodeSampling, Notifications, SamplingBudget, Sflow, Webhook, WebhookFormat};

@@ -311,6 +311,28 @@ fn the_steering_section_has_fixed_bytes() {
 #[test]
 fn the_bgp_section_has_fixed_bytes() {
     let seconds = std::time::Duration::from_secs;
+    let one = |value| vec![(value, value)];
+    let rule = sluice_plan::FlowRule {
+        destination: "203.0.113.1/32".parse().unwrap(),
+        source: None,
+        protocols: one(1),
+        destination_ports: one(2),
+        source_ports: one(3),
+        icmp_types: one(4),
+        icmp_codes: one(5),
+        tcp_set: 6,
+        tcp_unset: 7,
+        lengths: one(8),
+        dscp: one(9),
+        fragments: vec![sluice_plan::FlowFragment::Later],
+    };
+    let blackhole = sluice_plan::Discard::Blackhole {
+        address: [203, 0, 113, 2].into(),
+        communities: vec![7],
+        large_communities: vec![],
+    };
+    let announcement =
+        |discard| sluice_plan::Announcement { uid: "a".into(), generation: 2, deadline: Some(3), discard };
     let settings = sluice_plan::BgpSettings {
         address: ([192, 0, 2, 1], 179).into(),
         asn: 3,
@@ -325,13 +347,21 @@ fn the_bgp_section_has_fixed_bytes() {
         communities: vec![7],
         large_communities: vec![[10, 11, 12]],
         local_preference: Some(13),
+        takes_vips: true,
+        takes_flow_rules: false,
+        takes_blackholes: true,
+        announcements: [sluice_plan::Discard::Flows(vec![rule]), blackhole].map(announcement).into(),
     };
     let bgp_peers = vec![sluice_plan::BgpPart { name: "n".into(), uid: "u".into(), generation: 1, settings }];
     let with = NodePlan { schema: Schema::V4, bgp_peers, ..plan() };
     let session =
         [1, 1, b'n', 1, b'u', 2, 0, 192, 0, 2, 1, 179, 1, 3, 4, 1, 1, b'k', 1, 9, 0, 1, 30, 0, 1, 5, 0, 6];
     let routes = [1, 0, 203, 0, 113, 0, 24, 1, 0, 203, 0, 113, 8, 29, 1, 7, 1, 10, 11, 12, 1, 13];
-    let section = [&[1, 3][..], b"bgp", &[1, 50], &session, &routes].concat();
+    let flows = [1, 0, 1, 2, 1, b'a', 4, 1, 6, 0, 1, 0, 203, 0, 113, 1, 32, 0];
+    let components = [1, 1, 1, 1, 2, 2, 1, 3, 3, 1, 4, 4, 1, 5, 5, 6, 7, 1, 8, 8, 1, 9, 9, 1, 2];
+    let blackhole = [1, b'a', 4, 1, 6, 1, 0, 203, 0, 113, 2, 1, 7, 0];
+    let section =
+        [&[1, 3][..], b"bgp", &[1, 107], &session, &routes, &flows, &components, &blackhole].concat();
     assert_eq!(with.encode(), [plan().encode_as(Schema::V3), section].concat());
     assert_eq!(NodePlan::decode(Schema::V4, &with.encode()).unwrap(), with);
 }

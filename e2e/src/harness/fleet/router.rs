@@ -79,6 +79,7 @@ fn passing(names: Vec<String>) -> Filter {
         expires: None,
         rollout: None,
         steering: Vec::new(),
+        upstream: None,
         rules: Vec::new(),
     }
 }

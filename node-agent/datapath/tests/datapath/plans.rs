@@ -62,6 +62,7 @@ pub fn filter(name: &str, interfaces: &[&str], rules: Vec<Rule>) -> Filter {
         expires: None,
         rollout: None,
         steering: Vec::new(),
+        upstream: None,
         rules,
     }
 }

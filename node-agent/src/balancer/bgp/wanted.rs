@@ -8,6 +8,7 @@ use sluice_bgp::{Attributes, Bfd, Peer, PeerConfig, Preference, Wanted};
 use sluice_netdev::Facts;
 use sluice_plan::{BgpPart, BgpSettings, Hash};
 
+use super::upstream;
 use crate::balancer::NodeView;
 
 /// The VIPs that this node serves.
@@ -18,6 +19,7 @@ pub fn of(
     node: &str,
     view: &NodeView,
     routes: Option<&Routes>,
+    now: i64,
     mut read_password: impl FnMut(&str) -> (Option<Vec<u8>>, Option<String>),
 ) -> (Wanted, BTreeMap<String, String>) {
     let (mut peers, mut problems) = (BTreeMap::<String, Peer>::new(), BTreeMap::new());
@@ -31,7 +33,9 @@ pub fn of(
             );
             problems.insert(name.clone(), problem);
         } else if password.is_some() || settings.password_key.is_none() {
-            peers.insert(name.clone(), peer(node, settings, password, routes));
+            let mut peer = peer(node, settings, password, routes);
+            upstream::current(settings, now).for_each(|one| upstream::add(&mut peer, one));
+            peers.insert(name.clone(), peer);
         }
     }
     let other_family = if peers.is_empty() { BTreeMap::new() } else { other_family(&view.facts) };

@@ -259,6 +259,7 @@ pub fn empty(name: &str) -> Filter {
         expires: None,
         rollout: None,
         steering: Vec::new(),
+        upstream: None,
         rules: Vec::new(),
     }
 }

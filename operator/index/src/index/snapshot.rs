@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use sluice_admit::{Taken, grant_claims};
-use sluice_policy::{CLUSTER, Filter};
+use sluice_policy::{AddressPool, BgpPeer, CLUSTER, Filter};
 use sluice_sets::Contents;
 
 use super::Index;
@@ -16,6 +16,7 @@ use crate::missing_agents::missing_agents;
 use crate::node::KnownNode;
 use crate::pools::restrict;
 use crate::state::IndexState;
+use crate::upstream::{Protected, UpstreamRequest, with_announcements};
 use crate::version_assignment::Versions;
 use crate::{cluster_addresses, sets};
 
@@ -66,8 +67,7 @@ impl Index {
         }
         let balancer =
             |entry: &IndexEntry| grants.granted.get(entry.uid.as_str()).map(|one| Arc::new((*one).clone()));
-        let peers = entries.clone().filter_map(IndexEntry::bgp_peer);
-        let peers = peers.map(|peer| Arc::new(restrict(peer.clone(), &pools))).collect();
+        let (peers, upstream) = self.bgp_peers(&filters, &pools, nodes);
         let balancers = entries.filter_map(balancer).collect();
         let snapshot = class::snapshot(&filters, balancers, peers, &self.held_backends, nodes, self.sets.now);
         let sets = self.sets.contents().map(|(name, found)| (name.clone(), found.clone()));
@@ -77,6 +77,7 @@ impl Index {
             sets: sets.chain(self.cluster_set(nodes)).collect(),
             rejected,
             pools,
+            upstream,
             taken: taken.into_keys().collect(),
             service_facts: self.state.service_facts.clone(),
             earlier_filters: self.earlier_filters(),
@@ -89,6 +90,25 @@ impl Index {
             ),
             ..snapshot
         }
+    }
+
+    /// Returns the peers with their share of the pools and announcements, and all requests for announcements.
+    fn bgp_peers(
+        &self,
+        filters: &[Versions],
+        pools: &[AddressPool],
+        nodes: &[KnownNode],
+    ) -> (Vec<Arc<BgpPeer>>, Vec<UpstreamRequest>) {
+        let peers: Vec<BgpPeer> =
+            self.state.entries.values().filter_map(IndexEntry::bgp_peer).cloned().collect();
+        let listed = self.desired.nodes.iter().flat_map(BTreeMap::values).flat_map(|node| &node.addresses);
+        let nodes = nodes.iter().flat_map(|known| &known.node.addresses).chain(listed).copied().collect();
+        let protected = Protected { nodes, failsafe: &self.state.fleet.failsafe, peers: &peers };
+        let active =
+            filters.iter().filter_map(Versions::aim).filter(|filter| !filter.has_ended(self.sets.now));
+        let requests: Vec<_> = active.filter_map(|filter| protected.request(filter)).collect();
+        let complete = |peer| Arc::new(with_announcements(restrict(peer, pools), &requests));
+        (peers.into_iter().map(complete).collect(), requests)
     }
 
     /// Returns the built-in set if a mitigation or a filter uses it. Until the source has been read, the committed contents stay: without the

@@ -114,6 +114,7 @@ pub fn filter(name: &str, rules: Vec<Rule>) -> Filter {
         expires: None,
         rollout: None,
         steering: Vec::new(),
+        upstream: None,
         rules,
     }
 }

@@ -32,6 +32,11 @@ impl<'a> BgpSessions<'a> {
         all
     }
 
+    pub(super) fn established(&self, uid: &str) -> Vec<&'a BgpSession> {
+        let sessions = self.by_peer.get(uid).into_iter().flatten().map(|(_, session)| *session);
+        sessions.filter(|session| session.is_established).collect()
+    }
+
     /// Returns the sessions that a peer's status lists.
     pub fn listed(&self, uid: &str) -> Vec<BgpSession> {
         let mut sessions = self.by_peer.get(uid).cloned().unwrap_or_default();

@@ -184,6 +184,16 @@ fn readiness(input: &StatusInput, state: &NodeCounts) -> (bool, &'static str, St
     if state.programmed + state.unreachable < state.desired {
         return (false, reason::PENDING, programmed);
     }
+    if let Some((why, message)) = &input.upstream.problem {
+        return (false, why, format!("{programmed}; {message}"));
+    }
+    if !input.upstream.sent_to.is_empty() {
+        return (
+            true,
+            reason::PROGRAMMED,
+            format!("{programmed}; announced to {}", input.upstream.sent_to.join(", ")),
+        );
+    }
     if let Some(conflict) = input.balancer().and_then(|balancer| balancer.conflict.clone()) {
         return (false, reason::ADDRESS_IN_USE, conflict);
     }

@@ -1,0 +1,122 @@
+//! Decides whether the routers that an object names have its announcements.
+
+use sluice_crds::{RouteKind, reason};
+use sluice_index::{Snapshot, UpstreamRequest};
+use sluice_plan::{Announcement, Discard};
+use sluice_proto::v1::BgpSession;
+
+use super::bgp::BgpSessions;
+
+/// The reason and the message of a false Ready condition.
+type Problem = (&'static str, String);
+
+#[derive(Clone, Debug, Default)]
+pub struct UpstreamInfo {
+    /// The peers to which a node has sent the announcement.
+    pub sent_to: Vec<String>,
+    pub problem: Option<Problem>,
+}
+
+impl BgpSessions<'_> {
+    /// Reports on the announcement of the object with this uid, if it has one.
+    pub fn upstream(&self, uid: &str, snapshot: &Snapshot) -> UpstreamInfo {
+        let request = snapshot.upstream.iter().find(|request| request.announcement.uid == uid);
+        let Some(UpstreamRequest { peers, announcement, obstacle }) = request else {
+            return UpstreamInfo::default();
+        };
+        let mut info = UpstreamInfo {
+            sent_to: Vec::new(),
+            problem: obstacle.clone().map(|why| (reason::NOT_ANNOUNCED, why)),
+        };
+        let kind = match announcement.discard {
+            Discard::Flows(_) => RouteKind::FlowSpec,
+            Discard::Blackhole { .. } => RouteKind::Blackhole,
+        };
+        match self.carriers(peers, kind, snapshot) {
+            Err(problem) => _ = info.problem.get_or_insert(problem),
+            Ok(carriers) => {
+                for carrier in carriers {
+                    match carrier.check(kind).and_then(|()| carrier.check_sent(announcement)) {
+                        Ok(()) => info.sent_to.push(carrier.name.to_owned()),
+                        Err(problem) => _ = info.problem.get_or_insert(problem),
+                    }
+                }
+            }
+        }
+        info
+    }
+
+    /// Returns the reason why these peers could not get routes of this kind now.
+    pub fn obstacle(&self, peers: &[String], kind: RouteKind, snapshot: &Snapshot) -> Option<Problem> {
+        self.carriers(peers, kind, snapshot)
+            .and_then(|all| all.iter().try_for_each(|one| one.check(kind)))
+            .err()
+    }
+
+    /// Returns the named peers, except those that take only other kinds. Fails if none is left.
+    fn carriers<'a>(
+        &'a self,
+        names: &'a [String],
+        kind: RouteKind,
+        snapshot: &Snapshot,
+    ) -> Result<Vec<Carrier<'a>>, Problem> {
+        let carrier = |name: &'a String| {
+            let peer = snapshot.bgp_peers.iter().find(|peer| peer.object.name == *name);
+            let takes = peer.is_none_or(|peer| match kind {
+                RouteKind::VIPs => peer.settings.takes_vips,
+                RouteKind::FlowSpec => peer.settings.takes_flow_rules,
+                RouteKind::Blackhole => peer.settings.takes_blackholes,
+            });
+            takes.then(|| Carrier { name, sessions: peer.map(|peer| self.established(&peer.object.uid)) })
+        };
+        let carriers: Vec<Carrier> = names.iter().filter_map(carrier).collect();
+        if carriers.is_empty() {
+            let message = format!(
+                "spec.upstream.peers: no peer takes {kind:?}: add it to spec.announce of XdpBgpPeer {}",
+                names.join(" or ")
+            );
+            return Err((reason::NOT_ANNOUNCED, message));
+        }
+        Ok(carriers)
+    }
+}
+
+struct Carrier<'a> {
+    name: &'a str,
+    /// The established sessions. `None` if the peer does not exist.
+    sessions: Option<Vec<&'a BgpSession>>,
+}
+
+impl Carrier<'_> {
+    fn check(&self, kind: RouteKind) -> Result<(), Problem> {
+        let name = self.name;
+        let message = match self.sessions.as_deref() {
+            None => format!(
+                "spec.upstream.peers: there is no valid XdpBgpPeer {name}: create it, or correct the name"
+            ),
+            Some([]) => format!("no node has a session with XdpBgpPeer {name}: see its status"),
+            Some(sessions)
+                if kind == RouteKind::FlowSpec && !sessions.iter().any(|one| one.has_flow_spec) =>
+            {
+                format!(
+                    "the router of XdpBgpPeer {name} does not offer FlowSpec: turn that address family on there"
+                )
+            }
+            Some(_) => return Ok(()),
+        };
+        Err((reason::NOT_ANNOUNCED, message))
+    }
+
+    fn check_sent(&self, Announcement { uid, generation, .. }: &Announcement) -> Result<(), Problem> {
+        let (name, sessions) = (self.name, || self.sessions.iter().flatten());
+        if sessions().any(|session| session.upstream.get(uid) == Some(generation)) {
+            return Ok(());
+        }
+        Err(match sessions().find(|session| !session.upstream_failure.is_empty()) {
+            Some(session) => {
+                (reason::NOT_ANNOUNCED, format!("XdpBgpPeer {name}: {}", session.upstream_failure))
+            }
+            None => (reason::PENDING, format!("no node has announced it to XdpBgpPeer {name} yet")),
+        })
+    }
+}
