@@ -1,0 +1,44 @@
+//! One entry of a pool's `addresses`.
+
+use std::net::IpAddr;
+
+use ipnet::IpNet;
+
+use crate::Result;
+use crate::field::Field;
+
+pub struct Addresses {
+    pub first: IpAddr,
+    pub last: IpAddr,
+    /// The entry in an XdpAddressPool.
+    pub text: String,
+}
+
+impl Addresses {
+    pub fn read(field: &Field) -> Result<Addresses> {
+        field.parse(
+            "a prefix such as 192.0.2.0/28, or an ascending range such as 192.0.2.10-192.0.2.20",
+            parse,
+        )
+    }
+}
+
+fn parse(text: &str) -> Option<Addresses> {
+    let Some((start, length)) = text.split_once('/') else {
+        let (first, last) = text.split_once('-').unwrap_or((text, text));
+        return range(address(first)?, address(last)?);
+    };
+    let prefix = IpNet::new(address(start)?, length.trim().parse().ok()?).ok()?.trunc();
+    let whole = range(prefix.network(), prefix.broadcast())?;
+    // MetalLB assigns both ends of a prefix. Sluice does so only in a range, and IPv4 addresses are scarce.
+    Some(if whole.first.is_ipv4() { whole } else { Addresses { text: prefix.to_string(), ..whole } })
+}
+
+fn range(first: IpAddr, last: IpAddr) -> Option<Addresses> {
+    let text = if first == last { first.to_string() } else { format!("{first}-{last}") };
+    (first <= last && first.is_ipv4() == last.is_ipv4()).then_some(Addresses { first, last, text })
+}
+
+pub fn address(text: &str) -> Option<IpAddr> {
+    Some(text.trim().parse::<IpAddr>().ok()?.to_canonical())
+}

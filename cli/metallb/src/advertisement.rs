@@ -1,0 +1,133 @@
+//! Reads L2Advertisements and BGPAdvertisements, and resolves their pools and communities.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::field::Field;
+use crate::peer::Peer;
+use crate::pool::Pool;
+use crate::selector::Selector;
+use crate::{Input, Result};
+
+const COMMUNITY: &str = "a community such as \"64512:100\" or \"large:64512:1:100\"";
+
+type Aliases<'a> = BTreeMap<&'a str, String>;
+
+#[derive(Default)]
+pub struct Advertisement<'a> {
+    pub is_bgp: bool,
+    pub nodes: Selector<'a>,
+    /// Empty means all interfaces.
+    pub interfaces: Vec<&'a str>,
+    pub communities: Vec<String>,
+    pub local_preference: Option<u32>,
+    pools: BTreeSet<&'a str>,
+    /// Empty means all peers.
+    peers: Vec<&'a str>,
+}
+
+impl Advertisement<'_> {
+    pub fn covers(&self, pool: &Pool) -> bool {
+        self.pools.contains(pool.object.name.as_str())
+    }
+
+    pub fn reaches(&self, peer: &Peer) -> bool {
+        self.is_bgp && (self.peers.is_empty() || self.peers.contains(&peer.object.name.as_str()))
+    }
+}
+
+pub fn read_all<'a>(input: &'a Input, pools: &[Pool<'a>]) -> Result<Vec<Advertisement<'a>>> {
+    let (aliases, mut all) = (aliases(input)?, Vec::new());
+    for object in input.of_kind("L2Advertisement") {
+        let spec = object.spec()?;
+        let interfaces = spec.get("interfaces")?.list(interface)?;
+        all.push(Advertisement { interfaces, ..common(&spec, input, pools)? });
+    }
+    for object in input.of_kind("BGPAdvertisement") {
+        let spec = object.spec()?;
+        for (key, host) in [("aggregationLength", 32), ("aggregationLengthV6", 128)] {
+            let field = spec.get(key)?;
+            if field.number(0..=host)? != Some(host) && !field.value.is_null() {
+                field.note("Sluice announces only host routes", "let the router accept and aggregate them");
+            }
+        }
+        let wanted = format!("{COMMUNITY}, or add the Community that defines this name");
+        let resolve = |text| aliases.get(text).cloned().or_else(|| community(text));
+        all.push(Advertisement {
+            is_bgp: true,
+            communities: spec.get("communities")?.list(|field| field.parse(&wanted, resolve))?,
+            local_preference: spec.get("localPref")?.number(0..=u32::MAX)?,
+            peers: references(&spec.get("peers")?, input, "BGPPeer")?,
+            ..common(&spec, input, pools)?
+        });
+    }
+    Ok(all)
+}
+
+/// Reads the fields that both kinds have.
+fn common<'a>(spec: &Field<'a>, input: &Input, pools: &[Pool<'a>]) -> Result<Advertisement<'a>> {
+    let names = references(&spec.get("ipAddressPools")?, input, "IPAddressPool")?;
+    let selectors = spec.get("ipAddressPoolSelectors")?.list(Selector::read)?;
+    let selected = pools.iter().map(|pool| pool.object).filter(|pool| {
+        let labels = &pool.root().value["metadata"]["labels"];
+        (names.is_empty() && selectors.is_empty())
+            || names.contains(&pool.name.as_str())
+            || selectors.iter().any(|selector| selector.matches(labels))
+    });
+    let (services, nodes) = (spec.get("serviceSelectors")?, spec.get("nodeSelectors")?);
+    if !services.list(Selector::read)?.is_empty() {
+        services.note(
+            "Sluice announces every Service of a pool",
+            "move the other Services to a pool of their own",
+        );
+    }
+    Ok(Advertisement {
+        pools: selected.map(|pool| pool.name.as_str()).collect(),
+        nodes: Selector::any_of(&nodes.list(Selector::read)?, &nodes),
+        ..Advertisement::default()
+    })
+}
+
+fn references<'a>(list: &Field<'a>, input: &Input, kind: &'static str) -> Result<Vec<&'a str>> {
+    list.list(|field| {
+        let name = field.text()?;
+        if !input.of_kind(kind).any(|object| object.name == name) {
+            field.note(&format!("the input has no {kind} {name:?}"), "add it, or remove the reference");
+        }
+        Ok(name)
+    })
+}
+
+fn interface<'a>(field: &Field<'a>) -> Result<&'a str> {
+    field.parse("an interface name such as eth1", |name| {
+        let is_allowed = name.bytes().all(|byte| byte.is_ascii_graphic() && !b"/:".contains(&byte));
+        (is_allowed && name.len() <= 127 && !["", ".", ".."].contains(&name)).then_some(name)
+    })
+}
+
+fn aliases(input: &Input) -> Result<Aliases<'_>> {
+    let mut aliases = Aliases::new();
+    for object in input.of_kind("Community") {
+        object.spec()?.get("communities")?.list(|alias| {
+            let name = alias.get("name")?;
+            match aliases.insert(name.text()?, alias.get("value")?.parse(COMMUNITY, community)?) {
+                Some(_) => Err(name.wrong("a name that no other community has")),
+                None => Ok(()),
+            }
+        })?;
+    }
+    Ok(aliases)
+}
+
+/// Returns a community in Sluice's notation.
+fn community(text: &str) -> Option<String> {
+    let large = text.strip_prefix("large:");
+    let numbers: Vec<u32> =
+        large.unwrap_or(text).split(':').map(|part| part.parse().ok()).collect::<Option<_>>()?;
+    match (large, &numbers[..]) {
+        (None, [0xffff, 0xff01]) => Some("no-export".to_owned()),
+        (None, [0xffff, 0xff02]) => Some("no-advertise".to_owned()),
+        (None, [asn @ ..=0xffff, value @ ..=0xffff]) => Some(format!("{asn}:{value}")),
+        (Some(_), [asn, function, value]) => Some(format!("{asn}:{function}:{value}")),
+        _ => None,
+    }
+}

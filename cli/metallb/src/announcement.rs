@@ -1,0 +1,89 @@
+//! Derives a pool's nodes, interfaces and peers from its advertisements.
+
+use std::collections::BTreeSet;
+
+use serde_json::{Value, json};
+
+use crate::advertisement::Advertisement;
+use crate::field::Field;
+use crate::object::Object;
+use crate::peer::Peer;
+use crate::pool::Pool;
+use crate::selector::Selector;
+
+const MAX_PEERS: usize = 16;
+const MAX_INTERFACES: usize = 64;
+/// MetalLB and Sluice's default selector skip nodes with this label. A pool's selector replaces that default.
+const EXCLUDED: &str = "node.kubernetes.io/exclude-from-external-load-balancers";
+
+pub fn add(spec: &mut Value, pool: &Pool, advertisements: &[Advertisement], peers: &[Peer]) {
+    let own: Vec<_> = advertisements.iter().filter(|one| one.covers(pool)).collect();
+    if own.iter().all(|one| one.is_bgp) {
+        pool.object.note(
+            "spec.addresses",
+            "the pool has no L2Advertisement, but Sluice answers ARP and NDP for addresses in a subnet of the nodes",
+            "keep the pool outside those subnets, or set the Helm value agent.layer2: false for all pools",
+        );
+    }
+    spec["nodeSelector"] = nodes(pool.object, &own);
+    spec["interfaces"] = interfaces(pool.object, &own);
+    spec["bgp"] = bgp(pool.object, &own, peers);
+}
+
+fn nodes(pool: &Object, own: &[&Advertisement]) -> Value {
+    let field = Field { path: "nodeSelector".to_owned(), ..pool.root() };
+    let selectors: Vec<_> = own.iter().map(|one| one.nodes.clone()).collect();
+    let joined = Selector::any_of(&selectors, &field);
+    if selectors.iter().any(|selector| *selector != joined) {
+        field.note(
+            "the advertisements select different nodes, but each of the pool's nodes now uses all its interfaces and peers",
+            "narrow the nodeSelector of the pool or of the peers if that is too wide",
+        );
+    }
+    if joined.is_everything() { Value::Null } else { joined.without_label(EXCLUDED).to_json() }
+}
+
+fn interfaces(pool: &Object, own: &[&Advertisement]) -> Value {
+    let names: BTreeSet<_> = own.iter().flat_map(|one| &one.interfaces).collect();
+    let names = pool.at_most(MAX_INTERFACES, "interfaces", names);
+    if names.is_empty() {
+        pool.note(
+            "interfaces",
+            "MetalLB uses all interfaces, and Sluice by default only those with a default route",
+            "set the pool's interfaces if its traffic arrives on others",
+        );
+        return Value::Null;
+    }
+    if own.iter().all(|one| !one.interfaces.is_empty()) {
+        return json!({"names": names});
+    }
+    pool.note(
+        "interfaces",
+        "only some advertisements name interfaces, so Sluice also receives traffic and answers ARP and NDP on those \
+         with a default route",
+        "list exactly the interfaces on which the pool's traffic arrives",
+    );
+    json!({"names": names, "defaultRoute": true})
+}
+
+/// Names the peers where possible, so that XdpBgpPeers that MetalLB never had do not receive the pool.
+fn bgp(pool: &Object, own: &[&Advertisement], peers: &[Peer]) -> Value {
+    let reached = peers.iter().filter(|peer| own.iter().any(|one| one.reaches(peer)));
+    let names: Vec<_> = reached.map(|peer| peer.object.new_name()).collect();
+    if names.is_empty() {
+        if own.iter().any(|one| one.is_bgp) {
+            pool.note(
+                "bgp",
+                "none of the pool's peers was imported, so BGP is off",
+                "add a peer, and enable bgp",
+            );
+        }
+        return json!({"enabled": false});
+    }
+    if names.len() > MAX_PEERS && names.len() == peers.len() {
+        let difference = format!("a pool can name {MAX_PEERS} peers, so this one goes to every XdpBgpPeer");
+        pool.note("bgp.peers", &difference, "set cidrs in any other XdpBgpPeers");
+        return json!({"enabled": true});
+    }
+    json!({"enabled": true, "peers": pool.at_most(MAX_PEERS, "bgp.peers", names)})
+}

@@ -1,0 +1,176 @@
+//! Collects MetalLB's objects and the Services of type LoadBalancer.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde_json::Value;
+use serde_saphyr::Spanned;
+
+use crate::object::Object;
+use crate::{Error, Note, Result};
+
+/// The group, version, kind and plural of each resource to list in a cluster.
+pub const RESOURCES: [[&str; 4]; 8] = [
+    ["metallb.io", "v1beta1", "IPAddressPool", "ipaddresspools"],
+    ["metallb.io", "v1beta1", "L2Advertisement", "l2advertisements"],
+    ["metallb.io", "v1beta1", "BGPAdvertisement", "bgpadvertisements"],
+    ["metallb.io", "v1beta2", "BGPPeer", "bgppeers"],
+    ["metallb.io", "v1beta1", "BFDProfile", "bfdprofiles"],
+    ["metallb.io", "v1beta1", "Community", "communities"],
+    ["metallb.io", "v1beta1", "AddressPool", "addresspools"],
+    ["", "v1", "Service", "services"],
+];
+const STATUS_KINDS: [&str; 3] = ["ServiceL2Status", "ServiceBGPStatus", "ConfigurationState"];
+const LEGACY: &str = "the format of MetalLB 0.12 and older is not imported";
+const UPGRADE: &str = "convert it to IPAddressPools and advertisements first";
+
+#[derive(Default)]
+pub struct Input {
+    objects: BTreeMap<String, Object>,
+}
+
+impl Input {
+    /// Adds the documents of a YAML or JSON file.
+    ///
+    /// # Errors
+    /// A syntax error, or an error of [`Input::add`].
+    pub fn read(&mut self, file: &str, text: &str) -> Result<()> {
+        let text = text.trim_start_matches('\u{feff}').replace("\n\u{feff}", "\n");
+        // The limits admit any file without aliases, and stop aliases from expanding to gigabytes.
+        let nodes = text.len() + 10_000;
+        let options = serde_saphyr::options! {
+            budget: serde_saphyr::budget! { max_nodes: nodes, max_events: 4 * nodes, max_documents: nodes },
+            leading_zero_numbers_as_strings: true,
+            emit_comments: false,
+            with_snippet: false,
+        };
+        let documents: Vec<Spanned<Value>> = serde_saphyr::from_str_multiple_with_options(&text, options)
+            .map_err(|error| syntax_error(file, &text, &error))?;
+        documents
+            .into_iter()
+            .try_for_each(|one| self.add(&format!("{file}:{}", one.referenced.line()), one.value))
+    }
+
+    /// Adds an object or a list, and ignores unrelated kinds. Errors begin with `place`.
+    ///
+    /// # Errors
+    /// An object has an invalid name or `apiVersion`, or was added before.
+    pub fn add(&mut self, place: &str, mut value: Value) -> Result<()> {
+        if let Value::Array(items) = value {
+            return items.into_iter().try_for_each(|item| self.add(place, item));
+        }
+        let [version, kind] =
+            ["apiVersion", "kind"].map(|key| value[key].as_str().unwrap_or_default().to_owned());
+        if let Some(item_kind) = kind.strip_suffix("List") {
+            for item in value["items"].as_array_mut().into_iter().flatten() {
+                // The API server omits the type from the items of a ServiceList.
+                if let Some(fields) = item.as_object_mut().filter(|_| !item_kind.is_empty()) {
+                    fields.entry("apiVersion").or_insert(version.as_str().into());
+                    fields.entry("kind").or_insert(item_kind.into());
+                }
+                self.add(place, item.take())?;
+            }
+            return Ok(());
+        }
+        let is_relevant = match kind.as_str() {
+            "" if version.starts_with("metallb.io/") => {
+                return Err(Error::new(&format!(
+                    "{place}: kind: found nothing: write one such as IPAddressPool"
+                )));
+            }
+            "Service" => value["spec"]["type"] == "LoadBalancer",
+            "ConfigMap" => {
+                value["data"]["config"].as_str().is_some_and(|text| text.contains("address-pools:"))
+            }
+            _ if is_known(&kind) && !version.contains('/') => {
+                let fix = "write the group and the version, such as metallb.io/v1beta1";
+                return Err(Error::new(&format!("{place}: {kind}: apiVersion: found {version:?}: {fix}")));
+            }
+            _ => version.starts_with("metallb.io/") && !STATUS_KINDS.contains(&kind.as_str()),
+        };
+        if is_relevant { self.insert(Object::new(place, kind, value)?) } else { Ok(()) }
+    }
+
+    fn insert(&mut self, object: Object) -> Result<()> {
+        if let Some(first) = self.objects.get(&object.id()) {
+            let message =
+                format!("another object in {} has this name: rename or remove one of them", first.place);
+            return Err(object.error("metadata.name", &message));
+        }
+        if is_legacy(&object) {
+            object.note("kind", LEGACY, UPGRADE);
+        } else if !is_known(&object.kind) {
+            object.note(
+                "kind",
+                "this kind is not imported",
+                "check its spelling, or whether you need its settings",
+            );
+        }
+        self.objects.insert(object.id(), object);
+        Ok(())
+    }
+
+    pub(crate) fn of_kind(&self, kind: &'static str) -> impl Iterator<Item = &Object> {
+        self.objects.values().filter(move |object| object.kind == kind)
+    }
+
+    /// Checks that the objects form one configuration.
+    pub(crate) fn check(&self) -> Result<()> {
+        if self.of_kind("IPAddressPool").chain(self.of_kind("BGPPeer")).next().is_none() {
+            return Err(match self.objects.values().find(|object| is_legacy(object)) {
+                Some(object) => object.error("kind", &format!("{LEGACY}: {UPGRADE}")),
+                None => Error::new(&format!(
+                    "found no IPAddressPool and no BGPPeer: choose another cluster or file; if MetalLB still uses a \
+                     ConfigMap, {UPGRADE}"
+                )),
+            });
+        }
+        let placed = self.objects.values().filter(|object| object.kind != "Service");
+        let placed = placed.filter_map(|object| Some((object, object.namespace.as_ref()?)));
+        if BTreeSet::from_iter(placed.clone().map(|(_, namespace)| namespace)).len() > 1 {
+            for (object, namespace) in placed {
+                object.note(
+                    "metadata.namespace",
+                    "the import reads several namespaces, and MetalLB reads only its own",
+                    &format!("remove the object from the input unless MetalLB runs in {namespace}"),
+                );
+            }
+        }
+        Ok(())
+    }
+
+    pub(crate) fn notes(&self) -> impl Iterator<Item = Note> {
+        self.objects.values().flat_map(|object| {
+            if is_known(&object.kind) && !is_legacy(object) && object.kind != "Service" {
+                object.root().note_unread();
+            }
+            object.take_notes()
+        })
+    }
+}
+
+fn is_known(kind: &str) -> bool {
+    RESOURCES.iter().any(|[_, _, known, _]| *known == kind)
+}
+
+fn is_legacy(object: &Object) -> bool {
+    matches!(object.kind.as_str(), "ConfigMap" | "AddressPool")
+}
+
+/// Omits the library's message, which can quote a password.
+fn syntax_error(file: &str, text: &str, error: &serde_saphyr::Error) -> Error {
+    use serde_saphyr::Error::{Budget, DuplicateMappingKey, NonFiniteFloat, UnknownAnchor};
+
+    let (line, column) = error.location().map_or((1, 1), |at| (at.line(), at.column()));
+    // The parser often notices a mistake one line late.
+    let source: String = text.lines().skip(line.saturating_sub(2) as usize).take(2).collect();
+    let advice = match error {
+        DuplicateMappingKey { .. } => "a field is given twice: remove one, or begin a new object with ---",
+        Budget { .. } => "the nesting or the aliases exceed a limit: write the values out",
+        NonFiniteFloat { .. } | UnknownAnchor { .. } => "the value has a special meaning: put it in quotes",
+        _ if source.contains("```") => "found a Markdown fence: remove it",
+        _ if source.contains("{{") => "found a template: render it first, as with helm template",
+        _ if source.contains(['\t', '\u{a0}']) => "found a tab or a no-break space: write spaces",
+        _ => "check the indentation, colons, quotes and brackets up to here",
+    };
+    Error::new(&format!("{file}:{line}:{column}: invalid YAML: {advice}"))
+}

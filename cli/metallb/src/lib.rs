@@ -1,0 +1,51 @@
+//! Converts MetalLB's configuration to XdpAddressPools and XdpBgpPeers, and lists the differences.
+//!
+//! Each field of a MetalLB object's `spec` is converted or gets a [`Note`]. No result contains a password.
+
+mod addresses;
+mod advertisement;
+mod announcement;
+mod attributes;
+mod field;
+mod input;
+mod object;
+mod password;
+mod peer;
+mod pool;
+mod report;
+mod selector;
+mod service;
+mod timers;
+
+pub use input::{Input, RESOURCES};
+pub use report::{Error, Import, Note};
+
+type Result<T> = std::result::Result<T, Error>;
+
+/// Converts the objects. Suggested commands use `namespace` as Sluice's namespace.
+///
+/// # Errors
+/// The first invalid field, or an input without pools and peers.
+pub fn convert(input: Input, namespace: &str) -> Result<Import> {
+    input.check()?;
+    let pools = pool::read_all(&input)?;
+    let peers = peer::read_all(&input)?;
+    let advertisements = advertisement::read_all(&input, &pools)?;
+    service::check_all(&input, &pools)?;
+
+    let mut objects = Vec::new();
+    for pool in &pools {
+        let mut spec = pool.spec.clone();
+        announcement::add(&mut spec, pool, &advertisements, &peers);
+        objects.push(pool.object.converted("XdpAddressPool", spec));
+    }
+    for peer in &peers {
+        let mut spec = peer.spec.clone();
+        attributes::add(&mut spec, peer, &advertisements, &pools);
+        objects.push(peer.object.converted("XdpBgpPeer", spec));
+    }
+    let passwords =
+        peers.iter().filter_map(|peer| Some((peer.object.new_name(), peer.password_source.as_ref()?)));
+    let notes = input.notes().chain(password::note(passwords, namespace)).collect();
+    Ok(Import { objects, notes })
+}

@@ -1,0 +1,86 @@
+//! Converts the addresses and allocation rules of IPAddressPools.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
+use serde_json::{Value, json};
+
+use crate::addresses::Addresses;
+use crate::field::Field;
+use crate::object::Object;
+use crate::selector::Selector;
+use crate::{Input, Result};
+
+const MAX_ENTRIES: usize = 256;
+const MAX_SELECTORS: usize = 16;
+
+pub struct Pool<'a> {
+    pub object: &'a Object,
+    pub addresses: Vec<Addresses>,
+    pub spec: Value,
+    priority: Option<u32>,
+}
+
+impl Pool<'_> {
+    pub fn contains(&self, address: IpAddr) -> bool {
+        self.addresses.iter().any(|entry| (entry.first..=entry.last).contains(&address))
+    }
+}
+
+pub fn read_all(input: &Input) -> Result<Vec<Pool<'_>>> {
+    let mut pools = input.of_kind("IPAddressPool").map(read).collect::<Result<Vec<_>>>()?;
+    check_overlaps(&pools)?;
+    // MetalLB tries the lowest number first and pools without a priority last. Sluice tries the highest first.
+    let priorities: BTreeSet<u32> = pools.iter().filter_map(|pool| pool.priority).collect();
+    for pool in &mut pools {
+        pool.spec["priority"] = json!(pool.priority.map(|own| priorities.range(own..).count()));
+    }
+    Ok(pools)
+}
+
+fn read(object: &Object) -> Result<Pool<'_>> {
+    let found = object.spec()?;
+    let (entries, allocation) = (found.get("addresses")?, found.get("serviceAllocation")?);
+    let addresses = object.at_most(MAX_ENTRIES, &entries.path, entries.list(Addresses::read)?);
+    if addresses.is_empty() {
+        return Err(entries.wrong("at least one prefix or range, as [192.0.2.0/28]"));
+    }
+    let namespaces = allocation.get("namespaces")?;
+    let names = BTreeSet::from_iter(namespaces.list(Field::name)?);
+    let mut is_open = names.is_empty();
+    let mut spec = json!({
+        "addresses": Vec::from_iter(addresses.iter().map(|entry| &entry.text)),
+        "autoAssign": found.get("autoAssign")?.flag()?,
+        "avoidBuggyIPs": found.get("avoidBuggyIPs")?.flag()?,
+        "namespaces": object.at_most(MAX_ENTRIES, &namespaces.path, names),
+    });
+    for key in ["namespaceSelectors", "serviceSelectors"] {
+        let field = allocation.get(key)?;
+        let selectors = field.list(Selector::read)?;
+        is_open &= selectors.is_empty();
+        spec[key] =
+            json!(object.at_most(MAX_SELECTORS, &field.path, selectors.iter().map(Selector::to_json)));
+    }
+    let priority = allocation.get("priority")?;
+    if is_open {
+        priority.unsupported(
+            "Sluice tries pools with namespaces or selectors before this one, whatever their priority",
+            "restrict this pool too if it must come first",
+        );
+    }
+    Ok(Pool { object, addresses, spec, priority: priority.number(0..=u32::MAX)? })
+}
+
+fn check_overlaps(pools: &[Pool]) -> Result<()> {
+    let mut entries: Vec<_> =
+        pools.iter().flat_map(|pool| pool.addresses.iter().map(|entry| (entry, pool.object))).collect();
+    entries.sort_by_key(|(entry, _)| entry.first);
+    for ((lower, owner), (upper, object)) in entries.iter().zip(entries.iter().skip(1)) {
+        if upper.first <= lower.last {
+            let message =
+                format!("{} overlaps {} of {}: list each address once", upper.text, lower.text, owner.id());
+            return Err(object.error("spec.addresses", &message));
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,138 @@
+//! Finds the Services that Sluice would reject or treat differently. `operator/src/services/request.rs` has the rules.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+
+use crate::addresses::address;
+use crate::field::Field;
+use crate::object::Object;
+use crate::pool::Pool;
+use crate::{Input, Result};
+
+const CLASS: &str = "sluice.dev/xdp";
+const MAX_PORTS: usize = 64;
+const PREFIXES: [&str; 2] = ["metallb.io/", "metallb.universe.tf/"];
+const ANNOTATIONS: [&str; 4] =
+    ["loadBalancerIPs", "address-pool", "allow-shared-ip", "ip-allocated-from-pool"];
+const SOURCE_RANGES: &str = "service.beta.kubernetes.io/load-balancer-source-ranges";
+
+pub fn check_all(input: &Input, pools: &[Pool]) -> Result<()> {
+    // The fields that claim each address or sharing key, with the number of their Service's ports.
+    let mut claims: BTreeMap<String, Vec<(Field, usize)>> = BTreeMap::new();
+    for service in input.of_kind("Service") {
+        let ports = check_spec(&service.spec()?)?;
+        check_annotations(service, pools)?;
+        let (addresses, key) = (addresses(service)?, annotation(service, "allow-shared-ip")?);
+        if addresses.is_empty() && key.is_set() {
+            claims.entry(format!("the key {}", key.value)).or_default().push((key, ports));
+        }
+        for (address, field) in addresses {
+            if !pools.iter().any(|pool| pool.contains(address)) {
+                let difference =
+                    format!("no imported pool has {address}, so Sluice would report AddressNotGranted");
+                field.note(&difference, "add the address to a pool");
+            }
+            claims.entry(address.to_string()).or_default().push((field, ports));
+        }
+    }
+    claims.iter().for_each(|(shared, users)| check_sharing(shared, users));
+    Ok(())
+}
+
+fn check_sharing(shared: &str, users: &[(Field, usize)]) {
+    let namespaces = users.iter().map(|(field, _)| field.object.namespace.as_deref().unwrap_or("default"));
+    let difference = if BTreeSet::from_iter(namespaces).len() > 1 {
+        format!("several namespaces share {shared}, and Sluice shares an address only within one")
+    } else if users.len() > 1 && users.iter().map(|(_, ports)| ports).sum::<usize>() > MAX_PORTS {
+        format!("the Services that share {shared} have more than Sluice's {MAX_PORTS} ports in total")
+    } else {
+        return;
+    };
+    users.iter().for_each(|(field, _)| field.note(&difference, "give the Services separate addresses"));
+}
+
+/// Returns the number of ports.
+fn check_spec(spec: &Field) -> Result<usize> {
+    let class = spec.get("loadBalancerClass")?;
+    if class.value != CLASS {
+        class.unsupported(
+            &format!("Sluice ignores the class {}, and the field is immutable", class.value),
+            &format!(
+                "if MetalLB serves the Service, recreate it with the class {CLASS} and request its address"
+            ),
+        );
+    }
+    let ports = spec.get("ports")?;
+    let protocols = ports.list(|port| port.get("protocol"))?;
+    for protocol in protocols.iter().filter(|protocol| protocol.value != "TCP" && protocol.value != "UDP") {
+        let difference = format!("Sluice rejects a Service with the protocol {}", protocol.value);
+        protocol.unsupported(&difference, "move the port to a Service of another load balancer");
+    }
+    if protocols.len() > MAX_PORTS {
+        ports
+            .note(&format!("Sluice rejects a Service with more than {MAX_PORTS} ports"), "split the Service");
+    }
+    Ok(protocols.len())
+}
+
+fn check_annotations(service: &Object, pools: &[Pool]) -> Result<()> {
+    let all = annotations(service)?;
+    for key in all.keys()? {
+        let name = PREFIXES.iter().find_map(|prefix| key.strip_prefix(prefix));
+        if name.is_some_and(|name| !ANNOTATIONS.contains(&name)) {
+            all.get(key)?.note("Sluice ignores this annotation", "check its spelling, or remove it");
+        }
+    }
+    if service.spec()?.get("loadBalancerSourceRanges")?.list(Field::text)?.is_empty() {
+        all.get(SOURCE_RANGES)?.unsupported(
+            "Sluice rejects this annotation because kube-proxy does not enforce it",
+            "write the ranges in spec.loadBalancerSourceRanges",
+        );
+    }
+    let wanted = annotation(service, "address-pool")?;
+    if !pools.iter().any(|pool| *wanted.value == pool.object.new_name()) {
+        wanted.unsupported(&format!("no imported pool is named {}", wanted.value), "name an XdpAddressPool");
+    }
+    Ok(())
+}
+
+/// Returns the requested and the assigned addresses, each with its field.
+fn addresses(service: &Object) -> Result<BTreeMap<IpAddr, Field<'_>>> {
+    let spec = service.spec()?;
+    let (listed, single) = (annotation(service, "loadBalancerIPs")?, spec.get("loadBalancerIP")?);
+    if listed.is_set() {
+        single.unsupported(
+            "Sluice rejects this field together with the annotation loadBalancerIPs",
+            "remove one",
+        );
+    }
+    let request = if listed.is_set() { listed } else { single };
+    let mut families = BTreeSet::from_iter(spec.get("ipFamilies")?.list(Field::text)?);
+    if families.is_empty() {
+        families.extend(["IPv4", "IPv6"]);
+    }
+    let mut addresses = BTreeMap::new();
+    let words = request.optional(Field::text)?.unwrap_or_default().split(',');
+    for word in words.filter(|word| !word.trim().is_empty()) {
+        match address(word).filter(|found| families.remove(if found.is_ipv4() { "IPv4" } else { "IPv6" })) {
+            Some(address) => _ = addresses.insert(address, request.clone()),
+            None => request
+                .note(&format!("Sluice rejects {word:?}"), "write one address for each of spec.ipFamilies"),
+        }
+    }
+    let ingress = service.root().get("status")?.get("loadBalancer")?.get("ingress")?;
+    for field in ingress.list(|entry| entry.get("ip"))? {
+        addresses.extend(field.value.as_str().and_then(address).map(|address| (address, field)));
+    }
+    Ok(addresses)
+}
+
+fn annotations(service: &Object) -> Result<Field<'_>> {
+    service.root().get("metadata")?.get("annotations")
+}
+
+/// Prefers the current prefix to the deprecated one, as MetalLB does.
+fn annotation<'a>(service: &'a Object, name: &str) -> Result<Field<'a>> {
+    let [current, deprecated] = PREFIXES.map(|prefix| annotations(service)?.get(&format!("{prefix}{name}")));
+    current.and_then(|field| if field.value.is_null() { deprecated } else { Ok(field) })
+}

@@ -1,0 +1,69 @@
+//! Converts hold times and BFDProfiles.
+
+use std::collections::BTreeMap;
+
+use serde_json::{Value, json};
+
+use crate::field::Field;
+use crate::{Input, Result};
+
+/// MetalLB's default. A router with a minimum hold time may reject Sluice's 9 s.
+const DEFAULT_HOLD_SECONDS: u32 = 90;
+const DEFAULT_BFD_MILLISECONDS: u32 = 300;
+const MIN_BFD_MILLISECONDS: u32 = 50;
+/// The units of a Go duration, in seconds.
+const UNITS: [(&str, f64); 6] =
+    [("h", 3600.0), ("ms", 1e-3), ("m", 60.0), ("s", 1.0), ("us", 1e-6), ("ns", 1e-9)];
+
+/// The `bfd` field of an XdpBgpPeer, by profile name.
+pub type Profiles<'a> = BTreeMap<&'a str, Value>;
+
+pub fn hold_time(field: &Field) -> Result<String> {
+    let found = field.optional(|field| field.parse("a duration such as 90s or 1m30s", seconds))?;
+    let wanted = found.filter(|seconds| *seconds != 0).unwrap_or(DEFAULT_HOLD_SECONDS);
+    let allowed = wanted.clamp(3, 3600);
+    if allowed != wanted {
+        field.note(
+            &format!("Sluice allows 3s to 1h, and uses {allowed}s"),
+            "check that the router accepts it",
+        );
+    }
+    Ok(format!("{allowed}s"))
+}
+
+/// Parses a Go duration. BGP carries whole seconds.
+fn seconds(mut text: &str) -> Option<u32> {
+    let mut total = 0.0;
+    while !["", "0"].contains(&text) {
+        let (number, rest) = text.split_at(text.find(|char| !matches!(char, '0'..='9' | '.'))?);
+        let (unit, factor) = UNITS.iter().find(|(unit, _)| rest.starts_with(unit))?;
+        total += number.parse::<f64>().ok()? * factor;
+        text = &rest[unit.len()..];
+    }
+    Some(total as u32)
+}
+
+pub fn bfd_profiles(input: &Input) -> Result<Profiles<'_>> {
+    input.of_kind("BFDProfile").map(|object| Ok((object.name.as_str(), bfd(&object.spec()?)?))).collect()
+}
+
+fn bfd(spec: &Field) -> Result<Value> {
+    for key in ["echoMode", "echoInterval"] {
+        spec.get(key)?.unsupported("Sluice has no BFD echo mode", "check that bfd.interval is short enough");
+    }
+    spec.get("passiveMode")?.unsupported("Sluice always starts the BFD session", "let the router accept it");
+    spec.get("minimumTtl")?.unsupported("Sluice has no such setting", "filter multihop BFD in the network");
+    let fields = [spec.get("receiveInterval")?, spec.get("transmitInterval")?];
+    let read = |field: &Field| Ok(field.number(10..=60_000)?.unwrap_or(DEFAULT_BFD_MILLISECONDS));
+    let interval = read(&fields[0])?.max(read(&fields[1])?).max(MIN_BFD_MILLISECONDS);
+    for field in &fields {
+        if read(field)? != interval {
+            let difference = format!(
+                "Sluice has one interval of at least {MIN_BFD_MILLISECONDS}ms for both directions, and uses {interval}ms"
+            );
+            field.note(&difference, "check that it is short enough");
+        }
+    }
+    let multiplier = spec.get("detectMultiplier")?.number(2..=255)?.unwrap_or(3);
+    Ok(json!({"interval": format!("{interval}ms"), "multiplier": multiplier}))
+}
