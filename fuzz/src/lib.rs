@@ -83,6 +83,12 @@ pub fn policy_file(bytes: &[u8]) -> bool {
     parse_documents(file, &text).is_ok() | parse_fleet(file, &text).is_ok()
 }
 
+pub fn metallb(bytes: &[u8]) -> bool {
+    let mut input = sluice_metallb::Input::default();
+    input.read("a.yaml", &String::from_utf8_lossy(bytes)).is_ok()
+        && sluice_metallb::convert(input, "sluice-system").and_then(|import| import.to_yaml()).is_ok()
+}
+
 /// Takes one name pattern per line. The line's number selects the options of its match.
 pub fn dns_names(bytes: &[u8]) -> bool {
     let Some(names) = parse_lines(bytes, dns::parse_name) else { return false };

@@ -123,7 +123,7 @@ fn lists() -> [Target; 2] {
     ]
 }
 
-fn files() -> [Target; 2] {
+fn files() -> [Target; 3] {
     let words = |words: &[u32]| words.iter().flat_map(|word| word.to_le_bytes()).collect::<Vec<u8>>();
     let cooked = [0x0100_0000, 0x0002_0600, 0x0700_0000, 0x0008_0000, 0x45];
     let pcap = [&[0xa1b2_c3d4, 0x4_0002, 0, 0, 65535, 113, 7, 0, 20, 3000][..], &cooked].concat();
@@ -140,6 +140,11 @@ fn files() -> [Target; 2] {
     [
         target("capture", [words(&pcap), words(&pcapng)], readers::capture),
         target("policy_file", policies.map(Vec::from), readers::policy_file),
+        target(
+            "metallb",
+            [include_bytes!("../../../cli/metallb/tests/metallb.yaml").to_vec()],
+            readers::metallb,
+        ),
     ]
 }
 
