@@ -4,6 +4,7 @@ mod block;
 mod capture;
 mod drops;
 mod duration;
+mod import;
 mod live;
 mod log_level;
 mod mitigations;
@@ -24,6 +25,7 @@ use sluice_telemetry::TelemetryArgs;
 pub use block::{Block, BlockChange, BlockPlace, Blocked, Unblock};
 pub use capture::*;
 pub use drops::{Drops, DropsOutput};
+pub use import::{Import, ImportMetallb, ImportOutput};
 pub use live::{Top, Ui};
 pub use log_level::{LogLevel, Target};
 pub use mitigations::{Export, MitigationCommand, Mitigations};
@@ -140,6 +142,11 @@ pub enum Command {
     Simulate(Simulate),
     /// Find rules that drop the flood in a capture and spare ordinary traffic
     Pattern(Pattern),
+    /// Convert another load balancer's configuration to Sluice's objects
+    Import {
+        #[command(subcommand)]
+        what: Import,
+    },
     /// Run the operator and an agent in one process on this machine, without Kubernetes
     Standalone(Standalone),
     /// Remove Sluice's programs from every node of the cluster
@@ -349,6 +356,7 @@ impl Cli {
             Command::Explain(args) => args.policies.files.iter().chain(&args.pcap).collect(),
             Command::Simulate(args) => args.policies.files.iter().chain([&args.pcap]).collect(),
             Command::Pattern(args) => args.baseline.iter().chain([&args.attack]).collect(),
+            Command::Import { what: Import::Metallb(args) } => args.files.iter().collect(),
             Command::Test(args) => args.policies.files.iter().chain(&args.tests).collect::<Vec<_>>(),
             Command::Why(args) if args.policy.is_none() && args.address().is_none() => {
                 let message = "write one IP address, or a node and a <POLICY>, as in `why 192.0.2.7` or `why edge-1 edge`\n";

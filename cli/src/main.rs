@@ -11,6 +11,7 @@ mod detach;
 mod drops;
 mod evaluate;
 mod explain;
+mod import;
 mod join;
 mod lint;
 mod live;
@@ -38,7 +39,7 @@ use std::process::ExitCode;
 use clap::parser::ValueSource;
 use clap::{CommandFactory, FromArgMatches};
 
-use crate::args::{Cli, Command, Get};
+use crate::args::{Cli, Command, Get, Import};
 use crate::output::{for_terminal, is_closed_pipe};
 
 fn main() -> ExitCode {
@@ -101,6 +102,7 @@ fn run(cli: Cli) -> anyhow::Result<ExitCode> {
             Command::Capture(args) => capture::run(&cli.connection, &args).await,
             Command::Top(args) => live::top(&cli.connection, &args).await,
             Command::Ui(args) => live::ui(&cli.connection, &args).await,
+            Command::Import { what: Import::Metallb(args) } => import::metallb(&cli.connection, &args).await,
             Command::Detach(args) => detach::run(&cli.connection, &args).await,
             Command::ConfirmDeletion => status::confirm_deletion(&cli.connection).await,
             Command::Recover(args) => recover::run(&cli.connection, &args).await,

@@ -12,6 +12,7 @@ mod certificates;
 mod crds;
 mod fault_proxy;
 mod gitops;
+mod import;
 mod mitigations;
 mod outages;
 mod pools;

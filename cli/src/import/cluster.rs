@@ -1,0 +1,33 @@
+//! Lists MetalLB's objects and the Services of all namespaces.
+
+use anyhow::{Context, bail};
+use kube::api::{Api, ApiResource, DynamicObject, GroupVersionKind, ListParams};
+use serde_json::json;
+use sluice_metallb::{Input, RESOURCES};
+
+use crate::args::Connection;
+use crate::connect::cluster_client;
+
+pub async fn read(connection: &Connection) -> anyhow::Result<Input> {
+    let client = cluster_client(connection).await.context("without -f, the import needs a cluster")?;
+    let mut input = Input::default();
+    for [group, version, kind, plural] in RESOURCES {
+        let resource =
+            ApiResource::from_gvk_with_plural(&GroupVersionKind::gvk(group, version, kind), plural);
+        let api: Api<DynamicObject> = Api::all_with(client.clone(), &resource);
+        let items = match api.list(&ListParams::default()).await {
+            Ok(list) => list.items,
+            // The set of CRDs depends on MetalLB's version.
+            Err(kube::Error::Api(status)) if status.code == 404 => continue,
+            Err(kube::Error::Api(status)) if status.code == 403 => {
+                bail!(
+                    "you may not list {plural} in all namespaces: get that permission, or pass files with -f"
+                )
+            }
+            Err(error) => return Err(anyhow::Error::new(error).context(format!("cannot list {plural}"))),
+        };
+        let list = json!({"apiVersion": resource.api_version, "kind": format!("{kind}List"), "items": items});
+        input.add("the cluster", list)?;
+    }
+    Ok(input)
+}

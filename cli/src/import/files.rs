@@ -1,0 +1,42 @@
+//! Reads manifests from files, directories and standard input.
+
+use std::io;
+use std::path::{Path, PathBuf};
+
+use anyhow::Context;
+use sluice_metallb::Input;
+
+use crate::policies::read_text;
+
+pub fn read(paths: &[PathBuf]) -> anyhow::Result<Input> {
+    let mut input = Input::default();
+    for path in paths {
+        for file in manifests(path).with_context(|| path.display().to_string())? {
+            let (name, text) = read_text(&file)?;
+            input.read(&name.display().to_string(), &text)?;
+        }
+    }
+    Ok(input)
+}
+
+/// Like `kubectl apply -f`, this does not enter subdirectories, which may hold other clusters' manifests.
+fn manifests(path: &Path) -> io::Result<Vec<PathBuf>> {
+    if !path.is_dir() {
+        return Ok(vec![path.to_owned()]);
+    }
+    let mut files = Vec::new();
+    for entry in path.read_dir()? {
+        let entry = entry?;
+        let (file, name) = (entry.path(), entry.file_name().to_string_lossy().to_lowercase());
+        if name.starts_with('.') {
+            continue;
+        }
+        if file.is_dir() {
+            eprintln!("note: the subdirectory {file:?} was not read: pass it with another -f");
+        } else if [".yaml", ".yml", ".json"].iter().any(|extension| name.ends_with(extension)) {
+            files.push(file);
+        }
+    }
+    files.sort();
+    Ok(files)
+}
