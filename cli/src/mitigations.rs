@@ -117,9 +117,10 @@ fn print_list(objects: &[XdpMitigation], wide: bool) -> anyhow::Result<()> {
     Ok(print_table(&rows)?)
 }
 
-/// The column NODES is beside it, so only the colour shows whether the nodes have the rules.
+/// The column NODES is beside it, so only the colour shows whether the nodes have the rules. Routers have no column.
 fn phase_cell(status: &XdpMitigationStatus) -> Cell {
     match Dropping::of(status).label(status.phase) {
+        (label, Some(tone)) if status.upstream.is_some() && status.ended_at.is_none() => toned(label, tone),
         (_, Some(tone)) if status.ended_at.is_none() => toned(status.phase.to_string(), tone),
         _ => Cell::new(status.phase),
     }

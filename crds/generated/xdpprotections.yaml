@@ -255,6 +255,102 @@ spec:
                     nullable: true
                     type: integer
                 type: object
+              upstream:
+                description: Experimental. Asks routers to drop floods that would fill the uplink.
+                nullable: true
+                properties:
+                  blackhole:
+                    description: >-
+                      Asks the routers to drop all traffic to an attacked address, including that of
+                      its clients.
+                    nullable: true
+                    properties:
+                      aboveBitsPerSecond:
+                        description: The rate that the floods to one address must exceed for 10 seconds.
+                        minimum: 1.0
+                        type: integer
+                      cidrs:
+                        description: >-
+                          The addresses that may be given up. Those of nodes, pods, the control plane and
+                          BGP peers never are.
+                        items:
+                          maxLength: 43
+                          type: string
+                          x-kubernetes-validations:
+                          - messageExpression: "'\"' + self + '\" is not a prefix: write an address and a length, such as 192.0.2.0/24'"
+                            rule: isCIDR(self) || isIP(self)
+                          - messageExpression: "'\"%s\" has host bits set: write %s'.format([self, string(cidr(self).masked())])"
+                            rule: "!isCIDR(self) || cidr(self).masked() == cidr(self)"
+                        maxItems: 64
+                        minItems: 1
+                        type: array
+                        x-kubernetes-list-type: atomic
+                      communities:
+                        description: "The route's communities, in place of the peer's. Default: \"65535:666\" (BLACKHOLE) and no-export."
+                        items:
+                          maxLength: 32
+                          type: string
+                        maxItems: 32
+                        type: array
+                        x-kubernetes-list-type: atomic
+                      maxRoutes:
+                        description: "The most routes at one time, including those that await approval. Default: 1."
+                        maximum: 32.0
+                        minimum: 1.0
+                        nullable: true
+                        type: integer
+                      mode:
+                        description: "Approve waits for a person. Auto does so only if the nodes cannot tell the flood from clients. Default: Approve."
+                        enum:
+                        - Approve
+                        - Auto
+                        type: string
+                    required:
+                    - aboveBitsPerSecond
+                    - cidrs
+                    type: object
+                  duration:
+                    description: "How long an announcement stays while it hides its flood, from 5s to 1h. It doubles each time that the flood returns, up to 16 times this value. Default: 10m."
+                    maxLength: 16
+                    nullable: true
+                    type: string
+                    x-kubernetes-validations:
+                    - messageExpression: "'\"' + self + '\" is not a duration: write \"2s\", \"500ms\" or \"1m30s\"'"
+                      rule: self.matches('^([0-9]{1,5}(ms|s|m|h)){1,3}$')
+                    - messageExpression: "'\"' + self + '\" is out of range: write a time from 50ms to 1h'"
+                      rule: "!self.matches('^([0-9]{1,5}(ms|s|m|h)){1,3}$') || (duration(self) >= duration('50ms') && duration(self) <= duration('1h'))"
+                  flowSpec:
+                    description: Announces the patterns of large floods as FlowSpec rules.
+                    nullable: true
+                    properties:
+                      aboveBitsPerSecond:
+                        description: The rate of all floods to one target above which rules are announced.
+                        minimum: 1.0
+                        type: integer
+                      maxRules:
+                        description: "The most rules at one time. Default: 20."
+                        maximum: 256.0
+                        minimum: 1.0
+                        nullable: true
+                        type: integer
+                    required:
+                    - aboveBitsPerSecond
+                    type: object
+                  peers:
+                    description: Names of XdpBgpPeers. Each gets the kinds of routes in its announce field.
+                    items:
+                      maxLength: 63
+                      type: string
+                    maxItems: 16
+                    minItems: 1
+                    type: array
+                    x-kubernetes-list-type: atomic
+                required:
+                - peers
+                type: object
+                x-kubernetes-validations:
+                - message: "nothing is announced: write flowSpec or blackhole"
+                  rule: has(self.flowSpec) || has(self.blackhole)
             required:
             - interfaces
             type: object

@@ -133,4 +133,7 @@ pub use steering::{
     SteeringProtocol, SteeringRule,
 };
 pub use unknown::{UnknownField, nearest, object_schema, unknown_fields, unknown_fields_of};
-pub use upstream::{FilterUpstream, MAX_FLOW_RULES};
+pub use upstream::{
+    BlackholeMode, FilterUpstream, MAX_BLACKHOLES, MAX_FLOW_RULES, Upstream, UpstreamBlackhole,
+    UpstreamFlowSpec, UpstreamStatus,
+};

@@ -7,7 +7,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::condition::conditions_schema;
-use crate::{Condition, DroppedSummary, Match, NodeSummary};
+use crate::{Condition, DroppedSummary, Match, NodeSummary, UpstreamStatus};
 
 /// Stands in the status for an expression that does not exist. tcpdump rejects this text, whereas an empty one selects every packet.
 pub const NO_TCPDUMP_EXPRESSION: &str = "none, because tcpdump cannot express this match";
@@ -57,11 +57,12 @@ pub struct XdpMitigationStatus {
     /// The attacked host or prefix. The rules apply only to it.
     #[schemars(length(max = 64))]
     pub target: String,
-    /// The kinds of flood, such as ntp-amplification; unknown if there is no pattern.
+    /// The kinds of flood, such as ntp-amplification; unknown if there is no pattern; flowspec or blackhole for a request to routers.
     #[schemars(length(max = 1024))]
     pub vector: String,
     /// Enforced: the nodes drop the flood. AwaitingApproval: they count it. Observed: the protection's mode is Observe.
     /// Unmitigated: no rule is in place; see the message. Rejected: someone rejected the rules. Expired: the flood is over.
+    /// Announced: the nodes ask routers to drop it.
     pub phase: MitigationPhase,
     /// Why a part of the flood is not dropped, or why the rules were lifted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -90,6 +91,13 @@ pub struct XdpMitigationStatus {
     #[schemars(length(max = 16))]
     #[x_kube(merge_strategy = ListMerge::Atomic)]
     pub rules: Vec<MitigationRule>,
+    /// Set if this mitigation asks routers to drop a flood.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub upstream: Option<UpstreamStatus>,
+    /// Why a flood above a threshold of spec.upstream is not announced.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 4096))]
+    pub not_announced: Option<String>,
     /// Packets that the rules dropped on all nodes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub dropped: Option<DroppedSummary>,
@@ -111,6 +119,7 @@ pub enum MitigationPhase {
     Unmitigated,
     Rejected,
     Expired,
+    Announced,
 }
 
 impl fmt::Display for MitigationPhase {

@@ -8,7 +8,7 @@ use crate::condition::conditions_schema;
 use crate::selector::node_selector_schema;
 use crate::{
     Cidr, Condition, Duration, FilterWarning, InterfaceSelector, InterfaceSummary, LabelSelector,
-    MAX_ENTRIES, MAX_SET_NAMES, MAX_WARNINGS, NodeSummary, SetName,
+    MAX_ENTRIES, MAX_SET_NAMES, MAX_WARNINGS, NodeSummary, SetName, Upstream,
 };
 
 /// Upper limit of `maxMitigations`. Each mitigation takes one of a node's 64 filters.
@@ -74,6 +74,9 @@ pub struct XdpProtectionSpec {
     /// The mitigations for floods that have no pattern. All are on by default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub defences: Option<Defences>,
+    /// Experimental. Asks routers to drop floods that would fill the uplink.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub upstream: Option<Upstream>,
 }
 
 #[derive(KubeSchema, Serialize, Deserialize, Clone, Copy, Debug, Default, PartialEq, Eq)]

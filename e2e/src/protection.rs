@@ -73,6 +73,18 @@ pub fn protection_above(threshold: &str, more: &[&str]) -> String {
     )
 }
 
+/// Returns the name and status of each mitigation, the oldest first.
+pub fn mitigations(fleet: &Fleet) -> anyhow::Result<Vec<(String, XdpMitigationStatus)>> {
+    let listed = fleet.ask(async |mut operator| {
+        Ok(operator.list_mitigations(ListRequest::default()).await?.into_inner())
+    })?;
+    let parse = |mitigation: &sluice_proto::v1::Mitigation| {
+        let object: XdpMitigation = serde_json::from_str(&mitigation.object)?;
+        Ok((object.metadata.name.unwrap_or_default(), object.status.unwrap_or_default()))
+    };
+    listed.mitigations.iter().map(parse).collect()
+}
+
 impl Site {
     /// Starts the fleet with these policy files and the clients, and waits until the detector has a baseline.
     pub fn start(options: Options, files: &[(&str, &str)]) -> anyhow::Result<Site> {
@@ -98,14 +110,7 @@ impl Site {
 
     /// Returns the name and status of every mitigation, the oldest first.
     pub fn mitigations(&self) -> anyhow::Result<Vec<(String, XdpMitigationStatus)>> {
-        let listed = self.fleet.ask(async |mut operator| {
-            Ok(operator.list_mitigations(ListRequest::default()).await?.into_inner())
-        })?;
-        let parse = |mitigation: &sluice_proto::v1::Mitigation| {
-            let object: XdpMitigation = serde_json::from_str(&mitigation.object)?;
-            Ok((object.metadata.name.unwrap_or_default(), object.status.unwrap_or_default()))
-        };
-        listed.mitigations.iter().map(parse).collect()
+        mitigations(&self.fleet)
     }
 
     /// Returns the first mitigation for which `is_wanted` holds, once there is one.

@@ -11,5 +11,6 @@ mod sample_limit;
 mod sender_clock;
 pub mod store;
 pub mod switches;
+pub mod upstream;
 pub mod usual_rates;
 pub mod webhooks;

@@ -14,6 +14,7 @@ pub fn print(name: &str, status: &XdpMitigationStatus) -> anyhow::Result<()> {
             short(rate.bits_per_second as f64)
         )
     };
+    let upstream = status.upstream.as_ref();
     let lines = [
         ("Name", Some(name.to_owned())),
         ("Protection", Some(status.protection.clone())),
@@ -34,8 +35,19 @@ pub fn print(name: &str, status: &XdpMitigationStatus) -> anyhow::Result<()> {
                 .map(|node| format!("{node}, because no other node has sampled the flood")),
         ),
         ("Dropped", status.dropped.as_ref().map(|dropped| format!("{} packets", dropped.packets))),
+        ("Upstream", status.not_announced.as_ref().map(|why| format!("not announced: {why}"))),
+        ("Flood", upstream.map(|upstream| upstream.mitigation.clone())),
+        (
+            "Sent to",
+            upstream.map(|upstream| upstream.announced_to.join(", ")).filter(|peers| !peers.is_empty()),
+        ),
+        ("Until", upstream.and_then(|upstream| upstream.until.clone())),
     ];
-    for (label, value) in lines.into_iter().filter_map(|(label, value)| Some((format!("{label}:"), value?))) {
+    let routes =
+        upstream.iter().flat_map(|upstream| &upstream.routes).map(|route| ("Route", Some(route.clone())));
+    for (label, value) in
+        lines.into_iter().chain(routes).filter_map(|(label, value)| Some((format!("{label}:"), value?)))
+    {
         print_line(format_args!("{label:12}{value}"))?;
     }
     for failing in status.nodes.iter().flat_map(|nodes| &nodes.failing) {
@@ -43,9 +55,12 @@ pub fn print(name: &str, status: &XdpMitigationStatus) -> anyhow::Result<()> {
     }
     status.rules.iter().try_for_each(print_rule)?;
     if status.phase == MitigationPhase::AwaitingApproval {
-        print_line(format_args!(
-            "\nThe rules only count. To drop the flood: kubectl sluice mitigations approve {name}"
-        ))?;
+        let advice = if upstream.is_some() {
+            "No router has it yet. To announce it"
+        } else {
+            "The rules only count. To drop the flood"
+        };
+        print_line(format_args!("\n{advice}: kubectl sluice mitigations approve {name}"))?;
     }
     Ok(())
 }

@@ -15,6 +15,9 @@ pub enum Dropping {
 
 impl Dropping {
     pub fn of(status: &XdpMitigationStatus) -> Dropping {
+        if status.upstream.as_ref().is_some_and(|upstream| !upstream.announced_to.is_empty()) {
+            return if status.message.is_none() { Dropping::Everywhere } else { Dropping::Partly };
+        }
         match status
             .nodes
             .as_ref()
@@ -29,8 +32,13 @@ impl Dropping {
     /// Returns the phase as a table shows it, and its colour.
     pub fn label(self, phase: MitigationPhase) -> (String, Option<Tone>) {
         let (remark, tone) = match (phase, self) {
-            (MitigationPhase::Enforced, Dropping::Everywhere) => ("", Some(Tone::Good)),
-            (MitigationPhase::Enforced, Dropping::Partly) => (" (partly)", Some(Tone::Doubtful)),
+            (MitigationPhase::Enforced | MitigationPhase::Announced, Dropping::Everywhere) => {
+                ("", Some(Tone::Good))
+            }
+            (MitigationPhase::Announced, Dropping::Nowhere) => (" (to no router)", Some(Tone::Bad)),
+            (MitigationPhase::Enforced | MitigationPhase::Announced, Dropping::Partly) => {
+                (" (partly)", Some(Tone::Doubtful))
+            }
             (MitigationPhase::Enforced, Dropping::Nowhere) => (" (on no node)", Some(Tone::Bad)),
             (MitigationPhase::Unmitigated | MitigationPhase::Rejected, _) => ("", Some(Tone::Bad)),
             (MitigationPhase::AwaitingApproval | MitigationPhase::Observed, _) => ("", Some(Tone::Doubtful)),

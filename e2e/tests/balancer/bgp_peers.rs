@@ -1,5 +1,7 @@
 //! Tests the built-in BGP speaker, with BIRD as the LAN's router. Nodes 1 to 3 balance, and node 4 is the backend.
 
+mod upstream;
+
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
@@ -31,10 +33,12 @@ impl Site {
         let sessions =
             ALL.map(|node| format!("protocol bgp from node {{ neighbor {} as 64513; }}", v4(node))).concat();
         let config = format!(
-            "protocol device {{}} protocol bfd {{}}
+            "ipv4 table master4 {{ trie on; }}; flow4 table flows;
+             protocol device {{}} protocol bfd {{}}
+             filter blackholes {{ if (65535,666) ~ bgp_community then dest = RTD_BLACKHOLE; accept; }}
              protocol kernel {{ merge paths; ipv4 {{ export all; }}; }} protocol kernel {{ merge paths; ipv6 {{ export all; }}; }}
              template bgp node {{ local 192.0.2.1 as 64512; passive; error wait time 1, 1; {options}
-                 ipv4 {{ import all; export none; }}; ipv6 {{ import all; export none; }}; }} {sessions}"
+                 ipv4 {{ import filter blackholes; export none; }}; ipv6 {{ import all; export none; }}; }} {sessions}"
         );
         let health_check = check("tcp", json!({"port": 80}));
         lan.write(
@@ -78,8 +82,12 @@ impl Site {
 
     /// Returns the peer's Ready condition as `REASON: MESSAGE`.
     fn readiness(&self) -> String {
-        let peer = self.lan.fleet.statuses().unwrap_or_default().into_iter().find(|one| one.name == "border");
-        peer.map(|peer| format!("{}: {}", peer.reason, peer.message)).unwrap_or_default()
+        self.readiness_of("border")
+    }
+
+    fn readiness_of(&self, name: &str) -> String {
+        let found = self.lan.fleet.statuses().unwrap_or_default().into_iter().find(|one| one.name == name);
+        found.map(|found| format!("{}: {}", found.reason, found.message)).unwrap_or_default()
     }
 
     #[track_caller]

@@ -75,7 +75,7 @@ fn settings(spec: &XdpBgpPeerSpec, validator: &mut Validator) -> BgpSettings {
     );
     let restart = spec.graceful_restart.clone().unwrap_or_default();
     let restart_time = at_least(restart.time.as_ref(), 1, "spec.gracefulRestart.time", validator);
-    let (communities, large_communities) = communities(&spec.communities, validator);
+    let (communities, large_communities) = communities(&spec.communities, "spec.communities", validator);
     let kinds = spec.announce.as_deref().unwrap_or(&[RouteKind::VIPs]);
     validator.require(!kinds.is_empty(), "spec.announce", "is empty: write VIPs, FlowSpec or Blackhole");
     BgpSettings {
@@ -107,7 +107,7 @@ fn address(spec: &XdpBgpPeerSpec, validator: &mut Validator) -> SocketAddr {
     SocketAddr::new(address, spec.port.unwrap_or(DEFAULT_PORT))
 }
 
-fn at_least(
+pub(crate) fn at_least(
     text: Option<&ApiDuration>,
     seconds: u64,
     path: &str,
@@ -142,8 +142,12 @@ fn bfd(found: &Bfd, validator: &mut Validator) -> (Duration, u8) {
 }
 
 /// Returns the standard and the large communities.
-fn communities(texts: &[String], validator: &mut Validator) -> (Vec<u32>, Vec<[u32; 3]>) {
-    validator.at_most(texts.len(), MAX_COMMUNITIES, "spec.communities");
+pub(crate) fn communities(
+    texts: &[String],
+    path: &str,
+    validator: &mut Validator,
+) -> (Vec<u32>, Vec<[u32; 3]>) {
+    validator.at_most(texts.len(), MAX_COMMUNITIES, path);
     let (mut standard, mut large) = (BTreeSet::new(), BTreeSet::new());
     for (index, text) in texts.iter().enumerate() {
         let numbers: Result<Vec<u32>, _> = text.split(':').map(str::parse).collect();
@@ -153,7 +157,7 @@ fn communities(texts: &[String], validator: &mut Validator) -> (Vec<u32>, Vec<[u
             (_, Ok(&[asn @ ..=0xffff, value @ ..=0xffff])) => _ = standard.insert(asn << 16 | value),
             (_, Ok(&[asn, function, value])) => _ = large.insert([asn, function, value]),
             _ => validator.reject(
-                format!("spec.communities[{index}]"),
+                format!("{path}[{index}]"),
                 format!(
                     "{text:?} is not a community: write two numbers up to 65535 as in \"64512:100\", three numbers for a \
                      large community, no-export or no-advertise"

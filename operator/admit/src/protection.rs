@@ -1,5 +1,7 @@
 //! Validates an XdpProtection.
 
+mod upstream;
+
 use std::time::Duration;
 
 use sluice_crds::{
@@ -19,7 +21,7 @@ const DEFAULT_HOLD_DOWN: Duration = Duration::from_secs(60);
 const DEFAULT_MAX_MITIGATIONS: u32 = 16;
 
 /// # Errors
-/// Everything that is wrong with the object.
+/// Returns every invalid field.
 pub fn admit_protection(found: &XdpProtection) -> Result<Protection, Vec<ValidationError>> {
     let object = ObjectRef {
         kind: Kind::XdpProtection.name().to_owned(),
@@ -40,6 +42,7 @@ pub fn admit_protection(found: &XdpProtection) -> Result<Protection, Vec<Validat
         hold_down,
         max_mitigations,
         defences,
+        upstream,
     } = &found.spec;
     validator.require(
         targets.as_ref().is_none_or(|targets| !targets.cidrs.is_empty()),
@@ -68,6 +71,7 @@ pub fn admit_protection(found: &XdpProtection) -> Result<Protection, Vec<Validat
         hold_down,
         max_mitigations,
         disabled_defences: disabled(defences.unwrap_or_default()),
+        upstream: upstream.as_ref().map(|found| upstream::admit(found, &mut validator)),
     };
     validator.finish(protection)
 }

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use ipnet::IpNet;
 use rand::Rng;
 use rand::rngs::SmallRng;
-use sluice_mine::Packet;
+use sluice_mine::{Packet, Reaction};
 
 use crate::rate::Interval;
 use snapshot::Learned;
@@ -44,6 +44,12 @@ impl Baseline {
 
     pub fn len(&self) -> usize {
         self.samples.len()
+    }
+
+    /// Returns the samples that are certainly no part of a flood, except those that the node has rejected.
+    pub fn ordinary(&self) -> impl Iterator<Item = &Packet> {
+        let certain = self.samples.iter().filter(|sample| !sample.is_doubtful).map(|sample| &sample.packet);
+        certain.filter(|packet| packet.reaction() != Reaction::Rejected)
     }
 
     pub fn offer(&mut self, packet: Packet, now: i64, random: &mut SmallRng) {

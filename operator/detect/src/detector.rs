@@ -9,6 +9,7 @@ use sluice_mine::{Packet, Reaction, may_be_clients};
 
 use crate::backends::Backends;
 use crate::baseline::{Baseline, Standing};
+use crate::flow_spec;
 use crate::known::{FloodReport, FloodWatch};
 use crate::rate::{Interval, Rate};
 use crate::recent::{Recent, RecentSample};
@@ -87,7 +88,11 @@ impl Detector {
                 // No tick has marked the samples that arrived while the flood was analysed.
                 self.baseline.discard_recent(&flood.target);
             }
-            watches.push(before.map(|at| self.watches[at].clone()).unwrap_or_default());
+            let mut watch = before.map(|at| self.watches[at].clone()).unwrap_or_default();
+            if before.is_none_or(|at| self.settings.known[at].patterns != flood.patterns) {
+                watch.flow_spec = flow_spec::judge(flood.target, &flood.patterns, &self.baseline);
+            }
+            watches.push(watch);
         }
         (self.settings, self.watches) = (settings, watches);
     }
@@ -106,20 +111,25 @@ impl Detector {
         let Some(nets) = self.settings.nets_of(packet.destination()) else { return };
         let is_replaced = self.backends.replace(sample, packet.destination(), now);
         let flood = self.settings.flood_of(&packet);
+        if !self.watches.is_empty()
+            && (sample.reaction.is_welcome() || self.settings.is_exempt(packet.source()))
+        {
+            self.watches.iter_mut().for_each(|watch| flow_spec::protect(&mut watch.flow_spec, &packet));
+        }
         if let Some((known, pattern)) = flood.filter(|_| !is_wanted) {
             if self.settings.known[known].sole_witness.as_ref() != Some(witness) {
                 self.watches[known].add_confirmation(sample);
             }
             if !is_replaced {
-                self.watches[known].add(sample, &packet, pattern);
+                self.watches[known].add(sample, witness, &packet, pattern);
             }
             return;
         }
-        // A filter already handles a dropped packet.
-        if is_replaced || sample.fate == Fate::Dropped {
+        let (is_dropped, is_welcome) = (sample.fate == Fate::Dropped, sample.reaction.is_welcome());
+        let fills_uplink = self.settings.guards_uplink && *witness != Witness::Switches;
+        if is_replaced || (is_dropped && !fills_uplink) {
             return;
         }
-        let is_welcome = sample.reaction.is_welcome();
         if !self.settings.cluster.contains(packet.source()) {
             // A host whose address is forged resets each SYN-ACK that it gets. That is no surge.
             let counted = nets.distinct().filter(|_| !(is_welcome && packet.is_reset()));
@@ -130,6 +140,7 @@ impl Detector {
         }
         // The nodes spare a wanted packet that matches a rule. In the baseline, it would keep the rule from being made again.
         match (flood, is_welcome) {
+            _ if is_dropped => {}
             (Some(_), _) => {}
             (None, true) => self.baseline.offer_wanted(packet, now, &mut self.random),
             (None, false) => self.baseline.offer(packet, now, &mut self.random),

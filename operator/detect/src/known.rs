@@ -6,6 +6,7 @@ use ipnet::IpNet;
 use sluice_mine::{Packet, Pattern, Reaction};
 use sluice_policy::Defence;
 
+use crate::flow_spec::FlowSpecVerdict;
 use crate::rate::{Interval, Meter, Rate};
 use crate::regulars::Regulars;
 use crate::sample::{Fate, Sample, Witness};
@@ -47,6 +48,8 @@ impl KnownFlood {
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct FloodReport {
     pub rate: Rate,
+    /// The part that reaches the nodes. A switch may also sample what a router drops.
+    pub at_nodes: Rate,
     /// Another witness than the sole one sees it.
     pub is_confirmed: bool,
     /// The failsafe passes a notable part of it.
@@ -54,6 +57,8 @@ pub struct FloodReport {
     pub mistake: Option<Mistake>,
     /// Real senders that its defence holds back.
     pub regulars: Vec<IpAddr>,
+    /// One for each pattern.
+    pub flow_spec: Vec<FlowSpecVerdict>,
 }
 
 /// Why a flood's rules turn out to be wrong.
@@ -67,7 +72,9 @@ pub enum Mistake {
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct FloodWatch {
+    pub flow_spec: Vec<FlowSpecVerdict>,
     all: Meter,
+    of_nodes: Meter,
     of_other_witnesses: Meter,
     of_failsafe: Meter,
     /// The clients that a defence has let in.
@@ -88,7 +95,7 @@ impl FloodWatch {
         self.of_other_witnesses.add(sample.packets(), sample.length);
     }
 
-    pub fn add(&mut self, sample: &Sample, packet: &Packet, pattern: &Pattern) {
+    pub fn add(&mut self, sample: &Sample, witness: &Witness, packet: &Packet, pattern: &Pattern) {
         let before = pattern.evidence().reactions.unwrap_or_default().typical();
         self.defence = pattern.defence();
         let is_challenge = self.defence == Some(Defence::SynChallenge);
@@ -99,6 +106,7 @@ impl FloodWatch {
         let has_passed = sample.fate != Fate::Dropped;
         let meters = [
             (&mut self.all, true),
+            (&mut self.of_nodes, *witness != Witness::Switches),
             // A defence applies at the failsafe too.
             (&mut self.of_failsafe, sample.fate == Fate::Failsafe && self.defence.is_none()),
             (&mut self.of_clients, self.defence.is_some() && is_accepted && has_passed),
@@ -121,9 +129,15 @@ impl FloodWatch {
     }
 
     pub fn tick(&mut self, interval: Interval) {
-        [&mut self.all, &mut self.of_other_witnesses, &mut self.of_failsafe, &mut self.of_clients]
-            .into_iter()
-            .for_each(|meter| meter.tick(interval));
+        [
+            &mut self.all,
+            &mut self.of_nodes,
+            &mut self.of_other_witnesses,
+            &mut self.of_failsafe,
+            &mut self.of_clients,
+        ]
+        .into_iter()
+        .for_each(|meter| meter.tick(interval));
         // The reactions pause while an agent waits for slow answers.
         if std::mem::take(&mut self.has_new_reactions) {
             self.ignored_samples.tick(interval);
@@ -150,10 +164,12 @@ impl FloodWatch {
         };
         FloodReport {
             rate,
+            at_nodes: self.of_nodes.rate.min(rate),
             is_confirmed: self.of_other_witnesses.rate.exceeds(floor.scaled(CONFIRMING)),
             is_overridden: self.of_failsafe.rate.packets_per_second
                 > rate.packets_per_second * FAILSAFE_SHARE,
             mistake,
+            flow_spec: self.flow_spec.clone(),
             regulars: self.regulars.found(self.all.rate.packets_per_second),
         }
     }

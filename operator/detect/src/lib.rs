@@ -12,6 +12,7 @@
 mod backends;
 mod baseline;
 mod detector;
+mod flow_spec;
 mod known;
 mod rate;
 mod recent;
@@ -24,6 +25,7 @@ mod suspect;
 mod targets;
 
 pub use detector::Detector;
+pub use flow_spec::FlowSpecVerdict;
 pub use known::{FloodReport, KnownFlood, Mistake};
 pub use rate::Rate;
 pub use sample::{Fate, Sample, Sender, Witness};

@@ -27,6 +27,8 @@ pub struct Settings {
     pub cluster: Arc<AddressSet>,
     pub known: Vec<KnownFlood>,
     pub disabled_defences: Vec<Defence>,
+    /// Packets that nodes already drop count as floods too, because they still fill the uplink.
+    pub guards_uplink: bool,
 }
 
 impl Settings {
@@ -34,10 +36,11 @@ impl Settings {
     pub(crate) fn flood_of(&self, packet: &Packet) -> Option<(usize, &Pattern)> {
         let found =
             self.known.iter().enumerate().find_map(|(at, flood)| Some((at, flood.pattern_of(packet)?)))?;
-        let source = packet.source();
-        let is_exempt =
-            self.cluster.contains(source) || self.never_drop.iter().any(|set| set.addresses.contains(source));
-        (!is_exempt).then_some(found)
+        (!self.is_exempt(packet.source())).then_some(found)
+    }
+
+    pub(crate) fn is_exempt(&self, source: IpAddr) -> bool {
+        self.cluster.contains(source) || self.never_drop.iter().any(|set| set.addresses.contains(source))
     }
 
     /// Returns the rates that a flood must exceed.

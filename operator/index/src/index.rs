@@ -20,6 +20,7 @@ use crate::node::{KnownNode, Node};
 use crate::service::{ResolvedServices, ServiceFacts, resolve_services};
 use crate::sets::{self, Feeds, Sets};
 use crate::state::IndexState;
+use crate::upstream::UpstreamRequest;
 
 #[derive(Debug, Default)]
 pub struct Index {
@@ -30,6 +31,8 @@ pub struct Index {
     sets: Sets,
     /// The filters of mitigations, the oldest first. They have no source object and are not part of the stored index.
     mitigations: Vec<Arc<Filter>>,
+    /// The announcements of mitigations.
+    escalations: Vec<UpstreamRequest>,
     /// By uid, the only node that gets a mitigation.
     confined_mitigations: BTreeMap<String, String>,
     /// By balancer uid, the backends that the committed rings and drains hold.

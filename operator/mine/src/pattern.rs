@@ -1,5 +1,7 @@
 //! An accepted pattern with its name and evidence.
 
+mod upstream;
+
 use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};

@@ -1,5 +1,8 @@
 //! Starts, renews and ends mitigations.
 
+mod escalate;
+mod escalations;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -9,6 +12,8 @@ use sluice_mine::Pattern;
 use sluice_policy::{Protection, ProtectionMode};
 
 use crate::record::Mitigation;
+pub use escalate::Network;
+use escalations::Reading;
 
 /// A flood continues while its rate is above this share of the threshold. That is just below the rate at which a second vector gets a
 /// mitigation.
@@ -31,6 +36,10 @@ pub struct Ledger {
     records: Vec<Arc<Mitigation>>,
     /// When each active mitigation's flood was last seen, by name.
     last_seen: BTreeMap<String, i64>,
+    /// By the name of an active mitigation.
+    readings: BTreeMap<String, Reading>,
+    /// The time of the last [`Ledger::advance`].
+    now: i64,
     changes: Changes,
 }
 
@@ -67,7 +76,7 @@ impl Ledger {
         records.sort_by_key(|record| record.started);
         let active = records.iter().filter(|record| record.is_active());
         let last_seen = active.map(|record| (record.name.clone(), now)).collect();
-        let mut ledger = Ledger { records, last_seen, changes: Changes::default() };
+        let mut ledger = Ledger { records, last_seen, now, ..Ledger::default() };
         for at in ledger.active(|record| record.deadline <= now) {
             ledger.end(at, ledger.records[at].deadline);
         }
@@ -111,6 +120,7 @@ impl Ledger {
             let unmitigated =
                 self.active(|record| record.protection_uid == *uid && record.patterns.is_empty());
             if let Some(&at) = unmitigated.iter().find(|at| covering.contains(at)) {
+                self.read(at, finding.rate, now);
                 return self.update(at, Observation { rate: finding.rate, dropped: 0 }, true, now);
             }
             if unmitigated.len() >= MAX_UNMITIGATED {
@@ -147,6 +157,9 @@ impl Ledger {
     /// all nodes.
     pub fn review(&mut self, name: &str, report: &FloodReport, now: i64) {
         for at in self.active(|record| record.name == name && record.phase != MitigationPhase::Rejected) {
+            if !self.records[at].patterns.is_empty() {
+                self.read(at, report.at_nodes, now).flow_spec.clone_from(&report.flow_spec);
+            }
             if report.is_confirmed && self.records[at].sole_witness.is_some() {
                 self.edit(at).sole_witness = None;
             }
@@ -200,7 +213,13 @@ impl Ledger {
         let at = at.ok_or_else(|| DecisionError::NotFound(name.to_owned()))?;
         let record = &self.records[at];
         match (approve, record.phase) {
-            (true, MitigationPhase::Enforced) | (false, MitigationPhase::Rejected) => {}
+            (true, MitigationPhase::Enforced | MitigationPhase::Announced)
+            | (false, MitigationPhase::Rejected) => {}
+            (true, MitigationPhase::AwaitingApproval) | (false, _)
+                if record.escalation.is_some() && record.is_active() =>
+            {
+                self.decide_escalation(at, approve)
+            }
             (true, MitigationPhase::AwaitingApproval) => {
                 self.edit(at).is_approved = true;
                 self.set_phase(at, MitigationPhase::Enforced);
@@ -215,15 +234,18 @@ impl Ledger {
     /// Follows the time and the protections: ends, renews and forgets mitigations, and applies a changed mode.
     pub fn advance(&mut self, protections: &[&Protection], now: i64) {
         let find = |uid: &str| protections.iter().find(|protection| protection.object.uid == uid);
+        self.now = now;
+        self.advance_escalations(protections, now);
         for at in self.active(|_| true) {
             let record = self.records[at].clone();
             let is_wanted = |protection: &&&Protection| {
                 let least = if record.patterns.is_empty() { MIN_UNMITIGATED_MS } else { 0 };
-                let is_target = protection.targets.is_empty()
-                    || protection.targets.iter().any(|net| net.contains(&record.target));
                 let mut defences = record.patterns.iter().filter_map(Pattern::defence);
                 let is_allowed = !defences.any(|defence| protection.disabled_defences.contains(&defence));
-                is_target && is_allowed && self.idle_for(at, now) < hold_down(protection).max(least)
+                let is_recent = self.idle_for(at, now) < hold_down(protection).max(least);
+                is_target(protection, &record)
+                    && is_allowed
+                    && (is_recent || self.is_hidden(&record, now - hold_down(protection)))
             };
             let Some(protection) = find(&record.protection_uid).filter(is_wanted) else {
                 self.end(at, now);
@@ -251,10 +273,14 @@ impl Ledger {
         });
     }
 
-    /// Returns the positions of the active records that satisfy `is_wanted`.
+    /// Returns the positions of the active records that satisfy `is_wanted`, except escalations.
     fn active(&self, is_wanted: impl Fn(&Mitigation) -> bool) -> Vec<usize> {
         (0..self.records.len())
-            .filter(|at| self.records[*at].is_active() && is_wanted(&self.records[*at]))
+            .filter(|at| {
+                self.records[*at].is_active()
+                    && self.records[*at].escalation.is_none()
+                    && is_wanted(&self.records[*at])
+            })
             .collect()
     }
 
@@ -294,6 +320,7 @@ impl Ledger {
     fn end(&mut self, at: usize, now: i64) {
         self.edit(at).ended = Some(now);
         self.last_seen.remove(&self.records[at].name);
+        self.readings.remove(&self.records[at].name);
         let is_rejected = self.records[at].phase == MitigationPhase::Rejected;
         self.set_phase(at, if is_rejected { MitigationPhase::Rejected } else { MitigationPhase::Expired });
     }
@@ -319,6 +346,10 @@ fn phase_of(record: &Mitigation, mode: ProtectionMode) -> MitigationPhase {
         ProtectionMode::Approve if !record.is_approved => MitigationPhase::AwaitingApproval,
         ProtectionMode::Approve | ProtectionMode::Auto => MitigationPhase::Enforced,
     }
+}
+
+fn is_target(protection: &Protection, record: &Mitigation) -> bool {
+    protection.targets.is_empty() || protection.targets.iter().any(|net| net.contains(&record.target))
 }
 
 fn hold_down(protection: &Protection) -> i64 {

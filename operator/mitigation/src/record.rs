@@ -1,5 +1,6 @@
 //! The record of one mitigation. Its JSON is a stored format.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use ipnet::IpNet;
@@ -7,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use sluice_crds::MitigationPhase;
 use sluice_detect::{CapturedPacket, Finding, KnownFlood, Rate, Witness};
 use sluice_mine::Pattern;
-use sluice_plan::Hash;
+use sluice_plan::{FlowRule, Hash};
 use sluice_policy::Protection;
 
 /// Characters of the protection's name and of the vector in a mitigation's name, which has at most 63.
@@ -51,6 +52,42 @@ pub struct Mitigation {
     pub dropped: u64,
     #[serde(with = "hex_packets")]
     pub evidence: Arc<[CapturedPacket]>,
+    /// Set if the record asks routers to drop another record's flood. It then has no patterns.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub escalation: Option<Escalation>,
+    /// By position, why a pattern gets no FlowSpec rule. A new leader lacks the samples to find that out again.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub unsafe_upstream: BTreeMap<usize, String>,
+    /// Why the flood has no escalation although it has exceeded a threshold.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub not_announced: Option<String>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Escalation {
+    /// The name of the flood's mitigation.
+    pub parent: String,
+    pub route: Route,
+    /// How long it lasts while no node sees the flood.
+    pub hold_ms: i64,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Route {
+    /// Each rule comes with the position of its pattern.
+    FlowSpec(Vec<(usize, FlowRule)>),
+    Blackhole,
+}
+
+impl Route {
+    pub fn vector(&self) -> &'static str {
+        if *self == Route::Blackhole { "blackhole" } else { "flowspec" }
+    }
+
+    pub fn rules(&self) -> &[(usize, FlowRule)] {
+        if let Route::FlowSpec(rules) = self { rules } else { &[] }
+    }
 }
 
 impl Mitigation {
@@ -62,13 +99,10 @@ impl Mitigation {
             Witness::Switches => String::new(),
         });
         let identity = format!("{} {target} {now} {patterns:?}", protection.object.uid);
-        let uid = Hash::of(identity.as_bytes()).to_hex()[..32].to_owned();
-        let part = |text: &str| {
-            text.chars().take(NAME_PART).collect::<String>().trim_end_matches(['-', '.']).to_owned()
-        };
-        let vector = patterns.first().map_or("flood", Pattern::vector);
+        let (name, uid) =
+            name_and_uid(protection, patterns.first().map_or("flood", Pattern::vector), &identity);
         Mitigation {
-            name: format!("{}-{}-{}", part(&protection.object.name), part(vector), &uid[..6]),
+            name,
             uid,
             protection: protection.object.name.clone(),
             protection_uid: protection.object.uid.clone(),
@@ -89,6 +123,39 @@ impl Mitigation {
             usual,
             dropped: 0,
             evidence: evidence.into(),
+            escalation: None,
+            unsafe_upstream: BTreeMap::new(),
+            not_announced: None,
+        }
+    }
+
+    /// Returns a new record for this flood. The ledger sets its phase.
+    pub(crate) fn escalated(
+        &self,
+        protection: &Protection,
+        route: Route,
+        hold_ms: i64,
+        now: i64,
+    ) -> Mitigation {
+        let (name, uid) = name_and_uid(protection, route.vector(), &format!("{} {now} {route:?}", self.uid));
+        let Mitigation { target, peak: rate, usual, .. } = *self;
+        let evidence = self.evidence.to_vec();
+        let finding = Finding {
+            target,
+            patterns: Vec::new(),
+            remainder: None,
+            rate,
+            usual,
+            evidence,
+            sole_witness: None,
+        };
+        let escalation = Some(Escalation { parent: self.name.clone(), route, hold_ms });
+        Mitigation {
+            name,
+            uid,
+            escalation,
+            deadline: now + hold_ms,
+            ..Mitigation::new(protection, finding, now)
         }
     }
 
@@ -98,7 +165,8 @@ impl Mitigation {
 
     /// Whether nodes should have its filter.
     pub fn is_on_nodes(&self) -> bool {
-        matches!(self.phase, MitigationPhase::Enforced | MitigationPhase::AwaitingApproval)
+        self.escalation.is_none()
+            && matches!(self.phase, MitigationPhase::Enforced | MitigationPhase::AwaitingApproval)
     }
 
     /// Returns what the detector needs in order to recognize the flood. A rejected flood stays known, so that it is not proposed
@@ -117,7 +185,7 @@ impl Mitigation {
 
     /// Returns the distinct vectors, separated by commas.
     pub fn vector(&self) -> String {
-        let mut vectors: Vec<&str> = Vec::new();
+        let mut vectors: Vec<&str> = self.escalation.iter().map(|one| one.route.vector()).collect();
         for vector in self.patterns.iter().map(Pattern::vector) {
             if !vectors.contains(&vector) {
                 vectors.push(vector);
@@ -135,6 +203,13 @@ impl Mitigation {
     pub fn decode(bytes: &[u8]) -> serde_json::Result<Mitigation> {
         serde_json::from_slice(bytes)
     }
+}
+
+fn name_and_uid(protection: &Protection, vector: &str, identity: &str) -> (String, String) {
+    let uid = Hash::of(identity.as_bytes()).to_hex()[..32].to_owned();
+    let part =
+        |text: &str| text.chars().take(NAME_PART).collect::<String>().trim_end_matches(['-', '.']).to_owned();
+    (format!("{}-{}-{}", part(&protection.object.name), part(vector), &uid[..6]), uid)
 }
 
 /// Stores each packet as its length and its bytes in hexadecimal.

@@ -1,13 +1,13 @@
 //! Describes a mitigation for users.
 
 use sluice_crds::{
-    DroppedSummary, FieldShare, MitigationPhase, MitigationRule, NodeReactions, TrafficRate,
+    DroppedSummary, FieldShare, MitigationPhase, MitigationRule, NodeReactions, TrafficRate, UpstreamStatus,
     XdpMitigationStatus,
 };
 use sluice_detect::Rate;
 use sluice_mine::{Evidence, FieldEvidence, ReactionCounts};
 
-use crate::record::Mitigation;
+use crate::record::{Escalation, Mitigation, Route};
 
 const ONLY_SWITCHES: &str =
     "only switches report the flood, so no node has the rules until its own samples show it";
@@ -36,6 +36,8 @@ impl Mitigation {
             usual: rounded(self.usual),
             rules: self.rules(),
             dropped: (self.dropped > 0).then_some(dropped),
+            upstream: self.escalation.as_ref().map(|escalation| self.upstream_status(escalation)),
+            not_announced: self.not_announced.clone(),
             nodes: None,
             conditions: Vec::new(),
         }
@@ -50,8 +52,11 @@ impl Mitigation {
             "{vector} to {target} (peak {packets_per_second} packets/s, {} Mbit/s)",
             bits_per_second / 1_000_000
         );
+        if let Some(escalation) = &self.escalation {
+            return self.upstream_summary(&escalation.route, &flood);
+        }
         match self.phase {
-            MitigationPhase::Enforced => match self.obstacle() {
+            MitigationPhase::Enforced | MitigationPhase::Announced => match self.obstacle() {
                 Some(failure) => format!("Cannot drop {flood} everywhere: {failure}"),
                 None => format!("Dropping {flood}"),
             },
@@ -76,6 +81,32 @@ impl Mitigation {
             MitigationPhase::Rejected | MitigationPhase::Expired => {
                 format!("Ended: {flood}; {dropped} packets were dropped")
             }
+        }
+    }
+
+    fn upstream_status(&self, escalation: &Escalation) -> UpstreamStatus {
+        UpstreamStatus {
+            mitigation: escalation.parent.clone(),
+            routes: match &escalation.route {
+                Route::FlowSpec(rules) => rules.iter().map(|(_, rule)| rule.to_string()).collect(),
+                Route::Blackhole => vec![format!("blackhole {}", self.target)],
+            },
+            announced_to: Vec::new(),
+            until: (self.phase == MitigationPhase::Announced).then(|| rfc3339(self.deadline)),
+        }
+    }
+
+    fn upstream_summary(&self, route: &Route, flood: &str) -> String {
+        let route = if *route == Route::Blackhole { "a blackhole route" } else { "FlowSpec rules" };
+        let message = self.message.as_ref().map(|message| format!("; {message}")).unwrap_or_default();
+        match self.phase {
+            MitigationPhase::Announced => format!("Announcing {route} against the {flood}"),
+            MitigationPhase::AwaitingApproval => format!(
+                "Proposing {route} against the {flood}{message}; to agree, run: kubectl sluice mitigations approve {}",
+                self.name
+            ),
+            _ if self.is_active() => format!("Rejected: {route} against the {flood}"),
+            _ => format!("Ended: {route} against the {flood}{}", if self.is_lifted { &message } else { "" }),
         }
     }
 

@@ -36,4 +36,4 @@ pub use protection::{Defence, Protection, ProtectionMode, Threshold};
 pub use rollout::{Gates, Rollout, Share, Step};
 pub use selection::{AttachMode, Hook, Interfaces, NodeSelector, ObjectRef, Requirement};
 pub use steering::{Redirect, RedirectTarget, Shape, SteeringRule};
-pub use upstream::FilterUpstream;
+pub use upstream::{Blackhole, FilterUpstream, FlowSpecLimits, Upstream};

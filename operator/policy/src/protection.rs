@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::filter::{Action, Filter, Malformed, Mode};
 use crate::selection::{AttachMode, Hook, Interfaces, NodeSelector, ObjectRef};
+use crate::upstream::Upstream;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Protection {
@@ -24,6 +25,8 @@ pub struct Protection {
     pub max_mitigations: u32,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub disabled_defences: Vec<Defence>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub upstream: Option<Upstream>,
 }
 
 /// A mitigation that needs no pattern, because it tells clients from a flood by their behaviour.

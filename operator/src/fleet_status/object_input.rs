@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use sluice_compile::{balancer_hash, filter_hash};
-use sluice_crds::{Kind, reason};
+use sluice_crds::{Kind, RouteKind, reason};
 use sluice_index::{Index, IndexEntry, ObjectKey, Policy, Snapshot};
 use sluice_mitigation::Mitigation;
 use sluice_plan::Epoch;
-use sluice_policy::{Balancer, Filter, ListRef};
+use sluice_policy::{Balancer, Filter, ListRef, Upstream};
 use sluice_sets::Unresolved;
 use sluice_status::{
     Announcers, BalancerInfo, Detail, FeedInfo, FilterInfo, NodeRegistry, ProtectionInfo, SetInfo, SetSize,
@@ -148,6 +148,17 @@ impl<'a> InputBuilder<'a> {
         let active = entry.protection();
         input.hash = active.map(|protection| filter_hash(&protection.sampling_filter()));
         self.add_validity(input, entry);
+        input.upstream.problem = active.and_then(|protection| {
+            let Upstream { peers, flow_spec, blackhole, .. } = protection.upstream.as_ref()?;
+            let kinds = [
+                flow_spec.as_ref().map(|_| RouteKind::FlowSpec),
+                blackhole.as_ref().map(|_| RouteKind::Blackhole),
+            ];
+            kinds
+                .into_iter()
+                .flatten()
+                .find_map(|kind| self.announcers.bgp.obstacle(peers, kind, &self.fleet_plan.snapshot))
+        });
         let records = self.protection.records.iter().filter(|record| record.protection_uid == entry.uid);
         input.detail = Detail::Protection(ProtectionInfo {
             mode: active.map(|protection| protection.mode),

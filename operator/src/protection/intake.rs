@@ -5,7 +5,7 @@ use std::sync::Arc;
 use sluice_detect::{Fate, Reaction, Sample, Sender};
 use sluice_distribute::{Flows, SenderFlows};
 use sluice_proto::v1::{self, SampleNote};
-use sluice_sflow::{FlowSample, Output};
+use sluice_sflow::{FlowSample, Output, discard_reason};
 
 use super::counters::ProtectionCounters;
 use super::sample_limit::SampleLimit;
@@ -57,7 +57,7 @@ impl Intake {
             length: *length,
             rate: flow.rate,
             fate: fate(flow, note, &sender),
-            reaction: reaction(note),
+            reaction: reaction(flow, note),
             is_at_backend: note.decapsulated,
             late_ms: late_ms.saturating_add(note.late_ms),
         });
@@ -101,13 +101,20 @@ fn fate(flow: &FlowSample, note: &SampleNote, sender: &Sender) -> Fate {
     }
 }
 
-fn reaction(note: &SampleNote) -> Reaction {
+/// A load balancer's drop counts as a closed port, and a filter's as silence. A rate limit also drops the packets of clients.
+fn reaction(flow: &FlowSample, note: &SampleNote) -> Reaction {
+    let without_answer = |reported| match flow.output {
+        Output::Discarded(discard_reason::UNKNOWN) => Reaction::Rejected,
+        Output::Discarded(discard_reason::ACL) => Reaction::Unanswered,
+        Output::Discarded(_) => Reaction::Unknown,
+        _ => reported,
+    };
     match note.reaction() {
-        v1::Reaction::Unspecified => Reaction::Unknown,
+        v1::Reaction::Unspecified => without_answer(Reaction::Unknown),
         v1::Reaction::Wanted => Reaction::Wanted,
         v1::Reaction::Accepted => Reaction::Accepted,
         v1::Reaction::Answered => Reaction::Answered,
-        v1::Reaction::Unanswered => Reaction::Unanswered,
+        v1::Reaction::Unanswered => without_answer(Reaction::Unanswered),
         v1::Reaction::Rejected => Reaction::Rejected,
     }
 }

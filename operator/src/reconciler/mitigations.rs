@@ -22,6 +22,7 @@ use crate::clock::now;
 use crate::fleet_status::{FleetStatus, ProtectionState};
 use crate::protection::counters::ProtectionCounters;
 use crate::protection::monitor::{self, MonitorEvent, Watched, WatchedProtection};
+use crate::protection::upstream::IndexedNetwork;
 use crate::protection::usual_rates::KeptRates;
 use crate::protection::webhooks::Webhooks;
 use crate::protection::{store, switches};
@@ -119,6 +120,7 @@ impl Mitigations {
                 }
                 self.baseline_samples = report.baseline_samples;
                 self.usual.update(report.usual, now());
+                protections.iter().for_each(|one| self.ledger.escalate(one, &IndexedNetwork(index), now()));
                 self.ledger.advance(&protections, now());
             }
         }
@@ -163,6 +165,7 @@ impl Mitigations {
             let records = self.ledger.records().iter().filter(|record| record.protection_uid == *uid);
             let settings = Settings {
                 disabled_defences: protection.disabled_defences.clone(),
+                guards_uplink: protection.upstream.is_some(),
                 targets: protection.targets.clone(),
                 threshold: protection.threshold,
                 never_drop: sets.chain([prefixes]).collect(),
@@ -207,6 +210,9 @@ impl Mitigations {
         let filters =
             self.ledger.records().iter().filter(|record| record.is_on_nodes()).filter_map(filter).collect();
         index.set_mitigations(filters);
+        let requests =
+            self.ledger.records().iter().filter_map(|record| IndexedNetwork(index).request(record)).collect();
+        index.set_escalations(requests);
         // The switches have the empty name, which no node has.
         let confined = |record: &Arc<Mitigation>| Some((record.uid.clone(), record.sole_witness.clone()?));
         index.confine_mitigations(self.ledger.records().iter().filter_map(confined).collect());

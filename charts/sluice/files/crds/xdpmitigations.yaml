@@ -218,6 +218,11 @@ spec:
                 - summary
                 - unreachable
                 type: object
+              notAnnounced:
+                description: Why a flood above a threshold of spec.upstream is not announced.
+                maxLength: 4096
+                nullable: true
+                type: string
               onlyNode:
                 description: Set while only this node's samples show the flood. No other node has the rules.
                 maxLength: 253
@@ -239,7 +244,7 @@ spec:
                 - packetsPerSecond
                 type: object
               phase:
-                description: "Enforced: the nodes drop the flood. AwaitingApproval: they count it. Observed: the protection's mode is Observe. Unmitigated: no rule is in place; see the message. Rejected: someone rejected the rules. Expired: the flood is over."
+                description: "Enforced: the nodes drop the flood. AwaitingApproval: they count it. Observed: the protection's mode is Observe. Unmitigated: no rule is in place; see the message. Rejected: someone rejected the rules. Expired: the flood is over. Announced: the nodes ask routers to drop it."
                 enum:
                 - AwaitingApproval
                 - Enforced
@@ -247,6 +252,7 @@ spec:
                 - Unmitigated
                 - Rejected
                 - Expired
+                - Announced
                 type: string
               protection:
                 description: The name of the XdpProtection that detected the flood.
@@ -920,6 +926,41 @@ spec:
                 description: The attacked host or prefix. The rules apply only to it.
                 maxLength: 64
                 type: string
+              upstream:
+                description: Set if this mitigation asks routers to drop a flood.
+                nullable: true
+                properties:
+                  announcedTo:
+                    description: >-
+                      The XdpBgpPeers to which a node has sent them. BGP does not show whether a
+                      router applies them.
+                    items:
+                      maxLength: 63
+                      type: string
+                    maxItems: 16
+                    type: array
+                    x-kubernetes-list-type: atomic
+                  mitigation:
+                    description: The XdpMitigation that describes the flood.
+                    maxLength: 253
+                    type: string
+                  routes:
+                    description: The FlowSpec rules, or the blackhole route.
+                    items:
+                      maxLength: 4096
+                      type: string
+                    maxItems: 256
+                    type: array
+                    x-kubernetes-list-type: atomic
+                  until:
+                    description: When they are withdrawn, unless the flood still reaches the nodes (RFC 3339).
+                    maxLength: 64
+                    nullable: true
+                    type: string
+                required:
+                - mitigation
+                - routes
+                type: object
               usual:
                 description: The target's rate before the flood.
                 properties:
@@ -936,7 +977,9 @@ spec:
                 - packetsPerSecond
                 type: object
               vector:
-                description: The kinds of flood, such as ntp-amplification; unknown if there is no pattern.
+                description: >-
+                  The kinds of flood, such as ntp-amplification; unknown if there is no pattern;
+                  flowspec or blackhole for a request to routers.
                 maxLength: 1024
                 type: string
             required:

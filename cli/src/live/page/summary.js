@@ -10,6 +10,12 @@ const ENFORCED = {
   partly: ["Dropping on some nodes", "warn"],
   nowhere: ["No node drops it", "bad"],
 };
+const ANNOUNCED = {
+  everywhere: ["Announced to routers", "good"],
+  partly: ["Announced to some routers", "warn"],
+  nowhere: ["No router has it", "bad"],
+};
+const BY_REACH = { Enforced: ENFORCED, Announced: ANNOUNCED };
 const PHASES = {
   AwaitingApproval: ["Awaiting approval", "warn"],
   Observed: ["Observing only", "warn"],
@@ -70,7 +76,7 @@ export function tiles(view) {
 }
 
 export function attackCard(attack, nowMs) {
-  const [phase, tone] = (attack.phase === "Enforced" ? ENFORCED[attack.dropping] : PHASES[attack.phase]) ?? [attack.phase, "plain"];
+  const [phase, tone] = BY_REACH[attack.phase]?.[attack.dropping] ?? PHASES[attack.phase] ?? [attack.phase, "plain"];
   const fact = (name, value) => el("div", el("dt", name), el("dd", value));
   const command = attack.phase === "AwaitingApproval" ? "approve" : "describe";
   return el(`section.attack.${tone}`,

@@ -3,6 +3,7 @@
 
 mod defences;
 mod floods;
+mod flow_spec;
 mod reactions;
 mod senders;
 mod world;

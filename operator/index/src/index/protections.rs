@@ -9,6 +9,7 @@ use sluice_policy::{Filter, Protection};
 use super::Index;
 use crate::cluster_addresses;
 use crate::entry::IndexEntry;
+use crate::upstream::UpstreamRequest;
 use crate::version_assignment::Versions;
 
 impl Index {
@@ -20,6 +21,11 @@ impl Index {
     /// Replaces the filters of mitigations. They bypass rollouts and the mass-deletion guard.
     pub fn set_mitigations(&mut self, filters: Vec<Arc<Filter>>) {
         self.mitigations = filters;
+    }
+
+    /// Replaces the announcements of mitigations.
+    pub fn set_escalations(&mut self, requests: Vec<UpstreamRequest>) {
+        self.escalations = requests;
     }
 
     /// Confines mitigations, by uid, to one node each.

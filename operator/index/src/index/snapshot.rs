@@ -106,7 +106,8 @@ impl Index {
         let protected = Protected { nodes, failsafe: &self.state.fleet.failsafe, peers: &peers };
         let active =
             filters.iter().filter_map(Versions::aim).filter(|filter| !filter.has_ended(self.sets.now));
-        let requests: Vec<_> = active.filter_map(|filter| protected.request(filter)).collect();
+        let requests: Vec<_> =
+            active.filter_map(|filter| protected.request(filter)).chain(self.escalations.clone()).collect();
         let complete = |peer| Arc::new(with_announcements(restrict(peer, pools), &requests));
         (peers.into_iter().map(complete).collect(), requests)
     }

@@ -12,7 +12,8 @@ use sluice_status::Detail;
 use crate::fleet_status::FleetStatus;
 use crate::protection::counters::Counter;
 
-const ACTIVE_PHASES: [MitigationPhase; 5] = [
+const ACTIVE_PHASES: [MitigationPhase; 6] = [
+    MitigationPhase::Announced,
     MitigationPhase::Enforced,
     MitigationPhase::AwaitingApproval,
     MitigationPhase::Observed,

@@ -1,12 +1,16 @@
 //! Renders the statuses of an XdpProtection and its XdpMitigations.
 
-use sluice_crds::{Condition, DroppedSummary, XdpMitigationStatus, XdpProtectionStatus};
+use sluice_crds::{
+    Condition, DroppedSummary, MitigationPhase, XdpMitigationStatus, XdpProtectionStatus, condition_type,
+    reason,
+};
 use sluice_mitigation::Mitigation;
 
 use super::conditions::Conditions;
 use super::filter::warnings;
 use super::{interface_summary, node_summary};
 use crate::input::{ProtectionInfo, StatusInput};
+use crate::nodes::upstream::UpstreamInfo;
 use crate::progress::NodeCounts;
 
 pub fn protection_status(
@@ -33,7 +37,17 @@ pub fn mitigation_status(
     previous: &[Condition],
     now: jiff::Timestamp,
 ) -> XdpMitigationStatus {
-    let status = record.status();
+    let mut status = record.status();
+    if let Some(upstream) = status.upstream.as_mut().filter(|_| record.phase == MitigationPhase::Announced) {
+        let UpstreamInfo { sent_to, problem } = input.upstream.clone();
+        let (is_ready, sent) = (problem.is_none(), format!("announced to {}", sent_to.join(", ")));
+        let (why, message) = problem.unwrap_or((reason::PROGRAMMED, sent));
+        upstream.announced_to = sent_to;
+        status.message = (why == reason::NOT_ANNOUNCED).then(|| message.clone());
+        let mut conditions = Conditions::new(previous, 1, now);
+        conditions.set(condition_type::READY, is_ready, why, message);
+        status.conditions = conditions.finish();
+    }
     if !record.is_on_nodes() {
         return status;
     }

@@ -1,6 +1,8 @@
 //! Tests the life cycle of mitigations and the filters that they become.
 #![allow(clippy::unwrap_used, reason = "a panic is how a test fails")]
 
+mod escalations;
+
 use serde_json::{Value, json};
 use sluice_crds::MitigationPhase::{self, *};
 use sluice_detect::{CapturedPacket, Finding, FloodReport, Mistake, Rate, Witness};

@@ -1,0 +1,65 @@
+//! Validates `spec.upstream` of an XdpProtection.
+
+use std::time::Duration;
+
+use sluice_crds::{
+    BlackholeMode, MAX_BLACKHOLES, MAX_FLOW_RULES, Upstream as ApiUpstream, UpstreamBlackhole,
+    UpstreamFlowSpec,
+};
+use sluice_policy::{Blackhole, FlowSpecLimits, Upstream};
+
+use super::check_range;
+use crate::addresses::prefixes;
+use crate::bgp_peer::{at_least, communities, upstream_peers};
+use crate::error::Validator;
+
+const DEFAULT_DURATION: Duration = Duration::from_mins(10);
+const DEFAULT_MAX_RULES: u32 = 20;
+/// RFC 7999 defines the first and recommends the second.
+const DEFAULT_COMMUNITIES: [&str; 2] = ["65535:666", "no-export"];
+const ZERO: &str = "0 is out of range: write 1 or more";
+
+pub fn admit(found: &ApiUpstream, validator: &mut Validator) -> Upstream {
+    let has_route = found.flow_spec.is_some() || found.blackhole.is_some();
+    validator.require(has_route, "spec.upstream", "nothing is announced: write flowSpec or blackhole");
+    Upstream {
+        peers: upstream_peers(&found.peers, validator),
+        duration: at_least(found.duration.as_ref(), 5, "spec.upstream.duration", validator)
+            .unwrap_or(DEFAULT_DURATION),
+        flow_spec: found.flow_spec.as_ref().map(|found| flow_spec(found, validator)),
+        blackhole: found.blackhole.as_ref().map(|found| blackhole(found, validator)),
+    }
+}
+
+fn flow_spec(found: &UpstreamFlowSpec, validator: &mut Validator) -> FlowSpecLimits {
+    let max_rules = found.max_rules.unwrap_or(DEFAULT_MAX_RULES);
+    check_range(max_rules, 1, MAX_FLOW_RULES as u32, "spec.upstream.flowSpec.maxRules", validator);
+    validator.require(found.above_bits_per_second > 0, "spec.upstream.flowSpec.aboveBitsPerSecond", ZERO);
+    FlowSpecLimits { above_bits_per_second: found.above_bits_per_second, max_rules }
+}
+
+fn blackhole(found: &UpstreamBlackhole, validator: &mut Validator) -> Blackhole {
+    let path = |field: &str| format!("spec.upstream.blackhole.{field}");
+    let max_routes = found.max_routes.unwrap_or(1);
+    check_range(max_routes, 1, MAX_BLACKHOLES, &path("maxRoutes"), validator);
+    validator.require(found.above_bits_per_second > 0, &path("aboveBitsPerSecond"), ZERO);
+    validator.require(
+        !found.cidrs.is_empty(),
+        &path("cidrs"),
+        "is empty: write the prefixes that may be given up",
+    );
+    let texts = if found.communities.is_empty() {
+        &DEFAULT_COMMUNITIES.map(str::to_owned)[..]
+    } else {
+        &found.communities
+    };
+    let (communities, large_communities) = communities(texts, &path("communities"), validator);
+    Blackhole {
+        above_bits_per_second: found.above_bits_per_second,
+        cidrs: prefixes(&found.cidrs, &path("cidrs"), validator),
+        communities,
+        large_communities,
+        is_automatic: found.mode == Some(BlackholeMode::Auto),
+        max_routes,
+    }
+}

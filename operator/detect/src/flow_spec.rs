@@ -1,0 +1,28 @@
+//! Tests the FlowSpec rules of a known flood against the samples that a router must not drop.
+
+use ipnet::IpNet;
+use sluice_mine::{Packet, Pattern};
+use sluice_plan::FlowRule;
+
+use crate::baseline::Baseline;
+
+/// The rules of one pattern, or the reason why they are unsafe.
+pub type FlowSpecVerdict = Result<Vec<FlowRule>, String>;
+
+/// Returns one verdict for each pattern.
+pub(crate) fn judge(target: IpNet, patterns: &[Pattern], baseline: &Baseline) -> Vec<FlowSpecVerdict> {
+    let rules = patterns.iter().map(|pattern| pattern.flow_rules(target).map_err(str::to_owned));
+    let mut verdicts: Vec<_> = rules.collect();
+    baseline.ordinary().for_each(|packet| protect(&mut verdicts, packet));
+    verdicts
+}
+
+/// Rejects the rules that match this packet.
+pub(crate) fn protect(verdicts: &mut [FlowSpecVerdict], packet: &Packet) {
+    for verdict in verdicts {
+        if verdict.iter().flatten().any(|rule| packet.is_dropped_by(rule)) {
+            *verdict =
+                Err(format!("a FlowSpec rule would also drop ordinary traffic from {}", packet.source()));
+        }
+    }
+}
