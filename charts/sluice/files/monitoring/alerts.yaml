@@ -164,6 +164,14 @@ groups:
       summary: Interface {{ $labels.interface }} at {{ $labels.instance }} receives corrupt frames
       runbook_url: docs/operations/alerts.md#sluiceinterfaceerrors
       description: Frames arrive with checksum (FCS) errors. Check the cable, the transceiver and the NIC.
+  - alert: SluiceBgpSessionDown
+    expr: sluice_agent_bgp_session_up == 0
+    for: 2m
+    labels: {severity: warning}
+    annotations:
+      summary: The BGP session with {{ $labels.peer }} is down at {{ $labels.instance }}
+      runbook_url: docs/operations/alerts.md#sluicebgpsessiondown
+      description: The router sends no traffic for VIPs to this node. Run "kubectl sluice status" to see the likely cause.
 - name: sluice-protection
   rules:
   - alert: SluiceFloodMitigated
@@ -175,6 +183,15 @@ groups:
       description: >-
         Nodes drop a flood, and each mitigation ends by itself after its flood does. Run "kubectl sluice mitigations" to list them. If
         one drops legitimate traffic, annotate its XdpMitigation with sluice.dev/approval=rejected.
+  - alert: SluiceFloodAnnounced
+    expr: sum by (protection) (sluice_mitigations{phase="Announced"}) > 0
+    labels: {severity: warning}
+    annotations:
+      summary: XdpProtection {{ $labels.protection }} asks routers to drop {{ $value }} floods
+      runbook_url: docs/operations/alerts.md#sluicefloodannounced
+      description: >-
+        An address with a blackhole route is unreachable. Run "kubectl sluice mitigations" to list the announcements, and reject one
+        to withdraw it.
   - alert: SluiceMitigationAwaitingApproval
     expr: sum by (protection) (sluice_mitigations{phase="AwaitingApproval"}) > 0
     labels: {severity: critical}
