@@ -63,7 +63,10 @@ pub fn balancer_info(
         stranded: announcing
             .iter()
             .find(|(_, node)| needs_pod && !is_backend(balancer, fleet_plan, node))
-            .cloned(),
+            .cloned()
+            .or_else(|| {
+                vips.iter().filter(|_| needs_pod).find_map(|vip| stranded_by_bgp(*vip, balancer, fleet_plan))
+            }),
         ports: balancer.ports.iter().map(|port| port.name.clone()).collect(),
         backends,
         removed: deadlines.into_iter().map(|(address, deadline)| info(address, Some(deadline))).collect(),
@@ -81,6 +84,22 @@ pub fn balancer_info(
             .filter(|vip| announcers.nodes(&[**vip]).is_empty())
             .find_map(|vip| announcers.bgp.unannounced(*vip, &fleet_plan.snapshot.bgp_peers)),
     }
+}
+
+/// If no node has a pod of every Local Service on the VIP, a router uses all nodes that have any. Returns one without this one's.
+fn stranded_by_bgp(vip: IpAddr, balancer: &Balancer, fleet_plan: &FleetPlan) -> Option<(IpAddr, String)> {
+    let snapshot = &fleet_plan.snapshot;
+    snapshot.bgp_peers.iter().find(|peer| peer.settings.covers(vip))?;
+    let mut sharing: Vec<_> =
+        snapshot.balancers.iter().filter(|other| other.addresses.contains(&vip)).collect();
+    sharing.retain(|other| snapshot.facts_of(other).health_port != 0 && !snapshot.facts_of(other).is_empty);
+    let backends = sharing.iter().flat_map(|other| &other.backends).filter(|backend| backend.weight > 0);
+    let mut nodes = backends.filter_map(|backend| snapshot.backend_nodes.get(&backend.address)).flatten();
+    let has_common_node =
+        nodes.clone().any(|node| sharing.iter().all(|other| is_backend(other, fleet_plan, node)));
+    nodes
+        .find(|node| !has_common_node && !is_backend(balancer, fleet_plan, node))
+        .map(|node| (vip, node.clone()))
 }
 
 fn is_backend(balancer: &Balancer, fleet_plan: &FleetPlan, node: &String) -> bool {
