@@ -1,6 +1,8 @@
 //! Tests that whatever works through a Service's node port works through its VIP: on default veth pairs, without ready pods, and
 //! while nodes, kube-proxy or the operator fail.
 
+mod bgp;
+
 use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::thread::sleep;

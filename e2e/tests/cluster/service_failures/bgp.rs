@@ -1,0 +1,72 @@
+//! Tests Services behind a router. BIRD runs on the client, so the client's own routing table spreads its connections.
+
+use sluice_e2e::harness::process::Process;
+
+use super::*;
+use crate::cluster::address;
+
+const OBJECTS: &str = "
+{apiVersion: sluice.dev/v1alpha1, kind: XdpAddressPool, metadata: {name: routed}, spec: {addresses: [198.18.0.10-198.18.0.20]}}
+---
+{apiVersion: sluice.dev/v1alpha1, kind: XdpBgpPeer, metadata: {name: router},
+ spec: {address: 172.30.0.100, asn: 64512, localAsn: 64513, bfd: {multiplier: 10}}}";
+
+#[test]
+fn a_router_spreads_a_service_over_three_nodes_and_survives_the_loss_of_one() {
+    let (lan, directory) = (Lan::start("slr", true), tempfile::tempdir().unwrap());
+    let (router, file) = (lan.cluster.netns("client"), directory.path().join("bird.conf"));
+    let session = |node| {
+        let neighbour = address(node);
+        format!(
+            "protocol bgp {{ local as 64512; neighbor {neighbour} as 64513; passive; bfd on; ipv4 {{ import all; export none; }}; }}"
+        )
+    };
+    let common = "protocol device {} protocol bfd {} protocol kernel { merge paths; ipv4 { export all; }; }";
+    std::fs::write(&file, common.to_owned() + &NODES.map(session).concat()).unwrap();
+    router.sysctl("net.ipv4.fib_multipath_hash_policy", "1").unwrap();
+    let mut bird = router.command("bird");
+    bird.arg("-d").arg("-c").arg(&file).arg("-s").arg(file.with_extension("ctl"));
+    let _bird = Process::start("bird", directory.path(), bird).unwrap();
+    OBJECTS.split("---").for_each(|object| _ = lan.cluster.apply(&format!("---{object}")).unwrap());
+
+    let kept = lan.operator_node();
+    let lost = NODES.into_iter().find(|node| *node != kept).unwrap();
+    lan.add_pod("first", &kept);
+    let vip = lan.expose("web", "Local", json!({"metallb.io/loadBalancerIPs": "198.18.0.15"}));
+    let next_hops = || router.ip(&["route", "show", "198.18.0.15"]).unwrap().matches("via ").count();
+    lan.wait("all nodes announce the VIP", || next_hops() == 3);
+    let count = |node| format!("ip daddr 198.18.0.15 rt ip nexthop {} counter;", address(node));
+    let table = format!(
+        "table ip hops {{ chain out {{ type filter hook postrouting priority 0; {} }}; }}",
+        NODES.map(count).concat()
+    );
+    output(router.command("nft").arg(table)).unwrap();
+    let mut held = lan.open(&[vip], 90);
+    let counters = output(router.command("nft").arg("list table ip hops")).unwrap();
+    assert!(!counters.contains("packets 0 "), "{counters}");
+    a_shared_address_without_a_common_node_is_reported(&lan, lost);
+
+    lan.cluster.netns("cp").ip(&["link", "set", &format!("v-{lost}"), "nomaster"]).unwrap();
+    lan.wait("the router withdraws the node", || next_hops() == 2);
+    held.extend(lan.open(&[vip], 90));
+    lan.check(&mut held, "a node was lost");
+}
+
+fn a_shared_address_without_a_common_node_is_reported(lan: &Lan, other_node: &str) {
+    lan.add_pod("second", other_node);
+    lan.kubectl("label pod second app=other --overwrite");
+    let annotations =
+        json!({"sluice.dev/pool": "routed", "sluice.dev/sharing-key": "k", "sluice.dev/forwarding": "None"});
+    let vip = lan.expose("one", "Local", annotations.clone());
+    let spec = json!({"type": "LoadBalancer", "externalTrafficPolicy": "Local", "selector": {"app": "other"}, "ports": [{"port": 8080}]});
+    let metadata = json!({"namespace": "lan", "name": "two", "annotations": annotations});
+    lan.cluster
+        .apply(
+            &json!({"apiVersion": "v1", "kind": "Service", "metadata": metadata, "spec": spec}).to_string(),
+        )
+        .unwrap();
+    let expected = format!("node {other_node} announces {} and has neither", vip.ip());
+    lan.wait("the status explains", || {
+        lan.kubectl("get service one -o=jsonpath={.status.conditions}").contains(&expected)
+    });
+}
