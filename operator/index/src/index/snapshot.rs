@@ -1,6 +1,7 @@
 //! Builds the snapshot that the planner compiles.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use sluice_admit::{Taken, grant_claims};
@@ -78,7 +79,7 @@ impl Index {
             rejected,
             pools,
             upstream,
-            taken: taken.into_keys().collect(),
+            taken: taken.into_keys().chain(self.listed_addresses().copied()).collect(),
             service_facts: self.state.service_facts.clone(),
             earlier_filters: self.earlier_filters(),
             unreadable: unreadable.map(|(key, entry)| (entry.uid.clone(), key.clone())).collect(),
@@ -101,8 +102,12 @@ impl Index {
     ) -> (Vec<Arc<BgpPeer>>, Vec<UpstreamRequest>) {
         let peers: Vec<BgpPeer> =
             self.state.entries.values().filter_map(IndexEntry::bgp_peer).cloned().collect();
-        let listed = self.desired.nodes.iter().flat_map(BTreeMap::values).flat_map(|node| &node.addresses);
-        let nodes = nodes.iter().flat_map(|known| &known.node.addresses).chain(listed).copied().collect();
+        let nodes = nodes
+            .iter()
+            .flat_map(|known| &known.node.addresses)
+            .chain(self.listed_addresses())
+            .copied()
+            .collect();
         let protected = Protected { nodes, failsafe: &self.state.fleet.failsafe, peers: &peers };
         let active =
             filters.iter().filter_map(Versions::aim).filter(|filter| !filter.has_ended(self.sets.now));
@@ -123,6 +128,11 @@ impl Index {
             let entries = addresses.len() as u64;
             (CLUSTER.to_owned(), Arc::new(Contents::new(addresses, entries)))
         })
+    }
+
+    /// Returns the addresses in the Node objects, including those of nodes without an agent.
+    fn listed_addresses(&self) -> impl Iterator<Item = &IpAddr> {
+        self.desired.nodes.iter().flat_map(BTreeMap::values).flat_map(|node| &node.addresses)
     }
 
     fn earlier_filters(&self) -> Vec<Arc<Filter>> {
