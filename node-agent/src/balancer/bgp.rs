@@ -76,10 +76,21 @@ impl Bgp {
                 () = sleep(POLL), if peers.iter().any(must_poll) => Ok(()),
             };
             if changed.is_err() {
-                return;
+                return withdraw_on_exit(peers, &speaker, statuses).await;
             }
         }
     }
+}
+
+/// Ends the sessions that the plan marks. Graceful restart would make their routers send traffic to a node that is shutting down.
+async fn withdraw_on_exit(
+    peers: &[BgpPart],
+    speaker: &watch::Sender<Wanted>,
+    mut statuses: watch::Receiver<Statuses>,
+) {
+    let names = || peers.iter().filter(|peer| peer.settings.withdraws_on_exit).map(|peer| &peer.name);
+    speaker.send_modify(|wanted| names().for_each(|name| _ = wanted.peers.remove(name)));
+    _ = statuses.wait_for(|statuses| !names().any(|name| statuses.contains_key(name))).await;
 }
 
 fn report(peer: &BgpPart, status: Option<&SessionStatus>, problem: Option<&String>) -> BgpSession {

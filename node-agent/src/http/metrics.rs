@@ -359,6 +359,7 @@ mod tests {
             communities: vec![],
             large_communities: vec![],
             local_preference: None,
+            withdraws_on_exit: false,
             takes_vips: true,
             takes_flow_rules: false,
             takes_blackholes: false,

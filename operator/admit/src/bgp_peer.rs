@@ -94,6 +94,7 @@ fn settings(spec: &XdpBgpPeerSpec, validator: &mut Validator) -> BgpSettings {
         communities,
         large_communities,
         local_preference: spec.local_preference,
+        withdraws_on_exit: false,
         takes_vips: kinds.contains(&RouteKind::VIPs),
         takes_flow_rules: kinds.contains(&RouteKind::FlowSpec),
         takes_blackholes: kinds.contains(&RouteKind::Blackhole),

@@ -168,7 +168,7 @@ pub(crate) fn snapshot(
     }
     let all_backends: BTreeSet<&IpAddr> = with_backends.iter().flat_map(|(_, backends)| backends).collect();
     for known in nodes {
-        let KnownNode { name, node, labels } = *known;
+        let KnownNode { name, node, labels, .. } = *known;
         let filters: Vec<&Versions> = candidates.on(labels).into_iter().map(|at| &filters[at]).collect();
         snapshot.node_addresses.extend(&node.addresses);
         for (uid, assigned) in filters.iter().filter_map(|versions| versions.assigned(known, now)) {
@@ -224,7 +224,12 @@ fn select(
     }
     for peer in bgp_peers.iter().filter(|peer| peer.nodes.matches(known.labels)) {
         text.extend(["peer ", &peer.object.uid, "\n"]);
-        class.bgp_peers.push(peer.clone());
+        let mut peer = peer.clone();
+        if known.is_cordoned {
+            text.push_str("cordoned\n");
+            Arc::make_mut(&mut peer).settings.withdraws_on_exit = true;
+        }
+        class.bgp_peers.push(peer);
     }
     if class.has_backends {
         text.push_str("backends\n");

@@ -123,6 +123,7 @@ pub struct NodeObject {
     pub internal_address: Option<IpAddr>,
     /// `spec.podCIDRs`. Empty if the CNI assigns pod addresses from its own pools.
     pub pod_ranges: Vec<IpNet>,
+    pub is_cordoned: bool,
 }
 
 #[derive(Clone, Debug, PartialEq)]

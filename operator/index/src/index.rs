@@ -296,12 +296,12 @@ impl Index {
 
     fn nodes(&self) -> impl Iterator<Item = KnownNode<'_>> {
         self.state.nodes.iter().filter_map(|(name, node)| {
-            let labels = match &self.desired.nodes {
+            let (labels, is_cordoned) = match &self.desired.nodes {
                 // Without Node objects, use the labels that the agent reported.
-                None => &node.labels,
-                Some(nodes) => &nodes.get(name)?.labels,
+                None => (&node.labels, false),
+                Some(nodes) => nodes.get(name).map(|object| (&object.labels, object.is_cordoned))?,
             };
-            Some(KnownNode { name, node, labels })
+            Some(KnownNode { name, node, labels, is_cordoned })
         })
     }
 

@@ -24,6 +24,7 @@ pub(crate) struct KnownNode<'a> {
     pub name: &'a str,
     pub node: &'a Node,
     pub labels: &'a BTreeMap<String, String>,
+    pub is_cordoned: bool,
 }
 
 impl<'a> KnownNode<'a> {

@@ -172,6 +172,7 @@ impl StaticConfig {
             addresses: node.addresses(),
             internal_address: node.internal_address(),
             pod_ranges: node.pod_ranges(),
+            is_cordoned: node.is_cordoned(),
         }
     }
 }

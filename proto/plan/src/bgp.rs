@@ -36,6 +36,8 @@ pub struct BgpSettings {
     pub communities: Vec<u32>,
     pub large_communities: Vec<[u32; 3]>,
     pub local_preference: Option<u32>,
+    /// The node is cordoned, so a stopping agent probably means a shutdown.
+    pub withdraws_on_exit: bool,
     pub takes_vips: bool,
     pub takes_flow_rules: bool,
     pub takes_blackholes: bool,

@@ -347,6 +347,7 @@ fn the_bgp_section_has_fixed_bytes() {
         communities: vec![7],
         large_communities: vec![[10, 11, 12]],
         local_preference: Some(13),
+        withdraws_on_exit: false,
         takes_vips: true,
         takes_flow_rules: false,
         takes_blackholes: true,
@@ -357,11 +358,11 @@ fn the_bgp_section_has_fixed_bytes() {
     let session =
         [1, 1, b'n', 1, b'u', 2, 0, 192, 0, 2, 1, 179, 1, 3, 4, 1, 1, b'k', 1, 9, 0, 1, 30, 0, 1, 5, 0, 6];
     let routes = [1, 0, 203, 0, 113, 0, 24, 1, 0, 203, 0, 113, 8, 29, 1, 7, 1, 10, 11, 12, 1, 13];
-    let flows = [1, 0, 1, 2, 1, b'a', 4, 1, 6, 0, 1, 0, 203, 0, 113, 1, 32, 0];
+    let flows = [0, 1, 0, 1, 2, 1, b'a', 4, 1, 6, 0, 1, 0, 203, 0, 113, 1, 32, 0];
     let components = [1, 1, 1, 1, 2, 2, 1, 3, 3, 1, 4, 4, 1, 5, 5, 6, 7, 1, 8, 8, 1, 9, 9, 1, 2];
     let blackhole = [1, b'a', 4, 1, 6, 1, 0, 203, 0, 113, 2, 1, 7, 0];
     let section =
-        [&[1, 3][..], b"bgp", &[1, 107], &session, &routes, &flows, &components, &blackhole].concat();
+        [&[1, 3][..], b"bgp", &[1, 108], &session, &routes, &flows, &components, &blackhole].concat();
     assert_eq!(with.encode(), [plan().encode_as(Schema::V3), section].concat());
     assert_eq!(NodePlan::decode(Schema::V4, &with.encode()).unwrap(), with);
 }

@@ -9,7 +9,7 @@ const OBJECTS: &str = "
 {apiVersion: sluice.dev/v1alpha1, kind: XdpAddressPool, metadata: {name: routed}, spec: {addresses: [198.18.0.10-198.18.0.20]}}
 ---
 {apiVersion: sluice.dev/v1alpha1, kind: XdpBgpPeer, metadata: {name: router},
- spec: {address: 172.30.0.100, asn: 64512, localAsn: 64513, bfd: {multiplier: 10}}}";
+ spec: {address: 172.30.0.100, asn: 64512, localAsn: 64513, bfd: {multiplier: 10}, gracefulRestart: {time: 2m}}}";
 
 #[test]
 fn a_router_spreads_a_service_over_three_nodes_and_survives_the_loss_of_one() {
@@ -50,6 +50,16 @@ fn a_router_spreads_a_service_over_three_nodes_and_survives_the_loss_of_one() {
     lan.wait("the router withdraws the node", || next_hops() == 2);
     held.extend(lan.open(&[vip], 90));
     lan.check(&mut held, "a node was lost");
+
+    let drained = NODES.into_iter().find(|node| ![lost, &kept].contains(node)).unwrap();
+    lan.kubectl(&format!("cordon {drained}"));
+    sleep(Duration::from_secs(2));
+    assert_eq!(next_hops(), 2, "a cordon alone moves no traffic");
+    let stop = r#"--patch={"spec":{"template":{"spec":{"nodeSelector":{"stopped":"true"}}}}}"#;
+    lan.cluster.kubectl(&["-n", NAMESPACE, "patch", "daemonset/sluice-agent", stop]).unwrap();
+    lan.wait("only the cordoned node withdraws", || next_hops() == 1);
+    sleep(Duration::from_secs(3));
+    lan.check(&mut held, "the agents stopped");
 }
 
 fn a_shared_address_without_a_common_node_is_reported(lan: &Lan, other_node: &str) {

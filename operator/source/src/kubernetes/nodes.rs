@@ -22,6 +22,7 @@ pub struct Node {
 struct Spec {
     #[serde(rename = "podCIDRs")]
     pod_cidrs: Vec<String>,
+    unschedulable: bool,
 }
 
 #[derive(Clone, Debug, Default, Deserialize)]
@@ -50,5 +51,9 @@ impl Node {
 
     pub fn pod_ranges(&self) -> Vec<IpNet> {
         self.spec.pod_cidrs.iter().filter_map(|cidr| cidr.parse().ok()).collect()
+    }
+
+    pub fn is_cordoned(&self) -> bool {
+        self.spec.unschedulable
     }
 }
