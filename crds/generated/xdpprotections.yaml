@@ -300,7 +300,7 @@ spec:
                         nullable: true
                         type: integer
                       mode:
-                        description: "Approve waits for a person. Auto does so only if the nodes cannot tell the flood from clients. Default: Approve."
+                        description: "Approve waits for a person. Auto does so only if the traffic could come from clients. Default: Approve."
                         enum:
                         - Approve
                         - Auto
@@ -328,11 +328,17 @@ spec:
                         minimum: 1.0
                         type: integer
                       maxRules:
-                        description: "The most rules at one time. Default: 20."
+                        description: "The most rules at one time, including those that await approval. Default: 20."
                         maximum: 256.0
                         minimum: 1.0
                         nullable: true
                         type: integer
+                      uncertainRules:
+                        description: "Whether a rule waits for approval if it could match future clients, as a rule for UDP from many sources does. Default: Approve."
+                        enum:
+                        - Approve
+                        - Auto
+                        type: string
                     required:
                     - aboveBitsPerSecond
                     type: object

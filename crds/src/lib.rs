@@ -134,6 +134,6 @@ pub use steering::{
 };
 pub use unknown::{UnknownField, nearest, object_schema, unknown_fields, unknown_fields_of};
 pub use upstream::{
-    BlackholeMode, FilterUpstream, MAX_BLACKHOLES, MAX_FLOW_RULES, Upstream, UpstreamBlackhole,
-    UpstreamFlowSpec, UpstreamStatus,
+    FilterUpstream, MAX_BLACKHOLES, MAX_FLOW_RULES, Upstream, UpstreamBlackhole, UpstreamFlowSpec,
+    UpstreamMode, UpstreamStatus,
 };

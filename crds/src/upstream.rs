@@ -46,10 +46,13 @@ pub struct UpstreamFlowSpec {
     /// The rate of all floods to one target above which rules are announced.
     #[schemars(range(min = 1))]
     pub above_bits_per_second: u64,
-    /// The most rules at one time. Default: 20.
+    /// The most rules at one time, including those that await approval. Default: 20.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = "MAX_FLOW_RULES"))]
     pub max_rules: Option<u32>,
+    /// Whether a rule waits for approval if it could match future clients, as a rule for UDP from many sources does. Default: Approve.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub uncertain_rules: Option<UpstreamMode>,
 }
 
 #[derive(KubeSchema, Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq)]
@@ -67,9 +70,9 @@ pub struct UpstreamBlackhole {
     #[schemars(length(max = "MAX_COMMUNITIES"), inner(length(max = 32)))]
     #[x_kube(merge_strategy = ListMerge::Atomic)]
     pub communities: Vec<String>,
-    /// Approve waits for a person. Auto does so only if the nodes cannot tell the flood from clients. Default: Approve.
+    /// Approve waits for a person. Auto does so only if the traffic could come from clients. Default: Approve.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub mode: Option<BlackholeMode>,
+    pub mode: Option<UpstreamMode>,
     /// The most routes at one time, including those that await approval. Default: 1.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = "MAX_BLACKHOLES"))]
@@ -78,7 +81,7 @@ pub struct UpstreamBlackhole {
 
 #[derive(JsonSchema, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq)]
 #[schemars(inline)]
-pub enum BlackholeMode {
+pub enum UpstreamMode {
     Approve,
     Auto,
 }

@@ -114,7 +114,9 @@ impl Detector {
         if !self.watches.is_empty()
             && (sample.reaction.is_welcome() || self.settings.is_exempt(packet.source()))
         {
-            self.watches.iter_mut().for_each(|watch| flow_spec::protect(&mut watch.flow_spec, &packet));
+            for (watch, known) in self.watches.iter_mut().zip(&self.settings.known) {
+                flow_spec::protect(&mut watch.flow_spec, &known.patterns, &packet);
+            }
         }
         if let Some((known, pattern)) = flood.filter(|_| !is_wanted) {
             if self.settings.known[known].sole_witness.as_ref() != Some(witness) {

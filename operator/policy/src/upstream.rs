@@ -25,6 +25,7 @@ pub struct Upstream {
 pub struct FlowSpecLimits {
     pub above_bits_per_second: u64,
     pub max_rules: u32,
+    pub announces_uncertain: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

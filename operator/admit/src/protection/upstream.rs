@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use sluice_crds::{
-    BlackholeMode, MAX_BLACKHOLES, MAX_FLOW_RULES, Upstream as ApiUpstream, UpstreamBlackhole,
-    UpstreamFlowSpec,
+    MAX_BLACKHOLES, MAX_FLOW_RULES, Upstream as ApiUpstream, UpstreamBlackhole, UpstreamFlowSpec,
+    UpstreamMode,
 };
 use sluice_policy::{Blackhole, FlowSpecLimits, Upstream};
 
@@ -35,7 +35,11 @@ fn flow_spec(found: &UpstreamFlowSpec, validator: &mut Validator) -> FlowSpecLim
     let max_rules = found.max_rules.unwrap_or(DEFAULT_MAX_RULES);
     check_range(max_rules, 1, MAX_FLOW_RULES as u32, "spec.upstream.flowSpec.maxRules", validator);
     validator.require(found.above_bits_per_second > 0, "spec.upstream.flowSpec.aboveBitsPerSecond", ZERO);
-    FlowSpecLimits { above_bits_per_second: found.above_bits_per_second, max_rules }
+    FlowSpecLimits {
+        above_bits_per_second: found.above_bits_per_second,
+        max_rules,
+        announces_uncertain: found.uncertain_rules == Some(UpstreamMode::Auto),
+    }
 }
 
 fn blackhole(found: &UpstreamBlackhole, validator: &mut Validator) -> Blackhole {
@@ -59,7 +63,7 @@ fn blackhole(found: &UpstreamBlackhole, validator: &mut Validator) -> Blackhole 
         cidrs: prefixes(&found.cidrs, &path("cidrs"), validator),
         communities,
         large_communities,
-        is_automatic: found.mode == Some(BlackholeMode::Auto),
+        is_automatic: found.mode == Some(UpstreamMode::Auto),
         max_routes,
     }
 }

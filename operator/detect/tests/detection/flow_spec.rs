@@ -30,6 +30,8 @@ fn volumetric_floods_get_rules_that_match_no_client() {
     let floods = [Ntp, DnsFragments, Ssdp, Memcached, Gre, Carpet, RandomUdp].map(|flood| (flood, SERVER));
     for (flood, server) in floods.into_iter().chain([(Ntp, SERVER6)]) {
         let world = flooded(flood, server);
+        let mut patterns = world.settings.known.iter().flat_map(|known| &known.patterns);
+        assert_eq!(patterns.all(|pattern| pattern.is_unmistakable()), flood != RandomUdp, "{flood:?}");
         let reports: Vec<_> = world.detector.known_floods().collect();
         assert!(
             dropped_upstream(&world, |number, server| flood.frame(number, server)) >= 950,
@@ -76,4 +78,15 @@ fn dropped_packets_count_only_where_they_have_crossed_a_guarded_uplink() {
         });
         assert_eq!(!world.findings.is_empty(), is_found, "{sender}");
     }
+}
+
+#[test]
+fn a_wanted_flow_of_small_packets_rejects_a_rule_for_large_ones_at_its_port() {
+    let mut world = flooded(RandomUdp, SERVER);
+    assert!(!world.settings.known[0].patterns[0].is_unmistakable());
+    for number in 0..8 {
+        Sampled::of(clients::frame(number, 1, world.server), Reaction::Wanted)
+            .send(&mut world.detector, world.now);
+    }
+    assert_eq!(dropped_upstream(&world, |number, server| RandomUdp.frame(number, server)), 0);
 }

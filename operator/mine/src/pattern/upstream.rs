@@ -9,8 +9,8 @@ use sluice_plan::{FlowFragment, FlowRanges, FlowRule, flow_allows};
 use super::Pattern;
 use crate::condition::{MAX_U16, Range, gaps};
 use crate::field::Field;
-use crate::library::ESSENTIAL_PORTS;
-use crate::packet::{ICMP, ICMPV6, Packet, TCP, UDP};
+use crate::library::{self, ESSENTIAL_PORTS};
+use crate::packet::{Fragment, GRE, ICMP, ICMPV6, Packet, TCP, UDP};
 use crate::reaction::Reaction;
 
 const FRAGMENTS: [FlowFragment; 3] = [FlowFragment::None, FlowFragment::First, FlowFragment::Later];
@@ -32,11 +32,29 @@ impl Pattern {
                 |source: &std::net::IpAddr| FlowRule { source: Some((*source).into()), ..rule.clone() };
             return Ok(self.sources.iter().map(from).collect());
         }
-        let is_exact = self.flowspec().omitted.is_empty() && !self.needs_flow && self.defence.is_none();
-        if !is_exact {
+        if !self.is_stateless_and_exact() {
             self.spare_clients(&mut rule)?;
         }
         Ok(vec![rule])
+    }
+
+    /// Whether the headers alone show that the packets are no requests of clients. Other patterns also describe clients that retry
+    /// during an outage. A node notices that mistake when the service returns, unless a router has dropped the packets.
+    pub fn is_unmistakable(&self) -> bool {
+        let ports = self.conditions.exact(Field::SourcePort);
+        let is_reflected =
+            ports.is_some_and(|ports| ports.values().all(|port| library::find(port).is_some()));
+        let is_later_fragment = self.conditions.value(Field::Fragment) == Some(Fragment::Later as u32);
+        self.is_stateless_and_exact()
+            || match self.conditions.protocol() {
+                Some(UDP) => is_reflected || is_later_fragment,
+                Some(ICMP | ICMPV6 | GRE) => true,
+                _ => false,
+            }
+    }
+
+    fn is_stateless_and_exact(&self) -> bool {
+        !self.needs_flow && self.defence.is_none() && self.flowspec().omitted.is_empty()
     }
 
     /// Omits the conditions that FlowSpec lacks.
@@ -114,6 +132,11 @@ fn narrow(ranges: impl IntoIterator<Item = Range>) -> FlowRanges {
 impl Packet {
     /// Whether a router with one of [`Pattern::flow_rules`] would drop the packet.
     pub fn is_dropped_by(&self, rule: &FlowRule) -> bool {
+        self.has_flow_of(rule) && flow_allows(&rule.lengths, self.length)
+    }
+
+    /// Whether the rule would drop a packet like this one, but of another length.
+    pub fn has_flow_of(&self, rule: &FlowRule) -> bool {
         let allows = |ranges: &FlowRanges, value: Option<u32>| {
             value.map_or(ranges.is_empty(), |value| flow_allows(ranges, value as u16))
         };
@@ -126,7 +149,6 @@ impl Packet {
             && allows(&rule.icmp_types, Field::Icmp.read(self).map(|value| value >> 8))
             && allows(&rule.icmp_codes, Field::Icmp.read(self).map(|value| value & 0xff))
             && (flags == 0 || Field::TcpFlags(flags).read(self) == Some(rule.tcp_set.into()))
-            && flow_allows(&rule.lengths, self.length)
             && (rule.fragments.is_empty() || rule.fragments.contains(&FRAGMENTS[self.fragment as usize]))
     }
 }

@@ -1,9 +1,11 @@
 //! Starts FlowSpec and blackhole escalations for floods above the thresholds of `spec.upstream`.
 
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
 use sluice_crds::MitigationPhase;
+use sluice_mine::Pattern;
 use sluice_policy::{Blackhole, FlowSpecLimits, Protection, ProtectionMode, Upstream};
 
 use super::Ledger;
@@ -13,6 +15,8 @@ use crate::record::{Mitigation, Route};
 /// A blackhole waits this long, so that bursts end and FlowSpec rules take effect.
 const BLACKHOLE_DELAY_MS: i64 = 10_000;
 const MAX_HOLD_FACTOR: i64 = 16;
+const UNCERTAIN: &str = "the rules could also match future clients; spec.upstream.flowSpec.uncertainRules: Auto skips this approval";
+const ONE_WITNESS: &str = "only one node reports the flood, and it has no BGP session";
 
 /// The facts about the fleet that limit escalations.
 pub trait Network {
@@ -84,34 +88,36 @@ impl Ledger {
         if flood.phase != MitigationPhase::Enforced || !self.needs_flow_spec(&flood, limits, context.now) {
             return Vec::new();
         }
-        let (mut rules, mut obstacles) = (Vec::new(), Vec::new());
-        let existing = self
-            .escalations(&flood.protection_uid)
-            .find(|(_, one)| one.parent == flood.name && one.route != Route::Blackhole);
-        let existing = existing.map(|(_, one)| one.route.rules());
+        let (mut by_doubt, mut obstacles) = (BTreeMap::<_, Vec<_>>::new(), Vec::new());
+        let own = self.escalations(&flood.protection_uid).filter(|(_, one)| one.parent == flood.name);
+        let escalated: Vec<usize> =
+            own.flat_map(|(_, one)| one.route.rules()).map(|(position, _)| *position).collect();
         let counted = self
             .escalations(&flood.protection_uid)
             .filter(|(record, _)| record.phase != MitigationPhase::Rejected);
-        let room =
+        let mut room =
             (limits.max_rules as usize).saturating_sub(counted.map(|(_, one)| one.route.rules().len()).sum());
         for (position, (pattern, verdict)) in flood.patterns.iter().zip(verdicts).enumerate() {
-            let own = verdict.unwrap_or_default();
-            let fits = existing
-                .map_or(rules.len() + own.len() <= room, |rules| rules.iter().any(|(of, _)| *of == position));
+            let (rules, vector) = (verdict.unwrap_or_default(), pattern.vector());
             match flood.unsafe_upstream.get(&position) {
-                Some(why) => obstacles.push(format!("{}: {why}", pattern.vector())),
-                None if fits => rules.extend(own.into_iter().map(|rule| (position, rule))),
-                None => obstacles.push(format!(
-                    "{}: too many rules: raise spec.upstream.flowSpec.maxRules",
-                    pattern.vector()
-                )),
+                Some(why) => obstacles.push(format!("{vector}: {why}")),
+                None if escalated.contains(&position) => {}
+                None if rules.len() > room => {
+                    obstacles.push(format!("{vector}: too many rules: raise spec.upstream.flowSpec.maxRules"))
+                }
+                None => {
+                    room -= rules.len();
+                    let is_certain =
+                        pattern.is_unmistakable() || rules.iter().all(|rule| rule.source.is_some());
+                    let doubt = (!is_certain && !limits.announces_uncertain).then_some(UNCERTAIN);
+                    let doubt = doubt.or((!context.trusts(&flood)).then_some(ONE_WITNESS));
+                    by_doubt.entry(doubt).or_default().extend(rules.into_iter().map(|rule| (position, rule)));
+                }
             }
         }
-        if existing.is_none() && !rules.is_empty() {
-            let doubt = (!context.trusts(&flood))
-                .then_some("only one node reports the flood, and it has no BGP session");
-            self.start(at, Route::FlowSpec(rules), doubt, context);
-        }
+        by_doubt
+            .into_iter()
+            .for_each(|(doubt, rules)| self.start(at, Route::FlowSpec(rules), doubt, context));
         obstacles
     }
 
@@ -146,12 +152,16 @@ impl Ledger {
             _ => is_full.then_some("too many routes: raise spec.upstream.blackhole.maxRoutes"),
         };
         if obstacle.is_none() {
-            let is_certain = |one: &Mitigation| one.phase == MitigationPhase::Enforced && context.trusts(one);
+            let is_certain = |one: &Mitigation| {
+                one.phase == MitigationPhase::Enforced
+                    && context.trusts(one)
+                    && one.patterns.iter().all(Pattern::is_unmistakable)
+            };
             let doubt = if !limits.is_automatic || context.protection.mode == ProtectionMode::Approve {
                 Some("a blackhole also drops the traffic of all clients")
             } else {
                 (self.bits_to(&flood, is_certain, now) <= threshold)
-                    .then_some("the nodes cannot confirm that this traffic is an attack")
+                    .then_some("the traffic could come from clients, or only one node reports it")
             };
             self.start(at, Route::Blackhole, doubt, context);
         }

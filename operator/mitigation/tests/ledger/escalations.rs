@@ -194,3 +194,22 @@ fn weak_evidence_needs_approval() {
     surge.flood.patterns.clear();
     assert_eq!(surge.run(20, 1.0), [AwaitingApproval]);
 }
+
+#[test]
+fn traffic_that_could_be_retries_at_a_closed_port_needs_approval() {
+    let packet = |number| {
+        let frame = Flood::RandomUdp.frame(number, [203, 0, 113, 10].into());
+        Packet::parse(&frame, frame.len() as u32).unwrap().with_reaction(sluice_mine::Reaction::Rejected)
+    };
+    let retries = sluice_mine::defend(&Vec::from_iter((0..300).map(packet)), &Default::default()).unwrap();
+    for (setting, expected) in [
+        (None, &[Announced, AwaitingApproval, AwaitingApproval][..]),
+        (Some("Auto"), &[Announced, AwaitingApproval]),
+    ] {
+        let flow_spec = json!({"aboveBitsPerSecond": 1, "uncertainRules": setting});
+        let mut attack = Attack::new(json!({"flowSpec": flow_spec, "blackhole": blackhole(Some("Auto"))}));
+        attack.flood.patterns.push(retries.clone());
+        attack.router_obeys = false;
+        assert_eq!(attack.run(20, 1.0), expected);
+    }
+}
