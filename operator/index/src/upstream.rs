@@ -40,17 +40,36 @@ impl Protected<'_> {
             deadline: filter.expires,
             discard: Discard::Flows(upstream.rules.clone()),
         };
-        let obstacle = upstream.rules.iter().filter(|rule| self.is_hit_by(rule)).find_map(|rule| {
-            let node = self.nodes.iter().find(|node| rule.destination.contains(*node))?;
+        let obstacle = upstream.rules.iter().find_map(|rule| {
+let address = self.cut_off_by(rule)?;
             Some(format!(
-                "spec.upstream: no rule is announced, because a router would drop failsafe traffic to the node address {node} \
+                "spec.upstream: no rule is announced, because a router would drop failsafe traffic to {address} \
                  with \"{rule}\": narrow its destinations or ports"
             ))
         });
         Some(UpstreamRequest { peers: upstream.peers.clone(), announcement, obstacle })
     }
 
-    /// Compares sources, protocols and ports.
+    /// Returns a node, control endpoint or BGP peer whose control traffic the rule could drop.
+    fn cut_off_by(&self, rule: &FlowRule) -> Option<IpAddr> {
+        let is_target = |address: &IpAddr| rule.destination.contains(address);
+        let node = self.nodes.iter().copied().find(is_target).filter(|_| self.is_hit_by(rule));
+        let is_from_node =
+            rule.source.is_none_or(|source| self.nodes.iter().any(|node| source.contains(node)));
+        let is_hit = |to: &SocketAddr| {
+            is_from_node
+                && flow_allows(&rule.protocols, TCP)
+                && flow_allows(&rule.destination_ports, to.port())
+        };
+        node.or_else(|| self.endpoints().filter(is_hit).map(|to| to.ip()).find(is_target))
+    }
+
+    fn endpoints(&self) -> impl Iterator<Item = SocketAddr> {
+        let control = self.failsafe.control_endpoints.iter().map(|one| (one.address, one.port).into());
+        control.chain(self.peers.iter().map(|peer| peer.settings.address))
+    }
+
+    /// Whether the rule's source, protocols and ports match failsafe traffic to a node.
     fn is_hit_by(&self, rule: &FlowRule) -> bool {
         let is_from = |address: IpAddr| rule.source.is_none_or(|source| source.contains(&address));
         let has_clients =
@@ -69,10 +88,8 @@ impl Protected<'_> {
         let mut peers = self.peers.iter().map(|peer| &peer.settings);
         let has_bfd = BFD_PORTS.into_iter().any(|port| is_to(UDP, port));
         self.failsafe.ports.iter().any(|entry| is_to(entry.protocol.into(), entry.port))
-            || self.failsafe.control_endpoints.iter().any(|one| is_reply((one.address, one.port).into()))
-            || peers.any(|peer| {
-                is_reply(peer.address) || (has_bfd && peer.bfd.is_some() && is_from(peer.address.ip()))
-            })
+            || self.endpoints().any(is_reply)
+            || (has_bfd && peers.any(|peer| peer.bfd.is_some() && is_from(peer.address.ip())))
     }
 }
 

@@ -144,7 +144,7 @@ fn a_filter_is_announced_unless_it_could_lock_administrators_out() {
     let site = Site::start("slux", FLOW_SPEC);
     site.peer(json!({"announce": ["VIPs", "FlowSpec"]}));
     let write = |peer: &str, mode: &str, destination: &str| {
-        let matches = json!({"sources": {"cidrs": ["198.18.0.0/15"]}, "destinations": {"cidrs": [VIPS[0], destination]}});
+        let matches = json!({"sources": {"cidrs": ["198.18.0.0/15", "192.0.2.12"]}, "destinations": {"cidrs": [VIPS[0], destination]}});
         let spec = json!({
             "interfaces": {"names": ["eth0"]}, "mode": mode, "upstream": {"peers": [peer]},
             "rules": [{"name": "ban", "action": "Drop", "match": matches}],
@@ -157,10 +157,17 @@ fn a_filter_is_announced_unless_it_could_lock_administrators_out() {
         ("border", "Enforce", VIPS[1], "announced to border", true),
         ("border", "Enforce", "0.0.0.0/0", "spec.rules[0]", true),
         ("border", "Audit", VIPS[1], "Programmed", false),
-        ("border", "Enforce", "192.0.2.0/24", "failsafe traffic", false),
+        ("border", "Enforce", "192.0.2.0/24", "failsafe traffic to 192.0.2.11 ", false),
+        ("border", "Enforce", "192.0.2.1", "failsafe traffic to 192.0.2.1 ", false),
+        ("border", "Enforce", VIPS[1], "announced to border", true),
     ] {
         write(peer, mode, destination);
         site.wait(|| site.readiness_of("ban").contains(state));
         site.wait(|| site.rules().contains("dst 203.0.113.10/32; src 198.18.0.0/15;") == is_announced);
     }
+    let text = std::fs::read_to_string(site.lan.fleet.policies().join("ban.yaml")).unwrap();
+    let unselected =
+        text.replace(r#""mode""#, r#""nodeSelector": {"matchLabels": {"role": "none"}}, "mode""#);
+    site.lan.fleet.write_policy("ban.yaml", &unselected).unwrap();
+    site.wait(|| site.readiness_of("ban").starts_with("NoNodes") && site.rules().is_empty());
 }

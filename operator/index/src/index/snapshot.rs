@@ -102,6 +102,7 @@ impl Index {
     ) -> (Vec<Arc<BgpPeer>>, Vec<UpstreamRequest>) {
         let peers: Vec<BgpPeer> =
             self.state.entries.values().filter_map(IndexEntry::bgp_peer).cloned().collect();
+        let selects_node = |filter: &Filter| nodes.iter().any(|known| filter.nodes.matches(known.labels));
         let nodes = nodes
             .iter()
             .flat_map(|known| &known.node.addresses)
@@ -111,8 +112,10 @@ impl Index {
         let protected = Protected { nodes, failsafe: &self.state.fleet.failsafe, peers: &peers };
         let active =
             filters.iter().filter_map(Versions::aim).filter(|filter| !filter.has_ended(self.sets.now));
-        let requests: Vec<_> =
-            active.filter_map(|filter| protected.request(filter)).chain(self.escalations.clone()).collect();
+        let requests: Vec<_> = active
+            .filter_map(|filter| protected.request(filter).filter(|_| selects_node(filter)))
+            .chain(self.escalations.clone())
+            .collect();
         let complete = |peer| Arc::new(with_announcements(restrict(peer, pools), &requests));
         (peers.into_iter().map(complete).collect(), requests)
     }
