@@ -96,6 +96,8 @@ pub mod reason {
     pub const SESSION_DOWN: &str = "SessionDown";
     /// A route or a FlowSpec rule is meant for a BGP peer, and no node announces it.
     pub const NOT_ANNOUNCED: &str = "NotAnnounced";
+    /// Routers are asked to drop all traffic to a VIP.
+    pub const BLACKHOLED: &str = "Blackholed";
     /// A node rejects: its agent reads no encoding of plans that the operator writes, or none that can say what the filter
     /// asks for.
     pub const UNKNOWN_SCHEMA: &str = "UnknownSchema";

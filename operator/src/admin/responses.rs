@@ -172,6 +172,13 @@ pub fn policy(key: &ObjectKey, input: &StatusInput, state: &NodeCounts) -> Polic
         }
         Detail::BgpPeer(sessions) => PolicyStatus { sessions: sessions.clone(), ..common },
         Detail::Mitigation(record) => {
+            if let Some(escalation) = &record.escalation {
+                return PolicyStatus {
+                    mode: "Upstream".to_owned(),
+                    rules: escalation.route.rules().len().max(1) as u32,
+                    ..common
+                };
+            }
             let mode = if record.phase == MitigationPhase::Enforced { Mode::Enforce } else { Mode::Audit };
             PolicyStatus { mode: mode_name(mode).to_owned(), rules: record.patterns.len() as u32, ..common }
         }

@@ -5,6 +5,7 @@ use std::net::IpAddr;
 
 use sluice_balance::Drains;
 use sluice_crds::BackendHealth;
+use sluice_plan::Discard;
 use sluice_policy::{Balancer, Tunnel};
 use sluice_status::{Announcers, BackendInfo, BalancerInfo, NodeRegistry};
 
@@ -58,6 +59,8 @@ pub fn balancer_info(
     let vips = if fleet_plan.rings.contains_key(uid) { &balancer.addresses[..] } else { &[] };
     let lacks_tunnel = !needs_tunnel && votes.failing_in_use(balancer).is_some();
     let needs_pod = facts.health_port != 0 && (lacks_tunnel || balancer.options.tunnel == Tunnel::None);
+    let mut announcements =
+        fleet_plan.snapshot.bgp_peers.iter().flat_map(|peer| &peer.settings.announcements);
     let announcing = announcers.nodes(vips);
     BalancerInfo {
         stranded: announcing
@@ -78,6 +81,10 @@ pub fn balancer_info(
         lacks_tunnel,
         proxy_failure: proxy_failures.values().next().filter(|_| is_proxy_down).cloned(),
         announcers: announcing,
+        blackholed: announcements.find_map(|one| match one.discard {
+            Discard::Blackhole { address, .. } => vips.contains(&address).then_some(address),
+            Discard::Flows(_) => None,
+        }),
         conflict: announcers.conflict(vips),
         unannounced: vips
             .iter()

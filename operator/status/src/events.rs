@@ -110,6 +110,7 @@ impl<'a> EventBuilder<'a> {
             reason::CHECKS_FAILING,
             reason::NOT_ANNOUNCED,
             reason::SESSION_DOWN,
+            reason::BLACKHOLED,
         ];
         self.object.kind == Kind::XdpNode || of_policies.contains(&ready.reason)
     }

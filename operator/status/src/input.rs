@@ -6,7 +6,7 @@ mod filter;
 
 use std::sync::Arc;
 
-use sluice_crds::PoolUsage;
+use sluice_crds::{MitigationPhase, PoolUsage};
 use sluice_index::MissingAgent;
 use sluice_lint::Warning;
 use sluice_mitigation::Mitigation;
@@ -113,9 +113,10 @@ impl StatusInput {
         if let Detail::Mitigation(mitigation) = &self.detail { Some(mitigation) } else { None }
     }
 
-    /// Whether it is a mitigation that no node should have. Lists of policies leave these out.
+    /// Whether it is a mitigation that no node or router should have. Lists of policies leave these out.
     pub fn is_record_only(&self) -> bool {
-        self.mitigation().is_some_and(|mitigation| !mitigation.is_on_nodes())
+        self.mitigation()
+            .is_some_and(|record| !record.is_on_nodes() && record.phase != MitigationPhase::Announced)
     }
 
     pub fn rollout(&self) -> Option<&RolloutInfo> {

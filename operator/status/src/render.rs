@@ -55,6 +55,9 @@ pub fn object_status(
 pub fn object_conditions(input: &StatusInput, state: &NodeCounts, now: jiff::Timestamp) -> Vec<Condition> {
     let conditions = Conditions::new(&[], input.generation, now);
     match &input.detail {
+        Detail::Mitigation(record) if record.escalation.is_some() => {
+            protection::mitigation_status(input, record, state, &[], now).conditions
+        }
         Detail::Filter(_)
         | Detail::Balancer(_)
         | Detail::Protection(_)

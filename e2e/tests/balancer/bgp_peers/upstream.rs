@@ -135,6 +135,10 @@ fn a_blackhole_needs_approval_and_gives_the_vip_back() {
     site.wait(|| sh(&site.lan.fleet.hub, "ip route show 203.0.113.10").starts_with("blackhole"));
     assert!(site.lan.ask(VIPS[0], 80, 1).is_err());
     site.lan.wait_served(VIPS[1], 80, BACKEND);
+    site.wait(|| {
+        site.readiness_of("web").starts_with("Blackholed")
+            && site.readiness_of(&name).contains("announced to border")
+    });
     site.decide(&name, false);
     site.wait_until_served();
 }

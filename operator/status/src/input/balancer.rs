@@ -35,6 +35,8 @@ pub struct BalancerInfo {
     pub stranded: Option<(IpAddr, String)>,
     /// Describes a VIP that is meant for a BGP peer and that no node announces.
     pub unannounced: Option<String>,
+    /// A VIP that has a blackhole route.
+    pub blackholed: Option<IpAddr>,
 }
 
 #[derive(Clone, Debug)]

@@ -167,6 +167,11 @@ fn readiness(input: &StatusInput, state: &NodeCounts) -> (bool, &'static str, St
     if let Some((why, message)) = input.rollout().and_then(RolloutInfo::abnormal) {
         return (false, why, format!("{programmed}; {message}"));
     }
+    if let Some(vip) = input.balancer().and_then(|balancer| balancer.blackholed) {
+        let message =
+            format!("routers drop all traffic to {vip} because of a flood: see kubectl sluice mitigations");
+        return (false, reason::BLACKHOLED, message);
+    }
     if state.failing.iter().any(|(_, why, _)| why == reason::SESSION_DOWN) {
         return (false, reason::SESSION_DOWN, format!("{programmed}{worst}"));
     }
