@@ -17,6 +17,8 @@ use crate::clock::monotonic_ms;
 
 const TICK: Duration = Duration::from_millis(100);
 const REPORT_INTERVAL: Duration = Duration::from_millis(500);
+/// An escalation waits for a report while its flood fills the uplink.
+const UPLINK_REPORT_INTERVAL: Duration = Duration::from_millis(200);
 /// Analyses that run at one time. A suspect that finds no room is analysed at its next turn.
 const MAX_ANALYSES: usize = 4;
 
@@ -81,7 +83,12 @@ pub async fn run(
                 Err(error) => tracing::error!(%error, "the analysis of a flood failed"),
             },
             _ = tick.tick(), if is_watching => monitor.tick(&mut analyses),
-            _ = report.tick(), if is_watching => drop(events.try_send(MonitorEvent::Report(monitor.report()))),
+            _ = report.tick(), if is_watching => {
+                _ = events.try_send(MonitorEvent::Report(monitor.report()));
+                if monitor.detectors.values().any(|(_, protection)| protection.settings.guards_uplink) {
+                    report.reset_after(UPLINK_REPORT_INTERVAL);
+                }
+            }
             received = flows.recv() => match received {
                 Ok(batch) => monitor.receive(&batch),
                 Err(RecvError::Lagged(batches)) => counters.batches_skipped.add(batches),
