@@ -135,6 +135,12 @@ fn the_router_gets_the_vips_that_the_nodes_can_serve() {
     };
     choose("another");
     site.wait(|| site.routes() == [&[], &ALL[..]]);
+    site.wait(|| site.readiness_of("web").contains("check spec.bgp.peers"));
+    sh(
+        site.lan.node(1),
+        "ip link add dmz up type veth peer name other; ip link set other up; ip addr add 203.0.113.1/24 dev dmz",
+    );
+    site.wait(|| site.readiness_of("web").contains("subnet of dmz on node edge-1"));
     choose("border");
     site.peer(json!({"cidrs": ["203.0.113.0/24"]}));
     site.wait(|| site.routes() == [&ALL[..], &[]]);

@@ -57,6 +57,8 @@ pub struct Announcements {
     pub backends: BTreeSet<Binding>,
     /// The switches do not limit ARP, so probes and broadcasts may go out in bursts.
     pub allows_bursts: bool,
+    /// For the status: the VIPs that lie only on links where their load balancer does not run, each with such an interface.
+    pub unselected: BTreeMap<IpAddr, String>,
 }
 
 /// The result of the elections on this node.

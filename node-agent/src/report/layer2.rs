@@ -15,17 +15,29 @@ pub async fn announce(
     telemetry: watch::Sender<Telemetry>,
 ) {
     let (sender, mut outcomes) = watch::channel(Outcome::default());
+    let mut latest = wanted.clone();
     let publish = async {
-        while outcomes.changed().await.is_ok() {
+        loop {
+            let changed = tokio::select! {
+                changed = outcomes.changed() => changed,
+                Ok(()) = latest.changed() => Ok(()),
+            };
+            if changed.is_err() {
+                return;
+            }
             let outcome = outcomes.borrow_and_update().clone();
-            telemetry.send_modify(|telemetry| telemetry.layer2 = Some(report(&outcome)));
-            announced.send_replace(outcome.announced);
+            let report = Some(report(&outcome, &latest.borrow_and_update()));
+            telemetry.send_if_modified(|telemetry| {
+                std::mem::replace(&mut telemetry.layer2, report) != telemetry.layer2
+            });
+            announced
+                .send_if_modified(|announced| std::mem::replace(announced, outcome.announced) != *announced);
         }
     };
     tokio::join!(sluice_announce::run(wanted, sender), publish);
 }
 
-fn report(outcome: &Outcome) -> v1::Layer2Report {
+fn report(outcome: &Outcome, wanted: &Announcements) -> v1::Layer2Report {
     let conflict = |(vip, conflict): (&IpAddr, &Conflict)| v1::AddressConflict {
         address: vip.to_string(),
         mac: match conflict {
@@ -35,6 +47,7 @@ fn report(outcome: &Outcome) -> v1::Layer2Report {
     };
     v1::Layer2Report {
         announced: outcome.announced.iter().map(IpAddr::to_string).collect(),
+        unselected: wanted.unselected.iter().map(|(vip, name)| (vip.to_string(), name.clone())).collect(),
         conflicts: outcome.conflicts.iter().map(conflict).collect(),
     }
 }

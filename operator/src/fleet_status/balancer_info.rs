@@ -86,10 +86,7 @@ pub fn balancer_info(
             Discard::Flows(_) => None,
         }),
         conflict: announcers.conflict(vips),
-        unannounced: vips
-            .iter()
-            .filter(|vip| announcers.nodes(&[**vip]).is_empty())
-            .find_map(|vip| announcers.bgp.unannounced(*vip, &fleet_plan.snapshot.bgp_peers)),
+        unannounced: vips.iter().find_map(|vip| announcers.unannounced(*vip, &fleet_plan.snapshot)),
     }
 }
 

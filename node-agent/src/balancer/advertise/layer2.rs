@@ -34,7 +34,14 @@ pub fn announcements(
             let mut on_link: Vec<_> = subnets.iter().filter(|(_, subnet)| subnet.contains(&vip)).collect();
             // Heartbeats also tell the peers that a restarted agent no longer serves a VIP.
             links.extend(on_link.iter().map(|(index, _)| index));
+            let nic = on_link
+                .iter()
+                .filter_map(|(index, _)| facts.nic(*index))
+                .find(|nic| nic.up && !nic.without_ethernet);
             on_link.retain(|(index, _)| covered.contains(index));
+            if on_link.is_empty() && !covered.is_empty() {
+                wanted.unselected.extend(nic.map(|nic| (vip, nic.name.clone())));
+            }
             if on_link.iter().any(|(_, subnet)| is_reserved(subnet, vip)) {
                 wanted.reserved.insert(vip);
             } else if served.contains(&vip) && !on_link.is_empty() {

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
+use sluice_index::Snapshot;
 use sluice_proto::v1::Layer2Report;
 
 use crate::nodes::bgp::BgpSessions;
@@ -10,6 +11,8 @@ use crate::nodes::registry::NodeRegistry;
 
 /// The length of a formatted MAC address.
 const MAC_LENGTH: usize = 17;
+/// The longest name of an interface.
+const NAME_LENGTH: usize = 15;
 
 /// One node's last report.
 #[derive(Debug, Default)]
@@ -17,6 +20,8 @@ pub struct Layer2State {
     announced: Vec<IpAddr>,
     /// Each VIP that is not free, with the MAC address of its user. That is empty for a network or broadcast address.
     conflicts: Vec<(IpAddr, String)>,
+    /// Each VIP that lies in the subnet of an interface that its load balancer does not select.
+    unselected: Vec<(IpAddr, String)>,
 }
 
 impl From<&Layer2Report> for Layer2State {
@@ -24,7 +29,12 @@ impl From<&Layer2Report> for Layer2State {
         let conflicts = report.conflicts.iter().filter_map(|conflict| {
             Some((conflict.address.parse().ok()?, conflict.mac.chars().take(MAC_LENGTH).collect()))
         });
+        let unselected = report
+            .unselected
+            .iter()
+            .filter_map(|(vip, name)| Some((vip.parse().ok()?, name.chars().take(NAME_LENGTH).collect())));
         Layer2State {
+            unselected: unselected.collect(),
             announced: report.announced.iter().filter_map(|vip| vip.parse().ok()).collect(),
             conflicts: conflicts.collect(),
         }
@@ -38,6 +48,8 @@ pub struct Announcers<'a> {
     nodes: BTreeMap<IpAddr, &'a str>,
     /// The reporting node and the MAC address.
     conflicts: BTreeMap<IpAddr, (&'a str, &'a str)>,
+    /// The reporting node and its interface.
+    unselected: BTreeMap<IpAddr, (&'a str, &'a str)>,
 }
 
 impl<'a> Announcers<'a> {
@@ -50,6 +62,9 @@ impl<'a> Announcers<'a> {
                 for vip in &node.layer2.announced {
                     all.nodes.entry(*vip).or_insert(name);
                 }
+                for (vip, interface) in &node.layer2.unselected {
+                    all.unselected.entry(*vip).or_insert((name, interface));
+                }
                 for (vip, mac) in &node.layer2.conflicts {
                     all.conflicts.entry(*vip).or_insert((name, mac));
                 }
@@ -61,6 +76,30 @@ impl<'a> Announcers<'a> {
     /// Returns those of `vips` that a node announces, each with that node.
     pub fn nodes(&self, vips: &[IpAddr]) -> Vec<(IpAddr, String)> {
         vips.iter().filter_map(|vip| Some((*vip, (*self.nodes.get(vip)?).to_owned()))).collect()
+    }
+
+    /// Returns the reason why no node attracts a VIP's traffic. A VIP that is meant for neither a LAN nor a peer may have static routes.
+    pub fn unannounced(&self, vip: IpAddr, snapshot: &Snapshot) -> Option<String> {
+        if self.nodes.contains_key(&vip) {
+            return None;
+        }
+        if snapshot.bgp_peers.iter().any(|peer| peer.settings.covers(vip)) {
+            return self.bgp.unannounced(vip, &snapshot.bgp_peers);
+        }
+        if let Some((node, interface)) = self.unselected.get(&vip) {
+            return Some(format!(
+                "no node announces {vip}, which is in the subnet of {interface} on node {node}: add that to spec.interfaces of the \
+                 Service's XdpAddressPool, or of your XdpLoadBalancer"
+            ));
+        }
+        let pool = snapshot
+            .pools
+            .iter()
+            .find(|pool| pool.holds(vip) && pool.peers.as_ref().is_some_and(|names| !names.is_empty()))?;
+        Some(format!(
+            "no XdpBgpPeer takes {vip}: check spec.bgp.peers of XdpAddressPool {}",
+            pool.object.name
+        ))
     }
 
     /// Describes the first conflict among `vips`.
@@ -91,7 +130,7 @@ mod tests {
         let vip = IpAddr::from([192, 0, 2, 200]);
         let mut registry = NodeRegistry::default();
         for name in ["a", "b"] {
-            let layer2 = Some(Layer2Report { announced: vec![vip.to_string()], conflicts: vec![] });
+            let layer2 = Some(Layer2Report { announced: vec![vip.to_string()], ..Layer2Report::default() });
             registry.connected(name, &Hello::default(), 0);
             registry.report(name, &Report { layer2, ..Report::default() }, 0);
             registry.report(name, &Report::default(), 0);
