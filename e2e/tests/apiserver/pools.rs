@@ -51,4 +51,9 @@ fn pools_change_without_a_restart_and_services_keep_their_addresses() {
 
     pool(&server, "twin", json!({"addresses": ["198.18.2.128/25"]}));
     assert!(server.wait_for_condition("xpool/twin", "Conflict").contains("XdpAddressPool preferred"));
+
+    server.kubectl(&["label", "namespace", "default", "team=typo", "--overwrite"]);
+    assert_eq!(serve(&server, "excluded"), "198.18.2.3");
+    operator.counts("sluice_source_problems 2");
+    expect(&server, "by-namespace", Some("198.18.1.1"), "NoNodes");
 }

@@ -20,8 +20,8 @@ impl IndexState {
         pools
     }
 
-    /// An address that has left every pool stays granted while a load balancer uses it. Deleting, renaming or shrinking an
-    /// XdpAddressPool therefore interrupts no Service.
+    /// An address stays granted while a load balancer uses it. Deleting, renaming, shrinking or restricting an XdpAddressPool
+    /// therefore interrupts no Service.
     pub(crate) fn update_pools(&mut self, desired: &Desired) {
         let previous = std::mem::take(&mut self.pools);
         for pool in self.entries.values().filter_map(IndexEntry::address_pool) {
@@ -35,14 +35,26 @@ impl IndexState {
         }
         let current = self.address_pools();
         let balancers = self.entries.values().filter_map(|entry| entry.active_balancer.as_ref());
-        let used = balancers.flat_map(|balancer| balancer.addresses.iter().copied());
-        let orphans: BTreeSet<IpAddr> =
-            used.filter(|vip| !current.iter().any(|pool| pool.holds(*vip))).collect();
+        let used = balancers.flat_map(|one| one.addresses.iter().map(|vip| (*vip, &one.object.namespace)));
+        let grants = |pool: &AddressPool, (vip, namespace): &(IpAddr, &String)| {
+            pool.holds(*vip) && pool.is_granted_to(namespace)
+        };
+        let orphans: BTreeSet<_> =
+            used.filter(|claim| !current.iter().any(|pool| grants(pool, claim))).collect();
         for pool in previous {
-            let own = orphans.iter().filter(|vip| pool.holds(**vip));
-            let ranges: Vec<AddressRange> = own.map(|vip| IpNet::from(*vip).into()).collect();
+            let own = orphans.iter().filter(|claim| grants(&pool, claim));
+            let (ranges, namespaces): (Vec<AddressRange>, _) = own
+                .map(|(vip, namespace)| (AddressRange::from(IpNet::from(*vip)), (*namespace).clone()))
+                .unzip();
             if !ranges.is_empty() {
-                self.pools.push(AddressPool { ranges, auto_assign: false, is_retired: true, ..pool });
+                self.pools.push(AddressPool {
+                    ranges,
+                    namespaces,
+                    selected_namespaces: None,
+                    auto_assign: false,
+                    is_retired: true,
+                    ..pool
+                });
             }
         }
     }

@@ -26,7 +26,7 @@ pub struct AddressPool {
     pub interfaces: Option<Interfaces>,
     /// The names of the BGP peers that get its addresses. `None` for all.
     pub peers: Option<Vec<String>>,
-    /// The addresses were removed from the object, and stay only while they are in use.
+    /// The object no longer grants these addresses. They stay only while they are in use.
     pub is_retired: bool,
 }
 

@@ -34,7 +34,7 @@ fn usage(pool: &AddressPool, is_ipv4: bool, snapshot: &Snapshot) -> Option<PoolU
 }
 
 fn problem(pool: &AddressPool, snapshot: &Snapshot) -> Option<(&'static str, String)> {
-    for other in snapshot.pools.iter().filter(|other| other.object != pool.object) {
+    for other in snapshot.pools.iter().filter(|other| other.object != pool.object && !other.is_retired) {
         if let Some(index) =
             pool.ranges.iter().position(|own| other.ranges.iter().any(|range| range.overlaps(own)))
         {
@@ -57,13 +57,13 @@ fn problem(pool: &AddressPool, snapshot: &Snapshot) -> Option<(&'static str, Str
     pool.selected_namespaces.is_none().then(|| (reason::PENDING, message.to_owned()))
 }
 
-/// Names the addresses that were removed from their pool and are still in use.
+/// Names the addresses that their pool no longer grants and that are still in use.
 pub fn retired(snapshot: &Snapshot) -> impl Iterator<Item = Problem> {
     snapshot.pools.iter().filter(|pool| pool.is_retired).filter_map(|pool| {
         let (first, others) = pool.ranges.split_first()?;
         let others = if others.is_empty() { String::new() } else { format!(" and {} more", others.len()) };
         Some(Problem {
-            place: format!("the removal of {}{others} from XdpAddressPool {}", first.first, pool.object.name),
+            place: format!("the revocation of {}{others} by XdpAddressPool {}", first.first, pool.object.name),
             message: "waits while load balancers use them: delete those, or move their Services with the annotation sluice.dev/pool".to_owned(),
         })
     })
