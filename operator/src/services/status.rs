@@ -134,6 +134,13 @@ fn served(
         let texts: Vec<String> = addresses.iter().map(ToString::to_string).collect();
         events.push(event(EventType::Normal, "AddressAssigned", format!("assigned {}", texts.join(", "))));
     }
+    for lost in ingress_addresses(service).iter().filter(|old| !addresses.contains(old)) {
+        events.push(event(
+            EventType::Warning,
+            "AddressRemoved",
+            format!("the Service no longer has {lost}: update its DNS records and clients"),
+        ));
+    }
     if !is_known && ready.is_err() && why != reason::PENDING {
         events.push(event(EventType::Warning, why, message.to_owned()));
     }

@@ -47,6 +47,7 @@ fn only_a_valid_request_moves_a_service() {
         world.apply("shop", json!({"annotations": {"sluice.dev/pool": pool}}));
         world.expect("shop", expected);
     }
+    assert_eq!(world.events.iter().filter(|reason| *reason == "AddressRemoved").count(), 1);
     assert_eq!(world.balancers[0].spec.interfaces.names[0].as_str(), "eth1");
 }
 
