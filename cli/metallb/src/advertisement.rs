@@ -39,6 +39,8 @@ pub fn read_all<'a>(input: &'a Input, pools: &[Pool<'a>]) -> Result<Vec<Advertis
     let (aliases, mut all) = (aliases(input)?, Vec::new());
     for object in input.of_kind("L2Advertisement") {
         let spec = object.spec()?;
+        spec.get("preferredNodeSelectors")?
+            .unsupported("Sluice prefers no node", "narrow the pool's nodeSelector if necessary");
         let interfaces = spec.get("interfaces")?.list(interface)?;
         all.push(Advertisement { interfaces, ..common(&spec, input, pools)? });
     }
@@ -50,6 +52,10 @@ pub fn read_all<'a>(input: &'a Input, pools: &[Pool<'a>]) -> Result<Vec<Advertis
                 field.note("Sluice announces only host routes", "let the router accept and aggregate them");
             }
         }
+        spec.get("asPathPrepend")?.unsupported(
+            "Sluice does not prepend its AS number",
+            "set a community, and let the router do that",
+        );
         let wanted = format!("{COMMUNITY}, or add the Community that defines this name");
         let resolve = |text| aliases.get(text).cloned().or_else(|| community(text));
         all.push(Advertisement {

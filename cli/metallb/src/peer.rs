@@ -51,7 +51,7 @@ fn read<'a>(object: &'a Object, profiles: &Profiles) -> Result<Option<Peer<'a>>>
         found.get(key)?.unsupported(difference, action);
     }
     let flag = |key| Ok(found.get(key)?.flag()? == Some(true));
-    let local_asn = asn(&found.get("myASN")?)?;
+    let local_asn = found.get("localASN")?.optional(asn)?.unwrap_or(asn(&found.get("myASN")?)?);
     let (address, asn) = (router_address(&found)?, router_asn(&found, local_asn)?);
     let selectors = found.get("nodeSelectors")?;
     let nodes = Selector::any_of(&selectors.list(Selector::read)?, &selectors);

@@ -42,7 +42,9 @@ pub fn check_all(input: &Input, pools: &[Pool]) -> Result<()> {
 fn check_sharing(shared: &str, users: &[(Field, usize)]) {
     let namespaces = users.iter().map(|(field, _)| field.object.namespace.as_deref().unwrap_or("default"));
     let difference = if BTreeSet::from_iter(namespaces).len() > 1 {
-        format!("several namespaces share {shared}, and Sluice shares an address only within one")
+        format!(
+            "several namespaces share {shared}, and Sluice shares an address only within one, so the newer Services would lose it"
+        )
     } else if users.len() > 1 && users.iter().map(|(_, ports)| ports).sum::<usize>() > MAX_PORTS {
         format!("the Services that share {shared} have more than Sluice's {MAX_PORTS} ports in total")
     } else {
