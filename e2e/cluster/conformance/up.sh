@@ -4,6 +4,7 @@
 #
 # The client is the namespace CLUSTER.client. The control plane's namespace routes between it and the nodes' LAN, because
 # one test takes every source in the nodes' /16 for a masqueraded one. No namespace has a route out of the cluster.
+# The printed kubeconfig names the API server's own address, so use it only inside the cluster's namespaces.
 set -euo pipefail
 # shellcheck source=/dev/null
 . "$(dirname "$(readlink -f "$0")")/../lib.sh"
