@@ -50,7 +50,7 @@ impl Appends {
             *beat_at = Instant::now() + BEAT;
             beat(&mut self.heartbeat, heartbeat, &send).await
         };
-        tokio::select! {
+        let answer = tokio::select! {
             biased;
             answer = answer => {
                 let last = *last;
@@ -60,7 +60,12 @@ impl Appends {
             // openraft cannot represent a partial success without a log id. A follower with an empty log is not a voter, so skip
             // its heartbeat.
             answer = beside, if before.is_some() => up_to(before, answer),
+        };
+        // The transfer meets the same conflict. Its answer would be outdated once a snapshot has filled the follower's log.
+        if matches!(answer, Ok(AppendEntriesResponse::Conflict)) {
+            *self = Appends::default();
         }
+        answer
     }
 }
 
@@ -152,5 +157,15 @@ mod tests {
                 Ok(PartialSuccess(Some(at(before))))
             );
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_conflict_is_not_repeated_after_the_follower_has_caught_up() {
+        let mut appends = Appends::default();
+        let without_log =
+            |request| async move { slowly(request).await.map(|_| AppendEntriesResponse::Conflict) };
+        assert_eq!(appends.append(request(4, 6), without_log).await, Ok(AppendEntriesResponse::Conflict));
+        sleep(TRANSFER).await;
+        assert_eq!(appends.append(request(4, 6), slowly).await, Ok(PartialSuccess(Some(at(4)))));
     }
 }

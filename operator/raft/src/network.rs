@@ -151,6 +151,8 @@ impl RaftNetwork<TypeConfig> for Client {
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         option: RPCOption,
     ) -> Result<SnapshotResponse<u64>, StreamingError<TypeConfig, Fatal<u64>>> {
+        // The snapshot outdates the answers to earlier appends.
+        self.appends = Appends::default();
         let Snapshot { meta, snapshot: state } = snapshot;
         let state: Bytes = *state;
         tokio::select! {
