@@ -80,7 +80,11 @@ pub fn policy_file(bytes: &[u8]) -> bool {
 
     let (file, bytes) = (std::path::Path::new("a.yaml"), sluice_sets::to_utf8(bytes));
     let text = String::from_utf8_lossy(&bytes);
-    parse_documents(file, &text).is_ok() | parse_fleet(file, &text).is_ok()
+    let documents = parse_documents(file, &text);
+    for found in documents.iter().flatten() {
+        sluice_index::IndexEntry::admit(None, 0, &found.key, &found.object);
+    }
+    documents.is_ok() | parse_fleet(file, &text).is_ok()
 }
 
 pub fn metallb(bytes: &[u8]) -> bool {

@@ -135,6 +135,7 @@ fn files() -> [Target; 3] {
         "kind: List\napiVersion: v1\nitems:\n- apiVersion: sluice.dev/v1alpha1\n  kind: XdpFilter\n  metadata: {name: a}\n  \
          spec:\n    interfaces: {names: &n [eth0], patterns: *n}\n    rules:\n    - {name: r, action: Drop, match: {ttl: [1]}}\n\
          --- # next\napiVersion: v1\nkind: Namespace\n",
+        include_str!("../../../crds/tests/good/address-pool-full.yaml"),
         "failsafe:\n  ports: [{port: 22, protocol: tcp, sources: [192.0.2.7]}]\n",
     ];
     [
