@@ -118,13 +118,15 @@ fn examples_still_drop_their_targets() {
 
 #[test]
 fn no_example_fetches_a_feed_or_claims_a_real_address() {
-    let documentation: ipnet::IpNet = "203.0.113.0/24".parse().unwrap();
+    let prefix = |text: &str| sluice_admit::parse_prefix(text).unwrap();
+    let documentation = ["203.0.113.0/24", "198.51.100.0/24", "2001:db8::/32"].map(prefix);
     for example in examples() {
         let spec = &object(&example)["spec"];
         assert!(spec["feeds"].is_null(), "{}", example.display());
         for address in spec["addresses"].as_array().into_iter().flatten() {
-            let address: std::net::IpAddr = address.as_str().unwrap().parse().unwrap();
-            assert!(documentation.contains(&address), "{}", example.display());
+            let ends = address.as_str().unwrap().split('-').map(prefix);
+            let has_all = |net: &ipnet::IpNet| ends.clone().all(|end| net.contains(&end));
+            assert!(documentation.iter().any(has_all), "{}", example.display());
         }
     }
 }
