@@ -1,9 +1,10 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use sluice_balance::{Drain, Drains, Rings, Vip};
 use sluice_plan::{Failsafe, NodeSampling};
 use sluice_policy::{Balancer, BgpPeer, Filter};
+
+use crate::balance::{Drain, Drains, Rings, Vip};
 
 /// Everything that the nodes of one class have to enforce, in any order.
 #[derive(Clone, Debug, Default)]
@@ -24,9 +25,9 @@ pub struct BalancerInput<'a> {
     pub balancer: &'a Balancer,
     /// The nodes balance for it; otherwise they only have backends of it.
     pub balances: bool,
-    /// The agreed ring of each virtual address ([`sluice_balance::repair_all`]).
+    /// The agreed ring of each virtual address ([`crate::balance::repair_all`]).
     pub rings: &'a Rings,
-    /// The draining slots of those rings ([`sluice_balance::advance`]).
+    /// The draining slots of those rings ([`crate::balance::advance`]).
     pub drains: &'a Drains,
     /// Backends that are known not to answer.
     pub unhealthy: BTreeSet<IpAddr>,

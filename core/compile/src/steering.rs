@@ -26,7 +26,7 @@ pub fn steering(flat: &mut Flat, filters: &[&Filter]) -> Result<Steering, Compil
         }
         if filter.attach == AttachMode::Offload {
             let flower =
-                sluice_offload::compile(filter).map_err(|unsupported| CompileError::NotOffloadable {
+                crate::offload::compile(filter).map_err(|unsupported| CompileError::NotOffloadable {
                     object: Box::new(filter.object.clone()),
                     problem: unsupported
                         .iter()

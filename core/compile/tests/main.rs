@@ -3,3 +3,5 @@
 mod balancers;
 mod classify;
 mod cost;
+mod drains;
+mod repair;

@@ -192,7 +192,8 @@ fn without_backend(outcome: &Outcome, frame: &[u8]) -> Option<Key> {
     let vip = Packet::parse(frame).ip?.destination;
     let (name, counted) = match outcome.at_vip? {
         AtVip::Flow { port, .. } => (
-            sluice_balance::Vip { address: vip, port: port.port, protocol: port.protocol }.to_string(),
+            sluice_compile::balance::Vip { address: vip, port: port.port, protocol: port.protocol }
+                .to_string(),
             Counted::Drop,
         ),
         AtVip::Ping => (vip.to_string(), Counted::Pass),

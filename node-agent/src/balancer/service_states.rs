@@ -5,8 +5,8 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use sluice_balance::Flow;
 use sluice_client::Telemetry;
+use sluice_compile::balance::Flow;
 use sluice_datapath::TrackedConnection;
 use sluice_plan::{BalancerPart, NodePlan, SlotSet};
 use sluice_proto::v1::{ServiceState, ServiceStates};

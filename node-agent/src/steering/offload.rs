@@ -55,7 +55,7 @@ impl Offloads {
                 own.iter().map(|(filter, rules)| (uid(*filter).clone(), rules.clone())).collect();
             let driver = ntuple::driver_name(&interface.name).unwrap_or_default();
             let check = |rules: &[FlowerFilter]| {
-                sluice_offload::check_driver(&driver, &with_failsafe(node, rules.to_vec()))
+                sluice_compile::offload::check_driver(&driver, &with_failsafe(node, rules.to_vec()))
             };
             let set = |drops: Drops| async move {
                 let filters = with_failsafe(node, drops.into_values().flatten().collect());
@@ -125,8 +125,8 @@ impl Nic {
 /// Returns the pass filters that the drop rules need, and then the drop rules.
 fn with_failsafe(node: &Node<'_>, drops: Vec<FlowerFilter>) -> Vec<FlowerFilter> {
     let addresses: Vec<IpAddr> = node.addresses.iter().copied().collect();
-    let passes = sluice_offload::failsafe(&node.plan.failsafe, &addresses, node.operators);
-    [sluice_offload::needed(passes, &drops), drops].concat()
+    let passes = sluice_compile::offload::failsafe(&node.plan.failsafe, &addresses, node.operators);
+    [sluice_compile::offload::needed(passes, &drops), drops].concat()
 }
 
 async fn count(

@@ -159,7 +159,7 @@ pub(crate) fn check_placement(filter: &Filter, validator: &mut Validator) {
         "steering applies only to incoming packets: remove it, or use another hook",
     );
     if filter.attach == AttachMode::Offload {
-        for unsupported in sluice_offload::compile(filter).err().into_iter().flatten() {
+        for unsupported in sluice_compile::offload::compile(filter).err().into_iter().flatten() {
             validator.reject(unsupported.path, unsupported.message);
         }
     }

@@ -8,7 +8,7 @@ pub(super) mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use sluice_balance::Rings;
+use sluice_compile::balance::Rings;
 use sluice_index::{Class, Snapshot};
 use sluice_plan::{NodePlan, Schema};
 use sluice_policy::Balancer;

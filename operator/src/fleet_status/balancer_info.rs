@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use sluice_balance::Drains;
+use sluice_compile::balance::Drains;
 use sluice_crds::BackendHealth;
 use sluice_plan::Discard;
 use sluice_policy::{Balancer, Tunnel};

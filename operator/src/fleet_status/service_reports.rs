@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use sluice_balance::IdleSlots;
+use sluice_compile::balance::IdleSlots;
 use sluice_index::Snapshot;
 use sluice_plan::SlotSet;
 use sluice_policy::Balancer;

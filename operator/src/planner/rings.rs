@@ -5,7 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
-use sluice_balance::{Drains, IdleSlots, Rings, advance, drain_standbys, draining_backends, next_deadline};
+use sluice_compile::balance::{
+    Drains, IdleSlots, Rings, advance, drain_standbys, draining_backends, next_deadline,
+};
 use sluice_index::Snapshot;
 use sluice_policy::Balancer;
 use sluice_raft::{Blob, State};
@@ -91,7 +93,7 @@ pub(super) fn rings_of(committed: &State) -> AllRings {
 pub fn held_backends(committed: &State) -> BTreeMap<String, BTreeSet<IpAddr>> {
     let drains = committed.blob::<AllDrains>().unwrap_or_default();
     let held = |(uid, rings): (String, Rings)| {
-        let held = sluice_balance::held_backends(&rings, drains.get(&uid));
+        let held = sluice_compile::balance::held_backends(&rings, drains.get(&uid));
         (uid, held)
     };
     rings_of(committed).into_iter().map(held).collect()

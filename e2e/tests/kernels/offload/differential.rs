@@ -44,12 +44,12 @@ const POLICIES: &str = "\
 fn flower_filters_agree_with_the_interpreter() {
     Bench::run(|mut bench| {
         let Node { mut world, plan } = Node::new(Vec::new(), Vec::new()).unwrap();
-        let passes = sluice_offload::failsafe(&plan.failsafe, &world.node_addresses, &[]);
+        let passes = sluice_compile::offload::failsafe(&plan.failsafe, &world.node_addresses, &[]);
         let (frames, mut mismatches, mut total) = (frames(), Vec::new(), 0);
         for policy in POLICIES.lines() {
             world.filters = vec![drop_rules(policy)];
-            let drops = sluice_offload::compile(&world.filters[0]).unwrap();
-            let filters = [sluice_offload::needed(passes.clone(), &drops), drops].concat();
+            let drops = sluice_compile::offload::compile(&world.filters[0]).unwrap();
+            let filters = [sluice_compile::offload::needed(passes.clone(), &drops), drops].concat();
             bench.set(&filters, Placement::Software).unwrap();
 
             let verdict = |named: &Named| evaluate(&world, build::HERE, &named.frame).verdict;

@@ -13,7 +13,7 @@ use super::bench::{Bench, drop_rules, tc};
 
 fn to_ports(ports: &[u16]) -> Vec<FlowerFilter> {
     let rule = |port| format!("- {{protocols: [UDP], destinationPorts: ['{port}']}}\n");
-    sluice_offload::compile(&drop_rules(&ports.iter().map(rule).collect::<String>())).unwrap()
+    sluice_compile::offload::compile(&drop_rules(&ports.iter().map(rule).collect::<String>())).unwrap()
 }
 
 fn shown() -> String {

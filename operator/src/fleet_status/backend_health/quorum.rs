@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use sluice_balance::Rings;
+use sluice_compile::balance::Rings;
 use sluice_policy::{Backend, Balancer};
 
 /// By backend, what the nodes that check it say.
@@ -74,7 +74,7 @@ pub fn holds_no_slot(backend: IpAddr, rings: &Rings) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use sluice_balance::repair_all;
+    use sluice_compile::balance::repair_all;
 
     use super::super::tests::balancer;
     use super::*;

@@ -14,10 +14,10 @@ use std::time::Duration;
 use sluice_plan::standby;
 use sluice_policy::{Balancer, Tunnel};
 
-use crate::drains::{Drain, IdleSlots, MAX_PREVIOUS, Previous};
-use crate::rebalance::Weighted;
-use crate::ring::Ring;
-use crate::rings::Vip;
+use crate::balance::drains::{Drain, IdleSlots, MAX_PREVIOUS, Previous};
+use crate::balance::rebalance::Weighted;
+use crate::balance::ring::Ring;
+use crate::balance::rings::Vip;
 
 /// The rules for one VIP at one moment.
 pub(crate) struct DrainRules<'a> {

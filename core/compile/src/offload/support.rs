@@ -4,9 +4,9 @@ use sluice_policy::{
     Action, Filter, FragmentKind, LaterFragments, Malformed, Match, Mode, NO_VLAN, Patterns, PrefixSet, Rule,
 };
 
-use crate::Unsupported;
-use crate::product::TAG_TYPES;
-use crate::rule::{PORT_PROTOCOLS, has_ports, is_ip_only};
+use crate::offload::Unsupported;
+use crate::offload::product::TAG_TYPES;
+use crate::offload::rule::{PORT_PROTOCOLS, has_ports, is_ip_only};
 
 const MOVE: &str = "move the rule to a filter that is not offloaded";
 /// DCCP and UDP-Lite have ports that flower does not read.

@@ -8,7 +8,7 @@ use sluice_plan::flower::{FlowerFilter, Fragment, Masked, Tag};
 /// The EtherType that replaces the length in long IEEE 802.3 frames.
 const LONG_802_3: u16 = 0x8870;
 
-/// Returns the filters of [`failsafe`](crate::failsafe()) that have to run in front of these drop filters.
+/// Returns the filters of [`failsafe`](crate::offload::failsafe()) that have to run in front of these drop filters.
 pub fn needed(mut passes: Vec<FlowerFilter>, drops: &[FlowerFilter]) -> Vec<FlowerFilter> {
     passes.retain(|pass| drops.iter().any(|drop| overlaps(pass, drop)));
     passes

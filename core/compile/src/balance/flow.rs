@@ -1,6 +1,6 @@
 use std::net::IpAddr;
 
-use crate::ring::Ring;
+use crate::balance::ring::Ring;
 
 /// What tells one connection from another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -9,7 +9,7 @@ use ipnet::IpNet;
 use sluice_plan::flower::{FlowerFilter, Fragment, Masked, Tag};
 use sluice_plan::{Exception, Failsafe};
 
-use crate::product::{ICMPV6, IPV4, IPV6, TAG_TYPES, TCP, UDP, byte, ether_type_of, port};
+use crate::offload::product::{ICMPV6, IPV4, IPV6, TAG_TYPES, TCP, UDP, byte, ether_type_of, port};
 
 /// A node with more addresses in one family is protected at every destination, which bounds the number of filters.
 const MAX_NODE_ADDRESSES: usize = 8;
@@ -48,7 +48,7 @@ const fn v6([first, seventh, last]: [u16; 3], length: u8) -> IpNet {
 
 /// Returns the pass filters for a node with these addresses, whose agent connects to the `operator` endpoints.
 ///
-/// Pass the result through [`needed`](crate::needed): a NIC has few table entries, and refuses keys that it lacks.
+/// Pass the result through [`needed`](crate::offload::needed): a NIC has few table entries, and refuses keys that it lacks.
 pub fn failsafe(config: &Failsafe, node_addresses: &[IpAddr], operator: &[SocketAddr]) -> Vec<FlowerFilter> {
     let node = to_node(node_addresses);
     let configured = config.control_endpoints.iter().map(|endpoint| (endpoint.address, endpoint.port).into());

@@ -5,7 +5,7 @@ use std::net::{IpAddr, Ipv4Addr};
 
 use proptest::collection::{btree_map, vec};
 use proptest::prelude::*;
-use sluice_balance::{Ring, Weighted, repair};
+use sluice_compile::balance::{Ring, Weighted, repair};
 
 type Fleet = BTreeMap<IpAddr, u16>;
 

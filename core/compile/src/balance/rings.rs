@@ -7,11 +7,11 @@ use std::net::IpAddr;
 use serde::{Deserialize, Serialize};
 use sluice_policy::Balancer;
 
-use crate::drain_rules::DrainRules;
-use crate::drains::{Drains, IdleSlots, draining_backends};
-use crate::hash;
-use crate::rebalance::{Weighted, repair, repair_draining};
-use crate::ring::Ring;
+use crate::balance::drain_rules::DrainRules;
+use crate::balance::drains::{Drains, IdleSlots, draining_backends};
+use crate::balance::hash;
+use crate::balance::rebalance::{Weighted, repair, repair_draining};
+use crate::balance::ring::Ring;
 
 /// A virtual address with the port and protocol that are balanced on it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]

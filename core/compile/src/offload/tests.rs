@@ -9,7 +9,7 @@ use sluice_policy::{
 };
 
 use super::*;
-use crate::product::{IPV4, IPV6, TCP, UDP, port};
+use crate::offload::product::{IPV4, IPV6, TCP, UDP, port};
 
 fn filter(matches: impl IntoIterator<Item = Match>) -> Filter {
     let (action, mode, later_fragments) = (Action::Drop, Mode::Enforce, LaterFragments::NoMatch);

@@ -4,8 +4,8 @@ use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use sluice_plan::flower::{FlowerFilter, Fragment, Masked, Tag, Verdict};
 use sluice_policy::{IcmpFamily, MacMatch, Match, NO_VLAN, PortRange, PrefixSet};
 
-use crate::masks;
-use crate::product::{ICMP, ICMPV6, IPV4, IPV6, Product, TCP, UDP, byte, ether_type_of};
+use crate::offload::masks;
+use crate::offload::product::{ICMP, ICMPV6, IPV4, IPV6, Product, TCP, UDP, byte, ether_type_of};
 
 /// The protocols whose ports flower reads: TCP, UDP and SCTP.
 pub(crate) const PORT_PROTOCOLS: [u8; 3] = [TCP, UDP, 132];

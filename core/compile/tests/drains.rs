@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use proptest::collection::vec;
 use proptest::prelude::*;
-use sluice_balance::{Drains, Flow, Previous, Ring, Rings, advance, next_deadline, repair_all};
+use sluice_compile::balance::{Drains, Flow, Previous, Ring, Rings, advance, next_deadline, repair_all};
 use sluice_policy::{
     Backend, Balancer, BalancerOptions, Draining, HealthCheck, Interfaces, NodeSelector, ObjectRef, Probe,
     VipPort,
@@ -28,7 +28,7 @@ struct Service {
     rings: Rings,
     drains: Drains,
     unhealthy: BTreeSet<IpAddr>,
-    idle: sluice_balance::IdleSlots,
+    idle: sluice_compile::balance::IdleSlots,
 }
 
 impl Service {
@@ -318,7 +318,7 @@ fn the_standby_of_a_recovered_backend_drains_until_it_is_idle() {
     balancer.backends = [recovered, standby].map(|address| Backend { address, weight: 1 }).into();
     let rings = repair_all(&rings, &balancer, &unhealthy);
     for now in [0, 1] {
-        sluice_balance::drain_standbys(&rings, &mut drains, &balancer, &[recovered].into(), now);
+        sluice_compile::balance::drain_standbys(&rings, &mut drains, &balancer, &[recovered].into(), now);
     }
     let (_, drains) = advance(&rings, &drains, &balancer, &unhealthy, &idle, 100 * TIMEOUT_MS);
     let [drain] = &Vec::from_iter(drains.values().flatten())[..] else { panic!("{drains:?}") };

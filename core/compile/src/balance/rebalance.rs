@@ -1,10 +1,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use crate::drains::{Drain, MAX_PREVIOUS};
-use crate::hash;
-use crate::ring::Ring;
-use crate::weights::shares;
+use crate::balance::drains::{Drain, MAX_PREVIOUS};
+use crate::balance::hash;
+use crate::balance::ring::Ring;
+use crate::balance::weights::shares;
 
 /// A backend and its weight; 0 takes no slot.
 pub type Weighted = (IpAddr, u16);
