@@ -7,7 +7,7 @@ mod report;
 mod sample;
 
 use anyhow::ensure;
-use sluice_mine::Options;
+use sluice_flood::mine::Options;
 
 use crate::args::{Output, Pattern, PatternOutput};
 use crate::output::{print_line, print_structured};
@@ -27,7 +27,7 @@ pub fn run(args: &Pattern) -> anyhow::Result<()> {
     );
     let baseline = args.baseline.as_deref().map(|path| Sample::read(path, BASELINE_SAMPLES)).transpose()?;
     let baseline = baseline.unwrap_or_default();
-    let analysis = sluice_mine::mine(&attack.packets, &baseline.packets, &Options::default());
+    let analysis = sluice_flood::mine::mine(&attack.packets, &baseline.packets, &Options::default());
     let report = Report::new(&analysis, &attack, &baseline);
     match args.output {
         PatternOutput::Text => return explanation::print(&report),

@@ -1,6 +1,6 @@
 //! The default output: each pattern with the evidence for it.
 
-use sluice_mine::Evidence;
+use sluice_flood::mine::Evidence;
 
 use super::report::{Found, Report, Size};
 use crate::output::{Head, print_line, table};

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use ipnet::IpNet;
 use serde::Serialize;
 use sluice_crds::{AddressMatch, Cidr, Match};
-use sluice_mine::{Analysis, Evidence, FlowSpec, MIN_BASELINE_SAMPLES, Packet, Pattern};
+use sluice_flood::mine::{Analysis, Evidence, FlowSpec, MIN_BASELINE_SAMPLES, Packet, Pattern};
 
 use super::sample::Sample;
 

@@ -5,7 +5,7 @@ use std::path::Path;
 use anyhow::Context;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
-use sluice_mine::Packet;
+use sluice_flood::mine::Packet;
 
 use crate::pcap;
 

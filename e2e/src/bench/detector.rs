@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
 use serde::Serialize;
-use sluice_detect::{Detector, Reaction, Sample, Sender, Settings};
+use sluice_flood::detect::{Detector, Reaction, Sample, Sender, Settings};
 use sluice_frames::clients;
 
 use super::report::Table;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde_json::json;
 use sluice_crds::{API_VERSION, Kind};
-use sluice_mitigation::DecisionError;
+use sluice_flood::mitigation::DecisionError;
 use sluice_proto::v1::{
     self, DecideMitigationRequest, DecideMitigationResponse, EvidencePacket, ListMitigationsResponse,
 };

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use sluice_compile::{balancer_hash, filter_hash};
 use sluice_crds::{Kind, RouteKind, reason};
+use sluice_flood::mitigation::Mitigation;
 use sluice_index::{Index, IndexEntry, ObjectKey, Policy, Snapshot};
-use sluice_mitigation::Mitigation;
 use sluice_plan::Epoch;
 use sluice_policy::{Balancer, Filter, ListRef, Upstream};
 use sluice_sets::Unresolved;

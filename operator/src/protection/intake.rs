@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use sluice_detect::{Fate, Reaction, Sample, Sender};
 use sluice_distribute::{Flows, SenderFlows};
+use sluice_flood::detect::{Fate, Reaction, Sample, Sender};
 use sluice_proto::v1::{self, SampleNote};
 use sluice_sflow::{FlowSample, Output, discard_reason};
 

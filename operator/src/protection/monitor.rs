@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use sluice_detect::{Detector, Finding, FloodReport, Settings, UsualRates};
 use sluice_distribute::{Flows, SenderFlows};
+use sluice_flood::detect::{Detector, Finding, FloodReport, Settings, UsualRates};
 use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;

@@ -1,6 +1,6 @@
 //! Reads and writes mitigations in the raft store, one key for each.
 
-use sluice_mitigation::Mitigation;
+use sluice_flood::mitigation::Mitigation;
 use sluice_raft::{Bytes, State};
 
 const PREFIX: &str = "mitigation/";

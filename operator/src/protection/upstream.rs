@@ -2,8 +2,8 @@
 
 use std::net::IpAddr;
 
+use sluice_flood::mitigation::{Mitigation, Network};
 use sluice_index::{Index, IndexEntry, UpstreamRequest};
-use sluice_mitigation::{Mitigation, Network};
 use sluice_plan::Discard;
 use sluice_policy::BgpPeer;
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use sluice_detect::UsualRates;
+use sluice_flood::detect::UsualRates;
 use sluice_raft::{Bytes, State};
 
 const KEY: &str = "usual-rates";

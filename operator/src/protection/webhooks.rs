@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use sluice_feed::{FetchError, Fetcher, Targets};
-use sluice_mitigation::Mitigation;
+use sluice_flood::mitigation::Mitigation;
 use sluice_plan::{Webhook, WebhookFormat};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;

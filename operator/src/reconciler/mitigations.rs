@@ -5,11 +5,11 @@ use std::sync::Arc;
 
 use sluice_address_set::AddressSet;
 use sluice_crds::{Kind, MitigationPhase, reason};
-use sluice_detect::{Rate, Settings};
 use sluice_distribute::Flows;
 use sluice_feed::Targets;
+use sluice_flood::detect::{Rate, Settings};
+use sluice_flood::mitigation::{Changes, DecisionError, Ledger, Mitigation, Observation};
 use sluice_index::{Index, ObjectKey, Snapshot};
-use sluice_mitigation::{Changes, DecisionError, Ledger, Mitigation, Observation};
 use sluice_plan::Sflow;
 use sluice_policy::Protection;
 use sluice_raft::{Bytes, Command, Leadership, ProposeError, State};

@@ -7,9 +7,9 @@ mod filter;
 use std::sync::Arc;
 
 use sluice_crds::{MitigationPhase, PoolUsage};
+use sluice_flood::mitigation::Mitigation;
 use sluice_index::MissingAgent;
 use sluice_lint::Warning;
-use sluice_mitigation::Mitigation;
 use sluice_plan::{Hash, Sections};
 use sluice_policy::ProtectionMode;
 use sluice_proto::v1::BgpSession;

@@ -8,9 +8,9 @@ use sluice_crds::{AddressMatch, Cidr, Kind, Match, XdpFilter};
 use sluice_datapath::bench::{Flows, Repeatable};
 use sluice_datapath::load::{LoadSpec, load};
 use sluice_datapath::test_run::XdpAction;
+use sluice_flood::mine::{Options, mine};
 use sluice_frames::clients;
 use sluice_frames::floods::Flood;
-use sluice_mine::{Options, mine};
 use sluice_plan::NodePlan;
 use sluice_policy::{Action, CLUSTER, Filter, Rule};
 
@@ -73,7 +73,7 @@ pub fn outgoing() -> anyhow::Result<Vec<Row>> {
 
 /// Returns the miner's patterns for an NTP flood.
 fn ntp_rules() -> Vec<serde_json::Value> {
-    let parse = |frame: Vec<u8>| sluice_mine::Packet::parse(&frame, frame.len() as u32);
+    let parse = |frame: Vec<u8>| sluice_flood::mine::Packet::parse(&frame, frame.len() as u32);
     let attack: Vec<_> = (0..1_000).filter_map(|number| parse(Flood::Ntp.frame(number, SERVER))).collect();
     let baseline: Vec<_> =
         (0..5_000).filter_map(|number| parse(clients::frame(number, 2_000, SERVER))).collect();

@@ -4,7 +4,7 @@ use sluice_crds::{
     Condition, DroppedSummary, MitigationPhase, XdpMitigationStatus, XdpProtectionStatus, condition_type,
     reason,
 };
-use sluice_mitigation::Mitigation;
+use sluice_flood::mitigation::Mitigation;
 
 use super::conditions::Conditions;
 use super::filter::warnings;

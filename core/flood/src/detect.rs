@@ -1,0 +1,35 @@
+//! Detects floods in a stream of packet samples. The module does no I/O, and the caller passes the time in milliseconds.
+//!
+//! ```text
+//! sample ─► Detector ─┬─ matches a known flood ─► that flood's rate, and whether its rules are wrong
+//!                     ├─ the node wants it ─► baseline
+//!                     ├─► rates of its host and prefix ─► Suspect ─► analyse ─► Finding
+//!                     └─► baseline, once no anomaly has followed it
+//! ```
+//!
+//! Memory is bounded by the number of targets, the recent samples and the baseline, whatever the input.
+
+mod backends;
+mod baseline;
+mod detector;
+mod flow_spec;
+mod known;
+mod rate;
+mod recent;
+mod regulars;
+mod sample;
+mod senders;
+mod settings;
+mod summary;
+mod suspect;
+mod targets;
+
+pub use crate::mine::Reaction;
+pub use detector::Detector;
+pub use flow_spec::FlowSpecVerdict;
+pub use known::{FloodReport, KnownFlood, Mistake};
+pub use rate::Rate;
+pub use sample::{Fate, Sample, Sender, Witness};
+pub use settings::Settings;
+pub use suspect::{CapturedPacket, Finding, Suspect};
+pub use targets::UsualRates;

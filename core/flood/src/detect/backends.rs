@@ -1,0 +1,28 @@
+//! Tracks the VIPs whose backends send samples. Those show the same packets as the load balancer's, and have reactions.
+
+use std::collections::HashMap;
+use std::net::IpAddr;
+
+use crate::detect::sample::{Fate, Sample};
+
+/// A backend speaks for its load balancer for this long after each sample.
+const BACKEND_MS: i64 = 2_000;
+const MAX_VIPS: usize = 16_384;
+
+/// The time of the last sample from a backend, by VIP.
+#[derive(Default)]
+pub(crate) struct Backends(HashMap<IpAddr, i64>);
+
+impl Backends {
+    /// Takes every sample. Returns `true` for a load balancer's sample that those of the backends replace.
+    pub fn replace(&mut self, sample: &Sample, destination: IpAddr, now: i64) -> bool {
+        if sample.is_at_backend && (self.0.len() < MAX_VIPS || self.0.contains_key(&destination)) {
+            self.0.insert(destination, now);
+        }
+        sample.fate == Fate::Balanced && self.0.contains_key(&destination)
+    }
+
+    pub fn forget_silent(&mut self, now: i64) {
+        self.0.retain(|_, at| now - *at < BACKEND_MS);
+    }
+}

@@ -1,0 +1,108 @@
+//! A reservoir of ordinary packets. A sample that the node may not want enters it only after a quarantine, so that the start of a
+//! flood is not learned.
+
+mod snapshot;
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use ipnet::IpNet;
+use rand::Rng;
+use rand::rngs::SmallRng;
+use snapshot::Learned;
+
+use crate::detect::rate::Interval;
+use crate::mine::{Packet, Reaction};
+pub(crate) use snapshot::Snapshot;
+
+const QUARANTINE_MS: i64 = 3_000;
+const CAPACITY: usize = 65_536;
+/// Once the reservoir is full, this many samples per second replace random ones. It then spans about ten minutes.
+const TURNOVER: f64 = 100.0;
+
+/// The result of a sample's quarantine.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Standing {
+    Ordinary,
+    /// Its class was growing fast, so it may belong to a flood that ramps up.
+    Doubtful,
+    Tainted,
+}
+
+pub(crate) struct Baseline {
+    samples: Vec<Arc<Learned>>,
+    quarantine: VecDeque<(i64, Packet)>,
+    /// Probability that an offered sample is taken.
+    admission: f64,
+    offered: u64,
+}
+
+impl Baseline {
+    pub fn new() -> Baseline {
+        Baseline { samples: Vec::new(), quarantine: VecDeque::new(), admission: 1.0, offered: 0 }
+    }
+
+    pub fn len(&self) -> usize {
+        self.samples.len()
+    }
+
+    /// Returns the samples that are certainly no part of a flood, except those that the node has rejected.
+    pub fn ordinary(&self) -> impl Iterator<Item = &Packet> {
+        let certain = self.samples.iter().filter(|sample| !sample.is_doubtful).map(|sample| &sample.packet);
+        certain.filter(|packet| packet.reaction() != Reaction::Rejected)
+    }
+
+    pub fn offer(&mut self, packet: Packet, now: i64, random: &mut SmallRng) {
+        if self.admits(random) && self.quarantine.len() < CAPACITY {
+            self.quarantine.push_back((now, packet));
+        }
+    }
+
+    /// Like [`Baseline::offer`], without the quarantine.
+    pub fn offer_wanted(&mut self, packet: Packet, now: i64, random: &mut SmallRng) {
+        if self.admits(random) {
+            self.insert(Learned { at: now, is_doubtful: false, packet }, random);
+        }
+    }
+
+    fn admits(&mut self, random: &mut SmallRng) -> bool {
+        self.offered += 1;
+        random.random::<f64>() < self.admission
+    }
+
+    fn insert(&mut self, sample: Learned, random: &mut SmallRng) {
+        if self.samples.len() < CAPACITY {
+            self.samples.push(Arc::new(sample));
+        } else {
+            self.samples[random.random_range(0..CAPACITY)] = Arc::new(sample);
+        }
+    }
+
+    /// Discards the target's samples that are still in quarantine.
+    pub fn discard_recent(&mut self, target: &IpNet) {
+        self.quarantine.retain(|(_, packet)| !target.contains(&packet.destination()));
+    }
+
+    /// Ends the quarantine of the samples that are old enough. `standing` gets each with the time of its arrival.
+    pub fn tick(
+        &mut self,
+        now: i64,
+        interval: Interval,
+        random: &mut SmallRng,
+        standing: impl Fn(i64, &Packet) -> Standing,
+    ) {
+        while let Some((at, packet)) = self.quarantine.pop_front_if(|(at, _)| now - *at >= QUARANTINE_MS) {
+            let standing = standing(at, &packet);
+            if standing != Standing::Tainted {
+                self.insert(Learned { at, is_doubtful: standing == Standing::Doubtful, packet }, random);
+            }
+        }
+        let offered = std::mem::take(&mut self.offered).max(1) as f64;
+        self.admission =
+            if self.samples.len() < CAPACITY { 1.0 } else { TURNOVER * interval.seconds / offered };
+    }
+
+    pub fn snapshot(&self, random: &mut SmallRng) -> Snapshot {
+        Snapshot { samples: self.samples.clone(), seed: random.random() }
+    }
+}

@@ -1,0 +1,176 @@
+//! Follows the floods that already have patterns: their rates, their witnesses, and the node's reaction to what gets through.
+
+use std::net::IpAddr;
+
+use ipnet::IpNet;
+use sluice_policy::Defence;
+
+use crate::detect::flow_spec::FlowSpecVerdict;
+use crate::detect::rate::{Interval, Meter, Rate};
+use crate::detect::regulars::Regulars;
+use crate::detect::sample::{Fate, Sample, Witness};
+use crate::mine::{Packet, Pattern, Reaction};
+
+/// Other witnesses confirm a flood when they see this share of the threshold.
+pub(crate) const CONFIRMING: f64 = 0.05;
+/// A rule is wrong if the node takes up this many of the last 32 packets that got through. Below the threshold, fewer are enough.
+const ACCEPTED: u32 = 8;
+const ACCEPTED_WITHOUT_FLOOD: u32 = 3;
+/// A defence lets clients through on purpose, so it is wrong only if nearly all of its trickle is taken up too. Busy clients can hide
+/// the trickle among the last 32 packets, so its unwanted samples per second must be few as well.
+const ACCEPTED_BY_DEFENCE: u32 = 28;
+const IGNORED_BY_DEFENCE: f64 = 10.0;
+/// The failsafe is worth a mention if it passes this share of a flood.
+pub(crate) const FAILSAFE_SHARE: f64 = 0.1;
+
+/// A flood that already has patterns. Its packets count neither towards anomalies nor towards the baseline.
+#[derive(Clone, Debug)]
+pub struct KnownFlood {
+    pub name: String,
+    pub target: IpNet,
+    pub patterns: Vec<Pattern>,
+    /// Set until a second witness has confirmed the flood.
+    pub sole_witness: Option<Witness>,
+}
+
+impl KnownFlood {
+    pub(crate) fn pattern_of(&self, packet: &Packet) -> Option<&Pattern> {
+        let patterns = self.target.contains(&packet.destination()).then_some(&self.patterns)?;
+        patterns.iter().find(|pattern| pattern.matches(packet))
+    }
+
+    pub(crate) fn overlaps(&self, net: &IpNet) -> bool {
+        self.target.contains(net) || net.contains(&self.target)
+    }
+}
+
+/// The current state of a known flood, estimated from samples.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct FloodReport {
+    pub rate: Rate,
+    /// The part that reaches the nodes. A switch may also sample what a router drops.
+    pub at_nodes: Rate,
+    /// Another witness than the sole one sees it.
+    pub is_confirmed: bool,
+    /// The failsafe passes a notable part of it.
+    pub is_overridden: bool,
+    pub mistake: Option<Mistake>,
+    /// Real senders that its defence holds back.
+    pub regulars: Vec<IpAddr>,
+    /// One for each pattern.
+    pub flow_spec: Vec<FlowSpecVerdict>,
+}
+
+/// Why a flood's rules turn out to be wrong.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Mistake {
+    /// The node takes up the packets that get through.
+    Accepted,
+    /// The node used to reject the packets, and now something receives them.
+    NoLongerRejected,
+}
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct FloodWatch {
+    pub flow_spec: Vec<FlowSpecVerdict>,
+    all: Meter,
+    of_nodes: Meter,
+    of_other_witnesses: Meter,
+    of_failsafe: Meter,
+    /// The clients that a defence has let in.
+    of_clients: Meter,
+    /// Counts the samples that got through and were not taken up, each as one packet.
+    ignored_samples: Meter,
+    has_new_reactions: bool,
+    defence: Option<Defence>,
+    regulars: Regulars,
+    /// One bit for each of the last packets that got through.
+    accepted: u32,
+    no_longer_rejected: u32,
+}
+
+impl FloodWatch {
+    /// Takes a sample of another witness than the sole one.
+    pub fn add_confirmation(&mut self, sample: &Sample) {
+        self.of_other_witnesses.add(sample.packets(), sample.length);
+    }
+
+    pub fn add(&mut self, sample: &Sample, witness: &Witness, packet: &Packet, pattern: &Pattern) {
+        let before = pattern.evidence().reactions.unwrap_or_default().typical();
+        self.defence = pattern.defence();
+        let is_challenge = self.defence == Some(Defence::SynChallenge);
+        // A SYN-ACK goes to forged sources too.
+        let was_ignored = matches!(before, Reaction::Unanswered | Reaction::Rejected) && !is_challenge;
+        let is_accepted =
+            sample.reaction == Reaction::Accepted || (was_ignored && sample.reaction == Reaction::Answered);
+        let has_passed = sample.fate != Fate::Dropped;
+        let meters = [
+            (&mut self.all, true),
+            (&mut self.of_nodes, *witness != Witness::Switches),
+            // A defence applies at the failsafe too.
+            (&mut self.of_failsafe, sample.fate == Fate::Failsafe && self.defence.is_none()),
+            (&mut self.of_clients, self.defence.is_some() && is_accepted && has_passed),
+        ];
+        for (meter, _) in meters.into_iter().filter(|(_, applies)| *applies) {
+            meter.add(sample.packets(), sample.length);
+        }
+        if self.defence.is_some_and(|defence| defence != Defence::HeavySources) {
+            self.regulars.add(packet, sample.packets(), is_accepted && has_passed, pattern);
+        }
+        // A challenge lets only clients through, so their reactions say nothing about the rest.
+        if !has_passed || sample.reaction == Reaction::Unknown || is_challenge {
+            return;
+        }
+        self.has_new_reactions = true;
+        self.ignored_samples.add(f64::from(!is_accepted), 0);
+        let is_received = before == Reaction::Rejected && sample.reaction != Reaction::Rejected;
+        self.accepted = self.accepted << 1 | u32::from(is_accepted);
+        self.no_longer_rejected = self.no_longer_rejected << 1 | u32::from(is_received);
+    }
+
+    pub fn tick(&mut self, interval: Interval) {
+        [
+            &mut self.all,
+            &mut self.of_nodes,
+            &mut self.of_other_witnesses,
+            &mut self.of_failsafe,
+            &mut self.of_clients,
+        ]
+        .into_iter()
+        .for_each(|meter| meter.tick(interval));
+        // The reactions pause while an agent waits for slow answers.
+        if std::mem::take(&mut self.has_new_reactions) {
+            self.ignored_samples.tick(interval);
+        }
+        self.regulars.tick(interval.seconds);
+    }
+
+    /// `floor` is the protection's threshold.
+    pub fn report(&self, floor: Rate) -> FloodReport {
+        // A defence has dropped one packet of each client before it let the next one in.
+        let rate = self.all.rate.plus(self.of_clients.rate.scaled(-2.0)).max(Rate::default());
+        let accepted = self.accepted.count_ones();
+        let is_accepted = match self.defence {
+            None => accepted >= if rate.exceeds(floor) { ACCEPTED } else { ACCEPTED_WITHOUT_FLOOD },
+            Some(_) => {
+                accepted >= ACCEPTED_BY_DEFENCE
+                    && self.ignored_samples.rate.packets_per_second < IGNORED_BY_DEFENCE
+            }
+        };
+        let mistake = if is_accepted {
+            Some(Mistake::Accepted)
+        } else {
+            (self.no_longer_rejected == u32::MAX).then_some(Mistake::NoLongerRejected)
+        };
+        FloodReport {
+            rate,
+            at_nodes: self.of_nodes.rate.min(rate),
+            is_confirmed: self.of_other_witnesses.rate.exceeds(floor.scaled(CONFIRMING)),
+            is_overridden: self.of_failsafe.rate.packets_per_second
+                > rate.packets_per_second * FAILSAFE_SHARE,
+            mistake,
+            flow_spec: self.flow_spec.clone(),
+            regulars: self.regulars.found(self.all.rate.packets_per_second),
+        }
+    }
+}

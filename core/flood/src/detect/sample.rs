@@ -1,0 +1,63 @@
+//! The detector's input.
+
+use std::sync::Arc;
+
+use crate::detect::rate::SMOOTHING_SECONDS;
+use crate::mine::Reaction;
+
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Sample<'a> {
+    /// The start of an Ethernet frame.
+    pub header: &'a [u8],
+    /// Length of the whole frame.
+    pub length: u32,
+    /// The sample stands for this many packets.
+    pub rate: u32,
+    pub fate: Fate,
+    pub reaction: Reaction,
+    /// The packet came out of a load balancer's tunnel.
+    pub is_at_backend: bool,
+    /// How much longer than usual the sample took to arrive, by its sender's clock.
+    pub late_ms: u32,
+}
+
+/// The verdict of the sender's data plane.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Fate {
+    #[default]
+    Passed,
+    /// The failsafe passed it before any rule.
+    Failsafe,
+    Dropped,
+    /// A load balancer sent it to a backend.
+    Balanced,
+}
+
+impl Sample<'_> {
+    /// Returns the packets that it adds to a current rate. A late sample has faded as if it had come on time.
+    pub(crate) fn packets(&self) -> f64 {
+        let faded =
+            if self.late_ms == 0 { 1.0 } else { (f64::from(self.late_ms) / -1e3 / SMOOTHING_SECONDS).exp() };
+        f64::from(self.rate) * faded
+    }
+}
+
+/// A node or a switch.
+#[derive(Clone, Debug)]
+pub struct Sender {
+    pub name: Arc<str>,
+    pub is_switch: bool,
+}
+
+impl Sender {
+    pub(crate) fn witness(&self) -> Witness {
+        if self.is_switch { Witness::Switches } else { Witness::Node(self.name.clone()) }
+    }
+}
+
+/// A source of samples that can confirm a flood. All switches count as one, because anyone near them can forge their addresses.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Witness {
+    Node(Arc<str>),
+    Switches,
+}

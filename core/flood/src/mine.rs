@@ -1,0 +1,48 @@
+//! Finds packet patterns that are frequent in an attack sample and absent from a baseline. The module does no I/O.
+//!
+//! [`mine`] repeats these steps until nothing notable is left:
+//!
+//! 1. `seeds` proposes starting points: reflection vectors, abnormal packets, then plain protocols.
+//! 2. `closure` adds the fields that nearly all matching samples share.
+//! 3. `safety` accepts the candidate or names a reason against it.
+//! 4. `refine` splits a refused candidate into narrower ones, and `search` tries the largest first. The splits include
+//!    the DNS names from `subdomains` and `reflected_dns`, and the p0f signatures from `signature`.
+//! 5. The samples that the accepted pattern matches are removed.
+//!
+//! [`defend`] chooses a stateful rule for a flood that has no pattern.
+
+mod analysis;
+mod baseline;
+mod candidate;
+mod clients;
+mod closure;
+mod condition;
+mod counts;
+mod defence;
+mod evidence;
+mod field;
+mod library;
+mod names;
+mod naming;
+mod one_way;
+mod packet;
+mod pattern;
+mod reaction;
+mod refine;
+mod reflected_dns;
+mod render;
+mod safety;
+mod search;
+mod seeds;
+mod signature;
+mod subdomains;
+
+pub use analysis::{Analysis, Options, mine};
+pub use baseline::MIN_BASELINE_SAMPLES;
+pub use clients::may_be_clients;
+pub use defence::{Situation, defend};
+pub use evidence::{Evidence, FieldEvidence};
+pub use packet::Packet;
+pub use pattern::Pattern;
+pub use reaction::{Reaction, ReactionCounts};
+pub use render::FlowSpec;

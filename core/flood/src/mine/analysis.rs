@@ -1,0 +1,114 @@
+//! The mining loop: find the best pattern, remove its samples, repeat.
+
+use std::collections::BTreeSet;
+
+use serde::Serialize;
+
+use crate::mine::baseline::Baseline;
+use crate::mine::candidate::{Candidate, Seed};
+use crate::mine::condition::Conditions;
+use crate::mine::counts;
+use crate::mine::packet::{Fragment, Packet};
+use crate::mine::pattern::Pattern;
+use crate::mine::safety::{Refusal, Samples};
+use crate::mine::search::{self, EntryBudget};
+use crate::mine::seeds::Seeds;
+
+const DEFAULT_MAX_PATTERNS: usize = 8;
+const DEFAULT_MAX_PAYLOAD_ENTRIES: usize = 8;
+/// An uncovered share of the excess above this is reported.
+const NOTABLE_SHARE: f64 = 0.1;
+/// The share of ordinary traffic that is assumed for that report if the excess is unknown.
+const ASSUMED_ORDINARY_SHARE: f64 = 0.1;
+
+#[derive(Clone, Debug, Default)]
+pub struct Options {
+    /// Default: 8.
+    pub max_patterns: Option<usize>,
+    /// The most distinct `payload` entries over all patterns, including `tcpWindow` and `ipId`. Default: 8.
+    pub max_payload_entries: Option<usize>,
+    /// The share of the attack sample that is above the usual rate, if known. The rest is ordinary traffic.
+    pub excess_share: Option<f64>,
+    /// The packets come from live nodes, so a pattern must also fit their [`Reaction`](crate::mine::Reaction)s.
+    pub uses_reactions: bool,
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize)]
+pub struct Analysis {
+    /// In the order in which they were found.
+    pub patterns: Vec<Pattern>,
+    /// The share of the attack sample that at least one pattern matches.
+    pub covered: f64,
+    /// The reason why a notable part of the attack sample has no safe pattern.
+    pub remainder: Option<String>,
+}
+
+/// Finds patterns that are frequent in `attack` and safe to drop. The same input always gives the same result.
+pub fn mine(attack: &[Packet], baseline: &[Packet], options: &Options) -> Analysis {
+    let baseline = Baseline::new(baseline);
+    let excess_share =
+        options.excess_share.filter(|share| share.is_finite()).map(|share| share.clamp(0.0, 1.0));
+    let excess = excess_share.map(|share| (share * attack.len() as f64) as usize);
+    let limit = options.max_payload_entries.unwrap_or(DEFAULT_MAX_PAYLOAD_ENTRIES);
+    let mut budget = EntryBudget { used: BTreeSet::new(), limit };
+    let mut uncovered: Vec<&Packet> = attack.iter().collect();
+    let (mut patterns, mut accepted) = (Vec::new(), Vec::new());
+    let reason = loop {
+        if patterns.len() >= options.max_patterns.unwrap_or(DEFAULT_MAX_PATTERNS) {
+            break "the limit on the number of patterns is reached";
+        }
+        let samples = Samples {
+            baseline: &baseline,
+            uncovered: &uncovered,
+            total: attack.len(),
+            excess,
+            uses_reactions: options.uses_reactions,
+        };
+        let candidate = match next_candidate(&samples, &accepted, &budget) {
+            Ok(candidate) => candidate,
+            Err(Some(refusal)) => break refusal.reason(),
+            Err(None) => break "too few of them have anything in common",
+        };
+        let pattern = Pattern::new(&candidate, attack, baseline.samples, options.uses_reactions);
+        let first_fragments =
+            candidate.members.iter().filter(|packet| packet.fragment == Fragment::First).count();
+        budget.used.extend(candidate.conditions.payload_entries().cloned());
+        accepted.push(Accepted { conditions: candidate.conditions, has_fragments: first_fragments >= 2 });
+        uncovered.retain(|packet| !pattern.matches(packet));
+        patterns.push(pattern);
+    };
+    let covered = counts::share(attack.len() - uncovered.len(), attack.len());
+    let expected = excess_share.unwrap_or(1.0 - ASSUMED_ORDINARY_SHARE);
+    let remainder = (!attack.is_empty() && covered < expected * (1.0 - NOTABLE_SHARE)).then(|| {
+        format!("{:.0}% of the sampled packets have no safe pattern: {reason}", (1.0 - covered) * 100.0)
+    });
+    Analysis { patterns, covered, remainder }
+}
+
+struct Accepted {
+    conditions: Conditions,
+    has_fragments: bool,
+}
+
+/// Searches the specific seeds before the general ones, so that two vectors do not merge into one vague pattern.
+fn next_candidate<'a>(
+    samples: &Samples<'a>,
+    accepted: &[Accepted],
+    budget: &EntryBudget,
+) -> Result<Candidate<'a>, Option<Refusal>> {
+    let families = [false, true].map(|is_ipv6| Seeds::new(samples.uncovered, is_ipv6));
+    let mut specific: Vec<Seed> = Vec::new();
+    for seeds in &families {
+        specific.extend(seeds.known(samples.baseline));
+        specific
+            .extend(accepted.iter().flat_map(|one| seeds.side_effects(&one.conditions, one.has_fragments)));
+    }
+    search::best(specific, samples, budget).or_else(|refusal| {
+        // Once the excess is covered, the rest is ordinary traffic.
+        let covered = samples.total - samples.uncovered.len();
+        if samples.excess.is_some_and(|excess| covered * 100 >= excess * 98) {
+            return Err(refusal);
+        }
+        search::best(families.iter().flat_map(Seeds::frequent).collect(), samples, budget)
+    })
+}

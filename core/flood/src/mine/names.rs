@@ -1,0 +1,87 @@
+//! A set of DNS names: arbitrary labels in front of a fixed zone.
+
+use serde::{Deserialize, Serialize};
+use sluice_policy::pattern::{DnsLabel, DnsName};
+
+use crate::mine::packet::Question;
+
+/// The shortest and the longest length of a label.
+pub(crate) type Lengths = (u8, u8);
+
+pub(crate) const ANY_LENGTH: Lengths = (1, DnsLabel::MAX_LENGTH);
+
+/// A name matches if it has one of the depths, and the label next to the zone has one of the lengths.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) struct Names {
+    /// From the left, in lower case.
+    pub zone: Vec<Vec<u8>>,
+    /// The numbers of labels in front of the zone. Empty means one or more.
+    pub depths: Vec<usize>,
+    pub lengths: Vec<Lengths>,
+}
+
+impl Names {
+    pub fn exactly(labels: &[&[u8]]) -> Names {
+        Names {
+            zone: labels.iter().map(|label| label.to_vec()).collect(),
+            depths: vec![0],
+            lengths: vec![ANY_LENGTH],
+        }
+    }
+
+    /// Returns the name as a message has it, if the set has only one.
+    pub fn on_the_wire(&self) -> Option<Vec<u8>> {
+        let labels =
+            self.zone.iter().flat_map(|label| [label.len() as u8].into_iter().chain(label.iter().copied()));
+        (self.depths == [0]).then(|| labels.chain([0]).collect())
+    }
+
+    pub fn matches(&self, question: &Question) -> bool {
+        let depth = question.labels().count().checked_sub(self.zone.len());
+        question.is_whole() && depth.is_some_and(|depth| self.fits_at(question, depth))
+    }
+
+    /// Also true if the question is truncated and its missing part could make it match.
+    pub fn may_match(&self, question: &Question) -> bool {
+        match question.is_whole() {
+            true => self.matches(question),
+            false => self.depths.is_empty() || self.depths.iter().any(|depth| self.fits_at(question, *depth)),
+        }
+    }
+
+    /// True if the captured labels agree with a name that has `depth` labels in front of the zone.
+    fn fits_at(&self, question: &Question, depth: usize) -> bool {
+        let fits = |(at, (length, bytes)): (usize, (u8, &[u8]))| match at.checked_sub(depth) {
+            Some(at) => self
+                .zone
+                .get(at)
+                .is_some_and(|own| own.len() == usize::from(length) && own.starts_with(bytes)),
+            None => at + 1 < depth || self.lengths.iter().any(|(min, max)| (*min..=*max).contains(&length)),
+        };
+        ((self.depths.is_empty() && depth > 0) || self.depths.contains(&depth))
+            && question.labels().enumerate().all(fits)
+    }
+
+    /// Returns the same set in the syntax of `dns.names`.
+    pub fn patterns(&self) -> Vec<String> {
+        let name = |any_prefix: bool, front: Vec<DnsLabel>| {
+            let zone =
+                self.zone.iter().map(|label| DnsLabel::Bytes(label.iter().copied().map(Some).collect()));
+            DnsName { any_prefix, labels: front.into_iter().chain(zone).collect(), any_suffix: false }
+                .to_string()
+        };
+        let mut names = Vec::new();
+        for &(min, max) in &self.lengths {
+            let front = |depth: usize| {
+                let outer = std::iter::repeat_n(DnsLabel::ANY, depth.saturating_sub(1));
+                outer.chain([DnsLabel::Any { min, max }]).take(depth).collect()
+            };
+            match &self.depths[..] {
+                [] if (min, max) == ANY_LENGTH => names.push(name(true, Vec::new())),
+                [] => names.extend([name(false, front(1)), name(true, front(1))]),
+                depths => names.extend(depths.iter().map(|depth| name(false, front(*depth)))),
+            }
+        }
+        names
+    }
+}

@@ -1,0 +1,180 @@
+//! The parts of a sampled frame that patterns can match.
+
+mod parse;
+mod question;
+mod stack;
+
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use crate::mine::reaction::Reaction;
+pub(crate) use question::Question;
+pub(crate) use stack::{Stack, Syn, option};
+
+pub(crate) const ICMP: u8 = 1;
+pub(crate) const TCP: u8 = 6;
+pub(crate) const UDP: u8 = 17;
+pub(crate) const GRE: u8 = 47;
+pub(crate) const ICMPV6: u8 = 58;
+
+pub(crate) const FIN: u8 = 0x01;
+pub(crate) const SYN: u8 = 0x02;
+pub(crate) const RST: u8 = 0x04;
+pub(crate) const ACK: u8 = 0x10;
+/// All TCP flags except the two of ECN, which routers and clients set independently of the others.
+pub(crate) const CONTROL_FLAGS: u8 = 0x3f;
+
+/// Protocols whose header starts with two ports: TCP, UDP, DCCP, SCTP and UDP-Lite.
+pub(crate) const PORTED: [u8; 5] = [TCP, UDP, 33, 132, 136];
+/// IPv6 extension headers. The position in this list is the bit in [`Packet::extensions`].
+pub(crate) const EXTENSIONS: [u8; 8] = [0, 43, 44, 51, 60, 135, 139, 140];
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Fragment {
+    None = 0,
+    First = 1,
+    Later = 2,
+}
+
+/// A parsed IP packet.
+#[derive(Clone, Debug)]
+pub struct Packet {
+    pub(crate) source: IpAddr,
+    pub(crate) destination: IpAddr,
+    pub(crate) protocol: u8,
+    /// False if the IPv6 header chain is broken or was not captured up to the upper layer.
+    pub(crate) has_protocol: bool,
+    pub(crate) fragment: Fragment,
+    pub(crate) length: u16,
+    pub(crate) ttl: u8,
+    pub(crate) ip_id: Option<u16>,
+    pub(crate) has_ip_options: bool,
+    pub(crate) extensions: u8,
+    pub(crate) chain: Chain,
+    /// True if the ports, TCP flags or ICMP type in `transport` are valid.
+    pub(crate) has_header: bool,
+    pub(crate) transport: Prefix<20>,
+    /// Long enough for the ports that an ICMPv6 error quotes.
+    pub(crate) payload: Prefix<44>,
+    /// True if the packet has bytes behind its transport header, whether they were captured or not.
+    pub(crate) has_data: bool,
+    pub(crate) content: Option<Arc<Content>>,
+    pub(crate) reaction: Reaction,
+}
+
+/// What `dns` and `p0f` matches read. Most packets have neither, so it is kept outside of [`Packet`].
+#[derive(Debug)]
+pub(crate) enum Content {
+    Question(Question),
+    Syn(Syn),
+}
+
+/// Offsets in an IPv6 header chain, counted from the IPv6 header. tcpdump expressions need them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) struct Chain {
+    pub first_extension: Option<u8>,
+    pub protocol_at: u16,
+    pub fragment_at: Option<u16>,
+    pub transport_at: u16,
+}
+
+impl Chain {
+    pub const PLAIN: Chain =
+        Chain { first_extension: None, protocol_at: 6, fragment_at: None, transport_at: 40 };
+}
+
+/// The first bytes of a layer.
+#[derive(Clone, Debug, Hash)]
+pub(crate) struct Prefix<const N: usize> {
+    bytes: [u8; N],
+    length: u8,
+}
+
+impl<const N: usize> Prefix<N> {
+    const EMPTY: Self = Prefix { bytes: [0; N], length: 0 };
+
+    fn of(layer: &[u8]) -> Self {
+        let length = layer.len().min(N);
+        let mut bytes = [0; N];
+        bytes[..length].copy_from_slice(&layer[..length]);
+        Prefix { bytes, length: length as u8 }
+    }
+
+    pub fn bytes(&self) -> &[u8] {
+        &self.bytes[..usize::from(self.length)]
+    }
+
+    /// Reads a big-endian number of up to four bytes.
+    pub fn number(&self, offset: u8, width: u8) -> Option<u32> {
+        let bytes = self.bytes().get(usize::from(offset)..)?.get(..usize::from(width))?;
+        Some(bytes.iter().fold(0, |number, byte| number << 8 | u32::from(*byte)))
+    }
+}
+
+impl Packet {
+    /// Parses an Ethernet frame with up to two VLAN tags. `frame` may be truncated; `wire_length` is its full length
+    /// without the FCS. Returns `None` if the frame has no intact IP header.
+    pub fn parse(frame: &[u8], wire_length: u32) -> Option<Packet> {
+        parse::ethernet(frame, frame.len().max(wire_length as usize))
+    }
+
+    pub fn source(&self) -> IpAddr {
+        self.source
+    }
+
+    pub fn destination(&self) -> IpAddr {
+        self.destination
+    }
+
+    /// The protocol behind the IPv6 extension headers, or the header at which a truncated chain ends.
+    pub fn protocol(&self) -> u8 {
+        self.protocol
+    }
+
+    pub fn destination_port(&self) -> Option<u16> {
+        let has_ports = self.has_header && PORTED.contains(&self.protocol);
+        self.transport.number(2, 2).filter(|_| has_ports).map(|port| port as u16)
+    }
+
+    /// Whether it asks for a TCP connection.
+    pub fn is_syn(&self) -> bool {
+        self.protocol == TCP
+            && self.has_header
+            && self.transport.bytes().get(13).is_some_and(|flags| flags & (SYN | ACK) == SYN)
+    }
+
+    pub fn is_reset(&self) -> bool {
+        self.protocol == TCP
+            && self.has_header
+            && self.transport.bytes().get(13).is_some_and(|flags| flags & RST != 0)
+    }
+
+    pub fn reaction(&self) -> Reaction {
+        self.reaction
+    }
+
+    #[must_use]
+    pub fn with_reaction(self, reaction: Reaction) -> Packet {
+        Packet { reaction, ..self }
+    }
+
+    pub(crate) fn question(&self) -> Option<&Question> {
+        match self.content.as_deref()? {
+            Content::Question(question) => Some(question),
+            Content::Syn(_) => None,
+        }
+    }
+
+    pub(crate) fn syn(&self) -> Option<&Syn> {
+        match self.content.as_deref()? {
+            Content::Syn(syn) => Some(syn),
+            Content::Question(_) => None,
+        }
+    }
+
+    pub(crate) fn is_icmp(&self) -> bool {
+        self.protocol == if self.source.is_ipv4() { ICMP } else { ICMPV6 }
+    }
+}

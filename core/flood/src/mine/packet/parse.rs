@@ -1,0 +1,187 @@
+//! Reads a possibly truncated frame by the same rules as the data path.
+//!
+//! Each function takes the captured `bytes` of a layer and `wire`, the number of bytes that the layer had on the wire.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use super::{Chain, Content, EXTENSIONS, Fragment, PORTED, Packet, Prefix, Question, SYN, Syn, TCP, UDP};
+use crate::mine::reaction::Reaction;
+
+const VLAN_TAGS: [u16; 3] = [0x8100, 0x88a8, 0x9100];
+const MAX_EXTENSIONS: usize = 8;
+const FRAGMENT_HEADER: u8 = 44;
+const AUTHENTICATION_HEADER: u8 = 51;
+const UDP_HEADER: usize = 8;
+const DCCP: u8 = 33;
+const SCTP: u8 = 132;
+
+pub(super) fn ethernet(frame: &[u8], wire: usize) -> Option<Packet> {
+    let mut at = 12;
+    for _ in 0..2 {
+        if VLAN_TAGS.contains(&u16_at(frame, at)?) {
+            at += 4;
+        }
+    }
+    let ether_type = u16_at(frame, at)?;
+    let (bytes, wire) = (&frame[at + 2..], wire - at - 2);
+    match ether_type {
+        0x0800 => ipv4(bytes, wire),
+        0x86dd => ipv6(bytes, wire),
+        _ => None,
+    }
+}
+
+fn ipv4(bytes: &[u8], wire: usize) -> Option<Packet> {
+    let header = bytes.first_chunk::<20>()?;
+    let header_length = usize::from(header[0] & 0x0f) * 4;
+    if header[0] >> 4 != 4 || header_length < 20 || header_length > wire {
+        return None;
+    }
+    let (source, destination) = (*header[12..].first_chunk::<4>()?, *header[16..].first_chunk::<4>()?);
+    let mut packet = bare(source.into(), destination.into(), header[9], header[8], u16_at(header, 2)?);
+    let fragment = u16_at(header, 6)?;
+    packet.fragment = fragment_kind(fragment & 0x1fff, fragment & 0x2000 != 0);
+    packet.ip_id = u16_at(header, 4);
+    packet.has_ip_options = header_length > 20;
+    let end = usize::from(packet.length).clamp(header_length, wire);
+    transport(&mut packet, captured(bytes, header_length, end), end - header_length);
+    read_content(&mut packet, captured(bytes, 0, end), header_length, end);
+    Some(packet)
+}
+
+fn ipv6(bytes: &[u8], wire: usize) -> Option<Packet> {
+    let header = bytes.first_chunk::<40>().filter(|header| header[0] >> 4 == 6)?;
+    let payload_length = usize::from(u16_at(header, 4)?);
+    let is_jumbogram = payload_length == 0 && header[6] == 0;
+    let length = if is_jumbogram { wire } else { 40 + payload_length };
+    let (source, destination) = (*header[8..].first_chunk::<16>()?, *header[24..].first_chunk::<16>()?);
+    let stated = u16::try_from(length).unwrap_or(u16::MAX);
+    let mut packet = bare(source.into(), destination.into(), header[6], header[7], stated);
+    let end = length.min(wire);
+    skip_extensions(&mut packet, captured(bytes, 0, end), end);
+    packet.has_protocol = !EXTENSIONS.contains(&packet.protocol);
+    if packet.has_protocol {
+        let start = usize::from(packet.chain.transport_at);
+        transport(&mut packet, captured(bytes, start, end), end - start);
+        read_content(&mut packet, captured(bytes, 0, end), start, end);
+    }
+    Some(packet)
+}
+
+/// Advances `packet.protocol` and `packet.chain` over every whole extension header.
+fn skip_extensions(packet: &mut Packet, bytes: &[u8], wire: usize) -> Option<()> {
+    for _ in 0..MAX_EXTENSIONS {
+        let (number, start) = (packet.protocol, packet.chain.transport_at);
+        let bit = EXTENSIONS.iter().position(|extension| *extension == number)?;
+        let at = usize::from(start);
+        let [next, units] = *bytes.get(at..)?.first_chunk()?;
+        let length = match number {
+            FRAGMENT_HEADER => 8,
+            AUTHENTICATION_HEADER => (u16::from(units) + 2) * 4,
+            _ => (u16::from(units) + 1) * 8,
+        };
+        if at + usize::from(length) > wire {
+            return None;
+        }
+        if number == FRAGMENT_HEADER {
+            let field = u16_at(bytes, at + 2)?;
+            packet.chain.fragment_at = Some(start);
+            match fragment_kind(field >> 3, field & 1 != 0) {
+                Fragment::None => {}
+                kind => packet.fragment = kind,
+            }
+        }
+        packet.extensions |= 1 << bit;
+        packet.protocol = next;
+        packet.chain.first_extension.get_or_insert(number);
+        (packet.chain.protocol_at, packet.chain.transport_at) = (start, start + length);
+        if packet.fragment == Fragment::Later {
+            break;
+        }
+    }
+    Some(())
+}
+
+fn transport(packet: &mut Packet, bytes: &[u8], wire: usize) {
+    if packet.fragment == Fragment::Later {
+        return;
+    }
+    packet.transport = Prefix::of(bytes);
+    let words = |at: usize, shift: u8| bytes.get(at).map_or(0, |byte| usize::from(byte >> shift) * 4);
+    // The bytes that rules need, the shortest valid header, and this packet's header.
+    let (needed, shortest, whole) = match packet.protocol {
+        TCP => (14, 20, words(12, 4)),
+        DCCP => (4, 12, words(4, 0)),
+        SCTP => (4, 12, 12),
+        protocol if PORTED.contains(&protocol) => (4, 8, 8),
+        _ if packet.is_icmp() => (2, if packet.source.is_ipv4() { 8 } else { 4 }, 8),
+        _ => (0, 0, 0),
+    };
+    let is_intact = wire >= shortest && (packet.protocol != TCP || (shortest..=wire).contains(&whole));
+    // A first fragment counts with its ports and flags even if the rest of the header is in the next fragment.
+    let is_begun = packet.fragment == Fragment::First
+        && !packet.is_icmp()
+        && wire >= if packet.protocol == TCP { 16 } else { 4 };
+    packet.has_header = needed > 0 && bytes.len() >= needed && (is_intact || is_begun);
+    if is_intact && whole >= shortest {
+        packet.payload = Prefix::of(captured(bytes, whole, wire));
+        packet.has_data = wire > whole;
+    }
+}
+
+/// Reads the DNS question or the SYN of an IP packet whose transport header is at `start`.
+fn read_content(packet: &mut Packet, bytes: &[u8], start: usize, wire: usize) {
+    let question = || {
+        // The payload ends with the IP packet, or earlier if the UDP header says so.
+        let end = wire.min(start + usize::from(u16_at(bytes, start + 4)?));
+        Question::parse(captured(bytes, start + UDP_HEADER, end), end.checked_sub(start + UDP_HEADER)?)
+    };
+    let content = match packet.protocol {
+        UDP if packet.has_header => question().map(Content::Question),
+        TCP if packet.transport.number(13, 1).is_some_and(|flags| flags as u8 & SYN != 0) => {
+            Syn::parse(bytes, packet.has_data).map(Content::Syn)
+        }
+        _ => None,
+    };
+    packet.content = content.map(Arc::new);
+}
+
+fn bare(source: IpAddr, destination: IpAddr, protocol: u8, ttl: u8, length: u16) -> Packet {
+    Packet {
+        source,
+        destination,
+        protocol,
+        has_protocol: true,
+        fragment: Fragment::None,
+        length,
+        ttl,
+        ip_id: None,
+        has_ip_options: false,
+        extensions: 0,
+        chain: Chain::PLAIN,
+        has_header: false,
+        transport: Prefix::EMPTY,
+        payload: Prefix::EMPTY,
+        has_data: false,
+        content: None,
+        reaction: Reaction::Unknown,
+    }
+}
+
+fn fragment_kind(offset: u16, has_more: bool) -> Fragment {
+    match (offset, has_more) {
+        (0, false) => Fragment::None,
+        (0, true) => Fragment::First,
+        _ => Fragment::Later,
+    }
+}
+
+/// Returns the part of `start..end` that was captured.
+fn captured(bytes: &[u8], start: usize, end: usize) -> &[u8] {
+    bytes.get(start..end.min(bytes.len())).unwrap_or_default()
+}
+
+fn u16_at(bytes: &[u8], at: usize) -> Option<u16> {
+    Some(u16::from_be_bytes(*bytes.get(at..)?.first_chunk()?))
+}

@@ -1,0 +1,240 @@
+//! An accepted pattern with its name and evidence.
+
+mod upstream;
+
+use std::net::IpAddr;
+
+use serde::{Deserialize, Serialize};
+use sluice_crds::{Connection, Match};
+use sluice_policy::Defence;
+
+use crate::mine::candidate::{Candidate, Origin};
+use crate::mine::condition::Conditions;
+use crate::mine::evidence::{Evidence, FieldEvidence, Measurement};
+use crate::mine::field::Field;
+use crate::mine::packet::{Chain, Packet, UDP};
+use crate::mine::reaction::Reaction;
+use crate::mine::render::{self, FlowSpec};
+use crate::mine::{clients, counts, naming, one_way};
+
+/// A pattern names its sources if there are at most this many.
+const MAX_SOURCES: usize = 4;
+/// The samples needed from each source to conclude that there are no other sources.
+const MIN_SAMPLES_PER_SOURCE: usize = 20;
+/// The most IPv6 header chains that a tcpdump expression spells out.
+const MAX_CHAINS: usize = 4;
+const SOURCE: &str = "source";
+const SPARED: &str = "source, except";
+
+/// A description of flood packets that is safe to drop.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Pattern {
+    vector: String,
+    conditions: Conditions,
+    /// Empty means any source.
+    sources: Vec<IpAddr>,
+    /// The IPv6 header chains of the samples.
+    chains: Vec<Chain>,
+    evidence: Evidence,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    needs_flow: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    defence: Option<Defence>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    connection: Option<Connection>,
+    /// Sources that the rule leaves alone.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    spared: Vec<IpAddr>,
+}
+
+impl Pattern {
+    pub(crate) fn new(
+        candidate: &Candidate,
+        attack: &[Packet],
+        baseline: &[Packet],
+        uses_reactions: bool,
+    ) -> Pattern {
+        let conditions = candidate.conditions.clone();
+        let sources = few_sources(candidate);
+        let measure = Measurement { attack, baseline };
+        let mut fields: Vec<_> = conditions
+            .iter()
+            .map(|one| measure.field(one.field.name(), render::describe(one), |packet| one.holds(packet)))
+            .collect();
+        if !sources.is_empty() {
+            fields.push(measure.field(SOURCE.to_owned(), list(&sources), |packet| is_from(&sources, packet)));
+        }
+        let chains = counts::ranked(candidate.members.iter().map(|packet| packet.chain));
+        let evidence =
+            measure.pattern(fields, |packet| conditions.holds(packet) && is_from(&sources, packet));
+        let reactions = uses_reactions.then(|| candidate.reactions());
+        let is_harmless = matches!(candidate.seed.origin, Origin::Amplified | Origin::Abnormal);
+        Pattern {
+            needs_flow: !is_harmless && reactions.is_some_and(|found| found.typical() != Reaction::Unknown),
+            vector: candidate.seed.name.clone().unwrap_or_else(|| naming::vector(&conditions)),
+            evidence: Evidence { reactions, ..evidence },
+            chains: chains.into_iter().take(MAX_CHAINS).map(|(chain, _)| chain).collect(),
+            conditions,
+            sources,
+            defence: None,
+            connection: None,
+            spared: Vec::new(),
+        }
+    }
+
+    /// Only a ban has `sources`. Any other defence applies to all, because forged ones can change at any time.
+    pub(crate) fn into_defence(
+        mut self,
+        defence: Defence,
+        connection: Option<Connection>,
+        sources: Vec<IpAddr>,
+    ) -> Pattern {
+        self.evidence.fields.retain(|field| field.field != SOURCE);
+        let is_ban = !sources.is_empty();
+        if is_ban {
+            self.add_field(SOURCE, &sources);
+        }
+        Pattern { sources, needs_flow: is_ban, defence: Some(defence), connection, ..self }
+    }
+
+    #[must_use]
+    pub(crate) fn sparing(mut self, mut spared: Vec<IpAddr>) -> Pattern {
+        spared.sort_unstable();
+        spared.dedup();
+        self.evidence.fields.retain(|field| field.field != SPARED);
+        if !spared.is_empty() {
+            self.add_field(SPARED, &spared);
+        }
+        Pattern { spared, ..self }
+    }
+
+    fn add_field(&mut self, field: &str, sources: &[IpAddr]) {
+        let (field, value, attack_share) = (field.to_owned(), list(sources), self.evidence.attack_share);
+        self.evidence.fields.push(FieldEvidence { field, value, attack_share, baseline_share: 0.0 });
+    }
+
+    /// Adapts a pattern that was mined without the baseline's unwanted packets, which may have been probes. It then spares those of
+    /// their senders that use the same ports. Returns `None` if that does not make it safe.
+    pub fn despite(self, unwanted: &[&Packet], attack: &[Packet]) -> Option<Pattern> {
+        let is_ignored =
+            matches!(self.evidence.reactions?.typical(), Reaction::Unanswered | Reaction::Rejected);
+        let mut ports = clients::service(&self.conditions);
+        self.conditions.exact(Field::SourcePort).into_iter().for_each(|port| ports.insert(port.clone()));
+        let usual: Vec<&Packet> = unwanted.iter().copied().filter(|packet| ports.holds(packet)).collect();
+        let flood: Vec<&Packet> = attack.iter().filter(|packet| self.matches(packet)).collect();
+        // No service receives reflected or abnormal packets, and the kernel answers pings.
+        let expects_answers = !self.needs_flow || flood.first()?.is_icmp();
+        let spared = one_way::senders(&usual, &flood, expects_answers).filter(|_| is_ignored)?;
+        Some(self.sparing(spared))
+    }
+
+    /// Turns a pattern for UDP junk at an open port or at random ports into a defence, because the first packet of a new client may match it too.
+    #[must_use]
+    pub fn admitting_retries(self) -> Pattern {
+        let Pattern { conditions, evidence, .. } = &self;
+        let reactions = evidence.reactions.unwrap_or_default();
+        let is_direct = conditions.protocol() == Some(UDP)
+            && conditions.exact(Field::SourcePort).is_none()
+            && conditions.get(Field::Fragment).is_none()
+            && conditions.names().is_none();
+        let is_closed = conditions.exact(Field::DestinationPort).is_some() && reactions.rejected > 0;
+        let is_ignored = matches!(reactions.typical(), Reaction::Unanswered | Reaction::Rejected);
+        if self.needs_flow && is_direct && is_ignored && !is_closed && self.sources.is_empty() {
+            self.into_defence(Defence::UnrequestedUdp, Some(Connection::Unknown), Vec::new())
+        } else {
+            self
+        }
+    }
+
+    /// Adds a sender that has turned out to be real. Returns `None` if the pattern has it already, or has no room.
+    pub fn also_sparing(&self, source: IpAddr) -> Option<Pattern> {
+        (!self.spared.contains(&source) && self.spared.len() < one_way::MAX_SPARED).then_some(())?;
+        Some(self.clone().sparing(self.spared.iter().copied().chain([source]).collect()))
+    }
+
+    /// Whether it is for UDP to many ports, among which a new one-way stream can begin.
+    pub fn covers_many_ports(&self) -> bool {
+        let ports = [Field::SourcePort, Field::DestinationPort];
+        self.conditions.protocol() == Some(UDP)
+            && ports.into_iter().all(|port| self.conditions.exact(port).is_none())
+    }
+
+    /// Returns the sources that must not meet the rule with [`Pattern::to_match`].
+    pub fn spared(&self) -> &[IpAddr] {
+        &self.spared
+    }
+
+    /// Returns `Some` if the pattern matches ordinary packets too, and its rule tells them apart by their behaviour.
+    pub fn defence(&self) -> Option<Defence> {
+        self.defence
+    }
+
+    /// True if a rule with [`Pattern::to_match`] matches the packet, and its source is not spared. Bytes that were not captured match nothing.
+    pub fn matches(&self, packet: &Packet) -> bool {
+        self.conditions.holds(packet)
+            && is_from(&self.sources, packet)
+            && !self.spared.contains(&packet.source)
+    }
+
+    /// Returns the match of a rule with the default `laterFragments`. It never sets `destinations`.
+    pub fn to_match(&self) -> Match {
+        Match { connection: self.connection, ..render::to_match(&self.conditions, &self.sources) }
+    }
+
+    /// Returns a pcap-filter expression for untagged frames. For IPv6 it covers packets without extension headers and those
+    /// with the header chains of the attack sample, because the language cannot skip arbitrary ones. Returns `None`
+    /// for DNS names with wildcards, and for a p0f signature whose options have no fixed offsets.
+    pub fn tcpdump(&self) -> Option<String> {
+        let spared = self.spared.iter().map(|source| format!(" and not src host {source}"));
+        Some(render::tcpdump(&self.conditions, &self.sources, &self.chains)? + &spared.collect::<String>())
+    }
+
+    pub fn flowspec(&self) -> FlowSpec {
+        render::flowspec(&self.conditions, &self.sources)
+    }
+
+    /// True if the FlowSpec rule, which may lack some conditions, matches the packet.
+    pub fn flowspec_matches(&self, packet: &Packet) -> bool {
+        render::flowspec_holds(&self.conditions, packet) && is_from(&self.sources, packet)
+    }
+
+    /// Returns the name of the attack vector, such as `ntp-amplification`. It is a valid DNS label. Several patterns of one
+    /// analysis may have the same name.
+    pub fn vector(&self) -> &str {
+        &self.vector
+    }
+
+    /// Whether the pattern rests on a node's reactions, and so is safe only on a node that knows the packet's flow.
+    pub fn needs_flow(&self) -> bool {
+        self.needs_flow
+    }
+
+    pub fn evidence(&self) -> &Evidence {
+        &self.evidence
+    }
+
+    /// Records that the caller has tested the pattern against a larger baseline, and found no further match.
+    pub fn set_baseline_samples(&mut self, samples: usize) {
+        self.evidence.set_baseline_samples(samples);
+    }
+}
+
+fn list(sources: &[IpAddr]) -> String {
+    sources.iter().map(IpAddr::to_string).collect::<Vec<_>>().join(", ")
+}
+
+fn is_from(sources: &[IpAddr], packet: &Packet) -> bool {
+    sources.is_empty() || sources.contains(&packet.source)
+}
+
+/// Returns the sources of a direct flood if they are few. Reflectors are left out, because an attacker rotates them.
+fn few_sources(candidate: &Candidate) -> Vec<IpAddr> {
+    let sources = counts::sources(&candidate.members);
+    let are_few = matches!(candidate.seed.origin, Origin::Frequent | Origin::Abnormal)
+        && sources.len() <= MAX_SOURCES
+        && sources.iter().all(|(_, count)| *count >= MIN_SAMPLES_PER_SOURCE);
+    let mut addresses: Vec<IpAddr> =
+        sources.into_iter().filter(|_| are_few).map(|(source, _)| source).collect();
+    addresses.sort_unstable();
+    addresses
+}

@@ -1,0 +1,105 @@
+//! Conditions as the components of a BGP FlowSpec rule (RFC 8955, RFC 8956), in the notation of ExaBGP.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
+use ipnet::IpNet;
+use serde::{Deserialize, Serialize};
+
+use super::text;
+use crate::mine::condition::{Condition, Conditions, MAX_U16};
+use crate::mine::field::Field;
+use crate::mine::packet::Packet;
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FlowSpec {
+    /// The components without a destination, such as `protocol =17; source-port =123;`. A FlowSpec rule has one source
+    /// prefix, so a pattern with several sources has one line for each.
+    pub text: String,
+    /// The conditions that FlowSpec cannot express. Without them the rule matches more than the pattern does.
+    pub omitted: Vec<String>,
+}
+
+/// True if the packet satisfies the conditions as far as FlowSpec expresses them.
+pub(crate) fn flowspec_holds(conditions: &Conditions, packet: &Packet) -> bool {
+    conditions.iter().filter(|condition| is_in_flowspec(condition.field)).all(|condition| {
+        match condition.field {
+            Field::Icmp if condition.value().is_none() => {
+                Field::Icmp.read(packet).is_some_and(|kind| icmp_types(condition).contains(&(kind >> 8)))
+            }
+            _ => condition.holds(packet),
+        }
+    })
+}
+
+/// FlowSpec cannot pair several types with different codes, so such a rule lists only the types.
+fn icmp_types(condition: &Condition) -> BTreeSet<u32> {
+    condition.ranges.iter().map(|(first, _)| first >> 8).collect()
+}
+
+fn is_in_flowspec(field: Field) -> bool {
+    !field.uses_payload_entry()
+        && !field.needs_program()
+        && !matches!(field, Field::Ttl | Field::IpOptions | Field::Extension(_))
+}
+
+pub(crate) fn flowspec(conditions: &Conditions, sources: &[IpAddr]) -> FlowSpec {
+    let (expressed, omitted): (Vec<&Condition>, _) =
+        conditions.iter().partition(|one| is_in_flowspec(one.field));
+    let mut omitted: Vec<String> =
+        omitted.iter().map(|one| format!("{}: {}", one.field.name(), text::describe(one))).collect();
+    let mut components = Vec::new();
+    for condition in expressed {
+        components.extend(component(condition, conditions.is_ipv6()));
+        if condition.field == Field::Icmp && condition.value().is_none() {
+            omitted.push(format!("ICMP codes: {}", text::describe(condition)));
+        }
+    }
+    let rule = components.join(" ");
+    let lines: Vec<String> =
+        sources.iter().map(|source| format!("source {}; {rule}", IpNet::from(*source))).collect();
+    FlowSpec { text: if lines.is_empty() { rule } else { lines.join("\n") }, omitted }
+}
+
+fn component(condition: &Condition, is_ipv6: bool) -> Option<String> {
+    let value = condition.value().unwrap_or_default();
+    Some(match condition.field {
+        Field::Protocol => numeric(if is_ipv6 { "next-header" } else { "protocol" }, condition),
+        Field::SourcePort => numeric("source-port", condition),
+        Field::DestinationPort => numeric("destination-port", condition),
+        Field::Length => numeric("packet-length", condition),
+        Field::Fragment => {
+            let kinds = ["!is-fragment&!first-fragment", "first-fragment", "is-fragment&!first-fragment"];
+            format!("fragment [ {} ];", kinds[value.min(2) as usize])
+        }
+        Field::TcpFlags(mask) => {
+            let name = |flag: &str| match flag {
+                "PSH" => "push".to_owned(),
+                "URG" => "urgent".to_owned(),
+                _ => flag.to_lowercase(),
+            };
+            let set = text::flag_names(value as u8).into_iter().map(name);
+            let unset =
+                text::flag_names(mask & !value as u8).into_iter().map(|flag| format!("!{}", name(flag)));
+            format!("tcp-flags [ {} ];", set.chain(unset).collect::<Vec<_>>().join("&"))
+        }
+        Field::Icmp if condition.value().is_some() => {
+            format!("icmp-type ={}; icmp-code ={};", value >> 8, value & 0xff)
+        }
+        Field::Icmp => numeric("icmp-type", &Condition::one_of(Field::Icmp, icmp_types(condition))),
+        _ => return None,
+    })
+}
+
+fn numeric(name: &str, condition: &Condition) -> String {
+    let terms = condition.ranges.iter().map(|range| match *range {
+        (first, last) if first == last => format!("={first}"),
+        (first, MAX_U16) => format!(">={first}"),
+        (0, last) => format!("<={last}"),
+        (first, last) => format!(">={first}&<={last}"),
+    });
+    match &terms.collect::<Vec<_>>()[..] {
+        [term] => format!("{name} {term};"),
+        terms => format!("{name} [ {} ];", terms.join(" ")),
+    }
+}

@@ -1,0 +1,78 @@
+//! Values of conditions as plain text.
+
+use crate::mine::condition::{Condition, Form, MAX_U16, Range};
+use crate::mine::field::Field;
+
+/// In the order of their bits.
+const FLAG_NAMES: [&str; 8] = ["FIN", "SYN", "RST", "PSH", "ACK", "URG", "ECE", "CWR"];
+
+pub(crate) fn describe(condition: &Condition) -> String {
+    let value = condition.value().unwrap_or_default();
+    let list = |items: Vec<String>| items.join(", ");
+    match condition.field {
+        Field::Protocol if condition.values().count() > 4 => {
+            format!("one of {} unused numbers", condition.values().count())
+        }
+        Field::Protocol => list(condition.values().map(protocol).collect()),
+        Field::Extension(number) => protocol(number.into()),
+        Field::DnsType => sluice_pattern::dns::type_name(value as u16),
+        Field::DnsName | Field::Signature => match condition.form() {
+            Some(Form::Names(names)) => list(names.patterns()),
+            Some(Form::Signature(signature)) => signature.to_p0f().to_string(),
+            _ => String::new(),
+        },
+        Field::IpOptions => "present".to_owned(),
+        Field::Fragment => ["none", "first", "later"][value.min(2) as usize].to_owned(),
+        Field::TcpFlags(mask) => {
+            let (set, unset) =
+                (flag_names(value as u8).join("+"), flag_names(mask & !value as u8).join(", "));
+            match (set.is_empty(), unset.is_empty()) {
+                (_, true) => set,
+                (true, _) => format!("without {unset}"),
+                _ => format!("{set} without {unset}"),
+            }
+        }
+        Field::Icmp => list(
+            icmp_kinds(condition)
+                .into_iter()
+                .map(|(kind, code)| code.map_or(kind.to_string(), |code| format!("{kind}/{code}")))
+                .collect(),
+        ),
+        Field::TcpDataOffset => ((value >> 4) * 4).to_string(),
+        Field::Payload(bytes) if bytes.is_masked() => {
+            format!("{} under mask {}", bytes.hex(value), bytes.hex(bytes.mask))
+        }
+        Field::Payload(bytes) => bytes.hex(value),
+        Field::Length => {
+            list(
+                (condition.ranges.iter())
+                    .map(|lengths| {
+                        if lengths.1 == MAX_U16 { format!("{} or more", lengths.0) } else { range(*lengths) }
+                    })
+                    .collect(),
+            )
+        }
+        _ => list(condition.ranges.iter().copied().map(range).collect()),
+    }
+}
+
+pub(super) fn range((first, last): Range) -> String {
+    if first == last { first.to_string() } else { format!("{first}-{last}") }
+}
+
+pub(super) fn protocol(number: u32) -> String {
+    sluice_crds::protocol_name(number as u8).map_or_else(|| number.to_string(), str::to_owned)
+}
+
+pub(super) fn flag_names(flags: u8) -> Vec<&'static str> {
+    (0..8).filter(|bit| flags >> bit & 1 == 1).map(|bit| FLAG_NAMES[bit]).collect()
+}
+
+/// Returns the ICMP types of a condition, each with a code unless all codes match.
+pub(super) fn icmp_kinds(condition: &Condition) -> Vec<(u8, Option<u8>)> {
+    let kinds = |&(first, last): &Range| match last - first {
+        255 => vec![((first >> 8) as u8, None)],
+        _ => (first..=last).map(|value| ((value >> 8) as u8, Some(value as u8))).collect(),
+    };
+    condition.ranges.iter().flat_map(kinds).collect()
+}

@@ -1,0 +1,288 @@
+//! Decides whether a candidate may become a pattern.
+//!
+//! Absence from the baseline is necessary but not sufficient. New clients bring new addresses, ports, TTLs and windows, so a
+//! candidate must stay absent without the fields that only tell one client from another.
+//!
+//! On live nodes, the node's reaction to the packets decides first. The signs in `clients` are needed only where it leaves a doubt,
+//! and for captures.
+
+use crate::mine::baseline::Baseline;
+use crate::mine::candidate::{Candidate, Origin};
+use crate::mine::closure::HIGH_TTL;
+use crate::mine::condition::{Condition, Conditions, Form};
+use crate::mine::field::Field;
+use crate::mine::library::ESSENTIAL_PORTS;
+use crate::mine::packet::{ACK, ICMP, ICMPV6, Packet, RST, SYN, TCP, UDP};
+use crate::mine::reaction::Reaction;
+use crate::mine::refine::{MIN_SERVICE_SAMPLES, similar_lengths};
+use crate::mine::{clients, counts, reflected_dns, subdomains};
+
+/// Protocols other than TCP in which one busy flow is normal: UDP, IP in IP, IPv6 in IP, ESP and SCTP.
+const STREAM_PROTOCOLS: [u8; 5] = [UDP, 4, 41, 50, 132];
+/// With fewer sources, a shared value may be the habit of one client.
+const MANY_SOURCES: usize = 8;
+/// The share of the flood that a pattern with weak evidence, such as few sources, must match.
+const LARGE_SHARE: f64 = 0.2;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Refusal {
+    NoReactions,
+    Answered,
+    ThinBaseline,
+    InBaseline,
+    LikeClients,
+    FewFlows,
+    EssentialReplies,
+    PayloadEntries,
+}
+
+impl Refusal {
+    /// Completes a sentence about the packets that have no pattern.
+    pub fn reason(self) -> &'static str {
+        match self {
+            Refusal::NoReactions => {
+                "they are neither a known reflection vector nor abnormal, and nothing shows whether they are wanted: \
+                 no node that has sampled them sees any answer from their destination"
+            }
+            Refusal::Answered => "the node answers them, and nothing sets them apart from clients",
+            Refusal::ThinBaseline => {
+                "they are neither a known reflection vector nor abnormal, and the baseline is too small to show that \
+                 clients do not send them"
+            }
+            Refusal::InBaseline => "they look like the baseline, so a rule would also drop ordinary traffic",
+            Refusal::LikeClients => "they differ from the baseline, but only as much as new clients would",
+            Refusal::FewFlows => "they belong to a few lasting flows, which may be ordinary transfers",
+            Refusal::EssentialReplies => "a rule would also drop ordinary DNS or NTP replies",
+            Refusal::PayloadEntries => "a rule would need more payload entries than are allowed",
+        }
+    }
+}
+
+/// The samples that a candidate is judged against.
+pub(crate) struct Samples<'a> {
+    pub baseline: &'a Baseline<'a>,
+    pub uncovered: &'a [&'a Packet],
+    /// The size of the attack sample.
+    pub total: usize,
+    /// The number of attack samples above the usual rate, if known.
+    pub excess: Option<usize>,
+    pub uses_reactions: bool,
+}
+
+pub(crate) fn check(candidate: &Candidate, samples: &Samples) -> Result<(), Refusal> {
+    let Candidate { conditions, members, seed } = candidate;
+    let baseline = samples.baseline;
+    let needs_baseline = matches!(seed.origin, Origin::Frequent | Origin::ReflectorPort);
+    let reaction = samples.uses_reactions.then(|| candidate.reactions().typical());
+    refuse_if(needs_baseline && reaction == Some(Reaction::Unknown), Refusal::NoReactions)?;
+    refuse_if(needs_baseline && baseline.is_thin(), Refusal::ThinBaseline)?;
+    refuse_if(baseline.matches(conditions), Refusal::InBaseline)?;
+    let service: Vec<&Packet> = baseline.matching(&clients::service(conditions)).collect();
+    let (has_names, is_reflected_dns) = (conditions.names().is_some(), reflected_dns::is_shared(candidate));
+    refuse_if(
+        has_names && !is_reflected_dns && !subdomains::are_random(conditions, members, &service),
+        Refusal::LikeClients,
+    )?;
+    let has_many_sources = counts::sources(members).len() >= MANY_SOURCES;
+    let share = counts::share(members.len(), samples.excess.unwrap_or(samples.total));
+    let is_ignored = matches!(reaction, Some(Reaction::Unanswered | Reaction::Rejected));
+    let traits = Traits { candidate, baseline, share, has_many_sources, is_ignored, service: &service };
+    let lasting: Conditions =
+        conditions.iter().filter_map(|condition| traits.generalize(condition)).collect();
+    refuse_if(baseline.matches(&lasting), Refusal::LikeClients)?;
+    if seed.origin == Origin::SideEffect {
+        return Ok(());
+    }
+
+    refuse_if(!has_many_sources && share < LARGE_SHARE, Refusal::FewFlows)?;
+    refuse_if(
+        needs_baseline && !is_reflected_dns && blocks_essential_replies(conditions),
+        Refusal::EssentialReplies,
+    )?;
+    if let Some(reaction) = reaction {
+        check_reaction(candidate, reaction, &lasting, &service)?;
+        if reaction == Reaction::Rejected {
+            return Ok(());
+        }
+    }
+    let others =
+        samples.excess.map_or(samples.uncovered.len() - members.len(), |excess| samples.total - excess);
+    let has_connections = || clients::has_connections(candidate, samples.uncovered, baseline, others);
+    match (seed.origin, conditions.protocol()) {
+        // Embedded devices do send a SYN with a single option.
+        (Origin::Abnormal, Some(TCP)) if is_syn(conditions) && has_tcp_options(members) => {
+            refuse_if(has_connections(), Refusal::LikeClients)
+        }
+        (Origin::Frequent, Some(TCP)) => {
+            refuse_if(clients::has_lasting_flows(members) && !is_forged(candidate), Refusal::FewFlows)?;
+            refuse_if(blocks_handshakes(&lasting, &service, baseline), Refusal::LikeClients)?;
+            refuse_if(has_connections() || clients::speaks_protocol(members, &service), Refusal::LikeClients)
+        }
+        (Origin::Frequent | Origin::ReflectorPort, Some(protocol))
+            if STREAM_PROTOCOLS.contains(&protocol) =>
+        {
+            let is_unfamiliar =
+                seed.origin == Origin::Frequent && !service.is_empty() && !baseline.is_diverse();
+            let are_streams =
+                clients::is_few_streams(members) || (is_unfamiliar && clients::has_lasting_flows(members));
+            refuse_if(are_streams && !is_forged(candidate), Refusal::FewFlows)?;
+            // A fixed IP id that no client uses, or random names, identify a generator whose requests are well-formed.
+            let has_own_id =
+                lasting.get(Field::IpId).is_some_and(|id| !service.iter().any(|packet| id.holds(packet)));
+            refuse_if(
+                seed.origin == Origin::Frequent
+                    && !has_own_id
+                    && !has_names
+                    && (clients::speaks_protocol(members, &service)
+                        || clients::are_usual_replies(candidate, baseline)),
+                Refusal::LikeClients,
+            )
+        }
+        _ => Ok(()),
+    }
+}
+
+/// `lasting` has the conditions that similar clients would satisfy too, and `service` the baseline's packets to the same service.
+fn check_reaction(
+    candidate: &Candidate,
+    reaction: Reaction,
+    lasting: &Conditions,
+    service: &[&Packet],
+) -> Result<(), Refusal> {
+    let (origin, protocol) = (candidate.seed.origin, lasting.protocol());
+    if matches!(origin, Origin::Frequent | Origin::ReflectorPort) {
+        let is_from_tool = lasting.iter().any(|condition| match condition.field {
+            Field::DnsName | Field::Signature | Field::IpId => true,
+            _ => protocol == Some(TCP) && is_odd_for_syn(condition),
+        });
+        refuse_if(reaction == Reaction::Answered && !is_from_tool, Refusal::Answered)?;
+        // A SYN comes before any reaction, and a closed port can open at any time.
+        refuse_if(protocol == Some(TCP) && may_be_syn(lasting) && !is_from_tool, Refusal::LikeClients)?;
+    }
+    // Silence proves nothing about a service that never answers, such as a log collector, or whose answers take another way.
+    let has_port = lasting.exact(Field::DestinationPort).is_some();
+    let answers_others = has_port && service.iter().any(|packet| packet.reaction.is_reply());
+    let may_be_service = match protocol {
+        Some(ICMP | ICMPV6) => false,
+        Some(TCP) => has_port && origin == Origin::Frequent,
+        _ => origin != Origin::Amplified,
+    };
+    let may_be_one_way = may_be_service && !answers_others;
+    let is_silent = matches!(reaction, Reaction::Unanswered | Reaction::Unknown);
+    refuse_if(
+        is_silent && may_be_one_way && clients::has_recurring_flows(&candidate.members),
+        Refusal::FewFlows,
+    )
+}
+
+fn refuse_if(is_refused: bool, refusal: Refusal) -> Result<(), Refusal> {
+    if is_refused { Err(refusal) } else { Ok(()) }
+}
+
+/// Facts that decide which conditions describe a flood and which may describe a client.
+struct Traits<'a> {
+    candidate: &'a Candidate<'a>,
+    baseline: &'a Baseline<'a>,
+    /// The share of the flood that the candidate matches.
+    share: f64,
+    has_many_sources: bool,
+    /// The node ignores or rejects the packets.
+    is_ignored: bool,
+    /// The baseline packets to the same protocol and ports.
+    service: &'a [&'a Packet],
+}
+
+impl Traits<'_> {
+    /// Widens a condition to what similar clients might send. Returns `None` if they might send anything.
+    fn generalize(&self, condition: &Condition) -> Option<Condition> {
+        let Candidate { conditions, members, .. } = self.candidate;
+        let (protocol, is_diverse) = (conditions.protocol(), self.baseline.is_diverse());
+        let is_kept = match condition.field {
+            _ if self.candidate.is_seeded(condition) => true,
+            Field::Ttl => protocol == Some(TCP) && condition.ranges == [HIGH_TTL],
+            Field::SourcePort => self.has_many_sources || !condition.is_exact() || is_diverse,
+            Field::IpId => !condition.contains(0),
+            // A baseline may lack a common operating system by chance.
+            Field::Signature => {
+                let stack = &conditions.signature()?.stack;
+                return (!stack.is_common()).then(|| Condition::of(Form::Resembles(stack.clone())));
+            }
+            Field::TcpSequence | Field::TcpAcknowledgment => self.has_many_sources || is_diverse,
+            // The window of a common system is worth the risk only for a large part of the flood.
+            Field::TcpWindow if is_diverse => {
+                self.share >= LARGE_SHARE || !condition.values().any(clients::is_common_window)
+            }
+            Field::TcpWindow if is_syn(conditions) => !condition.values().any(clients::is_common_window),
+            Field::TcpWindow => !has_tcp_options(members),
+            Field::Payload(_) => {
+                clients::repeats_contents(members)
+                    || reflected_dns::is_shared(self.candidate)
+                    || ((is_diverse || self.is_ignored)
+                        && (conditions.get(Field::Icmp).is_some()
+                            || clients::has_foreign_start(members, self.service)))
+            }
+            Field::Length if protocol == Some(UDP) && !is_diverse => {
+                let knows_lengths = self.service.len() >= MIN_SERVICE_SAMPLES;
+                if let Some(length) = condition.value().filter(|_| knows_lengths) {
+                    let (first, last) = similar_lengths(length);
+                    return Some(Condition::between(Field::Length, first, last));
+                }
+                knows_lengths || conditions.get(Field::Fragment).is_some()
+            }
+            _ => true,
+        };
+        is_kept.then(|| condition.clone())
+    }
+}
+
+fn is_syn(conditions: &Conditions) -> bool {
+    conditions.tcp_flags().is_some_and(|(_, set)| set & (SYN | ACK | RST) == SYN)
+}
+
+fn has_tcp_options(members: &[&Packet]) -> bool {
+    members.iter().filter(|packet| Field::TcpDataOffset.read(packet) > Some(0x50)).count() * 2 > members.len()
+}
+
+/// True if the packets repeat a value that an IP stack changes from packet to packet.
+fn is_forged(candidate: &Candidate) -> bool {
+    let has_fixed_id = counts::majority(&candidate.members, Field::IpId)
+        .is_some_and(|(id, count)| id != 0 && counts::share(count, candidate.members.len()) > 0.9);
+    has_fixed_id || clients::repeats_contents(&candidate.members)
+}
+
+fn may_be_syn(conditions: &Conditions) -> bool {
+    conditions.tcp_flags().is_none_or(|(mask, set)| SYN & mask == set)
+}
+
+/// True if the SYN of no common operating system satisfies the condition.
+fn is_odd_for_syn(condition: &Condition) -> bool {
+    match condition.field {
+        Field::Ttl | Field::IpId | Field::TcpSequence | Field::Payload(_) | Field::Extension(_) => true,
+        Field::SourcePort => condition.is_exact(),
+        Field::Signature => matches!(condition.form(), Some(Form::Resembles(stack)) if stack.is_abnormal()),
+        Field::TcpWindow => !condition.values().any(clients::is_common_window),
+        Field::TcpAcknowledgment => !condition.contains(0),
+        Field::Length => !(48..=100).any(|length| condition.contains(length)),
+        Field::Fragment => !condition.contains(0),
+        _ => false,
+    }
+}
+
+/// True if the conditions may match the SYN of a common operating system that the baseline happens to lack.
+fn blocks_handshakes(lasting: &Conditions, service: &[&Packet], baseline: &Baseline) -> bool {
+    let handshakes =
+        service.iter().filter(|packet| Field::TcpFlags(SYN | ACK).read(packet) == Some(SYN.into()));
+    let knows_clients = baseline.is_diverse() && handshakes.count() >= MIN_SERVICE_SAMPLES;
+    may_be_syn(lasting) && !service.is_empty() && !knows_clients && !lasting.iter().any(is_odd_for_syn)
+}
+
+/// True if the conditions match DNS or NTP replies to the ports that a host sends its own queries from.
+fn blocks_essential_replies(conditions: &Conditions) -> bool {
+    let Some(sources) = conditions.exact(Field::SourcePort).filter(|_| conditions.protocol() == Some(UDP))
+    else {
+        return false;
+    };
+    let destinations = conditions.exact(Field::DestinationPort);
+    let mut essential = ESSENTIAL_PORTS.into_iter().filter(|port| sources.contains(*port));
+    essential.any(|port| destinations.is_none_or(|ports| ports.contains(port)))
+}

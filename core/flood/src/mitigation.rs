@@ -1,0 +1,14 @@
+//! The life cycle of mitigations, from a finding to its expiry. The module does no I/O, and the caller passes the time in Unix
+//! milliseconds.
+//!
+//! The [`Ledger`] holds every [`Mitigation`]. `filter` derives the filter that nodes load, and `status` the object that users see.
+//! A flood that routers should drop gets a second record, its [`Escalation`], which users approve or reject separately.
+
+mod announcement;
+mod filter;
+mod ledger;
+mod record;
+mod status;
+
+pub use ledger::{Changes, DecisionError, Ledger, Network, Observation};
+pub use record::{Escalation, Mitigation, Route};

@@ -1,0 +1,235 @@
+//! The record of one mitigation. Its JSON is a stored format.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use ipnet::IpNet;
+use serde::{Deserialize, Serialize};
+use sluice_crds::MitigationPhase;
+use sluice_plan::{FlowRule, Hash};
+use sluice_policy::Protection;
+
+use crate::detect::{CapturedPacket, Finding, KnownFlood, Rate, Witness};
+use crate::mine::Pattern;
+
+/// Characters of the protection's name and of the vector in a mitigation's name, which has at most 63.
+const NAME_PART: usize = 27;
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Mitigation {
+    pub name: String,
+    /// Identifies its filter and counters on the nodes.
+    pub uid: String,
+    pub protection: String,
+    pub protection_uid: String,
+    pub target: IpNet,
+    pub patterns: Vec<Pattern>,
+    /// Why a part of the flood is not dropped.
+    pub message: Option<String>,
+    /// Says how many nodes could not load the rules, and why.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub load_failure: Option<String>,
+    /// Set until a second witness has confirmed the flood: the name of a node, or empty for the switches. Only that node gets the
+    /// rules.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sole_witness: Option<String>,
+    /// The failsafe passes a notable part of the flood.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_overridden: bool,
+    /// It has ended because its rules were wrong. The message says how that showed.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_lifted: bool,
+    pub phase: MitigationPhase,
+    pub is_approved: bool,
+    /// Grows with every change of the phase or the rules.
+    pub revision: i64,
+    pub started: i64,
+    pub ended: Option<i64>,
+    /// When nodes remove the rules by themselves, unless the leader has renewed it.
+    pub deadline: i64,
+    pub peak: Rate,
+    pub usual: Rate,
+    pub dropped: u64,
+    #[serde(with = "hex_packets")]
+    pub evidence: Arc<[CapturedPacket]>,
+    /// Set if the record asks routers to drop another record's flood. It then has no patterns.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub escalation: Option<Escalation>,
+    /// By position, why a pattern gets no FlowSpec rule. A new leader lacks the samples to find that out again.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub unsafe_upstream: BTreeMap<usize, String>,
+    /// Why the flood has no escalation although it has exceeded a threshold.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub not_announced: Option<String>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Escalation {
+    /// The name of the flood's mitigation.
+    pub parent: String,
+    pub route: Route,
+    /// How long it lasts while no node sees the flood.
+    pub hold_ms: i64,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Route {
+    /// Each rule comes with the position of its pattern.
+    FlowSpec(Vec<(usize, FlowRule)>),
+    Blackhole,
+}
+
+impl Route {
+    pub fn vector(&self) -> &'static str {
+        if *self == Route::Blackhole { "blackhole" } else { "flowspec" }
+    }
+
+    pub fn rules(&self) -> &[(usize, FlowRule)] {
+        if let Route::FlowSpec(rules) = self { rules } else { &[] }
+    }
+}
+
+impl Mitigation {
+    /// The ledger sets the phase and the deadline.
+    pub(crate) fn new(protection: &Protection, finding: Finding, now: i64) -> Mitigation {
+        let Finding { target, patterns, remainder, rate, usual, evidence, sole_witness } = finding;
+        let sole_witness = sole_witness.filter(|_| !patterns.is_empty()).map(|witness| match witness {
+            Witness::Node(name) => name.to_string(),
+            Witness::Switches => String::new(),
+        });
+        let identity = format!("{} {target} {now} {patterns:?}", protection.object.uid);
+        let (name, uid) =
+            name_and_uid(protection, patterns.first().map_or("flood", Pattern::vector), &identity);
+        Mitigation {
+            name,
+            uid,
+            protection: protection.object.name.clone(),
+            protection_uid: protection.object.uid.clone(),
+            target,
+            patterns,
+            message: remainder,
+            load_failure: None,
+            sole_witness,
+            is_overridden: false,
+            is_lifted: false,
+            phase: MitigationPhase::Unmitigated,
+            is_approved: false,
+            revision: 0,
+            started: now,
+            ended: None,
+            deadline: now,
+            peak: rate,
+            usual,
+            dropped: 0,
+            evidence: evidence.into(),
+            escalation: None,
+            unsafe_upstream: BTreeMap::new(),
+            not_announced: None,
+        }
+    }
+
+    /// Returns a new record for this flood. The ledger sets its phase.
+    pub(crate) fn escalated(
+        &self,
+        protection: &Protection,
+        route: Route,
+        hold_ms: i64,
+        now: i64,
+    ) -> Mitigation {
+        let (name, uid) = name_and_uid(protection, route.vector(), &format!("{} {now} {route:?}", self.uid));
+        let Mitigation { target, peak: rate, usual, .. } = *self;
+        let evidence = self.evidence.to_vec();
+        let finding = Finding {
+            target,
+            patterns: Vec::new(),
+            remainder: None,
+            rate,
+            usual,
+            evidence,
+            sole_witness: None,
+        };
+        let escalation = Some(Escalation { parent: self.name.clone(), route, hold_ms });
+        Mitigation {
+            name,
+            uid,
+            escalation,
+            deadline: now + hold_ms,
+            ..Mitigation::new(protection, finding, now)
+        }
+    }
+
+    pub fn is_active(&self) -> bool {
+        self.ended.is_none()
+    }
+
+    /// Whether nodes should have its filter.
+    pub fn is_on_nodes(&self) -> bool {
+        self.escalation.is_none()
+            && matches!(self.phase, MitigationPhase::Enforced | MitigationPhase::AwaitingApproval)
+    }
+
+    /// Returns what the detector needs in order to recognize the flood. A rejected flood stays known, so that it is not proposed
+    /// again.
+    pub fn known_flood(&self) -> Option<KnownFlood> {
+        (self.is_active() && !self.patterns.is_empty()).then(|| KnownFlood {
+            name: self.name.clone(),
+            target: self.target,
+            patterns: self.patterns.clone(),
+            sole_witness: self.sole_witness.as_deref().map(|name| match name {
+                "" => Witness::Switches,
+                name => Witness::Node(name.into()),
+            }),
+        })
+    }
+
+    /// Returns the distinct vectors, separated by commas.
+    pub fn vector(&self) -> String {
+        let mut vectors: Vec<&str> = self.escalation.iter().map(|one| one.route.vector()).collect();
+        for vector in self.patterns.iter().map(Pattern::vector) {
+            if !vectors.contains(&vector) {
+                vectors.push(vector);
+            }
+        }
+        if vectors.is_empty() { "unknown".to_owned() } else { vectors.join(",") }
+    }
+
+    pub fn encode(&self) -> Vec<u8> {
+        serde_json::to_vec(self).expect("a record has string keys only")
+    }
+
+    /// # Errors
+    /// The bytes are not a record of this release.
+    pub fn decode(bytes: &[u8]) -> serde_json::Result<Mitigation> {
+        serde_json::from_slice(bytes)
+    }
+}
+
+fn name_and_uid(protection: &Protection, vector: &str, identity: &str) -> (String, String) {
+    let uid = Hash::of(identity.as_bytes()).to_hex()[..32].to_owned();
+    let part =
+        |text: &str| text.chars().take(NAME_PART).collect::<String>().trim_end_matches(['-', '.']).to_owned();
+    (format!("{}-{}-{}", part(&protection.object.name), part(vector), &uid[..6]), uid)
+}
+
+/// Stores each packet as its length and its bytes in hexadecimal.
+mod hex_packets {
+    use serde::de::Error;
+    use serde::{Deserializer, Serializer};
+
+    use super::{Arc, CapturedPacket, Deserialize};
+
+    pub fn serialize<S: Serializer>(packets: &[CapturedPacket], serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_seq(packets.iter().map(|packet| (packet.length, hex::encode(&packet.bytes))))
+    }
+
+    pub fn deserialize<'de, D: Deserializer<'de>>(
+        deserializer: D,
+    ) -> Result<Arc<[CapturedPacket]>, D::Error> {
+        let packet = |(length, text)| {
+            Ok(CapturedPacket { length, bytes: hex::decode::<String>(text).map_err(D::Error::custom)? })
+        };
+        Vec::deserialize(deserializer)?.into_iter().map(packet).collect()
+    }
+}
