@@ -18,6 +18,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use sluice_crds::Kind;
+use sluice_distribute::replicas::{LeaderInbox, RelayedEvent};
 use sluice_distribute::{Captures, Drops};
 use sluice_index::ObjectKey;
 use sluice_pki::{NodeName, Peer, Tokens};
@@ -29,7 +30,6 @@ use sluice_proto::v1::{
     WhyRequest, WhyResponse,
 };
 use sluice_raft::{Member, Raft};
-use sluice_replicas::{LeaderInbox, RelayedEvent};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::timeout;
 use tonic::{Request, Response, Status};

@@ -10,11 +10,11 @@ use std::convert::Infallible;
 use std::pin::pin;
 use std::sync::Arc;
 
+use sluice_distribute::replicas::{AgentEventRouter, LeaderInbox, RelayTransport, RelayedEvent, relay};
 use sluice_distribute::{Captures, Drops, Flows};
 use sluice_index::Desired;
 use sluice_pki::CertificateAuthority;
 use sluice_raft::{Leadership, ProposeError, Raft};
-use sluice_replicas::{AgentEventRouter, LeaderInbox, RelayTransport, RelayedEvent, relay};
 use sluice_telemetry::Watchdog;
 use tokio::sync::{mpsc, watch};
 

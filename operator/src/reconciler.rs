@@ -23,11 +23,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use sluice_distribute::Flows;
+use sluice_distribute::replicas::RelayedEvent;
 use sluice_feed::FeedStates;
 use sluice_index::{Desired, Index};
 use sluice_plan::{Epoch, encode};
 use sluice_raft::{Blob, Bytes, Command, Leadership, ProposeError, Successors};
-use sluice_replicas::RelayedEvent;
 use sluice_status::{JOINING_MS, NodeRegistry};
 use sluice_telemetry::Watchdog;
 use tokio::sync::{mpsc, watch};

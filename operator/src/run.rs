@@ -10,6 +10,7 @@ use std::time::{Duration, SystemTime};
 use anyhow::Context;
 use kube::Client;
 use rustls::ServerConfig;
+use sluice_distribute::replicas::{Addresses, AgentEventRouter, Channels, RaftHandler, ReplicationService};
 use sluice_distribute::{Captures, Distributor, Drops, Flows, LARGEST_REQUEST};
 use sluice_index::Desired;
 use sluice_pki::{
@@ -20,7 +21,6 @@ use sluice_proto::OPERATOR_NAME;
 use sluice_proto::v1::admin_server::AdminServer;
 use sluice_proto::v1::replication_server::ReplicationServer;
 use sluice_raft::{Options, Peers, ProposeError, Raft, bootstrap_or_join, has_store};
-use sluice_replicas::{Addresses, AgentEventRouter, Channels, RaftHandler, ReplicationService};
 use sluice_source::kubernetes::StaticConfig;
 use sluice_source::{directory, kubernetes};
 use sluice_status::writer::directory::DirectoryWriter;

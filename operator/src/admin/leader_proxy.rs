@@ -1,5 +1,6 @@
 //! Forwards admin API requests from any replica to the leader, which alone has the fleet status.
 
+use sluice_distribute::replicas::Channels;
 use sluice_pki::Peer;
 use sluice_proto::MAX_ANSWER_BYTES;
 use sluice_proto::v1::admin_client::AdminClient;
@@ -11,7 +12,6 @@ use sluice_proto::v1::{
     LookUpAddressesRequest, LookUpAddressesResponse, RecoverRequest, RecoverResponse, RevokeRequest,
     RevokeResponse, VersionResponse, WatchDropsRequest, WhyRequest, WhyResponse,
 };
-use sluice_replicas::Channels;
 use tonic::metadata::MetadataValue;
 use tonic::transport::Channel;
 use tonic::{Request, Response, Status};

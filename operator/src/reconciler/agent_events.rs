@@ -3,12 +3,12 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
+use sluice_distribute::replicas::RelayedEvent;
 use sluice_distribute::{AgentEvent, AgentEventKind};
 use sluice_index::{Capabilities, Node, Snapshot};
 use sluice_plan::{Schema, Sections};
 use sluice_proto::v1::{self, Hello, NodeFacts};
 use sluice_raft::State;
-use sluice_replicas::RelayedEvent;
 use sluice_status::JOINING_MS;
 
 use super::Reconciler;

@@ -4,12 +4,12 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, SystemTime};
 
 use futures::{SinkExt, StreamExt, stream};
+use sluice_distribute::replicas::{AgentEventRouter, RaftHandler, ReplicationService};
 use sluice_distribute::{Distributor, Drops, Limits, Streams, TokenCheck, TokenRefused};
 use sluice_pki::{NodeIdentity, NodeName};
 use sluice_proto::v1::{AgentMessage, Relayed, ServerMessage};
 use sluice_raft::simulated::{found_or_join, open};
 use sluice_raft::{OpenError, Options, Peers, Raft, answer_without_store};
-use sluice_replicas::{AgentEventRouter, RaftHandler, ReplicationService};
 use sluice_telemetry::Watchdog;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::sleep;

@@ -1,7 +1,8 @@
 //! The leader's inputs from the other replicas.
 
-use sluice_distribute::{AgentEvent, Captures, Drops, Flows};
 use tokio::sync::mpsc;
+
+use crate::{AgentEvent, Captures, Drops, Flows};
 
 /// An event that reaches the leader.
 #[derive(Clone, Debug, PartialEq)]

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use futures::StreamExt;
-use sluice_distribute::{AgentEvent, AgentEventKind, Captures, Drops, Flows};
 use sluice_proto::v1::relayed::Kind;
 use sluice_proto::v1::{Addressee, Ahead, CaptureBatch, Gone, Relayed};
 use sluice_raft::Raft;
@@ -11,8 +10,9 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::sleep;
 use tonic::Status;
 
-use crate::samples::{Wanted, Watched};
-use crate::{AgentEventRouter, RelayTransport};
+use crate::replicas::samples::{Wanted, Watched};
+use crate::replicas::{AgentEventRouter, RelayTransport};
+use crate::{AgentEvent, AgentEventKind, Captures, Drops, Flows};
 
 /// Relays to the current leader, unless that is this replica, for as long as it is polled.
 pub async fn relay(
@@ -101,7 +101,7 @@ async fn once(
 /// Keeps only the batch's totals while the relay is congested. The leader then counts its packets as lost.
 fn of_capture(outgoing: &mpsc::Sender<Relayed>, node: String, batch: CaptureBatch) -> Relayed {
     let is_congested = outgoing.max_capacity() - outgoing.capacity() > CAPTURE_BACKLOG;
-    let batch = if is_congested { sluice_distribute::without_packets(batch) } else { batch };
+    let batch = if is_congested { crate::without_packets(batch) } else { batch };
     Relayed { node, session: 0, kind: Some(Kind::Captured(batch)) }
 }
 
@@ -137,7 +137,7 @@ mod tests {
     use tokio::time::timeout;
 
     use super::*;
-    use crate::relay_transport::Orders;
+    use crate::replicas::relay_transport::Orders;
 
     /// A transport that reports the address of each relay that is opened.
     struct Called(mpsc::Sender<String>);

@@ -5,9 +5,9 @@ use sluice_proto::v1::replication_client::ReplicationClient;
 use sluice_raft::{Transport, Unreachable};
 use tonic::Status;
 
-use crate::Channels;
-use crate::channels::ChannelClass;
-use crate::chunking::{parts, whole};
+use crate::replicas::Channels;
+use crate::replicas::channels::ChannelClass;
+use crate::replicas::chunking::{parts, whole};
 
 /// Requests above this size in bytes use the bulk connection. It takes about 50 ms at 10 Mbit/s.
 const BULK: usize = 64 << 10;

@@ -4,9 +4,10 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use futures::future::select_all;
-use sluice_distribute::{Drops, NodeBatch, Watcher};
 use sluice_proto::v1::SampleBatch;
 use tokio::sync::watch;
+
+use crate::{Drops, NodeBatch, Watcher};
 
 /// The samples that the leader's clients watch.
 #[derive(Clone, Default, PartialEq)]

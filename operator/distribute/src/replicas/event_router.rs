@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use sluice_distribute::{AgentEvent, AgentEventKind};
 use sluice_proto::v1::Hello;
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
+
+use crate::{AgentEvent, AgentEventKind};
 
 /// The local leader loop or the relay to a remote leader. `None` while there is no leader.
 type Subscriber = Option<mpsc::Sender<AgentEvent>>;

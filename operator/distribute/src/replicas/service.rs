@@ -4,7 +4,6 @@ use std::pin::Pin;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use futures::{Stream, StreamExt};
-use sluice_distribute::{AgentEvent, AgentEventKind};
 use sluice_pki::Peer;
 use sluice_proto::v1::relayed::Kind;
 use sluice_proto::v1::replication_server::Replication;
@@ -14,8 +13,9 @@ use tokio::sync::{mpsc, watch};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
-use crate::chunking::{parts, whole};
-use crate::{LeaderInbox, RelayedEvent};
+use crate::replicas::chunking::{parts, whole};
+use crate::replicas::{LeaderInbox, RelayedEvent};
+use crate::{AgentEvent, AgentEventKind};
 
 /// Answers raft RPCs, even before this replica has a store.
 pub enum RaftHandler {

@@ -9,7 +9,7 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
-use crate::Channels;
+use crate::replicas::Channels;
 
 /// Mutually authenticated connections to other replicas.
 pub trait RelayTransport: Send + Sync + 'static {

@@ -8,7 +8,7 @@ use sluice_pki::{Credentials, KeyAndCertificate};
 use sluice_proto::OPERATOR_NAME;
 use tonic::transport::{Certificate, Channel, ClientTlsConfig, Endpoint, Identity};
 
-use crate::Addresses;
+use crate::replicas::Addresses;
 
 /// A pool of channels that connect on first use and reconnect after a failure.
 #[derive(Clone)]
