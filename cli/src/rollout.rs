@@ -21,16 +21,16 @@ pub async fn run(connection: &Connection, what: &Rollout) -> anyhow::Result<Exit
     match what {
         Rollout::Status(args) => status(connection, args).await,
         Rollout::Pause(args) => {
-            annotate::give(connection, &args.filter, sluice_rollout::RolloutCommand::Pause).await
+            annotate::give(connection, &args.filter, sluice_index::rollout::RolloutCommand::Pause).await
         }
         Rollout::Resume(args) => {
-            annotate::give(connection, &args.filter, sluice_rollout::RolloutCommand::Resume).await
+            annotate::give(connection, &args.filter, sluice_index::rollout::RolloutCommand::Resume).await
         }
         Rollout::Promote(args) => {
-            annotate::give(connection, &args.filter, sluice_rollout::RolloutCommand::Promote).await
+            annotate::give(connection, &args.filter, sluice_index::rollout::RolloutCommand::Promote).await
         }
         Rollout::Undo(args) => {
-            annotate::give(connection, &args.filter, sluice_rollout::RolloutCommand::Abort).await
+            annotate::give(connection, &args.filter, sluice_index::rollout::RolloutCommand::Abort).await
         }
         Rollout::History(args) => history::run(connection, args).await,
     }

@@ -16,10 +16,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use sluice_crds::Kind;
+use sluice_index::rollout::NodeObservation;
 use sluice_index::{Index, ObjectKey, Problem};
 use sluice_plan::{Epoch, Hash};
 use sluice_policy::{AddressPool, Balancer, Protection};
-use sluice_rollout::NodeObservation;
 use sluice_status::{
     Announcers, Counters, Detail, NodeCounts, NodeRegistry, NodeState, StatusInput, count_nodes,
 };

@@ -7,7 +7,7 @@ use anyhow::{Context, bail};
 use kube::api::{Api, Patch, PatchParams};
 use serde_json::json;
 use sluice_crds::XdpFilter;
-use sluice_rollout::{ANNOTATION, RolloutCommand, TargetedCommand};
+use sluice_index::rollout::{ANNOTATION, RolloutCommand, TargetedCommand};
 
 use super::generation;
 use super::wait::until_read;

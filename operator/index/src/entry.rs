@@ -6,9 +6,9 @@ use serde_json::Value;
 use sluice_admit::Claim;
 use sluice_plan::Hash;
 use sluice_policy::{AddressPool, Balancer, BgpPeer, Filter, ObjectRef, Protection, SetDefinition};
-use sluice_rollout::ANNOTATION;
 
 use crate::desired::{Object, ObjectKey};
+use crate::rollout::ANNOTATION;
 use crate::rollout_state::RolloutState;
 use crate::service::generated_for;
 

@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use sluice_policy::{Filter, ObjectRef, Rollout, Share};
-use sluice_rollout::{
-    NodeObservation, NodePhase, Phase, Progress, RolloutContext, RolloutSummary, TargetedCommand, WaveCutoff,
-};
 
 use crate::entry::IndexEntry;
 use crate::node::KnownNode;
+use crate::rollout::{
+    NodeObservation, NodePhase, Phase, Progress, RolloutContext, RolloutSummary, TargetedCommand, WaveCutoff,
+};
 
 /// Generations start at 1.
 const NO_GENERATION: i64 = 0;

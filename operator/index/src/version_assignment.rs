@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use sluice_policy::{Filter, NodeSelector};
-use sluice_rollout::{Gate, Phase};
 
 use crate::entry::IndexEntry;
 use crate::node::KnownNode;
+use crate::rollout::{Gate, Phase};
 use crate::rollout_state::{RolloutState, is_canary};
 
 /// A node's assignment during the rollout of a filter.

@@ -2,5 +2,6 @@
 
 mod index;
 mod rolling;
+mod rollout;
 mod services;
 mod turns;

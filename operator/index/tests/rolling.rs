@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use serde_json::{Value, json};
 use sluice_crds::Kind;
+use sluice_index::rollout::{NodeObservation, NodePhase, Phase};
 use sluice_index::{Desired, Index, Node, Object, ObjectKey};
-use sluice_rollout::{NodeObservation, NodePhase, Phase};
 
 const UID: &str = "uid-of-edge";
 
@@ -223,7 +223,7 @@ fn deletion_is_staged_even_if_the_previous_version_had_no_rollout() {
         let mut world = World::new();
         let (mut plain, mut next, mut anew) = (filter(1, 1), filter(2, 2), filter(3, 1));
         plain["spec"]["rollout"] = Value::Null;
-        next["metadata"]["annotations"] = json!({sluice_rollout::ANNOTATION: order});
+        next["metadata"]["annotations"] = json!({sluice_index::rollout::ANNOTATION: order});
         anew["metadata"]["uid"] = json!("another-uid");
         world.save([plain]);
         world.save([next]);
@@ -349,7 +349,7 @@ fn the_summary_of_a_staged_deletion_describes_a_removal() {
         let entry = world.index.state().entries.values().next().expect("the deleted filter");
         let mut rollout = entry.rollout.clone().expect("its rollout");
         if state != NodePhase::Programmed {
-            rollout.progress.phase = Phase::Halted(sluice_rollout::Gate::Rejects);
+            rollout.progress.phase = Phase::Halted(sluice_index::rollout::Gate::Rejects);
         }
         rollout.summary(UID, &seen, false, world.now).message
     };

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use serde_json::json;
 use sluice_crds::Kind;
+use sluice_index::rollout::{NodeObservation, NodePhase};
 use sluice_index::{Desired, Index, Node, Object, ObjectKey};
-use sluice_rollout::{NodeObservation, NodePhase};
 
 const NODES: [&str; 7] = ["n1", "n2", "n3", "n4", "n5", "n6", "n7"];
 const FILTERS: [&str; 3] = ["a", "b", "c"];

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use sluice_crds::{Kind, reason};
+use sluice_index::rollout::NodeObservation;
 use sluice_index::{IndexEntry, ObjectKey, Policy};
-use sluice_rollout::NodeObservation;
 use sluice_status::diagnose;
 use sluice_status::{DiagnoseInput, NodeDiagnosis, NodeState, ReportedBy, StatusInput};
 use tokio::sync::oneshot;

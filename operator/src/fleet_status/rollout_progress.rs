@@ -4,8 +4,8 @@ mod unreachable;
 
 use std::collections::BTreeMap;
 
+use sluice_index::rollout::{NodeObservation, NodePhase, Phase};
 use sluice_index::{Assigned, IndexEntry, Newest, RolloutState};
-use sluice_rollout::{NodeObservation, NodePhase, Phase};
 use sluice_status::{Expected, NodeCounts, NodeRegistry, RolloutInfo, observe, programmed_since};
 
 use crate::planner::{DegradedPlan, FleetPlan};

@@ -232,8 +232,8 @@ fn bounded(sums: BTreeMap<RuleLabels, (u64, u64)>) -> BTreeMap<RuleLabels, (u64,
 mod tests {
     use sluice_crds::Kind;
     use sluice_index::ObjectKey;
+    use sluice_index::rollout::{Phase, RolloutSummary};
     use sluice_policy::Share;
-    use sluice_rollout::{Phase, RolloutSummary};
     use sluice_status::{Detail, FilterInfo, RolloutInfo};
 
     use super::*;

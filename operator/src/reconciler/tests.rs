@@ -3,11 +3,11 @@
 use serde_json::json;
 use sluice_crds::Kind;
 use sluice_distribute::{AgentEvent, AgentEventKind};
+use sluice_index::rollout::{Phase, Progress};
 use sluice_index::{Node, NodeObject, Object, ObjectKey};
 use sluice_plan::Schema;
 use sluice_proto::v1::Hello;
 use sluice_raft::{Options, Raft};
-use sluice_rollout::{Phase, Progress};
 use tempfile::TempDir;
 
 use super::*;
@@ -134,7 +134,8 @@ async fn nor_does_an_order_to_go_back_to_what_was_lost_with_it() {
     let mut aborted = Desired::clone(&desired());
     for object in aborted.objects.values_mut() {
         let Object::Filter(filter) = Arc::make_mut(object) else { unreachable!() };
-        filter.metadata.annotations = Some([(sluice_rollout::ANNOTATION.into(), "abort@1".into())].into());
+        filter.metadata.annotations =
+            Some([(sluice_index::rollout::ANNOTATION.into(), "abort@1".into())].into());
     }
     read(&mut operator, Arc::new(aborted));
     while operator.plan().await.unwrap() {}

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use sluice_index::rollout::Phase;
 use sluice_plan::{Epoch, Hash, fleet_hash};
 use sluice_proto::{PLAN, set_key};
 use sluice_raft::State;
-use sluice_rollout::Phase;
 
 use super::AGENTS;
 use super::world::{World, agent, replica};

@@ -8,11 +8,11 @@ use std::time::SystemTime;
 use serde_json::json;
 use sluice_client::fake::FakeNode;
 use sluice_crds::Kind;
+use sluice_index::rollout::Phase;
 use sluice_index::{Desired, Object, ObjectKey};
 use sluice_pki::CertificateAuthority;
 use sluice_raft::Raft;
 use sluice_raft::simulated::Disk;
-use sluice_rollout::Phase;
 use tokio::sync::watch;
 
 use super::invariants::{Invariants, wanted_of};

@@ -2,10 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use sluice_rollout::NodeObservation;
-
 use super::Index;
 use crate::entry::IndexEntry;
+use crate::rollout::NodeObservation;
 use crate::sets;
 
 /// How long a retried rollout waits for nodes to report on other rollouts, in milliseconds since the last wave began. The wait is

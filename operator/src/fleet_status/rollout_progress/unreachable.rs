@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use sluice_index::Newest;
-use sluice_rollout::{NodeObservation, NodePhase};
+use sluice_index::rollout::{NodeObservation, NodePhase};
 
 use super::Reports;
 

@@ -4,10 +4,10 @@ use std::process::Command;
 
 use serde_json::{Value, json};
 use sluice_crds::{Kind, MitigationPhase};
+use sluice_index::rollout::Phase;
 use sluice_index::{IndexState, ObjectKey};
 use sluice_plan::{NodePlan, Schema};
 use sluice_raft::{Blob, Options, Raft, State, Successors};
-use sluice_rollout::Phase;
 
 use super::INDEX;
 use crate::planner::{AllDrains, AllRings};

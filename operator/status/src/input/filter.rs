@@ -1,9 +1,9 @@
 //! Status input of an XdpFilter.
 
 use sluice_crds::reason;
+use sluice_index::rollout::{Phase, RolloutSummary};
 use sluice_lint::Warning;
 use sluice_policy::{Mode, Share};
-use sluice_rollout::{Phase, RolloutSummary};
 
 #[derive(Clone, Debug, Default)]
 pub struct FilterInfo {

@@ -1,8 +1,8 @@
 //! Converts a node's reported state into an observation for a rollout.
 
 use sluice_index::Assigned;
+use sluice_index::rollout::{NodeObservation, NodePhase, PacketRates};
 use sluice_proto::v1::VerdictStage;
-use sluice_rollout::{NodeObservation, NodePhase, PacketRates};
 
 use crate::input::Expected;
 use crate::nodes::counters::counters_of;

@@ -231,7 +231,7 @@ fn only_a_lost_plan_stops_counting_as_programmed() {
 
 #[test]
 fn rollout_waits_for_an_unconfirmed_plan() {
-    use sluice_rollout::NodePhase;
+    use sluice_index::rollout::NodePhase;
     let (mut book, placed) = (book(&["a"]), placed(&["a"]));
     // The last unconfirmed plan changes another policy.
     for (now, on_trial, word) in [

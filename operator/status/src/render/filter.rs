@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use sluice_crds::{
     Condition, DroppedSummary, FilterWarning, MAX_WARNINGS, RolloutPhase, RolloutStatus, XdpFilterStatus,
 };
+use sluice_index::rollout::Phase;
 use sluice_lint::Warning;
-use sluice_rollout::Phase;
 
 use super::conditions::Conditions;
 use super::{MESSAGE_CHARS, interface_summary, node_summary};

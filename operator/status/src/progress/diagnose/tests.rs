@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
+use sluice_index::rollout::{Phase, RolloutSummary};
 use sluice_plan::{Hash, Schema};
 use sluice_policy::Share;
 use sluice_proto::v1::{Hello, PolicyVerdict, ResourceVerdict, Verdicts};
-use sluice_rollout::{Phase, RolloutSummary};
 
 use super::*;
 use crate::input::{FilterInfo, SetInfo};

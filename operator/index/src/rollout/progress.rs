@@ -3,10 +3,10 @@
 use serde::{Deserialize, Serialize};
 use sluice_policy::Rollout;
 
-use crate::command::RolloutCommand;
-use crate::gates::{Failure, Gate};
-use crate::waves::{Wave, waves};
-use crate::{NodeObservation, NodePhase, WaveCutoff};
+use crate::rollout::command::RolloutCommand;
+use crate::rollout::gates::{Failure, Gate};
+use crate::rollout::waves::{Wave, waves};
+use crate::rollout::{NodeObservation, NodePhase, WaveCutoff};
 
 /// The inputs that describe the version being rolled out.
 #[derive(Clone, Copy, Debug)]

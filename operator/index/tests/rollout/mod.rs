@@ -8,8 +8,8 @@ mod turns;
 use std::collections::BTreeSet;
 
 use fleet::{Fleet, rollout};
+use sluice_index::rollout::{Baseline, Failure, Gate, NodePhase, Phase, Progress};
 use sluice_policy::{Gates, Rollout, Share};
-use sluice_rollout::{Baseline, Failure, Gate, NodePhase, Phase, Progress};
 
 fn names(reached: &[String]) -> BTreeSet<&str> {
     reached.iter().map(String::as_str).collect()

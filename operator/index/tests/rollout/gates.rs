@@ -1,9 +1,9 @@
 //! Tests the gates that detect harm from a version that nodes accept.
 
+use sluice_index::rollout::{PacketRates, Phase};
 use sluice_policy::{Gates, Rollout};
-use sluice_rollout::{PacketRates, Phase};
 
-use crate::fleet::{Fleet, rollout};
+use super::fleet::{Fleet, rollout};
 
 #[test]
 fn higher_drop_ratio_rolls_the_version_back() {

@@ -1,8 +1,8 @@
 //! Tests the commands pause, resume, promote and abort.
 
-use sluice_rollout::{NodePhase, Phase, RolloutCommand, TargetedCommand};
+use sluice_index::rollout::{NodePhase, Phase, RolloutCommand, TargetedCommand};
 
-use crate::fleet::{Fleet, rollout};
+use super::fleet::{Fleet, rollout};
 
 #[test]
 fn pause_lasts_until_resumed_and_gates_still_apply() {

@@ -1,8 +1,8 @@
 //! Summarizes a rollout for the status.
 
-use crate::gates::{Failure, Gate, named};
-use crate::progress::{Phase, Progress, RolloutContext};
-use crate::{NodeObservation, NodePhase};
+use crate::rollout::gates::{Failure, Gate, named};
+use crate::rollout::progress::{Phase, Progress, RolloutContext};
+use crate::rollout::{NodeObservation, NodePhase};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RolloutSummary {

@@ -4,8 +4,8 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::progress::RolloutContext;
-use crate::{Baseline, NodeObservation, NodePhase, Progress};
+use crate::rollout::progress::RolloutContext;
+use crate::rollout::{Baseline, NodeObservation, NodePhase, Progress};
 
 /// The minimum packets per second for a meaningful ratio.
 const ENOUGH: f64 = 100.0;

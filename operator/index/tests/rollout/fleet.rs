@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use sluice_policy::{Gates, Rollout, Share, Step};
-use sluice_rollout::{
+use sluice_index::rollout::{
     NodeObservation, NodePhase, PacketRates, Phase, Progress, RolloutCommand, RolloutContext, RolloutSummary,
 };
+use sluice_policy::{Gates, Rollout, Share, Step};
 
 pub struct Fleet {
     pub policy: String,

@@ -1,8 +1,8 @@
 //! Tests versions that nodes reject together with other changes.
 
-use sluice_rollout::{Gate, NodePhase, Phase};
+use sluice_index::rollout::{Gate, NodePhase, Phase};
 
-use crate::fleet::{Fleet, rollout};
+use super::fleet::{Fleet, rollout};
 
 #[test]
 fn jointly_rejected_version_is_retried_alone_once() {

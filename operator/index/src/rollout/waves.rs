@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use sluice_plan::Hash;
 use sluice_policy::{Rollout, Share};
 
-use crate::NodeObservation;
+use crate::rollout::NodeObservation;
 
 /// The set of nodes that a rollout has reached. It grows with each wave.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
