@@ -380,7 +380,7 @@ impl Cli {
         let note =
             format!("-n takes \"{word}\" as Sluice's namespace, which has no effect without a cluster");
         if let Command::Capture(capture) = &self.command
-            && sluice_pcap::compile(&format!("{word} {}", capture.expression.join(" "))).is_ok()
+            && sluice_admit::pcap::compile(&format!("{word} {}", capture.expression.join(" "))).is_ok()
         {
             let message = format!("{note}: remove -n, because capture never resolves names\n");
             return Err(Cli::command().error(clap::error::ErrorKind::ArgumentConflict, message));

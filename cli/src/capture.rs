@@ -98,7 +98,7 @@ async fn follow(
 fn request(args: &Capture) -> anyhow::Result<CaptureRequest> {
     let expression = args.expression.join(" ");
     if !expression.trim().is_empty() {
-        sluice_pcap::compile(&expression)
+        sluice_admit::pcap::compile(&expression)
             .map_err(|error| anyhow!("invalid expression {expression:?}: {error}"))?;
     }
     let verdict = |verdict: &CaptureVerdict| match verdict {

@@ -115,7 +115,7 @@ pub fn p0f_signatures(bytes: &[u8]) -> bool {
 }
 
 pub fn pcap_expression(bytes: &[u8]) -> bool {
-    let Ok(filter) = sluice_pcap::compile(&String::from_utf8_lossy(bytes)) else { return false };
+    let Ok(filter) = sluice_admit::pcap::compile(&String::from_utf8_lossy(bytes)) else { return false };
     let Ok(program) = classic::translate(&filter.instructions) else { return false };
     program.validate().expect("a valid program");
     true

@@ -57,7 +57,7 @@ fn covering(mut nodes: Vec<(&'static str, Node)>) -> Vec<(&'static str, Node)> {
 }
 
 fn load_with_capture(node: &Node) -> anyhow::Result<Loaded> {
-    let filter = sluice_pcap::compile("ip6 protochain 6 or (vlan and udp[8:4] = 7)").unwrap();
+    let filter = sluice_admit::pcap::compile("ip6 protochain 6 or (vlan and udp[8:4] = 7)").unwrap();
     let expression = Some(sluice_pattern::classic::translate(&filter.instructions).unwrap());
     let capture = Capture::new(CaptureOptions { expression, ..CaptureOptions::default() }).unwrap();
     let (is_xdp, capture) = (node.world.hook == Hook::Xdp, Some(capture.parts()));

@@ -66,16 +66,17 @@ fn expressions_select_the_same_frames_as_in_tcpdump() {
 /// Also checks that Sluice and tcpdump reject the same generated expressions.
 fn cases(frames: &[Vec<u8>]) -> Vec<Case> {
     let capture = tcpdump::Capture::new(frames);
-    let case = |expression: String| match (sluice_pcap::compile(&expression), capture.select(&expression)) {
-        (Ok(filter), Ok(expected)) => {
-            let program = sluice_pattern::classic::translate(&filter.instructions).expect(&expression);
-            Some(Case { expression, program, expected })
-        }
-        (Err(_), Err(_)) if !expressions::written().contains(&expression) => None,
-        (ours, theirs) => {
-            panic!("`{expression}`: Sluice says {:?}, and tcpdump says {:?}", ours.err(), theirs.err())
-        }
-    };
+    let case =
+        |expression: String| match (sluice_admit::pcap::compile(&expression), capture.select(&expression)) {
+            (Ok(filter), Ok(expected)) => {
+                let program = sluice_pattern::classic::translate(&filter.instructions).expect(&expression);
+                Some(Case { expression, program, expected })
+            }
+            (Err(_), Err(_)) if !expressions::written().contains(&expression) => None,
+            (ours, theirs) => {
+                panic!("`{expression}`: Sluice says {:?}, and tcpdump says {:?}", ours.err(), theirs.err())
+            }
+        };
     expressions::all().into_iter().filter_map(case).collect()
 }
 

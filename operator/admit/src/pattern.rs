@@ -14,7 +14,7 @@ use crate::error::Validator;
 /// Characters on each side of an error that its message quotes.
 const QUOTED: usize = 40;
 
-const _: () = assert!(MAX_PCAP_LENGTH == sluice_pcap::MAX_LENGTH);
+const _: () = assert!(MAX_PCAP_LENGTH == crate::pcap::MAX_LENGTH);
 
 pub(crate) fn patterns(
     dns: Option<&ApiDns>,
@@ -48,7 +48,7 @@ pub(crate) fn check_count(rules: &[FilterRule], validator: &mut Validator) -> bo
 }
 
 fn expression(text: &str) -> Result<PcapFilter, PatternError> {
-    let filter = sluice_pcap::compile(text)?;
+    let filter = crate::pcap::compile(text)?;
     classic::translate(&filter.instructions).map_err(|message| PatternError::at(text, 0, message))?;
     Ok(filter)
 }

@@ -5,3 +5,4 @@ mod claims;
 mod fleet;
 mod objects;
 mod patterns;
+mod pcap;

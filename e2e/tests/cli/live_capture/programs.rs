@@ -9,7 +9,8 @@ use sluice_plan::Hook;
 
 #[test]
 fn every_combination_of_stages_loads_with_a_capture() {
-    let filter = sluice_pcap::compile("ip6 protochain 6 or (vlan and udp[8:4] = 7) or len > 1000").unwrap();
+    let filter =
+        sluice_admit::pcap::compile("ip6 protochain 6 or (vlan and udp[8:4] = 7) or len > 1000").unwrap();
     let expression = Some(sluice_pattern::classic::translate(&filter.instructions).unwrap());
     let capture = Capture::new(CaptureOptions { expression, ..CaptureOptions::default() }).unwrap();
     let mut stages = BTreeSet::new();

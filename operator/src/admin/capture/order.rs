@@ -60,7 +60,8 @@ fn program(expression: &str) -> Result<Vec<u8>, String> {
     if expression.trim().is_empty() {
         return Ok(Vec::new());
     }
-    let filter = sluice_pcap::compile(expression).map_err(|error| format!("invalid expression: {error}"))?;
+    let filter =
+        sluice_admit::pcap::compile(expression).map_err(|error| format!("invalid expression: {error}"))?;
     Ok(sluice_plan::encode(&sluice_pattern::classic::translate(&filter.instructions)?))
 }
 

@@ -4,8 +4,8 @@
 
 use sluice_pattern::PatternError;
 
-use crate::libpcap;
-use crate::tokens::{self, Token};
+use crate::pcap::libpcap;
+use crate::pcap::tokens::{self, Token};
 
 /// The scanner rejects this address with a message of its own. The parser only asks for it if it has accepted all earlier tokens.
 const PROBE: &str = "::999.0.0.0";

@@ -2,8 +2,8 @@
 
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
+use sluice_admit::pcap::{MAX_DEPTH, MAX_LENGTH, compile};
 use sluice_pattern::classic::translate;
-use sluice_pcap::{MAX_DEPTH, MAX_LENGTH, compile};
 
 const WORDS: &str = "ip ip6 tcp udp icmp arp ether wlan decnet iso llc vlan mpls pppoes geneve src dst addr1 ra host net mask port \
     portrange proto protochain gateway broadcast multicast less byte len and or not ( ) [ ] : + - * / % & | ^ << >> = != < >= 0 1 32 \

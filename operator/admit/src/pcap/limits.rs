@@ -2,7 +2,7 @@
 
 use sluice_pattern::PatternError;
 
-use crate::tokens;
+use crate::pcap::tokens;
 
 /// Most characters of an expression.
 pub const MAX_LENGTH: usize = 2048;
