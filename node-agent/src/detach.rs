@@ -6,7 +6,6 @@ use std::time::Duration;
 use anyhow::Context;
 use sluice_datapath::{Datapath, State};
 use sluice_netdev::{Netlink, VipRoutes};
-use sluice_store::{Error as StoreError, PLAN, SEAL, Store};
 use tokio::time::{Instant, sleep};
 
 use crate::args::{DetachArgs, StateDirs};
@@ -14,6 +13,7 @@ use crate::balancer::backend_setup;
 use crate::plan::commit_confirm::CONFIRMATION;
 use crate::steering;
 use crate::storage::keys::DATAPATH;
+use crate::store::{Error as StoreError, PLAN, SEAL, Store};
 
 /// How often an agent that still runs is looked for.
 const RETRY: Duration = Duration::from_millis(200);

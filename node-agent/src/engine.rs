@@ -24,7 +24,7 @@ use anyhow::Context;
 use sluice_client::{AppliedVersion, Dialling};
 use sluice_datapath::Drift;
 use sluice_netdev::{Facts, Netlink, Snapshot};
-use sluice_store::Store;
+use state::AppliedState;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until};
 use tokio_util::sync::CancellationToken;
 use tracing::Span;
@@ -38,7 +38,7 @@ use crate::report::counters;
 use crate::steering::{Node, Steering};
 use crate::storage::keys::OPERATORS;
 use crate::storage::shard_store::DiskShardStore;
-use state::AppliedState;
+use crate::store::Store;
 
 /// Loss counters of cards move without an event.
 const FACTS_EVERY: Duration = Duration::from_secs(5);

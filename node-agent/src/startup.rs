@@ -9,7 +9,6 @@ use anyhow::Context;
 use sluice_datapath::{Applied, Datapath, Problem};
 use sluice_netdev::{Facts, Netlink};
 use sluice_plan::NodePlan;
-use sluice_store::{SUCCESSORS, Store};
 use tokio::time::timeout;
 
 use crate::Config;
@@ -22,6 +21,7 @@ use crate::plan::persisted::{self, PersistedPlan};
 use crate::plan::schedule::now;
 use crate::plan::sets::{self, Manifests};
 use crate::storage::keys::{DATAPATH, DETOURS, OPERATORS};
+use crate::store::{SUCCESSORS, Store};
 
 /// With the thread of the data plane, which ends when nobody can call it any more.
 pub async fn start(config: &Config) -> anyhow::Result<(Started, JoinHandle<()>)> {

@@ -14,15 +14,15 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use anyhow::Context;
+use findings::Findings;
 use sluice_datapath::RedirectMaps;
 use sluice_netdev::Facts;
 use sluice_plan::NodePlan;
 use sluice_proto::v1;
-use sluice_store::Store;
 use sluice_tc::{Placement, Tc};
 
 use crate::datapath_thread::DatapathHandle;
-use findings::Findings;
+use crate::store::Store;
 pub use node::Node;
 use offload::Offloads;
 use queue_rules::InstalledRules;

@@ -3,10 +3,10 @@
 use std::fs;
 
 use serde::Serialize;
+use sluice_agent::store::{Key, PLAN, Store};
 use sluice_e2e::harness::fleet::Fleet;
 use sluice_e2e::harness::process::{Process, eventually, program, run};
 use sluice_plan::{Epoch, Hash};
-use sluice_store::{Key, PLAN, Store};
 
 use super::probes::{self, Probes};
 use super::{PATIENCE, enforcing, finish, fleet, flow, start};

@@ -11,9 +11,10 @@ use std::time::Duration;
 use anyhow::Context;
 use sluice_client::Telemetry;
 use sluice_netdev::{Netlink, SysctlValue};
-use sluice_store::Store;
 use tokio::sync::watch;
 use tokio::time::sleep;
+
+use crate::store::Store;
 
 pub use overrides::StoredOverrides;
 

@@ -11,7 +11,6 @@ use std::time::{Duration, Instant};
 
 use sluice_datapath::Detours;
 use sluice_health::{Checks, Health};
-use sluice_store::Store;
 use sluice_tunnel::ProbeSocket;
 use tokio::sync::watch;
 use tokio::time::sleep;
@@ -21,6 +20,7 @@ use super::assessment::{Assessment, Assessor, Findings};
 use super::next_hops::Paths;
 use crate::datapath_thread::DatapathHandle;
 use crate::storage::keys::DETOURS;
+use crate::store::Store;
 
 /// The program can be attached or detached without a new plan, so its interfaces are read this often.
 const POLL: Duration = Duration::from_millis(500);

@@ -10,7 +10,6 @@ use sluice_health::Health;
 use sluice_netdev::{Netlink, VipRoutes};
 use sluice_plan::NodePlan;
 use sluice_proto::v1;
-use sluice_store::Store;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio_util::task::AbortOnDropHandle;
@@ -23,6 +22,7 @@ use super::{NodeView, backend_setup, empty_services, fragments, next_hops, servi
 use crate::Config;
 use crate::datapath_thread::DatapathHandle;
 use crate::report::layer2;
+use crate::store::Store;
 
 /// The channels between these tasks and the rest of the agent.
 pub struct BalancerTasks {

@@ -6,7 +6,6 @@ use sluice_client::Update;
 use sluice_datapath::{Applied, Datapath, LocalInterface, Problem, reason};
 use sluice_plan::{Epoch, Hash, NodePlan};
 use sluice_proto::{PLAN as PLAN_KEY, SET, moment_of};
-use sluice_store::{PLAN, SEAL, SETS, SUCCESSORS, Store, StoredPlan};
 use sluice_telemetry::step;
 use tokio::time::Instant;
 use tracing::Span;
@@ -23,6 +22,7 @@ use crate::plan::schedule::{HashedPlan, PlanSchedule, now};
 use crate::plan::sets::{self, Manifests};
 use crate::steering::Node;
 use crate::storage::keys::{CLUSTER, DATAPATH, OFFERED};
+use crate::store::{PLAN, SEAL, SETS, SUCCESSORS, Store, StoredPlan};
 
 const STATE_NOT_KEPT: &str = "StateNotKept";
 
@@ -275,7 +275,7 @@ impl ApplyJob {
         Err(Problem::new(STATE_NOT_KEPT, error.to_string()))
     }
 
-    fn persist(&self, datapath: &Datapath) -> sluice_store::Result<()> {
+    fn persist(&self, datapath: &Datapath) -> crate::store::Result<()> {
         let stored = StoredPlan::new(self.provenance.epoch, &self.schedule.first().plan);
         self.store.update(|update| {
             update.put(&PLAN, &stored)?;

@@ -7,13 +7,13 @@ use std::sync::Arc;
 use sluice_datapath::{Applied, Problem};
 use sluice_netdev::{Facts, Netlink};
 use sluice_plan::ControlEndpoint;
-use sluice_store::Store;
 
 use crate::datapath_thread::DatapathHandle;
 use crate::plan::Provenance;
 use crate::plan::commit_confirm::Confirmation;
 use crate::plan::schedule::PlanSchedule;
 use crate::plan::sets::Manifests;
+use crate::store::Store;
 
 /// What is ready when the operator is dialled.
 pub struct Started {

@@ -198,10 +198,10 @@ fn mark_degraded(applied: &mut Applied, problem: &Problem) {
 mod tests {
     use std::time::Duration;
 
+    use crate::store::StoredSuccessors;
     use sluice_datapath::{InterfaceOutcome, PolicyOutcome};
     use sluice_plan::PolicyRef;
     use sluice_proto::v1::VerdictStage;
-    use sluice_store::StoredSuccessors;
 
     use sluice_seal::PlanSignature;
 

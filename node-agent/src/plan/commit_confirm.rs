@@ -8,17 +8,17 @@ use serde::{Deserialize, Serialize};
 use sluice_datapath::Problem;
 use sluice_plan::{Epoch, Hash, NodePlan, PolicyRef, encode};
 use sluice_seal::PlanSignature;
-use sluice_store::{Key, Store, StoredPlan, StoredSuccessors, Update};
 
 use crate::Config;
 use crate::plan::Provenance;
 use crate::plan::persisted;
 use crate::plan::schedule::PlanSchedule;
 use crate::plan::sets::Manifests;
+use crate::store::{Key, Store, StoredPlan, StoredSuccessors, Update};
 
 /// Written together with the plan that is in force.
 pub const CONFIRMATION: Key<Confirmation> = Key::new("confirmation");
-/// What follows the other plan of it; a record of its own, as [`SUCCESSORS`](sluice_store::SUCCESSORS) is.
+/// What follows the other plan of it; a record of its own, as [`SUCCESSORS`](crate::store::SUCCESSORS) is.
 pub const OTHER_SUCCESSORS: Key<StoredSuccessors> = Key::new("confirmation-successors");
 /// Of a plan that was refused: its policies, which must not come back with another.
 pub const REJECTED_POLICIES: Key<Hash> = Key::new("confirmation-refused-policies");
@@ -63,7 +63,7 @@ pub fn policies_of(plan: &NodePlan) -> Hash {
 }
 
 /// What [`persist`] wrote. A plan that the operator did not sign is not put in force.
-pub fn read(store: &Store, config: &Config) -> sluice_store::Result<Option<Confirmation>> {
+pub fn read(store: &Store, config: &Config) -> crate::store::Result<Option<Confirmation>> {
     let Some(mut found) = store.get(CONFIRMATION)? else { return Ok(None) };
     if let Confirmation::Rejected { policies, .. } = &mut found {
         *policies = store.get(REJECTED_POLICIES)?.unwrap_or_default();
@@ -73,7 +73,7 @@ pub fn read(store: &Store, config: &Config) -> sluice_store::Result<Option<Confi
 }
 
 /// Writes what is on trial, with what follows the other plan, or that nothing is.
-pub fn persist(confirmation: Option<&Confirmation>, update: &mut Update<'_>) -> sluice_store::Result<()> {
+pub fn persist(confirmation: Option<&Confirmation>, update: &mut Update<'_>) -> crate::store::Result<()> {
     let Some(confirmation) = confirmation else {
         update.remove(&CONFIRMATION)?;
         return update.remove(&OTHER_SUCCESSORS);

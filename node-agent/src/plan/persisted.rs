@@ -5,13 +5,13 @@ use std::sync::Arc;
 use sluice_plan::{Hash, fleet_hash};
 use sluice_proto::{PLAN as PLAN_KEY, set_key, successor_key};
 use sluice_seal::{SignedPayload, TrustAnchors};
-use sluice_store::{PLAN, SEAL, SETS, SUCCESSORS, Store, StoredPlan, StoredSuccessors};
 
 use crate::Config;
 use crate::plan::Provenance;
 use crate::plan::schedule::{HashedPlan, PlanSchedule};
 use crate::plan::sets::Manifests;
 use crate::storage::keys::CLUSTER;
+use crate::store::{PLAN, SEAL, SETS, SUCCESSORS, Store, StoredPlan, StoredSuccessors};
 
 /// Confirmed before this process began, and proven again.
 pub struct PersistedPlan {
@@ -24,7 +24,7 @@ pub struct PersistedPlan {
 ///
 /// # Errors
 /// The store cannot be read.
-pub fn read(config: &Config, store: &Store) -> sluice_store::Result<Option<PersistedPlan>> {
+pub fn read(config: &Config, store: &Store) -> crate::store::Result<Option<PersistedPlan>> {
     let Some(stored) = store.get(PLAN)? else { return Ok(None) };
     let epoch = stored.epoch;
     let provenance = Provenance {

@@ -8,7 +8,8 @@ use std::sync::Arc;
 use sluice_client::Update;
 use sluice_plan::{DecodeError, Hash, NodePlan, Schema};
 use sluice_proto::{PLAN, moment_of, successor_key};
-use sluice_store::StoredSuccessors;
+
+use crate::store::StoredSuccessors;
 
 /// A plan under the hash that names it.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -8,7 +8,8 @@ use sluice_client::Update;
 use sluice_datapath::{Datapath, KernelSet, KernelSets, Problem};
 use sluice_plan::{Hash, NodePlan};
 use sluice_proto::SET;
-use sluice_store::Store;
+
+use crate::store::Store;
 
 /// Encoded manifest of each address set, by name.
 pub type Manifests = BTreeMap<String, Vec<u8>>;

@@ -7,11 +7,11 @@ use serde::{Deserialize, Serialize};
 use sluice_datapath::{ntuple, reason};
 use sluice_netdev::Facts;
 use sluice_plan::QueueRule;
-use sluice_store::{Key, Store};
 
 use super::findings::Findings;
 use super::node::Node;
 use crate::host::capabilities::boot_id;
+use crate::store::{Key, Store};
 
 const KEY: Key<InstalledRules> = Key::new("ntuple");
 /// Each attempt at a refused edit removes and restores the previous filters, so attempts are rarer than syncs.

@@ -7,7 +7,8 @@ use std::sync::Arc;
 use sluice_abi::{ANY_QUEUE, TargetKey};
 use sluice_datapath::RedirectMaps;
 use sluice_plan::steering::RedirectTarget;
-use sluice_xsk::Request;
+
+use crate::xsk::Request;
 
 /// The name of the registration socket in the agent's state directory.
 const FILE: &str = "xsk.sock";
@@ -19,7 +20,7 @@ pub async fn serve(state: PathBuf, maps: Option<Arc<RedirectMaps>>) -> anyhow::R
         Some(maps) => register(maps, &request, &socket),
         None => Err("this node's kernel does not support AF_XDP".to_owned()),
     };
-    if let Err(error) = sluice_xsk::serve(&path, accept).await {
+    if let Err(error) = crate::xsk::serve(&path, accept).await {
         tracing::warn!(path = %path.display(), %error, "cannot listen for AF_XDP sockets");
     }
     std::future::pending().await

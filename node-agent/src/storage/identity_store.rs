@@ -4,7 +4,8 @@ use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
 use sluice_client::{Identity, IdentityStore};
-use sluice_store::{IDENTITY, Store};
+
+use crate::store::{IDENTITY, Store};
 
 pub struct DiskIdentityStore(pub Arc<Store>);
 
@@ -21,7 +22,7 @@ impl IdentityStore for DiskIdentityStore {
     /// Without it the agent goes on and needs its token once more after a restart.
     fn save(&self, identity: &Identity) {
         let not_after = identity.not_after().unwrap_or(UNIX_EPOCH).duration_since(UNIX_EPOCH);
-        let kept = sluice_store::Identity {
+        let kept = crate::store::Identity {
             certificate: identity.certificate.clone(),
             private_key: identity.private_key.clone(),
             authorities: String::new(),

@@ -3,9 +3,8 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
-use sluice_store::{Key, StoredPlan};
-
 use crate::balancer::backend_setup::StoredOverrides;
+use crate::store::{Key, StoredPlan};
 
 /// Written together with the plan: counter slots belong to it.
 pub const DATAPATH: Key<sluice_datapath::State> = Key::new("datapath");

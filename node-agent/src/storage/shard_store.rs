@@ -6,7 +6,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use bytes::Bytes;
 use sluice_client::ShardStore;
 use sluice_plan::Hash;
-use sluice_store::{SETS, Store};
+
+use crate::store::{SETS, Store};
 
 pub struct DiskShardStore {
     store: Arc<Store>,

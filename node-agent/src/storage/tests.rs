@@ -4,9 +4,9 @@ use std::net::SocketAddr;
 use std::process::Command;
 
 use sluice_plan::{NodePlan, Schema};
-use sluice_store::{IDENTITY, PLAN, SEAL, SETS, SUCCESSORS, Store};
 
 use super::keys::{CLUSTER, DATAPATH, OPERATORS, SYSCTLS};
+use crate::store::{IDENTITY, PLAN, SEAL, SETS, SUCCESSORS, Store};
 
 #[test]
 fn the_store_of_release_0_3_0_opens_whole() {

@@ -11,6 +11,7 @@ mod operator;
 mod plans;
 mod sets;
 mod signatures;
+mod store;
 mod vips;
 
 use std::path::{Path, PathBuf};

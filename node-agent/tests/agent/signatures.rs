@@ -1,8 +1,8 @@
 //! Tests that the agent loads only plans that the operator signed, whatever their source.
 
+use sluice_agent::store::{PLAN, SEAL, Store, StoredPlan};
 use sluice_plan::{Epoch, NodePlan, Schema};
 use sluice_proto::v1::VerdictStage;
-use sluice_store::{PLAN, SEAL, Store, StoredPlan};
 
 use crate::network::{Network, eventually};
 use crate::operator::Operator;

@@ -10,7 +10,7 @@ use rustix::net::{AddressFamily, RecvAncillaryBuffer, RecvAncillaryMessage, Recv
 use tokio::io::Interest;
 use tokio::net::UnixStream;
 
-use crate::request::Request;
+use crate::xsk::request::Request;
 
 /// The longest request, including its newline.
 const MAX_REQUEST_BYTES: usize = 1024;

@@ -10,7 +10,7 @@ use redb::{Builder, Database, ReadableDatabase, TableDefinition, TableError, Wri
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::error::{Error, Result};
+use crate::store::error::{Error, Result};
 
 const RECORDS: TableDefinition<&str, &[u8]> = TableDefinition::new("records");
 /// Plans are a few megabytes at most; the default of 1 GiB is for databases.

@@ -9,8 +9,8 @@ use std::path::Path;
 use bytes::Bytes;
 use nix::mount::{MsFlags, mount};
 use nix::sched::{CloneFlags, unshare};
+use sluice_agent::store::{BOOT, BootFacts, Error, IDENTITY, Identity, Key, PLAN, SETS, Store, StoredPlan};
 use sluice_plan::{Epoch, Failsafe, Hash, NodePlan, Schema};
-use sluice_store::{BOOT, BootFacts, Error, IDENTITY, Identity, Key, PLAN, SETS, Store, StoredPlan};
 
 fn plan(rate: u32) -> StoredPlan {
     let failsafe = Failsafe { packets_per_second: rate, ..Failsafe::default() };

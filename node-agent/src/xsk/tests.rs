@@ -16,8 +16,8 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 use tokio::runtime::Runtime;
 
-use crate::server::{MAX_CONNECTIONS, TIMEOUT};
-use crate::{Request, serve};
+use crate::xsk::server::{MAX_CONNECTIONS, TIMEOUT};
+use crate::xsk::{Request, serve};
 
 const REQUEST: &[u8] = b"{\"name\": \"dns\", \"interface\": \"lo\", \"queue\": 0}\n";
 const PATIENCE: Duration = Duration::from_secs(20);

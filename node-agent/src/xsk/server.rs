@@ -13,8 +13,8 @@ use tokio::net::{UnixListener, UnixSocket, UnixStream};
 use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::{sleep, timeout};
 
-use crate::receive::receive;
-use crate::request::{Request, answer};
+use crate::xsk::receive::receive;
+use crate::xsk::request::{Request, answer};
 
 /// Further clients wait in the backlog.
 pub(crate) const MAX_CONNECTIONS: usize = 16;

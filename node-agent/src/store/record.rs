@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use sluice_plan::{Epoch, Hash, NodePlan, Schema};
 use sluice_seal::PlanSignature;
 
-use crate::Key;
+use crate::store::Key;
 
 /// The plan confirmed last: what a starting agent enforces.
 pub const PLAN: Key<StoredPlan> = Key::new("plan");

@@ -9,8 +9,6 @@
 //! The server answers with one line, `{"ok":true}` or `{"ok":false,"error":"…"}`, and closes the connection. The registration
 //! does not depend on the connection.
 
-#![forbid(unsafe_code)]
-
 mod receive;
 mod request;
 mod server;
