@@ -1,7 +1,7 @@
 //! Reports the match programs that `dns`, `p0f` and `pcap` fields compile to.
 
 use serde::Serialize;
-use sluice_match_program::MAX_SIZE;
+use sluice_plan::match_program::MAX_SIZE;
 use sluice_plan::{EntryChecks, MatchProgram, MatchPrograms, ProgramKind};
 
 use crate::output::{Head, print_line, print_table, table};

@@ -4,8 +4,8 @@ use std::borrow::Cow;
 use std::ops::RangeInclusive;
 
 use sluice_abi::MAX_CHECKED_RULES;
-use sluice_match_program::{Builder, MAX_SIZE, Program, Relation, Var};
 use sluice_pattern::{MAX_MATCHES, classic, dns, p0f};
+use sluice_plan::match_program::{Builder, MAX_SIZE, Program, Relation, Var};
 use sluice_plan::{Check, EntryChecks, MatchProgram, MatchPrograms, ProgramKind};
 use sluice_policy::pattern::{DnsMatch, P0fSignature, PcapFilter};
 use sluice_policy::{Patterns, PortRange, Rule, TcpFlags};

@@ -7,7 +7,7 @@ mod emit;
 mod unroll;
 mod variables;
 
-use sluice_match_program::{MAX_SIZE, Program};
+use sluice_plan::match_program::{MAX_SIZE, Program};
 use sluice_policy::pattern::ClassicInstruction;
 
 /// Most headers that `protochain` skips. A frame with a longer chain does not match the expression.

@@ -8,7 +8,7 @@ mod types;
 
 use std::collections::BTreeSet;
 
-use sluice_match_program::{Builder, Operation, Program};
+use sluice_plan::match_program::{Builder, Operation, Program};
 use sluice_policy::pattern::DnsMatch;
 
 pub use name::{MAX_LABELS_AFTER_PREFIX, MAX_WILDCARDS, parse_name};

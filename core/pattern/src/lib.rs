@@ -1,4 +1,4 @@
-//! Parses DNS name patterns and p0f signatures, and compiles them and classic BPF to [match programs](sluice_match_program).
+//! Parses DNS name patterns and p0f signatures, and compiles them and classic BPF to [match programs](sluice_plan::match_program).
 //!
 //! All `dns` matches of a node become one program, and so do all `p0f` matches. Each packet is therefore parsed once.
 

@@ -83,7 +83,7 @@ fn limits_says_the_bounds_that_are_checked() {
         ("Registered AF_XDP sockets", sluice_abi::MAX_SOCKETS.into()),
         ("Rules with dns, p0f, pcap or queues", sluice_abi::MAX_CHECKED_RULES as u64),
         ("Distinct dns matches, and distinct p0f matches", sluice_pattern::MAX_MATCHES as u64),
-        ("Pattern instructions", sluice_match_program::MAX_SIZE as u64),
+        ("Pattern instructions", sluice_plan::match_program::MAX_SIZE as u64),
         ("Address sets", sluice_abi::MAX_SETS as u64),
         ("Load balancers, including those of Services", sluice_abi::MAX_BALANCERS as u64),
         ("Ring slots", sluice_abi::MAX_RING_SLOTS as u64),

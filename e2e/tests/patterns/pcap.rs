@@ -9,7 +9,7 @@ mod tcpdump;
 use std::ops::RangeInclusive;
 
 use serde_json::json;
-use sluice_match_program::{Layers, MAX_SIZE, Program};
+use sluice_plan::match_program::{Layers, MAX_SIZE, Program};
 
 use super::harness::Matcher;
 

@@ -12,7 +12,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use sluice_abi::{CaptureSettings, capture_count};
-use sluice_match_program::{Instruction, Program};
+use sluice_plan::match_program::{Instruction, Program};
 
 use crate::error::{Context, Result};
 use crate::load::CaptureParts;

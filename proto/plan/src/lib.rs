@@ -14,6 +14,7 @@ mod fleet;
 mod fleet_text;
 mod flow_rule;
 pub mod flower;
+pub mod match_program;
 mod programs;
 mod queue_rule;
 mod sampling;

@@ -1,7 +1,8 @@
 //! The compiled `dns`, `p0f` and `pcap` matches of a plan.
 
 use serde::{Deserialize, Serialize};
-use sluice_match_program::Program;
+
+use crate::match_program::Program;
 
 /// An entry with checks matches only if the classifier's tables accept the packet and then all checks hold.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -17,7 +18,7 @@ impl MatchPrograms {
         found.map_or(&[], |position| &self.entries[position].checks)
     }
 
-    /// Returns the figure that `sluice_match_program::MAX_SIZE` limits.
+    /// Returns the figure that `crate::match_program::MAX_SIZE` limits.
     pub fn size(&self) -> usize {
         self.programs.iter().map(|program| program.code.size()).sum()
     }

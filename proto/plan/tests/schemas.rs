@@ -253,7 +253,7 @@ fn plan() -> NodePlan {
 
 #[test]
 fn the_patterns_section_has_fixed_bytes() {
-    use sluice_match_program::{Instruction, Operation, Program, Relation, Var};
+    use sluice_plan::match_program::{Instruction, Operation, Program, Relation, Var};
     use sluice_plan::{Check, EntryChecks, MatchProgram, MatchPrograms, ProgramKind};
 
     let instructions = vec![

@@ -1,6 +1,6 @@
 //! Decodes classic BPF into steps with absolute jump targets.
 
-use sluice_match_program::{Operation, Relation};
+use sluice_plan::match_program::{Operation, Relation};
 use sluice_policy::pattern::ClassicInstruction;
 
 pub const SLOTS: usize = 16;

@@ -1,6 +1,6 @@
 //! Writes the instructions for each step. Every variable holds a number below 2³².
 
-use sluice_match_program::{Builder, Label, MAX_LOAD_END, Operand, Operation, Program, Relation, Var};
+use sluice_plan::match_program::{Builder, Label, MAX_LOAD_END, Operand, Operation, Program, Relation, Var};
 
 use super::decode::{Step, Value};
 use super::variables::{ACCUMULATOR, INDEX, Variables};

@@ -1,6 +1,6 @@
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
-use sluice_match_program::Layers;
+use sluice_plan::match_program::Layers;
 
 use super::*;
 

@@ -1,6 +1,6 @@
 //! Assigns variables to cells. Scratch slots share a variable where their values are not needed at the same time.
 
-use sluice_match_program::Var;
+use sluice_plan::match_program::Var;
 
 use super::MAX_VARIABLES;
 use super::decode::{Cell, SLOTS, Step, Value};

@@ -1,8 +1,8 @@
 //! Emits comparisons of a part of the name: word by word with one text, or by its hash with many.
 
-use sluice_match_program::Operation::{Add, And, Multiply, Or, ShiftLeft, ShiftRight, Subtract, Xor};
-use sluice_match_program::Relation::{Above, AtLeast, AtMost, NotEqual};
-use sluice_match_program::{Builder, Label, Var};
+use sluice_plan::match_program::Operation::{Add, And, Multiply, Or, ShiftLeft, ShiftRight, Subtract, Xor};
+use sluice_plan::match_program::Relation::{Above, AtLeast, AtMost, NotEqual};
+use sluice_plan::match_program::{Builder, Label, Var};
 
 use super::question::{CURSOR, END, HASH, SPAN, SPARE, VALUE};
 

@@ -1,8 +1,8 @@
 //! Emits the code that finds and checks the first question of a message (RFC 1035, section 4.1).
 
-use sluice_match_program::Operation::{Add, And, Or, ShiftLeft, ShiftRight, Subtract};
-use sluice_match_program::Relation::{Above, AtLeast, Equal};
-use sluice_match_program::{Builder, Label, Var};
+use sluice_plan::match_program::Operation::{Add, And, Or, ShiftLeft, ShiftRight, Subtract};
+use sluice_plan::match_program::Relation::{Above, AtLeast, Equal};
+use sluice_plan::match_program::{Builder, Label, Var};
 use sluice_policy::pattern::DnsLabel;
 
 /// Holds what was just loaded.

@@ -4,9 +4,9 @@
 
 use std::collections::BTreeMap;
 
-use sluice_match_program::Operation::{Add, And, Or, ShiftLeft, ShiftRight, Subtract};
-use sluice_match_program::Relation::{Above, Below, Equal};
-use sluice_match_program::{Builder, Label};
+use sluice_plan::match_program::Operation::{Add, And, Or, ShiftLeft, ShiftRight, Subtract};
+use sluice_plan::match_program::Relation::{Above, Below, Equal};
+use sluice_plan::match_program::{Builder, Label};
 use sluice_policy::pattern::{DnsLabel, DnsMatch, DnsName};
 
 use super::compare::{self, Text};

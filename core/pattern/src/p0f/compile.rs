@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use sluice_match_program::{Builder, Label, Program, Var};
+use sluice_plan::match_program::{Builder, Label, Program, Var};
 use sluice_policy::pattern::{P0fLayout, P0fQuirk, P0fSignature};
 
 use super::signatures::Signatures;

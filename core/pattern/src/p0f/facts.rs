@@ -3,8 +3,8 @@
 //! The verifier must know nothing about [`FACTS`], or every combination of quirks would be a path of its own. The word
 //! therefore starts unknown and changes only by XOR, which keeps it unknown.
 
-use sluice_match_program::Operation::{And, Or, Xor};
-use sluice_match_program::{Builder, Label, Relation, Var};
+use sluice_plan::match_program::Operation::{And, Or, Xor};
+use sluice_plan::match_program::{Builder, Label, Relation, Var};
 use sluice_policy::pattern::P0fQuirk;
 
 /// Free once the IP header is loaded.

@@ -1,8 +1,8 @@
 //! Emits the code that reads the IP header and the fixed part of the TCP header.
 
-use sluice_match_program::Operation::{Add, And, ShiftLeft, ShiftRight, Subtract, Xor};
-use sluice_match_program::Relation::{Above, AtLeast, Equal, Overlaps};
-use sluice_match_program::{Builder, Label, Var};
+use sluice_plan::match_program::Operation::{Add, And, ShiftLeft, ShiftRight, Subtract, Xor};
+use sluice_plan::match_program::Relation::{Above, AtLeast, Equal, Overlaps};
+use sluice_plan::match_program::{Builder, Label, Var};
 use sluice_policy::pattern::P0fQuirk;
 
 use super::facts::{self, FACTS, RESULT, SCRATCH, TCP, WORD, jump_if_none, mark, mark_if_any, mark_unless};

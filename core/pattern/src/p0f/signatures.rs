@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use sluice_match_program::Operation::{
+use sluice_plan::match_program::Operation::{
     Add, And, Divide, Move, Multiply, Or, Remainder, ShiftRight, Subtract, Xor,
 };
-use sluice_match_program::Relation::{Above, Below, Equal, NotEqual};
-use sluice_match_program::{Builder, Label};
+use sluice_plan::match_program::Relation::{Above, Below, Equal, NotEqual};
+use sluice_plan::match_program::{Builder, Label};
 use sluice_policy::pattern::{P0fQuirk, P0fSignature, P0fTtl, P0fVersion, P0fWindow};
 
 use super::compile::dispatch;

@@ -1,8 +1,8 @@
 //! Emits the code that recognises well-formed layouts in which every option has a fixed position.
 
-use sluice_match_program::Operation::And;
-use sluice_match_program::Relation::NotEqual;
-use sluice_match_program::{Builder, Label};
+use sluice_plan::match_program::Operation::And;
+use sluice_plan::match_program::Relation::NotEqual;
+use sluice_plan::match_program::{Builder, Label};
 use sluice_policy::pattern::P0fLayout;
 
 use super::compile::dispatch;

@@ -3,7 +3,7 @@
 use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
-use sluice_match_program::{Layers, Program};
+use sluice_plan::match_program::{Layers, Program};
 
 use super::{compile, of_packet, parse};
 

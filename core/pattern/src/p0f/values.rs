@@ -1,8 +1,8 @@
 //! Emits the code that records the contents of TCP options. The options are known to lie within the header.
 
-use sluice_match_program::Operation::{ShiftLeft, Xor};
-use sluice_match_program::Relation::{AtLeast, AtMost, NotEqual};
-use sluice_match_program::{Builder, Var};
+use sluice_plan::match_program::Operation::{ShiftLeft, Xor};
+use sluice_plan::match_program::Relation::{AtLeast, AtMost, NotEqual};
+use sluice_plan::match_program::{Builder, Var};
 use sluice_policy::pattern::P0fQuirk;
 
 use super::facts::{self, FACTS, SCRATCH, mark, mark_if_any, mark_unless};

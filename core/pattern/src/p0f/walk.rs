@@ -2,9 +2,9 @@
 //!
 //! Programs have no loops, so the code is a trie of the layouts. It stops at the first option that no layout has.
 
-use sluice_match_program::Operation::{Add, Subtract};
-use sluice_match_program::Relation::{Above, Below, Equal};
-use sluice_match_program::{Builder, Label, Operand};
+use sluice_plan::match_program::Operation::{Add, Subtract};
+use sluice_plan::match_program::Relation::{Above, Below, Equal};
+use sluice_plan::match_program::{Builder, Label, Operand};
 use sluice_policy::pattern::{P0fLayout, P0fQuirk};
 
 use super::compile::dispatch;

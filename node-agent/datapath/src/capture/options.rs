@@ -1,7 +1,7 @@
 //! Validates a capture's options and turns them into the kernel's settings.
 
 use sluice_abi::{CAPTURE_SLOT_WORDS, CaptureSettings, MAX_CAPTURE_RATE, MAX_SNAP_LENGTH};
-use sluice_match_program::Program;
+use sluice_plan::match_program::Program;
 
 use crate::slots::{SlotKey, SlotTable};
 use crate::test_run::XdpAction;

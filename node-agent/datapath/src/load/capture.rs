@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::os::fd::{AsFd, BorrowedFd};
 
 use aya::maps::MapData;
-use sluice_match_program::{MAX_SIZE, Program};
 use sluice_plan::Hook;
+use sluice_plan::match_program::{MAX_SIZE, Program};
 
 use super::{elf_cache, new_map};
 use crate::error::LoadError;

@@ -1,8 +1,8 @@
 //! Evaluates a plan's payload patterns and match programs against a test packet.
 
 use sluice_abi::{PATTERNS_OF_GROUP, Pattern, PatternLayer, Row, dimension};
-use sluice_match_program::Layers;
 use sluice_plan::MatchPrograms;
+use sluice_plan::match_program::Layers;
 
 use super::classify::Tables;
 use super::probe::Packet;

@@ -1,8 +1,8 @@
 //! Checks a plan's match programs before they are translated.
 
 use sluice_abi::{Entry, Feature, entry_flags};
-use sluice_match_program::MAX_SIZE;
 use sluice_plan::FilterTables;
+use sluice_plan::match_program::MAX_SIZE;
 
 use super::{elements, ensure};
 use crate::error::{Error, Result};

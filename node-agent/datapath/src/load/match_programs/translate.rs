@@ -4,8 +4,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use sluice_match_program::{Instruction, MAX_LOAD_END, Operand as Value, Operation, Program, Relation, Var};
 use sluice_plan::Hook;
+use sluice_plan::match_program::{
+    Instruction, MAX_LOAD_END, Operand as Value, Operation, Program, Relation, Var,
+};
 
 use crate::load::assembler::Operand::{self, Constant, Register};
 use crate::load::assembler::{Assembler, Label};

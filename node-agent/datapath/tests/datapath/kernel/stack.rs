@@ -3,7 +3,7 @@
 use sluice_abi::{Bit, Entry, Feature, MAX_BITS, Node, TREES, entry_flags, family, leaf};
 use sluice_datapath::load::{LoadSpec, STACK_BUDGET};
 use sluice_datapath::{Capture, CaptureOptions};
-use sluice_match_program::{Instruction, Program, VARIABLES, Var};
+use sluice_plan::match_program::{Instruction, Program, VARIABLES, Var};
 use sluice_plan::{Check, EntryChecks, Hook, LargeTables, MatchProgram, NodePlan, ProgramKind};
 
 use super::{loaded_with, verifier};

@@ -7,8 +7,8 @@ use std::time::{Duration, UNIX_EPOCH};
 use sluice_abi::Stage;
 use sluice_datapath::test_run::XdpAction;
 use sluice_datapath::{Capture, CaptureLosses, CaptureOptions, Datapath, LocalInterface, ProgramLimits, tcx};
-use sluice_match_program::{Instruction, Program, Relation, Var};
 use sluice_plan::Hook;
+use sluice_plan::match_program::{Instruction, Program, Relation, Var};
 
 use crate::plans::{compile, drop_port, drop_ports, filter};
 use crate::traffic::{Wire, passes, udp, udp_to};

@@ -1,6 +1,6 @@
 //! Checks that a program is well-formed, and bounds the size of its translation.
 
-use crate::{Instruction, Operand, Operation, Program, VARIABLES, Var};
+use crate::match_program::{Instruction, Operand, Operation, Program, VARIABLES, Var};
 
 /// The limit on [`Program::size`] for all programs of a node together.
 pub const MAX_SIZE: usize = 32_000;

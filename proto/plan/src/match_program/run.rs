@@ -1,6 +1,8 @@
 //! Runs a program in user space, which the agent's self-test and the compilers' tests need.
 
-use crate::{Instruction, MAX_LOAD_END, Operand, Operation, Program, Relation, VARIABLES, Var};
+use crate::match_program::{
+    Instruction, MAX_LOAD_END, Operand, Operation, Program, Relation, VARIABLES, Var,
+};
 
 /// The inputs of a program, as offsets in the frame.
 #[derive(Clone, Copy, Debug, Default)]

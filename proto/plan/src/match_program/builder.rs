@@ -1,6 +1,6 @@
 //! Builds a program with symbolic jump targets.
 
-use crate::{Instruction, Operand, Operation, Program, Relation, Var};
+use crate::match_program::{Instruction, Operand, Operation, Program, Relation, Var};
 
 /// Cases that [`Builder::switch`] compares one by one.
 const LINEAR_CASES: usize = 4;
@@ -111,7 +111,7 @@ impl Builder {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::Layers;
+    use crate::match_program::Layers;
 
     #[test]
     fn a_switch_finds_each_case_and_dead_code_is_removed() {

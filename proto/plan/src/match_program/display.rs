@@ -2,7 +2,7 @@
 
 use std::fmt::{self, Display, Formatter};
 
-use crate::{Instruction, Operand, Operation, Program, Relation, Var};
+use crate::match_program::{Instruction, Operand, Operation, Program, Relation, Var};
 
 /// One numbered instruction per line.
 impl Display for Program {
