@@ -6,6 +6,7 @@ use std::ops::RangeInclusive;
 use sluice_abi::MAX_CHECKED_RULES;
 use sluice_pattern::{MAX_MATCHES, classic, dns, p0f};
 use sluice_plan::match_program::{Builder, MAX_SIZE, Program, Relation, Var};
+use sluice_plan::protocol::{TCP, UDP};
 use sluice_plan::{Check, EntryChecks, MatchProgram, MatchPrograms, ProgramKind};
 use sluice_policy::pattern::{DnsMatch, P0fSignature, PcapFilter};
 use sluice_policy::{Patterns, PortRange, Rule, TcpFlags};
@@ -13,8 +14,6 @@ use sluice_policy::{Patterns, PortRange, Rule, TcpFlags};
 use crate::error::CompileError;
 use crate::flatten::Flat;
 
-const TCP: u8 = 6;
-const UDP: u8 = 17;
 const SYN_ALONE: TcpFlags = TcpFlags { set: 0x02, unset: 0x15 };
 
 /// Adds the fields that a rule's patterns imply. The tables then keep other packets from the programs, and apply `laterFragments`.

@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used, reason = "a panic is how a test fails")]
 
+use sluice_plan::protocol::{TCP, UDP};
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
@@ -14,8 +15,6 @@ use sluice_policy::{
     VipPort,
 };
 
-const TCP: u8 = 6;
-const UDP: u8 = 17;
 const TIMEOUT_MS: i64 = 100;
 
 fn address(name: char) -> IpAddr {

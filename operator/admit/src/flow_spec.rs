@@ -5,6 +5,7 @@ use std::ops::RangeInclusive;
 
 use ipnet::IpNet;
 use sluice_crds::{FilterUpstream as ApiUpstream, MAX_FLOW_RULES};
+use sluice_plan::protocol::{TCP, UDP};
 use sluice_plan::{FlowFragment, FlowRanges, FlowRule};
 use sluice_policy::{
     Action, Filter, FilterUpstream, FragmentKind, Hook, IcmpFamily, LaterFragments, Match, PortRange,
@@ -13,9 +14,6 @@ use sluice_policy::{
 
 use crate::bgp_peer::upstream_peers;
 use crate::error::Validator;
-
-const TCP: u8 = 6;
-const UDP: u8 = 17;
 
 pub(crate) fn admit(found: &ApiUpstream, filter: &Filter, validator: &mut Validator) -> FilterUpstream {
     for (is_set, path) in [

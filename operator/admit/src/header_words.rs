@@ -1,11 +1,11 @@
 //! Translates `tcpWindow` and `ipId` into payload entries, which agents of every release can enforce.
 
 use sluice_crds::MAX_PAYLOADS;
+use sluice_plan::protocol::TCP;
 use sluice_policy::{Layer, Match, PayloadMatch};
 
 use crate::error::Validator;
 
-const TCP: u8 = 6;
 const IPV4: u16 = 0x0800;
 const TCP_WINDOW_OFFSET: u16 = 14;
 const IP_ID_OFFSET: u16 = 4;

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use ipnet::IpNet;
 use sluice_address_set::AddressSet;
+use sluice_plan::protocol::ESP;
 use sluice_policy::{
     Action, AttachMode, Filter, FragmentKind, Hook, Match, Mode, NodeSelector, PrefixSet, Rule, TcpFlags,
 };
@@ -14,7 +15,6 @@ use crate::warning::{Reason, Warning};
 
 const SYN: u8 = 0x02;
 const IP_IN_IP: u8 = 4;
-const ESP: u8 = 50;
 /// Stands for any source port that a client picks.
 const CLIENT_PORT: u16 = 40_000;
 const ADDRESSES: [usize; 2] = [field::SOURCE, field::DESTINATION];

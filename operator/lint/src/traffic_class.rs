@@ -1,12 +1,11 @@
 //! Kinds of traffic that the operator knows of, written as matches.
 
+pub(crate) use sluice_plan::protocol::{TCP, UDP};
 use sluice_policy::{IcmpFamily, IcmpMatch, LaterFragments, Match, PortRange, TcpFlags};
 
 use crate::match_space::{CASES, MatchSpace, of_rule};
 
 pub(crate) const ACK: u8 = 0x10;
-pub(crate) const TCP: u8 = 6;
-pub(crate) const UDP: u8 = 17;
 
 /// Traffic with a name: whole packets and first fragments.
 pub(crate) struct TrafficClass {

@@ -16,6 +16,7 @@ mod flow_rule;
 pub mod flower;
 pub mod match_program;
 mod programs;
+pub mod protocol;
 mod queue_rule;
 mod sampling;
 mod schema;

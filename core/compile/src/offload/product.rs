@@ -2,15 +2,12 @@
 
 use ipnet::IpNet;
 use sluice_plan::flower::{FlowerFilter, Masked};
+pub(crate) use sluice_plan::protocol::{ICMP, ICMPV6, TCP, UDP};
 
 pub(crate) const IPV4: u16 = 0x0800;
 pub(crate) const IPV6: u16 = 0x86dd;
 /// The EtherTypes of VLAN tags: 802.1Q, 802.1ad and its predecessor.
 pub(crate) const TAG_TYPES: [u16; 3] = [0x8100, 0x88a8, 0x9100];
-pub(crate) const ICMP: u8 = 1;
-pub(crate) const TCP: u8 = 6;
-pub(crate) const UDP: u8 = 17;
-pub(crate) const ICMPV6: u8 = 58;
 
 type Condition = Box<dyn Fn(&mut FlowerFilter)>;
 

@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use ipnet::IpNet;
+use sluice_plan::protocol::TCP;
 use sluice_policy::Defence;
 use sluice_sets::Contents;
 
@@ -26,7 +27,6 @@ const CONFIRMING_SAMPLES: usize = 10;
 /// A surge brings unwanted packets with it, such as the SYNs of distant clients or a switch's view of the same flows. An anomaly
 /// without a pattern is therefore reported only if it exceeds the growth of the wanted traffic by this factor.
 const BEYOND_SURGE: f64 = 1.5;
-const TCP: u8 = 6;
 
 /// The start of a sampled frame.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -8,16 +8,11 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
+pub(crate) use sluice_plan::protocol::{GRE, ICMP, ICMPV6, TCP, UDP};
 
 use crate::mine::reaction::Reaction;
 pub(crate) use question::Question;
 pub(crate) use stack::{Stack, Syn, option};
-
-pub(crate) const ICMP: u8 = 1;
-pub(crate) const TCP: u8 = 6;
-pub(crate) const UDP: u8 = 17;
-pub(crate) const GRE: u8 = 47;
-pub(crate) const ICMPV6: u8 = 58;
 
 pub(crate) const FIN: u8 = 0x01;
 pub(crate) const SYN: u8 = 0x02;

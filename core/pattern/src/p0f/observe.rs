@@ -2,12 +2,11 @@
 
 use std::collections::BTreeSet;
 
+use sluice_plan::protocol::TCP;
 use sluice_policy::pattern::{P0fLayout, P0fQuirk, P0fSignature, P0fTtl, P0fVersion, P0fWindow};
 
 use super::options::{self, IPV4_HEADER, IPV6_HEADER, Size, TCP_HEADER};
 use super::window::{DIVISORS, Divisor, MIN_MSS, Scope, Unit};
-
-const TCP: u8 = 6;
 
 /// Returns the signature of a SYN, which matches that SYN. `ip_packet` begins with the IP header and may lack the payload.
 ///

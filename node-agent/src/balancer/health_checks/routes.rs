@@ -6,14 +6,12 @@ use std::time::Duration;
 
 use sluice_datapath::reason;
 use sluice_health::{Check, CheckId, Checks, Route};
+use sluice_plan::protocol::{TCP, UDP};
 use sluice_plan::{BalancerPart, NodePlan, Probe, VipRef};
 use sluice_tunnel::{Tunnel, from_abi};
 
 use crate::balancer::NodeView;
 use crate::balancer::next_hops::Path;
-
-const TCP: u8 = 6;
-const UDP: u8 = 17;
 
 /// Returns the id of a backend's check. Services share the default check, because it concerns only the way to the node.
 pub fn check_id(part: &BalancerPart, backend: IpAddr) -> CheckId {

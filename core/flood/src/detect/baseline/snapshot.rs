@@ -8,6 +8,7 @@ use ipnet::IpNet;
 use rand::SeedableRng;
 use rand::rngs::SmallRng;
 use rand::seq::IteratorRandom;
+use sluice_plan::protocol::TCP;
 
 use crate::mine::{Analysis, Options, Packet, Pattern, Reaction, mine};
 
@@ -17,7 +18,6 @@ const OWN_FOR_MINING: usize = 6_000;
 /// The miner runs at most this often for one analysis. Each run adds at most this many samples for the next.
 const RUNS: usize = 3;
 const COUNTEREXAMPLES: usize = 500;
-const TCP: u8 = 6;
 
 pub(super) struct Learned {
     pub at: i64,

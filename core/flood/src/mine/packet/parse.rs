@@ -5,6 +5,8 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use sluice_plan::protocol::SCTP;
+
 use super::{Chain, Content, EXTENSIONS, Fragment, PORTED, Packet, Prefix, Question, SYN, Syn, TCP, UDP};
 use crate::mine::reaction::Reaction;
 
@@ -14,7 +16,6 @@ const FRAGMENT_HEADER: u8 = 44;
 const AUTHENTICATION_HEADER: u8 = 51;
 const UDP_HEADER: usize = 8;
 const DCCP: u8 = 33;
-const SCTP: u8 = 132;
 
 pub(super) fn ethernet(frame: &[u8], wire: usize) -> Option<Packet> {
     let mut at = 12;

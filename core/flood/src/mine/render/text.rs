@@ -61,7 +61,7 @@ pub(super) fn range((first, last): Range) -> String {
 }
 
 pub(super) fn protocol(number: u32) -> String {
-    sluice_crds::protocol_name(number as u8).map_or_else(|| number.to_string(), str::to_owned)
+    sluice_plan::protocol::protocol_name(number as u8).map_or_else(|| number.to_string(), str::to_owned)
 }
 
 pub(super) fn flag_names(flags: u8) -> Vec<&'static str> {
