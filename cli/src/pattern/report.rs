@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ipnet::IpNet;
 use serde::Serialize;
+use sluice_admit::export_mined_match;
 use sluice_crds::{AddressMatch, Cidr, Match};
 use sluice_flood::mine::{Analysis, Evidence, FlowSpec, MIN_BASELINE_SAMPLES, Packet, Pattern};
 
@@ -86,7 +87,7 @@ impl Found {
             name,
             vector: pattern.vector().to_owned(),
             destinations,
-            matches: Match { destinations: addresses, ..pattern.to_match() },
+            matches: Match { destinations: addresses, ..export_mined_match(&pattern.to_match()) },
             tcpdump: pattern.tcpdump(),
             flowspec: pattern.flowspec(),
             flowspec_destinations: attacked,

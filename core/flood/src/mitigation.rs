@@ -1,14 +1,15 @@
 //! The life cycle of mitigations, from a finding to its expiry. The module does no I/O, and the caller passes the time in Unix
 //! milliseconds.
 //!
-//! The [`Ledger`] holds every [`Mitigation`]. `filter` derives the filter that nodes load, and `status` the object that users see.
+//! The [`Ledger`] holds every [`Mitigation`]. `filter` derives the filter that nodes load, and `summary` the text that users see.
 //! A flood that routers should drop gets a second record, its [`Escalation`], which users approve or reject separately.
 
 mod announcement;
 mod filter;
 mod ledger;
 mod record;
-mod status;
+mod summary;
 
+pub use filter::InvalidRule;
 pub use ledger::{Changes, DecisionError, Ledger, Network, Observation};
-pub use record::{Escalation, Mitigation, Route};
+pub use record::{Escalation, Mitigation, MitigationPhase, Route};

@@ -247,6 +247,21 @@ impl PrefixSet {
             IpNet::V6(prefix) => self.v6.push(prefix),
         }
     }
+
+    pub fn push_exception(&mut self, prefix: IpNet) {
+        match prefix {
+            IpNet::V4(prefix) => self.except_v4.push(prefix),
+            IpNet::V6(prefix) => self.except_v6.push(prefix),
+        }
+    }
+}
+
+impl<P: Into<IpNet>> FromIterator<P> for PrefixSet {
+    fn from_iter<I: IntoIterator<Item = P>>(prefixes: I) -> PrefixSet {
+        let mut set = PrefixSet::default();
+        prefixes.into_iter().for_each(|prefix| set.push(prefix.into()));
+        set
+    }
 }
 
 /// An inclusive range.

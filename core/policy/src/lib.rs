@@ -10,6 +10,7 @@ pub mod balancer;
 pub mod bgp_peer;
 pub mod cluster;
 pub mod filter;
+pub mod limits;
 pub mod mac;
 pub mod pattern;
 pub mod payload;

@@ -34,3 +34,19 @@ impl Layer {
         matches!(self, Layer::L4 | Layer::Payload)
     }
 }
+
+impl PayloadMatch {
+    /// Returns the entry for `tcpWindow`. The rule must match only TCP.
+    pub fn tcp_window(window: u16) -> PayloadMatch {
+        PayloadMatch::word(Layer::L4, 14, window)
+    }
+
+    /// Returns the entry for `ipId`. The rule must match only IPv4.
+    pub fn ip_id(id: u16) -> PayloadMatch {
+        PayloadMatch::word(Layer::L3, 4, id)
+    }
+
+    fn word(from: Layer, offset: u16, value: u16) -> PayloadMatch {
+        PayloadMatch { from, offset, value: value.to_be_bytes().to_vec(), mask: vec![0xff; 2] }
+    }
+}

@@ -20,10 +20,7 @@ pub(crate) fn prefix_set(found: &AddressMatch, path: &str, validator: &mut Valid
         set.push(net);
     }
     for net in prefixes(except, &format!("{path}.except"), validator) {
-        match net {
-            IpNet::V4(net) => set.except_v4.push(net),
-            IpNet::V6(net) => set.except_v6.push(net),
-        }
+        set.push_exception(net);
     }
     set
 }

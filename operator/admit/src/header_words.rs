@@ -2,13 +2,11 @@
 
 use sluice_crds::MAX_PAYLOADS;
 use sluice_plan::protocol::TCP;
-use sluice_policy::{Layer, Match, PayloadMatch};
+use sluice_policy::{Match, PayloadMatch};
 
 use crate::error::Validator;
 
 const IPV4: u16 = 0x0800;
-const TCP_WINDOW_OFFSET: u16 = 14;
-const IP_ID_OFFSET: u16 = 4;
 
 /// Adds the entries, and narrows the match to the packets that have these fields.
 pub(crate) fn add(
@@ -22,12 +20,12 @@ pub(crate) fn add(
     if let Some(window) = tcp_window {
         let message = "only TCP has a window: add TCP to protocols, or remove tcpWindow";
         validator.require(narrow(&mut matches.protocols, TCP), &format!("{path}.tcpWindow"), message);
-        matches.payload.push(word(Layer::L4, TCP_WINDOW_OFFSET, window));
+        matches.payload.push(PayloadMatch::tcp_window(window));
     }
     if let Some(id) = ip_id {
         let message = "only IPv4 has an identification field: add IPv4 to etherTypes, or remove ipId";
         validator.require(narrow(&mut matches.ether_types, IPV4), &format!("{path}.ipId"), message);
-        matches.payload.push(word(Layer::L3, IP_ID_OFFSET, id));
+        matches.payload.push(PayloadMatch::ip_id(id));
     }
     if written <= MAX_PAYLOADS && matches.payload.len() > MAX_PAYLOADS {
         let message = format!(
@@ -44,13 +42,9 @@ fn narrow<T: PartialEq>(list: &mut Vec<T>, value: T) -> bool {
     is_allowed
 }
 
-fn word(from: Layer, offset: u16, value: u16) -> PayloadMatch {
-    PayloadMatch { from, offset, value: value.to_be_bytes().to_vec(), mask: vec![0xff; 2] }
-}
-
 #[cfg(test)]
 mod tests {
-    use sluice_policy::ObjectRef;
+    use sluice_policy::{Layer, ObjectRef};
 
     use super::*;
 
@@ -76,7 +70,7 @@ mod tests {
         assert!(added(udp, Some(1), None).unwrap_err().starts_with("match.tcpWindow: only TCP"));
         let ipv6 = Match { ether_types: vec![0x86dd], ..Match::default() };
         assert!(added(ipv6, None, Some(1)).unwrap_err().starts_with("match.ipId: only IPv4"));
-        let full = Match { payload: vec![word(Layer::L2, 0, 0); MAX_PAYLOADS], ..Match::default() };
+        let full = Match { payload: vec![PayloadMatch::ip_id(0); MAX_PAYLOADS], ..Match::default() };
         assert!(added(full, Some(1), None).unwrap_err().starts_with("match.payload: tcpWindow and ipId"));
     }
 }

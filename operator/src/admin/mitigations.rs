@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use serde_json::json;
+use sluice_admit::export_mitigation;
 use sluice_crds::{API_VERSION, Kind};
 use sluice_flood::mitigation::DecisionError;
 use sluice_proto::v1::{
@@ -37,7 +38,8 @@ pub fn list(
         let mut mitigation = v1::Mitigation { object: object.to_string(), ..v1::Mitigation::default() };
         if !name.is_empty() {
             let protection = fleet_status.protections.get(&record.protection_uid).filter(|_| !record.patterns.is_empty());
-            mitigation.filter = protection.map(|protection| json!(record.to_xdp_filter(protection)).to_string()).unwrap_or_default();
+            let filter = protection.map(|protection| export_mitigation(&record.name, protection, &record.rules(protection)));
+            mitigation.filter = filter.map(|filter| json!(filter).to_string()).unwrap_or_default();
         }
         if with_evidence {
             let packets = record.evidence.iter();

@@ -1,6 +1,7 @@
 //! Converts the fleet status into the admin API's protobuf responses.
 
-use sluice_crds::{BackendHealth, MitigationPhase, RolloutStatus};
+use sluice_crds::{BackendHealth, RolloutStatus};
+use sluice_flood::mitigation::MitigationPhase;
 use sluice_index::ObjectKey;
 use sluice_lint::Reason;
 use sluice_policy::Mode;

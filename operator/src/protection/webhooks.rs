@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 use sluice_feed::{FetchError, Fetcher, Targets};
 use sluice_flood::mitigation::Mitigation;
 use sluice_plan::{Webhook, WebhookFormat};
+use sluice_status::record_status;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
@@ -118,7 +119,7 @@ fn body(format: WebhookFormat, record: &Mitigation) -> Value {
     };
     match format {
         WebhookFormat::Json => {
-            json!({"event": event, "name": record.name, "text": record.summary(), "status": record.status()})
+            json!({"event": event, "name": record.name, "text": record.summary(), "status": record_status(record)})
         }
         WebhookFormat::Slack => {
             // Slack reads these three characters as markup.

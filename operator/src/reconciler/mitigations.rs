@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use sluice_address_set::AddressSet;
-use sluice_crds::{Kind, MitigationPhase, reason};
+use sluice_crds::{Kind, reason};
 use sluice_distribute::Flows;
 use sluice_feed::Targets;
 use sluice_flood::detect::{Rate, Settings};
-use sluice_flood::mitigation::{Changes, DecisionError, Ledger, Mitigation, Observation};
+use sluice_flood::mitigation::{Changes, DecisionError, Ledger, Mitigation, MitigationPhase, Observation};
 use sluice_index::{Index, ObjectKey, Snapshot};
 use sluice_plan::Sflow;
 use sluice_policy::Protection;
@@ -204,7 +204,7 @@ impl Mitigations {
             let protection =
                 index.protections().find(|protection| protection.object.uid == record.protection_uid)?;
             let log =
-                |errors: &_| tracing::error!(mitigation = record.name, ?errors, "a mined rule is not valid");
+                |error: &_| tracing::error!(mitigation = record.name, %error, "a mined rule is not valid");
             record.to_filter(protection).inspect_err(log).ok().map(Arc::new)
         };
         let filters =

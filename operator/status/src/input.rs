@@ -6,8 +6,8 @@ mod filter;
 
 use std::sync::Arc;
 
-use sluice_crds::{MitigationPhase, PoolUsage};
-use sluice_flood::mitigation::Mitigation;
+use sluice_crds::PoolUsage;
+use sluice_flood::mitigation::{Mitigation, MitigationPhase};
 use sluice_index::MissingAgent;
 use sluice_lint::Warning;
 use sluice_plan::{Hash, Sections};

@@ -5,6 +5,9 @@ use serde::{Deserialize, Serialize};
 use crate::steering::Steering;
 use crate::{Hash, MatchPrograms};
 
+/// The [`PolicyRef::kind`] of a filter that stops a flood.
+pub const MITIGATION_KIND: &str = "XdpMitigation";
+
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Filters {
     /// In evaluation order.
@@ -52,7 +55,7 @@ impl FilterPart {
 
     /// Whether the operator made this filter to stop a flood.
     pub fn is_mitigation(&self) -> bool {
-        self.policy.kind == "XdpMitigation"
+        self.policy.kind == MITIGATION_KIND
     }
 }
 

@@ -30,7 +30,9 @@ pub use bgp::{Announcement, BgpPart, BgpSettings, Discard};
 pub use encoding::{DecodeError, Hash, decode, encode, fleet_hash};
 pub use epoch::Epoch;
 pub use exception::Exception;
-pub use filters::{AttachMode, FilterPart, FilterTables, Filters, Hook, Interfaces, LargeTables, PolicyRef};
+pub use filters::{
+    AttachMode, FilterPart, FilterTables, Filters, Hook, Interfaces, LargeTables, MITIGATION_KIND, PolicyRef,
+};
 pub use fleet::{AddressPool, ControlEndpoint, Failsafe, FailsafeEntry, FeedTarget, Fleet};
 pub use flow_rule::{FlowFragment, FlowRanges, FlowRule, flow_allows};
 pub use programs::{Check, EntryChecks, MatchProgram, MatchPrograms, ProgramKind};

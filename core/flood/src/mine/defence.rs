@@ -7,8 +7,8 @@ mod judge;
 
 use std::net::IpAddr;
 
-use sluice_crds::Connection;
 use sluice_policy::Defence;
+use sluice_policy::pattern::Connection;
 
 use crate::mine::candidate::{Candidate, Origin, Seed};
 use crate::mine::condition::{Condition, MAX_U16, gaps};

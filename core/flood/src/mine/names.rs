@@ -62,13 +62,12 @@ impl Names {
             && question.labels().enumerate().all(fits)
     }
 
-    /// Returns the same set in the syntax of `dns.names`.
-    pub fn patterns(&self) -> Vec<String> {
+    /// Returns the same set as the names of a `dns` match.
+    pub fn patterns(&self) -> Vec<DnsName> {
         let name = |any_prefix: bool, front: Vec<DnsLabel>| {
             let zone =
                 self.zone.iter().map(|label| DnsLabel::Bytes(label.iter().copied().map(Some).collect()));
             DnsName { any_prefix, labels: front.into_iter().chain(zone).collect(), any_suffix: false }
-                .to_string()
         };
         let mut names = Vec::new();
         for &(min, max) in &self.lengths {

@@ -5,8 +5,8 @@ mod upstream;
 use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
-use sluice_crds::{Connection, Match};
-use sluice_policy::Defence;
+use sluice_policy::pattern::Connection;
+use sluice_policy::{Defence, Match};
 
 use crate::mine::candidate::{Candidate, Origin};
 use crate::mine::condition::Conditions;
@@ -178,7 +178,9 @@ impl Pattern {
 
     /// Returns the match of a rule with the default `laterFragments`. It never sets `destinations`.
     pub fn to_match(&self) -> Match {
-        Match { connection: self.connection, ..render::to_match(&self.conditions, &self.sources) }
+        let mut matches = render::to_match(&self.conditions, &self.sources);
+        matches.patterns.connection = self.connection;
+        matches
     }
 
     /// Returns a pcap-filter expression for untagged frames. For IPv6 it covers packets without extension headers and those

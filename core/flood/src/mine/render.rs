@@ -1,4 +1,4 @@
-//! Writes conditions as an XdpFilter match, a tcpdump expression, a FlowSpec rule or plain text.
+//! Writes conditions as a rule's match, a tcpdump expression, a FlowSpec rule or plain text.
 
 mod filter;
 mod flowspec;

@@ -116,7 +116,7 @@ impl<'a> Seeds<'a> {
         let mut unused: Vec<u32> = seen.filter(is_unused).collect();
         let mut per_seed = 1;
         if unused.len() >= MANY_PROTOCOLS {
-            (unused, per_seed) = ((0..=255).filter(is_unused).collect(), sluice_crds::MAX_ENTRIES);
+            (unused, per_seed) = ((0..=255).filter(is_unused).collect(), sluice_policy::limits::MAX_ENTRIES);
         }
         let lists = unused
             .chunks(per_seed)

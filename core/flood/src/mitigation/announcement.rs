@@ -1,10 +1,9 @@
 //! Derives the plan's announcement from an escalation.
 
-use sluice_crds::MitigationPhase;
 use sluice_plan::{Announcement, Discard};
 use sluice_policy::{Blackhole, Upstream};
 
-use crate::mitigation::record::{Mitigation, Route};
+use crate::mitigation::record::{Mitigation, MitigationPhase, Route};
 
 impl Mitigation {
     /// Returns `None` unless the record has the phase Announced.

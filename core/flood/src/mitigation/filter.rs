@@ -1,24 +1,30 @@
-//! Derives a filter from a mitigation. Nodes and `kubectl sluice mitigations export` get the same rules.
+//! Derives a filter from a mitigation.
 
 use std::collections::BTreeSet;
 
-use ipnet::IpNet;
-use sluice_admit::{ValidationError, admit_filter, interface_selector, label_selector};
-use sluice_crds::{
-    AddressMatch, Cidr, FilterRule, Kind, MAX_ENTRIES, Match, MitigationPhase, RuleAction, XdpFilter,
-    XdpFilterSpec,
+use sluice_pattern::{dns, p0f};
+use sluice_policy::limits::MAX_ENTRIES;
+use sluice_policy::{
+    Action, Defence, Filter, Hook, LaterFragments, Match, Mode, ObjectRef, PrefixSet, Protection, Rule,
 };
-use sluice_policy::{Action, Defence, Filter, Mode, Protection, Rule};
 
 use crate::mine::Pattern;
-use crate::mitigation::record::Mitigation;
+use crate::mitigation::record::{Mitigation, MitigationPhase};
 
 /// Above every priority that users can write, so that no Pass rule exempts a flood.
 const PRIORITY: i32 = i16::MAX as i32 + 1;
 
+/// A mined rule that exceeds a limit on which the compiler relies.
+#[derive(Debug, thiserror::Error)]
+#[error("rule {rule}: {problem}")]
+pub struct InvalidRule {
+    rule: String,
+    problem: String,
+}
+
 impl Mitigation {
     /// Returns the name and match of each pattern, restricted to the target.
-    pub(crate) fn matches(&self) -> impl Iterator<Item = (String, Match)> {
+    pub fn matches(&self) -> impl Iterator<Item = (String, Match)> {
         self.patterns.iter().enumerate().map(|(at, pattern)| {
             let earlier =
                 self.patterns[..at].iter().filter(|other| other.vector() == pattern.vector()).count();
@@ -27,77 +33,82 @@ impl Mitigation {
             } else {
                 format!("{}-{}", pattern.vector(), earlier + 1)
             };
-            let target =
-                AddressMatch { cidrs: vec![Cidr(self.target.to_string())], ..AddressMatch::default() };
-            (name, Match { destinations: Some(target), ..pattern.to_match() })
+            (name, Match { destinations: Some(PrefixSet::from_iter([self.target])), ..pattern.to_match() })
         })
     }
 
-    /// Returns a permanent XdpFilter with the same patterns and `neverDrop`, at the highest priority that users can write.
-    pub fn to_xdp_filter(&self, protection: &Protection) -> XdpFilter {
-        let of_family =
-            protection.never_drop.iter().filter(|net| net.addr().is_ipv4() == self.target.addr().is_ipv4());
-        let except: Vec<Cidr> = of_family.map(|net| Cidr(net.to_string())).collect();
+    /// Returns the exemptions for `neverDrop` and known senders, then one rule for each pattern.
+    pub fn rules(&self, protection: &Protection) -> Vec<Rule> {
         // `except` cannot name a set, so packets from the sets leave the filter first.
-        let exemption = (!protection.never_drop_sets.is_empty()).then(|| {
-            let sets = protection.never_drop_sets.iter().map(|name| name.as_str().into()).collect();
-            let sources = Some(AddressMatch { sets, ..AddressMatch::default() });
-            rule("never-drop".to_owned(), RuleAction::Next, Match { sources, ..Match::default() })
+        let sets = PrefixSet { sets: protection.never_drop_sets.clone(), ..PrefixSet::default() };
+        let never_drop = (!sets.is_open()).then(|| exemption("never-drop".to_owned(), sets));
+        let spared =
+            Vec::from_iter(self.patterns.iter().flat_map(Pattern::spared).copied().collect::<BTreeSet<_>>());
+        let known_senders = spared.chunks(MAX_ENTRIES).zip(1..).map(|(senders, number)| {
+            exemption(format!("known-senders-{number}"), senders.iter().copied().collect())
         });
-        let spared = self.patterns.iter().flat_map(Pattern::spared).collect::<BTreeSet<_>>();
-        let cidrs: Vec<Cidr> =
-            spared.into_iter().map(|source| Cidr(IpNet::from(*source).to_string())).collect();
-        let known_senders = cidrs.chunks(MAX_ENTRIES).zip(1..).map(|(cidrs, number)| {
-            let sources = Some(AddressMatch { cidrs: cidrs.to_vec(), ..AddressMatch::default() });
-            rule(format!("known-senders-{number}"), RuleAction::Next, Match { sources, ..Match::default() })
-        });
+        let is_ipv4 = self.target.addr().is_ipv4();
         let drops = self.matches().zip(&self.patterns).map(|((name, mut matches), pattern)| {
-            if !except.is_empty() {
-                matches.sources.get_or_insert_default().except.clone_from(&except);
+            for net in protection.never_drop.iter().filter(|net| net.addr().is_ipv4() == is_ipv4) {
+                matches.sources.get_or_insert_default().push_exception(*net);
             }
             let is_challenge = pattern.defence() == Some(Defence::SynChallenge);
-            rule(name, if is_challenge { RuleAction::Challenge } else { RuleAction::Drop }, matches)
+            let action = if is_challenge { Action::Challenge } else { Action::Drop };
+            Rule { needs_flow: pattern.needs_flow(), ..rule(name, action, matches) }
         });
-        let spec = XdpFilterSpec {
-            node_selector: label_selector(&protection.nodes),
-            interfaces: interface_selector(&protection.interfaces),
-            priority: i16::MAX.into(),
-            rules: exemption.into_iter().chain(known_senders).chain(drops).collect(),
-            ..XdpFilterSpec::default()
-        };
-        XdpFilter::new(&self.name, spec)
+        never_drop.into_iter().chain(known_senders).chain(drops).collect()
     }
 
     /// Returns the filter that nodes load. It spares the cluster's own addresses, and only counts while the mitigation awaits approval.
     ///
     /// # Errors
     /// A pattern is not a valid match.
-    pub fn to_filter(&self, protection: &Protection) -> Result<Filter, Vec<ValidationError>> {
-        let mut filter = admit_filter(&self.to_xdp_filter(protection))?;
-        for (rule, pattern) in filter.rules.iter_mut().rev().zip(self.patterns.iter().rev()) {
-            rule.needs_flow = pattern.needs_flow();
-        }
-        filter.rules.insert(0, Rule { action: Action::Next, ..Rule::allow_cluster(filter.hook) });
-        filter.object.kind = Kind::XdpMitigation.name().to_owned();
-        filter.object.uid.clone_from(&self.uid);
-        // The rules change with both objects.
-        filter.object.generation = self.revision + protection.object.generation;
+    pub fn to_filter(&self, protection: &Protection) -> Result<Filter, InvalidRule> {
+        let mut rules = self.rules(protection);
+        rules.iter().try_for_each(validate)?;
+        rules.insert(0, Rule { action: Action::Next, ..Rule::allow_cluster(Hook::Xdp) });
+        let object = ObjectRef {
+            kind: sluice_plan::MITIGATION_KIND.to_owned(),
+            namespace: String::new(),
+            name: self.name.clone(),
+            uid: self.uid.clone(),
+            // The rules change with both objects.
+            generation: self.revision + protection.object.generation,
+        };
         let mode = if self.phase == MitigationPhase::Enforced { Mode::Enforce } else { Mode::Audit };
-        Ok(Filter { mode, priority: PRIORITY, expires: Some(self.deadline), ..filter })
+        Ok(Filter {
+            object,
+            mode,
+            priority: PRIORITY,
+            expires: Some(self.deadline),
+            rules,
+            ..protection.sampling_filter()
+        })
     }
 }
 
-fn rule(name: String, action: RuleAction, matches: Match) -> FilterRule {
-    FilterRule {
+fn exemption(name: String, sources: PrefixSet) -> Rule {
+    rule(name, Action::Next, Match { sources: Some(sources), ..Match::default() })
+}
+
+fn rule(name: String, action: Action, matches: Match) -> Rule {
+    Rule {
         name,
         action,
-        rate_limit: None,
-        mark: None,
-        redirect: None,
-        shape: None,
-        mode: None,
-        later_fragments: None,
+        mode: Mode::Enforce,
+        later_fragments: LaterFragments::NoMatch,
         matches,
-        empty_fields: Default::default(),
+        needs_flow: false,
     }
+}
+
+/// Patterns come from an attacker's packets, so they get the limits of a user's rule. The parsers hold those of names and signatures.
+fn validate(Rule { name, matches, .. }: &Rule) -> Result<(), InvalidRule> {
+    let names = matches.patterns.dns.iter().flat_map(|dns| &dns.names);
+    let names = names.filter_map(|name| dns::parse_name(&name.to_string()).err());
+    let signatures =
+        matches.patterns.p0f.iter().filter_map(|signature| p0f::parse(&signature.to_string()).err());
+    let overlong = matches.overlong_list().map(|list| format!("{list} has too many entries"));
+    let problem = overlong.or_else(|| names.chain(signatures).next().map(|error| error.to_string()));
+    problem.map_or(Ok(()), |problem| Err(InvalidRule { rule: name.clone(), problem }))
 }

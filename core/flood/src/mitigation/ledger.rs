@@ -6,12 +6,11 @@ mod escalations;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use sluice_crds::MitigationPhase;
 use sluice_policy::{Protection, ProtectionMode};
 
 use crate::detect::{Finding, FloodReport, Mistake, Rate};
 use crate::mine::Pattern;
-use crate::mitigation::record::Mitigation;
+use crate::mitigation::record::{Mitigation, MitigationPhase};
 pub use escalate::Network;
 use escalations::Reading;
 

@@ -1,11 +1,11 @@
 //! The record of one mitigation. Its JSON is a stored format.
 
 use std::collections::BTreeMap;
+use std::fmt;
 use std::sync::Arc;
 
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
-use sluice_crds::MitigationPhase;
 use sluice_plan::{FlowRule, Hash};
 use sluice_policy::Protection;
 
@@ -62,6 +62,24 @@ pub struct Mitigation {
     /// Why the flood has no escalation although it has exceeded a threshold.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub not_announced: Option<String>,
+}
+
+/// Records, metrics and the admin API contain the names of the variants.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum MitigationPhase {
+    AwaitingApproval,
+    Enforced,
+    Observed,
+    Unmitigated,
+    Rejected,
+    Expired,
+    Announced,
+}
+
+impl fmt::Display for MitigationPhase {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Debug::fmt(self, f)
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -98,7 +98,7 @@ impl Attack {
     }
 
     fn obstacle(&self) -> String {
-        self.ledger.records()[0].status().not_announced.unwrap_or_default()
+        self.ledger.records()[0].not_announced.clone().unwrap_or_default()
     }
 }
 

@@ -4,12 +4,12 @@
 mod escalations;
 
 use serde_json::{Value, json};
-use sluice_crds::MitigationPhase::{self, *};
 use sluice_flood::detect::{CapturedPacket, Finding, FloodReport, Mistake, Rate, Witness};
 use sluice_flood::mine::{Options, Packet, mine};
+use sluice_flood::mitigation::MitigationPhase::{self, *};
 use sluice_flood::mitigation::{DecisionError, Ledger, Mitigation, Observation};
 use sluice_frames::floods::Flood;
-use sluice_policy::{Action, Mode, Protection};
+use sluice_policy::{Action, Filter, Mode, Protection};
 
 const FLOODING: Rate = Rate { packets_per_second: 100_000.0, bits_per_second: 4e8 };
 
@@ -87,7 +87,7 @@ fn a_mitigation_that_nodes_reject_says_so_and_is_announced_once() {
         matches!(&announced[..], [one] if one.starts_with("Cannot drop") && one.ends_with("1 of 3 nodes")),
         "{announced:?}"
     );
-    assert_eq!(ledger.records()[0].status().message.as_deref(), Some("2 of 3 nodes"));
+    assert_eq!(ledger.records()[0].status_message(), Some("2 of 3 nodes"));
     assert_eq!(ledger.records()[0].revision, 1, "the nodes' filter stays the same");
     ledger.set_load_failure(&name, None);
     assert!(
@@ -135,6 +135,33 @@ fn the_filter_precedes_every_user_filter_and_spares_the_cluster_and_never_drop()
 }
 
 #[test]
+fn the_export_validates_to_the_filter_that_nodes_load() {
+    let protection = protection(json!({
+        "nodeSelector": {"matchLabels": {"role": "edge"}},
+        "neverDrop": {"cidrs": ["192.0.2.0/24", "2001:db8::/32"], "sets": ["partners"]},
+    }));
+    let mut record = Mitigation::clone(&started(&protection).0.records()[0]);
+    record.patterns.extend(finding(Flood::Ssdp).patterns[0].also_sparing([198, 51, 100, 1].into()));
+    let direct = record.to_filter(&protection).unwrap();
+    let export = sluice_admit::export_mitigation(&record.name, &protection, &record.rules(&protection));
+    let admitted = sluice_admit::admit_filter(&export).unwrap();
+    assert_eq!(admitted.rules.len(), 4);
+    let rules = direct.spec_rules().to_vec();
+    let (object, priority) = (admitted.object.clone(), i16::MAX.into());
+    assert_eq!(admitted, Filter { object, priority, expires: None, rules, ..direct });
+}
+
+#[test]
+fn a_pattern_beyond_the_limits_of_a_rule_gets_no_filter() {
+    let protection = protection(json!({}));
+    let mut stored = json!(*started(&protection).0.records()[0]);
+    let ranges: Vec<_> = (0..17).map(|ttl| [2 * ttl, 2 * ttl]).collect();
+    stored["patterns"][0]["conditions"] = json!([{"field": "Ttl", "ranges": ranges}]);
+    let error = serde_json::from_value::<Mitigation>(stored).unwrap().to_filter(&protection).unwrap_err();
+    assert_eq!(error.to_string(), "rule ntp-amplification: ttl has too many entries");
+}
+
+#[test]
 fn at_the_limit_a_new_flood_is_reported_until_an_old_one_pauses() {
     let protection = protection(json!({"maxMitigations": 1}));
     let (mut ledger, _) = started(&protection);
@@ -153,10 +180,8 @@ fn a_new_leader_continues_a_mitigation_unless_the_nodes_have_ended_it() {
     let mut ledger = Ledger::restore(stored(), 100_000);
     ledger.advance(&[&protection], 100_000);
     assert_eq!((phases(&ledger), ledger.take_changes().transitions.len()), (vec![Enforced], 0));
-    assert_eq!(
-        (ledger.records()[0].status(), &ledger.records()[0].evidence),
-        (record.status(), &record.evidence)
-    );
+    let renewed = &*ledger.records()[0];
+    assert_eq!(*renewed, Mitigation { deadline: 220_000, ..Mitigation::clone(&record) });
     assert_eq!(Ledger::restore(stored(), 500_000).records()[0].ended, Some(record.deadline));
 }
 
@@ -184,7 +209,7 @@ fn a_wrong_rule_is_lifted_at_once_and_says_why() {
     let (mut ledger, name) = started(&protection(json!({})));
     ledger.review(&name, &FloodReport { mistake: Some(Mistake::Accepted), ..FloodReport::default() }, 1);
     let record = ledger.take_changes().transitions.pop().unwrap();
-    assert!(!record.is_on_nodes() && record.status().lifted);
+    assert!(!record.is_on_nodes() && record.is_lifted);
     assert!(record.summary().contains("lifted, because the node answers"), "{}", record.summary());
 }
 
@@ -195,7 +220,7 @@ fn the_status_names_what_keeps_the_rules_from_dropping() {
     let name = ledger.records()[0].name.clone();
     let mut message_after = |report| {
         ledger.review(&name, &report, 1);
-        ledger.records()[0].status().message.unwrap_or_default()
+        ledger.records()[0].status_message().unwrap_or_default().to_owned()
     };
     assert!(message_after(FloodReport::default()).starts_with("only switches"));
     assert_eq!(message_after(FloodReport { is_confirmed: true, ..FloodReport::default() }), "");

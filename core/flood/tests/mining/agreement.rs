@@ -6,6 +6,7 @@ use std::process::{Command, Stdio};
 
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
+use sluice_admit::export_mined_match;
 use sluice_flood::mine::{Options, Packet, Pattern, mine};
 use sluice_frames::{patched, tag};
 use sluice_interpret::{NodeContext, Verdict, evaluate};
@@ -51,13 +52,13 @@ fn the_interpreter_drops_exactly_the_packets_that_match() {
     for (pattern, frames) in
         [cases(random), super::subdomains::cases(random), super::reflected_dns::cases(random)].concat()
     {
-        let rule =
-            serde_json::json!({"name": pattern.vector(), "action": "Drop", "match": pattern.to_match()});
+        let rule = serde_json::json!({"name": pattern.vector(), "action": "Drop", "match": export_mined_match(&pattern.to_match())});
         let filter = serde_json::json!({
             "apiVersion": sluice_crds::API_VERSION, "kind": "XdpFilter", "metadata": {"name": "flood"},
             "spec": {"interfaces": {"names": ["eth0"]}, "rules": [rule]},
         });
         let filter = sluice_admit::filter_from_yaml(&filter.to_string());
+        assert_eq!(filter.rules[0].matches, pattern.to_match(), "the export differs from the rule");
         let node = NodeContext { filters: vec![filter], ..NodeContext::default() };
         for frame in &frames {
             let cut = frame[..random.random_range(0..frame.len().min(100))].to_vec();

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use rand::SeedableRng;
 use rand::rngs::StdRng;
+use sluice_admit::export_mined_match;
 use sluice_flood::mine::{Analysis, Options, Packet, Pattern, mine};
 
 use super::clients::{Clients, FEW, MANY};
@@ -105,7 +106,7 @@ fn the_limits_on_patterns_and_payload_entries_hold() {
     for limit in 0..3 {
         let mut entries = BTreeSet::new();
         for found in analysis(Options { max_payload_entries: Some(limit), ..Options::default() }).patterns {
-            let found = found.to_match();
+            let found = export_mined_match(&found.to_match());
             entries.extend(found.payload.iter().map(|entry| format!("{entry:?}")));
             entries.extend(found.tcp_window.map(|window| format!("window {window}")));
             entries.extend(found.ip_id.map(|id| format!("id {id}")));

@@ -4,6 +4,7 @@ use std::net::IpAddr;
 
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
+use sluice_admit::export_mined_match;
 use sluice_flood::mine::{Options, Packet, mine};
 use sluice_frames::{CLIENT4, CLIENT6, Extension, Ipv4, Ipv6, ethernet, tag, tcp, udp};
 
@@ -53,7 +54,10 @@ fn damaged_and_truncated_frames_never_cause_a_panic() {
         for pattern in
             [baseline, &[]].iter().flat_map(|baseline| mine(attack, baseline, &Options::default()).patterns)
         {
-            assert!(!pattern.to_match().is_empty() && pattern.tcpdump().is_none_or(|text| !text.is_empty()));
+            assert!(
+                !export_mined_match(&pattern.to_match()).is_empty()
+                    && pattern.tcpdump().is_none_or(|text| !text.is_empty())
+            );
         }
     }
 }

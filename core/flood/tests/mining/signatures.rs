@@ -2,6 +2,7 @@
 
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
+use sluice_admit::export_mined_match;
 use sluice_flood::mine::{Options, Pattern, mine};
 use sluice_frames::patched;
 
@@ -26,7 +27,7 @@ fn mined(tools: &[&[u8]], clients: Clients) -> Vec<Pattern> {
 }
 
 fn signatures(patterns: &[Pattern]) -> Vec<String> {
-    let all = patterns.iter().flat_map(|pattern| pattern.to_match().p0f);
+    let all = patterns.iter().flat_map(|pattern| export_mined_match(&pattern.to_match()).p0f);
     let mut all: Vec<String> = all.map(|signature| signature.as_str().to_owned()).collect();
     all.sort();
     all

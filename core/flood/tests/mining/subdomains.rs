@@ -2,6 +2,7 @@
 
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
+use sluice_admit::export_mined_match;
 use sluice_flood::mine::{Options, Pattern, mine};
 use sluice_frames::clients::dns_query_for;
 use sluice_frames::udp_carrying;
@@ -81,7 +82,8 @@ fn a_flood_gets_the_widest_names_that_spare_the_real_ones() {
         let random = &mut StdRng::seed_from_u64(0);
         let (patterns, _) = mined(random, flood, kinds, real);
         let [pattern] = &patterns[..] else { panic!("{expected}: {patterns:?}") };
-        let dns = pattern.to_match().dns.unwrap_or_else(|| panic!("{expected}: {pattern:?}"));
+        let dns =
+            export_mined_match(&pattern.to_match()).dns.unwrap_or_else(|| panic!("{expected}: {pattern:?}"));
         let words =
             dns.names.iter().map(|name| name.as_str()).chain(dns.types.iter().map(|kind| kind.as_str()));
         assert_eq!(words.collect::<Vec<_>>().join(" "), expected);
@@ -106,7 +108,10 @@ fn queries_that_may_be_real_get_no_pattern() {
     ];
     for (name, surge, real) in cases {
         let (patterns, _) = mined(&mut StdRng::seed_from_u64(0), surge, &[A, 28], real);
-        assert!(patterns.iter().all(|pattern| pattern.to_match().dns.is_none()), "{name}: {patterns:?}");
+        assert!(
+            patterns.iter().all(|pattern| export_mined_match(&pattern.to_match()).dns.is_none()),
+            "{name}: {patterns:?}"
+        );
     }
 }
 
@@ -115,6 +120,6 @@ fn a_real_name_that_the_sample_cuts_off_is_spared() {
     let long = format!("{}.{}.victim.example", "x".repeat(40), "y".repeat(40));
     let flood = ["######.victim.example", "##.######.victim.example"];
     let (patterns, _) = mined(&mut StdRng::seed_from_u64(0), &flood, &[A, 28], &["www.example.org", &long]);
-    let names = patterns[0].to_match().dns.unwrap().names;
+    let names = export_mined_match(&patterns[0].to_match()).dns.unwrap().names;
     assert_eq!(names, ["*{6}.victim.example".into(), "*.*{6}.victim.example".into()]);
 }

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use anyhow::anyhow;
 use sluice_address_set::AddressSet;
+use sluice_admit::export_mined_match;
 use sluice_crds::{AddressMatch, Cidr, Kind, Match, XdpFilter};
 use sluice_datapath::bench::{Flows, Repeatable};
 use sluice_datapath::load::{LoadSpec, load};
@@ -80,7 +81,7 @@ fn ntp_rules() -> Vec<serde_json::Value> {
     let target = AddressMatch { cidrs: vec![Cidr(format!("{SERVER}/32"))], ..AddressMatch::default() };
     let patterns = mine(&attack, &baseline, &Options::default()).patterns;
     let rules = patterns.iter().enumerate().map(|(at, pattern)| {
-        let matches = Match { destinations: Some(target.clone()), ..pattern.to_match() };
+        let matches = Match { destinations: Some(target.clone()), ..export_mined_match(&pattern.to_match()) };
         serde_json::json!({"name": format!("pattern-{at}"), "action": "Drop", "match": matches})
     });
     rules.collect()

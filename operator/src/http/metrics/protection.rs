@@ -6,7 +6,7 @@ use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
-use sluice_crds::MitigationPhase;
+use sluice_flood::mitigation::MitigationPhase;
 use sluice_status::Detail;
 
 use crate::fleet_status::FleetStatus;

@@ -3,7 +3,9 @@
 use std::process::Command;
 
 use serde_json::{Value, json};
-use sluice_crds::{Kind, MitigationPhase};
+use sluice_admit::export_mined_match;
+use sluice_crds::Kind;
+use sluice_flood::mitigation::MitigationPhase;
 use sluice_index::rollout::Phase;
 use sluice_index::{IndexState, ObjectKey};
 use sluice_plan::{NodePlan, Schema};
@@ -114,7 +116,8 @@ async fn the_mitigations_of_release_0_3_0_open_whole() {
     let phases: Vec<_> = mitigations.iter().map(|mitigation| mitigation.phase).collect();
     assert_eq!(phases, [MitigationPhase::Expired, MitigationPhase::Enforced]);
     for (at, part) in [(0, "123"), (1, ".victim.example"), (1, ":ws,nop,mss,sok,ts:")] {
-        let matches: Vec<_> = mitigations[at].patterns.iter().map(|pattern| pattern.to_match()).collect();
+        let matches: Vec<_> =
+            mitigations[at].patterns.iter().map(|pattern| export_mined_match(&pattern.to_match())).collect();
         let rules = serde_json::to_string(&matches).unwrap();
         assert!(rules.contains(part), "{rules}");
         assert!(!mitigations[at].evidence.is_empty(), "{rules}");

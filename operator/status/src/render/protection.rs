@@ -1,15 +1,15 @@
 //! Renders the statuses of an XdpProtection and its XdpMitigations.
 
 use sluice_crds::{
-    Condition, DroppedSummary, MitigationPhase, XdpMitigationStatus, XdpProtectionStatus, condition_type,
-    reason,
+    Condition, DroppedSummary, XdpMitigationStatus, XdpProtectionStatus, condition_type, reason,
 };
-use sluice_flood::mitigation::Mitigation;
+use sluice_flood::mitigation::{Mitigation, MitigationPhase};
 
 use super::conditions::Conditions;
 use super::filter::warnings;
 use super::{interface_summary, node_summary};
 use crate::input::{ProtectionInfo, StatusInput};
+use crate::mitigation::record_status;
 use crate::nodes::upstream::UpstreamInfo;
 use crate::progress::NodeCounts;
 
@@ -37,7 +37,7 @@ pub fn mitigation_status(
     previous: &[Condition],
     now: jiff::Timestamp,
 ) -> XdpMitigationStatus {
-    let mut status = record.status();
+    let mut status = record_status(record);
     if let Some(upstream) = status.upstream.as_mut().filter(|_| record.phase == MitigationPhase::Announced) {
         let UpstreamInfo { sent_to, problem } = input.upstream.clone();
         let (is_ready, sent) = (problem.is_none(), format!("announced to {}", sent_to.join(", ")));

@@ -5,8 +5,8 @@
 
 use std::net::IpAddr;
 
-use sluice_crds::Connection;
 use sluice_policy::Defence;
+use sluice_policy::pattern::Connection;
 
 use super::{Proposal, Situation};
 use crate::mine::candidate::Candidate;

@@ -1,35 +1,41 @@
-//! Conditions as the `match` of an XdpFilter rule.
+//! Conditions as the match of a rule.
 
 use std::net::IpAddr;
 
-use ipnet::IpNet;
-use sluice_crds::{
-    AddressMatch, Cidr, DnsMatch, ExtensionHeader, FragmentKind, HexBytes, IcmpFamily, IcmpMatch, IpOption,
-    Match, PayloadLayer, PayloadMatch, Protocol, TcpFlag, TcpFlagsMatch,
+use sluice_plan::protocol::TCP;
+use sluice_policy::pattern::DnsMatch;
+use sluice_policy::{
+    ExtensionHeader, FragmentKind, IcmpFamily, IcmpMatch, IpOption, Layer, Match, PayloadMatch, PortRange,
+    TcpFlags,
 };
 
 use super::text;
-use crate::mine::condition::{Condition, Conditions, MAX_U16};
+use crate::mine::condition::{Condition, Conditions};
 use crate::mine::field::{Bytes, Field};
 
+const IPV4: u16 = 0x0800;
+const IPV6: u16 = 0x86dd;
+
 pub(crate) fn to_match(conditions: &Conditions, sources: &[IpAddr]) -> Match {
-    let mut result = Match::default();
-    if !sources.is_empty() {
-        let cidrs = sources.iter().map(|source| Cidr(IpNet::from(*source).to_string())).collect();
-        result.sources = Some(AddressMatch { cidrs, ..AddressMatch::default() });
-    }
+    let sources = (!sources.is_empty()).then(|| sources.iter().copied().collect());
+    let mut result = Match { sources, ..Match::default() };
     for condition in conditions.iter() {
         add(&mut result, condition, conditions.is_ipv6());
     }
-    result.p0f.extend(conditions.signature().map(|signature| signature.to_p0f().to_string().as_str().into()));
-    result.dns = conditions.names().map(|names| DnsMatch {
-        names: names.patterns().iter().map(|name| name.as_str().into()).collect(),
-        types: conditions
-            .get(Field::DnsType)
-            .map(|kind| text::describe(kind).as_str().into())
-            .into_iter()
-            .collect(),
-        ignore_case: None,
+    // These two entries come last, as in a validated filter. The order is part of the filter's hash.
+    if let Some(window) = conditions.value(Field::TcpWindow) {
+        result.protocols = vec![TCP];
+        result.payload.push(PayloadMatch::tcp_window(window as u16));
+    }
+    if let Some(id) = conditions.value(Field::IpId) {
+        result.ether_types = vec![IPV4];
+        result.payload.push(PayloadMatch::ip_id(id as u16));
+    }
+    result.patterns.p0f.extend(conditions.signature().map(|signature| signature.to_p0f()));
+    result.patterns.dns = conditions.names().map(|names| DnsMatch {
+        names: names.patterns(),
+        types: conditions.value(Field::DnsType).map(|kind| kind as u16).into_iter().collect(),
+        ignore_case: true,
         malformed: false,
     });
     result
@@ -37,58 +43,41 @@ pub(crate) fn to_match(conditions: &Conditions, sources: &[IpAddr]) -> Match {
 
 fn add(result: &mut Match, condition: &Condition, is_ipv6: bool) {
     let value = condition.value().unwrap_or_default();
+    let ranges = || condition.ranges.iter().map(|&(first, last)| first as u16..=last as u16);
+    let ports = || ranges().map(|range| PortRange { first: *range.start(), last: *range.end() }).collect();
     match condition.field {
-        Field::Family => result.ether_types = vec![if is_ipv6 { "IPv6" } else { "IPv4" }.into()],
-        Field::Protocol => result.protocols = condition.values().map(text::protocol).map(Protocol).collect(),
+        Field::Family => result.ether_types = vec![if is_ipv6 { IPV6 } else { IPV4 }],
+        Field::Protocol => result.protocols = condition.values().map(|number| number as u8).collect(),
         Field::Extension(number) => result.extension_headers = vec![extension(number)],
         Field::IpOptions => result.ip_options = vec![IpOption::Any],
         Field::Fragment => {
             let kinds = [FragmentKind::None, FragmentKind::First, FragmentKind::Later];
             result.fragments = vec![kinds[value.min(2) as usize]];
         }
-        Field::SourcePort => result.source_ports = ranges(condition),
-        Field::DestinationPort => result.destination_ports = ranges(condition),
+        Field::SourcePort => result.source_ports = ports(),
+        Field::DestinationPort => result.destination_ports = ports(),
         Field::TcpFlags(mask) => {
-            result.tcp_flags =
-                Some(TcpFlagsMatch { set: flags(value as u8), unset: flags(mask & !value as u8) });
+            result.tcp_flags = Some(TcpFlags { set: value as u8, unset: mask & !value as u8 })
         }
         Field::Icmp => {
-            let family = is_ipv6.then_some(IcmpFamily::IPv6);
+            let family = if is_ipv6 { IcmpFamily::V6 } else { IcmpFamily::V4 };
             let kinds = text::icmp_kinds(condition).into_iter();
             result.icmp =
                 kinds.map(|(kind, code)| IcmpMatch { family, icmp_type: Some(kind), code }).collect();
         }
-        Field::Length => result.length = ranges(condition),
-        Field::Ttl => result.ttl = ranges(condition),
-        Field::IpId => result.ip_id = Some(value as u16),
-        Field::TcpWindow => result.tcp_window = Some(value as u16),
+        Field::Length => result.length = ranges().collect(),
+        Field::Ttl => result.hop_limit = ranges().collect(),
         Field::TcpDataOffset | Field::TcpSequence | Field::TcpAcknowledgment => {
-            result
-                .payload
-                .extend(condition.field.tcp_bytes().map(|bytes| entry(PayloadLayer::L4, bytes, value)));
+            result.payload.extend(condition.field.tcp_bytes().map(|bytes| entry(Layer::L4, bytes, value)));
         }
-        Field::Payload(bytes) => result.payload.push(entry(PayloadLayer::Payload, bytes, value)),
-        Field::DnsType | Field::DnsName | Field::Signature => {}
+        Field::Payload(bytes) => result.payload.push(entry(Layer::Payload, bytes, value)),
+        Field::IpId | Field::TcpWindow | Field::DnsType | Field::DnsName | Field::Signature => {}
     }
 }
 
-fn ranges<T: for<'t> From<&'t str>>(condition: &Condition) -> Vec<T> {
-    let written = condition.ranges.iter().map(|range| match (condition.field, *range) {
-        (Field::Length, (first, MAX_U16)) => format!("{first}-"),
-        _ => text::range(*range),
-    });
-    written.map(|range| T::from(&range)).collect()
-}
-
-fn entry(from: PayloadLayer, bytes: Bytes, value: u32) -> PayloadMatch {
-    let mask = bytes.is_masked().then(|| HexBytes(bytes.hex(bytes.mask)));
-    PayloadMatch { from, offset: bytes.offset.into(), value: HexBytes(bytes.hex(value)), mask }
-}
-
-fn flags(bits: u8) -> Vec<TcpFlag> {
-    use TcpFlag::{Ack, Cwr, Ece, Fin, Psh, Rst, Syn, Urg};
-    let all = [Fin, Syn, Rst, Psh, Ack, Urg, Ece, Cwr];
-    (0..8).filter(|bit| bits >> bit & 1 == 1).map(|bit| all[bit]).collect()
+fn entry(from: Layer, bytes: Bytes, value: u32) -> PayloadMatch {
+    let low_bytes = |number: u32| number.to_be_bytes()[4 - usize::from(bytes.width)..].to_vec();
+    PayloadMatch { from, offset: bytes.offset.into(), value: low_bytes(value), mask: low_bytes(bytes.mask) }
 }
 
 fn extension(number: u8) -> ExtensionHeader {

@@ -17,7 +17,7 @@ pub(crate) fn describe(condition: &Condition) -> String {
         Field::Extension(number) => protocol(number.into()),
         Field::DnsType => sluice_pattern::dns::type_name(value as u16),
         Field::DnsName | Field::Signature => match condition.form() {
-            Some(Form::Names(names)) => list(names.patterns()),
+            Some(Form::Names(names)) => list(names.patterns().iter().map(ToString::to_string).collect()),
             Some(Form::Signature(signature)) => signature.to_p0f().to_string(),
             _ => String::new(),
         },

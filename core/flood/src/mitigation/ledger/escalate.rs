@@ -4,13 +4,12 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use sluice_crds::MitigationPhase;
 use sluice_policy::{Blackhole, FlowSpecLimits, Protection, ProtectionMode, Upstream};
 
 use super::Ledger;
 use super::escalations::NOTABLE;
 use crate::mine::Pattern;
-use crate::mitigation::record::{Mitigation, Route};
+use crate::mitigation::record::{Mitigation, MitigationPhase, Route};
 
 /// A blackhole waits this long, so that bursts end and FlowSpec rules take effect.
 const BLACKHOLE_DELAY_MS: i64 = 10_000;

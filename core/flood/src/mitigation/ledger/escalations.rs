@@ -2,12 +2,11 @@
 //!
 //! A router that drops a flood hides it from the nodes. An escalation therefore ends at its deadline, and not with its flood.
 
-use sluice_crds::MitigationPhase;
 use sluice_policy::{Protection, ProtectionMode};
 
 use super::{Ledger, hold_down, is_target};
 use crate::detect::{FlowSpecVerdict, Rate};
-use crate::mitigation::record::{Escalation, Mitigation, Route};
+use crate::mitigation::record::{Escalation, Mitigation, MitigationPhase, Route};
 
 /// Older readings count as zero.
 const FRESH_MS: i64 = 2_000;

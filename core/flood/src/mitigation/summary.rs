@@ -1,0 +1,79 @@
+//! Describes a mitigation for users.
+
+use crate::mitigation::record::{Mitigation, MitigationPhase, Route};
+
+const ONLY_SWITCHES: &str =
+    "only switches report the flood, so no node has the rules until its own samples show it";
+const OVERRIDDEN: &str = "the failsafe passes matching packets before the rules: limit its port to your own networks with \
+    adminNetworks in the fleet configuration";
+
+impl Mitigation {
+    /// Returns the most important reason why a part of the flood is not dropped.
+    pub fn status_message(&self) -> Option<&str> {
+        self.obstacle().or(self.message.as_deref())
+    }
+
+    /// Returns one sentence on the current phase, for Events, logs and chat messages.
+    pub fn summary(&self) -> String {
+        let Mitigation { name, target, dropped, .. } = self;
+        let [packets_per_second, bits_per_second] =
+            [self.peak.packets_per_second, self.peak.bits_per_second].map(|rate| rate.round() as i64);
+        let vector = if self.patterns.is_empty() { "flood".to_owned() } else { self.vector() };
+        let flood = format!(
+            "{vector} to {target} (peak {packets_per_second} packets/s, {} Mbit/s)",
+            bits_per_second / 1_000_000
+        );
+        if let Some(escalation) = &self.escalation {
+            return self.upstream_summary(&escalation.route, &flood);
+        }
+        match self.phase {
+            MitigationPhase::Enforced | MitigationPhase::Announced => match self.obstacle() {
+                Some(failure) => format!("Cannot drop {flood} everywhere: {failure}"),
+                None => format!("Dropping {flood}"),
+            },
+            MitigationPhase::AwaitingApproval => {
+                format!("Detected {flood}; to drop it, run: kubectl sluice mitigations approve {name}")
+            }
+            MitigationPhase::Observed => {
+                format!("Detected {flood}; it is not dropped, because the mode is Observe")
+            }
+            MitigationPhase::Unmitigated => {
+                format!("Cannot drop {flood}: {}", self.message.as_deref().unwrap_or("no pattern is safe"))
+            }
+            MitigationPhase::Rejected if self.is_active() => {
+                format!("Not dropping {flood}: the mitigation was rejected")
+            }
+            MitigationPhase::Expired if self.is_lifted => {
+                format!(
+                    "Ended: {flood}; {}; {dropped} packets were dropped",
+                    self.message.as_deref().unwrap_or("lifted")
+                )
+            }
+            MitigationPhase::Rejected | MitigationPhase::Expired => {
+                format!("Ended: {flood}; {dropped} packets were dropped")
+            }
+        }
+    }
+
+    fn upstream_summary(&self, route: &Route, flood: &str) -> String {
+        let route = if *route == Route::Blackhole { "a blackhole route" } else { "FlowSpec rules" };
+        let message = self.message.as_ref().map(|message| format!("; {message}")).unwrap_or_default();
+        match self.phase {
+            MitigationPhase::Announced => format!("Announcing {route} against the {flood}"),
+            MitigationPhase::AwaitingApproval => format!(
+                "Proposing {route} against the {flood}{message}; to agree, run: kubectl sluice mitigations approve {}",
+                self.name
+            ),
+            _ if self.is_active() => format!("Rejected: {route} against the {flood}"),
+            _ => format!("Ended: {route} against the {flood}{}", if self.is_lifted { &message } else { "" }),
+        }
+    }
+
+    /// Returns why rules that should be on the nodes do not drop everything that they match.
+    fn obstacle(&self) -> Option<&str> {
+        let only_switches = (self.sole_witness.as_deref() == Some("")).then_some(ONLY_SWITCHES);
+        let obstacle =
+            self.load_failure.as_deref().or(only_switches).or(self.is_overridden.then_some(OVERRIDDEN));
+        obstacle.filter(|_| self.is_on_nodes())
+    }
+}

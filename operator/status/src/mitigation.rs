@@ -1,0 +1,110 @@
+//! Converts a mitigation's record to the status of an XdpMitigation.
+
+use sluice_admit::export_mined_match;
+use sluice_crds::{
+    DroppedSummary, FieldShare, MitigationPhase as ApiPhase, MitigationRule, NodeReactions, TrafficRate,
+    UpstreamStatus, XdpMitigationStatus,
+};
+use sluice_flood::detect::Rate;
+use sluice_flood::mine::{Evidence, FieldEvidence, ReactionCounts};
+use sluice_flood::mitigation::{Escalation, Mitigation, MitigationPhase, Route};
+
+/// Returns the status without the parts that nodes report.
+pub fn record_status(record: &Mitigation) -> XdpMitigationStatus {
+    let dropped = DroppedSummary {
+        packets: record.dropped,
+        per_second: 0,
+        observed_at: rfc3339(record.ended.unwrap_or(record.started)),
+    };
+    XdpMitigationStatus {
+        protection: record.protection.clone(),
+        target: record.target.to_string(),
+        vector: record.vector(),
+        phase: phase(record.phase),
+        message: record.status_message().map(str::to_owned),
+        only_node: record.sole_witness.clone().filter(|name| !name.is_empty()),
+        lifted: record.is_lifted,
+        started_at: rfc3339(record.started),
+        ended_at: record.ended.map(rfc3339),
+        peak: rounded(record.peak),
+        usual: rounded(record.usual),
+        rules: rules(record),
+        dropped: (record.dropped > 0).then_some(dropped),
+        upstream: record.escalation.as_ref().map(|escalation| upstream_status(record, escalation)),
+        not_announced: record.not_announced.clone(),
+        nodes: None,
+        conditions: Vec::new(),
+    }
+}
+
+fn upstream_status(record: &Mitigation, escalation: &Escalation) -> UpstreamStatus {
+    UpstreamStatus {
+        mitigation: escalation.parent.clone(),
+        routes: match &escalation.route {
+            Route::FlowSpec(rules) => rules.iter().map(|(_, rule)| rule.to_string()).collect(),
+            Route::Blackhole => vec![format!("blackhole {}", record.target)],
+        },
+        announced_to: Vec::new(),
+        until: (record.phase == MitigationPhase::Announced).then(|| rfc3339(record.deadline)),
+    }
+}
+
+fn rules(record: &Mitigation) -> Vec<MitigationRule> {
+    let field = |FieldEvidence { field, value, attack_share, baseline_share }| FieldShare {
+        field,
+        value,
+        attack_share: share(attack_share),
+        baseline_share: share(baseline_share),
+    };
+    let rules = record.matches().zip(&record.patterns).map(|((name, matches), pattern)| {
+        let Evidence { attack_share, baseline_matches, baseline_samples, benign_bound, fields, reactions } =
+            pattern.evidence().clone();
+        MitigationRule {
+            name,
+            matches: export_mined_match(&matches),
+            tcpdump: pattern.tcpdump().map_or_else(
+                || sluice_crds::NO_TCPDUMP_EXPRESSION.to_owned(),
+                |expression| format!("dst net {} and ({expression})", record.target),
+            ),
+            attack_share: share(attack_share),
+            baseline_samples,
+            baseline_matches,
+            benign_bound: share(benign_bound),
+            fields: fields.into_iter().map(field).collect(),
+            reactions: reactions.map(|ReactionCounts { answered, unanswered, rejected, unknown }| {
+                NodeReactions { answered, unanswered, rejected, unknown }
+            }),
+        }
+    });
+    rules.collect()
+}
+
+/// Rounds to six decimal places, which survive YAML and the API server unchanged.
+fn share(value: f64) -> f64 {
+    (value * 1e6).round() / 1e6
+}
+
+/// The API server's integers are signed.
+fn rounded(rate: Rate) -> TrafficRate {
+    let whole = |value: f64| (value.round() as i64).unsigned_abs();
+    TrafficRate {
+        packets_per_second: whole(rate.packets_per_second),
+        bits_per_second: whole(rate.bits_per_second),
+    }
+}
+
+fn rfc3339(milliseconds: i64) -> String {
+    jiff::Timestamp::from_millisecond(milliseconds).unwrap_or_default().to_string()
+}
+
+fn phase(phase: MitigationPhase) -> ApiPhase {
+    match phase {
+        MitigationPhase::AwaitingApproval => ApiPhase::AwaitingApproval,
+        MitigationPhase::Enforced => ApiPhase::Enforced,
+        MitigationPhase::Observed => ApiPhase::Observed,
+        MitigationPhase::Unmitigated => ApiPhase::Unmitigated,
+        MitigationPhase::Rejected => ApiPhase::Rejected,
+        MitigationPhase::Expired => ApiPhase::Expired,
+        MitigationPhase::Announced => ApiPhase::Announced,
+    }
+}
