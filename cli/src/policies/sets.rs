@@ -67,7 +67,7 @@ impl SetFiles {
                 |message| (name.clone(), Warning { rule: None, reason: Reason::ListPartlyRead, message });
             warnings.extend(resolution.warnings.into_iter().map(warning));
             if let Some(contents) = resolution.contents {
-                sets.insert(name, contents.addresses.clone());
+                sets.insert(name, (*contents.addresses).clone());
             }
         }
         Ok(sets)

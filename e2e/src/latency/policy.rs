@@ -84,7 +84,7 @@ fn set_contents(definitions: &[SetDefinition], lists: &BTreeMap<ListRef, ListSta
         if let Some(problem) = resolution.unresolved {
             bail!("XdpAddressSet/{name}: {problem}");
         }
-        sets.extend(resolution.contents.map(|contents| (name, contents.addresses.clone())));
+        sets.extend(resolution.contents.map(|contents| (name, (*contents.addresses).clone())));
     }
     Ok(sets)
 }

@@ -389,7 +389,7 @@ fn the_cluster_set_follows_the_nodes_and_survives_a_restart_without_the_source()
         let nodes = (1..=count).map(|number| (format!("node-{number}"), node(number))).collect();
         Arc::new(Desired { nodes: Some(nodes), ..Desired::clone(&desired([allowing.clone()])) })
     };
-    let contents = |index: &Index| index.snapshot().sets[sluice_policy::CLUSTER].addresses.clone();
+    let contents = |index: &Index| (*index.snapshot().sets[sluice_policy::CLUSTER].addresses).clone();
     let prefixes = |index: &Index| contents(index).iter().map(|net| net.to_string()).collect::<Vec<_>>();
 
     let mut index = Index::default();

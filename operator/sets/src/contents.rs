@@ -11,7 +11,7 @@ use crate::AddressList;
 /// Made once and shared from then on.
 #[derive(Debug, Default)]
 pub struct Contents {
-    pub addresses: AddressSet,
+    pub addresses: Arc<AddressSet>,
     /// Of all parts together, before anything is collapsed.
     pub entries: u64,
     shards: OnceLock<(Manifest, Vec<Shard>)>,
@@ -30,13 +30,17 @@ pub(crate) struct Parts {
 
 impl Contents {
     pub fn new(addresses: AddressSet, entries: u64) -> Contents {
-        Contents { addresses, entries, shards: OnceLock::new() }
+        Contents { addresses: Arc::new(addresses), entries, shards: OnceLock::new() }
     }
 
-    /// What others were replaced by. Where those were cut, so is this, by what changed alone.
+    /// Returns the contents that replace `before`. If that has shards, only the changed ones are computed again.
     pub fn after(before: &Contents, addresses: AddressSet, entries: u64) -> Contents {
         let cut = before.shards.get().map(|(_, shards)| addresses.shards_after(&before.addresses, shards));
-        Contents { addresses, entries, shards: cut.map(OnceLock::from).unwrap_or_default() }
+        Contents {
+            addresses: Arc::new(addresses),
+            entries,
+            shards: cut.map(OnceLock::from).unwrap_or_default(),
+        }
     }
 
     /// Cut when they are asked for first: a million prefixes take a part of a second.

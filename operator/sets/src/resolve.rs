@@ -206,7 +206,7 @@ fn remake(old: &Resolution, parts: Parts) -> Result<(Arc<Contents>, Parts), Unre
         return Err(Unresolved::TooLarge { found: addresses.len() });
     }
     match &old.contents {
-        Some(contents) if contents.addresses == addresses && contents.entries == entries => {
+        Some(contents) if *contents.addresses == addresses && contents.entries == entries => {
             Ok((contents.clone(), parts))
         }
         Some(before) => Ok((Arc::new(Contents::after(before, addresses, entries)), parts)),

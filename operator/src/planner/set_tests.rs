@@ -55,7 +55,7 @@ fn agree(index: &mut Index) -> FleetPlan {
 fn in_plan(fleet_plan: &FleetPlan, name: &str) -> (Vec<String>, Vec<String>) {
     let [bytes] = &fleet_plan.classes.values().collect::<Vec<_>>()[..] else { panic!("one class") };
     let plan = NodePlan::decode(Schema::V3, bytes).expect("a plan");
-    let contents = fleet_plan.snapshot.sets.get(name).map(|contents| &contents.addresses);
+    let contents = fleet_plan.snapshot.sets.get(name).map(|contents| &*contents.addresses);
     (plan.sets, contents.into_iter().flat_map(|set| set.iter()).map(|net| net.to_string()).collect())
 }
 
@@ -122,7 +122,7 @@ fn a_set_in_use_does_not_vanish_with_its_object() {
     let said: Vec<String> = warnings.values().flatten().map(ToString::to_string).collect();
     assert!(said[0].starts_with("SetGone: bad uses the set bad, which was deleted"), "{said:?}");
     // A restart has what was agreed on.
-    let contents = gone.snapshot.sets["bad"].addresses.clone();
+    let contents = (*gone.snapshot.sets["bad"].addresses).clone();
     let mut restarted =
         Index::restore(index.state().clone()).with_contents([("bad".to_owned(), contents)].into());
     assert_eq!(in_plan(&save(&mut restarted, [filter(&["bad"])]), "bad").1, ["192.0.2.0/24"]);

@@ -92,7 +92,7 @@ impl LintCache {
             let nodes = index.cluster_addresses().iter().collect();
             (nodes, snapshot.fleet.cluster_networks.clone())
         });
-        let sets = snapshot.sets.iter().map(|(name, contents)| (name, &contents.addresses));
+        let sets = snapshot.sets.iter().map(|(name, contents)| (name, &*contents.addresses));
         let cluster =
             Cluster { lacks_pod_ranges: pods.is_empty(), nodes, pods, ..Cluster::default() }.with_sets(sets);
         if cluster != self.cluster {

@@ -13,7 +13,6 @@ use sluice_index::{Index, ObjectKey, Snapshot};
 use sluice_plan::Sflow;
 use sluice_policy::Protection;
 use sluice_raft::{Bytes, Command, Leadership, ProposeError, State};
-use sluice_sets::Contents;
 use sluice_status::NodeCounts;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
@@ -159,16 +158,15 @@ impl Mitigations {
         let mut cluster = None;
         let watched = index.protections().map(|protection| {
             let uid = &protection.object.uid;
-            let prefixes =
-                Arc::new(Contents::new(AddressSet::collect(protection.never_drop.iter().copied()), 0));
-            let sets = protection.never_drop_sets.iter().filter_map(|name| snapshot.sets.get(name)).cloned();
+            let prefixes = Arc::new(AddressSet::collect(protection.never_drop.iter().copied()));
+            let sets = protection.never_drop_sets.iter().filter_map(|name| snapshot.sets.get(name));
             let records = self.ledger.records().iter().filter(|record| record.protection_uid == *uid);
             let settings = Settings {
                 disabled_defences: protection.disabled_defences.clone(),
                 guards_uplink: protection.upstream.is_some(),
                 targets: protection.targets.clone(),
                 threshold: protection.threshold,
-                never_drop: sets.chain([prefixes]).collect(),
+                never_drop: sets.map(|set| set.addresses.clone()).chain([prefixes]).collect(),
                 cluster: Arc::clone(cluster.get_or_insert_with(|| Arc::new(index.cluster_addresses()))),
                 known: records.filter_map(|record| record.known_flood()).collect(),
             };

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use ipnet::IpNet;
 use sluice_address_set::AddressSet;
 use sluice_policy::{Defence, Threshold};
-use sluice_sets::Contents;
 
 use crate::detect::known::KnownFlood;
 use crate::detect::rate::Rate;
@@ -22,7 +21,7 @@ pub struct Settings {
     pub targets: Vec<IpNet>,
     pub threshold: Threshold,
     /// Sources that are never described by a pattern.
-    pub never_drop: Vec<Arc<Contents>>,
+    pub never_drop: Vec<Arc<AddressSet>>,
     /// The cluster's own addresses. Their traffic is part of the baseline, and never a flood.
     pub cluster: Arc<AddressSet>,
     pub known: Vec<KnownFlood>,
@@ -40,7 +39,7 @@ impl Settings {
     }
 
     pub(crate) fn is_exempt(&self, source: IpAddr) -> bool {
-        self.cluster.contains(source) || self.never_drop.iter().any(|set| set.addresses.contains(source))
+        self.cluster.contains(source) || self.never_drop.iter().any(|set| set.contains(source))
     }
 
     /// Returns the rates that a flood must exceed.

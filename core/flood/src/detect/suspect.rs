@@ -5,9 +5,9 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use ipnet::IpNet;
+use sluice_address_set::AddressSet;
 use sluice_plan::protocol::TCP;
 use sluice_policy::Defence;
-use sluice_sets::Contents;
 
 use crate::detect::baseline::Snapshot;
 use crate::detect::known::{CONFIRMING, FAILSAFE_SHARE};
@@ -64,7 +64,7 @@ pub struct Suspect {
     pub(crate) excess_share: f64,
     pub(crate) attack: Vec<AttackSample>,
     pub(crate) baseline: Snapshot,
-    pub(crate) never_drop: Vec<Arc<Contents>>,
+    pub(crate) never_drop: Vec<Arc<AddressSet>>,
     /// Whether the anomaly has lasted long enough to be reported without a pattern.
     pub(crate) is_lasting: bool,
     pub(crate) may_defend: bool,
@@ -146,8 +146,7 @@ impl Suspect {
 
     /// Returns the patterns, and the reason why they do not cover everything.
     fn mine(&self) -> (Vec<Pattern>, Option<String>) {
-        let is_exempt =
-            |packet: &Packet| self.never_drop.iter().any(|set| set.addresses.contains(packet.source()));
+        let is_exempt = |packet: &Packet| self.never_drop.iter().any(|set| set.contains(packet.source()));
         let packets = self.attack.iter().map(|sample| &sample.packet);
         let droppable: Vec<Packet> = packets.filter(|packet| !is_exempt(packet)).cloned().collect();
         // Exempt sources may be the whole excess. The other samples are then ordinary traffic.

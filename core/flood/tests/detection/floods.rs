@@ -6,7 +6,6 @@ use sluice_address_set::AddressSet;
 use sluice_flood::detect::{Detector, Finding, KnownFlood, Reaction, Sample, Settings};
 use sluice_frames::clients;
 use sluice_frames::floods::Flood;
-use sluice_sets::Contents;
 
 use super::world::{CLIENTS, SERVER, SERVER6, Sampled, TICK_MS, World, net, scattered};
 
@@ -104,7 +103,7 @@ fn exempt_sources_do_not_keep_a_mitigation_alive() {
     let mut world = World::with_baseline(SERVER, Settings::default());
     let ntp = |number, server| Flood::Ntp.frame(number, server);
     world.run(1_000, 500, ntp);
-    world.settings.never_drop = vec![Arc::new(Contents::new(AddressSet::collect([net("100.64.0.0/10")]), 1))];
+    world.settings.never_drop = vec![Arc::new(AddressSet::collect([net("100.64.0.0/10")]))];
     world.detector.configure(world.settings.clone());
     world.run(5_000, 500, ntp);
     assert!(world.detector.known_floods().all(|(_, flood)| flood.rate.packets_per_second < 10.0));
@@ -130,7 +129,7 @@ fn a_flood_with_too_few_samples_is_reported() {
 #[test]
 fn never_drop_sources_get_no_pattern_and_cluster_sources_no_finding() {
     let sources = AddressSet::collect([net("100.64.0.0/10")]);
-    let never_drop = vec![Arc::new(Contents::new(sources.clone(), 1))];
+    let never_drop = vec![Arc::new(sources.clone())];
     let mut world = World::with_baseline(SERVER, Settings { never_drop, ..Settings::default() });
     world.run(3_000, 500, |number, server| Flood::Ntp.frame(number, server));
     assert!(world.settings.known.is_empty());
