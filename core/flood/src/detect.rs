@@ -7,10 +7,11 @@
 //!                     └─► baseline, once no anomaly has followed it
 //! ```
 //!
-//! Memory is bounded by the number of targets, the recent samples and the baseline, whatever the input.
+//! [`Capacity`] bounds the memory, whatever the input.
 
 mod backends;
 mod baseline;
+mod capacity;
 mod detector;
 mod flow_spec;
 mod known;
@@ -25,6 +26,7 @@ mod suspect;
 mod targets;
 
 pub use crate::mine::Reaction;
+pub use capacity::Capacity;
 pub use detector::Detector;
 pub use flow_spec::FlowSpecVerdict;
 pub use known::{FloodReport, KnownFlood, Mistake};

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
 use serde::Serialize;
-use sluice_flood::detect::{Detector, Reaction, Sample, Sender, Settings};
+use sluice_flood::detect::{Capacity, Detector, Reaction, Sample, Sender, Settings};
 use sluice_frames::clients;
 
 use super::report::Table;
@@ -38,7 +38,7 @@ pub fn measure() -> anyhow::Result<DetectorFigures> {
     let target = |number: u64| IpAddr::V4(Ipv4Addr::from_bits(0x6440_0000 + number as u32 % TARGETS));
     let spread: Vec<Header> = (0..DISTINCT_FRAMES).map(|number| client(number, target(number))).collect();
     let before = resident_mebibytes()?;
-    let mut detector = Detector::new(Settings::default(), 0);
+    let mut detector = Detector::new(Settings::default(), Capacity::FLEET, 0);
     let started = Instant::now();
     for (tick, samples) in (0..).zip(spread.chunks(SAMPLES_PER_TICK).cycle().take(TICKS)) {
         observe(&mut detector, samples, Reaction::Answered, tick * TICK_MS);
@@ -54,7 +54,7 @@ fn longest_analysis() -> anyhow::Result<Duration> {
     const QUIET_TICKS: i64 = 300;
     let mut longest = Duration::ZERO;
     for (name, flood, target) in FLOODS.into_iter().filter(|(_, _, target)| *target == SERVER) {
-        let mut detector = Detector::new(Settings::default(), 0);
+        let mut detector = Detector::new(Settings::default(), Capacity::FLEET, 0);
         let mut numbers = 0..;
         let suspect = (0..QUIET_TICKS + 20).find_map(|tick| {
             let samples: Vec<_> = numbers.by_ref().take(400).map(|number| client(number, target)).collect();

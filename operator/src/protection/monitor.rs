@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use sluice_distribute::{Flows, SenderFlows};
-use sluice_flood::detect::{Detector, Finding, FloodReport, Settings, UsualRates};
+use sluice_flood::detect::{Capacity, Detector, Finding, FloodReport, Settings, UsualRates};
 use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
@@ -102,7 +102,10 @@ impl Monitor {
     fn configure(&mut self, watched: &Watched) {
         let mut known = std::mem::take(&mut self.detectors);
         for (uid, protection) in watched {
-            let new = || Detector::new(Settings::default(), monotonic_ms()).inheriting(&protection.usual);
+            let new = || {
+                Detector::new(Settings::default(), Capacity::FLEET, monotonic_ms())
+                    .inheriting(&protection.usual)
+            };
             let mut detector = known.remove(uid).map_or_else(new, |(detector, _)| detector);
             detector.configure(protection.settings.clone());
             self.detectors.insert(uid.clone(), (detector, protection.clone()));

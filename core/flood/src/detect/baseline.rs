@@ -16,7 +16,6 @@ use crate::mine::{Packet, Reaction};
 pub(crate) use snapshot::Snapshot;
 
 const QUARANTINE_MS: i64 = 3_000;
-const CAPACITY: usize = 65_536;
 /// Once the reservoir is full, this many samples per second replace random ones. It then spans about ten minutes.
 const TURNOVER: f64 = 100.0;
 
@@ -35,11 +34,12 @@ pub(crate) struct Baseline {
     /// Probability that an offered sample is taken.
     admission: f64,
     offered: u64,
+    capacity: usize,
 }
 
 impl Baseline {
-    pub fn new() -> Baseline {
-        Baseline { samples: Vec::new(), quarantine: VecDeque::new(), admission: 1.0, offered: 0 }
+    pub fn new(capacity: usize) -> Baseline {
+        Baseline { samples: Vec::new(), quarantine: VecDeque::new(), admission: 1.0, offered: 0, capacity }
     }
 
     pub fn len(&self) -> usize {
@@ -53,7 +53,7 @@ impl Baseline {
     }
 
     pub fn offer(&mut self, packet: Packet, now: i64, random: &mut SmallRng) {
-        if self.admits(random) && self.quarantine.len() < CAPACITY {
+        if self.admits(random) && self.quarantine.len() < self.capacity {
             self.quarantine.push_back((now, packet));
         }
     }
@@ -71,10 +71,10 @@ impl Baseline {
     }
 
     fn insert(&mut self, sample: Learned, random: &mut SmallRng) {
-        if self.samples.len() < CAPACITY {
+        if self.samples.len() < self.capacity {
             self.samples.push(Arc::new(sample));
         } else {
-            self.samples[random.random_range(0..CAPACITY)] = Arc::new(sample);
+            self.samples[random.random_range(0..self.capacity)] = Arc::new(sample);
         }
     }
 
@@ -99,7 +99,7 @@ impl Baseline {
         }
         let offered = std::mem::take(&mut self.offered).max(1) as f64;
         self.admission =
-            if self.samples.len() < CAPACITY { 1.0 } else { TURNOVER * interval.seconds / offered };
+            if self.samples.len() < self.capacity { 1.0 } else { TURNOVER * interval.seconds / offered };
     }
 
     pub fn snapshot(&self, random: &mut SmallRng) -> Snapshot {

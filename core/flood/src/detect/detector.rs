@@ -8,6 +8,7 @@ use rand::rngs::SmallRng;
 
 use crate::detect::backends::Backends;
 use crate::detect::baseline::{Baseline, Standing};
+use crate::detect::capacity::Capacity;
 use crate::detect::flow_spec;
 use crate::detect::known::{FloodReport, FloodWatch};
 use crate::detect::rate::{Interval, Rate};
@@ -56,15 +57,15 @@ pub struct Detector {
 }
 
 impl Detector {
-    pub fn new(settings: Settings, now: i64) -> Detector {
+    pub fn new(settings: Settings, capacity: Capacity, now: i64) -> Detector {
         Detector {
             watches: vec![FloodWatch::default(); settings.known.len()],
             settings,
             senders: Senders::default(),
             backends: Backends::default(),
-            targets: Targets::default(),
-            recent: Recent::default(),
-            baseline: Baseline::new(),
+            targets: Targets::new(capacity.targets),
+            recent: Recent::new(capacity.recent_samples),
+            baseline: Baseline::new(capacity.baseline_samples),
             random: SmallRng::seed_from_u64(now as u64),
             first_batch: None,
             ticked_at: now,

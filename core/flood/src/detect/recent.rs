@@ -11,7 +11,6 @@ use crate::detect::suspect::{AttackSample, CapturedPacket};
 use crate::detect::targets::Class;
 use crate::mine::{Packet, Reaction};
 
-const CAPACITY: usize = 131_072;
 const MAX_AGE_MS: i64 = 5_000;
 /// Longer headers from switches are cut.
 const HEADER_BYTES: usize = 128;
@@ -19,8 +18,10 @@ const HEADER_BYTES: usize = 128;
 const FOR_MINING: usize = 2_000;
 const CANDIDATES: usize = 8 * FOR_MINING;
 
-#[derive(Default)]
-pub(crate) struct Recent(VecDeque<RecentSample>);
+pub(crate) struct Recent {
+    samples: VecDeque<RecentSample>,
+    capacity: usize,
+}
 
 pub(crate) struct RecentSample {
     pub at: i64,
@@ -69,15 +70,19 @@ impl RecentSample {
 }
 
 impl Recent {
+    pub fn new(capacity: usize) -> Recent {
+        Recent { samples: VecDeque::new(), capacity }
+    }
+
     pub fn push(&mut self, sample: RecentSample) {
-        if self.0.len() == CAPACITY {
-            self.0.pop_front();
+        if self.samples.len() == self.capacity {
+            self.samples.pop_front();
         }
-        self.0.push_back(sample);
+        self.samples.push_back(sample);
     }
 
     pub fn expire(&mut self, now: i64) {
-        while self.0.pop_front_if(|sample| now - sample.at > MAX_AGE_MS).is_some() {}
+        while self.samples.pop_front_if(|sample| now - sample.at > MAX_AGE_MS).is_some() {}
     }
 
     /// Returns the newest wanted samples since `start`.
@@ -90,7 +95,7 @@ impl Recent {
         random: &mut SmallRng,
         is_wanted: impl Fn(&RecentSample) -> bool,
     ) -> Vec<AttackSample> {
-        let newest = self.0.iter().rev().take_while(|sample| sample.at >= start);
+        let newest = self.samples.iter().rev().take_while(|sample| sample.at >= start);
         let candidates: Vec<&RecentSample> =
             newest.filter(|sample| is_wanted(sample)).take(CANDIDATES).collect();
         let typical = typical_rate(candidates.iter().map(|sample| sample.rate).collect());

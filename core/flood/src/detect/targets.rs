@@ -10,8 +10,6 @@ use crate::detect::sample::Sample;
 use crate::detect::senders::WARM_UP_MS;
 use crate::mine::Packet;
 
-/// Hosts and prefixes that are tracked. When the table is full, the quietest quarter is evicted.
-const CAPACITY: usize = 32_768;
 /// Time constant of the usual rate.
 const USUAL_SECONDS: f64 = 300.0;
 /// A usual rate that raises the threshold takes at least this long to double. A flood cannot ramp up below a rising limit.
@@ -55,8 +53,10 @@ impl Class {
     }
 }
 
-#[derive(Default)]
-pub(crate) struct Targets(HashMap<IpNet, Target>);
+pub(crate) struct Targets {
+    by_net: HashMap<IpNet, Target>,
+    capacity: usize,
+}
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Target {
@@ -113,11 +113,18 @@ pub(crate) struct Limits {
 }
 
 impl Targets {
+    pub fn new(capacity: usize) -> Targets {
+        Targets { by_net: HashMap::new(), capacity }
+    }
+
     /// `warm_at` is the end of the sender's warm-up, unless that has passed. A new target is ignored while the table is full. The
     /// next tick makes room.
     pub fn add(&mut self, net: IpNet, class: Class, sample: &Sample, warm_at: Option<i64>) {
-        let target =
-            if self.0.len() < CAPACITY { Some(self.0.entry(net).or_default()) } else { self.0.get_mut(&net) };
+        let target = if self.by_net.len() < self.capacity {
+            Some(self.by_net.entry(net).or_default())
+        } else {
+            self.by_net.get_mut(&net)
+        };
         let Some(target) = target else { return };
         let (packets, unwanted) = (sample.packets(), [class as usize, ALL]);
         for &class in if sample.reaction.is_welcome() { &[WANTED][..] } else { &unwanted } {
@@ -132,7 +139,7 @@ impl Targets {
 
     /// Returns the usual rates that exceed `least`, in the order of their targets.
     pub fn usual_rates(&self, least: Rate) -> Vec<UsualRates> {
-        let busy = self.0.iter().filter(|(_, target)| target.usual[ALL].exceeds(least));
+        let busy = self.by_net.iter().filter(|(_, target)| target.usual[ALL].exceeds(least));
         let mut kept: Vec<_> =
             busy.map(|(net, target)| UsualRates { target: *net, rates: target.usual }).collect();
         kept.sort_by(|a, b| b.rates[ALL].packets_per_second.total_cmp(&a.rates[ALL].packets_per_second));
@@ -145,33 +152,33 @@ impl Targets {
         let target = |usual: &UsualRates| {
             (usual.target, Target { usual: usual.rates, is_inherited: true, ..Target::default() })
         };
-        self.0.extend(kept.iter().map(target));
+        self.by_net.extend(kept.iter().map(target));
     }
 
     pub fn get(&self, net: &IpNet) -> Option<&Target> {
-        self.0.get(net)
+        self.by_net.get(net)
     }
 
     pub fn get_mut(&mut self, net: &IpNet) -> Option<&mut Target> {
-        self.0.get_mut(net)
+        self.by_net.get_mut(net)
     }
 
     pub fn anomalies(&self) -> impl Iterator<Item = (&IpNet, &Target)> {
-        self.0.iter().filter(|(_, target)| target.since.is_some())
+        self.by_net.iter().filter(|(_, target)| target.since.is_some())
     }
 
     /// Updates every rate and finds the anomalies.
     pub fn tick(&mut self, now: i64, interval: Interval, limits: impl Fn(&IpNet) -> Limits) {
-        let was_full = self.0.len() >= CAPACITY;
-        self.0.retain(|net, target| {
+        let was_full = self.by_net.len() >= self.capacity;
+        self.by_net.retain(|net, target| {
             target.tick(now, interval, limits(net));
             target.weight() >= IDLE
         });
-        if was_full && !self.0.is_empty() {
-            let mut weights: Vec<f64> = self.0.values().map(Target::weight).collect();
-            let mut excess = self.0.len() / 4;
+        if was_full && !self.by_net.is_empty() {
+            let mut weights: Vec<f64> = self.by_net.values().map(Target::weight).collect();
+            let mut excess = self.by_net.len() / 4;
             let (_, &mut cutoff, _) = weights.select_nth_unstable_by(excess, f64::total_cmp);
-            self.0.retain(|_, target| {
+            self.by_net.retain(|_, target| {
                 let is_evicted = excess > 0 && target.weight() <= cutoff;
                 excess -= usize::from(is_evicted);
                 !is_evicted
@@ -181,7 +188,8 @@ impl Targets {
 
     /// Restarts the measurement of the targets that overlap `net`, because a part of their traffic now counts elsewhere.
     pub fn restart(&mut self, net: &IpNet, now: i64) {
-        for (_, target) in self.0.iter_mut().filter(|(other, _)| other.contains(net) || net.contains(*other))
+        for (_, target) in
+            self.by_net.iter_mut().filter(|(other, _)| other.contains(net) || net.contains(*other))
         {
             for (meter, usual) in target.meters[..WANTED].iter_mut().zip(target.usual) {
                 *meter = Meter::default();
@@ -318,16 +326,17 @@ mod tests {
     fn a_spray_of_destinations_neither_grows_the_table_nor_evicts_a_busy_target() {
         let host = |number: u128| IpNet::from(IpAddr::from(Ipv6Addr::from(number)));
         let limits = Limits { floor: Rate::default(), factor: 4.0, age: 1.0, may_learn: true };
-        let mut targets = Targets::default();
+        const CAPACITY: usize = crate::detect::Capacity::FLEET.targets;
+        let mut targets = Targets::new(CAPACITY);
         for tick in 0..4 {
             let mut add = |number, rate| {
                 targets.add(host(number), Class::Udp, &Sample { rate, length: 60, ..Sample::default() }, None)
             };
             add(0, 1_000);
             (1..50_000).for_each(|number| add(tick << 32 | number, 1));
-            assert_eq!(targets.0.len(), CAPACITY);
+            assert_eq!(targets.by_net.len(), CAPACITY);
             targets.tick(tick as i64 * 100, Interval::of(100), |_| limits);
-            assert!(targets.0.len() <= CAPACITY * 3 / 4 && targets.get(&host(0)).is_some());
+            assert!(targets.by_net.len() <= CAPACITY * 3 / 4 && targets.get(&host(0)).is_some());
         }
     }
 }

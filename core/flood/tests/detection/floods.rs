@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use sluice_address_set::AddressSet;
-use sluice_flood::detect::{Detector, Finding, KnownFlood, Reaction, Sample, Settings};
+use sluice_flood::detect::{Capacity, Detector, Finding, KnownFlood, Reaction, Sample, Settings};
 use sluice_frames::clients;
 use sluice_frames::floods::Flood;
 
@@ -115,7 +115,7 @@ fn exempt_sources_do_not_keep_a_mitigation_alive() {
 
 #[test]
 fn a_flood_with_too_few_samples_is_reported() {
-    let mut detector = Detector::new(Settings::default(), 0);
+    let mut detector = Detector::new(Settings::default(), Capacity::FLEET, 0);
     let finding = (0..100).find_map(|tick| {
         let frame = Flood::Ntp.frame(tick as u64, SERVER.parse().unwrap());
         let rate = if tick < 50 { 1 } else { 10_000 };

@@ -1,6 +1,6 @@
 //! Tests senders that are new, late or alone.
 
-use sluice_flood::detect::{Detector, Reaction, Sample, Sender, Settings, Witness};
+use sluice_flood::detect::{Capacity, Detector, Reaction, Sample, Sender, Settings, Witness};
 use sluice_frames::floods::Flood;
 
 use super::world::{SERVER, Sampled, World};
@@ -44,7 +44,7 @@ fn a_new_leader_keeps_the_usual_rate_through_a_lull() {
     let usual = world.detector.usual_rates();
     for (inherited, is_found) in [(&usual[..], false), (&[], true)] {
         let mut next = World::new(SERVER, Settings::default());
-        next.detector = Detector::new(Settings::default(), 0).inheriting(inherited);
+        next.detector = Detector::new(Settings::default(), Capacity::FLEET, 0).inheriting(inherited);
         next.run(20_000, 0, busy);
         next.run(3_000, 200, busy);
         assert_eq!(!next.findings.is_empty(), is_found);

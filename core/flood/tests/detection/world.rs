@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 
 use ipnet::IpNet;
-use sluice_flood::detect::{Detector, Finding, KnownFlood, Reaction, Sample, Sender, Settings};
+use sluice_flood::detect::{Capacity, Detector, Finding, KnownFlood, Reaction, Sample, Sender, Settings};
 use sluice_flood::mine::Packet;
 use sluice_frames::clients;
 
@@ -27,7 +27,7 @@ pub struct World {
 
 impl World {
     pub fn new(server: &str, settings: Settings) -> World {
-        let detector = Detector::new(settings.clone(), 0);
+        let detector = Detector::new(settings.clone(), Capacity::FLEET, 0);
         World { detector, settings, server: server.parse().unwrap(), now: 0, number: 0, findings: Vec::new() }
     }
 
