@@ -31,7 +31,7 @@ pub use detector::Detector;
 pub use flow_spec::FlowSpecVerdict;
 pub use known::{FloodReport, KnownFlood, Mistake};
 pub use rate::Rate;
-pub use sample::{Fate, Sample, Sender, Witness};
+pub use sample::{Fate, Sample, Sender, Witness, reaction_after};
 pub use settings::Settings;
 pub use suspect::{CapturedPacket, Finding, Suspect};
 pub use targets::UsualRates;

@@ -3,3 +3,4 @@
 mod detection;
 mod ledger;
 mod mining;
+mod monitor;

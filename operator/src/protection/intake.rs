@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use sluice_distribute::{Flows, SenderFlows};
-use sluice_flood::detect::{Fate, Reaction, Sample, Sender};
+use sluice_flood::detect::{Fate, Reaction, Sample, Sender, reaction_after};
 use sluice_proto::v1::{self, SampleNote};
-use sluice_sflow::{FlowSample, Output, discard_reason};
+use sluice_sflow::FlowSample;
 
 use super::counters::ProtectionCounters;
 use super::sample_limit::SampleLimit;
@@ -56,8 +56,8 @@ impl Intake {
             header,
             length: *length,
             rate: flow.rate,
-            fate: fate(flow, note, &sender),
-            reaction: reaction(flow, note),
+            fate: Fate::of(flow.output, note.failsafe, &sender),
+            reaction: reaction_after(flow.output, reaction(note)),
             is_at_backend: note.decapsulated,
             late_ms: late_ms.saturating_add(note.late_ms),
         });
@@ -92,29 +92,13 @@ impl Intake {
     }
 }
 
-fn fate(flow: &FlowSample, note: &SampleNote, sender: &Sender) -> Fate {
-    match flow.output {
-        Output::Discarded(_) => Fate::Dropped,
-        Output::Interface(_) if !sender.is_switch => Fate::Balanced,
-        _ if note.failsafe => Fate::Failsafe,
-        _ => Fate::Passed,
-    }
-}
-
-/// A load balancer's drop counts as a closed port, and a filter's as silence. A rate limit also drops the packets of clients.
-fn reaction(flow: &FlowSample, note: &SampleNote) -> Reaction {
-    let without_answer = |reported| match flow.output {
-        Output::Discarded(discard_reason::UNKNOWN) => Reaction::Rejected,
-        Output::Discarded(discard_reason::ACL) => Reaction::Unanswered,
-        Output::Discarded(_) => Reaction::Unknown,
-        _ => reported,
-    };
+fn reaction(note: &SampleNote) -> Reaction {
     match note.reaction() {
-        v1::Reaction::Unspecified => without_answer(Reaction::Unknown),
+        v1::Reaction::Unspecified => Reaction::Unknown,
         v1::Reaction::Wanted => Reaction::Wanted,
         v1::Reaction::Accepted => Reaction::Accepted,
         v1::Reaction::Answered => Reaction::Answered,
-        v1::Reaction::Unanswered => without_answer(Reaction::Unanswered),
+        v1::Reaction::Unanswered => Reaction::Unanswered,
         v1::Reaction::Rejected => Reaction::Rejected,
     }
 }

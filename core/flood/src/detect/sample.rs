@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use sluice_sflow::{Output, discard_reason};
+
 use crate::detect::rate::SMOOTHING_SECONDS;
 use crate::mine::Reaction;
 
@@ -31,6 +33,30 @@ pub enum Fate {
     Dropped,
     /// A load balancer sent it to a backend.
     Balanced,
+}
+
+impl Fate {
+    pub fn of(output: Output, is_failsafe: bool, sender: &Sender) -> Fate {
+        match output {
+            Output::Discarded(_) => Fate::Dropped,
+            Output::Interface(_) if !sender.is_switch => Fate::Balanced,
+            _ if is_failsafe => Fate::Failsafe,
+            _ => Fate::Passed,
+        }
+    }
+}
+
+/// Corrects the reaction to a packet that the data plane dropped, and that the node therefore could not answer.
+///
+/// A load balancer's drop counts as a closed port, and a filter's as silence. A rate limit also drops the packets of clients.
+pub fn reaction_after(output: Output, reported: Reaction) -> Reaction {
+    match output {
+        _ if !matches!(reported, Reaction::Unknown | Reaction::Unanswered) => reported,
+        Output::Discarded(discard_reason::UNKNOWN) => Reaction::Rejected,
+        Output::Discarded(discard_reason::ACL) => Reaction::Unanswered,
+        Output::Discarded(_) => Reaction::Unknown,
+        _ => reported,
+    }
 }
 
 impl Sample<'_> {
