@@ -36,6 +36,7 @@ mod search;
 mod seeds;
 mod signature;
 mod subdomains;
+mod tolerances;
 
 pub use analysis::{Analysis, Options, mine};
 pub use baseline::MIN_BASELINE_SAMPLES;

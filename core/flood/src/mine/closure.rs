@@ -2,23 +2,18 @@
 
 use crate::mine::baseline::Baseline;
 use crate::mine::candidate::{Candidate, Origin};
-use crate::mine::condition::{Condition, Conditions, Form, MAX_U16, Range};
+use crate::mine::condition::{Condition, Conditions, Form, MAX_U16};
 use crate::mine::counts;
-use crate::mine::field::{Bytes, Field};
+use crate::mine::field::{Bytes, Field, Range};
 use crate::mine::packet::{CONTROL_FLAGS, EXTENSIONS, Fragment, Packet, TCP, UDP};
 use crate::mine::signature::Signature;
+use crate::mine::tolerances::{MIN_SAMPLES, TTL_MARGIN, is_nearly_all};
 
-/// A field counts as shared if it is the same in all but one of this many samples.
-const SAMPLES_PER_EXCEPTION: usize = 100;
-/// With fewer samples, equal lengths or TTLs may be chance.
-pub(crate) const MIN_SAMPLES: usize = 20;
 /// A lower limit on the length up to this one excludes too few packets to be worth a condition.
 const SHORT_PACKET: u32 = 48;
 const MAX_LISTED_PORTS: usize = 4;
 /// A pattern stops taking optional `payload` entries once it has this many.
 const MAX_ENTRIES_PER_PATTERN: usize = 2;
-/// The number of hops by which later packets of a flood may differ from the sample.
-pub(crate) const TTL_MARGIN: u32 = 8;
 /// TTLs that started at 255, which few clients use.
 pub(crate) const HIGH_TTL: Range = (129, 255);
 
@@ -163,10 +158,6 @@ fn few_values(members: &[&Packet], field: Field) -> Option<Condition> {
     values.retain(|(_, count)| *count >= 3 && count * 20 >= members.len());
     is_nearly_all(values.iter().map(|(_, count)| count).sum(), members.len())
         .then(|| Condition::one_of(field, values.iter().map(|(value, _)| *value)))
-}
-
-pub(crate) fn is_nearly_all(count: usize, total: usize) -> bool {
-    count > 0 && total - count <= total / SAMPLES_PER_EXCEPTION
 }
 
 /// Returns the lengths of the samples, widened by a quarter for those that the sample missed.

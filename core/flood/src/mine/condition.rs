@@ -2,13 +2,10 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::mine::field::Field;
+use crate::mine::field::{Field, Range};
 use crate::mine::names::Names;
 use crate::mine::packet::{Packet, Stack};
 use crate::mine::signature::Signature;
-
-/// A range with both ends included.
-pub(crate) type Range = (u32, u32);
 
 /// The largest port and the largest length.
 pub(crate) const MAX_U16: u32 = 65_535;

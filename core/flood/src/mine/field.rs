@@ -4,6 +4,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::mine::packet::{EXTENSIONS, PORTED, Packet, TCP};
 
+/// A range of a field's values, with both ends included.
+pub(crate) type Range = (u32, u32);
+
 /// The order of the variants is the order in which a pattern lists its conditions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub(crate) enum Field {

@@ -3,11 +3,12 @@
 use crate::mine::baseline::Baseline;
 use crate::mine::candidate::{Candidate, Origin};
 use crate::mine::closure::{HIGH_TTL, length_range};
-use crate::mine::condition::{Condition, Form, MAX_U16, Range, gaps};
+use crate::mine::condition::{Condition, Form, MAX_U16, gaps};
 use crate::mine::counts;
-use crate::mine::field::Field;
+use crate::mine::field::{Field, Range};
 use crate::mine::packet::{CONTROL_FLAGS, Fragment, Packet, TCP, UDP};
 use crate::mine::signature::Signature;
+use crate::mine::tolerances::MIN_SERVICE_SAMPLES;
 use crate::mine::{reflected_dns, subdomains};
 
 const SPLIT_FIELDS: [Field; 12] = [
@@ -25,8 +26,6 @@ const SPLIT_FIELDS: [Field; 12] = [
     Field::PAYLOAD_START,
 ];
 const VALUES_PER_FIELD: usize = 4;
-/// With fewer baseline packets of a service, the lengths that its clients use are unknown.
-pub(crate) const MIN_SERVICE_SAMPLES: usize = 30;
 /// This many different lengths show that a flood picks them at random.
 const RANDOM_LENGTHS: usize = 32;
 const COMMON_LENGTH_SAMPLES: usize = 5;

@@ -14,7 +14,8 @@ use crate::mine::field::Field;
 use crate::mine::library::ESSENTIAL_PORTS;
 use crate::mine::packet::{ACK, ICMP, ICMPV6, Packet, RST, SYN, TCP, UDP};
 use crate::mine::reaction::Reaction;
-use crate::mine::refine::{MIN_SERVICE_SAMPLES, similar_lengths};
+use crate::mine::refine::similar_lengths;
+use crate::mine::tolerances::MIN_SERVICE_SAMPLES;
 use crate::mine::{clients, counts, reflected_dns, subdomains};
 
 /// Protocols other than TCP in which one busy flow is normal: UDP, IP in IP, IPv6 in IP, ESP and SCTP.

@@ -3,11 +3,10 @@
 use serde::{Deserialize, Serialize};
 use sluice_policy::pattern::{P0fSignature, P0fTtl, P0fWindow};
 
-use crate::mine::closure::{MIN_SAMPLES, TTL_MARGIN, is_nearly_all};
-use crate::mine::condition::Range;
 use crate::mine::counts;
-use crate::mine::field::Field;
+use crate::mine::field::{Field, Range};
 use crate::mine::packet::{Packet, Stack};
+use crate::mine::tolerances::{MIN_SAMPLES, TTL_MARGIN, is_nearly_all};
 
 const INITIAL_TTLS: [u8; 4] = [32, 64, 128, 255];
 

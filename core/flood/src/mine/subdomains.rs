@@ -7,7 +7,7 @@ use crate::mine::counts;
 use crate::mine::field::Field;
 use crate::mine::names::{ANY_LENGTH, Lengths, Names};
 use crate::mine::packet::{Packet, Question};
-use crate::mine::refine::MIN_SERVICE_SAMPLES;
+use crate::mine::tolerances::MIN_SERVICE_SAMPLES;
 
 const MAX_ZONES: usize = 4;
 /// A zone has at least two labels, so that no rule covers a top-level domain. At most 16 may follow `**`.

@@ -7,8 +7,8 @@ use ipnet::IpNet;
 use sluice_plan::{FlowFragment, FlowRanges, FlowRule, flow_allows};
 
 use super::Pattern;
-use crate::mine::condition::{MAX_U16, Range, gaps};
-use crate::mine::field::Field;
+use crate::mine::condition::{MAX_U16, gaps};
+use crate::mine::field::{Field, Range};
 use crate::mine::library::{self, ESSENTIAL_PORTS};
 use crate::mine::packet::{Fragment, GRE, ICMP, ICMPV6, Packet, TCP, UDP};
 use crate::mine::reaction::Reaction;

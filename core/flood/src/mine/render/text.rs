@@ -1,7 +1,7 @@
 //! Values of conditions as plain text.
 
-use crate::mine::condition::{Condition, Form, MAX_U16, Range};
-use crate::mine::field::Field;
+use crate::mine::condition::{Condition, Form, MAX_U16};
+use crate::mine::field::{Field, Range};
 
 /// In the order of their bits.
 const FLAG_NAMES: [&str; 8] = ["FIN", "SYN", "RST", "PSH", "ACK", "URG", "ECE", "CWR"];
