@@ -123,7 +123,7 @@ impl Sampler {
                     let Ok(()) = changed else { return Ok(()) };
                     let plan = plans.borrow_and_update().clone();
                     self.is_protecting = plan.filters.parts.iter().any(FilterPart::is_sampled);
-                    self.waiting.is_mitigating = plan.filters.parts.iter().any(FilterPart::is_mitigation);
+                    self.waiting.is_mitigating = plan.filters.parts.iter().any(|part| part.spares_flows);
                     self.sent_at = self.sent_at.filter(|_| self.is_protecting);
                     self.budget.set_limit(plan.sampling.samples_per_second);
                     self.collectors.set_addresses(&plan.sampling.collectors);

@@ -8,7 +8,7 @@ use sluice_abi::{
 };
 use sluice_plan::{FilterPart, PolicyRef};
 use sluice_policy::pattern::Connection;
-use sluice_policy::{Action, Filter, LaterFragments, Malformed, Mode, ObjectRef, Rule, selection};
+use sluice_policy::{Action, Filter, LaterFragments, Malformed, Mode, ObjectRef, Rule, Sparing, selection};
 
 use crate::error::CompileError;
 use crate::macs;
@@ -167,7 +167,7 @@ fn rule_flags(rule: &Rule) -> u8 {
         (audit, entry_flags::AUDIT_RULE),
         (drop_later, entry_flags::DROP_LATER),
         (is_checked, entry_flags::CHECKED),
-        (rule.needs_flow, entry_flags::NEEDS_FLOW),
+        (rule.sparing == Sparing::WantedAndForwarded, entry_flags::NEEDS_FLOW),
         (connection == Some(Connection::Unrequested), entry_flags::UNREQUESTED),
         (connection == Some(Connection::Unknown), entry_flags::UNKNOWN),
     ];
@@ -191,6 +191,7 @@ fn entry_action(action: Action) -> EntryAction {
 fn part(filter: &Filter, first: usize, end: usize) -> FilterPart {
     FilterPart {
         policy: filter_ref(filter),
+        spares_flows: filter.rules.iter().any(|rule| rule.sparing != Sparing::Nothing),
         interfaces: interfaces(&filter.interfaces),
         attach: match filter.attach {
             selection::AttachMode::Auto | selection::AttachMode::Offload => sluice_plan::AttachMode::Auto,

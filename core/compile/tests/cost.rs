@@ -7,7 +7,7 @@ use ipnet::{Ipv4Net, Ipv6Net};
 use sluice_compile::{ClassInput, compile};
 use sluice_policy::{
     Action, AttachMode, Filter, Hook, Interfaces, LaterFragments, Malformed, Match, Mode, NodeSelector,
-    ObjectRef, PortRange, PrefixSet, Rule,
+    ObjectRef, PortRange, PrefixSet, Rule, Sparing,
 };
 
 const RULES: u32 = 256;
@@ -32,7 +32,7 @@ fn rule(number: u32) -> Rule {
         name: format!("rule-{number}"),
         action: Action::Drop,
         mode: Mode::Enforce,
-        needs_flow: false,
+        sparing: Sparing::Nothing,
         later_fragments: LaterFragments::NoMatch,
         matches: Match { sources: Some(set.clone()), destinations: Some(set), ..Match::default() },
     }

@@ -2,6 +2,7 @@
 
 use crate::filter::{Action, Filter, LaterFragments, Match, Mode, PrefixSet, Rule};
 use crate::selection::Hook;
+use crate::sparing::Sparing;
 
 /// Name of both the rule and the set. The API allows no underscore in the names that users choose.
 pub const CLUSTER: &str = "_cluster";
@@ -15,7 +16,7 @@ impl Rule {
             Hook::TcEgress => Match { destinations: cluster, ..Match::default() },
         };
         let (action, mode, later_fragments) = (Action::Pass, Mode::Enforce, LaterFragments::NoMatch);
-        Rule { name: CLUSTER.to_owned(), action, mode, later_fragments, matches, needs_flow: false }
+        Rule { name: CLUSTER.to_owned(), action, mode, later_fragments, matches, sparing: Sparing::Nothing }
     }
 }
 

@@ -10,6 +10,7 @@ use crate::pattern::Patterns;
 use crate::payload::PayloadMatch;
 use crate::rollout::Rollout;
 use crate::selection::{AttachMode, Hook, Interfaces, NodeSelector, ObjectRef};
+use crate::sparing::Sparing;
 use crate::steering::{Redirect, Shape, SteeringRule};
 use crate::upstream::FilterUpstream;
 
@@ -49,9 +50,8 @@ pub struct Rule {
     pub mode: Mode,
     pub later_fragments: LaterFragments,
     pub matches: Match,
-    /// Set for a mitigation's rule that a load balancer must leave to the backends, which know the wanted flows.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub needs_flow: bool,
+    #[serde(default, rename = "needs_flow", skip_serializing_if = "Sparing::is_local")]
+    pub sparing: Sparing,
 }
 
 impl Rule {

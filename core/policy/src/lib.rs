@@ -17,6 +17,7 @@ pub mod payload;
 pub mod protection;
 pub mod rollout;
 pub mod selection;
+pub mod sparing;
 pub mod steering;
 pub mod upstream;
 
@@ -36,5 +37,6 @@ pub use payload::{Layer, PayloadMatch};
 pub use protection::{Defence, Protection, ProtectionMode, Threshold};
 pub use rollout::{Gates, Rollout, Share, Step};
 pub use selection::{AttachMode, Hook, Interfaces, NodeSelector, ObjectRef, Requirement};
+pub use sparing::Sparing;
 pub use steering::{Redirect, RedirectTarget, Shape, SteeringRule};
 pub use upstream::{Blackhole, FilterUpstream, FlowSpecLimits, Upstream};

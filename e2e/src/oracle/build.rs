@@ -6,7 +6,7 @@ use std::ops::RangeInclusive;
 use sluice_policy::{
     Action, AttachMode, ExtensionHeader, Filter, FragmentKind, Hook, IcmpFamily, IcmpMatch, Interfaces,
     IpOption, LaterFragments, Layer, MacMatch, Malformed, Match, Mode, NodeSelector, ObjectRef, PayloadMatch,
-    PortRange, PrefixSet, Rule, TcpFlags,
+    PortRange, PrefixSet, Rule, Sparing, TcpFlags,
 };
 
 /// The interface that test packets arrive on.
@@ -47,7 +47,14 @@ pub fn filter(name: &str, default_action: Action, rules: Vec<Rule>) -> Filter {
 pub fn rule(name: &str, action: Action, matches: Match) -> Rule {
     let later_fragments =
         if action == Action::Pass { LaterFragments::MatchL3 } else { LaterFragments::NoMatch };
-    Rule { name: name.to_owned(), action, mode: Mode::Enforce, later_fragments, matches, needs_flow: false }
+    Rule {
+        name: name.to_owned(),
+        action,
+        mode: Mode::Enforce,
+        later_fragments,
+        matches,
+        sparing: Sparing::Nothing,
+    }
 }
 
 pub fn audited(rule: Rule) -> Rule {

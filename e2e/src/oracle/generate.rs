@@ -14,7 +14,7 @@ use sluice_interpret::{Service, Sets};
 use sluice_policy::{
     Action, Backend, Balancer, Filter, FragmentKind, Hook, IcmpFamily, IcmpMatch, LaterFragments, LimitKey,
     Malformed, Mark, Match, Mode, NodeSelector, PortRange, PrefixSet, Rate, RateLimit, Redirect,
-    RedirectTarget, Rule, Shape, TcpFlags, VipPort,
+    RedirectTarget, Rule, Shape, Sparing, TcpFlags, VipPort,
 };
 
 use crate::packets::{addresses, place, ports};
@@ -93,9 +93,10 @@ pub fn random_small_node(rng: &mut impl Rng) -> anyhow::Result<Node> {
     Node::with_sets(filters, Vec::new(), sets)
 }
 
-/// Gives a filter the kind and the priority of a mitigation.
+/// Gives a filter the kind, the sparing and the priority of a mitigation.
 pub fn as_mitigation(mut filter: Filter) -> Filter {
     filter.object.kind = Kind::XdpMitigation.name().to_owned();
+    filter.rules.iter_mut().for_each(|rule| rule.sparing = Sparing::Wanted);
     Filter { priority: i32::MAX, ..filter }
 }
 

@@ -261,6 +261,7 @@ mod tests {
     ) -> FilterPart {
         let policy = PolicyRef { name: name.into(), ..PolicyRef::default() };
         FilterPart {
+            spares_flows: false,
             policy,
             interfaces,
             attach,

@@ -286,6 +286,7 @@ mod tests {
             ..PolicyRef::default()
         };
         let part = FilterPart {
+            spares_flows: false,
             policy,
             interfaces: Default::default(),
             attach: Default::default(),

@@ -120,6 +120,7 @@ mod tests {
     #[test]
     fn an_offloaded_filter_is_programmed_only_where_the_driver_accepts_it() {
         let part = FilterPart {
+            spares_flows: false,
             policy: PolicyRef { uid: "u".into(), ..PolicyRef::default() },
             interfaces: Default::default(),
             attach: Default::default(),

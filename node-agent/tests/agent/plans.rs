@@ -8,7 +8,7 @@ use sluice_compile::{BalancerInput, ClassInput, compile};
 use sluice_plan::NodePlan;
 use sluice_policy::{
     Action, AttachMode, Backend, Balancer, Filter, HealthCheck, Hook, Interfaces, LaterFragments, Malformed,
-    Mark, Match, Mode, NodeSelector, ObjectRef, PrefixSet, Rule, VipPort,
+    Mark, Match, Mode, NodeSelector, ObjectRef, PrefixSet, Rule, Sparing, VipPort,
 };
 
 pub const VIP: &str = "203.0.113.10";
@@ -44,7 +44,7 @@ fn filter(generation: i64, interface: &str, rule: &str, action: Action, matches:
         name: rule.into(),
         action,
         mode: Mode::Enforce,
-        needs_flow: false,
+        sparing: Sparing::Nothing,
         later_fragments: LaterFragments::NoMatch,
         matches,
     };

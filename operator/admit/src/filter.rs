@@ -7,7 +7,7 @@ use sluice_crds::{
     MAX_RULES, MalformedAction, Mark as ApiMark, Mode as ApiMode, RuleAction, XdpFilter, XdpFilterSpec,
 };
 use sluice_policy::{
-    Action, AttachMode, Filter, Hook, LaterFragments, Malformed, Mark, Mode, ObjectRef, Rule,
+    Action, AttachMode, Filter, Hook, LaterFragments, Malformed, Mark, Mode, ObjectRef, Rule, Sparing,
 };
 
 use crate::error::{ValidationError, Validator};
@@ -136,7 +136,7 @@ fn rule(found: &FilterRule, index: usize, validator: &mut Validator) -> Rule {
         name: name.clone(),
         action: admit_action(found, &path, validator),
         mode: policy_mode(mode.unwrap_or_default()),
-        needs_flow: false,
+        sparing: Sparing::Nothing,
         later_fragments: match found.later_fragments() {
             ApiLater::MatchL3 => LaterFragments::MatchL3,
             ApiLater::NoMatch => LaterFragments::NoMatch,

@@ -39,6 +39,9 @@ pub struct FilterPart {
     pub end: u16,
     /// Rule names in order; entry `first + i` is rule `i`.
     pub rules: Vec<String>,
+    /// Whether the rules spare wanted flows. The frozen body lacks this field, so a decoded plan has it for [`MITIGATION_KIND`].
+    #[serde(skip)]
+    pub spares_flows: bool,
 }
 
 impl PolicyRef {
@@ -51,11 +54,6 @@ impl FilterPart {
     /// Whether the agent samples this part's interfaces. An XdpProtection compiles to such a part, which has no rules.
     pub fn is_sampled(&self) -> bool {
         self.policy.is_protection()
-    }
-
-    /// Whether the operator made this filter to stop a flood.
-    pub fn is_mitigation(&self) -> bool {
-        self.policy.kind == MITIGATION_KIND
     }
 }
 

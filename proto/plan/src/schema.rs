@@ -4,7 +4,7 @@ use std::fmt;
 
 use crate::encoding::{DecodeError, Hash, decode, encode};
 use crate::section::{EncodedSections, Sections};
-use crate::{Balancers, ControlEndpoint, Failsafe, FailsafeEntry, Filters, NodePlan};
+use crate::{Balancers, ControlEndpoint, Failsafe, FailsafeEntry, Filters, MITIGATION_KIND, NodePlan};
 
 /// The number of an encoding. Fields are encoded by position, so the bytes do not tell which one it is.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -119,6 +119,9 @@ impl NodePlan {
             Failsafe { ports, packets_per_second, burst, control_endpoints, ..Failsafe::default() };
         let mut plan =
             NodePlan { schema, filters, balancers, failsafe, sets, confirm_ms, ..NodePlan::default() };
+        for part in &mut plan.filters.parts {
+            part.spares_flows = part.policy.kind == MITIGATION_KIND;
+        }
         plan.decode_sections(&sections)?;
         Ok(plan)
     }

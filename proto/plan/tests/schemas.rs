@@ -174,6 +174,7 @@ fn plan() -> NodePlan {
     let interfaces =
         Interfaces { names: vec!["eth0".into()], patterns: vec!["bond*".into()], default_route: true };
     let part = |name: &str, attach, hook, first, end| FilterPart {
+        spares_flows: false,
         policy: policy(name, 300),
         interfaces: interfaces.clone(),
         attach,

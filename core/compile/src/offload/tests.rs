@@ -6,6 +6,7 @@ use sluice_plan::flower::{Fragment, Tag};
 use sluice_plan::{Exception, Failsafe};
 use sluice_policy::{
     Action, FragmentKind, Hook, LaterFragments, Malformed, Match, Mode, NO_VLAN, PortRange, PrefixSet, Rule,
+    Sparing,
 };
 
 use super::*;
@@ -13,8 +14,14 @@ use crate::offload::product::{IPV4, IPV6, TCP, UDP, port};
 
 fn filter(matches: impl IntoIterator<Item = Match>) -> Filter {
     let (action, mode, later_fragments) = (Action::Drop, Mode::Enforce, LaterFragments::NoMatch);
-    let rule =
-        |matches| Rule { name: "rule".to_owned(), action, mode, later_fragments, matches, needs_flow: false };
+    let rule = |matches| Rule {
+        name: "rule".to_owned(),
+        action,
+        mode,
+        later_fragments,
+        matches,
+        sparing: Sparing::Nothing,
+    };
     Filter {
         object: Default::default(),
         nodes: Default::default(),

@@ -9,7 +9,7 @@ use sluice_address_set::AddressSet;
 use sluice_policy::{
     Action, AttachMode, ExtensionHeader, Filter, FragmentKind, Hook, IcmpFamily, IcmpMatch, Interfaces,
     IpOption, LaterFragments, Layer, MacMatch, Malformed, Match, Mode, NodeSelector, ObjectRef, PayloadMatch,
-    PortRange, PrefixSet, Rule, TcpFlags,
+    PortRange, PrefixSet, Rule, Sparing, TcpFlags,
 };
 
 pub fn filters() -> impl Strategy<Value = Vec<Filter>> {
@@ -42,7 +42,7 @@ fn rule() -> impl Strategy<Value = Rule> {
         name: String::new(),
         action,
         mode,
-        needs_flow: false,
+        sparing: Sparing::Nothing,
         later_fragments,
         matches,
     })
@@ -366,7 +366,7 @@ pub fn drop(name: &str, matches: Match) -> Rule {
         mode: Mode::Enforce,
         later_fragments,
         matches,
-        needs_flow: false,
+        sparing: Sparing::Nothing,
     }
 }
 
@@ -411,7 +411,14 @@ fn simple_rule() -> impl Strategy<Value = Rule> {
             destination_ports: destination_ports.into_iter().collect(),
             ..Match::default()
         };
-        Rule { name: String::new(), action, mode: Mode::Enforce, later_fragments, matches, needs_flow: false }
+        Rule {
+            name: String::new(),
+            action,
+            mode: Mode::Enforce,
+            later_fragments,
+            matches,
+            sparing: Sparing::Nothing,
+        }
     })
 }
 

@@ -6,6 +6,7 @@ use sluice_pattern::{dns, p0f};
 use sluice_policy::limits::MAX_ENTRIES;
 use sluice_policy::{
     Action, Defence, Filter, Hook, LaterFragments, Match, Mode, ObjectRef, PrefixSet, Protection, Rule,
+    Sparing,
 };
 
 use crate::mine::Pattern;
@@ -54,7 +55,8 @@ impl Mitigation {
             }
             let is_challenge = pattern.defence() == Some(Defence::SynChallenge);
             let action = if is_challenge { Action::Challenge } else { Action::Drop };
-            Rule { needs_flow: pattern.needs_flow(), ..rule(name, action, matches) }
+            let sparing = if pattern.needs_flow() { Sparing::WantedAndForwarded } else { Sparing::Wanted };
+            Rule { sparing, ..rule(name, action, matches) }
         });
         never_drop.into_iter().chain(known_senders).chain(drops).collect()
     }
@@ -98,7 +100,7 @@ fn rule(name: String, action: Action, matches: Match) -> Rule {
         mode: Mode::Enforce,
         later_fragments: LaterFragments::NoMatch,
         matches,
-        needs_flow: false,
+        sparing: Sparing::Nothing,
     }
 }
 

@@ -9,7 +9,7 @@ use sluice_flood::mine::{Options, Packet, mine};
 use sluice_flood::mitigation::MitigationPhase::{self, *};
 use sluice_flood::mitigation::{DecisionError, Ledger, Mitigation, Observation};
 use sluice_frames::floods::Flood;
-use sluice_policy::{Action, Filter, Mode, Protection};
+use sluice_policy::{Action, Filter, Mode, Protection, Rule, Sparing};
 
 const FLOODING: Rate = Rate { packets_per_second: 100_000.0, bits_per_second: 4e8 };
 
@@ -125,6 +125,7 @@ fn the_filter_precedes_every_user_filter_and_spares_the_cluster_and_never_drop()
     let filter = started(&protection).0.records()[0].to_filter(&protection).unwrap();
     assert!(filter.priority > i16::MAX.into() && filter.default_action == Action::Next);
     let [cluster, exempt, drop] = &filter.rules[..] else { panic!("{filter:?}") };
+    assert_eq!(drop.sparing, Sparing::Wanted);
     assert!(filter.allows_cluster() && cluster.action == Action::Next);
     assert_eq!(
         (exempt.action, &exempt.matches.sources.as_ref().unwrap().sets[..]),
@@ -146,7 +147,8 @@ fn the_export_validates_to_the_filter_that_nodes_load() {
     let export = sluice_admit::export_mitigation(&record.name, &protection, &record.rules(&protection));
     let admitted = sluice_admit::admit_filter(&export).unwrap();
     assert_eq!(admitted.rules.len(), 4);
-    let rules = direct.spec_rules().to_vec();
+    let rules =
+        direct.spec_rules().iter().map(|rule| Rule { sparing: Sparing::Nothing, ..rule.clone() }).collect();
     let (object, priority) = (admitted.object.clone(), i16::MAX.into());
     assert_eq!(admitted, Filter { object, priority, expires: None, rules, ..direct });
 }

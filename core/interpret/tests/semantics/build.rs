@@ -127,7 +127,14 @@ pub fn eth0() -> Interfaces {
 pub fn rule(name: &str, action: Action, matches: Match) -> Rule {
     let later_fragments =
         if action == Action::Pass { LaterFragments::MatchL3 } else { LaterFragments::NoMatch };
-    Rule { name: name.into(), action, mode: Mode::Enforce, later_fragments, matches, needs_flow: false }
+    Rule {
+        name: name.into(),
+        action,
+        mode: Mode::Enforce,
+        later_fragments,
+        matches,
+        sparing: Sparing::Nothing,
+    }
 }
 
 pub fn prefixes(prefixes: &[&str], except: &[&str]) -> Option<PrefixSet> {

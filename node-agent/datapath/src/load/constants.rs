@@ -46,7 +46,7 @@ pub fn config(plan: &NodePlan, spec: &LoadSpec, addressed: &[DirectTable]) -> Re
     };
     // Only the classifier for entries that continue can spare a packet. Every mitigation has such an entry.
     if config.has(Feature::FlowTable) && config.has(Feature::Continuing) {
-        let mitigations = plan.filters.parts.iter().take_while(|part| part.is_mitigation());
+        let mitigations = plan.filters.parts.iter().take_while(|part| part.spares_flows);
         config.sparing_entries = mitigations.last().map_or(0, |part| part.end.into());
     }
     if !tables.dimensions.is_empty() {

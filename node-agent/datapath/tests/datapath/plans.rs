@@ -3,7 +3,7 @@
 use sluice_plan::{AttachMode, NodePlan};
 use sluice_policy::{
     Action, AttachMode as PolicyAttach, Filter, Hook, Interfaces, LaterFragments, Malformed, Match, Mode,
-    NodeSelector, ObjectRef, PortRange, Rule,
+    NodeSelector, ObjectRef, PortRange, Rule, Sparing,
 };
 
 /// Drops UDP to each of these ports, a rule for each (`port-N`), on the named interfaces.
@@ -27,10 +27,15 @@ pub fn protection(interfaces: &[&str]) -> Filter {
 /// Like the operator's, it has the highest priority and a rule that continues.
 pub fn mitigation(rules: Vec<Rule>) -> Filter {
     let exemption = Rule { name: "exempt".into(), action: Action::Next, ..drop_port(179) };
-    let mut mitigation =
-        Filter { priority: 32_768, ..filter("flood", &["eth0"], [vec![exemption], rules].concat()) };
-    mitigation.object.kind = "XdpMitigation".into();
-    mitigation
+    sparing(Filter { priority: 32_768, ..filter("flood", &["eth0"], [vec![exemption], rules].concat()) })
+}
+
+/// Makes the rules spare wanted flows. The filter keeps its kind.
+pub fn sparing(mut filter: Filter) -> Filter {
+    for rule in filter.rules.iter_mut().filter(|rule| rule.sparing == Sparing::Nothing) {
+        rule.sparing = Sparing::Wanted;
+    }
+    filter
 }
 
 pub fn with_attach(mut plan: NodePlan, attach: AttachMode) -> NodePlan {
@@ -87,6 +92,6 @@ pub fn rule(name: &str, action: Action, matches: Match) -> Rule {
         mode: Mode::Enforce,
         later_fragments: LaterFragments::NoMatch,
         matches,
-        needs_flow: false,
+        sparing: Sparing::Nothing,
     }
 }

@@ -32,7 +32,7 @@ pub fn rules(
     let mut rules = reachable(candidates(plan, spec, config, shape), END);
     let defers = rules.iter().any(|rule| rule.action == Action::Defer && rule.tests.is_empty());
     if defers {
-        let mitigations = plan.filters.parts.iter().filter(|part| part.is_mitigation());
+        let mitigations = plan.filters.parts.iter().filter(|part| part.spares_flows);
         rules = reachable(rules.into_iter(), mitigations.map(|part| part.end).max().unwrap_or(0));
     }
     let drops = rules.iter().any(|rule| matches!(rule.action, Action::Drop | Action::Challenge));

@@ -6,7 +6,7 @@ use sluice_compile::balance::{Rings, repair_all};
 use sluice_compile::{BalancerInput, ClassInput, compile};
 use sluice_datapath::load::LoadSpec;
 use sluice_datapath::test_run::XdpAction;
-use sluice_policy::{Filter, Rule};
+use sluice_policy::{Filter, Rule, Sparing};
 
 use crate::kernel::balancer_node::{BACKENDS, BALANCER, Node, balancer, hop, ip, to_vip};
 use crate::kernel::frames::{ACK, V4, tcp};
@@ -33,8 +33,8 @@ fn only_packets_for_remote_backends_are_spared() {
             let loaded = Node::new(&plan, spec, hop(), &[BACKENDS[0]]).loaded;
             frames.iter().map(|frame| loaded.run_live(frame, ingress).unwrap().0).collect::<Vec<_>>()
         };
-        let under = |needs_flow| {
-            let mut rule = Rule { needs_flow, ..drop_port(80) };
+        let under = |sparing| {
+            let mut rule = Rule { sparing, ..drop_port(80) };
             rule.matches.protocols = vec![6];
             verdicts(&[mitigation(vec![rule]), protection(&["eth0"])])
         };
@@ -46,7 +46,7 @@ fn only_packets_for_remote_backends_are_spared() {
         let only_forwarded = usual
             .iter()
             .map(|verdict| if *verdict == XdpAction::Redirect { *verdict } else { XdpAction::Drop });
-        assert_eq!(under(true), only_forwarded.collect::<Vec<_>>());
-        assert_eq!(under(false), [XdpAction::Drop; 21]);
+        assert_eq!(under(Sparing::WantedAndForwarded), only_forwarded.collect::<Vec<_>>());
+        assert_eq!(under(Sparing::Wanted), [XdpAction::Drop; 21]);
     });
 }

@@ -15,7 +15,7 @@ use sluice_policy::{
 use super::observe::{Node, Observed, REPEATS};
 use crate::kernel::balancer_node::{self, VIP_V4};
 use crate::kernel::frames::{ACK, V4, tcp, udp};
-use crate::plans::{compile, drop_port, filter, mitigation, protection, rule};
+use crate::plans::{compile, drop_port, filter, mitigation, protection, rule, sparing};
 use crate::world;
 
 pub struct Case {
@@ -149,8 +149,8 @@ fn established() -> Case {
         header.frame(&tcp(port(stream.peer_addr()), port(stream.local_addr()), ACK)),
         V4 { protocol: 17, ..header }.frame(&udp(5000, port(datagrams.local_addr()), b"reply")),
     ];
-    let mut mitigation = Filter { priority: 200, ..filter("flood", &["eth0"], vec![on_ports(Action::Drop)]) };
-    mitigation.object.kind = "XdpMitigation".into();
+    let mitigation =
+        sparing(Filter { priority: 200, ..filter("flood", &["eth0"], vec![on_ports(Action::Drop)]) });
     let closed =
         Filter { allow_established: true, default_action: Action::Drop, ..filter("edge", &["eth0"], vec![]) };
     Case {

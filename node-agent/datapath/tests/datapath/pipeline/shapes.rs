@@ -10,7 +10,7 @@ use super::cases::{from_set, limit, node, with_set};
 use super::observe::{Node, REPEATS};
 use crate::kernel::balancer_node::{self, VIP_V4, VIP_V6};
 use crate::kernel::frames::*;
-use crate::plans::{compile, drop_port, filter, rule};
+use crate::plans::{compile, drop_port, filter, rule, sparing};
 use crate::world;
 
 const GRE: u8 = 47;
@@ -102,9 +102,11 @@ fn a_packet_that_leaves_a_mitigation_early_resumes_behind_it() {
     world::run(|world| {
         let ingress = world.veth("eth0").ifindex;
         let mitigation = |name: &str, priority| {
-            let mut one =
-                filter(name, &["eth0"], vec![from_set(Action::Next), for_all("flood", Action::Drop)]);
-            one.object.kind = "XdpMitigation".into();
+            let one = sparing(filter(
+                name,
+                &["eth0"],
+                vec![from_set(Action::Next), for_all("flood", Action::Drop)],
+            ));
             Filter { priority, ..one }
         };
         // These are more rules than the fast path takes.
