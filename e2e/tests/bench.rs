@@ -12,7 +12,7 @@ use sluice_e2e::bench::{cases, end_to_end};
 const REPEATED: u32 = 100;
 
 #[test]
-fn every_row_gets_its_verdict_ours_and_those_of_others() {
+fn every_benchmarked_program_returns_the_expected_verdict() {
     if skips_privileged() {
         return;
     }

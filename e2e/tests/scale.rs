@@ -7,7 +7,7 @@ use std::time::Duration;
 use sluice_e2e::bench::scale::{Options, measure};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn every_figure_of_a_fleet_is_found() {
+async fn every_figure_is_measured() {
     let options = Options {
         agents: vec![4, 8],
         classes: 3,
@@ -21,10 +21,10 @@ async fn every_figure_of_a_fleet_is_found() {
     let sizes: Vec<usize> = report.stages.iter().map(|stage| stage.edit.agents()).collect();
     assert_eq!(sizes, [4, 8]);
     for stage in &report.stages {
-        assert_eq!(stage.replanned, 0, "who comes back changes nothing");
+        assert_eq!(stage.replanned, 0, "reconnecting agents cause no new plan");
         assert!(stage.reconnect_bytes.0 > 0 && stage.reconnect_bytes.1 > 0 && stage.rss_mib > 0.0);
         assert_eq!(stage.steady_writes, 0);
-        assert!(stage.edit_writes > 0, "the status of the policy");
+        assert!(stage.edit_writes > 0, "an edit writes the policy's status");
     }
     let full = report.full.as_ref().unwrap();
     assert!(full.set_bytes > 0 && full.set.last() > 0.0);

@@ -26,7 +26,7 @@ pub struct Admitted {
     identity: Identity,
 }
 
-/// Open while this value lives.
+/// A sync stream. Dropping it closes the connection.
 pub struct Stream {
     say: mpsc::Sender<AgentMessage>,
     heard: Streaming<ServerMessage>,
@@ -54,7 +54,7 @@ impl Agent<'_> {
         Ok(Admitted { node: answer.node, identity: Identity::from_pem(chain, key.serialize_pem()) })
     }
 
-    /// Greets as `node`, takes what is meant for it, and says so: who never answers is hung up on.
+    /// Connects as `node` and confirms the first update, because the operator disconnects agents that do not reply.
     pub fn sync(&self, admitted: &Admitted, node: &str) -> Result<Stream, Status> {
         self.runtime.block_on(async {
             let (say, said) = mpsc::channel(4);

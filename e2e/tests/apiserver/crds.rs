@@ -15,7 +15,7 @@ use sluice_crds::{
 };
 use sluice_e2e::harness::cluster::Cluster;
 
-/// An API server with the definitions installed; it goes when this process does.
+/// An API server with the CRDs installed. It stops when this process exits.
 static SERVER: LazyLock<Server> = LazyLock::new(Server::start);
 
 struct Server(Cluster);
@@ -33,7 +33,7 @@ impl Server {
         self.0.kubectl_command(arguments).output().unwrap()
     }
 
-    /// What kubectl printed; a warning is as bad as a refusal.
+    /// Runs kubectl and returns its output. Panics on an error or a warning.
     fn must(&self, arguments: &[&str]) -> String {
         let output = self.run(arguments);
         let (out, err) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
@@ -74,14 +74,14 @@ fn in_folder(folder: &str) -> Vec<PathBuf> {
     files
 }
 
-/// One call for all of them: kubectl goes on after a refusal and names the file in each.
+/// One call covers all files, because kubectl continues after an error and names the file in each message.
 #[test]
-fn bad_objects_are_refused_with_the_expected_words() {
+fn bad_objects_are_rejected_with_the_expected_message() {
     let output =
         SERVER.run(&["create", "--dry-run=server", "-f", &text(&repository().join("crds/tests/bad"))]);
     assert_eq!(String::from_utf8_lossy(&output.stdout), "", "objects were admitted");
     let said = String::from_utf8_lossy(&output.stderr).into_owned();
-    let refusals = refusals(&said);
+    let refusals = split_errors(&said);
     let mut wrong = Vec::new();
     for path in objects("bad") {
         let yaml = fs::read_to_string(&path).unwrap();
@@ -93,15 +93,15 @@ fn bad_objects_are_refused_with_the_expected_words() {
         // For a CEL rule on an object, Kubernetes 1.34 prints the type where 1.37 prints no value.
         let without_type = refusal.replace("Invalid value: \"object\": ", "Invalid value: ");
         if !refusal.contains(expected) && !without_type.contains(expected) {
-            wrong.push(format!("{name}\n  expected: {expected}\n  said: {refusal}"));
+            wrong.push(format!("{name}\n  expected: {expected}\n  actual: {refusal}"));
         }
     }
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
     assert_eq!(refusals.len(), objects("bad").len());
 }
 
-/// kubectl's errors one by one; those of an object with several faults go over several lines.
-fn refusals(said: &str) -> Vec<String> {
+/// Splits kubectl's output into one error per object. An error can span several lines.
+fn split_errors(said: &str) -> Vec<String> {
     let mut refusals: Vec<String> = Vec::new();
     for line in said.lines() {
         match refusals.last_mut() {
@@ -116,7 +116,7 @@ fn refusals(said: &str) -> Vec<String> {
 }
 
 #[test]
-fn good_objects_are_admitted_and_differ_in_nothing_afterwards() {
+fn good_objects_are_admitted_and_show_no_diff() {
     for path in objects("good").into_iter().chain(in_folder("docs/examples")) {
         let path = text(&path);
         SERVER.must(&["apply", "-f", &path]);
@@ -126,7 +126,7 @@ fn good_objects_are_admitted_and_differ_in_nothing_afterwards() {
     }
 }
 
-/// CEL's cost at run time is charged per object, and only an object at every bound shows that it suffices.
+/// The CEL runtime cost budget applies per object, so only an object at every size limit shows that it suffices.
 #[test]
 fn objects_at_the_bounds_are_admitted() {
     for object in [
@@ -143,7 +143,7 @@ fn objects_at_the_bounds_are_admitted() {
 }
 
 #[test]
-fn one_rule_more_is_refused_in_words_not_by_cost() {
+fn one_rule_more_fails_on_max_items_not_on_cel_cost() {
     let mut filter = filter_of_ports();
     let rules = filter["spec"]["rules"].as_array_mut().unwrap();
     let mut last = rules[MAX_RULES - 1].clone();
@@ -205,7 +205,7 @@ fn columns_show_the_status() {
     SERVER.must_with(&["diff", "--server-side"], &filter);
 }
 
-/// `kubectl wait` heeds a condition's observedGeneration: after an edit the old Ready does not count.
+/// `kubectl wait` checks a condition's observedGeneration, so it ignores a Ready condition from before an edit.
 #[test]
 fn ready_can_be_waited_for() {
     let mut filter = example("awaited", "XdpFilter", json!({"interfaces": {"defaultRoute": true}}));
@@ -255,15 +255,15 @@ fn balancer_spec() -> Value {
     })
 }
 
-/// Of so many rules one has full lists: the request may hold 3 MB.
+/// Only one rule in this many has full lists, because a request is limited to 3 MB.
 const ONE_FULL_IN: usize = 4;
 
-/// As many as a list takes; the long forms take turns, too.
+/// Returns a list of the maximum length.
 fn filled<T>(item: impl Fn(usize) -> T) -> Vec<T> {
     (0..MAX_ENTRIES).map(item).collect()
 }
 
-/// As [`filled`], of lists that take few.
+/// Like [`filled`], for lists with the lower limit.
 fn few<T>(item: impl Fn(usize) -> T) -> Vec<T> {
     (0..MAX_FEW_ENTRIES).map(item).collect()
 }
@@ -299,8 +299,7 @@ fn filter_at_the_bounds(prefixes: Vec<String>, more: impl Fn(&mut Value)) -> Val
         "nodeSelector": {"matchExpressions": expressions},
         "rules": rules
     });
-    serde_json::from_value::<XdpFilterSpec>(spec.clone())
-        .expect("what an API server admits the operator can read");
+    serde_json::from_value::<XdpFilterSpec>(spec.clone()).expect("the operator can parse the spec");
     example("at-the-bounds", "XdpFilter", spec)
 }
 
@@ -308,7 +307,7 @@ fn short_prefixes() -> Vec<String> {
     filled(|index| format!("10.0.{index}.0/24"))
 }
 
-/// What carries ports stands last, so that CEL looks at every protocol.
+/// TCP is the last protocol, so that CEL must scan the whole list to find one with ports.
 fn filter_of_ports() -> Value {
     filter_at_the_bounds(short_prefixes(), |rule| {
         let ports = filled(|_| "60000-65535");
@@ -331,7 +330,7 @@ fn filter_of_icmp() -> Value {
     })
 }
 
-/// What makes it a match of IP stands last.
+/// IPv4 is the last EtherType, so that CEL must scan the whole list.
 fn filter_of_frames() -> Value {
     filter_at_the_bounds(short_prefixes(), |rule| {
         let ids = few(|_| "3000-4095");
@@ -388,8 +387,7 @@ fn balancer_at_the_bounds() -> Value {
         "addresses": addresses, "ports": ports, "interfaces": {"defaultRoute": true}, "backends": {"static": backends},
         "healthCheck": {"tcp": {"port": 65535}, "interval": "59m59s", "timeout": "59m59s"}
     });
-    serde_json::from_value::<XdpLoadBalancerSpec>(spec.clone())
-        .expect("what an API server admits the operator can read");
+    serde_json::from_value::<XdpLoadBalancerSpec>(spec.clone()).expect("the operator can parse the spec");
     let mut balancer = example("at-the-bounds", "XdpLoadBalancer", spec);
     balancer["metadata"]["namespace"] = "default".into();
     balancer
@@ -416,7 +414,6 @@ fn set_at_the_bounds() -> Value {
     let spec = json!({
         "entries": entries, "except": except, "configMaps": config_maps, "files": files, "feeds": feeds, "sets": sets
     });
-    serde_json::from_value::<XdpAddressSetSpec>(spec.clone())
-        .expect("what an API server admits the operator can read");
+    serde_json::from_value::<XdpAddressSetSpec>(spec.clone()).expect("the operator can parse the spec");
     example("at-the-bounds", "XdpAddressSet", spec)
 }

@@ -12,7 +12,7 @@ use std::thread;
 use sluice_e2e::harness::netns::Netns;
 
 #[derive(Clone, Default)]
-pub struct Wire {
+pub struct FaultProxy {
     is_closed: Arc<AtomicBool>,
     connections: Arc<Mutex<Vec<Connection>>>,
 }
@@ -22,15 +22,15 @@ struct Connection {
     is_silent: Arc<AtomicBool>,
 }
 
-impl Wire {
+impl FaultProxy {
     pub const ADDRESS: &str = "127.0.0.1:7443";
 
-    /// From [`Wire::ADDRESS`] in the namespace to the server's socket, for as long as the test runs.
-    pub fn start(netns: &Netns, socket: PathBuf) -> Wire {
-        let wire = Wire::default();
+    /// Forwards [`FaultProxy::ADDRESS`] in the namespace to the API server's socket until the test ends.
+    pub fn start(netns: &Netns, socket: PathBuf) -> FaultProxy {
+        let wire = FaultProxy::default();
         let (own, (ready, bound)) = (wire.clone(), channel());
         netns.spawn(move || {
-            let listener = TcpListener::bind(Wire::ADDRESS).unwrap();
+            let listener = TcpListener::bind(FaultProxy::ADDRESS).unwrap();
             ready.send(()).unwrap();
             listener.incoming().for_each(|operator| own.pass(operator.unwrap(), &socket));
         });
@@ -38,15 +38,15 @@ impl Wire {
         wire
     }
 
-    /// Ends the connections of this moment.
+    /// Closes all open connections.
     pub fn cut(&self) {
         for connection in self.connections.lock().unwrap().drain(..) {
             _ = connection.operator.shutdown(Shutdown::Both);
         }
     }
 
-    /// The connections of this moment carry nothing any more, and neither end is told.
-    pub fn silence(&self) {
+    /// Stops forwarding on all open connections without closing them.
+    pub fn stall(&self) {
         for connection in self.connections.lock().unwrap().iter() {
             connection.is_silent.store(true, Ordering::SeqCst);
         }
@@ -79,7 +79,7 @@ impl Wire {
     }
 }
 
-/// Until one end goes, which the other is told.
+/// Copies data until one side closes, then calls `end` to close the other. A stalled connection is left open.
 fn one_way(
     mut from: impl Read,
     mut to: impl Write,

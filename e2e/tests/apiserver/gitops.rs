@@ -20,8 +20,8 @@ fn repository() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
 }
 
-/// kstatus takes an object without a status for one that needs none.
-pub fn what_no_operator_has_seen_is_not_healthy(server: &Server) {
+/// kstatus treats an object without a status as healthy.
+pub fn unreconciled_objects_are_not_healthy(server: &Server) {
     for yaml in [FILTER, BALANCER, SET, PROTECTION] {
         let said = server.cluster.apply(yaml).unwrap();
         let object = said.trim().strip_suffix(" created").unwrap();
@@ -30,8 +30,8 @@ pub fn what_no_operator_has_seen_is_not_healthy(server: &Server) {
     }
 }
 
-/// Both are generation 1, and the operator may not have heard of the second yet.
-pub fn what_is_made_anew_gets_no_status_of_the_former(server: &Server) {
+/// Both objects have generation 1, and the operator may not have seen the second one yet.
+pub fn a_recreated_object_does_not_get_the_old_status(server: &Server) {
     let object = || server.cluster.object("xdpfilter", "nowhere").unwrap();
     server.cluster.apply(FILTER).unwrap();
     let former = object();
@@ -54,8 +54,8 @@ pub fn what_is_made_anew_gets_no_status_of_the_former(server: &Server) {
     server.kubectl(&["delete", "xdpfilter", "nowhere"]);
 }
 
-/// The examples, of all kinds that people write: by both ways of applying, after their status was written.
-pub fn status_is_no_difference(server: &Server) {
+/// Diffs the examples of all user-written kinds once they have a status, with server-side and client-side apply.
+pub fn status_causes_no_diff(server: &Server) {
     let feed_server = TcpListener::bind("127.0.0.1:0").unwrap();
     let copies = examples_with_feeds_at(feed_server.local_addr().unwrap());
     let examples = copies.path().display().to_string();
@@ -70,7 +70,7 @@ pub fn status_is_no_difference(server: &Server) {
             };
             server.cluster.wait_for(&kind, &name, PATIENCE, said).unwrap();
         }
-        // It reads each object twice, and a status may be written in between. What differs in a spec stays.
+        // kubectl reads each object twice, and a status write in between shows as a diff. A real diff survives the retries.
         let diff = [&["diff", "-f", &examples], way].concat();
         if (0..3).all(|_| server.cluster.kubectl(&diff).is_err()) {
             server.kubectl(&diff);
@@ -80,7 +80,7 @@ pub fn status_is_no_difference(server: &Server) {
     let kinds: std::collections::BTreeSet<String> =
         objects.iter().map(|object| text(&object["kind"])).collect();
     assert_eq!(kinds.len(), Kind::declared().count(), "{kinds:?}");
-    objects.iter().for_each(only_status_is_the_operators);
+    objects.iter().for_each(assert_operator_owns_only_status);
 }
 
 /// Copies the examples with every feed URL pointing at `address`. A real operator runs here and would fetch the originals.
@@ -115,8 +115,8 @@ fn text(value: &Value) -> String {
     value.as_str().unwrap_or_default().to_owned()
 }
 
-/// And no finalizer, which would hold up a namespace, or the CRDs, wherever no operator runs.
-fn only_status_is_the_operators(object: &Value) {
+/// Also checks for finalizers, which would block the deletion of a namespace or the CRDs while no operator runs.
+fn assert_operator_owns_only_status(object: &Value) {
     let place = format!("{} {}", object["kind"], object["metadata"]["name"]);
     assert!(object["metadata"]["finalizers"].is_null(), "{place}");
     let entries = object["metadata"]["managedFields"].as_array().unwrap();
@@ -132,13 +132,13 @@ fn only_status_is_the_operators(object: &Value) {
     }
 }
 
-/// Of another API group, whose definitions are not there.
+/// The CRDs of this API group are not installed.
 const FOREIGN: &str = "apiVersion: monitoring.coreos.com/v1";
 
-/// Where nothing of it is yet.
+/// A namespace that has none of the chart's objects yet.
 const ELSEWHERE: &str = "elsewhere";
 
-/// What the chart renders by each of its files of values is what an API server takes.
+/// Renders the chart with each values file in `ci/` and applies the result as a server-side dry run.
 pub fn the_chart_is_admitted(server: &Server) {
     let chart = repository().join("charts/sluice");
     let files = std::fs::read_dir(chart.join("ci")).unwrap().map(|entry| entry.unwrap().path());
@@ -151,7 +151,7 @@ pub fn the_chart_is_admitted(server: &Server) {
             ["template", "sluice", &chart, "--namespace", ELSEWHERE, "--kube-version=1.37.0", "-f", &values];
         // The pod of `helm test` is admitted only if its ServiceAccount exists, and a dry run creates none.
         let rendered = server.cluster.helm(&[&render[..], &["--skip-tests"]].concat()).unwrap();
-        // The definitions are there already, and large.
+        // Skip the CRDs, which are large and already installed.
         let admitted = |document: &&str| {
             !document.contains(FOREIGN) && !document.contains("kind: CustomResourceDefinition")
         };

@@ -35,46 +35,46 @@ use sluice_e2e::harness::process::eventually;
 use tonic::Code;
 
 use agent::{Admitted, Agent};
-use gitops::{status_is_no_difference, the_chart_is_admitted};
-use rbac_audit::each_right_is_used;
-use rbac_minimal::each_line_is_missed;
+use gitops::{status_causes_no_diff, the_chart_is_admitted};
+use rbac_audit::each_permission_is_used;
+use rbac_minimal::each_permission_is_required;
 use server::{LISTS, Server};
 use taint::a_lost_node_waits_for_its_agent;
-use users::drops_are_shown_to_who_may_list_their_policies;
+use users::users_see_only_drops_of_policies_they_may_list;
 
 const PATIENCE: Duration = Duration::from_secs(20);
 
 #[test]
-fn the_operator_and_its_agents_are_who_the_api_server_says() {
+fn authentication_rbac_and_gitops_work_with_the_charts_roles() {
     let server = Server::start("slid");
-    gitops::what_no_operator_has_seen_is_not_healthy(&server);
-    gitops::what_is_made_anew_gets_no_status_of_the_former(&server);
+    gitops::unreconciled_objects_are_not_healthy(&server);
+    gitops::a_recreated_object_does_not_get_the_old_status(&server);
     let operator = server.start_operator();
-    the_operator_reads_and_writes_with_its_own_rights(&server);
-    its_account_may_do_nothing_else(&server);
+    the_operator_reads_and_writes_with_its_own_permissions(&server);
+    service_accounts_have_no_extra_permissions(&server);
     users::an_agents_account_reads_nothing(&server);
     a_set_follows_its_config_map(&server);
     a_pod_keeps_its_address(&server);
     services::a_service_is_served_edited_and_released(&server);
 
     let agent = Agent::at(&operator);
-    operator.counts("sluice_nodes_without_agent 3");
+    operator.wait_for_metric("sluice_nodes_without_agent 3");
     let identity = agent.enroll(&server.token_of_pod("agent-a", &[AUDIENCE])).unwrap();
     assert_eq!(identity.node, "node-a");
     let mut stream = agent.sync(&identity, "node-a").unwrap();
     server.wait_for_condition("xdpnode/node-a", "Connected");
-    operator.counts("sluice_nodes_without_agent 2");
-    drops_are_shown_to_who_may_list_their_policies(&server, &operator, &agent, &mut stream);
+    operator.wait_for_metric("sluice_nodes_without_agent 2");
+    users_see_only_drops_of_policies_they_may_list(&server, &operator, &agent, &mut stream);
     certificates::certificate_users_have_exactly_their_own_permissions(&server, &operator);
-    // The account's rights reach to the end of a node's life.
+    // The operator's permissions also cover the cleanup after a node is deleted.
     server.kubectl(&["delete", "node", "node-a"]);
     drop(stream);
     let gone = || Ok(server.cluster.object("xdpnode", "node-a").is_err().then_some(()));
     eventually(PATIENCE, gone)
-        .unwrap_or_else(|error| panic!("its XdpNode stays: {error:#}\n{}", operator.log()));
+        .unwrap_or_else(|error| panic!("the XdpNode was not deleted: {error:#}\n{}", operator.log()));
 
-    let identity = refusals(&server, &agent);
-    status_writes::what_came_about_is_told(&server, &agent, &identity);
+    let identity = invalid_credentials_are_rejected(&server, &agent);
+    status_writes::changes_emit_events(&server, &agent, &identity);
     let stream = status_writes::connect(&server, &agent, &identity);
     status_writes::wait_for(&server, "node-b", "Connected", 2);
     drop((stream, agent));
@@ -82,22 +82,22 @@ fn the_operator_and_its_agents_are_who_the_api_server_says() {
     let operator = server.start_operator();
     let agent = Agent::at(&operator);
     let stream = status_writes::connect(&server, &agent, &identity);
-    status_writes::nothing_is_written_where_nothing_changed(&server);
+    status_writes::unchanged_objects_cause_no_writes(&server);
     drop(stream);
     a_lost_node_waits_for_its_agent(&server, &operator, &agent);
     status_writes::a_node_that_never_had_its_agent_is_not_ready(&server);
     mitigations::a_mitigation_is_deleted_with_its_protection(&server, &operator);
-    status_is_no_difference(&server);
+    status_causes_no_diff(&server);
     the_chart_is_admitted(&server);
-    each_right_is_used(&server);
+    each_permission_is_used(&server);
     drop(agent);
-    each_line_is_missed(&server, operator);
+    each_permission_is_required(&server, operator);
 }
 
 const AUDIENCE: &str = "sluice-operator";
 
-/// Filters, balancers, nodes and the API server's own address are watched; status is written, an XdpNode made.
-fn the_operator_reads_and_writes_with_its_own_rights(server: &Server) {
+/// A status shows that the operator can watch its inputs and write the result.
+fn the_operator_reads_and_writes_with_its_own_permissions(server: &Server) {
     server.cluster.apply(FILTER).unwrap();
     server.wait_for_condition("xdpfilter/nowhere", "NoNodes");
     server.cluster.apply(PROTECTION).unwrap();
@@ -119,7 +119,7 @@ metadata: {name: nowhere}
 spec: {nodeSelector: {matchLabels: {role: none}}, interfaces: {names: [eth0]}}
 ";
 
-/// Until it has ended: the address may be another's by then.
+/// A pod's address is reserved only until the pod terminates, because it can then be reassigned.
 fn a_pod_keeps_its_address(server: &Server) {
     server.set_pod_status("other", &json!({"phase": "Running", "podIPs": [{"ip": "203.0.113.7"}]}));
     server.cluster.apply(BALANCER).unwrap();
@@ -142,7 +142,7 @@ spec:
   backends: {static: [{address: 192.0.2.11}]}
 ";
 
-/// Watched one by one, and in the namespaces that the chart names.
+/// The operator watches each ConfigMap separately, and only in the namespaces that the chart lists.
 fn a_set_follows_its_config_map(server: &Server) {
     let entries = |wanted: u64| {
         let fits = |set: &serde_json::Value| set["status"]["entries"] == wanted;
@@ -173,14 +173,14 @@ fn a_set_follows_its_config_map(server: &Server) {
     server.cluster.apply(SET).unwrap();
     entries(2);
     write("192.0.2.0/25\n192.0.2.128/25\n198.51.100.7");
-    assert_eq!(entries(4)["status"]["prefixes"], 3, "two neighbours are one prefix");
+    assert_eq!(entries(4)["status"]["prefixes"], 3, "adjacent prefixes are merged");
     write("192.0.2.0/24\n198.51.100.9-198.51.100.1");
-    assert_eq!(error("line 2")["status"]["entries"], 4, "the last good reading stays");
+    assert_eq!(error("line 2")["status"]["entries"], 4, "the last valid list stays active");
     write("192.0.2.0/24");
     entries(2);
     server.kubectl(&["delete", "configmap", "blocked", "-n", LISTS]);
     assert_eq!(error("there is no such ConfigMap")["status"]["entries"], 2);
-    // Of another namespace: refused by the API server, and said so.
+    // The API server denies access to other namespaces, and the status reports that.
     server.cluster.apply(&SET.replace("namespace: lists", "namespace: default")).unwrap();
     error("add its namespace to the Helm value addressSets.configMapNamespaces");
     server.kubectl(&["delete", "xdpaddressset", "strangers"]);
@@ -195,7 +195,7 @@ spec:
   configMaps: [{namespace: lists, name: blocked, key: v4}]
 ";
 
-fn its_account_may_do_nothing_else(server: &Server) {
+fn service_accounts_have_no_extra_permissions(server: &Server) {
     for (verb, what) in [
         ("create", "xdpfilters.sluice.dev"),
         ("patch", "xdpfilters.sluice.dev"),
@@ -222,8 +222,8 @@ fn its_account_may_do_nothing_else(server: &Server) {
     }
 }
 
-/// The certificate of node-b in the end.
-fn refusals(server: &Server, agent: &Agent<'_>) -> Admitted {
+/// Returns a valid identity for node-b.
+fn invalid_credentials_are_rejected(server: &Server, agent: &Agent<'_>) -> Admitted {
     let refused = |token: &str, words: &str| {
         let status = agent.enroll(token).map(|identity| identity.node).expect_err(words);
         assert_eq!(status.code(), Code::Unauthenticated, "{status}");
@@ -234,10 +234,10 @@ fn refusals(server: &Server, agent: &Agent<'_>) -> Admitted {
     refused(&server.token_of_pod("agent-b", &[]), "the API server rejected the token");
     refused(&server.token_of_pod("agent-b", &["another"]), "the API server rejected the token");
     refused(&server.token_of_pod("other", &[AUDIENCE]), "sluice-system:other is not");
-    // Of the agents' account, but of no pod: it says nothing of a node.
+    // This token belongs to the agents' account but is not bound to a pod, so it identifies no node.
     refused(&server.token("sluice-agent", &[AUDIENCE]), "not bound to a node");
 
-    // A certificate is for one node, whatever its owner says of itself.
+    // A certificate is valid for one node, regardless of the name that the agent claims.
     let identity = agent.enroll(&server.token_of_pod("agent-b", &[AUDIENCE])).unwrap();
     let status = agent.sync(&identity, "node-a").map(drop).expect_err("another node's name");
     assert_eq!(status.code(), Code::PermissionDenied, "{status}");

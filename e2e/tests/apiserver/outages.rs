@@ -17,7 +17,7 @@ use sluice_e2e::harness::process::{Process, eventually, program};
 use sluice_e2e::traffic::{Route, Traffic};
 use tempfile::TempDir;
 
-use super::fault_proxy::Wire;
+use super::fault_proxy::FaultProxy;
 use super::server::{NAMESPACE, Server, ready};
 use super::{AUDIENCE, PATIENCE};
 
@@ -26,37 +26,37 @@ const NODE: &str = "edge-1";
 const PER_SECOND: u64 = 20_000;
 const PASSED: u16 = 7001;
 const DROPPED: u16 = 7002;
-/// Passed datagrams after each event: its effect, if any, is among them.
-const AFTER: u64 = 2_000;
-/// Of versions: each drops SYNs to a port of its own.
+/// Datagrams that must pass after each event, so that the tally includes the event's effects.
+const PACKETS_PER_STEP: u64 = 2_000;
+/// Version N of the filter drops SYNs to this port plus N.
 const PORT: u16 = 20_000;
 const VERSIONS: u16 = 10;
-const UNANSWERED: Duration = Duration::from_millis(200);
-/// How long a watch may be dead before the operator knows, as docs/operations/high-availability.md says.
-const UNNOTICED: Duration = Duration::from_secs(35);
+const CONNECT_TIMEOUT: Duration = Duration::from_millis(200);
+/// The longest time that the operator needs to detect a dead watch, according to docs/operations/high-availability.md.
+const DEAD_WATCH_TIMEOUT: Duration = Duration::from_secs(35);
 
 #[test]
-fn whatever_befalls_the_api_server_no_packet_and_no_edit_is_lost() {
+fn api_server_failures_lose_no_packets_or_edits() {
     let site = Site::start();
     watches_are_cut_off(&site);
-    what_it_knew_has_expired(&site);
-    let mut site = it_is_away(site);
-    it_comes_back_older(&mut site);
-    it_comes_back_with_former_statuses(&mut site);
-    its_store_is_slow(&site);
-    its_host_is_lost(&site);
+    resource_version_expires(&site);
+    let mut site = api_server_is_down(site);
+    etcd_is_restored_with_older_objects(&mut site);
+    etcd_is_restored_with_stale_statuses(&mut site);
+    etcd_is_slow(&site);
+    api_server_host_is_lost(&site);
     site.finish();
 }
 
-/// Connections end, and the next ones are answered.
+/// Open connections are closed, and new ones succeed.
 fn watches_are_cut_off(site: &Site) {
     site.wire.cut();
     site.edit(1);
     site.wait_for(1);
 }
 
-/// While the operator does not see the server an object changes and one goes; what it would ask for later is forgotten.
-fn what_it_knew_has_expired(site: &Site) {
+/// One object changes and another is deleted while the operator is disconnected. Its watch cannot resume afterwards.
+fn resource_version_expires(site: &Site) {
     site.server.cluster.apply(&filter("passing", 9)).unwrap();
     site.wait_for_ports(&[1, 9], PATIENCE);
     let list = site.server.kubectl(&["get", "--raw", FILTERS]);
@@ -69,18 +69,18 @@ fn what_it_knew_has_expired(site: &Site) {
     let from = format!("{FILTERS}?watch=1&timeoutSeconds=1&resourceVersion={}", known.as_str().unwrap());
     let answer = site.server.cluster.kubectl(&["get", "--raw", &from]);
     let answer = answer.unwrap_or_else(|error| format!("{error:#}"));
-    assert!(answer.contains("too old resource version"), "the fault is not there: {answer}");
+    assert!(answer.contains("too old resource version"), "the resource version has not expired: {answer}");
     site.wire.open();
     site.wait_for(2);
 }
 
-/// For 20 s, or as many as `SLUICE_API_AWAY` says. Operator and agent start again meanwhile.
-fn it_is_away(mut site: Site) -> Site {
+/// The outage lasts `SLUICE_API_AWAY` seconds (default 20). The operator and the agent restart during it.
+fn api_server_is_down(mut site: Site) -> Site {
     let away = std::env::var("SLUICE_API_AWAY").ok();
     let away = Duration::from_secs(away.map_or(20, |seconds| seconds.parse().expect("a number of seconds")));
     let begun = Instant::now();
     site.control_plane("stop", &["kube-apiserver", "etcd"]);
-    site.keep_store();
+    site.back_up_etcd();
     site.operator.kill().unwrap();
     site.operator = start_operator(&site.server, &site.fleet);
     site.fleet.edges[0].agent.as_mut().unwrap().kill().unwrap();
@@ -94,40 +94,40 @@ fn it_is_away(mut site: Site) -> Site {
     site
 }
 
-/// From a copy of its store, as after a disaster: what was written since is gone, and its versions are counted again.
-fn it_comes_back_older(site: &mut Site) {
+/// The restore discards all later writes, and the API server reuses their resource versions.
+fn etcd_is_restored_with_older_objects(site: &mut Site) {
     site.edit(4);
     site.wait_for(4);
     site.control_plane("stop", &["kube-apiserver", "etcd"]);
-    site.put_store_back();
+    site.restore_etcd();
     site.control_plane("start", &["etcd", "kube-apiserver"]);
     site.wait_for(2);
     site.edit(5);
     site.wait_for(5);
 }
 
-/// The same objects, with statuses that are not true any more.
-fn it_comes_back_with_former_statuses(site: &mut Site) {
+/// The backup has the same specs, but outdated statuses.
+fn etcd_is_restored_with_stale_statuses(site: &mut Site) {
     let wait_until_lost = |site: &Site| {
         for (kind, name) in [("xdpfilter", "edge"), ("xdpnode", NODE)] {
             site.server.cluster.wait_for(kind, name, PATIENCE, |one| ready(one)["status"] != "True").unwrap();
         }
     };
     site.control_plane("stop", &["kube-apiserver", "etcd"]);
-    site.keep_store();
+    site.back_up_etcd();
     site.fleet.edges[0].agent.as_mut().unwrap().kill().unwrap();
     site.control_plane("start", &["etcd", "kube-apiserver"]);
     wait_until_lost(site);
     site.control_plane("stop", &["kube-apiserver", "etcd"]);
-    site.put_store_back();
+    site.restore_etcd();
     site.control_plane("start", &["etcd", "kube-apiserver"]);
     wait_until_lost(site);
     site.fleet.start_agent(0).unwrap();
     site.wait_for(5);
 }
 
-/// Most of the time it does not answer.
-fn its_store_is_slow(site: &Site) {
+/// Suspends etcd for 90% of the time.
+fn etcd_is_slow(site: &Site) {
     let etcd = Pid::from_raw(site.etcd());
     let (stop, stopped) = std::sync::mpsc::channel::<()>();
     let slow = std::thread::spawn(move || {
@@ -145,12 +145,12 @@ fn its_store_is_slow(site: &Site) {
     slow.join().unwrap();
 }
 
-/// No connection ends, and another host answers the next ones.
-fn its_host_is_lost(site: &Site) {
-    site.wire.silence();
+/// Open connections hang without closing. New ones succeed, as if another host had taken over.
+fn api_server_host_is_lost(site: &Site) {
+    site.wire.stall();
     site.edit(9);
     let begun = Instant::now();
-    site.wait_for_ports(&[9], UNNOTICED + PATIENCE);
+    site.wait_for_ports(&[9], DEAD_WATCH_TIMEOUT + PATIENCE);
     println!("the API server's host lost → an edit is enforced: {:.1?}", begun.elapsed());
     site.wait_for(9);
 }
@@ -158,10 +158,10 @@ fn its_host_is_lost(site: &Site) {
 struct Site {
     server: Server,
     fleet: Fleet,
-    wire: Wire,
+    wire: FaultProxy,
     operator: Process,
     traffic: Traffic,
-    /// Of etcd's data, once it was made.
+    /// Where the backup of etcd's data is stored.
     kept: PathBuf,
     _directory: TempDir,
 }
@@ -172,7 +172,7 @@ impl Site {
         let directory = TempDir::new().unwrap();
         let mut fleet = Fleet::build(Options::unique("slio", 1, directory.path())).unwrap();
         let state = server.cluster.state();
-        let wire = Wire::start(&fleet.hub, state.join("api.sock"));
+        let wire = FaultProxy::start(&fleet.hub, state.join("api.sock"));
         let operator = start_operator(&server, &fleet);
         server.cluster.apply(POD).unwrap();
         let token = server.token_of_pod("agent-1", &[AUDIENCE]);
@@ -200,7 +200,7 @@ impl Site {
         self.server.cluster.apply(&filter("edge", version)).unwrap();
     }
 
-    /// Until this version is what the kernel enforces, its status says so of this generation, and traffic went on.
+    /// Waits until the kernel enforces this version, the current generation is Ready, and more traffic has passed.
     fn wait_for(&self, version: u16) {
         self.wait_for_ports(&[version], PATIENCE);
         wait_until_ready(&self.server, &self.fleet);
@@ -218,11 +218,11 @@ impl Site {
         assert_eq!(self.dropped(), ports(versions));
     }
 
-    /// Of the versions' ports, those where a SYN is not answered, though nobody listens and nobody would.
+    /// Returns the versions' ports on which a SYN times out. All are closed, so an unfiltered SYN gets a reset.
     fn dropped(&self) -> BTreeSet<u16> {
         let is_dropped = |port: &u16| {
             let to = SocketAddr::from(([10, 80, 1, 2], *port));
-            let error = TcpStream::connect_timeout(&to, UNANSWERED).expect_err("nobody listens");
+            let error = TcpStream::connect_timeout(&to, CONNECT_TIMEOUT).expect_err("the port is closed");
             assert!(
                 matches!(error.kind(), ErrorKind::ConnectionRefused | ErrorKind::TimedOut),
                 "{to}: {error}"
@@ -233,18 +233,18 @@ impl Site {
     }
 
     fn flow(&self) {
-        self.traffic.flow(AFTER, PATIENCE).unwrap();
+        self.traffic.flow(PACKETS_PER_STEP, PATIENCE).unwrap();
     }
 
     fn control_plane(&self, action: &str, components: &[&str]) {
         self.server.cluster.script("control-plane.sh", &[&[action], components].concat()).unwrap();
     }
 
-    fn keep_store(&self) {
+    fn back_up_etcd(&self) {
         copy(&self.server.cluster.state().join("etcd"), &self.kept);
     }
 
-    fn put_store_back(&self) {
+    fn restore_etcd(&self) {
         let store = self.server.cluster.state().join("etcd");
         std::fs::remove_dir_all(&store).unwrap();
         std::fs::rename(&self.kept, &store).unwrap();
@@ -268,7 +268,7 @@ impl Site {
     }
 }
 
-/// In the hub, behind the wire.
+/// Starts the operator in the hub, where it reaches the API server through the proxy.
 fn start_operator(server: &Server, fleet: &Fleet) -> Process {
     let directory = &fleet.options.directory;
     let kubeconfig = directory.join("behind-the-wire.kubeconfig");
@@ -277,7 +277,13 @@ fn start_operator(server: &Server, fleet: &Fleet) -> Process {
         let made = server.cluster.kubeconfig_of("operator", &token, directory).unwrap();
         std::fs::rename(made, &kubeconfig).unwrap();
         let of = format!("--kubeconfig={}", kubeconfig.display());
-        server.kubectl(&[&of, "config", "set-cluster", "c", &format!("--server=https://{}", Wire::ADDRESS)]);
+        server.kubectl(&[
+            &of,
+            "config",
+            "set-cluster",
+            "c",
+            &format!("--server=https://{}", FaultProxy::ADDRESS),
+        ]);
     }
     let mut command: Command = fleet.hub.command(program("sluice-operator").unwrap());
     command.env("KUBECONFIG", &kubeconfig);

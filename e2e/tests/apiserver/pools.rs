@@ -26,7 +26,7 @@ fn pools_change_without_a_restart_and_services_keep_their_addresses() {
     pool(&server, "lan", json!({"addresses": ["203.0.113.1-203.0.113.5"]}));
     expect(&server, "early", Some("203.0.113.2"), "NoNodes");
     expect_usage(&server, "lan", 1, 3);
-    operator.counts(r#"sluice_pool_addresses{pool="lan",family="IPv4",state="available"} 3"#);
+    operator.wait_for_metric(r#"sluice_pool_addresses{pool="lan",family="IPv4",state="available"} 3"#);
     set_endpoints(&server, "early", &["node-b"]);
     expect_generated(&server, "early", ".status.backends[*].address", "192.0.2.12");
 
@@ -40,20 +40,20 @@ fn pools_change_without_a_restart_and_services_keep_their_addresses() {
     pool(&server, "team", json!({"addresses": ["198.18.1.9-198.18.1.1"]}));
     assert!(server.wait_for_condition("xpool/team", "Invalid").contains("spec.addresses[0]"));
     server.kubectl(&["delete", "xpool", "lan"]);
-    operator.counts("sluice_source_problems 2");
+    operator.wait_for_metric("sluice_source_problems 2");
     drop(operator);
     let operator = server.start_operator_with("[]");
     assert_eq!(serve(&server, "after-restart"), "198.18.1.2", "the last valid version stays");
     expect(&server, "early", Some("203.0.113.2"), "NoNodes");
     server.kubectl(&["annotate", "service", "early", "metallb.io/address-pool=preferred"]);
     expect(&server, "early", Some("198.18.2.2"), "NoNodes");
-    operator.counts("sluice_source_problems 1");
+    operator.wait_for_metric("sluice_source_problems 1");
 
     pool(&server, "twin", json!({"addresses": ["198.18.2.128/25"]}));
     assert!(server.wait_for_condition("xpool/twin", "Conflict").contains("XdpAddressPool preferred"));
 
     server.kubectl(&["label", "namespace", "default", "team=typo", "--overwrite"]);
     assert_eq!(serve(&server, "excluded"), "198.18.2.3");
-    operator.counts("sluice_source_problems 2");
+    operator.wait_for_metric("sluice_source_problems 2");
     expect(&server, "by-namespace", Some("198.18.1.1"), "NoNodes");
 }

@@ -9,42 +9,40 @@ use super::PATIENCE;
 use super::roles::Roles;
 use super::server::{NAMESPACE, Server};
 
-/// Verb, group and resource, as `list sluice.dev/xdpfilters`.
-type Rights = BTreeSet<String>;
+/// Each entry is a verb, a group and a resource, such as `list sluice.dev/xdpfilters`.
+type Permissions = BTreeSet<String>;
 
-/// Asked for by an apply that makes the object, and not written down as a request of its own.
+/// A server-side apply needs these permissions to create an object, but the audit log shows only the patch.
 pub const WITH_APPLY: [&str; 2] = ["create sluice.dev/xdpmitigations", "create sluice.dev/xdpnodes"];
 
-/// Every verb of every line of its roles was used, and nothing else was asked for. What was refused is what the test has it
-/// try.
-pub fn each_right_is_used(server: &Server) {
-    let mut granted: Rights = Roles::read(server).lines().iter().map(ToString::to_string).collect();
+/// Checks that the operator used exactly the granted permissions, and that the test provoked every denied request.
+pub fn each_permission_is_used(server: &Server) {
+    let mut granted: Permissions = Roles::read(server).lines().iter().map(ToString::to_string).collect();
     for right in WITH_APPLY {
         assert!(granted.remove(right), "{right}");
     }
     assert!(granted.len() > 20 && granted.contains("patch sluice.dev/xdpfilters/status"), "{granted:?}");
     let all_used = || {
         let used = requests(server).into_iter().filter(|(_, refused)| !refused).map(|(right, _)| right);
-        let used: Rights = used.collect();
+        let used: Permissions = used.collect();
         let idle: Vec<_> = granted.difference(&used).cloned().collect();
         anyhow::ensure!(idle.is_empty(), "granted and never used: {idle:?}");
-        assert!(used.is_subset(&granted), "used without a line: {:?}", used.difference(&granted));
+        assert!(used.is_subset(&granted), "used but not granted: {:?}", used.difference(&granted));
         Ok(Some(()))
     };
-    // The log is written behind the answers.
+    // The audit log lags behind the responses.
     eventually(PATIENCE, || Ok(all_used().ok().flatten())).unwrap_or_else(|_| all_used().map(drop).unwrap());
     let tried = ["list /configmaps", "watch /configmaps"].map(str::to_owned);
     let refused = refused(server);
     assert!(refused.iter().all(|right| tried.contains(right)), "refused: {refused:?}");
 }
 
-/// What the operator's account was refused.
-pub fn refused(server: &Server) -> Rights {
+/// Returns the operator's requests that the API server denied.
+pub fn refused(server: &Server) -> Permissions {
     requests(server).into_iter().filter(|(_, refused)| *refused).map(|(right, _)| right).collect()
 }
 
-/// Of the operator's account, and whether each was refused. What every account may (its own reviews, discovery) is none of
-/// its rights.
+/// Returns the operator's resource requests, and whether each was denied. Discovery is open to all accounts and is left out.
 fn requests(server: &Server) -> Vec<(String, bool)> {
     let account = format!("system:serviceaccount:{NAMESPACE}:sluice-operator");
     let text = std::fs::read_to_string(server.cluster.audit_log()).unwrap();

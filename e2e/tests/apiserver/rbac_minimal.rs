@@ -11,58 +11,67 @@ use super::agent::{Agent, Stream};
 use super::certificates::list_nodes;
 use super::mitigations::{NO_NODE, mitigation_of};
 use super::rbac_audit::{WITH_APPLY, refused};
-use super::roles::{Line, Roles};
+use super::roles::{Permission, Roles};
 use super::server::{NAMESPACE, Operator, Server};
 use super::status_writes::wait_for;
 use super::switch::Switch;
 use super::watcher::Watcher;
 use super::{AUDIENCE, PATIENCE, services, taint};
 
-pub fn each_line_is_missed(server: &Server, operator: Operator) {
+pub fn each_permission_is_required(server: &Server, operator: Operator) {
     let mut roles = Roles::read(server);
-    let (read, done): (Vec<Line>, Vec<Line>) = roles.lines().into_iter().partition(is_read_at_the_start);
-    assert!(read.len() == 25 && done.len() == 26, "a line that is new: have what it is for be done here");
-    each_is_missed_at_work(&mut roles, &done, server, &operator);
+    let (read, done): (Vec<Permission>, Vec<Permission>) =
+        roles.lines().into_iter().partition(is_read_at_the_start);
+    assert!(
+        read.len() == 25 && done.len() == 26,
+        "the permissions changed: update these counts and `exercise`"
+    );
+    each_is_required_at_runtime(&mut roles, &done, server, &operator);
     drop(operator);
     for line in read {
         roles.without(&line);
         let operator = server.start_operator();
-        wait_until_said(&line, || operator.log());
+        wait_until_reported(&line, || operator.log());
         wait_until_refused(server, &line);
     }
-    roles.whole();
+    roles.restore();
 }
 
-fn each_is_missed_at_work(roles: &mut Roles<'_>, lines: &[Line], server: &Server, operator: &Operator) {
+fn each_is_required_at_runtime(
+    roles: &mut Roles<'_>,
+    lines: &[Permission],
+    server: &Server,
+    operator: &Operator,
+) {
     let agent = Agent::at(operator);
     let mut world = World::new(server, operator, &agent);
     for line in lines {
         roles.without(line);
-        world.have_done(line);
+        world.exercise(line);
         wait_until_refused(server, line);
     }
-    roles.whole();
-    // What was refused is done once it may be.
+    roles.restore();
+    // The operator retries the denied write once it has the permission again.
     let node = server
         .cluster
         .wait_for("node", "node-b", PATIENCE, |node| taint::keys(node).any(|key| key == taint::KEY));
     node.unwrap_or_else(|error| panic!("{error:#}\n{}", operator.log()));
 }
 
-/// A watch that is open goes on to its end without the right to it, and what is listed is listed once.
-fn is_read_at_the_start(line: &Line) -> bool {
+/// These permissions need a restart to test: an open watch outlives its permission, and the operator lists only once.
+fn is_read_at_the_start(line: &Permission) -> bool {
     ["list", "watch"].contains(&line.verb.as_str()) && line.resource != "configmaps"
 }
 
-/// In the API server's own words, which name the right.
-fn wait_until_said(line: &Line, mut said: impl FnMut() -> String) {
+/// Waits for the API server's error message, which names the missing permission.
+fn wait_until_reported(line: &Permission, mut said: impl FnMut() -> String) {
     let words = format!("cannot {} resource \"{}\"", line.verb, line.resource);
     // Logs are JSON, in which a quotation mark is escaped.
     let found = eventually(PATIENCE, || Ok(said().replace('\\', "").contains(&words).then_some(())));
-    found.unwrap_or_else(|_| panic!("nobody says of {line} that it {words}:\n{}", said()));
+    found.unwrap_or_else(|_| panic!("{line}: no message contains '{words}':\n{}", said()));
 }
 
-fn wait_until_refused(server: &Server, line: &Line) {
+fn wait_until_refused(server: &Server, line: &Permission) {
     let request = if WITH_APPLY.contains(&line.to_string().as_str()) {
         format!("patch sluice.dev/{}", line.resource)
     } else {
@@ -72,12 +81,12 @@ fn wait_until_refused(server: &Server, line: &Line) {
     found.unwrap_or_else(|_| panic!("{line} was not refused, only {:?}", refused(server)));
 }
 
-/// What gives an operator something to do.
+/// Provokes the operator's API requests.
 struct World<'a> {
     server: &'a Server,
     operator: &'a Operator,
     agent: &'a Agent<'a>,
-    /// Of a node that has been meddled with once.
+    /// The stream of a node that has reported drift once.
     meddled: Stream,
 }
 
@@ -86,13 +95,13 @@ impl World<'_> {
         let meddled = join(server, agent, "meddled");
         server.wait_for_condition("xdpnode/meddled", "Connected");
         let mut world = World { server, operator, agent, meddled };
-        world.meddle(1);
+        world.report_drift(1);
         wait_for(server, "meddled", "DriftRepaired", 1);
         world
     }
 
-    /// What the line is for; the operator has said what it lacks when this returns.
-    fn have_done(&mut self, line: &Line) {
+    /// Provokes a request that needs this permission, and waits until the operator reports the denial.
+    fn exercise(&mut self, line: &Permission) {
         let server = self.server;
         match line.to_string().as_str() {
             "patch sluice.dev/xdpfilters/status" => make(server, "XdpFilter", "unwritten", FILTER),
@@ -128,49 +137,49 @@ impl World<'_> {
             "patch sluice.dev/xdpnodes" => drop(join(server, self.agent, "unapplied")),
             "patch sluice.dev/xdpnodes/status" => drop(join(server, self.agent, "unwritten")),
             "delete sluice.dev/xdpnodes" => {
-                // Made since the right to make it is back.
+                // The operator creates it now that it has that permission again.
                 server.cluster.wait_for("xdpnode", "unmade", PATIENCE, |_| true).unwrap();
                 server.kubectl(&["delete", "node", "unmade"]);
             }
-            "patch events.k8s.io/events" => self.meddle(2),
-            // It is lost, so the operator puts it on again.
+            "patch events.k8s.io/events" => self.report_drift(2),
+            // The node is unreachable, so the operator restores the taint.
             "patch /nodes" => _ = server.kubectl(&["taint", "node", "node-b", &format!("{}-", taint::KEY)]),
             "create authentication.k8s.io/tokenreviews" => {
                 let said = self.agent.enroll(&server.token_of_pod("agent-b", &[AUDIENCE])).map(drop);
-                let said = said.expect_err("an agent that nobody vouches for");
-                return wait_until_said(line, || said.message().to_owned());
+                let said = said.expect_err("enrollment needs a TokenReview");
+                return wait_until_reported(line, || said.message().to_owned());
             }
             "create authorization.k8s.io/subjectaccessreviews" => {
                 let said = Watcher::with_token(self.operator, &server.token("ann", &[])).map(drop);
-                let said = said.expect_err("a user of whom nobody knows what she may see");
-                return wait_until_said(line, || said.message().to_owned());
+                let said = said.expect_err("watching drops needs a SubjectAccessReview");
+                return wait_until_reported(line, || said.message().to_owned());
             }
             "get /configmaps" => {
                 let user = ClientCertificate::of_administrator(&server.cluster);
                 let error =
                     || list_nodes(self.operator, &user, None).err().map(|status| status.message().to_owned());
-                return wait_until_said(line, || error().unwrap_or_default());
+                return wait_until_reported(line, || error().unwrap_or_default());
             }
             "list /configmaps" | "watch /configmaps" => return self.read_list(&line.verb),
-            other => panic!("nothing is done that asks for {other}"),
+            other => panic!("no step exercises {other}"),
         }
-        wait_until_said(line, || self.operator.log());
+        wait_until_reported(line, || self.operator.log());
     }
 
     /// Floods a new protection until the operator reports that it lacks the permission.
-    fn flood(&self, line: &Line, name: &str, subnet: u8) {
+    fn flood(&self, line: &Permission, name: &str, subnet: u8) {
         let switch = Switch::protected(self.server, self.operator, name, subnet, NO_NODE);
         switch.flood();
-        wait_until_said(line, || self.operator.log());
+        wait_until_reported(line, || self.operator.log());
     }
 
-    fn meddle(&mut self, count: u64) {
+    fn report_drift(&mut self, count: u64) {
         let (what, place) = ("program_detached".into(), "eth0".into());
         let drift = Drift { what, place, repaired: true, count, age_ms: 0 };
         self.agent.report(&mut self.meddled, Report { drift: vec![drift], ..Report::default() });
     }
 
-    /// A list that no set has named before is read when one does.
+    /// Creates a set that refers to a new ConfigMap, which makes the operator list and watch it.
     fn read_list(&self, name: &str) {
         let spec = format!("configMaps: [{{namespace: lists, name: {name}}}]");
         make(self.server, "XdpAddressSet", name, &spec);
@@ -199,7 +208,7 @@ fn make(server: &Server, kind: &str, name: &str, spec: &str) {
     server.cluster.apply(&object).unwrap();
 }
 
-/// A node that the cluster and the operator have not heard of before, by its agent.
+/// Creates a new node and connects its agent.
 fn join(server: &Server, agent: &Agent<'_>, name: &str) -> Stream {
     let spec = json!({"serviceAccountName": "sluice-agent", "nodeName": name, "containers": [{"name": "agent", "image": "none"}]});
     let pod = json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": name, "namespace": NAMESPACE}, "spec": spec});

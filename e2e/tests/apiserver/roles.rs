@@ -9,7 +9,7 @@ use sluice_e2e::harness::process::eventually;
 use super::PATIENCE;
 use super::server::{LISTS, NAMESPACE, Server};
 
-/// With the options that render() sets, each that the chart has.
+/// The operator's roles, with the chart values that `Server::start` sets.
 const ROLES: [Role; 2] = [
     Role { kind: "clusterrole", name: "sluice-operator", scope: "--all-namespaces" },
     Role { kind: "role", name: "sluice-operator-lists", scope: LISTS_SCOPE },
@@ -20,30 +20,30 @@ const LISTS_SCOPE: &str = "--namespace=lists";
 struct Role {
     kind: &'static str,
     name: &'static str,
-    /// Where it says what may be done.
+    /// The kubectl flag for the namespaces in which the role applies.
     scope: &'static str,
 }
 
 /// Shown as `list sluice.dev/xdpfilters`.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Line {
+pub struct Permission {
     role: Role,
     pub verb: String,
     group: String,
     pub resource: String,
 }
 
-impl fmt::Display for Line {
+impl fmt::Display for Permission {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} {}/{}", self.verb, self.group, self.resource)
     }
 }
 
-/// The roles as the chart made them.
+/// The roles as the chart rendered them.
 pub struct Roles<'a> {
     server: &'a Server,
     rules: Vec<(Role, Vec<Value>)>,
-    /// That lacks a line now.
+    /// The role that currently lacks a permission.
     short: Option<Role>,
 }
 
@@ -59,7 +59,7 @@ impl Roles<'_> {
         Roles { server, rules: ROLES.map(rules).into(), short: None }
     }
 
-    pub fn lines(&self) -> BTreeSet<Line> {
+    pub fn lines(&self) -> BTreeSet<Permission> {
         let mut lines = BTreeSet::new();
         for (role, rule) in
             self.rules.iter().flat_map(|(role, rules)| rules.iter().map(move |rule| (role, rule)))
@@ -71,27 +71,27 @@ impl Roles<'_> {
             {
                 let [group] = &groups[..] else { panic!("{rule}: one group for each rule") };
                 let (verb, group, resource) = (verb.clone(), group.clone(), resource.clone());
-                lines.insert(Line { role: *role, verb, group, resource });
+                lines.insert(Permission { role: *role, verb, group, resource });
             }
         }
         lines
     }
 
-    /// All lines but this one hold when it returns.
-    pub fn without(&mut self, line: &Line) {
+    /// Grants all permissions except this one, and waits until the API server denies it.
+    pub fn without(&mut self, line: &Permission) {
         if self.short.is_some_and(|short| short != line.role) {
-            self.whole();
+            self.restore();
         }
         let (_, rules) = self.rules.iter().find(|(role, _)| *role == line.role).unwrap();
         self.write(line.role, &rules.iter().flat_map(|rule| rest(rule, line)).collect::<Vec<_>>());
         self.short = Some(line.role);
-        // The authorizer follows the roles at its own pace.
+        // The authorizer picks up role changes asynchronously.
         let is_gone = || Ok((!self.may(line)).then_some(()));
-        eventually(PATIENCE, is_gone).unwrap_or_else(|error| panic!("{line} stays: {error:#}"));
+        eventually(PATIENCE, is_gone).unwrap_or_else(|error| panic!("{line} is still granted: {error:#}"));
     }
 
-    /// Gives back what was taken.
-    pub fn whole(&mut self) {
+    /// Restores the removed permission.
+    pub fn restore(&mut self) {
         let Some(short) = self.short.take() else { return };
         let (role, rules) = self.rules.iter().find(|(role, _)| *role == short).unwrap();
         self.write(*role, rules);
@@ -103,7 +103,7 @@ impl Roles<'_> {
         self.server.kubectl(&[&patched[..], &role.place()].concat());
     }
 
-    fn may(&self, line: &Line) -> bool {
+    fn may(&self, line: &Permission) -> bool {
         let account = format!("--as=system:serviceaccount:{NAMESPACE}:sluice-operator");
         let (resource, below) = line.resource.split_once('/').unwrap_or((&line.resource, ""));
         let what = [resource, &line.group].join(".");
@@ -120,8 +120,8 @@ impl Role {
     }
 }
 
-/// What is left of a rule without a line of it.
-fn rest(rule: &Value, line: &Line) -> Vec<Value> {
+/// Returns rules that grant everything in `rule` except one permission.
+fn rest(rule: &Value, line: &Permission) -> Vec<Value> {
     let [groups, resources, verbs] = ["apiGroups", "resources", "verbs"].map(|field| words(rule, field));
     if !(groups.contains(&line.group) && resources.contains(&line.resource) && verbs.contains(&line.verb)) {
         return vec![rule.clone()];

@@ -33,7 +33,7 @@ pub struct Operator {
 }
 
 impl Operator {
-    /// With this certificate, or with none.
+    /// Connects to the operator, optionally with a client certificate.
     pub async fn channel(&self, identity: Option<&Identity>) -> Channel {
         let mut tls =
             ClientTlsConfig::new().ca_certificate(Certificate::from_pem(&self.ca)).domain_name(OPERATOR_NAME);
@@ -44,8 +44,8 @@ impl Operator {
         endpoint.tls_config(tls).unwrap().connect().await.unwrap()
     }
 
-    /// Waits until its metrics have this line.
-    pub fn counts(&self, line: &str) {
+    /// Waits until the operator's metrics contain this line.
+    pub fn wait_for_metric(&self, line: &str) {
         let counts = || {
             let metrics = ask(TcpStream::connect(&self.metrics)?, "/metrics")?;
             Ok(metrics.lines().any(|found| found == line).then_some(()))
@@ -64,10 +64,10 @@ impl Operator {
     }
 }
 
-/// As JSON, which is YAML too.
+/// Written as JSON, which is also valid YAML.
 const POOLS: &str = r#"[{"name": "public", "prefixes": ["203.0.113.0/24"], "namespaces": []}]"#;
 
-/// Pods that nobody runs: their tokens say where they would. One is of another account.
+/// These pods never run, but their tokens name their nodes. The pod `other` uses a different service account.
 const PODS: &str = "
 apiVersion: v1
 kind: ServiceAccount
@@ -102,7 +102,7 @@ spec: {serviceAccountName: other, nodeName: node-b, containers: [{name: agent, i
 ";
 
 impl Server {
-    /// With a name that no other has.
+    /// `name` must be unique among the tests.
     pub fn start(name: &str) -> Server {
         let (cluster, directory) = (Cluster::api(name).unwrap(), TempDir::new().unwrap());
         let sflow = UdpSocket::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
@@ -125,7 +125,7 @@ impl Server {
         server
     }
 
-    /// With the token of its account and nothing else.
+    /// Starts an operator whose only credential is its service account token.
     pub fn start_operator(&self) -> Operator {
         self.start_operator_with(POOLS)
     }
@@ -156,7 +156,7 @@ impl Server {
         self.cluster.kubectl(arguments).unwrap()
     }
 
-    /// A token of an account, for these audiences; for the API server's own when there is none.
+    /// Creates a service account token. An empty `audiences` selects the API server's own audience.
     pub fn token(&self, account: &str, audiences: &[&str]) -> String {
         self.create_token(account, audiences, &[])
     }
@@ -177,21 +177,21 @@ impl Server {
         self.kubectl(&arguments).trim().to_owned()
     }
 
-    /// Whether an account may; for everything in every namespace.
+    /// Returns whether a service account has this permission in all namespaces.
     pub fn may(&self, account: &str, verb: &str, what: &str) -> bool {
         let account = format!("--as=system:serviceaccount:{NAMESPACE}:{account}");
         // Exit code 1 means no.
         self.cluster.kubectl(&["auth", "can-i", verb, what, "--all-namespaces", &account]).is_ok()
     }
 
-    /// Waits until an object's condition Ready has this reason; its message.
+    /// Waits until an object's Ready condition has this reason, and returns its message.
     pub fn wait_for_condition(&self, object: &str, reason: &str) -> String {
         let (kind, name) = object.split_once('/').unwrap();
         let found = self.cluster.wait_for(kind, name, PATIENCE, |object| ready(object)["reason"] == reason);
         ready(&found.unwrap())["message"].as_str().unwrap().to_owned()
     }
 
-    /// What a kubelet says of a pod, where there is none.
+    /// Writes a pod's status, because this cluster has no kubelet.
     pub fn set_pod_status(&self, pod: &str, status: &Value) {
         let patch = json!({"status": status}).to_string();
         let pod = ["patch", "pod", pod, "-n", NAMESPACE];
@@ -199,7 +199,7 @@ impl Server {
     }
 }
 
-/// An object's condition Ready.
+/// Returns an object's Ready condition.
 pub fn ready(object: &Value) -> &Value {
     let conditions = object["status"]["conditions"].as_array();
     conditions.into_iter().flatten().find(|one| one["type"] == "Ready").unwrap_or(&Value::Null)

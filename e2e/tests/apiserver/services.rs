@@ -200,6 +200,6 @@ fn missing_permissions_and_an_old_crd_block_nothing_else() {
     patch_crd(json!([{"op": "remove", "path": schema}]));
     let message = expect(&server, "early", Some("203.0.113.1"), "ServiceNotFound");
     assert!(message.contains("apply the RBAC rules"), "{message}");
-    roles.whole();
+    roles.restore();
     expect(&server, "early", Some("203.0.113.1"), "NoNodes");
 }

@@ -11,18 +11,18 @@ use super::PATIENCE;
 use super::agent::{Admitted, Agent, Stream};
 use super::server::{NAMESPACE, Server, ready};
 
-/// How long nobody says anything: 10 s, or so many seconds as `SLUICE_STEADY` says.
+/// Returns the length of the idle period: `SLUICE_STEADY` seconds (default 10).
 fn steady() -> Duration {
     let seconds = std::env::var("SLUICE_STEADY").ok();
     Duration::from_secs(seconds.map_or(10, |seconds| seconds.parse().expect("a number of seconds")))
 }
 
-/// Of an object, by reason: type, note, and how often.
-type Told = BTreeMap<String, (String, String, u64)>;
+/// An object's Events by reason, each with its type, note and count.
+type EventsByReason = BTreeMap<String, (String, String, u64)>;
 
-/// Somebody meddles with the node twice, then its agent falls silent.
-pub fn what_came_about_is_told(server: &Server, agent: &Agent<'_>, identity: &Admitted) {
-    assert_eq!(told(server, "nowhere")["NoNodes"].0, "Warning");
+/// The agent reports drift twice and then disconnects.
+pub fn changes_emit_events(server: &Server, agent: &Agent<'_>, identity: &Admitted) {
+    assert_eq!(events_of(server, "nowhere")["NoNodes"].0, "Warning");
     let mut stream = connect(server, agent, identity);
     for count in 1..=2 {
         let drift =
@@ -35,22 +35,22 @@ pub fn what_came_about_is_told(server: &Server, agent: &Agent<'_>, identity: &Ad
     drop(stream);
     server.wait_for_condition("xdpnode/node-b", "Unreachable");
     let node = server.cluster.object("xdpnode", "node-b").unwrap();
-    assert_eq!(node["status"]["conditions"][0]["status"], "Unknown", "nobody can say");
+    assert_eq!(node["status"]["conditions"][0]["status"], "Unknown", "the node is unreachable");
     assert_eq!(wait_for(server, "node-b", "Unreachable", 1).0, "Warning");
 }
 
-/// With all that comes of it.
+/// Connects as node-b and waits until its XdpNode shows the connection.
 pub fn connect(server: &Server, agent: &Agent<'_>, identity: &Admitted) -> Stream {
     let stream = agent.sync(identity, "node-b").unwrap();
     server.wait_for_condition("xdpnode/node-b", "Connected");
     stream
 }
 
-/// Another process has come to decide, and then nothing happens for a while.
-pub fn nothing_is_written_where_nothing_changed(server: &Server) {
+/// Call this after an operator restart. Neither the new leader's start nor an idle period may cause writes.
+pub fn unchanged_objects_cause_no_writes(server: &Server) {
     let (before, events) = (versions(server), all_events(server));
     let written = writes(server).len();
-    // Its status comes after all that would be written before.
+    // This filter is a barrier: the operator writes its status after all earlier writes.
     server.cluster.apply(LATER).unwrap();
     server.wait_for_condition("xdpfilter/later", "NoNodes");
     wait_for(server, "later", "NoNodes", 1);
@@ -62,7 +62,7 @@ pub fn nothing_is_written_where_nothing_changed(server: &Server) {
     let mut after = versions(server);
     after.remove("XdpFilter later");
     assert_eq!(after, before);
-    assert_eq!(all_events(server).len(), events.len() + 1, "only of the filter that is new");
+    assert_eq!(all_events(server).len(), events.len() + 1, "only the new filter gets an Event");
     server.kubectl(&["delete", "xdpfilter", "later"]);
 }
 
@@ -73,19 +73,19 @@ metadata: {name: later}
 spec: {nodeSelector: {matchLabels: {role: none}}, interfaces: {names: [eth0]}}
 ";
 
-/// A minute after the cluster came to have the node.
+/// The operator reports the missing agent one minute after the node joins the cluster.
 pub fn a_node_that_never_had_its_agent_is_not_ready(server: &Server) {
     server.cluster.apply(LONELY).unwrap();
     let told = |object: &Value| ready(object)["reason"] == "Unreachable";
-    let found = server.cluster.wait_for("xdpfilter", "lonely", JOINED, told).unwrap();
+    let found = server.cluster.wait_for("xdpfilter", "lonely", NO_AGENT_TIMEOUT, told).unwrap();
     let nodes = &found["status"]["nodes"];
     assert_eq!((&nodes["desired"], &nodes["unreachable"]), (&1.into(), &1.into()), "{found}");
     assert!(ready(&found)["message"].as_str().unwrap().contains("lonely: NoAgent: "), "{found}");
     server.kubectl(&["delete", "xdpfilter", "lonely"]);
 }
 
-/// That minute, and until it is looked at again.
-const JOINED: Duration = Duration::from_secs(95);
+/// The one-minute grace period, plus the time until the operator's next check.
+const NO_AGENT_TIMEOUT: Duration = Duration::from_secs(95);
 
 const LONELY: &str = "
 apiVersion: sluice.dev/v1alpha1
@@ -96,18 +96,18 @@ spec: {nodeSelector: {matchLabels: {role: lonely}}, interfaces: {names: [eth0]}}
 
 pub fn wait_for(server: &Server, object: &str, reason: &str, times: u64) -> (String, String, u64) {
     let found =
-        eventually(PATIENCE, || Ok(told(server, object).remove(reason).filter(|told| told.2 >= times)));
+        eventually(PATIENCE, || Ok(events_of(server, object).remove(reason).filter(|told| told.2 >= times)));
     found.unwrap_or_else(|error| panic!("{object} {reason}: {error:#}: {:?}", all_events(server)))
 }
 
-fn told(server: &Server, object: &str) -> Told {
+fn events_of(server: &Server, object: &str) -> EventsByReason {
     let events = all_events(server).into_iter().filter(|event| event["regarding"]["name"] == object);
     let word = |event: &Value, field: &str| event[field].as_str().unwrap_or_default().to_owned();
     events
         .map(|event| {
             let times = event["series"]["count"].as_u64().unwrap_or(1);
             assert_eq!(event["reportingController"], "sluice.dev/operator");
-            assert!(event["regarding"]["uid"].is_string(), "kubectl describe asks for it: {event}");
+            assert!(event["regarding"]["uid"].is_string(), "kubectl describe needs the UID: {event}");
             (word(&event, "reason"), (word(&event, "type"), word(&event, "note"), times))
         })
         .collect()
@@ -120,7 +120,7 @@ fn all_events(server: &Server) -> Vec<Value> {
     list["items"].as_array().unwrap().iter().filter(|event| ours(event)).cloned().collect()
 }
 
-/// Of every object that has a status of ours.
+/// Returns the resource version of every Sluice object.
 fn versions(server: &Server) -> BTreeMap<String, String> {
     let kinds = "xdpfilters,xdploadbalancers,xdpaddresssets,xdpprotections,xdpbgppeers,xdpaddresspools,xdpmitigations,xdpnodes";
     let list = server.kubectl(&["get", kinds, "-A", "-o", "json"]);
@@ -133,7 +133,7 @@ fn versions(server: &Server) -> BTreeMap<String, String> {
     list["items"].as_array().unwrap().iter().map(version).collect()
 }
 
-/// Of the operator's account: verb, resource and name.
+/// Returns the verb, resource and name of each write by the operator.
 pub fn writes(server: &Server) -> Vec<String> {
     let account = format!("system:serviceaccount:{NAMESPACE}:sluice-operator");
     let text = std::fs::read_to_string(server.cluster.audit_log()).unwrap();

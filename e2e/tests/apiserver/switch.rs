@@ -55,7 +55,7 @@ impl Switch {
         self.start_flood.send(None).unwrap();
     }
 
-    /// The same, and a fake agent reports the samples too. Without that second witness, no node gets the rules.
+    /// Like `flood`, but a fake agent also reports the samples. Without that confirmation, no node gets the rules.
     pub fn flood_with(&self, node: NodeFlows) {
         self.start_flood.send(Some(node)).unwrap();
     }

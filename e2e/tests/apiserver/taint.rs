@@ -14,30 +14,30 @@ fn taints(server: &Server) -> Vec<String> {
     keys(&server.cluster.object("node", "node-b").unwrap()).map(str::to_owned).collect()
 }
 
-/// Of the taints of a node.
+/// Returns the keys of a node's taints.
 pub fn keys(node: &Value) -> impl Iterator<Item = &str> {
     let taints = node["spec"]["taints"].as_array().into_iter().flatten();
     taints.map(|taint| taint["key"].as_str().unwrap_or_default())
 }
 
-/// Without touching the taints of others.
+/// The operator must add its taint without changing other taints.
 pub fn a_lost_node_waits_for_its_agent(server: &Server, operator: &Operator, agent: &Agent<'_>) {
     let identity = agent.enroll(&server.token_of_pod("agent-b", &[AUDIENCE])).unwrap();
-    // The API server makes nodes that are not ready until somebody says so.
+    // This also removes the not-ready taint that the API server puts on new nodes.
     let owned = r#"{"spec": {"taints": [{"key": "owner", "value": "team", "effect": "NoExecute"}]}}"#;
     server.kubectl(&["patch", "node", "node-b", "--type=merge", "--patch", owned]);
     let stream = agent.sync(&identity, "node-b").unwrap();
     server.wait_for_condition("xdpnode/node-b", "Connected");
-    // Of no consequence: with what is to be said next it is there again.
+    // The next status write recreates the XdpNode.
     server.kubectl(&["delete", "xdpnode", "node-b"]);
     drop(stream);
     server.wait_for_condition("xdpnode/node-b", "Unreachable");
-    assert_eq!(taints(server), ["owner"], "an agent that is away is no reason");
+    assert_eq!(taints(server), ["owner"], "a disconnected agent alone causes no taint");
     server.kubectl(&["taint", "node", "node-b", LOST]);
     let waits = || Ok(taints(server).iter().any(|key| key == KEY).then_some(()));
     eventually(PATIENCE, waits).unwrap_or_else(|_| panic!("{:?}\n{}", taints(server), operator.log()));
     let node: Value = server.cluster.object("node", "node-b").unwrap();
     let own = node["spec"]["taints"].as_array().unwrap().iter().find(|taint| taint["key"] == KEY).unwrap();
-    assert_eq!(own["effect"], "NoSchedule", "nothing that runs is evicted");
+    assert_eq!(own["effect"], "NoSchedule", "running pods are not evicted");
     assert!(taints(server).contains(&"owner".to_owned()), "{node}");
 }

@@ -43,8 +43,8 @@ roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: sluice-v
 subjects: [{kind: ServiceAccount, name: tom, namespace: sluice-system}]
 ";
 
-/// Of a filter, which belongs to no namespace, and of a balancer in `default`.
-pub fn drops_are_shown_to_who_may_list_their_policies(
+/// The drops come from a cluster-scoped filter and from a balancer in the namespace `default`.
+pub fn users_see_only_drops_of_policies_they_may_list(
     server: &Server,
     operator: &Operator,
     agent: &Agent<'_>,
@@ -62,10 +62,10 @@ pub fn drops_are_shown_to_who_may_list_their_policies(
         "system:serviceaccount:sluice-system:eve may list neither xdpfilters.sluice.dev nor xdpaddresssets.sluice.dev \
          nor, in any namespace that has some, xdploadbalancers.sluice.dev",
     );
-    let stranger = Watcher::with_token(operator, "no token at all").map(drop).expect_err("a stranger");
+    let stranger = Watcher::with_token(operator, "no token at all").map(drop).expect_err("an invalid token");
     assert_refused(&stranger, Code::Unauthenticated, "the API server rejected this token");
 
-    // The API server may hear of a new binding a moment late.
+    // A new binding can take effect with a short delay.
     let admitted = |user: &str| {
         let watcher = eventually(PATIENCE, || Ok(watch(user).ok()));
         watcher.unwrap_or_else(|error| panic!("{user}: {error:#}\n{}", operator.log()))
@@ -115,18 +115,18 @@ fn assert_refused(status: &Status, code: Code, words: &str) {
     assert!(status.message().contains(words), "{status}");
 }
 
-/// By a real call for each kind of object that the API server lists, and by its own account of what the agents' may.
+/// Checks `kubectl auth can-i --list`, and also tries to list every resource that the API server offers.
 pub fn an_agents_account_reads_nothing(server: &Server) {
     let as_account = |account: &str| {
         let file =
             server.cluster.kubeconfig_of(account, &server.token(account, &[]), server.directory.path());
         format!("--kubeconfig={}", file.unwrap().display())
     };
-    // kubectl runs where the API server does.
+    // kubectl runs in the API server's network namespace.
     let here = "--server=https://127.0.0.1";
     let [agent, stranger] = ["sluice-agent", "other"].map(as_account);
     let rights = |account: &str| server.kubectl(&[account, here, "auth", "can-i", "--list", "--no-headers"]);
-    assert_eq!(rights(&agent), rights(&stranger), "an account that nothing is bound to");
+    assert_eq!(rights(&agent), rights(&stranger), "agents have only the default permissions");
 
     let kinds = server.kubectl(&["api-resources", "--verbs=list", "--output=name"]);
     let kinds: Vec<&str> = kinds.split_whitespace().collect();
@@ -141,9 +141,10 @@ pub fn an_agents_account_reads_nothing(server: &Server) {
         let name = kind.split('.').next().unwrap_or(kind);
         refused.contains(&format!("cannot list resource \"{name}\""))
     };
-    let unrefused: Vec<_> = kinds.iter().filter(|kind| **kind != EVERYBODYS && !is_refused(kind)).collect();
+    let unrefused: Vec<_> =
+        kinds.iter().filter(|kind| **kind != PUBLIC_RESOURCE && !is_refused(kind)).collect();
     assert!(said.is_empty() && unrefused.is_empty(), "{unrefused:?}: {said}\n{refused}");
 }
 
-/// Authorities' certificates, which the API server shows to every account.
-const EVERYBODYS: &str = "clustertrustbundles.certificates.k8s.io";
+/// CA certificates, which every account may read.
+const PUBLIC_RESOURCE: &str = "clustertrustbundles.certificates.k8s.io";

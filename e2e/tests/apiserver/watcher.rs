@@ -26,9 +26,8 @@ impl Watcher {
         Ok(Watcher { batches, runtime })
     }
 
-    /// The next batch that it is shown.
     pub fn next(&mut self) -> DropBatch {
         let next = async { tokio::time::timeout(PATIENCE, self.batches.message()).await };
-        self.runtime.block_on(next).expect("no drops were shown").unwrap().expect("the stream goes on")
+        self.runtime.block_on(next).expect("no drops were shown").unwrap().expect("the stream is open")
     }
 }

@@ -10,7 +10,7 @@ use sluice_e2e::traffic::{Route, Traffic};
 use super::{PATIENCE, assert_documented, fleet, policy, wait_message};
 
 #[test]
-fn an_operator_whose_disk_is_full_says_so_and_comes_back_when_there_is_room() {
+fn an_operator_reports_a_full_disk_and_restarts_once_space_is_free() {
     let (mut fleet, _directory) = fleet("slbo", 1);
     let disk = Disk::at(fleet.data()).unwrap();
     fleet.write_policy("edge.yaml", &policy("edge", "eth0", 1)).unwrap();
@@ -25,7 +25,7 @@ fn an_operator_whose_disk_is_full_says_so_and_comes_back_when_there_is_room() {
     let said = tail(&operator.log(), 1);
     assert!(!status.success() && said.contains("No space left on device"), "{status}: {said}");
     assert_documented(&said);
-    assert!(fleet.is_attached(0).unwrap(), "what was in force stays");
+    assert!(fleet.is_attached(0).unwrap(), "the program stays attached");
 
     disk.make_room().unwrap();
     fleet.start_operator().unwrap();
@@ -34,7 +34,7 @@ fn an_operator_whose_disk_is_full_says_so_and_comes_back_when_there_is_room() {
     fleet.operator.as_mut().unwrap().stop(PATIENCE).unwrap();
 }
 
-/// Judged by a filter that nobody edits.
+/// Starts traffic through the filter `flood`, which the tests never edit.
 fn flood(fleet: &Fleet) -> Traffic {
     fleet.wait_ready("flood", 1, "", PATIENCE).unwrap();
     let route = Route {
@@ -46,17 +46,17 @@ fn flood(fleet: &Fleet) -> Traffic {
         dropped: 7002,
     };
     let traffic = Traffic::start(route, 20_000).unwrap();
-    traffic.flow(AFTER, PATIENCE).unwrap();
+    traffic.flow(PACKETS_PER_STEP, PATIENCE).unwrap();
     traffic
 }
 
 fn no_verdict_was_wrong(traffic: Traffic) {
-    traffic.flow(AFTER, PATIENCE).unwrap();
+    traffic.flow(PACKETS_PER_STEP, PATIENCE).unwrap();
     let tally = traffic.stop().unwrap();
     assert_eq!(tally.wrong(), 0, "{tally:?}");
 }
 
-const AFTER: u64 = 2_000;
+const PACKETS_PER_STEP: u64 = 2_000;
 
 const FLOOD: &str = "apiVersion: sluice.dev/v1alpha1
 kind: XdpFilter
@@ -67,7 +67,7 @@ spec:
 ";
 
 #[test]
-fn an_agent_whose_disk_is_full_says_so_and_goes_on_when_there_is_room() {
+fn an_agent_reports_a_full_disk_and_recovers_once_space_is_free() {
     let (mut fleet, _directory) = fleet("slba", 1);
     let disk = Disk::at(fleet.state(0)).unwrap();
     fleet.write_policy("edge.yaml", &policy("edge", "eth0", 1)).unwrap();
@@ -80,20 +80,20 @@ fn an_agent_whose_disk_is_full_says_so_and_goes_on_when_there_is_room() {
     let message = wait_message(&fleet, "edge", "StateNotKept");
     assert!(message.contains("agent.redb: free some on that file system"), "{message}");
     assert_documented(&message);
-    assert!(fleet.is_attached(0).unwrap(), "what was in force stays");
+    assert!(fleet.is_attached(0).unwrap(), "the program stays attached");
 
-    // Nobody edits anything.
+    // The agent must retry without another edit.
     disk.make_room().unwrap();
     fleet.wait_ready("edge", 1, &ready.hash, PATIENCE).unwrap();
     no_verdict_was_wrong(traffic);
     fleet.edges[0].agent.as_mut().unwrap().stop(PATIENCE).unwrap();
 }
 
-/// As lists have them, and more than fits between what a full file holds.
+/// A realistic list size that does not fit into the free pages of the database file.
 const ADDRESSES: u32 = 200_000;
 
 #[test]
-fn an_agent_whose_disk_has_no_room_for_a_set_takes_it_when_there_is_some() {
+fn an_agent_with_a_full_disk_applies_a_set_once_space_is_free() {
     let (mut fleet, _directory) = fleet("slbs", 1);
     let disk = Disk::at(fleet.state(0)).unwrap();
     let list = |addresses: u32| -> String {
@@ -109,7 +109,7 @@ fn an_agent_whose_disk_has_no_room_for_a_set_takes_it_when_there_is_some() {
     assert!(message.contains("agent.redb: free some on that file system"), "{message}");
     assert_documented(&message);
 
-    // Nobody edits anything.
+    // The agent must retry without another edit.
     disk.make_room().unwrap();
     let ready = fleet.wait_ready("strangers", 1, &ready.hash, PATIENCE).unwrap();
     assert_eq!(ready.set.map(|set| set.entries), Some(ADDRESSES.into()));

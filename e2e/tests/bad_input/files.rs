@@ -8,7 +8,7 @@ use sluice_e2e::harness::process::eventually;
 use super::{PATIENCE, assert_documented, fleet, policy, wait_message};
 
 #[test]
-fn a_file_that_is_not_taken_is_named_with_place_and_way_out() {
+fn a_rejected_file_is_reported_with_location_and_fix() {
     let (mut fleet, _directory) = fleet("slbf", 0);
     let save = |file: &str, text: &str| fleet.write_policy(file, text).unwrap();
     let good = |name: &str| policy(name, "eth0", 1);
@@ -27,13 +27,13 @@ fn a_file_that_is_not_taken_is_named_with_place_and_way_out() {
     let text = eventually(PATIENCE, || Ok(fs::read_to_string(&file).ok())).unwrap();
     for (item, wanted) in [
         (
-            "unknown field, the nearest",
+            "unknown field with a suggestion",
             "field.yaml:6: XdpFilter/field: unknown field spec.ruls: did you mean rules?",
         ),
         ("unknown kind", "kind.yaml:2: kind is \"XdpFiler\": did you mean XdpFilter?"),
         ("10 MB file", "large.yaml: the file has 10 MiB, more than the 4 MiB allowed: split it"),
         ("cyclic link", "cycle.yaml: a symbolic link loop: point it at a file"),
-        ("two of one name", "twice-b.yaml: XdpFilter/twice is already in "),
+        ("duplicate name", "twice-b.yaml: XdpFilter/twice is already in "),
         (
             "fleet configuration",
             "fleet.yaml:1:12: unknown field failsafe.rate: write one of ports, packetsPerSecond",
@@ -42,7 +42,7 @@ fn a_file_that_is_not_taken_is_named_with_place_and_way_out() {
         let line = text.lines().find(|line| line.contains(wanted));
         assert_documented(line.unwrap_or_else(|| panic!("{item}: no {wanted:?} in\n{text}")));
     }
-    // What the parser says differs; the place does not.
+    // The parser's wording varies, so check only the location.
     let broken = text.lines().find(|line| line.contains("yaml.yaml:5:")).expect("unparsable YAML");
     let column = broken.split(':').nth(2).and_then(|column| column.parse::<u32>().ok());
     assert!(column.is_some_and(|column| column > 0), "line and column: {broken}");
@@ -54,7 +54,7 @@ fn a_file_that_is_not_taken_is_named_with_place_and_way_out() {
 }
 
 #[test]
-fn an_agents_refusal_is_in_status_in_its_own_words() {
+fn the_status_quotes_an_agents_rejection() {
     let (mut fleet, _directory) = fleet("slbm", 1);
     fleet.write_policy("gone.yaml", &policy("gone", "eth7", 1)).unwrap();
     fleet.write_policy("edge.yaml", &policy("edge", "eth0", 1)).unwrap();

@@ -8,7 +8,7 @@ use sluice_e2e::harness::process::{eventually, program, run};
 use super::{PATIENCE, assert_documented, fleet, policy};
 
 #[test]
-fn an_agent_names_what_its_machine_lacks() {
+fn an_agent_reports_missing_host_prerequisites() {
     let (mut fleet, _directory) = fleet("slbh", 1);
     fleet.start_operator().unwrap();
     let no_bpffs = "umount -l /sys/fs/bpf; exec \"$@\"";
@@ -22,7 +22,7 @@ fn an_agent_names_what_its_machine_lacks() {
             "run `mount -t bpf bpf /sys/fs/bpf`; in a pod, ",
         ),
     ] {
-        let said = last_words(fleet.agent_command(0, through).unwrap());
+        let said = failure_output(fleet.agent_command(0, through).unwrap());
         assert!(said.contains(wanted), "{wanted:?} is not in: {said}");
         assert_documented(&said);
     }
@@ -49,20 +49,20 @@ fn a_port_in_use_is_named_with_its_flag() {
     let mut second = fleet.hub.command(program("sluice-operator").unwrap());
     second.arg("--source").arg(format!("dir:{}", fleet.policies().display()));
     second.arg("--data").arg(directory.path().join("second")).args(["--listen", "0.0.0.0:9443"]);
-    let said = last_words(second);
+    let said = failure_output(second);
     assert!(said.contains("--listen 0.0.0.0:9443: the port is in use"), "{said}");
     assert_documented(&said);
 
     let metrics = || Ok(run("ss", &["-HltN", fleet.edges[0].netns.name()])?.contains(":9500").then_some(()));
     eventually(PATIENCE, metrics).unwrap();
-    let said = last_words(fleet.agent_command(0, &[]).unwrap());
+    let said = failure_output(fleet.agent_command(0, &[]).unwrap());
     assert!(said.contains("listening on 127.0.0.1:9500"), "{said}");
     assert!(said.contains("choose another address with --metrics"), "{said}");
     assert_documented(&said);
 }
 
 #[test]
-fn a_wrong_certificate_is_named_and_the_agent_goes_on() {
+fn a_wrong_certificate_is_reported_and_enforcement_continues() {
     let (mut fleet, directory) = fleet("slbc", 1);
     fleet.write_policy("edge.yaml", &policy("edge", "eth0", 1)).unwrap();
     fleet.start().unwrap();
@@ -83,11 +83,13 @@ fn a_wrong_certificate_is_named_and_the_agent_goes_on() {
     assert!(said.contains("copy ca.crt from this operator"), "{said}");
     assert_documented(&said);
     let kept = agent.log().lines().find(|line| line.contains("ignoring the stored plan")).map(str::to_owned);
-    assert_documented(&kept.unwrap_or_else(|| panic!("it believes the other's plan: {}", agent.log())));
-    assert!(fleet.is_attached(0).unwrap(), "what was in force stays");
+    assert_documented(
+        &kept.unwrap_or_else(|| panic!("the agent trusts a plan from another CA: {}", agent.log())),
+    );
+    assert!(fleet.is_attached(0).unwrap(), "the program stays attached");
     drop(agent);
 
-    // A token of another operator, from a node that has no certificate yet.
+    // A node without a certificate presents a token from another operator.
     fs::remove_dir_all(fleet.state(0)).unwrap();
     let token = run(&operator, &["token", "edge-1", "--data", &other.display().to_string()]).unwrap();
     fs::write(directory.path().join("edge-1.token"), token).unwrap();
@@ -99,10 +101,10 @@ fn a_wrong_certificate_is_named_and_the_agent_goes_on() {
     assert_documented(&said.unwrap_or_else(|error| panic!("{error:#}: {}", agent.log())));
 }
 
-/// What a program says that must end with an error.
-fn last_words(mut command: Command) -> String {
+/// Runs a command that must fail, and returns its output.
+fn failure_output(mut command: Command) -> String {
     let output = command.output().unwrap();
     let said = [output.stdout, output.stderr].map(|out| String::from_utf8_lossy(&out).into_owned()).concat();
-    assert!(!output.status.success(), "it ended well: {said}");
+    assert!(!output.status.success(), "the command succeeded: {said}");
     said
 }

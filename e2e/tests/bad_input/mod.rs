@@ -3,7 +3,7 @@
 //! Each message is also looked up in `docs/operations/troubleshooting.md`, which keeps that page accurate.
 //!
 //! Needs root.
-#![allow(clippy::unwrap_used, reason = "a test says what failed by failing")]
+#![allow(clippy::unwrap_used, reason = "a panic is how a test fails")]
 
 mod disk;
 mod files;
@@ -22,10 +22,10 @@ fn fleet(prefix: &str, edges: usize) -> (Fleet, tempfile::TempDir) {
     (Fleet::build(Options::unique(prefix, edges, directory.path())).unwrap(), directory)
 }
 
-/// A row with fewer letters would fit anything.
-const LETTERS: usize = 16;
+/// A pattern with fewer letters would match almost any message.
+const MIN_LETTERS: usize = 16;
 
-/// With `rules` rules of 16 prefixes each.
+/// Returns a filter with `rules` rules of 16 prefixes each.
 fn policy(name: &str, interface: &str, rules: u32) -> String {
     let rule = |rule: u32| {
         let prefixes: Vec<_> =
@@ -40,7 +40,7 @@ fn policy(name: &str, interface: &str, rules: u32) -> String {
     )
 }
 
-/// Waits until the policy's message says all of it; the whole message.
+/// Waits until the policy's status message contains `wanted`, and returns the message.
 fn wait_message(fleet: &Fleet, policy: &str, wanted: &str) -> String {
     let mut last = None;
     let found = eventually(PATIENCE, || {
@@ -50,7 +50,7 @@ fn wait_message(fleet: &Fleet, policy: &str, wanted: &str) -> String {
     found.unwrap_or_else(|error| panic!("{error:#}: {last:?}{}", fleet.log_tails()))
 }
 
-/// The page has a row for the message; `…` in it stands for anything.
+/// Asserts that a row of the troubleshooting page matches the message. `…` in a row is a wildcard.
 fn assert_documented(message: &str) {
     let page = include_str!("../../../docs/operations/troubleshooting.md");
     let rows = page.lines().filter_map(|line| line.strip_prefix("| `")?.split_once("` |"));
@@ -63,7 +63,7 @@ fn assert_documented(message: &str) {
             }
             None => false,
         });
-        if fits && pattern.chars().filter(|letter| letter.is_alphabetic()).count() >= LETTERS {
+        if fits && pattern.chars().filter(|letter| letter.is_alphabetic()).count() >= MIN_LETTERS {
             return;
         }
     }

@@ -8,7 +8,7 @@ use sluice_e2e::harness::process::{eventually, program};
 use super::{PATIENCE, assert_documented, fleet, policy};
 
 #[test]
-fn a_lost_volume_is_recovered_from_while_agents_enforce() {
+fn agents_keep_enforcing_during_recovery_from_a_lost_volume() {
     let (mut fleet, _directory) = fleet("slbv", 1);
     fleet.write_policy("edge.yaml", &policy("edge", "eth0", 1)).unwrap();
     fleet.start().unwrap();
@@ -26,15 +26,15 @@ fn a_lost_volume_is_recovered_from_while_agents_enforce() {
     let said = said.unwrap_or_else(|error| panic!("{error:#}{}", fleet.log_tails()));
     assert!(said.contains("run `kubectl sluice recover`"), "{said}");
     assert_documented(said.trim());
-    // The operator says so before the agent has heard of it.
+    // The operator writes the problem before the agent receives the warning.
     let told = eventually(PATIENCE, || {
         let log = fleet.edges[0].agent.as_ref().context("no agent")?.log();
         Ok(log.lines().find(|line| line.contains("is an old copy")).map(str::to_owned))
     });
-    assert_documented(&told.expect("the agent is told"));
-    assert!(fleet.is_attached(0).unwrap(), "what was in force stays");
+    assert_documented(&told.expect("the agent logs the warning"));
+    assert!(fleet.is_attached(0).unwrap(), "the program stays attached");
     let status = fleet.statuses().unwrap().remove(0);
-    assert_eq!(status.ready, "False", "nobody confirmed anything to this store: {status:?}");
+    assert_eq!(status.ready, "False", "no node has confirmed a plan of the new store: {status:?}");
 
     let recover = || {
         let mut command = fleet.hub.command(program("kubectl-sluice").unwrap());

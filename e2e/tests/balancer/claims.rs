@@ -37,7 +37,7 @@ fn wait(fleet: &Fleet, object: &str, reason: &str) -> String {
 }
 
 #[test]
-fn an_address_is_given_once_from_a_pool_and_never_from_a_node() {
+fn a_vip_must_be_unclaimed_in_a_pool_and_not_a_node_address() {
     let directory = tempfile::tempdir().unwrap();
     let mut fleet = Fleet::build(Options::unique("slcm", 1, directory.path())).unwrap();
     fleet.accept_xdp_frames().unwrap();
@@ -59,7 +59,7 @@ fn an_address_is_given_once_from_a_pool_and_never_from_a_node() {
     assert!(said.contains("10.80.1.2: belongs to node edge-1"), "{said}");
     let ready = condition(&fleet, "shop-also", "Ready").unwrap();
     assert_eq!((ready.0.as_str(), ready.1.as_str()), ("False", "Conflict"));
-    fleet.wait_ready("web", 1, "", PATIENCE).expect("the owner keeps what it has");
+    fleet.wait_ready("web", 1, "", PATIENCE).expect("the owner keeps its address");
 
     // Another port of the same address is free. A Service cannot be used in directory mode.
     let beside = balancer("shop", "beside", "203.0.113.10").replace("port: 80", "port: 443");
@@ -70,18 +70,18 @@ fn an_address_is_given_once_from_a_pool_and_never_from_a_node() {
     let said = wait(&fleet, "shop-beside", "ServiceNotFound");
     assert!(said.contains("directory mode") && said.ends_with("; generation 1 stays active"), "{said}");
 
-    // The owner goes, and the address is the next one's.
+    // When the owner is deleted, the next balancer gets the address.
     std::fs::remove_file(fleet.policies().join("first.yaml")).unwrap();
     fleet.wait_ready("also", 1, "", PATIENCE).unwrap();
 
-    // An edit that may not be leaves in force what is.
+    // A rejected edit leaves the previous generation active.
     fleet.write_policy("conflict.yaml", &balancer("shop", "also", "10.80.1.2")).unwrap();
     let said = wait(&fleet, "shop-also", "AddressInUse");
     assert!(said.ends_with("; generation 1 stays active"), "{said}");
     fleet.write_policy("conflict.yaml", &balancer("shop", "also", "203.0.113.10")).unwrap();
     fleet.wait_ready("also", 1, "", PATIENCE).unwrap();
 
-    // A pool that cannot be is named, and the last good one stays in force.
+    // An invalid pool is reported, and the last valid one stays active.
     fleet.write_policy("fleet.yaml", &pools.replace("203.0.113.0/24", "203.0.113.7/24")).unwrap();
     let problems = fleet.data().join("status/problems.txt");
     let said = eventually(PATIENCE, || Ok(std::fs::read_to_string(&problems).ok())).unwrap();

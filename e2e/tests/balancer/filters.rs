@@ -38,14 +38,14 @@ pub fn a_pass_reaches_the_balancer_and_a_drop_does_not(shop: &Shop) {
     eventually(PATIENCE, || Ok((clients.log().answers.values().sum::<u64>() >= 20).then_some(()))).unwrap();
     assert!(clients.log().failures.is_empty(), "{:?}", clients.log().failures);
     drop(clients);
-    // Every packet of theirs that the rule passed, the balancer sent on.
+    // The balancer must forward every packet that the rule passed.
     eventually(PATIENCE, || {
         let passed = shop.counted("edge-1", "web", "pass");
         Ok((passed >= 100 && balanced("80/TCP") - before == passed).then_some(()))
     })
     .unwrap_or_else(|error| {
         let (passed, balanced) = (shop.counted("edge-1", "web", "pass"), balanced("80/TCP") - before);
-        panic!("{error:#}: {passed} passed, {balanced} balanced{}", shop.words())
+        panic!("{error:#}: {passed} passed, {balanced} balanced{}", shop.log_tails())
     });
     std::fs::remove_file(shop.fleet.policies().join("front.yaml")).unwrap();
 }

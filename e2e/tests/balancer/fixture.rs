@@ -13,11 +13,11 @@ use sluice_e2e::traffic::frame_sender::Sender;
 pub const PATIENCE: Duration = Duration::from_secs(20);
 pub const VIP4: Ipv4Addr = Ipv4Addr::new(203, 0, 113, 10);
 pub const VIP6: &str = "2001:db8:f::10";
-/// The balancing node as its neighbours know it.
+/// The balancer node's own address.
 pub const BALANCER: Ipv4Addr = Ipv4Addr::new(10, 80, 1, 2);
-/// The clients.
+/// The address of all clients.
 pub const CLIENT: Ipv4Addr = Ipv4Addr::new(10, 80, 1, 1);
-/// Backends by the edge's number, and their weights.
+/// The edge number and the weight of each backend.
 pub const WEIGHTS: [(usize, u64); 3] = [(2, 2), (3, 1), (4, 1)];
 pub const INTERVAL: Duration = Duration::from_millis(200);
 pub const FALL: u32 = 2;
@@ -33,13 +33,13 @@ pub struct Shop {
 }
 
 impl Shop {
-    /// Everything runs and the balancer is Ready.
+    /// Starts the fleet and the web servers, and waits until the balancer is Ready.
     pub fn open() -> Shop {
         let directory = tempfile::tempdir().unwrap();
         let mut fleet = Fleet::build(Options::unique("slsh", 4, directory.path())).unwrap();
         for (number, edge) in (1..).zip(&mut fleet.edges) {
             edge.arguments = labelled(if number == 1 { "role=edge" } else { "role=backend" });
-            // So that nobody waits long for a counter.
+            // Frequent reports shorten the waits for counters.
             edge.arguments.extend(["--report-interval", "250ms"].map(str::to_owned));
         }
         route(&fleet);
@@ -49,12 +49,12 @@ impl Shop {
         let mut shop = Shop { fleet, servers: BTreeMap::new(), _directory: directory };
         WEIGHTS.iter().for_each(|(number, _)| shop.start_server(&format!("edge-{number}")));
         shop.fleet.wait_ready("web", 1, "", PATIENCE).unwrap();
-        // Ready is the balancer's side; a backend serves the addresses once its agent has put them there.
+        // Ready covers only the balancer node. A backend serves the VIPs once its agent has added them to its loopback.
         for (number, _) in WEIGHTS {
             eventually(PATIENCE, || Ok((shop.vips_on(number).len() == 2).then_some(())))
-                .unwrap_or_else(|error| panic!("edge-{number}: {error:#}{}", shop.words()));
+                .unwrap_or_else(|error| panic!("edge-{number}: {error:#}{}", shop.log_tails()));
         }
-        // An unknown backend counts as healthy, and IPv6 takes its time to come up.
+        // An unchecked backend counts as healthy, and IPv6 is slow to come up.
         shop.wait_status("all backends known and healthy", |status| {
             let backends = status["backends"].as_array();
             backends.is_some_and(|all| all.len() == 6 && all.iter().all(|one| one["health"] == "Healthy"))
@@ -62,7 +62,7 @@ impl Shop {
         shop
     }
 
-    /// A web server whose page is the node's name.
+    /// Starts a web server that responds with the node's name.
     pub fn start_server(&mut self, name: &str) {
         let edge = self.fleet.edges.iter().find(|edge| edge.name == name).unwrap();
         let mut command = edge.netns.command(program("demo").unwrap());
@@ -80,7 +80,7 @@ impl Shop {
         SocketAddr::new(address, 80)
     }
 
-    /// Sends frames from the hub to an edge and waits until they are out.
+    /// Sends frames from the hub to an edge and waits until all are sent.
     pub fn send(&self, edge: usize, count: u64, frame: impl Fn(u64) -> Vec<u8> + Send + 'static) {
         let to = mac(&self.fleet.edges[edge - 1].netns, "eth0").unwrap();
         let wire = format!("to-edge-{edge}");
@@ -109,7 +109,7 @@ impl Shop {
         stats.sum()
     }
 
-    /// Waits until a number is the expected one; it must not go beyond.
+    /// Waits until a counter reaches `expected`, and asserts that it does not exceed it.
     pub fn expect(&self, what: &str, expected: u64, read: impl Fn(&Shop) -> u64) {
         let reached = eventually(PATIENCE, || Ok((read(self) >= expected).then_some(())));
         let found = read(self);
@@ -118,11 +118,11 @@ impl Shop {
         assert!(
             reached.is_ok() && found == expected,
             "{what}: {found}, not {expected}: {stats:?}{}",
-            self.words()
+            self.log_tails()
         );
     }
 
-    /// The status file of the balancer.
+    /// Reads the balancer's status file.
     pub fn status(&self) -> Value {
         let file = self.fleet.data().join("status/xdploadbalancer-shop-web.yaml");
         let text = std::fs::read_to_string(file).unwrap_or_default();
@@ -132,7 +132,7 @@ impl Shop {
 
     pub fn wait_status(&self, what: &str, holds: impl Fn(&Value) -> bool) -> Value {
         let found = eventually(PATIENCE, || Ok(Some(self.status()).filter(|status| holds(status))));
-        found.unwrap_or_else(|error| panic!("{what}: {error:#}: {:#}{}", self.status(), self.words()))
+        found.unwrap_or_else(|error| panic!("{what}: {error:#}: {:#}{}", self.status(), self.log_tails()))
     }
 
     /// VIPs on a backend's loopback.
@@ -142,7 +142,7 @@ impl Shop {
         known.into_iter().filter(|known| addresses.contains(known)).collect()
     }
 
-    pub fn words(&self) -> String {
+    pub fn log_tails(&self) -> String {
         self.fleet.log_tails()
     }
 
@@ -164,12 +164,14 @@ impl Shop {
                 let link = edge.netns.ip(&["-d", "link", "show", "dev", "eth0"])?;
                 Ok((!link.contains("xdp") && self.vips_on(number).is_empty()).then_some(()))
             })
-            .unwrap_or_else(|error| panic!("{}: something stays: {error:#}{}", edge.name, self.words()));
+            .unwrap_or_else(|error| {
+                panic!("{}: a program or a VIP remains: {error:#}{}", edge.name, self.log_tails())
+            });
         }
     }
 }
 
-/// Clients reach the addresses by the balancing node, and the hub forwards between the nodes.
+/// Routes the VIPs to the balancer node, and lets the hub forward between the nodes.
 fn route(fleet: &Fleet) {
     fleet.route_between_edges().unwrap();
     fleet.hub.ip(&["route", "add", &format!("{VIP4}/32"), "via", "10.80.1.2"]).unwrap();

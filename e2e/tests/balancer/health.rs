@@ -7,15 +7,15 @@ use sluice_e2e::traffic::clients::{Clients, ask};
 
 use super::fixture::{FALL, INTERVAL, PATIENCE, RISE, Shop, VIP4, WEIGHTS};
 
-/// From the last failed check to the last node's new ring: report, agreement, a program loaded and swapped. A tenth of it
-/// is usual; the rest is for a machine that does other things too.
+/// Time allowed from the last failed check until the new ring is active: report, commit and apply. This usually takes a tenth as
+/// long. The rest allows for a busy machine.
 const MARGIN: Duration = Duration::from_millis(1500);
 
 fn clients(shop: &Shop) -> Clients {
     Clients::start(&shop.fleet.hub, Shop::vip("IPv4"), 22_000..22_060, Duration::from_millis(1))
 }
 
-pub fn a_killed_backend_is_out_in_time_and_nobody_else_notices(shop: &mut Shop) {
+pub fn a_killed_backend_is_removed_in_time_and_affects_only_its_clients(shop: &mut Shop) {
     shop.wait_status("all healthy", |status| status["healthy"] == "6/6");
     let clients = clients(shop);
     eventually(PATIENCE, || Ok((clients.log().clients().values().sum::<usize>() == 60).then_some(())))
@@ -25,21 +25,22 @@ pub fn a_killed_backend_is_out_in_time_and_nobody_else_notices(shop: &mut Shop) 
 
     let killed = Instant::now();
     shop.kill_server("edge-2");
-    // All of its clients have been served by another.
+    // Wait until other backends have served all of its clients.
     eventually(PATIENCE, || Ok((!clients.log().clients().contains_key("edge-2")).then_some(())))
-        .unwrap_or_else(|error| panic!("{error:#}: {:?}{}", clients.log().clients(), shop.words()));
+        .unwrap_or_else(|error| panic!("{error:#}: {:?}{}", clients.log().clients(), shop.log_tails()));
     let log = clients.take();
-    let last = log.failures.iter().map(|failure| failure.at).max().expect("its own clients notice");
+    let last =
+        log.failures.iter().map(|failure| failure.at).max().expect("requests to the killed backend fail");
     let (out, bound) = (last - killed, FALL * INTERVAL + MARGIN);
     println!(
-        "out after {out:?} (fall × interval = {:?}); {} requests of its clients failed, {:?} answered by the others",
+        "removed after {out:?} (fall × interval = {:?}); {} requests of its clients failed, {:?} answered by the others",
         FALL * INTERVAL,
         log.failures.len(),
         log.answers
     );
-    assert!(out <= bound, "out after {out:?}, more than {bound:?}");
+    assert!(out <= bound, "removed after {out:?}, more than {bound:?}");
     let others = log.failures_of_others("edge-2");
-    assert!(others.is_empty(), "clients of the others failed: {others:?}");
+    assert!(others.is_empty(), "clients of other backends failed: {others:?}");
     assert!(log.answers["edge-3"] > 0 && log.answers["edge-4"] > 0, "{:?}", log.answers);
 
     let status = shop
@@ -56,12 +57,12 @@ pub fn a_killed_backend_is_out_in_time_and_nobody_else_notices(shop: &mut Shop) 
     );
 }
 
-pub fn a_backend_that_is_back_takes_its_share_again(shop: &mut Shop) {
+pub fn a_recovered_backend_gets_traffic_again(shop: &mut Shop) {
     let started = Instant::now();
     shop.start_server("edge-2");
     let clients = clients(shop);
     eventually(PATIENCE, || Ok((clients.log().answers.get("edge-2") >= Some(&10)).then_some(())))
-        .unwrap_or_else(|error| panic!("{error:#}: {:?}{}", clients.log().answers, shop.words()));
+        .unwrap_or_else(|error| panic!("{error:#}: {:?}{}", clients.log().answers, shop.log_tails()));
     println!("back after {:?} (rise × interval = {:?})", started.elapsed(), RISE * INTERVAL);
     shop.wait_status("all healthy", |status| status["healthy"] == "6/6");
 }
@@ -80,7 +81,7 @@ pub fn without_a_healthy_backend_packets_are_dropped_and_counted(shop: &mut Shop
     let dropped = |shop: &Shop| shop.counted("edge-1", &format!("{VIP4}:80/TCP"), "drop");
     let (before, no_backend) = (dropped(shop), shop.stat("edge-1", "no_backend"));
     let vip = Shop::vip("IPv4");
-    // The status speaks of the generation; until the ring is in force too, dead backends refuse.
+    // The status covers only the generation. Until the new ring is active too, the dead backends refuse connections.
     eventually(PATIENCE, || {
         let answer = shop.fleet.hub.spawn(move || ask(vip, 23_000)).join().unwrap();
         assert!(answer.is_err(), "{answer:?}");
@@ -89,7 +90,7 @@ pub fn without_a_healthy_backend_packets_are_dropped_and_counted(shop: &mut Shop
     })
     .unwrap_or_else(|error| {
         let (vip, node) = (dropped(shop) - before, shop.stat("edge-1", "no_backend") - no_backend);
-        panic!("{error:#}: {vip} at the VIP, {node} at the node: {:#}{}", shop.status(), shop.words())
+        panic!("{error:#}: {vip} at the VIP, {node} at the node: {:#}{}", shop.status(), shop.log_tails())
     });
 }
 

@@ -30,7 +30,7 @@ fn policies(backends: &[&str]) -> String {
     )
 }
 
-/// To the VIPs and past them.
+/// Returns frames for the VIPs and for another address.
 fn frames() -> Vec<Vec<u8>> {
     let to_vip = |source: Ipv4Addr| Ipv4 { source, destination: VIP4, ..Ipv4::default() };
     let v6 = Ipv6 { destination: VIP6.parse().unwrap(), ..Ipv6::default() };
@@ -53,7 +53,7 @@ fn write_capture(file: &Path) {
     }
 }
 
-/// One line a packet.
+/// Returns one JSON value per packet.
 fn simulate(directory: &Path, more: &[&str]) -> Vec<Value> {
     let mut command = Command::new(program("kubectl-sluice").unwrap());
     command.arg("simulate").arg("-f").arg(directory.join("policies.yaml"));
@@ -65,7 +65,7 @@ fn simulate(directory: &Path, more: &[&str]) -> Vec<Value> {
 }
 
 #[test]
-fn kernel_and_interpreter_say_the_same_of_every_packet() {
+fn kernel_and_interpreter_agree_on_every_packet() {
     let directory = tempfile::tempdir().unwrap();
     write_capture(&directory.path().join("in.pcap"));
     for backends in [&["10.80.2.2", "fd80:2::2"][..], &["10.80.2.2", "10.80.3.2", "10.80.4.2", "fd80:2::2"]] {
@@ -95,7 +95,7 @@ fn kernel_and_interpreter_say_the_same_of_every_packet() {
 }
 
 #[test]
-fn a_balancer_whose_backends_take_nothing_drops_and_is_named() {
+fn a_balancer_with_zero_weights_drops_and_is_named() {
     let directory = tempfile::tempdir().unwrap();
     write_capture(&directory.path().join("in.pcap"));
     let resting = policies(&["10.80.2.2", "fd80:2::2"]).replace(".2\"}\n", ".2\", weight: 0}\n");

@@ -10,7 +10,7 @@ use sluice_e2e::traffic::clients::Clients;
 
 use super::fixture::{BALANCER, CLIENT, PATIENCE, Shop, VIP4, WEIGHTS};
 
-/// Flows that the shares are counted with.
+/// The number of flows used to measure each backend's share.
 const FLOWS: u64 = 20_000;
 
 pub fn clients_of_both_families_reach_every_backend_through_tunnels(shop: &Shop) {
@@ -19,9 +19,9 @@ pub fn clients_of_both_families_reach_every_backend_through_tunnels(shop: &Shop)
         let clients =
             Clients::start(&shop.fleet.hub, Shop::vip(family), 20_000..20_040, Duration::from_millis(1));
         eventually(PATIENCE, || Ok((clients.log().answers.values().sum::<u64>() >= 120).then_some(())))
-            .unwrap_or_else(|error| panic!("{family}: {error:#}: {:?}{}", clients.log(), shop.words()));
+            .unwrap_or_else(|error| panic!("{family}: {error:#}: {:?}{}", clients.log(), shop.log_tails()));
         let log = clients.log();
-        assert!(log.failures.is_empty(), "{family}: {:?}{}", log.failures, shop.words());
+        assert!(log.failures.is_empty(), "{family}: {:?}{}", log.failures, shop.log_tails());
         assert_eq!(log.answers.len(), WEIGHTS.len(), "{family}: {:?}", log.answers);
         let tunnelled = wire.wait(PATIENCE, if family == "IPv4" { is_ipv4_in_ipv4 } else { is_ipv6_in_ipv6 });
         tunnelled.unwrap_or_else(|error| panic!("{family}: {error:#}"));
@@ -37,8 +37,8 @@ fn is_ipv6_in_ipv6(frame: &[u8]) -> bool {
     frame[12..14] == [0x86, 0xdd] && frame[20] == 41 && frame[22..38] == from && frame[54] >> 4 == 6
 }
 
-/// A flow's slot is a matter of chance, so a share may be off by four standard deviations; the ring itself is exact.
-pub fn shares_follow_the_weights_and_are_counted_to_the_packet(shop: &Shop) {
+/// The ring is exact, but flows hash to random slots, so a share may be off by four standard deviations.
+pub fn shares_follow_the_weights_and_counters_are_exact(shop: &Shop) {
     shop.send(1, FLOWS, |number| to_vip(CLIENT, 1024 + number as u16, 53));
     let counts = || -> Vec<u64> {
         let name = |number| format!("{VIP4}:53/UDP>10.80.{number}.2");
@@ -56,8 +56,7 @@ pub fn shares_follow_the_weights_and_are_counted_to_the_packet(shop: &Shop) {
     }
 }
 
-/// They reach the node as they were sent.
-pub fn packets_for_no_vip_are_untouched(shop: &Shop) {
+pub fn packets_to_other_addresses_arrive_unchanged(shop: &Shop) {
     let other = Ipv4 { source: CLIENT, destination: Ipv4Addr::new(203, 0, 113, 99), ..Ipv4::default() };
     let untouched = [
         other.frame(17, &udp(4000, 53)),
@@ -68,10 +67,10 @@ pub fn packets_for_no_vip_are_untouched(shop: &Shop) {
     for frame in untouched {
         let sent = frame.clone();
         shop.send(1, 1, move |_| sent.clone());
-        // Without the destination, which the sender fills in.
+        // Skip the destination MAC address, which the sender fills in.
         let arrived =
             node.wait(PATIENCE, |seen| seen.len() >= frame.len() && seen[6..frame.len()] == frame[6..]);
-        arrived.unwrap_or_else(|error| panic!("{frame:02x?}: {error:#}{}", shop.words()));
+        arrived.unwrap_or_else(|error| panic!("{frame:02x?}: {error:#}{}", shop.log_tails()));
     }
 }
 

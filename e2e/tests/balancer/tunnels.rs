@@ -9,7 +9,7 @@ use sluice_e2e::packets::{Ipv4, udp};
 use super::fixture::{BALANCER, CLIENT, PATIENCE, Shop, VIP4, WEIGHTS};
 
 const BACKEND: Ipv4Addr = Ipv4Addr::new(10, 80, 2, 2);
-/// Few enough for a socket's buffer, where each takes a page.
+/// This many datagrams fit into a socket's receive buffer, where each uses a page.
 const COUNT: u64 = 40;
 
 /// A datagram to the VIP, in a tunnel from `outer` to a backend.
@@ -19,15 +19,15 @@ fn tunnelled(outer: Ipv4Addr, number: u64) -> Vec<u8> {
     Ipv4 { source: outer, destination: BACKEND, ..Ipv4::default() }.frame(4, &inner)
 }
 
-pub fn a_backend_opens_tunnels_of_its_balancers_only(shop: &Shop) {
-    // A socket on the VIP tells what was opened and delivered.
+pub fn a_backend_decapsulates_only_packets_from_its_balancers(shop: &Shop) {
+    // A socket on the VIP receives the decapsulated packets.
     let server = shop.fleet.edges[1].netns.spawn(|| UdpSocket::bind((VIP4, 53))).join().unwrap().unwrap();
     server.set_read_timeout(Some(Duration::from_millis(300))).unwrap();
     let refused = shop.stat("edge-2", "decap_refused");
 
     shop.send(2, COUNT, |number| tunnelled(Ipv4Addr::new(10, 80, 2, 1), number));
     shop.expect("refused tunnels", refused + COUNT, |shop| shop.stat("edge-2", "decap_refused"));
-    assert!(server.recv(&mut [0; 64]).is_err(), "a tunnel from elsewhere was opened");
+    assert!(server.recv(&mut [0; 64]).is_err(), "a packet from an unknown source was decapsulated");
 
     let opened = shop.stat("edge-2", "decapsulated");
     shop.send(2, COUNT, |number| tunnelled(BALANCER, number));
@@ -38,8 +38,8 @@ pub fn a_backend_opens_tunnels_of_its_balancers_only(shop: &Shop) {
     assert_eq!(delivered as u64, COUNT, "each inner packet is delivered");
 }
 
-/// A packet that fills the MTU has no room for a second header, and these may not be fragmented.
-pub fn what_is_too_large_for_the_tunnel_is_dropped_and_counted(shop: &Shop) {
+/// The tunnel header would make these packets exceed the MTU, and they have the Don't Fragment flag.
+pub fn oversize_packets_are_dropped_and_counted(shop: &Shop) {
     let frame = |bytes: usize| {
         let mut datagram = udp(4000, 53);
         datagram.resize(bytes - 20, 0);
@@ -55,6 +55,10 @@ pub fn what_is_too_large_for_the_tunnel_is_dropped_and_counted(shop: &Shop) {
     assert_eq!(shop.stat("edge-1", "oversize"), 50);
     let name = |number| format!("{VIP4}:53/UDP>10.80.{number}.2");
     let dropped = WEIGHTS.iter().map(|(number, _)| shop.counted("edge-1", &name(*number), "drop"));
-    assert_eq!(dropped.sum::<u64>(), 50, "the backend that they were for counts them");
-    assert_eq!(shop.counted("edge-1", &format!("{VIP4}:53/UDP"), "oversize"), 50, "and so does the VIP");
+    assert_eq!(dropped.sum::<u64>(), 50, "drops counted for the chosen backend");
+    assert_eq!(
+        shop.counted("edge-1", &format!("{VIP4}:53/UDP"), "oversize"),
+        50,
+        "drops counted for the VIP"
+    );
 }

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::values::{holds, pod, rendered};
+use super::values::{assert_fields, pod, rendered};
 use super::{find, render};
 
 const REQUIRED: &str = "requiredDuringSchedulingIgnoredDuringExecution";
@@ -42,21 +42,21 @@ fn pods_get_extra_settings() {
         let template = &find(&objects, kind, &name)["spec"]["template"];
         assert_eq!(template["metadata"]["labels"]["tier"], component);
         assert_eq!(template["metadata"]["labels"]["team"], "network");
-        holds(&objects, kind, &name, &[(OWNER, json!(component))]);
+        assert_fields(&objects, kind, &name, &[(OWNER, json!(component))]);
         let container = &template["spec"]["containers"][0];
         assert_eq!(*last(&container["args"]), argument);
         assert_eq!(last(&container["env"])["name"], variable);
         assert_eq!(last(&container["volumeMounts"])["name"], "scratch");
         assert_eq!(last(&template["spec"]["volumes"])["name"], "scratch");
     }
-    holds(&objects, "Job", "xdp-uninstall", &[(OWNER, json!("cli"))]);
+    assert_fields(&objects, "Job", "xdp-uninstall", &[(OWNER, json!("cli"))]);
 }
 
 #[test]
 fn security_contexts_are_merged_over_the_defaults() {
     let objects = rendered("customized");
     let check = |kind: &str, name: &str, path: &str, value: Value| {
-        holds(&objects, kind, name, &[(pod(path).as_str(), value)]);
+        assert_fields(&objects, kind, name, &[(pod(path).as_str(), value)]);
     };
     let operator = |path: &str, value: Value| check("StatefulSet", "sluice-operator", path, value);
     operator("securityContext/runAsUser", json!(1000));

@@ -18,7 +18,7 @@ use sluice_e2e::harness::cluster::output;
 
 use crate::releases::{RELEASES, fixture};
 
-/// What Helm assumes of the cluster when it has none.
+/// The Kubernetes version that Helm assumes without a cluster.
 const KUBERNETES: &str = "--kube-version=1.37.0";
 
 fn chart() -> String {
@@ -36,7 +36,7 @@ fn render(settings: &[&str]) -> anyhow::Result<Vec<Value>> {
     parse(&helm(&arguments)?)
 }
 
-/// Several documents; what is empty is no object.
+/// Parses multi-document YAML and skips empty documents.
 fn parse(yaml: &str) -> anyhow::Result<Vec<Value>> {
     let documents = yaml.split("\n---").map(serde_saphyr::from_str::<Value>);
     Ok(documents
@@ -52,14 +52,13 @@ fn find<'a>(objects: &'a [Value], kind: &str, name: &str) -> &'a Value {
 }
 
 #[test]
-fn it_lints() {
+fn the_chart_passes_helm_lint() {
     helm(&["lint", "--strict", "--quiet", &chart(), KUBERNETES]).unwrap();
 }
 
-/// An upgrade with the values of before must find the images of this release: a node that has those of the last one asks no
-/// registry for others of the same name.
+/// An upgrade that reuses the old values must get new image tags, because a node does not pull a tag that it has cached.
 #[test]
-fn it_asks_for_the_images_of_its_own_release() {
+fn the_chart_uses_the_images_of_its_own_release() {
     let version = |chart: &str| {
         let shown: Value = serde_saphyr::from_str(&helm(&["show", "chart", chart]).unwrap()).unwrap();
         ["version", "appVersion"].map(|field| shown[field].as_str().unwrap().to_owned())
@@ -70,7 +69,7 @@ fn it_asks_for_the_images_of_its_own_release() {
 }
 
 #[test]
-fn agents_have_three_capabilities_and_no_account_to_read_with() {
+fn agents_have_minimal_capabilities_and_no_api_access() {
     let objects = render(&[]).unwrap();
     assert_eq!(find(&objects, "ServiceAccount", "sluice-agent")["automountServiceAccountToken"], false);
     let pod = &find(&objects, "DaemonSet", "sluice-agent")["spec"]["template"]["spec"];
@@ -93,9 +92,9 @@ fn agents_have_three_capabilities_and_no_account_to_read_with() {
     assert!(!accounts.contains(&"sluice-agent"), "{accounts:?}");
 }
 
-/// No wildcard, and nothing that is written but status, XdpNodes, XdpMitigations, events and reviews.
+/// The rules have no wildcards. Writes are limited to statuses, objects that the operator generates, Events and reviews.
 #[test]
-fn the_operator_may_do_what_it_does_and_no_more() {
+fn the_operator_has_only_the_permissions_it_needs() {
     let mut expected = vec![
         "xdpfilters: list watch",
         "xdploadbalancers: list watch",
@@ -130,14 +129,14 @@ fn the_operator_may_do_what_it_does_and_no_more() {
     let config_maps =
         role["rules"].as_array().unwrap().iter().find(|rule| rule["resources"][0] == "configmaps");
     assert_eq!(config_maps.unwrap()["resourceNames"], json!(["extension-apiserver-authentication"]));
-    // Where nodes wait for their agent.
+    // The readiness taint needs one more permission.
     expected.insert(19, "nodes: patch");
     assert_eq!(operator_rules(&["agent.readinessTaint=true"]), expected);
 }
 
-/// Lists of address sets: in the namespaces that are named, and no other.
+/// Address sets can read their lists from ConfigMaps.
 #[test]
-fn config_maps_are_read_only_where_the_chart_says_so() {
+fn config_maps_are_readable_only_in_the_listed_namespaces() {
     let roles = |objects: &[Value]| -> Vec<String> {
         let roles = objects.iter().filter(|object| object["kind"] == "Role");
         let lists = roles.filter(|role| role["metadata"]["name"] == "sluice-operator-lists");
@@ -174,7 +173,7 @@ fn operator_rules(settings: &[&str]) -> Vec<String> {
 }
 
 #[test]
-fn definitions_are_part_of_the_release_and_outlive_it() {
+fn crds_are_installed_with_the_release_and_kept_on_uninstall() {
     let keep = |objects: &[Value]| {
         let definitions: Vec<&Value> =
             objects.iter().filter(|object| object["kind"] == "CustomResourceDefinition").collect();
@@ -212,7 +211,7 @@ fn options_render() {
 }
 
 #[test]
-fn operator_and_agents_listen_where_they_are_told_to() {
+fn operator_and_agents_use_the_listen_address() {
     for address in ["0.0.0.0", "[::]"] {
         let objects = render(&[&format!("listenAddress={}", json!(address))]).unwrap();
         let listens = |kind: &str, name: &str, flag: &str, port: u16| {
@@ -226,12 +225,15 @@ fn operator_and_agents_listen_where_they_are_told_to() {
         listens("StatefulSet", "sluice-operator", "--listen", 9443);
         listens("StatefulSet", "sluice-operator", "--metrics", 9465);
         listens("DaemonSet", "sluice-agent", "--metrics", 9464);
-        assert!(format!("{address}:9443").parse::<std::net::SocketAddr>().is_ok(), "as they parse it");
+        assert!(
+            format!("{address}:9443").parse::<std::net::SocketAddr>().is_ok(),
+            "the daemons can parse it"
+        );
     }
 }
 
 #[test]
-fn three_replicas_know_each_other_and_are_apart() {
+fn three_replicas_get_peer_addresses_and_anti_affinity() {
     let arguments = |objects: &[Value]| {
         let pod = &find(objects, "StatefulSet", "sluice-operator")["spec"]["template"]["spec"];
         let arguments = pod["containers"][0]["args"].as_array().unwrap().clone();
@@ -241,7 +243,10 @@ fn three_replicas_know_each_other_and_are_apart() {
     let address = |number| format!("sluice-operator-{number}.sluice-operator.sluice-system.svc:9443");
     let one = render(&[]).unwrap();
     assert_eq!(arguments(&one), (address(0), Value::Null));
-    assert!(one.iter().all(|object| object["kind"] != "PodDisruptionBudget"), "it would hold up every drain");
+    assert!(
+        one.iter().all(|object| object["kind"] != "PodDisruptionBudget"),
+        "a budget would block every drain"
+    );
     let three = render(&["operator.replicas=3"]).unwrap();
     let (replicas, affinity) = arguments(&three);
     assert_eq!(replicas, [0, 1, 2].map(address).join(","));
@@ -250,24 +255,25 @@ fn three_replicas_know_each_other_and_are_apart() {
     assert_eq!(&apart["labelSelector"], chosen);
     let budget = &find(&three, "PodDisruptionBudget", "sluice-operator")["spec"];
     assert_eq!((&budget["maxUnavailable"], &budget["selector"]), (&json!(1), chosen));
-    assert!(render(&["operator.replicas=2"]).is_err(), "two cannot lose one");
+    assert!(render(&["operator.replicas=2"]).is_err(), "two replicas tolerate no failure");
 }
 
 #[test]
-fn an_authority_of_ones_own_is_used_and_never_left_out() {
+fn an_existing_ca_is_used_and_requires_its_certificate() {
     let own = r#"ca.existingSecret="own""#;
     let error = format!("{:#}", render(&[own]).unwrap_err());
     assert!(error.contains("Secret sluice-system/own") && error.contains("ca.certificate"), "{error}");
     let objects = render(&[own, r#"ca.certificate="PEM""#]).unwrap();
-    assert!(objects.iter().all(|object| object["kind"] != "Secret"), "none is made");
+    assert!(objects.iter().all(|object| object["kind"] != "Secret"), "no CA is generated");
     assert_eq!(find(&objects, "ConfigMap", "sluice-ca")["data"]["ca.crt"], "PEM");
     let operator = &find(&objects, "StatefulSet", "sluice-operator")["spec"]["template"]["spec"];
     assert_eq!(operator["volumes"][0]["secret"]["secretName"], "own");
 }
 
-/// It reads its authority at the start only. One that is made anew, because its Secret is gone, must not be the agents' alone.
+/// The operator reads its CA only at startup. If Helm regenerates a lost Secret, the operator must get the new CA as the agents
+/// do.
 #[test]
-fn another_authority_restarts_the_operator() {
+fn a_new_ca_restarts_the_operator() {
     let objects = render(&[]).unwrap();
     let [given, made] = [("ConfigMap", "data"), ("Secret", "stringData")]
         .map(|(kind, data)| find(&objects, kind, "sluice-ca")[data]["ca.crt"].as_str().unwrap());
@@ -277,9 +283,9 @@ fn another_authority_restarts_the_operator() {
     assert_eq!(operator["annotations"]["checksum/ca"].as_str(), hash.split_whitespace().next());
 }
 
-/// Agents tolerate the taints of a node that is lost; a Job that did would wait there for ever.
+/// Agents tolerate the taints of an unreachable node. A Job with those tolerations could wait there forever.
 #[test]
-fn the_uninstall_job_runs_where_the_operator_may_and_ends() {
+fn the_uninstall_job_is_scheduled_like_the_operator_and_has_a_deadline() {
     let job = |settings: &[&str]| find(&render(settings).unwrap(), "Job", "sluice-uninstall")["spec"].clone();
     let usual = job(&["uninstall.timeoutSeconds=20"]);
     assert!(usual["template"]["spec"]["tolerations"].is_null());
@@ -290,7 +296,7 @@ fn the_uninstall_job_runs_where_the_operator_may_and_ends() {
     assert_eq!(placed["template"]["spec"]["nodeSelector"]["role"], "control");
 }
 
-/// Whatever a filter drops, answers of the API server are let in to a node, but not to its pods.
+/// The failsafe passes the API server's replies to a node, but not those to its pods.
 #[test]
 fn the_uninstall_job_is_in_the_operators_network() {
     for nodes in [true, false] {
@@ -304,19 +310,18 @@ fn the_uninstall_job_is_in_the_operators_network() {
 }
 
 #[test]
-fn an_uninstall_leaves_nodes_as_they_are_by_choice() {
+fn the_uninstall_job_can_be_disabled() {
     let objects = render(&["uninstall.detach=false"]).unwrap();
     assert!(objects.iter().all(|object| object["metadata"]["name"] != "sluice-uninstall"));
 }
 
-/// What the operator reads by default is what its own code understands.
 #[test]
-fn the_fleet_configuration_is_one_that_the_operator_reads() {
+fn the_default_fleet_configuration_parses_and_has_the_failsafe_ports() {
     let objects = render(&[]).unwrap();
     let fleet = find(&objects, "ConfigMap", "sluice-fleet")["data"]["fleet.yaml"].as_str().unwrap();
     let fleet: sluice_plan::Fleet = serde_saphyr::from_str(fleet).unwrap();
     let (kept, usual) = (fleet.failsafe.ports, sluice_plan::Failsafe::default().ports);
-    assert!(usual.iter().all(|port| kept.contains(port)), "a filter can cut off what is not in {kept:?}");
+    assert!(usual.iter().all(|port| kept.contains(port)), "a default failsafe port is missing from {kept:?}");
 }
 
 #[test]

@@ -10,7 +10,7 @@ use super::{find, render};
 
 const PAGE: &str = include_str!("../../../docs/reference/metrics.md");
 
-/// What the table says: labels by name. Prometheus adds where it found a series.
+/// Returns the documented labels of each metric, without the target labels that Prometheus adds.
 fn documented() -> BTreeMap<String, BTreeSet<String>> {
     let mut table: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
     let mut above = BTreeSet::new();
@@ -28,14 +28,14 @@ fn words(text: &str) -> BTreeSet<String> {
     words.filter(|word| !word.is_empty()).map(str::to_owned).collect()
 }
 
-const OF_THE_SCRAPE: [&str; 3] = ["instance", "pod", "namespace"];
+const TARGET_LABELS: [&str; 3] = ["instance", "pod", "namespace"];
 
 fn alerts(objects: &[Value]) -> Vec<&Value> {
     let groups = find(objects, "PrometheusRule", "sluice")["spec"]["groups"].as_array().unwrap();
     groups.iter().flat_map(|group| group["rules"].as_array().unwrap()).collect()
 }
 
-/// Every series that an expression names, with the labels that it asks for.
+/// Returns each metric in an expression, with the labels that it matches on.
 fn series(expression: &str) -> Vec<(String, BTreeSet<String>)> {
     let mut found = Vec::new();
     let mut rest = expression;
@@ -58,18 +58,17 @@ fn groups(expression: &str) -> BTreeSet<String> {
     clauses.flat_map(|(labels, _)| words(labels)).collect()
 }
 
-/// No alert that never fires, and no panel that stays empty, for a name that is written wrong.
-fn uses_what_is_there(place: &str, expression: &str) {
+/// A misspelled metric or label would leave an alert silent or a panel empty.
+fn assert_uses_documented_metrics(place: &str, expression: &str) {
     let table = documented();
     let used = series(expression);
     assert!(!used.is_empty(), "{place}: {expression}");
     for (name, labels) in used {
-        let known = table
-            .get(&name)
-            .unwrap_or_else(|| panic!("{place}: {name} is no metric of docs/reference/metrics.md"));
+        let known =
+            table.get(&name).unwrap_or_else(|| panic!("{place}: {name} is not in docs/reference/metrics.md"));
         let asked = labels.union(&groups(expression)).cloned().collect::<BTreeSet<_>>();
         let odd: Vec<_> =
-            asked.difference(known).filter(|label| !OF_THE_SCRAPE.contains(&label.as_str())).collect();
+            asked.difference(known).filter(|label| !TARGET_LABELS.contains(&label.as_str())).collect();
         assert!(odd.is_empty(), "{place}: {name} has no {odd:?}");
     }
     for (open, close) in [('(', ')'), ('{', '}'), ('[', ']')] {
@@ -82,7 +81,7 @@ fn uses_what_is_there(place: &str, expression: &str) {
 }
 
 #[test]
-fn alerts_ask_for_series_that_are_there() {
+fn alerts_use_documented_metrics() {
     let objects = render(&["prometheusRule.enabled=true"]).unwrap();
     let alerts = alerts(&objects);
     assert!(alerts.len() > 10, "{alerts:?}");
@@ -90,11 +89,11 @@ fn alerts_ask_for_series_that_are_there() {
     for alert in alerts {
         let name = alert["alert"].as_str().unwrap();
         assert!(name.starts_with("Sluice") && names.insert(name), "{name}");
-        uses_what_is_there(name, alert["expr"].as_str().unwrap());
+        assert_uses_documented_metrics(name, alert["expr"].as_str().unwrap());
         let severity = alert["labels"]["severity"].as_str().unwrap();
         assert!(["critical", "warning", "info"].contains(&severity), "{name}");
         for annotation in ["summary", "description"] {
-            assert!(alert["annotations"][annotation].is_string(), "{name}: what it means, and the way out");
+            assert!(alert["annotations"][annotation].is_string(), "{name} has no {annotation}");
         }
     }
 }
@@ -118,7 +117,7 @@ fn every_alert_links_to_its_runbook() {
 }
 
 #[test]
-fn the_dashboard_shows_series_that_are_there() {
+fn the_dashboard_uses_documented_metrics() {
     let objects = render(&["dashboard.enabled=true"]).unwrap();
     let json = find(&objects, "ConfigMap", "sluice-dashboard")["data"]["sluice.json"].as_str().unwrap();
     let dashboard: Value = serde_json::from_str(json).unwrap();
@@ -127,15 +126,18 @@ fn the_dashboard_shows_series_that_are_there() {
     assert!(shown.len() > 15);
     for panel in shown {
         for target in panel["targets"].as_array().unwrap() {
-            uses_what_is_there(panel["title"].as_str().unwrap(), target["expr"].as_str().unwrap());
+            assert_uses_documented_metrics(
+                panel["title"].as_str().unwrap(),
+                target["expr"].as_str().unwrap(),
+            );
         }
     }
     let ids: BTreeSet<u64> = panels.iter().map(|panel| panel["id"].as_u64().unwrap()).collect();
-    assert_eq!(ids.len(), panels.len(), "two panels with one id are one to Grafana");
+    assert_eq!(ids.len(), panels.len(), "Grafana needs unique panel ids");
 }
 
 #[test]
-fn a_series_is_scraped_once() {
+fn pod_monitor_and_service_monitor_are_mutually_exclusive() {
     let error =
         format!("{:#}", render(&["podMonitor.enabled=true", "serviceMonitor.enabled=true"]).unwrap_err());
     assert!(error.contains("podMonitor.enabled and serviceMonitor.enabled"), "{error}");

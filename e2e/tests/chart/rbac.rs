@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use super::render;
 
-/// Everything that makes the chart render a right.
+/// The values that enable all optional permissions.
 const OPTIONS: [&str; 3] = [
     r#"fleet.addressPools=[{"name": "public", "prefixes": ["203.0.113.0/24"]}]"#,
     "agent.readinessTaint=true",
@@ -14,32 +14,34 @@ const OPTIONS: [&str; 3] = [
 ];
 
 #[test]
-fn each_right_has_its_reason_and_none_is_a_wildcard() {
+fn each_permission_is_documented_and_none_is_a_wildcard() {
     let page = include_str!("../../../docs/operations/security.md");
-    let (mut said, mut reasons) = (BTreeSet::new(), 0);
+    let (mut documented, mut reasons) = (BTreeSet::new(), 0);
     for row in page.lines().filter(|row| row.starts_with("| sluice-")) {
         let cells: Vec<&str> = row.trim_matches('|').split('|').map(str::trim).collect();
-        let [role, verbs, resources, reason, missed] = cells[..] else { panic!("{row}: five cells") };
-        assert!(!reason.is_empty() && !missed.is_empty(), "{row}: what for, and what is missed without it?");
+        let [role, verbs, resources, reason, missed] = cells[..] else {
+            panic!("{row}: expected five cells")
+        };
+        assert!(!reason.is_empty() && !missed.is_empty(), "{row}: the purpose or the consequence is missing");
         for verb in verbs.split(", ") {
             for resource in resources.split(", ") {
-                assert!(said.insert(format!("{role} {verb} {resource}")), "{row}: twice");
+                assert!(documented.insert(format!("{role} {verb} {resource}")), "{row}: duplicate");
                 reasons += 1;
             }
         }
     }
     let granted = granted();
     assert!(granted.iter().all(|line| !line.contains('*')), "{granted:?}");
-    let (unsaid, gone): (Vec<_>, Vec<_>) =
-        (granted.difference(&said).collect(), said.difference(&granted).collect());
+    let (undocumented, gone): (Vec<_>, Vec<_>) =
+        (granted.difference(&documented).collect(), documented.difference(&granted).collect());
     assert!(
-        unsaid.is_empty() && gone.is_empty(),
-        "docs/operations/security.md lacks {unsaid:?}, and has {gone:?} too many"
+        undocumented.is_empty() && gone.is_empty(),
+        "docs/operations/security.md lacks {undocumented:?}, and has {gone:?} too many"
     );
     assert!(reasons > 50, "{reasons}");
 }
 
-/// Role, verb, and group and resource, as `sluice-operator list sluice.dev/xdpfilters`.
+/// Returns each permission in the form `sluice-operator list sluice.dev/xdpfilters`.
 fn granted() -> BTreeSet<String> {
     let mut granted = BTreeSet::new();
     for role in render(&OPTIONS).unwrap() {

@@ -25,7 +25,7 @@ fn file(set: &str) -> PathBuf {
     Path::new(&chart()).join(format!("ci/{set}-values.yaml"))
 }
 
-/// Linted, and all that it renders.
+/// Lints the chart with one values file, and returns the rendered objects.
 pub fn rendered(set: &str) -> Vec<Value> {
     let values = file(set).display().to_string();
     helm(&["lint", "--strict", "--quiet", &chart(), KUBERNETES, "-f", &values]).unwrap();
@@ -38,15 +38,15 @@ fn has(objects: &[Value], kind: &str) -> usize {
     objects.iter().filter(|object| object["kind"] == kind).count()
 }
 
-/// Where an object has what.
-pub fn holds(objects: &[Value], kind: &str, name: &str, expected: &[(&str, Value)]) {
+/// Asserts an object's values at these JSON pointers.
+pub fn assert_fields(objects: &[Value], kind: &str, name: &str, expected: &[(&str, Value)]) {
     let object = find(objects, kind, name);
     for (pointer, value) in expected {
         assert_eq!(object.pointer(pointer), Some(value), "{kind} {name} {pointer}");
     }
 }
 
-/// With the labels of every node that the images are for.
+/// Returns a node selector with this label and the platform labels that the images require.
 fn nodes_with(label: &str, value: &str) -> Value {
     json!({"kubernetes.io/arch": "amd64", "kubernetes.io/os": "linux", label: value})
 }
@@ -58,7 +58,7 @@ pub fn pod(path: &str) -> String {
 }
 
 #[test]
-fn every_file_of_values_is_tested() {
+fn every_values_file_is_tested() {
     let directory = Path::new(&chart()).join("ci");
     let files = std::fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path());
     let mut files: Vec<PathBuf> = files.collect();
@@ -72,7 +72,7 @@ fn every_file_of_values_is_tested() {
 fn small() {
     let objects = rendered("small");
     let expected = [(&*pod("containers/0/resources/requests/memory"), json!("32Mi"))];
-    holds(&objects, "StatefulSet", "sluice-operator", &expected);
+    assert_fields(&objects, "StatefulSet", "sluice-operator", &expected);
     let operator = &find(&objects, "StatefulSet", "sluice-operator")["spec"];
     for absent in ["hostNetwork", "priorityClassName", "affinity", "tolerations"] {
         assert!(operator["template"]["spec"][absent].is_null(), "{absent}");
@@ -89,7 +89,7 @@ fn openshift() {
     let objects = rendered("openshift");
     let context = json!({"runAsNonRoot": true, "seccompProfile": {"type": "RuntimeDefault"}});
     for (kind, name) in [("StatefulSet", "sluice-operator"), ("Job", "sluice-uninstall")] {
-        holds(&objects, kind, name, &[(&*pod("securityContext"), context.clone())]);
+        assert_fields(&objects, kind, name, &[(&*pod("securityContext"), context.clone())]);
     }
 }
 
@@ -118,46 +118,46 @@ fn three_replicas() {
             json!("kubernetes.io/hostname"),
         ),
     ];
-    holds(&objects, "StatefulSet", "sluice-operator", &expected);
-    holds(&objects, "PodDisruptionBudget", "sluice-operator", &[("/spec/maxUnavailable", json!(1))]);
+    assert_fields(&objects, "StatefulSet", "sluice-operator", &expected);
+    assert_fields(&objects, "PodDisruptionBudget", "sluice-operator", &[("/spec/maxUnavailable", json!(1))]);
 }
 
 #[test]
-fn own_authority() {
+fn existing_ca() {
     let objects = rendered("own-authority");
-    assert_eq!(has(&objects, "Secret"), 0, "each rendering would make another");
+    assert_eq!(has(&objects, "Secret"), 0, "a generated CA would differ in each rendering");
     let certificate = find(&objects, "ConfigMap", "sluice-ca")["data"]["ca.crt"].as_str().unwrap();
     assert!(certificate.starts_with("-----BEGIN CERTIFICATE-----\nMIIB"), "{certificate}");
-    assert_eq!(objects, rendered("own-authority"), "one text, whenever it is rendered");
+    assert_eq!(objects, rendered("own-authority"), "the output is reproducible");
 }
 
 #[test]
 fn taint() {
     let objects = rendered("taint");
     let key = json!("sluice.dev/agent-not-ready");
-    assert!(tells_operator(&objects, "--readiness-taint"));
-    // Whoever is to take it off, or to clean up, must not wait for it to be off.
+    assert!(operator_has_argument(&objects, "--readiness-taint"));
+    // Pods that remove the taint or clean up must tolerate it.
     for (kind, name, own) in [
         ("StatefulSet", "sluice-operator", "infra"),
         ("DaemonSet", "sluice-agent", "edge"),
         ("Job", "sluice-uninstall", "infra"),
     ] {
         let expected = [(&*pod("tolerations/0/key"), json!(own)), (&pod("tolerations/1/key"), key.clone())];
-        holds(&objects, kind, name, &expected);
+        assert_fields(&objects, kind, name, &expected);
     }
     assert!(may_patch_nodes(&objects));
-    assert!(!may_patch_nodes(&rendered("small")), "only by choice");
+    assert!(!may_patch_nodes(&rendered("small")), "the permission is opt-in");
 }
 
-fn tells_operator(objects: &[Value], argument: &str) -> bool {
+fn operator_has_argument(objects: &[Value], argument: &str) -> bool {
     let operator = find(objects, "StatefulSet", "sluice-operator");
     let arguments = operator["spec"]["template"]["spec"]["containers"][0]["args"].as_array().unwrap();
     arguments.iter().any(|found| found == argument)
 }
 
-/// Where agents tolerate some taints only, nobody can say from labels which nodes run one.
+/// If agents tolerate only some taints, labels alone do not determine which nodes run one.
 #[test]
-fn the_operator_knows_where_agents_are_meant_to_run() {
+fn the_operator_gets_the_agents_node_selector() {
     let told = |set: &str| {
         let objects = rendered(set);
         let pod = &find(&objects, "StatefulSet", "sluice-operator")["spec"]["template"]["spec"];
@@ -183,8 +183,8 @@ fn no_network_policy() {
     for (kind, name) in [("StatefulSet", "sluice-operator"), ("DaemonSet", "sluice-agent")] {
         assert_eq!(chosen(name), find(&usual, kind, name)["spec"]["selector"], "{name}");
     }
-    // Without a word about it everybody may try.
-    holds(
+    // By default, any address may connect.
+    assert_fields(
         &usual,
         "NetworkPolicy",
         "sluice-operator",
@@ -204,8 +204,8 @@ fn monitoring() {
             ("/spec/endpoints", json!([{"port": "metrics", "honorLabels": true, "interval": "15s"}])),
             ("/metadata/labels/release", json!("prometheus")),
         ];
-        holds(&objects, "ServiceMonitor", &name, &expected);
-        // It selects a Service that has the port.
+        assert_fields(&objects, "ServiceMonitor", &name, &expected);
+        // The monitor must select a Service that has the metrics port.
         let service = find(&objects, "Service", &name);
         let wanted = find(&objects, "ServiceMonitor", &name)["spec"]["selector"]["matchLabels"].clone();
         for (label, value) in wanted.as_object().unwrap() {
@@ -230,16 +230,21 @@ fn monitoring() {
     }
     assert_eq!(told("StatefulSet", "operator", "SLUICE_TRACED_NODES"), Some(json!("20")));
     let nodes = json!([{"ipBlock": {"cidr": "10.0.0.0/16"}}, {"ipBlock": {"cidr": "2001:db8::/48"}}]);
-    holds(&objects, "NetworkPolicy", "sluice-operator", &[("/spec/ingress/0/from", nodes)]);
-    holds(&objects, "PrometheusRule", "sluice", &[("/metadata/labels/release", json!("prometheus"))]);
-    holds(&objects, "ConfigMap", "sluice-dashboard", &[("/metadata/labels/grafana_dashboard", json!("1"))]);
+    assert_fields(&objects, "NetworkPolicy", "sluice-operator", &[("/spec/ingress/0/from", nodes)]);
+    assert_fields(&objects, "PrometheusRule", "sluice", &[("/metadata/labels/release", json!("prometheus"))]);
+    assert_fields(
+        &objects,
+        "ConfigMap",
+        "sluice-dashboard",
+        &[("/metadata/labels/grafana_dashboard", json!("1"))],
+    );
 }
 
 #[test]
-fn definitions_apart() {
+fn crds_installed_separately() {
     let objects = rendered("definitions-apart");
     assert_eq!((has(&objects, "CustomResourceDefinition"), has(&objects, "PodMonitor")), (0, 2));
-    holds(
+    assert_fields(
         &objects,
         "PodMonitor",
         "sluice-agent",
@@ -258,7 +263,7 @@ fn edge() {
         (&pod("containers/0/ports/0/hostPort"), json!(9999)),
         (&pod("volumes/0/hostPath/path"), json!("/mnt/state")),
     ];
-    holds(&objects, "DaemonSet", "sluice-agent", &expected);
+    assert_fields(&objects, "DaemonSet", "sluice-agent", &expected);
     let fleet = find(&objects, "ConfigMap", "sluice-fleet")["data"]["fleet.yaml"].as_str().unwrap();
     let fleet: sluice_plan::Fleet = serde_saphyr::from_str(fleet).unwrap();
     assert_eq!(fleet.address_pools[0].name, "public");
@@ -275,12 +280,17 @@ fn protection() {
     assert_eq!(fleet.notifications.webhooks[0].url_from_env.as_deref(), Some("SLACK_WEBHOOK"));
     assert!(sluice_admit::admit_fleet(fleet).is_ok());
     let port = json!({"name": "sflow", "containerPort": 6343, "protocol": "UDP"});
-    holds(&objects, "StatefulSet", "sluice-operator", &[(pod("containers/0/ports/2").as_str(), port)]);
+    assert_fields(
+        &objects,
+        "StatefulSet",
+        "sluice-operator",
+        &[(pod("containers/0/ports/2").as_str(), port)],
+    );
     let rule = json!({
         "ports": [{"port": "sflow", "protocol": "UDP"}],
         "from": [{"ipBlock": {"cidr": "192.0.2.0/28"}}, {"ipBlock": {"cidr": "2001:db8:1::/64"}}]
     });
-    holds(&objects, "NetworkPolicy", "sluice-operator", &[("/spec/ingress/3", rule)]);
+    assert_fields(&objects, "NetworkPolicy", "sluice-operator", &[("/spec/ingress/3", rule)]);
 }
 
 #[test]

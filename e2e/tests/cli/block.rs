@@ -11,7 +11,7 @@ use sluice_e2e::harness::process::eventually;
 use tempfile::TempDir;
 
 use super::fleet::{Cli, PATIENCE};
-use super::run::Said;
+use super::run::CliOutput;
 
 const NODE: &str = "10.80.1.2";
 /// A host behind the hub.
@@ -40,7 +40,7 @@ impl Scene {
         Scene { fleet, directory, _listeners: listeners }
     }
 
-    fn run(&self, line: &str) -> Said {
+    fn run(&self, line: &str) -> CliOutput {
         Cli(&self.fleet).run(line)
     }
 
@@ -67,18 +67,18 @@ fn an_address_is_blocked_explained_and_unblocked() {
     scene
         .run(&format!("block {CLIENT} 10.80.0.0/16"))
         .fails(1, &["the address 10.80.1.2 of node edge-1", "--force"]);
-    assert_eq!(scene.run("blocked").well(), "No blocked addresses.\n");
+    assert_eq!(scene.run("blocked").succeeds(), "No blocked addresses.\n");
 
     let said = scene.run(&format!("block {CLIENT} --for 1h --reason scans"));
     assert!(said.err.contains("still reach SSH"), "{said:?}");
-    assert!(said.well().ends_with(" on 1 of 1 nodes: scans\n"));
+    assert!(said.succeeds().ends_with(" on 1 of 1 nodes: scans\n"));
     assert_eq!((scene.connects(WEB), scene.connects(SSH)), (false, true));
     assert!((3_500..=3_601).contains(&scene.blocked()[0]["secondsLeft"].as_i64().unwrap()));
-    assert!(scene.run("status").well().contains("note: blocked addresses still reach SSH"));
+    assert!(scene.run("status").succeeds().contains("note: blocked addresses still reach SSH"));
     assert!(
-        scene.run(&format!("unblock {CLIENT} --reason typo")).well().contains("no block with the reason")
+        scene.run(&format!("unblock {CLIENT} --reason typo")).succeeds().contains("no block with the reason")
     );
-    let why = scene.run(&format!("why {CLIENT}")).well();
+    let why = scene.run(&format!("why {CLIENT}")).succeeds();
     for part in [
         "is blocked\n",
         "XdpFilter/sluice-blocked, rule blocked: Drop",
@@ -93,14 +93,14 @@ fn an_address_is_blocked_explained_and_unblocked() {
     scene.run("block 203.0.113.9").fails(1, &["203.0.113.0/24 of adminNetworks"]);
 
     assert_eq!(
-        scene.run(&format!("unblock {CLIENT}")).well(),
+        scene.run(&format!("unblock {CLIENT}")).succeeds(),
         format!("{CLIENT}/32 is unblocked on 1 of 1 nodes\n")
     );
     assert_eq!((scene.connects(WEB), scene.connects(SSH)), (true, true));
     assert_eq!(scene.run(&format!("why {CLIENT}")).code, 1);
-    assert!(scene.run(&format!("unblock {CLIENT}")).well().contains("was not in the block list"));
+    assert!(scene.run(&format!("unblock {CLIENT}")).succeeds().contains("was not in the block list"));
 
-    scene.run(&format!("block {CLIENT} --for 1s")).well();
+    scene.run(&format!("block {CLIENT} --for 1s")).succeeds();
     scene.wait_until(WEB, true);
     assert!(scene.blocked().is_empty());
     std::fs::remove_file(scene.fleet.policies().join("sluice-blocked-filter.yaml")).unwrap();
@@ -133,7 +133,7 @@ fn two_hundred_callers_at_once_lose_nothing() {
 #[test]
 fn outdated_and_missing_counts_are_not_shown_as_current() {
     let mut scene = Scene::start("slbo");
-    scene.run(&format!("block {CLIENT}")).well();
+    scene.run(&format!("block {CLIENT}")).succeeds();
     assert!(!scene.connects(WEB));
     let has_counted = |found: &serde_json::Value, rule: &str| {
         let mut counters = found["nodes"][0]["counters"].as_array().unwrap().iter();

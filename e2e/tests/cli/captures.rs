@@ -43,7 +43,7 @@ impl Format {
     pub fn pcap_packet(self, frame: &[u8]) -> Vec<u8> {
         let captured = &frame[..frame.len().min(self.snap)];
         let lengths = [self.u32(captured.len()), self.u32(frame.len())].concat();
-        // Nearly a second: a fraction that only one of the two resolutions takes.
+        // The largest valid fraction of a second at this resolution.
         let fraction = if self.nanoseconds { 999_999_999 } else { 999_999 };
         [&self.u32(1_700_000_000)[..], &self.u32(fraction), &lengths, captured].concat()
     }
@@ -65,12 +65,12 @@ impl Format {
         self.block(6, &[&[0; 12][..], &lengths, captured].concat())
     }
 
-    /// A packet without interface and time.
+    /// Returns a Simple Packet Block, which has no interface and no timestamp.
     pub fn pcapng_simple(self, frame: &[u8]) -> Vec<u8> {
         self.block(3, &[&self.u32(frame.len())[..], &frame[..frame.len().min(self.snap)]].concat())
     }
 
-    /// Enhanced and simple packets in turn, and a block that no reader needs in between.
+    /// Alternates enhanced and simple packet blocks, with custom blocks in between that a reader must skip.
     pub fn pcapng(self, frames: &[Vec<u8>]) -> Vec<u8> {
         let packets = frames.iter().enumerate().flat_map(|(index, frame)| match index % 2 {
             0 => self.pcapng_packet(frame),

@@ -6,7 +6,7 @@ use std::process::{Command, Output};
 
 use sluice_e2e::harness::process::program;
 
-use super::run::quiet;
+use super::run::without_cli_env;
 
 const WRITING_FILTERS: &str = include_str!("../../../docs/guides/writing-filters.md");
 const LIMITS: &str = include_str!("../../../docs/reference/limits.md");
@@ -14,38 +14,38 @@ const ROLLOUTS: &str = include_str!("../../../docs/guides/rollouts.md");
 const PATTERNS: &str = include_str!("../../../docs/guides/patterns.md");
 const ADDRESS_SETS: &str = include_str!("../../../docs/guides/address-sets.md");
 
-/// A fenced block: the language and the file that it is saved as, and its lines.
+/// A fenced code block. `info` holds the language and an optional file name.
 struct Block<'p> {
     info: Vec<&'p str>,
     text: String,
 }
 
 #[test]
-fn writing_filters_says_what_comes_out() {
+fn writing_filters_guide_shows_the_real_output() {
     let (files, commands) = follow(WRITING_FILTERS);
     assert!(files >= 10 && commands >= 10, "{files} files, {commands} commands");
 }
 
 #[test]
-fn address_sets_says_what_comes_out() {
+fn address_sets_guide_shows_the_real_output() {
     let (files, commands) = follow(ADDRESS_SETS);
     assert!(files >= 8 && commands >= 5, "{files} files, {commands} commands");
 }
 
 #[test]
-fn patterns_says_what_comes_out() {
+fn patterns_guide_shows_the_real_output() {
     let (files, commands) = follow(PATTERNS);
     assert!(files >= 7 && commands >= 7, "{files} files, {commands} commands");
 }
 
 #[test]
-fn rollouts_says_what_comes_out() {
+fn rollouts_guide_shows_the_real_output() {
     let (files, commands) = follow(ROLLOUTS);
     assert!(files >= 1 && commands >= 1, "{files} files, {commands} commands");
 }
 
 #[test]
-fn limits_says_the_bounds_that_are_checked() {
+fn documented_limits_match_the_code() {
     let program = sluice_datapath::ProgramLimits::default();
     let of_a_kernel = [
         format!("Verified instructions per program | {} |", grouped(program.verified_instructions.into())),
@@ -95,7 +95,7 @@ fn limits_says_the_bounds_that_are_checked() {
     }
 }
 
-/// As `1,000,000`.
+/// Formats a number like `1,000,000`.
 fn grouped(number: u64) -> String {
     let digits = number.to_string();
     let group = |(at, digit): (usize, char)| {
@@ -105,7 +105,7 @@ fn grouped(number: u64) -> String {
     digits.chars().enumerate().flat_map(group).collect()
 }
 
-/// Saves what a page says is a file, runs what it says is a command, and counts both.
+/// Writes a page's files, runs its commands, and returns the number of each.
 fn follow(page: &str) -> (usize, usize) {
     let place = tempfile::tempdir().unwrap();
     let kubectl = place.path().join("kubectl");
@@ -121,10 +121,10 @@ fn follow(page: &str) -> (usize, usize) {
                 std::fs::write(file, block.text).unwrap();
                 files += 1;
             }
-            // Told of a fleet that no page has.
+            // These examples need a running fleet.
             ["shown"] => {}
             ["console"] => commands += run_all(place.path(), &block.text),
-            _ => panic!("a block of {:?} is not run by anything", block.info),
+            _ => panic!("unknown block type {:?}", block.info),
         }
     }
     (files, commands)
@@ -142,13 +142,13 @@ fn blocks(page: &str) -> Vec<Block<'_>> {
     blocks
 }
 
-/// Each line behind a `$` is a command; the lines up to the next are what it prints.
+/// A line that starts with `$` is a command. The lines up to the next command are its expected output.
 fn run_all(place: &Path, text: &str) -> usize {
     let mut commands = 0;
     for one in text.split("$ kubectl ").skip(1) {
         let (command, expected) = one.split_once('\n').unwrap();
         let path = format!("{}:{}", place.display(), std::env::var("PATH").unwrap());
-        let mut shell = quiet(Command::new("sh"));
+        let mut shell = without_cli_env(Command::new("sh"));
         shell.arg("-c").arg(format!("kubectl {command}")).current_dir(place).env("PATH", path);
         let Output { stdout, stderr, .. } = shell.output().unwrap();
         let found = String::from_utf8([stdout, stderr].concat()).unwrap();

@@ -11,8 +11,8 @@ use sluice_e2e::harness::process::{Process, eventually, run};
 use super::fleet::{Cli, PATIENCE, send};
 use super::wireshark;
 
-/// Samples of a rule in a second, and at once after a rest.
-const A_SECOND: usize = 20;
+/// The sample limit of each rule per second, which is also its burst size.
+const SAMPLES_PER_SECOND: usize = 20;
 const FLOOD: u64 = 2000;
 
 pub fn are_seen_one_by_one(fleet: &Fleet, directory: &Path) {
@@ -22,7 +22,7 @@ pub fn are_seen_one_by_one(fleet: &Fleet, directory: &Path) {
     cli.run("drops --node edge-1,egde-2").fails(1, &["there is no node egde-2"]);
     let nothing = cli.run("drops --for 1s --rule quiet");
     assert!(nothing.err.contains("no packet was dropped"), "{nothing:?}");
-    assert_eq!(nothing.well(), "");
+    assert_eq!(nothing.succeeds(), "");
 
     let capture = directory.join("drops.pcapng");
     let begun = Instant::now();
@@ -30,12 +30,12 @@ pub fn are_seen_one_by_one(fleet: &Fleet, directory: &Path) {
     let mut command = cli.command(&flags);
     command.arg(fleet.data());
     let mut drops = Process::start("drops", directory, command).unwrap();
-    until_it_says(fleet, &drops, "\"edge-1\"", 0);
-    until_it_says(fleet, &drops, "\"edge-2\"", 1);
+    send_until_printed(fleet, &drops, "\"edge-1\"", 0);
+    send_until_printed(fleet, &drops, "\"edge-2\"", 1);
     send(fleet, 0, 5353, FLOOD);
     send(fleet, 0, 5354, 10);
-    // Whoever stops looking is told how much more there was.
-    until_it_says(fleet, &drops, "\"edge-2\"", 1);
+    // On exit, the command reports how many drops were not sampled.
+    send_until_printed(fleet, &drops, "\"edge-2\"", 1);
     drops.signal(Signal::SIGINT).unwrap();
     assert!(drops.wait(PATIENCE).unwrap().success(), "{}", drops.log());
 
@@ -53,8 +53,8 @@ pub fn are_seen_one_by_one(fleet: &Fleet, directory: &Path) {
         assert_eq!((drop["length"].as_u64(), text("packet").len()), (Some(60), 120), "{drop:#}");
     }
     let first = seen.iter().filter(|drop| drop["node"] == "edge-1").count();
-    let bound = A_SECOND * (begun.elapsed().as_secs() as usize + 2);
-    assert!((A_SECOND..=bound).contains(&first), "{first} samples, at most {bound}");
+    let bound = SAMPLES_PER_SECOND * (begun.elapsed().as_secs() as usize + 2);
+    assert!((SAMPLES_PER_SECOND..=bound).contains(&first), "{first} samples, at most {bound}");
     assert!(
         log.contains("more packets were dropped but not sampled (limit: 20 samples per second per rule)"),
         "{log}"
@@ -62,23 +62,23 @@ pub fn are_seen_one_by_one(fleet: &Fleet, directory: &Path) {
     in_tcpdump(&capture, seen.len());
     in_wireshark(&capture, seen.len());
 
-    in_text_until_there_are_enough(fleet, directory);
+    text_output_stops_at_the_count(fleet, directory);
 }
 
-pub fn go_on_with_the_next_operator(fleet: &mut Fleet, directory: &Path) {
+pub fn resume_after_an_operator_restart(fleet: &mut Fleet, directory: &Path) {
     let mut command = Cli(fleet).command("drops -f --node edge-1 --data");
     command.arg(fleet.data());
     let drops = Process::start("lasting-drops", directory, command).unwrap();
-    until_it_says(fleet, &drops, "flood (Filter)", 0);
+    send_until_printed(fleet, &drops, "flood (Filter)", 0);
     fleet.operator.as_mut().unwrap().kill().unwrap();
     let noticed = eventually(PATIENCE, || Ok(drops.log().contains("; retrying").then_some(())));
     noticed.unwrap_or_else(|error| panic!("{error}: {}", drops.log()));
     fleet.start_operator().unwrap();
-    until_it_says(fleet, &drops, "flood (Filter)", 0);
+    send_until_printed(fleet, &drops, "flood (Filter)", 0);
 }
 
-/// Sends a packet at a time until the command has one: it listens.
-fn until_it_says(fleet: &Fleet, drops: &Process, what: &str, edge: usize) {
+/// Sends single packets until the command prints another match, which shows that its stream is open.
+fn send_until_printed(fleet: &Fleet, drops: &Process, what: &str, edge: usize) {
     let before = drops.log().matches(what).count();
     let said = eventually(PATIENCE, || {
         send(fleet, edge, 5353, 1);
@@ -94,7 +94,7 @@ fn in_tcpdump(capture: &Path, packets: usize) {
     assert_eq!(lines, packets, "{read}");
 }
 
-/// By the display filter that docs/guides/inspecting-drops.md names.
+/// Uses the display filter from docs/guides/inspecting-drops.md.
 fn in_wireshark(capture: &Path, packets: usize) {
     let shown = wireshark::packets(capture, "frame.comment contains \"flood\"");
     assert_eq!(shown.len(), packets);
@@ -104,10 +104,10 @@ fn in_wireshark(capture: &Path, packets: usize) {
         assert_eq!(packet.comment, "Drop: rule flood of edge");
     }
     let of = |interface: &str| shown.iter().any(|packet| packet.interface == interface);
-    assert!(of("edge-1:eth0") && of("edge-2:eth0"), "an interface for each of each node");
+    assert!(of("edge-1:eth0") && of("edge-2:eth0"), "each node has its own interface");
 }
 
-fn in_text_until_there_are_enough(fleet: &Fleet, directory: &Path) {
+fn text_output_stops_at_the_count(fleet: &Fleet, directory: &Path) {
     let mut command = Cli(fleet).command("drops -f -c 2 --node edge-2 --data");
     command.arg(fleet.data());
     let mut drops = Process::start("few-drops", directory, command).unwrap();

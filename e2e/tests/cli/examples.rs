@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use serde_json::{Value, json};
 
-use super::run::{Said, cli};
+use super::run::{CliOutput, cli};
 
 /// Packets that a node exchanges with any host, without their IP header.
 const WITH_ANY_HOST: [(&str, &str); 13] = [
@@ -70,7 +70,7 @@ fn ordinary_packets() -> Vec<(String, String)> {
 }
 
 /// Runs `kubectl sluice test` on an example, at all hooks that are given. No node address is set, so no failsafe port helps.
-fn check(example: &Path, hooks: &[&str], packets: &[(String, String)], verdict: &str) -> Said {
+fn check(example: &Path, hooks: &[&str], packets: &[(String, String)], verdict: &str) -> CliOutput {
     let case = |hook: &str, (name, packet): &(String, String)| json!({"name": format!("{name} at {hook}"), "packet": packet, "hook": hook, "expect": {"verdict": verdict}});
     let tests: Vec<Value> =
         hooks.iter().flat_map(|hook| packets.iter().map(|packet| case(hook, packet))).collect();
@@ -78,7 +78,7 @@ fn check(example: &Path, hooks: &[&str], packets: &[(String, String)], verdict: 
     std::fs::write(file.path(), json!({"tests": tests}).to_string()).unwrap();
     let fleet = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(fleet.path(), "clusterNetworks: [10.0.0.0/8, 'fd00::/8']").unwrap();
-    Said::of(cli().args(["test", "-f"]).arg(example).arg("--fleet").arg(fleet.path()).arg(file.path()))
+    CliOutput::of(cli().args(["test", "-f"]).arg(example).arg("--fleet").arg(fleet.path()).arg(file.path()))
 }
 
 #[test]
@@ -112,7 +112,7 @@ fn examples_still_drop_their_targets() {
         ("xdpfilter-rollout.yaml", "Xdp", "ip / udp sport=123 dport=40000 / payload 9700032a"),
     ] {
         let example = examples().into_iter().find(|example| example.ends_with(file)).unwrap();
-        check(&example, &[hook], &[(file.to_owned(), packet.to_owned())], "Drop").well();
+        check(&example, &[hook], &[(file.to_owned(), packet.to_owned())], "Drop").succeeds();
     }
 }
 

@@ -7,26 +7,26 @@ use sluice_e2e::packets::corpus;
 use sluice_e2e::packets::place::NODE4;
 
 use super::captures::Format;
-use super::run::{Said, cli};
+use super::run::{CliOutput, cli};
 use super::simulate::Bench;
 
-fn explain(bench: &Bench, flags: &[&str]) -> Said {
+fn explain(bench: &Bench, flags: &[&str]) -> CliOutput {
     let mut command = cli();
     command.args(["explain", "-f"]).arg(bench.policies()).args(["--node-address", &NODE4.to_string()]);
-    Said::of(command.args(flags))
+    CliOutput::of(command.args(flags))
 }
 
-fn of_capture(bench: &Bench, capture: &Path, flags: &[&str]) -> Said {
+fn of_capture(bench: &Bench, capture: &Path, flags: &[&str]) -> CliOutput {
     explain(bench, &[&["--pcap", capture.to_str().unwrap(), "-o", "json"], flags].concat())
 }
 
 #[test]
-fn the_answer_is_the_kernels() {
+fn the_explained_verdict_matches_the_kernel() {
     let bench = Bench::new();
     let frames: Vec<Vec<u8>> = corpus().into_iter().map(|named| named.frame).collect();
     let capture = bench.capture(&Format::default().pcap(&frames));
-    let kernel = bench.simulate(&capture, &["-o", "json"]).well();
-    let explained = of_capture(&bench, &capture, &[]).well();
+    let kernel = bench.simulate(&capture, &["-o", "json"]).succeeds();
+    let explained = of_capture(&bench, &capture, &[]).succeeds();
     assert_eq!(kernel.lines().count(), frames.len());
     assert_eq!(explained.lines().count(), frames.len());
     for (kernel, explained) in kernel.lines().zip(explained.lines()) {
@@ -36,12 +36,11 @@ fn the_answer_is_the_kernels() {
         explained.as_object_mut().unwrap().remove("loadBalancer");
         let kernel: Value = serde_json::from_str(kernel).unwrap();
         assert_eq!(explained, kernel, "{considered}");
-        led_there(&kernel, considered.as_array().unwrap());
+        assert_trace_supports_verdict(&kernel, considered.as_array().unwrap());
     }
 }
 
-/// What was considered is what leads to the verdict.
-fn led_there(kernel: &Value, considered: &[Value]) {
+fn assert_trace_supports_verdict(kernel: &Value, considered: &[Value]) {
     for rule in considered {
         let fits = rule["fields"].as_array().unwrap().iter().all(|field| field["fits"] == true);
         assert_eq!(rule["matches"], fits, "{rule}");
@@ -59,10 +58,10 @@ fn led_there(kernel: &Value, considered: &[Value]) {
 }
 
 #[test]
-fn a_described_packet_is_explained_in_words_and_in_json() {
+fn a_described_packet_is_explained_in_text_and_json() {
     let bench = Bench::new();
-    let words =
-        explain(&bench, &["ip src=100.64.0.1 dst=198.51.100.77 / tcp sport=4000 dport=443 flags=S"]).well();
+    let words = explain(&bench, &["ip src=100.64.0.1 dst=198.51.100.77 / tcp sport=4000 dport=443 flags=S"])
+        .succeeds();
     assert_eq!(
         words,
         "100.64.0.1 -> 198.51.100.77, TCP 4000 -> 443, SYN
@@ -91,17 +90,17 @@ Pass: rule web of edge
     assert_eq!(web["fields"][1]["wanted"], serde_json::json!(["443", "laterFragments: MatchL3"]));
     assert_eq!((&json["policy"], &json["stage"]), (&"last".into(), &"Default".into()));
 
-    let kept = explain(&bench, &["arp"]).well();
+    let kept = explain(&bench, &["arp"]).succeeds();
     assert!(kept.ends_with("Pass: before every rule: the failsafe passes ARP\n"), "{kept}");
-    let hidden = explain(&bench, &["vlan / vlan / vlan / ip / udp"]).well();
+    let hidden = explain(&bench, &["vlan / vlan / vlan / ip / udp"]).succeeds();
     assert!(hidden.ends_with("Drop: before every rule: headers that would evade the rules\n"), "{hidden}");
-    let audited = explain(&bench, &["ip / udp dport=19"]).well();
+    let audited = explain(&bench, &["ip / udp dport=19"]).succeeds();
     assert!(audited.contains("edge: chargen matches: Drop (Audit: only counted)"), "{audited}");
     assert!(audited.ends_with("Pass: rule chargen of edge would drop it (Audit mode)\n"), "{audited}");
 }
 
 #[test]
-fn one_packet_of_a_capture_or_a_word_on_why_not() {
+fn a_packet_can_be_selected_and_bad_arguments_are_reported() {
     let bench = Bench::new();
     let frames: Vec<Vec<u8>> = corpus().into_iter().map(|named| named.frame).take(5).collect();
     let capture = bench.capture(&Format::default().pcap(&frames));
@@ -114,7 +113,7 @@ fn one_packet_of_a_capture_or_a_word_on_why_not() {
 }
 
 #[test]
-fn a_banned_address_is_told_to_reach_ssh_unless_admin_networks_are_set() {
+fn a_note_warns_that_banned_addresses_reach_ssh_without_admin_networks() {
     let bench = Bench::new();
     let ban = "{apiVersion: sluice.dev/v1alpha1, kind: XdpFilter, metadata: {name: edge}, spec: {interfaces: {names: [eth0]}, \
                rules: [{name: ban, action: Drop, match: {sources: {cidrs: [192.0.2.7]}}}]}}";
@@ -122,13 +121,13 @@ fn a_banned_address_is_told_to_reach_ssh_unless_admin_networks_are_set() {
         (bench.file("ban.yaml", ban), bench.file("admins.yaml", "adminNetworks: [203.0.113.0/24]"));
     let notes = |port: u16, flags: &[&str]| {
         let packet = format!("ip src=192.0.2.7 dst=192.0.2.2 / tcp dport={port}");
-        let said = Said::of(cli().args(["explain", &packet, "-f"]).arg(&ban).args(flags));
+        let said = CliOutput::of(cli().args(["explain", &packet, "-f"]).arg(&ban).args(flags));
         assert!(said.out.ends_with("Drop: rule ban of edge\n"), "{said:?}");
         said.err
     };
     assert!(notes(22, &[]).contains("if 192.0.2.2 is the node's own address, the failsafe passes"));
     assert_eq!(notes(80, &[]), "");
     assert_eq!(notes(22, &["--fleet", fleet.to_str().unwrap()]), "");
-    let linted = Said::of(cli().args(["lint", "-f"]).arg(&ban));
+    let linted = CliOutput::of(cli().args(["lint", "-f"]).arg(&ban));
     assert!(linted.code == 0 && linted.err.contains("still reach SSH"), "{linted:?}");
 }

@@ -12,7 +12,7 @@ use sluice_e2e::harness::process::{eventually, program};
 use sluice_e2e::packets::simple;
 use sluice_e2e::traffic::frame_sender::Sender;
 
-use super::run::{Said, quiet};
+use super::run::{CliOutput, without_cli_env};
 use super::{drops, metrics, promtool};
 
 pub const PATIENCE: Duration = Duration::from_secs(20);
@@ -29,24 +29,24 @@ spec:
 
 const METRICS_PAGE: &str = include_str!("../../../docs/reference/metrics.md");
 
-/// An IPv4 UDP frame of `packets::simple::udp`.
+/// The length in bytes of a frame from `packets::simple::udp`.
 const FRAME: u64 = 60;
 
 pub struct Cli<'f>(pub &'f Fleet);
 
 impl Cli<'_> {
-    /// In the operator's namespace, with its certificates.
-    pub fn run(&self, line: &str) -> Said {
+    /// Runs the CLI in the operator's network namespace, with the operator's certificates.
+    pub fn run(&self, line: &str) -> CliOutput {
         let data = self.0.data();
-        Said::of(self.command(line).arg("--data").arg(data))
+        CliOutput::of(self.command(line).arg("--data").arg(data))
     }
 
-    fn with_pki(&self, line: &str, pki: &Path) -> Said {
-        Said::of(self.command(line).arg("--pki").arg(pki))
+    fn with_pki(&self, line: &str, pki: &Path) -> CliOutput {
+        CliOutput::of(self.command(line).arg("--pki").arg(pki))
     }
 
     pub fn command(&self, line: &str) -> Command {
-        let mut command = quiet(self.0.hub.command(program("kubectl-sluice").unwrap()));
+        let mut command = without_cli_env(self.0.hub.command(program("kubectl-sluice").unwrap()));
         command.args(line.split(' '));
         command
     }
@@ -91,7 +91,7 @@ fn counters(answer: &Value) -> Table {
 }
 
 #[test]
-fn a_network_engineer_sees_what_the_fleet_does() {
+fn commands_report_the_state_of_a_running_fleet() {
     let directory = tempfile::tempdir().unwrap();
     let mut fleet = Fleet::build(Options::unique("slcl", 2, directory.path())).unwrap();
     fleet.write_policy("edge.yaml", EDGE).unwrap();
@@ -103,17 +103,17 @@ fn a_network_engineer_sees_what_the_fleet_does() {
     promtool::accepts_the_metrics(&fleet);
     status_and_nodes(&fleet);
     drops::are_seen_one_by_one(&fleet, directory.path());
-    what_is_hardly_meant_is_in_the_status(&fleet);
+    lint_warnings_are_in_the_status(&fleet);
     a_deletion_waits_for_its_confirmation(&fleet);
     a_broken_file_is_named(&fleet);
     certificates_and_addresses(&fleet, directory.path());
-    drops::go_on_with_the_next_operator(&mut fleet, directory.path());
+    drops::resume_after_an_operator_restart(&mut fleet, directory.path());
 
     fleet.operator.as_mut().unwrap().stop(PATIENCE).unwrap();
     let cli = Cli(&fleet);
     cli.run("status").fails(1, &["no operator at 127.0.0.1:9443: check that it is running"]);
     cli.run("get counters -o json").fails(1, &["Connection refused"]);
-    assert!(cli.run("version").well().contains("operator  unreachable: no operator at"));
+    assert!(cli.run("version").succeeds().contains("operator  unreachable: no operator at"));
 }
 
 fn counters_agree_with_what_was_sent(fleet: &Fleet) {
@@ -137,7 +137,7 @@ fn counters_agree_with_what_was_sent(fleet: &Fleet) {
     assert_eq!(counters(&cli.run("get counters edge -o json").json()), expected);
     cli.run("get counters egde").fails(1, &["no policy is named \"egde\"", "kubectl sluice status"]);
 
-    let table = cli.run("get counters").well();
+    let table = cli.run("get counters").succeeds();
     let lines: Vec<&str> = table.lines().collect();
     assert_eq!(lines[0], "NODE    POLICY  RULE     VERDICT  PACKETS  BYTES");
     assert_eq!(lines[1], "edge-1  edge    flood    drop         500  30000", "in the order of the policy");
@@ -164,7 +164,7 @@ fn metrics_agree_with_counters(fleet: &Fleet) {
     let table = METRICS_PAGE.lines().filter_map(|line| line.strip_prefix("| `")?.split_once('`'));
     let table: BTreeSet<String> = table.map(|(name, _)| name.to_owned()).collect();
     let announced = metrics::families(&operator).union(&metrics::families(&agent)).cloned().collect();
-    assert_eq!(table, announced, "docs/reference/metrics.md has all that is there, and nothing else");
+    assert_eq!(table, announced, "docs/reference/metrics.md must list exactly the exported metrics");
     for (unit, size) in [("packets", 1), ("bytes", FRAME)] {
         let expected = [("flood", "drop", 507), ("watched", "audited", 30), ("quiet", "drop", 0)]
             .map(|(rule, verdict, packets)| (labels(rule, verdict), (packets * size) as f64));
@@ -177,13 +177,13 @@ fn metrics_agree_with_counters(fleet: &Fleet) {
             [1.0]
         );
     }
-    // The kernel's, so that other tests of the machine count too.
+    // This counter is kernel-wide and includes other tests, so its value is not checked.
     let reasons = series(&agent, "sluice_xdp_exceptions_total");
     assert!(reasons.keys().any(|labels| labels["reason"] == "aborted"), "{reasons:?}");
     assert_eq!(series(&operator, "sluice_agents_connected").into_values().collect::<Vec<_>>(), [2.0]);
 }
 
-fn what_is_hardly_meant_is_in_the_status(fleet: &Fleet) {
+fn lint_warnings_are_in_the_status(fleet: &Fleet) {
     let cli = Cli(fleet);
     let odd = format!(
         "{EDGE}  - {{name: late, action: Pass, match: {{protocols: [UDP], destinationPorts: [\"5353\"]}}, \
@@ -216,7 +216,7 @@ fn what_is_hardly_meant_is_in_the_status(fleet: &Fleet) {
     let said: Vec<_> =
         (0..2).map(|at| (&status["warnings"][at]["rule"], &status["warnings"][at]["reason"])).collect();
     assert_eq!(said, [(&"late".into(), &"Shadowed".into()), (&"ssh".into(), &"ShadowedByFailsafe".into())]);
-    let table = cli.run("status").well();
+    let table = cli.run("status").succeeds();
     assert!(table.contains("edge: warning: Shadowed: late never matches"), "{table}");
     fleet.write_policy("edge.yaml", EDGE).unwrap();
     wait(0, "Accepted");
@@ -230,19 +230,19 @@ fn status_and_nodes(fleet: &Fleet) {
     assert_eq!(policy["nodes"]["programmed"], 2);
     assert_eq!((&policy["mode"], &policy["rules"]), (&"Enforce".into(), &3.into()));
     assert_eq!((&policy["droppedPackets"], &policy["ready"]), (&507.into(), &"True".into()));
-    let table = cli.run("status").well();
+    let table = cli.run("status").succeeds();
     assert_eq!(
         table,
         "FILTER  MODE     RULES  NODES  DROPPED/S  READY  REASON\n\
          edge    Enforce      3  2/2            0  True   Programmed\n"
     );
     let hash = policy["hash"].as_str().unwrap();
-    assert!(cli.run("status -o wide").well().lines().nth(1).unwrap().ends_with(hash));
-    assert!(cli.run("status -o yaml").well().contains("droppedPackets: 507"));
+    assert!(cli.run("status -o wide").succeeds().lines().nth(1).unwrap().ends_with(hash));
+    assert!(cli.run("status -o yaml").succeeds().contains("droppedPackets: 507"));
 
     let compile = cli.command("compile -o json -f").arg(fleet.policies()).output().unwrap();
     let compiled: Value = serde_json::from_slice(&compile.stdout).unwrap();
-    assert_eq!(compiled["policies"][0]["hash"].as_str(), Some(hash), "compile says what nodes get");
+    assert_eq!(compiled["policies"][0]["hash"].as_str(), Some(hash), "compile prints the deployed hash");
 
     let nodes = cli.run("nodes -o json").json();
     for (node, name) in nodes["nodes"].as_array().unwrap().iter().zip(["edge-1", "edge-2"]) {
@@ -258,22 +258,22 @@ fn status_and_nodes(fleet: &Fleet) {
     }
     let replicas = cli.run("replicas -o json").json();
     assert_eq!((&replicas["replicas"][0]["leads"], &replicas["replicas"][1]), (&true.into(), &Value::Null));
-    assert!(cli.run("replicas").well().contains("decides"));
+    assert!(cli.run("replicas").succeeds().contains("decides"));
     for line in ["status", "nodes", "replicas", "get counters", "version"] {
-        let table = cli.run(line).well();
+        let table = cli.run(line).succeeds();
         assert!(table.lines().all(|line| line.chars().count() <= 80), "{table}");
         assert!(!table.contains('\x1b'), "colours are for terminals");
     }
     let version = concat!("operator  ", env!("CARGO_PKG_VERSION"), " (cluster ");
-    assert!(cli.run("version").well().contains(version));
-    assert!(cli.run("join edge-9 --valid-for 1").well().starts_with("edge-9."));
+    assert!(cli.run("version").succeeds().contains(version));
+    assert!(cli.run("join edge-9 --valid-for 1").succeeds().starts_with("edge-9."));
     cli.run("join edge_9").fails(1, &["node name \"edge_9\": write lower-case letters"]);
 }
 
 /// Four of five objects vanish at once.
 fn a_deletion_waits_for_its_confirmation(fleet: &Fleet) {
     let cli = Cli(fleet);
-    assert!(cli.run("confirm-deletion").well().starts_with("no deletion is waiting"));
+    assert!(cli.run("confirm-deletion").succeeds().starts_with("no deletion is waiting"));
     let more = |name: &str| EDGE.replace("name: edge}", &format!("name: {name}}}")).replace("eth0", "spare0");
     fleet.write_policy("more.yaml", &["a", "b", "c", "d"].map(more).join("---\n")).unwrap();
     let count = |status: &Value| status["policies"].as_array().unwrap().len();
@@ -281,8 +281,8 @@ fn a_deletion_waits_for_its_confirmation(fleet: &Fleet) {
     std::fs::remove_file(fleet.policies().join("more.yaml")).unwrap();
     let held = cli.until("status -o json", |status| status["policies"][0]["reason"] == "MassDeletion");
     assert_eq!(count(&held), 5);
-    assert!(cli.run("status").well().contains("disappeared from the source at once"));
-    assert!(cli.run("confirm-deletion").well().starts_with("confirmed"));
+    assert!(cli.run("status").succeeds().contains("disappeared from the source at once"));
+    assert!(cli.run("confirm-deletion").succeeds().starts_with("confirmed"));
     cli.until("status -o json", |status| count(status) == 1 && status["policies"][0]["ready"] == "True");
 }
 
@@ -292,7 +292,7 @@ fn a_broken_file_is_named(fleet: &Fleet) {
         .write_policy("new.yaml", &EDGE.replace("name: edge}", "name: new}").replace("[UDP]", "[UPD]"))
         .unwrap();
     cli.until("status -o json", |status| status.to_string().contains("UPD"));
-    let status = cli.run("status").well();
+    let status = cli.run("status").succeeds();
     assert!(status.contains("UPD") && status.contains("spec.rules"), "{status}");
     std::fs::remove_file(fleet.policies().join("new.yaml")).unwrap();
     cli.until("status -o json", |status| !status.to_string().contains("UPD"));
@@ -325,12 +325,12 @@ fn certificates_and_addresses(fleet: &Fleet, directory: &Path) {
     cli.run("status --operator nowhere").fails(2, &["write HOST:PORT"]);
     cli.run("status --operator 127.0.0.1:1").fails(1, &["no operator at 127.0.0.1:1"]);
     cli.run("stauts").fails(2, &["unrecognized subcommand 'stauts'"]);
-    let help = Said::of(&mut quiet(Command::new(program("kubectl-sluice").unwrap())));
+    let help = CliOutput::of(&mut without_cli_env(Command::new(program("kubectl-sluice").unwrap())));
     assert_eq!(help.code, 2, "no command at all");
 }
 
 #[test]
-fn compile_is_deterministic_and_says_what_becomes_of_policies() {
+fn compile_is_deterministic_and_summarizes_the_plan() {
     let directory = tempfile::tempdir().unwrap();
     let file = |name: &str, text: &str| {
         std::fs::write(directory.path().join(name), text).unwrap();
@@ -342,11 +342,11 @@ fn compile_is_deterministic_and_says_what_becomes_of_policies() {
         files.iter().for_each(|file| {
             command.arg("-f").arg(file);
         });
-        Said::of(&mut command)
+        CliOutput::of(&mut command)
     };
     let (edge, all) = (file("edge.yaml", EDGE), file("all.yaml", super::simulate::POLICIES));
     let both = compile(&[&edge, &all], &["-o", "json"]);
-    // The same object twice in two files is one too many.
+    // Both files define the same object.
     both.fails(1, &["XdpFilter/edge"]);
     let first = compile(&[&all], &["-o", "json"]).json();
     assert_eq!(compile(&[&all], &["-o", "json"]).json(), first, "equal policies, equal hash");
@@ -362,13 +362,13 @@ fn compile_is_deterministic_and_says_what_becomes_of_policies() {
     );
     let other = compile(&[&edge], &["-o", "json"]).json();
     assert_ne!(other["hash"], first["hash"]);
-    let text = compile(&[&edge], &[]).well();
+    let text = compile(&[&edge], &[]).succeeds();
     assert!(text.starts_with(&format!("plan {}: ", other["hash"].as_str().unwrap())), "{text}");
     compile(&[&directory.path().join("none.yaml")], &[]).fails(1, &["none.yaml: No such file"]);
     compile(&[&file("empty.yaml", "# nothing\n")], &[]).fails(1, &["empty.yaml: no policies found"]);
 }
 
-/// Kept out of the others' way.
-pub fn lone_netns(name: &str) -> Netns {
+/// Creates a network namespace whose name is unique to this process.
+pub fn unique_netns(name: &str) -> Netns {
     Netns::create(&format!("{name}-{}", std::process::id())).unwrap()
 }

@@ -1,6 +1,6 @@
 //! Tests the named warnings of `kubectl sluice lint` and its exit code for CI pipelines.
 
-use super::run::{Said, cli};
+use super::run::{CliOutput, cli};
 use super::simulate::Bench;
 
 const SHADOWED: &str = "
@@ -23,13 +23,13 @@ spec:
   defaultAction: Drop
 ";
 
-fn lint(bench: &Bench, text: &str, flags: &[&str]) -> Said {
+fn lint(bench: &Bench, text: &str, flags: &[&str]) -> CliOutput {
     let file = bench.file("lint.yaml", text);
-    Said::of(cli().args(["lint", "-f"]).arg(file).args(flags))
+    CliOutput::of(cli().args(["lint", "-f"]).arg(file).args(flags))
 }
 
 #[test]
-fn each_warning_names_its_rules_and_the_exit_code_says_whether_there_is_one() {
+fn warnings_name_their_rules_and_set_the_exit_code() {
     let bench = Bench::new();
     let said = lint(&bench, SHADOWED, &["-o", "json", "--node-address", "198.51.100.1"]);
     assert_eq!(said.code, 1, "{said:?}");
@@ -54,7 +54,7 @@ fn each_warning_names_its_rules_and_the_exit_code_says_whether_there_is_one() {
     assert!(!lint(&bench, SHADOWED, &["--no-kubernetes"]).out.contains("ClusterTrafficDropped"));
     let table = lint(&bench, SHADOWED, &["-o", "wide"]).out;
     assert!(table.starts_with("POLICY  RULE  REASON"), "{table}");
-    assert!(!table.contains("victim"), "no address of a node is known to be in it: {table}");
+    assert!(!table.contains("victim"), "the warning needs --node-address: {table}");
 
     let clean = SHADOWED.split("  - {name: host").next().unwrap();
     let said = lint(&bench, clean, &[]);

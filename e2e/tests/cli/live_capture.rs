@@ -14,7 +14,7 @@ use sluice_e2e::packets::simple;
 use sluice_e2e::traffic::frame_sender::Sender;
 
 use super::fleet::{Cli, PATIENCE, send};
-use super::run::{Said, cli};
+use super::run::{CliOutput, cli};
 use super::wireshark;
 
 const EDGE: &str = "apiVersion: sluice.dev/v1alpha1
@@ -27,7 +27,7 @@ spec:
   - {name: flood, action: Drop, match: {protocols: [UDP], destinationPorts: [\"5353\"]}}
 ";
 const POOLS: &str = "addressPools: [{name: public, prefixes: [203.0.113.0/24]}]\n";
-/// The backend is the hub's end of the first edge's cable.
+/// The backend is the hub's end of the first edge's veth pair.
 const WEB: &str = "apiVersion: sluice.dev/v1alpha1
 kind: XdpLoadBalancer
 metadata: {namespace: default, name: web}
@@ -41,7 +41,7 @@ spec:
 
 #[test]
 fn mistakes_are_reported_without_an_operator() {
-    let capture = |arguments: &[&str]| Said::of(cli().arg("capture").args(arguments));
+    let capture = |arguments: &[&str]| CliOutput::of(cli().arg("capture").args(arguments));
     capture(&["udp", "prot", "53"]).fails(1, &["invalid expression \"udp prot 53\": column"]);
     capture(&["--rate", "0"]).fails(2, &["--rate", "1..=100000"]);
     capture(&["-w", "file", "-o", "json"]).fails(2, &["cannot be used with"]);

@@ -17,7 +17,7 @@ use sluice_e2e::traffic::frame_sender::Sender;
 use tempfile::TempDir;
 
 use super::fleet::{Cli, PATIENCE};
-use super::run::{Said, quiet};
+use super::run::{CliOutput, without_cli_env};
 
 const EDGE: &str = "apiVersion: sluice.dev/v1alpha1
 kind: XdpFilter
@@ -44,7 +44,7 @@ impl Scene {
         let directory = tempfile::tempdir().unwrap();
         let mut fleet = Fleet::build(Options::unique(prefix, 1, directory.path())).unwrap();
         fleet.edges[0].netns.ip(&["link", "add", NIC, "type", "veth", "peer", "name", "peer"]).unwrap();
-        // An agent takes a veth without a network for a pod's, and does not report it.
+        // An agent assumes that a veth without an address belongs to a pod, and does not report it.
         fleet.edges[0].netns.ip(&["address", "add", "192.0.2.1/24", "dev", NIC]).unwrap();
         fleet.write_policy("edge.yaml", EDGE).unwrap();
         fleet.start().unwrap();
@@ -114,10 +114,10 @@ impl Scene {
             "--enable-logging=stderr",
         ]);
         chromium.arg(format!("--user-data-dir={}", self.directory.path().join("chromium").display()));
-        let said = Said::of(chromium.args(["--dump-dom", url]));
+        let said = CliOutput::of(chromium.args(["--dump-dom", url]));
         let console: Vec<_> = said.err.lines().filter(|line| line.contains(":CONSOLE")).collect();
         assert!(console.is_empty(), "script errors or policy violations: {console:#?}");
-        said.well()
+        said.succeeds()
     }
 }
 
@@ -158,7 +158,7 @@ fn the_live_view_shows_a_flood_and_survives_an_operator_restart() {
     let view = Cli(&scene.fleet).until("top -o json", shows_the_flood);
     assert_eq!(view["rules"][0]["rule"], "flood");
     assert_eq!(view["sources"]["addresses"][0]["source"], SOURCE);
-    let report = Cli(&scene.fleet).run("top --interval 1s").well();
+    let report = Cli(&scene.fleet).run("top --interval 1s").succeeds();
     assert_contains(
         &report,
         &["no active attack", "1/1 nodes connected", "flood", "eth0", "\\u{1b}[2J.yaml"],
@@ -205,7 +205,7 @@ fn top_follows_keys_and_restores_the_terminal() {
     );
     // `script` provides the pseudo-terminal. The shell compares its settings before and after.
     let shell = format!("stty cols 120 rows 30; before=$(stty -g); {top} && test $before = $(stty -g)");
-    let mut script = quiet(scene.fleet.hub.command("timeout"));
+    let mut script = without_cli_env(scene.fleet.hub.command("timeout"));
     script
         .args(["60", "script", "--quiet", "--return", "--command", &shell, "/dev/null"])
         .env("TERM", "xterm");

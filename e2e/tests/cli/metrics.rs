@@ -8,10 +8,10 @@ use std::time::Duration;
 use sluice_e2e::harness::netns::Netns;
 
 pub type Labels = BTreeMap<String, String>;
-/// By metric name and labels.
+/// Values by metric name and labels.
 pub type Series = BTreeMap<String, BTreeMap<Labels, f64>>;
 
-/// The text, with the content type that goes with it.
+/// Scrapes `/metrics`, checks the content type, and returns the body.
 pub fn scrape(netns: &Netns, port: u16) -> anyhow::Result<String> {
     let ask = move || -> anyhow::Result<String> {
         let mut stream = TcpStream::connect(("127.0.0.1", port))?;
@@ -33,15 +33,15 @@ pub fn scrape(netns: &Netns, port: u16) -> anyhow::Result<String> {
     Ok(body.to_owned())
 }
 
-/// Every line belongs to a family that was announced once, and none follows the end.
+/// Parses a scrape. Each sample must belong to a family that is declared once, and the text must end with `# EOF`.
 pub fn series(text: &str) -> Series {
-    let body = text.strip_suffix("# EOF\n").unwrap_or_else(|| panic!("no end: {text}"));
+    let body = text.strip_suffix("# EOF\n").unwrap_or_else(|| panic!("missing EOF marker: {text}"));
     let (mut families, mut current) = (BTreeSet::new(), (String::new(), String::new()));
     let mut series = Series::new();
     for line in body.lines() {
         if let Some(announced) = line.strip_prefix("# TYPE ") {
             let (name, kind) = announced.split_once(' ').unwrap();
-            assert!(families.insert(name.to_owned()), "{name} is announced twice");
+            assert!(families.insert(name.to_owned()), "{name} is declared twice");
             assert!(["counter", "gauge", "info"].contains(&kind), "{line}");
             current = (name.to_owned(), kind.to_owned());
             continue;
@@ -51,21 +51,21 @@ pub fn series(text: &str) -> Series {
         }
         let (name, labels, value) = sample(line);
         let suffix = if current.1 == "counter" { "_total" } else { "" };
-        assert_eq!(name, format!("{}{suffix}", current.0), "{line} is not of the family above it");
+        assert_eq!(name, format!("{}{suffix}", current.0), "{line} is not in the preceding family");
         let former = series.entry(name).or_default().insert(labels, value);
-        assert_eq!(former, None, "{line} is there twice");
+        assert_eq!(former, None, "{line} is a duplicate");
     }
     series
 }
 
-/// All that is announced, by the names of its series, also without any.
+/// Returns the series name of every declared family, including families without samples.
 pub fn families(text: &str) -> BTreeSet<String> {
     let announced = text.lines().filter_map(|line| line.strip_prefix("# TYPE ")?.split_once(' '));
     let suffix = |kind| if kind == "counter" { "_total" } else { "" };
     announced.map(|(name, kind)| format!("{name}{}", suffix(kind))).collect()
 }
 
-/// `NAME{LABEL="VALUE",…} NUMBER`; no test's values have quotes or commas in them.
+/// Parses `NAME{LABEL="VALUE",…} NUMBER`. Label values must not contain quotes or commas.
 fn sample(line: &str) -> (String, Labels, f64) {
     let (series, value) = line.rsplit_once(' ').unwrap();
     let (name, labels) = series.split_once('{').unwrap_or((series, "}"));

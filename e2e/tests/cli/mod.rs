@@ -1,7 +1,7 @@
 //! Tests `kubectl sluice` as its users run it.
 //!
 //! Needs root.
-#![allow(clippy::unwrap_used, reason = "a test says what failed by failing")]
+#![allow(clippy::unwrap_used, reason = "a panic is how a test fails")]
 
 mod block;
 mod captures;

@@ -78,7 +78,7 @@ fn a_node_is_diagnosed_as_its_interfaces_fail_and_recover() {
     assert_eq!(findings(&broken), ["eth1 Warning NoCarrier", "tunnel Warning TransmitErrors"]);
     assert_eq!(nic(&broken, "eth0")["details"]["offloads"]["rx-checksum"]["active"], false);
     assert!(nic(&broken, "eth1")["details"]["carrierLossesMs"][0].is_i64(), "{broken:#}");
-    let text = cli.run("nodes edge-1").well();
+    let text = cli.run("nodes edge-1").succeeds();
     println!("{text}");
     for expected in
         ["up, 10000 Mbit/s, full duplex", "txErrors 4+ (growing)", "warning: NoCarrier on eth1", "  fix: "]

@@ -5,7 +5,7 @@ use sluice_e2e::packets::{Ipv4, tcp};
 use sluice_frames::udp_carrying;
 
 use super::captures::Format;
-use super::run::{Said, cli};
+use super::run::{CliOutput, cli};
 use super::simulate::Bench;
 
 const RULES: &str = r#"
@@ -23,8 +23,8 @@ fn bench(rules: &str) -> Bench {
     bench
 }
 
-fn run(bench: &Bench, command: &str, flags: &[&str]) -> Said {
-    Said::of(cli().args([command, "-f"]).arg(bench.policies()).args(flags))
+fn run(bench: &Bench, command: &str, flags: &[&str]) -> CliOutput {
+    CliOutput::of(cli().args([command, "-f"]).arg(bench.policies()).args(flags))
 }
 
 fn datagram(source: u16, destination: u16, data: &[u8]) -> Vec<u8> {
@@ -38,8 +38,8 @@ fn query(name: &[u8]) -> Vec<u8> {
 /// Returns one key of each packet's line. The kernel and the interpreter must agree.
 fn simulated(bench: &Bench, capture: &[u8], key: &str) -> Value {
     let capture = bench.capture(capture);
-    let kernel = bench.simulate(&capture, &["-o", "json"]).well();
-    assert_eq!(bench.simulate(&capture, &["-o", "json", "--interpret"]).well(), kernel);
+    let kernel = bench.simulate(&capture, &["-o", "json"]).succeeds();
+    assert_eq!(bench.simulate(&capture, &["-o", "json", "--interpret"]).succeeds(), kernel);
     kernel.lines().map(|line| serde_json::from_str::<Value>(line).unwrap()[key].clone()).collect()
 }
 
@@ -79,7 +79,7 @@ fn explain_escapes_names_and_expressions_and_shortens_lists() {
         "  - {{name: r, action: Drop, match: {{dns: {{names: {names:?}, types: [A, ANY]}}, pcap: \"udp\\nor tcp\"}}}}\n"
     ));
     let capture = bench.capture(&Format::default().pcap(&[query(b"\x04\x1b[2J\x02uk")]));
-    let said = run(&bench, "explain", &["--pcap", capture.to_str().unwrap()]).well();
+    let said = run(&bench, "explain", &["--pcap", capture.to_str().unwrap()]).succeeds();
     let dns = r"no   dns: \027\0912J.uk type A; wanted: n0.uk, n1.uk, n2.uk, n3.uk, n4.uk, and 15 more, type A or ANY";
     assert!(said.contains(dns) && said.contains(r"wanted: udp\nor tcp"), "{said}");
     let refused = run(&bench, "explain", &["ip / udp / dns type=\x1b[2J"]);
@@ -99,9 +99,9 @@ fn compile_reports_programs_and_prints_them_on_request() {
     assert_eq!((&report["size"], &report["limit"]), (&json!(size), &json!(32_000)));
     assert!(programs.iter().all(|one| one["instructions"].is_null()), "{report}");
 
-    let brief = run(&bench, "compile", &[]).well();
+    let brief = run(&bench, "compile", &[]).succeeds();
     assert!(brief.contains(&format!("match programs: {size} of 32000 instructions")), "{brief}");
-    let full = run(&bench, "compile", &["--instructions"]).well();
+    let full = run(&bench, "compile", &["--instructions"]).succeeds();
     let listing = full.strip_prefix(&brief).unwrap();
     assert!(listing.contains("(pcap):\n   0: ") && listing.contains(": return "), "{listing}");
     assert!(run(&Bench::new(), "compile", &["-o", "json"]).json()["matchPrograms"].is_null());

@@ -7,7 +7,7 @@ use sluice_e2e::harness::fleet::{Fleet, Options};
 
 use super::fleet::{Cli, PATIENCE, send};
 
-/// Drops a port, on this interface.
+/// Returns a filter that drops a UDP port on this interface.
 fn edge(port: u16, interface: &str, order: &str, hold: &str) -> String {
     format!(
         "apiVersion: sluice.dev/v1alpha1
@@ -38,7 +38,7 @@ fn dropped(cli: &Cli, node: &str) -> u64 {
 }
 
 #[test]
-fn a_version_goes_out_in_waves_and_back_by_itself() {
+fn a_generation_rolls_out_in_waves_and_rolls_back_automatically() {
     let directory = tempfile::tempdir().unwrap();
     let mut fleet = Fleet::build(Options::unique("slro", 3, directory.path())).unwrap();
     fleet.write_policy("edge.yaml", &edge(5353, "eth0", "promote@1", "1h")).unwrap();
@@ -47,7 +47,7 @@ fn a_version_goes_out_in_waves_and_back_by_itself() {
     let cli = Cli(&fleet);
     let status = "rollout status edge -o json";
 
-    // On the interface of nobody: the first node says so, and the others never hear of it.
+    // No node has this interface. The first node rejects the generation, and the others never receive it.
     fleet.write_policy("edge.yaml", &edge(5354, "nothere0", "resume@1", "1h")).unwrap();
     let is_back = |found: &Value| {
         let message = of_edge(found)["message"].as_str().unwrap();
@@ -64,32 +64,32 @@ fn a_version_goes_out_in_waves_and_back_by_itself() {
         cli.until("get counters edge -o json", |_| dropped(&cli, &node) == 50);
     }
 
-    // More than a nanosecond for a packet is what every node measures.
-    let dear = edge(5354, "eth0", "resume@1", "1h") + "    gates: {maxNsPerPacket: 1}\n";
-    let dear = dear.replace(
+    // Every node measures more than 1 ns per packet.
+    let costly = edge(5354, "eth0", "resume@1", "1h") + "    gates: {maxNsPerPacket: 1}\n";
+    let costly = costly.replace(
         "rollout: {steps: [{nodes: \"1\", hold: 1h}]}\n",
         "rollout:\n    steps: [{nodes: \"1\", hold: 1h}]\n",
     );
-    fleet.write_policy("edge.yaml", &dear).unwrap();
-    let is_dear = |found: &Value| of_edge(found)["message"].as_str().unwrap().starts_with("maxNsPerPacket");
-    let back = cli.until(status, is_dear);
+    fleet.write_policy("edge.yaml", &costly).unwrap();
+    let is_costly = |found: &Value| of_edge(found)["message"].as_str().unwrap().starts_with("maxNsPerPacket");
+    let back = cli.until(status, is_costly);
     let message = of_edge(&back)["message"].as_str().unwrap();
     assert!(message.contains("a packet takes more than 1 ns on 1 nodes: edge-"), "{message}");
 
     fleet.write_policy("edge.yaml", &edge(5354, "eth0", "resume@1", "1h")).unwrap();
     let holding = cli.until(status, |found| of_edge(found)["phase"] == "Holding");
     assert_eq!((&of_edge(&holding)["updated"], &of_edge(&holding)["total"]), (&1.into(), &3.into()));
-    let shown = cli.run("rollout status").well();
+    let shown = cli.run("rollout status").succeeds();
     assert!(shown.contains("edge             4  Holding  1/2   1/3"), "{shown}");
     cli.run("rollout pause edge")
         .fails(1, &["write `annotations: {sluice.dev/rollout: pause@4}` under metadata"]);
     fleet.write_policy("edge.yaml", &edge(5354, "eth0", "promote@4", "1h")).unwrap();
-    cli.run("rollout status edge --wait 20s").well();
+    cli.run("rollout status edge --wait 20s").succeeds();
     fleet.wait_ready("edge", 3, "", PATIENCE).unwrap();
 
-    let history = cli.run("rollout history edge").well();
+    let history = cli.run("rollout history edge").succeeds();
     assert_eq!(history.lines().count(), 5, "{history}");
-    let changes = cli.run("rollout history edge --revision 4").well();
+    let changes = cli.run("rollout history edge --revision 4").succeeds();
     assert!(changes.contains("--- generation 3") && changes.contains("+++ generation 4"), "{changes}");
     assert!(
         changes.lines().any(|line| line.starts_with('-') && line.contains("maxNsPerPacket")),

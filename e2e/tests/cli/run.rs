@@ -4,41 +4,41 @@ use std::process::{Command, Output, Stdio};
 
 use sluice_e2e::harness::process::program;
 
-/// The command, without what the surroundings of the test would say to it.
+/// Returns the CLI command without the environment variables that would configure it.
 pub fn cli() -> Command {
-    quiet(Command::new(program("kubectl-sluice").unwrap()))
+    without_cli_env(Command::new(program("kubectl-sluice").unwrap()))
 }
 
-pub fn quiet(mut command: Command) -> Command {
+pub fn without_cli_env(mut command: Command) -> Command {
     for name in ["KUBECONFIG", "SLUICE_DATA", "SLUICE_OPERATOR", "SLUICE_PKI", "SLUICE_NAMESPACE"] {
         command.env_remove(name);
     }
     command
 }
 
-/// What was said: exit code, standard output, standard error.
+/// A command's exit code, standard output and standard error.
 #[derive(Debug)]
-pub struct Said {
+pub struct CliOutput {
     pub code: i32,
     pub out: String,
     pub err: String,
 }
 
-impl Said {
-    pub fn of(command: &mut Command) -> Said {
+impl CliOutput {
+    pub fn of(command: &mut Command) -> CliOutput {
         let Output { status, stdout, stderr } = command.stdin(Stdio::null()).output().unwrap();
         let text = |bytes| String::from_utf8(bytes).unwrap();
-        Said { code: status.code().unwrap_or(-1), out: text(stdout), err: text(stderr) }
+        CliOutput { code: status.code().unwrap_or(-1), out: text(stdout), err: text(stderr) }
     }
 
-    /// Standard output of a success.
-    pub fn well(self) -> String {
+    /// Asserts success and returns the standard output.
+    pub fn succeeds(self) -> String {
         assert_eq!(self.code, 0, "{self:?}");
         self.out
     }
 
     pub fn json(self) -> serde_json::Value {
-        serde_json::from_str(&self.well()).unwrap()
+        serde_json::from_str(&self.succeeds()).unwrap()
     }
 
     pub fn fails(&self, code: i32, says: &[&str]) {

@@ -11,7 +11,7 @@ use sluice_e2e::packets::place::{CLIENT4, NODE4, VIP4};
 use sluice_e2e::packets::{Generator, Ipv4, Ipv6, corpus, ethernet, tcp, udp};
 
 use super::captures::{Format, WIRELESS};
-use super::run::{Said, cli, quiet};
+use super::run::{CliOutput, cli, without_cli_env};
 use super::wireshark;
 
 pub const POLICIES: &str = include_str!("policies.yaml");
@@ -26,7 +26,7 @@ impl Bench {
         bench
     }
 
-    /// Another file beside them.
+    /// Writes another file into the directory.
     pub fn file(&self, name: &str, text: &str) -> PathBuf {
         let path = self.0.path().join(name);
         std::fs::write(&path, text).unwrap();
@@ -43,10 +43,10 @@ impl Bench {
         path
     }
 
-    pub fn simulate(&self, capture: &Path, flags: &[&str]) -> Said {
+    pub fn simulate(&self, capture: &Path, flags: &[&str]) -> CliOutput {
         let mut command = cli();
         command.args(["simulate", "-f"]).arg(self.policies()).arg("--pcap").arg(capture);
-        Said::of(command.args(["--node-address", &NODE4.to_string()]).args(flags))
+        CliOutput::of(command.args(["--node-address", &NODE4.to_string()]).args(flags))
     }
 }
 
@@ -54,7 +54,7 @@ fn from(source: [u8; 4]) -> Ipv4 {
     Ipv4 { source: Ipv4Addr::from(source), ..Ipv4::default() }
 }
 
-/// One frame for each way to be decided, and the line of each; BACKEND stands for the ring's choice.
+/// Returns a frame for each way to reach a verdict, with its expected output. `BACKEND` stands for the chosen backend.
 fn stages() -> Vec<(Vec<u8>, &'static str)> {
     let vip = Ipv4 { destination: VIP4, ..Ipv4::default() };
     let node = Ipv4 { destination: NODE4, ..from([100, 64, 0, 1]) };
@@ -104,7 +104,7 @@ fn stages() -> Vec<(Vec<u8>, &'static str)> {
             from([100, 64, 0, 1]).frame(6, &tcp(4000, 23, 2)),
             r#""verdict":"Drop","policy":"last","rule":null,"stage":"Default","mode":"Enforce","wouldDrop":{"policy":"probe","rule":"telnet"}"#,
         ),
-        // Shorter than any header: the kernel runs no such test frame.
+        // This frame is shorter than an Ethernet header, so the kernel cannot test-run it.
         (vec![2; 9], r#""verdict":"Drop","policy":"edge","rule":null,"stage":"Malformed","mode":"Enforce""#),
     ]
 }
@@ -117,15 +117,15 @@ fn frames() -> Vec<Vec<u8>> {
 fn each_stage_has_its_line_in_kernel_and_interpreter() {
     let bench = Bench::new();
     let capture = bench.capture(&Format::default().pcap(&frames()));
-    let kernel = bench.simulate(&capture, &["-o", "json"]).well();
-    assert_eq!(bench.simulate(&capture, &["-o", "json", "--interpret"]).well(), kernel);
+    let kernel = bench.simulate(&capture, &["-o", "json"]).succeeds();
+    assert_eq!(bench.simulate(&capture, &["-o", "json", "--interpret"]).succeeds(), kernel);
     let backend = ["192.0.2.11", "192.0.2.12"].into_iter().find(|backend| kernel.contains(backend)).unwrap();
     let expected = stages().into_iter().enumerate().map(|(index, (_, line))| {
         format!("{{\"packet\":{},{}}}\n", index + 1, line.replace("BACKEND", backend))
     });
     assert_eq!(kernel, expected.collect::<String>());
 
-    let table = bench.simulate(&capture, &[]).well();
+    let table = bench.simulate(&capture, &[]).succeeds();
     let lines: Vec<&str> = table.lines().collect();
     assert_eq!(lines[0], " PACKET  VERDICT  STAGE         POLICY  RULE      MODE     NOTE");
     assert_eq!(lines[1], "      1  Drop     Filter        edge    bad-nets  Enforce");
@@ -138,14 +138,14 @@ fn each_stage_has_its_line_in_kernel_and_interpreter() {
 fn every_format_and_standard_input_give_the_same_lines() {
     let bench = Bench::new();
     let flags = ["-o", "json", "--interpret"];
-    let expected = bench.simulate(&bench.capture(&Format::default().pcap(&frames())), &flags).well();
+    let expected = bench.simulate(&bench.capture(&Format::default().pcap(&frames())), &flags).succeeds();
     assert_eq!(expected.lines().count(), frames().len());
     for big_endian in [false, true] {
         for nanoseconds in [false, true] {
             let format = Format { big_endian, nanoseconds, ..Format::default() };
             for bytes in [format.pcap(&frames()), format.pcapng(&frames())] {
                 let capture = bench.capture(&bytes);
-                assert_eq!(bench.simulate(&capture, &flags).well(), expected, "{format:?}");
+                assert_eq!(bench.simulate(&capture, &flags).succeeds(), expected, "{format:?}");
                 let mut command = cli();
                 command.args(["simulate", "-f"]).arg(bench.policies()).args(["--pcap", "-"]).args(flags);
                 command.args(["--node-address", &NODE4.to_string()]);
@@ -166,27 +166,27 @@ fn kernel_and_interpreter_agree_on_a_mixed_capture() {
         let vip = Ipv4 { source: [100, 64, 1, client].into(), destination: VIP4, ..Ipv4::default() };
         frames.push(vip.frame(6, &tcp(1024 + u16::from(client), 80, 2)));
     }
-    // As a card with receive offload hands them to tcpdump.
+    // tcpdump sees frames of these sizes from a NIC with receive offload.
     for length in [1_500, 9_000, 40_000, 65_000] {
         let payload = [tcp(4000, 443, 16), vec![0x55; length]].concat();
         frames.push(Ipv4 { source: CLIENT4, ..Ipv4::default() }.frame(6, &payload));
     }
     let capture = bench.capture(&Format::default().pcap(&frames));
-    let kernel = bench.simulate(&capture, &["-o", "json"]).well();
-    let interpreted = bench.simulate(&capture, &["-o", "json", "--interpret"]).well();
+    let kernel = bench.simulate(&capture, &["-o", "json"]).succeeds();
+    let interpreted = bench.simulate(&capture, &["-o", "json", "--interpret"]).succeeds();
     let different: Vec<_> = kernel.lines().zip(interpreted.lines()).filter(|(a, b)| a != b).take(5).collect();
     assert!(different.is_empty(), "{different:#?}");
     assert_eq!(kernel.lines().count(), frames.len());
     for word in ["Failsafe", "Filter", "LoadBalancer", "Default", "Malformed", "Audit"] {
-        assert!(kernel.contains(&format!("\"{word}\"")), "nothing was {word}");
+        assert!(kernel.contains(&format!("\"{word}\"")), "no result contains {word}");
     }
     for backend in ["192.0.2.11", "192.0.2.12"] {
-        assert!(kernel.matches(backend).count() > 50, "{backend} takes its part of 256 connections");
+        assert!(kernel.matches(backend).count() > 50, "{backend} gets its share of 256 connections");
     }
 }
 
 #[test]
-fn a_short_snap_length_is_no_matter_until_it_cuts_headers() {
+fn a_short_snap_length_matters_only_if_it_truncates_headers() {
     let bench = Bench::new();
     let long = from([198, 51, 100, 9]).frame(17, &[&udp(4000, 53)[..6], &[0; 1_400]].concat());
     let web = from([100, 64, 0, 1]).frame(6, &tcp(4000, 443, 2));
@@ -197,20 +197,20 @@ fn a_short_snap_length_is_no_matter_until_it_cuts_headers() {
             let said = bench.simulate(&bench.capture(&bytes), &["-o", "json", "--interpret"]);
             assert_eq!(said.out.matches(r#""guess":true"#).count(), guesses, "{snap}: {said:?}");
             assert_eq!(said.err.contains("2 packets have truncated headers"), guesses == 2, "{said:?}");
-            said.well();
+            said.succeeds();
         }
     }
 }
 
 #[test]
-fn what_is_no_whole_capture_of_ethernet_is_said() {
+fn truncated_and_unsupported_captures_are_reported() {
     let bench = Bench::new();
     let flags = ["-o", "json", "--interpret"];
     let (pcap, pcapng) = (Format::default().pcap(&frames()), Format::default().pcapng(&frames()));
     for whole in [pcap, pcapng] {
         let said = bench.simulate(&bench.capture(&whole[..whole.len() - 5]), &flags);
         said.fails(1, &["capture: packet 12: the capture ends inside the record at byte"]);
-        assert_eq!(said.out.lines().count(), frames().len() - 1, "what came before holds");
+        assert_eq!(said.out.lines().count(), frames().len() - 1, "earlier packets are printed");
     }
     let wireless = Format { link: WIRELESS, ..Format::default() };
     for bytes in [wireless.pcap(&frames()), wireless.pcapng(&frames())] {
@@ -219,7 +219,7 @@ fn what_is_no_whole_capture_of_ethernet_is_said() {
     bench.simulate(&bench.capture(b""), &flags).fails(1, &["the capture is empty"]);
     bench.simulate(&bench.capture(b"kind: XdpFilter\n# no capture at all"), &flags).fails(1, &["tcpdump -w"]);
     bench.simulate(Path::new("/nonexistent.pcap"), &flags).fails(1, &["/nonexistent.pcap: No such file"]);
-    let empty = bench.simulate(&bench.capture(&Format::default().pcap(&[])), &["--interpret"]).well();
+    let empty = bench.simulate(&bench.capture(&Format::default().pcap(&[])), &["--interpret"]).succeeds();
     assert_eq!(empty, "no packets\n");
 }
 
@@ -229,15 +229,15 @@ fn a_damaged_capture_is_an_error_with_its_offset() {
     let format = Format::default();
     let begin = format.pcap(&frames()[..3]).len();
     let mut pcap = format.pcap(&frames());
-    // The captured length of the fourth packet: far more than the file has.
+    // Set the fourth packet's captured length far beyond the end of the file.
     pcap[begin + 8..begin + 12].copy_from_slice(&u32::MAX.to_le_bytes());
     let said = bench.simulate(&bench.capture(&pcap), &["-o", "json", "--interpret"]);
     said.fails(1, &[&format!("packet 4: the capture ends inside the record at byte {begin}:")]);
-    assert_eq!(said.out.lines().count(), 3, "what came before holds");
+    assert_eq!(said.out.lines().count(), 3, "earlier packets are printed");
 
     let begin = format.pcapng(&frames()[..2]).len();
     let mut pcapng = format.pcapng(&frames());
-    // The length that ends the third packet's block is not the one that it begins with.
+    // Make the trailing length of the third packet's block differ from its leading length.
     let length = u32::from_le_bytes(pcapng[begin + 4..begin + 8].try_into().unwrap()) as usize;
     pcapng[begin + length - 4] ^= 0xff;
     let said = bench.simulate(&bench.capture(&pcapng), &["-o", "json", "--interpret"]);
@@ -246,14 +246,14 @@ fn a_damaged_capture_is_an_error_with_its_offset() {
 }
 
 #[test]
-fn judged_packets_are_written_with_their_verdicts() {
+fn packets_are_written_with_their_verdicts() {
     let bench = Bench::new();
     let written = bench.file("judged.pcapng", "");
     let format = Format { snap: 50, ..Format::default() };
     let flags = ["-o", "json", "--interpret", "--write", written.to_str().unwrap()];
-    let lines = bench.simulate(&bench.capture(&format.pcap(&frames())), &flags).well();
-    let again = bench.simulate(&written, &["-o", "json", "--interpret"]).well();
-    assert_eq!(again, lines, "what is written reads as what was read");
+    let lines = bench.simulate(&bench.capture(&format.pcap(&frames())), &flags).succeeds();
+    let again = bench.simulate(&written, &["-o", "json", "--interpret"]).succeeds();
+    assert_eq!(again, lines, "the written capture gives the same results");
 
     let packets = wireshark::packets(&written, "");
     assert_eq!(packets.len(), frames().len());
@@ -278,17 +278,17 @@ fn judged_packets_are_written_with_their_verdicts() {
 }
 
 #[test]
-fn without_privilege_the_interpreter_is_named() {
+fn the_permission_error_suggests_the_interpreter() {
     let bench = Bench::new();
     let capture = bench.capture(&Format::default().pcap(&frames()));
     let simulate = |flags: &[&str]| {
-        let mut command = quiet(Command::new("setpriv"));
+        let mut command = without_cli_env(Command::new("setpriv"));
         command.args(["--bounding-set=-all", "--inh-caps=-all"]).arg(program("kubectl-sluice").unwrap());
         command.args(["simulate", "-f"]).arg(bench.policies()).arg("--pcap").arg(&capture);
-        Said::of(command.args(flags).stdin(Stdio::null()))
+        CliOutput::of(command.args(flags).stdin(Stdio::null()))
     };
     simulate(&[]).fails(1, &["no permission to load the eBPF program", "add --interpret"]);
-    assert!(simulate(&["--interpret"]).well().contains("bad-nets"));
+    assert!(simulate(&["--interpret"]).succeeds().contains("bad-nets"));
 }
 
 #[test]
@@ -296,11 +296,11 @@ fn policies_are_chosen_by_interface_and_checked_before_anything_runs() {
     let bench = Bench::new();
     let capture = bench.capture(&Format::default().pcap(&frames()));
     let flags = ["--interpret", "-o", "json", "--interface"];
-    let eth0 = bench.simulate(&capture, &[&flags[..], &["eth0"]].concat()).well();
+    let eth0 = bench.simulate(&capture, &[&flags[..], &["eth0"]].concat()).succeeds();
     assert!(eth0.contains("bad-nets"));
     let eth7 = bench.simulate(&capture, &[&flags[..], &["eth7"]].concat());
     assert!(eth7.err.contains("no policy selects eth7"), "{eth7:?}");
-    assert!(!eth7.well().contains("bad-nets"));
+    assert!(!eth7.succeeds().contains("bad-nets"));
 
     let labelled = POLICIES.replacen(
         "  priority: 100\n",
@@ -309,9 +309,10 @@ fn policies_are_chosen_by_interface_and_checked_before_anything_runs() {
     );
     std::fs::write(bench.policies(), labelled).unwrap();
     for (labels, decided) in [("role=edge,zone=a", true), ("role=core", false)] {
-        let said = bench.simulate(&capture, &["--interpret", "-o", "json", "--node-labels", labels]).well();
+        let said =
+            bench.simulate(&capture, &["--interpret", "-o", "json", "--node-labels", labels]).succeeds();
         assert_eq!(said.contains("bad-nets"), decided, "{labels}");
-        assert!(said.contains("\"last\""), "which selects every node");
+        assert!(said.contains("\"last\""), "this filter selects every node");
     }
     bench.simulate(&capture, &["--interpret", "--node-labels", "role"]).fails(2, &["write KEY=VALUE"]);
 
@@ -333,7 +334,7 @@ fn merged_packets_with_ip_length_zero_meet_port_rules_at_tc_hooks() {
     });
     let capture = bench.capture(&Format::default().pcapng(frames.as_flattened()));
     for judge in [&[][..], &["--interpret"]] {
-        let said = bench.simulate(&capture, &[&["--hook=tc-egress", "-o=json"], judge].concat()).well();
+        let said = bench.simulate(&capture, &[&["--hook=tc-egress", "-o=json"], judge].concat()).succeeds();
         assert_eq!(
             said.matches(r#""verdict":"Drop","policy":"mail","rule":"smtp""#).count(),
             4,

@@ -19,13 +19,13 @@ use sluice_e2e::protection::{FLOOD_RATE, SERVER, protection};
 use sluice_e2e::traffic::frame_sender::Sender;
 use sluice_frames::floods::Flood;
 
-use super::fleet::lone_netns;
-use super::run::{Said, quiet};
+use super::fleet::unique_netns;
+use super::run::{CliOutput, without_cli_env};
 
 const PATIENCE: Duration = Duration::from_secs(20);
-const ALONE: &str = "umount -l /sys/fs/bpf; mount -t tmpfs tmpfs /var/lib && exec \"$@\"";
+const PRIVATE_MOUNTS: &str = "umount -l /sys/fs/bpf; mount -t tmpfs tmpfs /var/lib && exec \"$@\"";
 
-/// The machine, and the wire to it.
+/// The machine under test, and the namespace at the other end of its link.
 struct Machine {
     machine: Netns,
     wire: Netns,
@@ -36,7 +36,7 @@ struct Machine {
 
 impl Machine {
     fn new() -> Machine {
-        let (machine, wire) = (lone_netns("slsa"), lone_netns("slsw"));
+        let (machine, wire) = (unique_netns("slsa"), unique_netns("slsw"));
         let near = End { netns: &machine, interface: "eth0", addresses: &["10.81.0.2/24"] };
         connect(near, End { netns: &wire, interface: "eth0", addresses: &["10.81.0.1/24"] }).unwrap();
         let directory = tempfile::tempdir().unwrap();
@@ -58,8 +58,10 @@ impl Machine {
     fn start(&mut self) {
         let mut command = match &self.mounts {
             None => {
-                let mut command = quiet(self.machine.command("unshare"));
-                command.args(["--mount", "sh", "-c", ALONE, "alone"]).arg(program("kubectl-sluice").unwrap());
+                let mut command = without_cli_env(self.machine.command("unshare"));
+                command
+                    .args(["--mount", "sh", "-c", PRIVATE_MOUNTS, "alone"])
+                    .arg(program("kubectl-sluice").unwrap());
                 command
             }
             Some(_) => self.inside("kubectl-sluice"),
@@ -67,25 +69,27 @@ impl Machine {
         command.args(["standalone", "--label", "role=edge", "--node", "alone", "--policies"]);
         command.arg(self.policies());
         self.process = Some(Process::start("standalone", self.directory.path(), command).unwrap());
-        self.until("it says so", |machine| machine.log().contains("check it with: kubectl sluice status\n"));
+        self.until("startup message", |machine| {
+            machine.log().contains("check it with: kubectl sluice status\n")
+        });
         if self.mounts.is_none() {
             let mounts = format!("/proc/{}/ns/mnt", self.process.as_ref().unwrap().pid());
             self.mounts = Some(File::open(mounts).unwrap());
         }
     }
 
-    /// Started as on the machine itself.
+    /// Returns a command that runs in the machine's network and mount namespaces.
     fn inside(&self, name: &str) -> Command {
         let mounts = self.mounts.as_ref().unwrap().as_raw_fd();
-        let mut command = quiet(Command::new("nsenter"));
+        let mut command = without_cli_env(Command::new("nsenter"));
         command.arg(format!("--net=/run/netns/{}", self.machine.name()));
         command.arg(format!("--mount=/proc/{}/fd/{mounts}", std::process::id()));
         command.arg(program(name).unwrap());
         command
     }
 
-    fn run(&self, line: &str) -> Said {
-        Said::of(self.inside("kubectl-sluice").args(line.split(' ')))
+    fn run(&self, line: &str) -> CliOutput {
+        CliOutput::of(self.inside("kubectl-sluice").args(line.split(' ')))
     }
 
     fn policies(&self) -> PathBuf {
@@ -157,11 +161,10 @@ fn one_machine_needs_no_flags_and_keeps_its_policies() {
     machine.send(5353, 400);
     machine.send(5354, 400);
     machine.counted(400);
-    let nodes = machine.run("nodes").well();
+    let nodes = machine.run("nodes").succeeds();
     assert!(nodes.contains("alone") && nodes.contains("connected") && nodes.contains("native"), "{nodes}");
-    assert!(machine.run("version").well().contains(concat!("operator  ", env!("CARGO_PKG_VERSION"))));
+    assert!(machine.run("version").succeeds().contains(concat!("operator  ", env!("CARGO_PKG_VERSION"))));
 
-    // An edit.
     machine.write(5354);
     machine.ready(&first);
     machine.send(5354, 100);
@@ -181,20 +184,20 @@ fn one_machine_needs_no_flags_and_keeps_its_policies() {
     machine.send(5354, 250);
     machine.run("status").fails(1, &["no operator at 127.0.0.1:9443"]);
 
-    // Back again: what was dropped meanwhile is counted.
+    // After a restart, the counters include the packets that were dropped in between.
     machine.start();
     machine.ready("");
     machine.counted(750);
     machine.shows_drops();
     machine.process.as_mut().unwrap().stop(PATIENCE).unwrap();
-    assert!(machine.is_attached(), "nor does SIGTERM detach");
+    assert!(machine.is_attached(), "SIGTERM must not detach the program");
 
-    let detached = machine.run("standalone --detach").well();
+    let detached = machine.run("standalone --detach").succeeds();
     assert!(detached.contains("detached from eth0"), "{detached}");
     assert!(!machine.is_attached());
 }
 
-/// A directory of pins, which nobody else takes away.
+/// Removes a pin directory when dropped.
 struct Pins(PathBuf);
 
 impl Drop for Pins {
@@ -204,14 +207,14 @@ impl Drop for Pins {
 }
 
 #[test]
-fn what_standalone_cannot_start_with_is_said() {
-    let machine = lone_netns("slsb");
+fn startup_errors_are_reported() {
+    let machine = unique_netns("slsb");
     let pins = Pins(format!("/sys/fs/bpf/slsb-{}", std::process::id()).into());
     let directory = tempfile::tempdir().unwrap();
     let run = |flags: &[&str]| {
-        let mut command = quiet(machine.command(program("kubectl-sluice").unwrap()));
+        let mut command = without_cli_env(machine.command(program("kubectl-sluice").unwrap()));
         command.args(["standalone", "--node", "alone", "--state"]).arg(directory.path().join("state"));
-        Said::of(command.arg("--bpffs").arg(&pins.0).args(flags))
+        CliOutput::of(command.arg("--bpffs").arg(&pins.0).args(flags))
     };
     run(&["--policies", "/nonexistent"]).fails(1, &["--policies /nonexistent: there is no such directory"]);
     let policies = directory.path().join("policies");
@@ -221,7 +224,7 @@ fn what_standalone_cannot_start_with_is_said() {
     let taken = run(&["--policies", policies]);
     taken.fails(1, &["operator: --listen 127.0.0.1:9443: the port is in use"]);
     assert!(directory.path().join("state/join-token").metadata().unwrap().permissions().mode() & 0o077 == 0);
-    assert!(!pins.0.exists(), "what was never used is not left behind");
+    assert!(!pins.0.exists(), "the unused pin directory is removed");
 }
 
 #[test]
@@ -243,5 +246,5 @@ fn a_flood_is_mitigated() {
             _ => false,
         })
     });
-    assert!(machine.run("mitigations").well().contains("Enforced"));
+    assert!(machine.run("mitigations").succeeds().contains("Enforced"));
 }

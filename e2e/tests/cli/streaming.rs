@@ -43,7 +43,7 @@ impl Live {
     }
 
     fn line(&self) -> String {
-        self.lines.recv_timeout(PATIENCE).expect("a line comes with the packet, not with the next one")
+        self.lines.recv_timeout(PATIENCE).expect("a packet is printed before the next one arrives")
     }
 }
 
@@ -55,7 +55,7 @@ impl Drop for Live {
 }
 
 #[test]
-fn a_line_comes_with_each_packet() {
+fn each_packet_is_printed_immediately() {
     let (bench, format) = (Bench::new(), Format::default());
     let frame = |last| Ipv4 { source: [198, 51, 100, last].into(), ..Ipv4::default() }.frame(17, &udp(1, 2));
     type Packet = fn(Format, &[u8]) -> Vec<u8>;

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use super::captures::Format;
-use super::run::{Said, cli};
+use super::run::{CliOutput, cli};
 use super::simulate::Bench;
 
 const TESTS: &str = "
@@ -22,9 +22,9 @@ tests:
   expect: {verdict: Pass, stage: Failsafe}
 ";
 
-fn test(bench: &Bench, text: &str, flags: &[&str]) -> Said {
+fn test(bench: &Bench, text: &str, flags: &[&str]) -> CliOutput {
     let tests = bench.file("tests.yaml", text);
-    Said::of(cli().args(["test", "-f"]).arg(bench.policies()).arg(tests).args(flags))
+    CliOutput::of(cli().args(["test", "-f"]).arg(bench.policies()).arg(tests).args(flags))
 }
 
 fn with_capture() -> Bench {
@@ -38,9 +38,9 @@ fn with_capture() -> Bench {
 }
 
 #[test]
-fn what_is_expected_holds_or_is_held_against_what_was_found() {
+fn results_are_compared_with_expectations() {
     let bench = with_capture();
-    let said = test(&bench, TESTS, &[]).well();
+    let said = test(&bench, TESTS, &[]).succeeds();
     assert_eq!(said.lines().next(), Some("ok      the web server is open"));
     assert!(said.ends_with("3 of 3 tests passed, 0 failed\n"), "{said}");
 
@@ -66,7 +66,7 @@ fn what_is_expected_holds_or_is_held_against_what_was_found() {
 }
 
 #[test]
-fn a_file_that_says_something_else_is_refused_with_what_to_write() {
+fn an_invalid_test_file_is_rejected_with_a_fix() {
     let bench = with_capture();
     for (from, to, says) in [
         (
@@ -104,5 +104,5 @@ fn a_file_that_says_something_else_is_refused_with_what_to_write() {
     test(&bench, "tests: []", &[]).fails(1, &["no tests found"]);
     let mut command = cli();
     command.args(["test", "-f"]).arg(bench.policies()).arg(Path::new("/nonexistent.yaml"));
-    Said::of(&mut command).fails(1, &["/nonexistent.yaml: No such file"]);
+    CliOutput::of(&mut command).fails(1, &["/nonexistent.yaml: No such file"]);
 }

@@ -10,7 +10,7 @@ use sluice_e2e::harness::process::eventually;
 
 use super::fleet::{Cli, PATIENCE};
 
-/// Drops on this interface of the nodes with this label.
+/// Returns a filter for this interface on the nodes in `zone`.
 fn filter(name: &str, zone: &str, interface: &str, more: &str) -> String {
     format!(
         "apiVersion: sluice.dev/v1alpha1
@@ -24,13 +24,13 @@ spec:
     )
 }
 
-/// Waits until the answer has the reason; what it is then.
-fn says(fleet: &Fleet, node: &str, policy: &str, reason: &str) -> Value {
+/// Waits until `why` reports this reason, and returns its JSON output.
+fn wait_for_reason(fleet: &Fleet, node: &str, policy: &str, reason: &str) -> Value {
     let (cli, line) = (Cli(fleet), format!("why {node} {policy} -o json"));
     let mut last = Value::Null;
     let said = eventually(PATIENCE, || {
         let said = cli.run(&line);
-        // A node that has not joined yet is none.
+        // The command prints no JSON until the node has joined.
         let Ok(found) = serde_json::from_str(&said.out) else { return Ok(None) };
         last = found;
         let code = i32::from(last["programmed"] != true);
@@ -47,7 +47,7 @@ fn has(said: &Value, by: &str, part: &str) {
 }
 
 #[test]
-fn what_stands_between_a_policy_and_a_node_is_named() {
+fn why_reports_each_reason_that_a_policy_is_not_enforced() {
     let directory = tempfile::tempdir().unwrap();
     let mut fleet = Fleet::build(Options::unique("slwh", 2, directory.path())).unwrap();
     for (edge, zone) in [(0, "zone=a"), (1, "zone=b")] {
@@ -55,23 +55,27 @@ fn what_stands_between_a_policy_and_a_node_is_named() {
     }
     fleet.write_policy("one.yaml", &filter("one", "a", "eth0", "")).unwrap();
     fleet.start().unwrap();
-    let found = says(&fleet, "edge-1", "one", "Programmed");
+    let found = wait_for_reason(&fleet, "edge-1", "one", "Programmed");
     has(&found, "agent", "read back from its kernel");
     assert_eq!((&found["generation"], &found["enforced"]), (&1.into(), &1.into()));
     assert!(found["since"].as_str().unwrap().starts_with("20"), "{found:#}");
     assert_eq!(found["interfaces"][0]["name"], "eth0");
     let cli = Cli(&fleet);
-    let text = cli.run("why edge-1 XdpFilter/one").well();
+    let text = cli.run("why edge-1 XdpFilter/one").succeeds();
     assert!(text.starts_with("XdpFilter/one is enforced on edge-1: Programmed\n"), "{text}");
     assert!(text.contains("eth0 (native)"), "{text}");
 
-    has(&says(&fleet, "edge-2", "one", "NotSelected"), "operator", "it requires zone=a, the node has zone=b");
+    has(
+        &wait_for_reason(&fleet, "edge-2", "one", "NotSelected"),
+        "operator",
+        "it requires zone=a, the node has zone=b",
+    );
     cli.run("why edge-9 one").fails(1, &["there is no node edge-9", "kubectl sluice nodes"]);
     cli.run("why edge-1 nobody").fails(1, &["no policy is named nobody", "kubectl sluice status"]);
 
     let watched = watched(&fleet);
     fleet.write_policy("one.yaml", &filter("one", "a", "nothere0", "")).unwrap();
-    has(&says(&fleet, "edge-1", "one", "InterfaceMissing"), "agent", "nothere0");
+    has(&wait_for_reason(&fleet, "edge-1", "one", "InterfaceMissing"), "agent", "nothere0");
     let seen = |reason: &str| {
         let line = watched.lines.recv_timeout(PATIENCE).unwrap_or_else(|error| panic!("{reason}: {error}"));
         line["policies"][0]["reason"] == reason
@@ -79,10 +83,10 @@ fn what_stands_between_a_policy_and_a_node_is_named() {
     while !seen("Rejected") {}
     let bad = filter("one", "a", "eth0", "").replace("[UDP]", "[UPD]");
     fleet.write_policy("one.yaml", &bad).unwrap();
-    let refused = says(&fleet, "edge-1", "one", "Invalid");
+    let refused = wait_for_reason(&fleet, "edge-1", "one", "Invalid");
     has(&refused, "operator", "UPD");
 
-    // A version that may go to no other node before an hour has passed.
+    // This rollout holds for an hour after the first node.
     let rollout = "  rollout: {steps: [{nodes: \"1\", hold: 1h}]}\n";
     let two = |zone: &str, port: &str| {
         let both = filter("two", zone, "eth0", rollout).replace("{matchLabels: {zone: all}}", "{}");
@@ -103,13 +107,17 @@ fn what_stands_between_a_policy_and_a_node_is_named() {
     has(waiting, "operator", "this node is in wave 2/2; currently wave 1/2: ");
 
     fleet.write_policy("one.yaml", &filter("one", "a", "eth0", "")).unwrap();
-    says(&fleet, "edge-1", "one", "Programmed");
+    wait_for_reason(&fleet, "edge-1", "one", "Programmed");
     while !seen("Programmed") {}
     fleet.edges[0].agent.as_mut().unwrap().stop(PATIENCE).unwrap();
-    has(&says(&fleet, "edge-1", "one", "Unreachable"), "operator", "its agent has not responded for ");
+    has(
+        &wait_for_reason(&fleet, "edge-1", "one", "Unreachable"),
+        "operator",
+        "its agent has not responded for ",
+    );
 }
 
-/// A `status --watch`, which ends with it.
+/// A running `status --watch`, which is killed on drop.
 struct Watched {
     lines: mpsc::Receiver<Value>,
     child: Child,
@@ -117,13 +125,13 @@ struct Watched {
 
 impl Drop for Watched {
     fn drop(&mut self) {
-        // It may have ended.
+        // The process may already have exited.
         _ = self.child.kill();
         _ = self.child.wait();
     }
 }
 
-/// What `status --watch` says, line by line.
+/// Starts `status --watch` and parses each line of its output.
 fn watched(fleet: &Fleet) -> Watched {
     let mut command = Cli(fleet).command("status --watch -o json");
     command.arg("--data").arg(fleet.data());

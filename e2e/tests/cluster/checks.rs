@@ -26,11 +26,11 @@ pub fn apply_examples(cluster: &Cluster) {
     assert_eq!(filter["status"]["nodes"]["summary"], "3/3", "{filter}");
     let balancer = cluster.object("xdploadbalancer", "web").unwrap();
     assert_eq!(balancer["status"]["healthy"], "3/3", "{balancer}");
-    // Status writes are no difference to what was applied.
+    // Status writes must not cause a diff.
     cluster.kubectl(&["diff", "-f", &examples.join("xdpfilter.yaml").display().to_string()]).unwrap();
     assert!(cluster.kubectl(&["get", "xf", "-o", "wide"]).unwrap().contains("Programmed"));
     for node in NODES {
-        // The nodes are hosts of its backends too, and must not answer for its address.
+        // The nodes also host the balancer's backends, which must not answer ARP for the VIP.
         let arp = ["/bin/cat", "/proc/sys/net/ipv4/conf/eth0/arp_ignore"];
         let ignores = cluster.on_node(node, &arp).unwrap();
         // The upgrade test can begin with release 0.2.0, which sets 1.
@@ -40,8 +40,8 @@ pub fn apply_examples(cluster: &Cluster) {
     }
 }
 
-/// Frames to every node's eth0, which carries kubelet, agent and operator as well.
-pub fn frames_meet_the_policy(cluster: &Cluster, viewer: &User) {
+/// Sends frames to every node's eth0, which also carries the traffic of the kubelet, the agent and the operator.
+pub fn frames_are_filtered(cluster: &Cluster, viewer: &User) {
     const FRAMES: u64 = 1000;
     let before = viewer.counters().unwrap();
     for node in NODES {
@@ -55,7 +55,7 @@ pub fn frames_meet_the_policy(cluster: &Cluster, viewer: &User) {
     }
     let rules = ["bad-nets", "syn-elsewhere", "udp-flood", "udp-fragments"];
     for node in NODES {
-        // What was dropped before stays counted.
+        // The counters include earlier drops.
         let mut expected = drops(&before, node);
         rules.into_iter().for_each(|rule| *expected.entry(rule.to_owned()).or_default() += FRAMES);
         let counted =
@@ -64,7 +64,7 @@ pub fn frames_meet_the_policy(cluster: &Cluster, viewer: &User) {
     }
 }
 
-/// Nothing but the failsafe lets in what kubelets, agents and the operator live on.
+/// With this filter, kubelets, agents and the operator depend on the failsafe alone.
 const CLOSED: &str = "
 apiVersion: sluice.dev/v1alpha1
 kind: XdpFilter
@@ -75,9 +75,9 @@ spec:
   defaultAction: Drop
 ";
 
-pub fn nobody_is_locked_out(cluster: &Cluster) {
+pub fn the_failsafe_prevents_a_lockout(cluster: &Cluster) {
     cluster.apply(CLOSED).unwrap();
-    // That its status arrives shows that the operator reaches the API server, and the agents the operator.
+    // The status shows that the agents reach the operator, and that the operator reaches the API server.
     cluster.kubectl(&["wait", "--for=condition=Ready", "--timeout=20s", "xdpfilter/closed"]).unwrap();
     let renewed = |node| {
         let lease =
@@ -93,11 +93,11 @@ pub fn nobody_is_locked_out(cluster: &Cluster) {
     cluster.kubectl(&["delete", "xdpfilter/closed"]).unwrap();
     for node in NODES {
         let open = eventually(PATIENCE, || Ok(connects(cluster, node).then_some(())));
-        open.unwrap_or_else(|_| panic!("{node} does not open again\n{}", cluster.log_tails()));
+        open.unwrap_or_else(|_| panic!("{node} is still unreachable\n{}", cluster.log_tails()));
     }
 }
 
-/// Whether the node's web server, on a port of no failsafe, can be reached from outside.
+/// Returns whether the node's web server is reachable from outside. Its port is not a failsafe port.
 fn connects(cluster: &Cluster, node: &str) -> bool {
     let address = SocketAddr::from((address(node), 80));
     let connect = move || TcpStream::connect_timeout(&address, Duration::from_millis(300)).is_ok();
@@ -118,7 +118,7 @@ fn send(cluster: &Cluster, node: &str, count: u64, frame: Vec<u8>) {
 fn drops(counters: &Value, node: &str) -> BTreeMap<String, u64> {
     let nodes = counters["nodes"].as_array().into_iter().flatten();
     let found = nodes.filter(|found| found["node"] == node).flat_map(|found| found["counters"].as_array());
-    // Rules that met nothing are listed, too.
+    // The output also lists rules that matched no packet.
     let drops = found.flatten().filter(|counter| counter["verdict"] == "drop" && counter["packets"] != 0);
     drops
         .map(|counter| (counter["rule"].as_str().unwrap().to_owned(), counter["packets"].as_u64().unwrap()))

@@ -7,7 +7,7 @@ use super::disruptions::ready_everywhere;
 use super::upgrades::is_ready;
 use super::{NAMESPACE, NODES, PATIENCE};
 
-/// Failsafe knows the operator's port, but not the tunnel that its packets come in here.
+/// The failsafe passes the operator's port, but not the VXLAN tunnel that carries those packets in this test.
 const CUT: &str = "
 apiVersion: sluice.dev/v1alpha1
 kind: XdpFilter
@@ -19,31 +19,31 @@ spec:
   rollout: {confirmTimeout: 10s}
 ";
 
-/// Of a node without a replica of its own.
-pub fn comes_back_by_itself(cluster: &Cluster, node: &str) {
+/// `node` must not run an operator replica.
+pub fn rolls_back_automatically(cluster: &Cluster, node: &str) {
     tunnels(cluster, node, "add");
     ready_everywhere(cluster);
     cluster.apply(&CUT.replace("NODE", node)).unwrap();
-    // For the node's refusal or for its silence, whichever is first. That it is back only the node can bring about.
+    // The rollout fails when the node rejects the plan or becomes unreachable. Only the node can complete the rollback.
     let told = |object: &Value| {
         let rollout = &object["status"]["rollout"];
         let is_back = !rollout["message"].to_string().contains("nodes have rolled back");
         !is_ready(object) && rollout["phase"] == "RolledBack" && is_back
     };
     cluster.wait_for("xdpfilter", "cut", PATIENCE, told).unwrap();
-    // The backend on this node fell ill meanwhile, which changes its plan: that must not bring the filter back.
+    // This node's backend became unhealthy in the meantime. The resulting plan change must not reapply the filter.
     let pod = format!("--field-selector=spec.nodeName={node}");
     let agent = ["get", "pods", "-n", NAMESPACE, "-l=app.kubernetes.io/component=agent", &pod, "-o=name"];
     let agent = cluster.kubectl(&agent).unwrap();
     let log = cluster.kubectl(&["logs", "-n", NAMESPACE, agent.trim()]).unwrap();
     assert_eq!(log.matches("rolling back to the previous plan").count(), 1, "{log}");
-    // The next plan is taken again.
+    // The node accepts the next plan.
     cluster.kubectl(&["delete", "xdpfilter", "cut"]).unwrap();
     ready_everywhere(cluster);
     tunnels(cluster, node, "del");
 }
 
-/// Between the node and each other one, for all that they say to each other's addresses.
+/// Adds or deletes VXLAN tunnels that carry all traffic between `node` and each other node.
 fn tunnels(cluster: &Cluster, node: &str, action: &str) {
     let numbered: Vec<(usize, &str)> = (11..).zip(NODES).collect();
     let (own, _) = *numbered.iter().find(|(_, name)| *name == node).unwrap();

@@ -10,50 +10,49 @@ use sluice_e2e::harness::process::eventually;
 use sluice_e2e::traffic::http::ask;
 use sluice_e2e::traffic::{Route, Traffic};
 
-use super::ready_checker::{Witness, an_edit_reaches_every_node};
+use super::ready_checker::{ReadyChecker, an_edit_reaches_every_node};
 use super::recovery::node_of;
 use super::users::User;
 use super::{NAMESPACE, NODES, PATIENCE, address};
 
-/// Status must tell of a silent node within this: if its agent was still on its way back to an operator that started anew,
-/// that waits 35 s for it.
-pub const TOLD: Duration = Duration::from_secs(45);
-/// To each node, beside a whole cluster on the same two CPUs.
+/// The status must report an unreachable node within this time. A restarted operator waits 35 s for an agent to reconnect.
+pub const UNREACHABLE_TIMEOUT: Duration = Duration::from_secs(45);
+/// Packets per second to each node. The rate is low because the whole cluster shares two CPUs.
 const PER_SECOND: u64 = 6_000;
 
-/// Traffic to every node's eth0; port 5001 is dropped by the example. Beside it somebody holds what is said of the example
-/// against what the nodes do.
+/// Traffic to every node's eth0, where the example drops port 5001. A checker compares the example's Ready condition with the
+/// nodes' verdicts at the same time.
 pub struct Floods {
     traffic: BTreeMap<&'static str, Traffic>,
-    witness: Witness,
+    checker: ReadyChecker,
 }
 
 impl Floods {
     pub fn start(cluster: &Cluster) -> Floods {
         let traffic = NODES.into_iter().map(|node| (node, flood(cluster, node))).collect();
-        let floods = Floods { traffic, witness: Witness::call(cluster) };
+        let floods = Floods { traffic, checker: ReadyChecker::start(cluster) };
         floods.flow();
         an_edit_reaches_every_node(cluster);
         floods
     }
 
-    /// Waits until every node took more of what must pass, and shows that none took what must not.
+    /// Waits until every node has received more of the traffic that must pass.
     pub fn flow(&self) {
         for (node, traffic) in &self.traffic {
             traffic.flow(1000, PATIENCE).unwrap_or_else(|error| panic!("{node}: {error:#}"));
         }
     }
 
-    /// Frames to a node so far that must not have passed, judged or not.
+    /// Returns how many frames a node has wrongly passed, including those during a pause in checking.
     pub fn leaked(&self, node: &str) -> u64 {
         self.traffic[node].leaked()
     }
 
-    /// While the node has no power or no cable. All until now is judged, and [`Floods::leaked`] counts anew.
+    /// Call this before a node loses power or its link. Checks the traffic so far and resets [`Floods::leaked`].
     pub fn judge_nothing(&mut self, cluster: &Cluster, node: &str) {
         let (node, before) = self.traffic.remove_entry(node).unwrap();
-        self.witness.look_away(node);
-        judge(node, before);
+        self.checker.exclude(node);
+        assert_no_wrong_verdicts(node, before);
         let traffic = flood(cluster, node);
         traffic.judge_nothing();
         self.traffic.insert(node, traffic);
@@ -62,12 +61,12 @@ impl Floods {
     pub fn judge_from_now(&mut self, node: &str) {
         let (node, traffic) = self.traffic.iter_mut().find(|(name, _)| **name == node).unwrap();
         traffic.judge_from_now().unwrap();
-        self.witness.look_at(node);
+        self.checker.include(node);
     }
 
     pub fn stop(self) {
-        println!("Ready was said, and true, {} times meanwhile", self.witness.dismiss());
-        self.traffic.into_iter().for_each(|(node, traffic)| judge(node, traffic));
+        println!("Ready was verified {} times", self.checker.finish());
+        self.traffic.into_iter().for_each(|(node, traffic)| assert_no_wrong_verdicts(node, traffic));
     }
 }
 
@@ -84,7 +83,7 @@ fn flood(cluster: &Cluster, node: &str) -> Traffic {
     Traffic::start(route, PER_SECOND).unwrap()
 }
 
-fn judge(node: &str, traffic: Traffic) {
+fn assert_no_wrong_verdicts(node: &str, traffic: Traffic) {
     let tally = traffic.stop().unwrap();
     println!("{node}: {tally:?}");
     assert_eq!(tally.wrong(), 0, "{node}: {tally:?}");
@@ -105,8 +104,8 @@ pub fn node_off_and_on(cluster: &Cluster, node: &str, floods: &mut Floods) {
     let told = |object: &Value| {
         object["status"]["nodes"]["unreachable"] == 1 && condition(object, "Ready") == "Unreachable"
     };
-    cluster.wait_for("xdpfilter", "edge", TOLD, told).unwrap();
-    println!("node off → status says so: {:.1} s", begun.elapsed().as_secs_f64());
+    cluster.wait_for("xdpfilter", "edge", UNREACHABLE_TIMEOUT, told).unwrap();
+    println!("node off → status updated: {:.1} s", begun.elapsed().as_secs_f64());
     cluster.script("node.sh", &["start", node]).unwrap();
     let begun = Instant::now();
     cluster
@@ -118,12 +117,12 @@ pub fn node_off_and_on(cluster: &Cluster, node: &str, floods: &mut Floods) {
     let leaked = floods.leaked(node);
     floods.judge_from_now(node);
     floods.flow();
-    assert_eq!(floods.leaked(node), leaked, "it said Ready and was not");
+    assert_eq!(floods.leaked(node), leaked, "packets leaked after Ready");
 }
 
-/// Without a word before, and an edit comes at the same moment.
+/// Kills the leader with SIGKILL and immediately makes an edit.
 pub fn leader_killed(cluster: &Cluster, viewer: &User, floods: &Floods) {
-    let node = node_of(cluster, viewer.who_decides());
+    let node = node_of(cluster, viewer.find_leader());
     cluster.on_node(&node, &["/bin/sh", "-c", KILL]).unwrap();
     an_edit_reaches_every_node(cluster);
     floods.flow();
@@ -131,8 +130,8 @@ pub fn leader_killed(cluster: &Cluster, viewer: &User, floods: &Floods) {
 
 const KILL: &str = "kill -KILL $(/usr/bin/pgrep -x sluice-operator)";
 
-/// Agents go on without it, operators that all start anew do so by their stores alone, and an edit made after it is back takes
-/// effect.
+/// Agents must keep enforcing, and all replicas must restart from their stores alone. An edit must take effect once the API
+/// server is back.
 pub fn api_server_killed(cluster: &Cluster, floods: &Floods) {
     cluster.script("control-plane.sh", &["stop", "kube-apiserver"]).unwrap();
     for node in NODES {
@@ -143,13 +142,13 @@ pub fn api_server_killed(cluster: &Cluster, floods: &Floods) {
         metrics(cluster, node).is_ok_and(|text| text.lines().any(|line| line == "sluice_agents_connected 3"))
     };
     let together = || Ok(NODES.into_iter().any(serves_all).then_some(()));
-    eventually(TOLD, together).expect("replicas that find each other without the API server");
-    println!("all replicas killed → one decides, and has all agents: {:.1} s", begun.elapsed().as_secs_f64());
+    eventually(UNREACHABLE_TIMEOUT, together).expect("replicas elect a leader without the API server");
+    println!("all replicas killed → the leader has all agents: {:.1} s", begun.elapsed().as_secs_f64());
     floods.flow();
     cluster.script("control-plane.sh", &["start", "kube-apiserver"]).unwrap();
-    // It answers before it knows its custom resources again.
+    // The API server responds before it serves custom resources again.
     let before = cluster.wait_for("xdpfilter", "edge", PATIENCE, |_| true).unwrap();
-    // Their watches come back one by one, after up to a minute: what follows would wait for them, not for Sluice.
+    // Restart these components, because their watches take up to a minute to recover and would delay later steps.
     for order in ["stop", "start"] {
         cluster.script("control-plane.sh", &[order, "kube-controller-manager", "kube-scheduler"]).unwrap();
     }
@@ -161,7 +160,7 @@ pub fn api_server_killed(cluster: &Cluster, floods: &Floods) {
     cluster.wait_for("xdpfilter", "edge", PATIENCE, changed).unwrap();
 }
 
-/// Of the replica on a node.
+/// Scrapes the operator replica on a node.
 fn metrics(cluster: &Cluster, node: &str) -> anyhow::Result<String> {
     let address = SocketAddr::from((address(node), 9465));
     let connect = move || TcpStream::connect_timeout(&address, Duration::from_secs(1));
@@ -179,7 +178,7 @@ pub fn ready_within(cluster: &Cluster, within: Duration) -> Value {
     cluster.wait_for("xdpfilter", "edge", within, ready).unwrap()
 }
 
-/// A balancer goes with its namespace, and does not hold it up.
+/// A balancer must not block the deletion of its namespace.
 pub fn namespace_deleted(cluster: &Cluster) {
     cluster.apply(SHOP).unwrap();
     let wait = ["wait", "--for=condition=Ready", "--timeout=20s", "-n=shop", "xdploadbalancer/shop"];

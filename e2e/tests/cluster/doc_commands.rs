@@ -11,14 +11,14 @@ use tempfile::TempDir;
 pub const OPERATE: &str = include_str!("../../../docs/operations/upgrade-backup-restore.md");
 pub const SECURITY: &str = include_str!("../../../docs/operations/security.md");
 
-/// The terminal of who follows a page: kubectl with its plugin, Helm, the charts, and files that one command leaves to the next.
+/// A shell for documented commands. It has kubectl with the plugin, Helm, the charts and a shared working directory.
 pub struct Terminal<'c> {
     cluster: &'c Cluster,
     directory: TempDir,
     token: String,
 }
 
-/// An administrator of the cluster, whose token the operator can have reviewed.
+/// A cluster administrator whose token the operator can verify with a TokenReview.
 const ADMINISTRATOR: &str = "
 apiVersion: v1
 kind: ServiceAccount
@@ -53,13 +53,13 @@ impl Terminal<'_> {
         terminal
     }
 
-    /// Anew where the cluster has forgotten its accounts.
+    /// Call this again after the cluster has lost its service accounts.
     pub fn log_in(&mut self) {
         self.cluster.apply(ADMINISTRATOR).unwrap();
         self.token = self.cluster.kubectl(&["create", "token", "administrator"]).unwrap().trim().to_owned();
     }
 
-    /// What a command prints, or all that it said when it failed.
+    /// Returns a command's standard output. The error contains the output of a failed command.
     pub fn run(&self, command: &str) -> anyhow::Result<String> {
         let path = format!("{}/bin:{}", self.directory.path().display(), std::env::var("PATH")?);
         let mut shell = Command::new("sh");
@@ -67,7 +67,7 @@ impl Terminal<'_> {
         output(self.cluster.meant_by(&mut shell).env("PATH", path).env("SLUICE_TOKEN", &self.token))
     }
 
-    /// The commands under a heading, one after the other.
+    /// Runs the commands under a heading in order.
     pub fn follow(&self, page: &str, heading: &str) {
         for command in commands(page, heading) {
             self.run(&command).unwrap_or_else(|error| panic!("{heading}: {error:#}"));
@@ -75,7 +75,7 @@ impl Terminal<'_> {
     }
 }
 
-/// What stands in a section's blocks, a command each.
+/// Returns the commands in a section's code blocks.
 pub fn commands(page: &str, heading: &str) -> Vec<String> {
     let (_, section) = page.split_once(&format!("\n{heading}\n")).unwrap_or_else(|| panic!("no {heading}"));
     let (mut commands, mut is_block) = (Vec::new(), false);

@@ -15,7 +15,7 @@ use super::{NAMESPACE, NODES, PATIENCE};
 
 const EDITS: usize = 3;
 
-/// As `make bench` edits a fleet without a cluster.
+/// Makes the same kind of edit that `make bench` measures without a cluster.
 pub fn of_one_policy(cluster: &Cluster) {
     cluster.apply(PLAIN).unwrap();
     cluster.kubectl(&["wait", "--for=condition=Ready", "--timeout=20s", "xdpfilter/plain"]).unwrap();
@@ -34,17 +34,17 @@ spec:
   rules: [{name: flood, action: Drop, match: {protocols: [UDP], destinationPorts: ['5000']}}]
 ";
 
-/// Beside another filter and a balancer, which are loaded anew as well.
+/// Each edit also reloads the other policies on the node, including a balancer.
 pub fn of_the_example(cluster: &Cluster) {
     reach_every_node(cluster, "edge", "/spec/rules/3/match/destinationPorts", |port| {
         json!(["9", "5000-5999", port.to_string()])
     });
 }
 
-/// Each edit gives a new hash on all nodes. Times are from before the call to the API server, by the clock that all of
-/// this machine's namespaces share; they are printed, because this machine does much else meanwhile.
+/// Each edit must produce a new hash on all nodes. Times start before the API request and use the clock that all namespaces
+/// share. They are only printed, because the machine is busy with other work.
 fn reach_every_node(cluster: &Cluster, filter: &str, path: &str, value: impl Fn(usize) -> Value) {
-    let (mut agreed, mut enforced) = (Vec::new(), Vec::new());
+    let (mut committed, mut enforced) = (Vec::new(), Vec::new());
     let editor = Editor::new(cluster, filter);
     for edit in 0..EDITS {
         let before = cluster.object("xdpfilter", filter).unwrap();
@@ -57,12 +57,13 @@ fn reach_every_node(cluster: &Cluster, filter: &str, path: &str, value: impl Fn(
                 && status["nodes"]["summary"] == "3/3"
         };
         cluster.wait_for("xdpfilter", filter, PATIENCE, ready).unwrap();
-        agreed.push(first_words(cluster, "operator", "plans committed", from)[0]);
-        let agents = first_words(cluster, "agent", "plan applied", from);
+        committed.push(times_until_logged(cluster, "operator", "plans committed", from)[0]);
+        let agents = times_until_logged(cluster, "agent", "plan applied", from);
         assert_eq!(agents.len(), NODES.len(), "{}", cluster.log_tails());
         enforced.extend(agents.into_iter().max());
     }
-    for (what, mut took) in [("the operator agreed", agreed), ("the last of three nodes enforces", enforced)]
+    for (what, mut took) in
+        [("the leader committed", committed), ("the last of three nodes enforces", enforced)]
     {
         took.sort();
         println!(
@@ -74,7 +75,7 @@ fn reach_every_node(cluster: &Cluster, filter: &str, path: &str, value: impl Fn(
     }
 }
 
-/// A client that is connected already, as a controller's is.
+/// An API client that stays connected, like a controller's.
 struct Editor {
     runtime: Runtime,
     filters: Api<XdpFilter>,
@@ -102,21 +103,28 @@ impl Editor {
     }
 }
 
-/// When each pod of a component first said so, after `from`.
-fn first_words(cluster: &Cluster, component: &str, message: &str, from: jiff::Timestamp) -> Vec<Duration> {
+/// Returns, for each pod of a component, the time from `from` until it first logged `message`.
+fn times_until_logged(
+    cluster: &Cluster,
+    component: &str,
+    message: &str,
+    from: jiff::Timestamp,
+) -> Vec<Duration> {
     let of = format!("app.kubernetes.io/component={component}");
     let since = format!("--since-time={from}");
     let logs =
         cluster.kubectl(&["logs", "-n", NAMESPACE, "-l", &of, "--prefix", &since, "--tail=-1"]).unwrap();
     let mut first = BTreeMap::new();
-    for (pod, at) in logs.lines().filter_map(|line| said(line, message)).filter(|(_, at)| *at >= from) {
+    for (pod, at) in
+        logs.lines().filter_map(|line| parse_log_line(line, message)).filter(|(_, at)| *at >= from)
+    {
         let known = first.entry(pod.to_owned()).or_insert(at);
         *known = at.min(*known);
     }
     first.into_values().map(|at| at.duration_since(from).unsigned_abs()).collect()
 }
 
-fn said<'a>(line: &'a str, message: &str) -> Option<(&'a str, jiff::Timestamp)> {
+fn parse_log_line<'a>(line: &'a str, message: &str) -> Option<(&'a str, jiff::Timestamp)> {
     let (pod, json) = line.split_once(' ')?;
     let said: Value = serde_json::from_str(json).ok()?;
     let at = said["timestamp"].as_str()?.parse().ok()?;

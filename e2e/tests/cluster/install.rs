@@ -12,7 +12,7 @@ use sluice_e2e::traffic::http;
 use super::upgrades::{is_real, previous_chart};
 use super::{NAMESPACE, NODES, PATIENCE};
 
-/// A volume of a node, made by hand: this cluster provisions none.
+/// Returns a local PersistentVolume for a node, because this cluster has no provisioner.
 pub fn volume(node: &str) -> String {
     format!(
         "
@@ -39,19 +39,19 @@ pub const POOLS: &str = concat!(
 );
 
 /// Seconds that a node may take to detach.
-const PATIENT: &str = "uninstall.timeoutSeconds=10";
+const DETACH_TIMEOUT: &str = "uninstall.timeoutSeconds=10";
 
-/// Three replicas and three agents change one after the other: 40 s on two processors that nobody else uses.
+/// Three replicas and three agents restart one at a time, which takes 40 s on two idle CPUs.
 pub const PATIENT_HELM: &str = "180s";
 
-/// For every install and upgrade of this cluster.
+/// Returns the Helm arguments for every install and upgrade in this cluster.
 pub fn values() -> Vec<&'static str> {
     let values = [
         ["--set", "image.pullPolicy=Never"],
         ["--set", "operator.persistence.storageClass=-"],
         ["--set", "operator.replicas=3"],
         ["--set", "ca.existingSecret=own"],
-        ["--set", PATIENT],
+        ["--set", DETACH_TIMEOUT],
         ["--set-json", POOLS],
     ];
     [values.as_flattened(), &["--namespace", NAMESPACE, "--wait", "--timeout", PATIENT_HELM]].concat()
@@ -75,31 +75,31 @@ pub fn install(cluster: &Cluster, directory: &Path) {
     let early = format!("{:#}", cluster.helm(&install).unwrap_err());
     // The charts of the earlier releases word this error differently.
     assert!(early.contains("ca.crt") && early.contains("Secret sluice-system/own"), "{early}");
-    make_authority(cluster, directory);
+    create_ca(cluster, directory);
     cluster.helm(&install).unwrap();
     cluster.helm(&[&["upgrade", "sluice", &chart][..], &values].concat()).unwrap();
-    let secrets = cluster.kubectl(&["get", "secret", "-n", NAMESPACE, "-o", "name", OF_THE_CHART]).unwrap();
-    assert_eq!(secrets, "", "the authority is the one that was there");
+    let secrets = cluster.kubectl(&["get", "secret", "-n", NAMESPACE, "-o", "name", CHART_SELECTOR]).unwrap();
+    assert_eq!(secrets, "", "the chart uses the existing CA");
     if !is_real() {
-        // The programs are of this version, and ask for rights that the previous chart does not give.
-        // They are applied in Helm's name, because Helm 4 does not overwrite fields that another manager owns.
+        // The current binaries need RBAC permissions that the previous chart does not grant. The field manager is `helm`, because
+        // Helm 4 does not overwrite fields that another manager owns.
         let file = directory.join("rights.yaml");
-        std::fs::write(&file, rights(cluster)).unwrap();
+        std::fs::write(&file, operator_rbac(cluster)).unwrap();
         let apply = ["apply", "--server-side", "--force-conflicts", "--field-manager=helm", "-f"];
         cluster.kubectl(&[&apply[..], &[&file.display().to_string()]].concat()).unwrap();
     }
 }
 
-fn rights(cluster: &Cluster) -> String {
+fn operator_rbac(cluster: &Cluster) -> String {
     let only =
         ["--kube-version=1.37.0", "--show-only=templates/operator-rbac.yaml", "--set=ca.certificate=none"];
     cluster.helm(&[&["template", "sluice", &chart()][..], &values(), &only].concat()).unwrap()
 }
 
-const OF_THE_CHART: &str = "--selector=app.kubernetes.io/name=sluice";
+const CHART_SELECTOR: &str = "--selector=app.kubernetes.io/name=sluice";
 
-/// As docs/install/kubernetes.md says it.
-fn make_authority(cluster: &Cluster, directory: &Path) {
+/// Follows the steps in docs/install/kubernetes.md.
+fn create_ca(cluster: &Cluster, directory: &Path) {
     let [key, certificate] = ["ca.key", "ca.crt"].map(|name| directory.join(name).display().to_string());
     let request = ["req", "-x509", "-newkey", "ed25519", "-nodes", "-days", "3650", "-subj", "/CN=sluice-ca"];
     let files = ["-keyout", &key, "-out", &certificate];
@@ -113,7 +113,7 @@ pub fn chart() -> String {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../charts/sluice").display().to_string()
 }
 
-/// As the kernel sees the process, and not as the pod asks for it.
+/// Checks the running process in `/proc` instead of the pod's spec.
 pub fn agents_run_unprivileged(cluster: &Cluster) {
     // BPF 39, PERFMON 38, NET_RAW 13, NET_ADMIN 12.
     let wanted = format!("{:016x}", 1u64 << 39 | 1 << 38 | 1 << 13 | 1 << 12);
@@ -128,7 +128,7 @@ pub fn agents_run_unprivileged(cluster: &Cluster) {
         assert_eq!(field("CapEff:"), wanted, "{node}");
         assert_eq!(field("CapBnd:"), wanted, "{node}");
         assert_eq!(field("NoNewPrivs:"), "1", "{node}");
-        assert_eq!(field("Seccomp:"), "2", "{node}: a filter is in force");
+        assert_eq!(field("Seccomp:"), "2", "{node}: a seccomp filter is active");
     }
     let can = |verb: &str, what: &str| {
         let account = format!("--as=system:serviceaccount:{NAMESPACE}:sluice-agent");
@@ -158,7 +158,7 @@ pub fn serve_backends(cluster: &Cluster) -> Vec<Netns> {
     namespaces
 }
 
-/// What is in force when the release goes.
+/// The filter that is active during the uninstall.
 const LEFT: &str = "
 apiVersion: sluice.dev/v1alpha1
 kind: XdpFilter
@@ -166,22 +166,22 @@ metadata: {name: left}
 spec: {interfaces: {names: [dp0]}, rules: [{name: ping, action: Drop, match: {icmp: [{type: 8}]}}]}
 ";
 
-/// The node that nobody can reach meanwhile.
+/// The node that is unreachable during the uninstall.
 const LOST: &str = "node-c";
 const LOST_PORT: &str = "v-node-c";
-/// What a node may take, the Job's own time and Helm's.
-const BOUND: Duration = Duration::from_secs(50);
+/// Covers the detach timeout and the overhead of the Job and Helm.
+const MAX_UNINSTALL_TIME: Duration = Duration::from_secs(50);
 
 pub fn uninstall_with_a_node_lost(cluster: &Cluster) {
     cluster.apply(LEFT).unwrap();
     cluster.kubectl(&["wait", "--for=condition=Ready", "--timeout=20s", "xdpfilter/left"]).unwrap();
     let switch = cluster.netns("cp");
     switch.ip(&["link", "set", LOST_PORT, "down"]).unwrap();
-    // Seconds pass before the cluster notices, and the Job must not start there.
+    // The cluster takes seconds to notice the lost node, and must not schedule the Job there.
     cluster.kubectl(&["cordon", LOST]).unwrap();
     let begun = Instant::now();
     let said = cluster.helm(&["uninstall", "sluice", "--namespace", NAMESPACE, "--wait"]).unwrap();
-    assert!(begun.elapsed() < BOUND, "{:?}", begun.elapsed());
+    assert!(begun.elapsed() < MAX_UNINSTALL_TIME, "{:?}", begun.elapsed());
     assert!(
         said.contains(&format!("unreachable nodes that still enforce their last plan: {LOST}")),
         "{said}"
@@ -190,13 +190,13 @@ pub fn uninstall_with_a_node_lost(cluster: &Cluster) {
         assert!(said.contains(&format!("{node}: detached")), "{said}");
         assert!(is_clean(cluster, node), "{node}");
     }
-    assert!(is_attached(cluster, LOST), "it enforces on");
+    assert!(is_attached(cluster, LOST), "the lost node still enforces its plan");
     statuses_name_the_lost_node(cluster);
     switch.ip(&["link", "set", LOST_PORT, "up"]).unwrap();
     let ended =
         || Ok(cluster.on_node(LOST, &["/usr/bin/pgrep", "-x", "sluice-agent"]).is_err().then_some(()));
     eventually(PATIENCE, ended).unwrap();
-    assert!(is_attached(cluster, LOST), "also without its agent");
+    assert!(is_attached(cluster, LOST), "the program outlives the agent");
     cluster.on_node(LOST, &["/usr/bin/rm", "-r", "/sys/fs/bpf/sluice", "/var/lib/sluice-agent"]).unwrap();
     eventually(PATIENCE, || Ok(is_clean(cluster, LOST).then_some(()))).unwrap();
     nothing_else_is_left(cluster);
@@ -272,18 +272,18 @@ fn nothing_else_is_left(cluster: &Cluster) {
     let kinds = "all,configmap,secret,serviceaccount,role,rolebinding,pvc";
     let left = eventually(PATIENCE, || {
         let left = cluster.kubectl(&["get", kinds, "-n", NAMESPACE, "-o", "name"])?;
-        let left: Vec<&str> = left.lines().filter(|name| !OF_THE_NAMESPACE.contains(name)).collect();
+        let left: Vec<&str> = left.lines().filter(|name| !UNRELATED_OBJECTS.contains(name)).collect();
         let claims = [0, 1, 2].map(|replica| format!("persistentvolumeclaim/data-sluice-operator-{replica}"));
         Ok((left == claims).then_some(()))
     });
     left.unwrap_or_else(|_| panic!("{}", cluster.kubectl(&["get", kinds, "-n", NAMESPACE]).unwrap()));
     let roles = cluster.kubectl(&["get", "clusterrole,clusterrolebinding", "-o", "name"]).unwrap();
     assert!(!roles.contains("sluice"), "{roles}");
-    what_is_left_goes_without_an_operator(cluster);
+    leftovers_can_be_deleted_without_an_operator(cluster);
 }
 
-/// By the commands of docs/install/kubernetes.md, with an object still there: no finalizer waits for somebody who is gone.
-fn what_is_left_goes_without_an_operator(cluster: &Cluster) {
+/// Runs the commands from docs/install/kubernetes.md while an object still exists. No finalizer may block them.
+fn leftovers_can_be_deleted_without_an_operator(cluster: &Cluster) {
     let crds = CRDS.map(|kind| format!("{kind}.sluice.dev"));
     let crds: Vec<&str> = crds.iter().map(String::as_str).collect();
     cluster.kubectl(&[&["delete", "crd", "--timeout=20s"], &crds[..]].concat()).unwrap();
@@ -292,8 +292,8 @@ fn what_is_left_goes_without_an_operator(cluster: &Cluster) {
     cluster.kubectl(&["delete", "namespace", NAMESPACE, "--timeout=30s"]).unwrap();
 }
 
-/// The namespace's own, and what the test made there.
-const OF_THE_NAMESPACE: [&str; 4] = [
+/// Objects that Kubernetes or the test created in the namespace.
+const UNRELATED_OBJECTS: [&str; 4] = [
     "configmap/kube-root-ca.crt",
     "secret/own",
     "serviceaccount/default",

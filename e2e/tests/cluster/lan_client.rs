@@ -17,7 +17,7 @@ const REQUEST_INTERVAL: Duration = Duration::from_millis(10);
 
 pub struct Client(Netns);
 
-/// An open connection, with what the server answered first.
+/// An open connection with the server's first response.
 pub struct Connection {
     stream: BufReader<TcpStream>,
     pub pod: String,

@@ -4,7 +4,7 @@
 //! nodes or the API server may let through a packet that must be dropped.
 //!
 //! Needs root.
-#![allow(clippy::unwrap_used, reason = "a test says what failed by failing")]
+#![allow(clippy::unwrap_used, reason = "a panic is how a test fails")]
 
 mod checks;
 mod confirm_timeout;
@@ -32,17 +32,17 @@ use sluice_e2e::harness::cluster::{Cluster, Release};
 
 const NODES: [&str; 3] = ["node-a", "node-b", "node-c"];
 const NAMESPACE: &str = "sluice-system";
-/// Twice what anything took on two processors that others use too.
+/// Twice the longest wait that was observed on two shared CPUs.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// Of its eth0.
+/// Returns the address of a node's eth0.
 fn address(node: &str) -> Ipv4Addr {
-    let (last, _) = (11..).zip(NODES).find(|(_, name)| *name == node).expect("one of the three");
+    let (last, _) = (11..).zip(NODES).find(|(_, name)| *name == node).expect("a known node");
     Ipv4Addr::new(172, 30, 0, last)
 }
 
 #[test]
-fn the_main_job_on_three_nodes() {
+fn install_upgrade_disruptions_and_uninstall_on_three_nodes() {
     let begun = Instant::now();
     let step = |name: &str| println!("[{:>5.1} s] {name}", begun.elapsed().as_secs_f64());
     let directory = tempfile::tempdir().unwrap();
@@ -62,52 +62,54 @@ fn the_main_job_on_three_nodes() {
     edits::of_one_policy(&cluster);
     step("edits of one policy reach every node");
     let [viewer, stranger, debugger] = users::User::create(&cluster, directory.path());
-    checks::frames_meet_the_policy(&cluster, &viewer);
-    step("frames are dropped and passed, and counted to the packet");
+    checks::frames_are_filtered(&cluster, &viewer);
+    step("frames are dropped and passed, and counted exactly");
     viewer.sees_only_what_it_may_list();
-    viewer.is_told_why();
+    viewer.can_run_why();
     step("a user sees what it may list");
     edits::of_the_example(&cluster);
     step("edits of the example reach every node");
-    checks::nobody_is_locked_out(&cluster);
-    step("a filter that drops everything locks nobody out");
+    checks::the_failsafe_prevents_a_lockout(&cluster);
+    step("a filter that drops everything causes no lockout");
 
     let mut floods = disruptions::Floods::start(&cluster);
     viewer.sees_drops();
     stranger.is_refused_drops();
-    step("drops are shown to who may list their policies");
+    step("users see only drops of policies that they may list");
     disruptions::agent_pod_deleted(&cluster, "node-b");
     step("agent pod deleted and back");
     debugger.changes_levels();
     viewer.may_change_no_level();
-    step("who may exec in the pods changes their log levels");
+    step("changing log levels needs the exec permission");
     upgrades::rolled_back(&cluster, &floods);
     step("an upgrade that does not start, and helm rollback");
-    nodes::drained(&cluster, "node-b", &floods, || confirm_timeout::comes_back_by_itself(&cluster, "node-b"));
-    step("node drained, cut off by a policy that it takes back, and filled again");
+    nodes::drained(&cluster, "node-b", &floods, || {
+        confirm_timeout::rolls_back_automatically(&cluster, "node-b")
+    });
+    step("node drained, cut off by a policy that it rolls back, and uncordoned");
     nodes::partitioned(&cluster, &viewer, &mut floods);
-    step("the node of the replica that decides partitioned and back");
+    step("the leader's node partitioned and back");
     disruptions::leader_killed(&cluster, &viewer, &floods);
-    step("the replica that decides killed, and an edit");
+    step("leader killed, and an edit");
     disruptions::node_off_and_on(&cluster, "node-c", &mut floods);
-    step("node off, told, and back");
+    step("node stopped, reported as unreachable, and started");
     nodes::lost_and_replaced(&cluster, "node-c", &mut floods);
-    step("node lost, deleted, and another in its place");
+    step("node lost, deleted, and replaced");
     disruptions::api_server_killed(&cluster, &floods);
     step("API server and all replicas killed, the replicas back without it, and the API server back");
     let mut terminal = doc_commands::Terminal::open(&cluster);
     rollout::by_command(&cluster, &terminal);
-    step("a version held, taken back and sent out by command");
+    step("rollouts promoted, paused and rolled back by command");
     recovery::of_one_replica(&cluster, &terminal, &floods);
     step("the volume of one replica lost, and another joined");
     recovery::of_most_replicas(&cluster, &terminal, &floods);
-    step("the volumes of two replicas lost, and the third told to go on");
+    step("the volumes of two replicas lost, and quorum recovered from the third");
     recovery::of_all_replicas(&cluster, &terminal, &floods);
     step("all volumes lost, and recovered");
-    // Three releases, one after the other: `make soak` has the time.
+    // CA rotation needs three Helm upgrades in a row, so only `make soak` runs it.
     if std::env::var_os("SLUICE_AUTHORITY").is_some() {
-        restore::authority(&cluster, &terminal, &floods);
-        step("another authority");
+        restore::rotate_ca(&cluster, &terminal, &floods);
+        step("CA rotated");
     }
     restore::all_objects(&cluster, &mut terminal, &floods);
     step("all objects of the cluster lost, and restored");

@@ -6,13 +6,13 @@ use serde_json::Value;
 use sluice_e2e::harness::cluster::{Cluster, Release};
 use sluice_e2e::harness::process::eventually;
 
-use super::disruptions::{Floods, TOLD, condition, ready_everywhere};
+use super::disruptions::{Floods, UNREACHABLE_TIMEOUT, condition, ready_everywhere};
 use super::recovery::node_of;
 use super::upgrades::is_ready;
 use super::users::User;
 use super::{NAMESPACE, NODES, PATIENCE, install, users};
 
-/// Its agent stays, and its replica has nowhere else to go.
+/// The node's agent keeps running. Its operator replica cannot be scheduled elsewhere.
 pub fn drained(cluster: &Cluster, node: &str, floods: &Floods, meanwhile: impl FnOnce()) {
     cluster
         .kubectl(&["drain", node, "--ignore-daemonsets", "--delete-emptydir-data", "--timeout=30s"])
@@ -26,27 +26,24 @@ pub fn drained(cluster: &Cluster, node: &str, floods: &Floods, meanwhile: impl F
         .unwrap();
 }
 
-/// Nobody reaches it, and it enforces what it had: also the first frame after the cable is back. The replica that decided is on
-/// it, so that another must find out what became of it.
+/// Partitions the leader's node, so a new leader must report it as unreachable. The node must keep enforcing its plan, including
+/// on the first frame after the link returns.
 pub fn partitioned(cluster: &Cluster, viewer: &User, floods: &mut Floods) {
-    let node = &node_of(cluster, viewer.who_decides());
+    let node = &node_of(cluster, viewer.find_leader());
     let (switch, port) = (cluster.netns("cp"), format!("v-{node}"));
     floods.judge_nothing(cluster, node);
     switch.ip(&["link", "set", &port, "down"]).unwrap();
     let told = |object: &Value| object["status"]["nodes"]["unreachable"] == 1 && !is_ready(object);
     let begun = Instant::now();
-    cluster.wait_for("xdpfilter", "edge", TOLD, told).unwrap();
-    println!(
-        "{node} cut off with the replica that decided → status says so: {:.1} s",
-        begun.elapsed().as_secs_f64()
-    );
+    cluster.wait_for("xdpfilter", "edge", UNREACHABLE_TIMEOUT, told).unwrap();
+    println!("{node} cut off with the leader → status updated: {:.1} s", begun.elapsed().as_secs_f64());
     switch.ip(&["link", "set", &port, "up"]).unwrap();
     ready_everywhere(cluster);
     assert_eq!(floods.leaked(node), 0, "{node} enforced all the time");
     floods.judge_from_now(node);
 }
 
-/// What a node registers with, as docs/install/kubernetes.md has it: it waits for its agent.
+/// The kubelet flags from docs/install/kubernetes.md, which register a node with the readiness taint.
 const FLAGS: &str =
     "--register-with-taints=sluice.dev/agent-not-ready=:NoSchedule\n--node-labels=role=edge\n";
 
@@ -69,17 +66,17 @@ fn tainted(cluster: &Cluster, node: &str) -> bool {
     taints.is_ok_and(|taints| taints.contains("sluice.dev/agent-not-ready"))
 }
 
-/// Off for good, and replaced by another of its name, with nothing of the old one's but its address: no pod is put on it before
-/// it enforces what is meant for it.
+/// Replaces a node with one that has the same name and address but no agent state. No pod may be scheduled on it before it
+/// enforces its plan.
 pub fn lost_and_replaced(cluster: &Cluster, node: &str, floods: &mut Floods) {
     let write = format!("printf '%b' '{}' >/etc/kubernetes/kubelet-flags", FLAGS.replace('\n', "\\n"));
     cluster.on_node(node, &["/bin/sh", "-c", &write]).unwrap();
     floods.judge_nothing(cluster, node);
     cluster.on_node(node, &["/bin/sh", "-c", "rm -r /var/lib/sluice-agent/*"]).unwrap();
     cluster.script("node.sh", &["stop", node]).unwrap();
-    // The cluster knows after 16 s; what was tainted is what it would put pods on when it is back.
-    eventually(TOLD, || Ok(tainted(cluster, node).then_some(())))
-        .unwrap_or_else(|_| panic!("a lost node does not wait for its agent\n{}", cluster.log_tails()));
+    // The cluster detects the loss after 16 s. Without the taint, it could schedule pods as soon as the node returns.
+    eventually(UNREACHABLE_TIMEOUT, || Ok(tainted(cluster, node).then_some(())))
+        .unwrap_or_else(|_| panic!("the lost node did not get the readiness taint\n{}", cluster.log_tails()));
     cluster.kubectl(&["delete", "node", node]).unwrap();
     let without = |object: &Value| {
         object["status"]["nodes"]["summary"] == "2/2" && condition(object, "Ready") == "Programmed"
@@ -88,22 +85,22 @@ pub fn lost_and_replaced(cluster: &Cluster, node: &str, floods: &mut Floods) {
     cluster.apply(&pod_of(node)).unwrap();
     assert!(
         floods.leaked(node) > 0,
-        "without power nothing was enforced there, or the count of leaks counts nothing"
+        "the stopped node enforced nothing, so the leak counter must be positive"
     );
 
     cluster.script("node.sh", &["start", node]).unwrap();
     let placed = || {
         let on = cluster.kubectl(&["get", "pod", "guest", "-o", "jsonpath={.spec.nodeName}"])?;
-        // Placed, and seconds from running: from now on a leak would meet it.
+        // The pod starts seconds after it is scheduled, so any later leak could reach it.
         Ok((!on.is_empty()).then(|| floods.leaked(node)))
     };
     let before = eventually(PATIENCE * 2, placed)
-        .unwrap_or_else(|_| panic!("no pod is put on the new node\n{}", cluster.log_tails()));
+        .unwrap_or_else(|_| panic!("no pod is scheduled on the new node\n{}", cluster.log_tails()));
     floods.judge_from_now(node);
     cluster.kubectl(&["wait", "--for=condition=Ready", "--timeout=30s", "pod/guest"]).unwrap();
     ready_everywhere(cluster);
     floods.flow();
-    assert_eq!(floods.leaked(node), before, "frames that must not pass met a pod");
+    assert_eq!(floods.leaked(node), before, "frames leaked after the pod was scheduled");
     assert!(!tainted(cluster, node));
     cluster.kubectl(&["delete", "pod", "guest", "--timeout=20s"]).unwrap();
 }

@@ -21,49 +21,49 @@ use super::disruptions::ready_everywhere;
 use super::upgrades::is_ready;
 use super::{NODES, PATIENCE, address};
 
-/// The ports that edits add to those that the example drops begin here. Nobody takes one out while somebody watches.
-const FIRST: u16 = 20_100;
-const BETWEEN_LOOKS: Duration = Duration::from_millis(100);
+/// The first port that edits add to the example's drop rule. Tests never remove such a port while the checker runs.
+const FIRST_PORT: u16 = 20_100;
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Looks again and again; whenever Ready is said of a version, every node must drop what that version drops.
-pub struct Witness {
+/// Polls the example. Whenever a generation is Ready, every node must drop that generation's newest port.
+pub struct ReadyChecker {
     stop: Arc<AtomicBool>,
-    /// Nodes with power and a cable. It is held for as long as a look takes.
-    looks_at: Arc<Mutex<BTreeSet<&'static str>>>,
+    /// The nodes that are running and connected. Each check holds the lock throughout.
+    checked_nodes: Arc<Mutex<BTreeSet<&'static str>>>,
     thread: JoinHandle<usize>,
 }
 
-impl Witness {
-    pub fn call(cluster: &Cluster) -> Witness {
+impl ReadyChecker {
+    pub fn start(cluster: &Cluster) -> ReadyChecker {
         let stop = Arc::new(AtomicBool::new(false));
         let (kubeconfig, ended) = (Kubeconfig::read_from(&cluster.kubeconfig).unwrap(), stop.clone());
-        let doors = NODES.map(|node| Door::of(cluster, node));
-        let looks_at = Arc::new(Mutex::new(BTreeSet::from(NODES)));
-        let nodes = looks_at.clone();
-        let thread = std::thread::spawn(move || watch(kubeconfig, &doors, &nodes, &ended));
-        Witness { stop, looks_at, thread }
+        let probes = NODES.map(|node| PortProbe::of(cluster, node));
+        let checked_nodes = Arc::new(Mutex::new(BTreeSet::from(NODES)));
+        let nodes = checked_nodes.clone();
+        let thread = std::thread::spawn(move || watch(kubeconfig, &probes, &nodes, &ended));
+        ReadyChecker { stop, checked_nodes, thread }
     }
 
-    pub fn look_away(&self, node: &str) {
-        self.looks_at.lock().expect(UNTRUE).remove(node);
+    pub fn exclude(&self, node: &str) {
+        self.checked_nodes.lock().expect(FALSE_READY).remove(node);
     }
 
-    pub fn look_at(&self, node: &'static str) {
-        self.looks_at.lock().expect(UNTRUE).insert(node);
+    pub fn include(&self, node: &'static str) {
+        self.checked_nodes.lock().expect(FALSE_READY).insert(node);
     }
 
-    /// How often Ready was said, and was true.
-    pub fn dismiss(self) -> usize {
+    /// Stops the checker and returns how many times it verified Ready.
+    pub fn finish(self) -> usize {
         self.stop.store(true, Ordering::Relaxed);
-        self.thread.join().expect(UNTRUE)
+        self.thread.join().expect(FALSE_READY)
     }
 }
 
-const UNTRUE: &str = "Ready was said of a version that a node did not enforce";
+const FALSE_READY: &str = "a generation was Ready although a node did not enforce it";
 
 fn watch(
     kubeconfig: Kubeconfig,
-    doors: &[Door],
+    probes: &[PortProbe],
     nodes: &Mutex<BTreeSet<&'static str>>,
     stop: &AtomicBool,
 ) -> usize {
@@ -74,85 +74,86 @@ fn watch(
     });
     let mut confirmed = 0;
     while !stop.load(Ordering::Relaxed) {
-        // The API server may be away, silent, or have forgotten the object.
+        // The API server may be down or unresponsive, or may have lost the object.
         let said = runtime.block_on(async { timeout(PATIENCE, filters.get("edge")).await });
-        let nodes = nodes.lock().expect("who looks at other nodes does nothing else");
+        let nodes = nodes.lock().expect("the lock is not poisoned");
         if let Ok(Ok(filter)) = said {
             let filter = serde_json::to_value(filter).unwrap();
             if let Some(port) = closed_ports(&filter).pop()
-                && says_so_of_the_newest(&filter)
+                && current_generation_is_ready(&filter)
             {
-                let watched = doors.iter().filter(|door| nodes.contains(door.node));
+                let watched = probes.iter().filter(|probe| nodes.contains(probe.node));
                 let open: Vec<&str> =
-                    watched.filter(|door| door.is_open(port)).map(|door| door.node).collect();
-                assert!(open.is_empty(), "{open:?} take port {port}, and this is said: {filter}");
+                    watched.filter(|probe| probe.is_open(port)).map(|probe| probe.node).collect();
+                assert!(open.is_empty(), "{open:?} pass port {port} despite this status: {filter}");
                 confirmed += 1;
             }
         }
         drop(nodes);
-        std::thread::sleep(BETWEEN_LOOKS);
+        std::thread::sleep(POLL_INTERVAL);
     }
     confirmed
 }
 
-fn says_so_of_the_newest(filter: &Value) -> bool {
+fn current_generation_is_ready(filter: &Value) -> bool {
     is_ready(filter) && filter["status"]["observedGeneration"] == filter["metadata"]["generation"]
 }
 
 fn closed_ports(filter: &Value) -> Vec<u16> {
     let ports = filter.pointer("/spec/rules/3/match/destinationPorts").and_then(Value::as_array);
     let ports = ports.into_iter().flatten().filter_map(|port| port.as_str()?.parse().ok());
-    ports.filter(|port| *port >= FIRST).collect()
+    ports.filter(|port| *port >= FIRST_PORT).collect()
 }
 
-/// Has the example drop one more port.
+/// Adds a port to the example's drop rule and returns it.
 pub fn close_another_port(cluster: &Cluster) -> u16 {
     let closed = closed_ports(&cluster.object("xdpfilter", "edge").unwrap());
-    let port = closed.last().map_or(FIRST, |last| last + 1);
+    let port = closed.last().map_or(FIRST_PORT, |last| last + 1);
     let patch =
         format!(r#"[{{"op":"add","path":"/spec/rules/3/match/destinationPorts/-","value":"{port}"}}]"#);
     cluster.kubectl(&["patch", "xdpfilter", "edge", "--type=json", "-p", &patch]).unwrap();
     port
 }
 
-/// An edit that nothing is in the way of.
+/// Makes an edit in a healthy cluster and checks that every node enforces it.
 pub fn an_edit_reaches_every_node(cluster: &Cluster) {
     let port = close_another_port(cluster);
     let generation = &cluster.object("xdpfilter", "edge").unwrap()["metadata"]["generation"];
-    let told =
-        |object: &Value| says_so_of_the_newest(object) && object["metadata"]["generation"] == *generation;
+    let told = |object: &Value| {
+        current_generation_is_ready(object) && object["metadata"]["generation"] == *generation
+    };
     cluster.wait_for("xdpfilter", "edge", PATIENCE, told).unwrap();
     ready_everywhere(cluster);
     assert_eq!(open_on(cluster, port), [""; 0], "port {port}");
 }
 
-/// The nodes that take a datagram to this port.
+/// Returns the nodes that pass a datagram to this port.
 pub fn open_on(cluster: &Cluster, port: u16) -> Vec<&'static str> {
-    NODES.into_iter().filter(|node| Door::of(cluster, node).is_open(port)).collect()
+    NODES.into_iter().filter(|node| PortProbe::of(cluster, node).is_open(port)).collect()
 }
 
-/// That nobody has agreed on the edit which closes this port.
-pub fn nobody_knows_of(cluster: &Cluster, port: u16) {
+/// Asserts that the edit that closes this port is neither enforced nor reported as Ready.
+pub fn assert_edit_is_pending(cluster: &Cluster, port: u16) {
     assert_eq!(open_on(cluster, port), NODES, "port {port}");
-    assert!(!says_so_of_the_newest(&cluster.object("xdpfilter", "edge").unwrap()), "port {port}");
+    assert!(!current_generation_is_ready(&cluster.object("xdpfilter", "edge").unwrap()), "port {port}");
 }
 
-/// The way from outside to a node's own address.
-struct Door {
+/// Sends datagrams from outside to a node's own address.
+struct PortProbe {
     node: &'static str,
     inside: Netns,
     outside: Netns,
     address: Ipv4Addr,
 }
 
-impl Door {
-    fn of(cluster: &Cluster, node: &'static str) -> Door {
-        Door { node, inside: cluster.netns(node), outside: cluster.netns("cp"), address: address(node) }
+impl PortProbe {
+    fn of(cluster: &Cluster, node: &'static str) -> PortProbe {
+        PortProbe { node, inside: cluster.netns(node), outside: cluster.netns("cp"), address: address(node) }
     }
 
-    /// Whether a datagram to this port comes in. Behind it goes one to a port that is open, which shows that it would be there.
+    /// Returns whether a datagram to this port arrives. A second datagram to an open port shows when to stop waiting.
     fn is_open(&self, port: u16) -> bool {
-        // Another look may have it just now.
+        // A concurrent probe may have bound the port.
         let asked = eventually(PATIENCE, || Ok(socket(&self.inside, port).ok())).unwrap();
         let (open, from) = (socket(&self.inside, 0).unwrap(), socket(&self.outside, 0).unwrap());
         open.set_read_timeout(Some(Duration::from_millis(200))).unwrap();
@@ -163,7 +164,8 @@ impl Door {
             from.send_to(b"2", (self.address, second))?;
             Ok(open.recv(&mut [0]).ok())
         };
-        eventually(PATIENCE, came).unwrap_or_else(|error| panic!("{} takes nothing: {error:#}", self.node));
+        eventually(PATIENCE, came)
+            .unwrap_or_else(|error| panic!("{} receives nothing: {error:#}", self.node));
         asked.recv(&mut [0]).is_ok()
     }
 }

@@ -9,18 +9,18 @@ use super::NAMESPACE;
 use super::disruptions::{Floods, ready_everywhere, ready_within};
 use super::doc_commands::{OPERATE, Terminal, commands};
 use super::install::volume;
-use super::ready_checker::{an_edit_reaches_every_node, close_another_port, nobody_knows_of};
+use super::ready_checker::{an_edit_reaches_every_node, assert_edit_is_pending, close_another_port};
 
-const JOINED: Duration = Duration::from_secs(60);
+const JOIN_TIMEOUT: Duration = Duration::from_secs(60);
 pub const DISK: &str = "/var/lib/sluice-operator";
 
-/// Where a replica runs.
+/// Returns the node that runs a replica.
 pub fn node_of(cluster: &Cluster, replica: usize) -> String {
     let pod = format!("sluice-operator-{replica}");
     cluster.kubectl(&["get", "pod", &pod, "-n", NAMESPACE, "-o", "jsonpath={.spec.nodeName}"]).unwrap()
 }
 
-/// The disk below a replica's volume is gone, and its process with it. The node's name.
+/// Deletes a replica's data, kills its process, and returns the node's name.
 fn lose_disk(cluster: &Cluster, replica: usize) -> String {
     let node = node_of(cluster, replica);
     let lose = format!("rm -r {DISK} && kill -KILL $(/usr/bin/pgrep -x sluice-operator)");
@@ -28,7 +28,7 @@ fn lose_disk(cluster: &Cluster, replica: usize) -> String {
     node
 }
 
-/// What a provisioner does where there is one: a claim that was deleted leaves an empty volume for the next.
+/// Acts as a provisioner: replaces each released volume with an empty one.
 fn provide(cluster: &Cluster, nodes: &[String]) {
     for node in nodes {
         let name = format!("sluice-operator-{node}");
@@ -36,29 +36,28 @@ fn provide(cluster: &Cluster, nodes: &[String]) {
             let phase = cluster.kubectl(&["get", "pv", &name, "-o", "jsonpath={.status.phase}"])?;
             Ok((phase == "Released").then_some(()))
         };
-        eventually(JOINED, released).unwrap_or_else(|_| panic!("the claim of {name} is still there"));
+        eventually(JOIN_TIMEOUT, released).unwrap_or_else(|_| panic!("the claim of {name} is still there"));
         cluster.kubectl(&["delete", "pv", &name]).unwrap();
         cluster.on_node(node, &["/usr/bin/mkdir", "-p", DISK]).unwrap();
         cluster.apply(&volume(node)).unwrap();
     }
 }
 
-/// Three replicas, of which one decides and two follow.
-fn all_are_there(cluster: &Cluster, terminal: &Terminal<'_>) -> String {
+/// Waits for one leader and two followers, and returns the output of `kubectl sluice replicas`.
+fn wait_for_all_replicas(cluster: &Cluster, terminal: &Terminal<'_>) -> String {
     let mut last = String::new();
     let complete = || {
         last = terminal.run("kubectl sluice replicas").unwrap_or_else(|error| format!("{error:#}"));
         let states = |state: &str| last.matches(state).count();
         Ok(((states("decides"), states("follows")) == (1, 2)).then_some(()))
     };
-    let found = eventually(JOINED, complete);
-    // Why a pod has no node, its log cannot say.
+    let found = eventually(JOIN_TIMEOUT, complete);
+    // Logs do not show why a pod is unscheduled.
     let placing = || cluster.kubectl(&["get", "pv,pvc,events", "-n", NAMESPACE]).unwrap_or_default();
     found.unwrap_or_else(|_| panic!("{last}\n{}\n{}", placing(), cluster.log_tails()));
     last
 }
 
-/// The id of a replica.
 fn id(replicas: &str, replica: usize) -> String {
     let name = format!("sluice-operator-{replica}.");
     let line = replicas.lines().find(|line| line.starts_with(&name)).unwrap();
@@ -66,13 +65,13 @@ fn id(replicas: &str, replica: usize) -> String {
 }
 
 pub fn of_one_replica(cluster: &Cluster, terminal: &Terminal<'_>, floods: &Floods) {
-    let before = all_are_there(cluster, terminal);
+    let before = wait_for_all_replicas(cluster, terminal);
     let node = lose_disk(cluster, 1);
     terminal.follow(OPERATE, "### One volume of three");
     provide(cluster, &[node]);
-    // Under a new id; the others may not know yet that the former is gone.
-    let joined = || Ok((id(&all_are_there(cluster, terminal), 1) != id(&before, 1)).then_some(()));
-    eventually(JOINED, joined).unwrap_or_else(|_| panic!("{before}"));
+    // Wait for a new id, because the other replicas may still list the old member.
+    let joined = || Ok((id(&wait_for_all_replicas(cluster, terminal), 1) != id(&before, 1)).then_some(()));
+    eventually(JOIN_TIMEOUT, joined).unwrap_or_else(|_| panic!("{before}"));
     an_edit_reaches_every_node(cluster);
     floods.flow();
 }
@@ -81,15 +80,15 @@ pub fn of_most_replicas(cluster: &Cluster, terminal: &Terminal<'_>, floods: &Flo
     let nodes = [0, 1].map(|replica| lose_disk(cluster, replica));
     let port = close_another_port(cluster);
     let [recover, rest @ ..] = &commands(OPERATE, "### Two volumes of three")[..] else { panic!() };
-    // Which names the others have, it says.
+    // The error lists the names of the other replicas.
     let refused = format!("{:#}", terminal.run(recover).unwrap_err());
     let named =
         refused.split_once("the other replicas are ").and_then(|(_, rest)| rest.split_once(": list exactly"));
     let (names, _) = named.unwrap_or_else(|| panic!("{refused}"));
-    nobody_knows_of(cluster, port);
+    assert_edit_is_pending(cluster, port);
     floods.flow();
     let recover = recover.replace("OTHER:9443,OTHER:9443", names);
-    // The one that is left does not know at once that nobody leads any more.
+    // The surviving replica needs some time to notice that there is no leader.
     let mut last = String::new();
     let recovered = || match terminal.run(&recover) {
         Ok(_) => Ok(Some(())),
@@ -98,10 +97,10 @@ pub fn of_most_replicas(cluster: &Cluster, terminal: &Terminal<'_>, floods: &Flo
             Ok(None)
         }
     };
-    eventually(JOINED, recovered).unwrap_or_else(|_| panic!("{last}\n{}", cluster.log_tails()));
+    eventually(JOIN_TIMEOUT, recovered).unwrap_or_else(|_| panic!("{last}\n{}", cluster.log_tails()));
     rest.iter().for_each(|command| _ = terminal.run(command).unwrap());
     provide(cluster, &nodes);
-    all_are_there(cluster, terminal);
+    wait_for_all_replicas(cluster, terminal);
     ready_everywhere(cluster);
     an_edit_reaches_every_node(cluster);
     floods.flow();
@@ -113,19 +112,19 @@ pub fn of_all_replicas(cluster: &Cluster, terminal: &Terminal<'_>, floods: &Floo
     let [claims, pods, status, recover] = &commands(OPERATE, "### All volumes")[..] else { panic!() };
     [claims, pods].iter().for_each(|command| _ = terminal.run(command).unwrap());
     provide(cluster, &nodes);
-    all_are_there(cluster, terminal);
+    wait_for_all_replicas(cluster, terminal);
     let ahead = || Ok(terminal.run(status).is_ok_and(|told| told.contains(recover)).then_some(()));
-    eventually(JOINED, ahead).unwrap();
-    nodes_take(cluster, terminal, floods, recover, port);
+    eventually(JOIN_TIMEOUT, ahead).unwrap();
+    recover_nodes(cluster, terminal, floods, recover, port);
 }
 
-/// Nodes that are ahead keep what they have, and this command has them take what is agreed on: a filter that closes `port`.
-pub fn nodes_take(cluster: &Cluster, terminal: &Terminal<'_>, floods: &Floods, recover: &str, port: u16) {
+/// Nodes whose epoch is ahead must keep their plan until `recover` runs. They then apply the filter that closes `port`.
+pub fn recover_nodes(cluster: &Cluster, terminal: &Terminal<'_>, floods: &Floods, recover: &str, port: u16) {
     floods.flow();
-    nobody_knows_of(cluster, port);
+    assert_edit_is_pending(cluster, port);
     terminal.run(recover).unwrap();
-    // An operator that knows of no fleet waits for 35 s whether more nodes come.
-    ready_within(cluster, JOINED);
+    // An operator with an empty store waits 35 s for more nodes to connect.
+    ready_within(cluster, JOIN_TIMEOUT);
     an_edit_reaches_every_node(cluster);
     floods.flow();
 }

@@ -7,15 +7,15 @@ use super::disruptions::Floods;
 use super::doc_commands::{OPERATE, SECURITY, Terminal, commands};
 use super::install::volume;
 use super::ready_checker::{an_edit_reaches_every_node, close_another_port};
-use super::recovery::{DISK, nodes_take};
+use super::recovery::{DISK, recover_nodes};
 use super::{NAMESPACE, NODES, PATIENCE};
 
-/// In this order, so that each finds whom it asks.
+/// Listed in dependency order.
 const CONTROL_PLANE: [&str; 5] =
     ["etcd", "kube-apiserver", "kube-controller-manager", "kube-scheduler", "dns"];
 
-/// This cluster's authority is not the chart's own.
-fn here(commands: Vec<String>) -> Vec<String> {
+/// Adapts commands to this cluster, whose CA is in the Secret `own`.
+fn with_own_ca(commands: Vec<String>) -> Vec<String> {
     let own = |command: String| {
         command
             .replace("secret sluice-ca", "secret own")
@@ -24,29 +24,31 @@ fn here(commands: Vec<String>) -> Vec<String> {
     commands.into_iter().map(own).collect()
 }
 
-/// On nodes that enforce on.
+/// Backs up, wipes and restores the cluster's objects while the nodes keep enforcing.
 pub fn all_objects(cluster: &Cluster, terminal: &mut Terminal<'_>, floods: &Floods) {
-    here(commands(OPERATE, "## Back up")).iter().for_each(|command| _ = terminal.run(command).unwrap());
-    forget_everything(cluster);
+    with_own_ca(commands(OPERATE, "## Back up"))
+        .iter()
+        .for_each(|command| _ = terminal.run(command).unwrap());
+    wipe_cluster(cluster);
     terminal.log_in();
     floods.flow();
     let [rest @ .., status, recover] = &commands(OPERATE, "## Restore")[..] else { panic!() };
     rest.iter().for_each(|command| _ = terminal.run(command).unwrap());
     let namespace = cluster.kubectl(&["get", "namespace", NAMESPACE, "--show-labels"]).unwrap();
-    assert!(namespace.contains("enforce=privileged"), "other clusters admit no agent: {namespace}");
+    assert!(namespace.contains("enforce=privileged"), "agents need this Pod Security label: {namespace}");
     let port = close_another_port(cluster);
     let ahead = || Ok(terminal.run(status).is_ok_and(|told| told.contains(recover)).then_some(()));
     eventually(PATIENCE, ahead).unwrap_or_else(|_| panic!("{:?}", terminal.run(status)));
-    nodes_take(cluster, terminal, floods, recover, port);
+    recover_nodes(cluster, terminal, floods, recover, port);
 }
 
-/// A new and empty etcd. Nodes register anew, with the labels that this cluster's people give them, and empty volumes.
-fn forget_everything(cluster: &Cluster) {
+/// Starts an empty etcd. The nodes register again, and get their labels and empty volumes.
+fn wipe_cluster(cluster: &Cluster) {
     cluster.script("control-plane.sh", &[&["stop"], &CONTROL_PLANE[..]].concat()).unwrap();
     std::fs::remove_dir_all(cluster.state().join("etcd")).unwrap();
     cluster.script("control-plane.sh", &[&["start"], &CONTROL_PLANE[..]].concat()).unwrap();
     for node in NODES {
-        // A kubelet registers its node when it starts. It ends the pods that nobody knows any more.
+        // A restarted kubelet registers its node and stops the pods that the API server no longer has.
         let renew = format!("kill -KILL $(cat /run/kubelet.pid); rm -r {DISK}; mkdir {DISK}");
         cluster.on_node(node, &["/bin/sh", "-c", &renew]).unwrap();
     }
@@ -57,16 +59,16 @@ fn forget_everything(cluster: &Cluster) {
     }
 }
 
-/// Files of the three steps. The page has the first in its commands, and the others in a remark.
+/// Prepares the files for each rotation step. The page gives the first as a command and only mentions the others.
 const STEPS: [&str; 3] = [
     "cat old.crt new.crt > ca.crt; cp old.key ca.key",
     "cat new.crt old.crt > ca.crt; cp new.key ca.key",
     "cat new.crt > ca.crt; cp new.key ca.key",
 ];
 
-/// Beside nodes that trust the former one.
-pub fn authority(cluster: &Cluster, terminal: &Terminal<'_>, floods: &Floods) {
-    let commands = here(commands(SECURITY, "### Rotate the CA"));
+/// Rotates the CA in a running cluster whose nodes trust the old one.
+pub fn rotate_ca(cluster: &Cluster, terminal: &Terminal<'_>, floods: &Floods) {
+    let commands = with_own_ca(commands(SECURITY, "### Rotate the CA"));
     let run = |command: &str| terminal.run(command).unwrap();
     let first = commands.iter().position(|command| command.starts_with(STEPS[0])).unwrap();
     commands[..first].iter().for_each(|command| _ = run(command));
@@ -86,5 +88,5 @@ pub fn authority(cluster: &Cluster, terminal: &Terminal<'_>, floods: &Floods) {
 fn agent_has(cluster: &Cluster, node: &str, authorities: &str) {
     let file = "cat /var/lib/kubelet/pods/*/volumes/kubernetes.io~configmap/ca/ca.crt";
     let mounted = || Ok(cluster.on_node(node, &["/bin/sh", "-c", file])?.contains(authorities).then_some(()));
-    eventually(PATIENCE, mounted).unwrap_or_else(|_| panic!("{node} keeps its former ca.crt"));
+    eventually(PATIENCE, mounted).unwrap_or_else(|_| panic!("{node} still has the old ca.crt"));
 }

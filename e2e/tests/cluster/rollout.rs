@@ -8,7 +8,7 @@ use super::doc_commands::Terminal;
 use super::ready_checker::open_on;
 use super::{NODES, PATIENCE};
 
-/// No other edits come to these.
+/// No other edit uses these ports.
 const PORTS: [u16; 2] = [20_051, 20_052];
 
 fn staged(port: u16) -> String {
@@ -30,7 +30,7 @@ pub fn by_command(cluster: &Cluster, terminal: &Terminal<'_>) {
     let order = |order: &str| terminal.run(&format!("kubectl sluice rollout {order} staged")).unwrap();
     cluster.apply(&staged(former)).unwrap();
     until(terminal, "Holding");
-    assert_eq!(open_on(cluster, former).len(), 2, "it came to one node");
+    assert_eq!(open_on(cluster, former).len(), 2, "one node is updated");
     until_health(cluster, "InProgress");
     order("promote");
     terminal.run("kubectl sluice rollout status staged --wait 20s").unwrap();
@@ -38,7 +38,7 @@ pub fn by_command(cluster: &Cluster, terminal: &Terminal<'_>) {
     until_health(cluster, "Current");
 
     cluster.apply(&staged(newest)).unwrap();
-    assert_eq!(cluster.health("xdpfilter/staged").unwrap(), "InProgress", "from the edit on");
+    assert_eq!(cluster.health("xdpfilter/staged").unwrap(), "InProgress", "right after the edit");
     until(terminal, "Holding");
     order("pause");
     until(terminal, "Paused");
@@ -49,14 +49,14 @@ pub fn by_command(cluster: &Cluster, terminal: &Terminal<'_>) {
     order("undo");
     until(terminal, "RolledBack");
     until_health(cluster, "Failed");
-    terminal.run("kubectl sluice rollout status staged --wait 1s").expect_err("it is not through");
+    terminal.run("kubectl sluice rollout status staged --wait 1s").expect_err("the rollout has failed");
     let back = || Ok((open_on(cluster, newest) == NODES).then_some(()));
     eventually(PATIENCE, back).unwrap_or_else(|_| panic!("{}", cluster.log_tails()));
-    assert_eq!(open_on(cluster, former), [""; 0], "the version before is in force");
+    assert_eq!(open_on(cluster, former), [""; 0], "the previous generation is active");
     let history = terminal.run("kubectl sluice rollout history staged --revision 2").unwrap();
     assert!(history.contains(&newest.to_string()) && history.contains(&former.to_string()), "{history}");
 
-    // Without waves it goes from all nodes at once.
+    // Remove the rollout, so that the deletion reaches all nodes at once.
     cluster
         .kubectl(&["patch", "xdpfilter/staged", "--type=merge", "-p", r#"{"spec":{"rollout":null}}"#])
         .unwrap();
@@ -66,7 +66,7 @@ pub fn by_command(cluster: &Cluster, terminal: &Terminal<'_>) {
     eventually(PATIENCE, gone).unwrap_or_else(|_| panic!("{}", cluster.log_tails()));
 }
 
-/// As GitOps sees it.
+/// Waits until the filter has this health in GitOps tools.
 fn until_health(cluster: &Cluster, wanted: &str) {
     let found = eventually(PATIENCE, || Ok((cluster.health("xdpfilter/staged")? == wanted).then_some(())));
     found.unwrap_or_else(|error| panic!("{wanted}: {error:#}: {:?}", cluster.object("xdpfilter", "staged")));

@@ -33,8 +33,8 @@ fn helm_install_enforces_the_examples_on_real_frames() {
     let _backends = install::serve_backends(&cluster);
     checks::apply_examples(&cluster);
     let [viewer, ..] = User::create(&cluster, directory.path());
-    checks::frames_meet_the_policy(&cluster, &viewer);
-    checks::nobody_is_locked_out(&cluster);
+    checks::frames_are_filtered(&cluster, &viewer);
+    checks::the_failsafe_prevents_a_lockout(&cluster);
     checks::deleted_policies_are_detached(&cluster);
     services::a_deployment_answers_through_a_restart(&cluster);
     default_drop::keeps_the_cluster_working(&cluster);

@@ -14,9 +14,9 @@ use sluice_e2e::harness::process::{eventually, program};
 
 use super::{NAMESPACE, PATIENCE};
 
-/// `viewer` and `stranger` reach the operator by the chart's role for that; `viewer` may list filters and nodes, `stranger`
-/// nothing. `debugger` may run commands in the pods.
-const RIGHTS: &str = "
+/// The chart's `sluice-cli` role lets `viewer` and `stranger` reach the operator. `viewer` may list filters and nodes, and
+/// `stranger` may list nothing. `debugger` may run commands in the pods.
+const RBAC: &str = "
 apiVersion: v1
 kind: ServiceAccount
 metadata: {name: viewer, namespace: default}
@@ -68,9 +68,9 @@ pub struct User {
 }
 
 impl User {
-    /// `viewer`, `stranger` and `debugger`.
+    /// Returns `viewer`, `stranger` and `debugger`, in that order.
     pub fn create(cluster: &Cluster, directory: &Path) -> [User; 3] {
-        cluster.apply(RIGHTS).unwrap();
+        cluster.apply(RBAC).unwrap();
         ["viewer", "stranger", "debugger"].map(|name| {
             let token = cluster.kubectl(&["create", "token", name]).unwrap();
             User { kubeconfig: cluster.kubeconfig_of(name, &token, directory).unwrap() }
@@ -97,8 +97,8 @@ impl User {
         assert!(refused.contains("system:serviceaccount:default:viewer may not delete"), "{refused}");
     }
 
-    /// Which replica, by its number.
-    pub fn who_decides(&self) -> usize {
+    /// Returns the ordinal of the leader's pod.
+    pub fn find_leader(&self) -> usize {
         let decides = || {
             let replicas = self.sluice(&["replicas"])?;
             let line = replicas.lines().find(|line| line.contains("decides"));
@@ -108,7 +108,7 @@ impl User {
         eventually(PATIENCE, decides).unwrap()
     }
 
-    pub fn is_told_why(&self) {
+    pub fn can_run_why(&self) {
         let why = self.sluice(&["why", "node-a", "edge"]).unwrap();
         assert!(why.starts_with("XdpFilter/edge is enforced on node-a: Programmed"), "{why}");
     }
@@ -130,7 +130,7 @@ impl User {
         assert!(refused.contains("you need the RBAC permission for pods/exec in sluice-system"), "{refused}");
     }
 
-    /// While the example's filter drops packets.
+    /// The example's filter must be dropping packets during this call.
     pub fn sees_drops(&self) {
         let seen = self.sluice(&["drops", "-f", "-c", "1", "--policy", "edge"]).unwrap();
         assert!(seen.contains(" -- edge: udp-flood (Filter)"), "{seen}");

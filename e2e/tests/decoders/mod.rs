@@ -21,11 +21,11 @@ use rand::SeedableRng;
 use rand::rngs::StdRng;
 use targets::{Target, targets};
 
-/// Mutations of each example of each target.
+/// The number of mutated inputs per target.
 const MUTATIONS: u64 = 1_500;
-/// More than the process has before the first is read: no example is a hundredth of it.
+/// Bytes of address space that decoding may add to the process. This is over 100 times the size of any example.
 const MEMORY: u64 = 192 << 20;
-/// For one reading, on a machine that does other things as well.
+/// The time limit for decoding one input on a busy machine.
 const PATIENCE: Duration = Duration::from_secs(2);
 
 /// Marks the child process that runs the decoders.
@@ -33,11 +33,11 @@ const IS_CHILD: &str = "SLUICE_DECODERS_CHILD";
 
 /// The memory limit applies to a whole process, which `cargo test` shares between tests. The test therefore runs itself as a child.
 #[test]
-fn what_is_nearly_right_is_refused_within_bounds() {
+fn corrupt_input_is_handled_within_time_and_memory_limits() {
     if std::env::var_os(IS_CHILD).is_some() {
         return decode_mutations();
     }
-    let name = "decoders::what_is_nearly_right_is_refused_within_bounds";
+    let name = "decoders::corrupt_input_is_handled_within_time_and_memory_limits";
     let mut child = Command::new(std::env::current_exe().unwrap());
     let output = child.args([name, "--exact", "--nocapture"]).env(IS_CHILD, "1").output().unwrap();
     let [stdout, stderr] = [&output.stdout, &output.stderr].map(|text| String::from_utf8_lossy(text));
@@ -56,7 +56,7 @@ fn decode_mutations() {
     bound_memory();
     let mutations = std::env::var("SLUICE_MUTATIONS").ok().and_then(|number| number.parse().ok());
     for target in targets {
-        let (mut taken, mut longest) = (0, Duration::ZERO);
+        let (mut accepted, mut longest) = (0, Duration::ZERO);
         let mutations = mutations.unwrap_or(MUTATIONS);
         for seed in 0..mutations {
             let example = &target.examples[seed as usize % target.examples.len()];
@@ -65,12 +65,12 @@ fn decode_mutations() {
             let read = catch_unwind(AssertUnwindSafe(|| (target.read)(&input)));
             longest = longest.max(begun.elapsed());
             let named = || format!("{}, seed {seed}: {}", target.name, hex::encode(&input));
-            taken += u64::from(read.unwrap_or_else(|_| panic!("{}", named())));
+            accepted += u64::from(read.unwrap_or_else(|_| panic!("{}", named())));
             assert!(longest < PATIENCE, "{longest:?} for {}", named());
         }
-        println!("{}: {taken} of {mutations} taken, {longest:?} at most", target.name);
+        println!("{}: {accepted} of {mutations} accepted, {longest:?} at most", target.name);
         for example in &target.examples {
-            assert!((target.read)(example), "{}: the example itself is taken", target.name);
+            assert!((target.read)(example), "{}: the unmodified example must be accepted", target.name);
         }
     }
 }
@@ -81,7 +81,7 @@ fn fuzzed() -> BTreeSet<&'static str> {
     rows.map(|row| row.split('"').nth(1).unwrap()).collect()
 }
 
-/// For `fuzz/run.sh`, which begins with them.
+/// Writes the seed corpus for `fuzz/run.sh`.
 fn write_examples(targets: &[Target]) {
     let Some(place) = std::env::var_os("SLUICE_EXAMPLES").map(PathBuf::from) else { return };
     for target in targets {
@@ -99,5 +99,5 @@ fn bound_memory() {
     let bound = (kib << 10) + MEMORY;
     setrlimit(Resource::RLIMIT_AS, bound, bound).unwrap();
     let beyond = Vec::<u8>::new().try_reserve_exact(MEMORY as usize);
-    assert!(beyond.is_err(), "the bound holds");
+    assert!(beyond.is_err(), "the memory limit is enforced");
 }

@@ -3,8 +3,8 @@
 use rand::Rng;
 use rand::rngs::StdRng;
 
-/// One to six changes, of the kinds that break decoders: lengths that promise too much, ends that come too early, parts
-/// that come twice or from elsewhere.
+/// Applies one to six changes that tend to break decoders, such as oversized lengths, truncation, and duplicated or spliced
+/// parts.
 pub fn mutated(random: &mut StdRng, example: &[u8], others: &[Vec<u8>]) -> Vec<u8> {
     let mut bytes = example.to_vec();
     for _ in 0..random.random_range(1..=6) {
@@ -38,7 +38,7 @@ pub fn mutated(random: &mut StdRng, example: &[u8], others: &[Vec<u8>]) -> Vec<u
     bytes
 }
 
-/// As varints (postcard, protobuf), as DER and as text.
+/// Extreme lengths, encoded as varints (postcard, protobuf), as DER and as text.
 const LENGTHS: [&[u8]; 8] = [
     &[0xff, 0xff, 0xff, 0xff, 0x0f],
     &[0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0x01],

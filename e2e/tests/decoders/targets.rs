@@ -25,13 +25,13 @@ use sluice_seal::PlanSignature;
 use super::readers::{self, AUTHORITY, DAY, NODE, NOW, STATEMENT, TOKENS, WHO};
 
 pub struct Target {
-    /// Of its fuzz target, too.
+    /// Also the name of the fuzz target.
     pub name: &'static str,
     pub examples: Vec<Vec<u8>>,
     pub read: Read,
 }
 
-/// Whether it is taken.
+/// Returns whether the decoder accepts the input.
 type Read = fn(&[u8]) -> bool;
 
 pub fn targets() -> Vec<Target> {
@@ -94,7 +94,7 @@ fn manifest() -> Target {
     target("manifest", manifests, readers::manifest)
 }
 
-/// A set of one shard: how many prefixes of each family its manifest promises, and the shard.
+/// Each example is a set with one shard: the manifest's IPv4 and IPv6 prefix counts, followed by the shard.
 fn shard() -> Target {
     let examples = [1, 30, 1_000].map(|size| {
         let (manifest, shards) = set(size).shards();
@@ -173,7 +173,7 @@ fn packed_list() -> Target {
     target("packed_list", [packed.finish().unwrap()], readers::packed_list)
 }
 
-/// One of each kind, as the test of their encoding has them.
+/// Takes one reply of each kind from the fixture of the RPC encoding test.
 fn replies() -> Target {
     let said = include_str!("../../../operator/raft/src/rpc/words.txt").lines();
     let said = said.map(|line| hex::decode(line).unwrap()).filter(|said| !readers::replica_call(said));
@@ -190,7 +190,7 @@ fn snapshot() -> Target {
     target("snapshot", [fuzzing::snapshot_of(&state)], readers::snapshot)
 }
 
-/// Between replicas: the layout's number, to whom, and what.
+/// A call between replicas consists of the format version, the recipient and the request.
 fn calls() -> Target {
     let put = Command::PutBlob { key: "key".into(), bytes: vec![7; 90].into() };
     let take = Command::TakeToken { number: [1; 16], by: Hash([2; 32]), until: 900, now: 0 };

@@ -19,7 +19,7 @@ const RANDOM_FRAMES: usize = 1_500;
 const INTERFACE: &str = "eth0";
 
 #[test]
-fn a_rule_that_never_matches_is_met_by_no_packet() {
+fn a_rule_reported_as_unreachable_matches_no_packet() {
     let frames = frames();
     let mut tally = Tally::default();
     for (filter, sets) in filters() {
@@ -33,7 +33,7 @@ fn a_rule_that_never_matches_is_met_by_no_packet() {
         }
         tally.rules += filter.rules.len();
         tally.silent += silent.len();
-        // Without the rules in front of it such a rule does match: the frames could have shown a mistake.
+        // Count the reported rules that match on their own. They show that these frames could expose a false warning.
         tally.would_match += filter
             .rules
             .iter()
@@ -48,7 +48,7 @@ fn a_rule_that_never_matches_is_met_by_no_packet() {
 }
 
 #[test]
-fn what_an_allow_list_is_said_to_miss_is_dropped() {
+fn traffic_reported_as_missing_from_an_allow_list_is_dropped() {
     let mut warned = 0;
     for (mut filter, sets) in filters() {
         filter.default_action = Action::Drop;
@@ -88,7 +88,7 @@ struct Tally {
     would_match: usize,
 }
 
-/// With the address sets that they name.
+/// Returns random filters with the address sets that they use.
 fn filters() -> impl Iterator<Item = (Filter, Sets)> {
     (0..ROUNDS).flat_map(|seed| {
         let NodeContext { filters, sets, .. } =
@@ -111,7 +111,7 @@ fn warnings(filter: &Filter) -> Vec<Warning> {
     lint(filter, &LintContext { failsafe: &failsafe, node_addresses: &[], before: &[] })
 }
 
-/// Names of rules that are said never to match.
+/// Returns the names of the rules that lint reports as never matching.
 fn silent(filter: &Filter, warnings: &[Warning]) -> BTreeSet<String> {
     let mut silent = BTreeSet::new();
     for warning in warnings {
@@ -140,7 +140,7 @@ fn silent(filter: &Filter, warnings: &[Warning]) -> BTreeSet<String> {
     silent
 }
 
-/// Without failsafe: nothing is kept from the rules.
+/// Returns a node without a failsafe configuration, so that packets reach the rules.
 fn alone(filter: Filter, sets: &Sets) -> NodeContext {
     NodeContext { filters: vec![filter], sets: sets.clone(), ..NodeContext::default() }
 }
@@ -169,9 +169,9 @@ fn frame_text(frame: &[u8]) -> String {
     frame.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// A filter of the most rules that there may be is looked through in the time of an edit.
+/// Linting runs on every edit, so it must be fast for a large filter.
 #[test]
-fn the_largest_filter_takes_no_time() {
+fn a_thousand_rules_are_linted_within_two_seconds() {
     let (filter, _) = filters().next().expect("a filter");
     let template = filter.rules.first().cloned().expect("a rule");
     let rules = (0..1_000u32).map(|index| Rule {

@@ -16,13 +16,13 @@ use sluice_e2e::packets::corpus;
 use sluice_plan::Exception;
 use sluice_policy::{Action, Filter, Hook};
 
-/// Packets through random policies in the everyday run; `make fuzz` goes on from there.
+/// The number of packets that this test sends through random policies. `make fuzz` sends more.
 const RANDOM: u64 = 27_000;
 const PER_ROUND: usize = 600;
 const SEED: u64 = 20_260_101;
 
 #[test]
-fn hand_made_packets_meet_hand_made_policies() {
+fn kernel_and_interpreter_agree_on_hand_made_cases() {
     if skipped() {
         return;
     }
@@ -36,7 +36,7 @@ fn hand_made_packets_meet_hand_made_policies() {
     }
     println!("{} packets: {tally:?}", packets.len());
     assert!(packets.len() >= 200, "{} packets", packets.len());
-    reaches_everything(&tally);
+    assert_covers_every_stage(&tally);
 }
 
 /// Some drivers put few or none of the headers in the first buffer, as mlx5 does at a jumbo MTU.
@@ -59,7 +59,7 @@ fn verdicts_do_not_depend_on_how_a_frame_is_split() {
             }
         }
     }
-    reaches_everything(&tally);
+    assert_covers_every_stage(&tally);
 }
 
 #[test]
@@ -118,9 +118,9 @@ fn disabled_failsafe_exceptions_agree() {
     }
 }
 
-/// An agent checks a plan, tests its program before it attaches it, and reads it back: a sound one must not be refused.
+/// An agent validates a plan, self-tests its program and reads it back. None of these steps may reject a valid plan.
 #[test]
-fn every_plan_can_take_the_place_of_another() {
+fn every_plan_can_replace_another() {
     if skipped() {
         return;
     }
@@ -128,7 +128,7 @@ fn every_plan_can_take_the_place_of_another() {
     let among_many = hand_made_among_many().expect("the policies compile");
     let random = |seed| random_node(&mut StdRng::seed_from_u64(seed)).expect("the policies compile");
     let random = (0..RANDOM_PLANS).map(|seed| ("random", random(seed)));
-    let (mut agent, mut refused) = (AppliedPlans::open().expect("a place for an agent"), Vec::new());
+    let (mut agent, mut refused) = (AppliedPlans::open().expect("the datapath opens"), Vec::new());
     for (number, (name, node)) in made.chain(among_many).chain(random).enumerate() {
         if let Err(error) = agent.put(&node) {
             refused.push(format!("{number}, {name}: {error:#}"));
@@ -149,11 +149,11 @@ fn an_agent_accepts_a_plan_without_failsafe_exceptions() {
     let closed = filters.map(|filter| Filter { rules: Vec::new(), default_action: Action::Drop, ..filter });
     let mut node = Node::new(closed.collect(), Vec::new()).expect("the policies compile");
     node.plan.failsafe.disabled = Exception::ALL.into();
-    AppliedPlans::open().expect("a place for an agent").put(&node).expect("the plan is accepted");
+    AppliedPlans::open().expect("the datapath opens").put(&node).expect("the plan is accepted");
 }
 
 #[test]
-fn random_packets_meet_random_policies() {
+fn kernel_and_interpreter_agree_on_random_cases() {
     if skipped() {
         return;
     }
@@ -161,14 +161,14 @@ fn random_packets_meet_random_policies() {
         Ok(tally) => {
             println!("{tally:?}");
             assert!(tally.verdicts >= 20_000, "{} verdicts", tally.verdicts);
-            reaches_everything(&tally);
+            assert_covers_every_stage(&tally);
         }
         Err(error) => panic!("{error:#}"),
     }
 }
 
-/// A comparison that never meets a stage says nothing about it.
-fn reaches_everything(tally: &Tally) {
+/// Agreement proves nothing about a stage that no packet reaches.
+fn assert_covers_every_stage(tally: &Tally) {
     for (what, count) in [
         ("drops", tally.drops),
         ("transmits", tally.transmits),
@@ -186,21 +186,21 @@ fn reaches_everything(tally: &Tally) {
 }
 
 #[test]
-fn a_disagreement_says_how_to_see_it_again() {
+fn a_mismatch_report_has_the_data_to_reproduce_it() {
     if skipped() {
         return;
     }
     let node = hand_made().expect("the policies compile").swap_remove(1).1;
     let other = hand_made().expect("the policies compile").swap_remove(2).1;
-    let error =
-        compare(&node, &other.plan, &corpus()).expect_err("other policies than the interpreter reads");
+    let error = compare(&node, &other.plan, &corpus())
+        .expect_err("the kernel and the interpreter have different policies");
     let text = error.downcast::<Mismatch>().expect("a mismatch").to_string();
     for part in ["frame: ", "kernel: ", "interpreter: ", "filter: {\"object\":"] {
         assert!(text.contains(part), "{part:?} is missing in {text}");
     }
 }
 
-/// Loading a program takes CAP_BPF, CAP_NET_ADMIN and CAP_PERFMON; without them this fails unless told to skip.
+/// Loading a program needs CAP_BPF, CAP_NET_ADMIN and CAP_PERFMON. Without them, the tests fail unless they are skipped.
 fn skipped() -> bool {
     std::env::var_os("SLUICE_SKIP_PRIVILEGED").is_some_and(|value| value == "1")
 }

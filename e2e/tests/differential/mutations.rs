@@ -19,14 +19,14 @@ use sluice_e2e::oracle::{
 use sluice_e2e::packets::{Generator, Named, corpus};
 use sluice_plan::{LargeTables, NodePlan};
 
-/// Opcodes of eBPF (RFC 9669), 64 bits wide, with a constant.
+/// eBPF opcodes (RFC 9669) of 64-bit instructions with an immediate operand.
 const AND: u8 = 0x57;
 const IF_EQUAL: u8 = 0x15;
 const IF_UNEQUAL: u8 = 0x55;
 const IF_ABOVE: u8 = 0x25;
 
 #[test]
-fn what_is_not_changed_agrees() {
+fn the_unmodified_program_agrees() {
     if skipped() {
         return;
     }
@@ -43,14 +43,14 @@ fn every_parser_branch_is_noticed() {
     let setting = setting();
     let parse = |opcode, from, to| Patch { function: "parse", opcode, from, to };
     let walk = |opcode, from, to| Patch { function: "walk", opcode, from, to };
-    // Where plain packets are read in one go.
+    // The fast-path parser is inlined in `pipeline`.
     let plain = |opcode, from, to| Patch { function: "pipeline", opcode, from, to };
     let details = |opcode, from, to| Patch { function: "look_up", opcode, from, to };
     let option = |opcode, from, to| Patch { function: "7options4step", opcode, from, to };
     let branches = [
         ("802.1Q", parse(IF_EQUAL, 0x8100, 0x8101)),
         ("802.1ad", parse(IF_UNEQUAL, 0x88a8, 0x88a9)),
-        ("the tag before it", parse(IF_EQUAL, 0x9100, 0x9101)),
+        ("the legacy QinQ tag", parse(IF_EQUAL, 0x9100, 0x9101)),
         ("the EtherType of IPv4", parse(IF_EQUAL, 0x0800, 0x0801)),
         ("the EtherType of IPv6", parse(IF_EQUAL, 0x86dd, 0x86de)),
         ("the version of IPv4", parse(IF_EQUAL, 0x40, 0x50)),
@@ -66,9 +66,9 @@ fn every_parser_branch_is_noticed() {
         ("the tag before VLAN ids", details(IF_EQUAL, 0x8100, 0x8101)),
         ("a source route among options", option(IF_EQUAL, 131, 132)),
         ("padding among options", option(IF_EQUAL, 1, 0xff)),
-        ("options in what is read in one go", plain(IF_UNEQUAL, 0x45, 0x46)),
-        // The compiler clears the bits above, too.
-        ("fragments in what is read in one go", plain(AND, !0xc0, 0x0040)),
+        ("options in the fast-path parser", plain(IF_UNEQUAL, 0x45, 0x46)),
+        // The compiler's mask also covers the upper bits.
+        ("fragments in the fast-path parser", plain(AND, !0xc0, 0x0040)),
     ];
     for (branch, patch) in branches {
         setting.assert_noticed(&setting.node.plan, &[patch], branch);
@@ -76,7 +76,7 @@ fn every_parser_branch_is_noticed() {
 }
 
 #[test]
-fn every_entry_with_the_other_action_is_noticed() {
+fn every_inverted_entry_action_is_noticed() {
     if skipped() {
         return;
     }
@@ -91,7 +91,7 @@ fn every_entry_with_the_other_action_is_noticed() {
     }
 }
 
-/// All bits of the row: what matched does not, and the other way round.
+/// Inverts every rule's bit in one bitmap at a time.
 #[test]
 fn every_row_is_noticed() {
     if skipped() {
@@ -122,11 +122,11 @@ fn every_bound_is_noticed() {
             dimension::SOURCE_MAC | dimension::DESTINATION_MAC => count::<Bound64>(bounds),
             _ => count::<Bound32>(bounds),
         };
-        // The first begins at zero, below which there is nothing.
+        // Skip the first interval, which starts at zero and has no predecessor.
         for bound in 1..bounds {
             let mut plan = setting.node.plan.clone();
             let table = &mut plan.filters.tables.bounds[index];
-            // Its values are looked up in the row of the interval before.
+            // Give this interval the bitmap of the previous one.
             match index {
                 dimension::SOURCE_V6 | dimension::DESTINATION_V6 => {
                     let row = element::<Bound128>(table, bound - 1).row;
@@ -173,7 +173,7 @@ fn rows_of_packets_without_the_field_are_noticed() {
     }
 }
 
-/// Among a thousand rules: what a record asks for and does.
+/// Mutates the match and the action of decision-tree records in a plan with a thousand rules.
 #[test]
 fn every_record_is_noticed() {
     if skipped() {
@@ -181,7 +181,7 @@ fn every_record_is_noticed() {
     }
     let setting = Setting { node: one_of_each_among_many().expect("the policies compile"), ..setting() };
     let large = &setting.node.plan.filters.tables.large;
-    // Those of the rules that packets are made for come first in each leaf, and they have low numbers.
+    // The rules that the packets target have the lowest entry numbers, so they come first in each leaf.
     let known = |entry: u16| usize::from(entry) < setting.node.world.filters[0].rules.len();
     let changed = |change: &dyn Fn(&mut LargeTables)| {
         let mut plan = setting.node.plan.clone();
@@ -197,7 +197,7 @@ fn every_record_is_noticed() {
             continue;
         }
         let entry = record.entry;
-        // Everywhere the rule stands, so that it does not matter which leaf a packet comes to.
+        // Change every copy of the record, so that it does not matter which leaf a packet reaches.
         let everywhere = |by: &dyn Fn(&mut RecordV4)| {
             changed(&|large: &mut LargeTables| {
                 for index in 0..records {
@@ -213,16 +213,16 @@ fn every_record_is_noticed() {
         setting.assert_noticed(&plan, &[], &format!("the action of entry {entry}"));
         let plan = everywhere(&|record| (record.first_source, record.last_source) = (1, 0));
         setting.assert_noticed(&plan, &[], &format!("the sources of entry {entry}"));
-        // The last bit of the wide word belongs to nobody, and no interface has it in its mask.
+        // Bit 63 of the wide word is unused, so it is in no interface's mask.
         let plan = everywhere(&|record| record.record.column = 63);
         setting.assert_noticed(&plan, &[], &format!("the column of entry {entry}"));
     }
     assert!(entries.len() >= 5, "only {entries:?} are narrow");
     let plan = changed(&|large| large.roots = leaf::EMPTY.to_ne_bytes().repeat(large.roots.len() / 4));
-    setting.assert_noticed(&plan, &[], "trees that are not there");
+    setting.assert_noticed(&plan, &[], "the list of tree roots");
 }
 
-/// Where the ports alone say which rule it is: where nodes cut, and which child is taken.
+/// Mutates the split points and the children of a decision tree whose rules differ only in their ports.
 #[test]
 fn every_node_is_noticed() {
     if skipped() {
@@ -233,14 +233,15 @@ fn every_node_is_noticed() {
     for index in 0..count::<TreeNode>(&large.nodes) {
         let mut plan = setting.node.plan.clone();
         change::<TreeNode>(&mut plan.filters.tables.large.nodes, index, |node| node.low += 1 << node.shift);
-        setting.assert_noticed(&plan, &[], &format!("where node {index} cuts"));
+        setting.assert_noticed(&plan, &[], &format!("the split point of node {index}"));
     }
     let mut plan = setting.node.plan.clone();
     plan.filters.tables.large.children.rotate_left(size_of::<u32>());
-    setting.assert_noticed(&plan, &[], "which child is taken");
+    setting.assert_noticed(&plan, &[], "the order of the children");
 }
 
-/// The row of each address set on each side, that of none of them, and what the kernel makes of a set's bounds.
+/// Replaces the source and destination bitmaps of each address set with the bitmap for no set. Also mutates the kernel's
+/// membership test.
 #[test]
 fn every_set_is_noticed() {
     if skipped() {

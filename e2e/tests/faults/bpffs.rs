@@ -9,7 +9,7 @@ use sluice_e2e::harness::process::{Process, eventually, run};
 use super::probes;
 use super::{PATIENCE, finish, flow, watch};
 
-/// As a pod has them: mounts of its own, with a bpf file system of its own.
+/// A private mount namespace with its own bpf file system, as in a pod.
 struct Mounts(Process);
 
 impl Mounts {
@@ -36,7 +36,7 @@ impl Mounts {
         run("nsenter", &[&[self.flag().as_str()], command].concat()).unwrap();
     }
 
-    /// Pins as this namespace sees them.
+    /// Returns the path of the pinned links inside this mount namespace.
     fn links(&self, fleet: &Fleet) -> PathBuf {
         let path = fleet.bpffs(0).join("links");
         PathBuf::from(format!("/proc/{}/root{}", self.0.pid(), path.display()))
@@ -44,7 +44,7 @@ impl Mounts {
 }
 
 #[test]
-fn an_agent_whose_bpf_file_system_is_unmounted_says_so_and_pins_again_when_it_is_back() {
+fn an_agent_reports_an_unmounted_bpffs_and_pins_again_after_a_remount() {
     let (mut fleet, _directory) = super::fleet("slfb", 1);
     probes::write_objects(&fleet);
     fleet.write_policy("edge.yaml", &probes::policy(0)).unwrap();
@@ -65,19 +65,19 @@ fn an_agent_whose_bpf_file_system_is_unmounted_says_so_and_pins_again_when_it_is
     flow(&traffic);
     probes.assert_newest(0);
 
-    // What cannot be pinned would not outlive the agent, so it waits.
+    // An unpinned program would not outlive the agent, so the agent defers the plan.
     fleet.write_policy("edge.yaml", &probes::policy(1)).unwrap();
     let refused = || Ok(fleet.edges[0].agent.as_ref().unwrap().log().contains("plan rejected").then_some(()));
     eventually(PATIENCE, refused).unwrap_or_else(|error| panic!("{error:#}{}", fleet.log_tails()));
     probes.assert_newest(0);
 
-    // Nobody edits anything.
+    // The agent must retry without another edit.
     mounts.inside(&["mount", "-t", "bpf", "bpf", "/sys/fs/bpf"]);
     fleet.wait_ready("edge", 1, &first, PATIENCE).unwrap();
     probes.assert_newest(1);
     assert_eq!(std::fs::read_dir(mounts.links(&fleet)).unwrap().count(), 1, "the link is pinned again");
 
-    // Pinned again, what is in force outlives the agent.
+    // The program is pinned again, so it outlives the agent.
     fleet.edges[0].agent.as_mut().unwrap().kill().unwrap();
     flow(&traffic);
     probes.assert_newest(1);

@@ -10,22 +10,22 @@ use sluice_pki::{CertificateAuthority, NodeName};
 
 use super::{PATIENCE, enforcing, finish, flow, probes};
 
-/// What is left of it when the agent starts.
-const LEFT: Duration = Duration::from_secs(5);
+/// The certificate's remaining validity when the agent starts.
+const VALIDITY: Duration = Duration::from_secs(5);
 
 #[test]
-fn a_node_whose_certificate_ended_enforces_on_and_joins_anew_by_a_token() {
+fn a_node_with_an_expired_certificate_keeps_enforcing_and_rejoins_with_a_token() {
     let (mut fleet, directory, first, probes, traffic) = enforcing("slfc");
     fleet.edges[0].agent.as_mut().unwrap().kill().unwrap();
     fleet.operator.as_mut().unwrap().kill().unwrap();
-    let end = certify(&fleet, LEFT);
+    let end = certify(&fleet, VALIDITY);
     fleet.write_policy("edge.yaml", &probes::policy(1)).unwrap();
     fleet.start_agent(0).unwrap();
     std::thread::sleep(end.duration_since(SystemTime::now()).unwrap_or_default());
     flow(&traffic);
     probes.assert_newest(0);
 
-    // The token of before is used up, and the page says what to do.
+    // The old join token is spent, so the agent must log how to get a new one.
     fleet.start_operator().unwrap();
     let said = || {
         let log = fleet.edges[0].agent.as_ref().unwrap().log();
@@ -44,7 +44,7 @@ fn a_node_whose_certificate_ended_enforces_on_and_joins_anew_by_a_token() {
     finish(traffic);
 }
 
-/// Puts another certificate in the place of the agent's, as its operator would give one, and says when it ends.
+/// Replaces the agent's certificate with a new one from the operator's CA, and returns its expiry time.
 fn certify(fleet: &Fleet, valid: Duration) -> SystemTime {
     let read = |file: &str| std::fs::read_to_string(fleet.data().join("pki").join(file)).unwrap();
     let authority = CertificateAuthority::from_pem(&read("ca.crt"), &read("ca.key")).unwrap();

@@ -15,26 +15,26 @@ use super::probes::{self, SOURCES};
 use super::{PATIENCE, enforcing, finish, flow};
 
 const EDITS: u32 = 1_000;
-const EVERY: Duration = Duration::from_millis(10);
-/// More than a node holds, so most are refused.
+const EDIT_INTERVAL: Duration = Duration::from_millis(10);
+/// This exceeds a node's filter limit, so most are rejected.
 const OBJECTS: usize = 1_000;
-const HOLDS: usize = 64;
-/// Beside the filters.
+const MAX_FILTERS: usize = 64;
+/// The number of address sets, which have statuses too.
 const SETS: usize = 1;
-/// That the first of them drops.
+/// Filter N drops this port plus N.
 const PORT: u16 = 20_000;
-const UNANSWERED: Duration = Duration::from_millis(100);
-/// Programs of a thousand rules take a debug build so long.
-const LONG: Duration = Duration::from_secs(30);
+const CONNECT_TIMEOUT: Duration = Duration::from_millis(100);
+/// A debug build needs this long for programs with a thousand rules.
+const LONG_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// When a file was replaced, by its own word.
+/// Records a file's modification times.
 struct Replaced {
     file: PathBuf,
     at: Vec<SystemTime>,
 }
 
 impl Replaced {
-    fn look(&mut self) {
+    fn poll(&mut self) {
         let Ok(now) = std::fs::metadata(&self.file).and_then(|found| found.modified()) else { return };
         if self.at.last() != Some(&now) {
             self.at.push(now);
@@ -43,18 +43,18 @@ impl Replaced {
 }
 
 #[test]
-fn an_object_that_is_edited_a_hundred_times_a_second_ends_as_it_was_edited_last() {
+fn a_hundred_edits_per_second_converge_on_the_last_one() {
     let (fleet, _directory, first, probes, traffic) = enforcing("slfe");
     let file = fleet.data().join("status/xdpfilter-edge.yaml");
     let mut status = Replaced { file, at: Vec::new() };
     let begun = Instant::now();
     let mut newest = 0;
     for edit in 1..=EDITS {
-        // So that the last is not the first again.
+        // This modulus makes the last version differ from the first.
         newest = u8::try_from(edit % u32::from(SOURCES - 1)).unwrap();
         fleet.write_policy("edge.yaml", &probes::policy(newest)).unwrap();
-        status.look();
-        sleep((EVERY * edit).saturating_sub(begun.elapsed()));
+        status.poll();
+        sleep((EDIT_INTERVAL * edit).saturating_sub(begun.elapsed()));
     }
     let took = begun.elapsed();
     eventually(PATIENCE, || Ok(probes.is_newest(newest).then_some(())))
@@ -70,42 +70,44 @@ fn an_object_that_is_edited_a_hundred_times_a_second_ends_as_it_was_edited_last(
 }
 
 #[test]
-fn a_thousand_policies_come_at_once_and_go_at_once_when_it_is_confirmed() {
+fn a_thousand_policies_are_added_at_once_and_deleted_after_confirmation() {
     let (fleet, _directory, _, probes, traffic) = enforcing("slfo");
 
     let begun = Instant::now();
     fleet.write_policy("many.yaml", &many()).unwrap();
-    until(&fleet, "as many are in force as a node holds", |counts| {
-        counts.ready == HOLDS + SETS && counts.invalid == counts.all - counts.ready && counts.all > OBJECTS
+    until(&fleet, "the node reaches its filter limit", |counts| {
+        counts.ready == MAX_FILTERS + SETS
+            && counts.invalid == counts.all - counts.ready
+            && counts.all > OBJECTS
     });
-    println!("{OBJECTS} policies: in force or refused after {:?}", begun.elapsed());
+    println!("{OBJECTS} policies: active or rejected after {:?}", begun.elapsed());
     let ready = fleet.statuses().unwrap().into_iter().filter(|status| status.ready == "True");
     let number = |status: PolicyStatus| status.name.strip_prefix("many-")?.parse().ok();
     let mut ready: Vec<usize> = ready.filter_map(number).collect();
     ready.sort_unstable();
-    assert_eq!(dropped(&fleet), ready, "what is Ready is in force, and nothing else");
+    assert_eq!(dropped(&fleet), ready, "exactly the Ready filters are enforced");
     flow(&traffic);
 
-    // More than half of all at once is held, whoever it was.
+    // Deleting more than half of all objects at once needs confirmation.
     std::fs::remove_file(fleet.policies().join("many.yaml")).unwrap();
-    // One of those in force is not among them.
-    until(&fleet, "they are held", |counts| {
-        counts.held == HOLDS - 1 && counts.ready == 1 + SETS && counts.all > OBJECTS
+    // One active filter, `edge`, was not deleted.
+    until(&fleet, "the deletion awaits confirmation", |counts| {
+        counts.held == MAX_FILTERS - 1 && counts.ready == 1 + SETS && counts.all > OBJECTS
     });
     fleet.write_policy("edge.yaml", &probes::policy(1)).unwrap();
-    eventually(LONG, || Ok(probes.is_newest(1).then_some(()))).expect("edits go on meanwhile");
+    eventually(LONG_TIMEOUT, || Ok(probes.is_newest(1).then_some(()))).expect("edits are still applied");
     let confirmed =
         fleet.ask(async |mut operator| Ok(operator.confirm_deletion(ListRequest::default()).await?));
     confirmed.unwrap();
     let begun = Instant::now();
-    until(&fleet, "they are gone", |counts| counts.ready == counts.all && counts.all == 1 + SETS);
+    until(&fleet, "the filters are deleted", |counts| counts.ready == counts.all && counts.all == 1 + SETS);
     println!("gone after {:?}", begun.elapsed());
     probes.assert_newest(1);
     flow(&traffic);
     finish(traffic);
 }
 
-/// Objects by what their statuses say.
+/// The number of objects in each state.
 struct Counts {
     all: usize,
     ready: usize,
@@ -115,8 +117,8 @@ struct Counts {
 
 fn until(fleet: &Fleet, what: &str, holds: impl Fn(&Counts) -> bool) {
     let mut last = (0, 0, 0, 0);
-    let waited = eventually(LONG, || {
-        // A thousand edits may keep an operator busy for longer than a call waits.
+    let waited = eventually(LONG_TIMEOUT, || {
+        // A thousand edits can keep the operator busy for longer than the request timeout.
         let all = match fleet.statuses() {
             Err(error) if is_late(&error) => return Ok(None),
             all => all?,
@@ -138,19 +140,19 @@ fn is_late(error: &anyhow::Error) -> bool {
     error.downcast_ref().is_some_and(|status: &tonic::Status| status.code() == tonic::Code::Cancelled)
 }
 
-/// Of the ports from the first, those where a SYN is not answered, though nobody listens and nobody would.
+/// Returns the offsets from `PORT` at which a SYN times out. All ports are closed, so an unfiltered SYN gets a reset.
 fn dropped(fleet: &Fleet) -> Vec<usize> {
     let is_dropped = |number: &usize| {
         let port = PORT + u16::try_from(*number).unwrap();
         let to = SocketAddr::from(([10, 80, 1, 2], port));
-        let error = TcpStream::connect_timeout(&to, UNANSWERED).expect_err("nobody listens");
+        let error = TcpStream::connect_timeout(&to, CONNECT_TIMEOUT).expect_err("the port is closed");
         assert!(matches!(error.kind(), ErrorKind::ConnectionRefused | ErrorKind::TimedOut), "{to}: {error}");
         error.kind() == ErrorKind::TimedOut
     };
     fleet.hub.spawn(move || (0..OBJECTS).filter(is_dropped).collect()).join().unwrap()
 }
 
-/// None of which says anything of the traffic.
+/// Returns `OBJECTS` filters, none of which matches the background traffic.
 fn many() -> String {
     let mut text = String::new();
     for number in 0..OBJECTS {

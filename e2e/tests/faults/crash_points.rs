@@ -24,17 +24,17 @@ use tracing_subscriber::util::SubscriberInitExt;
 use super::probes;
 use super::{PATIENCE, finish, flow, watch};
 
-/// Names the file that names the step.
+/// This variable holds the path of a file that names the step after which the agent crashes.
 const CRASH_FILE: &str = "SLUICE_TEST_CRASH_FILE";
-const OF_A_PLAN: [&str; 8] =
+const PLAN_STEPS: [&str; 8] =
     ["place-sets", "load", "self-test", "read-back", "swap", "retire", "persist", "confirm"];
-const OF_A_SET: [&str; 7] = ["make-set", "place-sets", "read-back", "swap", "retire", "persist", "confirm"];
+const SET_STEPS: [&str; 7] = ["make-set", "place-sets", "read-back", "swap", "retire", "persist", "confirm"];
 
 struct CrashPoint(PathBuf);
 
 impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for CrashPoint {
     fn on_exit(&self, id: &Id, context: Context<'_, S>) {
-        let step = context.span(id).expect("who is left was there").name();
+        let step = context.span(id).expect("an exited span exists").name();
         if fs::read_to_string(&self.0).is_ok_and(|wanted| wanted == step) {
             fs::remove_file(&self.0).unwrap();
             raise(Signal::SIGKILL).unwrap();
@@ -42,7 +42,7 @@ impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for CrashPoint {
     }
 }
 
-/// The agent of the tests below. Its arguments stand behind those of the test runner.
+/// The agent process for the tests below. Its arguments follow `--` on the test runner's command line.
 #[test]
 #[ignore = "started by another test, as a process of its own"]
 fn agent_process() {
@@ -57,20 +57,20 @@ fn agent_process() {
 }
 
 #[test]
-fn an_agent_that_dies_after_any_step_of_a_plan_reaches_it() {
-    die_after_each("slfp", &OF_A_PLAN, "edge", |fleet, version| {
+fn a_plan_is_applied_despite_a_crash_after_any_step() {
+    die_after_each("slfp", &PLAN_STEPS, "edge", |fleet, version| {
         fleet.write_policy("edge.yaml", &probes::policy(version)).unwrap();
     });
 }
 
 #[test]
-fn an_agent_that_dies_after_any_step_of_a_set_reaches_it() {
-    die_after_each("slfs", &OF_A_SET, "newest", |fleet, version| {
+fn a_set_is_applied_despite_a_crash_after_any_step() {
+    die_after_each("slfs", &SET_STEPS, "newest", |fleet, version| {
         fleet.write_policy("newest.txt", &probes::list(version)).unwrap();
     });
 }
 
-/// `edit` writes a version of the object; each drops what the source with its number sends.
+/// `edit` writes a version of the object. Version N drops the probes from source N.
 fn die_after_each(prefix: &str, steps: &[&str], object: &str, edit: impl Fn(&Fleet, u8)) {
     let (mut fleet, directory) = super::fleet(prefix, 1);
     probes::write_objects(&fleet);
@@ -84,11 +84,12 @@ fn die_after_each(prefix: &str, steps: &[&str], object: &str, edit: impl Fn(&Fle
         fs::write(&crash_file, step).unwrap();
         edit(&fleet, version);
         let agent = fleet.edges[0].agent.as_mut().unwrap();
-        let status = agent.wait(PATIENCE).unwrap_or_else(|error| panic!("{step} is no step: {error:#}"));
+        let status =
+            agent.wait(PATIENCE).unwrap_or_else(|error| panic!("the agent never reached {step}: {error:#}"));
         assert_eq!(status.signal(), Some(SIGKILL), "{step}: {}", fleet.log_tails());
-        assert!(!crash_file.exists(), "it died of something else than {step}");
+        assert!(!crash_file.exists(), "the agent died before {step}");
         flow(&traffic);
-        // Nobody has told the operator of it.
+        // The agent has not reported the new version, so it must not be Ready.
         let statuses = fleet.statuses().unwrap();
         let status = statuses.iter().find(|status| status.name == object).unwrap();
         assert!(status.ready != "True" || status.hash == hash, "after {step}: {status:?}");

@@ -10,8 +10,8 @@ use std::time::{Duration, Instant};
 
 use sluice_e2e::harness::netns::Netns;
 
-/// How much later a slow relay passes on what it gets. In each direction: an answer takes twice as long.
-pub const LATER: Duration = Duration::from_millis(2_500);
+/// The one-way delay of a slow relay. A round trip takes twice as long.
+pub const DELAY: Duration = Duration::from_millis(2_500);
 
 /// Relays the connections to its port for as long as the test runs.
 pub struct Relay {
@@ -21,7 +21,7 @@ pub struct Relay {
 }
 
 impl Relay {
-    /// In a namespace, to `to` from another port of that address.
+    /// Listens in `netns` on a free port of `to`'s address, and forwards to `to`.
     pub fn start(netns: &Netns, to: SocketAddr) -> Relay {
         let (is_slow, connections) = (Arc::<AtomicBool>::default(), Arc::<Mutex<Vec<TcpStream>>>::default());
         let (ready, bound) = channel();
@@ -31,7 +31,7 @@ impl Relay {
             ready.send(listener.local_addr().unwrap()).unwrap();
             for agent in listener.incoming() {
                 let (agent, operator) = (agent.unwrap(), TcpStream::connect(to));
-                // An operator that is away refuses.
+                // The connection is refused while the operator is down.
                 let Ok(operator) = operator else { continue };
                 let clone = |stream: &TcpStream| stream.try_clone().unwrap();
                 all.lock().unwrap().extend([clone(&agent), clone(&operator)]);
@@ -46,7 +46,7 @@ impl Relay {
         self.is_slow.store(true, Ordering::SeqCst);
     }
 
-    /// Ends the connections of this moment.
+    /// Closes all open connections.
     pub fn cut(&self) {
         for connection in self.connections.lock().unwrap().drain(..) {
             _ = connection.shutdown(Shutdown::Both);
@@ -54,7 +54,7 @@ impl Relay {
     }
 }
 
-/// One direction of a connection, its end included.
+/// Forwards one direction of a connection, including its close.
 fn pass(mut from: TcpStream, mut to: TcpStream, is_slow: Arc<AtomicBool>) {
     let (queue, read) = channel();
     to.set_nodelay(true).unwrap();
@@ -71,7 +71,7 @@ fn pass(mut from: TcpStream, mut to: TcpStream, is_slow: Arc<AtomicBool>) {
     thread::spawn(move || {
         for (at, bytes) in read {
             if is_slow.load(Ordering::SeqCst) {
-                thread::sleep((at + LATER).saturating_duration_since(Instant::now()));
+                thread::sleep((at + DELAY).saturating_duration_since(Instant::now()));
             }
             if bytes.is_empty() || to.write_all(&bytes).is_err() {
                 _ = to.shutdown(Shutdown::Both);
@@ -81,34 +81,34 @@ fn pass(mut from: TcpStream, mut to: TcpStream, is_slow: Arc<AtomicBool>) {
     });
 }
 
-/// Of the values of a random number, as many lose the packet.
+/// Loss probabilities, as fractions of `u32::MAX`.
 pub const NONE: u32 = 0;
 pub const THREE_OF_TEN: u32 = u32::MAX / 10 * 3;
 pub const ALL: u32 = u32::MAX;
 
-/// Two interfaces that can lose packets of TCP on their way out.
-pub struct Cable([(Netns, String); 2]);
+/// Two interfaces that can drop outgoing TCP packets.
+pub struct FaultyLink([(Netns, String); 2]);
 
-impl Cable {
-    /// Before any traffic: with its hook at tc an interface throws away what it has queued.
-    pub fn new(ends: [(&Netns, String); 2]) -> Cable {
+impl FaultyLink {
+    /// Call this before traffic starts, because adding a clsact qdisc discards an interface's queued packets.
+    pub fn new(ends: [(&Netns, String); 2]) -> FaultyLink {
         for (netns, interface) in &ends {
             tc(netns, &["qdisc", "add", "dev", interface, "clsact"]);
         }
-        let cable = Cable(ends.map(|(netns, interface)| (Netns::existing(netns.name()), interface)));
-        cable.loses(NONE);
-        cable
+        let link = FaultyLink(ends.map(|(netns, interface)| (Netns::existing(netns.name()), interface)));
+        link.set_loss(NONE);
+        link
     }
 
-    /// No more than this in each direction, in the words of tc.
-    pub fn carries(&self, rate: &str) {
+    /// Limits each direction to `rate`, in tc's syntax.
+    pub fn limit_rate(&self, rate: &str) {
         for (netns, interface) in &self.0 {
             let bucket = ["tbf", "rate", rate, "burst", "8k", "latency", "50ms"];
             tc(netns, &[&["qdisc", "add", "dev", interface, "root"], &bucket[..]].concat());
         }
     }
 
-    pub fn loses(&self, share: u32) {
+    pub fn set_loss(&self, share: u32) {
         // ldb [protocol]; jeq #TCP, 0, 2; ld #random; jgt #share, 0, 1; ret TC_ACT_OK; ret TC_ACT_SHOT
         let program = format!("6,48 0 0 23,21 0 2 6,32 0 0 4294963256,37 0 1 {share},6 0 0 0,6 0 0 2");
         for (netns, interface) in &self.0 {

@@ -9,7 +9,7 @@ use sluice_e2e::harness::process::{Process, eventually, tail};
 use sluice_proto::v1::{ListRequest, ReplicaStatus};
 
 use super::PATIENCE;
-use super::fault_proxy::Cable;
+use super::fault_proxy::FaultyLink;
 
 pub struct Hosts(pub [Host; 3]);
 
@@ -22,7 +22,7 @@ pub struct Host {
 }
 
 impl Hosts {
-    /// Nothing runs on them yet. The agents of the fleet know of all three.
+    /// Creates the hosts without starting replicas, and gives the agents all three addresses.
     pub fn build(fleet: &mut Fleet) -> Hosts {
         fleet.hub.sysctl("net.ipv4.ip_forward", "1").unwrap();
         sluice_pki::Directory::open(&fleet.data(), std::time::SystemTime::now()).unwrap();
@@ -40,8 +40,8 @@ impl Hosts {
         host.replica = Some(Process::start(&host.name, &fleet.options.directory, command).unwrap());
     }
 
-    /// Waits until all three vote and have the whole log; the one that decides, and its term.
-    pub fn agree(&self, fleet: &Fleet) -> (usize, u64) {
+    /// Waits until all three replicas are voters and have caught up. Returns the leader's index and its term.
+    pub fn wait_for_leader(&self, fleet: &Fleet) -> (usize, u64) {
         let is_well = |replica: &&ReplicaStatus| replica.votes && !replica.silent && replica.behind == 0;
         let agreed = eventually(PATIENCE, || {
             let said =
@@ -54,7 +54,7 @@ impl Hosts {
         agreed.unwrap()
     }
 
-    /// The host that the first agent of the fleet has a connection to, as its kernel says.
+    /// Returns the host to which the first agent has an established connection.
     pub fn dialled(&self, fleet: &Fleet) -> Option<usize> {
         let sockets = fleet.edges[0].netns.command("ss").args(["-Htn", "state", "established"]).output();
         self.named_in(&String::from_utf8(sockets.unwrap().stdout).unwrap())
@@ -81,8 +81,8 @@ impl Host {
         Host { replica: None, address, data: fleet.options.directory.join(&name), netns, name }
     }
 
-    pub fn cable(&self, fleet: &Fleet) -> Cable {
-        Cable::new([(&fleet.hub, self.name.clone()), (&self.netns, "eth0".to_owned())])
+    pub fn link(&self, fleet: &Fleet) -> FaultyLink {
+        FaultyLink::new([(&fleet.hub, self.name.clone()), (&self.netns, "eth0".to_owned())])
     }
 }
 

@@ -19,7 +19,7 @@ fn a_new_leader_renews_a_mitigation_and_detects_another_flood() {
     let mut hosts = Hosts::build(&mut fleet);
     fleet.write_policy("protection.yaml", &protection(&["holdDown: 10s"])).unwrap();
     (0..3).for_each(|host| hosts.start(&fleet, host));
-    let (leader, _) = hosts.agree(&fleet);
+    let (leader, _) = hosts.wait_for_leader(&fleet);
     fleet.start_agent(0).unwrap();
     fleet.wait_ready(PROTECTION, 1, "", PATIENCE).unwrap();
 

@@ -1,7 +1,7 @@
 //! Tests that faults on a node cause no wrong verdict and lose no policy change.
 //!
 //! Needs root.
-#![allow(clippy::unwrap_used, reason = "a test says what failed by failing")]
+#![allow(clippy::unwrap_used, reason = "a panic is how a test fails")]
 
 mod bpffs;
 mod certificate;
@@ -27,7 +27,7 @@ const PATIENCE: Duration = Duration::from_secs(30);
 const PER_SECOND: u64 = 20_000;
 const PASSED: u16 = 7001;
 const DROPPED: u16 = 7002;
-/// Passed datagrams after each event: the event's effect, if any, is among them.
+/// Datagrams that must pass after each event, so that the tally includes the event's effects.
 const AFTER: u64 = 2_000;
 
 fn fleet(prefix: &str, edges: usize) -> (Fleet, tempfile::TempDir) {
@@ -35,7 +35,7 @@ fn fleet(prefix: &str, edges: usize) -> (Fleet, tempfile::TempDir) {
     (Fleet::build(Options::unique(prefix, edges, directory.path())).unwrap(), directory)
 }
 
-/// Half must pass the filter and half must not.
+/// Starts traffic to an edge. The filter must pass one half and drop the other.
 fn start(fleet: &Fleet, edge: usize) -> Traffic {
     let number = edge + 1;
     let route = Route {
@@ -51,13 +51,13 @@ fn start(fleet: &Fleet, edge: usize) -> Traffic {
     traffic
 }
 
-/// The first node once `object` is in force there: the hash of that, and what watches the node from now on.
+/// Waits until `object` is Ready on the first node. Returns its hash, with probes and running traffic for that node.
 fn watch(fleet: &Fleet, object: &str) -> (String, Probes, Traffic) {
     let hash = fleet.wait_ready(object, 1, "", PATIENCE).unwrap().hash;
     (hash, Probes::new(fleet, 0), start(fleet, 0))
 }
 
-/// A fleet of one node that enforces version 0 of the filter `edge`, and is watched.
+/// Starts a one-node fleet that enforces version 0 of the filter `edge`, with probes and traffic.
 fn enforcing(prefix: &str) -> (Fleet, tempfile::TempDir, String, Probes, Traffic) {
     let (mut fleet, directory) = fleet(prefix, 1);
     probes::write_objects(&fleet);
@@ -71,7 +71,7 @@ fn flow(traffic: &Traffic) {
     traffic.flow(AFTER, PATIENCE).unwrap();
 }
 
-/// No packet met a wrong verdict.
+/// Stops the traffic and asserts that no packet got a wrong verdict.
 fn finish(traffic: Traffic) {
     let tally = traffic.stop().unwrap();
     println!("{tally:?}");

@@ -8,38 +8,41 @@ use sluice_e2e::harness::process::eventually;
 use sluice_e2e::traffic::Traffic;
 use sluice_proto::v1::PolicyStatus;
 
-use super::fault_proxy::{ALL, Cable, LATER, NONE, Relay, THREE_OF_TEN};
+use super::fault_proxy::{ALL, DELAY, FaultyLink, NONE, Relay, THREE_OF_TEN};
 use super::probes::{self, Probes};
 use super::{PATIENCE, finish, flow, start};
 
-/// After its last word a node is unreachable; what the operator looks at seconds later is shown at once.
+/// A node counts as unreachable this long after its last message. The status may lag by `STATUS_DELAY`.
 const UNREACHABLE: Duration = Duration::from_secs(15);
-const SHOWN: Duration = Duration::from_secs(2);
+const STATUS_DELAY: Duration = Duration::from_secs(2);
 
-/// A node whose cable loses everything, so that its stream stands half-open, and one whose cable loses three of ten.
+/// The first node's link drops all TCP packets, which leaves its stream half-open. The second node's link drops 30%.
 #[test]
-fn edits_reach_nodes_behind_a_silent_and_a_lossy_network() {
+fn edits_reach_nodes_despite_a_partition_and_packet_loss() {
     let (mut fleet, _directory) = super::fleet("slfn", 2);
     probes::write_objects(&fleet);
     fleet.write_policy("edge.yaml", &probes::policy(0)).unwrap();
     fleet.start().unwrap();
     let first = fleet.wait_ready("edge", 2, "", PATIENCE).unwrap();
-    let cables = [0, 1].map(|edge| cable(&fleet, edge));
+    let links = [0, 1].map(|edge| link(&fleet, edge));
     let nodes: Vec<(Probes, Traffic)> =
         (0..2).map(|edge| (Probes::new(&fleet, edge), start(&fleet, usize::from(edge)))).collect();
 
     let begun = Instant::now();
-    cables[0].loses(ALL);
-    cables[1].loses(THREE_OF_TEN);
+    links[0].set_loss(ALL);
+    links[1].set_loss(THREE_OF_TEN);
     fleet.write_policy("edge.yaml", &probes::policy(1)).unwrap();
-    let silent_for = until_the_other_has_it(&fleet, &first, begun);
-    println!("silent → unreachable: {silent_for:?}; in force behind the other after {:?}", begun.elapsed());
-    assert!(silent_for <= UNREACHABLE + SHOWN, "{silent_for:?}");
+    let silent_for = wait_for_partial_update(&fleet, &first, begun);
+    println!(
+        "partition → unreachable: {silent_for:?}; applied over the lossy link after {:?}",
+        begun.elapsed()
+    );
+    assert!(silent_for <= UNREACHABLE + STATUS_DELAY, "{silent_for:?}");
     for ((probes, _), version) in nodes.iter().zip([0, 1]) {
         probes.assert_newest(version);
     }
 
-    cables.iter().for_each(|cable| cable.loses(NONE));
+    links.iter().for_each(|link| link.set_loss(NONE));
     fleet.wait_ready("edge", 2, &first.hash, PATIENCE).unwrap();
     for (probes, traffic) in nodes {
         probes.assert_newest(1);
@@ -48,14 +51,14 @@ fn edits_reach_nodes_behind_a_silent_and_a_lossy_network() {
     }
 }
 
-fn cable(fleet: &Fleet, edge: usize) -> Cable {
+fn link(fleet: &Fleet, edge: usize) -> FaultyLink {
     let hub = (&fleet.hub, format!("to-edge-{}", edge + 1));
-    Cable::new([hub, (&fleet.edges[edge].netns, "eth0".to_owned())])
+    FaultyLink::new([hub, (&fleet.edges[edge].netns, "eth0".to_owned())])
 }
 
-/// Messages of a stream that stands, and a stream that is opened anew.
+/// Covers both an established stream and a new one.
 #[test]
-fn edits_reach_a_node_to_which_every_message_takes_seconds() {
+fn edits_reach_a_node_despite_seconds_of_latency() {
     let (mut fleet, _directory) = super::fleet("slfw", 1);
     probes::write_objects(&fleet);
     fleet.write_policy("edge.yaml", &probes::policy(0)).unwrap();
@@ -68,8 +71,8 @@ fn edits_reach_a_node_to_which_every_message_takes_seconds() {
     let begun = Instant::now();
     fleet.write_policy("edge.yaml", &probes::policy(1)).unwrap();
     let second = fleet.wait_ready("edge", 1, &first, PATIENCE).unwrap().hash;
-    println!("over a stream that stands: Ready after {:?}", begun.elapsed());
-    assert!(begun.elapsed() >= 2 * LATER, "it was slow");
+    println!("over an established stream: Ready after {:?}", begun.elapsed());
+    assert!(begun.elapsed() >= 2 * DELAY, "the relay delays messages");
     probes.assert_newest(1);
 
     relay.cut();
@@ -89,9 +92,9 @@ fn relay(fleet: &mut Fleet, edge: usize) -> Relay {
     relay
 }
 
-/// Until the second node has the newest version and the first is said to be unreachable; how long that took. The policy is
-/// never said to be ready meanwhile.
-fn until_the_other_has_it(fleet: &Fleet, before: &PolicyStatus, begun: Instant) -> Duration {
+/// Waits until the second node has the new version and the first is reported as unreachable. Returns the time until that report.
+/// The new version must never be Ready in the meantime.
+fn wait_for_partial_update(fleet: &Fleet, before: &PolicyStatus, begun: Instant) -> Duration {
     let mut unreachable = None;
     let waited = eventually(PATIENCE, || {
         let status = fleet.statuses()?.into_iter().find(|status| status.name == "edge").unwrap();

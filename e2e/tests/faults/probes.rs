@@ -9,19 +9,19 @@ use sluice_e2e::harness::fleet::Fleet;
 use super::DROPPED;
 
 const PORT: u16 = 7100;
-/// A probe that nothing drops comes within this.
-const PROBE: Duration = Duration::from_secs(1);
-/// So many versions can be told apart.
+/// A probe that is not dropped arrives within this time.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
+/// The number of versions that probes can distinguish.
 pub const SOURCES: u8 = 20;
-/// And so many edges.
+/// The number of edges that probes support.
 const EDGES: u8 = 3;
 
-/// Of the hub, on the cable of an edge; no traffic but a probe comes from there.
+/// Returns an address of the hub on an edge's link. Only probes use it.
 fn source(edge: u8, version: u8) -> Ipv4Addr {
     Ipv4Addr::new(10, 80, edge + 1, 100 + version)
 }
 
-/// Objects of which one is edited, in their versions 0.
+/// Writes the initial address set and filter.
 pub fn write_objects(fleet: &Fleet) {
     fleet.write_policy("newest.txt", "192.0.2.1\n").unwrap();
     fleet.write_policy("sets.yaml", SETS).unwrap();
@@ -37,7 +37,7 @@ pub fn policy(version: u8) -> String {
     rules(&format!("sets: [newest], cidrs: [{}]", sources.join(", ")))
 }
 
-/// The same as contents of the set.
+/// Returns an address list that makes the filter drop probes of this version.
 pub fn list(version: u8) -> String {
     (0..EDGES).map(|edge| format!("{}\n", source(edge, version))).collect()
 }
@@ -51,12 +51,12 @@ fn rules(sources: &str) -> String {
     )
 }
 
-/// A listener behind the filter of an edge, and senders before it.
+/// A listener on an edge, and senders in the hub.
 pub struct Probes {
     edge: u8,
-    /// Of whom a probe came through.
+    /// The source addresses of the probes that arrived.
     came: Receiver<Ipv4Addr>,
-    /// Whom to send one from.
+    /// Requests a probe for a version.
     send: Sender<u8>,
 }
 
@@ -90,20 +90,20 @@ impl Probes {
     }
 
     pub fn assert_newest(&self, version: u8) {
-        assert!(self.is_newest(version), "version {version} is not what is enforced");
+        assert!(self.is_newest(version), "version {version} is not enforced");
     }
 
-    /// Whether the kernel enforces this version: its source is dropped, those beside it are not. All come the same way, so
-    /// that the last arrives after the first would have.
+    /// Returns whether the kernel drops this version's probe and passes those of both adjacent versions. Probes arrive in order,
+    /// so the last one ends the wait.
     pub fn is_newest(&self, version: u8) -> bool {
         let last = (version + 1) % SOURCES;
         let sent = [(version + SOURCES - 1) % SOURCES, version, last];
         sent.iter().for_each(|version| self.send.send(*version).unwrap());
         let mut came = Vec::new();
         while came.last() != Some(&source(self.edge, last)) {
-            match self.came.recv_timeout(PROBE) {
+            match self.came.recv_timeout(PROBE_TIMEOUT) {
                 Ok(from) => came.push(from),
-                // Its own version is in force.
+                // The last probe was dropped, so the next version is active.
                 Err(_) => return false,
             }
         }

@@ -11,7 +11,7 @@ use sluice_e2e::harness::process::{Process, tail};
 use super::probes;
 use super::{PATIENCE, enforcing, finish, flow, watch};
 
-/// A memory cgroup of version 1 below our own, or of version 2.
+/// A memory cgroup. It is a child of the test's cgroup with cgroup v1, and of the root with v2.
 struct Memory {
     dir: PathBuf,
     usage: &'static str,
@@ -26,7 +26,7 @@ impl Memory {
                 let own = own
                     .lines()
                     .find_map(|line| line.split_once(":memory:/"))
-                    .expect("every process has one")
+                    .expect("the process has a memory cgroup")
                     .1;
                 let root = Path::new("/sys/fs/cgroup/memory").join(own);
                 (root, "memory.usage_in_bytes", "memory.limit_in_bytes")
@@ -38,18 +38,18 @@ impl Memory {
         Memory { dir, usage, limit }
     }
 
-    /// Whoever is in it gets so many bytes more, and no other.
-    fn leave(&self, room: u64) {
+    /// Limits the cgroup to its current usage plus `room` bytes.
+    fn limit_growth(&self, room: u64) {
         let used: u64 = fs::read_to_string(self.dir.join(self.usage)).unwrap().trim().parse().unwrap();
         fs::write(self.dir.join(self.limit), (used + room).to_string()).unwrap();
     }
 
-    /// Kills by the kernel for want of memory.
+    /// Returns the number of OOM kills.
     fn kills(&self) -> u64 {
         let events = ["memory.oom_control", "memory.events"].map(|file| self.dir.join(file));
         let text = events.iter().find_map(|file| fs::read_to_string(file).ok()).unwrap();
         let kills = text.lines().find_map(|line| line.strip_prefix("oom_kill "));
-        kills.and_then(|kills| kills.parse().ok()).expect("the kernel counts them")
+        kills.and_then(|kills| kills.parse().ok()).expect("the cgroup has an oom_kill counter")
     }
 }
 
@@ -59,13 +59,13 @@ impl Drop for Memory {
     }
 }
 
-/// More than an agent of one filter has room for.
+/// A set of this size does not fit into the headroom.
 const ADDRESSES: u32 = 400_000;
-/// What is left of the memory when the set comes.
-const ROOM: u64 = 2 << 20;
+/// Bytes of memory that the agent has left when the set arrives.
+const HEADROOM: u64 = 2 << 20;
 
 #[test]
-fn an_agent_that_runs_out_of_memory_leaves_what_it_enforced_and_comes_back() {
+fn enforcement_survives_an_oom_kill_and_the_agent_recovers() {
     let (mut fleet, _directory) = super::fleet("slfm", 1);
     probes::write_objects(&fleet);
     fleet.write_policy("newest.txt", &probes::list(0)).unwrap();
@@ -77,7 +77,7 @@ fn an_agent_that_runs_out_of_memory_leaves_what_it_enforced_and_comes_back() {
     fleet.edges[0].agent = Some(agent);
     let (first, probes, traffic) = watch(&fleet, "newest");
 
-    memory.leave(ROOM);
+    memory.limit_growth(HEADROOM);
     let crowd: String =
         (0..ADDRESSES).map(|n| format!("{}\n", Ipv4Addr::from(0x0a00_0000 + 5 * n))).collect();
     fleet.write_policy("newest.txt", &(probes::list(1) + &crowd)).unwrap();
@@ -94,7 +94,7 @@ fn an_agent_that_runs_out_of_memory_leaves_what_it_enforced_and_comes_back() {
 }
 
 #[test]
-fn an_agent_whose_file_is_damaged_says_so_and_asks_for_its_plan_without_it() {
+fn an_agent_reports_a_corrupt_store_and_recovers_once_it_is_removed() {
     let (mut fleet, directory, first, probes, traffic) = enforcing("slfd");
     fleet.edges[0].agent.as_mut().unwrap().kill().unwrap();
     let file = fleet.state(0).join("agent.redb");
@@ -114,7 +114,7 @@ fn an_agent_whose_file_is_damaged_says_so_and_asks_for_its_plan_without_it() {
     probes.assert_newest(0);
 
     fs::rename(&file, file.with_extension("bad")).unwrap();
-    // The certificate was in it; the next start makes a new token.
+    // The store held the certificate. Without a token file, the harness creates a new token at the next start.
     fs::remove_file(directory.path().join("edge-1.token")).unwrap();
     fleet.start_agent(0).unwrap();
     fleet.wait_ready("edge", 1, &first, PATIENCE).unwrap();

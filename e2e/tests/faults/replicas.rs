@@ -13,17 +13,17 @@ use super::hosts::Hosts;
 use super::probes::{self, Probes};
 use super::{PATIENCE, finish, flow};
 
-/// Nobody closes a connection: it has to be noticed.
+/// The connection is never closed, so the agent must detect the failure by timeout.
 #[test]
-fn an_agent_whose_replica_loses_its_power_is_on_another_within_three_seconds() {
+fn an_agent_fails_over_within_three_seconds_of_a_power_loss() {
     let (mut fleet, _directory) = super::fleet("slfh", 1);
     let mut hosts = Hosts::build(&mut fleet);
-    let cables = hosts.0.each_ref().map(|host| host.cable(&fleet));
+    let links = hosts.0.each_ref().map(|host| host.link(&fleet));
     let (mut hash, probes, traffic) = start(&mut fleet, &mut hosts);
     let mut times = Vec::new();
     for version in 1..=3 {
         let lost = eventually(PATIENCE, || Ok(hosts.dialled(&fleet))).unwrap();
-        cables[lost].loses(ALL);
+        links[lost].set_loss(ALL);
         let begun = Instant::now();
         hosts.0[lost].replica = None;
         let next = eventually(PATIENCE, || Ok(hosts.dialled(&fleet).filter(|host| *host != lost))).unwrap();
@@ -32,10 +32,10 @@ fn an_agent_whose_replica_loses_its_power_is_on_another_within_three_seconds() {
         fleet.asked = hosts.0[next].address;
         hash = edit(&fleet, &hash, version, 0);
         probes.assert_newest(version);
-        cables[lost].loses(NONE);
+        links[lost].set_loss(NONE);
         hosts.start(&fleet, lost);
-        hosts.agree(&fleet);
-        // One that lost a stream so young suspects its network, and has more patience with the next.
+        hosts.wait_for_leader(&fleet);
+        // Restart the agent, because it raises its timeout after losing a stream this early.
         fleet.edges[0].agent = None;
         fleet.start_agent(0).unwrap();
         hash = edit(&fleet, &hash, 10 + version, 0);
@@ -48,12 +48,12 @@ fn an_agent_whose_replica_loses_its_power_is_on_another_within_three_seconds() {
 }
 
 #[test]
-fn the_edit_that_finds_the_disk_of_the_leader_full_is_decided_by_the_others() {
+fn other_replicas_commit_an_edit_when_the_leaders_disk_is_full() {
     let (mut fleet, _directory) = super::fleet("slfd", 1);
     let mut hosts = Hosts::build(&mut fleet);
     let disks = hosts.0.each_ref().map(|host| Disk::at(host.data.clone()).unwrap());
     let (first, probes, traffic) = start(&mut fleet, &mut hosts);
-    let (full, _) = hosts.agree(&fleet);
+    let (full, _) = hosts.wait_for_leader(&fleet);
     let other = (full + 1) % 3;
 
     disks[full].fill().unwrap();
@@ -64,10 +64,10 @@ fn the_edit_that_finds_the_disk_of_the_leader_full_is_decided_by_the_others() {
     let (status, said) = (replica.wait(PATIENCE).unwrap(), tail(&replica.log(), 1));
     assert!(!status.success() && said.contains("No space left on device"), "{status}: {said}");
 
-    // Its store is whole: the next edit needs its vote.
+    // The next edit needs the old leader's vote, which shows that its store is intact.
     disks[full].make_room().unwrap();
     hosts.start(&fleet, full);
-    hosts.agree(&fleet);
+    hosts.wait_for_leader(&fleet);
     (hosts.0[other].replica, fleet.asked) = (None, hosts.0[full].address);
     edit(&fleet, &second, 2, 0);
     probes.assert_newest(2);
@@ -75,32 +75,32 @@ fn the_edit_that_finds_the_disk_of_the_leader_full_is_decided_by_the_others() {
     finish(traffic);
 }
 
-/// A megabyte for each of two others at 4 Mbit/s, as 25 MB are at 100 Mbit/s: twice as long as they wait for a silent leader.
+/// Sending 1 MB to each of two followers at 4 Mbit/s takes as long as 25 MB at 100 Mbit/s. That is twice the election timeout.
 #[test]
-fn what_takes_seconds_to_reach_the_others_is_agreed_on_under_one_leader() {
+fn slow_replication_causes_no_leader_change() {
     let (mut fleet, _directory) = super::fleet("slft", 1);
     let mut hosts = Hosts::build(&mut fleet);
-    hosts.0.iter().for_each(|host| host.cable(&fleet).carries("4mbit"));
+    hosts.0.iter().for_each(|host| host.link(&fleet).limit_rate("4mbit"));
     let (first, probes, traffic) = start(&mut fleet, &mut hosts);
-    let (before, begun) = (hosts.agree(&fleet), Instant::now());
+    let (before, begun) = (hosts.wait_for_leader(&fleet), Instant::now());
     edit(&fleet, &first, 1, 200_000);
     println!("Ready after {:?}", begun.elapsed());
     probes.assert_newest(1);
-    assert_eq!(hosts.agree(&fleet), before, "who decides, and in which term");
+    assert_eq!(hosts.wait_for_leader(&fleet), before, "the leader and the term are unchanged");
     flow(&traffic);
     finish(traffic);
 }
 
-/// As [`super::watch`], of the set.
+/// Starts the replicas and the agent, then calls [`super::watch`] for the address set.
 fn start(fleet: &mut Fleet, hosts: &mut Hosts) -> (String, Probes, Traffic) {
     probes::write_objects(fleet);
     (0..3).for_each(|host| hosts.start(fleet, host));
-    hosts.agree(fleet);
+    hosts.wait_for_leader(fleet);
     fleet.start_agent(0).unwrap();
     super::watch(fleet, "newest")
 }
 
-/// A version of the set with so many more addresses; its hash once it is Ready.
+/// Writes a version of the set with `ballast` extra addresses, and returns its hash once it is Ready.
 fn edit(fleet: &Fleet, before: &str, version: u8, ballast: u32) -> String {
     let ballast = (0..ballast).map(|number| format!("{}\n", Ipv4Addr::from(0x6440_0000 + 5 * number)));
     fleet.write_policy("newest.txt", &(probes::list(version) + &ballast.collect::<String>())).unwrap();

@@ -14,12 +14,12 @@ use sluice_e2e::traffic::frame_sender::Sender;
 
 const PATIENCE: Duration = Duration::from_secs(20);
 
-/// Packets a second of each limit.
+/// The rate of each limit, in packets per second.
 const RATE: u64 = 10_000;
-/// A tenth of a second: as long as a sender may be without its CPU.
+/// Covers 100 ms, which is how long a sender may be descheduled.
 const BURST: u64 = 1000;
 const TIME: Duration = Duration::from_secs(2);
-/// Of each sender, well above the rate.
+/// Packets per second from each sender, well above the limit.
 const SENT: u64 = 30_000;
 
 const BY_RULE: u16 = 5001;
@@ -65,13 +65,12 @@ fn packets_are_counted_and_rates_hold() {
     fleet.start().unwrap();
     fleet.wait_ready("actions", 1, "", PATIENCE).unwrap();
 
-    a_rate_is_that_of_all_cpus(&fleet);
+    all_cpus_share_one_rate(&fleet);
     each_source_has_its_own_rate(&fleet);
     audit_drops_nothing(&fleet);
-    a_mark_is_seen_behind_xdp(&fleet);
+    nftables_sees_the_mark(&fleet);
 }
 
-/// What a rule counted.
 fn counted(fleet: &Fleet, rule: &str, verdict: &str) -> u64 {
     let nodes = fleet.counters().unwrap_or_default();
     let counters = nodes.iter().flat_map(|node| &node.counters);
@@ -85,7 +84,7 @@ fn wait_for(fleet: &Fleet, wanted: u64, counted: impl Fn() -> u64) {
     assert_eq!(counted(), wanted);
 }
 
-/// Two senders, each on a CPU and to an interface of its own. How long they sent.
+/// Floods from two senders, each with its own CPU and interface. Returns the elapsed time.
 fn flood(fleet: &Fleet, port: u16) -> Duration {
     let begun = Instant::now();
     let senders = [0, 1].map(|cpu| {
@@ -111,22 +110,22 @@ fn flood(fleet: &Fleet, port: u16) -> Duration {
     took
 }
 
-/// Within 5 % of what the rate allows in that time.
+/// Asserts that `passed` is within 5% of the number that the limit allows in that time.
 fn assert_rate(passed: u64, took: Duration, what: &str) {
     let allowed = BURST as f64 + RATE as f64 * took.as_secs_f64();
     println!("{what}: {passed} passed, {allowed:.0} allowed");
     assert!((passed as f64 / allowed - 1.0).abs() <= 0.05, "{what}: {passed} passed, {allowed:.0} allowed");
 }
 
-fn a_rate_is_that_of_all_cpus(fleet: &Fleet) {
+fn all_cpus_share_one_rate(fleet: &Fleet) {
     let took = flood(fleet, BY_RULE);
     let all = 2 * SENT * TIME.as_secs();
     wait_for(fleet, all, || counted(fleet, "by-rule", "continue") + counted(fleet, "by-rule", "drop"));
     let passed = counted(fleet, "by-rule", "continue");
     assert_rate(passed, took, "per rule, two CPUs");
-    assert_eq!(counted(fleet, "all", "continue"), all, "every packet was counted on the way");
+    assert_eq!(counted(fleet, "all", "continue"), all, "the Count rule sees every packet");
     let went_on = counted(fleet, "first", "drop") + counted(fleet, "second", "drop");
-    assert_eq!(went_on, passed, "what is within the rate goes on with the next rules");
+    assert_eq!(went_on, passed, "packets within the rate reach the next rules");
 }
 
 fn each_source_has_its_own_rate(fleet: &Fleet) {
@@ -149,12 +148,12 @@ fn audit_drops_nothing(fleet: &Fleet) {
     assert_eq!((went_on, counted(fleet, "audited", "drop")), (all, 0));
 }
 
-/// What is marked with 16 under the mask 255, as nftables sees it.
+/// An nftables rule that counts packets with the mark 0x10/0xff.
 const COUNT_MARKED: &str = "table inet probe {
     chain first { type filter hook prerouting priority -300; meta mark and 0xff == 0x10 counter; }
 }";
 
-fn a_mark_is_seen_behind_xdp(fleet: &Fleet) {
+fn nftables_sees_the_mark(fleet: &Fleet) {
     let edge = &fleet.edges[0].netns;
     edge.command("nft").arg(COUNT_MARKED).status().unwrap();
     let to = mac(edge, "eth0").unwrap();
@@ -172,14 +171,14 @@ fn a_mark_is_seen_behind_xdp(fleet: &Fleet) {
     let nft = edge.command("nft").args(["list", "table", "inet", "probe"]).output().unwrap();
     let nft = String::from_utf8(nft.stdout).unwrap();
     if nft.contains("counter packets 0 ") {
-        // A kernel that lets XDP leave nothing in front of a frame: the filter says so.
+        // This kernel gives XDP no metadata space in front of the frame, so the filter must have a warning.
         let is_told = |warning: &String| warning.starts_with("MarkNotPossible");
         let told = || Ok(fleet.statuses()?.iter().flat_map(|one| &one.warnings).any(is_told).then_some(()));
         eventually(PATIENCE, told).unwrap();
     } else {
         assert!(nft.contains("counter packets 500 "), "{nft}");
     }
-    // Without the rule there is no program behind XDP, and no mark.
+    // Removing the Mark rule also removes the tc programs that set the mark.
     let marks = fleet.bpffs(0).join("marks");
     assert_eq!(std::fs::read_dir(&marks).unwrap().count(), 2, "one for each interface");
     let before = fleet.wait_ready("actions", 1, "", PATIENCE).unwrap();

@@ -32,7 +32,7 @@ fn dropped(fleet: &Fleet, node: &str, rule: &str) -> u64 {
     counters.filter(|found| found.rule == rule && found.verdict == "drop").map(|found| found.packets).sum()
 }
 
-/// Sends UDP to a port of an edge and waits until the counter has grown by exactly that many.
+/// Sends `count` UDP datagrams to a port of an edge.
 fn send(fleet: &Fleet, edge: usize, port: u16, count: u64) {
     let to = mac(&fleet.edges[edge].netns, "eth0").unwrap();
     let frame = simple::udp(
@@ -52,7 +52,7 @@ fn send(fleet: &Fleet, edge: usize, port: u16, count: u64) {
 }
 
 #[test]
-fn a_saved_policy_drops_packets_on_every_node_and_counts_them_to_the_packet() {
+fn a_saved_policy_drops_packets_on_every_node_with_exact_counters() {
     let (mut fleet, _directory) = fleet("slfp", 3);
     fleet.write_policy("edge.yaml", &policy("5353")).unwrap();
     fleet.start().unwrap();
@@ -67,7 +67,7 @@ fn a_saved_policy_drops_packets_on_every_node_and_counts_them_to_the_packet() {
         assert_eq!(dropped(&fleet, &name, "flood"), 500, "only the named port is dropped");
     }
 
-    // An edit reaches every node, and the rule's counter goes on.
+    // An edit reaches every node, and the rule keeps its counter.
     fleet.write_policy("edge.yaml", &policy("5354")).unwrap();
     fleet.wait_ready("edge", 3, &first.hash, PATIENCE).unwrap();
     send(&fleet, 0, 5354, 300);
@@ -75,7 +75,7 @@ fn a_saved_policy_drops_packets_on_every_node_and_counts_them_to_the_packet() {
     eventually(PATIENCE, || Ok((dropped(&fleet, "edge-1", "flood") >= 800).then_some(()))).unwrap();
     assert_eq!(dropped(&fleet, "edge-1", "flood"), 800);
 
-    // A broken file changes nothing but what is said.
+    // A broken file leaves the previous version active.
     fleet.write_policy("edge.yaml", "kind: [broken").unwrap();
     send(&fleet, 1, 5354, 100);
     eventually(PATIENCE, || Ok((dropped(&fleet, "edge-2", "flood") >= 600).then_some(()))).unwrap();
@@ -97,22 +97,22 @@ fn enforcement_outlives_agent_and_operator() {
     fleet.wait_ready("edge", 1, "", PATIENCE).unwrap();
     let epoch = fleet.epoch().unwrap();
 
-    // Killed, both: the kernel goes on without them.
+    // The kernel keeps enforcing after both processes are killed.
     fleet.edges[0].agent.as_mut().unwrap().kill().unwrap();
     fleet.operator.as_mut().unwrap().kill().unwrap();
     send(&fleet, 0, 5353, 400);
     let link = fleet.edges[0].netns.ip(&["-d", "link", "show", "dev", "eth0"]).unwrap();
     assert!(link.contains("xdp"), "nothing detaches: {link}");
 
-    // Back: the same epoch from disk, and every packet was counted meanwhile.
+    // After the restart, the epoch is unchanged and the counter includes the packets from the outage.
     fleet.start_operator().unwrap();
     fleet.start_agent(0).unwrap();
     fleet.wait_ready("edge", 1, "", PATIENCE).unwrap();
-    assert_eq!(fleet.epoch().unwrap(), epoch, "a restart moves nobody");
+    assert_eq!(fleet.epoch().unwrap(), epoch, "a restart keeps the epoch");
     eventually(PATIENCE, || Ok((dropped(&fleet, "edge-1", "flood") >= 400).then_some(()))).unwrap();
     assert_eq!(dropped(&fleet, "edge-1", "flood"), 400);
 
-    // A second restart of the operator numbers its updates from one again; the agent answers those all the same.
+    // A restarted operator numbers its updates from 1 again, and the running agent must still reply to them.
     let before = fleet.wait_ready("edge", 1, "", PATIENCE).unwrap();
     fleet.operator.as_mut().unwrap().kill().unwrap();
     fleet.start_operator().unwrap();
@@ -122,7 +122,7 @@ fn enforcement_outlives_agent_and_operator() {
 }
 
 #[test]
-fn a_filter_ends_at_its_moment_without_the_operator() {
+fn a_filter_expires_on_time_without_the_operator() {
     let (mut fleet, _directory) = fleet("slen", 1);
     fleet.write_policy("edge.yaml", &policy("5353")).unwrap();
     fleet.start().unwrap();
@@ -140,12 +140,12 @@ fn a_filter_ends_at_its_moment_without_the_operator() {
     };
     assert!(is_attached(&fleet) && jiff::Timestamp::now() < end);
     eventually(PATIENCE, || Ok((!is_attached(&fleet)).then_some(()))).unwrap();
-    assert!(jiff::Timestamp::now() >= end, "not before its moment");
+    assert!(jiff::Timestamp::now() >= end, "the filter expired early");
     let applied =
         |fleet: &Fleet| fleet.edges[0].agent.as_ref().unwrap().log().matches("plan applied").count();
     eventually(PATIENCE, || Ok((applied(&fleet) == 3).then_some(()))).unwrap();
 
-    // The operator comes to the same by itself, and has nothing to send.
+    // The restarted operator computes the same plan, so the agent has nothing to apply.
     fleet.start_operator().unwrap();
     let ended = || Ok(edge(&fleet).filter(|status| status.reason == "Expired"));
     let status = eventually(PATIENCE, ended).unwrap();
@@ -153,7 +153,7 @@ fn a_filter_ends_at_its_moment_without_the_operator() {
     assert_eq!(applied(&fleet), 3);
 }
 
-/// A rule that names a set, the set, and the list that it draws from.
+/// Writes an address list, a set that reads it, and a filter that uses the set.
 fn write_set(fleet: &Fleet, list: &str) {
     fleet.write_policy("strangers.txt", list).unwrap();
     let set = "apiVersion: sluice.dev/v1alpha1\nkind: XdpAddressSet\nmetadata: {name: strangers}\n\
@@ -166,9 +166,9 @@ fn write_set(fleet: &Fleet, list: &str) {
 }
 
 #[test]
-fn an_address_set_decides_on_every_node_and_follows_its_list() {
+fn an_address_set_is_enforced_on_every_node_and_follows_its_list() {
     let (mut fleet, _directory) = fleet("slas", 2);
-    // Of each node's neighbour, which sends, the first one's alone.
+    // The list has the sender's address for the first node, but not for the second.
     write_set(&fleet, "10.80.1.1\n203.0.113.0/24\n");
     fleet.start().unwrap();
     fleet.wait_ready("edge", 2, "", PATIENCE).unwrap();
@@ -186,7 +186,7 @@ fn an_address_set_decides_on_every_node_and_follows_its_list() {
     assert_eq!(dropped(&fleet, "edge-1", "strangers"), 300, "{}", fleet.log_tails());
     assert_eq!(dropped(&fleet, "edge-2", "strangers"), 200);
 
-    // Killed and started: from disk, with its set.
+    // A restarted agent restores its plan and the set from disk.
     fleet.edges[1].agent.as_mut().unwrap().kill().unwrap();
     fleet.operator.as_mut().unwrap().kill().unwrap();
     fleet.start_agent(1).unwrap();

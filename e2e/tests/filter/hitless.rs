@@ -15,16 +15,16 @@ use sluice_e2e::traffic::{Route, Tally, Traffic};
 
 const PATIENCE: Duration = Duration::from_secs(20);
 const PER_SECOND: u64 = 220_000;
-/// While the sender has a processor: what else the machine is busy with is no fault of the filter.
-const REACHED: u64 = 200_000;
-/// Of a thousand datagrams, those that may meet a full queue instead of a verdict.
-const UNDECIDED: u64 = 1;
-/// SIGTERM ends both programs within this; the operator gives its agents five seconds to hang up.
+/// The minimum packets per second while the sender is scheduled. Time lost to other processes does not count.
+const MIN_RATE: u64 = 200_000;
+/// Datagrams per thousand that a full queue may discard.
+const MAX_OVERFLOW_PER_MILLE: u64 = 1;
+/// Both programs must exit within this time after SIGTERM. The operator gives agents 5 s to disconnect.
 const DRAIN: Duration = Duration::from_secs(6);
 const PASSED: u16 = 7001;
 const DROPPED: u16 = 7002;
-/// Passed datagrams after each event: the event's effect, if any, is among them.
-const AFTER: u64 = 20_000;
+/// Datagrams that must pass after each event, so that the tally includes the event's effects.
+const PACKETS_PER_STEP: u64 = 20_000;
 
 fn fleet(prefix: &str) -> (Fleet, tempfile::TempDir) {
     let directory = tempfile::tempdir().unwrap();
@@ -35,8 +35,8 @@ fn fleet(prefix: &str) -> (Fleet, tempfile::TempDir) {
     (fleet, directory)
 }
 
-/// The verdicts on the traffic are always the same; what else the policy has differs by `version`, every fifth in the
-/// kinds of matches, so that another program is loaded.
+/// All versions give the test traffic the same verdicts. Every fifth version uses other match fields, so that the agent loads a
+/// different program.
 fn policy(version: u32) -> String {
     let (port, more) = (10_000 + version, if version.is_multiple_of(5) { "" } else { MORE });
     format!(
@@ -60,18 +60,18 @@ fn start(fleet: &Fleet) -> Traffic {
         dropped: DROPPED,
     };
     let traffic = Traffic::start(route, PER_SECOND).unwrap();
-    traffic.flow(AFTER, PATIENCE).unwrap();
+    traffic.flow(PACKETS_PER_STEP, PATIENCE).unwrap();
     traffic.longest_gap();
     traffic
 }
 
 /// Lets traffic flow after an event and prints the longest gap since the last one.
 fn passed(traffic: &Traffic, event: &str) {
-    traffic.flow(AFTER, PATIENCE).unwrap();
-    say(event, traffic.longest_gap(), traffic.longest_pause());
+    traffic.flow(PACKETS_PER_STEP, PATIENCE).unwrap();
+    print_gap(event, traffic.longest_gap(), traffic.longest_pause());
 }
 
-fn say(event: &str, gap: Duration, pause: Duration) {
+fn print_gap(event: &str, gap: Duration, pause: Duration) {
     let [gap, pause] = [gap, pause].map(|time| time.as_secs_f64() * 1e3);
     println!("{event:<34} longest gap {gap:>7.1} ms, sender's longest pause {pause:>7.1} ms");
 }
@@ -79,12 +79,12 @@ fn say(event: &str, gap: Duration, pause: Duration) {
 fn finish(traffic: Traffic) -> Tally {
     let tally = traffic.stop().unwrap();
     println!("{tally:?}");
-    assert!(tally.per_second_running >= REACHED, "{tally:?}");
-    assert!(tally.overflowed <= tally.sent * UNDECIDED / 1000, "{tally:?}");
+    assert!(tally.per_second_running >= MIN_RATE, "{tally:?}");
+    assert!(tally.overflowed <= tally.sent * MAX_OVERFLOW_PER_MILLE / 1000, "{tally:?}");
     tally
 }
 
-/// Ends a program with SIGTERM.
+/// Stops a process with SIGTERM and asserts a clean, timely exit.
 fn drain(process: &mut Process) {
     let begun = Instant::now();
     let status = process.stop(PATIENCE).unwrap();
@@ -93,7 +93,7 @@ fn drain(process: &mut Process) {
 }
 
 #[test]
-fn no_verdict_is_wrong_while_agent_and_operator_come_and_go() {
+fn no_verdict_is_wrong_while_agent_and_operator_restart() {
     let (mut fleet, _directory) = fleet("slkw");
     let traffic = start(&fleet);
     passed(&traffic, "nothing happens");
@@ -117,15 +117,15 @@ fn no_verdict_is_wrong_while_agent_and_operator_come_and_go() {
     drain(fleet.operator.as_mut().unwrap());
     passed(&traffic, "operator SIGTERM");
     let log = fleet.edges[0].agent.as_ref().unwrap().log();
-    assert!(log.contains("the operator is restarting"), "the agent was told");
+    assert!(log.contains("the operator is restarting"), "the agent was notified");
     fleet.start_operator().unwrap();
     fleet.wait_ready("edge", 1, "", PATIENCE).unwrap();
-    assert_eq!(fleet.epoch().unwrap(), before, "what was agreed is on disk");
+    assert_eq!(fleet.epoch().unwrap(), before, "the committed epoch is persisted");
     passed(&traffic, "operator started again");
 
     let tally = finish(traffic);
     assert_eq!(tally.wrong(), 0, "{tally:?}");
-    assert!(tally.sent >= 9 * AFTER, "{tally:?}");
+    assert!(tally.sent >= 9 * PACKETS_PER_STEP, "{tally:?}");
 }
 
 #[test]
@@ -145,13 +145,13 @@ fn no_verdict_is_wrong_while_policies_are_replaced_and_broken() {
         pause = pause.max(traffic.longest_pause());
     }
     println!("100 replacements, 10 of them after a broken one: {:?} each", begun.elapsed() / 100);
-    say("over all of them", longest, pause);
+    print_gap("over all of them", longest, pause);
     let tally = finish(traffic);
     assert_eq!(tally.wrong(), 0, "{tally:?}");
 }
 
 #[test]
-fn an_interface_that_is_made_anew_is_filtered_within_a_second() {
+fn a_recreated_interface_is_filtered_within_a_second() {
     let (fleet, _directory) = fleet("slki");
     let edge = &fleet.edges[0].netns;
     let mut traffic = start(&fleet);
@@ -166,7 +166,7 @@ fn an_interface_that_is_made_anew_is_filtered_within_a_second() {
     })
     .unwrap();
     let attached = up.elapsed();
-    // What waits for the new interface's address is thrown away by the sender's own host.
+    // The hub discards packets until it has resolved the new interface's MAC address.
     eventually(PATIENCE, || {
         Ok(fleet.hub.ip(&["neigh", "show", "10.80.1.2"])?.contains("lladdr").then_some(()))
     })
@@ -174,12 +174,12 @@ fn an_interface_that_is_made_anew_is_filtered_within_a_second() {
     traffic.judge_from_now().unwrap();
     println!("link up → filtered: {attached:?}; {} datagrams came before", traffic.leaked());
     assert!(attached < Duration::from_secs(1), "{attached:?}{}", fleet.log_tails());
-    traffic.flow(10 * AFTER, PATIENCE).unwrap();
+    traffic.flow(10 * PACKETS_PER_STEP, PATIENCE).unwrap();
     let tally = finish(traffic);
     assert_eq!(tally.wrong(), 0, "{tally:?}");
 }
 
-/// The control: what these tests count is not always zero.
+/// A control test, which shows that the leak counter can detect a gap.
 #[test]
 fn a_deliberate_detach_is_counted() {
     let (mut fleet, _directory) = fleet("slkd");
@@ -190,7 +190,7 @@ fn a_deliberate_detach_is_counted() {
     detach.arg("detach").arg("--bpffs").arg(fleet.bpffs(0));
     detach.arg("--state").arg(fleet.options.directory.join("state-edge-1"));
     assert!(detach.status().unwrap().success());
-    traffic.flow(AFTER, PATIENCE).unwrap();
+    traffic.flow(PACKETS_PER_STEP, PATIENCE).unwrap();
     let tally = traffic.stop().unwrap();
     assert!(tally.leaked > 0, "{tally:?}");
 }

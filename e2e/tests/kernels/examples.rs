@@ -75,10 +75,10 @@ fn a_confined_agent_enforces_the_examples_with_exact_counters() {
     let release = fs::read_to_string("/proc/sys/kernel/osrelease").unwrap();
     assert!(cpus >= 240 || !release.starts_with("6.1."));
 
-    frames_meet_the_examples(&fleet);
+    the_examples_filter_frames(&fleet);
 }
 
-fn frames_meet_the_examples(fleet: &Fleet) {
+fn the_examples_filter_frames(fleet: &Fleet) {
     let to = mac(&fleet.edges[0].netns, "eth0").unwrap();
     let routed = Ipv6::behind(vec![Extension::short(43)]).packet(17, &udp(4000, 7));
     let dropped = [

@@ -43,7 +43,7 @@ fn assert_rejected(nic: &str, queue: u32, parts: &[&str]) {
 
 #[test]
 #[ignore = "runs in a guest: make test-kernels"]
-fn drivers_without_ntuple_filters_say_so() {
+fn drivers_without_ntuple_filters_are_reported() {
     guest::assert_in_guest();
     for (nic, driver) in [(guest::STEERING_CLIENT, "(driver virtio_net)"), (&find_e1000(), "(driver e1000)")]
     {

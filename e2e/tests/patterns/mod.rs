@@ -1,5 +1,5 @@
 //! Compares the `dns`, `p0f` and `pcap` matches with hickory's parser, Debian's p0f and tcpdump.
-#![allow(clippy::unwrap_used, reason = "a test says what failed by failing")]
+#![allow(clippy::unwrap_used, reason = "a panic is how a test fails")]
 
 mod dns;
 mod harness;

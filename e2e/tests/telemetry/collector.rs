@@ -18,7 +18,7 @@ use tonic::{Request, Response, Status};
 
 pub const PORT: u16 = 4317;
 
-/// A span, and the service that it is of.
+/// A span with the name of the service that exported it.
 #[derive(Clone, Debug)]
 pub struct Span {
     pub service: String,
@@ -29,7 +29,7 @@ pub struct Span {
     /// Unix nanoseconds.
     pub start: u64,
     pub end: u64,
-    /// 1 is well, 2 an error.
+    /// The OTLP status code: 1 is OK, and 2 is an error.
     pub status: i32,
     attributes: Vec<KeyValue>,
 }
@@ -54,7 +54,7 @@ fn text(attributes: &[KeyValue], name: &str) -> String {
 pub struct Collector(Arc<Mutex<Vec<Span>>>);
 
 impl Collector {
-    /// In the namespace, on all of its addresses.
+    /// Listens on all addresses of the namespace.
     pub fn start(netns: &Netns) -> Collector {
         let collector = Collector::default();
         let (service, (ready, is_ready)) = (collector.clone(), std::sync::mpsc::channel());

@@ -23,7 +23,7 @@ fn level(program_name: &str, flag: &str, directory: &Path, line: &str, uid: u32)
     (output.status.code().unwrap(), String::from_utf8(said).unwrap().trim().to_owned())
 }
 
-/// Lines of a log that are so detailed.
+/// Returns the log lines with this level.
 fn lines(log: &str, level: &str) -> Vec<Value> {
     let all = log.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
     all.filter(|line| line["level"] == level).collect()
@@ -36,7 +36,7 @@ fn edit(fleet: &Fleet, port: u16) {
 }
 
 #[test]
-fn the_level_of_running_processes_is_changed_for_a_while() {
+fn the_log_level_of_running_processes_can_be_changed_temporarily() {
     let directory = tempfile::tempdir().unwrap();
     let mut fleet = fleet("slll", directory.path());
     fleet.start().unwrap();
@@ -50,7 +50,7 @@ fn the_level_of_running_processes_is_changed_for_a_while() {
         assert!(usual.starts_with("info") && usual.ends_with(", as usual"), "{usual}");
         let (code, said) = tell("sluice=loud");
         assert!(code == 1 && said.contains("write debug"), "{said}");
-        // Who runs neither the process nor the machine.
+        // This user is neither root nor the owner of the process.
         let (code, said) = level(name, flag, at, "trace", 65_534);
         assert!(code == 1 && said.contains("Permission denied"), "{said}");
         let (code, said) = tell("trace --for 10m");
@@ -60,7 +60,7 @@ fn the_level_of_running_processes_is_changed_for_a_while() {
     for log in logs() {
         assert!(!lines(&log, "TRACE").is_empty(), "{log}");
         // The log files are beside the policy directory, where the operator gets inotify events for them.
-        assert!(!log.contains("inotify event"), "a line of the log causes another");
+        assert!(!log.contains("inotify event"), "writing the log causes more log lines");
     }
     for (name, flag, at) in &places {
         assert_eq!(level(name, flag, at, "trace --for 1s", 0).0, 0);
@@ -69,7 +69,7 @@ fn the_level_of_running_processes_is_changed_for_a_while() {
     }
     let before = logs().map(|log| lines(&log, "TRACE").len());
     edit(&fleet, 5355);
-    assert_eq!(logs().map(|log| lines(&log, "TRACE").len()), before, "it is as usual again");
+    assert_eq!(logs().map(|log| lines(&log, "TRACE").len()), before, "the default level is restored");
     let (name, flag, at) = &places[1];
     assert!(level(name, flag, at, "debug --keep", 0).1.starts_with("debug until it ends"));
     assert_eq!(level(name, flag, at, "--reset", 0).1, "info, as usual");

@@ -1,7 +1,7 @@
 //! Tests the logs, traces and health probes of running operators and agents.
 //!
 //! Needs root.
-#![allow(clippy::unwrap_used, reason = "a test says what failed by failing")]
+#![allow(clippy::unwrap_used, reason = "a panic is how a test fails")]
 
 mod collector;
 mod levels;
@@ -17,7 +17,7 @@ use sluice_e2e::harness::netns::Netns;
 
 const PATIENCE: Duration = Duration::from_secs(20);
 
-/// Drops a port at every node.
+/// Returns a filter that drops a UDP port on every node.
 fn filter(port: u16) -> String {
     format!(
         "apiVersion: sluice.dev/v1alpha1
@@ -30,14 +30,14 @@ spec:
     )
 }
 
-/// One node; nothing runs yet.
+/// Builds a one-node fleet without starting it.
 fn fleet(prefix: &str, directory: &Path) -> Fleet {
     let fleet = Fleet::build(Options::unique(prefix, 1, directory)).unwrap();
     fleet.write_policy("edge.yaml", &filter(5353)).unwrap();
     fleet
 }
 
-/// Status line and body of a page on loopback there.
+/// Requests a path on the namespace's loopback address, and returns the raw HTTP response.
 fn page(netns: &Netns, port: u16, path: &'static str) -> Option<String> {
     let asked = netns.spawn(move || {
         use std::io::{Read, Write};

@@ -16,7 +16,7 @@ use super::{PATIENCE, filter, fleet, page};
 const OPERATOR: u16 = 9090;
 const AGENT: u16 = 9500;
 
-/// Waits until the probe answers so.
+/// Waits until the probe returns this status and a response that contains `part`.
 #[track_caller]
 fn answers(netns: &Netns, port: u16, path: &'static str, status: u16, part: &str) {
     answers_within(PATIENCE, netns, port, path, status, part);
@@ -35,10 +35,10 @@ fn answers_within(within: Duration, netns: &Netns, port: u16, path: &'static str
 }
 
 #[test]
-fn probes_say_what_is_in_force_and_what_is_missing() {
+fn probes_report_the_plan_and_the_connection() {
     let directory = tempfile::tempdir().unwrap();
     let mut fleet = fleet("slpr", directory.path());
-    // Makes the authority that the agent must know.
+    // The operator's first start creates the CA that the agent needs.
     fleet.start_operator().unwrap();
     answers(&fleet.hub, OPERATOR, "/readyz", 200, "ok");
     answers(&fleet.hub, OPERATOR, "/healthz", 200, "ok");
@@ -55,14 +55,14 @@ fn probes_say_what_is_in_force_and_what_is_missing() {
     answers(&fleet.edges[0].netns, AGENT, "/healthz", 200, "ok");
 }
 
-/// No turn of what decides takes longer.
-const LONGEST_TURN: Duration = Duration::from_secs(60);
+/// The watchdog's limit for one iteration of the reconciler.
+const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// A file system whose writers can be made to hang, as behind a cable that is out.
+/// A file system that can be frozen, so that writes hang as on disconnected storage.
 struct Disk {
     path: PathBuf,
-    /// Has it go on if this process is killed: who hangs cannot be.
-    saviour: Option<Child>,
+    /// Thaws the file system if the test is killed, because a blocked writer cannot be killed.
+    thaw_timer: Option<Child>,
 }
 
 impl Disk {
@@ -72,44 +72,44 @@ impl Disk {
         create_dir_all(&path).unwrap();
         run("mkfs.ext4", &["-q", text(&image)]).unwrap();
         run("mount", &["-o", "loop", text(&image), text(&path)]).unwrap();
-        Disk { path, saviour: None }
+        Disk { path, thaw_timer: None }
     }
 
     fn hang(&mut self) {
         let save = format!("sleep 200; fsfreeze --unfreeze {}", text(&self.path));
-        self.saviour = Some(Command::new("sh").args(["-c", &save]).process_group(0).spawn().unwrap());
+        self.thaw_timer = Some(Command::new("sh").args(["-c", &save]).process_group(0).spawn().unwrap());
         run("fsfreeze", &["--freeze", text(&self.path)]).unwrap();
     }
 
-    fn go_on(&mut self) {
+    fn thaw(&mut self) {
         run("fsfreeze", &["--unfreeze", text(&self.path)]).unwrap();
-        self.dismiss();
+        self.cancel_timer();
     }
 
-    fn dismiss(&mut self) {
-        if let Some(mut saviour) = self.saviour.take() {
-            _ = killpg(Pid::from_raw(saviour.id().cast_signed()), Signal::SIGKILL);
-            _ = saviour.wait();
+    fn cancel_timer(&mut self) {
+        if let Some(mut thaw_timer) = self.thaw_timer.take() {
+            _ = killpg(Pid::from_raw(thaw_timer.id().cast_signed()), Signal::SIGKILL);
+            _ = thaw_timer.wait();
         }
     }
 }
 
 impl Drop for Disk {
     fn drop(&mut self) {
-        if self.saviour.is_some() {
+        if self.thaw_timer.is_some() {
             _ = run("fsfreeze", &["--unfreeze", text(&self.path)]);
-            self.dismiss();
+            self.cancel_timer();
         }
         _ = run("umount", &["--lazy", text(&self.path)]);
     }
 }
 
 fn text(path: &Path) -> &str {
-    path.to_str().expect("made here")
+    path.to_str().expect("the path is UTF-8")
 }
 
 #[test]
-fn an_operator_whose_disk_hangs_says_that_it_does_not_go_on() {
+fn an_operator_whose_disk_hangs_fails_its_liveness_probe() {
     let directory = tempfile::tempdir().unwrap();
     let mut fleet = fleet("slph", directory.path());
     let mut disk = Disk::at(fleet.data());
@@ -117,11 +117,11 @@ fn an_operator_whose_disk_hangs_says_that_it_does_not_go_on() {
     let first = fleet.wait_ready("edge", 1, "", PATIENCE).unwrap();
     disk.hang();
     fleet.write_policy("edge.yaml", &filter(5354)).unwrap();
-    let late = LONGEST_TURN + PATIENCE;
+    let late = STALL_TIMEOUT + PATIENCE;
     answers_within(late, &fleet.hub, OPERATOR, "/healthz", 503, "the reconciler has been stalled for 6");
     answers(&fleet.edges[0].netns, AGENT, "/healthz", 200, "ok");
     answers(&fleet.edges[0].netns, AGENT, "/readyz", 200, "");
-    disk.go_on();
+    disk.thaw();
     answers(&fleet.hub, OPERATOR, "/healthz", 200, "ok");
     fleet.wait_ready("edge", 1, &first.hash, PATIENCE).unwrap();
     fleet.operator.as_mut().unwrap().stop(PATIENCE).unwrap();

@@ -8,11 +8,11 @@ use super::{PATIENCE, filter, fleet};
 const OPERATOR: &str = "sluice-operator";
 const AGENT: &str = "sluice-agent";
 
-/// Of one edit, as it was collected.
+/// The collected spans of one edit.
 struct Trace(Vec<Span>);
 
 impl Trace {
-    /// Waits until the edit is through.
+    /// Waits until the collector has the edit's root span and the agent's spans.
     fn of(collector: &Collector, object: &str, generation: &str) -> Trace {
         let through = eventually(PATIENCE, || {
             let spans = collector.spans();
@@ -23,7 +23,7 @@ impl Trace {
             };
             let trace = spans.iter().find(is_root).map(|root| root.trace.clone());
             let of_it = trace.map(|trace| spans.iter().filter(|span| span.trace == trace).cloned().collect());
-            // The agent sends its own when it likes.
+            // The agent exports its spans independently of the operator.
             let has_agent = |spans: &Vec<Span>| spans.iter().any(|span| span.name == "apply");
             Ok(of_it.filter(has_agent))
         });
@@ -44,7 +44,7 @@ fn one_edit_is_one_trace_from_the_object_to_its_status() {
     let directory = tempfile::tempdir().unwrap();
     let mut fleet = fleet("sltr", directory.path());
     let collector = Collector::start(&fleet.hub);
-    // Reached from both; the agent by the interface that it filters.
+    // Both processes can reach this address. The agent uses the interface that it filters.
     let endpoint = ["--otlp-endpoint".to_owned(), format!("http://10.80.1.1:{PORT}")];
     fleet.operator_arguments.extend(endpoint.clone());
     fleet.edges[0].arguments.extend(endpoint);
@@ -75,9 +75,9 @@ fn one_edit_is_one_trace_from_the_object_to_its_status() {
     ] {
         let (span, parent) = (trace.one(name), trace.one(parent));
         assert_eq!(span.service, service, "{name}");
-        assert_eq!(span.parent, parent.id, "{name} is no part of {}", parent.name);
+        assert_eq!(span.parent, parent.id, "{name} is not a child of {}", parent.name);
         let is_within = parent.start <= span.start && span.end <= parent.end && span.start <= span.end;
-        // One machine, one clock.
+        // Both processes use the same clock.
         assert!(is_within, "{name} is not within {}: {:#?}", parent.name, trace.0);
     }
     let order = [
@@ -103,11 +103,11 @@ fn one_edit_is_one_trace_from_the_object_to_its_status() {
     assert_eq!(send.attribute("node"), "edge-1");
     assert_eq!(trace.one("apply").attribute("epoch"), send.attribute("epoch"));
     assert_eq!(trace.0.len(), 16, "{:#?}", trace.0);
-    // Nothing but edits begins a trace: neither libraries nor what agent and operator do by themselves.
+    // Only edits start traces. Libraries and background tasks must not.
     let spans = collector.spans();
     assert!(spans.iter().all(|span| !span.parent.is_empty() || span.name == "edit"), "{spans:#?}");
 
-    // The log has the same by object and epoch.
+    // The log has the same epoch for this object and generation.
     let log = fleet.operator.as_ref().unwrap().log();
     let lines = log.lines().filter_map(|line| serde_json::from_str::<serde_json::Value>(line).ok());
     let epochs: Vec<String> = lines

@@ -8,7 +8,7 @@ use sluice_e2e::harness::process::{Process, eventually, program};
 
 use super::{CLIENT, Scene, WEB};
 use crate::cli::fleet::PATIENCE;
-use crate::cli::run::{Said, quiet};
+use crate::cli::run::{CliOutput, without_cli_env};
 
 const ACTION: &str = include_str!("../../../../docs/examples/fail2ban-action.conf");
 
@@ -45,7 +45,7 @@ fn fail2ban_bans_and_unbans_through_the_action() {
     let folder = scene.directory.path().join("fail2ban");
     configure(&folder, &scene.fleet.data());
     let client = |words: &str| {
-        let mut command = quiet(scene.fleet.hub.command("fail2ban-client"));
+        let mut command = without_cli_env(scene.fleet.hub.command("fail2ban-client"));
         command.arg("-c").arg(&folder).args(words.split(' '));
         command
     };
@@ -67,13 +67,13 @@ fn fail2ban_bans_and_unbans_through_the_action() {
     );
     scene.wait_until(WEB, false);
 
-    Said::of(&mut client(&format!("set forever banip {CLIENT}"))).well();
+    CliOutput::of(&mut client(&format!("set forever banip {CLIENT}"))).succeeds();
     wait_for_entries(2);
-    Said::of(&mut client(&format!("set web unbanip {CLIENT}"))).well();
+    CliOutput::of(&mut client(&format!("set web unbanip {CLIENT}"))).succeeds();
     let ban = wait_for_entries(1).remove(0);
     assert!(ban["reason"] == "fail2ban forever" && ban["expiresAt"].is_null(), "{ban}");
 
-    Said::of(&mut client("stop")).well();
+    CliOutput::of(&mut client("stop")).succeeds();
     wait_for_entries(0);
     scene.wait_until(WEB, true);
     assert!(!server.log().contains("ERROR"), "{}", server.log());

@@ -52,7 +52,7 @@ fn passed_traffic_is_ranked_by_source_target_and_port() {
     assert_eq!(rows("targets")[0].0, Ipv4::default().destination.to_string());
     assert_eq!(view["rules"][0]["rule"], "quic");
     assert_contains(view["rules"][0]["samples"][0]["packet"].as_str().unwrap(), &[OTHER, ".443: UDP"]);
-    assert_contains(&Cli(&scene.fleet).run("top --once").well(), &["ALL TRAFFIC", OTHER, "UDP 443"]);
+    assert_contains(&Cli(&scene.fleet).run("top --once").succeeds(), &["ALL TRAFFIC", OTHER, "UDP 443"]);
 }
 
 #[test]

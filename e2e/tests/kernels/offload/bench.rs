@@ -1,4 +1,4 @@
-//! A veth pair in a private namespace. Frames sent on `wire` meet the filters of `nic`.
+//! A veth pair in a private namespace. Frames sent on `wire` pass through the filters of `nic`.
 
 use nix::net::if_::if_nametoindex;
 use nix::sched::{CloneFlags, unshare};

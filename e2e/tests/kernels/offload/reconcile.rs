@@ -35,7 +35,7 @@ fn flower_updates_keep_counters_and_other_owners_filters() {
         let frame = |port| Ipv4::default().frame(17, &udp(4000, port));
         bench.send(&frame(9));
 
-        // Port 9 moves to another rule and is listed twice. Port 7 goes.
+        // Port 9 moves to another rule and is listed twice. Port 7 is removed.
         let filters = to_ports(&[9, 13, 9]);
         bench.set(&filters, Placement::Software).unwrap();
         for port in [7, 9, 13] {
