@@ -25,12 +25,12 @@ pub fn ethernet_between(source: [u8; 6], destination: [u8; 6], ether_type: u16, 
     [&destination[..], &source, &ether_type.to_be_bytes(), payload].concat()
 }
 
-/// Puts a VLAN tag in front of what the frame has.
+/// Inserts an outermost VLAN tag.
 pub fn tag(tpid: u16, control: u16, frame: &[u8]) -> Vec<u8> {
     [&frame[..12], &tpid.to_be_bytes(), &control.to_be_bytes(), &frame[12..]].concat()
 }
 
-/// The frame with other bytes at an offset.
+/// Overwrites the bytes at offset `at`.
 pub fn patched(mut frame: Vec<u8>, at: usize, bytes: &[u8]) -> Vec<u8> {
     frame[at..at + bytes.len()].copy_from_slice(bytes);
     frame
@@ -46,7 +46,7 @@ pub struct Ipv4 {
     pub fragment: u16,
     /// A multiple of four bytes.
     pub options: Vec<u8>,
-    /// Version and IHL, if not the right ones.
+    /// Overrides the version and the IHL.
     pub first_byte: Option<u8>,
     pub total_length: Option<u16>,
 }
@@ -159,27 +159,27 @@ impl Ipv6 {
 }
 
 impl Extension {
-    /// One whose length field counts 8 bytes beyond the first 8: hop-by-hop, routing, options, mobility, HIP, Shim6.
+    /// Builds a header of `8 + 8 * more` bytes: hop-by-hop, routing, destination options, mobility, HIP or Shim6.
     pub fn eights(number: u8, more: u8) -> Extension {
         let mut rest = vec![0; usize::from(more) * 8 + 7];
         rest[0] = more;
         Extension { number, rest }
     }
 
-    /// An authentication header, whose length field counts 4 bytes beyond the first 8.
+    /// Builds an authentication header of `8 + 4 * fours` bytes.
     pub fn authentication(fours: u8) -> Extension {
         let mut rest = vec![0; (usize::from(fours) + 2) * 4 - 1];
         rest[0] = fours;
         Extension { number: 51, rest }
     }
 
-    /// The offset counts 8 bytes.
+    /// `offset` is in units of 8 bytes.
     pub fn fragment(offset: u16, more: bool) -> Extension {
         let [high, low] = (offset << 3 | u16::from(more)).to_be_bytes();
         Extension { number: 44, rest: vec![0, high, low, 0xab, 0xcd, 0xef, 0x01] }
     }
 
-    /// A short one of this number.
+    /// Builds a short header with this protocol number.
     pub fn short(number: u8) -> Extension {
         match number {
             44 => Extension::fragment(0, false),
@@ -193,7 +193,7 @@ pub fn tcp(source: u16, destination: u16, flags: u8) -> Vec<u8> {
     tcp_with(source, destination, flags, 5)
 }
 
-/// With as many 32-bit words of header, filled with NOPs.
+/// Builds a TCP header with a data offset of `words`, and fills its options with NOPs.
 pub fn tcp_with(source: u16, destination: u16, flags: u8, words: u8) -> Vec<u8> {
     let mut segment = [source.to_be_bytes(), destination.to_be_bytes()].concat();
     segment.extend([0, 0, 0, 1, 0, 0, 0, 0, words << 4, flags, 0xff, 0xff, 0, 0, 0, 0]);
@@ -215,14 +215,14 @@ pub fn udp_carrying(source: u16, destination: u16, data: &[u8]) -> Vec<u8> {
     [&source.to_be_bytes()[..], &destination.to_be_bytes(), &length.to_be_bytes(), &[0, 0], data].concat()
 }
 
-/// With this length field and eight bytes of data.
+/// Builds a datagram with eight bytes of data, regardless of its `length` field.
 pub fn udp_with(source: u16, destination: u16, length: u16) -> Vec<u8> {
     let mut datagram = [source.to_be_bytes(), destination.to_be_bytes(), length.to_be_bytes()].concat();
     datagram.extend(*b"\0\0datadata");
     datagram
 }
 
-/// Ports and what follows, for SCTP, DCCP and UDP-Lite.
+/// Builds a generic header that starts with two ports, for SCTP, DCCP and UDP-Lite.
 pub fn ported(source: u16, destination: u16) -> Vec<u8> {
     [&source.to_be_bytes()[..], &destination.to_be_bytes(), &[0, 8, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0]].concat()
 }
