@@ -21,17 +21,17 @@ pub mod sets;
 
 pub use sampling::{Rounds, one_process};
 
-/// How often a round holds the empty program against itself: as a judge it has to be steadier than what it judges.
-const SAME: usize = 3;
+/// How often each round compares the empty program with itself. This control must be less noisy than the rows that it validates.
+const CONTROL_SAMPLES: usize = 3;
 
-/// The middle one; of an even number the lower.
+/// Returns the lower of the two middle values if their count is even.
 pub fn median(values: impl IntoIterator<Item = f64>) -> f64 {
     let mut values: Vec<f64> = values.into_iter().collect();
     values.sort_by(f64::total_cmp);
     values.get(values.len().saturating_sub(1) / 2).copied().unwrap_or(f64::NAN)
 }
 
-/// Does the work again for as long as a signal cuts a test run short: who stops a process for a while does not end it.
+/// Retries `work` whenever a signal interrupts a test run, so that suspending the process does not fail the benchmark.
 fn uninterrupted<T>(mut work: impl FnMut() -> anyhow::Result<T>) -> anyhow::Result<T> {
     let interrupted = |cause: &(dyn std::error::Error + 'static)| {
         cause.downcast_ref::<io::Error>().is_some_and(|error| error.kind() == io::ErrorKind::Interrupted)
@@ -49,7 +49,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_a_signal_cuts_short_is_done_again() {
+    fn interrupted_work_is_retried() {
         let mut answers = vec![Ok(1), Err(io::Error::from(io::ErrorKind::Interrupted))];
         assert_eq!(uninterrupted(|| Ok(answers.pop().unwrap()?)).unwrap(), 1);
         uninterrupted::<()>(|| Err(io::Error::from(io::ErrorKind::NotFound))?).unwrap_err();

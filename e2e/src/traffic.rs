@@ -26,16 +26,16 @@ use anyhow::{Context, bail};
 
 use crate::harness::netns::Netns;
 use crate::harness::process::eventually;
-use losses::{hold_back, interface_drops};
+use losses::{enable_backpressure, interface_drops};
 use receiver::{Received, receive};
 use sender::{Sent, send};
 
 /// Payload: a sequence number and padding, so that frames have the shortest length.
 const PAYLOAD: usize = 18;
-/// What is on its way at the end arrives within this.
+/// How long receivers wait for datagrams in flight after the sender stops.
 const DRAIN: Duration = Duration::from_millis(300);
 
-/// Where traffic goes and what the filter makes of it.
+/// The traffic's endpoints, and the ports that the filter must pass and drop.
 #[derive(Clone, Copy, Debug)]
 pub struct Route<'a> {
     pub from: &'a Netns,
@@ -48,22 +48,22 @@ pub struct Route<'a> {
     pub dropped: u16,
 }
 
-/// What became of the datagrams that are judged.
+/// The results for the datagrams that were checked.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Tally {
-    /// Per verdict.
+    /// Datagrams sent to each of the two ports.
     pub sent: u64,
-    /// Of both verdicts, over the whole time.
+    /// The send rate to both ports together.
     pub per_second: u64,
-    /// Of both verdicts, over the time in which the sender had a processor or did not want one.
+    /// Like `per_second`, but excludes the time that the sender waited for a CPU.
     pub per_second_running: u64,
-    /// Must pass and did.
+    /// Datagrams that passed correctly.
     pub passed: u64,
-    /// Must not pass and did.
+    /// Datagrams that passed but should have been dropped.
     pub leaked: u64,
-    /// Must pass, did not, and no queue says why.
+    /// Datagrams that should have passed, and whose loss no queue overflow explains.
     pub lost: u64,
-    /// Told by the queues of interface and socket: these met no verdict.
+    /// Datagrams that an interface or socket queue dropped. Their verdict is unknown.
     pub overflowed: u64,
 }
 
@@ -73,13 +73,13 @@ impl Tally {
     }
 }
 
-/// What the threads of one traffic share.
+/// State that the sender and receiver threads share.
 #[derive(Debug, Default)]
 struct Shared {
     stop: AtomicBool,
-    /// Datagrams with lower numbers are not judged.
+    /// Datagrams with lower sequence numbers are not checked.
     judged_from: AtomicU64,
-    /// Why a thread ended too soon.
+    /// The error of the first thread that failed.
     failed: OnceLock<String>,
 }
 
@@ -89,7 +89,7 @@ impl Shared {
     }
 }
 
-/// Traffic in progress; ends with this value at the latest.
+/// Running traffic that stops on drop.
 pub struct Traffic {
     shared: Arc<Shared>,
     sent: Arc<Sent>,
@@ -107,14 +107,14 @@ impl Traffic {
     /// Sends `per_second` datagrams, half to each port.
     pub fn start(route: Route<'_>, per_second: u64) -> anyhow::Result<Traffic> {
         let queue = (route.from.name().to_owned(), route.interface.to_owned());
-        hold_back(&queue.0, &queue.1)?;
+        enable_backpressure(&queue.0, &queue.1)?;
         let shared = Arc::new(Shared::default());
         let (passed, leaked) = (Arc::new(Received::default()), Arc::new(Received::default()));
         let mut receivers = Vec::new();
-        for (port, heard) in [(route.passed, &passed), (route.dropped, &leaked)] {
-            let (heard, shared) = (heard.clone(), shared.clone());
+        for (port, counters) in [(route.passed, &passed), (route.dropped, &leaked)] {
+            let (counters, shared) = (counters.clone(), shared.clone());
             let (ready, bound) = std::sync::mpsc::channel();
-            receivers.push(route.to.spawn(move || shared.note(receive(port, &heard, &shared, ready))));
+            receivers.push(route.to.spawn(move || shared.note(receive(port, &counters, &shared, ready))));
             bound.recv().with_context(|| format!("no socket at port {port}"))?;
         }
         let sent = Arc::new(Sent::default());
@@ -138,43 +138,43 @@ impl Traffic {
         })
     }
 
-    /// Judges nothing that arrives from now on until [`Traffic::judge_from_now`].
+    /// Suspends checking until [`Traffic::judge_from_now`] is called.
     pub fn judge_nothing(&self) {
         self.shared.judged_from.store(u64::MAX, Ordering::SeqCst);
     }
 
-    /// Judges only what is sent from now on.
+    /// Checks only the datagrams that are sent from now on.
     pub fn judge_from_now(&mut self) -> anyhow::Result<()> {
-        hold_back(&self.queue.0, &self.queue.1)?;
+        enable_backpressure(&self.queue.0, &self.queue.1)?;
         self.overflowed_before = interface_drops(&self.queue.0, &self.queue.1)?;
         self.sent.judge_from_now.store(true, Ordering::Relaxed);
-        let heard = || Ok((!self.sent.judge_from_now.load(Ordering::Relaxed)).then_some(()));
-        eventually(Duration::from_secs(5), heard).context("the sender hangs")?;
+        let acknowledged = || Ok((!self.sent.judge_from_now.load(Ordering::Relaxed)).then_some(()));
+        eventually(Duration::from_secs(5), acknowledged).context("the sender hangs")?;
         self.judged_since = Instant::now();
         Ok(())
     }
 
-    /// The longest time between two passed datagrams since this was asked last, by the kernel's receive times.
+    /// Returns the longest gap between two passed datagrams since the last call, from the kernel's receive timestamps.
     pub fn longest_gap(&self) -> Duration {
         self.passed.longest_gap()
     }
 
-    /// The longest time in which nothing was sent since this was asked last: no fault of the filter.
+    /// Returns the sender's longest pause since the last call. A gap of this length is not the filter's fault.
     pub fn longest_pause(&self) -> Duration {
         self.sent.longest_pause()
     }
 
-    /// Datagrams so far that must not have passed.
+    /// Returns how many datagrams have passed that should have been dropped.
     pub fn leaked(&self) -> u64 {
         self.leaked.count()
     }
 
-    /// Datagrams so far that must have passed.
+    /// Returns how many datagrams have passed correctly.
     pub fn passed(&self) -> u64 {
         self.passed.count()
     }
 
-    /// Waits until so many more datagrams have passed.
+    /// Waits until this many more datagrams have passed.
     pub fn flow(&self, datagrams: u64, within: Duration) -> anyhow::Result<()> {
         let (before, end) = (self.passed(), Instant::now() + within);
         while self.passed() < before + datagrams {
@@ -197,7 +197,7 @@ impl Traffic {
         let judged_from = self.shared.judged_from.load(Ordering::Relaxed);
         let sent = self.sent.number.load(Ordering::Relaxed).saturating_sub(judged_from);
         let (passed, leaked) = (self.passed.judged(), self.leaked.judged());
-        anyhow::ensure!(passed <= sent, "{passed} datagrams came of {sent} sent");
+        anyhow::ensure!(passed <= sent, "received {passed} datagrams but sent only {sent}");
         let queues = interface_drops(&self.queue.0, &self.queue.1)?.saturating_sub(self.overflowed_before);
         let overflowed = queues + self.passed.overflowed() + self.leaked.overflowed();
         let lost = sent.saturating_sub(passed).saturating_sub(overflowed);
@@ -222,8 +222,8 @@ impl Drop for Traffic {
     }
 }
 
-/// The threads of the traffic go before what they watch: on a busy machine it is that which must not be starved.
-fn favour_this_thread() -> anyhow::Result<()> {
+/// Raises a traffic thread's priority above that of the programs under test, so that a busy machine does not starve it.
+fn raise_thread_priority() -> anyhow::Result<()> {
     let thread = nix::unistd::gettid().to_string();
     let status = std::process::Command::new("renice").args(["-n", "-15", "-p", &thread]).output()?.status;
     anyhow::ensure!(status.success(), "renice: root is needed");

@@ -94,7 +94,7 @@ fn round(router: &Bird, announce: impl Fn(u32) -> anyhow::Result<()>) -> anyhow:
 
 /// Starts the router in a new namespace, and moves the thread into another one that is linked to it.
 fn start_router() -> anyhow::Result<Bird> {
-    let node = anonymous_netns::Room::create()?;
+    let node = anonymous_netns::AnonymousNetns::create()?;
     anonymous_netns::leave()?;
     node.connect("node", "02:00:00:00:00:02")?;
     ip(&["address", "add", "192.0.2.1/24", "dev", "node"])?;

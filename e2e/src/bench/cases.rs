@@ -38,7 +38,7 @@ pub use xdp_filter::{MISSING, Objects};
 /// Rows with flow sampling take one in this many packets.
 const SAMPLING_RATE: u32 = 1000;
 
-/// A frame through a program.
+/// One benchmark case: a program and the frame that it processes.
 pub struct Row {
     pub label: Label,
     pub frame: Vec<u8>,
@@ -50,23 +50,23 @@ pub struct Row {
     pub sampler: Option<Rc<RefCell<Sampler>>>,
 }
 
-/// What a reader is told of a row beside its cost.
+/// A row's description in the report.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Label {
     pub name: String,
-    /// Sluice, and not what it is compared with.
+    /// True for Sluice, and false for a baseline.
     pub ours: bool,
     pub bar: Option<Bar>,
 }
 
-/// What a row must not exceed.
+/// The target that a row's cost must not exceed.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Bar {
-    /// So many times the empty program.
+    /// A multiple of the empty program's cost.
     Empties(f64),
-    /// So many times another row.
+    /// A multiple of the named row's cost.
     Rows(f64, String),
-    /// So many empty programs more than another row.
+    /// The named row's cost plus a multiple of the empty program's cost.
     Above(f64, String),
 }
 
@@ -78,9 +78,9 @@ struct Subject {
 }
 
 enum Program {
-    /// What an interface of this node would be given.
+    /// The program that an agent would load for this node.
     Plan(Box<Node>),
-    /// The same on an interface that an XdpProtection selects.
+    /// Like `Plan`, on an interface that an XdpProtection selects.
     Sampled {
         node: Box<Node>,
         watches_drops: bool,
@@ -88,7 +88,7 @@ enum Program {
         sent: Vec<Vec<u8>>,
     },
     Foreign(Foreign),
-    /// The empty program, for what the wrapper costs.
+    /// The empty program, which shows the wrapper's cost.
     Empty,
 }
 
@@ -105,7 +105,7 @@ pub struct All {
     pub rows: Vec<Row>,
     pub facts: Vec<Facts>,
     pub missing: Vec<String>,
-    /// The veth on which frames are to arrive. Programs treat frames on the loopback interface as tests.
+    /// The veth on which frames arrive. Programs treat frames on the loopback interface as tests.
     pub ingress: u32,
 }
 
@@ -212,7 +212,7 @@ impl Packet {
     }
 }
 
-/// What every other row includes.
+/// Returns the cases for the wrapper alone, whose cost the other rows include.
 fn wrapper() -> Subject {
     let packet = |name, flows| Packet::new(name, udp(DESTINATION, 53), flows, XdpAction::Drop);
     let packets = vec![packet("one flow", Flows::One), packet("another flow each", Flows::Many)];

@@ -11,10 +11,10 @@ use crate::harness::fleet::{Fleet, Options};
 
 const NODES: u32 = 3;
 const FILE: &str = "edge.yaml";
-const PATIENCE: Duration = Duration::from_secs(20);
-/// Seldom enough to leave the CPU to those who are measured.
+const TIMEOUT: Duration = Duration::from_secs(20);
+/// Long enough to leave the CPU to the operator and the agents.
 const POLL: Duration = Duration::from_millis(5);
-/// Each so many edits, the policy begins or ceases to use a field, for which another program is loaded.
+/// After this many edits, the policy starts or stops using a match field, which requires a different program.
 const FEATURE_EACH: usize = 5;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -22,19 +22,19 @@ pub struct Edits {
     pub edits: usize,
     pub nodes: u32,
     pub median_ms: f64,
-    /// Of those that change what the program looks at.
+    /// The median of the edits that change the set of match fields.
     pub new_features_ms: f64,
     pub fastest_ms: f64,
     pub slowest_ms: f64,
 }
 
-/// Directory mode, an operator and three agents. A status that says so is the agents' confirmation after reading back.
+/// Runs an operator in directory mode with three agents. An edit is complete once every agent has read it back from its kernel.
 pub fn measure(edits: usize) -> anyhow::Result<Edits> {
     let directory = tempfile::tempdir()?;
     let mut fleet = Fleet::build(Options::unique("slb", NODES as usize, directory.path()))?;
     fleet.write_policy(FILE, &policy(0))?;
     fleet.start()?;
-    fleet.wait_ready("edge", NODES, "", PATIENCE)?;
+    fleet.wait_ready("edge", NODES, "", TIMEOUT)?;
     let took = (1..=edits)
         .map(|number| edit(&fleet, number).with_context(|| format!("edit {number}{}", fleet.log_tails())))
         .collect::<anyhow::Result<Vec<f64>>>()?;
@@ -49,7 +49,7 @@ pub fn measure(edits: usize) -> anyhow::Result<Edits> {
     })
 }
 
-/// Milliseconds. Asks on one connection, so that no handshake is measured.
+/// Returns one edit's latency in milliseconds. Polls over a single connection, so that no handshake is measured.
 fn edit(fleet: &Fleet, number: usize) -> anyhow::Result<f64> {
     let path = fleet.policies().join(FILE);
     let temporary = fleet.policies().join(format!(".{FILE}.tmp"));
@@ -63,8 +63,8 @@ fn edit(fleet: &Fleet, number: usize) -> anyhow::Result<f64> {
             if hash != before.0 && programmed == NODES {
                 return Ok(start.elapsed().as_secs_f64() * 1e3);
             }
-            if start.elapsed() > PATIENCE {
-                bail!("{programmed} of {NODES} nodes within {PATIENCE:?}");
+            if start.elapsed() > TIMEOUT {
+                bail!("{programmed} of {NODES} nodes within {TIMEOUT:?}");
             }
             tokio::time::sleep(POLL).await;
         }
@@ -73,7 +73,7 @@ fn edit(fleet: &Fleet, number: usize) -> anyhow::Result<f64> {
 
 type Admin = sluice_proto::v1::admin_client::AdminClient<tonic::transport::Channel>;
 
-/// The policy's hash, and on how many nodes that is in force.
+/// Returns the policy's hash and the number of programmed nodes, which is 0 unless the policy is Ready.
 async fn status(operator: &mut Admin) -> anyhow::Result<(String, u32)> {
     let policies = operator.list_policies(ListRequest::default()).await?.into_inner().policies;
     let found = policies.into_iter().find(|policy| policy.name == "edge");

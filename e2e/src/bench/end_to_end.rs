@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use sluice_datapath::bench::{FrameAction, Generator};
 
 use super::cases::Label;
-use super::{SAME, median, uninterrupted};
+use super::{CONTROL_SAMPLES, median, uninterrupted};
 use crate::harness::anonymous_netns;
 use clock::Clock;
 use rows::{Family, Row, Rows};
@@ -21,19 +21,19 @@ use sender::LOOPBACK;
 pub use sender::Source;
 pub use syn_rows::synproxy_rules;
 
-/// Others that want the CPU may keep a queue from being emptied in time; a cell that lost frames is measured again.
+/// Attempts per sample. Other processes can delay the draining of a queue, and a sample that lost frames is repeated.
 const ATTEMPTS: usize = 5;
 
-/// What one process found, as medians over its rounds.
+/// The results of one process, as medians over its rounds.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Wire {
     pub source: Source,
-    /// The empty program in the driver against itself.
+    /// The ratio between two samples of the empty native XDP program. It is 1 on a machine without noise.
     pub same: f64,
-    /// Nanoseconds of a frame that the empty program drops, as a hint only.
+    /// Nanoseconds per frame that the empty program drops. For information only.
     pub drop_ns: f64,
     pub rows: Vec<Ratio>,
-    /// Cells that lost frames and were measured again.
+    /// The number of samples that lost frames and were repeated.
     pub lossy: usize,
     pub missing: Vec<String>,
 }
@@ -41,9 +41,9 @@ pub struct Wire {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Ratio {
     pub label: Label,
-    /// To the empty program that drops in the driver, both without what making the frame costs.
+    /// The cost relative to an empty native XDP program that drops. The cost of generating a frame is subtracted from both.
     pub drops: f64,
-    /// To the empty program that passes to the same socket, likewise; for rows that pass.
+    /// For rows that pass frames: like `drops`, but relative to an empty program that passes them to a socket.
     pub passes: Option<f64>,
 }
 
@@ -57,9 +57,12 @@ pub fn one_process(rounds: usize) -> anyhow::Result<Wire> {
     let mut found = vec![(Vec::new(), Vec::new()); rows.len()];
     for _ in 0..rounds {
         let mut units = Vec::new();
-        for _ in 0..SAME {
-            let made = bench.made(Family::Drops)?;
-            let (one, other) = (bench.cell(&drop, &mut lossy)? - made, bench.cell(&drop, &mut lossy)? - made);
+        for _ in 0..CONTROL_SAMPLES {
+            let generator_cost = bench.generator_cost(Family::Drops)?;
+            let (one, other) = (
+                bench.sample(&drop, &mut lossy)? - generator_cost,
+                bench.sample(&drop, &mut lossy)? - generator_cost,
+            );
             same.push(other / one);
             units.extend([one, other]);
         }
@@ -67,8 +70,9 @@ pub fn one_process(rounds: usize) -> anyhow::Result<Wire> {
         alone.push(unit);
         for (row, (drops, passes)) in rows.iter().zip(&mut found) {
             let base = if row.family == Family::Passes { &pass } else { &drop };
-            let (made, base) = (bench.made(base.family)?, bench.cell(base, &mut lossy)?);
-            let (base, cost) = (base - made, bench.cell(row, &mut lossy)? - made);
+            let (generator_cost, base) =
+                (bench.generator_cost(base.family)?, bench.sample(base, &mut lossy)?);
+            let (base, cost) = (base - generator_cost, bench.sample(row, &mut lossy)? - generator_cost);
             drops.push(cost / if row.family == Family::Passes { unit } else { base });
             passes.push(cost / base);
         }
@@ -94,7 +98,7 @@ pub fn one_process(rounds: usize) -> anyhow::Result<Wire> {
 struct Bench {
     clock: Clock,
     source: Source,
-    /// Makes frames that go nowhere.
+    /// Generates frames and discards them.
     idle: Generator,
 }
 
@@ -107,8 +111,8 @@ impl Bench {
         })
     }
 
-    /// Returns the nanoseconds of CPU that making a frame takes. A packet socket's share cannot be measured apart, so it counts as 0.
-    fn made(&self, family: Family) -> anyhow::Result<f64> {
+    /// Returns the CPU nanoseconds to generate a frame. A packet socket's share cannot be measured separately, so it counts as 0.
+    fn generator_cost(&self, family: Family) -> anyhow::Result<f64> {
         if self.source == Source::PacketSocket {
             return Ok(0.0);
         }
@@ -118,8 +122,8 @@ impl Bench {
         uninterrupted(|| self.clock.per_frame(runs * frames, || (0..runs).try_for_each(run)))
     }
 
-    /// Nanoseconds of CPU for a frame that is made, sent, and meets its verdict.
-    fn cell(&self, row: &Row, lossy: &mut usize) -> anyhow::Result<f64> {
+    /// Returns the CPU nanoseconds to generate, send and process one frame.
+    fn sample(&self, row: &Row, lossy: &mut usize) -> anyhow::Result<f64> {
         for _ in 0..ATTEMPTS {
             match uninterrupted(|| self.attempt(row))? {
                 Some(cost) => return Ok(cost),
@@ -133,8 +137,8 @@ impl Bench {
     fn attempt(&self, row: &Row) -> anyhow::Result<Option<f64>> {
         let (runs, frames) = row.family.shape(self.source);
         let total = u64::from(runs * frames);
-        row.receiver.forget()?;
-        // What ran before has left its own in the caches, and pages by the thousand.
+        row.receiver.drain()?;
+        // Warm up, because the previous row has left its data in the caches, along with thousands of pages.
         let before = row.receiver.counts()?.device;
         (0..runs).try_for_each(|_| row.run(frames).map(drop))?;
         row.receiver.settle(before + total)?;

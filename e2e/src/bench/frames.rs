@@ -37,7 +37,7 @@ pub fn forged_syn(number: u64, destination: ([u8; 4], u16)) -> Vec<u8> {
     syn((source, 32_768 + (random >> 16) as u16 % 28_000), destination, (random >> 8) as u32)
 }
 
-/// As long, but for the longer header.
+/// Has the same payload length as [`udp`].
 pub fn udp_v6(port: u16) -> Vec<u8> {
     let (source, destination) = (place::CLIENT6.octets(), place::NODE6.octets());
     let builder = PacketBuilder::ethernet2(MAC, MAC).ipv6(source, destination, 64).udp(40_000, port);

@@ -41,7 +41,7 @@ pub struct OverloadFigures {
     pub defence: &'static str,
     pub syns_per_second: f64,
     pub share_served: f64,
-    /// Of all requests. `None` means that the request at this rank has failed.
+    /// Percentiles include failed requests. `None` means that the request at this rank failed.
     pub median_ms: Option<f64>,
     pub p90_ms: Option<f64>,
 }

@@ -6,7 +6,7 @@ use sluice_datapath::load::ProgramFacts;
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Facts {
     pub name: String,
-    /// Instructions after the verifier has removed what the plan does not use.
+    /// Instructions that remain after the verifier has removed dead code.
     pub instructions: u32,
     /// Bytes of machine code.
     pub jited: u32,
@@ -14,14 +14,13 @@ pub struct Facts {
     pub verified: u32,
 }
 
-/// Of one instruction, in bytes.
-const INSTRUCTION: u32 = 8;
+const INSTRUCTION_BYTES: u32 = 8;
 
 impl Facts {
     pub fn of(name: &str, facts: &ProgramFacts) -> Facts {
         Facts {
             name: name.to_owned(),
-            instructions: facts.translated_size / INSTRUCTION,
+            instructions: facts.translated_size / INSTRUCTION_BYTES,
             jited: facts.jited_size,
             verified: facts.verified_instructions,
         }

@@ -27,10 +27,10 @@ use comparisons::Costs;
 pub struct Report {
     pub kernel: String,
     pub machine: String,
-    /// Load average of a minute when it began: others' work.
+    /// The one-minute load average at the start, which shows other work on the machine.
     pub load: f64,
     pub started: usize,
-    /// Those of them that were even enough.
+    /// The number of processes that were not discarded as too noisy.
     pub processes: usize,
     pub rounds: usize,
     pub same: Spread,
@@ -39,7 +39,7 @@ pub struct Report {
     pub wire: Cables,
     pub comparisons: Vec<Comparison>,
     pub programs: Vec<Facts>,
-    /// Rows that could not be measured, in words.
+    /// A message for each row that could not be measured.
     pub missing: Vec<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub edits: Option<Edits>,
@@ -47,25 +47,25 @@ pub struct Report {
     pub sets: Option<SetTimes>,
 }
 
-/// Times are those of the empty program alone.
+/// Costs are multiples of the cost of the empty program without a wrapper.
 #[derive(Debug, Serialize)]
 pub struct Row {
     #[serde(flatten)]
     pub label: Label,
     pub target: Option<Target>,
     pub total: Spread,
-    /// Without what the wrapper costs.
+    /// Excludes the wrapper's cost.
     pub net: Spread,
 }
 
-/// End to end.
+/// The end-to-end results.
 #[derive(Debug, Serialize)]
 pub struct Cables {
     pub source: Source,
     pub processes: usize,
     pub same: Spread,
     pub drop_ns: f64,
-    /// Cells that lost frames and were measured again.
+    /// The number of samples that lost frames and were repeated.
     pub lossy: usize,
     pub rows: Vec<CableRow>,
 }
@@ -74,11 +74,11 @@ pub struct Cables {
 pub struct CableRow {
     #[serde(flatten)]
     pub label: Label,
-    /// In empty programs that pass, for a row that passes.
+    /// Applies to `passes` if that is present, and otherwise to `drops`.
     pub target: Option<Target>,
-    /// Times the empty program that drops.
+    /// The cost relative to the empty program that drops.
     pub drops: Spread,
-    /// Times the empty program that passes.
+    /// The cost relative to the empty program that passes.
     pub passes: Option<Spread>,
 }
 
@@ -114,7 +114,7 @@ pub fn gather(
     })
 }
 
-/// At least one of the processes.
+/// Discards the results of noisy processes. Fails if none remain.
 fn even<T>(all: Vec<T>, same: fn(&T) -> f64, uneven: f64) -> anyhow::Result<Vec<T>> {
     let found: Vec<String> = all.iter().map(|one| format!("{:.3}", same(one))).collect();
     let even: Vec<T> = all.into_iter().filter(|one| (same(one) - 1.0).abs() * 100.0 <= uneven).collect();

@@ -10,35 +10,35 @@ use sluice_datapath::test_run::XdpAction;
 
 use super::cases::{self, Label, Row};
 use super::programs::Facts;
-use super::{SAME, median, uninterrupted};
+use super::{CONTROL_SAMPLES, median, uninterrupted};
 
-/// Thread CPU time of one cell.
-const CELL: Duration = Duration::from_millis(8);
-/// Repetitions to find out how many make a cell.
+/// The thread CPU time of one sample.
+const SAMPLE_TIME: Duration = Duration::from_millis(8);
+/// The length of the trial run that estimates how many repetitions fill a sample.
 const TRIAL: u32 = 30_000;
 const MAX_PACKETS: u32 = 1_000_000;
 /// Runs from which each round takes the fixed cost.
 const CALLS: usize = 9;
 
-/// What one process found, as medians over its rounds.
+/// The results of one process, as medians over its rounds.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Rounds {
-    /// The empty program against itself.
+    /// The ratio between two samples of the empty program. It is 1 on a machine without noise.
     pub same: f64,
-    /// Nanoseconds of the empty program, as a hint only.
+    /// Nanoseconds per run of the empty program. For information only.
     pub empty_ns: f64,
     pub rows: Vec<Ratio>,
     pub programs: Vec<Facts>,
-    /// Rows that could not be measured, in words.
+    /// A message for each row that could not be measured.
     pub missing: Vec<String>,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Ratio {
     pub label: Label,
-    /// In its wrapper, to the empty program alone.
+    /// The cost with the wrapper, relative to the empty program without one.
     pub total: f64,
-    /// The same after the wrapper's own cost has been taken off.
+    /// Like `total`, minus the wrapper's cost.
     pub net: f64,
 }
 
@@ -51,7 +51,7 @@ pub fn one_process(rounds: usize) -> anyhow::Result<Rounds> {
     let mut found = vec![(Vec::new(), Vec::new()); rows.len()];
     for _ in 0..rounds {
         bench.calibrate()?;
-        for _ in 0..SAME {
+        for _ in 0..CONTROL_SAMPLES {
             same.push(bench.alone()? / bench.alone()?);
         }
         for (row, (total, net)) in rows.iter().zip(&mut found) {
@@ -79,7 +79,7 @@ struct Bench {
     ingress: u32,
     empty: Repeatable,
     frame: Vec<u8>,
-    /// CPU time of a test run beside its repetitions.
+    /// The fixed cost of a test run, in CPU nanoseconds.
     call: f64,
 }
 
@@ -98,17 +98,17 @@ impl Bench {
     }
 
     fn alone(&self) -> anyhow::Result<f64> {
-        Ok(self.cell(&self.empty, &self.frame, XdpAction::Drop, MAX_PACKETS)?.0)
+        Ok(self.sample(&self.empty, &self.frame, XdpAction::Drop, MAX_PACKETS)?.0)
     }
 
     fn wrapper(&self, row: &Row) -> anyhow::Result<f64> {
-        Ok(self.cell(&row.empty, &row.frame, XdpAction::Drop, MAX_PACKETS)?.0)
+        Ok(self.sample(&row.empty, &row.frame, XdpAction::Drop, MAX_PACKETS)?.0)
     }
 
     fn row(&self, row: &Row) -> anyhow::Result<f64> {
         // A full ring would lower the sampling rate, and with it the cost.
         let most = row.sampler.as_ref().map_or(MAX_PACKETS, |sampler| sampler.borrow().max_packets());
-        let (cost, packets) = self.cell(&row.program, &row.frame, row.expected, most)?;
+        let (cost, packets) = self.sample(&row.program, &row.frame, row.expected, most)?;
         if let Some(sampler) = &row.sampler {
             let estimate = sampler.borrow_mut().drain();
             ensure!(
@@ -119,8 +119,8 @@ impl Bench {
         Ok(cost)
     }
 
-    /// Runs at most `most` packets for about [`CELL`]. Returns the nanoseconds of CPU for one packet, and the number of packets.
-    fn cell(
+    /// Runs at most `most` packets for about [`SAMPLE_TIME`]. Returns the nanoseconds of CPU for one packet, and the number of packets.
+    fn sample(
         &self,
         program: &Repeatable,
         frame: &[u8],
@@ -128,12 +128,12 @@ impl Bench {
         most: u32,
     ) -> anyhow::Result<(f64, u32)> {
         let trial = self.time(program, frame, TRIAL, expected)? - self.call;
-        let repeat = f64::from(TRIAL) * CELL.as_nanos() as f64 / trial.max(1.0);
+        let repeat = f64::from(TRIAL) * SAMPLE_TIME.as_nanos() as f64 / trial.max(1.0);
         let repeat = (repeat as u32).clamp(TRIAL, most);
         Ok(((self.time(program, frame, repeat, expected)? - self.call) / f64::from(repeat), repeat))
     }
 
-    /// Nanoseconds of CPU of this thread.
+    /// Returns the thread's CPU time for one test run, in nanoseconds.
     fn time(
         &self,
         program: &Repeatable,
@@ -146,7 +146,7 @@ impl Bench {
             let action = program.run(frame, repeat, self.ingress)?;
             Ok((action, Duration::from(clock_gettime(ClockId::CLOCK_THREAD_CPUTIME_ID)? - start)))
         })?;
-        ensure!(action == expected, "the program says {action:?} and not {expected:?}");
+        ensure!(action == expected, "the program returned {action:?} instead of {expected:?}");
         Ok(spent.as_nanos() as f64)
     }
 }

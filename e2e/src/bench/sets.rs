@@ -15,29 +15,28 @@ use sluice_policy::ListFormat;
 use super::median;
 use crate::harness::fleet::{Fleet, Options};
 
-/// Of what takes milliseconds.
+/// Repetitions of the steps that take only milliseconds.
 const ROUNDS: usize = 9;
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 const LIST: &str = "listed.txt";
 const SET: &str = "apiVersion: sluice.dev/v1alpha1\nkind: XdpAddressSet\nmetadata: {name: listed}\nspec: {files: [listed.txt]}\n";
 const FILTER: &str = "apiVersion: sluice.dev/v1alpha1\nkind: XdpFilter\nmetadata: {name: edge}\nspec:\n  \
                       interfaces: {names: [eth0]}\n  rules:\n  - name: listed\n    action: Drop\n    \
                       match: {sources: {sets: [listed]}}\n";
 
-/// Milliseconds, but for the bytes.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct SetTimes {
     pub prefixes: usize,
-    /// Operator: the lines of a list to a set.
+    /// The operator parses the list.
     pub read_ms: f64,
-    /// Operator: the set to its shards.
+    /// The operator splits the set into shards.
     pub cut_ms: f64,
-    /// Agent: all shards to the set.
+    /// The agent assembles the set from its shards.
     pub join_ms: f64,
-    /// Agent: the set into the kernel, and read back.
+    /// The agent loads the set into the kernel and reads it back.
     pub kernel_ms: f64,
     pub kernel_bytes: u64,
-    /// Agent: the shard that one prefix more changes, to a set in the kernel.
+    /// The agent applies a shard with one added prefix, and loads the set into the kernel.
     pub one_more_ms: f64,
     /// From starting everything with the list on disk to the node's confirmation.
     pub first_ms: f64,
@@ -45,7 +44,7 @@ pub struct SetTimes {
     pub saved_ms: f64,
 }
 
-/// An operator in directory mode and one agent for the last two; the others are the functions that those call.
+/// Measures `first_ms` and `saved_ms` with an operator in directory mode and one agent, and the other steps by direct calls.
 pub fn measure(prefixes: usize) -> anyhow::Result<SetTimes> {
     let list = list(prefixes);
     let started = Instant::now();
@@ -96,19 +95,19 @@ fn fleet(list: &str) -> anyhow::Result<(f64, f64)> {
     fleet.write_policy("edge.yaml", FILTER)?;
     let start = Instant::now();
     fleet.start()?;
-    let mut last = fleet.wait_ready("listed", 1, "", PATIENCE)?.hash;
+    let mut last = fleet.wait_ready("listed", 1, "", TIMEOUT)?.hash;
     let first_ms = ms(start);
     let took = (1..=ROUNDS).map(|number| {
         let list = format!("{list}203.0.113.{}\n", 2 * number);
         let start = Instant::now();
         fleet.write_policy(LIST, &list)?;
-        last = fleet.wait_ready("listed", 1, &last, PATIENCE)?.hash;
+        last = fleet.wait_ready("listed", 1, &last, TIMEOUT)?.hash;
         Ok(ms(start))
     });
     Ok((first_ms, median(took.collect::<anyhow::Result<Vec<f64>>>()?)))
 }
 
-/// Spread over all addresses, half of them single ones.
+/// Returns prefixes that are spread over the address space. Half of them are single addresses.
 fn list(prefixes: usize) -> String {
     let line = |number: u32| {
         let address = Ipv4Addr::from(number.wrapping_mul(0x9e37_79b1));

@@ -8,7 +8,7 @@ use sluice_e2e::bench::scale::{Options, measure};
 use tikv_jemallocator::Jemalloc;
 use tokio::runtime::Builder;
 
-/// Where each agent has a machine of its own, nobody waits for the memory of thousands of others.
+/// Reduces allocator contention between the fake agents, which real agents on separate machines do not have.
 #[global_allocator]
 static ALLOCATOR: Jemalloc = Jemalloc;
 
@@ -17,27 +17,27 @@ struct Arguments {
     /// Sizes of the fleets, the smallest first.
     #[arg(long, value_delimiter = ',', default_value = "500,1500,5000")]
     agents: Vec<usize>,
-    /// Classes of nodes with policies of their own.
+    /// Number of node classes, each with its own policies.
     #[arg(long, default_value_t = 50)]
     classes: usize,
-    /// Policies of the largest fleet in the end.
+    /// Final number of policies for the largest fleet.
     #[arg(long, default_value_t = 1000)]
     policies: usize,
-    /// Prefixes of its address set.
+    /// Prefixes in the largest fleet's address set.
     #[arg(long, default_value_t = 1_000_000)]
     set_prefixes: usize,
     #[arg(long, default_value_t = 5)]
     edits: usize,
-    /// Seconds in which nothing happens.
+    /// Duration of the steady-state measurement in seconds.
     #[arg(long, default_value_t = 30)]
     steady: u64,
-    /// Agents of three replicas; 0 leaves them out.
+    /// Agents for the failover measurement with three replicas; 0 skips it.
     #[arg(long, default_value_t = 500)]
     replicated: usize,
-    /// JSON instead of a table.
+    /// Print JSON instead of a table.
     #[arg(long)]
     json: bool,
-    /// A directory whose scaling.md and scale.svg are to carry what came out.
+    /// Write the results to scaling.md, scale.svg and scale.csv in this directory.
     #[arg(long)]
     write: Option<PathBuf>,
 }
@@ -47,7 +47,7 @@ fn main() -> anyhow::Result<()> {
         Arguments::parse();
     let steady = Duration::from_secs(steady);
     let options = Options { agents, classes, policies, set_prefixes, edits, steady, replicated };
-    // No simulated agent waits for a disk: a thread for each that reads a file would only take the cores from the operator.
+    // Fake agents never wait for a disk, so more blocking threads would only take CPU time from the operator.
     let runtime = Builder::new_multi_thread().enable_all().max_blocking_threads(2).build()?;
     let report = runtime.block_on(measure(&options))?;
     if let Some(documentation) = &write {

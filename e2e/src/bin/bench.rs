@@ -18,13 +18,13 @@ struct Arguments {
     /// Rounds of each process.
     #[arg(long, default_value_t = 25)]
     rounds: usize,
-    /// Fresh processes.
+    /// Number of processes that repeat the measurement.
     #[arg(long, default_value_t = 5)]
     processes: usize,
     /// Percent by which the empty program may differ from itself before a process is left out.
     #[arg(long, default_value_t = 3.0)]
     uneven: f64,
-    /// Edits of a policy; 0 leaves them out.
+    /// Number of policy edits to time; 0 skips them.
     #[arg(long, default_value_t = 50)]
     edits: usize,
     /// Write the results to benchmarks.md, its chart and its data files in this directory.
@@ -33,7 +33,7 @@ struct Arguments {
     /// Prefixes of a large address set; 0 leaves it out.
     #[arg(long, default_value_t = 1_000_000)]
     set_prefixes: usize,
-    /// One of the processes: measures and prints JSON.
+    /// Run as a child process that measures one part and prints JSON.
     #[arg(long, hide = true)]
     part: Option<Part>,
 }
@@ -46,13 +46,13 @@ enum Output {
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
 enum Part {
-    /// Frames through programs.
+    /// Test runs of the programs.
     Packets,
-    /// Frames over a cable.
+    /// End to end over a veth pair.
     Wire,
 }
 
-/// The kernel's own measuring takes longer than most programs, and makes all of them alike.
+/// The kernel's BPF statistics cost more than most of the programs, and would hide the differences between them.
 fn run_statistics_are_off() -> anyhow::Result<()> {
     let switch =
         std::fs::read_to_string("/proc/sys/kernel/bpf_stats_enabled").context("bpf_stats_enabled")?;
@@ -93,7 +93,7 @@ fn main() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// In fresh processes, one after another.
+/// Measures a part in several child processes, one after another.
 fn measure<T: DeserializeOwned>(arguments: &Arguments, part: Part) -> anyhow::Result<Vec<T>> {
     let part = format!("{part:?}").to_lowercase();
     let one = |number: usize| {

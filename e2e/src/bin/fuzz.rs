@@ -5,13 +5,13 @@ use sluice_e2e::oracle::fuzz;
 
 #[derive(Parser)]
 struct Arguments {
-    /// How many packets to judge.
+    /// Number of packets to compare.
     #[arg(long, short, default_value_t = 1_000_000)]
     number: u64,
-    /// Where the random numbers start; the same seed gives the same packets.
+    /// Random seed; the same seed gives the same packets.
     #[arg(long, short, default_value_t = 1)]
     seed: u64,
-    /// First round: what a failure prints, to see it again.
+    /// First round to run; a failure prints the value that reproduces it.
     #[arg(long, default_value_t = 0)]
     first: u64,
     /// Packets for each set of policies.

@@ -11,26 +11,26 @@ use nix::sched::{CloneFlags, setns, unshare};
 
 use crate::harness::netns::ip;
 
-/// A namespace that goes with this value.
+/// A network namespace that this handle keeps alive.
 #[derive(Debug)]
-pub struct Room(File);
+pub struct AnonymousNetns(File);
 
-impl Room {
-    pub fn create() -> anyhow::Result<Room> {
-        let room = on_a_thread(|| {
+impl AnonymousNetns {
+    pub fn create() -> anyhow::Result<AnonymousNetns> {
+        let namespace = on_a_thread(|| {
             leave()?;
-            Ok(Room(File::open("/proc/thread-self/ns/net")?))
+            Ok(AnonymousNetns(File::open("/proc/thread-self/ns/net")?))
         })?;
-        room.inside(quiet)?;
-        Ok(room)
+        namespace.inside(disable_ipv6)?;
+        Ok(namespace)
     }
 
-    /// Moves the calling thread inside.
+    /// Moves the calling thread into the namespace.
     pub fn enter(&self) -> anyhow::Result<()> {
         Ok(setns(&self.0, CloneFlags::CLONE_NEWNET)?)
     }
 
-    /// Runs `work`, and the tools that it starts, inside.
+    /// Runs `work` in the namespace. Its child processes inherit the namespace.
     pub fn inside<T: Send>(&self, work: impl FnOnce() -> anyhow::Result<T> + Send) -> anyhow::Result<T> {
         on_a_thread(|| {
             self.enter()?;
@@ -38,19 +38,19 @@ impl Room {
         })
     }
 
-    /// A cable between `outer` in the caller's namespace and eth0 in the room; both ends are up.
+    /// Creates a veth pair between `outer` in the caller's namespace and `eth0` in this one, and brings both ends up.
     pub fn connect(&self, outer: &str, mac: &str) -> anyhow::Result<()> {
-        let room = format!("/proc/{}/fd/{}", std::process::id(), self.0.as_raw_fd());
-        ip(&["link", "add", outer, "type", "veth", "peer", "name", "eth0", "netns", &room])?;
+        let namespace = format!("/proc/{}/fd/{}", std::process::id(), self.0.as_raw_fd());
+        ip(&["link", "add", outer, "type", "veth", "peer", "name", "eth0", "netns", &namespace])?;
         ip(&["link", "set", outer, "up"])?;
         self.inside(|| ip(&["link", "set", "eth0", "address", mac, "up"]).map(drop))
     }
 }
 
-/// Moves the calling thread, and the tools that it starts, to a namespace that nobody else is in.
+/// Moves the calling thread into a new namespace, which its child processes inherit.
 pub fn leave() -> anyhow::Result<()> {
     unshare(CloneFlags::CLONE_NEWNET).context("a network namespace: root is needed")?;
-    quiet()
+    disable_ipv6()
 }
 
 /// Index of an interface in the caller's namespace.
@@ -58,8 +58,8 @@ pub fn index(interface: &str) -> anyhow::Result<u32> {
     nix::net::if_::if_nametoindex(interface).with_context(|| interface.to_owned())
 }
 
-/// Nothing but what the bench sends is on the cables.
-fn quiet() -> anyhow::Result<()> {
+/// Keeps the kernel's own IPv6 packets off the links, so that they carry only test traffic.
+fn disable_ipv6() -> anyhow::Result<()> {
     for which in ["all", "default"] {
         std::fs::write(format!("/proc/sys/net/ipv6/conf/{which}/disable_ipv6"), "1")?;
     }

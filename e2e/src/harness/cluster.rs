@@ -18,31 +18,30 @@ pub struct Cluster {
     pub kubeconfig: PathBuf,
 }
 
-/// Programs under the version that a chart asks for.
+/// A directory of binaries, and the image tag that a chart expects for them.
 pub struct Release {
     pub version: &'static str,
     pub programs: PathBuf,
-    /// Those that are asked for.
+    /// The images to build.
     pub images: &'static [&'static str],
 }
 
 impl Release {
-    /// Those that were built last.
+    /// Returns the latest build of this workspace.
     pub fn this() -> anyhow::Result<Release> {
         let built = program("sluice-agent")?;
-        let programs = built.parent().context("a program lies in a directory")?.to_owned();
+        let programs = built.parent().context("the binary has no parent directory")?.to_owned();
         Ok(Release { version: env!("CARGO_PKG_VERSION"), programs, images: &["operator", "agent", "cli"] })
     }
 }
 
 impl Cluster {
-    /// API server and etcd only.
+    /// Starts only the API server and etcd.
     pub fn api(name: &str) -> anyhow::Result<Cluster> {
         Cluster::start(name, "api-up.sh", &[])
     }
 
-    /// All of it, with these nodes, which have the images of these releases. Each node imports them itself, all at once,
-    /// before it is Ready.
+    /// Starts a complete cluster. The nodes import the images of `releases` in parallel before they become Ready.
     pub fn with_nodes(name: &str, nodes: &[&str], releases: &[Release]) -> anyhow::Result<Cluster> {
         let images = tempfile::tempdir()?;
         let mut arguments = Vec::new();
@@ -64,13 +63,13 @@ impl Cluster {
         let pid = std::process::id().to_string();
         let mut cluster =
             Cluster { name: format!("{prefix}-{pid}"), scripts: scripts(), kubeconfig: PathBuf::new() };
-        let said = cluster.script(script, &[&["--owner", pid.as_str()], nodes].concat())?;
-        let path = said.lines().find_map(|line| line.strip_prefix("KUBECONFIG="));
+        let printed = cluster.script(script, &[&["--owner", pid.as_str()], nodes].concat())?;
+        let path = printed.lines().find_map(|line| line.strip_prefix("KUBECONFIG="));
         cluster.kubeconfig = path.with_context(|| format!("{script} names no kubeconfig"))?.into();
         Ok(cluster)
     }
 
-    /// Runs a script of `e2e/cluster`; its output, or all that it said.
+    /// Runs a script from `e2e/cluster` with [`output`].
     pub fn script(&self, name: &str, arguments: &[&str]) -> anyhow::Result<String> {
         let mut command = Command::new(self.scripts.join(name));
         output(command.env("CLUSTER", &self.name).args(arguments))
@@ -92,30 +91,30 @@ impl Cluster {
         Ok(IMAGE)
     }
 
-    /// What accounts of namespace sluice-system asked for, an event in JSON on each line.
+    /// Returns the path of the audit log for the service accounts in `sluice-system`. Each line is a JSON event.
     pub fn audit_log(&self) -> PathBuf {
         self.state().join("audit.log")
     }
 
-    /// Its own files: certificates, logs, etcd's data, and the socket where its API server answers.
+    /// Returns the directory with the cluster's certificates, logs, etcd data and API server socket.
     pub fn state(&self) -> PathBuf {
         let pki = self.kubeconfig.parent();
         pki.and_then(Path::parent).unwrap_or(Path::new(".")).to_owned()
     }
 
-    /// kubectl as cluster admin.
+    /// Runs kubectl as the cluster administrator.
     pub fn kubectl(&self, arguments: &[&str]) -> anyhow::Result<String> {
         output(&mut self.kubectl_command(arguments))
     }
 
-    /// The same, not run yet.
+    /// Builds the command that [`Cluster::kubectl`] runs.
     pub fn kubectl_command(&self, arguments: &[&str]) -> Command {
         let mut command = Command::new(self.scripts.join("k"));
         self.meant_by(command.args(arguments));
         command
     }
 
-    /// A kubeconfig in `directory` for who has this token and nothing else.
+    /// Writes a kubeconfig to `directory` that authenticates only with this token.
     pub fn kubeconfig_of(&self, name: &str, token: &str, directory: &Path) -> anyhow::Result<PathBuf> {
         let kubeconfig = directory.join(format!("{name}.kubeconfig"));
         std::fs::copy(&self.kubeconfig, &kubeconfig)?;
@@ -126,25 +125,25 @@ impl Cluster {
         Ok(kubeconfig)
     }
 
-    /// An object as the API server has it.
+    /// Fetches an object from the API server.
     pub fn object(&self, kind: &str, name: &str) -> anyhow::Result<Value> {
         Ok(serde_json::from_str(&self.kubectl(&["get", kind, name, "-o", "json"])?)?)
     }
 
-    /// What kstatus says of `KIND/NAME`.
+    /// Returns the kstatus result for `KIND/NAME`.
     pub fn health(&self, object: &str) -> anyhow::Result<String> {
         let mut command = Command::new(self.scripts.join("health"));
         Ok(output(self.meant_by(command.arg(object)))?.trim().to_owned())
     }
 
-    /// Creates or changes what a text of YAML describes.
+    /// Runs `kubectl apply` on the YAML text.
     pub fn apply(&self, yaml: &str) -> anyhow::Result<String> {
         let file = tempfile::Builder::new().suffix(".yaml").tempfile()?;
         std::fs::write(file.path(), yaml)?;
         self.kubectl(&["apply", "-f", &file.path().display().to_string()])
     }
 
-    /// Asks until `is` is true of an object.
+    /// Polls an object until `is` returns true.
     pub fn wait_for(
         &self,
         kind: &str,
@@ -163,37 +162,38 @@ impl Cluster {
         })
     }
 
-    /// How all our pods are, and the ends of their logs, for a failing test's message.
+    /// Returns the status and the last log lines of all Sluice pods, for a failing test's message.
     pub fn log_tails(&self) -> String {
         let of_namespace = "-n=sluice-system";
         let pods =
             self.kubectl(&["get", "pods", of_namespace, "-l=app.kubernetes.io/name=sluice", "-o=name"]);
-        // One by one: a node that nobody reaches says nothing, and must not keep the others from speaking.
-        let words = |pod: &str| self.kubectl(&["logs", of_namespace, pod, "--prefix", "--tail=15"]);
-        let or_why = |said: anyhow::Result<String>| said.unwrap_or_else(|error| format!("{error:#}\n"));
-        let how_they_are = || self.kubectl(&["get", "pods", of_namespace, "-o=wide"]);
+        // Fetch each log separately, so that one unreachable node does not hide the other logs.
+        let log_of = |pod: &str| self.kubectl(&["logs", of_namespace, pod, "--prefix", "--tail=15"]);
+        let or_error =
+            |printed: anyhow::Result<String>| printed.unwrap_or_else(|error| format!("{error:#}\n"));
+        let pod_table = || self.kubectl(&["get", "pods", of_namespace, "-o=wide"]);
         match pods {
-            Ok(pods) => [how_they_are()].into_iter().chain(pods.lines().map(words)).map(or_why).collect(),
+            Ok(pods) => [pod_table()].into_iter().chain(pods.lines().map(log_of)).map(or_error).collect(),
             Err(error) => format!("{error:#}"),
         }
     }
 
-    /// Helm, with the administrator's rights.
+    /// Runs Helm as the cluster administrator.
     pub fn helm(&self, arguments: &[&str]) -> anyhow::Result<String> {
-        // What hooks print is on standard error.
+        // Helm prints the output of hooks to standard error.
         let mut command = Command::new("sh");
         command.args(["-c", "exec \"$0\" \"$@\" 2>&1"]).arg(self.scripts.join("helm"));
         output(self.meant_by(command.args(arguments))).with_context(|| self.log_tails())
     }
 
-    /// Has a command, and the scripts that it runs, find this cluster.
+    /// Points a command, and any scripts that it runs, at this cluster.
     pub fn meant_by<'c>(&self, command: &'c mut Command) -> &'c mut Command {
-        // Clusters come and go under one address; what kubectl remembers of one goes with it.
+        // Successive clusters reuse one address, so each needs its own kubectl cache.
         let cache = self.kubeconfig.with_file_name("kubectl-cache");
         command.env("KUBECONFIG", &self.kubeconfig).env("CLUSTER", &self.name).env("KUBECACHEDIR", cache)
     }
 
-    /// A command inside all namespaces of a node.
+    /// Runs a command in all namespaces of a node.
     pub fn on_node(&self, node: &str, command: &[&str]) -> anyhow::Result<String> {
         self.script("node-exec.sh", &[&[node], command].concat())
     }
@@ -207,7 +207,7 @@ fn scripts() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("cluster")
 }
 
-/// Standard output, or an error with all that was said.
+/// Returns a command's standard output. If the command fails, the error includes both output streams.
 pub fn output(command: &mut Command) -> anyhow::Result<String> {
     let Output { status, stdout, stderr } = command.output().with_context(|| format!("{command:?}"))?;
     let stdout = String::from_utf8_lossy(&stdout).into_owned();

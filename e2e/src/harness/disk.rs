@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use anyhow::Context;
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
 
-/// A file system of 8 MiB at a directory, until this value goes.
+/// An 8 MiB tmpfs that is unmounted on drop.
 pub struct Disk(PathBuf);
 
 impl Disk {

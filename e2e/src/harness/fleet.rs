@@ -25,10 +25,9 @@ const OPERATOR_PORT: u16 = 9443;
 /// Long enough for a debug build in an emulated guest.
 const START_TIMEOUT: Duration = Duration::from_secs(90);
 
-/// What a fleet is made of.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// Starts the names of its namespaces and pins; unique among what runs at once.
+    /// The prefix of namespace and pin names. It must be unique among concurrent fleets.
     pub prefix: String,
     pub edges: usize,
     /// Policies, state, logs and certificates.
@@ -36,7 +35,7 @@ pub struct Options {
 }
 
 impl Options {
-    /// A fleet that shares no name with one of another process.
+    /// Appends the PID to the prefix, so that fleets of different processes do not collide.
     pub fn unique(prefix: &str, edges: usize, directory: &Path) -> Options {
         Options { prefix: format!("{prefix}{}", std::process::id()), edges, directory: directory.to_owned() }
     }
@@ -47,9 +46,9 @@ pub struct Fleet {
     pub hub: Netns,
     pub edges: Vec<Edge>,
     pub operator: Option<Process>,
-    /// Of the operator, beside those that it has anyway.
+    /// Additional arguments for the operator.
     pub operator_arguments: Vec<String>,
-    /// Where the programs of another version are, for what starts from now on; otherwise it is those of this workspace.
+    /// The directory of another release's binaries, for processes started later. `None` selects this workspace's binaries.
     pub programs: Option<PathBuf>,
     /// The operator that [`Fleet::ask`] calls, as the hub reaches it.
     pub asked: SocketAddr,
@@ -61,15 +60,15 @@ pub struct Fleet {
 pub struct Edge {
     pub name: String,
     pub netns: Netns,
-    /// Where its agent dials the operator.
+    /// The operator address that the agent connects to.
     pub operator: String,
-    /// Of its agent, beside those that every agent has.
+    /// Additional arguments for the agent.
     pub arguments: Vec<String>,
     pub agent: Option<Process>,
 }
 
 impl Fleet {
-    /// Namespaces and cables; nothing runs yet.
+    /// Creates the namespaces and veth pairs, but starts no processes.
     pub fn build(options: Options) -> anyhow::Result<Fleet> {
         std::fs::create_dir_all(options.directory.join("policies"))?;
         let hub = Netns::create(&format!("{}-hub", options.prefix))?;
@@ -103,7 +102,7 @@ impl Fleet {
         self.options.directory.join("policies")
     }
 
-    /// As an editor does: a new file in the old one's place, so that no reader sees half of it.
+    /// Replaces the file atomically, so that the operator never reads a partial file.
     pub fn write_policy(&self, file: &str, text: &str) -> anyhow::Result<()> {
         let temporary = self.policies().join(format!(".{file}.tmp"));
         std::fs::write(&temporary, text)?;
@@ -117,7 +116,7 @@ impl Fleet {
         let mut last = None;
         let up = eventually(START_TIMEOUT, || {
             if !operator.is_running() {
-                bail!("the operator ended:\n{}", tail(&operator.log(), 20));
+                bail!("the operator exited:\n{}", tail(&operator.log(), 20));
             }
             if !ca.exists() {
                 return Ok(None);
@@ -130,7 +129,7 @@ impl Fleet {
         Ok(())
     }
 
-    /// What starts an operator for the policies of this fleet.
+    /// Builds the command for an operator that reads this fleet's policies.
     pub fn operator_command(&self, host: &Netns, data: &Path) -> anyhow::Result<Command> {
         let mut command = host.command(self.program("sluice-operator")?);
         command.args(["--source", &format!("dir:{}", self.policies().display())]);
@@ -140,7 +139,7 @@ impl Fleet {
         Ok(command)
     }
 
-    /// Joins with a token of its own.
+    /// Starts an edge's agent with its own join token.
     pub fn start_agent(&mut self, edge: usize) -> anyhow::Result<()> {
         let command = self.agent_command(edge, &[])?;
         self.edges[edge].agent =
@@ -148,7 +147,7 @@ impl Fleet {
         Ok(())
     }
 
-    /// What starts the agent of an edge, through another program if one is given with its arguments.
+    /// Builds the command for an edge's agent. `through` is an optional wrapper program with its arguments.
     pub fn agent_command(&self, edge: usize, through: &[&str]) -> anyhow::Result<Command> {
         let name = &self.edges[edge].name;
         let token_file = self.options.directory.join(format!("{name}.token"));
@@ -182,23 +181,23 @@ impl Fleet {
         self.options.directory.join("operator")
     }
 
-    /// State of one edge's agent.
+    /// Returns the state directory of an edge's agent.
     pub fn state(&self, edge: usize) -> PathBuf {
         self.options.directory.join(format!("state-{}", self.edges[edge].name))
     }
 
-    /// Whether a program of ours is on the edge's filtered interface.
+    /// Returns whether Sluice's XDP program is attached to the edge's `eth0`.
     pub fn is_attached(&self, edge: usize) -> anyhow::Result<bool> {
         let link = self.edges[edge].netns.ip(&["-d", "link", "show", "dev", "eth0"])?;
         Ok(link.contains("sluice_xdp"))
     }
 
-    /// Pins of one edge.
+    /// Returns an edge's pin directory.
     pub fn bpffs(&self, edge: usize) -> PathBuf {
         self.bpffs_mount.join(format!("{}-{}", self.options.prefix, self.edges[edge].name))
     }
 
-    /// Pins of the hub's own ends.
+    /// Returns the pin directory for the hub's ends of the veth pairs.
     fn hub_pins(&self) -> PathBuf {
         Path::new("/sys/fs/bpf").join(self.hub.name())
     }
@@ -221,7 +220,7 @@ impl Fleet {
         })
     }
 
-    /// Of the plans that the operator serves.
+    /// Returns the epoch of the plans that the operator serves.
     pub fn epoch(&self) -> anyhow::Result<sluice_plan::Epoch> {
         self.ask(async |mut operator| {
             let answer = operator.list_policies(ListRequest::default()).await?.into_inner();
@@ -242,7 +241,7 @@ impl Fleet {
         Ok(text.lines().find_map(|line| line.strip_prefix(series)?.trim().parse().ok()).unwrap_or(0))
     }
 
-    /// Waits until the policy is Ready on `nodes` nodes with a hash other than `not`; its status then.
+    /// Waits until the policy is Ready on `nodes` nodes with a hash other than `not`, and returns its status.
     pub fn wait_ready(
         &self,
         policy: &str,
@@ -253,14 +252,14 @@ impl Fleet {
         let (wanted, not, end) = (policy.to_owned(), not.to_owned(), Instant::now() + within);
         let ready = eventually(within, || {
             let (wanted, not) = (wanted.clone(), not.clone());
-            // An operator that restarts right now answers later.
+            // Retry after an error, because the operator may be restarting.
             Ok(self.ask(async move |operator| until_ready(operator, &wanted, nodes, &not, end).await).ok())
         });
         let last = self.statuses().ok().and_then(|all| all.into_iter().find(|status| status.name == policy));
         ready.with_context(|| format!("{policy} is not Ready on {nodes} nodes: {last:?}{}", self.log_tails()))
     }
 
-    /// Leaves everything running; the pids to end it by are added to the list.
+    /// Disables the cleanup on drop, and appends the PIDs of the running processes to `pids`.
     pub fn keep(&mut self, pids: &mut Vec<String>) {
         self.kept = true;
         self.hub.keep();
@@ -274,12 +273,13 @@ impl Fleet {
         }
     }
 
-    /// The ends of all logs, for a failing test's message.
+    /// Returns the last lines of all logs, for a failing test's message.
     pub fn log_tails(&self) -> String {
         let agents = self.edges.iter().filter_map(|edge| Some((edge.name.as_str(), edge.agent.as_ref()?)));
         let operator = self.operator.as_ref().map(|operator| ("operator", operator));
-        let words = |(name, process): (&str, &Process)| format!("\n--- {name}\n{}", tail(&process.log(), 12));
-        operator.into_iter().chain(agents).map(words).collect()
+        let section =
+            |(name, process): (&str, &Process)| format!("\n--- {name}\n{}", tail(&process.log(), 12));
+        operator.into_iter().chain(agents).map(section).collect()
     }
 
     fn connect_once(&self) -> anyhow::Result<()> {
@@ -290,13 +290,13 @@ impl Fleet {
     }
 }
 
-/// Arguments of an agent with one label.
+/// Returns the agent arguments that set one node label.
 pub fn labelled(label: &str) -> Vec<String> {
     ["--label", label].map(str::to_owned).to_vec()
 }
 
 impl Drop for Fleet {
-    /// Agents never detach on their own: their pins go here.
+    /// Removes the pins, because agents leave their programs attached when they exit.
     fn drop(&mut self) {
         if self.kept {
             return;
@@ -309,7 +309,7 @@ impl Drop for Fleet {
     }
 }
 
-/// Over one connection: a handshake costs more than many questions.
+/// Polls over a single connection, because a handshake costs more than many requests.
 async fn until_ready(
     mut operator: AdminClient<Channel>,
     policy: &str,

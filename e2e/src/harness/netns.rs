@@ -11,7 +11,7 @@ use nix::sched::{CloneFlags, setns};
 
 use crate::harness::process::{eventually, run};
 
-/// A named namespace that goes with this value.
+/// A named network namespace that is deleted on drop.
 #[derive(Debug)]
 pub struct Netns {
     name: String,
@@ -19,7 +19,7 @@ pub struct Netns {
 }
 
 impl Netns {
-    /// Makes the namespace with its loopback up; one of that name that an aborted run left behind is replaced.
+    /// Creates the namespace and brings its loopback up. Replaces a namespace of the same name from an aborted run.
     pub fn create(name: &str) -> anyhow::Result<Netns> {
         if path(name).exists() {
             ip(&["netns", "del", name])?;
@@ -39,17 +39,17 @@ impl Netns {
         &self.name
     }
 
-    /// Leaves the namespace in place when this value goes.
+    /// Disables the deletion on drop.
     pub fn keep(&mut self) {
         self.keep = true;
     }
 
-    /// `ip` inside the namespace.
+    /// Runs `ip` in the namespace.
     pub fn ip(&self, arguments: &[&str]) -> anyhow::Result<String> {
         ip(&[&["-n", self.name.as_str()], arguments].concat())
     }
 
-    /// A command that starts inside. nsenter and not `ip netns exec`, which would hide the BPF file system.
+    /// Builds a command that runs in the namespace. Uses nsenter, because `ip netns exec` would hide the BPF file system.
     pub fn command(&self, program: impl AsRef<std::ffi::OsStr>) -> Command {
         let mut command = Command::new("nsenter");
         command.arg(format!("--net={}", path(&self.name).display())).arg(program);
@@ -71,11 +71,11 @@ impl Netns {
         eventually(Duration::from_secs(30), || Ok(usable()?.contains("inet6").then_some(())))
     }
 
-    /// Runs `work` on a thread of its own inside the namespace.
+    /// Runs `work` on a new thread in the namespace.
     pub fn spawn<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> JoinHandle<T> {
         let name = self.name.clone();
         thread::spawn(move || {
-            join(&name).expect("a namespace that was made can be joined");
+            join(&name).expect("join the namespace");
             work()
         })
     }
@@ -86,7 +86,7 @@ impl Drop for Netns {
         if !self.keep
             && let Err(error) = ip(&["netns", "del", &self.name])
         {
-            eprintln!("namespace {} stays: {error:#}", self.name);
+            eprintln!("cannot delete namespace {}: {error:#}", self.name);
         }
     }
 }
@@ -97,16 +97,16 @@ pub fn join(name: &str) -> anyhow::Result<()> {
     setns(file, CloneFlags::CLONE_NEWNET).with_context(|| format!("join namespace {name}: root is needed"))
 }
 
-/// One end of a cable.
+/// One end of a veth pair.
 #[derive(Clone, Copy, Debug)]
 pub struct End<'a> {
     pub netns: &'a Netns,
     pub interface: &'a str,
-    /// With prefix length; IPv4 or IPv6.
+    /// IPv4 or IPv6 addresses in CIDR notation.
     pub addresses: &'a [&'a str],
 }
 
-/// A veth pair, both ends up.
+/// Creates a veth pair and brings both ends up.
 pub fn connect(a: End<'_>, b: End<'_>) -> anyhow::Result<()> {
     a.netns.ip(&[
         "link",
@@ -130,18 +130,17 @@ pub fn connect(a: End<'_>, b: End<'_>) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Runs `ip`; its output, or its complaint.
+/// Runs `ip` in the caller's namespace.
 pub fn ip(arguments: &[&str]) -> anyhow::Result<String> {
     run("ip", arguments)
 }
 
-/// MAC address of an interface.
 pub fn mac(netns: &Netns, interface: &str) -> anyhow::Result<[u8; 6]> {
     let text = netns.ip(&["-j", "link", "show", "dev", interface])?;
     let links: serde_json::Value = serde_json::from_str(&text)?;
     let mac = links[0]["address"].as_str().with_context(|| format!("{interface} has no MAC address"))?;
     let bytes: Result<Vec<u8>, _> = mac.split(':').map(|byte| u8::from_str_radix(byte, 16)).collect();
-    bytes?.try_into().ok().with_context(|| format!("{mac} is no MAC address"))
+    bytes?.try_into().ok().with_context(|| format!("{mac} is not a MAC address"))
 }
 
 fn path(name: &str) -> PathBuf {

@@ -9,7 +9,7 @@ use anyhow::{Context, bail};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-/// A running program; killed when this value goes.
+/// A child process that is killed on drop.
 #[derive(Debug)]
 pub struct Process {
     name: String,
@@ -50,7 +50,7 @@ impl Process {
             .with_context(|| format!("{signal} to {}", self.name))
     }
 
-    /// Asks politely and waits.
+    /// Sends SIGTERM and waits for the process to exit.
     pub fn stop(&mut self, within: Duration) -> anyhow::Result<ExitStatus> {
         self.signal(Signal::SIGTERM)?;
         self.wait(within)
@@ -68,7 +68,7 @@ impl Process {
     pub fn wait(&mut self, within: Duration) -> anyhow::Result<ExitStatus> {
         let ended = eventually(within, || Ok(self.child.try_wait()?));
         ended.with_context(|| {
-            format!("{} does not end; its last words:\n{}", self.name, tail(&self.log(), 20))
+            format!("{} did not exit; its log ends with:\n{}", self.name, tail(&self.log(), 20))
         })
     }
 }
@@ -82,7 +82,7 @@ impl Drop for Process {
     }
 }
 
-/// Runs a tool to its end; its output, or its complaint.
+/// Runs a tool and returns its standard output. If the tool fails, the error includes its standard error.
 pub fn run(tool: &str, arguments: &[&str]) -> anyhow::Result<String> {
     let output = Command::new(tool).args(arguments).output();
     let output = output.with_context(|| format!("{tool} is not installed"))?;
@@ -92,7 +92,7 @@ pub fn run(tool: &str, arguments: &[&str]) -> anyhow::Result<String> {
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
-/// Asks until there is an answer.
+/// Polls `ask` until it returns a value or an error, or until the timeout expires.
 pub fn eventually<T>(
     within: Duration,
     mut ask: impl FnMut() -> anyhow::Result<Option<T>>,
@@ -103,7 +103,7 @@ pub fn eventually<T>(
             return Ok(answer);
         }
         if Instant::now() >= end {
-            bail!("not within {within:?}");
+            bail!("timed out after {within:?}");
         }
         std::thread::sleep(Duration::from_millis(5));
     }
@@ -115,10 +115,10 @@ pub fn tail(text: &str, lines: usize) -> String {
     all[all.len().saturating_sub(lines)..].join("\n")
 }
 
-/// A program of this workspace, beside the running test or demo.
+/// Finds a workspace binary in the build directory of the running test or demo.
 pub fn program(name: &str) -> anyhow::Result<PathBuf> {
     let own = std::env::current_exe()?;
-    let directory = own.parent().context("a program lies in a directory")?;
+    let directory = own.parent().context("the binary has no parent directory")?;
     let directory =
         if directory.ends_with("deps") { directory.parent().unwrap_or(directory) } else { directory };
     let found = directory.join(name);

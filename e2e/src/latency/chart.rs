@@ -178,7 +178,7 @@ mod tests {
     use crate::latency::curve::tests::curve;
 
     #[test]
-    fn names_stay_text() {
+    fn notes_are_escaped_and_shortened() {
         let svg = Chart::new(&[]).svg(&["<script>&\u{1}.yaml".to_owned(), "é".repeat(500)]);
         assert!(svg.contains(r">&lt;script&gt;&amp;\u{1}.yaml<"), "{svg}");
         assert_eq!(svg.matches('é').count(), MAX_NOTE_CHARS);

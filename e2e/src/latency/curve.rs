@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use serde::Serialize;
 
-/// A load is too high if more than this share of the probes is lost,
+/// A load is too high if more than this share of the probes is lost.
 const MAX_LOST_PERCENT: f64 = 1.0;
-/// or if their median latency exceeds this multiple of the median without a flood.
+/// A load is too high if the probes' median latency exceeds this multiple of the median without a flood.
 const MAX_SLOWDOWN: f64 = 10.0;
 /// A point pools this many samples: those with the least interference.
 pub(super) const SAMPLES_PER_POINT: usize = 6;
@@ -65,7 +65,7 @@ pub struct Curve {
     pub points: Vec<Point>,
 }
 
-/// Tells whether a point has enough undisturbed samples.
+/// Returns whether a point has enough undisturbed samples.
 pub(super) fn is_complete(samples: &[Sample]) -> bool {
     samples.iter().filter(|sample| sample.interference <= MAX_INTERFERENCE).count() >= SAMPLES_PER_POINT
 }

@@ -51,7 +51,7 @@ pub struct Sent {
 }
 
 impl Generator {
-    /// Creates the generator in the calling thread's network namespace, which must contain the cable.
+    /// Creates the generator in the calling thread's network namespace, which must contain the veth [`CABLE`].
     pub fn new(traffic: &Traffic, receiver_cpu: usize) -> anyhow::Result<Generator> {
         ip(&["link", "add", "name", INLET, "type", "veth", "peer", "name", INLET_PEER])?;
         ip(&["link", "set", "dev", INLET_PEER, "up"])?;

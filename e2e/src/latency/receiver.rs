@@ -18,7 +18,7 @@ use crate::harness::process::run;
 use crate::oracle::Node;
 
 const INTERFACE: &str = "eth0";
-/// The next hop of the receiver's ICMP errors and TCP resets. The generator's end of the cable discards them.
+/// The next hop of the receiver's ICMP errors and TCP resets. The generator's end of the veth pair discards them.
 const ROUTER: &str = "192.0.0.8";
 /// Holds all probes of a sample, so that the socket loses none.
 const SOCKET_BUFFER: usize = 64 << 20;

@@ -10,7 +10,7 @@ use super::generator::{CABLE, Generator};
 use super::receiver::{Filter, Receiver, mac_text};
 use super::traffic::{RECEIVER_MAC, Traffic};
 use super::{counters, sampling};
-use crate::harness::anonymous_netns::Room;
+use crate::harness::anonymous_netns::AnonymousNetns;
 
 /// The first sample checks the verdicts. All its frames fit into the receive queue, so a busy machine loses none.
 const CHECK_RATE: f64 = 100_000.0;
@@ -23,15 +23,15 @@ pub struct Testbed {
     cpus: Cpus,
     generator: Generator,
     receiver: Receiver,
-    generator_netns: Room,
-    receiver_netns: Room,
+    generator_netns: AnonymousNetns,
+    receiver_netns: AnonymousNetns,
 }
 
 impl Testbed {
     /// # Errors
     /// The setup fails, or the filter passes the flood or drops a probe.
     pub fn new(filter: Filter<'_>, traffic: &Traffic, cpus: Cpus) -> anyhow::Result<Testbed> {
-        let (generator_netns, receiver_netns) = (Room::create()?, Room::create()?);
+        let (generator_netns, receiver_netns) = (AnonymousNetns::create()?, AnonymousNetns::create()?);
         generator_netns.inside(|| receiver_netns.connect(CABLE, &mac_text(RECEIVER_MAC)))?;
         let testbed = Testbed {
             name: filter.name(),

@@ -15,7 +15,7 @@ use super::build::HERE;
 use super::kernel::interface;
 use super::node::Node;
 
-/// An interface of this thread's own network namespace, and the pins of what runs there.
+/// An interface in the thread's private network namespace, and the pins of its programs.
 pub struct AppliedPlans {
     datapath: Option<Datapath>,
     interface: LocalInterface,
@@ -37,10 +37,10 @@ impl AppliedPlans {
         Ok(AppliedPlans { datapath: Some(datapath), interface, pins })
     }
 
-    /// Fails if any policy that selects the interface is not in force there.
+    /// Fails if any policy that selects the interface is not enforced on it.
     pub fn put(&mut self, node: &Node) -> anyhow::Result<()> {
         let Node { world, plan } = node;
-        let datapath = self.datapath.as_mut().context("it ended")?;
+        let datapath = self.datapath.as_mut().context("the datapath is closed")?;
         let used = world.sets.iter().filter(|(name, _)| plan.sets.contains(name));
         let made = |(name, contents): (&String, &AddressSet)| {
             anyhow::Ok((name.clone(), Arc::new(KernelSet::make(Hash::default(), contents.clone())?)))
@@ -50,7 +50,7 @@ impl AppliedPlans {
         let interface = LocalInterface { default_route: is_default, ..self.interface.clone() };
         let applied = datapath.apply(plan, &[interface])?;
         let problems = applied.policies.iter().flat_map(|policy| &policy.problems);
-        // Some policies are meant for other interfaces.
+        // Some policies select other interfaces.
         let problems: Vec<_> =
             problems.filter(|problem| problem.reason != reason::INTERFACE_MISSING).collect();
         ensure!(problems.is_empty(), "{problems:?}");
@@ -61,7 +61,7 @@ impl AppliedPlans {
 impl Drop for AppliedPlans {
     fn drop(&mut self) {
         if let Some(Err(error)) = self.datapath.take().map(Datapath::detach_all) {
-            eprintln!("programs stay: {error}");
+            eprintln!("cannot detach the programs: {error}");
         }
         _ = umount2(self.pins.path(), MntFlags::MNT_DETACH);
     }

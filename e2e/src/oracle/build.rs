@@ -43,7 +43,7 @@ pub fn filter(name: &str, default_action: Action, rules: Vec<Rule>) -> Filter {
     }
 }
 
-/// With the API's default for later fragments.
+/// Builds a rule with the API's default for later fragments.
 pub fn rule(name: &str, action: Action, matches: Match) -> Rule {
     let later_fragments =
         if action == Action::Pass { LaterFragments::MatchL3 } else { LaterFragments::NoMatch };
@@ -73,7 +73,7 @@ pub fn protocols(protocols: &[u8]) -> Match {
     Match { protocols: protocols.to_vec(), ..Match::default() }
 }
 
-/// From any of the prefixes but the exceptions.
+/// Matches sources that are in `cidrs` and not in `except`.
 pub fn from(cidrs: &[&str], except: &[&str]) -> Match {
     Match { sources: Some(prefixes(cidrs, except)), ..Match::default() }
 }
@@ -122,7 +122,7 @@ pub fn destination_macs(wanted: &[MacMatch]) -> Match {
     Match { destination_macs: wanted.to_vec(), ..Match::default() }
 }
 
-/// With the bits of the address that lie within the mask.
+/// Clears the address bits outside the mask.
 pub fn mac(address: [u8; 6], mask: [u8; 6]) -> MacMatch {
     MacMatch { address: std::array::from_fn(|octet| address[octet] & mask[octet]), mask }
 }
@@ -163,17 +163,17 @@ pub fn extension_headers(wanted: &[ExtensionHeader]) -> Match {
     Match { extension_headers: wanted.to_vec(), ..Match::default() }
 }
 
-/// All of the patterns.
+/// Matches packets that contain all of the patterns.
 pub fn payload(wanted: &[PayloadMatch]) -> Match {
     Match { payload: wanted.to_vec(), ..Match::default() }
 }
 
-/// These bytes, all of their bits.
+/// Matches these bytes exactly.
 pub fn bytes(from: Layer, offset: u16, value: &[u8]) -> PayloadMatch {
     masked(from, offset, value, &vec![0xff; value.len()])
 }
 
-/// The bits of the value that lie within the mask.
+/// Matches only the bits of `value` that are set in `mask`.
 pub fn masked(from: Layer, offset: u16, value: &[u8], mask: &[u8]) -> PayloadMatch {
     let value = value.iter().zip(mask).map(|(value, mask)| value & mask).collect();
     PayloadMatch { from, offset, value, mask: mask.to_vec() }

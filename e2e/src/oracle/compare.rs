@@ -19,7 +19,7 @@ use super::mismatch::{Difference, Mismatch};
 use super::node::Node;
 use super::observed::Observed;
 
-/// What was compared, so that a test can say that nothing was left out.
+/// Counts the compared outcomes by kind, so that a test can assert its coverage.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Tally {
     pub verdicts: u64,
@@ -32,21 +32,21 @@ pub struct Tally {
     pub by_default: u64,
     pub by_malformed: u64,
     pub by_balancer: u64,
-    /// Run once more without a trace.
+    /// Packets that were also run without a trace.
     pub live: u64,
-    /// Frames that no kernel takes, seen by the interpreter alone.
+    /// Frames that are too short for a test run in the kernel.
     pub too_short: u64,
 }
 
 /// Runs the packets through `plan`, which is the node's own unless a test has changed it.
 ///
 /// # Errors
-/// The first [`Mismatch`], or the reason why the kernel would not run.
+/// The first [`Mismatch`], or a failure to load or run the program.
 pub fn compare(node: &Node, plan: &NodePlan, packets: &[Named]) -> anyhow::Result<Tally> {
     compare_patched(node, plan, &[], packets)
 }
 
-/// [`compare`] with a kernel program that is not as it was built.
+/// Like [`compare`], but patches the kernel program first.
 pub fn compare_patched(
     node: &Node,
     plan: &NodePlan,
@@ -69,7 +69,7 @@ fn compare_as(
     patches: &[Patch],
     packets: &[Named],
 ) -> anyhow::Result<Tally> {
-    let judge = || {
+    let start = || {
         let kernel = Kernel::load(node, plan, patches)?;
         let (counts, limits) = (Counts::default(), Limits::default());
         anyhow::Ok(Comparator {
@@ -82,29 +82,33 @@ fn compare_as(
             time: Duration::ZERO,
         })
     };
-    judge_all(judge, packets)
+    check_all(start, packets)
 }
 
-fn judge_all<'n>(
+fn check_all<'n>(
     start: impl Fn() -> anyhow::Result<Comparator<'n>>,
     packets: &[Named],
 ) -> anyhow::Result<Tally> {
-    let mut judge = start()?;
+    let mut comparator = start()?;
     let mut tally = Tally::default();
     for packet in packets {
-        if judge.node.world.hook != Hook::Xdp && !is_run_at_tc(&packet.frame) {
+        if comparator.node.world.hook != Hook::Xdp && !is_run_at_tc(&packet.frame) {
             tally.too_short += 1;
         } else if packet.frame.len() < MIN_FRAME {
-            let outcome = evaluate(&judge.node.world, HERE, &packet.frame);
-            anyhow::ensure!(outcome.malformed, "{} is no frame and not malformed", packet.name);
+            let outcome = evaluate(&comparator.node.world, HERE, &packet.frame);
+            anyhow::ensure!(
+                outcome.malformed,
+                "{} is shorter than an Ethernet header but not reported as malformed",
+                packet.name
+            );
             tally.too_short += 1;
         } else {
-            tally.note(&judge.judge(packet)?);
+            tally.note(&comparator.check(packet)?);
         }
     }
-    tally.live = judge.live;
-    if judge.kernel.counts()? != judge.counts
-        || judge.kernel.live_counts()?.is_some_and(|counts| counts != judge.counts)
+    tally.live = comparator.live;
+    if comparator.kernel.counts()? != comparator.counts
+        || comparator.kernel.live_counts()?.is_some_and(|counts| counts != comparator.counts)
     {
         return Err(find_miscount(start()?, packets)?);
     }
@@ -118,30 +122,30 @@ struct Comparator<'n> {
     /// Packets run without a trace.
     live: u64,
     node: &'n Node,
-    /// What should have been counted.
+    /// The expected counters.
     counts: Counts,
-    /// What should have been taken from rates.
+    /// The expected state of the rate limits.
     limits: Limits,
-    /// Of the next packet.
+    /// The simulated arrival time of the next packet.
     time: Duration,
 }
 
-/// From one packet to the next.
+/// The simulated time between two packets.
 const GAP: Duration = Duration::from_millis(1);
 
 impl<'n> Comparator<'n> {
     /// Compares the packet in every layout, and returns the last outcome.
-    fn judge(&mut self, packet: &Named) -> anyhow::Result<Outcome<'n>> {
+    fn check(&mut self, packet: &Named) -> anyhow::Result<Outcome<'n>> {
         let is_merged = Packet::parse_at(self.node.world.hook, &packet.frame).merged;
         let layouts = if is_merged { vec![Layout::Merged] } else { self.layouts.clone() };
         let mut outcome = None;
         for layout in layouts {
-            outcome = Some(self.judge_as(layout, packet)?);
+            outcome = Some(self.check_as(layout, packet)?);
         }
         outcome.context("no layout is given")
     }
 
-    fn judge_as(&mut self, layout: Layout, packet: &Named) -> anyhow::Result<Outcome<'n>> {
+    fn check_as(&mut self, layout: Layout, packet: &Named) -> anyhow::Result<Outcome<'n>> {
         let time = self.time;
         self.time += GAP;
         let outcome = evaluate_at(&self.node.world, HERE, &packet.frame, time, &mut self.limits);
@@ -176,8 +180,7 @@ impl<'n> Comparator<'n> {
     }
 }
 
-/// The kernel makes a test frame a packet of its stack, which has more behind the EtherType than nothing, and of IP a whole
-/// header.
+/// A tc test run builds a socket buffer. That requires at least one byte after the EtherType, and for IP a complete header.
 fn is_run_at_tc(frame: &[u8]) -> bool {
     let header = match frame.get(12..MIN_FRAME) {
         Some([0x08, 0x00]) => 20,
@@ -202,16 +205,20 @@ fn without_backend(outcome: &Outcome, frame: &[u8]) -> Option<Key> {
     Some((outcome.policy?.uid.clone(), name, counted))
 }
 
-/// Counts anew, packet by packet, to the one that is counted differently.
-fn find_miscount(mut judge: Comparator<'_>, packets: &[Named]) -> anyhow::Result<anyhow::Error> {
-    let is_tc = judge.node.world.hook != Hook::Xdp;
+/// Replays the packets one by one to find the first that is counted differently.
+fn find_miscount(mut comparator: Comparator<'_>, packets: &[Named]) -> anyhow::Result<anyhow::Error> {
+    let is_tc = comparator.node.world.hook != Hook::Xdp;
     let is_run = |packet: &&Named| packet.frame.len() >= MIN_FRAME && (!is_tc || is_run_at_tc(&packet.frame));
     for packet in packets.iter().filter(is_run) {
-        judge.judge(packet)?;
-        for counted in [Some(judge.kernel.counts()?), judge.kernel.live_counts()?].into_iter().flatten() {
-            if let Some((key, kernel, interpreter)) = counted.differences(&judge.counts).first() {
+        comparator.check(packet)?;
+        for counted in
+            [Some(comparator.kernel.counts()?), comparator.kernel.live_counts()?].into_iter().flatten()
+        {
+            if let Some((key, kernel, interpreter)) = counted.differences(&comparator.counts).first() {
                 let (key, kernel, interpreter) = ((*key).clone(), *kernel, *interpreter);
-                return Ok(judge.mismatch(packet, Difference::Counter { key, kernel, interpreter }).into());
+                return Ok(comparator
+                    .mismatch(packet, Difference::Counter { key, kernel, interpreter })
+                    .into());
             }
         }
     }

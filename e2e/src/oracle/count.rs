@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use sluice_interpret::{Counted, Outcome};
 
-/// Whose counter: policy uid, name, and what happened.
+/// Identifies a counter by policy UID, name and outcome.
 pub type Key = (String, String, Counted);
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -18,7 +18,7 @@ pub struct Count {
 pub struct Counts(pub BTreeMap<Key, Count>);
 
 impl Counts {
-    /// What the filters count.
+    /// Counts the frame for every filter entry that matched.
     pub fn add(&mut self, outcome: &Outcome, frame: &[u8]) {
         for matched in &outcome.matched {
             let entry = &matched.entry;
@@ -32,7 +32,7 @@ impl Counts {
         count.bytes += frame.len() as u64;
     }
 
-    /// Where the two differ: key, here, there.
+    /// Returns each differing key with its counts in `self` and in `other`.
     pub fn differences<'a>(&'a self, other: &'a Counts) -> Vec<(&'a Key, Count, Count)> {
         let keys = self.0.keys().chain(other.0.keys().filter(|key| !self.0.contains_key(*key)));
         let of = |counts: &Counts, key| counts.0.get(key).copied().unwrap_or_default();

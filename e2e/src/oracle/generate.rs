@@ -26,8 +26,8 @@ use payload::Patterns;
 
 const WITH_PORTS: [u8; 5] = [6, 17, 33, 132, 136];
 const PROTOCOLS: [u8; 12] = [6, 17, 1, 58, 132, 136, 33, 47, 50, 4, 112, 59];
-/// Rules of all filters together; with their defaults they fit a node.
-const MOST_RULES: usize = 960;
+/// The limit for all filters together. It leaves space for their default actions on one node.
+const MAX_TOTAL_RULES: usize = 960;
 
 pub fn random_node(rng: &mut impl Rng) -> anyhow::Result<Node> {
     let sets = sets::random(rng);
@@ -43,8 +43,8 @@ pub fn random_node(rng: &mut impl Rng) -> anyhow::Result<Node> {
     let hook = [Hook::Xdp, Hook::Xdp, Hook::Xdp, Hook::TcIngress, Hook::TcEgress][rng.random_range(0..5)];
     for filter in &mut filters {
         filter.hook = hook;
-        // It must make no difference, for no packet of a test run is a connection's. Not drawn: what is drawn behind it
-        // would be another.
+        // These changes use no random numbers, because that would alter all later values of a seed.
+        // `allow_established` must not affect any verdict, because no test packet belongs to a connection.
         for (index, rule) in filter.rules.iter_mut().enumerate().filter(|(index, _)| index % 5 == 2) {
             rule.action = match (hook, rule.action) {
                 (Hook::Xdp, Action::Drop) if index < 20 => Action::Redirect(Redirect {
@@ -100,7 +100,7 @@ pub fn as_mitigation(mut filter: Filter) -> Filter {
     Filter { priority: i32::MAX, ..filter }
 }
 
-/// A filter that needs no tables: packets are decided by constants of the program, most of them at once.
+/// Returns a filter that needs no tables. Its rules are inlined, and the fast path decides most packets.
 fn few_comparisons(rng: &mut impl Rng, sets: &Sets) -> Filter {
     let rules = (0..rng.random_range(0..8)).map(|index| {
         let Match { sources, destinations, protocols, source_ports, destination_ports, .. } =
@@ -135,11 +135,11 @@ fn few_comparisons(rng: &mut impl Rng, sets: &Sets) -> Filter {
 }
 
 fn filters(rng: &mut impl Rng, sets: &Sets) -> Vec<Filter> {
-    // Few rules show which one was wrong; many show what happens between words of a row.
+    // Small filters make a wrong rule easy to find. Large ones cross the word boundaries of a rule bitmap.
     let per_filter = [3, 8, 8, 20, 60, 200][rng.random_range(0..6)];
     let count = rng.random_range(0..6);
     let patterns = Patterns::random(rng);
-    let (mut rules_left, mut continuing_left) = (MOST_RULES, MAX_CONTINUING_RULES);
+    let (mut rules_left, mut continuing_left) = (MAX_TOTAL_RULES, MAX_CONTINUING_RULES);
     (0..count)
         .map(|number| {
             let rules = rng.random_range(0..=per_filter).min(rules_left);
@@ -202,8 +202,8 @@ fn mark(rng: &mut impl Rng) -> Mark {
     Mark { value: rng.random::<u32>() & mask, mask }
 }
 
-/// Rates that the kernel's unit of time divides, so that it rounds nothing, with keys so few that no two share a bucket;
-/// or with many keys, and never reached.
+/// Returns a limit on which the kernel and the interpreter agree exactly. A limit with many keys is never reached.
+/// Any other has a rate that the kernel represents without rounding, and so few keys that no two share a bucket.
 fn rate_limit(rng: &mut impl Rng) -> RateLimit {
     let short = [0, 1][rng.random_range(0..2)];
     let few = [LimitKey::Rule, LimitKey::SourcePrefix { v4: short, v6: 1 - short }];
@@ -251,7 +251,7 @@ fn random_match(rng: &mut impl Rng) -> Match {
     matches
 }
 
-/// Ports, flags or ICMP beside protocols that have them, as the API demands.
+/// Adds port, TCP flag or ICMP matches together with compatible protocols, as validation requires.
 fn layer4(rng: &mut impl Rng, matches: &mut Match) {
     let needed: &[u8] = match rng.random_range(0..8) {
         0 => &PROTOCOLS,

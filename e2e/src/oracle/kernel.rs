@@ -17,7 +17,7 @@ use super::build::HERE;
 use super::count::{Count, Counts, Key};
 use super::node::Node;
 use super::observed::Observed;
-use crate::harness::anonymous_netns::{self, Room};
+use crate::harness::anonymous_netns::{self, AnonymousNetns};
 
 pub struct Kernel {
     loaded: Loaded,
@@ -27,32 +27,32 @@ pub struct Kernel {
     live: Option<Live>,
 }
 
-/// Packets are run once more as if they came in on an interface: a staged run leaves a trace, and what is decided without
-/// one is other code.
+/// The state of live runs, which repeat each packet as if it arrived on an interface.
+/// A staged run records a trace, and packets without a trace take a different code path.
 struct Live {
     ingress: u32,
-    /// Staged packets that failsafe would have passed within its rate, which live ones are counted against apart.
+    /// The number of staged packets that exceeded the failsafe rate. Live packets are limited separately.
     limited: u64,
     /// A rule has redirected a staged packet. The test has no targets, so a live one would get the fallback.
     has_redirected: bool,
 }
 
-/// What the kernel did with one packet.
+/// The kernel's result for one packet.
 pub struct Observation {
     pub seen: Observed,
     pub target: Option<Target>,
-    /// The verdict without a trace, where it cannot be another.
+    /// The verdict of the live run. `None` if it could legitimately differ from the staged verdict.
     pub live: Option<XdpAction>,
 }
 
-/// What the balancer chose, and where it counted that.
+/// The backend that the balancer chose, and its counter.
 pub struct Target {
     pub backend: IpAddr,
     pub key: Key,
 }
 
 impl Kernel {
-    /// The node's own plan, or that plan as a test has changed it; the program, too.
+    /// Loads `plan`, which a test may have changed, and applies `patches` to the program.
     pub fn load(node: &Node, plan: &NodePlan, patches: &[Patch]) -> anyhow::Result<Kernel> {
         let loaded = load_patched(plan, &spec(node, plan), patches).context("the plan does not load")?;
         loaded.set_surroundings(plan, &node.world.node_addresses)?;
@@ -100,17 +100,17 @@ impl Kernel {
         if is_limited || is_redirected || stage == Stage::Failsafe {
             return Ok(None);
         }
-        // The next hops of a test lead to no interface, which only a staged run takes for its own.
+        // A test's next hops have no interface. A staged run treats that as the ingress interface, but a live run redirects.
         let verdict = self.loaded.repeat(frame, 1, live.ingress)?;
         Ok(Some(if verdict == XdpAction::Redirect { XdpAction::Tx } else { verdict }))
     }
 
-    /// What has been counted since this was loaded.
+    /// Returns the counters of the staged runs since loading.
     pub fn counts(&self) -> anyhow::Result<Counts> {
         self.counts_of(|slot, kind| self.loaded.staged_counter(slot, kind))
     }
 
-    /// What live runs counted, where that is the same.
+    /// Returns the counters of the live runs, or `None` if they could legitimately differ from the staged counters.
     pub fn live_counts(&self) -> anyhow::Result<Option<Counts>> {
         match &self.live {
             Some(Live { limited: 0, has_redirected: false, .. }) => {
@@ -140,7 +140,7 @@ impl Kernel {
             for (kind, counted) in kinds {
                 let counter = counter(slot, kind)?;
                 if counter.packets > 0 {
-                    // A rule may be several entries, which share a slot on a node.
+                    // A rule may compile to several entries, which share a slot on a node.
                     let count: &mut Count =
                         counts.0.entry((policy.clone(), name.clone(), counted)).or_default();
                     count.packets += counter.packets;
@@ -186,15 +186,15 @@ fn is_stateless(loaded: &Loaded) -> bool {
             .any(|feature| loaded.config().has(feature))
 }
 
-/// Index of an interface that frames can come in by, in a network namespace of this thread's own.
+/// Returns the index of an ingress interface. The first call moves the thread into a private network namespace.
 pub fn interface() -> anyhow::Result<u32> {
-    thread_local!(static MADE: OnceCell<(u32, Room)> = const { OnceCell::new() });
+    thread_local!(static MADE: OnceCell<(u32, AnonymousNetns)> = const { OnceCell::new() });
     MADE.with(|made| {
         if let Some((index, _)) = made.get() {
             return Ok(*index);
         }
         anonymous_netns::leave()?;
-        let other_end = Room::create()?;
+        let other_end = AnonymousNetns::create()?;
         other_end.connect("eth0", "02:00:00:00:00:01")?;
         let index = anonymous_netns::index("eth0")?;
         Ok(made.get_or_init(|| (index, other_end)).0)

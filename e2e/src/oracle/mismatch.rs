@@ -22,7 +22,7 @@ pub enum Difference {
         kernel: Observed,
         interpreter: Observed,
     },
-    /// The balancer chose a backend that it must not.
+    /// The balancer chose a backend that the interpreter does not allow.
     Backend {
         chosen: Option<IpAddr>,
         allowed: Vec<IpAddr>,

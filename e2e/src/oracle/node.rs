@@ -22,7 +22,7 @@ pub struct Node {
 }
 
 impl Node {
-    /// With every source within the failsafe rate.
+    /// Builds a node on which no source exceeds the failsafe rate.
     pub fn new(filters: Vec<Filter>, services: Vec<Service>) -> anyhow::Result<Node> {
         Self::with_sets(filters, services, Sets::new())
     }
@@ -32,7 +32,7 @@ impl Node {
         Self::with_rate(filters, services, sets, UNREACHED_RATE)
     }
 
-    /// With every source above the failsafe rate.
+    /// Builds a node on which every source exceeds the failsafe rate.
     pub fn above_the_rate(filters: Vec<Filter>, services: Vec<Service>, sets: Sets) -> anyhow::Result<Node> {
         Self::with_rate(filters, services, sets, 0)
     }

@@ -16,7 +16,7 @@ pub use many::before_others;
 pub use services::balancer_alone;
 pub use sets::one_of_each as one_of_each_set;
 
-/// A name and a node for each.
+/// Returns a named node for each fixed policy.
 pub fn hand_made() -> anyhow::Result<Vec<(&'static str, Node)>> {
     let filters =
         [matching::sets(), link::sets(), network::sets(), payload::sets(), actions::sets(), patterns::sets()];
@@ -30,7 +30,7 @@ pub fn hand_made() -> anyhow::Result<Vec<(&'static str, Node)>> {
     Ok(nodes)
 }
 
-/// Those of [`hand_made`] with filters, before a thousand other rules.
+/// Returns a subset of [`hand_made`], combined with a thousand other rules.
 pub fn hand_made_among_many() -> anyhow::Result<Vec<(&'static str, Node)>> {
     let filters =
         matching::sets().into_iter().chain(payload::sets()).chain(actions::sets()).chain(patterns::sets());
@@ -42,17 +42,17 @@ pub fn hand_made_among_many() -> anyhow::Result<Vec<(&'static str, Node)>> {
     nodes.chain(behind).chain([Ok(("address sets", sets::among_many()?))]).collect()
 }
 
-/// More rules than bits, of which ports say which it is.
+/// Returns a node with more rules than a rule bitmap has bits. Their matches differ only in the ports.
 pub fn ports_alone() -> anyhow::Result<Node> {
     Node::new(many::ports_alone(), Vec::new())
 }
 
-/// [`one_of_each`] before a thousand other rules.
+/// Returns [`one_of_each`] followed by a thousand other rules.
 pub fn one_of_each_among_many() -> anyhow::Result<Node> {
     Node::new(many::before_others(matching::one_of_each()), Vec::new())
 }
 
-/// A filter with an entry for each kind of match, all of which the corpus meets.
+/// Returns a node with one rule for each kind of match. The corpus hits every rule.
 pub fn one_of_each() -> anyhow::Result<Node> {
     Node::new(matching::one_of_each(), Vec::new())
 }

@@ -34,10 +34,10 @@ impl Round {
     }
 }
 
-/// Runs rounds from `first` on until `total` packets are judged.
+/// Runs rounds from `first` on until `total` packets have been compared.
 ///
 /// # Errors
-/// The first disagreement, with as few policies as still show it.
+/// The first mismatch, shrunk to the policies that reproduce it.
 pub fn fuzz(seed: u64, first: u64, total: u64, per_round: usize) -> anyhow::Result<Tally> {
     let mut tally = Tally::default();
     let mut number = first;

@@ -8,7 +8,7 @@ use super::compare::compare;
 use super::mismatch::Mismatch;
 use super::node::Node;
 
-/// Leaves out filters and rules one by one, as long as the packet is still judged differently.
+/// Removes filters and rules one by one, as long as the mismatch remains.
 pub fn shrink(node: &Node, mut found: Mismatch) -> Mismatch {
     let packet = [Named { name: found.packet.clone(), frame: found.frame.clone() }];
     let mut filters = node.world.filters.clone();

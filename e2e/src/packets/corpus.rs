@@ -47,7 +47,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn there_are_two_hundred_frames_without_the_cut_ones() {
+    fn corpus_has_at_least_200_untruncated_frames() {
         let frames = corpus();
         let cut = frames.iter().filter(|named| named.name.contains(" cut to ")).count();
         assert!(frames.len() - cut >= 200, "{} of which {cut} are cut", frames.len());

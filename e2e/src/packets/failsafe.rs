@@ -171,7 +171,7 @@ fn dhcp_messages(corpus: &mut Corpus) {
     );
 }
 
-/// Each protocol between addresses that routers forward and addresses that they do not.
+/// Adds each protocol with routable and with link-local addresses.
 fn scopes(corpus: &mut Corpus) {
     let link_local = Ipv6Addr::new(0xfe80, 0, 0, 0, 0, 0, 0, 1);
     let servers = Ipv6Addr::new(0xff02, 0, 0, 0, 0, 0, 1, 2);
@@ -229,7 +229,7 @@ fn node_ports(corpus: &mut Corpus) {
     corpus.add("TCP 22 of the node's mapped address", mapped.frame(6, &tcp(40000, 22, SYN)));
 }
 
-/// At, within and beside the ends of each prefix.
+/// Adds sources at, inside and just outside the boundaries of each allowed prefix.
 fn limited_port(corpus: &mut Corpus) {
     for source in [
         [198, 17, 255, 255],

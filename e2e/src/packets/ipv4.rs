@@ -121,7 +121,7 @@ fn addresses(corpus: &mut Corpus) {
         "255.255.255.254",
         "255.255.255.255",
     ] {
-        let address: Ipv4Addr = text.parse().expect("written above");
+        let address: Ipv4Addr = text.parse().expect("a valid address");
         let from = Ipv4 { source: address, ..Ipv4::default() };
         corpus.add(format!("from {text}"), from.frame(17, &udp(1000, 53)));
         let to = Ipv4 { destination: address, ..Ipv4::default() };

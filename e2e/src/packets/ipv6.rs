@@ -5,7 +5,7 @@ use std::net::Ipv6Addr;
 use super::build::{Extension, Ipv6, icmp, ported, tcp, udp};
 use super::corpus::Corpus;
 
-/// All extension headers that are stepped over.
+/// All extension headers that the parser skips.
 const EXTENSIONS: [u8; 8] = [0, 43, 44, 51, 60, 135, 139, 140];
 
 pub(super) fn add(corpus: &mut Corpus) {
@@ -109,7 +109,7 @@ fn addresses(corpus: &mut Corpus) {
         "2001:db8:1:1::",
         "ffff:ffff:ffff:ffff:ffff:ffff:ffff:ffff",
     ] {
-        let address: Ipv6Addr = text.parse().expect("written above");
+        let address: Ipv6Addr = text.parse().expect("a valid address");
         let from = Ipv6 { source: address, ..Ipv6::default() };
         corpus.add(format!("from {text}"), from.frame(17, &udp(1000, 53)));
         let to = Ipv6 { destination: address, ..Ipv6::default() };

@@ -30,7 +30,7 @@ fn cuts(corpus: &mut Corpus) {
         corpus.add(format!("{name}, whole"), frame);
     }
     for (name, mut frame) in [("IPv4", longest_v4()), ("IPv6", long_v6())] {
-        // From another station, or the shortest would be the same as those above.
+        // Change the source MAC address, or the shortest frames would duplicate those above.
         frame[11] = 0x99;
         assert!(frame.len() > LONGEST_CUT, "{} bytes", frame.len());
         for length in 14..=LONGEST_CUT {
@@ -43,7 +43,7 @@ fn cuts(corpus: &mut Corpus) {
     }
 }
 
-/// Headers that fill all of it, behind two tags.
+/// Returns a frame with two VLAN tags, and with IPv4 and TCP headers of the maximum length.
 fn longest_v4() -> Vec<u8> {
     let options = [&[7, 39][..], &[4; 37], &[148]].concat();
     let packet = Ipv4 { options, ..Ipv4::default() }.frame(6, &tcp_with(3001, 80, 2, 15));

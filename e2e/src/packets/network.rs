@@ -38,7 +38,7 @@ fn length(corpus: &mut Corpus, data: usize) {
     corpus.add(format!("IPv6 of length {}", 48 + data), Ipv6::default().frame(17, &payload));
 }
 
-/// The length that the header claims is the one that counts.
+/// Rules match the length in the IP header, not the frame's length.
 fn odd_lengths(corpus: &mut Corpus) {
     for claimed in [0, 63, 64, 65, 1501, u16::MAX] {
         let v4 = Ipv4 { total_length: Some(claimed), ..Ipv4::default() };

@@ -14,7 +14,7 @@ use super::build::{
 use super::patterns::{NAMES, SYN_OPTIONS, syn};
 use super::place::{CLIENT4, CLIENT6, NODE4, NODE6, PEER_PORT, PEER4, PEER6, VIP4, VIP6};
 
-/// The bridges' groups begin with it.
+/// The prefix of the IEEE 802.1 bridge group addresses.
 const BRIDGES: [u8; 5] = [0x01, 0x80, 0xc2, 0, 0];
 const PROTOCOLS: [u8; 16] = [6, 17, 17, 6, 1, 58, 132, 136, 33, 47, 50, 4, 2, 89, 112, 59];
 const EXTENSIONS: [u8; 8] = [0, 43, 44, 51, 60, 135, 139, 140];
@@ -23,7 +23,7 @@ const PORTS: [u16; 26] = [
     9443, 10250, 40000, 65534, 65535,
 ];
 
-/// Ethernet addresses at which policies and frames meet.
+/// MAC addresses that both random policies and random frames use.
 pub const MACS: [[u8; 6]; 8] = [
     [2, 0, 0, 0, 0, 1],
     [2, 0, 0, 0, 0, 2],
@@ -35,10 +35,10 @@ pub const MACS: [[u8; 6]; 8] = [
     [0xff; 6],
 ];
 
-/// Ids at which policies and tags meet.
+/// VLAN IDs that both random policies and random frames use.
 pub const VLANS: [u16; 8] = [0, 1, 10, 99, 100, 200, 4094, 4095];
 
-/// Addresses at which policies and packets meet.
+/// IP addresses that both random policies and random frames use.
 pub mod addresses {
     use super::*;
 
@@ -73,7 +73,7 @@ pub mod addresses {
         Ipv6Addr::new(0xffff, 0xffff, 0xffff, 0xffff, 0xffff, 0xffff, 0xffff, 0xffff),
     ];
 
-    /// One of the list, a neighbour of one, or any.
+    /// Returns a listed address, a neighbour of one, or a random address.
     pub fn v4(rng: &mut impl Rng) -> Ipv4Addr {
         let known = V4[rng.random_range(0..V4.len())].to_bits();
         Ipv4Addr::from_bits(match rng.random_range(0..8) {
@@ -95,12 +95,11 @@ pub mod addresses {
     }
 }
 
-/// A port that policies name, or any.
+/// Usually returns a port that policies match, and otherwise a random one.
 pub fn ports(rng: &mut impl Rng) -> u16 {
     if rng.random_bool(0.85) { PORTS[rng.random_range(0..PORTS.len())] } else { rng.random() }
 }
 
-/// Makes frames from a source of randomness.
 pub struct Generator<R> {
     rng: R,
 }
@@ -110,7 +109,7 @@ impl<R: Rng> Generator<R> {
         Generator { rng }
     }
 
-    /// At least 14 bytes, which is the least that the kernel runs a program on.
+    /// Returns at least 14 bytes, which is the kernel's minimum for a test run.
     pub fn frame(&mut self) -> Vec<u8> {
         let mut frame = match self.rng.random_range(0..20) {
             0..8 => self.ipv4(),
@@ -164,7 +163,7 @@ impl<R: Rng> Generator<R> {
         header.frame(protocol, &payload)
     }
 
-    /// What reaches a balancer, a port that failsafe keeps, or almost.
+    /// Returns a frame for a VIP or a failsafe port, or a near miss.
     fn towards_service(&mut self) -> Vec<u8> {
         let rng = &mut self.rng;
         let port = [80, 443, 53, 22, 6443, 9443][rng.random_range(0..6)];
@@ -218,7 +217,7 @@ impl<R: Rng> Generator<R> {
         let count = [1, 1, 1, 2, 2, 3][self.rng.random_range(0..6)];
         (0..count).fold(frame, |frame, _| {
             let id = VLANS[self.rng.random_range(0..VLANS.len())];
-            // Priority and drop eligibility are beside it.
+            // The upper four bits hold the priority and the drop eligibility.
             let control = if self.rng.random_bool(0.9) {
                 id | (self.rng.random::<u16>() & 0xf000)
             } else {
@@ -237,7 +236,7 @@ impl<R: Rng> Generator<R> {
                 2 => frame[at] = self.rng.random(),
                 3 => frame[at] = [0, 1, 0x7f, 0x80, 0xff][self.rng.random_range(0..5)],
                 4 => frame.extend(vec![0; self.rng.random_range(1..40)]),
-                // The headers are what matters.
+                // Concentrate on the headers.
                 _ => {
                     let header = self.rng.random_range(12..frame.len().min(60));
                     frame[header] = frame[header].wrapping_add(self.rng.random_range(1..4));
@@ -273,7 +272,7 @@ fn fragment_field(rng: &mut impl Rng) -> u16 {
     }
 }
 
-/// Whole options, padding and now and then a damaged one, filled up to a multiple of four bytes.
+/// Returns a mix of valid options, padding and occasional corrupt options, padded to a multiple of four bytes.
 fn options(rng: &mut impl Rng) -> Vec<u8> {
     let mut options = Vec::new();
     for _ in 0..rng.random_range(0..5) {

@@ -54,7 +54,7 @@ pub(super) fn add(corpus: &mut Corpus) {
     corpus.add("VIP by its mapped address", mapped.frame(6, &tcp(50000, 80, 0x02)));
 }
 
-/// About packets that clients were sent by the VIP, or by another.
+/// Adds ICMP errors that quote a packet to a client, from the VIP or from another address.
 fn errors(corpus: &mut Corpus, v4: &Ipv4, v6: &Ipv6) {
     let answer = Ipv4 { source: VIP4, destination: CLIENT4, ..Ipv4::default() };
     let segment = tcp(80, 50000, 0x10);

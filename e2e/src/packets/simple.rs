@@ -47,7 +47,7 @@ pub fn tagged_udp(
 /// A later fragment of a UDP datagram.
 pub fn later_fragment(from: [u8; 6], to: [u8; 6], source: [u8; 4], destination: [u8; 4]) -> Vec<u8> {
     let mut frame = udp(from, to, source, destination, 4000, 5000);
-    // Fragment offset 185 × 8 bytes; the checksum is mended below.
+    // Set the fragment offset to 185 × 8 bytes, and recompute the checksum.
     frame[20] = 0;
     frame[21] = 185;
     frame[24] = 0;
@@ -63,6 +63,6 @@ fn write(
     build: impl FnOnce(&mut Vec<u8>) -> Result<(), etherparse::err::packet::BuildWriteError>,
 ) -> Vec<u8> {
     let mut frame = Vec::with_capacity(128);
-    build(&mut frame).expect("a vector takes any frame");
+    build(&mut frame).expect("writing to a Vec cannot fail");
     frame
 }

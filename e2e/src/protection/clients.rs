@@ -24,7 +24,7 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 /// When each request of one thread started, and why it failed if it did.
 type Log = Arc<Mutex<Vec<(Instant, Option<String>)>>>;
 
-/// One thread for each edge. They stop with this value.
+/// Runs one thread per edge until it is dropped.
 pub struct Clients {
     logs: Vec<Log>,
     stop: Arc<AtomicBool>,

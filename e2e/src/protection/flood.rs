@@ -25,7 +25,7 @@ const LONGEST_SECONDS: u64 = 120;
 const RUN: usize = 100;
 const CAPTURE_BUFFER: usize = 256 << 20;
 
-/// A flood in progress. It stops with this value.
+/// A flood that stops on drop.
 pub struct Flooding {
     started: Instant,
     edges: Vec<EdgeFlood>,
@@ -34,7 +34,7 @@ pub struct Flooding {
 struct EdgeFlood {
     sender: Sender,
     capture: Socket,
-    /// By frame number.
+    /// Indexed by frame number.
     sent_at: Arc<Mutex<Vec<Instant>>>,
     passed: Vec<bool>,
 }
@@ -44,7 +44,7 @@ pub struct Outcome {
     /// From the start of the flood until every edge dropped it.
     pub took: Duration,
     pub dropped_since: Instant,
-    /// Of the frames that were sent from then on.
+    /// Covers the frames sent after `dropped_since`.
     pub share_dropped: f64,
 }
 
@@ -80,7 +80,7 @@ impl Flooding {
                     buffer[..frame.len()].copy_from_slice(&frame);
                     buffer[..12]
                         .copy_from_slice(&[&destination[..], &MARK, &(number as u32).to_be_bytes()].concat());
-                    // A frame that found the queue full is made again.
+                    // The sender builds a frame again if the queue was full.
                     times
                         .lock()
                         .unwrap_or_else(PoisonError::into_inner)
@@ -128,7 +128,7 @@ impl Flooding {
 impl EdgeFlood {
     /// Returns when each frame was sent, and whether it passed.
     fn frames(&mut self) -> Vec<(Instant, bool)> {
-        // The newest frames may still be on their way.
+        // The newest frames may still be in flight.
         let settled = (self.sender.sent() as usize).saturating_sub(RUN);
         let mut header = [0; 12];
         while self.capture.read(&mut header).is_ok() {

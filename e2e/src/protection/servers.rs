@@ -18,7 +18,7 @@ pub const MAX_REQUEST: usize = 200;
 /// Holds a flood until it is mitigated, so that lost requests can be blamed on the mitigation alone.
 const RECEIVE_BUFFER: usize = 64 << 20;
 
-/// The UDP servers end with this value, and the HTTP server with the process.
+/// The UDP servers stop on drop. The HTTP server runs until the process exits.
 pub struct Servers(Arc<AtomicBool>);
 
 impl Servers {

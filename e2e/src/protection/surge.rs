@@ -34,9 +34,9 @@ pub struct Surge {
 /// The edge's part in the flows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Role {
-    /// It opens each flow with one request.
+    /// The edge opens each flow with one request.
     Client,
-    /// It answers every packet.
+    /// The edge answers every packet.
     Server,
     Listener,
 }
@@ -79,7 +79,7 @@ pub const SURGES: [Surge; 4] = [
     },
 ];
 
-/// A surge in progress. It stops with this value.
+/// A surge that stops on drop.
 pub struct Surging {
     shared: Arc<Shared>,
     threads: Vec<JoinHandle<()>>,

@@ -12,14 +12,14 @@ use crate::harness::process::{Process, eventually, tail};
 /// The hub's address in every workload.
 const PEER: &str = "198.18.201.1";
 const PORT: &str = "7100";
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Two shell scripts, which run in a temporary directory with the variables `EDGE`, `PEER`, `PORT` and `SECONDS_TO_RUN`.
 #[derive(Clone, Copy, Debug)]
 pub struct Workload {
     pub name: &'static str,
     server: &'static str,
-    /// Fails unless it has been served.
+    /// Must fail unless the server has answered.
     client: &'static str,
     edge_serves: bool,
 }
@@ -98,9 +98,9 @@ impl Workload {
             let sockets = serving.command("ss").args(["-Hlntu", "sport", "=", PORT]).output()?;
             Ok((!sockets.stdout.is_empty()).then_some(()))
         };
-        eventually(PATIENCE, is_listening).with_context(|| format!("{}: {}", self.name, server.log()))?;
+        eventually(TIMEOUT, is_listening).with_context(|| format!("{}: {}", self.name, server.log()))?;
         let mut client = start("client", asking, self.client)?;
-        ensure!(client.wait(duration + PATIENCE)?.success(), "{}: {}", self.name, tail(&client.log(), 20));
+        ensure!(client.wait(duration + TIMEOUT)?.success(), "{}: {}", self.name, tail(&client.log(), 20));
         Ok(())
     }
 }

@@ -11,10 +11,10 @@ use pnet_datalink::{Channel, Config, DataLinkReceiver};
 
 use crate::harness::netns::Netns;
 
-/// How often it looks whether it is to end.
-const LOOK: Duration = Duration::from_millis(50);
+/// How often the thread checks the stop flag.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Ends with this value.
+/// A capture that stops on drop.
 pub struct Capture {
     frames: Receiver<Vec<u8>>,
     stop: Arc<AtomicBool>,
@@ -22,7 +22,7 @@ pub struct Capture {
 }
 
 impl Capture {
-    /// From now on; frames that the namespace itself sends are seen too.
+    /// The capture also includes frames that the namespace sends.
     pub fn start(netns: &Netns, interface: &str) -> anyhow::Result<Capture> {
         let (sender, frames) = mpsc::channel();
         let (opened, ready) = mpsc::channel();
@@ -33,7 +33,7 @@ impl Capture {
             Ok(mut wire) => {
                 let _ = opened.send(Ok(()));
                 while !stopped.load(Ordering::Relaxed) {
-                    // An error is the end of a wait.
+                    // An error means that the read timed out.
                     if let Ok(frame) = wire.next()
                         && sender.send(frame.to_vec()).is_err()
                     {
@@ -46,7 +46,7 @@ impl Capture {
         Ok(Capture { frames, stop, thread: Some(thread) })
     }
 
-    /// The next frame that is one of the wanted.
+    /// Returns the next frame for which `wanted` is true.
     pub fn wait(&self, within: Duration, wanted: impl Fn(&[u8]) -> bool) -> anyhow::Result<Vec<u8>> {
         let end = Instant::now() + within;
         loop {
@@ -71,9 +71,9 @@ impl Drop for Capture {
 fn open(interface: &str) -> anyhow::Result<Box<dyn DataLinkReceiver>> {
     let found = pnet_datalink::interfaces().into_iter().find(|known| known.name == interface);
     let found = found.with_context(|| format!("no interface {interface}"))?;
-    let config = Config { read_timeout: Some(LOOK), read_buffer_size: 1 << 16, ..Config::default() };
+    let config = Config { read_timeout: Some(POLL_INTERVAL), read_buffer_size: 1 << 16, ..Config::default() };
     match pnet_datalink::channel(&found, config)? {
         Channel::Ethernet(_, receiver) => Ok(receiver),
-        _ => bail!("{interface} is no Ethernet interface"),
+        _ => bail!("{interface} is not an Ethernet interface"),
     }
 }

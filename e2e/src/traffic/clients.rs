@@ -15,10 +15,9 @@ use socket2::{Domain, Socket, Type};
 use crate::harness::netns::Netns;
 use crate::traffic::http;
 
-/// Without an answer for this long a client gives up.
-const PATIENCE: Duration = Duration::from_secs(2);
+const TIMEOUT: Duration = Duration::from_secs(2);
 
-/// They ask one after another, round and round, until this value goes.
+/// Clients that send requests in round-robin order until this value is dropped.
 pub struct Clients {
     log: Arc<Mutex<Log>>,
     stop: Arc<AtomicBool>,
@@ -27,26 +26,26 @@ pub struct Clients {
 
 #[derive(Clone, Debug, Default)]
 pub struct Log {
-    /// By backend.
+    /// The number of responses from each backend.
     pub answers: BTreeMap<String, u64>,
     pub failures: Vec<Failure>,
-    /// Who answered each client last.
-    homes: BTreeMap<u16, String>,
+    /// The backend that last answered each client port.
+    last_backends: BTreeMap<u16, String>,
 }
 
 #[derive(Clone, Debug)]
 pub struct Failure {
     pub at: Instant,
-    /// The one that had answered this client before.
+    /// The backend that last answered this client.
     pub backend: Option<String>,
     pub why: String,
 }
 
 impl Log {
-    /// Clients of each backend.
+    /// Returns the number of clients of each backend.
     pub fn clients(&self) -> BTreeMap<&str, usize> {
         let mut clients = BTreeMap::new();
-        for backend in self.homes.values() {
+        for backend in self.last_backends.values() {
             *clients.entry(backend.as_str()).or_default() += 1;
         }
         clients
@@ -58,7 +57,7 @@ impl Log {
 }
 
 impl Clients {
-    /// `ports` are their source ports; there is a `pause` between two requests of whichever client.
+    /// Starts one client per source port. `pause` separates consecutive requests, across all clients.
     pub fn start(netns: &Netns, to: SocketAddr, ports: Range<u16>, pause: Duration) -> Clients {
         let (log, stop) = (Arc::new(Mutex::new(Log::default())), Arc::new(AtomicBool::new(false)));
         let (written, stopped) = (log.clone(), stop.clone());
@@ -79,11 +78,11 @@ impl Clients {
         write(&self.log).clone()
     }
 
-    /// What happened since the last call; the clients stay who they are.
+    /// Returns the log and resets it, except for each client's last backend.
     pub fn take(&self) -> Log {
         let mut log = write(&self.log);
-        let homes = log.homes.clone();
-        std::mem::replace(&mut *log, Log { homes, ..Log::default() })
+        let last_backends = log.last_backends.clone();
+        std::mem::replace(&mut *log, Log { last_backends, ..Log::default() })
     }
 }
 
@@ -101,23 +100,23 @@ impl Log {
         match answer {
             Ok(backend) => {
                 *self.answers.entry(backend.clone()).or_default() += 1;
-                self.homes.insert(client, backend);
+                self.last_backends.insert(client, backend);
             }
             Err(error) => {
-                let (backend, why) = (self.homes.get(&client).cloned(), format!("{error:#}"));
+                let (backend, why) = (self.last_backends.get(&client).cloned(), format!("{error:#}"));
                 self.failures.push(Failure { at: Instant::now(), backend, why });
             }
         }
     }
 }
 
-/// One request; the backend's name.
+/// Sends one request from `port`, and returns the backend's name.
 pub fn ask(to: SocketAddr, port: u16) -> anyhow::Result<String> {
     let any: IpAddr = if to.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
     let socket = Socket::new(Domain::for_address(to), Type::STREAM, None)?;
     socket.set_reuse_address(true)?;
     socket.bind(&SocketAddr::new(any, port).into())?;
-    socket.connect_timeout(&to.into(), PATIENCE)?;
+    socket.connect_timeout(&to.into(), TIMEOUT)?;
     http::get(socket.into())
 }
 

@@ -10,10 +10,10 @@ use pnet_datalink::{Channel, Config, DataLinkSender};
 
 use crate::harness::netns::Netns;
 
-/// Room for a jumbo frame.
+/// Large enough for a jumbo frame.
 const MAX_FRAME: usize = 9216;
 
-/// A flood in progress; ends with this value at the latest.
+/// A flood that stops on drop.
 pub struct Sender {
     stop: Arc<AtomicBool>,
     sent: Arc<AtomicU64>,
@@ -21,7 +21,7 @@ pub struct Sender {
 }
 
 impl Sender {
-    /// Sends the frames that `frame` makes from their sequence numbers, `per_second` of them, `at_most` in all.
+    /// Sends up to `at_most` frames at the given rate. `frame` writes the frame for a sequence number and returns its length.
     pub fn start(
         netns: &Netns,
         interface: &str,
@@ -42,14 +42,14 @@ impl Sender {
         self.sent.load(Ordering::Relaxed)
     }
 
-    /// Stops and tells how many frames went out.
+    /// Stops sending, and returns the number of frames sent.
     pub fn stop(mut self) -> anyhow::Result<u64> {
         self.stop.store(true, Ordering::Relaxed);
         self.join()?;
         Ok(self.sent())
     }
 
-    /// Waits until all frames are out.
+    /// Waits until all frames have been sent.
     pub fn finish(mut self) -> anyhow::Result<u64> {
         self.join()?;
         Ok(self.sent())
@@ -71,17 +71,17 @@ impl Drop for Sender {
     }
 }
 
-/// One of the caller's namespace.
+/// Opens a packet socket on an interface in the caller's namespace.
 pub fn open(interface: &str) -> anyhow::Result<Box<dyn DataLinkSender>> {
     let found = pnet_datalink::interfaces().into_iter().find(|known| known.name == interface);
     let found = found.with_context(|| format!("no interface {interface}"))?;
     match pnet_datalink::channel(&found, Config { write_buffer_size: 1 << 22, ..Config::default() })? {
         Channel::Ethernet(sender, _) => Ok(sender),
-        _ => bail!("{interface} is no Ethernet interface"),
+        _ => bail!("{interface} is not an Ethernet interface"),
     }
 }
 
-/// Frames of one millisecond go out together: a finer clock costs more than it is worth.
+/// Sends each millisecond's frames in one burst, because finer pacing costs too much CPU time.
 fn pace(
     wire: &mut Box<dyn DataLinkSender>,
     per_second: u64,
@@ -102,7 +102,7 @@ fn pace(
             let length = frame(sent, &mut buffer);
             match wire.send_to(&buffer[..length], None) {
                 Some(Ok(())) => sent += 1,
-                // A full queue of the interface: the frame was not sent.
+                // ENOBUFS: the interface's queue is full, so retry the frame.
                 Some(Err(error)) if error.raw_os_error() == Some(105) => std::thread::yield_now(),
                 Some(Err(error)) => return Err(error).context("send a frame"),
                 None => bail!("the interface cannot send"),

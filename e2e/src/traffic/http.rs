@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::Context;
 
-const PATIENCE: Duration = Duration::from_secs(2);
+const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Serves one page with the server's name on every address, IPv4 and IPv6, until the process ends.
 pub fn serve(port: u16, name: &str) -> anyhow::Result<()> {
@@ -15,22 +15,22 @@ pub fn serve(port: u16, name: &str) -> anyhow::Result<()> {
     let answer = format!("HTTP/1.1 200 OK\r\nContent-Length: {length}\r\nConnection: close\r\n\r\n{page}")
         .into_bytes();
     for stream in TcpListener::bind(("::", port))?.incoming() {
-        // A reader that goes away is not the server's trouble.
+        // Ignore clients that disconnect.
         let _ = stream.map_err(anyhow::Error::from).and_then(|stream| reply(stream, &answer));
     }
     Ok(())
 }
 
 fn reply(mut stream: TcpStream, answer: &[u8]) -> anyhow::Result<()> {
-    stream.set_read_timeout(Some(PATIENCE))?;
+    stream.set_read_timeout(Some(TIMEOUT))?;
     let mut lines = BufReader::new(stream.try_clone()?).lines();
     while !lines.next().transpose()?.unwrap_or_default().is_empty() {}
     Ok(stream.write_all(answer)?)
 }
 
-/// Asks for the page and says which server's it is; fails unless it comes whole.
+/// Fetches the page of [`serve`] and returns the server's name. Fails if the response is incomplete.
 pub fn get(mut stream: TcpStream) -> anyhow::Result<String> {
-    stream.set_read_timeout(Some(PATIENCE))?;
+    stream.set_read_timeout(Some(TIMEOUT))?;
     stream.write_all(b"GET / HTTP/1.1\r\nHost: demo\r\n\r\n")?;
     let mut answer = String::new();
     stream.read_to_string(&mut answer)?;
@@ -40,9 +40,9 @@ pub fn get(mut stream: TcpStream) -> anyhow::Result<String> {
     Ok(page.trim_end().to_owned())
 }
 
-/// Asks any server for a page; fails unless it is there.
+/// Fetches a path from any HTTP server. Fails unless the status is 200.
 pub fn ask(mut stream: TcpStream, path: &str) -> anyhow::Result<String> {
-    stream.set_read_timeout(Some(PATIENCE))?;
+    stream.set_read_timeout(Some(TIMEOUT))?;
     stream.write_all(
         format!("GET {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n").as_bytes(),
     )?;

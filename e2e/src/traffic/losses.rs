@@ -9,17 +9,17 @@ use anyhow::Context;
 use crate::harness::netns::ip;
 use crate::harness::process::{eventually, run};
 
-/// Longer than what a sender's socket lets out.
+/// The qdisc's limit in packets, which is more than the sender's socket can have in flight.
 const QUEUE: &str = "10000";
 
-/// Puts a queue before the interface: since Linux 6.16 a veth whose other end is busy then makes the sender wait, where
-/// it would drop without one.
-pub fn hold_back(netns: &str, interface: &str) -> anyhow::Result<()> {
+/// Adds a qdisc to the interface. Since Linux 6.16, a veth with a qdisc applies backpressure when its peer is busy.
+/// Without a qdisc, it drops packets.
+pub fn enable_backpressure(netns: &str, interface: &str) -> anyhow::Result<()> {
     run("tc", &["-n", netns, "qdisc", "replace", "dev", interface, "root", "pfifo", "limit", QUEUE])?;
     Ok(())
 }
 
-/// Of the interface and the queue before it.
+/// Returns the transmit drops of the interface and its qdisc.
 pub fn interface_drops(netns: &str, interface: &str) -> anyhow::Result<u64> {
     let link = json(&ip(&["-n", netns, "-s", "-j", "link", "show", "dev", interface])?)?;
     let queue = json(&run("tc", &["-n", netns, "-s", "-j", "qdisc", "show", "dev", interface])?)?;
@@ -28,9 +28,9 @@ pub fn interface_drops(netns: &str, interface: &str) -> anyhow::Result<u64> {
     Ok(dropped + queue["drops"].as_u64().unwrap_or_default())
 }
 
-/// Of this namespace's UDP socket at the port.
+/// Returns the drops of the UDP socket on this port in the caller's namespace.
 pub fn socket_drops(port: u16) -> anyhow::Result<u64> {
-    // The table is read in pieces, and a row is skipped where a socket before it closes meanwhile, as the other receiver's does.
+    // Retry, because the table is read in chunks. A row is skipped if an earlier socket, such as the other receiver's, closes meanwhile.
     eventually(Duration::from_secs(1), || listed_drops(port))
         .with_context(|| format!("no socket at port {port}"))
 }

@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 
 use anyhow::ensure;
 
-/// So many that are missing may come yet: a burst may overtake another on its way, and frames others where a program comes to an
-/// interface or leaves it.
-const AWAITED: usize = 4_096;
+/// The maximum number of missing datagrams that may still arrive. Bursts can overtake each other, and attaching or detaching a
+/// program can reorder frames.
+const MAX_MISSING: usize = 4_096;
 
 #[derive(Debug, Default)]
 pub struct Numbers {
@@ -20,7 +20,7 @@ impl Numbers {
     }
 
     /// # Errors
-    /// It came before, or so late that it may have.
+    /// The number is a duplicate, or too late to be distinguished from one.
     pub fn take(&mut self, number: u64) -> anyhow::Result<()> {
         if number < self.next {
             ensure!(
@@ -30,9 +30,9 @@ impl Numbers {
             );
             return Ok(());
         }
-        let first = self.next.max(number.saturating_sub(AWAITED as u64));
+        let first = self.next.max(number.saturating_sub(MAX_MISSING as u64));
         self.missing.extend(first..number);
-        while self.missing.len() > AWAITED {
+        while self.missing.len() > MAX_MISSING {
             self.missing.pop_first();
         }
         self.next = number + 1;
@@ -45,14 +45,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_counts_once_in_any_order() {
+    fn reordering_is_accepted_and_duplicates_are_rejected() {
         let mut numbers = Numbers::from(10);
         for number in [10, 14, 12, 11, 15, 13] {
             numbers.take(number).unwrap();
         }
         assert!(numbers.take(12).is_err() && numbers.take(15).is_err() && numbers.take(9).is_err());
         numbers.take(u64::from(u32::MAX)).unwrap();
-        assert_eq!(numbers.missing.len(), AWAITED);
+        assert_eq!(numbers.missing.len(), MAX_MISSING);
         numbers.take(u64::from(u32::MAX) - 1).unwrap();
         assert!(numbers.take(16).is_err(), "too late");
     }

@@ -15,12 +15,12 @@ use nix::sys::time::TimeSpec;
 
 use super::losses::socket_drops;
 use super::numbers::Numbers;
-use super::{DRAIN, Shared, favour_this_thread};
+use super::{DRAIN, Shared, raise_thread_priority};
 
-/// Room for what arrives while the reader does not run.
+/// Holds the datagrams that arrive while the reader is not scheduled.
 const BUFFER: usize = 64 << 20;
 
-/// What a socket heard.
+/// The counters of one receiving socket.
 #[derive(Debug, Default)]
 pub struct Received {
     count: AtomicU64,
@@ -34,25 +34,25 @@ impl Received {
         self.count.load(Ordering::Relaxed)
     }
 
-    /// Those of them that are judged.
+    /// Returns the number of received datagrams that were checked.
     pub fn judged(&self) -> u64 {
         self.judged.load(Ordering::Relaxed)
     }
 
-    /// Datagrams that found no room; known at the end.
+    /// Returns the number of datagrams that overflowed the socket buffer. It is 0 until the receiver stops.
     pub fn overflowed(&self) -> u64 {
         self.overflowed.load(Ordering::Relaxed)
     }
 
-    /// Since this was asked last.
+    /// Returns the longest gap since the last call.
     pub fn longest_gap(&self) -> Duration {
         Duration::from_nanos(self.longest_gap_ns.swap(0, Ordering::Relaxed))
     }
 }
 
-/// Counts until the end, and then what is on its way yet.
-pub fn receive(port: u16, heard: &Received, shared: &Shared, ready: Sender<()>) -> anyhow::Result<()> {
-    favour_this_thread()?;
+/// Counts datagrams until the traffic has stopped and those in flight have arrived.
+pub fn receive(port: u16, counters: &Received, shared: &Shared, ready: Sender<()>) -> anyhow::Result<()> {
+    raise_thread_priority()?;
     let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, port)).with_context(|| format!("port {port}"))?;
     setsockopt(&socket, sockopt::RcvBufForce, &BUFFER).context("a large receive buffer: root is needed")?;
     setsockopt(&socket, sockopt::ReceiveTimestampns, &true)?;
@@ -64,27 +64,27 @@ pub fn receive(port: u16, heard: &Received, shared: &Shared, ready: Sender<()>) 
             let from = shared.judged_from.load(Ordering::SeqCst);
             if judged_from != from {
                 (judged_from, numbers) = (from, Numbers::from(from));
-                heard.judged.store(0, Ordering::Relaxed);
+                counters.judged.store(0, Ordering::Relaxed);
             }
             if number >= judged_from {
                 numbers.take(number)?;
-                heard.judged.fetch_add(1, Ordering::Relaxed);
+                counters.judged.fetch_add(1, Ordering::Relaxed);
             }
             if let Some(last) = last.replace(at) {
-                heard.longest_gap_ns.fetch_max(at.saturating_sub(last), Ordering::Relaxed);
+                counters.longest_gap_ns.fetch_max(at.saturating_sub(last), Ordering::Relaxed);
             }
-            heard.count.fetch_add(1, Ordering::Relaxed);
+            counters.count.fetch_add(1, Ordering::Relaxed);
         }
         if shared.stop.load(Ordering::Relaxed)
             && *stopped_at.get_or_insert_with(Instant::now) + DRAIN < Instant::now()
         {
-            heard.overflowed.store(socket_drops(port)?, Ordering::Relaxed);
+            counters.overflowed.store(socket_drops(port)?, Ordering::Relaxed);
             return Ok(());
         }
     }
 }
 
-/// Its number, and when the kernel received it in nanoseconds; `None` if there was none for a while.
+/// Returns the sequence number and the kernel's receive timestamp in nanoseconds, or `None` on a timeout or a signal.
 fn next_datagram(socket: &UdpSocket) -> anyhow::Result<Option<(u64, u64)>> {
     let (mut datagram, mut control) = ([0; 64], cmsg_space!(TimeSpec));
     let mut parts = [IoSliceMut::new(&mut datagram)];

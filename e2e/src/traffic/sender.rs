@@ -9,25 +9,25 @@ use nix::sched::{CpuSet, sched_getcpu, sched_setaffinity};
 use nix::sys::socket::{setsockopt, sockopt};
 use nix::unistd::Pid;
 
-use super::{PAYLOAD, Shared, favour_this_thread};
+use super::{PAYLOAD, Shared, raise_thread_priority};
 
 /// Datagrams of one burst; few enough for the queue of a veth.
 const BURST: usize = 32;
 
-/// What was sent.
+/// The sender's progress.
 #[derive(Debug, Default)]
 pub struct Sent {
-    /// Number of the next datagram, the same for both verdicts.
+    /// The next sequence number, which is the same for both ports.
     pub number: AtomicU64,
-    /// Taken back once the next datagram is the first that is judged.
+    /// Requests that checking start at the next datagram. The sender clears the flag to acknowledge.
     pub judge_from_now: AtomicBool,
     longest_pause_ns: AtomicU64,
-    /// Ready to run, but without a processor, since judging began.
+    /// The time that the sender has waited for a CPU since checking began.
     waited_ns: AtomicU64,
 }
 
 impl Sent {
-    /// Since this was asked last.
+    /// Returns the longest pause since the last call.
     pub fn longest_pause(&self) -> Duration {
         Duration::from_nanos(self.longest_pause_ns.swap(0, Ordering::Relaxed))
     }
@@ -37,7 +37,7 @@ impl Sent {
     }
 }
 
-/// Bursts to both ports in turn, `per_second` datagrams to each; after a pause it catches up.
+/// Sends bursts to both ports alternately, at `per_second` datagrams each. Catches up after a pause.
 pub fn send(
     address: Ipv4Addr,
     ports: [u16; 2],
@@ -45,7 +45,7 @@ pub fn send(
     sent: &Sent,
     shared: &Shared,
 ) -> anyhow::Result<()> {
-    favour_this_thread()?;
+    raise_thread_priority()?;
     stay_on_this_cpu()?;
     let [passed, dropped] = [open(address, ports[0])?, open(address, ports[1])?];
     let (start, mut burst) = (Instant::now(), [0; BURST * PAYLOAD]);
@@ -64,7 +64,7 @@ pub fn send(
         for (datagram, number) in burst.chunks_mut(PAYLOAD).zip(number..) {
             datagram[..8].copy_from_slice(&number.to_be_bytes());
         }
-        // What the kernel refuses (no route while an interface is made anew) was not sent.
+        // A failed burst does not count as sent. There is no route, for example, while an interface is being recreated.
         if passed.send(&burst).is_err() {
             refused += BURST as u64;
             continue;
@@ -80,22 +80,22 @@ pub fn send(
     Ok(())
 }
 
-/// A veth without a program queues packets where they were sent: those of a thread that moves to another processor can
-/// overtake each other, and the receiver takes that for a fault.
+/// A veth without an XDP program queues packets on the sending CPU. Migrating the thread could therefore reorder packets,
+/// which the receiver may report as an error.
 fn stay_on_this_cpu() -> anyhow::Result<()> {
     let mut here = CpuSet::new();
     here.set(sched_getcpu()?)?;
-    sched_setaffinity(Pid::from_raw(0), &here).context("staying on one processor")
+    sched_setaffinity(Pid::from_raw(0), &here).context("pin the thread to its CPU")
 }
 
 fn open(address: Ipv4Addr, port: u16) -> anyhow::Result<UdpSocket> {
     let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0))?;
-    socket.connect((address, port)).with_context(|| format!("no way to {address}"))?;
+    socket.connect((address, port)).with_context(|| format!("no route to {address}"))?;
     setsockopt(&socket, sockopt::UdpGsoSegment, &(PAYLOAD as i32)).context("UDP GSO")?;
     Ok(socket)
 }
 
-/// How long this thread was ready to run and had no processor.
+/// Returns the total time that this thread has waited on a run queue.
 fn waited_ns() -> anyhow::Result<u64> {
     let text = std::fs::read_to_string("/proc/thread-self/schedstat")?;
     let waited = text.split_whitespace().nth(1).and_then(|waited| waited.parse().ok());

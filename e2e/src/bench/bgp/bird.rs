@@ -15,7 +15,7 @@ pub struct Bird {
 }
 
 impl Bird {
-    /// BIRD ends with the calling thread at the latest.
+    /// BIRD is killed on drop, or when the calling thread exits.
     pub fn start(config: &str) -> anyhow::Result<Bird> {
         let directory = tempfile::tempdir()?;
         std::fs::write(directory.path().join("config"), config)?;

@@ -12,7 +12,7 @@ use sluice_datapath::test_run::XdpAction;
 use sluice_frames::{Ipv4, icmp, tag, udp_of};
 use sluice_policy::{Action, Filter, LimitKey, Match, PrefixSet, Rate, RateLimit, Rule};
 
-use super::sets::strangers_v4;
+use super::sets::non_members_v4;
 use super::xdp_filter::address;
 use super::{Packet, Program, Subject, balancer};
 use crate::bench::frames::{DESTINATION, tcp};
@@ -35,7 +35,7 @@ pub fn subjects() -> anyhow::Result<Vec<Subject>> {
         source_port: [0x9c, 0x40],
         destination_port: [0, 80],
     };
-    let clients = strangers_v4(&mut StdRng::seed_from_u64(1), &blocked).into_iter();
+    let clients = non_members_v4(&mut StdRng::seed_from_u64(1), &blocked).into_iter();
     let clients =
         Flows::Some(clients.filter(|client| !client.is_documentation()).take(10_000).map(flow).collect());
     let subject = |name: &str, added: Vec<Rule>, watches_drops, packets| {

@@ -16,10 +16,10 @@ use crate::bench::frames::{udp, udp_v6};
 use crate::oracle::Node;
 use crate::oracle::build::{filter, rule};
 
-/// Packets of a row, each of another source.
+/// The number of random sources in each row.
 const FLOWS: usize = 100_000;
 const SEED: u64 = 20_260_101;
-/// What most of the IPv6 internet lies in: the first 16 bits of the registries' blocks.
+/// The first 16 bits of the regional registries' blocks, which contain most of the IPv6 internet.
 const REGISTRIES: [u16; 6] = [0x2001, 0x2400, 0x2600, 0x2800, 0x2a00, 0x2c0f];
 
 pub fn subjects() -> anyhow::Result<Vec<Subject>> {
@@ -32,7 +32,7 @@ pub fn subjects() -> anyhow::Result<Vec<Subject>> {
         let mut rng = StdRng::seed_from_u64(SEED);
         [
             packet_v4("random hit", members_v4(&mut rng, &million), XdpAction::Drop),
-            packet_v4("random source, no match", strangers_v4(&mut rng, &million), XdpAction::Pass),
+            packet_v4("random source, no match", non_members_v4(&mut rng, &million), XdpAction::Pass),
         ]
     };
     let [million_hit, million_miss] = million_packets();
@@ -44,7 +44,7 @@ pub fn subjects() -> anyhow::Result<Vec<Subject>> {
     let v6 = prefixes_v6(&mut rng, 100_000);
     let v6_packets = [
         packet_v6("random hit", members_v6(&mut rng, &v6), XdpAction::Drop).at_most(30.0),
-        packet_v6("random source, no match", strangers_v6(&mut rng, &v6), XdpAction::Pass).at_most(8.0),
+        packet_v6("random source, no match", non_members_v6(&mut rng, &v6), XdpAction::Pass).at_most(8.0),
     ];
     let ten_thousand_packets = [
         hit.at_most_rows(0.5, "xdp-filter, 10,000 addresses, random hit"),
@@ -70,10 +70,10 @@ fn subject(name: &str, contents: AddressSet, packets: [Packet; 2]) -> anyhow::Re
     Ok(Subject::new(name, node, packets.into()))
 }
 
-/// As lists have them: of each length from /16 to /32 half as many again as of the one before.
+/// Imitates real block lists: from /16 to /32, each length is 1.5 times as frequent as the previous one.
 fn prefixes_v4(rng: &mut StdRng, number: usize) -> AddressSet {
     let mut set = AddressSet::default();
-    // Some are within others, and some neighbours become one.
+    // Nested and adjacent prefixes are merged, so one pass yields too few.
     while set.len() < number {
         let missing = number - set.len();
         let nets = (0..missing).map(|_| {
@@ -114,13 +114,13 @@ fn members_v6(rng: &mut StdRng, set: &AddressSet) -> Vec<Ipv6Addr> {
     (0..FLOWS).map(|_| one()).collect()
 }
 
-pub fn strangers_v4(rng: &mut StdRng, set: &AddressSet) -> Vec<Ipv4Addr> {
+pub fn non_members_v4(rng: &mut StdRng, set: &AddressSet) -> Vec<Ipv4Addr> {
     let any = std::iter::repeat_with(|| Ipv4Addr::from(rng.random::<u32>()));
     any.filter(|address| !set.contains((*address).into())).take(FLOWS).collect()
 }
 
-/// Of the same blocks.
-fn strangers_v6(rng: &mut StdRng, set: &AddressSet) -> Vec<Ipv6Addr> {
+/// Returns addresses that are in the registries' blocks but not in the set.
+fn non_members_v6(rng: &mut StdRng, set: &AddressSet) -> Vec<Ipv6Addr> {
     let any = std::iter::repeat_with(|| random_v6(rng));
     any.filter(|address| !set.contains((*address).into())).take(FLOWS).collect()
 }

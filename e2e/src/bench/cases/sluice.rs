@@ -54,7 +54,7 @@ fn alone(rules: Vec<Rule>) -> anyhow::Result<Node> {
     Node::new(vec![filter("edge", Action::Pass, rules)], vec![])
 }
 
-/// Source network, protocol and port, all of them different from rule to rule.
+/// Returns a UDP rule with a distinct source network and destination port for each number.
 fn five_tuple(number: u16) -> Rule {
     let matches = Match {
         sources: from(&[&format!("198.18.{number}.0/24")], &[]).sources,
@@ -63,7 +63,7 @@ fn five_tuple(number: u16) -> Rule {
     rule(&format!("rule-{number}"), Action::Drop, matches)
 }
 
-/// Ten filters of a thousand rules, each with a network, a protocol and a range of ports of its own.
+/// Returns a node with ten filters of a thousand rules. Each rule matches a source network, a protocol and a port range.
 pub fn ten_thousand() -> anyhow::Result<Node> {
     let rules: Vec<Rule> = (0..10_000)
         .map(|number| {
@@ -110,7 +110,7 @@ fn first_port(number: u32) -> u16 {
     1000 + (number % 500) as u16 * 100
 }
 
-/// Of so much that nothing is dropped: taking from a bucket costs more than finding it empty.
+/// The rate is never reached, because charging a bucket costs more than finding it empty.
 fn limited() -> anyhow::Result<Node> {
     let rate = Rate::PacketsPerSecond(100_000_000);
     let limit = RateLimit { rate, burst: 100_000_000, per: LimitKey::Source };

@@ -15,15 +15,15 @@ use crate::bench::frames::udp;
 pub const MISSING: &str =
     "xdp-filter is not here: install xdp-tools (`./setup.sh bench`) to have it beside Sluice";
 
-/// `MAP_FLAG_SRC`, `MAP_FLAG_DST` and `MAP_FLAG_UDP` of its `common_kern_user.h`; the bits above count packets.
+/// `MAP_FLAG_SRC`, `MAP_FLAG_DST` and `MAP_FLAG_UDP` from xdp-filter's `common_kern_user.h`. The higher bits count packets.
 const SOURCE: u64 = 1;
 const DESTINATION: u64 = 1 << 1;
 const UDP: u64 = 1 << 3;
 
-/// As many as its maps hold.
+/// The capacity of xdp-filter's maps.
 pub const ADDRESSES: u32 = 10_000;
 
-/// Where its objects lie. It has one for each set of features; `alw`: what no rule hits is passed.
+/// The directory of xdp-filter's object files, one per feature set. The `alw` variants pass packets that match no rule.
 pub struct Objects(PathBuf);
 
 impl Objects {
@@ -42,7 +42,7 @@ impl Objects {
         Ok(program)
     }
 
-    /// Drops what these send; an address is as it is in a packet.
+    /// Drops packets from these addresses, which are in network byte order.
     fn sources(&self, addresses: &[[u8; 4]]) -> anyhow::Result<Foreign> {
         let program = self.load("xdpfilt_alw_ip.o")?;
         program.fill("filter_ipv4", addresses.as_flattened(), SOURCE)?;
@@ -81,7 +81,7 @@ pub fn random(addresses: &[[u8; 4]]) -> [Packet; 2] {
     ]
 }
 
-/// All different, and spread over the space of addresses.
+/// Maps each number to a distinct address. The results are spread over the address space.
 pub fn address(number: u32) -> [u8; 4] {
     number.wrapping_mul(0x9e37_79b1).to_be_bytes()
 }

@@ -6,7 +6,7 @@ use std::os::unix::fs::FileExt;
 
 use anyhow::Context;
 
-/// Frames at the device, IPv4 packets that reached the stack, and those that it gave to a protocol.
+/// Counts frames at the device, IPv4 packets that reached the stack, and packets delivered to a transport protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Counts {
     pub device: u64,
@@ -14,14 +14,14 @@ pub struct Counts {
     pub delivered: u64,
 }
 
-/// Of eth0's namespace.
+/// The counter files of the receiver's network namespace.
 pub struct Counters {
     devices: File,
     protocols: File,
 }
 
 impl Counters {
-    /// Of the namespace that the caller is in: the files stay its files.
+    /// The files stay bound to the caller's current network namespace.
     pub fn open() -> anyhow::Result<Counters> {
         let open = |name| File::open(format!("/proc/thread-self/net/{name}"));
         Ok(Counters { devices: open("dev")?, protocols: open("snmp")? })
@@ -29,7 +29,7 @@ impl Counters {
 
     pub fn read(&self) -> anyhow::Result<Counts> {
         let protocols = contents(&self.protocols)?;
-        // Two lines, names and numbers.
+        // The first line has the names, and the second the values.
         let mut lines = protocols.lines().filter_map(|line| line.strip_prefix("Ip: "));
         let (names, numbers) = (lines.next(), lines.next());
         let (names, numbers) = names.zip(numbers).context("no IPv4 counters")?;

@@ -19,7 +19,7 @@ use crate::harness::process::{Process, eventually};
 
 /// Longer than any benchmark.
 const LEASE: Duration = Duration::from_secs(24 * 3600);
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 pub struct Observer {
     tool: Tool,
@@ -92,6 +92,6 @@ impl Observer {
 }
 
 fn wait_for(process: &Process, text: &str) -> anyhow::Result<String> {
-    let log = eventually(PATIENCE, || Ok(Some(process.log()).filter(|log| log.contains(text))));
+    let log = eventually(TIMEOUT, || Ok(Some(process.log()).filter(|log| log.contains(text))));
     log.with_context(|| format!("tcpdump did not print {text:?}: {}", process.log()))
 }

@@ -13,20 +13,20 @@ use sluice_datapath::bench::attach;
 
 use super::counters::{Counters, Counts};
 use crate::bench::frames::{DESTINATION, MAC};
-use crate::harness::anonymous_netns::{self, Room};
+use crate::harness::anonymous_netns::{self, AnonymousNetns};
 use crate::harness::netns::ip;
 use crate::harness::process::{Process, run};
 
 /// The UDP port of the socket.
 pub const PASSED: u16 = 60_000;
-/// Room for a chunk of frames, each in a page.
+/// Holds the frames of one run, at one page each.
 const BUFFER: usize = 64 << 20;
-/// How long frames may stay on their way.
-const PATIENCE: Duration = Duration::from_millis(50);
+/// The longest wait for frames in flight.
+const TIMEOUT: Duration = Duration::from_millis(50);
 
 pub struct Receiver {
-    room: Room,
-    /// The cable's near end.
+    namespace: AnonymousNetns,
+    /// The name of the sender's end of the veth pair.
     pub cable: String,
     pub egress: u32,
     counters: Counters,
@@ -37,25 +37,25 @@ pub struct Receiver {
 }
 
 impl Receiver {
-    /// At the end of a cable of that name.
+    /// `cable` names the sender's end of the new veth pair.
     pub fn new(cable: &str) -> anyhow::Result<Receiver> {
-        let room = Room::create()?;
+        let namespace = AnonymousNetns::create()?;
         let mac: Vec<String> = MAC.iter().map(|byte| format!("{byte:02x}")).collect();
-        room.connect(cable, &mac.join(":"))?;
-        let (counters, socket) = room.inside(|| {
+        namespace.connect(cable, &mac.join(":"))?;
+        let (counters, socket) = namespace.inside(|| {
             ip(&["addr", "add", &format!("{}/32", Ipv4Addr::from(DESTINATION)), "dev", "eth0"])?;
             ip(&["route", "add", "default", "dev", "eth0"])?;
             for which in ["all", "eth0"] {
                 std::fs::write(format!("/proc/sys/net/ipv4/conf/{which}/rp_filter"), "0")?;
             }
-            // Without a program in the driver, only this makes a veth take frames in batches, as XDP hands them over.
+            // Without an XDP program, a veth accepts batches of redirected frames only while GRO is on.
             run("ethtool", &["-K", "eth0", "gro", "on"])?;
             let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, PASSED))?;
             setsockopt(&socket, sockopt::RcvBufForce, &BUFFER).context("a large receive buffer")?;
             Ok((Counters::open()?, socket))
         })?;
         Ok(Receiver {
-            room,
+            namespace,
             cable: cable.to_owned(),
             egress: anonymous_netns::index(cable)?,
             counters,
@@ -66,15 +66,15 @@ impl Receiver {
         })
     }
 
-    /// With a program in the driver.
+    /// Attaches a native XDP program.
     pub fn with_program(self, program: BorrowedFd<'_>) -> anyhow::Result<Receiver> {
-        let attached = self.room.inside(|| Ok(attach(program, anonymous_netns::index("eth0")?)?))?;
+        let attached = self.namespace.inside(|| Ok(attach(program, anonymous_netns::index("eth0")?)?))?;
         Ok(Receiver { program: Some(attached), ..self })
     }
 
-    /// Listens on a TCP port, and sends its replies back over the cable.
+    /// Listens on a TCP port, and routes the replies back over the veth pair.
     pub fn answering(self, port: u16) -> anyhow::Result<Receiver> {
-        let listener = self.room.inside(|| {
+        let listener = self.namespace.inside(|| {
             ip(&["neighbour", "add", "192.0.2.1", "lladdr", "02:00:00:00:00:02", "dev", "eth0"])?;
             ip(&["route", "replace", "default", "via", "192.0.2.1", "dev", "eth0", "onlink"])?;
             Ok(TcpListener::bind((Ipv4Addr::UNSPECIFIED, port))?)
@@ -82,7 +82,7 @@ impl Receiver {
         Ok(Receiver { listener: Some(listener), ..self })
     }
 
-    /// Attaches a program to the cable's near end. A veth takes the replies of an XDP program only then.
+    /// Attaches a program to the sender's end. Without one, a veth discards the replies of its peer's XDP program.
     pub fn with_sink(self, program: BorrowedFd<'_>) -> anyhow::Result<Receiver> {
         Ok(Receiver { sink: Some(attach(program, self.egress)?), ..self })
     }
@@ -100,24 +100,24 @@ impl Receiver {
         Ok(())
     }
 
-    /// With what a tool makes of its arguments.
+    /// Runs a configuration tool in the receiver's namespace.
     pub fn with_tool(self, tool: &str, arguments: &[&str]) -> anyhow::Result<Receiver> {
-        self.room.inside(|| run(tool, arguments))?;
+        self.namespace.inside(|| run(tool, arguments))?;
         Ok(self)
     }
 
     /// Starts a program in the receiver's namespace.
     pub fn start(&self, name: &str, logs: &Path, command: Command) -> anyhow::Result<Process> {
-        self.room.inside(|| Process::start(name, logs, command))
+        self.namespace.inside(|| Process::start(name, logs, command))
     }
 
     pub fn counts(&self) -> anyhow::Result<Counts> {
         self.counters.read()
     }
 
-    /// Reads as many datagrams, unless that takes too long; how many there were.
+    /// Reads until `wanted` datagrams have arrived or the timeout expires. Returns the number read.
     pub fn read(&self, wanted: u32) -> anyhow::Result<u64> {
-        let (mut read, end) = (0, Instant::now() + PATIENCE);
+        let (mut read, end) = (0, Instant::now() + TIMEOUT);
         let mut datagram = [0; 128];
         while read < u64::from(wanted) && Instant::now() < end {
             match recv(self.socket.as_raw_fd(), &mut datagram, MsgFlags::MSG_DONTWAIT) {
@@ -129,8 +129,8 @@ impl Receiver {
         Ok(read)
     }
 
-    /// Reads what an interrupted cell has left.
-    pub fn forget(&self) -> anyhow::Result<()> {
+    /// Discards datagrams left over from an interrupted sample.
+    pub fn drain(&self) -> anyhow::Result<()> {
         let mut datagram = [0; 128];
         loop {
             match recv(self.socket.as_raw_fd(), &mut datagram, MsgFlags::MSG_DONTWAIT) {
@@ -141,21 +141,21 @@ impl Receiver {
         }
     }
 
-    /// Waits until the device has counted as many frames: the kernel may have put some off.
+    /// Waits until the device's counter reaches `frames` or the timeout expires. The kernel may have deferred some frames.
     pub fn settle(&self, frames: u64) -> anyhow::Result<()> {
-        let end = Instant::now() + PATIENCE;
+        let end = Instant::now() + TIMEOUT;
         while self.counters.device()? < frames && Instant::now() < end {
             std::thread::yield_now();
         }
         Ok(())
     }
 
-    /// A program that drops did so in the driver, every time that it ran.
+    /// Checks with the driver's counters that native XDP consumed every frame that did not reach the stack.
     pub fn check_driver(&self) -> anyhow::Result<()> {
         if self.program.is_none() {
             return Ok(());
         }
-        let text = self.room.inside(|| run("ethtool", &["-S", "eth0"]))?;
+        let text = self.namespace.inside(|| run("ethtool", &["-S", "eth0"]))?;
         let sum = |what: &str| -> u64 {
             let lines = text.lines().filter_map(|line| line.trim().split_once(": "));
             let ours = lines.filter(|(name, _)| name.starts_with("rx_queue") && name.ends_with(what));

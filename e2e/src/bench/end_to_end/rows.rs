@@ -16,9 +16,9 @@ use crate::harness::process::run;
 /// The UDP port of frames that are dropped.
 pub const DROPPED: u16 = 1000;
 
-/// Each half is the other's complement, as the generator wants it.
+/// The generator requires the two halves to be each other's complement.
 const SOURCE: [u8; 4] = [64, 0, 191, 255];
-/// Behind Ethernet and an IPv4 header without options.
+/// Assumes an Ethernet header and an IPv4 header without options.
 const UDP_CHECKSUM: std::ops::Range<usize> = 40..42;
 
 pub struct Row {
@@ -35,7 +35,7 @@ pub enum Family {
     Drops,
     /// The receiver sends a reply.
     Answers,
-    /// To the socket.
+    /// The frames reach the UDP socket.
     Passes,
 }
 
@@ -50,7 +50,7 @@ impl Family {
     }
 }
 
-/// Where frames end.
+/// The point in the receive path at which frames are consumed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
     BeforeTheStack,
@@ -60,7 +60,7 @@ pub enum Verdict {
 }
 
 impl Verdict {
-    /// What `total` frames must have counted.
+    /// Returns the expected counters after `total` frames.
     pub fn counts(self, total: u64) -> Counts {
         let (received, delivered) = match self {
             Verdict::BeforeTheStack => (0, 0),
@@ -72,12 +72,12 @@ impl Verdict {
 }
 
 pub struct Rows {
-    /// The empty program in the driver: the unit.
+    /// The baseline: an empty native XDP program that drops.
     pub drop: Row,
-    /// The empty program that passes: the unit of rows that pass.
+    /// The baseline for rows that pass: an empty program that passes.
     pub pass: Row,
     pub rows: Vec<Row>,
-    /// In words.
+    /// A message for each row that could not be set up.
     pub missing: Vec<String>,
 }
 
@@ -85,7 +85,7 @@ pub fn all(source: Source) -> anyhow::Result<Rows> {
     let row = |name: &str, ours, verdict, receiver| row(source, name, ours, verdict, receiver);
     let dropped = |name: &str, ours, receiver| row(name, ours, Verdict::BeforeTheStack, receiver);
     let mut cables = (0..).map(|number| Receiver::new(&format!("cable{number}")));
-    let mut cable = || cables.next().expect("it does not end");
+    let mut cable = || cables.next().expect("the range is unbounded");
     let empty = Repeatable::empty()?;
     let drop = dropped("XDP drop, empty program", false, cable()?.with_program(empty.program_fd())?)?;
     let passing = |name: &str, ours, receiver| row(name, ours, Verdict::AtTheSocket, receiver);
@@ -165,7 +165,7 @@ fn nft_prerouting(source: Source, receiver: Receiver) -> anyhow::Result<Row> {
     row(source, "nft, prerouting", false, Verdict::InTheStack, nft(receiver, "ip", chain)?)
 }
 
-/// Without a counter, which nft does not need.
+/// The rule has no counter, because counters are optional in nftables.
 fn nft(receiver: Receiver, family: &str, chain: &str) -> anyhow::Result<Receiver> {
     let commands = format!(
         "add table {family} bench; add chain {family} bench first {{ {chain} }}; \
@@ -224,7 +224,7 @@ impl Row {
     }
 }
 
-/// Without a UDP checksum, which would not hold for the generator's other sources.
+/// The frame has no UDP checksum, because the generator varies the source address.
 pub fn frame(port: u16) -> Vec<u8> {
     let mut frame = udp(SOURCE, port);
     frame[UDP_CHECKSUM].fill(0);

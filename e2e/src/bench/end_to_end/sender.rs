@@ -12,7 +12,7 @@ use super::receiver::Receiver;
 use crate::bench::frames::forged_syn;
 use crate::traffic::frame_sender;
 
-/// The interface of frames that go nowhere.
+/// The interface index for frames that the generator discards.
 pub const LOOPBACK: u32 = 1;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -25,7 +25,7 @@ pub fn synproxy_rules(port: u16) -> String {
     )
 }
 
-/// Their costs include the sender's, so they compare only with each other.
+/// These rows include the sender's cost, so they are comparable only with each other.
 pub fn all(
     mut cable: impl FnMut() -> anyhow::Result<Receiver>,
     missing: &mut Vec<String>,

@@ -6,10 +6,10 @@ use super::{CableRow, Cables, Comparison, Outcome, Report, Row, Spread, Target};
 use crate::bench::end_to_end::Source;
 use crate::bench::sets::SetTimes;
 
-/// A load average below which nobody else counts.
+/// Below this load average, the machine counts as idle.
 const QUIET: f64 = 1.5;
 
-/// Names to the left, numbers to the right.
+/// The first column holds names and is left-aligned. The others hold numbers and are right-aligned.
 pub struct Table {
     pub heads: Vec<&'static str>,
     pub rows: Vec<Vec<String>>,

@@ -8,7 +8,7 @@ use super::Report;
 
 const PAGE: &str = "benchmarks.md";
 const CHART: &str = "benchmarks.svg";
-/// What is between them is written by the bench.
+/// These lines delimit the generated part of the page.
 const MARKS: (&str, &str) =
     ("<!-- measured: from here on written by `make bench` -->\n", "<!-- measured: to here -->\n");
 
@@ -23,7 +23,7 @@ impl Report {
     }
 }
 
-/// Writes what is between two marks of a page anew.
+/// Replaces the text between the two marks of a page.
 pub fn replace_measured(page: &Path, marks: (&str, &str), measured: &str) -> anyhow::Result<()> {
     let replaced = |text: String| replaced(&text, marks, measured);
     let text = std::fs::read_to_string(page).map_err(anyhow::Error::from).and_then(replaced);
@@ -42,7 +42,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_written_by_hand_stays() {
+    fn text_outside_the_marks_is_preserved() {
         let (begin, end) = MARKS;
         let page = format!("by hand\n{begin}old\n{end}by hand, too\n");
         let once = replaced(&page, MARKS, "new").unwrap();

@@ -13,36 +13,36 @@ use sluice_plan::{Hash, NodePlan, PolicyRef, Schema};
 use sluice_proto::v1::FlowBatch;
 use tokio::sync::{mpsc, watch};
 
-/// What an agent enforces, and since when.
+/// An agent's applied state, and the time of its last update.
 #[derive(Clone, Debug)]
 pub struct Seen {
     pub at: Instant,
-    /// Number of updates that it was sent.
+    /// The number of updates received.
     pub updates: u64,
     pub node: FakeNode,
 }
 
 impl Seen {
-    /// Of the policy with this name; 0 without it.
+    /// Returns the generation of the named policy, or 0 if the agent lacks it.
     pub fn generation(&self, name: &str) -> i64 {
         self.node.policies.iter().find(|policy| policy.name == name).map_or(0, |policy| policy.generation)
     }
 }
 
-/// What the agents of one process share, as they would not on their nodes: it spares this process the work, not the operator.
+/// State that all fake agents share. Sharing saves work in this process, and does not reduce the operator's work.
 #[derive(Default)]
 pub struct Common {
     plans: Mutex<HashMap<Hash, Arc<Vec<PolicyRef>>>>,
     manifests: Mutex<HashMap<Hash, Bytes>>,
     /// Shards that are on every agent's disk.
     shards: Mutex<HashSet<Hash>>,
-    /// Shards that are asked for count as there already.
+    /// While set, every shard that an agent looks up is added to `shards`.
     stocked: std::sync::atomic::AtomicBool,
     samples_per_second: AtomicU32,
 }
 
 impl Common {
-    /// Whether every agent has what it is told to have, as if it had fetched it long before.
+    /// Sets whether agents treat every new shard as already downloaded.
     pub fn stock(&self, stocked: bool) {
         self.stocked.store(stocked, Ordering::Relaxed);
     }
@@ -86,14 +86,14 @@ impl ShardStore for Disk {
     }
 }
 
-/// Who an agent is.
+/// An agent's identity and connection settings.
 pub struct Node {
     pub name: String,
     pub role: usize,
     pub ca: PathBuf,
     pub token: PathBuf,
     pub operator: String,
-    pub vault: Arc<MemoryIdentity>,
+    pub identity: Arc<MemoryIdentity>,
 }
 
 pub struct Agent {
@@ -105,7 +105,7 @@ pub struct Agent {
 }
 
 impl Agent {
-    /// `stored` is what the node finds on its disk.
+    /// `stored` is the state on the node's disk.
     pub fn start(node: Node, common: Arc<Common>, stored: FakeNode) -> Agent {
         let mut config = fake::config(node.name, node.operator, node.ca, node.token);
         config.labels = [("role".to_owned(), node.role.to_string())].into();
@@ -126,7 +126,7 @@ impl Agent {
             });
             node.verdicts(update.nonce)
         };
-        let agent = FakeAgent::start(config, node.vault, shards, stored, on_update);
+        let agent = FakeAgent::start(config, node.identity, shards, stored, on_update);
         Agent { seen, received: agent.received.clone(), sent: agent.sent.clone(), agent }
     }
 
@@ -140,7 +140,7 @@ impl Agent {
         _ = self.agent.link.wait_for(|link| matches!(link, LinkState::Connected(_))).await;
     }
 
-    /// Returns what it would find on its disk after a restart.
+    /// Returns the state that the agent would restore after a restart.
     pub fn kept(&self) -> FakeNode {
         self.seen.borrow().node.clone()
     }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde::Serialize;
 
-/// When each agent had it, in seconds, the first first.
+/// Each agent's delay in seconds, in ascending order.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct Curve(Vec<f64>);
 
@@ -15,7 +15,7 @@ impl Curve {
         Curve(seconds)
     }
 
-    /// Until this part of the fleet had it.
+    /// Returns the seconds until this fraction of the fleet had the change.
     pub fn until(&self, part: f64) -> f64 {
         let number = (self.0.len() as f64 * part).ceil() as usize;
         self.0.get(number.max(1) - 1).copied().unwrap_or(f64::NAN)
@@ -29,7 +29,7 @@ impl Curve {
         self.0.len()
     }
 
-    /// So many points of it, evenly spread over the agents: seconds and part of the fleet.
+    /// Returns `number + 1` evenly spaced quantiles as (seconds, fraction of the fleet).
     pub fn points(&self, number: usize) -> impl Iterator<Item = (f64, f64)> + '_ {
         (0..=number).map(move |index| {
             let part = index as f64 / number as f64;
@@ -43,7 +43,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_part_of_the_fleet_is_counted_up() {
+    fn quantiles_use_the_nearest_rank() {
         let curve = Curve::new((1..=200).rev().map(Duration::from_secs));
         assert_eq!((curve.until(0.0), curve.until(0.5), curve.until(0.99)), (1.0, 100.0, 198.0));
         assert_eq!((curve.last(), curve.agents()), (200.0, 200));

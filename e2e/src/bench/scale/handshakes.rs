@@ -14,7 +14,7 @@ use tokio_stream::StreamExt;
 
 use super::operator::authority;
 
-/// The operator's port with nobody behind it, until it is dropped.
+/// A listener that completes the operator's TLS handshake and serves nothing. It closes on drop.
 pub struct Port {
     pub address: SocketAddr,
     _connections: JoinSet<()>,

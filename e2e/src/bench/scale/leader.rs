@@ -10,21 +10,21 @@ use super::policies::{ALL, Policies};
 use super::run::Options;
 use crate::harness::process::eventually;
 
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Until the first agent has what was decided after the leader was killed, and until all have it; in seconds.
+/// Kills the leader and edits a policy. Returns the seconds until the first and the last agent have the edit.
 pub async fn killed(options: &Options) -> anyhow::Result<(f64, f64)> {
     let place = tempfile::tempdir()?;
     let mut saved = Policies::new(&policies(place.path()), options.classes)?;
-    let mut replicas = Operator::trio(place.path())?;
+    let mut replicas = Operator::three_replicas(place.path())?;
     let all: Vec<String> = replicas.iter().map(|one| one.address.to_string()).collect();
     let mut fleet = Fleet::new(place.path(), options.replicated, options.classes, all.join(","))?;
     replicas.iter_mut().try_for_each(Operator::start)?;
     replicas.iter().try_for_each(Operator::wait_ready)?;
     fleet.start();
     fleet.until(Instant::now(), |_, seen| seen.generation(ALL) == 1).await?;
-    let leader = eventually(PATIENCE, || Ok(replicas.iter().position(Operator::decides)));
-    let leader = leader.context("nobody decides")?;
+    let leader = eventually(TIMEOUT, || Ok(replicas.iter().position(Operator::is_leader)));
+    let leader = leader.context("no leader was elected")?;
     let killed = Instant::now();
     replicas[leader].kill()?;
     saved.edit()?;

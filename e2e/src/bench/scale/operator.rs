@@ -11,7 +11,7 @@ use nix::unistd::{SysconfVar, sysconf};
 use crate::harness::process::{Process, eventually, program};
 use crate::traffic::http;
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// One replica.
 pub struct Operator {
@@ -19,12 +19,12 @@ pub struct Operator {
     metrics: SocketAddr,
     place: PathBuf,
     name: String,
-    /// All replicas, if it is not alone.
+    /// The addresses of all replicas, including this one. Empty for a single replica.
     others: Vec<SocketAddr>,
     process: Option<Process>,
 }
 
-/// What a process holds and has used.
+/// The memory and CPU usage of a process.
 #[derive(Clone, Copy, Debug)]
 pub struct Usage {
     pub rss_mib: f64,
@@ -32,7 +32,7 @@ pub struct Usage {
     pub cpu: Duration,
 }
 
-/// Policies, authority, and the directories of the operators.
+/// `place` is the directory that holds the policies, the CA and each operator's data.
 pub fn policies(place: &Path) -> PathBuf {
     place.join("policies")
 }
@@ -51,8 +51,8 @@ impl Operator {
         Ok(Operator { address: free()?, metrics: free()?, place, name, others: vec![], process: None })
     }
 
-    /// Three that do not run yet.
-    pub fn trio(place: &Path) -> anyhow::Result<Vec<Operator>> {
+    /// Configures three replicas without starting them.
+    pub fn three_replicas(place: &Path) -> anyhow::Result<Vec<Operator>> {
         let mut three = (0..3)
             .map(|index| Operator::new(place, &format!("replica-{index}")))
             .collect::<anyhow::Result<Vec<_>>>()?;
@@ -61,7 +61,7 @@ impl Operator {
         Ok(three)
     }
 
-    /// Where it writes status.
+    /// Returns the directory of the status files.
     pub fn status(&self) -> PathBuf {
         self.data().join("status")
     }
@@ -79,9 +79,9 @@ impl Operator {
             let all: Vec<String> = self.others.iter().map(ToString::to_string).collect();
             command.args(["--replicas", &all.join(","), "--replica", &self.address.to_string()]);
         }
-        // What it logs of each agent is no part of what is measured.
+        // Keep per-agent logging out of the measurement.
         command.env("RUST_LOG", "warn,sluice_operator=info");
-        // Meant for the agents in this process.
+        // These allocator settings are only for the fake agents in this process.
         command.env_remove("_RJEM_MALLOC_CONF");
         self.process = Some(Process::start(&self.name, &self.place, command)?);
         Ok(())
@@ -93,11 +93,10 @@ impl Operator {
 
     pub fn wait_ready(&self) -> anyhow::Result<()> {
         let ready = || Ok(self.is_ready().then_some(()));
-        eventually(PATIENCE, ready).with_context(|| format!("the operator is not ready:\n{}", self.log()))
+        eventually(TIMEOUT, ready).with_context(|| format!("the operator is not ready:\n{}", self.log()))
     }
 
-    /// Whether it is the one that decides.
-    pub fn decides(&self) -> bool {
+    pub fn is_leader(&self) -> bool {
         self.ask("/metrics").is_ok_and(|text| text.lines().any(|line| line == "sluice_raft_leads 1"))
     }
 
@@ -112,7 +111,7 @@ impl Operator {
     }
 
     pub fn kill(&mut self) -> anyhow::Result<()> {
-        let mut process = self.process.take().context("it does not run")?;
+        let mut process = self.process.take().context("the operator is not running")?;
         process.kill().map(|_| ())
     }
 
@@ -120,13 +119,13 @@ impl Operator {
         self.process.as_ref().map(Process::log).unwrap_or_default()
     }
 
-    /// How often it encoded plans and had them agreed on, since its first start.
+    /// Returns how often the operator has encoded and committed plans since its first start.
     pub fn planned(&self) -> usize {
         self.log().lines().filter(|line| line.contains("plans committed")).count()
     }
 
     pub fn usage(&self) -> anyhow::Result<Usage> {
-        let pid = self.process.as_ref().context("it does not run")?.pid();
+        let pid = self.process.as_ref().context("the operator is not running")?.pid();
         let status = std::fs::read_to_string(format!("/proc/{pid}/status"))?;
         let stat = std::fs::read_to_string(format!("/proc/{pid}/stat"))?;
         let mib = |name| Ok::<f64, anyhow::Error>(kib(&status, name)? as f64 / 1024.0);
@@ -139,10 +138,10 @@ fn kib(status: &str, name: &str) -> anyhow::Result<u64> {
     Ok(line.trim().trim_end_matches(" kB").parse()?)
 }
 
-/// Of a line of `/proc/PID/stat`, user and system time.
+/// Returns the sum of user and system time from `/proc/PID/stat`.
 fn cpu(stat: &str) -> anyhow::Result<Duration> {
-    let (_, fields) = stat.rsplit_once(')').context("a name in brackets")?;
-    // From the third field on.
+    let (_, fields) = stat.rsplit_once(')').context("the stat line has no command name")?;
+    // `fields` starts at field 3, and the times are fields 14 and 15.
     let ticks: u64 =
         fields.split_whitespace().skip(11).take(2).map(str::parse::<u64>).sum::<Result<_, _>>()?;
     let per_second = sysconf(SysconfVar::CLK_TCK)?.context("no clock ticks")?;
@@ -154,7 +153,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn memory_and_time_are_read_as_the_kernel_writes_them() {
+    fn memory_and_cpu_time_are_parsed_from_procfs() {
         assert_eq!(kib("Name:\tx\nVmHWM:\t  123456 kB\nVmRSS:\t    4096 kB\n", "VmRSS:").unwrap(), 4096);
         let stat = "7 (a) b) S 1 1 1 0 -1 4194304 9 0 0 0 150 50 0 0 20 0 3 0";
         assert_eq!(cpu(stat).unwrap(), Duration::from_secs(2));

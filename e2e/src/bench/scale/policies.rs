@@ -6,10 +6,10 @@ use std::path::{Path, PathBuf};
 
 use ipnet::Ipv4Net;
 
-/// The policy for all.
+/// The name of the fleet-wide filter.
 pub const ALL: &str = "all";
 pub const PROTECTION: &str = "guard";
-/// The address set that it may ask for, and the file of its prefixes.
+/// The name of the address set that the fleet-wide filter can reference.
 pub const SET: &str = "listed";
 const LIST: &str = "listed.txt";
 
@@ -28,7 +28,7 @@ impl Policies {
         Ok(policies)
     }
 
-    /// Each class has so many of its own.
+    /// Writes `number` filters for each node class.
     pub fn of_classes(&self, number: usize) -> anyhow::Result<()> {
         for class in 0..self.classes {
             let of_class = |index| filter(&format!("class-{class}-{index}"), Some(class), &sources(index));
@@ -47,13 +47,13 @@ impl Policies {
         )
     }
 
-    /// Another version of the policy for all.
+    /// Saves a new generation of the fleet-wide filter.
     pub fn edit(&mut self) -> anyhow::Result<()> {
         self.edits += 1;
         self.save("all.yaml", &filter(ALL, None, &sources(self.edits)))
     }
 
-    /// The policy for all asks for an address set of so many prefixes.
+    /// Makes the fleet-wide filter reference an address set of this size.
     pub fn use_set(&mut self, prefixes: usize) -> anyhow::Result<()> {
         self.save(LIST, &list(prefixes))?;
         let set = format!(
@@ -64,7 +64,7 @@ impl Policies {
         self.save("all.yaml", &filter(ALL, None, &format!("sets: [{SET}]")))
     }
 
-    /// One prefix more.
+    /// Prepares a list with one more prefix.
     pub fn extended_set(&self, prefixes: usize) -> anyhow::Result<Written> {
         self.write(LIST, &(list(prefixes) + "203.0.113.2/32\n"))
     }
@@ -83,7 +83,7 @@ impl Policies {
     }
 }
 
-/// A file that is not in its place yet. A reader meets the old or the new.
+/// A temporary file that [`Written::put`] renames into place atomically.
 pub struct Written {
     temporary: PathBuf,
     place: PathBuf,
@@ -109,14 +109,14 @@ fn sources(number: u32) -> String {
     format!("cidrs: [{}/32]", Ipv4Addr::from(0x0a00_0000 | number))
 }
 
-/// Spread over all addresses, half of them single ones.
+/// Returns prefixes that are spread over the address space. Half of them are single addresses.
 fn list(prefixes: usize) -> String {
     let mut text = String::with_capacity(prefixes * 18);
     for number in 0..prefixes as u32 {
         let address = Ipv4Addr::from(number.wrapping_mul(0x9e37_79b1));
         let length = 32 - (number % 4 * (number % 3)) as u8;
         let net = Ipv4Net::new_assert(address, length).trunc();
-        writeln!(text, "{net}").expect("a string takes any text");
+        writeln!(text, "{net}").expect("writing to a String cannot fail");
     }
     text
 }

@@ -22,42 +22,42 @@ pub struct Report {
     pub load: f64,
     pub stages: Vec<Stage>,
     pub full: Option<Full>,
-    /// Seconds of the largest fleet's TLS handshakes on this machine, with nobody behind the port.
+    /// Seconds for the largest fleet's TLS handshakes alone, without an operator.
     pub handshakes: Option<f64>,
-    /// Seconds from the end of the leader to the first and the last agent with what was decided next.
+    /// Seconds from killing the leader until the first and the last agent have the next edit.
     pub leader: Option<(f64, f64)>,
 }
 
-/// One size of the fleet.
+/// The results for one fleet size.
 #[derive(Debug, Serialize)]
 pub struct Stage {
     pub agents: usize,
-    /// From nothing, without certificates.
+    /// Agents start without a plan or a certificate.
     pub join: Curve,
     pub join_cpu: f64,
-    /// From nothing but a certificate.
+    /// Agents start with only a certificate.
     pub cold: Curve,
     pub cold_cpu: f64,
-    /// The operator died and is back; nothing changed.
+    /// The operator is killed and restarts, with unchanged policies.
     pub restart: Curve,
-    /// Every agent died and is back; nothing changed.
+    /// All agents restart, with unchanged policies.
     pub reconnect: Curve,
-    /// To each, and from each.
+    /// The most bytes that any agent received and sent while reconnecting.
     pub reconnect_bytes: (u64, u64),
-    /// Plans that were encoded meanwhile.
+    /// How often the operator committed plans while the agents reconnected.
     pub replanned: usize,
     pub cpu_percent: f64,
     pub steady_writes: usize,
-    /// The edit in the middle of several.
+    /// The edit with the median 99th percentile.
     pub edit: Curve,
-    /// To each agent, for one.
+    /// The most bytes that any agent received per edit.
     pub edit_bytes: u64,
     pub edit_writes: usize,
     pub rss_mib: f64,
     pub peak_mib: f64,
 }
 
-/// The largest fleet, with more of everything.
+/// The results for the largest fleet with many policies and a large address set.
 #[derive(Debug, Serialize)]
 pub struct Full {
     pub policies: usize,
@@ -71,17 +71,17 @@ pub struct Full {
     pub set_rss_mib: f64,
 }
 
-/// A figure that has to be kept.
+/// A measurement and its target.
 struct Row {
     figure: String,
     found: String,
-    bar: &'static str,
-    kept: bool,
+    target: &'static str,
+    is_met: bool,
 }
 
 impl Row {
-    fn new(figure: impl Into<String>, found: String, bar: &'static str, kept: bool) -> Row {
-        Row { figure: figure.into(), found, bar, kept }
+    fn new(figure: impl Into<String>, found: String, target: &'static str, is_met: bool) -> Row {
+        Row { figure: figure.into(), found, target, is_met }
     }
 }
 
@@ -117,10 +117,10 @@ impl Report {
         rows
     }
 
-    fn bars(&self) -> Table {
+    fn targets(&self) -> Table {
         let row = |row: Row| {
-            let bar = if row.kept { row.bar.to_owned() } else { format!("{} missed", row.bar) };
-            vec![row.figure, row.found, bar]
+            let target = if row.is_met { row.target.to_owned() } else { format!("{} missed", row.target) };
+            vec![row.figure, row.found, target]
         };
         Table {
             heads: vec!["measurement", "result", "target"],
@@ -154,7 +154,7 @@ impl Report {
     }
 
     pub fn print(&self) {
-        println!("{}\n{}\n\n{}", self.heading(), self.bars().aligned(), self.growth().aligned());
+        println!("{}\n{}\n\n{}", self.heading(), self.targets().aligned(), self.growth().aligned());
     }
 
     /// Returns the generated part of docs/performance/scaling.md, which omits the targets.
@@ -176,7 +176,7 @@ impl Stage {
     fn rows(&self) -> Vec<Row> {
         let agents = self.agents;
         let seconds = |curve: &Curve| format!("{:.2} s", curve.until(0.99));
-        let within = |curve: &Curve, bar: f64| curve.until(0.99) <= bar;
+        let within = |curve: &Curve, target: f64| curve.until(0.99) <= target;
         let (edit, restart, (to, from)) = (&self.edit, &self.restart, self.reconnect_bytes);
         vec![
             Row::new(

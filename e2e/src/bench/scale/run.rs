@@ -16,29 +16,29 @@ use super::report::{Full, Report, Stage};
 use super::writes::Writes;
 use crate::bench::median;
 
-/// Status is written in its own time, at most fifty objects a second.
-const STATUS: Duration = Duration::from_secs(300);
-/// Longer than the writer of statuses rests between two looks at the largest fleet.
-const SILENCE: Duration = Duration::from_secs(8);
-/// After an edit, until all that is written because of it is.
-const AFTERMATH: Duration = Duration::from_secs(4);
+/// Status writes can lag far behind, because they are limited to fifty objects per second.
+const STATUS_TIMEOUT: Duration = Duration::from_secs(300);
+/// Longer than the status writer's pause between two passes over the largest fleet.
+const QUIET_PERIOD: Duration = Duration::from_secs(8);
+/// Long enough for all writes that an edit causes.
+const SETTLE_TIME: Duration = Duration::from_secs(4);
 
 pub struct Options {
     /// Sizes of the fleets.
     pub agents: Vec<usize>,
     pub classes: usize,
-    /// On the last fleet.
+    /// The number of policies for the last fleet.
     pub policies: usize,
     pub set_prefixes: usize,
     pub edits: usize,
-    /// How long nothing happens.
+    /// The duration of the steady-state measurement.
     pub steady: Duration,
-    /// Agents of three replicas; 0 leaves them out.
+    /// The number of agents for the failover measurement with three replicas. 0 skips it.
     pub replicated: usize,
 }
 
 /// An operator in directory mode and its fleet.
-struct Scene {
+struct Testbed {
     policies: Policies,
     operator: Operator,
     writes: Writes,
@@ -51,11 +51,11 @@ pub async fn measure(options: &Options) -> anyhow::Result<Report> {
     let mut report = Report::new()?;
     for (index, &agents) in options.agents.iter().enumerate() {
         eprintln!("{agents} agents");
-        let mut scene = Scene::set(agents, options.classes)?;
-        report.stages.push(scene.stage(options).await?);
+        let mut testbed = Testbed::start(agents, options.classes)?;
+        report.stages.push(testbed.stage(options).await?);
         if index + 1 == options.agents.len() {
-            report.full = Some(scene.full(options).await?);
-            report.handshakes = Some(scene.handshakes().await?.as_secs_f64());
+            report.full = Some(testbed.full(options).await?);
+            report.handshakes = Some(testbed.handshakes().await?.as_secs_f64());
         }
     }
     if options.replicated > 0 {
@@ -65,8 +65,8 @@ pub async fn measure(options: &Options) -> anyhow::Result<Report> {
     Ok(report)
 }
 
-impl Scene {
-    fn set(agents: usize, classes: usize) -> anyhow::Result<Scene> {
+impl Testbed {
+    fn start(agents: usize, classes: usize) -> anyhow::Result<Testbed> {
         let place = tempfile::tempdir()?;
         let policies = Policies::new(&policies(place.path()), classes)?;
         let mut operator = Operator::new(place.path(), "operator")?;
@@ -74,20 +74,20 @@ impl Scene {
         let writes = Writes::watch(&operator.status())?;
         operator.start()?;
         operator.wait_ready()?;
-        Ok(Scene { policies, operator, writes, fleet, edited: 1, place })
+        Ok(Testbed { policies, operator, writes, fleet, edited: 1, place })
     }
 
     async fn stage(&mut self, options: &Options) -> anyhow::Result<Stage> {
-        let (join, join_cpu) = self.programmed_from_nothing().await?;
+        let (join, join_cpu) = self.start_without_plans().await?;
         eprintln!("  joined after {:.2} s", join.last());
-        // To close thousands of connections is no part of a start.
+        // Keep the closing of thousands of connections out of the cold start time.
         self.fleet.stop();
-        sleep(AFTERMATH).await;
-        let (cold, cold_cpu) = self.programmed_from_nothing().await?;
-        eprintln!("  started anew after {:.2} s", cold.last());
+        sleep(SETTLE_TIME).await;
+        let (cold, cold_cpu) = self.start_without_plans().await?;
+        eprintln!("  cold start took {:.2} s", cold.last());
         let restart = self.restart().await?;
         let (reconnect, reconnect_bytes, replanned) = self.reconnect().await?;
-        self.writes.quiet(SILENCE, STATUS).await?;
+        self.writes.quiet(QUIET_PERIOD, STATUS_TIMEOUT).await?;
         let (cpu, steady_writes) = self.steady(options.steady).await?;
         let (mut edits, received) = (Vec::new(), self.fleet.received());
         for _ in 0..options.edits {
@@ -117,15 +117,15 @@ impl Scene {
         })
     }
 
-    /// And the operator's CPU for it, in seconds.
-    async fn programmed_from_nothing(&mut self) -> anyhow::Result<(Curve, f64)> {
+    /// Starts all agents without plans. Returns their delays and the operator's CPU seconds.
+    async fn start_without_plans(&mut self) -> anyhow::Result<(Curve, f64)> {
         let (before, start, edited) = (self.operator.usage()?.cpu, Instant::now(), self.edited);
         self.fleet.start();
         let curve = self.fleet.until(start, |_, seen| seen.generation(ALL) == edited).await?;
         Ok((curve, (self.operator.usage()?.cpu - before).as_secs_f64()))
     }
 
-    /// What the agents' TLS handshakes take of this machine where nothing else is done.
+    /// Measures the agents' TLS handshakes without an operator.
     async fn handshakes(&mut self) -> anyhow::Result<Duration> {
         self.fleet.stop();
         self.operator.kill()?;
@@ -133,10 +133,10 @@ impl Scene {
         self.fleet.shake_hands(port.address).await
     }
 
-    /// The operator dies and starts again.
+    /// Kills and restarts the operator.
     async fn restart(&mut self) -> anyhow::Result<Curve> {
-        // What is agreed on by now is all that there will be.
-        sleep(AFTERMATH).await;
+        // Let pending commits finish.
+        sleep(SETTLE_TIME).await;
         let updates = self.fleet.updates();
         self.operator.kill()?;
         let start = Instant::now();
@@ -144,9 +144,9 @@ impl Scene {
         self.fleet.until(start, |index, seen| seen.updates > updates[index]).await
     }
 
-    /// Every agent dies and starts again; the most bytes that one was sent and that one sent, and how often plans were encoded.
+    /// Restarts all agents. Returns their delays, the most bytes that any received and sent, and the number of plan commits.
     async fn reconnect(&mut self) -> anyhow::Result<(Curve, (u64, u64), usize)> {
-        sleep(AFTERMATH).await;
+        sleep(SETTLE_TIME).await;
         let (planned, start) = (self.operator.planned(), Instant::now());
         self.fleet.restart();
         let back = self.fleet.until(start, |_, seen| seen.updates > 0).await?;
@@ -155,7 +155,7 @@ impl Scene {
         Ok((back, bytes, self.operator.planned() - planned))
     }
 
-    /// Part of a core, and status files.
+    /// Returns the idle operator's CPU usage in cores, and the number of status writes.
     async fn steady(&self, time: Duration) -> anyhow::Result<(f64, usize)> {
         let (before, writes, start) = (self.operator.usage()?, self.writes.count(), Instant::now());
         sleep(time).await;
@@ -163,14 +163,14 @@ impl Scene {
         Ok((used.as_secs_f64() / start.elapsed().as_secs_f64(), self.writes.count() - writes))
     }
 
-    /// An edit of the policy for all, and the status files that were written because of it.
+    /// Edits the fleet-wide filter. Returns the agents' delays and the number of status writes.
     async fn edit(&mut self) -> anyhow::Result<(Curve, usize)> {
         let (writes, start) = (self.writes.count(), Instant::now());
         self.policies.edit()?;
         self.edited += 1;
         let edited = self.edited;
         let curve = self.fleet.until(start, |_, seen| seen.generation(ALL) == edited).await?;
-        sleep(AFTERMATH).await;
+        sleep(SETTLE_TIME).await;
         Ok((curve, self.writes.count() - writes))
     }
 
@@ -180,7 +180,7 @@ impl Scene {
         let (begun, classes) = (Instant::now(), options.classes);
         let has = |index: usize, seen: &Seen| !index.is_multiple_of(classes) || seen.generation(&filter) == 1;
         self.fleet.until(begun, has).await?;
-        self.writes.quiet(SILENCE, STATUS).await?;
+        self.writes.quiet(QUIET_PERIOD, STATUS_TIMEOUT).await?;
         let many = self.operator.usage()?;
         let (edit, _) = self.edit().await?;
         let (set, set_bytes, set_cpu) = self.one_prefix_more(options.set_prefixes).await?;
@@ -198,14 +198,14 @@ impl Scene {
         })
     }
 
-    /// Until each agent has it, the most bytes that one was sent for it, and the operator's CPU for it, in seconds.
+    /// Returns the agents' delays, the most bytes that any agent received, and the operator's CPU seconds.
     async fn one_prefix_more(&mut self, prefixes: usize) -> anyhow::Result<(Curve, u64, f64)> {
         let key = sluice_proto::set_key(SET);
         self.fleet.common.stock(true);
         self.policies.use_set(prefixes)?;
         self.fleet.until(Instant::now(), |_, seen| seen.node.applied.resources.contains_key(&key)).await?;
         self.fleet.common.stock(false);
-        sleep(AFTERMATH).await;
+        sleep(SETTLE_TIME).await;
         let before = self.fleet.held(&key);
         let received = self.fleet.received();
         let extended = self.policies.extended_set(prefixes)?;
@@ -218,7 +218,7 @@ impl Scene {
         Ok((curve, self.most_since(&received), (self.operator.usage()?.cpu - used).as_secs_f64()))
     }
 
-    /// Bytes that one agent was sent since each had received so many, at most.
+    /// Returns the most bytes that any agent has received since the snapshot `received`.
     fn most_since(&self, received: &[u64]) -> u64 {
         let since = self.fleet.received().into_iter().zip(received).map(|(now, before)| now - before);
         since.max().unwrap_or_default()

@@ -26,7 +26,7 @@ const RECEIVED: &str = r#"sluice_flow_samples_total{result="received"}"#;
 pub struct SampleTraffic {
     pub agents: usize,
     pub samples_per_second: f64,
-    /// Of all messages that the agents sent, without TLS and TCP.
+    /// Covers all messages from the agents, without TLS and TCP overhead.
     pub megabits_per_second: f64,
     /// The share of the samples that reached the detector.
     pub analysed: f64,

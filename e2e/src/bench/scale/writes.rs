@@ -34,7 +34,7 @@ impl Writes {
         self.count.load(Ordering::Relaxed)
     }
 
-    /// Waits until nothing was written for so long.
+    /// Waits until no status has been written for `silence`.
     pub async fn quiet(&self, silence: Duration, within: Duration) -> anyhow::Result<()> {
         let (until, mut last) = (Instant::now() + within, (self.count(), Instant::now()));
         while last.1.elapsed() < silence {

@@ -9,10 +9,10 @@ use sluice_e2e::harness::process::eventually;
 use sluice_e2e::traffic::clients::{Clients, Log};
 
 use crate::stop::Stop;
-use crate::topology::{BALANCER, EDGES, PATIENCE, Topology, VIP, backend, step};
+use crate::topology::{BALANCER, EDGES, TIMEOUT, Topology, VIP, backend, step};
 
 const CLIENTS: u16 = 80;
-/// Between two requests of whichever client.
+/// The pause between consecutive requests, across all clients.
 const PAUSE: Duration = Duration::from_millis(2);
 const KILLED: &str = "edge-3";
 
@@ -21,7 +21,7 @@ pub fn act(stage: &mut Topology, stop: &Stop) -> anyhow::Result<()> {
         "docs/examples/xdploadbalancer.yaml is saved: one address for the three web servers, half for the first",
     );
     stage.fleet.write_policy("web.yaml", BALANCER)?;
-    let ready = stage.fleet.wait_ready("web", EDGES as u32, "", PATIENCE)?;
+    let ready = stage.fleet.wait_ready("web", EDGES as u32, "", TIMEOUT)?;
     println!("    Ready: {} (hash {})", ready.message, ready.hash);
     let clients = start(stage)?;
     watch(&clients, 2, stop)?;
@@ -43,21 +43,21 @@ pub fn act(stage: &mut Topology, stop: &Stop) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Clients that have an answer each.
+/// Starts the clients, and waits until each has received a response.
 fn start(stage: &Topology) -> anyhow::Result<Clients> {
     let to = format!("{VIP}:80").parse()?;
-    // A node's web server has the address once its agent has put it there.
+    // A web server cannot serve the VIP until its agent has added the address.
     for (number, edge) in (1..).zip(&stage.fleet.edges) {
         let there = || Ok(edge.netns.ip(&["addr", "show", "dev", "lo"])?.contains(VIP).then_some(()));
-        eventually(PATIENCE, there).with_context(|| format!("{VIP} for backend {}", backend(number)))?;
+        eventually(TIMEOUT, there).with_context(|| format!("{VIP} for backend {}", backend(number)))?;
     }
     let clients = Clients::start(&stage.fleet.hub, to, 30_000..30_000 + CLIENTS, PAUSE);
     let all = || Ok((clients.log().clients().values().sum::<usize>() == usize::from(CLIENTS)).then_some(()));
-    eventually(PATIENCE, all).with_context(|| format!("{:?}", clients.log()))?;
+    eventually(TIMEOUT, all).with_context(|| format!("{:?}", clients.log()))?;
     Ok(clients)
 }
 
-/// Who answered, once a second.
+/// Prints each server's share of the responses once a second.
 fn watch(clients: &Clients, seconds: u32, stop: &Stop) -> anyhow::Result<()> {
     let mut before = clients.log();
     for _ in 0..seconds {

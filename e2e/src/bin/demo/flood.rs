@@ -11,9 +11,9 @@ use sluice_e2e::traffic::frame_sender::Sender;
 
 use crate::http_client::HttpClient;
 use crate::stop::Stop;
-use crate::topology::{EDGES, FILTER, PATIENCE, Topology, step};
+use crate::topology::{EDGES, FILTER, TIMEOUT, Topology, step};
 
-/// Of each flood and node; four floods run on each of three nodes.
+/// The rate per flood and node. Each of the three nodes receives four floods.
 const FRAMES_PER_SECOND: u64 = 2_000;
 
 pub fn act(stage: &Topology, stop: &Stop) -> anyhow::Result<()> {
@@ -27,13 +27,13 @@ pub fn act(stage: &Topology, stop: &Stop) -> anyhow::Result<()> {
     watch(fleet, &readers, 2, stop)?;
     step("docs/examples/xdpfilter.yaml is saved among the policies");
     fleet.write_policy("edge.yaml", FILTER)?;
-    let first = fleet.wait_ready("edge", EDGES as u32, "", PATIENCE)?;
+    let first = fleet.wait_ready("edge", EDGES as u32, "", TIMEOUT)?;
     println!("    Ready: {} (hash {})", first.message, first.hash);
     watch(fleet, &readers, 3, stop)?;
     step("edit: port 9 becomes port 10");
     let saved = Instant::now();
     fleet.write_policy("edge.yaml", &FILTER.replace("\"9\"", "\"10\""))?;
-    let second = fleet.wait_ready("edge", EDGES as u32, &first.hash, PATIENCE)?;
+    let second = fleet.wait_ready("edge", EDGES as u32, &first.hash, TIMEOUT)?;
     println!(
         "    {} ms from saving the file to the last node's confirmation (hash {})",
         saved.elapsed().as_millis(),
@@ -66,7 +66,7 @@ fn floods(fleet: &Fleet) -> anyhow::Result<Vec<Sender>> {
     Ok(floods)
 }
 
-/// The table, once a second.
+/// Prints the drop counters once a second.
 fn watch(fleet: &Fleet, readers: &[HttpClient], seconds: u32, stop: &Stop) -> anyhow::Result<()> {
     for _ in 0..seconds {
         stop.pause(Duration::from_secs(1))?;

@@ -8,7 +8,7 @@ use std::time::Duration;
 use sluice_e2e::harness::netns::Netns;
 use sluice_e2e::traffic::http;
 
-/// Reads over and over until this value goes.
+/// Sends requests until it is dropped.
 pub struct HttpClient {
     answered: Arc<AtomicU64>,
     stop: Arc<AtomicBool>,

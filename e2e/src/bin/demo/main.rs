@@ -29,7 +29,7 @@ struct Cli {
 enum Command {
     /// Builds the nodes and leaves them running to play with
     Up,
-    /// Takes away what `up` left
+    /// Removes the nodes that `up` created
     Down,
     /// A web server for the demo's nodes
     #[command(hide = true)]
@@ -63,15 +63,15 @@ mod tests {
     use sluice_e2e::harness::process::program;
 
     #[test]
-    fn nodes_that_were_left_running_are_left_alone() {
+    fn demo_does_not_start_while_persistent_nodes_exist() {
         let temporary = tempfile::tempdir().expect("a directory");
         let directory = temporary.path().join("sluice-demo");
-        std::fs::create_dir(&directory).expect("made");
+        std::fs::create_dir(&directory).expect("create the directory");
         let pids = directory.join("pids");
-        std::fs::write(&pids, "").expect("written");
+        std::fs::write(&pids, "").expect("write the PID file");
         let mut demo = Command::new(program("demo").expect("a program"));
-        let output = demo.env("TMPDIR", temporary.path()).output().expect("it runs");
-        let said = String::from_utf8_lossy(&output.stderr);
-        assert!(said.contains("make demo-down") && pids.exists(), "{said}");
+        let output = demo.env("TMPDIR", temporary.path()).output().expect("run the demo");
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        assert!(stderr.contains("make demo-down") && pids.exists(), "{stderr}");
     }
 }

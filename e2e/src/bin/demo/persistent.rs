@@ -9,7 +9,7 @@ use nix::unistd::Pid;
 use sluice_e2e::harness::netns::ip;
 use sluice_e2e::harness::process::{eventually, program};
 
-use crate::topology::{BALANCER, EDGES, FILTER, PATIENCE, PREFIX, Topology, VIP, directory, pids_file, step};
+use crate::topology::{BALANCER, EDGES, FILTER, PREFIX, TIMEOUT, Topology, VIP, directory, pids_file, step};
 
 pub fn up() -> anyhow::Result<()> {
     let mut stage = Topology::build()?;
@@ -17,7 +17,7 @@ pub fn up() -> anyhow::Result<()> {
     stage.fleet.write_policy("edge.yaml", FILTER)?;
     stage.fleet.write_policy("web.yaml", BALANCER)?;
     for policy in ["edge", "web"] {
-        stage.fleet.wait_ready(policy, EDGES as u32, "", PATIENCE)?;
+        stage.fleet.wait_ready(policy, EDGES as u32, "", TIMEOUT)?;
     }
     let (policies, data) = (stage.fleet.policies(), stage.fleet.data());
     std::fs::write(pids_file(), stage.keep().join("\n"))?;
@@ -43,7 +43,7 @@ pub fn down() -> anyhow::Result<()> {
     let names = (1..=EDGES).map(|edge| format!("{PREFIX}-edge-{edge}")).chain([format!("{PREFIX}-hub")]);
     for name in names {
         let _ = std::fs::remove_dir_all(Path::new("/sys/fs/bpf").join(&name));
-        // After a reboot there is none.
+        // Namespaces do not survive a reboot.
         if Path::new("/run/netns").join(&name).exists() {
             ip(&["netns", "del", &name])?;
         }
@@ -53,7 +53,7 @@ pub fn down() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Ends one of the demo's processes; its number may be another's by now.
+/// Terminates a process of the demo, unless another program has reused its PID.
 fn end(pid: i32) -> anyhow::Result<()> {
     let programs = program("demo")?;
     let ours = programs.parent();

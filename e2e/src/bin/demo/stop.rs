@@ -22,7 +22,7 @@ impl Stop {
     }
 
     /// # Errors
-    /// It was asked for meanwhile.
+    /// The user has pressed Ctrl-C.
     pub fn pause(&self, length: Duration) -> anyhow::Result<()> {
         let end = Instant::now() + length;
         while Instant::now() < end {

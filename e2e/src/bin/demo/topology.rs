@@ -9,7 +9,7 @@ use sluice_e2e::harness::process::{Process, program};
 
 pub const PREFIX: &str = "sldemo";
 pub const EDGES: usize = 3;
-pub const PATIENCE: Duration = Duration::from_secs(30);
+pub const TIMEOUT: Duration = Duration::from_secs(30);
 pub const FILTER: &str = include_str!("../../../../docs/examples/xdpfilter.yaml");
 pub const BALANCER: &str = include_str!("../../../../docs/examples/xdploadbalancer.yaml");
 /// The balancer's virtual address.
@@ -27,7 +27,7 @@ pub fn directory() -> PathBuf {
     std::env::temp_dir().join("sluice-demo")
 }
 
-/// Of the nodes that were left running.
+/// Returns the file that lists the processes that `demo up` left running.
 pub fn pids_file() -> PathBuf {
     directory().join("pids")
 }
@@ -62,7 +62,7 @@ impl Topology {
         Ok(stage)
     }
 
-    /// Each node has the address of a backend, and each is a way to the virtual address.
+    /// Gives each node a backend address, and makes each node an ECMP next hop for the VIP.
     fn route(&self) -> anyhow::Result<()> {
         let hub = &self.fleet.hub;
         self.fleet.route_between_edges()?;
@@ -73,13 +73,13 @@ impl Topology {
             hub.ip(&["route", "add", &backend, "via", &node])?;
             to_vip.extend(["nexthop", "via", &node].map(str::to_owned));
         }
-        // By ports too, so that one client host uses all ways.
+        // Hash the ports too, so that a single client host uses all next hops.
         hub.sysctl("net.ipv4.fib_multipath_hash_policy", "1")?;
         hub.ip(&to_vip.iter().map(String::as_str).collect::<Vec<_>>())?;
         Ok(())
     }
 
-    /// Leaves everything running when this value goes; the pids to end it by.
+    /// Disables the cleanup on drop. Returns the PIDs of the processes that keep running.
     pub fn keep(&mut self) -> Vec<String> {
         self.kept = true;
         let mut pids = Vec::new();
@@ -92,7 +92,7 @@ impl Topology {
     }
 }
 
-/// A node's address as the example's backend.
+/// Returns a node's backend address in the example load balancer.
 pub fn backend(number: usize) -> String {
     format!("192.0.2.1{number}")
 }

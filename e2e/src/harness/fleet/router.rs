@@ -18,9 +18,9 @@ impl Fleet {
         self.hub.sysctl("net.ipv4.conf.all.rp_filter", "0")?;
         let ends: Vec<String> = self.edges.iter().map(|edge| format!("to-{}", edge.name)).collect();
         for end in &ends {
-            // An answer comes from a backend, not from where the question went.
+            // With direct server return, a reply arrives from the backend instead of the node that received the request.
             self.hub.sysctl(&format!("net.ipv4.conf.{end}.rp_filter"), "0")?;
-            // A veth leaves checksums to a card, which does not see them inside a tunnel.
+            // A veth leaves checksums to NIC offload, which does not complete them inside a tunnel.
             let set = self.hub.command("ethtool").args(["-K", end, "tx", "off"]).output()?;
             if !set.status.success() {
                 bail!("ethtool -K {end} tx off: {}", String::from_utf8_lossy(&set.stderr));
@@ -41,7 +41,7 @@ impl Fleet {
         Ok(())
     }
 
-    /// A veth takes transmitted frames only if it has a program of its own; this one passes everything.
+    /// Attaches a program that passes everything, which a veth needs to accept its peer's `XDP_TX` frames.
     fn pass_on(&self, ends: Vec<String>) -> anyhow::Result<()> {
         let pins = self.hub_pins();
         let attached = self.hub.spawn(move || -> anyhow::Result<()> {
@@ -52,7 +52,7 @@ impl Fleet {
             let interfaces = ends.iter().map(local).collect::<anyhow::Result<Vec<_>>>()?;
             let filter = passing(ends);
             let plan = compile(&ClassInput { filters: vec![&filter], ..ClassInput::default() })?;
-            // Pinned: it stays when this value goes.
+            // The program is pinned, so it outlives the `Datapath`.
             Datapath::open(pins, State::default())?.apply(&plan, &interfaces)?;
             Ok(())
         });

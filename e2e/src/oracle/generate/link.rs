@@ -16,7 +16,7 @@ const MASKS: [[u8; 6]; 6] = [
     [0xf3, 0xff, 0xff, 0xff, 0xff, 0xf8],
 ];
 
-/// Those of IP stand in front: beside fields of the IP header one of them is needed.
+/// IPv4 and IPv6 come first, because a match on IP header fields needs one of them.
 const ETHER_TYPES: [u16; 11] =
     [0x0800, 0x86dd, 0x0600, 0x0806, 0x8100, 0x8847, 0x8863, 0x88a8, 0x88cc, 0x8809, 0xffff];
 

@@ -33,7 +33,7 @@ pub fn add(rng: &mut impl Rng, matches: &mut Match) {
     if rng.random_bool(0.06) {
         matches.ecn = ranges(rng, &[0, 1, 2, 3]);
     }
-    // No packet has both.
+    // No packet has both IPv4 options and IPv6 extension headers.
     if rng.random_bool(0.06) {
         matches.ip_options = some_of(rng, &OPTIONS);
     } else if rng.random_bool(0.08) {
@@ -41,7 +41,7 @@ pub fn add(rng: &mut impl Rng, matches: &mut Match) {
     }
 }
 
-/// Of one or two of the values.
+/// Returns one or two ranges whose bounds are taken from `values`.
 pub fn ranges(rng: &mut impl Rng, values: &[u16]) -> Vec<RangeInclusive<u16>> {
     let mut one = || {
         let value = values[rng.random_range(0..values.len())];

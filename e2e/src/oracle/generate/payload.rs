@@ -9,7 +9,7 @@ use crate::oracle::build::masked;
 const LAYERS: [Layer; 4] = [Layer::L2, Layer::L3, Layer::L4, Layer::Payload];
 const OFFSETS: [u16; 16] = [0, 1, 2, 3, 4, 6, 7, 8, 9, 12, 13, 14, 16, 20, 40, 1500];
 
-/// The distinct patterns that the node's rules take theirs from.
+/// The pool of distinct patterns for one node's rules.
 pub struct Patterns(Vec<PayloadMatch>);
 
 impl Patterns {
@@ -31,7 +31,7 @@ impl Patterns {
     }
 }
 
-/// Of few bits, so that packets have them.
+/// The mask has few bits, so that random packets often match.
 fn pattern(rng: &mut impl Rng) -> PayloadMatch {
     let length = [1, 1, 1, 2, 3, 4, 8, 15, 16][rng.random_range(0..9)];
     let mut mask = vec![0; length];

@@ -7,8 +7,8 @@ use sluice_policy::{Match, PrefixSet};
 
 use super::{v4, v6};
 
-/// Prefixes of a large set that lie around those which packets meet.
-const CROWD: u32 = 3000;
+/// The number of random addresses per family that pad a large set.
+const FILLER_ADDRESSES: u32 = 3000;
 
 pub fn random(rng: &mut impl Rng) -> Sets {
     let count = if rng.random_bool(0.5) { rng.random_range(1..8) } else { 0 };
@@ -20,14 +20,18 @@ fn nets(rng: &mut impl Rng) -> Vec<IpNet> {
     let mut nets: Vec<IpNet> =
         (0..few).map(|_| if rng.random() { v4(rng).into() } else { v6(rng).into() }).collect();
     if rng.random_bool(0.2) {
-        // So many that there are several blocks of them.
-        nets.extend((0..CROWD).map(|_| IpNet::from(std::net::IpAddr::V4(rng.random::<u32>().into()))));
-        nets.extend((0..CROWD).map(|_| IpNet::from(std::net::IpAddr::V6(rng.random::<u128>().into()))));
+        // Add enough addresses to fill several blocks.
+        nets.extend(
+            (0..FILLER_ADDRESSES).map(|_| IpNet::from(std::net::IpAddr::V4(rng.random::<u32>().into()))),
+        );
+        nets.extend(
+            (0..FILLER_ADDRESSES).map(|_| IpNet::from(std::net::IpAddr::V6(rng.random::<u128>().into()))),
+        );
     }
     nets
 }
 
-/// To a side as it is, or instead of it.
+/// Adds set references to the sources or destinations, either beside their prefixes or instead of them.
 pub fn add(rng: &mut impl Rng, sets: &Sets, matches: &mut Match) {
     if sets.is_empty() {
         return;

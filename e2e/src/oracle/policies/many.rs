@@ -6,7 +6,7 @@ use sluice_policy::{Action, Filter, Match, PortRange};
 
 use crate::oracle::build::{all, destination_ports, filter, from, rule};
 
-/// Rules behind all others. Few packets come from these networks.
+/// Returns a filter of 1,100 rules with the lowest priority. Few test packets match them.
 pub fn others() -> Filter {
     let rules = (0..1100u16).map(|number| {
         let source = format!("198.18.{}.{}/29", number / 32, number % 32 * 8);
@@ -21,20 +21,20 @@ pub fn others() -> Filter {
     Filter { priority: i32::MIN, ..filter("zz-others", Action::Next, rules.collect()) }
 }
 
-/// A policy before the others: where each rule goes depends on what it asks for.
+/// Puts the filters before [`others`]. A rule's match fields determine its position in the classifier.
 pub fn before_others(mut filters: Vec<Filter>) -> Vec<Filter> {
     filters.push(others());
     filters
 }
 
-/// The same behind them, and last of all an entry from which packets go on to nothing.
+/// Puts the filters after [`others`], and ends with a non-terminal rule that no other rule follows.
 pub fn behind_others(mut filters: Vec<Filter>) -> Vec<Filter> {
     let last = filter("zz-last", Action::Next, vec![rule("all", Action::Count, all())]);
     filters.extend([Filter { priority: i32::MAX, ..others() }, Filter { priority: i32::MIN, ..last }]);
     filters
 }
 
-/// Every port has a rule of its own, and every second one a later fragment too.
+/// Returns one rule for each range of 40 ports. Every second rule also matches later fragments.
 pub fn ports_alone() -> Vec<Filter> {
     let rules = (0..1500u16).map(|number| {
         let action = if number % 2 == 0 { Action::Drop } else { Action::Pass };

@@ -60,14 +60,14 @@ pub fn one_of_each() -> Vec<Filter> {
     vec![Filter { malformed: Malformed::Drop, ..filter("each", Action::Drop, rules) }]
 }
 
-/// More prefixes than entries that are constants have room for, and nothing else.
+/// Matches only prefixes, and has too many of them to be inlined.
 fn allow_list() -> Vec<Filter> {
     let customers: Vec<String> = (0..40).map(|net| format!("10.{net}.0.0/16")).collect();
     let customers: Vec<&str> = customers.iter().map(String::as_str).collect();
     vec![filter("customers", Action::Drop, vec![rule("customers", Action::Pass, from(&customers, &[]))])]
 }
 
-/// In IPv6 one of them is a header on the way to the protocol.
+/// In IPv6, AH is an extension header that precedes the protocol.
 fn security_protocols() -> Vec<Filter> {
     let peers = Match { protocols: vec![51, 50], ..from(&["2001:db8:7::/48"], &[]) };
     vec![filter("peers", Action::Drop, vec![rule("peers", Action::Pass, peers)])]
@@ -225,7 +225,7 @@ fn icmp_messages() -> Vec<Filter> {
     vec![filter("icmp", Action::Next, rules)]
 }
 
-/// Rows of more than one word, and matches in the last.
+/// Needs rule bitmaps of several words, with matches in the last word.
 fn many() -> Vec<Filter> {
     let one = |index: u16| {
         let port = 7000 + index * 5;

@@ -56,7 +56,7 @@ fn lengths() -> Vec<Filter> {
     vec![filter("lengths", Action::Drop, rules)]
 }
 
-/// A filter for each kind, so that all of them are counted of a packet that has several.
+/// Uses one filter per option, so that every option of a packet is counted.
 fn options() -> Vec<Filter> {
     use IpOption::*;
     let kinds = [Any, RecordRoute, Timestamp, Security, Lsrr, StreamId, Ssrr, RouterAlert, Other];

@@ -12,7 +12,7 @@ pub fn sets() -> Vec<(&'static str, Vec<Filter>)> {
     ]
 }
 
-/// A filter for each place, so that all of them are counted of one packet.
+/// Uses one filter per pattern, so that every pattern that a packet matches is counted.
 fn layers() -> Vec<Filter> {
     use Layer::{L2, L3, L4, Payload};
     let places = [
@@ -91,7 +91,7 @@ fn fragments_too() -> Vec<Filter> {
     vec![filter("fragments", Action::Drop, rules), filter("z", Action::Pass, vec![])]
 }
 
-/// As many as a node holds, so that each group of them decides something.
+/// Uses the maximum number of patterns per node, so that each group of patterns decides some packets.
 fn many() -> Vec<Filter> {
     let one = |index: u8| {
         let place = masked(Layer::L4, u16::from(index) / 8, &[1 << (index % 8)], &[1 << (index % 8)]);

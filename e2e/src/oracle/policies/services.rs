@@ -26,7 +26,7 @@ pub fn nodes() -> anyhow::Result<Vec<(&'static str, Node)>> {
     ])
 }
 
-/// With three healthy backends of each family and no filter.
+/// Returns a node with three healthy backends per IP family and no filter.
 pub fn balancer_alone() -> anyhow::Result<Node> {
     Node::new(vec![], vec![service(3)])
 }
@@ -39,7 +39,7 @@ fn in_front() -> Vec<Filter> {
     vec![filter("in-front", Action::Drop, rules)]
 }
 
-/// Of its backends of each family the first are healthy.
+/// The first `healthy` backends of each IP family are healthy.
 fn service(healthy: usize) -> Service {
     let families = [
         addresses(&["10.20.0.1", "10.20.0.2", "10.20.0.3", "10.20.0.4"]),

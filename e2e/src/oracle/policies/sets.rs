@@ -10,24 +10,24 @@ use crate::oracle::node::Node;
 pub fn nodes() -> anyhow::Result<Vec<(&'static str, Node)>> {
     let policies = [
         ("address sets", tables()),
-        ("address sets and nothing else", straight()),
+        ("address sets and nothing else", inlined()),
         ("a set or a prefix", either()),
     ];
     let node = |(name, filters)| Ok((name, Node::with_sets(filters, Vec::new(), contents())?));
     policies.into_iter().map(node).collect()
 }
 
-/// Before a thousand rules that name none.
+/// Puts the rules before a thousand others that reference no set.
 pub fn among_many() -> anyhow::Result<Node> {
     Node::with_sets(before_others(tables()), Vec::new(), contents())
 }
 
-/// With the sets' row and column changed the corpus shows it.
+/// Returns a node for which the corpus detects changes to the classifier's set tables.
 pub fn one_of_each() -> anyhow::Result<Node> {
     Node::with_sets(tables(), Vec::new(), contents())
 }
 
-/// Around the addresses of the corpus: single ones, whole networks, all of a family, none.
+/// Returns sets around the corpus's addresses: single addresses, networks, whole IP families and an empty set.
 fn contents() -> Sets {
     let lists: [(&str, &[&str]); 6] = [
         ("all-v4", &["0.0.0.0/0"]),
@@ -97,15 +97,15 @@ fn tables() -> Vec<Filter> {
     vec![filter("a-count", Action::Next, count), filter("b-decide", Action::Next, decide)]
 }
 
-/// One rule, which comes to two entries with one setting.
+/// Has one rule that compiles to two entries with the same action parameters.
 fn either() -> Vec<Filter> {
     let clients = Match { sources: side(&["clients"], &["203.0.113.0/24"], &[]), ..all() };
     let mark = Action::Mark(Mark { value: 0x10, mask: 0xf0 });
     vec![filter("marks", Action::Next, vec![rule("clients", mark, clients)])]
 }
 
-/// Few enough for constants.
-fn straight() -> Vec<Filter> {
+/// Has few enough rules to be inlined.
+fn inlined() -> Vec<Filter> {
     let rules = vec![
         rule(
             "ends",
