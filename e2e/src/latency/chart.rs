@@ -1,11 +1,7 @@
 //! Draws the curves as an SVG with two panels that share the load axis: latency above, and lost probes below.
 
-mod axis;
-
-use sluice_crds::printable;
-
 use super::curve::{Cliff, Curve, Point};
-use axis::Axis;
+use crate::chart::{Axis, BOLD, CENTRED, GRID, MUTED, document, dot, line, path, rectangle, text};
 
 const WIDTH: f64 = 900.0;
 const HEIGHT: f64 = 760.0;
@@ -20,12 +16,9 @@ const MAX_NOTE_CHARS: usize = 120;
 
 /// These remain distinct with the common kinds of colour blindness.
 const COLOURS: [&str; 3] = ["#0072b2", "#d55e00", "#444444"];
-const GRID: &str = "#e1e4e8";
-const NOTE: &str = r##"fill="#5f6670" font-size="12""##;
 const SOLID: &str = r#"stroke-width="2.2""#;
 const DASHED: &str = r#"stroke-width="1.2" stroke-dasharray="5 4""#;
 const HALO: &str = r#"stroke="white" stroke-width="3" paint-order="stroke""#;
-const BOLD: &str = r#"font-weight="bold""#;
 
 pub struct Chart<'a> {
     curves: &'a [Curve],
@@ -39,9 +32,7 @@ impl<'a> Chart<'a> {
         let points = || curves.iter().flat_map(|curve| &curve.points);
         let highest = points().map(|point| point.offered_pps).fold(100_000.0, f64::max);
         let latencies = points().flat_map(|point| [point.median_us, point.p99_us]).flatten();
-        let mut loss = Axis::linear(100.0, LOSS_PANEL);
-        loss.ticks = vec![0.0, 25.0, 50.0, 75.0, 100.0];
-        let load = Axis::linear(highest, (LEFT, RIGHT));
+        let (load, loss) = (Axis::linear(highest, (LEFT, RIGHT)), Axis::percent(LOSS_PANEL));
         Chart { curves, load, latency: Axis::logarithmic(latencies, LATENCY_PANEL), loss }
     }
 
@@ -51,21 +42,19 @@ impl<'a> Chart<'a> {
         body += &self.grid();
         for ((curve, colour), row) in self.curves.iter().zip(COLOURS).zip(0..) {
             body += &legend(curve, colour, 54.0 + LINE * f64::from(row));
-            body += &self.line(curve, colour, DASHED, |point| Some(self.latency.position(point.p99_us?)));
-            body += &self.dotted_line(curve, colour, |point| Some(self.latency.position(point.median_us?)));
-            body += &self.dotted_line(curve, colour, |point| Some(self.loss.position(point.lost_percent())));
+            body += &line(self.positions(curve, &self.latency, |point| point.p99_us), colour, DASHED);
+            body += &dotted_line(self.positions(curve, &self.latency, |point| point.median_us), colour);
+            body +=
+                &dotted_line(self.positions(curve, &self.loss, |point| Some(point.lost_percent())), colour);
         }
         for ((curve, colour), row) in self.curves.iter().zip(COLOURS).rev().zip(0..) {
             body += &self.cliff(curve, colour, row);
         }
+        let style = format!(r#"{MUTED} font-size="12""#);
         for (note, row) in [Cliff::definition()].iter().chain(notes).zip(0..) {
-            body += &text(LEFT, LOSS_PANEL.0 + 68.0 + LINE * f64::from(row), NOTE, &shortened(note));
+            body += &text(LEFT, LOSS_PANEL.0 + 68.0 + LINE * f64::from(row), &style, &shortened(note));
         }
-        format!(
-            "<svg xmlns=\"http://www.w3.org/2000/svg\" viewBox=\"0 0 {WIDTH} {HEIGHT}\" \
-             font-family=\"sans-serif\" font-size=\"13\">\n<title>Latency and loss against offered load</title>\n\
-             <rect width=\"100%\" height=\"100%\" fill=\"white\"/>\n{body}</svg>\n"
-        )
+        document("Latency and loss against offered load", WIDTH, HEIGHT, &body)
     }
 
     fn grid(&self) -> String {
@@ -74,23 +63,14 @@ impl<'a> Chart<'a> {
             "One-way latency of the probes that arrived: median (solid) and 99th percentile (dashed)";
         let mut drawing = self.panel(&self.latency, latency, duration);
         drawing += &self.panel(&self.loss, "Probes lost", |percent| format!("{percent}%"));
-        let (centred, bottom) = (r#"text-anchor="middle""#, LOSS_PANEL.0);
-        for tick in &self.load.ticks {
-            drawing +=
-                &text(self.load.position(*tick), bottom + 18.0, centred, &(tick.round() / 1e6).to_string());
-        }
+        drawing += &self.load.draw_horizontal(LOSS_PANEL.0, |pps| (pps.round() / 1e6).to_string());
         let label = "Offered load, measured, in million packets per second (Mpps)";
-        drawing + &text((LEFT + RIGHT) / 2.0, bottom + 40.0, centred, label)
+        drawing + &text((LEFT + RIGHT) / 2.0, LOSS_PANEL.0 + 40.0, CENTRED, label)
     }
 
     fn panel(&self, axis: &Axis, title: &str, label: impl Fn(f64) -> String) -> String {
         let (bottom, top) = axis.pixels;
-        let mut drawing = text(LEFT, top - 10.0, BOLD, title);
-        for tick in &axis.ticks {
-            let y = axis.position(*tick);
-            drawing += &path(&format!("M{LEFT} {y:.1}H{RIGHT}"), GRID, "");
-            drawing += &text(LEFT - 8.0, y + 4.0, r#"text-anchor="end""#, &label(*tick));
-        }
+        let mut drawing = text(LEFT, top - 10.0, BOLD, title) + &axis.draw_vertical(self.load.pixels, label);
         for tick in &self.load.ticks {
             drawing += &path(&format!("M{:.1} {top}V{bottom}", self.load.position(*tick)), GRID, "");
         }
@@ -107,59 +87,35 @@ impl<'a> Chart<'a> {
         let (left, right) = (self.load.position(from), self.load.position(to));
         let mut drawing = String::new();
         for (bottom, top) in [LATENCY_PANEL, LOSS_PANEL] {
-            drawing += &format!(
-                "<path d=\"M{left:.1} {top}H{right:.1}V{bottom}H{left:.1}z\" fill=\"{colour}\" opacity=\"0.13\"/>\n"
-            );
+            drawing += &rectangle((left, right), (bottom, top), colour, r#"opacity="0.13""#);
             drawing += &path(&format!("M{left:.1} {top}V{bottom}"), colour, r#"stroke-dasharray="2 3""#);
         }
         let (x, anchor) = if left > WIDTH / 2.0 { (left - 5.0, "end") } else { (right + 5.0, "start") };
         let style = format!(r#"{BOLD} {HALO} fill="{colour}" text-anchor="{anchor}""#);
-        drawing
-            + &text(
-                x,
-                LATENCY_PANEL.1 + 15.0 * f64::from(row + 1),
-                &style,
-                &format!("{}: {label}", curve.name),
-            )
+        let y = LATENCY_PANEL.1 + 15.0 * f64::from(row + 1);
+        drawing + &text(x, y, &style, &format!("{}: {label}", curve.name))
     }
 
-    /// Connects the points. The line has a gap where a point has no value.
-    fn line(&self, curve: &Curve, colour: &str, style: &str, y: impl Fn(&Point) -> Option<f64>) -> String {
-        let (mut commands, mut command) = (String::new(), 'M');
-        for point in &curve.points {
-            if let Some(y) = y(point) {
-                commands += &format!("{command}{:.1} {y:.1}", self.load.position(point.offered_pps));
-                command = 'L';
-            } else {
-                command = 'M';
-            }
-        }
-        path(&commands, colour, style)
+    fn positions(
+        &self,
+        curve: &Curve,
+        axis: &Axis,
+        value: fn(&Point) -> Option<f64>,
+    ) -> impl Iterator<Item = Option<(f64, f64)>> + Clone {
+        let points = curve.points.iter();
+        points.map(move |point| Some((self.load.position(point.offered_pps), axis.position(value(point)?))))
     }
+}
 
-    fn dotted_line(&self, curve: &Curve, colour: &str, y: impl Fn(&Point) -> Option<f64>) -> String {
-        let dot = |point: &Point| {
-            let (x, y) = (self.load.position(point.offered_pps), y(point)?);
-            Some(format!("<circle cx=\"{x:.1}\" cy=\"{y:.1}\" r=\"2.6\" fill=\"{colour}\"/>\n"))
-        };
-        let dots: String = curve.points.iter().filter_map(dot).collect();
-        self.line(curve, colour, SOLID, &y) + &dots
-    }
+fn dotted_line(points: impl Iterator<Item = Option<(f64, f64)>> + Clone, colour: &str) -> String {
+    let dots: String = points.clone().flatten().map(|point| dot(point, colour)).collect();
+    line(points, colour, SOLID) + &dots
 }
 
 fn legend(curve: &Curve, colour: &str, y: f64) -> String {
     let sample = path(&format!("M{LEFT} {:.1}h28", y - 4.5), colour, SOLID);
     let name = text(LEFT + 36.0, y, &format!(r#"{BOLD} fill="{colour}""#), curve.name);
     sample + &name + &text(LEFT + 116.0, y, "", &curve.cliff.to_string())
-}
-
-fn path(commands: &str, colour: &str, style: &str) -> String {
-    format!("<path d=\"{commands}\" fill=\"none\" stroke=\"{colour}\" {style}/>\n")
-}
-
-fn text(x: f64, y: f64, style: &str, content: &str) -> String {
-    let escaped = printable(content).replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;");
-    format!("<text x=\"{x:.1}\" y=\"{y:.1}\" {style}>{escaped}</text>\n")
 }
 
 /// Removes the middle of a long note, because the end of a path identifies the file.

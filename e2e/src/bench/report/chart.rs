@@ -2,20 +2,20 @@
 
 use super::{Report, Spread, Target};
 use crate::bench::cases::Label;
+use crate::chart::{
+    BLUE, BOLD, GREY, RIGHT_ALIGNED, TARGET, THICK, document, path, rectangle, text, text_with_remark,
+};
 
-/// Pixels: where bars begin, how long the longest is, and how much text may stand behind it.
+/// The widths of the three columns, in pixels.
 const NAMES: f64 = 400.0;
 const BARS: f64 = 420.0;
 const REMARKS: f64 = 180.0;
 const LINE: f64 = 22.0;
 const THICKNESS: f64 = 14.0;
+/// The distance from the baseline of a row's text up to the middle of its bar.
+const RISE: f64 = 4.5;
 
-const OURS: &str = "#2f6fb0";
-const OTHERS: &str = "#a3a9b1";
-const MARK: &str = "#b3261e";
-const QUIET: &str = "#5f6670";
-
-/// Bars of one unit.
+/// A group of bars with the same unit and scale.
 struct Panel<'a> {
     title: &'static str,
     bars: Vec<Bar<'a>>,
@@ -28,7 +28,7 @@ struct Bar<'a> {
 }
 
 impl Report {
-    /// Bars for medians, whiskers for the spread, marks for targets.
+    /// Draws a bar for each median, a whisker for its range, and a tick for its target.
     pub fn svg(&self) -> String {
         let (mut drawing, mut y) = (legend(LINE), 2.5 * LINE);
         for panel in self.panels() {
@@ -36,13 +36,7 @@ impl Report {
             drawing += &panel.draw(y);
             y += LINE * (panel.bars.len() + 1) as f64;
         }
-        let (width, height) = (NAMES + BARS + REMARKS, y + LINE / 2.0);
-        format!(
-            "<svg xmlns=\"http://www.w3.org/2000/svg\" viewBox=\"0 0 {width} {height}\" \
-             font-family=\"sans-serif\" font-size=\"13\">\n\
-             <title>Cost per packet</title>\n\
-             <rect width=\"100%\" height=\"100%\" fill=\"white\"/>\n{drawing}</svg>\n"
-        )
+        document("Cost per packet", NAMES + BARS + REMARKS, y + LINE / 2.0, &drawing)
     }
 
     fn panels(&self) -> Vec<Panel<'_>> {
@@ -74,68 +68,45 @@ impl Panel<'_> {
             .fold(1.0, f64::max);
         let lines = (1..).map(|number| top + LINE * f64::from(number));
         let bars = self.bars.iter().zip(lines).map(|(bar, y)| bar.draw(y, BARS / longest));
-        let title = format!("<text x=\"{NAMES}\" y=\"{top}\" font-weight=\"bold\">{}</text>\n", self.title);
-        std::iter::once(title).chain(bars).collect()
+        std::iter::once(text(NAMES, top, BOLD, self.title)).chain(bars).collect()
     }
 }
 
 impl Bar<'_> {
-    /// On the line that text of this bar stands on; `scale` is in pixels.
+    /// `y` is the baseline of the row's text, and `scale` is in pixels per unit.
     fn draw(&self, y: f64, scale: f64) -> String {
         let Bar { label, times, target } = self;
         let at = |times: f64| NAMES + times * scale;
-        let (fill, middle) = (if label.ours { OURS } else { OTHERS }, y - 4.5);
-        let mut text = format!(
-            "<text x=\"{:.1}\" y=\"{y:.1}\" text-anchor=\"end\">{}</text>\n\
-             <rect x=\"{NAMES}\" y=\"{:.1}\" width=\"{:.1}\" height=\"{THICKNESS}\" fill=\"{fill}\"/>\n\
-             <path d=\"M{:.1} {middle:.1}H{:.1}\" stroke=\"black\"/>\n",
-            NAMES - 8.0,
-            escape(&label.name),
-            middle - THICKNESS / 2.0,
-            times.median * scale,
-            at(times.least),
-            at(times.most),
-        );
-        let mut end = at(times.most);
-        if let Some(Target { most, .. }) = target {
-            text += &tick(at(*most), middle);
-            end = end.max(at(*most));
+        let (mut end, mut remark) = (at(times.most), String::new());
+        let mut drawing = text(NAMES - 8.0, y, RIGHT_ALIGNED, &label.name);
+        drawing += &bar(NAMES, at(times.median), y, if label.ours { BLUE } else { GREY });
+        drawing += &path(&format!("M{:.1} {:.1}H{end:.1}", at(times.least), y - RISE), "black", "");
+        if let Some(target) = target {
+            drawing += &tick(at(target.most), y);
+            end = end.max(at(target.most));
+            remark = format!("target {}", target.describe());
         }
-        let remark = self.remark();
-        text + &format!("<text x=\"{:.1}\" y=\"{y:.1}\">{:.2}{remark}</text>\n", end + 6.0, times.median)
-    }
-
-    fn remark(&self) -> String {
-        let target = self.target.map(|target| format!("target {}", target.describe())).unwrap_or_default();
-        format!("<tspan dx=\"8\" fill=\"{QUIET}\" font-size=\"11\">{target}</tspan>")
+        drawing + &text_with_remark(end + 6.0, y, &format!("{:.2}", times.median), &remark)
     }
 }
 
 fn legend(y: f64) -> String {
-    let middle = y - 4.5;
-    let box_of = |x: f64, fill| {
-        format!(
-            "<rect x=\"{x}\" y=\"{}\" width=\"24\" height=\"{THICKNESS}\" fill=\"{fill}\"/>\n",
-            middle - THICKNESS / 2.0
-        )
-    };
-    let text = |x: f64, text| format!("<text x=\"{x}\" y=\"{y}\">{text}</text>\n");
     [
-        box_of(NAMES, OURS),
-        text(NAMES + 30.0, "Sluice"),
-        box_of(NAMES + 90.0, OTHERS),
-        text(NAMES + 120.0, "others, in the same rounds"),
-        tick(NAMES + 320.0, middle),
-        text(NAMES + 328.0, "target (upper bound)"),
+        bar(NAMES, NAMES + 24.0, y, BLUE),
+        text(NAMES + 30.0, y, "", "Sluice"),
+        bar(NAMES + 90.0, NAMES + 114.0, y, GREY),
+        text(NAMES + 120.0, y, "", "others, in the same rounds"),
+        tick(NAMES + 320.0, y),
+        text(NAMES + 328.0, y, "", "target (upper bound)"),
     ]
     .concat()
 }
 
-fn tick(x: f64, middle: f64) -> String {
-    let (top, bottom) = (middle - LINE / 2.0 + 1.0, middle + LINE / 2.0 - 1.0);
-    format!("<path d=\"M{x:.1} {top:.1}V{bottom:.1}\" stroke=\"{MARK}\" stroke-width=\"2\"/>\n")
+fn bar(left: f64, right: f64, y: f64, colour: &str) -> String {
+    rectangle((left, right), (y - RISE + THICKNESS / 2.0, y - RISE - THICKNESS / 2.0), colour, "")
 }
 
-fn escape(text: &str) -> String {
-    text.replace('&', "&amp;").replace('<', "&lt;")
+fn tick(x: f64, y: f64) -> String {
+    let length = LINE - 2.0;
+    path(&format!("M{x:.1} {:.1}v{length}", y - RISE - length / 2.0), TARGET, THICK)
 }

@@ -1,4 +1,6 @@
-//! Maps values to pixels, and chooses round tick marks.
+//! Maps values to pixels, and chooses and draws round tick marks.
+
+use super::{CENTRED, GRID, RIGHT_ALIGNED, path, text};
 
 /// A linear axis has at most this many intervals.
 const MAX_INTERVALS: f64 = 10.0;
@@ -21,6 +23,10 @@ impl Axis {
         Axis { ticks, logarithmic: false, pixels }
     }
 
+    pub fn percent(pixels: (f64, f64)) -> Axis {
+        Axis { ticks: vec![0.0, 25.0, 50.0, 75.0, 100.0], logarithmic: false, pixels }
+    }
+
     /// Covers the values with whole powers of ten, from 1 at the lowest.
     pub fn logarithmic(values: impl Iterator<Item = f64>, pixels: (f64, f64)) -> Axis {
         let exponents: Vec<i32> = values.map(|value| value.max(1.0).log10().floor() as i32).collect();
@@ -33,6 +39,22 @@ impl Axis {
         let scaled = |value: f64| if self.logarithmic { value.max(1.0).log10() } else { value };
         let (low, high) = (scaled(self.ticks[0]), scaled(self.ticks[self.ticks.len() - 1]));
         self.pixels.0 + (self.pixels.1 - self.pixels.0) * (scaled(value) - low) / (high - low)
+    }
+
+    /// Draws a label below `bottom` for each tick.
+    pub fn draw_horizontal(&self, bottom: f64, label: impl Fn(f64) -> String) -> String {
+        let draw = |&tick: &f64| text(self.position(tick), bottom + 18.0, CENTRED, &label(tick));
+        self.ticks.iter().map(draw).collect()
+    }
+
+    /// Draws a label and a grid line for each tick.
+    pub fn draw_vertical(&self, (left, right): (f64, f64), label: impl Fn(f64) -> String) -> String {
+        let draw = |&tick: &f64| {
+            let y = self.position(tick);
+            let label = text(left - 8.0, y + 4.0, RIGHT_ALIGNED, &label(tick));
+            path(&format!("M{left} {y:.1}H{right}"), GRID, "") + &label
+        };
+        self.ticks.iter().map(draw).collect()
     }
 }
 
