@@ -9,15 +9,16 @@
 
 use crate::Address;
 
-/// Most balancers in one plan.
+/// Maximum number of balancers in one plan.
 pub const MAX_BALANCERS: usize = 4096;
-/// Most ring slots of all VIPs on one node. Each takes 4 bytes.
+/// Maximum number of ring slots of all VIPs on one node. Each takes 4 bytes.
 pub const MAX_RING_SLOTS: usize = 1 << 22;
-/// Most ports and port ranges of one VIP, a power of two.
+/// Maximum number of ports and port ranges of one VIP, a power of two.
 pub const MAX_SERVICES: usize = 64;
-/// Most draining backends behind the current one in a ring slot.
+/// Maximum number of draining backends in a ring slot, besides the current backend.
 pub const MAX_PREVIOUS: usize = 3;
-/// Bytes behind the last offset that `Config::image_mask` allows, so that any element at that offset is inside the map value.
+/// Padding after the last offset that `Config::image_mask` allows, so that any element at that offset is
+/// inside the map value.
 pub const IMAGE_SLACK: u32 = 64;
 /// Ends a list of target numbers.
 pub const NO_BACKEND: u16 = u16::MAX;
@@ -79,13 +80,13 @@ pub struct AddressEntry {
     pub roles: u32,
     /// Offset of a VIP's [`Service`]s, which are sorted.
     pub services: u32,
-    /// Their number, a power of two. The last one is repeated to fill it.
+    /// The number of services, padded to a power of two by repeating the last one.
     pub service_count: u32,
     /// Counter slot for the packets to a VIP that match no port.
     pub slot: u32,
 }
 
-/// What an address or a port is to this node.
+/// The roles that an address or a port can have on this node.
 pub mod role {
     /// A VIP or port that this interface balances.
     pub const BALANCED: u32 = 1;
@@ -159,7 +160,7 @@ impl Target {
     }
 }
 
-/// How this node reaches a backend.
+/// The next hop towards a backend.
 #[repr(C)]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[cfg_attr(feature = "user", derive(bytemuck::Pod, bytemuck::Zeroable))]
@@ -168,14 +169,14 @@ pub struct NextHop {
     pub source: Address,
     pub destination_mac: [u8; 6],
     pub source_mac: [u8; 6],
-    /// The interface that frames leave by. For a VLAN device it is the one below.
+    /// The egress interface. For a VLAN device, this is its parent.
     pub ifindex: u32,
     /// Largest IP packet in bytes that fits the next hop, outer header included.
     pub mtu: u16,
     /// A [`HopState`] as a number.
     pub state: u8,
     pub reserved: u8,
-    /// The VLAN tag of the outer frame, as the frame has it: protocol, then id. 0 without.
+    /// The VLAN tag of the outer frame in wire order (protocol, then id), or 0 if it is untagged.
     pub tag: u32,
 }
 

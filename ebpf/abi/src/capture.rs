@@ -2,9 +2,9 @@
 
 use crate::count::MAX_SLOTS;
 
-/// Most bytes of a captured packet.
+/// Maximum number of bytes captured from a packet.
 pub const MAX_SNAP_LENGTH: u32 = 16_384;
-/// Most packets per second that a node captures.
+/// Maximum number of packets that a node captures per second.
 pub const MAX_CAPTURE_RATE: u32 = 100_000;
 /// Bytes of the ring that carries captured packets to the agent.
 pub const CAPTURE_RING: u32 = 4 << 20;
@@ -34,7 +34,7 @@ pub mod capture_hook {
 pub struct CaptureSettings {
     /// When the capture ends, or 0. The program clears it after that time, so a capture ends even if its agent has died.
     pub until: u64,
-    /// Time in which the capture earns one packet.
+    /// Time to refill one token, which allows one packet.
     pub interval: u64,
     /// Time in which an empty bucket fills.
     pub burst: u64,

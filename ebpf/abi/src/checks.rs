@@ -1,6 +1,6 @@
 //! The interface between the compiled program and the match programs that the agent generates.
 
-/// Most rules on one node that have match programs.
+/// Maximum number of rules with match programs on one node.
 pub const MAX_CHECKED_RULES: usize = 128;
 
 /// Offsets in the parsed packet, which generated code receives. The fields have 32 bits, except the last.

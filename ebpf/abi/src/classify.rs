@@ -1,24 +1,25 @@
 //! The rule classifier's tables.
 //!
-//! All filters of a node are flattened into one ordered list of entries: whether each filter passes established
-//! connections, its rules, what it does with malformed packets, its default action. A packet is looked up once per
-//! dimension (kind, protocol, source …); each look-up ends in a [`Row`], one bit per entry that the packet's value
-//! satisfies. The AND of the rows holds the entries that match; the lowest bit is the first match. More entries than a
-//! row has bits are looked up by trees; see `large.rs`.
+//! All filters of a node are flattened into one ordered list of entries. A filter has entries for established
+//! connections, for its rules, for malformed packets and for its default action. The classifier looks a
+//! packet up once per dimension (kind, protocol, source …). Each lookup returns a [`Row`], a bitmap of the
+//! entries that accept the packet's value. The AND of the rows gives the matching entries, and its lowest bit
+//! is the first match. Plans with more entries than a row has bits also use decision trees; see `large.rs`.
 
 /// 64-bit words of a row.
 pub const WORDS: usize = 16;
-/// Bits of a row: one for each entry of a node that has no more; otherwise see [`crate::leaf`] and its neighbours.
+/// Bits in a row. A plan with up to this many entries has one bit per entry. Larger plans use decision trees;
+/// see [`crate::leaf`].
 pub const MAX_BITS: usize = WORDS * 64;
-/// Most entries on one node: 10,000 rules, and three more entries of each of 64 filters.
+/// Maximum number of entries on one node: 10,000 rules, plus three entries for each of 64 filters.
 pub const MAX_ENTRIES: usize = 10_240;
 
 /// Entries that one value of a dimension satisfies; entry `i` is bit `i % 64` of word `i / 64`.
 pub type Row = [u64; WORDS];
 
-/// Offset, in the special rows of a dimension that a packet may lack, of the row for "the packet has no such field".
+/// Offset, within a dimension's special rows, of the row for packets that lack the field.
 pub const ABSENT: u32 = 0;
-/// Offset of the row for "a later fragment, whose field is in the first one".
+/// Offset of the row for later fragments, whose field is in the first fragment.
 pub const LATER: u32 = 1;
 
 /// Values of the kind dimension: family × fragment × malformed, `0..KINDS`.
@@ -27,7 +28,7 @@ pub mod kind {
     pub const FAMILY_NONE: u32 = 0;
     pub const FAMILY_V4: u32 = 1;
     pub const FAMILY_V6: u32 = 2;
-    /// Not a fragment (an IPv6 atomic fragment, RFC 6946, is none either).
+    /// Not a fragment. This includes IPv6 atomic fragments (RFC 6946).
     pub const WHOLE: u32 = 0;
     pub const FIRST: u32 = 1;
     /// First fragment without its whole layer-4 header (RFC 1858).
@@ -75,7 +76,7 @@ pub struct Bound128 {
     pub reserved: u32,
 }
 
-/// What a matched entry does.
+/// The action and the origin of an entry.
 #[repr(C)]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[cfg_attr(feature = "user", derive(bytemuck::Pod, bytemuck::Zeroable))]
@@ -84,14 +85,14 @@ pub struct Entry {
     pub action: u8,
     /// Bits of [`entry_flags`].
     pub flags: u8,
-    /// First entry of the next filter: where evaluation goes on after Next or an audited filter.
+    /// First entry of the next filter. Evaluation continues there after Next or an audited filter.
     pub next_filter: u16,
     /// Position of the filter in the plan.
     pub filter: u16,
     /// Position of the rule in its filter, or [`DEFAULT_ENTRY`], [`MALFORMED_ENTRY`] or [`ESTABLISHED_ENTRY`].
     pub rule: u16,
-    /// Index of what the action needs to know: into the limits, marks, redirects or shapes. It is 0 for the
-    /// other actions.
+    /// Index of the action's parameters in the limits, marks, redirects or shapes. It is 0 for the other
+    /// actions.
     pub setting: u16,
     /// The entry's counter slot; the loader sets it.
     pub slot: u16,
@@ -99,9 +100,9 @@ pub struct Entry {
 
 /// [`Entry::rule`] of a filter's default action.
 pub const DEFAULT_ENTRY: u16 = u16::MAX;
-/// [`Entry::rule`] of what a filter does with malformed packets that none of its rules decided.
+/// [`Entry::rule`] of a filter's action for malformed packets that none of its rules decided.
 pub const MALFORMED_ENTRY: u16 = u16::MAX - 1;
-/// [`Entry::rule`] of packets that connections of the node's own take.
+/// [`Entry::rule`] of the entry that matches the node's established connections.
 pub const ESTABLISHED_ENTRY: u16 = u16::MAX - 2;
 
 #[repr(u8)]
@@ -109,19 +110,19 @@ pub const ESTABLISHED_ENTRY: u16 = u16::MAX - 2;
 pub enum EntryAction {
     Pass = 0,
     Drop = 1,
-    /// Leave this filter at once.
+    /// Skip the rest of this filter.
     Next = 2,
-    /// Go on with the next entry.
+    /// Continue with the next entry.
     Count = 3,
-    /// Above the rate of [`Entry::setting`]: Drop; within it: go on with the next entry.
+    /// Drop the packet if it exceeds the rate of [`Entry::setting`]. Otherwise continue with the next entry.
     RateLimit = 4,
-    /// Mark as [`Entry::setting`] says, and go on with the next entry.
+    /// Apply the mark of [`Entry::setting`], and continue with the next entry.
     Mark = 5,
     /// Send the packet to the target of [`Entry::setting`].
     Redirect = 6,
-    /// Choose the class of [`Entry::setting`] unless the packet has one, and go on with the next entry.
+    /// Choose the class of [`Entry::setting`] unless the packet has one, and continue with the next entry.
     Shape = 7,
-    /// Choose the packet for the SYN challenge unless an earlier entry has, and go on with the next entry.
+    /// Choose the packet for the SYN challenge unless an earlier entry has, and continue with the next entry.
     Challenge = 8,
 }
 
@@ -136,9 +137,9 @@ impl EntryAction {
 }
 
 pub mod entry_flags {
-    /// The rule is in Audit: it never decides; evaluation goes on with the next entry.
+    /// The rule is in Audit mode. After a match, evaluation continues with the next entry.
     pub const AUDIT_RULE: u8 = 1;
-    /// The filter is in Audit: its first match never decides; evaluation goes on with the next filter.
+    /// The filter is in Audit mode. Where it would decide, evaluation continues with the next filter.
     pub const AUDIT_FILTER: u8 = 2;
     /// For a later fragment the action is Drop (`laterFragments: Drop` of a rule with layer-4 fields).
     pub const DROP_LATER: u8 = 4;

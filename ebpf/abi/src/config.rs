@@ -8,15 +8,15 @@ use crate::large::{TREES, family, leaf};
 use crate::set::MAX_SETS;
 use crate::straight::{MAX_STRAIGHT, Straight};
 
-/// Where a dimension's look-up ends.
+/// The lookup parameters of a dimension.
 #[repr(C)]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[cfg_attr(feature = "user", derive(bytemuck::Pod, bytemuck::Zeroable))]
 pub struct Dimension {
-    /// Number of intervals of a searched dimension; 0 for the directly indexed ones, but for `dimension::PAYLOADS` and
-    /// `dimension::SOURCE_SETS`.
+    /// Number of intervals of a searched dimension, or 0 for a directly indexed one. `dimension::PAYLOADS`
+    /// and the set dimensions give it another meaning.
     pub intervals: u32,
-    /// First of the special rows (`ABSENT`, `LATER`) in the rows; 0 where the dimension is unused.
+    /// Index of the first special row (`ABSENT`, `LATER`), or 0 if the dimension is unused.
     pub special: u32,
 }
 
@@ -43,44 +43,48 @@ pub mod dimension {
     pub const HOP_LIMIT: usize = 10;
     /// Directly indexed by DSCP and ECN, the byte that they share; `DIRECT[DIRECT_TRAFFIC_CLASS + class]`.
     pub const TRAFFIC_CLASS: usize = 11;
-    /// Searched by the length of the IP packet, its header included, as that header says.
+    /// Searched by the packet length that the IP header declares, including the header.
     pub const LENGTH: usize = 12;
-    /// Searched by the id of the outer or only VLAN tag, `NO_VLAN` where there is none.
+    /// Searched by the id of the outer or only VLAN tag, or by `NO_VLAN` for an untagged frame.
     pub const OUTER_VLAN: usize = 13;
-    /// Likewise, of the second tag.
+    /// Searched by the id of the second VLAN tag, or by `NO_VLAN`.
     pub const INNER_VLAN: usize = 14;
-    /// Searched; absent where the frame has a length instead.
+    /// Searched by the EtherType. The field is absent if the frame has an 802.3 length instead.
     pub const ETHER_TYPE: usize = 15;
     /// Searched by the address as a number of 48 bits ([`Bound64`](crate::Bound64)).
     pub const SOURCE_MAC: usize = 16;
     pub const DESTINATION_MAC: usize = 17;
-    /// Directly indexed by what `ip_options` says of an IPv4 header; `DIRECT[DIRECT_IP_OPTIONS + options]`.
+    /// Directly indexed by the `ip_options` value of an IPv4 header; `DIRECT[DIRECT_IP_OPTIONS + options]`.
     pub const IP_OPTIONS: usize = 18;
     /// Directly indexed by the extension headers in an IPv6 packet, the bits of `extension_headers`;
     /// `DIRECT[DIRECT_EXTENSION_HEADERS + headers]`.
     pub const EXTENSION_HEADERS: usize = 19;
-    /// The first of four: group `g` of the patterns that hold, eight bits, is dimension `PAYLOADS + g`, directly indexed;
-    /// `DIRECT[payload_group(g) + bits]`, and `PAYLOAD_LATER` behind it for later fragments. The first one's
-    /// [`Dimension::intervals`](super::Dimension::intervals) is the number of patterns.
+    /// The first of four payload dimensions. Dimension `PAYLOADS + g` is directly indexed by the match bits
+    /// of the eight patterns in group `g`; `DIRECT[payload_group(g) + bits]`. Later fragments add
+    /// `PAYLOAD_LATER`. The first dimension's [`Dimension::intervals`](super::Dimension::intervals) is the
+    /// number of patterns.
     pub const PAYLOADS: usize = 20;
     pub const PAYLOAD_GROUPS: usize = MAX_PATTERNS / PATTERNS_OF_GROUP;
-    /// Not one row but the OR of several: of [`Dimension::special`](super::Dimension::special), the entries that ask for no
-    /// set, and of `DIRECT[DIRECT_SOURCE_SETS + set]` for each set that the source is in. The sets that any entry asks for
-    /// are the bits of [`Dimension::intervals`](super::Dimension::intervals); the others' elements mean nothing.
+    /// The lookup returns the OR of several rows. [`Dimension::special`](super::Dimension::special) has the
+    /// entries that use no set, and each set that contains the source adds `DIRECT[DIRECT_SOURCE_SETS +
+    /// set]`. [`Dimension::intervals`](super::Dimension::intervals) is a bitmask of the sets in use. The
+    /// elements of other sets are undefined.
     pub const SOURCE_SETS: usize = PAYLOADS + PAYLOAD_GROUPS;
-    /// Likewise, of the destination.
+    /// Like [`SOURCE_SETS`], for the destination.
     pub const DESTINATION_SETS: usize = SOURCE_SETS + 1;
-    /// Directly indexed by whether a connection of the node's own takes the packet; `DIRECT[DIRECT_ESTABLISHED + 0 or 1]`.
+    /// Directly indexed by whether the packet belongs to an established connection;
+    /// `DIRECT[DIRECT_ESTABLISHED + 0 or 1]`.
     pub const ESTABLISHED: usize = DESTINATION_SETS + 1;
     pub const COUNT: usize = ESTABLISHED + 1;
 
-    /// The first of the dimensions that few policies use: their fields are read and looked up apart from the others'.
+    /// The first of the extended dimensions. Few policies use them, so a separate stage reads and looks up
+    /// their fields.
     pub const FIRST_DETAIL: usize = HOP_LIMIT;
 
     /// Stands for "no tag" among VLAN ids.
     pub const NO_VLAN: u32 = 4096;
 
-    /// Layout of the one directly indexed table, which ends behind the last dimension in use.
+    /// Offsets in the directly indexed table, which ends after the last dimension in use.
     pub const DIRECT_KIND: u32 = 0;
     pub const DIRECT_PROTOCOL: u32 = DIRECT_KIND + 32;
     pub const DIRECT_TCP_FLAGS: u32 = DIRECT_PROTOCOL + 257;
@@ -89,7 +93,7 @@ pub mod dimension {
     pub const DIRECT_IP_OPTIONS: u32 = DIRECT_TRAFFIC_CLASS + 256;
     pub const DIRECT_EXTENSION_HEADERS: u32 = DIRECT_IP_OPTIONS + 257;
     pub const DIRECT_PAYLOADS: u32 = DIRECT_EXTENSION_HEADERS + 256;
-    /// From a group's elements to those for later fragments.
+    /// Offset of the elements for later fragments within a group.
     pub const PAYLOAD_LATER: u32 = 1 << PATTERNS_OF_GROUP;
     pub const DIRECT_SOURCE_SETS: u32 = payload_group(PAYLOAD_GROUPS);
     pub const DIRECT_DESTINATION_SETS: u32 = DIRECT_SOURCE_SETS + MAX_SETS as u32;
@@ -131,8 +135,8 @@ pub struct Config {
     pub features: u64,
     /// The features of [`Origin::Node`].
     pub node_features: u64,
-    /// Seeds the hash of rate limits, so that nobody outside knows who shares a bucket. The same for all programs of a
-    /// node, which share the buckets.
+    /// Seeds the hash of rate limits, so that a sender cannot predict collisions. All programs of a node use
+    /// the same seed, because they share the buckets.
     pub limit_seed: u64,
     /// Secret multipliers for the four 32-bit words of an address, in rate limits and the flow table. They are derived from
     /// `limit_seed`.
@@ -152,27 +156,29 @@ pub struct Config {
     pub image_mask: u64,
     /// Ports of this node that failsafe keeps open; unused ones are zero.
     pub failsafe_ports: [FailsafePort; MAX_FAILSAFE_PORTS],
-    /// Unused ones behind the others.
+    /// Source restrictions of the failsafe ports. Unused elements come last.
     pub failsafe_sources: [FailsafeSource; MAX_FAILSAFE_SOURCES],
-    /// Bits (`failsafe_bit`) of those ports and of `PROTOCOL_PORTS`, so that one test tells most packets apart.
+    /// The `failsafe_bit` of each failsafe port and of `PROTOCOL_PORTS`, so that one test excludes most
+    /// packets.
     pub failsafe_filter: u64,
     /// The [`exempt`](crate::exempt) bits of the built-in exceptions that are turned off.
     pub failsafe_disabled: u64,
-    /// Where the features have [`Feature::Straight`].
+    /// The inlined rules. They are used only with [`Feature::Straight`].
     pub straight: [Straight; MAX_STRAIGHT],
     /// Failsafe packets per second of one source above which the rules apply again.
     pub failsafe_rate: u32,
-    /// Tokens that a source may save up.
+    /// Size of each source's token bucket, in packets.
     pub failsafe_burst: u32,
-    /// Words of a row whose bits are entries; those behind them are columns.
+    /// Number of leading words of a row whose bits are entries. The remaining words hold columns.
     pub wide_words: u32,
-    /// Bits of the failsafe ports, by index, that are reached from everywhere.
+    /// Bitmask, by index, of the failsafe ports that are open to all sources.
     pub failsafe_open: u32,
-    /// Root of each tree, as a child of a node; `leaf::EMPTY` behind the last one of a family.
+    /// The root of each tree, encoded like a node's child. A family's unused trees come last and are
+    /// `leaf::EMPTY`.
     pub roots: [[u32; TREES]; family::COUNT],
-    /// Place of each set of the plan ([`crate::set_place`]): places belong to the node.
+    /// The map slot of each set of the plan; see [`crate::set_place`]. Each node allocates its own slots.
     pub set_places: [u32; MAX_SETS],
-    /// Last index of each [`table`](crate::table), a power of two less one; what the table does not have is zero.
+    /// The index mask of each [`table`](crate::table). Tables are padded with zeros to a power of two.
     pub last: [u32; crate::table::COUNT],
 }
 

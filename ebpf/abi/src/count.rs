@@ -1,13 +1,14 @@
 //! Counters: per-CPU arrays of [`Counter`], pinned for the node's life and shared by programs.
 
-/// Most slots for rules, defaults and balancer targets on one node. The agent records which (policy uid, name) owns each.
-/// Two plans of [`MAX_ENTRIES`](crate::MAX_ENTRIES) fit, because both count while one replaces the other. A slot takes 96
-/// bytes on every possible CPU, so the loader sizes the array by the slots in use.
+/// Maximum number of slots for rules, defaults and balancer targets on one node. The agent records which
+/// (policy uid, name) owns each. Two plans of [`MAX_ENTRIES`](crate::MAX_ENTRIES) fit, because both count
+/// while one replaces the other. A slot takes 96 bytes on every possible CPU, so the loader sizes the array
+/// by the slots in use.
 pub const MAX_SLOTS: u32 = 24_576;
 /// Counters of one slot, one per [`Counted`].
 pub const VERDICTS: u32 = 6;
-/// Test runs (ingress interface 1, the loopback) count from here on, so that they never touch live counters: in the
-/// node's map this is its end, and nothing is counted.
+/// Offset of the counters for test runs (ingress interface 1, the loopback), which must not change live
+/// counters. The node's map ends here, so it does not count test runs.
 pub const STAGED_OFFSET: u32 = MAX_SLOTS * VERDICTS;
 
 #[repr(C)]
@@ -19,19 +20,20 @@ pub struct Counter {
     pub bytes: u64,
 }
 
-/// What happened to a packet at an entry: element `counted * slots + slot` of the counter array. What usually happens to
-/// neighbouring rules is the same, so that their counters share cache lines.
+/// The outcome that a counter records. Its index is `counted * slots + slot`. Neighbouring rules usually have
+/// the same outcome, so this layout lets their counters share cache lines.
 #[repr(u32)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Counted {
     Pass = 0,
     Drop = 1,
     Next = 2,
-    /// Matched in Audit: it would have done its action.
+    /// The entry matched in Audit mode, so its action was not applied.
     Audited = 3,
-    /// At a VIP: too long after encapsulation. The backend that it was for counts it as dropped, too.
+    /// At a VIP: the packet was too long after encapsulation. The chosen backend's slot also counts it as
+    /// dropped.
     Oversize = 4,
-    /// The packet went on with the next rule: that is the rule's action.
+    /// The rule has a non-terminal action, and evaluation continued with the next rule.
     Continue = 5,
 }
 
@@ -48,7 +50,7 @@ pub enum Stat {
     Packets = 0,
     Malformed = 1,
     FailsafePassed = 2,
-    /// Failsafe packets above the source's rate, which the rules then judged.
+    /// Failsafe packets that exceeded the source's rate and were evaluated by the rules.
     FailsafeLimited = 3,
     Transmitted = 4,
     /// No healthy backend behind the VIP.
@@ -58,17 +60,17 @@ pub enum Stat {
     Decapsulated = 7,
     /// No next hop known for the backend.
     NoNextHop = 8,
-    /// Encapsulated packets whose outer source is no balancer of the plan.
+    /// Encapsulated packets whose outer source is not a balancer of the plan.
     DecapRefused = 9,
-    /// Packets to a VIP that had no hop left for the way to the backend.
+    /// Packets to a VIP whose TTL or hop limit was too low to forward them.
     HopLimitExceeded = 10,
-    /// Packets without the mark of a rule, because the driver has no room for metadata.
+    /// Packets that could not be marked, because the driver has no headroom for metadata.
     Unmarked = 11,
     /// Samples of drops that found the ring full.
     SamplesLost = 12,
-    /// Drops that were not sampled because their rule had its share.
+    /// Drops that were not sampled because their rule exceeded its sampling rate.
     SamplesSuppressed = 13,
-    /// No number, but where this CPU last counted [`Stat::Unmarked`]: an interface's index.
+    /// The index of the interface on which this CPU last counted [`Stat::Unmarked`]. This is not a counter.
     UnmarkedAt = 14,
     /// Packets on sampled interfaces. Their programs count here instead of in [`Stat::Packets`].
     SamplePool = 15,

@@ -42,9 +42,9 @@ pub struct TrustedSource {
 
 /// The results of the programs that the generated fast path runs for a defence.
 pub mod defence_result {
-    /// Of `sluice_connection`: the match `connection` does not hold.
+    /// From `sluice_connection`: the `connection` field does not match.
     pub const KNOWN: u32 = 0;
-    /// Of `sluice_connection`: it holds.
+    /// From `sluice_connection`: the `connection` field matches.
     pub const UNKNOWN: u32 = 1;
     /// The packet may be admitted, which only the pipeline does. The function has changed nothing. The challenge's other results
     /// are XDP actions.

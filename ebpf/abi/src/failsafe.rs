@@ -1,9 +1,10 @@
-//! Failsafe: traffic that no rule can cut, known by this node's addresses and by exact remote endpoints.
+//! The failsafe's data. It identifies traffic that rules must not drop by this node's addresses and by exact
+//! remote endpoints.
 
 use crate::Address;
 
 pub const MAX_FAILSAFE_PORTS: usize = 8;
-/// Of all ports together.
+/// Maximum number of source prefixes of all failsafe ports together.
 pub const MAX_FAILSAFE_SOURCES: usize = 32;
 /// Hashed token buckets, one per source. The map has twice as many: the second half is for test runs.
 pub const FAILSAFE_BUCKETS: u32 = 4096;
@@ -13,8 +14,9 @@ pub const FAILSAFE_BUCKETS: u32 = 4096;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[cfg_attr(feature = "user", derive(bytemuck::Pod, bytemuck::Zeroable))]
 pub struct Bucket {
-    /// When the bucket will be full again, in ns of CLOCK_MONOTONIC (the "theoretical arrival time" of the
-    /// generic cell rate algorithm, ITU-T I.371): one word, so that CPUs can share it by compare-and-swap.
+    /// The time at which the bucket is full again, in ns of CLOCK_MONOTONIC. This is the "theoretical arrival
+    /// time" of the generic cell rate algorithm (ITU-T I.371). It is one word, so that CPUs can share it
+    /// without a lock.
     pub full_at: u64,
 }
 
@@ -30,7 +32,7 @@ pub struct FailsafePort {
     pub reserved: u8,
 }
 
-/// Sources from which a port stays reachable, where not all of them do.
+/// A source prefix that may reach a failsafe port with restricted sources.
 #[repr(C)]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[cfg_attr(feature = "user", derive(bytemuck::Pod, bytemuck::Zeroable))]
@@ -62,20 +64,20 @@ pub mod exempt {
     pub const CONTROL_REPLIES: u64 = 1 << 13;
 }
 
-/// Ports that failsafe looks at whatever the fleet's configuration: DHCP, DHCPv6 (RFC 8415), BFD (RFC 5881).
+/// Ports that the failsafe inspects in every configuration: DHCP, DHCPv6 (RFC 8415) and BFD (RFC 5881).
 pub const PROTOCOL_PORTS: [u16; 5] = [67, 68, 546, 547, 3784];
 
-/// The bit of a port in [`crate::Config::failsafe_filter`] (destination ports) and in the map `PEER_PORTS` (source ports of
-/// control peers): a port whose bit is clear is none that failsafe looks at.
+/// Returns a port's bit in [`crate::Config::failsafe_filter`] (destination ports) and in the map `PEER_PORTS`
+/// (source ports of control peers). The failsafe skips a port whose bit is clear.
 #[inline(always)]
 pub const fn failsafe_bit(port: u32) -> u64 {
     1 << (port & 63)
 }
 
-/// Most elements of the set of node addresses, and of that of control peers.
+/// Maximum number of node addresses, and of control peers.
 pub const MAX_NODE_SET: u32 = 1024;
 
-/// Key of the set of this node's own addresses that are no VIP.
+/// Key of the set of this node's addresses, excluding VIPs.
 #[repr(C)]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 #[cfg_attr(feature = "user", derive(bytemuck::Pod, bytemuck::Zeroable))]

@@ -1,9 +1,10 @@
-//! Values of the dimensions that say which optional parts a header has.
+//! Values of the dimensions for IPv4 options and IPv6 extension headers.
 
-/// What an IPv4 header has behind its first 20 bytes, `0..VALUES`: nothing, or 1 + the bits of the options in it.
+/// The options of an IPv4 header, in `0..VALUES`: 0 without options, otherwise 1 plus a bitmask of the
+/// options.
 pub mod ip_options {
     pub const NONE: u32 = 0;
-    /// Longer than 20 bytes; the bits are above it.
+    /// The header is longer than 20 bytes. The option bits are added to this value.
     pub const PRESENT: u32 = 1;
     pub const VALUES: u32 = PRESENT + (1 << 8);
 
@@ -14,11 +15,11 @@ pub mod ip_options {
     pub const STREAM_ID: u32 = 1 << 4;
     pub const SSRR: u32 = 1 << 5;
     pub const ROUTER_ALERT: u32 = 1 << 6;
-    /// Any option but those above, and no padding.
+    /// Any other option, except padding.
     pub const OTHER: u32 = 1 << 7;
 }
 
-/// The extension headers behind an IPv6 header that are whole, one bit each.
+/// One bit for each kind of IPv6 extension header. Truncated headers do not count.
 pub mod extension_headers {
     pub const HOP_BY_HOP: u32 = 1;
     pub const ROUTING: u32 = 1 << 1;

@@ -1,42 +1,43 @@
-//! The classifier's tables for more entries than a row has bits.
+//! The tables of the decision-tree classifier, for plans with more entries than a row has bits.
 //!
-//! *Bits.* With [`Feature::Large`](crate::Feature::Large) a bit of a row is no longer an entry. The first
-//! [`Config::wide_words`](crate::Config::wide_words) words hold **wide** entries, in order: those that ask for neither
-//! addresses, protocol nor ports (defaults, malformed packets, ICMP …), and those that no tree could tell from others.
-//! The words behind hold **columns**: a column is what a filter's narrow entries ask for beside addresses, protocol and
-//! ports (TCP flags, kind of fragment …), once for each distinct combination. `BITS` says which entry and filter a bit
-//! belongs to, so that the mask of an interface works as ever. All bits are looked up by rows, as with few entries.
+//! *Bits.* With [`Feature::Large`](crate::Feature::Large), bits no longer map directly to entries. The first
+//! [`Config::wide_words`](crate::Config::wide_words) words hold the **wide** entries, in order. An entry is
+//! wide if it matches on no address, protocol or port (defaults, malformed packets, ICMP …), or if no tree
+//! can separate it from the others. The remaining words hold **columns**. A column is one distinct
+//! combination of the other fields (TCP flags, fragment kind …) among a filter's narrow entries. `BITS` maps
+//! each bit to its entry and filter, so that interface masks still work. Rows are looked up as in a small
+//! plan.
 //!
-//! *Records.* A **narrow** entry is one [`Record`] for each combination of the items in its lists of addresses,
-//! protocols and ports. It matches if every interval holds the packet's value and the row has its column's bit.
+//! *Records.* A **narrow** entry has one [`Record`] for each combination of its addresses, protocols and
+//! ports. A record matches if each of its intervals contains the packet's value and its column's bit is set.
 //!
-//! *Trees.* Records lie in up to [`TREES`] trees, for each family apart: which one, says what narrows the record down
-//! best, because a record that is wide where its tree cuts would stand in each leaf. A [`Node`] cuts one [`word`] of the
-//! packet into slices of 2^shift values from `low` on; what lies outside takes the last child. A child is a number:
-//! a node's index, or a [`leaf`], the place of at most [`MAX_LEAF`] records in the order of their entries. Equal leaves,
-//! child lists and nodes are stored once. A way has at most [`MAX_DEPTH`] nodes.
+//! *Trees.* Each family has up to [`TREES`] trees. A record's most selective field chooses its tree, because
+//! a record that is wide in the field that the tree cuts would be copied into every leaf. A [`Node`] cuts one
+//! [`word`] of the packet into slices of 2^shift values, starting at `low`. Values outside the slices go to
+//! the last child. A child is a node's index or a [`leaf`], which refers to at most [`MAX_LEAF`] records in
+//! entry order. Equal leaves, child lists and nodes are stored once. A path has at most [`MAX_DEPTH`] nodes.
 //!
 //! ```text
 //! ROOTS[family][tree] -> NODES[n] -> CHILDREN[children + min((word - low) >> shift, last)] -> … -> RECORDS[start..]
 //! ```
 //!
-//! *First match from an entry on.* The lowest of: the first wide bit from `RANKS[entry]` on, and in each tree's leaf the
-//! first record from that entry on which matches.
+//! *First match at or after an entry.* The candidates are the first wide bit at or after `RANKS[entry]`, and
+//! the first such matching record in each tree's leaf. The lowest entry wins.
 //!
-//! A port that a packet lacks is no number of 16 bits and so lies in no interval; flags of the record say what excuses
-//! that ([`record_flags`]). Packets without an IP header take no tree: no narrow entry can match them.
+//! An absent port has a value above 65535, so it matches only through the wildcards in [`record_flags`].
+//! Packets without an IP header skip the trees, because no narrow entry can match them.
 
 /// Trees of one address family.
 pub const TREES: usize = 4;
-/// Most nodes on the way to a leaf.
+/// Maximum number of nodes on the path to a leaf.
 pub const MAX_DEPTH: u32 = 8;
-/// Most records in a leaf.
+/// Maximum number of records in a leaf.
 pub const MAX_LEAF: u32 = 32;
-/// Most records in all leaves of one family.
+/// Maximum number of records in all leaves of one family.
 pub const MAX_RECORDS: usize = 1 << 18;
-/// Most elements of all child lists.
+/// Maximum total length of all child lists.
 pub const MAX_CHILDREN: usize = 1 << 21;
-/// Children of a node: its slices and what lies outside.
+/// Maximum number of slices of a node. One more child takes the values outside them.
 pub const MAX_SLICES: u64 = u16::MAX as u64;
 
 /// The tree roots of a family in `Config::roots`.
@@ -46,7 +47,8 @@ pub mod family {
     pub const COUNT: usize = 2;
 }
 
-/// What a node can cut: halves of an address (an IPv4 address is the low half of its IPv6-mapped form), or a number.
+/// The packet fields that a node can cut. An address has two halves, and an IPv4 address is the low half of
+/// its IPv6-mapped form.
 pub mod word {
     pub const SOURCE_HIGH: usize = 0;
     pub const SOURCE_LOW: usize = 1;
@@ -74,7 +76,7 @@ pub struct Node {
     pub shift: u8,
 }
 
-/// A child that is a leaf; any other is the index of a node.
+/// The encoding of a child that is a leaf. Any other child is the index of a node.
 pub mod leaf {
     pub const LEAF: u32 = 1 << 31;
     pub const EMPTY: u32 = LEAF;
@@ -104,8 +106,8 @@ pub mod leaf {
     }
 }
 
-/// What a record asks for beside its addresses, and what to do: where no entry continues, a packet that matches it
-/// needs no other table. Ends are included.
+/// A record's action and its conditions other than addresses. In a plan with only terminal actions, a match
+/// needs no further table. Ranges are inclusive.
 #[repr(C)]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "user", derive(bytemuck::Pod, bytemuck::Zeroable))]
@@ -124,16 +126,16 @@ pub struct Record {
     pub last_destination_port: u16,
 }
 
-/// Flags that excuse a field which is not in its interval, and what the entry does.
+/// A record's wildcards and its action.
 pub mod record_flags {
-    /// Any protocol will do, an unknown one too.
+    /// Matches any protocol, including an unknown one.
     pub const ANY_PROTOCOL: u8 = 1;
-    /// Any source port will do, none too.
+    /// Matches any source port, and packets without one.
     pub const ANY_SOURCE_PORT: u8 = 2;
     pub const ANY_DESTINATION_PORT: u8 = 4;
-    /// A later fragment, whose ports are in the first one, will do.
+    /// Later fragments, which have no ports, satisfy the port ranges.
     pub const LATER: u8 = 8;
-    /// The action is Drop; otherwise Pass, or one that continues.
+    /// The action is Drop. Without this flag it is Pass or a non-terminal action.
     pub const DROPS: u8 = 16;
     /// For a later fragment the action is Drop.
     pub const DROPS_LATER: u8 = 32;
@@ -141,7 +143,7 @@ pub mod record_flags {
 
 const _: () = assert!(crate::MAX_SLOTS <= u16::MAX as u32);
 
-/// Host byte order; ends are included.
+/// Address ranges are inclusive and in host byte order.
 #[repr(C)]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "user", derive(bytemuck::Pod, bytemuck::Zeroable))]
@@ -153,7 +155,7 @@ pub struct RecordV4 {
     pub last_destination: u32,
 }
 
-/// Each half of an address lies in an interval of its own, which says any prefix; ends are included.
+/// Each half of an address has its own inclusive range, which can express any prefix.
 #[repr(C)]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "user", derive(bytemuck::Pod, bytemuck::Zeroable))]
@@ -166,14 +168,14 @@ pub struct RecordV6 {
     pub last_destination: [u64; 2],
 }
 
-/// What a bit of the rows stands for.
+/// The entry and filter to which a bit of the rows belongs.
 #[repr(C)]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[cfg_attr(feature = "user", derive(bytemuck::Pod, bytemuck::Zeroable))]
 pub struct Bit {
     /// The wide entry, or [`NO_ENTRY`].
     pub entry: u16,
-    /// Position in the plan of the filter that it belongs to, or [`NO_FILTER`].
+    /// Position of the filter in the plan, or [`NO_FILTER`].
     pub filter: u16,
 }
 

@@ -10,12 +10,13 @@ pub const LIMIT_BUCKETS: u32 = 4096;
 pub const LIMIT_GROUPS: u32 = 1 << 14;
 /// Buckets that a key can use.
 pub const LIMIT_WAYS: usize = 4;
-/// Rules that have a region: twice what a node enforces, because a plan's rules and the next one's take at the same time.
+/// Number of bucket regions, one per rule. It is twice a node's limit, because two plans run while one
+/// replaces the other.
 pub const LIMIT_REGIONS: u32 = 128;
 
-/// Time is counted in sixteenths of a nanosecond: one of 100 Gbit/s is 12.8 to the byte, and 64 bits hold 36 years.
+/// Time units per nanosecond. A byte takes 12.8 units at 10 Gbit/s, and 64 bits hold 36 years.
 pub const UNITS_PER_NS: u64 = 16;
-/// Binary digits of [`Limit::cost`] below that unit.
+/// Fractional bits of [`Limit::cost`].
 pub const COST_DIGITS: u32 = 12;
 
 /// A bucket, as the time at which it is full again (the "theoretical arrival time" of the generic cell rate algorithm, ITU-T I.371).
@@ -27,17 +28,17 @@ pub type FullAt = u64;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[cfg_attr(feature = "user", derive(bytemuck::Pod, bytemuck::Zeroable))]
 pub struct Limit {
-    /// Time in which a packet or a byte is earned, in units with [`COST_DIGITS`] more.
+    /// Time to refill one packet or byte, in units with [`COST_DIGITS`] fractional bits.
     pub cost: u64,
     /// Time in which an empty bucket becomes full, in units.
     pub burst: u64,
-    /// Bits of an IPv4 key (the low half of its IPv6-mapped form) that tell one bucket from another.
+    /// The bits of an IPv4 key (the low half of its IPv6-mapped form) that select a bucket.
     pub mask_v4: u64,
-    /// Bits of any other key. All zero, and so is `mask_v4`: the rule has one bucket.
+    /// The same for any other key. If this and `mask_v4` are zero, the rule has a single bucket.
     pub mask: [u64; 2],
     /// A [`LimitKey`] as a number.
     pub key: u32,
-    /// 1: bytes of the frame are counted, as counters do; 0: packets.
+    /// 1 if the limit counts frame bytes, as the counters do, and 0 if it counts packets.
     pub bytes: u32,
 }
 

@@ -1,20 +1,20 @@
-//! Marks: XDP comes before there is a packet buffer (skb) to mark, so it leaves the mark in the metadata in front of the
-//! frame, and a program on the same interface's tcx ingress takes it from there.
+//! Packet marks. XDP runs before the skb exists, so it stores the mark in the frame's metadata. A program at
+//! the same interface's tcx ingress copies it to the skb.
 
 #[repr(C)]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[cfg_attr(feature = "user", derive(bytemuck::Pod, bytemuck::Zeroable))]
 pub struct Mark {
-    /// None of its bits are outside of the mask.
+    /// Has no bits outside `mask`.
     pub value: u32,
     pub mask: u32,
 }
 
-/// What lies right in front of the frame.
+/// The XDP metadata that directly precedes the frame.
 #[repr(C)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MarkMetadata {
-    /// [`MARK_TAG`]: other metadata is not for us.
+    /// [`MARK_TAG`], which distinguishes this from the metadata of other programs.
     pub tag: u32,
     pub mark: Mark,
 }

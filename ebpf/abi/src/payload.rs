@@ -1,24 +1,25 @@
-//! Patterns of bytes that rules look for at fixed places of a packet.
+//! Payload matches, which compare bytes at fixed offsets.
 //!
-//! Each distinct one of a node is evaluated once per packet and is one bit of a word; four groups of eight bits are each a
-//! directly indexed dimension.
+//! The program evaluates each distinct pattern once per packet and stores the result as one bit of a word.
+//! Each of the four groups of eight bits is a directly indexed dimension.
 
-/// Most distinct patterns on one node.
+/// Maximum number of distinct patterns on one node.
 pub const MAX_PATTERNS: usize = 32;
-/// Most bytes of one pattern.
+/// Maximum length of a pattern in bytes.
 pub const PATTERN_BYTES: usize = 16;
 /// Bits of one of the `dimension::PAYLOADS` dimensions.
 pub const PATTERNS_OF_GROUP: usize = 8;
 
-/// Holds where the packet's bytes at the place, masked, are the value. Bytes behind the packet's end hold nothing.
+/// Matches if the masked bytes at the offset equal the value. A pattern that extends past the packet's end
+/// does not match.
 #[repr(C)]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[cfg_attr(feature = "user", derive(bytemuck::Pod, bytemuck::Zeroable))]
 pub struct Pattern {
-    /// As the bytes lie in memory, none outside of the mask; those behind `length` are zero in both.
+    /// In memory order, without bits outside `mask`. Both fields are zero after `length` bytes.
     pub value: [u64; 2],
     pub mask: [u64; 2],
-    /// From the start of the layer.
+    /// Bytes from the start of the layer.
     pub offset: u32,
     /// A [`PatternLayer`] as a number.
     pub layer: u32,
@@ -30,12 +31,12 @@ pub struct Pattern {
 #[repr(u32)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PatternLayer {
-    /// The frame.
+    /// Starts at the Ethernet header.
     L2 = 0,
-    /// Behind the VLAN tags.
+    /// Starts after the VLAN tags.
     L3 = 1,
-    /// Behind the IP header and the extension headers. Unknown in a later fragment, as is the next.
+    /// Starts after the IP and extension headers. Later fragments have neither this layer nor `Payload`.
     L4 = 2,
-    /// Behind the header of TCP, UDP, UDP-Lite, SCTP, DCCP or ICMP; of other protocols the same as L4.
+    /// Starts after the TCP, UDP, UDP-Lite, SCTP, DCCP or ICMP header. For other protocols it equals `L4`.
     Payload = 3,
 }

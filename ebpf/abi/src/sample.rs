@@ -15,7 +15,7 @@ pub struct Sampling {
     /// The flow sampler takes packets whose [`sampling_hash`] is below this: `u64::MAX / N`, or 0 if it is off. The program halves
     /// it whenever the ring is full, so a node whose agent has died stops sampling.
     pub threshold: u64,
-    /// Time in which a slot earns one sample of the drop stream.
+    /// Time to refill one token of a slot, which allows one sample of the drop stream.
     pub interval: u32,
     /// Time in which an empty bucket fills.
     pub burst: u32,

@@ -1,23 +1,24 @@
-//! Sets of addresses that filters name, as the kernel looks them up.
+//! The layout of address sets in the kernel.
 //!
-//! Each family of a set is its sorted *bounds*: every first address in the set, and every first one behind. An address is
-//! in the set if the number of bounds at or below it is odd.
+//! Each family of a set is stored as sorted *bounds*: the first address of each range, and the first address
+//! after it. An address is in the set if the number of bounds at or below it is odd.
 //!
-//! To find that number, a [`SetNode`] cuts the addresses from its lowest bound to its highest into *buckets* of one size,
-//! half full on average: whatever is needed of a bucket is in one or two lines of the cache. Each is cut further into 32
-//! *cells*, and a bit for each says whether any address of the cell is in the set: of random addresses that are not, most
-//! end there, in a table that is small enough to stay in the cache. Where bounds are crowded, a bucket names the node that
-//! cuts it again. So a look-up takes the same few accesses wherever the addresses lie.
+//! To find that number, a [`SetNode`] divides the span of its bounds into *buckets* of equal width, which are
+//! half full on average. A bucket takes one or two cache lines. It is divided into 32 *cells*, each with a
+//! bit that is set if the cell contains an address of the set. These bits are few enough to stay in the
+//! cache, and they answer most random misses. A bucket with too many bounds points to a node that divides it
+//! again. A lookup therefore takes few memory accesses for any distribution of addresses.
 //!
-//! All of it is in blocks: in block 0 the [`SetHead`] and, from there on as elements of the same size, the nodes; then
-//! the bits (32 for each bucket), the buckets, and the bounds of nodes that are searched.
+//! The data is stored in blocks. Block 0 starts with the [`SetHead`], followed by the nodes, which have the
+//! same size. Then come the cell bits, the buckets, and the bounds of the nodes that use binary search.
 //!
-//! The kernel does not inline lookups in maps whose sizes differ, so each block costs a helper call. An IPv4 set therefore also has a
-//! *front*: a copy of its first blocks in a map of one fixed size. The fast path answers most lookups from it without a call.
+//! The kernel does not inline lookups in maps whose sizes differ, so each block costs a helper call. An IPv4
+//! set therefore also has a *front*: a copy of its first blocks in a map of one fixed size. The fast path
+//! answers most lookups from it without a call.
 
-/// Most sets that the filters of a node name, each a bit of a word.
+/// Maximum number of sets that a node's filters use. Each is one bit of a word.
 pub const MAX_SETS: usize = 32;
-/// Places for sets on a node, each for both families: a plan's and those of the plan before it.
+/// Number of set slots on a node, enough for the current and the previous plan. A slot holds both families.
 pub const SET_PLACES: u32 = 2 * MAX_SETS as u32;
 /// Bytes of a block, the value of a set's map.
 pub const SET_BLOCK: usize = 4096;
@@ -25,20 +26,20 @@ pub const SET_BLOCK: usize = 4096;
 pub const SET_FRONT: usize = 256 << 10;
 /// The answer of a front that lacks the address's bucket. Its other answers are 0 and 1.
 pub const NOT_IN_FRONT: u32 = 2;
-/// Most nodes that a look-up goes through; the last searches among all of its bounds.
+/// Maximum number of nodes that a lookup visits. A node at the last level uses binary search.
 pub const SET_DEPTH: u32 = 8;
-/// Steps of a search among the most bounds that a family has.
+/// Binary search steps that the largest possible set needs.
 pub const SET_SEARCH_STEPS: u32 = 22;
-/// Bits for each bucket.
+/// Cells in a bucket.
 pub const SET_CELLS: u32 = u32::BITS;
 
-/// Element of the map of all sets.
+/// Returns the index in the map `SETS` for one family of a slot.
 #[inline(always)]
 pub const fn set_place(place: u32, is_v6: bool) -> u32 {
     2 * place + is_v6 as u32
 }
 
-/// Where block 0 says that the other parts begin, in blocks. As long as a node.
+/// The first block of each part of a set. The struct is padded to the size of a node.
 #[repr(C)]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[cfg_attr(feature = "user", derive(bytemuck::Pod, bytemuck::Zeroable))]
@@ -49,44 +50,44 @@ pub struct SetHead {
     pub reserved: [u32; 13],
 }
 
-/// Node `i` is element `i + 1` of the blocks; node 0 has all bounds. The cell of an address is
-/// `((address - lowest) >> shift) * scale >> 32`, its bucket a 32nd of that.
+/// Node `i` is element `i + 1` of the blocks, and node 0 is the root. The cell of an address is `((address -
+/// lowest) >> shift) * scale >> 32`, and its bucket is `cell / 32`.
 #[repr(C)]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[cfg_attr(feature = "user", derive(bytemuck::Pod, bytemuck::Zeroable))]
 pub struct SetNode {
-    /// Its first and last bound, high and low half in host order; an IPv4 address is the low half.
+    /// The node's first and last bound, as high and low half in host order. An IPv4 address is the low half.
     pub lowest: [u64; 2],
     pub highest: [u64; 2],
-    /// 0: there are no buckets, and all of the bounds are searched.
+    /// 0 if the node has no buckets and uses binary search.
     pub scale: u64,
-    /// Leaves at most 32 bits.
+    /// Reduces `address - lowest` to at most 32 bits.
     pub shift: u32,
-    /// Its first bucket among all; of one that is searched, its first bound among those that are.
+    /// Index of the node's first bucket, or of its first bound if it uses binary search.
     pub first: u32,
-    /// Bounds below its lowest.
+    /// Number of the set's bounds below `lowest`.
     pub below: u32,
-    /// Its own.
+    /// Number of bounds in this node.
     pub bounds: u32,
     pub reserved: [u32; 2],
 }
 
-/// Of a bucket that a node cuts further: its `below` is the node.
+/// The `count` of a bucket that a child node divides. The bucket's `below` is then the index of that node.
 pub const CUT_BUCKET: u32 = u32::MAX;
 
-/// A line of the cache. Free places hold the last of all addresses.
+/// Fills one cache line. Unused bounds hold the highest address.
 #[repr(C)]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[cfg_attr(feature = "user", derive(bytemuck::Pod, bytemuck::Zeroable))]
 pub struct BucketV4 {
     pub bounds: [u32; 14],
-    /// Bounds below all of it.
+    /// Number of the set's bounds below this bucket.
     pub below: u32,
-    /// Its own, or [`CUT_BUCKET`].
+    /// Number of bounds in this bucket, or [`CUT_BUCKET`].
     pub count: u32,
 }
 
-/// As [`BucketV4`], in two lines.
+/// Like [`BucketV4`], but fills two cache lines.
 #[repr(C)]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[cfg_attr(feature = "user", derive(bytemuck::Pod, bytemuck::Zeroable))]

@@ -1,8 +1,8 @@
 //! The actions Redirect and Shape.
 
-/// Most Redirect rules on one node.
+/// Maximum number of Redirect rules on one node.
 pub const MAX_REDIRECTS: usize = 256;
-/// Most AF_XDP sockets that are registered on one node.
+/// Maximum number of AF_XDP sockets registered on one node.
 pub const MAX_SOCKETS: u32 = 4096;
 pub const MAX_TARGETS: u32 = MAX_SOCKETS + MAX_REDIRECTS as u32;
 

@@ -1,11 +1,11 @@
-//! A few entries as straight-line code: each comparison is a constant of the program, so that the loader keeps what it
-//! asks for and removes the rest.
+//! Inlined rules for small plans. Each comparison is a constant of the program, so the loader can remove the
+//! unused tests.
 
-/// Most comparisons that the entries of a node come to for the plan to have them in this form.
+/// A plan's entries are inlined only if they need at most this many comparisons.
 pub const MAX_STRAIGHT: usize = 32;
 
-/// One comparison of an entry, which matches if any of its comparisons does: whichever of the [`tests`] is set must
-/// hold. They are in the order of their entries.
+/// One comparison, which matches if all of its [`tests`] hold. An entry matches if any of its comparisons
+/// does. Comparisons are sorted by entry.
 #[repr(C)]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[cfg_attr(feature = "user", derive(bytemuck::Pod, bytemuck::Zeroable))]
@@ -18,7 +18,7 @@ pub struct Straight {
     /// First and last, host byte order.
     pub source_ports: [u16; 2],
     pub destination_ports: [u16; 2],
-    /// Bits of [`tests`]; zero: its entry does not apply on this interface.
+    /// Bits of [`tests`], or 0 if the entry does not apply on this interface.
     pub tests: u16,
     pub protocol: u8,
     /// An `EntryAction` as a number, Pass or Drop.
@@ -26,13 +26,13 @@ pub struct Straight {
     pub entry: u16,
     /// The entry's counter slot; the loader sets it.
     pub slot: u16,
-    /// Sets of the plan, as bits.
+    /// Bitmask of the plan's sets.
     pub source_sets: u32,
     pub destination_sets: u32,
 }
 
 pub mod tests {
-    /// The comparison is there; alone, it matches everything.
+    /// The comparison is in use. Without other tests, it matches every packet.
     pub const APPLIES: u16 = 1;
     pub const FAMILY_V4: u16 = 1 << 1;
     pub const FAMILY_V6: u16 = 1 << 2;
@@ -41,13 +41,13 @@ pub mod tests {
     pub const PROTOCOL: u16 = 1 << 5;
     pub const SOURCE_PORT: u16 = 1 << 6;
     pub const DESTINATION_PORT: u16 = 1 << 7;
-    /// A later fragment's ports, which are in the first one, count as right.
+    /// Later fragments, which have no ports, pass the port tests.
     pub const LATER: u16 = 1 << 8;
     /// Malformed packets only.
     pub const MALFORMED: u16 = 1 << 9;
-    /// In any of the sets.
+    /// The address must be in at least one of the sets.
     pub const SOURCE_SETS: u16 = 1 << 10;
     pub const DESTINATION_SETS: u16 = 1 << 11;
-    /// Packets that a connection of the node's own takes.
+    /// The packet must belong to one of the node's established connections.
     pub const ESTABLISHED: u16 = 1 << 12;
 }

@@ -1,7 +1,7 @@
-//! Tables of the plan that are one value each to the kernel: the program addresses their elements, where a look-up in a
-//! map would be a dozen instructions with a detour through memory.
+//! The numbers of the plan's tables, which index the masks in `Config::last`.
 //!
-//! Here are their numbers, by which `Config::last` has what keeps an index within.
+//! Each table is a single map value, so the program addresses its elements directly. A map lookup would cost
+//! a dozen instructions and an extra memory access.
 
 pub const ENTRIES: usize = 0;
 pub const ROWS: usize = 1;
@@ -31,7 +31,7 @@ pub const SOURCE_TRIE: usize = 22;
 pub const DESTINATION_TRIE: usize = 23;
 pub const COUNT: usize = 24;
 
-/// What their sections in the object are called behind [`SECTION`].
+/// The tables' ELF section names, without the prefix [`SECTION`].
 pub const NAMES: [&str; COUNT] = [
     "ENTRIES",
     "ROWS",

@@ -1,10 +1,10 @@
-//! What a test run (ingress interface 1) leaves behind for simulate, explain and the self-test.
+//! The trace that a test run (ingress interface 1) writes for simulate, explain and the self-test.
 
-/// Which part of the pipeline decided.
+/// The pipeline stage that decided the verdict.
 #[repr(u8)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stage {
-    /// Nothing decided: the packet passes.
+    /// No rule, failsafe or balancer decided.
     None = 0,
     Failsafe = 1,
     Filter = 2,
@@ -27,8 +27,9 @@ pub struct Trace {
     pub handover: u32,
     /// Target that the balancer chose, or `NO_TARGET`.
     pub target: u32,
-    /// Set before a run: the time by which rates are judged, in ns. 0: rates let the packet through and take no note of it.
+    /// The time for rate limits in ns, which the caller sets before a run. If it is 0, rate limits pass the
+    /// packet without charging it.
     pub now: u64,
-    /// What the filters marked, whatever became of the packet.
+    /// The mark that the filters set, regardless of the verdict.
     pub mark: crate::Mark,
 }

@@ -1,9 +1,9 @@
-//! Of IPv4 addresses to rows, in three steps at most: the first element is that of the address's upper 16 bits, and an
-//! element with [`BLOCK`] is the place of 256 others, for the next eight. Made by the loader from the
-//! intervals, unless it became too large.
+//! A trie of up to three levels that maps IPv4 addresses to rows. The upper 16 bits index the root. An
+//! element with [`BLOCK`] points to 256 elements for the next eight bits. The loader builds the trie from the
+//! intervals, unless it would exceed [`MAX`].
 
 pub const ROOT: usize = 1 << 16;
 pub const BLOCK: u32 = 1 << 31;
 pub const BLOCK_LEN: usize = 256;
-/// Most elements.
+/// Maximum number of elements.
 pub const MAX: usize = 1 << 20;
